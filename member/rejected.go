@@ -2,11 +2,10 @@ package member
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/consensus/accident"
 	"github.com/kvorum/kvorum/internal/lineage"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/state"
@@ -17,19 +16,19 @@ type Accident uint8
 
 const (
 	// LostData means that the data directory was emptied or rolled back.
-	LostData Accident = iota + 1
+	LostData = Accident(accident.LostData)
 
-	// Cloned means that the data directory is a copy of that of a running member.
-	Cloned
+	// Cloned means that the data directory was copied from a member that is still running.
+	Cloned = Accident(accident.Cloned)
 
 	// SecondCluster means that the member has bootstrapped a cluster of its own in place of one that exists.
-	SecondCluster
+	SecondCluster = Accident(accident.SecondCluster)
 
 	// Outvoted means that most voters reject the member. That does not show which side has the right data.
-	Outvoted
+	Outvoted = Accident(accident.Outvoted)
 
 	// Dropped means that another member has removed this one, but the voters that this one knows have not confirmed it.
-	Dropped
+	Dropped = Accident(accident.Dropped)
 )
 
 // AccidentError is returned by Run when the member has stopped because of its data directory.
@@ -43,7 +42,7 @@ func (e *AccidentError) Error() string {
 	return map[Accident]string{
 		LostData: "the data directory was emptied or rolled back, so this member has forgotten votes and " +
 			"acknowledged writes",
-		Cloned: "the data directory is a copy of that of a running member",
+		Cloned: "the data directory was copied from a member that is still running",
 		SecondCluster: "this member started without data and bootstrapped a second cluster, but its original cluster " +
 			"still exists",
 		Dropped: "this member was removed from the cluster or dropped by --force-new-cluster",
@@ -63,7 +62,9 @@ func (m *Member) identifyPeers(o *peer.Options) {
 		r := m.View().Run(state.MemberID(id))
 		return peer.Run{Incarnation: r.Incarnation, Token: r.Token}
 	}
-	o.ForeignerCalled = func(f peer.Foreigner) { m.identity.foreigner.Store(&f) }
+	o.ForeignerCalled = func(f peer.Foreigner) {
+		m.identity.foreigner.Store(&accident.Foreigner{URLs: f.URLs, HasLeader: f.HasLeader})
+	}
 }
 
 // watchIdentity passes changes of the history and of the runs on, and returns an *AccidentError once this member
@@ -85,72 +86,26 @@ func (m *Member) watchIdentity(ctx context.Context) error {
 			m.peers.CheckIdentities()
 			notify(m.identity.get().announce)
 		}
-		e := evidence{view: view, own: m.ownRun(), lostLog: m.replica.Status().LostLog,
-			rejections: m.peers.Rejections()}
-		if e.foreigner = m.identity.foreigner.Swap(nil); e.lostLog || e.foreigner != nil || len(e.rejections) > 0 {
-			if err := e.judge(); err != nil {
-				return err
-			}
+		e := accident.Evidence{View: view, Own: m.ownRun(), LostLog: m.replica.Status().LostLog,
+			Rejections: m.rejections(), Foreigner: m.identity.foreigner.Swap(nil)}
+		if v := e.Judge(); v != nil {
+			return &AccidentError{Accident(v.Kind), v.Evidence, v.PeerURLs}
 		}
 	}
 }
 
-// evidence is what a member knows about its own data directory.
-type evidence struct {
-	view       *state.View
-	own        state.Run
-	lostLog    bool                     // see replica.Status
-	rejections map[uint64]*peer.Refused // by the member that rejects this one
-	foreigner  *peer.Foreigner          // nil: none has called
-}
-
-// judge returns why the member must stop, or nil. A member that has published this run to a quorum is part of a
-// working cluster, and no minority can stop it.
-func (e evidence) judge() *AccidentError {
-	v := e.view
-	if v.Lineage.Origin == lineage.Restored && !v.Published() {
-		return nil // the other members have yet to be restored
-	}
-	var urls, rejecting []string
-	var outdated, duplicate string
-	voters := 0
-	for _, m := range v.Members() {
-		if m.ID != e.own.Member && !m.Witness {
-			urls = append(urls, m.PeerURLs...)
-		}
-		r := e.rejections[uint64(m.ID)]
-		if !m.Learner {
-			voters++
-		}
-		if r == nil {
-			continue
-		}
-		says := fmt.Sprintf("%s says: %s", strings.Join(m.PeerURLs, ","), r.Text)
-		if !m.Learner {
-			rejecting = append(rejecting, says)
-		}
+// rejections returns the members that reject this one, by their IDs.
+func (m *Member) rejections() map[uint64]accident.Rejection {
+	all := map[uint64]accident.Rejection{}
+	for id, r := range m.peers.Rejections() {
+		reason := lineage.WrongHistory
 		switch r.Reason {
 		case peer.Outdated:
-			outdated = says
+			reason = lineage.Outdated
 		case peer.Duplicate:
-			duplicate = says
+			reason = lineage.Duplicate
 		}
+		all[id] = accident.Rejection{Reason: reason, Text: r.Text}
 	}
-	published := v.Run(e.own.Member).Token == e.own.Token
-	switch f := e.foreigner; {
-	case duplicate != "":
-		return &AccidentError{Cloned, duplicate, urls}
-	case e.lostLog:
-		return &AccidentError{LostData, "it has acknowledged entries that are not in its log", urls}
-	case outdated != "" && !published:
-		return &AccidentError{LostData, outdated, urls}
-	case len(rejecting) > voters/2:
-		return &AccidentError{Outvoted, rejecting[0], urls}
-	case f != nil && len(v.Members()) == 1 && v.Lineage.Origin == lineage.Bootstrapped &&
-		(f.HasLeader || v.Revision <= 1):
-		// A leftover of a cluster that was abandoned on purpose has no leader, and cannot stop a member that has data.
-		return &AccidentError{SecondCluster, fmt.Sprintf("its member at %s calls this one",
-			strings.Join(f.URLs, ",")), f.URLs}
-	}
-	return nil
+	return all
 }

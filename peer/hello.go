@@ -53,7 +53,7 @@ type hello struct {
 	lineage     lineage.Lineage
 }
 
-func (h *hello) run() Run { return Run{h.incarnation, h.token} }
+func (h *hello) run() lineage.Run { return lineage.Run{Incarnation: h.incarnation, Token: h.token} }
 
 const (
 	callsBackFlag  = 1
@@ -121,7 +121,7 @@ func (r Reason) remedy() string {
 	case WrongMember:
 		return "two members share an address or a data directory: give each its own"
 	case Removed:
-		return "add it to the cluster again, with an empty data directory"
+		return "stop it, and let it return with 'kvorum rejoin'"
 	case WrongHistory:
 		return "one of the two members was bootstrapped or restored without the other: stop the one with the wrong " +
 			"data, and let it return with 'kvorum rejoin'"

@@ -10,24 +10,12 @@ import (
 	"github.com/kvorum/kvorum/internal/lineage"
 )
 
-// Cluster and member IDs follow from settings, or are copied with a disk. So a hello also names the history of its
-// sender and its run, and three kinds of callers are rejected although their IDs are right:
-//
-//   - WrongHistory: it belongs to a cluster that was bootstrapped or restored separately.
-//   - Outdated: the cluster has recorded a later run of it, so its disk was emptied or rolled back.
-//   - Duplicate: another run of it is connected and answers at its address, so it is a clone.
-//
-// What either side does not know never causes a rejection.
+// A hello names the history of its sender and its run. Package lineage has the rules by which they are compared.
 
 // Run is one start of a member.
 type Run struct {
 	Incarnation uint64 // counts the starts of its data directory
 	Token       uint64 // random; 0 for versions that have none
-}
-
-// precedes reports whether r has started from an older data directory than the one that the recorded run has left.
-func (r Run) precedes(recorded Run) bool {
-	return r.Incarnation <= recorded.Incarnation && r != recorded
 }
 
 // Foreigner is an authenticated caller of another history that takes this member for one of its own cluster.
@@ -42,11 +30,12 @@ const cloneTimeout = time.Second
 
 // checkIdentity returns why the sender of a hello is not the member that it claims to be, or nil.
 func (p *Peers) checkIdentity(h *hello) *Refused {
-	if own := p.o.Lineage(); own.Conflicts(h.lineage) {
+	own, recorded := p.o.Lineage(), p.o.RecordedRun(h.from)
+	switch own.Check(h.lineage, h.run(), lineage.Run(recorded)) {
+	case lineage.WrongHistory:
 		return &Refused{WrongHistory, fmt.Sprintf("%s has %s, %s has %s", hex(h.from), describe(h.lineage),
 			hex(p.o.ID), describe(own))}
-	}
-	if recorded := p.o.RecordedRun(h.from); recorded != (Run{}) && h.run().precedes(recorded) {
+	case lineage.Outdated:
 		return &Refused{Outdated, fmt.Sprintf("this is start %d of the data directory of %s, but the cluster has "+
 			"seen another start %d", h.incarnation, hex(h.from), recorded.Incarnation)}
 	}
@@ -79,33 +68,30 @@ func (p *Peers) checkCaller(raw net.Conn, h *hello) *Refused {
 	return r
 }
 
-// checkClone decides between a caller and another run of the same member that is still connected. Usually that run
-// has ended unnoticed. If both are alive, the one that answers at the member's address wins. confirmed reports that
-// this is the caller.
+// checkClone rejects a caller if another run of the same member is connected and responds at the member's address.
+// confirmed reports that the caller responds there.
 func (p *Peers) checkClone(ctx context.Context, raw net.Conn, h *hello) (confirmed bool, _ *Refused) {
 	m := (*p.members.Load())[h.from]
-	if m == nil || !m.connectedToOtherRun(h.run()) {
+	if m == nil {
 		return false, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(cloneTimeout, p.o.DialTimeout/2))
-	defer cancel()
-	probe, response, _, err := p.dialFirst(ctx, m.addresses(), p.hello(None, h.from))
-	if err != nil {
-		return false, nil
-	}
-	probe.Close()
-	if response.run() == h.run() {
-		return true, nil
+	var connected []lineage.Run
+	p.eachConnection(m.id, func(h *hello, _ net.Conn) { connected = append(connected, h.run()) })
+	confirmed, rejection := lineage.CheckClone(h.run(), connected, func() (lineage.Run, bool) {
+		ctx, cancel := context.WithTimeout(ctx, min(cloneTimeout, p.o.DialTimeout/2))
+		defer cancel()
+		probe, response, _, err := p.dialFirst(ctx, m.addresses(), p.hello(None, h.from))
+		if err != nil {
+			return lineage.Run{}, false
+		}
+		probe.Close()
+		return response.run(), true
+	})
+	if rejection == 0 {
+		return confirmed, nil
 	}
 	return false, &Refused{Duplicate, fmt.Sprintf("member %s runs at %s, and the copy calls from %s", hex(h.from),
 		strings.Join(m.addresses(), ","), raw.RemoteAddr())}
-}
-
-// connectedToOtherRun reports whether there is a connection, in either direction, to another run of the member.
-func (m *member) connectedToOtherRun(run Run) bool {
-	found := false
-	m.p.eachConnection(m.id, func(h *hello, _ net.Conn) { found = found || h.run() != run })
-	return found
 }
 
 // eachConnection calls visit with each open connection to a member, and the hello that the member has sent on it.

@@ -27,6 +27,48 @@ var (
 )
 
 var mutants = []mutant{
+	// Identity.
+	{
+		name: "members of different histories connect",
+		like: "9630: a cluster that is bootstrapped twice mixes the data of both",
+		file: "internal/lineage/run.go",
+		edits: []string{
+			`case l.Conflicts(other):`,
+			`case false:`,
+		},
+		foundBy: []suite{{"test/sim", "^TestSecondBootstrapSeeds$"}},
+	},
+	{
+		name: "a copy with the same number of starts is accepted",
+		like: "13509: a member returns with an older disk",
+		file: "internal/lineage/run.go",
+		edits: []string{
+			`run.Incarnation <= recorded.Incarnation`,
+			`run.Incarnation < recorded.Incarnation`,
+		},
+		foundBy: []suite{{"test/sim", "^TestRollbackSeeds$"}},
+	},
+	{
+		name: "the run with more starts wins",
+		like: "a clone disables the original",
+		file: "internal/lineage/run.go",
+		edits: []string{
+			`if responds && atAddress != caller {`,
+			`if responds && atAddress.Incarnation > caller.Incarnation {`,
+		},
+		foundBy: []suite{{"test/sim", "^TestCloneSeeds$"}},
+	},
+	{
+		name: "one member outvotes the others",
+		like: "a member of a former cluster returns and stops the present one",
+		file: "internal/consensus/accident/accident.go",
+		edits: []string{
+			`case len(rejecting) > voters/2:`,
+			`case len(rejecting) > 0:`,
+		},
+		foundBy: []suite{{"test/sim", "^TestSecondBootstrapSeeds$"}},
+	},
+
 	// The log and its order.
 	{
 		name: "answer before sync",

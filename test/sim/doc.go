@@ -20,7 +20,8 @@
 //	nemesis_test.go  faults
 //	ambush_test.go   faults that wait for a message: crashes after a send, stalls in an election
 //	restart_test.go  requests to members that start, and the checks of what they serve
-//	rollback_test.go  members whose disks go back in time
+//	identity_test.go  histories and runs: which members connect, and which must stop
+//	accident_test.go  emptied, rolled-back and cloned disks, and second bootstraps
 //	oracle_test.go   the committed log, applied to a model of the store, and checks of each member
 //	model_test.go    the model
 //	node_test.go     the model's v2 API

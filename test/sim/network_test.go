@@ -54,7 +54,7 @@ func (n *network) send(m *member, msg *pb.Message) {
 	if m.id == n.narrow && msg.GetType() == pb.MsgApp && len(msg.Entries) > 0 {
 		return
 	}
-	if n.drops(l) {
+	if w.site != nil && !w.site.connected(m, l.to) || n.drops(l) {
 		n.lose(m, msg.GetTo())
 		return
 	}

@@ -145,6 +145,7 @@ type world struct {
 	watchedEvents int                       // received by watch clients
 	distort       func(*watch.Message) bool // changes messages to watch clients; nil: none. If it returns false, the message is dropped
 	history       []*op
+	site          *site             // nil: members do not compare identities
 	follower      *follower         // what this cluster does to follow another one; nil: it does not
 	leaders       map[uint64]uint64 // by term
 	floor         uint64            // newest index that any client has seen
