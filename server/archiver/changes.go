@@ -49,8 +49,14 @@ type changes struct {
 // summary differs between two states if a file of changes would differ.
 type summary struct {
 	revision, compacted state.Revision
-	users               uint64 // their revision
+	users               usersSummary
 	leases              [sha256.Size]byte
+}
+
+// usersSummary differs between two states with different users or roles.
+type usersSummary struct {
+	revision uint64
+	enabled  bool // as in etcd, enabling authentication does not raise the revision
 }
 
 func summarize(s *state.Snapshot) (summary, error) {
@@ -59,7 +65,7 @@ func summarize(s *state.Snapshot) (summary, error) {
 		return summary{}, err
 	}
 	leases, err := backup.HashLeases(s)
-	return summary{s.Revision, s.Compacted, uint64(users.Revision()), leases}, err
+	return summary{s.Revision, s.Compacted, usersSummary{uint64(users.Revision()), users.Enabled()}, leases}, err
 }
 
 // run saves changes whenever the member leads, until ctx ends.
@@ -158,7 +164,9 @@ func (c *changes) save(ctx context.Context) (err error) {
 
 	next := c.claim.Tag(archive.Backup{Time: now, Revision: int64(snapshot.Revision), After: c.last.Revision})
 	compacted := int64(snapshot.Compacted)
-	grows := c.last.After > 0 && !c.last.Begins && compacted <= c.last.After &&
+	// A change of users has no revision, so only the times of the files before and after it say when it was made.
+	usersChanged := current.users != c.saved.users
+	grows := c.last.After > 0 && !c.last.Begins && compacted <= c.last.After && !usersChanged &&
 		now.Sub(c.since) < growAge && c.last.Size < growBytes
 	if grows {
 		next.After = c.last.After
@@ -181,7 +189,9 @@ func (c *changes) save(ctx context.Context) (err error) {
 	if next.Begins {
 		c.archiver.checkNow()
 	}
-	if !grows {
+	if usersChanged {
+		c.since = time.Time{} // so that it is not replaced either
+	} else if !grows {
 		c.since = now
 	} else if next.Time.After(replaced.Time) { // so it has another name
 		return c.archiver.o.Archive.Delete(ctx, replaced)

@@ -43,6 +43,10 @@ type Restored struct {
 	Revision int64     // of the last change that was restored
 	Time     time.Time // when it was the newest
 	Kept     string    // directory with the earlier content of DataDir, or ""
+
+	// Warning has a line for each way in which the restored users and roles may permit more than the newest saved
+	// ones, or may not be those of the restored state. The caller must show it.
+	Warning string
 }
 
 // FromArchive makes the data directory of a cluster of one from a backup and the changes that
@@ -87,7 +91,7 @@ func FromArchive(ctx context.Context, o ArchiveOptions) (r Restored, err error) 
 	if err != nil {
 		return r, errors.Join(err, undo())
 	}
-	return Restored{Revision: p.revision, Time: p.time, Kept: kept}, nil
+	return Restored{Revision: p.revision, Time: p.time, Kept: kept, Warning: p.warning}, nil
 }
 
 // choose returns the newest backup that contains nothing newer than wanted.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/kvorum/kvorum/archive"
@@ -79,6 +80,10 @@ type plan struct {
 	whole   *etcdfile.File // the newest file that contains nothing newer than wanted
 	partial *etcdfile.File // the following file, if a part of it is loaded
 
+	wholeName archive.Backup
+	users     *etcdfile.File // see users.go
+	warning   string         // about them
+
 	revision int64 // that will be reached
 	time     time.Time
 	history  lineage.ID // of the last file that is loaded
@@ -118,8 +123,12 @@ func (d *download) choose(ctx context.Context) (archive.Content, *plan, error) {
 	if err != nil {
 		return all, nil, err
 	}
-	p, err := d.fetch(base, own.Continue(base))
-	return all, p, err
+	changes := own.Continue(base)
+	p, err := d.fetch(base, changes)
+	if err != nil {
+		return all, nil, err
+	}
+	return all, p, d.chooseUsers(p, changes[slices.Index(changes, p.wholeName)+1:], own)
 }
 
 // fetch reads a backup, and the changes that continue it as far as they are wanted.
@@ -132,7 +141,7 @@ func (d *download) fetch(base archive.Backup, changes []archive.Backup) (*plan, 
 	if err != nil {
 		return nil, err
 	}
-	p := &plan{base: from, whole: from, revision: base.Revision, time: base.Time, history: base.History}
+	p := &plan{base: from, whole: from, wholeName: base, revision: base.Revision, time: base.Time, history: base.History}
 	for _, x := range changes {
 		if p.revision == d.o.Revision {
 			break
@@ -161,7 +170,7 @@ func (d *download) fetch(base archive.Backup, changes []archive.Backup) (*plan, 
 		if !whole || to < x.Revision {
 			break
 		}
-		p.whole, p.partial, p.history = from, nil, x.History
+		p.whole, p.wholeName, p.partial, p.history = from, x, nil, x.History
 	}
 	if p.revision < d.o.Revision {
 		return nil, fmt.Errorf("the backups end at revision %d", p.revision)
@@ -171,7 +180,7 @@ func (d *download) fetch(base archive.Backup, changes []archive.Backup) (*plan, 
 
 // loadBase loads the keys and leases of the backup, and the users of the wanted state.
 func (p *plan) loadBase(ctx context.Context, l *state.Loader) error {
-	if err := backup.LoadUsers(p.whole, l); err != nil {
+	if err := backup.LoadUsers(p.users, l); err != nil {
 		return err
 	}
 	return backup.LoadKeys(ctx, p.base, l)
