@@ -16,8 +16,10 @@ import (
 // read-only, replays the log, and checks both. Only then does activate make the table writable,
 // and the log starts its next segment.
 
-var errLogLost = errors.New("this member has lost its log and must not vote under its identity; " +
-	"remove it from the cluster and add it again with an empty data directory")
+// rejoinAdvice ends the errors of a member whose data cannot be used.
+const rejoinAdvice = "run 'kvorum rejoin' to add it again as a new member"
+
+var errLogLost = errors.New("this member has lost its log and must not vote under its identity; " + rejoinAdvice)
 
 // checkLogExists returns an error if a member that has run has no directory for its log.
 func (o *Options) checkLogExists() error {

@@ -24,6 +24,7 @@ type applied struct {
 	deadlines *leader.Deadlines
 	received  receivedSnapshots
 	hub       *watch.Hub
+	history   *notifier // the history ID may have been committed
 	metrics   *metrics
 	latency   *latency.Recorder
 	tracer    *tracing.Tracer // may be nil
@@ -72,6 +73,7 @@ func (a *applied) Apply(entries []replica.Entry) ([]state.Outcome, error) {
 	a.leases.Observe(outcomes)
 	a.deadlines.Observe(before, a.machine.View())
 	a.observeMembers(before)
+	a.observeHistory(before)
 	a.endWatchesIfCorrupt(before)
 	a.count(outcomes, time.Since(began))
 	a.metrics.txns.Add(txns)
@@ -200,6 +202,7 @@ func (a *applied) Restore(m replica.Mark) error {
 	a.recheckWatches(before) // before Restore, after which streams read the new history
 	a.hub.Restore(a.machine.View().Revision)
 	a.observeMembers(before)
+	a.observeHistory(before)
 	a.endWatchesIfCorrupt(before)
 	notify(a.compacted)
 	return nil

@@ -105,7 +105,11 @@ func (m *Member) Traffic() backend.Traffic {
 
 func (m *Member) ExpiredNodes() uint64 { return m.applied.expiredNodes.Load() }
 
-func (m *Member) Snapshot() (*state.Snapshot, error) { return m.machine.Snapshot() }
+// Snapshot returns a snapshot for a backup. Just after a bootstrap or restore, it waits for the history ID.
+func (m *Member) Snapshot() (*state.Snapshot, error) {
+	m.awaitHistory()
+	return m.machine.Snapshot()
+}
 
 func (m *Member) Size() (total, used int64) { return m.machine.Size() }
 

@@ -153,7 +153,8 @@ func (m *Member) CompareWithPeers(ctx context.Context) error {
 		return sums, err
 	})
 	if split || slices.Contains(wrong, self) {
-		return fmt.Errorf("%x found data inconsistency with peers: this member does not start; remove it from the cluster, and add it again with an empty data directory", m.o.ID)
+		return fmt.Errorf("%x found data inconsistency with peers: this member does not start; %s", m.o.ID,
+			rejoinAdvice)
 	}
 	return nil
 }

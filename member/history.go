@@ -10,14 +10,14 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/consensus/accident"
 	"github.com/kvorum/kvorum/internal/lineage"
-	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/state"
 )
 
 // identity distinguishes this run from others. The zero value is ready for use.
 type identity struct {
-	foreigner atomic.Pointer[peer.Foreigner] // the last one that has called; nil: none since watchIdentity looked
+	foreigner atomic.Pointer[accident.Foreigner] // the last one that has called; nil: none since watchIdentity looked
 
 	// origin is Restored if the member was opened on restored data that had not been started.
 	origin lineage.Origin
@@ -58,6 +58,36 @@ func (m *Member) Publication(name string, clientURLs []string) *pb.Member {
 	q := &pb.Member{ID: m.o.ID, Name: name, ClientURLs: clientURLs}
 	state.DescribeRun(q, m.ownRun(), lineage.Lineage{ID: m.identity.get().first, Origin: m.identity.origin})
 	return q
+}
+
+// historyTimeout limits the wait of a snapshot for the history ID.
+const historyTimeout = 5 * time.Second
+
+// awaitHistory waits for the history ID of a cluster that has just started, unless there is no leader to commit it.
+// A cluster that is restored from a snapshot without the ID could not continue the backups of this one.
+func (m *Member) awaitHistory() {
+	timeout := time.NewTimer(historyTimeout)
+	defer timeout.Stop()
+	for {
+		changed := m.applied.history.next()
+		if !m.View().AwaitsHistory() || m.replica.Status().Leader == 0 {
+			return
+		}
+		select {
+		case <-changed:
+		case <-m.storage.stopping.Done():
+			return
+		case <-timeout.C:
+			return
+		}
+	}
+}
+
+// observeHistory wakes awaitHistory.
+func (a *applied) observeHistory(before *state.View) {
+	if before.AwaitsHistory() {
+		a.history.broadcast()
+	}
 }
 
 // callHistory is a call to any member. Request: empty. Response: the encoded lineage as the member knows it once it

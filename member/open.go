@@ -154,6 +154,7 @@ func open(o Options, failed tableFailure) (_ *Member, err error) {
 	m.openHealth()
 	m.applied = &applied{
 		machine: machine, self: state.MemberID(o.ID), witness: o.Witness, hub: m.hub, leases: m.leases, deadlines: m.deadlines, received: m.received,
+		history:        newNotifier(),
 		membersChanged: make(chan struct{}, 1),
 		metrics:        &m.metrics, latency: o.Latency, tracer: o.Tracer, slow: o.SlowApply, onSlow: m.slowApply,
 		compacted: make(chan struct{}, 1), flush: make(chan struct{}, 1),
@@ -228,7 +229,7 @@ func tableError(dir string, err error) error {
 	if errors.As(err, new(state.NewerFormatError)) {
 		return fmt.Errorf("read the table in %s: %w", dir, err)
 	}
-	return fmt.Errorf("read the table in %s: %w: put the right files back, or remove this member from the cluster and add it again with an empty data directory", dir, err)
+	return fmt.Errorf("read the table in %s: %w: put the right files back, or %s", dir, err, rejoinAdvice)
 }
 
 // forceNewCommands returns the commands that go with the membership changes of a

@@ -45,7 +45,7 @@ func (r receivedSnapshots) restore(machine *state.Machine, m replica.Mark) error
 	name := peer.SnapshotFile(&raftpb.SnapshotMetadata{Term: &m.Term, Index: &m.Index})
 	file, err := r.fs.Open(r.fs.PathJoin(r.dir, name))
 	if err != nil {
-		return fmt.Errorf("open received snapshot: %w: this member was to be rebuilt from it; remove the member from the cluster and add it again with an empty data directory", err)
+		return fmt.Errorf("open received snapshot: %w: this member was to be rebuilt from it; %s", err, rejoinAdvice)
 	}
 	if err := errors.Join(machine.Restore(file), file.Close()); err != nil {
 		return err

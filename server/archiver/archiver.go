@@ -84,7 +84,6 @@ func New(o Options) *Archiver {
 
 // Run makes backups whenever the member leads, until ctx ends.
 func (a *Archiver) Run(ctx context.Context, m Member) {
-	a.awaitHistory(ctx, m)
 	if a.o.Changes > 0 {
 		var running sync.WaitGroup
 		running.Go(func() { (&changes{archiver: a, member: m}).run(ctx) })

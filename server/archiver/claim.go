@@ -1,30 +1,12 @@
 package archiver
 
 import (
-	"context"
 	"errors"
-	"time"
 
 	"github.com/kvorum/kvorum/archive"
 	"github.com/kvorum/kvorum/backup"
 	"github.com/kvorum/kvorum/state"
 )
-
-// awaitHistory waits until a new cluster has its history ID, so that its first files are tagged too. It gives up once
-// the member has led for the interval Check.
-func (a *Archiver) awaitHistory(ctx context.Context, m Member) {
-	const pause = 20 * time.Millisecond
-	for led := time.Duration(0); m.View().AwaitsHistory() && led < a.o.Check; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(pause):
-		}
-		if leads(m) {
-			led += pause
-		}
-	}
-}
 
 // withClaim calls use with a snapshot of the member and its claim to an archive that was listed before. It returns
 // archive.ErrForeign instead if the archive belongs to another cluster.

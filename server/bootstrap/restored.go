@@ -18,7 +18,7 @@ func CheckRestored(s *config.Server, members int) error {
 		names = append(names, seed.Name)
 	}
 	return fmt.Errorf("data directory %s was restored or imported for a cluster of %d, but %s names %s: started so, each of them would be a cluster of its own. "+
-		"Remove that setting, start this member, and let the others join it with empty data directories ('kvorum join-token' prints the command). "+
+		"Remove that setting, start this member, and let the others join it with 'kvorum rejoin'. "+
 		"Or restore a snapshot for all of them, on each machine: kvorum snapshot restore FILE --data-dir NEW --name %s --initial-cluster %s --initial-advertise-peer-urls %s",
 		s.DataDir, members, s.Source("initial-cluster"), strings.Join(names, ", "),
 		s.Name, s.InitialCluster, strings.Join(s.InitialAdvertisePeerURLs.Strings(), ","))

@@ -5,13 +5,13 @@ import (
 	"crypto/sha256"
 	"errors"
 	"hash"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/backup"
+	"github.com/kvorum/kvorum/internal/commandpb"
 )
 
 // snapshotsMax is the number of snapshots that are sent at a time. Others wait.
@@ -33,22 +33,10 @@ func (s maintenance) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerStreaming
 	}
 	if s.backend.Status().Leader != 0 {
 		limited, cancel := s.gate.Limited(ctx)
-		if s.backend.Barrier(limited) == nil {
-			s.awaitHistory(limited)
-		}
+		_ = s.backend.Barrier(limited) // without a quorum, the local state is sent
 		cancel()
 	}
 	return s.sendSnapshot(ctx, stream)
-}
-
-// awaitHistory waits briefly for the history ID of a cluster that has just started. Without it, a cluster that is
-// restored from the snapshot could not continue the backups of this one.
-func (s maintenance) awaitHistory(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	for ctx.Err() == nil && s.backend.View().AwaitsHistory() {
-		time.Sleep(10 * time.Millisecond)
-	}
 }
 
 func (s maintenance) sendSnapshot(ctx context.Context, stream grpc.ServerStreamingServer[pb.SnapshotResponse]) (err error) {
@@ -57,7 +45,7 @@ func (s maintenance) sendSnapshot(ctx context.Context, stream grpc.ServerStreami
 		return err
 	}
 	defer func() { err = errors.Join(err, snapshot.Close()) }()
-	if len(metadata.ValueFromIncomingContext(ctx, "kvorum-reproducible")) > 0 { // sent by "snapshot save"
+	if len(metadata.ValueFromIncomingContext(ctx, commandpb.ReproducibleHeader)) > 0 {
 		ctx = backup.WithoutTime(ctx)
 	}
 	file, err := backup.NewWriter(ctx, snapshot)
