@@ -4,7 +4,18 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"strings"
 )
+
+// StopReason returns the accident after which no server starts on a data directory, with its remedy. It returns ""
+// if there was none, or if "kvorum rejoin" has been run since.
+func StopReason(dir string) string {
+	if _, err := os.Stat(filepath.Join(dir, "rejoin.json")); err == nil {
+		return ""
+	}
+	text, _ := os.ReadFile(filepath.Join(dir, "STOPPED")) // usually there is none
+	return strings.TrimSpace(string(text))
+}
 
 // Owner returns the IDs of the cluster and the member that a data directory belongs to. Zero: unknown.
 func Owner(dir string) (cluster, member uint64) {

@@ -41,11 +41,22 @@ func (d *DataDir) Remedy(s *config.Server, stopped error) error {
 		return fmt.Errorf("%w: if their data are the right ones, %s. To continue with the data of this member "+
 			"instead, stop the others and run `kvorum recover %s`", a, advice, shell.Quote(d.Path))
 	}
-	err := fmt.Errorf("%w: %s", a, advice)
+	return d.recordStop(fmt.Errorf("%w: %s", a, advice))
+}
+
+// RefuseBootstrap returns and records the error of a server without data that members on these hosts are calling.
+func (d *DataDir) RefuseBootstrap(hosts string) error {
+	return d.recordStop(fmt.Errorf("%s is empty, but members of an existing cluster call this address from %s, so "+
+		"no new cluster is bootstrapped: mount the disk if it is missing; otherwise run `kvorum join-token --rejoin` "+
+		"on one of those hosts, and follow its output", d.Path, hosts))
+}
+
+// recordStop makes later starts fail with an error, and returns it.
+func (d *DataDir) recordStop(err error) error {
 	return errors.Join(err, writeDurably(filepath.Join(d.Path, stoppedName), []byte(err.Error()+"\n")))
 }
 
-// checkStopped returns the error that Remedy has recorded.
+// checkStopped returns the error that recordStop has recorded.
 func checkStopped(dataDir string) error {
 	name := filepath.Join(dataDir, stoppedName)
 	text, err := os.ReadFile(name)

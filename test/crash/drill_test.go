@@ -134,7 +134,7 @@ func TestDrill_Clone(t *testing.T) {
 			"--listen-client-urls https://"+h.address, "--listen-client-urls https://0.0.0.0",
 		).Replace(h.command)
 		clone.start()
-		clone.fails("copy of that of a running member")
+		clone.fails("copied from a member that is still running")
 	})
 }
 

@@ -1,0 +1,131 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/loopback"
+	"github.com/kvorum/kvorum/state"
+)
+
+// A first member that has lost its disk has lost the CA too. It creates a new one, so the members of its cluster
+// reject its certificate, and it has no means to authenticate them. Any host could imitate their calls, and so they
+// must never stop a member. They can only prevent a bootstrap, when there is no member and no data yet. After that
+// they are reported.
+
+const (
+	// bootstrapWait is how long a server with a new CA waits for calls before it bootstraps a cluster. Members dial a
+	// closed port several times within it.
+	bootstrapWait = time.Second
+
+	strangerMemory = 15 * time.Second // for which a call is reported; members retry more often
+	strangersMax   = 8
+)
+
+// strangers records the hosts that call the peer port as members of a cluster with another CA.
+type strangers struct {
+	// Immutable.
+	log    *slog.Logger
+	newCA  bool          // this start creates the CA of a cluster that other machines can reach
+	called chan struct{} // capacity 1
+
+	mu struct {
+		sync.Mutex
+		last map[string]time.Time // by host
+	}
+}
+
+// newStrangers must be called before the CA is opened.
+func newStrangers(s *config.Server, log *slog.Logger) *strangers {
+	_, err := certificate.OpenAuthority(certificate.Dir(s.DataDir))
+	x := &strangers{log: log, called: make(chan struct{}, 1)}
+	x.newCA = errors.Is(err, fs.ErrNotExist) && s.PeerTLS.Cluster && s.AuthorityFile == "" && len(s.Join) == 0 &&
+		!loopback.Only(s.InitialAdvertisePeerURLs.Strings()...)
+	x.mu.last = map[string]time.Time{}
+	return x
+}
+
+// observing returns a listen.Options.Rejected that records strangers, and then calls next.
+func (x *strangers) observing(next func(net.Addr, error)) func(net.Addr, error) {
+	return func(remote net.Addr, err error) {
+		if host, _, notTCP := net.SplitHostPort(remote.String()); notTCP == nil && rejectedByMember(err) {
+			x.record(host, time.Now())
+		}
+		next(remote, err)
+	}
+}
+
+// rejectedByMember reports whether a handshake has failed because the client has asked for a member's certificate
+// and does not trust it.
+func rejectedByMember(err error) bool {
+	var handshake interface{ ServerName() string }
+	return errors.As(err, &handshake) && handshake.ServerName() == certificate.MemberName &&
+		strings.HasSuffix(err.Error(), "remote error: tls: bad certificate")
+}
+
+func (x *strangers) record(host string, now time.Time) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.forget(now)
+	if _, known := x.mu.last[host]; !known {
+		if len(x.mu.last) == strangersMax {
+			return
+		}
+		x.log.Warn("a member of a cluster with another CA calls this one. If this server has lost its data, stop it, "+
+			"and run `kvorum join-token --rejoin` on that host", "host", host)
+	}
+	x.mu.last[host] = now
+	select {
+	case x.called <- struct{}{}:
+	default: // already notified
+	}
+}
+
+// forget removes the hosts that have stopped calling. The caller holds mu.
+func (x *strangers) forget(now time.Time) {
+	maps.DeleteFunc(x.mu.last, func(_ string, at time.Time) bool { return now.Sub(at) > strangerMemory })
+}
+
+// hosts returns the hosts that have called recently, separated by commas.
+func (x *strangers) hosts() string {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.forget(time.Now())
+	return strings.Join(slices.Sorted(maps.Keys(x.mu.last)), ", ")
+}
+
+// suspecting returns hosts if the view may be that of a second cluster, and otherwise "".
+func (x *strangers) suspecting(v *state.View) string {
+	if len(v.Members()) != 1 || len(v.RemovedMembers()) > 0 || v.Lineage.Origin != lineage.Bootstrapped {
+		return ""
+	}
+	return x.hosts()
+}
+
+// checkBootstrap returns an error if a server without data must not bootstrap a cluster, because the members of an
+// existing one expect it at its address.
+func (s *Server) checkBootstrap(ctx context.Context) error {
+	x := s.listeners.strangers
+	if !x.newCA {
+		return nil
+	}
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(bootstrapWait):
+		return nil
+	case <-x.called:
+		return s.dir.RefuseBootstrap(x.hosts())
+	}
+}
