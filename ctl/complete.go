@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
 )
 
 const (
@@ -25,7 +27,7 @@ var keyArguments = map[string]int{
 }
 
 // completeKeys lets shells complete the keys in arguments.
-func (a *app) completeKeys(root *cobra.Command) {
+func completeKeys(a *app.App, root *cobra.Command) {
 	for name, position := range keyArguments {
 		cmd, rest, err := root.Find(strings.Fields(name))
 		if err != nil || len(rest) > 0 || cmd == root {
@@ -35,7 +37,7 @@ func (a *app) completeKeys(root *cobra.Command) {
 			if len(args) != position {
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
-			keys := a.keysWith(cmd, begin)
+			keys := keysWith(a, cmd, begin)
 			if slices.ContainsFunc(keys, func(key string) bool { return strings.HasSuffix(key, "/") }) {
 				return keys, cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveNoSpace
 			}
@@ -46,9 +48,9 @@ func (a *app) completeKeys(root *cobra.Command) {
 
 // keysWith returns the keys that begin with a prefix, each up to the next slash behind it. There are none if the cluster
 // does not answer soon, or requires a password that would have to be typed.
-func (a *app) keysWith(cmd *cobra.Command, prefix string) (all []string) {
+func keysWith(a *app.App, cmd *cobra.Command, prefix string) (all []string) {
 	cmd.SetIn(strings.NewReader(""))
-	cfg, err := a.config(cmd)
+	cfg, err := a.Config(cmd)
 	if err != nil {
 		return nil
 	}

@@ -8,8 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 // timeoutVariable is set to a long timeout by default, for tests on a busy
@@ -72,7 +74,7 @@ func TestHelp_HasSummaryAndExample(t *testing.T) {
 			if !strings.Contains(cmd.Example, called+" ") {
 				t.Errorf("%s has no example", cmd.CommandPath())
 			}
-			if strings.Contains(cmd.Example+cmd.Long, program) {
+			if strings.Contains(cmd.Example+cmd.Long, cli.Program) {
 				t.Errorf("%s contains the placeholder for the name of the program", cmd.CommandPath())
 			}
 		}

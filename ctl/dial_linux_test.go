@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/terminal"
 )
@@ -39,7 +40,7 @@ func TestCommands_WaitForServer(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer s.Close()
-			if got := <-code; got != 0 && name != "user" || got == int(exitBadConnection) { // there is no such user
+			if got := <-code; got != 0 && name != "user" || got == int(exit.BadConnection) { // there is no such user
 				t.Errorf("exit code %d", got)
 			}
 		})

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -68,32 +69,6 @@ func TestDoctor_WithoutMembers(t *testing.T) {
 	}
 }
 
-func TestClockFindings(t *testing.T) {
-	at := func(seconds float64) time.Time { return time.Unix(0, int64(seconds*1e9)) }
-	for _, tt := range []struct {
-		cluster, asked, answered float64
-		want                     string
-	}{
-		{10, 10, 10, ""},
-		{15, 10, 20, ""}, // a slow answer says little
-		{10, 10.9, 11, ""},
-		{10, 12, 13, "2s ahead of"},
-		{13, 10, 11, "2s behind"},
-	} {
-		got := fmt.Sprint(clockFindings(at(tt.cluster), at(tt.asked), at(tt.answered)))
-		if tt.want == "" && got != "[]" || !strings.Contains(got, tt.want) {
-			t.Errorf("%v: %s", tt, got)
-		}
-	}
-}
-
-func TestWrap(t *testing.T) {
-	got := style{width: 12}.wrap("one two three four\nlongerthantheline x", "  ")
-	if want := "  one two\n  three four\n  longerthantheline\n  x"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
 // Every user may ask. Without a quorum, no user can log in.
 func TestDoctor_Users(t *testing.T) {
 	cluster := kvorumtest.Start(t, 3, "--bcrypt-cost=4")
@@ -105,7 +80,7 @@ func TestDoctor_Users(t *testing.T) {
 	}
 	wait.For(t, "every member to ask for a user", func() bool {
 		code, _, _ := runCommand("kvorum", "", "doctor", endpoints)
-		return code == int(exitPermission)
+		return code == int(exit.Permission)
 	})
 	cluster.Kill(0)
 	wait.For(t, "the verdict about one member", func() bool {

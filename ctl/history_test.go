@@ -2,7 +2,6 @@ package ctl
 
 import (
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -72,41 +71,4 @@ func TestHistory_UndoAMistake(t *testing.T) {
 	do(`2 keys were written later and deleted at revision 13. To get them back: kvorum restore-prefix "/shop/" --at 12`, "restore-prefix", "/shop/", "--at=10")
 	do("+1", "diff", "/other", "--from=1h", "--to=4") // the store was empty an hour ago
 	wait.For(t, "the first event", func() bool { return strings.Contains(do("", "events"), "is the leader") })
-}
-
-func TestRestoreKeys_LeavesKeysThatChangeMeanwhile(t *testing.T) {
-	s, err := kvorum.Start(t.Context(), kvorum.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer s.Close()
-	c := s.Client()
-	put := func(key, value string) {
-		t.Helper()
-		if _, err := c.Put(t.Context(), key, value); err != nil {
-			t.Fatal(err)
-		}
-	}
-	key := func(name string) *string { return &name }
-	put("a", "new") // 2
-	put("b", "new") // 3
-	put("c", "new") // 4
-	old := "old"
-	var all []change
-	for i, name := range []string{"a", "b", "c"} {
-		d := difference{Key: key(name), From: &keyVersion{Value: &old}, To: &keyVersion{Revision: int64(2 + i)}}
-		all = append(all, d.undo())
-	}
-	put("b", "newer")
-	a := new(app)
-	a.commandTimeout = time.Minute
-	done, err := a.commit(t.Context(), nil, c, all, true)
-	if err != nil || done.written != 2 || !slices.Equal(done.skipped, []string{"b"}) {
-		t.Errorf("got %+v, %v", done, err)
-	}
-	for name, want := range map[string]string{"a": "old", "b": "newer", "c": "old"} {
-		if r, err := c.Get(t.Context(), name); err != nil || string(r.Kvs[0].Value) != want {
-			t.Errorf("%s: %v, %v, want %s", name, r, err, want)
-		}
-	}
 }

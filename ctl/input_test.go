@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 )
 
 // Commands that read their input can be interrupted, also while their input has no end.
@@ -23,9 +25,9 @@ func TestInput_EndsWithAnInterrupt(t *testing.T) {
 		root.SetErr(io.Discard)
 		ended := make(chan int, 1)
 		go func() { ended <- Run(ctx, root) }()
-		want := int(exitInterrupted)
+		want := int(exit.Interrupted)
 		if called == Etcdctl {
-			want = int(exitSignal)
+			want = int(exit.Signal)
 		}
 		select {
 		case code := <-ended:

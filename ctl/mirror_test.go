@@ -6,6 +6,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
@@ -51,19 +52,19 @@ func TestMirror_CopiesKeysAndThenEachRevisionAtOnce(t *testing.T) {
 	change(clientv3.OpPut("a/5", "five"))
 	await("PUT:copy/5=five")
 	mirror.interrupt()
-	mirror.ends(int(exitSignal))
+	mirror.ends(int(exit.Signal))
 
 	// Each copy would be copied again.
 	for _, args := range [][]string{{}, {"--rev=2"}, {"--prefix=a/", "--dest-prefix=a/b/"}} {
 		code, _, stderr := runCommand("kvorum", "", append([]string{"make-mirror", server.ClientAddr, "--endpoints=" + server.ClientAddr}, args...)...)
-		if code != int(exitBadArgs) || !strings.Contains(stderr, "the same cluster") {
+		if code != int(exit.BadArgs) || !strings.Contains(stderr, "the same cluster") {
 			t.Errorf("%q to the own cluster: exit code %d, %s", args, code, stderr)
 		}
 	}
 
 	// A destination that cannot be reached is an error.
 	code, _, stderr := runCommand("kvorum", "", "make-mirror", "127.0.0.1:1", "--endpoints="+server.ClientAddr, "--command-timeout=300ms")
-	if code != int(exitBadConnection) || !strings.Contains(stderr, "127.0.0.1:1") {
+	if code != int(exit.BadConnection) || !strings.Contains(stderr, "127.0.0.1:1") {
 		t.Errorf("without a destination: exit code %d, %s", code, stderr)
 	}
 }

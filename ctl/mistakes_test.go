@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 )
 
 // Each command is typed as people do, and gets the right result or a message that names the remedy.
@@ -36,22 +37,13 @@ func TestMistakes(t *testing.T) {
 			t.Errorf("%s: no %q in\n%s%s", tt.line, tt.want, stdout, stderr)
 		}
 	}
-	c := s.Client()
-	for key, want := range map[string]string{"/config": `1 key begins with it: add --prefix`, "/confg": `There is no key "/confg".`} {
-		if _, err := c.Put(t.Context(), "/config/x", "1"); err != nil {
-			t.Fatal(err)
-		}
-		if got := noSuchKey(t.Context(), c, key); !strings.Contains(got, want) {
-			t.Errorf("%s: %s", key, got)
-		}
-	}
 
 	for _, line := range []string{"user add root:p", "user grant-role root root", "auth enable"} {
 		if code, _, stderr := runCommand("kvorum", "", strings.Fields(line)...); code != 0 {
 			t.Fatal(line, stderr)
 		}
 	}
-	if code, _, stderr := runCommand("kvorum", "", "endpoint", "health"); code != int(exitError) || !strings.Contains(stderr, "add --user NAME") {
+	if code, _, stderr := runCommand("kvorum", "", "endpoint", "health"); code != int(exit.Error) || !strings.Contains(stderr, "add --user NAME") {
 		t.Errorf("health without a user: %d, %s", code, stderr)
 	}
 

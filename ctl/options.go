@@ -5,6 +5,10 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 )
 
 // hideGlobals removes the global flags from the help of each command.
@@ -15,8 +19,8 @@ func hideGlobals(root *cobra.Command) {
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		// For an unknown command, cobra would show the help of its parent.
 		if names := cmd.Flags().Args(); root.Name() != Etcdctl && cmd.HasSubCommands() && len(names) > 0 {
-			f := unknownCommand(cmd, names[0])
-			fmt.Fprintf(cmd.ErrOrStderr(), "Error: %v\n%s\n", f, f.hint)
+			f := app.UnknownCommand(cmd, names[0])
+			fmt.Fprintf(cmd.ErrOrStderr(), "Error: %v\n%s\n", f, f.Hint)
 			return
 		}
 		help(cmd, args)
@@ -26,11 +30,11 @@ func hideGlobals(root *cobra.Command) {
 	})
 }
 
-func (a *app) optionsCommand() *cobra.Command {
+func optionsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "options",
 		Short:   "Show the flags, environment variables and exit codes of all client commands",
-		GroupID: groupUtility,
+		GroupID: cli.GroupUtility,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			shown := pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -41,7 +45,7 @@ func (a *app) optionsCommand() *cobra.Command {
 			})
 			_, err := fmt.Fprintf(cmd.OutOrStdout(),
 				"Flags of all client commands:\n\n%s\nEach flag can also be set by an environment variable: --dial-timeout by KVORUM_DIAL_TIMEOUT or\nETCDCTL_DIAL_TIMEOUT. Flags take precedence over KVORUM_*, and these over ETCDCTL_*.\n\nExit codes:\n\n%s\n",
-				shown.FlagUsages(), indent(exitCodesHelp))
+				shown.FlagUsages(), cli.Indent(exit.Help))
 			return err
 		},
 	}

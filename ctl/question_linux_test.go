@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/test/terminal"
 )
 
@@ -52,7 +53,7 @@ func TestRestorePrefix_Asks(t *testing.T) {
 		}
 		return string(r.Kvs[0].Value)
 	}
-	if code, shown := run(func(func()) { fmt.Fprintln(user, "n") }); code != int(exitError) || !strings.Contains(shown, "-red\n+blue\n") || value() != "red" {
+	if code, shown := run(func(func()) { fmt.Fprintln(user, "n") }); code != int(exit.Error) || !strings.Contains(shown, "-red\n+blue\n") || value() != "red" {
 		t.Errorf("no: %d, %s, %s", code, value(), shown)
 	}
 	if code, _ := run(func(func()) { fmt.Fprintln(user, "y") }); code != 0 || value() != "blue" {
@@ -61,7 +62,7 @@ func TestRestorePrefix_Asks(t *testing.T) {
 	if _, err := s.Client().Put(t.Context(), "/config/colour", "red"); err != nil {
 		t.Fatal(err)
 	}
-	if code, _ := run(func(interrupt func()) { interrupt() }); code != int(exitInterrupted) || value() != "red" {
+	if code, _ := run(func(interrupt func()) { interrupt() }); code != int(exit.Interrupted) || value() != "red" {
 		t.Errorf("interrupted: %d, %s", code, value())
 	}
 	fmt.Fprintln(user) // ends the read

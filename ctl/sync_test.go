@@ -1,18 +1,12 @@
 package ctl
 
 import (
-	"bufio"
-	"context"
-	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/spf13/cobra"
-	clientv3 "go.etcd.io/etcd/client/v3"
-
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
@@ -48,44 +42,5 @@ func TestSync_FollowsChanges(t *testing.T) {
 	put("/config/colour", "red")
 	has("colour", "red")
 	s.interrupt()
-	s.ends(int(exitInterrupted))
-}
-
-// TestSync_KeepsFilesWithoutKeys reads the keys again after all are gone, as if another cluster answered.
-func TestSync_KeepsFilesWithoutKeys(t *testing.T) {
-	server := process.Start(t, process.Options{})
-	dir := t.TempDir()
-	start(t, server, "kvorum", "put", "/config/colour", "blue").ends(0)
-	start(t, server, "kvorum", "sync", "/config/", dir, "--once").ends(0)
-	start(t, server, "kvorum", "del", "/config/colour").ends(0)
-
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{server.ClientAddr}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	printed, out := io.Pipe()
-	cmd := new(cobra.Command)
-	cmd.SetErr(out)
-	s := &syncer{app: new(app), cmd: cmd, prefix: "/config/", dir: dir, began: true}
-	s.commandTimeout = timeout
-	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan struct{})
-	go func() {
-		_ = s.follow(ctx, client)
-		close(ended)
-	}()
-	lines := bufio.NewReader(printed)
-	if line, err := lines.ReadString('\n'); err != nil || !strings.Contains(line, "There are no keys") {
-		t.Errorf("logged %q, %v", line, err)
-	}
-	if _, err := os.Stat(filepath.Join(dir, "colour")); err != nil {
-		t.Error(err)
-	}
-	start(t, server, "kvorum", "put", "/config/size", "1").ends(0)
-	if line, err := lines.ReadString('\n'); err != nil || !strings.Contains(line, "1 file written, 1 deleted") {
-		t.Errorf("logged %q, %v", line, err)
-	}
-	stop()
-	<-ended
+	s.ends(int(exit.Interrupted))
 }

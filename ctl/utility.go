@@ -8,40 +8,43 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/version"
 
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/build"
 )
 
-func (a *app) versionCommand() *cobra.Command {
+func versionCommand(a *app.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",
 		Short:   "Print the versions of the client and of the API",
-		GroupID: groupUtility,
+		GroupID: cli.GroupUtility,
 		Args:    cobra.NoArgs,
 		Example: "{{program}} version",
-		RunE:    func(cmd *cobra.Command, _ []string) error { return a.printVersions(cmd) },
+		RunE:    func(cmd *cobra.Command, _ []string) error { return printVersions(a, cmd) },
 	}
 }
 
-func (a *app) printVersions(cmd *cobra.Command) error {
+func printVersions(a *app.App, cmd *cobra.Command) error {
 	// Scripts choose flags by the version of etcdctl.
 	release := version.Version
-	if a.called != Etcdctl {
+	if a.Called != Etcdctl {
 		release = build.Version()
 	}
-	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s version: %s\nAPI version: %s\n", a.called, release, version.APIVersion)
+	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s version: %s\nAPI version: %s\n", a.Called, release, version.APIVersion)
 	return err
 }
 
-func (a *app) completionCommand() *cobra.Command {
+func completionCommand() *cobra.Command {
 	var plain bool
 	cmd := &cobra.Command{
 		Use:       "completion bash|zsh|fish|powershell",
 		Short:     "Print a completion script for your shell",
-		GroupID:   groupUtility,
+		GroupID:   cli.GroupUtility,
 		ValidArgs: []string{"bash", "zsh", "fish", "powershell"},
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 || !slices.Contains(cmd.ValidArgs, args[0]) {
-				return &failure{code: exitUsage, err: errors.New("completion requires the name of a shell: bash, zsh, fish or powershell")}
+				return &exit.Failure{Code: exit.Usage, Err: errors.New("completion requires the name of a shell: bash, zsh, fish or powershell")}
 			}
 			return nil
 		},
@@ -71,12 +74,4 @@ source <({{program}} completion bash)                                 # this she
 	}
 	cmd.Flags().BoolVar(&plain, "no-descriptions", false, "complete without descriptions")
 	return cmd
-}
-
-// completeValues registers the values of a flag for completion.
-func completeValues(cmd *cobra.Command, flag string, values ...string) {
-	err := cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
-	if err != nil {
-		panic(fmt.Sprintf("ctl: --%s of %s: %v", flag, cmd.Name(), err)) // there is no such flag
-	}
 }

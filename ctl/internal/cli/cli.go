@@ -1,4 +1,4 @@
-// Package cli is what a family of commands in a package of its own receives from package ctl: connections
+// Package cli is what a family of commands in a package of its own receives from package app: connections
 // according to the global flags, output formats and exit codes.
 package cli
 
@@ -18,7 +18,7 @@ import (
 // Program stands for the name of the program in examples, long help texts and hints.
 const Program = "{{program}}"
 
-// Env is implemented by package ctl.
+// Env is implemented by package app.
 type Env interface {
 	// Connect connects and runs do, without a time limit. Errors of the store get an exit code and a hint.
 	Connect(cmd *cobra.Command, do func(context.Context, *Session) error) error

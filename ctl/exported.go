@@ -1,0 +1,64 @@
+package ctl
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/ctl/internal/backups"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/diagnose"
+	"github.com/kvorum/kvorum/ctl/internal/history"
+	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/ctl/internal/v2"
+)
+
+// Names of programs that the commands imitate. Etcdutl has only those for files.
+const (
+	Etcdctl = cli.Etcdctl
+	Etcdutl = cli.Etcdutl
+)
+
+// NewV2 returns the root command of etcdctl for the v2 API. trusted has the same meaning as for New.
+func NewV2(trusted ...string) *cobra.Command { return v2.New(trusted...) }
+
+// WantsV2 reports whether the environment selects the commands of the v2 API.
+func WantsV2() bool { return v2.Wanted() }
+
+// RestoreOptions are the flags of "snapshot restore".
+type RestoreOptions = backups.RestoreOptions
+
+// AddRestore adds "snapshot restore" to a root that New has returned. The caller provides restore because it needs
+// packages of the server, which this package must not import.
+func AddRestore(root *cobra.Command, restore func(context.Context, RestoreOptions) error) {
+	backups.AddRestore(root, restore)
+}
+
+// TrialOptions are the options of a trial restore.
+type TrialOptions = backups.TrialOptions
+
+// Trial is the result of a successful trial restore.
+type Trial = backups.Trial
+
+// AddTrialRestore adds the flags --restore and --compare to "backup verify".
+func AddTrialRestore(root *cobra.Command, restore func(context.Context, TrialOptions) (Trial, error)) {
+	backups.AddTrialRestore(root, restore)
+}
+
+// AddDefragment lets "defrag --data-dir" defragment the data directory of a stopped server.
+func AddDefragment(root *cobra.Command, defragment func(ctx context.Context, dataDir string) error) {
+	backups.AddDefragment(root, defragment)
+}
+
+// SetDataDirs sets which data directories the doctor examines if the user names none.
+func SetDataDirs(root *cobra.Command, dirs []string) { diagnose.SetDataDirs(root, dirs) }
+
+// ParseTime parses an absolute time, or one relative to now, as the flags of the commands accept it.
+func ParseTime(text string, now time.Time) (time.Time, error) { return history.ParseTime(text, now) }
+
+// Progress shows the progress of a command with several steps, each with its own bar.
+type Progress = tty.Progress
+
+// NewProgress returns a Progress for a command.
+func NewProgress(cmd *cobra.Command) *Progress { return tty.NewProgress(cmd) }

@@ -1,0 +1,208 @@
+package auth
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+)
+
+func RoleCommand(a *app.App) *cobra.Command {
+	cmd := app.Family(&cobra.Command{
+		Use:     "role",
+		Short:   "Manage roles: add, delete, get, list, grant-permission, revoke-permission",
+		GroupID: cli.GroupUsers,
+		Long: `Manage roles. A role is a list of permissions to read or write keys. Users have the
+permissions of all roles that are granted to them.
+
+The role root permits everything.`,
+		Example: `
+{{program}} role add app
+{{program}} role grant-permission app readwrite /app/ --prefix
+{{program}} user grant-role alice app`,
+	}, roleAddCommand(a), roleDeleteCommand(a), roleGetCommand(a), roleListCommand(a),
+		roleGrantCommand(a), roleRevokeCommand(a))
+	if a.Called != cli.Etcdctl {
+		cmd.Long += ` These roles permit a part of it, and
+do not have to be created either:
+
+  system:backup      read everything: snapshots and hashes
+  system:monitor     read hashes, to compare members
+  system:maintain    defragment, compact, move the leader, disarm alarms`
+	}
+	return cmd
+}
+
+func roleAddCommand(a *app.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "add <name>",
+		Short:   "Add a role, which permits nothing until a permission is granted",
+		Example: "{{program}} role add app",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return exit.BadArgsf("role add command requires role name as its argument")
+			}
+			return changeUsers(a, cmd, fmt.Sprintf("Role %s created", args[0]),
+				&pb.AuthRoleAddRequest{Name: args[0]}, pb.AuthClient.RoleAdd)
+		},
+	}
+}
+
+func roleDeleteCommand(a *app.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "delete <name>",
+		Short:   "Delete a role, and revoke it from all users",
+		Example: "{{program}} role delete app",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return exit.BadArgsf("role delete command requires role name as its argument")
+			}
+			return changeUsers(a, cmd, fmt.Sprintf("Role %s deleted", args[0]),
+				&pb.AuthRoleDeleteRequest{Role: args[0]}, pb.AuthClient.RoleDelete)
+		},
+	}
+}
+
+func roleGetCommand(a *app.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "get <name>",
+		Short:   "Show the permissions of a role",
+		Example: "{{program}} role get app",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return exit.BadArgsf("role get command requires role name as its argument")
+			}
+			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
+				r, err := c.RoleGet(ctx, args[0])
+				if err != nil {
+					return err
+				}
+				return printUsers(a, cmd, roleOutput((*pb.AuthRoleGetResponse)(r), args[0]))
+			})
+		},
+	}
+}
+
+func roleListCommand(a *app.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "list",
+		Short:   "List all roles",
+		Example: "{{program}} role list",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 0 {
+				return exit.BadArgsf("role list command requires no arguments")
+			}
+			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
+				r, err := c.RoleList(ctx)
+				if err != nil {
+					return err
+				}
+				return printUsers(a, cmd, roleListOutput((*pb.AuthRoleListResponse)(r)))
+			})
+		},
+	}
+}
+
+func roleGrantCommand(a *app.App) *cobra.Command {
+	var keys keyArgs
+	cmd := &cobra.Command{
+		Use:   "grant-permission <role> read|write|readwrite <key> [range_end]",
+		Short: "Permit reading or writing keys",
+		Long: `Permit reading or writing a key, or the keys from <key> up to, but not including,
+<range_end>. A permission for the same keys is replaced.`,
+		Example: `
+{{program}} role grant-permission app readwrite /app/ --prefix
+{{program}} role grant-permission app read /config
+{{program}} role grant-permission auditor read "" --prefix    # all keys`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) < 3 || len(args) > 4 {
+				return exit.BadArgsf("role grant command requires role name, permission type, and key [endkey] as its argument")
+			}
+			right, ok := authpb.Permission_Type_value[strings.ToUpper(args[1])]
+			if !ok {
+				return exit.BadArgsf("invalid permission type: %s", args[1])
+			}
+			key, end, err := keys.parse(args[2:])
+			if err != nil {
+				return err
+			}
+			return changeUsers(a, cmd, fmt.Sprintf("Role %s updated", args[0]), &pb.AuthRoleGrantPermissionRequest{
+				Name: args[0], Perm: &authpb.Permission{PermType: authpb.Permission_Type(right), Key: key, RangeEnd: end},
+			}, pb.AuthClient.RoleGrantPermission)
+		},
+	}
+	keys.register(cmd.Flags())
+	return cmd
+}
+
+func roleRevokeCommand(a *app.App) *cobra.Command {
+	var keys keyArgs
+	cmd := &cobra.Command{
+		Use:   "revoke-permission <role> <key> [range_end]",
+		Short: "Revoke a permission",
+		Long: `Revoke a permission. It must have been granted for exactly these keys: a part of it
+cannot be revoked.`,
+		Example: "{{program}} role revoke-permission app /app/ --prefix",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) < 2 || len(args) > 3 {
+				return exit.BadArgsf("role revoke-permission command requires role name and key [endkey] as its argument")
+			}
+			key, end, err := keys.parse(args[1:])
+			if err != nil {
+				return err
+			}
+			what := "range " + formatRange(args[1], string(end))
+			if len(end) == 0 {
+				what = "key " + args[1]
+			}
+			return changeUsers(a, cmd, fmt.Sprintf("Permission of %s is revoked from role %s", what, args[0]),
+				&pb.AuthRoleRevokePermissionRequest{Role: args[0], Key: key, RangeEnd: end}, pb.AuthClient.RoleRevokePermission)
+		},
+	}
+	keys.register(cmd.Flags())
+	return cmd
+}
+
+// keyArgs are the flags of commands whose arguments are a key and the end of a range.
+type keyArgs struct{ prefix, fromKey bool }
+
+func (k *keyArgs) register(fs *pflag.FlagSet) {
+	fs.BoolVar(&k.prefix, "prefix", false, "all keys that begin with <key>")
+	fs.BoolVar(&k.fromKey, "from-key", false, "all keys from <key> on, in the order of bytes")
+}
+
+// parse returns the range in the form of the API: without an end it is one key, and a
+// zero byte as its end means that it has none.
+func (k *keyArgs) parse(args []string) (key, end []byte, err error) {
+	const lowest = "\x00"
+	switch {
+	case k.prefix && k.fromKey:
+		return nil, nil, exit.BadArgsf("--from-key and --prefix flags are mutually exclusive")
+	case k.prefix && len(args) > 1:
+		return nil, nil, exit.BadArgsf("unexpected endkey argument with --prefix flag")
+	case k.fromKey && len(args) > 1:
+		return nil, nil, exit.BadArgsf("unexpected endkey argument with --from-key flag")
+	}
+	first, last := args[0], ""
+	switch {
+	case k.fromKey, k.prefix && first == "":
+		last = lowest
+	case k.prefix:
+		last = clientv3.GetPrefixRangeEnd(first)
+	case len(args) > 1:
+		last = args[1]
+	}
+	if first == "" {
+		first = lowest
+	}
+	return []byte(first), []byte(last), nil
+}

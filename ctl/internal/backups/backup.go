@@ -1,0 +1,411 @@
+// Package backups implements the commands backup and snapshot, and those that work on the files of a stopped server.
+package backups
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/archive"
+	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/etcdfile"
+)
+
+// Command returns the commands for the archive in which servers store their backups.
+func Command(a *app.App) *cobra.Command {
+	var history string
+	list := &cobra.Command{
+		Use:     "list [LOCATION]",
+		Short:   "List the backups, oldest first",
+		Example: "{{program}} backup list /mnt/backups",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			from, err := openArchive(archive.Options{}, args)
+			if err != nil {
+				return err
+			}
+			all, err := from.List(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if history != "" {
+				if all, err = all.Select(history); err != nil {
+					return err
+				}
+			}
+			return a.Print(cmd, backupsOutput(all))
+		},
+	}
+	historyFlag(list, &history)
+
+	var identity string
+	var every bool
+	verify := &cobra.Command{
+		Use:   "verify [LOCATION]",
+		Short: "Read the newest backup and check that it is complete and undamaged",
+		Long: `Read the newest backup and the changes since, or everything, and check that they are
+complete and undamaged. Without a private key, encrypted files are only compared with their
+checksums.`,
+		Example: "{{program}} backup verify /mnt/backups --all",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			location, err := locationOf(args)
+			if err != nil {
+				return err
+			}
+			o := archive.Options{Location: location, IdentityFile: identity, CheckOnce: every}
+			if err := verifyArchive(cmd, o, history); err != nil {
+				return err
+			}
+			return tryRestore(a, cmd, TrialOptions{From: o, History: history})
+		},
+	}
+	historyFlag(verify, &history)
+	verify.Flags().BoolVar(&every, "all", false, "verify all backups and changes")
+	verify.Flags().StringVar(&identity, "identity", "", "file with the private key of age for encrypted backups")
+
+	var recipients []string
+	var pieces bool
+	now := &cobra.Command{
+		Use:   "now [LOCATION]",
+		Short: "Make a backup",
+		Long: `Make a backup of the cluster at --endpoints. The data pass through a temporary file on
+this machine. The servers of the cluster count the backup as one of theirs, if it is made
+where they store them.
+
+If the destination contains encrypted backups and no public keys are given, the server makes
+the backup with its own settings. The command never adds a plain one there.`,
+		Example: "{{program}} backup now /mnt/backups",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(recipients) == 0 {
+				if keys, _ := app.Variable("BACKUP_RECIPIENTS"); keys != "" {
+					recipients = strings.Split(keys, ",")
+				}
+			}
+			if value, _ := app.Variable("BACKUP_PIECES"); value != "" && !cmd.Flags().Changed("pieces") {
+				var err error
+				if pieces, err = config.ParseBool(value); err != nil {
+					return exit.BadArgsf("KVORUM_BACKUP_PIECES must be true or false, not %q", value)
+				}
+			}
+			location, err := locationOf(args)
+			if err != nil {
+				return err
+			}
+			return backupNow(a, cmd, archive.Options{Location: location, Recipients: recipients}, pieces)
+		},
+	}
+	now.Flags().StringSliceVar(&recipients, "recipients", nil, "public keys of age to encrypt the backup for (default $KVORUM_BACKUP_RECIPIENTS)")
+	now.Flags().BoolVar(&pieces, "pieces", false, "store only the pieces that earlier backups do not have, instead of a whole file (default $KVORUM_BACKUP_PIECES)")
+
+	return app.Family(&cobra.Command{
+		Use:     "backup",
+		Short:   "Make, list, verify and download backups: now, list, verify, download",
+		GroupID: cli.GroupCluster,
+		Long: `Make, list, verify and download backups. Servers make them automatically if they are started with
+--backup-to; "{{program}} restore" restores them.
+
+LOCATION is the value of --backup-to: a directory, or s3://BUCKET/PREFIX?endpoint=URL. It is
+not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
+		Example: "{{program}} backup list /mnt/backups",
+	}, now, list, verify, downloadCommand())
+}
+
+func historyFlag(cmd *cobra.Command, history *string) {
+	cmd.Flags().StringVar(history, "history", "", "use only the backups of the history with this ID, or its first digits")
+}
+
+func locationOf(args []string) (string, error) {
+	location, _ := app.Variable("BACKUP_TO")
+	switch {
+	case len(args) == 1:
+		return args[0], nil
+	case len(args) > 1:
+		return "", exit.BadArgsf("there can be only one location")
+	case location == "":
+		return "", exit.BadArgsf("where are the backups? Name the location, or set KVORUM_BACKUP_TO")
+	}
+	return location, nil
+}
+
+func openArchive(o archive.Options, args []string) (_ *archive.Archive, err error) {
+	if o.Location, err = locationOf(args); err != nil {
+		return nil, err
+	}
+	return archive.Open(o)
+}
+
+func backupsOutput(all archive.Content) printer.Output {
+	type list struct {
+		Backups []archive.Backup `json:"backups"`
+		Latest  *archive.Backup  `json:"latest,omitempty"` // state that can be restored
+
+		Histories []archive.Branch `json:"histories,omitempty"` // if there are several
+	}
+	shown := list{Backups: append([]archive.Backup{}, all.Backups...)}
+	branches := all.Branches()
+	var latest archive.Backup
+	if len(branches) > 0 {
+		latest = branches[len(branches)-1].State
+		shown.Latest = &latest
+	}
+	if len(branches) > 1 {
+		shown.Histories = branches
+	}
+	table := func() (header []string, rows [][]string) {
+		for _, b := range all.Backups {
+			rows = append(rows, []string{
+				b.Time.Local().Format(time.DateTime), fmt.Sprint(b.Revision), humanize.IBytes(uint64(b.Size)), fmt.Sprint(b.Encrypted),
+			})
+		}
+		return []string{"time", "revision", "size", "encrypted"}, rows
+	}
+	return printer.Output{
+		JSON:  shown,
+		Table: table,
+		Simple: func(p *printer.Printer) {
+			if len(all.Backups) == 0 {
+				p.Linef("There is no backup.")
+				return
+			}
+			header, rows := table()
+			for _, row := range append([][]string{header}, rows...) {
+				p.Linef("%-20s %12s %10s  %s", row[0], row[1], row[2], row[3])
+			}
+			p.Linef("\nThe newest state that can be restored is of %s, revision %d.", latest.Time.Local().Format(time.DateTime), latest.Revision)
+			if len(branches) > 1 {
+				p.Linef("\nThe backups belong to %d histories. To restore, choose one:", len(branches))
+				for _, b := range branches {
+					p.Linef("  --history %s", b)
+				}
+			}
+		},
+		Fields: func(p *printer.Printer) {
+			for _, b := range all.Backups {
+				p.Field("Time", b.Time.Unix())
+				p.Field("Revision", b.Revision)
+				p.Field("Size", b.Size)
+				p.Field("Encrypted", b.Encrypted)
+				p.Linef("")
+			}
+		},
+	}
+}
+
+// verifyArchive verifies the newest backup and the changes since, of one history or of each branch. With o.CheckOnce it
+// verifies all files.
+func verifyArchive(cmd *cobra.Command, o archive.Options, history string) error {
+	from, err := archive.Open(o)
+	if err != nil {
+		return err
+	}
+	all, err := from.List(cmd.Context())
+	if err != nil {
+		return err
+	}
+	branches := all.Branches()
+	if history != "" {
+		if all, err = all.Select(history); err != nil {
+			return err
+		}
+		branches = []archive.Branch{{Content: all}}
+	}
+	if len(all.Backups) == 0 {
+		return &exit.Failure{Code: exit.NotFound, Err: errors.New("there is no backup")}
+	}
+	var wanted, newest []archive.Backup
+	for _, branch := range branches {
+		b, _ := branch.Newest(time.Time{})
+		newest = append(newest, b)
+		wanted = append(append(wanted, b), branch.Continue(b)...)
+	}
+	if o.CheckOnce {
+		wanted = slices.Concat(all.Backups, all.Changes)
+	}
+	return verifyBackups(cmd, from, wanted, newest)
+}
+
+// verifyBackups prints a line for each backup, and returns an error if something is damaged or could not be read.
+// Changes are mentioned only then.
+func verifyBackups(cmd *cobra.Command, from *archive.Archive, all, newest []archive.Backup) error {
+	damaged, unread, changes := 0, 0, 0
+	for _, b := range all {
+		result := "complete and undamaged"
+		var err error
+		if b.Pieces && !slices.Contains(newest, b) { // it shares most pieces, which need not be read again
+			result = "matches its checksums"
+			err = from.Check(cmd.Context(), b)
+		} else {
+			content := etcdfile.NewStreamHash()
+			if err = from.Read(cmd.Context(), b, content); err == nil {
+				err = content.Check()
+			}
+		}
+		if errors.Is(err, archive.ErrNoIdentity) {
+			result = "matches its checksum; to read its content, its private key is needed (--identity)"
+			err = from.Check(cmd.Context(), b)
+		}
+		if cmd.Context().Err() != nil {
+			return exit.ByInterrupt()
+		}
+		switch {
+		case errors.Is(err, archive.ErrUnreadable):
+			unread++
+			result = "Error: " + err.Error()
+		case err != nil:
+			damaged++
+			result = "Error: " + err.Error()
+		case b.IsChanges():
+			changes++
+			continue
+		}
+		fmt.Fprintf(cmd.OutOrStdout(), "%s  revision %d: %s\n", b.Time.Local().Format(time.DateTime), b.Revision, result)
+	}
+	if changes > 0 {
+		fmt.Fprintf(cmd.OutOrStdout(), "%d files with changes between backups are undamaged\n", changes)
+	}
+	switch {
+	case damaged > 0 && unread > 0:
+		return fmt.Errorf("%d of %d files are damaged, and %d could not be read", damaged, len(all), unread)
+	case damaged > 0:
+		return fmt.Errorf("%d of %d files are damaged", damaged, len(all))
+	case unread > 0:
+		return fmt.Errorf("%d of %d files could not be read, which says nothing about their content", unread, len(all))
+	}
+	return nil
+}
+
+// temporaryFile creates a file that ends with the process. Containers may have no directory for temporary files, or one
+// that cannot be written to; then it is in the working directory.
+func temporaryFile() (*os.File, error) {
+	file, err := os.CreateTemp("", "kvorum-backup-*")
+	if err != nil {
+		var hereErr error
+		if file, hereErr = os.CreateTemp(".", "kvorum-backup-*"); hereErr != nil {
+			return nil, fmt.Errorf("the snapshot needs a temporary file: set TMPDIR to a directory with space for it: %w", errors.Join(err, hereErr))
+		}
+	}
+	if err := os.Remove(file.Name()); err != nil {
+		file.Close()
+		return nil, err
+	}
+	return file, nil
+}
+
+// describe sets the revision of a backup, and its time if the content says when it was read. The servers
+// name their backups by their own clocks, and that of this machine may be wrong.
+func describe(content *etcdfile.File, b *archive.Backup) (etcdfile.Status, error) {
+	status, err := content.Status()
+	if err != nil {
+		return status, err
+	}
+	compacted, err := content.Compacted()
+	if err != nil {
+		return status, err
+	}
+	b.Revision = max(1, status.Revision, compacted) // 1: the store is empty. Saved changes continue after it
+	return status, content.Pairs(etcdfile.FormatBucket, func(key, value []byte) error {
+		if bytes.Equal(key, etcdfile.TakenKey) && len(value) == 8 {
+			b.Time = time.UnixMilli(int64(binary.BigEndian.Uint64(value)))
+		}
+		return nil
+	})
+}
+
+func backupNow(a *app.App, cmd *cobra.Command, o archive.Options, pieces bool) error {
+	to, err := archive.Open(o)
+	if err != nil {
+		return err
+	}
+	all, err := to.List(cmd.Context())
+	if err != nil {
+		return err
+	}
+	if to.CheckEncryption(all) != nil {
+		return backupByServer(a, cmd, to, o.Location)
+	}
+	// The revision is part of the name, and known only once the whole snapshot is here.
+	file, err := temporaryFile()
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	var b archive.Backup
+	err = a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
+		stream, err := pb.NewMaintenanceClient(c.ActiveConnection()).Snapshot(ctx, &pb.SnapshotRequest{})
+		if err != nil {
+			return err
+		}
+		if _, err := stream.Header(); err != nil { // the snapshot was taken before
+			return err
+		}
+		b.Time = time.Now()
+		_, err = receiveSnapshot(a, cmd, stream, file)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	content, err := etcdfile.Open(file, info.Size())
+	if err != nil {
+		return err
+	}
+	status, err := describe(content, &b)
+	if err != nil {
+		return err
+	}
+	own, err := content.Lineage()
+	if err != nil {
+		return err
+	}
+	claim, err := all.Claim(archive.Cluster{Lineage: own, Revision: b.Revision})
+	if err != nil {
+		return err
+	}
+	if b = claim.Tag(b); pieces {
+		same, err := etcdfile.CopyOf(content)
+		if err != nil {
+			return err
+		}
+		b, err = to.SavePieces(cmd.Context(), b, same)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(cmd.OutOrStdout(), "Saved revision %d with %d keys in %s, of which %s are new\n",
+			b.Revision, status.Keys, humanize.IBytes(uint64(b.Size)), humanize.IBytes(uint64(b.Added)))
+		if b.Damaged > 0 {
+			fmt.Fprintf(cmd.ErrOrStderr(), "Earlier backups are damaged: %d of their pieces could not be used. \"backup verify --all\" shows which backups.\n", b.Damaged)
+		}
+		if b.Unlocked != nil {
+			fmt.Fprintf(cmd.ErrOrStderr(), "Object Lock may not protect this backup: %v\n", b.Unlocked)
+		}
+		return nil
+	}
+	b, err = to.Save(cmd.Context(), b, func(w io.Writer) error {
+		_, err := io.Copy(w, io.NewSectionReader(file, 0, info.Size()))
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(cmd.OutOrStdout(), "Saved revision %d with %d keys in %s\n", b.Revision, status.Keys, humanize.IBytes(uint64(b.Size)))
+	return nil
+}

@@ -1,0 +1,73 @@
+package backups
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/archive"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/etcdfile"
+)
+
+func downloadCommand() *cobra.Command {
+	var identity, history string
+	var revision int64
+	cmd := &cobra.Command{
+		Use:   "download FILE [LOCATION]",
+		Short: "Write a backup to a file, like one of \"snapshot save\"",
+		Long: `Write the newest backup, or another one, to a file. "{{program}} snapshot restore" and etcd
+restore it. It does not contain the changes since the backup.`,
+		Example: "{{program}} backup download backup.db /mnt/backups",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return exit.BadArgsf("to which file?")
+			}
+			from, err := openArchive(archive.Options{IdentityFile: identity}, args[1:])
+			if err != nil {
+				return err
+			}
+			all, err := from.List(cmd.Context())
+			if err != nil {
+				return err
+			}
+			if all, err = all.Select(history); err != nil {
+				return err
+			}
+			if revision > 0 {
+				all.Backups = slices.DeleteFunc(all.Backups, func(b archive.Backup) bool { return b.Revision != revision })
+			}
+			b, ok := all.Newest(time.Time{})
+			if !ok && revision > 0 {
+				return &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("there is no backup of revision %d", revision)}
+			}
+			if !ok {
+				return &exit.Failure{Code: exit.NotFound, Err: errors.New("there is no backup")}
+			}
+			if err := download(cmd, from, b, args[0]); err != nil {
+				return err
+			}
+			fmt.Fprintf(cmd.OutOrStdout(), "Revision %d is in %s\n", b.Revision, args[0])
+			return nil
+		},
+	}
+	cmd.Flags().StringVar(&identity, "identity", "", "file with the private key of age for encrypted backups")
+	cmd.Flags().Int64Var(&revision, "revision", 0, "revision of the backup (default: the newest one)")
+	historyFlag(cmd, &history)
+	return cmd
+}
+
+func download(cmd *cobra.Command, from *archive.Archive, b archive.Backup, name string) error {
+	return writeWhole(name, func(file *os.File) error {
+		hash := etcdfile.NewStreamHash()
+		if err := from.Read(cmd.Context(), b, io.MultiWriter(file, hash)); err != nil {
+			return err
+		}
+		return hash.Check()
+	})
+}

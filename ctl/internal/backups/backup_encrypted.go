@@ -1,0 +1,82 @@
+package backups
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/archive"
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+)
+
+// backupByServer asks a server to make the backup, because the destination is encrypted and only the server has the
+// public keys. It fails unless the server uses the same destination.
+func backupByServer(a *app.App, cmd *cobra.Command, to *archive.Archive, location string) error {
+	rejected := func(reason string) error {
+		return &exit.Failure{
+			Code: exit.Error,
+			Err:  fmt.Errorf("%w; %s", archive.ErrEncrypted, reason),
+			Hint: "Name the public keys with --recipients, or use another destination.",
+		}
+	}
+	cfg, err := a.Config(cmd)
+	if err != nil {
+		return err
+	}
+	return a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
+		limited, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+		defer cancel()
+		header, err := a.Authorize(limited, c, cfg)
+		if err != nil {
+			return err
+		}
+		var server struct{ Location string }
+		if _, err := a.GetAPI(ctx, cfg, header, "backups", nil, &server); err != nil {
+			return rejected("the server could not be asked to make it: " + err.Error())
+		}
+		if !sameLocation(server.Location, archive.Redacted(location)) {
+			return rejected("the server does not use this destination")
+		}
+		request := app.HTTPRequest{Method: http.MethodPost, Path: "/api/v1/backups", Header: header}
+		code, body, err := a.SendHTTP(ctx, cfg, request)
+		if err != nil {
+			return err
+		}
+		var made struct{ ID, Error string }
+		if json.Unmarshal(body, &made) != nil || code >= http.StatusBadRequest {
+			return rejected(fmt.Sprintf("the server could not make it (status %d): %s", code, made.Error))
+		}
+		all, err := to.List(ctx)
+		if err != nil {
+			return err
+		}
+		i := slices.IndexFunc(all.Backups, func(b archive.Backup) bool { return b.ID() == made.ID })
+		if i < 0 {
+			return rejected("the server made one, but its directory of this name is not shared with this machine")
+		}
+		b := all.Backups[i]
+		if !b.Encrypted { // a server of an earlier version does not check
+			return rejected(fmt.Sprintf("the server made one without encryption: delete %s*", b.ID()))
+		}
+		fmt.Fprintf(cmd.OutOrStdout(), "Saved revision %d in %s, encrypted by the server\n",
+			b.Revision, humanize.IBytes(uint64(b.Size)))
+		return nil
+	})
+}
+
+// sameLocation reports whether two names of a destination are equal, apart from the spelling of a path.
+func sameLocation(a, b string) bool {
+	absolute := func(path string) string {
+		path, _ = filepath.Abs(path)
+		return path
+	}
+	return a != "" && absolute(a) == absolute(b)
+}

@@ -1,0 +1,223 @@
+package backups
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/durable"
+	"github.com/kvorum/kvorum/internal/etcdfile"
+)
+
+// SnapshotCommand returns the commands for snapshots except restore, which needs packages
+// of the server: cmd/kvorum adds it.
+func SnapshotCommand(a *app.App) *cobra.Command {
+	status := &cobra.Command{
+		Use:     "status FILE",
+		Short:   "Show the revision, the number of keys and the size of a snapshot",
+		Example: "{{program}} snapshot status backup.db -w table",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return exit.BadArgsf("snapshot status requires exactly one argument")
+			}
+			return withFile(args[0], func(f *etcdfile.File) error {
+				s, err := f.Status()
+				if err != nil {
+					return err
+				}
+				return a.Print(cmd, snapshotStatusOutput(s))
+			})
+		},
+	}
+	save := &cobra.Command{
+		Use:   "save FILE",
+		Short: "Save the data of the cluster to a file",
+		Long: `Save all keys with their history, leases, users and roles to a file, which etcd can
+restore too. The file appears only once it is complete, verified and on disk.`,
+		Example: "{{program}} snapshot save backup.db",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return exit.BadArgsf("snapshot save expects one argument")
+			}
+			return saveSnapshot(a, cmd, args[0])
+		},
+	}
+	return app.Family(&cobra.Command{
+		Use:     "snapshot",
+		Short:   "Save and restore the data of a cluster: save, status, restore",
+		GroupID: cli.GroupCluster,
+		Example: "{{program}} snapshot save backup.db",
+	}, save, status)
+}
+
+func HashFileCommand(a *app.App) *cobra.Command {
+	var revision int64
+	cmd := &cobra.Command{
+		Use:     "hashkv FILE",
+		Short:   "Print the hash of the keys in a snapshot, which a server returns too",
+		GroupID: cli.GroupUtility,
+		Example: "{{program}} hashkv backup.db --rev=4711",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return &exit.Failure{Code: exit.Usage, Err: errors.New("hashkv requires exactly one argument")}
+			}
+			return withFile(args[0], func(f *etcdfile.File) error {
+				h, err := f.HashKV(revision)
+				if err != nil {
+					return err
+				}
+				return a.Print(cmd, fileHashOutput(h))
+			})
+		},
+	}
+	cmd.Flags().Int64Var(&revision, "rev", 0, "last revision to hash; 0 is the newest")
+	return cmd
+}
+
+func withFile(name string, do func(*etcdfile.File) error) error {
+	file, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	f, err := etcdfile.Open(file, info.Size())
+	if err == nil {
+		err = do(f)
+	}
+	if errors.Is(err, etcdfile.ErrDamaged) {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	return err
+}
+
+// writeWhole writes a file that gets its name only once it is complete and on disk.
+func writeWhole(name string, write func(*os.File) error) error {
+	// Each command writes its own file: two may save to the same name at once.
+	file, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part")
+	if err != nil {
+		return &exit.Failure{Code: exit.IO, Err: err}
+	}
+	return durable.Replace(file, name, write(file))
+}
+
+func saveSnapshot(a *app.App, cmd *cobra.Command, name string) error {
+	cfg, err := a.Config(cmd)
+	if err != nil {
+		return err
+	}
+	if len(cfg.Endpoints) > 1 {
+		return exit.BadArgsf("snapshot must be requested to one selected node, not multiple %v", cfg.Endpoints)
+	}
+	var version string
+	err = a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
+		// Without the time in them, two snapshots of one state are equal, and restore to the same cluster ID.
+		ctx = metadata.AppendToOutgoingContext(ctx, "kvorum-reproducible", "true")
+		stream, err := pb.NewMaintenanceClient(c.ActiveConnection()).Snapshot(ctx, &pb.SnapshotRequest{})
+		if err != nil {
+			return err
+		}
+		return writeWhole(name, func(file *os.File) error {
+			version, err = receiveSnapshot(a, cmd, stream, file)
+			return err
+		})
+	})
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(cmd.OutOrStdout(), "Snapshot saved at %s\n", name)
+	if version != "" {
+		fmt.Fprintf(cmd.OutOrStdout(), "Server version %s\n", version)
+	}
+	return nil
+}
+
+// receiveSnapshot writes a snapshot to a file, verifies its hash, and returns the version
+// of its format.
+func receiveSnapshot(a *app.App, cmd *cobra.Command, stream pb.Maintenance_SnapshotClient, file io.Writer) (version string, err error) {
+	w := bufio.NewWriterSize(file, 1<<20)
+	hash := etcdfile.NewStreamHash()
+	var size int64
+	var progress tty.Bar
+	for {
+		m, err := stream.Recv()
+		if err == io.EOF {
+			break
+		}
+		if err != nil {
+			return "", rpctypes.Error(err)
+		}
+		if size == 0 {
+			progress = tty.NewBar(cmd, "saving", int64(len(m.Blob))+int64(min(m.RemainingBytes, 1<<62)), "B")
+			defer progress.Finish()
+		}
+		version = m.Version
+		size += int64(len(m.Blob))
+		progress.Set(size)
+		if _, err := w.Write(m.Blob); err != nil {
+			return "", err
+		}
+		_, _ = hash.Write(m.Blob)
+	}
+	if err := hash.Check(); err != nil {
+		return "", err
+	}
+	return version, w.Flush()
+}
+
+func snapshotStatusOutput(s etcdfile.Status) printer.Output {
+	table := func() (header []string, rows [][]string) {
+		return []string{"hash", "revision", "total keys", "total size", "version"}, [][]string{{
+			fmt.Sprintf("%x", s.Hash), fmt.Sprint(s.Revision), fmt.Sprint(s.Keys), humanize.Bytes(uint64(s.Size)), s.Version,
+		}}
+	}
+	return printer.Output{
+		JSON:   s,
+		Simple: printer.Joined(table),
+		Table:  table,
+		Fields: func(p *printer.Printer) {
+			p.Field("Hash", s.Hash)
+			p.Field("Revision", s.Revision)
+			p.Field("Keys", s.Keys)
+			p.Field("Size", s.Size)
+			p.Field("Version", s.Version)
+		},
+	}
+}
+
+func fileHashOutput(h etcdfile.HashKV) printer.Output {
+	table := func() (header []string, rows [][]string) {
+		return []string{"hash", "hash revision", "compact revision"}, [][]string{{
+			fmt.Sprint(h.Hash), fmt.Sprint(h.Revision), fmt.Sprint(h.Compacted),
+		}}
+	}
+	return printer.Output{
+		JSON:   h,
+		Simple: printer.Joined(table),
+		Table:  table,
+		Fields: func(p *printer.Printer) {
+			p.Field("Hash", h.Hash)
+			p.Field("Hash revision", h.Revision)
+			p.Field("Compact revision", h.Compacted)
+		},
+	}
+}

@@ -1,0 +1,97 @@
+package backups
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/tty"
+)
+
+// RestoreOptions are the flags of "snapshot restore".
+type RestoreOptions struct {
+	Snapshot       string
+	DataDir        string
+	WALDir         string
+	Name           string
+	InitialCluster string
+	Token          string // "": not given
+	PeerURLs       string
+	SkipHashCheck  bool
+	BumpRevision   uint64
+	Progress       func(step string, done, total int64)
+}
+
+// AddRestore adds "snapshot restore" to a root that New has returned. It needs packages of
+// the server, which this package must not use: they are behind restore.
+func AddRestore(root *cobra.Command, restore func(context.Context, RestoreOptions) error) {
+	var o RestoreOptions
+	var compacted bool
+	var unused uint64
+	cmd := &cobra.Command{
+		Use:   "restore FILE --data-dir DIR",
+		Short: "Make the data directory of a new cluster from a snapshot",
+		Long: `Make the data directory of a member of a new cluster from a snapshot of kvorum or
+etcd. Then start the server with the same --data-dir and --name.
+
+For several members, restore the same file on each of them, with the same
+--initial-cluster and token, and with the name and peer URLs of the member. To restore
+the same file once more, give a new token: it keeps the members of the first time out.
+
+Clients that have seen later revisions than the snapshot's, such as the caches of
+Kubernetes, would miss changes. With --bump-revision and --mark-compacted they read
+everything again. The number must be greater than that of all writes since the
+snapshot.`,
+		Example: `
+{{program}} snapshot restore backup.db --data-dir /var/lib/kvorum
+{{program}} snapshot restore backup.db --data-dir /var/lib/kvorum --bump-revision 1000000000 --mark-compacted
+{{program}} snapshot restore backup.db --data-dir /var/lib/kvorum --name m1 \
+    --initial-cluster m1=http://10.0.0.1:2380,m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380 \
+    --initial-advertise-peer-urls http://10.0.0.1:2380`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return exit.BadArgsf("snapshot restore requires exactly one argument")
+			}
+			if compacted != (o.BumpRevision > 0) {
+				return exit.BadArgsf("--mark-compacted required if --revision-bump > 0")
+			}
+			o.Snapshot = args[0]
+			if !cmd.Flags().Changed("initial-cluster-token") {
+				o.Token = "" // it follows from the file
+			}
+			if o.DataDir == "" {
+				o.DataDir = o.Name + ".etcd"
+			}
+			progress := tty.NewProgress(cmd)
+			o.Progress = progress.Set
+			err := restore(cmd.Context(), o)
+			progress.Finish()
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(cmd.ErrOrStderr(), "Restored %s to %s\n", o.Snapshot, o.DataDir)
+			return nil
+		},
+	}
+	fs := cmd.Flags()
+	fs.StringVar(&o.DataDir, "data-dir", "", "directory to make, which must be empty or not exist (default NAME.etcd)")
+	fs.StringVar(&o.WALDir, "wal-dir", "", "--wal-dir of the server, if it has one: it must be empty")
+	fs.StringVar(&o.Name, "name", "default", "name of this member")
+	fs.StringVar(&o.InitialCluster, "initial-cluster", "default=http://localhost:2380", "all members of the new cluster: NAME=URL,...")
+	fs.StringVar(&o.Token, "initial-cluster-token", "etcd-cluster", "makes the cluster different from others with the same members; the default also depends on the file")
+	fs.StringVar(&o.PeerURLs, "initial-advertise-peer-urls", "http://localhost:2380", "peer URLs of this member, as in --initial-cluster")
+	fs.BoolVar(&o.SkipHashCheck, "skip-hash-check", false, "accept a file without a hash, such as a copy of member/snap/db")
+	fs.Uint64Var(&o.BumpRevision, "bump-revision", 0, "increase the revision by this number")
+	fs.BoolVar(&compacted, "mark-compacted", false, "mark all revisions before the new one as compacted (required with --bump-revision)")
+	fs.Uint64Var(&unused, "initial-memory-map-size", 0, "accepted for compatibility, without effect")
+	cli.NameExamples(cmd, root.Name())
+
+	snapshot, _, err := root.Find([]string{"snapshot"})
+	if err != nil {
+		panic("ctl: the root has no command for snapshots")
+	}
+	snapshot.AddCommand(cmd)
+}

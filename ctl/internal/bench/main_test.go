@@ -1,0 +1,37 @@
+package bench
+
+import (
+	"bytes"
+	"context"
+	"os"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/kv"
+	"github.com/kvorum/kvorum/ctl/internal/lease"
+	"github.com/kvorum/kvorum/test/compat/process"
+)
+
+func TestMain(m *testing.M) {
+	defer process.Cleanup()
+	os.Setenv("KVORUM_COMMAND_TIMEOUT", "1m") // for a busy machine
+	m.Run()
+}
+
+// runCommand executes a command of this package, get, put or lease in this process.
+func runCommand(args ...string) (code int, stdout, stderr string) {
+	a := &app.App{Called: "kvorum"}
+	root := &cobra.Command{Use: a.Called, SilenceErrors: true, SilenceUsage: true}
+	a.Register(root.PersistentFlags())
+	root.AddGroup(&cobra.Group{ID: cli.GroupKV}, &cobra.Group{ID: cli.GroupUtility})
+	root.AddCommand(Command(a), CheckCommand(a), kv.GetCommand(a), kv.PutCommand(a), lease.Command(a))
+	var out, errs bytes.Buffer
+	root.SetArgs(args)
+	root.SetOut(&out)
+	root.SetErr(&errs)
+	code = app.Run(context.Background(), root)
+	return code, out.String(), errs.String()
+}

@@ -1,0 +1,69 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+)
+
+func DowngradeCommand(a *app.App) *cobra.Command {
+	return app.Family(&cobra.Command{
+		Use:     "downgrade",
+		Short:   "Lower the version of the API that the cluster reports: validate, enable, cancel",
+		GroupID: cli.GroupCluster,
+		Long: `Lower the version of etcd's API that the cluster reports, by one minor version.
+
+A cluster of etcd also prepares its files for the older version. A cluster of kvorum has
+nothing to prepare, and its data directories cannot be read by etcd. To move to etcd,
+save a snapshot and restore it there: each version from 3.4 on can read it.`,
+		Example: `
+{{program}} downgrade validate 3.6
+{{program}} downgrade enable 3.6
+{{program}} downgrade cancel`,
+	},
+		downgradeAction(a, "validate", "Check whether a version is a valid target", clientv3.DowngradeValidate),
+		downgradeAction(a, "enable", "Report the API of an older version", clientv3.DowngradeEnable),
+		downgradeAction(a, "cancel", "Report the served version again", clientv3.DowngradeCancel),
+	)
+}
+
+func downgradeAction(a *app.App, name, short string, action clientv3.DowngradeAction) *cobra.Command {
+	use := name + " <version>"
+	if action == clientv3.DowngradeCancel {
+		use = name
+	}
+	return &cobra.Command{
+		Use:   use,
+		Short: short,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			target := ""
+			switch {
+			case action == clientv3.DowngradeCancel: // arguments are ignored, as in etcdctl
+			case len(args) == 0:
+				return exit.BadArgsf("TARGET_VERSION not provided")
+			case len(args) > 1:
+				return exit.BadArgsf("too many arguments")
+			case args[0] == "":
+				return exit.BadArgsf("target version not provided")
+			default:
+				target = args[0]
+			}
+			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
+				r, err := c.Downgrade(ctx, action, target)
+				if err != nil {
+					return err
+				}
+				return a.Print(cmd, printer.Output{Message: (*pb.DowngradeResponse)(r), Simple: func(p *printer.Printer) {
+					p.Linef("Downgrade %s success, cluster version %s", name, r.Version)
+				}})
+			})
+		},
+	}
+}

@@ -1,0 +1,135 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/followpb"
+)
+
+func FollowCommand(a *app.App) *cobra.Command {
+	return app.Family(&cobra.Command{
+		Use:     "follow",
+		Short:   "Take over from a followed cluster: promote",
+		GroupID: cli.GroupCluster,
+		Long: `A cluster that was started with "server --follow" copies another one, follows its
+changes and accepts no writes. The command status shows how far it is behind.`,
+		Example: `
+{{program}} status
+{{program}} follow promote`,
+	}, promoteCommand(a))
+}
+
+func promoteCommand(a *app.App) *cobra.Command {
+	q := new(followpb.PromoteRequest)
+	cmd := &cobra.Command{
+		Use:   "promote",
+		Short: "Take over from the followed cluster",
+		Long: `Take over from the followed cluster.
+
+It stops the writes there, waits for the last change, and then accepts writes here.
+Reads and watches go on in both clusters. The followed cluster keeps refusing writes,
+so that no client writes to the wrong one.
+
+With --force the followed cluster is not needed. Changes that have not arrived are
+missing then. If it is still running, it still accepts writes: stop it first.`,
+		Example: `
+{{program}} follow promote
+{{program}} follow promote --force     # the followed cluster is gone`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
+				r, err := followpb.NewFollowClient(c.ActiveConnection()).Promote(ctx, q)
+				if status.Code(err) == codes.Unknown && err != nil {
+					return errors.New(status.Convert(err).Message())
+				}
+				if err != nil {
+					return rpctypes.Error(err)
+				}
+				return a.Print(cmd, promoteOutput(r))
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&q.Force, "force", false, "do not wait for the followed cluster; changes may be missing")
+	return cmd
+}
+
+func promoteOutput(r *followpb.PromoteResponse) printer.Output {
+	return printer.Output{Message: r, Simple: func(p *printer.Printer) {
+		p.Linef("This cluster accepts writes. Its revision is %d.", r.Revision)
+		if r.Paused > 0 {
+			p.Linef("No cluster accepted writes for %v.", fromMilliseconds(r.Paused))
+		}
+		if b := r.Before; b.GetCopying() {
+			p.Linef("The copy of %s was not complete: keys are missing, or are older than others.", b.Source)
+		} else if b != nil {
+			if b.Lag > 0 {
+				p.Linef("Changes in %s after %s may be missing.", b.Source, time.Now().Add(-fromMilliseconds(b.Lag)).Format(time.DateTime))
+			} else {
+				p.Linef("Changes in %s may be missing: it is not known since when.", b.Source)
+			}
+			if b.SourceRevision > r.Revision {
+				p.Linef("At least those of revisions %d to %d are missing.", r.Revision+1, b.SourceRevision)
+			}
+		}
+	}}
+}
+
+func fromMilliseconds(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
+
+// FollowStatus is how a cluster follows another one, in the output of status.
+type FollowStatus struct {
+	Source       string `json:"source"`
+	Copying      bool   `json:"copying"`
+	LagRevisions int64  `json:"lag_revisions"`
+	Lag          int64  `json:"lag_milliseconds"` // -1: unknown
+	Error        string `json:"error,omitempty"`
+}
+
+// FollowStatusOf returns nil if the cluster follows no other one.
+func FollowStatusOf(ctx context.Context, c *clientv3.Client) (*FollowStatus, error) {
+	r, err := followpb.NewFollowClient(c.ActiveConnection()).Status(ctx, new(followpb.StatusRequest))
+	if status.Code(err) == codes.Unimplemented {
+		return nil, nil // etcd
+	}
+	if err != nil || r.Promoted || r.Source == "" && r.Error == "" {
+		return nil, err
+	}
+	s := &FollowStatus{
+		Source: r.Source, Copying: r.Copying, Error: r.Error,
+		LagRevisions: max(0, r.SourceRevision-r.Revision), Lag: -1,
+	}
+	if r.Lag > 0 {
+		s.Lag = r.Lag
+	}
+	return s, nil
+}
+
+func (s *FollowStatus) String() string {
+	text := s.Source
+	switch {
+	case s.Copying:
+		text += ", still copying"
+	case s.Error == "" && s.Lag >= 0:
+		text += fmt.Sprintf(", %d revisions behind", s.LagRevisions)
+	}
+	if s.Lag >= 0 {
+		text += fmt.Sprintf(", had all changes %v ago", fromMilliseconds(s.Lag))
+	}
+	if s.Error != "" {
+		text = strings.TrimPrefix(text+": "+s.Error, ": ") // without a source, the status is unknown
+	}
+	return text
+}

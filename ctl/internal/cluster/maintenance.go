@@ -1,0 +1,101 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+)
+
+func AlarmCommand(a *app.App) *cobra.Command {
+	list := &cobra.Command{
+		Use:     "list",
+		Short:   "List the active alarms",
+		Example: "{{program}} alarm list",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 0 {
+				return exit.BadArgsf("alarm list command accepts no arguments")
+			}
+			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
+				r, err := c.AlarmList(ctx)
+				if err != nil {
+					return err
+				}
+				return a.Print(cmd, alarmOutput((*pb.AlarmResponse)(r)))
+			})
+		},
+	}
+	disarm := &cobra.Command{
+		Use:   "disarm",
+		Short: "Disarm all alarms",
+		Long: `Disarm all alarms, and print those that were active. Remove the cause first: the
+alarm NOSPACE returns with the next write if there is still no space.`,
+		Example: "{{program}} alarm disarm",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 0 {
+				return exit.BadArgsf("alarm disarm command accepts no arguments")
+			}
+			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
+				r, err := c.AlarmDisarm(ctx, &clientv3.AlarmMember{})
+				if err != nil {
+					return err
+				}
+				return a.Print(cmd, alarmOutput((*pb.AlarmResponse)(r)))
+			})
+		},
+	}
+	return app.Family(&cobra.Command{
+		Use:     "alarm",
+		Short:   "Manage alarms: list, disarm",
+		GroupID: cli.GroupCluster,
+		Example: "{{program}} alarm list",
+	}, list, disarm)
+}
+
+func DefragCommand(a *app.App) *cobra.Command {
+	var cluster bool
+	cmd := &cobra.Command{
+		Use:     "defrag",
+		Short:   "Return the space of deleted data to the file system",
+		GroupID: cli.GroupCluster,
+		Example: `
+{{program}} defrag
+{{program}} defrag --cluster --command-timeout=1m`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg, err := a.Config(cmd)
+			if err != nil {
+				return err
+			}
+			endpoints, err := endpointsOf(a, cmd, cfg, cluster)
+			if err != nil {
+				return err
+			}
+			var failed error
+			for _, endpoint := range endpoints {
+				one := a.Only(cfg, endpoint)
+				start := time.Now()
+				err := a.CallWith(cmd, one, func(ctx context.Context, c *clientv3.Client) error {
+					_, err := c.Defragment(ctx, endpoint)
+					return err
+				})
+				took := time.Since(start)
+				if err != nil {
+					fmt.Fprintf(cmd.ErrOrStderr(), "Failed to defragment etcd member[%s]. took %s. (%v)\n", endpoint, took, err)
+					failed = err
+					continue
+				}
+				fmt.Fprintf(cmd.OutOrStdout(), "Finished defragmenting etcd member[%s]. took %s\n", endpoint, took)
+			}
+			return exit.Printed(failed)
+		},
+	}
+	cmd.Flags().BoolVar(&cluster, "cluster", false, "defragment all members of the cluster, not only --endpoints")
+	return cmd
+}

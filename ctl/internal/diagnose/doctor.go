@@ -1,0 +1,370 @@
+package diagnose
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/term"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/health"
+	"github.com/kvorum/kvorum/internal/machine"
+)
+
+// diagnosis is what is wrong with a cluster. Most of it is the response of a member, which knows the
+// others; the doctor adds only what a member cannot know.
+type diagnosis struct {
+	Status   *health.Verdict `json:"status"` // null: no member answers
+	Findings []finding       `json:"findings"`
+}
+
+// finding is a problem with its remedy.
+type finding struct {
+	ID       string   `json:"id"` // stable, for scripts; empty if the member has an older version
+	Level    string   `json:"level"`
+	Title    string   `json:"title"`
+	Text     string   `json:"text"`
+	Commands []string `json:"commands"`
+}
+
+// levels of findings, and what they mean to people.
+var levels = []struct{ name, word, colour string }{
+	{health.Bad, "URGENT", "1;31"},
+	{health.Warn, "NOW", "1;33"},
+	{health.Soon, "SOON", "1;36"},
+	{health.Hint, "HINT", "2"},
+}
+
+func DoctorCommand(a *app.App) *cobra.Command {
+	var dirs *[]string
+	cmd := &cobra.Command{
+		Use:     "doctor",
+		Short:   "Find out what is wrong with the cluster, and what to do",
+		GroupID: cli.GroupCluster,
+		Long: `Look at the cluster, its members and their machines, and print what should be
+done, the most urgent first, with commands that help. Any member that answers is
+enough: the members report their disks, clocks, certificates, versions and
+settings to each other. Every user may ask.
+
+On a machine with a stopped member, examine its data directory and disk too:
+--data-dir, or those in the default place.
+
+The exit code is 1 if there is something to do. Hints do not count.`,
+		Example: `
+{{program}} doctor
+{{program}} doctor --endpoints 10.0.0.1:2379,10.0.0.2:2379
+{{program}} doctor --data-dir /var/lib/kvorum/m1    # a member that does not start
+{{program}} doctor -w json | jq -r '.findings[].title'
+{{program}} doctor >/dev/null || send-alert`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := a.NoTable(); err != nil {
+				return err
+			}
+			d, err := diagnose(a, cmd, *dirs)
+			if err != nil {
+				return err
+			}
+			if err := a.Print(cmd, printer.Output{JSON: d, Simple: func(p *printer.Printer) { d.write(p, styleOf(cmd.OutOrStdout())) }}); err != nil {
+				return err
+			}
+			if d.toDo() {
+				return &exit.Failure{Code: exit.Error} // the output contains the reason
+			}
+			return nil
+		},
+	}
+	dirs = dataDirsFlag(cmd)
+	return cmd
+}
+
+// SetDataDirs sets which data directories the doctor examines if the user names none.
+func SetDataDirs(root *cobra.Command, dirs []string) {
+	for _, name := range []string{"doctor", "support-bundle"} {
+		cmd, _, err := root.Find([]string{name})
+		if err != nil {
+			panic("ctl: the root has no command " + name)
+		}
+		if err := cmd.Flags().Lookup(dataDirFlag).Value.(pflag.SliceValue).Replace(dirs); err != nil {
+			panic(err) // any text is a directory
+		}
+	}
+}
+
+const dataDirFlag = "data-dir"
+
+func dataDirsFlag(cmd *cobra.Command) *[]string {
+	return cmd.Flags().StringSlice(dataDirFlag, nil, "data directories to examine on this machine")
+}
+
+// diagnose returns an error only if the user has to change the command.
+func diagnose(a *app.App, cmd *cobra.Command, dirs []string) (diagnosis, error) {
+	d := diagnosis{Findings: []finding{}}
+	cfg, err := a.Config(cmd)
+	if err != nil {
+		return d, err
+	}
+	var report health.Cluster
+	a.Patience = time.Second // a member that is down is what the command has to report
+	err = a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
+		asked, answered, err := askCluster(ctx, a, c, cfg, &report)
+		if app.IsDialError(err) {
+			return a.ExplainNoResponse(ctx, cfg, &exit.Failure{Err: err})
+		}
+		if err != nil {
+			return err
+		}
+		d.Status = &report.Status
+		for _, one := range report.Todo {
+			if !one.Since.IsZero() {
+				one.Title += " " + inWords(max(time.Second, report.Time.Sub(one.Since.Time)))
+			}
+			d.Findings = append(d.Findings, finding{one.ID, one.Level, one.Title, one.Text, one.Commands})
+		}
+		d.Findings = append(d.Findings, clockFindings(report.Time.Time, asked, answered)...)
+		unreachable := unreachable(ctx, a, &report)
+		d.Findings = append(d.Findings, unreachable...)
+		if report.Status.Healthy() && len(unreachable) == 0 {
+			if v, split := splitSeenFromHere(ctx, a, cfg, clientURLs(&report)); split {
+				d.Status = &v
+				d.Findings = append(d.Findings, splitFinding)
+			}
+		}
+		return nil
+	})
+	var f *exit.Failure
+	if errors.As(err, &f) && (f.Code == exit.BadConnection || app.NoResponse(f.Err)) {
+		text := strings.ReplaceAll(f.Hint, cli.Program, a.Called)
+		if cfg.Username != "" {
+			text += "\n" + silence(cmd.Context(), a, cfg)
+		}
+		d.Findings = append(d.Findings, finding{ID: "no-response", Level: health.Bad, Title: "No member answers at " + strings.Join(cfg.Endpoints, ", "), Text: text, Commands: []string{}})
+	} else if err != nil {
+		return d, err
+	}
+	for _, dir := range dirs {
+		d.Findings = append(d.Findings, examine(dir, cmd.Flags().Changed(dataDirFlag), &report)...)
+	}
+	slices.SortStableFunc(d.Findings, func(a, b finding) int { return cmp.Compare(rank(a.Level), rank(b.Level)) })
+	return d, nil
+}
+
+// silence returns what a member says about the others without a login.
+func silence(ctx context.Context, a *app.App, cfg clientv3.Config) string {
+	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+	defer cancel()
+	var session struct{ Silent, Members int }
+	if _, err := a.GetAPI(ctx, cfg, nil, "session", nil, &session); err != nil || session.Silent == 0 {
+		return "Without a quorum, users cannot log in: start the members that are down."
+	}
+	return fmt.Sprintf("%d of %d members do not answer it either: start them. Without a quorum, users cannot log in.", session.Silent, session.Members)
+}
+
+// askCluster sends GET cluster to the endpoints until one answers, and returns when it was asked
+// and when it had answered.
+func askCluster(ctx context.Context, a *app.App, c *clientv3.Client, cfg clientv3.Config, report *health.Cluster) (asked, answered time.Time, err error) {
+	for _, endpoint := range cfg.Endpoints {
+		one := a.Only(cfg, endpoint)
+		asked = time.Now()
+		limited, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+		var header http.Header
+		if header, err = a.Authorize(limited, c, one); err == nil {
+			_, err = a.GetAPI(limited, one, header, "cluster", nil, report)
+		}
+		cancel()
+		if err == nil || ctx.Err() != nil {
+			break
+		}
+	}
+	if answered = time.Now(); report.Time.IsZero() {
+		report.Time.Time = answered // older versions do not tell their time
+	}
+	return asked, answered, err
+}
+
+// clockFindings compares the clock of this machine with that of the cluster, as far as the duration
+// of the request allows.
+func clockFindings(cluster, asked, answered time.Time) []finding {
+	var ahead time.Duration
+	switch {
+	case asked.After(cluster):
+		ahead = asked.Sub(cluster)
+	case answered.Before(cluster):
+		ahead = answered.Sub(cluster)
+	}
+	if ahead.Abs() < time.Second {
+		return nil
+	}
+	direction := "ahead of"
+	if ahead < 0 {
+		direction = "behind"
+	}
+	return []finding{{
+		ID: "client-clock-skew", Level: health.Soon, Title: fmt.Sprintf("The clock of this machine is %v %s that of the cluster", ahead.Abs().Round(time.Second/10), direction),
+		Text: "Certificates and tokens can seem invalid here. Synchronize the clock.", Commands: []string{"timedatectl set-ntp true"},
+	}}
+}
+
+// unreachable returns the members that answer others, but cannot be reached from here.
+func unreachable(ctx context.Context, a *app.App, report *health.Cluster) (all []finding) {
+	var dials sync.WaitGroup
+	found := make([][]finding, len(report.Members))
+	for i, m := range report.Members {
+		if !m.Answers || len(m.ClientURLs) == 0 {
+			continue
+		}
+		dials.Go(func() {
+			var last error
+			for _, url := range m.ClientURLs {
+				network, address, _ := app.Target(url)
+				conn, err := (&net.Dialer{Timeout: a.DialTimeout}).DialContext(ctx, network, address)
+				if err == nil {
+					conn.Close()
+					return
+				}
+				last = err
+			}
+			found[i] = []finding{{
+				ID: "member-unreachable", Level: health.Soon, Title: fmt.Sprintf("%s works, but clients cannot reach it from here", cmp.Or(m.Name, m.ID.String())),
+				Text:     fmt.Sprintf("It says that clients find it at %s (%v). Check the firewall, or start it with other --advertise-client-urls.", strings.Join(m.ClientURLs, ", "), app.Reason(last)),
+				Commands: []string{},
+			}}
+		})
+	}
+	dials.Wait()
+	return slices.Concat(found...)
+}
+
+// examine returns the problems of a data directory on this machine, unless its member runs: then the
+// cluster knows them. It is zero if no member answers.
+func examine(dir string, asked bool, c *health.Cluster) []finding {
+	running, err := machine.IsRunning(dir)
+	switch {
+	case running || err != nil && !asked:
+		return nil
+	case errors.Is(err, fs.ErrNotExist):
+		return []finding{{ID: "data-dir-missing", Level: health.Warn, Title: "No member has used " + dir, Text: "The log of a member that starts names its data directory. Check --data-dir.", Commands: []string{}}}
+	case err != nil:
+		return []finding{{ID: "data-dir-unreadable", Level: health.Warn, Title: "Cannot examine " + dir, Text: err.Error() + ". Run this command as the user of the server.", Commands: []string{}}}
+	}
+	d := health.Directory{Path: dir, Asked: asked, Machine: machine.Look(dir)}
+	if took, err := machine.SyncTime(dir); err == nil {
+		d.Machine.SyncMS = took.Seconds() * 1000
+	}
+	owner, member := machine.Owner(dir)
+	d.Cluster, d.Member = health.ID(owner), health.ID(member)
+	var all []finding
+	for _, t := range c.AboutDirectory(d) {
+		all = append(all, finding{t.ID, t.Level, t.Title, t.Text, t.Commands})
+	}
+	return all
+}
+
+func rank(level string) int {
+	return slices.IndexFunc(levels, func(l struct{ name, word, colour string }) bool { return l.name == level })
+}
+
+func (d diagnosis) toDo() bool {
+	return slices.ContainsFunc(d.Findings, func(f finding) bool { return f.Level != health.Hint })
+}
+
+func (d diagnosis) write(p *printer.Printer, s style) {
+	if d.Status != nil {
+		colour := "1;32"
+		if i := rank(d.Status.Level); i >= 0 {
+			colour = levels[i].colour
+		}
+		p.Linef("%s", s.paint(colour, d.Status.Title))
+		if d.Status.Text != "" {
+			p.Linef("%s", s.wrap(d.Status.Text, ""))
+		}
+	}
+	const indent = "        " // behind the longest word
+	for i, f := range d.Findings {
+		if i > 0 || d.Status != nil {
+			p.Linef("")
+		}
+		l := levels[max(0, rank(f.Level))]
+		title := strings.TrimPrefix(s.wrap(f.Title, indent), indent)
+		p.Linef("%s%s%s", s.paint(l.colour, l.word), indent[len(l.word):], s.paint("1", title))
+		p.Linef("%s", s.wrap(f.Text, indent))
+		for _, command := range f.Commands {
+			p.Linef("%s  %s", indent, s.paint("36", command))
+		}
+	}
+	if d.Status != nil && len(d.Findings) == 0 {
+		p.Linef("There is nothing to do.")
+	}
+}
+
+// style is how text is shown to people.
+type style struct {
+	width  int
+	colour bool
+}
+
+// styleOf returns the style for an output: lines of 80 characters, and colours on a terminal that has
+// them.
+func styleOf(out io.Writer) style {
+	f, ok := out.(*os.File)
+	return style{width: 80, colour: ok && term.IsTerminal(int(f.Fd())) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"}
+}
+
+func (s style) paint(code, text string) string {
+	if !s.colour {
+		return text
+	}
+	return "\x1b[" + code + "m" + text + "\x1b[0m"
+}
+
+// wrap breaks the lines of a text at spaces.
+func (s style) wrap(text, indent string) string {
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		column := 0
+		for word := range strings.FieldsSeq(line) {
+			length := len([]rune(word))
+			switch {
+			case b.Len() == 0 || column == 0:
+				if b.Len() > 0 {
+					b.WriteByte('\n')
+				}
+				b.WriteString(indent)
+				column = len(indent)
+			case column+1+length > s.width:
+				b.WriteString("\n" + indent)
+				column = len(indent)
+			default:
+				b.WriteByte(' ')
+				column++
+			}
+			b.WriteString(word)
+			column += length
+		}
+	}
+	return b.String()
+}
+
+// inWords returns a duration as people say it, such as "4 minutes".
+func inWords(d time.Duration) string {
+	now := time.Now()
+	return strings.TrimSpace(humanize.RelTime(now.Add(-d), now, "", ""))
+}

@@ -1,0 +1,68 @@
+package diagnose
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+)
+
+// slowest is the response to GET slow.
+type slowest struct {
+	Writes  []slowWrite
+	Missing []string // members that have not answered
+}
+
+type slowWrite struct {
+	Time    time.Time
+	Member  string
+	Request string
+	Took    float64 `json:"took_ms"`
+	Reason  string
+	During  []string
+}
+
+// slowestShown is how many writes are printed, except as JSON.
+const slowestShown = 10
+
+func slowWrites(a *app.App, cmd *cobra.Command) error {
+	return a.CallAPI(cmd, func(_ context.Context, _ *clientv3.Client, get app.APIGetter) error {
+		var s slowest
+		raw, err := get("slow", nil, &s)
+		if err != nil {
+			return err
+		}
+		slices.SortStableFunc(s.Writes, func(a, b slowWrite) int { return cmp.Compare(b.Took, a.Took) })
+		s.Writes = s.Writes[:min(len(s.Writes), slowestShown)]
+		return a.Print(cmd, printer.Output{JSON: raw, Simple: s.simple, Table: s.table})
+	})
+}
+
+func (s slowest) simple(p *printer.Printer) {
+	if len(s.Writes) == 0 {
+		p.Linef("There were no writes in the last hour, or the members have just started.")
+	}
+	for _, w := range s.Writes {
+		p.Linef("%s  %s  %s  %s", printer.ShowTime(w.Time), w.Member, w.Request, w.Reason)
+		if len(w.During) > 0 {
+			p.Linef("    meanwhile: %s", strings.Join(w.During, "; "))
+		}
+	}
+	if len(s.Missing) > 0 {
+		p.Linef("No answer from %s.", strings.Join(s.Missing, ", "))
+	}
+}
+
+func (s slowest) table() (header []string, rows [][]string) {
+	for _, w := range s.Writes {
+		rows = append(rows, []string{printer.ShowTime(w.Time), w.Member, w.Request, w.Reason, strings.Join(w.During, "; ")})
+	}
+	return []string{"time", "member", "request", "where the time went", "meanwhile"}, rows
+}

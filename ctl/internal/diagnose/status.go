@@ -1,0 +1,286 @@
+// Package diagnose implements the commands that examine a cluster: status, doctor and support-bundle.
+package diagnose
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/cluster"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/health"
+)
+
+// clusterStatus is the output of status. IDs are hexadecimal strings, since
+// many JSON parsers round 64-bit numbers.
+type clusterStatus struct {
+	ClusterID string                `json:"cluster_id"`
+	Healthy   bool                  `json:"healthy"`
+	Status    health.Verdict        `json:"status"`
+	Leader    string                `json:"leader,omitempty"`
+	Revision  int64                 `json:"revision"`
+	RaftTerm  uint64                `json:"raft_term"`
+	Alarms    []string              `json:"alarms"`
+	Members   []memberStatus        `json:"members"`
+	Following *cluster.FollowStatus `json:"following,omitempty"`
+	Autopilot []string              `json:"autopilot,omitempty"` // what it is going to do
+}
+
+type memberStatus struct {
+	ID          string   `json:"id"`
+	Name        string   `json:"name"`
+	Endpoint    string   `json:"endpoint"`
+	Role        string   `json:"role"`              // leader, follower, learner, or unreachable
+	Version     string   `json:"version,omitempty"` // of etcd, whose API it serves
+	Kvorum      string   `json:"kvorum_version,omitempty"`
+	DBSize      int64    `json:"db_size"`
+	DBSizeInUse int64    `json:"db_size_in_use"`
+	DBSizeQuota int64    `json:"db_size_quota"`
+	RaftIndex   uint64   `json:"raft_index"`
+	RaftApplied uint64   `json:"raft_applied_index"`
+	Errors      []string `json:"errors"`
+}
+
+func StatusCommand(a *app.App) *cobra.Command {
+	var exitCode, slow bool
+	cmd := &cobra.Command{
+		Use:     "status",
+		Short:   "Show the status of the cluster",
+		GroupID: cli.GroupCluster,
+		Long: `Show members, leader, revision, sizes and alarms of the cluster. The list of
+members comes from one endpoint, their status from each member. If the cluster follows
+another one, show how far it is behind. If the autopilot is going to do something, such as
+replacing a member, say what and when.
+
+With --slow, show the slowest writes of the last hour instead, what they waited for, and
+what else their members did at the time.`,
+		Example: `
+{{program}} status
+{{program}} status -w table
+{{program}} status -w json
+{{program}} status --exit-code || send-alert      # exit code 5 if not healthy
+{{program}} status --slow                         # why were writes slow?`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if slow {
+				return slowWrites(a, cmd)
+			}
+			cfg, err := a.Config(cmd)
+			if err != nil {
+				return err
+			}
+			var status clusterStatus
+			err = a.CallWith(cmd, cfg, func(ctx context.Context, c *clientv3.Client) (err error) {
+				status, err = readClusterStatus(ctx, a, c, cfg)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			if err := a.Print(cmd, status.output()); err != nil {
+				return err
+			}
+			if exitCode && !status.Healthy {
+				return &exit.Failure{Code: exit.Unhealthy} // the output contains the reason
+			}
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "exit with code 5 unless the cluster is healthy: all members with a vote work, all are reachable from here, and no alarm is active")
+	cmd.Flags().BoolVar(&slow, "slow", false, "show the slowest writes of the last hour and where their time went")
+	return cmd
+}
+
+func readClusterStatus(ctx context.Context, a *app.App, c *clientv3.Client, cfg clientv3.Config) (clusterStatus, error) {
+	// Serializable: the status is needed most when there is no quorum.
+	members, err := c.MemberList(ctx, clientv3.WithSerializable())
+	if err != nil {
+		return clusterStatus{}, err
+	}
+	status := clusterStatus{
+		ClusterID: printer.HexID(members.Header.GetClusterId()),
+		Alarms:    []string{},
+		Members:   make([]memberStatus, len(members.Members)),
+	}
+	responses := make([]*pb.StatusResponse, len(members.Members))
+	var requests sync.WaitGroup
+	for i, m := range members.Members {
+		requests.Go(func() { responses[i], status.Members[i] = readMemberStatus(ctx, a, cfg, m) })
+	}
+	requests.Wait()
+
+	leader := ""
+	for i, r := range responses {
+		if r == nil {
+			continue
+		}
+		status.Revision = max(status.Revision, r.GetHeader().GetRevision())
+		if r.GetRaftTerm() >= status.RaftTerm && r.GetLeader() != 0 {
+			status.RaftTerm, leader = r.GetRaftTerm(), printer.HexID(r.GetLeader())
+		}
+		if r.GetLeader() == r.GetHeader().GetMemberId() {
+			status.Members[i].Role = "leader"
+		}
+	}
+	status.Leader = leader
+
+	// Without a quorum, the requests below take all the time there is.
+	var known health.Cluster
+	limited, cancel := context.WithTimeout(ctx, a.DialTimeout)
+	defer cancel()
+	_, _, unknown := askCluster(limited, a, c, cfg, &known)
+
+	alarms, alarmsErr := c.AlarmList(ctx)
+	if alarmsErr != nil {
+		status.Alarms = append(status.Alarms, "unknown: "+alarmsErr.Error())
+	} else {
+		for _, alarm := range alarms.Alarms {
+			status.Alarms = append(status.Alarms, fmt.Sprintf("%s on %s", alarm.GetAlarm(), printer.HexID(alarm.GetMemberID())))
+		}
+	}
+	if status.Following, err = cluster.FollowStatusOf(ctx, c); err != nil {
+		status.Following = &cluster.FollowStatus{Error: "unknown: " + message(err), Lag: -1}
+	}
+
+	if unknown != nil {
+		known = judgeFromHere(members.Members, responses, (*pb.AlarmResponse)(alarms), status.Following)
+		if alarmsErr != nil && known.Status.Healthy() {
+			known.Status = health.Verdict{ID: "alarms-unknown", Level: health.Warn, Title: "The alarms are unknown.", Text: message(alarmsErr)}
+		}
+	}
+	status.Status = known.Status
+	if known.Status.Healthy() {
+		status.Status = overrule(a, ctx, cfg, known.Status, status.Members)
+	}
+	status.Healthy = status.Status.Healthy()
+	for _, m := range known.Members {
+		i := slices.IndexFunc(status.Members, func(s memberStatus) bool { return s.ID == m.ID.String() })
+		if i < 0 {
+			continue
+		}
+		s := &status.Members[i]
+		if m.Version != nil {
+			s.Kvorum = *m.Version
+		}
+		if m.Witness && unknown == nil && !m.Answers {
+			s.Errors = append(s.Errors, "does not answer the other members")
+		}
+		if m.Problem != "" {
+			s.Errors = append(s.Errors, "does not work: "+string(m.Problem))
+		}
+		if m.BehindWitness {
+			s.Errors = append(s.Errors, "has missed more than the witness keeps")
+		}
+	}
+	for _, p := range known.Autopilot {
+		status.Autopilot = append(status.Autopilot, p.Text)
+	}
+	return status, nil
+}
+
+// judgeFromHere does what a member of kvorum does when it is asked for the state of the cluster: etcd
+// does not know it, nor do members that serve no HTTP API. A response is nil if the member has not sent one.
+func judgeFromHere(members []*pb.Member, responses []*pb.StatusResponse, alarms *pb.AlarmResponse, following *cluster.FollowStatus) (c health.Cluster) {
+	for _, r := range responses {
+		if r.GetLeader() != 0 {
+			c.Leader = health.ID(r.GetLeader())
+		}
+	}
+	records := make([]health.Record, len(members))
+	for i, m := range members {
+		r := responses[i]
+		cutOff := c.Leader != 0 && r.GetLeader() == 0 // from the others
+		records[i] = health.Record{ID: m.GetID(), Name: m.GetName(), Learner: m.GetIsLearner(), Witness: commandpb.IsWitness(m), Answers: r != nil && !cutOff}
+		if records[i].Witness {
+			records[i].Answers = c.Leader != 0 // it cannot be asked from here
+		}
+	}
+	for _, alarm := range alarms.GetAlarms() {
+		c.Alarms = append(c.Alarms, health.Alarm{Member: health.ID(alarm.GetMemberID()), Alarm: alarm.GetAlarm().String()})
+	}
+	if following != nil {
+		c.Following = &health.Following{Error: following.Error}
+	}
+	c.SetMembers(records)
+	c.Judge(time.Now())
+	return c
+}
+
+// readMemberStatus requests the status of a member. It tries the configured
+// endpoints first: the member may be unreachable at its advertised URLs from
+// here.
+func readMemberStatus(ctx context.Context, a *app.App, cfg clientv3.Config, m *pb.Member) (*pb.StatusResponse, memberStatus) {
+	s := memberStatus{ID: printer.HexID(m.GetID()), Name: m.GetName(), Role: "unreachable", Errors: []string{}}
+	if commandpb.IsWitness(m) {
+		s.Role = "witness" // it serves no clients; the other members say whether it answers
+		return nil, s
+	}
+	endpoints := append(append([]string{}, cfg.Endpoints...), m.GetClientURLs()...)
+	var last error
+	for _, endpoint := range endpoints {
+		r, err := statusOf(ctx, a, cfg, endpoint)
+		if err != nil {
+			last = err
+			continue
+		}
+		if r.GetHeader().GetMemberId() != m.GetID() {
+			continue // the endpoint of another member
+		}
+		s.Endpoint, s.Version = endpoint, r.GetVersion()
+		s.DBSize, s.DBSizeInUse, s.DBSizeQuota = r.GetDbSize(), r.GetDbSizeInUse(), r.GetDbSizeQuota()
+		s.RaftIndex, s.RaftApplied = r.GetRaftIndex(), r.GetRaftAppliedIndex()
+		s.Errors = append(s.Errors, r.GetErrors()...)
+		s.Role = "follower"
+		if r.GetIsLearner() {
+			s.Role = "learner"
+		}
+		return r, s
+	}
+	s.Endpoint = strings.Join(m.GetClientURLs(), ",")
+	if last == nil {
+		last = errors.New("advertises no client URL")
+	}
+	s.Errors = append(s.Errors, whyNoResponse(ctx, a, cfg, m.GetClientURLs(), last))
+	return nil, s
+}
+
+// whyNoResponse returns the reason of an error of the last of these endpoints, in one sentence or two.
+func whyNoResponse(ctx context.Context, a *app.App, cfg clientv3.Config, endpoints []string, err error) string {
+	if len(endpoints) > 0 && app.NoResponse(err) {
+		last := endpoints[len(endpoints)-1]
+		if hint, _ := app.Probe(ctx, last, a.Only(cfg, last).TLS, app.ProbeTimeout); hint != "" {
+			return strings.TrimSuffix(hint, app.TryAnother)
+		}
+	}
+	return message(err)
+}
+
+// message returns the text of an error without the words that gRPC adds.
+func message(err error) string { return status.Convert(err).Message() }
+
+func statusOf(ctx context.Context, a *app.App, cfg clientv3.Config, endpoint string) (*pb.StatusResponse, error) {
+	c, err := a.Dial(ctx, a.Only(cfg, endpoint), 0, io.Discard)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	// A member that is down must not use up the time of the whole command.
+	ctx, cancel := context.WithTimeout(ctx, min(a.DialTimeout, a.CommandTimeout/2))
+	defer cancel()
+	r, err := c.Status(ctx, endpoint)
+	return (*pb.StatusResponse)(r), err
+}

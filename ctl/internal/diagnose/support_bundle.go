@@ -1,0 +1,381 @@
+package diagnose
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/build"
+	"github.com/kvorum/kvorum/internal/health"
+)
+
+func SupportBundleCommand(a *app.App) *cobra.Command {
+	var file string
+	var dirs *[]string
+	var keys bool
+	profile := 5 * time.Second
+	cmd := &cobra.Command{
+		Use:     "support-bundle",
+		Short:   "Collect what a bug report needs, without secrets",
+		GroupID: cli.GroupCluster,
+		Long: `Write a .tar.gz with the findings of the doctor, and the status, settings,
+metrics, traffic and last log lines of all members that answer. With
+--enable-pprof on the members, it contains profiles too.
+
+It never contains values of keys, passwords, tokens or private keys, and names of
+keys only with --with-keys. Addresses and the names of members and users are in
+it. It is a plain archive: look at it before you send it.
+
+With users and roles, the settings and the log require the role system:monitor.`,
+		Example: `
+{{program}} support-bundle
+{{program}} support-bundle --endpoints 10.0.0.1:2379,10.0.0.2:2379 -o bug.tar.gz
+{{program}} support-bundle --with-keys        # slow requests in the log name them
+tar -tzf bug.tar.gz                      # lists what it contains`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			now := time.Now()
+			name := "kvorum-support-" + now.Format("20060102-150405")
+			b := bundle{app: a, keys: keys, profile: profile, now: now}
+			if err := b.collect(cmd, *dirs); err != nil {
+				return err
+			}
+			file = cmp.Or(file, name+".tar.gz")
+			summary := b.summary()
+			b.files = append([]bundleFile{{name: "README.txt", data: []byte(summary)}}, b.files...)
+			size, err := b.write(file, name)
+			if err != nil {
+				return &exit.Failure{Code: exit.IO, Err: err}
+			}
+			fmt.Fprintf(cmd.OutOrStdout(), "%s\n%s, %s\n", summary, file, humanize.IBytes(uint64(size)))
+			return nil
+		},
+	}
+	cmd.Flags().StringVarP(&file, "output", "o", "", "file to write (default kvorum-support-TIME.tar.gz)")
+	cmd.Flags().BoolVar(&keys, "with-keys", false, "include names of keys")
+	cmd.Flags().DurationVar(&profile, "profile", profile, "duration of the CPU profile of each member; 0 for none")
+	dirs = dataDirsFlag(cmd)
+	return cmd
+}
+
+// bundle collects files. What cannot be collected is no error, but listed in missing.
+type bundle struct {
+	app     *app.App
+	keys    bool
+	profile time.Duration
+	now     time.Time
+
+	files   []bundleFile
+	missing []string
+}
+
+type bundleFile struct {
+	name, about string
+	data        []byte
+}
+
+// add adds a text without its secrets.
+func (b *bundle) add(name, about string, text []byte) {
+	b.files = append(b.files, bundleFile{name, about, scrub(text)})
+}
+
+func (b *bundle) miss(what string, err error) {
+	b.missing = append(b.missing, fmt.Sprintf("%s: %v", what, err))
+}
+
+func (b *bundle) collect(cmd *cobra.Command, dirs []string) error {
+	a := b.app
+	d, err := diagnose(a, cmd, dirs)
+	if err != nil {
+		return err
+	}
+	var text bytes.Buffer
+	p := &printer.Printer{Writer: bufio.NewWriter(&text)}
+	d.write(p, style{width: 80})
+	if err := p.Flush(); err != nil {
+		return err
+	}
+	b.add("doctor.txt", "what is wrong, and what to do", text.Bytes())
+	b.add("client.txt", "this machine and program", machineFacts(b.now))
+
+	cfg, err := a.Config(cmd)
+	if err != nil {
+		return err
+	}
+	if d.Status == nil {
+		b.miss("everything about the members", errors.New("none of them answers at "+strings.Join(cfg.Endpoints, ", ")))
+		return nil
+	}
+	return a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
+		header, err := a.Authorize(ctx, c, cfg)
+		if err != nil {
+			return err
+		}
+		ask := asker{b, cfg, header}
+		var cluster health.Cluster
+		for _, one := range []struct{ path, name, about string }{
+			{"/api/v1/cluster", "cluster.json", "status, members, versions, machines"},
+			{"/api/v1/events", "events.json", "what happened to the cluster"},
+		} {
+			body, err := ask.get(ctx, cfg.Endpoints, one.path, nil)
+			if err != nil {
+				b.miss(one.about, err)
+				continue
+			}
+			if one.name == "cluster.json" {
+				if err := json.Unmarshal(body, &cluster); err != nil {
+					return err
+				}
+			}
+			b.add(one.name, one.about, body)
+		}
+		for _, m := range cluster.Members {
+			name := cmp.Or(m.Name, m.ID.String())
+			if !m.Answers {
+				b.miss(name, errors.New("does not answer: add the end of its log yourself"))
+				continue
+			}
+			if m.Witness {
+				b.miss(name, errors.New("is a witness and serves no clients: add the end of its log yourself"))
+				continue
+			}
+			ask.member(ctx, name, m.ID.String(), slices.Concat(m.ClientURLs, cfg.Endpoints))
+		}
+		return nil
+	})
+}
+
+// asker sends requests of one user.
+type asker struct {
+	*bundle
+	cfg    clientv3.Config
+	header http.Header
+}
+
+// get returns the response of the first endpoint that has one.
+func (k asker) get(ctx context.Context, endpoints []string, path string, query url.Values) (body []byte, err error) {
+	for _, endpoint := range endpoints {
+		cfg := k.app.Only(k.cfg, endpoint)
+		limited, cancel := context.WithTimeout(ctx, k.app.CommandTimeout+k.profile)
+		var status int
+		status, body, err = k.app.SendEndpoint(limited, cfg, endpoint, app.HTTPRequest{Method: http.MethodGet, Path: path, Query: query, Header: k.headerFor(endpoint)})
+		cancel()
+		if err == nil && status == http.StatusOK {
+			return body, nil
+		}
+		if err == nil {
+			err = fmt.Errorf("status %d: %s", status, printer.Shorten(string(body), 200))
+		}
+	}
+	return nil, err
+}
+
+// headerFor returns the headers for an endpoint, which may be what a member says of itself. A login that was made
+// with TLS is never sent without.
+func (k asker) headerFor(endpoint string) http.Header {
+	plain := func(e string) bool {
+		return strings.HasPrefix(e, "http://") || k.cfg.TLS == nil && !strings.HasPrefix(e, "https://")
+	}
+	if plain(endpoint) && !slices.ContainsFunc(k.cfg.Endpoints, plain) {
+		return http.Header{}
+	}
+	return k.header
+}
+
+// member adds what one member knows. Some of the endpoints may be those of others.
+func (k asker) member(ctx context.Context, name, id string, endpoints []string) {
+	dir := "members/" + strings.Map(func(r rune) rune {
+		if strings.ContainsRune(`/\`, r) || r < ' ' {
+			return '_'
+		}
+		return r
+	}, name) + "/"
+	var known struct {
+		ID       string
+		Settings []json.RawMessage
+		Log      []json.RawMessage
+	}
+	endpoint := ""
+	var last error
+	for _, one := range endpoints {
+		body, err := k.get(ctx, []string{one}, "/api/v1/member", nil)
+		if err == nil {
+			err = json.Unmarshal(body, &known)
+		}
+		if err == nil && known.ID == id {
+			endpoint = one
+			break
+		}
+		if err != nil {
+			last = err
+		}
+	}
+	if endpoint != "" {
+		var settings bytes.Buffer
+		for _, one := range known.Settings {
+			settings.Write(append(one, '\n'))
+		}
+		k.add(dir+"settings.json", "settings with their sources; secrets are hidden", settings.Bytes())
+		k.add(dir+"log.json", "last log lines", k.logLines(known.Log))
+	} else {
+		k.miss("settings and log of "+name, last)
+		endpoint = endpoints[0]
+	}
+	second := url.Values{"seconds": {fmt.Sprint(int(k.profile.Seconds()))}}
+	for _, one := range []struct {
+		path, name, about string
+		query             url.Values
+		binary, skip      bool
+	}{
+		{path: "/metrics", name: "metrics.txt", about: "metrics"},
+		{path: "/api/v1/samples", name: "samples.json", about: "traffic of the last 15 minutes"},
+		{path: "/debug/pprof/goroutine", name: "goroutines.txt", about: "stacks of goroutines", query: url.Values{"debug": {"1"}}},
+		{path: "/debug/pprof/heap", name: "heap.pprof", about: "heap profile", binary: true},
+		{path: "/debug/pprof/profile", name: "cpu.pprof", about: "CPU profile", query: second, binary: true, skip: k.profile < time.Second},
+	} {
+		if one.skip {
+			continue
+		}
+		body, err := k.get(ctx, []string{endpoint}, one.path, one.query)
+		switch {
+		case err != nil && strings.HasPrefix(one.path, "/debug/"):
+			k.miss("profiles of "+name, errors.New("it was started without --enable-pprof"))
+			return
+		case err != nil:
+			k.miss(one.about+" of "+name, err)
+		case one.binary:
+			k.files = append(k.files, bundleFile{dir + one.name, one.about, body}) // addresses and names of functions
+		default:
+			k.add(dir+one.name, one.about, body)
+		}
+	}
+}
+
+// secretName matches the names of attributes that are left out of the log.
+var secretName = regexp.MustCompile(`(?i)password|secret|token|credential`)
+
+// requestContent is the attribute of slow requests that names keys.
+const requestContent = "request content"
+
+func (b *bundle) logLines(lines []json.RawMessage) []byte {
+	var out bytes.Buffer
+	for _, line := range lines {
+		var attributes map[string]any
+		if json.Unmarshal(line, &attributes) != nil {
+			continue
+		}
+		for name := range attributes {
+			if secretName.MatchString(name) || name == requestContent && !b.keys {
+				attributes[name] = "(left out)"
+			}
+		}
+		text, err := json.Marshal(attributes)
+		if err == nil {
+			out.Write(append(text, '\n'))
+		}
+	}
+	return out.Bytes()
+}
+
+// secrets are what must not be in any text, with what replaces it. Members hide their secrets
+// already: this is for what is in an error or a URL.
+var secrets = []struct {
+	pattern *regexp.Regexp
+	instead string
+}{
+	{regexp.MustCompile(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*PRIVATE KEY-----|$)`), "(private key left out)"},
+	{regexp.MustCompile(`(?i)//[^,\s"]*(@|%40)`), "//xxxxx@"},
+	{regexp.MustCompile(`(?i)((?:password|passwd|secret|token|access.?key)[a-z_-]*=)[^\s",&]+`), "${1}xxxxx"},
+}
+
+func scrub(text []byte) []byte {
+	for _, s := range secrets {
+		text = s.pattern.ReplaceAll(text, []byte(s.instead))
+	}
+	return text
+}
+
+// machineFacts returns what is known of the machine of this command.
+func machineFacts(now time.Time) []byte {
+	var b bytes.Buffer
+	fmt.Fprintf(&b, "time     %s\nkvorum   %s\ngo       %s\nsystem   %s/%s\nCPUs     %d\n", now.UTC().Format(time.RFC3339), build.Version(), runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.NumCPU())
+	for _, file := range []string{"/proc/version", "/proc/loadavg", "/proc/meminfo", "/proc/pressure/cpu", "/proc/pressure/io", "/proc/pressure/memory", "/etc/os-release"} {
+		if text, err := os.ReadFile(file); err == nil {
+			fmt.Fprintf(&b, "\n%s\n%s", file, text)
+		}
+	}
+	return b.Bytes()
+}
+
+// summary says what the bundle contains and what not.
+func (b *bundle) summary() string {
+	var s strings.Builder
+	s.WriteString("Contains:\n")
+	var abouts []string
+	members := map[string][]string{} // by what they have in common
+	for _, f := range b.files {
+		if !slices.Contains(abouts, f.about) {
+			abouts = append(abouts, f.about)
+		}
+		if parts := strings.Split(f.name, "/"); len(parts) == 3 {
+			members[f.about] = append(members[f.about], parts[1])
+		}
+	}
+	for _, about := range abouts {
+		s.WriteString("  " + about)
+		if of := members[about]; len(of) > 0 {
+			s.WriteString(" (" + strings.Join(of, ", ") + ")")
+		}
+		s.WriteString("\n")
+	}
+	s.WriteString("Left out:\n  values of keys, passwords, tokens, private keys\n")
+	if !b.keys {
+		s.WriteString("  names of keys (--with-keys includes them)\n")
+	}
+	for _, one := range b.missing {
+		s.WriteString("  " + one + "\n")
+	}
+	return s.String()
+}
+
+// write writes the archive, in which all files are below a directory.
+func (b *bundle) write(file, dir string) (size int64, err error) {
+	out, err := os.OpenFile(file, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return 0, err
+	}
+	zip := gzip.NewWriter(out)
+	archive := tar.NewWriter(zip)
+	for _, f := range b.files {
+		err = errors.Join(err, archive.WriteHeader(&tar.Header{Name: dir + "/" + f.name, Mode: 0o600, Size: int64(len(f.data)), ModTime: b.now}))
+		if _, writeErr := archive.Write(f.data); err == nil {
+			err = writeErr
+		}
+	}
+	err = errors.Join(err, archive.Close(), zip.Close())
+	size, seekErr := out.Seek(0, io.SeekCurrent)
+	return size, errors.Join(err, seekErr, out.Close())
+}

@@ -1,0 +1,48 @@
+package folders
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum"
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/history"
+)
+
+func TestRestoreKeys_LeavesKeysThatChangeMeanwhile(t *testing.T) {
+	s, err := kvorum.Start(t.Context(), kvorum.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	c := s.Client()
+	put := func(key, value string) {
+		t.Helper()
+		if _, err := c.Put(t.Context(), key, value); err != nil {
+			t.Fatal(err)
+		}
+	}
+	key := func(name string) *string { return &name }
+	put("a", "new") // 2
+	put("b", "new") // 3
+	put("c", "new") // 4
+	old := "old"
+	var all []change
+	for i, name := range []string{"a", "b", "c"} {
+		d := difference{Key: key(name), From: &history.KeyVersion{Value: &old}, To: &history.KeyVersion{Revision: int64(2 + i)}}
+		all = append(all, d.undo())
+	}
+	put("b", "newer")
+	a := new(app.App)
+	a.CommandTimeout = time.Minute
+	done, err := commit(t.Context(), a, nil, c, all, true)
+	if err != nil || done.written != 2 || !slices.Equal(done.skipped, []string{"b"}) {
+		t.Errorf("got %+v, %v", done, err)
+	}
+	for name, want := range map[string]string{"a": "old", "b": "newer", "c": "old"} {
+		if r, err := c.Get(t.Context(), name); err != nil || string(r.Kvs[0].Value) != want {
+			t.Errorf("%s: %v, %v, want %s", name, r, err, want)
+		}
+	}
+}

@@ -1,0 +1,230 @@
+package folders
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/shell"
+)
+
+// copyFlags are the flags of cp and mv.
+type copyFlags struct {
+	force, dryRun bool
+	dest          string
+	to            app.Globals
+}
+
+func (f *copyFlags) register(fs *pflag.FlagSet) {
+	fs.BoolVar(&f.force, "force", false, "replace keys that exist and have other values")
+	fs.BoolVar(&f.dryRun, "dry-run", false, "print the keys, and change nothing")
+	fs.StringVar(&f.dest, "dest", "", "address of the other cluster, if the destination is not in the same one")
+	f.to.RegisterDestination(fs)
+}
+
+func CopyCommand(a *app.App) *cobra.Command {
+	var flags copyFlags
+	cmd := &cobra.Command{
+		Use:     "cp <key|folder/> <key|folder/>",
+		Short:   "Copy a key, or a folder of keys",
+		GroupID: cli.GroupFolders,
+		Long: `Copy a key or, if the names end with a slash, all keys of a folder. The copies appear at one
+revision, unless they exceed the limits of a transaction. Keys that exist with other values are
+not replaced without --force. Leases are not copied: the copies stay.`,
+		Example: `
+{{program}} cp /config/colour /config/colour-old
+{{program}} cp /config/ /config-old/
+{{program}} cp /config/ /config/ --dest 10.0.0.9:2379      # to another cluster`,
+		Args: app.Between(2, 2, "a key or folder, and its new name"),
+		RunE: func(cmd *cobra.Command, args []string) error { return copyKeys(a, cmd, args[0], args[1], flags, false) },
+	}
+	flags.register(cmd.Flags())
+	return cmd
+}
+
+func MoveCommand(a *app.App) *cobra.Command {
+	var flags copyFlags
+	cmd := &cobra.Command{
+		Use:     "mv <key|folder/> <key|folder/>",
+		Short:   "Rename a key, or a folder of keys",
+		GroupID: cli.GroupFolders,
+		Long: `Rename a key or, if the names end with a slash, all keys of a folder: at one revision, unless they
+exceed the limits of a transaction. Then all are copied before the first one is deleted. Keys keep
+their leases within a cluster. Keys that exist with other values are not replaced without --force.`,
+		Example: `
+{{program}} mv /config/color /config/colour
+{{program}} mv /staging/ /production/ --dry-run`,
+		Args: app.Between(2, 2, "a key or folder, and its new name"),
+		RunE: func(cmd *cobra.Command, args []string) error { return copyKeys(a, cmd, args[0], args[1], flags, true) },
+	}
+	flags.register(cmd.Flags())
+	return cmd
+}
+
+// copyKeys copies a key or a folder, and with move deletes the original.
+func copyKeys(a *app.App, cmd *cobra.Command, from, to string, flags copyFlags, move bool) error {
+	isFolder := strings.HasSuffix(from, "/")
+	if isFolder != strings.HasSuffix(to, "/") {
+		return exit.BadArgsf("%s takes two keys, or two folders whose names end with a slash", cmd.Name())
+	}
+	apart := func() error { // what must be true within a cluster
+		switch {
+		case from == to:
+			return exit.BadArgsf("both names are %s", from)
+		case isFolder && (strings.HasPrefix(to, from) || strings.HasPrefix(from, to)):
+			return exit.BadArgsf("%s and %s contain each other", from, to)
+		}
+		return nil
+	}
+	if flags.dest == "" {
+		if err := apart(); err != nil {
+			return err
+		}
+	}
+	return a.WithClient(cmd, func(ctx context.Context, source *clientv3.Client) error {
+		if flags.dest == "" {
+			return copyBetween(ctx, a, cmd, source, source, from, to, flags, move)
+		}
+		cfg, err := a.Destination(cmd, flags.to, flags.dest)
+		if err != nil {
+			return err
+		}
+		return a.WithClientOf(cmd, cfg, func(ctx context.Context, destination *clientv3.Client) error {
+			if move { // it deletes the original, which may be the copy
+				same, err := sameCluster(ctx, a, source, destination)
+				if err != nil {
+					return err
+				}
+				if same {
+					if err := apart(); err != nil {
+						return err
+					}
+					destination = source
+				}
+			}
+			return copyBetween(ctx, a, cmd, source, destination, from, to, flags, move)
+		})
+	})
+}
+
+// sameCluster reports whether two clients are connected to one cluster. Equal IDs do not prove it, since those of two
+// clusters that were started with the same settings are equal. A new lease does: only one cluster has it.
+func sameCluster(ctx context.Context, a *app.App, one, other *clientv3.Client) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+	defer cancel()
+	mine, err := one.MemberList(ctx, clientv3.WithSerializable())
+	if err != nil {
+		return false, err
+	}
+	theirs, err := other.MemberList(ctx, clientv3.WithSerializable())
+	if err != nil || mine.Header.ClusterId != theirs.Header.ClusterId {
+		return false, err
+	}
+	lease, err := one.Grant(ctx, 60)
+	if err != nil {
+		return false, err
+	}
+	defer func() { _, _ = one.Revoke(ctx, lease.ID) }() // if this fails, it expires
+	r, err := other.TimeToLive(ctx, lease.ID)
+	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
+		return false, nil
+	}
+	return err == nil && r.TTL > 0, err
+}
+
+// readNamed returns the keys of a folder, or the one key with the name "".
+func readNamed(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, name string) (folder.Folder, map[string]int64, error) {
+	if strings.HasSuffix(name, "/") {
+		return readFolder(ctx, a, cmd, c, name, 0)
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+	defer cancel()
+	f, revisions := folder.Folder{Keys: map[string]folder.Entry{}}, map[string]int64{}
+	r, err := c.Get(ctx, name)
+	if err == nil && len(r.Kvs) > 0 {
+		f.Keys[""], revisions[""] = folder.Entry{Value: r.Kvs[0].Value, Lease: r.Kvs[0].Lease}, r.Kvs[0].ModRevision
+	}
+	return f, revisions, err
+}
+
+func copyBetween(ctx context.Context, a *app.App, cmd *cobra.Command, source, destination *clientv3.Client, from, to string, flags copyFlags, move bool) (err error) {
+	keys, revisions, err := readNamed(ctx, a, cmd, source, from)
+	if err != nil {
+		return err
+	}
+	if len(keys.Keys) == 0 {
+		f := &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("no such key: %q", from)}
+		if strings.HasSuffix(from, "/") {
+			f.Err = fmt.Errorf("there are no keys below %q", from)
+		} else if r, err := source.Get(ctx, from+"/", clientv3.WithPrefix(), clientv3.WithCountOnly()); err == nil && r.Count > 0 {
+			f.Hint = fmt.Sprintf("It is a folder: {{program}} %s %s %s", cmd.Name(), shell.Quote(from+"/"), shell.Quote(to+"/"))
+		}
+		return f
+	}
+	there, taken, err := readNamed(ctx, a, cmd, destination, to)
+	if err != nil {
+		return err
+	}
+
+	p := &printer.Printer{Writer: bufio.NewWriter(cmd.OutOrStdout())}
+	defer p.Finish(&err)
+	var puts, deletions []change
+	var replaced []string
+	for _, name := range keys.Names() {
+		e := keys.Keys[name]
+		if old, exists := there.Keys[name]; exists && !bytes.Equal(old.Value, e.Value) {
+			replaced = append(replaced, to+name)
+		}
+		if flags.dryRun {
+			p.Linef("%s -> %s", folder.PrintableLine(from+name), folder.PrintableLine(to+name))
+		}
+		lease := clientv3.NoLease
+		if move && source == destination {
+			lease = clientv3.LeaseID(e.Lease)
+		}
+		puts = append(puts, change{clientv3.OpPut(to+name, string(e.Value), clientv3.WithLease(lease)), taken[name]})
+		deletions = append(deletions, change{clientv3.OpDelete(from + name), revisions[name]})
+	}
+	if len(replaced) > 0 && !flags.force {
+		return &exit.Failure{
+			Code: exit.Error,
+			Err:  fmt.Errorf("%s with another value, such as %s", printer.Plural(len(replaced), "key exists", "keys exist"), folder.PrintableLine(replaced[0])),
+			Hint: "To replace them, add --force.",
+		}
+	}
+	if flags.dryRun {
+		return nil
+	}
+
+	done := "Copied"
+	if move {
+		done = "Moved"
+	}
+	if move && source == destination {
+		puts, deletions = append(puts, deletions...), nil
+	}
+	result, err := commit(ctx, a, cmd, destination, puts, false)
+	if err != nil {
+		return unfinished(result, len(puts), err)
+	}
+	if move && len(deletions) > 0 {
+		if removed, err := commit(ctx, a, cmd, source, deletions, false); err != nil {
+			return &exit.Failure{Code: exit.Error, Err: errors.Join(fmt.Errorf("all keys were copied, and %d of %d deleted", removed.changes(), len(deletions)), err), Hint: "Delete the others by hand, if the copies are right."}
+		}
+	}
+	result.report(p, fmt.Sprintf("%s %s", done, printer.Plural(len(keys.Keys), "key", "keys")))
+	return nil
+}

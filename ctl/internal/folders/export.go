@@ -1,0 +1,156 @@
+package folders
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/history"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/shell"
+)
+
+const formatUsage = "yaml, json, env or dir (default: as the name of the file says)"
+
+// formatFor returns the format of a document or directory.
+func formatFor(a *app.App, path, given string) (folder.Format, error) {
+	switch format, known := folder.FormatOf(path); {
+	case given != "":
+		switch f := folder.Format(given); f {
+		case folder.YAML, folder.JSON, folder.Env, folder.Directory:
+			if f == folder.Directory && path == "-" {
+				return "", exit.BadArgsf("--format dir needs the name of a directory")
+			}
+			return f, nil
+		}
+		return "", exit.BadArgsf("unknown format %q: must be %s", given, formatUsage)
+	case path == "-" && a.WriteOut == printer.FormatJSON:
+		return folder.JSON, nil
+	case path == "-":
+		return folder.YAML, nil
+	case known && !isDirectory(path):
+		return format, nil
+	}
+	return folder.Directory, nil
+}
+
+func isDirectory(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}
+
+func ExportCommand(a *app.App) *cobra.Command {
+	var format string
+	var at history.RevisionFlag
+	var shape exportForm
+	var skipLeases, noRevision bool
+	cmd := &cobra.Command{
+		Use:     "export <folder> [directory|file|-]",
+		Short:   "Write a folder of keys to files, or to one document",
+		GroupID: cli.GroupFolders,
+		Long: `Write the keys of a folder, as of one revision, to a document (.yaml, .json or .env), or each to
+a file in a directory. Without a name, the document is printed as YAML.
+
+In a directory, files are replaced if their key has changed, and deleted if it no longer exists.
+Files that the command has not written stay. The directory must be empty the first time, and belongs
+to one folder.`,
+		Example: `
+{{program}} export /config/                        # YAML
+{{program}} export /config/ config.json
+{{program}} export /config/ config                 # a directory with a file for each key
+{{program}} export /config/ --at "1 hour ago" before.yaml`,
+		Args: app.Between(1, 2, "a folder, and a file or directory"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			target := "-"
+			if len(args) > 1 {
+				target = args[1]
+			}
+			prefix := FolderPrefix(args[0])
+			write := func(ctx context.Context, c *clientv3.Client, revision int64) error {
+				form, err := formatFor(a, target, format)
+				if err == nil {
+					err = shape.check(target, format, form)
+				}
+				if err != nil {
+					return err
+				}
+				f, _, err := readFolder(ctx, a, cmd, c, prefix, revision)
+				if err != nil {
+					return err
+				}
+				if skipLeases {
+					maps.DeleteFunc(f.Keys, func(_ string, e folder.Entry) bool { return e.Lease != 0 })
+				}
+				if len(f.Keys) == 0 {
+					return &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("there are no keys below %q", prefix)}
+				}
+				at := f.Revision
+				if noRevision {
+					f.Revision = 0
+				} else if target != "" && target != "-" {
+					f.History = app.LineageOf(ctx, c).ID.String()
+				}
+				return exportTo(cmd, target, form, shape, f, prefix, at)
+			}
+			if at.Text == "" {
+				return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error { return write(ctx, c, 0) })
+			}
+			return a.CallAPI(cmd, func(ctx context.Context, c *clientv3.Client, get app.APIGetter) error {
+				revision, err := at.Resolve(get)
+				if err != nil {
+					return err
+				}
+				return write(ctx, c, revision)
+			})
+		},
+	}
+	at.Register(cmd.Flags(), "at", "export an earlier state")
+	shape.register(cmd.Flags())
+	cmd.Flags().StringVar(&format, "format", "", formatUsage)
+	cmd.Flags().BoolVar(&skipLeases, "skip-leases", false, "leave out keys with a lease, which running programs own")
+	cmd.Flags().BoolVar(&noRevision, "no-revision", false, "leave out the revision, for files in Git: apply then also replaces keys that were changed in the store")
+	cli.CompleteValues(cmd, "format", "yaml", "json", "env", "dir")
+	return cmd
+}
+
+// exportTo writes a folder, and says so on standard error unless it is printed.
+func exportTo(cmd *cobra.Command, target string, form folder.Format, shape exportForm, f folder.Folder, prefix string, at int64) error {
+	failed := func(err error) error {
+		if err != nil {
+			return &exit.Failure{Code: exit.IO, Err: err}
+		}
+		fmt.Fprintf(cmd.ErrOrStderr(), "Exported %s as of revision %d to %s\n", printer.Plural(len(f.Keys), "key", "keys"), at, target)
+		return nil
+	}
+	if form == folder.Directory {
+		c, err := folder.Write(target, f, nil)
+		if long := (*folder.LongNames)(nil); errors.As(err, &long) {
+			return &exit.Failure{Code: exit.IO, Err: err, Hint: "Nothing was written. A document can contain it: {{program}} export " + shell.Quote(prefix) + " config.yaml"}
+		}
+		if err := failed(err); err != nil || c.Deleted == 0 {
+			return err
+		}
+		fmt.Fprintf(cmd.ErrOrStderr(), "Deleted %s\n", printer.Plural(c.Deleted, "file whose key no longer exists", "files whose keys no longer exist"))
+		return nil
+	}
+	text, err := shape.encode(f, form, "kvorum export "+prefix)
+	if err != nil {
+		return &exit.Failure{Code: exit.Error, Err: err}
+	}
+	if target == "-" {
+		if _, err := cmd.OutOrStdout().Write(text); err != nil {
+			return &exit.Failure{Code: exit.IO, Err: fmt.Errorf("writing the output: %w", err)}
+		}
+		return nil
+	}
+	return failed(folder.ReplaceFile(target, text))
+}

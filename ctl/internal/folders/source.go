@@ -1,0 +1,126 @@
+package folders
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/folder"
+)
+
+var sourceFormats = []string{"yaml", "json", "env", "toml", "ini", "properties", "dir"}
+
+const sourceFormatList = "yaml, json, env, toml, ini, properties or dir"
+
+// sourceFlags control how apply reads its file or directory.
+type sourceFlags struct {
+	format      string
+	stripPrefix string
+	options     folder.Options
+}
+
+func (f *sourceFlags) register(cmd *cobra.Command) {
+	fs := cmd.Flags()
+	fs.StringVar(&f.format, "format", "", sourceFormatList+" (default: by the file name)")
+	fs.StringVar(&f.options.Encoding, "encoding", "", "character encoding, such as gbk (default: UTF-8 or UTF-16)")
+	fs.IntVar(&f.options.Document, "document", 0, "which document of a YAML file to read, counted from 1")
+	fs.BoolVar(&f.options.Nested, "nested", false, "read the structure literally, even if it resembles an export or dump")
+	fs.StringVar(&f.stripPrefix, "strip-prefix", "", "remove this prefix from every name in the file")
+	cli.CompleteValues(cmd, "format", sourceFormats...)
+}
+
+// sourceFormat returns the format of a file or directory that is read.
+func sourceFormat(a *app.App, source, given string) (folder.Format, error) {
+	switch format, known := folder.InputFormatOf(source); {
+	case given == "" && known && !isDirectory(source):
+		return format, nil
+	case given == "" || given == string(folder.Directory):
+		return formatFor(a, source, given)
+	case !slices.Contains(sourceFormats, given):
+		return "", exit.BadArgsf("unknown format %q: must be %s", given, sourceFormatList)
+	}
+	return folder.Format(given), nil
+}
+
+// jsonStart matches the beginning of a JSON object or of an array of objects.
+var jsonStart = regexp.MustCompile(`^\s*(?:\[\s*)?\{`)
+
+// readSource reads the document or directory that is applied to the folder with a prefix, and prints its warnings.
+func readSource(a *app.App, cmd *cobra.Command, source, prefix string, flags sourceFlags) (d folder.Document, err error) {
+	if _, err := os.Stat(source); source != "-" && err != nil {
+		return d, &exit.Failure{Code: exit.InvalidInput, Err: err}
+	}
+	format, err := sourceFormat(a, source, flags.format)
+	if err != nil {
+		return d, err
+	}
+	switch {
+	case format != folder.Directory:
+		d, err = readDocument(cmd, source, format, flags)
+	case !isDirectory(source):
+		err = errors.New("unknown file extension: add --format yaml, json, env, toml, ini or properties")
+	case flags.options != folder.Options{}:
+		return d, exit.BadArgsf("--encoding, --document and --nested are for documents, and %s is a directory", source)
+	default:
+		d, err = folder.ParseDirectory(source)
+	}
+	if exit.IsFailure(err) { // an interrupt
+		return d, err
+	}
+	place := ""
+	if source != "-" {
+		place = source + ": "
+	}
+	for _, warning := range d.Warnings {
+		warnf(cmd, "%s%s.", place, warning)
+	}
+	switch {
+	case err != nil:
+	case len(d.Keys) == 0:
+		err = errors.New("there are no keys in it")
+	case cmd.Flags().Changed("strip-prefix"):
+		d.Revision, err = 0, d.StripPrefix(flags.stripPrefix) // the revision belongs to other names
+	case d.Dump && d.StripPrefix(prefix) != nil:
+		err = fmt.Errorf("the keys of this dump are not all below %q: add --strip-prefix %s to write them there",
+			prefix, printer.ShellWord(d.CommonFolder()))
+	}
+	if err != nil {
+		return d, &exit.Failure{Code: exit.InvalidInput, Err: fmt.Errorf("%s%w", place, err)}
+	}
+	if d.Revision != 0 && d.Origin != "" && d.Origin != folder.PrintableLine(prefix) {
+		warnf(cmd, "this is an export of %s, so recent changes below %s are not detected.", d.Origin, prefix)
+		d.Revision = 0
+	}
+	return d, nil
+}
+
+func readDocument(cmd *cobra.Command, source string, format folder.Format, flags sourceFlags) (folder.Document, error) {
+	text, err := tty.UntilInterrupted(cmd, func() ([]byte, error) {
+		if source == "-" {
+			return io.ReadAll(cmd.InOrStdin())
+		}
+		return os.ReadFile(source)
+	})
+	if err != nil {
+		return folder.Document{}, err
+	}
+	if source == "-" && flags.format == "" && jsonStart.Match(text) {
+		format = folder.JSON
+	}
+	return folder.Parse(text, format, flags.options)
+}
+
+// warnf prints a warning on standard error.
+func warnf(cmd *cobra.Command, format string, args ...any) {
+	fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s\n", folder.PrintableLine(fmt.Sprintf(format, args...)))
+}

@@ -1,0 +1,254 @@
+// Package history implements the commands history and events, and the flags that select a revision by its time.
+package history
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+)
+
+// KeyVersion is a version of a key in responses of the HTTP API.
+type KeyVersion struct {
+	Revision    int64     `json:"revision"`
+	Type        string    `json:"type"`
+	Time        time.Time `json:"time"`
+	User        string    `json:"user"`
+	Lease       string    `json:"lease"`
+	Size        int       `json:"size"`
+	Value       *string   `json:"value,omitempty"`
+	ValueBase64 []byte    `json:"value_base64,omitempty"`
+}
+
+func (v *KeyVersion) Bytes() []byte {
+	if v.Value != nil {
+		return []byte(*v.Value)
+	}
+	return v.ValueBase64
+}
+
+// Shown returns the value for people, or what it is instead of text.
+func (v *KeyVersion) Shown() string {
+	switch {
+	case v == nil:
+		return ""
+	case v.Value == nil && v.Size > 0:
+		return fmt.Sprintf("(binary, %d bytes)\n", v.Size)
+	}
+	return strings.TrimSuffix(string(v.Bytes()), "\n") + "\n"
+}
+
+func (v *KeyVersion) Leased() bool { return v != nil && v.Lease != "" && v.Lease != "0" }
+
+// RevisionFlag is a revision or a time on the command line.
+type RevisionFlag struct{ Text string }
+
+func (f *RevisionFlag) Register(fs *pflag.FlagSet, name, usage string) {
+	fs.StringVar(&f.Text, name, "", usage+": a revision, or a time such as "+MomentHelp)
+}
+
+// Resolve returns the revision, or 0 if the flag is not set.
+func (f *RevisionFlag) Resolve(get app.APIGetter) (int64, error) {
+	if f.Text == "" {
+		return 0, nil
+	}
+	if n, err := strconv.ParseInt(f.Text, 10, 64); err == nil && n > 0 {
+		return n, nil
+	}
+	at, err := ParseTime(f.Text, time.Now())
+	if err != nil {
+		return 0, exit.BadArgsf("%w", err)
+	}
+	var found struct{ Revision int64 }
+	_, err = get("revision", url.Values{"at": {at.UTC().Format(time.RFC3339Nano)}}, &found)
+	return found.Revision, err
+}
+
+// ChangedKey is a version of a key whose name it contains.
+type ChangedKey struct {
+	KeyVersion
+	Key       *string `json:"key,omitempty"`
+	KeyBase64 []byte  `json:"key_base64,omitempty"`
+}
+
+func (c *ChangedKey) name() string {
+	if c.Key != nil {
+		return *c.Key
+	}
+	return string(c.KeyBase64)
+}
+
+func Command(a *app.App) *cobra.Command {
+	limit := 20
+	prefix := false
+	cmd := &cobra.Command{
+		Use:     "history <key>",
+		Short:   "List the changes of a key: when, by which user, and what",
+		GroupID: cli.GroupKV,
+		Long: `List the changes of a key, newest first, as far back as the history reaches. It works
+for deleted keys too. Times are known to a second. Users are known if authentication was
+enabled. With --prefix, list the last change of each key that begins with <key>; all changes of these
+keys are listed by "events <prefix>".`,
+		Example: `
+{{program}} history /config/limits.json
+{{program}} history /config/limits.json --limit 3 -w json
+{{program}} history --prefix /config/     # who deleted or changed something there?`,
+		Args: app.OneArg("key"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.CallAPI(cmd, func(ctx context.Context, c *clientv3.Client, get app.APIGetter) error {
+				if prefix {
+					all, more, err := lastChanges(ctx, a, c, get, args[0], limit)
+					if err != nil {
+						return err
+					}
+					return printChanges(a, cmd, get, all, more)
+				}
+				var found struct {
+					Versions []KeyVersion
+					More     bool
+				}
+				raw, err := get("history", url.Values{"key": args, "limit": {strconv.Itoa(limit)}}, &found)
+				if err != nil {
+					return err
+				}
+				if len(found.Versions) == 0 {
+					f := &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("no such key in the history: %q", args[0])}
+					if strings.HasSuffix(args[0], "/") {
+						f.Hint = fmt.Sprintf("For the keys that begin so, run '%s history --prefix %s'.", cli.Program, args[0])
+					}
+					return f
+				}
+				var rows [][]string
+				for i, when := range times(get, found.Versions) {
+					v := found.Versions[i]
+					rows = append(rows, []string{fmt.Sprint(v.Revision), when, v.User, v.Type, printer.Shorten(v.Shown(), 60)})
+				}
+				return printHistory(a, cmd, raw, []string{"revision", "time", "user", "change", "value"}, rows, found.More)
+			})
+		},
+	}
+	cmd.Flags().IntVar(&limit, "limit", limit, "maximum number of changes, up to 1000")
+	cmd.Flags().BoolVar(&prefix, "prefix", false, "list the last change of each key that begins with <key>")
+	return cmd
+}
+
+// lastChanges returns the last change of each key with a prefix, newest first.
+func lastChanges(ctx context.Context, a *app.App, c *clientv3.Client, get app.APIGetter, prefix string, limit int) (all []ChangedKey, more bool, err error) {
+	var deleted struct {
+		Changes []ChangedKey
+		More    bool
+	}
+	if _, err := get("deleted", url.Values{"prefix": {prefix}, "limit": {strconv.Itoa(limit)}}, &deleted); err != nil {
+		return nil, false, err
+	}
+	all = deleted.Changes
+	reading, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+	defer cancel()
+	begin, options := prefix, []clientv3.OpOption{clientv3.WithPrefix()}
+	if prefix == "" {
+		begin, options = "\x00", []clientv3.OpOption{clientv3.WithFromKey()}
+	}
+	options = append(options, clientv3.WithKeysOnly(), clientv3.WithLimit(int64(limit)), clientv3.WithSort(clientv3.SortByModRevision, clientv3.SortDescend))
+	present, err := c.Get(reading, begin, options...)
+	if err != nil {
+		return nil, false, err
+	}
+	for _, kv := range present.Kvs {
+		versions, _, err := lastVersions(get, string(kv.Key), 1)
+		if err != nil {
+			return nil, false, err
+		}
+		all = append(all, versions...)
+	}
+	if len(all) == 0 {
+		return nil, false, &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("no key in the history begins with %q", prefix)}
+	}
+	more = deleted.More || present.More || len(all) > limit
+	return newest(all, limit), more, nil
+}
+
+// lastVersions returns the last changes of a key, and whether there are more: a response has a limit, too.
+func lastVersions(get app.APIGetter, key string, limit int) (all []ChangedKey, more bool, err error) {
+	var found struct {
+		Versions []KeyVersion
+		More     bool
+	}
+	_, err = get("history", url.Values{"key": {key}, "limit": {strconv.Itoa(limit)}}, &found)
+	for _, v := range found.Versions {
+		all = append(all, ChangedKey{KeyVersion: v, Key: &key})
+	}
+	return all, found.More, err
+}
+
+// newest returns the last changes, newest first.
+func newest(all []ChangedKey, limit int) []ChangedKey {
+	slices.SortStableFunc(all, func(a, b ChangedKey) int { return cmp.Compare(b.Revision, a.Revision) })
+	return all[:min(limit, len(all))]
+}
+
+func printChanges(a *app.App, cmd *cobra.Command, get app.APIGetter, all []ChangedKey, more bool) error {
+	raw, err := json.Marshal(map[string]any{"changes": all, "more": more})
+	if err != nil {
+		return err
+	}
+	var versions []KeyVersion
+	for _, one := range all {
+		versions = append(versions, one.KeyVersion)
+	}
+	var rows [][]string
+	for i, when := range times(get, versions) {
+		rows = append(rows, []string{fmt.Sprint(all[i].Revision), when, all[i].User, all[i].Type, printer.Shorten(all[i].name(), 100)})
+	}
+	return printHistory(a, cmd, raw, []string{"revision", "time", "user", "change", "key"}, rows, more)
+}
+
+func printHistory(a *app.App, cmd *cobra.Command, raw json.RawMessage, header []string, rows [][]string, more bool) error {
+	return a.Print(cmd, printer.Output{
+		JSON:  raw,
+		Table: func() ([]string, [][]string) { return header, rows },
+		Simple: func(p *printer.Printer) {
+			for _, row := range append([][]string{header}, rows...) {
+				p.Linef("%12s  %-19s  %-12s  %-8s  %s", row[0], row[1], row[2], row[3], row[4])
+			}
+			if more {
+				p.Linef("There are older changes: use a higher --limit.")
+			}
+		},
+	})
+}
+
+// times returns when versions were written. Servers know the time of a revision after a second.
+func times(get app.APIGetter, versions []KeyVersion) (all []string) {
+	settled := int64(-1) // revision after which times are not known yet
+	for _, v := range versions {
+		text := printer.ShowTime(v.Time)
+		if v.Time.IsZero() {
+			if settled < 0 {
+				var found struct{ Revision int64 }
+				if _, err := get("revision", url.Values{"at": {"3s"}}, &found); err != nil {
+					found.Revision = 0 // the store is younger
+				}
+				settled = found.Revision
+			}
+			if v.Revision > settled {
+				text = "now"
+			}
+		}
+		all = append(all, text)
+	}
+	return all
+}

@@ -1,0 +1,57 @@
+package history
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// MomentHelp describes what ParseTime accepts, for help texts.
+const MomentHelp = `"2026-12-22 15:04", 2026-12-22T15:04:05Z, "10 minutes ago" or 10m`
+
+var units = map[string]time.Duration{
+	"second": time.Second, "minute": time.Minute, "hour": time.Hour, "day": 24 * time.Hour, "week": 7 * 24 * time.Hour,
+}
+
+// ParseTime parses a time as people write it. Times without a zone are local.
+func ParseTime(text string, now time.Time) (time.Time, error) {
+	if ago, err := time.ParseDuration(text); err == nil && ago >= 0 {
+		return now.Add(-ago), nil
+	}
+	if words := strings.Fields(text); len(words) == 3 && words[2] == "ago" {
+		n, err := strconv.ParseUint(words[0], 10, 31)
+		if unit, known := units[strings.TrimSuffix(words[1], "s")]; err == nil && known {
+			return now.Add(-time.Duration(n) * unit), nil
+		}
+	}
+	if t, err := time.Parse(time.RFC3339, text); err == nil {
+		return t, nil
+	}
+	if err := checkTimeZone(); err != nil {
+		return time.Time{}, err
+	}
+	for _, layout := range []string{time.DateTime, "2006-01-02 15:04", time.DateOnly} {
+		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
+			return t, nil
+		}
+	}
+	return time.Time{}, fmt.Errorf("%q is not a time: write %s", text, MomentHelp)
+}
+
+// posixUTC matches POSIX time zones without an offset, such as UTC0. Go does not parse them, but its fallback is UTC.
+var posixUTC = regexp.MustCompile(`^([A-Za-z]{3,}|<[\w+-]{3,}>)[+-]?0+(:0+){0,2}$`)
+
+// checkTimeZone returns an error if TZ names no time zone: Go uses UTC then, and would take a time for another one.
+func checkTimeZone() error {
+	name := strings.TrimPrefix(os.Getenv("TZ"), ":")
+	if strings.HasPrefix(name, "/") || posixUTC.MatchString(name) {
+		return nil
+	}
+	if _, err := time.LoadLocation(name); err != nil {
+		return fmt.Errorf("TZ=%s is not a time zone such as Europe/Berlin: correct it, or write the time with its offset, as in 2026-12-22T15:04:05+01:00", name)
+	}
+	return nil
+}

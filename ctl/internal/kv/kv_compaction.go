@@ -1,0 +1,52 @@
+package kv
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+)
+
+func CompactionCommand(a *app.App) *cobra.Command {
+	var physical bool
+	cmd := &cobra.Command{
+		Use:     "compaction <revision>",
+		Aliases: []string{"compact"},
+		Short:   "Delete old versions of keys",
+		GroupID: cli.GroupKV,
+		Long: `Delete the history before a revision. The state at that revision and everything
+later is kept. Reads and watches of earlier revisions fail afterwards.`,
+		Example: `
+{{program}} compaction 4711
+{{program}} compaction --physical 4711   # wait until the versions are deleted`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return exit.BadArgsf("compaction command needs 1 argument")
+			}
+			rev, err := strconv.ParseInt(args[0], 10, 64)
+			if err != nil {
+				return &exit.Failure{Code: exit.Error, Err: err, Hint: "The revision must be a number, such as \"Revision\" in the output of get -w fields."}
+			}
+			var opts []clientv3.CompactOption
+			if physical {
+				opts = append(opts, clientv3.WithCompactPhysical())
+			}
+			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
+				if _, err := c.Compact(ctx, rev, opts...); err != nil {
+					return err
+				}
+				// The same text in all formats, as in etcdctl.
+				_, err := fmt.Fprintln(cmd.OutOrStdout(), "compacted revision", rev)
+				return err
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&physical, "physical", false, "wait until the old versions are deleted from disk")
+	return cmd
+}

@@ -1,0 +1,111 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/term"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+)
+
+// delFlags are the flags of del, on the command line and in transactions.
+type delFlags struct {
+	prefix, fromKey, isRange, prevKV bool
+}
+
+func (f *delFlags) register(fs *pflag.FlagSet) {
+	fs.BoolVar(&f.prefix, "prefix", false, "delete all keys that begin with <key>")
+	fs.BoolVar(&f.fromKey, "from-key", false, "delete all keys greater than or equal to <key>, in byte order")
+	fs.BoolVar(&f.isRange, "range", false, "delete a range without the delay for cancelling")
+	fs.BoolVar(&f.prevKV, "prev-kv", false, "print the deleted key-value pairs")
+}
+
+func (f *delFlags) op(args []string) (clientv3.Op, error) {
+	if len(args) == 0 || len(args) > 2 {
+		return clientv3.Op{}, exit.BadArgsf("del command needs one argument as key and an optional argument as range_end")
+	}
+	key, opts, err := span(args, f.prefix, f.fromKey)
+	if err != nil {
+		return clientv3.Op{}, err
+	}
+	if f.prevKV {
+		opts = append(opts, clientv3.WithPrevKV())
+	}
+	return clientv3.OpDelete(key, opts...), nil
+}
+
+// graceTime is the time to cancel "del a b", which deletes a range although it
+// looks like two keys.
+const graceTime = 2 * time.Second
+
+func DelCommand(a *app.App) *cobra.Command {
+	var flags delFlags
+	var fence fenceFlag
+	cmd := &cobra.Command{
+		Use:     "del <key> [range_end]",
+		Short:   "Delete a key, or a range of keys",
+		GroupID: cli.GroupKV, SuggestFor: []string{"delete", "remove", "unset"},
+		Long: `Delete a key, or the keys in the range [key, range_end), and print their number.
+It is not an error if there are none.`,
+		Example: `
+{{program}} del greeting
+{{program}} del config/ --prefix
+{{program}} del a c --range          # all keys from a up to c, without c
+{{program}} del greeting --prev-kv   # print the old value`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			op, err := flags.op(args)
+			if err != nil {
+				return err
+			}
+			if len(args) == 2 && !flags.isRange {
+				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: Keys between %q and %q will be deleted. Please interrupt the command within next 2 seconds to cancel. "+
+					"You can provide `--range` flag to avoid the delay.\n", args[0], args[1])
+				if err := grace(cmd.Context()); err != nil {
+					return err
+				}
+			}
+			return uncertain(a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
+				r, err := fence.do(ctx, c, op)
+				if err != nil {
+					return err
+				}
+				return a.Print(cmd, delOutput((*pb.DeleteRangeResponse)(r.Del())))
+			}))
+		},
+	}
+	flags.register(cmd.Flags())
+	addFence(a, cmd, &fence)
+	return cmd
+}
+
+// uncertain says in the error of a write whether it may have been executed.
+func uncertain(err error) error {
+	if f := (*exit.Failure)(nil); errors.As(err, &f) && f.Code == exit.Error && app.NoResponse(f.Err) {
+		f.Hint = "The change may have been made, or may still be made: look before you repeat it.\n" + f.Hint
+	}
+	return err
+}
+
+// grace waits for graceTime if standard error is a terminal, where the user can
+// see the warning and interrupt.
+func grace(ctx context.Context) error {
+	if !term.IsTerminal(int(os.Stderr.Fd())) {
+		return nil
+	}
+	select {
+	case <-time.After(graceTime):
+		return nil
+	case <-ctx.Done():
+		return &exit.Failure{Code: exit.Interrupted, Err: ctx.Err()}
+	}
+}

@@ -1,0 +1,106 @@
+package kv
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/tty"
+)
+
+// putFlags are the flags of put, on the command line and in transactions.
+type putFlags struct {
+	lease                            string
+	prevKV, ignoreValue, ignoreLease bool
+}
+
+func (f *putFlags) register(fs *pflag.FlagSet) {
+	fs.StringVar(&f.lease, "lease", "0", "ID of the lease to attach to the key, in hexadecimal")
+	fs.BoolVar(&f.prevKV, "prev-kv", false, "print the previous key-value pair")
+	fs.BoolVar(&f.ignoreValue, "ignore-value", false, "keep the current value, to change only the lease")
+	fs.BoolVar(&f.ignoreLease, "ignore-lease", false, "keep the current lease")
+}
+
+// op returns the operation. It calls value if args do not contain the value.
+func (f *putFlags) op(args []string, value func() (string, error)) (clientv3.Op, error) {
+	var op clientv3.Op
+	if len(args) == 0 || len(args) > 2 {
+		return op, exit.BadArgsf("put command needs 1 argument and input from stdin or 2 arguments")
+	}
+	if f.ignoreValue && len(args) > 1 {
+		return op, exit.BadArgsf("put command needs only 1 argument when 'ignore-value' is set")
+	}
+	var val string
+	switch {
+	case f.ignoreValue:
+	case len(args) == 2:
+		val = args[1]
+	default:
+		var err error
+		if val, err = value(); err != nil {
+			return op, err
+		}
+	}
+	lease, err := strconv.ParseInt(f.lease, 16, 64)
+	if err != nil {
+		return op, exit.BadArgsf("bad lease ID (%w), expecting ID in Hex", err)
+	}
+
+	var opts []clientv3.OpOption
+	if lease != 0 {
+		opts = append(opts, clientv3.WithLease(clientv3.LeaseID(lease)))
+	}
+	if f.prevKV {
+		opts = append(opts, clientv3.WithPrevKV())
+	}
+	if f.ignoreValue {
+		opts = append(opts, clientv3.WithIgnoreValue())
+	}
+	if f.ignoreLease {
+		opts = append(opts, clientv3.WithIgnoreLease())
+	}
+	return clientv3.OpPut(args[0], val, opts...), nil
+}
+
+func PutCommand(a *app.App) *cobra.Command {
+	var flags putFlags
+	var fence fenceFlag
+	cmd := &cobra.Command{
+		Use:     "put <key> [value]",
+		Short:   "Store a value under a key",
+		GroupID: cli.GroupKV, SuggestFor: []string{"set", "write"},
+		Long: `Create or overwrite a key.
+
+Without a value on the command line, it is read from standard input, including
+any newline at the end. Write "--" before a key or value that begins with a dash.`,
+		Example: `
+{{program}} put greeting hello
+{{program}} put config/app < app.yaml          # read the value from a file
+{{program}} put --prev-kv greeting bye         # print the old value
+{{program}} put --lease=694d81417acd4754 a b   # a is deleted when the lease expires
+{{program}} put -- -5 minus-five               # the key is "-5"`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			op, err := flags.op(args, func() (string, error) { return tty.ReadValue(cmd, "KEY") })
+			if err != nil {
+				return err
+			}
+			return uncertain(a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
+				r, err := fence.do(ctx, c, op)
+				if err != nil {
+					return err
+				}
+				return a.Print(cmd, putOutput((*pb.PutResponse)(r.Put())))
+			}))
+		},
+	}
+	flags.register(cmd.Flags())
+	addFence(a, cmd, &fence)
+	return cmd
+}

@@ -1,0 +1,296 @@
+package kv
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+)
+
+// watchFlags are the flags of watch, on the command line and in the input of
+// watch -i.
+type watchFlags struct {
+	prefix, prevKV, progress bool
+	rev                      int64
+}
+
+func (f *watchFlags) register(fs *pflag.FlagSet) {
+	fs.BoolVar(&f.prefix, "prefix", false, "watch all keys that begin with <key>")
+	fs.Int64Var(&f.rev, "rev", 0, "start with the events of this revision (0: now)")
+	fs.BoolVar(&f.prevKV, "prev-kv", false, "print the previous key-value pair too")
+	fs.BoolVar(&f.progress, "progress-notify", false, "request periodic progress notifications when there are no events")
+}
+
+// A watchRequest defines what to watch, and the command to run for each event.
+type watchRequest struct {
+	key     string
+	opts    []clientv3.OpOption
+	command []string
+}
+
+var errRangeAndPrefix = errors.New("`range_end` and `--prefix` are mutually exclusive")
+
+// request parses the key and range_end in args or in the environment, and the
+// command that begins at args[dash] (-1: none).
+func (f *watchFlags) request(args []string, dash int) (watchRequest, error) {
+	var o watchRequest
+	if dash >= 0 {
+		args, o.command = args[:dash], args[dash:]
+		if len(o.command) == 0 {
+			return o, exit.BadArgsf("bad number of arguments (found separator --, but no commands)")
+		}
+	}
+	key, keyName := app.Variable("WATCH_KEY")
+	end, endName := app.Variable("WATCH_RANGE_END")
+	switch {
+	case key == "" && end != "":
+		return o, exit.BadArgsf("%s is empty but got %s=%q", keyName, endName, end)
+	case key != "" && len(args) > 0:
+		return o, exit.BadArgsf("bad number of arguments (found conflicting environment key)")
+	case key != "" && end != "":
+		args = []string{key, end}
+	case key != "":
+		args = []string{key}
+	}
+	switch {
+	case len(args) == 0:
+		return o, exit.BadArgsf("bad number of arguments")
+	case len(args) > 2:
+		return o, exit.BadArgsf("watch takes a key and an optional range_end, got %d arguments; write -- before a command", len(args))
+	case len(args) == 2 && f.prefix:
+		return o, exit.BadArgsf("%w", errRangeAndPrefix)
+	}
+	key, opts, err := span(args, f.prefix, false)
+	if err != nil {
+		return o, err
+	}
+	o.key, o.opts = key, append(opts, clientv3.WithRev(f.rev))
+	if f.prevKV {
+		o.opts = append(o.opts, clientv3.WithPrevKV())
+	}
+	if f.progress {
+		o.opts = append(o.opts, clientv3.WithProgressNotify())
+	}
+	return o, nil
+}
+
+func WatchCommand(a *app.App) *cobra.Command {
+	var flags watchFlags
+	var interactive bool
+	cmd := &cobra.Command{
+		Use:     "watch <key> [range_end] [-- command...]",
+		Short:   "Print changes of keys as they happen",
+		GroupID: cli.GroupKV,
+		Long: `Print each change of a key, or of the keys in the range [key, range_end), until
+interrupted. After a lost connection the watch resumes without missing events.
+
+A command after -- is run for each event, with the event in its environment:
+ETCD_WATCH_EVENT_TYPE is "PUT" or "DELETE", ETCD_WATCH_KEY and ETCD_WATCH_VALUE
+are quoted as Go strings, and ETCD_WATCH_REVISION is the revision of the store.
+If the command fails, the watch ends.
+
+The key and range_end can also be set by ETCDCTL_WATCH_KEY and
+ETCDCTL_WATCH_RANGE_END. With -i, each line of standard input is "watch" with
+its arguments, or "progress" to request a progress notification.`,
+		Example: `
+{{program}} watch config/ --prefix
+{{program}} watch config/ --prefix --prev-kv --rev=1   # with the whole history, unless it was compacted
+{{program}} watch greeting -w json
+{{program}} watch greeting -- sh -c 'echo "$ETCD_WATCH_KEY is now $ETCD_WATCH_VALUE"'
+{{program}} watch -i`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			a.Patience = math.MaxInt64 // as after a lost connection
+			if interactive {
+				return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
+					return watchLines(a, cmd, clientv3.WithRequireLeader(ctx), c)
+				})
+			}
+			request, err := flags.request(args, cmd.ArgsLenAtDash())
+			if err != nil {
+				return err
+			}
+			cfg, err := a.Config(cmd)
+			if err != nil {
+				return err
+			}
+			return a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
+				w := watcher{app: a, cmd: cmd}
+				refused, err := w.follow(ctx, c.Watch(clientv3.WithRequireLeader(ctx), request.key, request.opts...), request.command)
+				if err != nil {
+					return err
+				}
+				if ctx.Err() != nil {
+					return exit.ByInterrupt()
+				}
+				f := a.Explain(ctx, cfg, app.ReasonOf(refused))
+				if refused == nil {
+					// The client library drops the reason after the watch was created.
+					f.Hint = "The user has probably lost the permission to read these keys."
+				}
+				f.Err, f.Etcdctl = errors.New("watch is canceled by the server"), exit.Interrupted
+				return f
+			})
+		},
+	}
+	flags.register(cmd.Flags())
+	cmd.Flags().BoolVarP(&interactive, "interactive", "i", false, "read watch commands from standard input")
+	return cmd
+}
+
+// A watcher prints the events of its watches.
+type watcher struct {
+	app *app.App
+	cmd *cobra.Command
+	mu  sync.Mutex // held while printing, and while a command runs
+}
+
+// follow prints the events of a watch until it ends. refused is the reason if
+// the server has cancelled it.
+func (w *watcher) follow(ctx context.Context, watch clientv3.WatchChan, command []string) (refused, err error) {
+	for r := range watch {
+		if r.Canceled {
+			refused = r.Err()
+		}
+		if err := w.show(ctx, r, command); err != nil {
+			return refused, err
+		}
+	}
+	return refused, nil
+}
+
+func (w *watcher) show(ctx context.Context, r clientv3.WatchResponse, command []string) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if r.Canceled {
+		fmt.Fprintf(w.cmd.ErrOrStderr(), "watch was canceled (%v)\n", r.Err())
+	}
+	if r.IsProgressNotify() {
+		fmt.Fprintf(w.cmd.OutOrStdout(), "progress notify: %d\n", r.Header.Revision)
+	}
+	if err := w.app.Print(w.cmd, watchOutput(r)); err != nil || len(command) == 0 {
+		return err
+	}
+	for _, e := range r.Events {
+		run := exec.CommandContext(ctx, command[0], command[1:]...)
+		run.Env = append(os.Environ(),
+			fmt.Sprintf("ETCD_WATCH_REVISION=%d", r.Header.Revision),
+			fmt.Sprintf("ETCD_WATCH_EVENT_TYPE=%q", e.Type),
+			fmt.Sprintf("ETCD_WATCH_KEY=%q", e.Kv.Key),
+			fmt.Sprintf("ETCD_WATCH_VALUE=%q", e.Kv.Value),
+		)
+		run.Stdout, run.Stderr = w.cmd.OutOrStdout(), w.cmd.ErrOrStderr()
+		if err := run.Run(); err != nil && ctx.Err() == nil {
+			fmt.Fprintf(w.cmd.ErrOrStderr(), "command %q error (%v)\n", command, err)
+			return &exit.Failure{Code: exit.Error} // already printed
+		}
+	}
+	return nil
+}
+
+// watchLines executes the lines of standard input until it ends.
+func watchLines(a *app.App, cmd *cobra.Command, ctx context.Context, c *clientv3.Client) (err error) {
+	w := &watcher{app: a, cmd: cmd}
+	ctx, cancel := context.WithCancelCause(ctx)
+	var following sync.WaitGroup
+	defer following.Wait()
+	defer cancel(nil)
+	invalid := func(line, why string) { fmt.Fprintf(cmd.ErrOrStderr(), "Invalid command %s (%s)\n", line, why) }
+
+	lines := readLines(ctx, cmd.InOrStdin())
+	for {
+		var l textLine
+		select {
+		case l = <-lines:
+		case <-ctx.Done():
+			if cause := context.Cause(ctx); exit.IsFailure(cause) {
+				return cause // a command failed
+			}
+			return exit.ByInterrupt()
+		}
+		if l.err != nil {
+			return exit.InvalidInputf("error reading watch request line: %w", l.err)
+		}
+		line := strings.TrimSuffix(l.text, "\n")
+		words, err := splitWords(line)
+		switch {
+		case err != nil:
+			invalid(line, err.Error())
+			continue
+		case len(words) == 0:
+			fmt.Fprintf(cmd.ErrOrStderr(), "Invalid command: %s (watch and progress supported)\n", line)
+			continue
+		case words[0] == "progress":
+			if err := c.RequestProgress(ctx); err != nil {
+				return err
+			}
+			continue
+		case words[0] != "watch":
+			invalid(line, "only support watch")
+			continue
+		}
+		var flags watchFlags
+		fs := pflag.NewFlagSet("watch", pflag.ContinueOnError)
+		fs.SetOutput(io.Discard)
+		flags.register(fs)
+		if err := fs.Parse(words[1:]); err != nil {
+			return exit.BadArgsf("%w", err)
+		}
+		if key, _ := app.Variable("WATCH_KEY"); key == "" && fs.NArg() == 0 {
+			invalid(line, "command type or key is not provided")
+			continue
+		}
+		request, err := flags.request(fs.Args(), fs.ArgsLenAtDash())
+		switch {
+		case errors.Is(err, errRangeAndPrefix):
+			invalid(line, err.Error())
+			continue
+		case err != nil:
+			return err
+		}
+		watch := c.Watch(ctx, request.key, request.opts...) // before the next line is read
+		following.Go(func() {
+			if _, err := w.follow(ctx, watch, request.command); err != nil {
+				cancel(err)
+			}
+		})
+	}
+}
+
+type textLine struct {
+	text string
+	err  error
+}
+
+// readLines returns the lines of r. Its goroutine may block until the process
+// ends, since a read from a terminal cannot be cancelled.
+func readLines(ctx context.Context, r io.Reader) <-chan textLine {
+	lines := make(chan textLine)
+	go func() {
+		for in := bufio.NewReader(r); ; {
+			text, err := in.ReadString('\n')
+			select {
+			case lines <- textLine{text, err}:
+			case <-ctx.Done():
+				return
+			}
+			if err != nil {
+				return
+			}
+		}
+	}()
+	return lines
+}

@@ -1,0 +1,242 @@
+package locks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/kv"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/coord/lock"
+)
+
+// The commands lock and elect have two implementations. As etcdctl they use the recipes of the client library,
+// and behave like etcd's. Otherwise they use package locks, whose keys are the same.
+
+func LockCommand(a *app.App) *cobra.Command {
+	var h Holder
+	cmd := &cobra.Command{
+		Use:     "lock <name> [command...]",
+		Short:   "Hold a lock until interrupted, or while a command runs",
+		GroupID: cli.GroupLocks,
+		Long: `Acquire a lock, and hold it until interrupted or until the given command ends.
+Without a command, the key of the lock is printed. Write -- before a command with
+flags.
+
+`,
+		Example: `
+{{program}} lock backup                       # until ^C
+{{program}} lock backup ./backup.sh           # on one machine at a time
+{{program}} lock backup --ttl=60 -- rsync -a /data host:`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return exit.BadArgsf("lock takes a lock name argument and an optional command to execute")
+			}
+			if h.TTL <= 0 {
+				return exit.BadArgsf("--ttl must be a positive number of seconds")
+			}
+			h.Name, h.Command = args[0], args[1:]
+			if a.Called != cli.Etcdctl {
+				if h.Limit < 1 || h.Limit > lock.LimitMax {
+					return exit.BadArgsf("--limit must be a number from 1 to %d", lock.LimitMax)
+				}
+				return runHolder(a, cmd, &h)
+			}
+			return inSession(a, cmd, h.TTL, func(ctx context.Context, s *concurrency.Session) error {
+				m := concurrency.NewMutex(s, h.Name)
+				if err := m.Lock(ctx); err != nil {
+					return err
+				}
+				if len(h.Command) > 0 {
+					return runLocked(cmd, m, h.Command)
+				}
+				return hold(ctx, a, cmd, s, m.Key(), "session expired")
+			})
+		},
+	}
+	cmd.Flags().Int64Var(&h.TTL, "ttl", 10, "seconds after which a holder that cannot reach the cluster loses the lock")
+	if a.Called == cli.Etcdctl {
+		cmd.Long += `The exit code is that of the command. It keeps running if the lock is lost, so the
+protected resource should reject outdated holders: the command finds the key of the
+lock in ETCD_LOCK_KEY, and in ETCD_LOCK_REV a revision that increases with each holder.`
+		return cmd
+	}
+	cmd.Long += Help
+	cmd.Example += `
+{{program}} lock backup --wait 0 ./backup.sh  # unless it is running already
+{{program}} lock builds --limit 3 make        # on three machines at a time`
+	cmd.Flags().IntVar(&h.Limit, "limit", 1, "number of clients that may hold the lock at the same time")
+	h.Register(cmd.Flags())
+	return cmd
+}
+
+func runHolder(a *app.App, cmd *cobra.Command, h *Holder) error {
+	return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
+		if err := a.NoTable(); err != nil {
+			return err
+		}
+		store := app.StoreOf(c.ActiveConnection())
+		if c.Username != "" { // this client would log in again for each renewal
+			s, release, err := app.Env{App: a}.Dial(cmd)
+			if err != nil {
+				return err
+			}
+			defer release()
+			store = s.Store
+		}
+		h.Timeout, h.Notices = a.CommandTimeout, app.TerminalOf(cmd)
+		h.Print = func(r *pb.RangeResponse) error { return a.Print(cmd, holderOutput((*clientv3.GetResponse)(r))) }
+		return app.ToFailure(h.Run(ctx, cmd, store))
+	})
+}
+
+// runLocked runs a command until it ends. An interrupt must not release the
+// lock while the command is still running.
+func runLocked(cmd *cobra.Command, m *concurrency.Mutex, command []string) error {
+	run := exec.Command(command[0], command[1:]...)
+	run.Env = append(os.Environ(),
+		"ETCD_LOCK_KEY="+m.Key(),
+		fmt.Sprintf("ETCD_LOCK_REV=%d", m.Header().GetRevision()))
+	run.Stdin, run.Stdout, run.Stderr = cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr()
+	err := run.Run()
+	var ended *exec.ExitError
+	if errors.As(err, &ended) {
+		code := exit.Code(ended.ExitCode() & 0xff) // 255 when a signal ended it
+		return &exit.Failure{Code: code, Etcdctl: code, Err: err}
+	}
+	if err != nil {
+		return &exit.Failure{Code: exit.Error, Err: err}
+	}
+	return nil
+}
+
+func ElectCommand(a *app.App) *cobra.Command {
+	var listen bool
+	h := Holder{TTL: 60}
+	cmd := &cobra.Command{
+		Use:     "elect <name> [proposal]",
+		Short:   "Take part in a leader election, or observe it",
+		GroupID: cli.GroupLocks,
+		Long: `Campaign for leadership, then lead until interrupted. Observers see the proposal.
+With --listen, print the proposal of the current leader and of each new one.`,
+		Example: `
+{{program}} elect primary "$(hostname)"
+{{program}} elect primary --listen`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if a.Called != cli.Etcdctl && len(args) > 2 && cmd.ArgsLenAtDash() == 2 {
+				args, h.Command = args[:2], args[2:]
+			}
+			switch {
+			case len(args) != 1 && len(args) != 2:
+				return exit.BadArgsf("elect takes one election name argument and an optional proposal argument")
+			case listen && len(args) == 2:
+				return exit.BadArgsf("proposal given but -l is set")
+			case !listen && len(args) == 1:
+				return exit.BadArgsf("no proposal argument but -l not set")
+			case h.TTL <= 0:
+				return exit.BadArgsf("--ttl must be a positive number of seconds")
+			case !listen && a.Called != cli.Etcdctl:
+				h.Name, h.Value = args[0], args[1]
+				return runHolder(a, cmd, &h)
+			}
+			return inSession(a, cmd, h.TTL, func(ctx context.Context, s *concurrency.Session) error {
+				e := concurrency.NewElection(s, args[0])
+				if listen {
+					return observe(ctx, a, cmd, e)
+				}
+				if err := e.Campaign(ctx, args[1]); err != nil {
+					return err
+				}
+				return hold(ctx, a, cmd, s, e.Key(), "elect: session expired")
+			})
+		},
+	}
+	cmd.Flags().BoolVarP(&listen, "listen", "l", false, "observe the election without taking part")
+	if a.Called != cli.Etcdctl {
+		cmd.Use += " [-- command...]"
+		cmd.Long += "\nWith a command, run it while leading, and resign when it ends.\n\n" + Help
+		cmd.Example += `
+{{program}} elect primary "$(hostname)" --ttl 10 -- ./scheduler`
+		cmd.Flags().Int64Var(&h.TTL, "ttl", h.TTL, "seconds after which a leader that cannot reach the cluster is replaced")
+		h.Register(cmd.Flags())
+	}
+	return cmd
+}
+
+func observe(ctx context.Context, a *app.App, cmd *cobra.Command, e *concurrency.Election) error {
+	for r := range e.Observe(ctx) {
+		if err := a.Print(cmd, holderOutput(r)); err != nil {
+			return err
+		}
+	}
+	if ctx.Err() == nil {
+		return &exit.Failure{Code: exit.Error, Err: errors.New("elect: observer lost")}
+	}
+	return nil
+}
+
+// inSession runs do with a session and closes it, which releases its locks at
+// once.
+func inSession(a *app.App, cmd *cobra.Command, ttl int64, do func(context.Context, *concurrency.Session) error) error {
+	return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
+		if err := a.NoTable(); err != nil {
+			return err
+		}
+		granting, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+		defer cancel()
+		lease, err := c.Grant(granting, ttl)
+		if err != nil {
+			return err
+		}
+		s, err := concurrency.NewSession(c, concurrency.WithLease(lease.ID))
+		if err != nil {
+			return err
+		}
+		if err := do(ctx, s); err != nil {
+			select {
+			case <-s.Done(): // the lease has expired, and the cluster may be out of reach
+			default:
+				_ = s.Close() // if this fails, the lease expires
+			}
+			return err
+		}
+		return s.Close()
+	})
+}
+
+// hold prints the key of a lock or leader, and waits until it is interrupted,
+// or until the session expires, which is an error with the text lost.
+func hold(ctx context.Context, a *app.App, cmd *cobra.Command, s *concurrency.Session, key, lost string) error {
+	r, err := s.Client().Get(ctx, key)
+	if err != nil {
+		return err
+	}
+	if len(r.Kvs) > 0 {
+		if err := a.Print(cmd, holderOutput(r)); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.Done():
+		}
+	}
+	return &exit.Failure{Code: exit.Error, Err: errors.New(lost)}
+}
+
+// holderOutput returns the response with the key of a lock or leader.
+func holderOutput(r *clientv3.GetResponse) printer.Output {
+	ans := kv.GetOutput((*pb.RangeResponse)(r), false)
+	ans.Table = nil // as in etcdctl
+	return ans
+}

@@ -1,0 +1,20 @@
+package printer
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+func TestShellWord_SurvivesPasting(t *testing.T) {
+	if _, err := exec.LookPath("bash"); err != nil {
+		t.Skip(err)
+	}
+	for _, key := range []string{"", "/a b/", "/$prod/", "`echo x`", `it's "a\b"!`, "配置/", "a\n\x1b[2K'\\1\xff"} {
+		word := ShellWord(key)
+		got, err := exec.Command("bash", "-c", "printf %s "+word).Output()
+		if err != nil || string(got) != key || strings.ContainsAny(word, "\n\x1b") {
+			t.Errorf("%q is printed as %q and read as %q: %v", key, word, got, err)
+		}
+	}
+}
