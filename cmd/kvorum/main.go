@@ -13,6 +13,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/access"
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/man"
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/proxies"
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/recovery"
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/serve"
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/settings"
 	"github.com/kvorum/kvorum/ctl"
 	"github.com/kvorum/kvorum/server"
 )
@@ -21,16 +28,16 @@ func main() {
 	called := strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe")
 	switch called {
 	case "etcd":
-		if isEtcdCommand(os.Args[1:]) {
-			os.Exit(runEtcdCommand(os.Args[1:]))
+		if proxies.IsEtcdCommand(os.Args[1:]) {
+			os.Exit(proxies.RunEtcdCommand(os.Args[1:]))
 		}
-		os.Exit(serve(os.Args[1:], called))
+		os.Exit(serve.Run(os.Args[1:], called))
 	case ctl.Etcdctl, ctl.Etcdutl:
 		if called == ctl.Etcdctl && ctl.WantsV2() {
-			os.Exit(run(ctl.NewV2(localAuthorities()...)))
+			os.Exit(run(ctl.NewV2(local.Authorities()...)))
 		}
-		root := ctl.New(called, localAuthorities()...)
-		ctl.AddRestore(root, restoreSnapshot)
+		root := ctl.New(called, local.Authorities()...)
+		ctl.AddRestore(root, recovery.RestoreSnapshot)
 		ctl.AddDefragment(root, server.Defragment)
 		os.Exit(run(root))
 	}
@@ -40,7 +47,7 @@ func main() {
 
 // newRoot returns the command kvorum.
 func newRoot() *cobra.Command {
-	root := ctl.New("kvorum", localAuthorities()...)
+	root := ctl.New("kvorum", local.Authorities()...)
 	root.Short = "A strongly consistent key-value store that speaks etcd's API"
 	root.AddGroup(&cobra.Group{ID: "server", Title: "Server commands:"})
 	root.AddCommand(&cobra.Command{
@@ -52,20 +59,25 @@ func newRoot() *cobra.Command {
 		// Package config parses the flags: like etcd's they may have a single
 		// dash.
 		DisableFlagParsing: true,
-		ValidArgsFunction:  completeServerFlags,
-		Run:                func(_ *cobra.Command, args []string) { os.Exit(serve(args, "kvorum")) },
+		ValidArgsFunction:  serve.CompleteServerFlags,
+		Run:                func(_ *cobra.Command, args []string) { os.Exit(serve.Run(args, "kvorum")) },
 	})
-	ctl.AddRestore(root, restoreSnapshot)
-	restoreForServer(root)
-	ctl.AddTrialRestore(root, tryRestore)
+	ctl.AddRestore(root, recovery.RestoreSnapshot)
+	recovery.RestoreForServer(root)
+	ctl.AddTrialRestore(root, recovery.TryRestore)
 	if backup, _, err := root.Find([]string{"backup"}); err == nil {
-		backup.PersistentPreRun = func(*cobra.Command, []string) { useServiceBackups() }
+		backup.PersistentPreRun = func(*cobra.Command, []string) { local.UseServiceBackups() }
 	}
 	ctl.AddDefragment(root, server.Defragment)
-	ctl.SetDataDirs(root, localDataDirs())
-	loginWithoutQuorum(root)
-	root.AddCommand(manCommand(), configCommand(), restoreCommand(), recoverCommand(), importCommand(), devCommand(), witnessCommand(), proxyCommand(), gatewayCommand(), joinTokenCommand(), certCommand())
-	root.AddCommand(rejoinCommand(), resetRootPasswordCommand())
+	ctl.SetDataDirs(root, local.DataDirs())
+	access.LoginWithoutQuorum(root)
+	root.AddCommand(
+		serve.DevCommand(), serve.WitnessCommand(), settings.Command(),
+		recovery.RestoreCommand(), recovery.RecoverCommand(), recovery.ImportCommand(), recovery.RejoinCommand(),
+		access.JoinTokenCommand(), access.CertCommand(), access.ResetRootPasswordCommand(),
+		proxies.ProxyCommand(), proxies.GatewayCommand(),
+		man.Command(),
+	)
 	return root
 }
 

@@ -1,0 +1,186 @@
+// Package access implements the commands that grant access from a member's data directory: join-token, cert and
+// reset-root-password, and the login without a quorum.
+package access
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
+	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/loopback"
+)
+
+func JoinTokenCommand() *cobra.Command {
+	var from local.DataFlags
+	var validity time.Duration
+	var rejoin bool
+	c := &cobra.Command{
+		Use:     "join-token",
+		Short:   "Print the command that adds another machine to the cluster",
+		GroupID: "server",
+		Long: `Print the command that adds another machine to the cluster.
+
+Run it on the machine of a member. The token in the command permits to join, and
+with that to read all data, until it expires. It also identifies the cluster to the
+new member.`,
+		Example: "  kvorum join-token\n  kvorum join-token --validity 10m",
+		Args:    cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			a, err := from.Authority()
+			if err != nil {
+				return err
+			}
+			member, err := a.ReadMember()
+			if errors.Is(err, fs.ErrNotExist) { // a start that failed leaves the authority
+				return fmt.Errorf("%s belongs to no member yet: start the server first, or name another member with --name or --data-dir", filepath.Dir(filepath.Dir(a.File())))
+			}
+			if err != nil {
+				return err
+			}
+			expiry := time.Now().Add(validity)
+			command := local.JoinCommand
+			if rejoin {
+				command = local.RejoinTokenCommand
+				fmt.Fprintln(c.ErrOrStderr(), "Stop the server of the member that is to return. Run this on its "+
+					"machine, with the --name or --data-dir\nof that server if it has one, and start it as before:")
+			} else if local.Packaged() {
+				command = local.PackagedJoinCommand
+				fmt.Fprintln(c.ErrOrStderr(), "Install the package on the next machine, and run this as root:")
+			}
+			fmt.Fprintf(c.OutOrStdout(), command+"\n", hosts(member.PeerURLs), a.NewJoinToken(expiry))
+			fmt.Fprintf(c.ErrOrStderr(), "The token is valid until %s.\n", expiry.Format(time.DateTime))
+			if loopback.Only(member.PeerURLs...) {
+				fmt.Fprintln(c.ErrOrStderr(), "Other machines cannot reach this member: start it with --host and the address of this machine first.")
+			}
+			return nil
+		},
+	}
+	from.Add(c)
+	c.Flags().DurationVar(&validity, "validity", time.Hour, "time until the token expires")
+	c.Flags().BoolVar(&rejoin, "rejoin", false, "print the command for a member that has lost its data")
+	return c
+}
+
+// hosts returns HOST:PORT of URLs, separated by commas.
+func hosts(urls []string) string {
+	var all []string
+	for _, u := range urls {
+		_, host, _ := strings.Cut(u, "://")
+		all = append(all, host)
+	}
+	return strings.Join(all, ",")
+}
+
+func CertCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use:     "cert",
+		Short:   "Make certificates for clients, and the authority of a new cluster",
+		GroupID: "server",
+	}
+	c.AddCommand(clientCertCommand(), authorityCommand())
+	return c
+}
+
+func authorityCommand() *cobra.Command {
+	var out string
+	c := &cobra.Command{
+		Use:   "authority",
+		Short: "Make the authority of a new cluster before its members start",
+		Long: `Make the authority of a new cluster before its members start.
+
+It writes authority.pem, with which members issue their own certificates: start all of
+them with --authority-file. The file gives access to all data, so keep it secret. Clients
+verify members with ca.crt.`,
+		Example: "  kvorum cert authority\n  kubectl create secret generic kvorum --from-file=authority.pem",
+		Args:    cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if _, err := certificate.OpenAuthority(out); !errors.Is(err, fs.ErrNotExist) {
+				return errors.Join(fmt.Errorf("there is an authority in %s already: choose another --dir", out), err)
+			}
+			a, err := certificate.CreateAuthority(out, time.Now())
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(c.OutOrStdout(), "%s\n%s\n", a.File(), certificate.ClientFile(out))
+			return nil
+		},
+	}
+	c.Flags().StringVar(&out, "dir", ".", "directory for the files")
+	return c
+}
+
+func clientCertCommand() *cobra.Command {
+	var from local.DataFlags
+	var out, authorityFile string
+	var validity time.Duration
+	c := &cobra.Command{
+		Use:   "client USER",
+		Short: "Make a certificate with which a client is a user",
+		Long: `Make a certificate with which a client is a user.
+
+Run it on the machine of a member of a cluster that makes its own certificates. It
+writes USER.crt, USER.key and ca.crt. A client that presents the certificate needs no
+password. To withdraw it, delete the user.`,
+		Example: "  kvorum cert client alice\n  kvorum --cacert ca.crt --cert alice.crt --key alice.key --endpoints https://10.0.0.1:2379 get --prefix /app/",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			user := args[0]
+			if user == "" || user != filepath.Base(user) || strings.HasPrefix(user, ".") {
+				return fmt.Errorf("%q cannot be a file name, which the user's name becomes", user)
+			}
+			var a *certificate.Authority
+			var err error
+			if authorityFile != "" {
+				a, err = certificate.ReadAuthority(authorityFile)
+			} else {
+				a, err = from.Authority()
+			}
+			if err != nil {
+				return err
+			}
+			cert, key, err := a.IssueClient(user, time.Now(), validity)
+			if err != nil {
+				return err
+			}
+			path := func(name string) string { return filepath.Join(out, name) }
+			for _, f := range []struct {
+				name string
+				data []byte
+				mode fs.FileMode
+			}{{"ca.crt", a.Certificate(), 0o644}, {user + ".crt", cert, 0o644}, {user + ".key", key, 0o600}} {
+				if existing, err := os.ReadFile(path(f.name)); err == nil && bytes.Equal(existing, f.data) {
+					continue // ca.crt is the same for all users
+				}
+				if err := createFile(path(f.name), f.data, f.mode); err != nil {
+					return err
+				}
+			}
+			fmt.Fprintf(c.OutOrStdout(), "%s\n%s\n%s\n", path(user+".crt"), path(user+".key"), path("ca.crt"))
+			return nil
+		},
+	}
+	from.Add(c)
+	c.Flags().StringVar(&authorityFile, "authority-file", "", "authority.pem of the cluster, if there is no member on this machine")
+	c.Flags().StringVar(&out, "dir", ".", "directory for the files")
+	c.Flags().DurationVar(&validity, "validity", 365*24*time.Hour, "time until the certificate expires")
+	return c
+}
+
+// createFile writes a file that must not exist yet.
+func createFile(name string, data []byte, mode fs.FileMode) error {
+	f, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, mode)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(data)
+	return errors.Join(err, f.Close())
+}

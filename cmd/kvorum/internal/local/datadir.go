@@ -1,0 +1,123 @@
+// Package local finds the data directories and the service settings of this machine, and preserves the owners of
+// their files.
+package local
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/certificate"
+)
+
+// The commands in this file work with the authority of a member on this machine. They
+// need no login: its files can only be read by the user that runs the server.
+
+// DataFlags say which member on this machine is meant.
+type DataFlags struct{ name, dir string }
+
+func (f *DataFlags) Add(c *cobra.Command) {
+	c.Flags().StringVar(&f.name, "name", "", "name of the member on this machine")
+	c.Flags().StringVar(&f.dir, "data-dir", "", "data directory of the member on this machine")
+}
+
+// Authority opens the authority in the data directory that "kvorum server" would use
+// with the same flags, or else that of the only member on this machine.
+func (f *DataFlags) Authority() (*certificate.Authority, error) {
+	dataDir := f.dir
+	if dataDir == "" {
+		settings, err := ServerSettings(f.name)
+		if err != nil {
+			return nil, err
+		}
+		dataDir = settings.DataDir
+	}
+	any := f.name == "" && f.dir == ""
+	if all := Authorities(); any && len(all) == 1 {
+		return certificate.OpenAuthority(filepath.Dir(all[0]))
+	}
+	if all := DataDirs(); any && len(all) > 1 && !IsMember(dataDir) {
+		return nil, fmt.Errorf("%d members are on this machine: add --name with one of %s", len(all),
+			strings.Join(BaseNames(all), ", "))
+	}
+	a, err := certificate.OpenAuthority(certificate.Dir(dataDir))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, fmt.Errorf("no member in %s makes its own certificates: run this command on the machine of a member, with the same --name or --data-dir", dataDir)
+	case errors.Is(err, fs.ErrPermission):
+		return nil, fmt.Errorf("%w: run this command as the user of the server", err)
+	}
+	return a, err
+}
+
+// DataDirs returns the data directories of members on this machine, as far as this user may
+// read them.
+func DataDirs() []string {
+	dirs, err := config.DefaultDataDir(os.Environ(), "*")
+	if err != nil {
+		return nil
+	}
+	all, _ := filepath.Glob(filepath.Join(dirs, "identity.json"))
+	for i, file := range all {
+		all[i] = filepath.Dir(file)
+	}
+	return all
+}
+
+// Authorities returns the files with which clients verify members on this machine,
+// as far as this user may read them.
+func Authorities() []string {
+	dirs, err := config.DefaultDataDir(os.Environ(), "*")
+	if err != nil {
+		return nil
+	}
+	files, _ := filepath.Glob(certificate.ClientFile(certificate.Dir(dirs)))
+	return slices.DeleteFunc(files, func(file string) bool {
+		return !IsMember(filepath.Dir(filepath.Dir(file))) // a start that failed may have left the certificates
+	})
+}
+
+func IsMember(dataDir string) bool {
+	_, err := os.Stat(filepath.Join(dataDir, "identity.json"))
+	return err == nil
+}
+
+// DataDir returns the data directory that the flags name, or else that of the only member on this machine. It does
+// not guess: a request in the wrong directory would leave the server to start without it.
+func (f *DataFlags) DataDir() (string, error) {
+	if f.dir != "" {
+		return f.dir, nil
+	}
+	settings, err := ServerSettings(f.name)
+	if err != nil {
+		return "", err
+	}
+	unnamed, _ := config.DefaultDataDir(os.Environ(), "default")
+	if f.name != "" || Packaged() || settings.DataDir != unnamed {
+		return settings.DataDir, nil
+	}
+	all := DataDirs()
+	if len(all) == 1 {
+		return all[0], nil
+	}
+	if len(all) == 0 {
+		return "", errors.New("no member was found on this machine: add the --name or --data-dir with which its " +
+			"server is started")
+	}
+	return "", fmt.Errorf("%d members are on this machine: add --name with one of %s", len(all),
+		strings.Join(BaseNames(all), ", "))
+}
+
+func BaseNames(paths []string) (names []string) {
+	for _, path := range paths {
+		names = append(names, filepath.Base(path))
+	}
+	return names
+}

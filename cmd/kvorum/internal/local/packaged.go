@@ -1,0 +1,84 @@
+package local
+
+import (
+	"os"
+	"strings"
+
+	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/shell"
+)
+
+// Where the packages are installed, systemd runs the server, as a user of its own. If root started it from a
+// terminal instead, the member would have its data elsewhere, or the service could not continue with them. So the
+// commands that other commands print start the service there.
+const (
+	packagedUnit    = "/usr/lib/systemd/system/kvorum.service"
+	packagedDataDir = "/var/lib/kvorum/default"
+	packagedConfig  = "/etc/etcd/etcd.conf"
+)
+
+func Packaged() bool {
+	_, err := os.Stat(packagedUnit)
+	return err == nil
+}
+
+// serverEnv returns the environment of the server on this machine: that of this command and, where the packages are installed,
+// what systemd passes to the service. So commands find the data directory and the backups of the service.
+func serverEnv() []string {
+	if !Packaged() {
+		return os.Environ()
+	}
+	return serviceEnv(packagedConfig, os.Environ())
+}
+
+func serviceEnv(file string, env []string) []string {
+	all := []string{"ETCD_DATA_DIR=" + packagedDataDir}
+	if text, err := os.ReadFile(file); err == nil {
+		if variables, ok, err := config.ParseVariables(file, text); ok && err == nil {
+			all = append(all, variables.Env...)
+		}
+	}
+	return append(all, env...) // the last one of a name counts
+}
+
+// ServerSettings returns the settings of the server with a name on this machine, or of the only one if it is empty.
+func ServerSettings(name string) (*config.Server, error) {
+	s, _, err := config.Parse(nil, serverEnv(), "kvorum")
+	if name != "" && (err != nil || s.Name != name) {
+		s, _, err = config.Parse([]string{"--name=" + name}, os.Environ(), "kvorum")
+	}
+	return s, err
+}
+
+// UseServiceBackups makes the variables for backups of the service those of this command, unless it has its own.
+func UseServiceBackups() {
+	for _, pair := range serverEnv() {
+		name, value, _ := strings.Cut(pair, "=")
+		if os.Getenv(name) == "" && (strings.HasPrefix(name, "KVORUM_BACKUP_") || strings.HasPrefix(name, "AWS_")) {
+			os.Setenv(name, value)
+		}
+	}
+}
+
+// What join-token prints, with the address of a member and the token.
+const (
+	JoinCommand         = `kvorum server --name "$(hostname)" --join %s --join-token %s`
+	PackagedJoinCommand = `printf '%%s\n' "ETCD_NAME=$(hostname)" "KVORUM_JOIN=%s" "KVORUM_JOIN_TOKEN=%s" >>/etc/etcd/etcd.conf && systemctl enable kvorum && systemctl restart kvorum`
+)
+
+// StartCommand returns how to start the server after its data were restored. flag is the --data-dir of that command.
+func StartCommand(flag, dataDir string) string {
+	if Packaged() {
+		if service, _, err := config.Parse(nil, serviceEnv(packagedConfig, nil), "kvorum"); err == nil && service.DataDir == dataDir {
+			return "systemctl start kvorum"
+		}
+	}
+	switch {
+	case flag != "":
+		return "kvorum server --data-dir " + shell.Quote(flag)
+	}
+	return "kvorum server"
+}
+
+// RejoinTokenCommand is what "join-token --rejoin" prints, with the address of a member and the token.
+const RejoinTokenCommand = `kvorum rejoin --join %s --join-token %s`

@@ -1,0 +1,112 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
+	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/etcdwal"
+	"github.com/kvorum/kvorum/server/etcdimport"
+)
+
+func ImportCommand() *cobra.Command {
+	var o etcdimport.Options
+	cmd := &cobra.Command{
+		Use:     "import <etcd's data directory>",
+		Short:   "Take over the data of a stopped etcd server",
+		GroupID: "server",
+		Long: `Write the data of a stopped etcd server of version 3.4 to 3.7 into a new data
+directory. Nothing in the old one changes, so etcd can be started again.
+
+The new directory has all keys with their revisions and history, leases, users and
+roles, also what etcd had not written to its database yet when it was stopped. Keys
+of the v2 API are added to the others.
+
+The result is a cluster of one member. Of a cluster with several members, import one
+directory: that with the highest last entry, which the command prints.`,
+		Example: `  kvorum import /var/lib/etcd
+  kvorum import /var/lib/etcd --data-dir /var/lib/kvorum`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return errors.New("import takes one argument, the data directory of etcd, such as /var/lib/etcd")
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			tuning.PrepareProcess(cmd.Context())
+			flag := o.To
+			if o.From = args[0]; flag == "" {
+				settings, err := local.ServerSettings("")
+				if err != nil {
+					return err
+				}
+				o.To = settings.DataDir
+			}
+			progress := ctl.NewProgress(cmd)
+			o.Progress = progress.Set
+			var summary etcdimport.Summary
+			err := local.KeepOwner(o.To, func() (err error) {
+				summary, err = etcdimport.Run(cmd.Context(), o)
+				return err
+			})
+			progress.Finish()
+			if errors.Is(err, etcdwal.ErrInUse) {
+				return fmt.Errorf("%w: stop it first, or import a copy of the directory", err)
+			}
+			if err != nil {
+				return fmt.Errorf("%w; nothing was imported, and %s is as it was", err, o.From)
+			}
+			printSummary(cmd.OutOrStdout(), o, summary, local.StartCommand(flag, o.To))
+			return nil
+		},
+	}
+	cmd.Flags().StringVar(&o.To, "data-dir", "", "the new data directory (default: that of kvorum server)")
+	cmd.Flags().StringVar(&o.WAL, "wal-dir", "", "what etcd was started with as --wal-dir, if anything")
+	return cmd
+}
+
+func printSummary(w io.Writer, o etcdimport.Options, s etcdimport.Summary, start string) {
+	row := func(name, format string, args ...any) {
+		fmt.Fprintf(w, "  %-10s %s\n", name, fmt.Sprintf(format, args...))
+	}
+	fmt.Fprintf(w, "Imported %s into %s:\n\n", o.From, o.To)
+	row("etcd", "version %s, member %s of %d", s.Version, s.Member, s.Members)
+	row("revision", "%d", s.Revision)
+	row("keys", "%d", s.Keys)
+	row("leases", "%d", s.Leases)
+	authentication := "disabled"
+	if s.Authentication {
+		authentication = "enabled"
+	}
+	row("users", "%d, authentication is %s", s.Users, authentication)
+	row("log", "up to entry %d; %d changes were newer than the database", s.LastEntry, s.Requests)
+	if s.V2Nodes+len(s.V2Conflicts) > 0 {
+		row("v2 keys", "%d, now also visible in the v3 API", s.V2Nodes)
+	}
+	fmt.Fprintln(w)
+
+	if s.Incomplete {
+		fmt.Fprintln(w, "The last write to the log was interrupted. It was not confirmed to any client.")
+	}
+	if s.LogTooShort {
+		fmt.Fprintln(w, "Warning: the log ends before the database. Its files are damaged or incomplete, and\nthe last changes may be missing.")
+	}
+	if s.Members > 1 {
+		fmt.Fprintf(w, "This was one of %d members. If the log of another one goes beyond entry %d, import that\none instead. The new cluster has one member; others join it\nwith the command that \"kvorum join-token\" prints.\n", s.Members, s.LastEntry)
+	}
+	if len(s.V2Conflicts) > 0 {
+		fmt.Fprintf(w, "Not imported, because v3 keys have the same names: %s\n", strings.Join(s.V2Conflicts, " "))
+	}
+	if len(s.Alarms) > 0 {
+		slices.Sort(s.Alarms)
+		fmt.Fprintf(w, "etcd had these alarms, which are not imported: %s\n", strings.Join(slices.Compact(s.Alarms), " "))
+	}
+	fmt.Fprintf(w, "Start the server, with the other flags that etcd had but without --initial-cluster:\n\n  %s\n", start)
+}

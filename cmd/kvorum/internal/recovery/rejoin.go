@@ -1,0 +1,123 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
+	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/shell"
+	"github.com/kvorum/kvorum/server/bootstrap"
+)
+
+func RejoinCommand() *cobra.Command {
+	var member local.DataFlags
+	var join []string
+	var token string
+	c := &cobra.Command{
+		Use:     "rejoin --join ADDRESS,...",
+		Short:   "Let a member whose data are lost or wrong return to its cluster",
+		GroupID: "server",
+		Long: `Let a member whose data directory is lost, damaged, rolled back or left over from before a
+restore return to its cluster. This works for any member and for a witness, whatever their flags.
+
+Stop the server, run this command on its machine, and start the server as before. It moves its
+old data into a subdirectory, joins as a new member, and removes the member that had its peer
+address. The other members must have a quorum; otherwise, use "kvorum recover".
+
+If the certificates in the data directory are lost too, run "kvorum join-token --rejoin" on
+another member. It prints this command with a token.`,
+		Example: "  kvorum rejoin --join 10.0.0.2:2380,10.0.0.3:2380\n" +
+			"  kvorum rejoin --name m1 --join 10.0.0.2:2380 --join-token TOKEN",
+		Args: cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			local.KeepFilesPrivate()
+			if err := checkJoin(join, token); err != nil {
+				return err
+			}
+			dir, err := member.DataDir()
+			if err != nil {
+				return err
+			}
+			var kept string
+			err = local.KeepOwner(dir, func() (err error) {
+				kept, err = bootstrap.RequestRejoin(dir, join, token)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(c.OutOrStdout(), "Start the server of %s as before. It joins as a new member, in place of "+
+				"its former self.\n", dir)
+			if local.IsMember(dir) {
+				fmt.Fprintf(c.OutOrStdout(), "It keeps its old data in %s.\n", kept)
+			}
+			return nil
+		},
+	}
+	member.Add(c)
+	c.Flags().StringSliceVar(&join, "join", nil, "peer addresses of running members, as HOST:PORT or URLs")
+	c.Flags().StringVar(&token, "join-token", "", "token from 'kvorum join-token --rejoin', if the certificates of "+
+		"this member are lost")
+	return c
+}
+
+// checkJoin validates the flags of rejoin.
+func checkJoin(join []string, token string) error {
+	if len(join) == 0 {
+		return errors.New("--join is required: set it to the peer address of a running member, such as 10.0.0.2:2380")
+	}
+	for _, address := range join {
+		url := address
+		if !strings.Contains(url, "://") {
+			url = "http://" + url
+		}
+		if _, err := config.ParseURLs([]string{url}); err != nil {
+			return fmt.Errorf("--join: %q is not a valid address: it must be HOST:PORT or a URL", address)
+		}
+	}
+	if _, err := certificate.ParseJoinToken(token); token != "" && err != nil {
+		return fmt.Errorf("--join-token: %w", err)
+	}
+	return nil
+}
+
+// keepAuthority copies the CA of the cluster from a former data directory into a restored one, so that clients and
+// members still trust it. It reports whether there is one.
+func keepAuthority(former, restored string) (kept bool, err error) {
+	a, err := certificate.OpenAuthority(certificate.Dir(former))
+	if former == "" || err != nil {
+		return false, nil // the server makes a new one if it needs one
+	}
+	return true, local.KeepOwner(restored, func() error {
+		_, err := certificate.StoreAuthority(certificate.Dir(restored), a.Text())
+		return err
+	})
+}
+
+// printAfterRestore prints what follows the start of a restored member: what happens to the certificates, and how
+// the other members return. peerURLs are those of the member, if they are known.
+func printAfterRestore(w io.Writer, dataDir string, keptAuthority bool, peerURLs []string) {
+	tokenCommand := "kvorum join-token --rejoin --data-dir " + shell.Quote(dataDir)
+	switch {
+	case keptAuthority:
+		fmt.Fprintln(w, "The cluster keeps its CA, so the certificates of clients stay valid.")
+	case len(peerURLs) > 0:
+		fmt.Fprintf(w, "Then stop the other members, run this on each of their machines with the --name or "+
+			"--data-dir of the server\nif it has one, and start them as before:\n\n  kvorum rejoin --join %s\n",
+			shell.Quote(strings.Join(peerURLs, ",")))
+		return
+	default:
+		fmt.Fprintf(w, "If the cluster made its own certificates and has no --authority-file, it gets a new CA: "+
+			"clients need\n%s and new certificates (kvorum cert client).\n",
+			certificate.ClientFile(certificate.Dir(dataDir)))
+		fmt.Fprintln(w, "If it did not make its own, the server logs the command for the other members instead.")
+	}
+	fmt.Fprintf(w, "Then stop the other members. This prints the command to run on each of their machines before you "+
+		"start\nthem as before:\n\n  %s\n", tokenCommand)
+}

@@ -1,0 +1,191 @@
+// Package recovery implements the commands that create or replace a data directory: restore, recover, import and
+// rejoin.
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/archive"
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
+	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/shell"
+	"github.com/kvorum/kvorum/server/restore"
+)
+
+func RestoreSnapshot(ctx context.Context, o ctl.RestoreOptions) error {
+	local.KeepFilesPrivate()
+	cluster, err := config.ParseInitialCluster(o.InitialCluster)
+	if err != nil {
+		return err
+	}
+	peerURLs, err := config.ParseURLs(strings.Split(o.PeerURLs, ","))
+	if err != nil {
+		return err
+	}
+	run := func() error {
+		return restore.Run(ctx, restore.Options{
+			Snapshot: o.Snapshot, DataDir: o.DataDir, WALDir: o.WALDir,
+			Name: o.Name, InitialCluster: cluster, Token: o.Token, PeerURLs: peerURLs,
+			SkipHashCheck: o.SkipHashCheck, BumpRevision: o.BumpRevision, Progress: o.Progress,
+		})
+	}
+	return local.KeepOwner(o.DataDir, func() error {
+		if o.WALDir == "" {
+			return run()
+		}
+		return local.KeepOwner(o.WALDir, run)
+	})
+}
+
+// RestoreForServer makes "snapshot restore" use the data directory of "kvorum server" by default, and name the command
+// that starts it.
+func RestoreForServer(root *cobra.Command) {
+	cmd, _, err := root.Find([]string{"snapshot", "restore"})
+	if err != nil {
+		panic("the root has no command to restore snapshots")
+	}
+	flags := cmd.Flags()
+	flags.Lookup("data-dir").Usage = "directory to make, which must be empty or not exist (default: as for kvorum server)"
+	start, link := "", ""
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		given, name := flags.Lookup("data-dir").Value.String(), flags.Lookup("name").Value.String()
+		dataDir := given
+		if given == "" {
+			link = name + ".etcd"
+			if !flags.Changed("name") {
+				name = ""
+			}
+			settings, err := local.ServerSettings(name)
+			if err != nil {
+				return err
+			}
+			dataDir = settings.DataDir
+		}
+		if start = local.StartCommand(given, dataDir); flags.Changed("name") && strings.HasPrefix(start, "kvorum server") {
+			start += " --name " + shell.Quote(name)
+		}
+		return flags.Set("data-dir", dataDir)
+	}
+	cmd.PostRun = func(cmd *cobra.Command, _ []string) {
+		if link != "" {
+			linkDataDir(cmd.ErrOrStderr(), link, flags.Lookup("data-dir").Value.String())
+		}
+		fmt.Fprintf(cmd.ErrOrStderr(), "Start the server, with its other flags:\n\n  %s\n", start)
+	}
+}
+
+// linkDataDir makes NAME.etcd in the working directory a link to a restored data directory. That is where etcd and
+// kvorum 0.1.0 restore to, and a script that starts a server there would otherwise get an empty store.
+func linkDataDir(w io.Writer, link, dataDir string) {
+	target, err := filepath.Abs(dataDir)
+	if err == nil {
+		err = os.Symlink(target, link)
+	}
+	linked, linkErr := os.Stat(link)
+	restored, restoredErr := os.Stat(dataDir)
+	switch {
+	case err == nil:
+		fmt.Fprintf(w, "%s is a link to it.\n", link)
+	case linkErr != nil || restoredErr != nil || !os.SameFile(linked, restored):
+		fmt.Fprintf(w, "Warning: %s does not contain the restored data: %v\n", link, err)
+	}
+}
+
+// bumpDefault is more than what a busy cluster writes in a day.
+const bumpDefault = 1_000_000_000
+
+func RestoreCommand() *cobra.Command {
+	var o restore.ArchiveOptions
+	var at, identity, name string
+	cmd := &cobra.Command{
+		Use:     "restore [LOCATION]",
+		Short:   "Restore the data of a cluster from its backups",
+		GroupID: "server",
+		Long: `Restore the data of a cluster from the backups that its servers have made (--backup-to),
+as of now or of a time before. Stop the server first. What is in its data directory is kept.
+
+The result is a cluster of one member. The others return with "kvorum rejoin". If the data
+directory still contains the CA of the cluster, that is kept, so clients keep working.
+
+Revisions continue far above all that were saved, and earlier history is not available. So
+clients that have seen more than was restored, such as the caches of Kubernetes, read
+everything again. --bump-revision=0 changes that.
+
+LOCATION is the value of --backup-to: a directory, or s3://BUCKET/PREFIX?endpoint=URL. It is
+not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
+		Example: `  kvorum restore /mnt/backups
+  kvorum restore /mnt/backups --at "2026-12-22 15:04:05"
+  kvorum restore /mnt/backups --at 10m          # ten minutes ago`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			local.UseServiceBackups()
+			tuning.PrepareProcess(cmd.Context())
+			settings, err := local.ServerSettings(name)
+			if err != nil {
+				return err
+			}
+			chosen := o.DataDir != "" || name != ""
+			o.DataDir = cmp.Or(o.DataDir, settings.DataDir)
+			location := settings.Backup.To
+			if len(args) > 0 {
+				location = args[0]
+			}
+			if location == "" {
+				return errors.New("where are the backups? Name the location, or set KVORUM_BACKUP_TO")
+			}
+			if at != "" {
+				if o.At, err = ctl.ParseTime(at, time.Now()); err != nil {
+					return fmt.Errorf("--at: %w", err)
+				}
+			}
+			progress := ctl.NewProgress(cmd)
+			o.Progress = progress.Set
+			o.From = archive.Options{Location: location, IdentityFile: identity}
+			var r restore.Restored
+			err = local.KeepOwner(o.DataDir, func() (err error) {
+				r, err = restore.FromArchive(cmd.Context(), o)
+				return err
+			})
+			progress.Finish()
+			if err != nil {
+				return fmt.Errorf("%w; nothing was restored, and %s is as it was", err, o.DataDir)
+			}
+			out := cmd.OutOrStdout()
+			fmt.Fprintf(out, "Restored revision %d, the state at %s, to %s.\n", r.Revision, r.Time.Local().Format(time.DateTime), o.DataDir)
+			if r.Kept != "" {
+				fmt.Fprintf(out, "The data that were there are now in %s. Delete them when you no longer need them.\n", r.Kept)
+			}
+			fmt.Fprintf(out, "Start the server, with its other flags but without --initial-cluster:\n\n  %s\n",
+				local.StartCommand(o.DataDir, o.DataDir))
+			if all := local.DataDirs(); !chosen && r.Kept == "" && len(all) > 1 {
+				fmt.Fprintf(out, "\nThe other members on this machine are unchanged. To restore in place of one, add "+
+					"--name with one of %s.\n", strings.Join(local.BaseNames(all), ", "))
+			}
+			kept, err := keepAuthority(r.Kept, o.DataDir)
+			fmt.Fprintln(out)
+			printAfterRestore(out, o.DataDir, kept, nil)
+			return err
+		},
+	}
+	fs := cmd.Flags()
+	fs.StringVar(&at, "at", "", "restore the state at this time: \"2026-12-22 15:04\", 2026-12-22T15:04:05Z, \"10 minutes ago\" or 10m")
+	fs.Int64Var(&o.Revision, "revision", 0, "restore the state at this revision")
+	fs.StringVar(&o.DataDir, "data-dir", "", "data directory of the server (default: as for kvorum server)")
+	fs.StringVar(&name, "name", "", "name of the member on this machine, if its server has --name but no --data-dir")
+	fs.StringVar(&identity, "identity", "", "file with the private key of age for encrypted backups")
+	fs.Uint64Var(&o.BumpRevision, "bump-revision", bumpDefault, "continue with revisions that are higher than the last one by this number; 0 keeps revisions and history as they were")
+	addHistoryFlag(cmd, &o)
+	return cmd
+}

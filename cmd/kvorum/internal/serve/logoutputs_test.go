@@ -1,0 +1,49 @@
+package serve
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/test/wait"
+)
+
+func TestOutputs_RotatesFilesButNotLinks(t *testing.T) {
+	dir := t.TempDir()
+	file, link := filepath.Join(dir, "server.log"), filepath.Join(dir, "link.log")
+	if err := os.Symlink("target", link); err != nil {
+		t.Fatal(err)
+	}
+	settings, _, err := config.Parse([]string{
+		"--log-outputs=" + file + "," + link, "--enable-log-rotation",
+		`--log-rotation-config-json={"maxsize": 1, "maxbackups": 2, "compress": true}`,
+	}, nil, "etcd")
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, closeAll, err := outputs(settings.Log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeAll()
+	const lines, lineBytes = 4500, 1 << 10
+	for range lines {
+		if _, err := fmt.Fprintln(out, strings.Repeat("x", lineBytes-1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wait.For(t, "two compressed files, and no other rotated one", func() bool {
+		rotated, _ := filepath.Glob(filepath.Join(dir, "server-*"))
+		compressed, _ := filepath.Glob(filepath.Join(dir, "server-*.log.gz"))
+		return len(rotated) == 2 && len(compressed) == 2
+	})
+	if info, err := os.Stat(file); err != nil || info.Size() > 1<<20 || info.Mode().Perm() != 0o600 {
+		t.Errorf("the current file: %v, %v", info, err)
+	}
+	if info, err := os.Stat(link); err != nil || info.Size() != lines*lineBytes {
+		t.Errorf("the file behind the link: %v, %v", info, err)
+	}
+}

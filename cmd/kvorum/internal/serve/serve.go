@@ -1,0 +1,152 @@
+// Package serve implements the commands that run members: server, witness and dev.
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"runtime"
+	"syscall"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+	"go.etcd.io/etcd/api/v3/version"
+	"golang.org/x/term"
+	"google.golang.org/grpc/grpclog"
+
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
+	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/build"
+	"github.com/kvorum/kvorum/internal/logging"
+	"github.com/kvorum/kvorum/server"
+)
+
+// Run runs a server until a signal, and returns the exit code: 0 for a clean
+// shutdown, 1 for a failure, 2 for an invalid command line.
+func Run(args []string, called string) int {
+	return process{
+		called: called, command: command(called), parse: new(sharedVariables).parse, prepare: tuning.PrepareProcess,
+		help: func() error { return config.Usage(os.Stdout, command(called)) },
+	}.serve(args)
+}
+
+// process is a server or a witness.
+type process struct {
+	called  string // the name of the binary
+	command string // the command line that starts it
+	parse   func(args, env []string, called string) (*config.Server, []config.Note, error)
+	help    func() error
+	prepare func(context.Context) // configures the process
+	ready   func()                // is called when it serves; may be nil
+}
+
+func (p process) serve(args []string) int {
+	called := p.called
+	settings, notes, err := p.parse(args, os.Environ(), called)
+	switch {
+	case errors.Is(err, config.ErrHelp):
+		_ = p.help() // fails only if the output is closed
+		return 0
+	case errors.Is(err, config.ErrVersion):
+		printVersion(os.Stdout)
+		return 0
+	}
+
+	console := settings.Log.Format == "console" || called != "etcd" && term.IsTerminal(int(os.Stderr.Fd()))
+	out, closeLogs, logErr := outputs(settings.Log)
+	if logErr != nil {
+		fmt.Fprintln(os.Stderr, logErr)
+		return 1
+	}
+	defer closeLogs()
+	level := new(slog.LevelVar)
+	level.Set(settings.Log.MinLevel())
+	log := logger(level, out, console)
+	grpclog.SetLoggerV2(tuning.NewGRPCLog(log))
+	for _, note := range notes {
+		log.Log(context.Background(), note.Level, note.Text)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		if usage := (*config.UsageError)(nil); errors.As(err, &usage) {
+			fmt.Fprintf(os.Stderr, "Run '%s --help' for all settings.\n", p.command)
+			return 2
+		}
+		return 1
+	}
+	about := []slog.Attr{
+		slog.String("kvorum-version", build.Version()),
+		slog.String("etcd-version", version.Version),
+		slog.String("go-version", runtime.Version()),
+	}
+	if !console {
+		about = append(about, settings.Dump()...)
+	}
+	log.LogAttrs(context.Background(), slog.LevelInfo, "starting", about...)
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	reload := reloader{
+		log: log, ready: make(chan struct{}), settings: make(chan *config.Server),
+		parse: func() (*config.Server, []config.Note, error) { return p.parse(args, os.Environ(), called) },
+	}
+	go func() {
+		reload.run(ctx)
+		stop()
+	}()
+	if settings.MemoryLock {
+		if err := tuning.LockMemory(); err != nil {
+			log.Error("could not lock the process in memory: raise the limit of locked memory (LimitMEMLOCK=infinity in the unit of systemd, or ulimit -l unlimited), or remove --memory-mlock", "error", err)
+			return 1
+		}
+	}
+	p.prepare(ctx)
+	context.AfterFunc(ctx, func() { notifySystemd(daemon.SdNotifyStopping) })
+	err = server.Run(ctx, server.Options{
+		Settings: settings, Logger: log,
+		Ready: func() {
+			notifySystemd(daemon.SdNotifyReady)
+			close(reload.ready)
+			if p.ready != nil {
+				p.ready()
+			}
+		},
+		Reloads: reload.settings, Level: level,
+	})
+	if err != nil {
+		log.Error("server failed", "error", err)
+		return 1
+	}
+	return 0
+}
+
+// notifySystemd reports a state to systemd if it has started the process.
+func notifySystemd(state string) { _, _ = daemon.SdNotify(false, state) }
+
+// command returns the command line that starts a server, for help texts.
+func command(called string) string {
+	if called == "etcd" {
+		return called
+	}
+	return called + " server"
+}
+
+// logger returns a logger with lines for people, or with JSON in etcd's format.
+func logger(level slog.Leveler, out io.Writer, console bool) *slog.Logger {
+	if console {
+		return logging.NewTerminal(out, level)
+	}
+	return logging.New(out, level)
+}
+
+// printVersion writes etcd's four lines, which tools parse, and our version.
+func printVersion(w io.Writer) {
+	fmt.Fprintf(w, "etcd Version: %s\n", version.Version)
+	fmt.Fprintf(w, "Git SHA: %s\n", build.Commit())
+	fmt.Fprintf(w, "Go Version: %s\n", runtime.Version())
+	fmt.Fprintf(w, "Go OS/Arch: %s/%s\n", runtime.GOOS, runtime.GOARCH)
+	fmt.Fprintf(w, "kvorum Version: %s\n", build.Version())
+}

@@ -1,0 +1,148 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/server/restore"
+)
+
+// sharedVariables decides whether ETCD_HOST and ETCD_JOIN are meant for this server. Version 0.1.0 reads them as
+// --host and --join. Version 0.2.0 ignores them, as package config does, because applications use the same names.
+//
+// Both mistakes do harm. A member that ignores its variable listens on localhost and leaves its cluster, or bootstraps
+// an empty one. A member that obeys the variable of an application exposes its data to the network. So the address
+// that the cluster has recorded for the member decides, and without such evidence the server does not start.
+type sharedVariables struct {
+	decided, obeyed bool // a reload keeps the decision of the start
+}
+
+// parse is config.Parse for a server that is about to start, or that reloads its settings.
+func (v *sharedVariables) parse(args, env []string, called string) (*config.Server, []config.Note, error) {
+	ignoring, notes, err := config.Parse(args, env, called)
+	renamed, names := renameShared(env, ignoring)
+	if len(names) == 0 || v.decided && !v.obeyed {
+		return ignoring, notes, err
+	}
+	obeying, obeyingNotes, invalid := config.Parse(args, renamed, called)
+	if invalid != nil { // the values do not fit this server
+		v.decided = true
+		return ignoring, notes, err
+	}
+	variables := strings.Join(names, " and ")
+	remedy := "rename " + variables + " to " + strings.ReplaceAll(variables, "ETCD_", "KVORUM_")
+	if !v.decided {
+		v.decided, v.obeyed = true, err != nil // only one reading is valid
+		if !v.obeyed {
+			if v.obeyed, err = meantForServer(ignoring, obeying); err != nil {
+				err = fmt.Errorf("cannot determine whether %s should configure this server or another program (%w). "+
+					"For this server, %s. Otherwise, remove %[1]s from the environment of the server", variables, err, remedy)
+			}
+		}
+	}
+	if !v.obeyed {
+		return ignoring, notes, err
+	}
+	note := config.Note{Level: slog.LevelWarn, Text: "using " + variables + ", which other programs may set too: " + remedy}
+	return obeying, append(obeyingNotes, note), nil
+}
+
+// renameShared returns env with ETCD_HOST and ETCD_JOIN under their unambiguous names, and which of the two it has
+// renamed. It skips a variable whose setting has another source.
+func renameShared(env []string, s *config.Server) (renamed, names []string) {
+	renamed = slices.Clone(env)
+	for i, pair := range env {
+		name, value, _ := strings.Cut(pair, "=")
+		if value != "" && (name == "ETCD_HOST" && s.Host == "" || name == "ETCD_JOIN" && len(s.Join) == 0) {
+			renamed[i], names = "KVORUM_"+strings.TrimPrefix(pair, "ETCD_"), append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return renamed, names
+}
+
+// meantForServer chooses between the settings without the variables and those with them. An error says why it cannot.
+func meantForServer(ignoring, obeying *config.Server) (bool, error) {
+	if _, err := os.Stat(filepath.Join(ignoring.DataDir, "identity.json")); errors.Is(err, fs.ErrNotExist) {
+		switch joins := len(obeying.Join) > len(ignoring.Join); {
+		case joins && obeying.JoinToken != "": // no other program has such a token
+			return true, nil
+		case joins:
+			return false, errors.New("the server would bootstrap a new cluster instead of joining one")
+		case listensElsewhere(ignoring, obeying):
+			return false, errors.New("the address belongs to this machine, and the member has no data yet")
+		}
+		return false, nil
+	}
+	if !listensElsewhere(ignoring, obeying) {
+		return false, nil
+	}
+	stored := restore.Examine([]string{ignoring.DataDir})[0]
+	switch {
+	case len(stored.PeerURLs) == 0 && stored.Err != nil:
+		return false, fmt.Errorf("read the recorded address of the member: %w", stored.Err)
+	case !covers(obeying.ListenPeerURLs, stored.PeerURLs):
+		return false, nil
+	case !covers(ignoring.ListenPeerURLs, stored.PeerURLs):
+		return true, nil
+	}
+	return false, errors.New("only the address for clients would change")
+}
+
+// listensElsewhere reports whether the variables add an address of this machine to those that the server listens on.
+func listensElsewhere(ignoring, obeying *config.Server) bool {
+	added := func(before, after config.URLs) bool {
+		return slices.ContainsFunc(after, func(u url.URL) bool {
+			return u.Port() != "" && !covers(before, []string{u.String()}) && isLocal(u.Hostname())
+		})
+	}
+	return added(ignoring.ListenPeerURLs, obeying.ListenPeerURLs) ||
+		added(ignoring.ListenClientURLs, obeying.ListenClientURLs)
+}
+
+func isLocal(host string) bool {
+	c, err := net.ListenPacket("udp", net.JoinHostPort(host, "0"))
+	if err == nil {
+		c.Close()
+	}
+	return err == nil
+}
+
+// covers reports whether a server that listens on some URLs accepts connections to at least one of the others.
+func covers(listen config.URLs, others []string) bool {
+	for _, text := range others {
+		other, err := url.Parse(text)
+		if err != nil {
+			continue
+		}
+		for _, u := range listen {
+			if u.Port() == other.Port() && sameHost(u.Hostname(), other.Hostname()) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// sameHost reports whether a listener on the first host is reachable under the second one.
+func sameHost(listen, other string) bool {
+	if listen == other || net.ParseIP(listen).IsUnspecified() {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	own, _ := net.DefaultResolver.LookupIP(ctx, "ip", listen) // a name without addresses matches nothing
+	others, _ := net.DefaultResolver.LookupIP(ctx, "ip", other)
+	return slices.ContainsFunc(own, func(ip net.IP) bool { return slices.ContainsFunc(others, ip.Equal) })
+}

@@ -1,0 +1,178 @@
+// Package settings implements the command config, which checks and shows the settings of a server.
+package settings
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/serve"
+	"github.com/kvorum/kvorum/config"
+)
+
+func Command() *cobra.Command {
+	// Package config parses the flags, which are those of the server.
+	inspecting := func(use, short, long, example string, do func(cmd *cobra.Command, r config.Report, asJSON bool) error) *cobra.Command {
+		return &cobra.Command{
+			Use: use + " [FILE] [flags of the server]", Short: short, Long: long, Example: example,
+			DisableFlagParsing: true,
+			ValidArgsFunction:  serve.CompleteServerFlags,
+			RunE: func(cmd *cobra.Command, args []string) error {
+				args, asJSON, err := outputFormat(args)
+				if err != nil {
+					return err
+				}
+				r, err := inspect(args)
+				if err != nil {
+					return cmd.Help()
+				}
+				if len(r.Errors) == 0 {
+					if _, err := os.Stat(filepath.Join(r.DataDir(), "identity.json")); errors.Is(err, fs.ErrNotExist) {
+						r.CheckBootstrap(cmd.Context())
+					}
+				}
+				return do(cmd, r, asJSON)
+			},
+		}
+	}
+	cmd := &cobra.Command{
+		Use:     "config",
+		Short:   "Check and show the configuration of a server: check, show, schema",
+		GroupID: "server",
+		Example: "  kvorum config check /etc/kvorum.yaml",
+	}
+	cmd.AddCommand(
+		inspecting("check", "Report all errors in the configuration of a server",
+			"Read the configuration as \"kvorum server\" would: from the flags, the environment and the file. Report all\nerrors and warnings at once, with the lines of the file. The exit code is 1 if a server would not start.\n\nFILE is a configuration file (--config-file), or a file of environment variables that systemd reads for the\nserver, such as /etc/etcd/etcd.conf.",
+			"  kvorum config check /etc/kvorum.yaml\n  kvorum config check --name m1 --listen-client-urls https://10.0.0.1:2379", checkConfig),
+		inspecting("show", "Show the value of each setting and where it comes from",
+			"Show the value of each setting that \"kvorum server\" would use, and where it comes from: the default, the\nfile, the environment or a flag. Passwords and tokens are hidden. -w json prints JSON.",
+			"  kvorum config show /etc/kvorum.yaml\n  kvorum config show -w json | jq '.[] | select(.source != \"default\")'", showConfig),
+		&cobra.Command{
+			Use: "schema", Short: "Print the JSON schema of the configuration file", Args: cobra.NoArgs,
+			Long:    "Print the JSON schema of the configuration file, with which editors complete and check it.",
+			Example: "  kvorum config schema > kvorum.schema.json",
+			RunE: func(cmd *cobra.Command, _ []string) error {
+				text, err := config.Schema()
+				if err == nil {
+					_, err = cmd.OutOrStdout().Write(text)
+				}
+				return err
+			},
+		},
+	)
+	return cmd
+}
+
+// inspect returns what a server would say about its settings. The first argument may be a configuration file, or a
+// file of environment variables that systemd reads for the server.
+func inspect(args []string) (config.Report, error) {
+	if len(args) == 0 || strings.HasPrefix(args[0], "-") {
+		return config.Inspect(args, os.Environ(), "kvorum")
+	}
+	if text, err := os.ReadFile(args[0]); err == nil { // otherwise the configuration file causes a better error
+		variables, ok, err := config.ParseVariables(args[0], text)
+		if err != nil {
+			return config.Report{Errors: []string{err.Error()}}, nil
+		}
+		if ok {
+			return config.InspectVariables(variables, args[1:], slices.DeleteFunc(os.Environ(), isSetting), "kvorum")
+		}
+	}
+	return config.Inspect(append([]string{"--config-file", args[0]}, args[1:]...), os.Environ(), "kvorum")
+}
+
+func isSetting(variable string) bool {
+	name, _, _ := strings.Cut(variable, "=")
+	return strings.HasPrefix(name, "ETCD_") || strings.HasPrefix(name, "KVORUM_")
+}
+
+// outputFormat removes -w or --write-out from the arguments.
+func outputFormat(args []string) (rest []string, asJSON bool, err error) {
+	for i, arg := range args {
+		name, format, ok := strings.Cut(arg, "=")
+		if name != "-w" && name != "--write-out" {
+			continue
+		}
+		end := i + 1
+		if !ok && end < len(args) {
+			format, end = args[end], end+1
+		}
+		if format != "json" && format != "simple" {
+			return nil, false, fmt.Errorf("--write-out must be simple or json, not %q", format)
+		}
+		return slices.Concat(args[:i], args[end:]), format == "json", nil
+	}
+	return args, false, nil
+}
+
+func checkConfig(cmd *cobra.Command, r config.Report, asJSON bool) error {
+	out := cmd.OutOrStdout()
+	warnings := 0
+	if asJSON {
+		report := struct {
+			Errors   []string `json:"errors"`
+			Warnings []string `json:"warnings"`
+		}{Errors: append([]string{}, r.Errors...), Warnings: []string{}}
+		for _, n := range r.Notes {
+			if n.Level > 0 {
+				report.Warnings = append(report.Warnings, n.Text)
+			}
+		}
+		if err := json.NewEncoder(out).Encode(report); err != nil {
+			return err
+		}
+	} else {
+		for _, text := range r.Errors {
+			fmt.Fprintln(out, "error:  ", text)
+		}
+		for _, n := range r.Notes {
+			if n.Level > 0 {
+				fmt.Fprintln(out, "warning:", n.Text)
+				warnings++
+			}
+		}
+	}
+	if len(r.Errors) > 0 {
+		return errors.New("a server would not start with this configuration")
+	}
+	if !asJSON && warnings == 0 {
+		fmt.Fprintln(out, "The configuration is valid.")
+	}
+	return nil
+}
+
+func showConfig(cmd *cobra.Command, r config.Report, asJSON bool) error {
+	if len(r.Errors) > 0 {
+		return errors.New(strings.Join(r.Errors, "\n"))
+	}
+	if asJSON {
+		return json.NewEncoder(cmd.OutOrStdout()).Encode(r.Settings)
+	}
+	return writeSettings(cmd.OutOrStdout(), r.Settings)
+}
+
+func writeSettings(out io.Writer, all []config.Effective) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	for _, s := range all {
+		value := fmt.Sprint(s.Value)
+		if list, ok := s.Value.([]string); ok {
+			value = strings.Join(list, ",")
+		}
+		from := s.Source
+		if s.From != "" {
+			from += " " + s.From
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\n", s.Name, value, from)
+	}
+	return w.Flush()
+}

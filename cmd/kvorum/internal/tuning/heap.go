@@ -1,0 +1,200 @@
+package tuning
+
+import (
+	"context"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"sync"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/machine"
+)
+
+// The garbage collector runs when the garbage has grown to a percentage (GOGC) of the live heap. With Go's default
+// of 100 a busy server with few keys would collect all the time, and one with many keys would waste memory, since most
+// of its heap lives long. So the percentage follows the live heap: after each collection it is set to what
+// lets garbagePercent of it pile up, and garbageMin at least. Where there is much memory, as much garbage as there is
+// live memory may pile up, but no more than a part of all: marking a million keys takes the time of many requests.
+const (
+	garbagePercent = 40
+	garbageMin     = 160 << 20
+	plentyPart     = 8
+)
+
+// memoryPercent of the memory that the process may use, less what the libraries in C have taken, is the limit for Go's runtime,
+// which collects earlier when it is near. The rest is for the program itself and for what the kernel counts, such as
+// buffers of sockets.
+const memoryPercent = 85
+
+// garbagePart is the largest part of the memory that garbage may take when little of it is live.
+const garbagePart = 5
+
+// Memory is returned to the operating system when the process has allocated
+// less than quietBytes per second for quietSeconds.
+const (
+	quietBytes   = 4 << 20
+	quietSeconds = 3
+	idleBytes    = 32 << 20 // the minimum to return
+)
+
+// With fewer than four threads, Go reserves none for the garbage collector. Its work then
+// runs between the requests, for up to 10 ms at a time, and they all wait. With four it has one
+// thread, and the system divides the processors fairly. On two processors this makes concurrent puts a
+// fifth faster, and the slowest percent of them a seventh.
+const threadsMin = 4
+
+// useThreads sets the minimum, unless the user has set GOMAXPROCS, or the processors are limited, as in a container: with
+// more threads than Go chooses then, the limit is used up sooner, and all of them pause.
+func useThreads() {
+	if n := runtime.GOMAXPROCS(0); os.Getenv("GOMAXPROCS") == "" && n < threadsMin && n == runtime.NumCPU() &&
+		!machine.HasCPUQuota() {
+		runtime.GOMAXPROCS(threadsMin)
+	}
+}
+
+// tuneHeap limits the memory of Go's runtime, paces the garbage collector, and returns memory after a burst of requests, until
+// ctx ends. What the user has set with GOMEMLIMIT or GOGC remains.
+func tuneHeap(ctx context.Context) {
+	memory, read := machine.Memory(), time.Now()
+	limit := func() int64 { return memory/100*memoryPercent - foreignMemory() }
+	if os.Getenv("GOMEMLIMIT") != "" {
+		users := debug.SetMemoryLimit(-1)
+		limit = func() int64 { return users }
+	}
+	p := &pacer{limit: limit()}
+	if os.Getenv("GOGC") == "" {
+		p.garbageMin = garbageMin
+		runtime.SetFinalizer(&collection{pacer: p}, (*collection).finished)
+	}
+	p.setMemory(memory, limit())
+	returnMemory(ctx, func() {
+		if time.Since(read) >= memoryInterval {
+			memory, read = machine.Memory(), time.Now()
+		}
+		p.setMemory(memory, limit())
+	})
+}
+
+// memoryInterval is how often the memory limit is read: a container can be resized while it runs.
+const memoryInterval = 5 * time.Second
+
+// foreignMemory returns what the process uses besides the memory of Go's runtime.
+func foreignMemory() int64 {
+	s := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+	metrics.Read(s)
+	return max(0, residentMemory()-int64(s[0].Value.Uint64()-s[1].Value.Uint64()))
+}
+
+// pacer tells the garbage collector when to run: at a percentage of garbage, and at a limit of the memory. A collection
+// during a burst of requests finds much more live than the one before, and a busy machine may run adjust a good while
+// later. Until then the percentage would allow many times as much garbage as it was meant to. So the limit is near, too.
+type pacer struct {
+	mu         sync.Mutex
+	garbageMin uint64 // 0: the user has set the percentage
+	plenty     uint64 // garbage that may pile up if as much is live
+	limit      int64  // of the memory of Go's runtime
+	percent    int
+	near       int64 // the limit that is set
+}
+
+// collection is garbage. Its finalizer runs after each collection, and adjusts the pacer for the next one.
+type collection struct{ pacer *pacer }
+
+func (c *collection) finished() {
+	c.pacer.adjust()
+	runtime.SetFinalizer(c, (*collection).finished)
+}
+
+// setMemory sets the memory that the process may use, and the part of it for Go's runtime.
+func (p *pacer) setMemory(memory, limit int64) {
+	p.mu.Lock()
+	p.limit = limit
+	if p.garbageMin > 0 {
+		p.garbageMin, p.plenty = min(garbageMin, uint64(memory)/garbagePart), uint64(memory)/plentyPart
+	}
+	p.mu.Unlock()
+	p.adjust()
+}
+
+func (p *pacer) adjust() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	near := p.limit
+	if p.garbageMin > 0 {
+		h := readHeap()
+		if percent := p.percentOf(h.live); percent != p.percent {
+			p.percent = percent
+			debug.SetGCPercent(percent)
+		}
+		near = min(near, p.nearOf(h))
+	}
+	if near != p.near {
+		p.near = near
+		debug.SetMemoryLimit(near)
+	}
+}
+
+// nearOf returns a limit that lets twice the garbage pile up that the percentage does. It is a multiple of limitStep, as
+// each change stops the program for a moment.
+func (p *pacer) nearOf(h heap) int64 {
+	const limitStep = 32 << 20
+	return int64((h.other+h.live+2*p.garbageOf(h.live))/limitStep+1) * limitStep
+}
+
+// percentOf returns the percentage for a number of live bytes.
+func (p *pacer) percentOf(live uint64) int {
+	const liveMin = 4 << 20 // what Go assumes at least
+	live = max(live, liveMin)
+	return int((p.garbageOf(live)*100 + live/2) / live)
+}
+
+// garbageOf returns how much garbage may pile up beside a number of live bytes.
+func (p *pacer) garbageOf(live uint64) uint64 {
+	return max(p.garbageMin, live*garbagePercent/100, min(live, p.plenty))
+}
+
+// returnMemory returns memory after a burst of requests, until ctx ends, and calls limit once a second.
+func returnMemory(ctx context.Context, limit func()) {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for quiet, before := 0, uint64(0); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		limit()
+		h := readHeap()
+		if quiet++; h.allocated-before > quietBytes {
+			quiet = 0
+		}
+		before = h.allocated
+		if quiet == quietSeconds && h.idle+h.objects-min(h.live, h.objects) > idleBytes {
+			debug.FreeOSMemory()
+		}
+	}
+}
+
+type heap struct {
+	live      uint64 // as of the last collection
+	objects   uint64 // live objects and garbage
+	idle      uint64 // free, but not returned to the operating system
+	allocated uint64 // since the start
+	other     uint64 // what the runtime uses besides objects and free memory
+}
+
+func readHeap() heap {
+	s := []metrics.Sample{
+		{Name: "/gc/heap/live:bytes"},
+		{Name: "/memory/classes/heap/objects:bytes"},
+		{Name: "/memory/classes/heap/free:bytes"},
+		{Name: "/gc/heap/allocs:bytes"},
+		{Name: "/memory/classes/total:bytes"},
+		{Name: "/memory/classes/heap/released:bytes"},
+	}
+	metrics.Read(s)
+	v := func(i int) uint64 { return s[i].Value.Uint64() }
+	return heap{live: v(0), objects: v(1), idle: v(2), allocated: v(3), other: v(4) - v(5) - v(2) - v(1)}
+}

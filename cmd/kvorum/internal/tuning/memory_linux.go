@@ -1,0 +1,58 @@
+package tuning
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// LockMemory keeps all of this process in memory. What it reserves but never uses takes none.
+func LockMemory() error {
+	err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT)
+	if errors.Is(err, unix.EINVAL) { // Linux before 4.4
+		err = unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE)
+	}
+	return err
+}
+
+// residentMemory returns the bytes of this process that are in memory and in no file.
+func residentMemory() int64 {
+	text, _ := os.ReadFile("/proc/self/statm")
+	fields := strings.Fields(string(text))
+	if len(fields) < 3 {
+		return 0
+	}
+	all, _ := strconv.ParseInt(fields[1], 10, 64)
+	ofFiles, _ := strconv.ParseInt(fields[2], 10, 64)
+	return (all - ofFiles) * int64(os.Getpagesize())
+}
+
+// ReleaseProgram gives back the memory that contains the program file. The kernel reads again what the process still uses:
+// after the start, that is a third of it. Files written lately are in memory in huge pages, which are mapped as a whole.
+// So they have to leave the page cache, too.
+func ReleaseProgram() {
+	maps, _ := os.ReadFile("/proc/self/smaps")
+	var from, to uintptr // of a mapping of a file that is not written to
+	for line := range strings.Lines(string(maps)) {
+		fields := strings.Fields(line)
+		switch {
+		case !strings.HasSuffix(fields[0], ":"): // the next mapping: range, permissions, offset, device, inode, path
+			from, to = 0, 0
+			if strings.HasPrefix(fields[1], "r-") && fields[4] != "0" {
+				_, _ = fmt.Sscanf(fields[0], "%x-%x", &from, &to)
+			}
+		case fields[0] == "Anonymous:" && fields[1] == "0" && from < to: // the linker, and debuggers, change others
+			for _, advice := range []uintptr{unix.MADV_NOHUGEPAGE, unix.MADV_DONTNEED} {
+				_, _, _ = unix.Syscall(unix.SYS_MADVISE, from, to-from, advice) // or the memory remains
+			}
+		}
+	}
+	if program, err := os.Open("/proc/self/exe"); err == nil {
+		_ = unix.Fadvise(int(program.Fd()), 0, 0, unix.FADV_DONTNEED)
+		program.Close()
+	}
+}
