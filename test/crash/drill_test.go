@@ -5,11 +5,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/kvorum/kvorum/test/wait"
 )
 
 // Each drill causes an accident, and then runs only commands that kvorum prints. An accident of one member happens
-// to one role. With KVORUM_DRILLS=1 it happens to each member in turn, also in a cluster with etcd's flags, and
-// changes of the members take their usual time.
+// to one role. With KVORUM_DRILLS=1 it happens to each member in turn, also with etcd's flags and with the
+// packages, and changes of the members take their usual time.
 var allDrills = os.Getenv("KVORUM_DRILLS") != ""
 
 // The roles in the cluster of the README.
@@ -33,6 +35,7 @@ func forEachMember(t *testing.T, role int, accident func(*drill, *drillHost)) {
 	t.Run("README", func(t *testing.T) { all(readmeDrill(t, "")) })
 	if allDrills {
 		t.Run("etcd", func(t *testing.T) { all(etcdDrill(t)) })
+		t.Run("packages", func(t *testing.T) { all(packagedDrill(t, "")) })
 	}
 }
 
@@ -40,7 +43,7 @@ func forEachMember(t *testing.T, role int, accident func(*drill, *drillHost)) {
 func (h *drillHost) rejoin(output string) {
 	h.d.t.Helper()
 	command := printed(h.d.t, output, "kvorum rejoin")
-	if !strings.Contains(command, "--data-dir") {
+	if !strings.Contains(command, "--data-dir") && !h.packaged {
 		command += " --name " + h.name // as the output says
 	}
 	h.sh(command)
@@ -53,14 +56,43 @@ func TestDrill_LostDisk(t *testing.T) {
 		h.sh("rm -r " + h.dir())
 		d.write(d.other(h))
 		h.start() // as systemd would
-		if strings.Contains(h.command, "--host") {
-			h.ready() // as a cluster of its own, with a CA that no client trusts
-			h.kill()
-			h.rejoin(d.other(h).sh("kvorum join-token --rejoin"))
-			return
+		log := h.fails(" is empty")
+		if strings.Contains(log, "no new cluster is bootstrapped") { // the first member, whose CA is lost
+			log = d.other(h).sh(printed(d.t, h.doctor("cannot start"), "kvorum join-token"))
 		}
-		h.rejoin(h.fails(" is empty"))
+		h.rejoin(log)
 	})
+}
+
+// doctor returns the output of doctor, which must find a problem that contains a text.
+func (h *drillHost) doctor(text string) (out string) {
+	h.d.t.Helper()
+	wait.For(h.d.t, "doctor to report "+text, func() bool {
+		var err error
+		out, err = h.try("kvorum doctor")
+		return err != nil && strings.Contains(strings.Join(strings.Fields(out), " "), text)
+	})
+	return out
+}
+
+// The others call too late to prevent the bootstrap. They cannot be authenticated, so they are only reported.
+func TestDrill_FirstMemberMakesAnotherCA(t *testing.T) {
+	d := readmeDrill(t, "")
+	m1, others := d.hosts[0], d.hosts[1:]
+	m1.kill()
+	m1.sh("rm -r " + m1.dir())
+	for _, h := range others {
+		h.pause(t)
+	}
+	m1.startReady()
+	for _, h := range others {
+		h.resume()
+	}
+	m1.awaitLog("a member of a cluster with another CA")
+	out := m1.doctor("is called by members of another cluster")
+	m1.kill()
+	m1.rejoin(others[0].sh(printed(t, out, "kvorum join-token")))
+	d.verify()
 }
 
 // The disk is from before a restart, so the others know a later run of the member.
@@ -76,7 +108,8 @@ func TestDrill_RollbackAcrossRestart(t *testing.T) {
 		h.start()
 		h.fails("rolled back")
 		h.start() // a restart does not forget it
-		h.rejoin(h.fails("found at an earlier start"))
+		h.fails("found at an earlier start")
+		h.rejoin(h.doctor("rolled back"))
 	})
 }
 
@@ -133,6 +166,11 @@ func TestDrill_Clone(t *testing.T) {
 			"--listen-peer-urls https://"+h.address, "--listen-peer-urls https://0.0.0.0",
 			"--listen-client-urls https://"+h.address, "--listen-client-urls https://0.0.0.0",
 		).Replace(h.command)
+		if h.packaged {
+			clone.install(strings.TrimPrefix(h.command, "run-unit "))
+			clone.paste("sed s/HOST=" + h.address + "/HOST=" + clone.address + "/ " + h.home +
+				"/etc/etcd/etcd.conf >/etc/etcd/etcd.conf")
+		}
 		clone.start()
 		clone.fails("copied from a member that is still running")
 	})
@@ -233,9 +271,7 @@ func TestDrill_PointInTimeRestore(t *testing.T) {
 	backups := t.TempDir()
 	d := readmeDrill(t, "--backup-to "+backups)
 	m1, m2, witness := d.hosts[0], d.hosts[1], d.hosts[2]
-	d.ctl(m1, "backup now "+backups) // so that the users are part of what is restored
-	revision := strings.TrimSpace(strings.TrimPrefix(lineWith(t, d.ctl(m1, "put /drill/000 value -w fields"),
-		`"Revision"`), `"Revision" :`))
+	revision := d.revision(m1)        // just after authentication was enabled
 	d.ctl(m1, "del --prefix /drill/") // the accident
 	d.client.awaitSuccess("kvorum restore " + backups + " --data-dir trial --revision " + revision)
 	for _, h := range d.hosts {

@@ -36,6 +36,7 @@ type drillHost struct {
 	name, home string
 	command    string // that starts its server
 	witness    bool
+	packaged   bool // see drillpackage_test.go
 }
 
 func newDrill(t *testing.T, names ...string) *drill {
@@ -127,12 +128,21 @@ func (d *drill) secure(tls string) {
 }
 
 // dir returns the default data directory.
-func (h *drillHost) dir() string { return filepath.Join(h.home, "kvorum", h.name) }
+func (h *drillHost) dir() string {
+	if h.packaged && !h.witness {
+		return filepath.Join(h.home, "kvorum", "default")
+	}
+	return filepath.Join(h.home, "kvorum", h.name)
+}
 
 // shell returns the command line that runs a script on the machine.
 func (h *drillHost) shell(script string) []string {
+	if h.packaged {
+		script = packagedMounts + script
+	}
 	return []string{
-		"ip", "netns", "exec", h.space, "env", "-C", h.home, "XDG_STATE_HOME=" + h.home,
+		"ip", "netns", "exec", h.space, "unshare", "--mount", "--propagation", "private",
+		"env", "-C", h.home, "XDG_STATE_HOME=" + h.home,
 		"PATH=" + h.home + ":" + filepath.Dir(kvorum) + ":" + os.Getenv("PATH"),
 		"KVORUM_HEARTBEAT_INTERVAL=50", "KVORUM_BCRYPT_COST=4", fmt.Sprint("KVORUM_STRICT_RECONFIG_CHECK=", allDrills),
 		"sh", "-c", script,
@@ -237,6 +247,13 @@ func (d *drill) write(at *drillHost) {
 	key := fmt.Sprintf("/drill/%03d", len(d.written))
 	d.ctl(at, "put "+key+" value")
 	d.written = append(d.written, key)
+}
+
+// revision rewrites the first key, and returns the revision of that write.
+func (d *drill) revision(at *drillHost) string {
+	d.t.Helper()
+	line := lineWith(d.t, d.ctl(at, "put /drill/000 value -w fields"), `"Revision"`)
+	return strings.TrimSpace(strings.TrimPrefix(line, `"Revision" :`))
 }
 
 // other returns a member with data that is not h.
