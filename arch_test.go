@@ -26,30 +26,30 @@ const allowedImports = `
 fault    < follow, state..., replica, peer, watch, leader, rpc, api..., member, server..., listen, internal/gateway, proxy...
 metric   < latency, tracing, follow, state..., replica..., wal, audit, peer, watch, leader, rpc, api..., member, server..., listen, proxy..., internal/exposition
 latency  < replica, member, server, tracing, api, api/internal/gate, api/internal/httpapi
-tracing  < member, server, api, api/internal/gate, proxy, cmd/kvorum
+tracing  < member, server, api, api/internal/gate, proxy, cmd/kvorum/internal/proxies
 internal/exposition < api/internal/ops, proxy
-internal/build < api, api/internal/ops, member, ctl, cmd/kvorum
+internal/build < api, api/internal/ops, member, ctl, ctl/internal/diagnose, cmd/kvorum/internal/man, cmd/kvorum/internal/serve
 internal/backend < api..., member, server/archiver
 internal/pending < listen, peer
 internal/profiles < api/internal/ops, proxy
-internal/health < leader, member, api, api/internal/httpapi, internal/backend, ctl
+internal/health < leader, member, api, api/internal/httpapi, internal/backend, ctl/internal/diagnose
 internal/consensus/successor < replica, leader, member
 internal/wire < state, api..., proxy/internal/merge
 internal/rowfile < state/internal/table
 internal/histogram < ctl/internal/load
-internal/commandpb  < state, state/internal/timeline, state/internal/member, ctl, leader, follow, api..., server, server/etcdimport
-internal/lineage    < state, peer, leader, member, follow, backup, archive, api..., server..., ctl, cmd/kvorum, internal/health, internal/etcdfile
-internal/shell      < server..., cmd/kvorum, ctl, internal/health, member
-internal/followpb   < follow, api/internal/gate, api/internal/httpapi, api/internal/v3, ctl
+internal/commandpb  < state, state/internal/timeline, state/internal/member, ctl/internal/cluster, ctl/internal/diagnose, leader, follow, api..., server, server/etcdimport
+internal/lineage    < state, peer, leader, member, follow, backup, archive, api..., server..., ctl..., internal/health, internal/etcdfile
+internal/shell      < server..., cmd/kvorum/internal/local, cmd/kvorum/internal/recovery, ctl/internal/folders, ctl/internal/printer, internal/health, member
+internal/followpb   < follow, api/internal/gate, api/internal/httpapi, api/internal/v3, ctl/internal/cluster
 internal/lockpb     < api/internal/gate, api/internal/record, api/internal/v3, internal/gateway, proxy, proxy/internal/namespace
 internal/electionpb < api/internal/gate, api/internal/record, api/internal/v3, internal/gateway, proxy, proxy/internal/namespace
 internal/gateway < api, proxy
-internal/lineage    < state, peer, leader, member, follow, backup, archive, api..., server..., ctl, cmd/kvorum, internal/health, internal/folder
-internal/loopback < config, internal/health, api/internal/v3, server, server/bootstrap, cmd/kvorum
-internal/certificate < listen, server..., cmd/kvorum
-internal/pemfile < listen, ctl, server..., api/internal/token, cmd/kvorum
-internal/durable < internal/certificate, internal/folder, archive, peer, member, server/bootstrap, ctl
-internal/folder  < ctl, api/internal/httpapi
+internal/lineage    < state, peer, leader, member, follow, backup, archive, api..., server..., ctl..., internal/health, internal/folder
+internal/loopback < config, internal/health, api/internal/v3, server, server/bootstrap, cmd/kvorum/internal/access
+internal/certificate < listen, server..., cmd/kvorum...
+internal/pemfile < listen, ctl/internal/app, server..., api/internal/token, cmd/kvorum/internal/access
+internal/durable < internal/certificate, internal/folder, archive, peer, member, server/bootstrap, ctl/internal/backups
+internal/folder  < ctl..., api/internal/httpapi
 
 state/internal/table < state/internal/mvcc, state/internal/lease, state/internal/auth, state/internal/member, state/internal/alarm, state/internal/timeline, state
 state/internal/ordered < state/internal/lease, state/internal/tree, state/internal/auth
@@ -61,9 +61,9 @@ state/internal/member < state
 state/internal/alarm < state
 state/internal/timeline < state
 state                < watch, leader, follow, api..., member, server..., backup, internal/backend
-internal/etcdfile    < backup, archive, follow, internal/etcdwal, ctl, server...
+internal/etcdfile    < backup, archive, follow, internal/etcdwal, ctl/internal/backups, server...
 backup               < api/internal/v3, follow, server...
-archive              < ctl, server..., cmd/kvorum
+archive              < ctl/internal/backups, server..., cmd/kvorum/internal/recovery
 server/archiver      < server
 
 wal                      < replica/internal/raftlog, replica, member, server
@@ -90,32 +90,57 @@ console < server
 api/internal/ops     < api...
 api    < server...
 member < server...
-config < server..., kvorum, dev, ctl, cmd/kvorum
-server/bootstrap < server, server/restore, server/etcdimport, cmd/kvorum
-server/restore < cmd/kvorum
-server/etcdimport < cmd/kvorum
-internal/etcdwal < server/etcdimport, cmd/kvorum
+config < server..., kvorum, dev, ctl/internal/backups, cmd/kvorum...
+server/bootstrap < server, server/restore, server/etcdimport, cmd/kvorum/internal/access, cmd/kvorum/internal/recovery
+server/restore < cmd/kvorum/internal/recovery, cmd/kvorum/internal/serve
+server/etcdimport < cmd/kvorum/internal/recovery
+internal/etcdwal < server/etcdimport, cmd/kvorum/internal/recovery
 internal/filelock < server/bootstrap, server/etcdimport, internal/etcdwal, internal/machine
-server < kvorum, internal/cluster, cmd/kvorum
+server < kvorum, internal/cluster, cmd/kvorum, cmd/kvorum/internal/serve
 kvorum < internal/cluster, kvorumtest
 internal/cluster < kvorumtest, dev
-internal/logging < kvorumtest, dev, server, cmd/kvorum
-internal/machine < listen, proxy, internal/health, api, api/internal/httpapi, api/internal/ops, server, ctl, cmd/kvorum
-dev    < cmd/kvorum
+internal/logging < kvorumtest, dev, server, cmd/kvorum/internal/proxies, cmd/kvorum/internal/serve
+internal/machine < listen, proxy, internal/health, api, api/internal/httpapi, api/internal/ops, server, ctl/internal/diagnose, cmd/kvorum/internal/tuning
+dev    < cmd/kvorum/internal/serve
 proxy/internal/upstream  < proxy
 proxy/internal/namespace < proxy, proxy/internal/merge
 proxy/internal/merge     < proxy
-proxy  < cmd/kvorum
-ctl    < cmd/kvorum
-ctl/internal/load < ctl
+proxy  < cmd/kvorum/internal/proxies
+ctl    < cmd/kvorum...
+ctl/internal/load < ctl/internal/bench
 ctl/internal/cli  < ctl...
+ctl/internal/app      < ctl...
+ctl/internal/exit     < ctl...
+ctl/internal/printer  < ctl...
+ctl/internal/tty      < ctl...
+ctl/internal/auth     < ctl
+ctl/internal/backups  < ctl
+ctl/internal/bench    < ctl
+ctl/internal/cluster  < ctl, ctl/internal/diagnose
+ctl/internal/diagnose < ctl
+ctl/internal/dirs     < ctl, ctl/internal/v2
+ctl/internal/folders  < ctl, ctl/internal/syncdir
+ctl/internal/history  < ctl, ctl/internal/folders, ctl/internal/kv
+ctl/internal/kv       < ctl, ctl/internal/locks
+ctl/internal/lease    < ctl
+ctl/internal/mirror   < ctl
+ctl/internal/syncdir  < ctl
+ctl/internal/v2       < ctl
+cmd/kvorum/internal/access   < cmd/kvorum
+cmd/kvorum/internal/local    < cmd/kvorum...
+cmd/kvorum/internal/man      < cmd/kvorum
+cmd/kvorum/internal/proxies  < cmd/kvorum
+cmd/kvorum/internal/recovery < cmd/kvorum
+cmd/kvorum/internal/serve    < cmd/kvorum, cmd/kvorum/internal/settings
+cmd/kvorum/internal/settings < cmd/kvorum
+cmd/kvorum/internal/tuning   < cmd/kvorum/internal/recovery, cmd/kvorum/internal/serve
 internal/apiclient < ctl...
 internal/coord         < internal/coord..., api, api/internal/httpapi, proxy, ctl...
 internal/coord/view    < internal/coord..., ctl...
 internal/coord/modules < api, proxy
-internal/coord/services   < internal/coord/modules, internal/coord/dnsserver, ctl, ctl/internal/discovery
+internal/coord/services   < internal/coord/modules, internal/coord/dnsserver, ctl/internal/syncdir, ctl/internal/discovery
 internal/coord/folderpoll < internal/coord/modules
-internal/coord/dnsserver  < api, server, proxy, cmd/kvorum
+internal/coord/dnsserver  < api, server, proxy, cmd/kvorum/internal/proxies
 ctl/internal/discovery < ctl
 ctl/internal/locks     < ctl
 ctl/internal/queues    < ctl

@@ -58,7 +58,7 @@ func sortedVariables(env []string) []string {
 
 // acceptForeign reports whether a variable ETCD_* gives a setting that etcd does not have. Programs that use etcd have
 // variables such as ETCD_HOST, ETCD_JOIN or ETCD_BACKUP_INTERVAL of their own, which must never stop or change a server. The
-// first two contain addresses, as the settings do; a server that starts may still obey them (cmd/kvorum/sharedvariables.go).
+// first two contain addresses, as the settings do; a server that starts may still obey them (cmd/kvorum/internal/serve).
 func (p *parser) acceptForeign(row *setting, variable, text string) bool {
 	own := "KVORUM_" + strings.TrimPrefix(variable, "ETCD_")
 	if row.name == "host" || row.name == "join" {

@@ -305,7 +305,7 @@ func TestFindings_HaveDocumentedIDs(t *testing.T) {
 	}
 	var files []string
 	isTest := func(name string) bool { return strings.HasSuffix(name, "_test.go") }
-	for _, pattern := range []string{"*.go", "../machine/*.go", "../../ctl/doctor*.go", "../../ctl/status*.go"} {
+	for _, pattern := range []string{"*.go", "../machine/*.go", "../../ctl/internal/diagnose/*.go"} {
 		names, _ := filepath.Glob(pattern)
 		files = append(files, slices.DeleteFunc(names, isTest)...)
 	}
