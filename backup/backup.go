@@ -8,7 +8,7 @@
 // What etcd does not know is in a bucket of its own, which etcd ignores and keeps: notes of
 // the v2 API and roles for guests. If etcd has written a key since, the key has no note, as
 // after any v3 write. Other buckets contain when and by whom revisions were made, the history
-// ID, and the format of all this.
+// ID, administrative records such as quotas, and the format of all this.
 package backup
 
 import (
@@ -64,6 +64,7 @@ func NewWriter(ctx context.Context, s *state.Snapshot) (*etcdfile.Writer, error)
 		{Name: etcdfile.UserBucket, Pairs: c.userRows},
 		{Name: etcdfile.KeyBucket, Pairs: c.keys},
 		{Name: ownBucket, Pairs: c.own},
+		{Name: adminBucket, Pairs: c.adminRecords},
 		{Name: authorsBucket, Pairs: c.authors},
 		{Name: etcdfile.FormatBucket, Pairs: c.format},
 		{Name: stampsBucket, Pairs: c.stamps},
@@ -311,8 +312,8 @@ func addRecord(l Target, own *ownRows, at etcdfile.Revision, key, value []byte) 
 	return l.Add(&r)
 }
 
-// LoadUsers passes the users and roles of a file to a target, if there are any. It can be called
-// once for each Loader.
+// LoadUsers passes the users, roles and administrative records of a file to a target, if there are
+// any. It can be called once for each Loader.
 func LoadUsers(f *etcdfile.File, l UsersTarget) error {
 	own, err := readOwn(f)
 	if err != nil {
@@ -359,5 +360,8 @@ func LoadUsers(f *etcdfile.File, l UsersTarget) error {
 	if err != nil || !enabled && revision <= 1 && len(users)+len(roles) == 0 {
 		return err
 	}
-	return l.SetUsers(enabled, revision, users, roles)
+	if err := l.SetUsers(enabled, revision, users, roles); err != nil {
+		return err
+	}
+	return loadAdminRecords(f, l)
 }

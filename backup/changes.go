@@ -56,6 +56,7 @@ func NewChangesWriter(ctx context.Context, s *state.Snapshot, after state.Revisi
 		{Name: etcdfile.UserBucket, Pairs: c.userRows},
 		{Name: etcdfile.KeyBucket, Pairs: c.keys},
 		{Name: ownBucket, Pairs: c.own},
+		{Name: adminBucket, Pairs: c.adminRecords},
 		{Name: authorsBucket, Pairs: c.authors},
 		{Name: etcdfile.FormatBucket, Pairs: c.format},
 		{Name: liveLeasesBucket, Pairs: c.liveLeases},

@@ -75,6 +75,11 @@ var (
 	StreamRevisions   = row(Unimplemented, "RangeStream does not support revision filters")
 )
 
+// Administrative records.
+var (
+	TooManyRecords = row(FailedPrecondition, "kvorum: quotas, suspensions and revocations exceed 16 MiB: delete some")
+)
+
 // Leases.
 var (
 	LeaseNotFound    = row(NotFound, "etcdserver: requested lease not found")

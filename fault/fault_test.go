@@ -15,6 +15,7 @@ func TestTexts_MatchEtcdClient(t *testing.T) {
 		TreeRefused:      true,
 		PathTooDeep:      true,
 		TxnTooCostly:     true,
+		TooManyRecords:   true,
 		MemberURLsClear:  true,
 		MembersTooOld:    true,
 		NotFollowing:     true,

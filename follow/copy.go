@@ -183,3 +183,12 @@ func (p *pieces) SetUsers(enabled bool, revision uint64, users []state.User, rol
 	p.next.Users = all
 	return nil
 }
+
+// SetAdminRecords adds all administrative records.
+func (p *pieces) SetAdminRecords(records []state.AdminRecord) error {
+	for _, r := range records {
+		m := &commandpb.AdminRecord{Kind: r.Kind, Name: []byte(r.Name), Value: []byte(r.Value)}
+		p.next.Users.Records = append(p.next.Users.Records, m)
+	}
+	return nil
+}

@@ -228,6 +228,8 @@ func (b *batch) run(c *Command) (Outcome, error) {
 		return b.followHistory(c.Encoded)
 	case Auth:
 		return decode(c.Encoded, b.changeAuth)
+	case Administer:
+		return decode(c.Encoded, b.administer)
 	case FollowSource:
 		return decode(c.Encoded, b.applyFollow)
 	case Timestamp:

@@ -33,8 +33,8 @@ func UserOf(m *authpb.User) User { return auth.UserOf(m) }
 // RoleOf returns a role as etcd stores it, without permissions that permit nothing.
 func RoleOf(m *authpb.Role) Role { return auth.RoleOf(m) }
 
-// SameUsers reports whether two views have the same users and roles. It may return false
-// although they are equal.
+// SameUsers reports whether two views have the same users, roles and administrative records.
+// It may return false although they are equal.
 func (v *View) SameUsers(other *View) bool { return v.auth == other.auth }
 
 // Users returns the users and roles. It is never nil to its methods.

@@ -45,6 +45,7 @@ const (
 	WitnessAdd    Kind = 21 // commandpb.MemberAddRequest; like MemberAdd, it changes raft's configuration
 	SetHistory    Kind = 22 // HistoryRequest, which encodes itself
 	FollowHistory Kind = 23 // the history ID of the cluster that this one follows, 16 bytes
+	Administer    Kind = 24 // commandpb.AdminRequest
 )
 
 // Trace is the kind of a command that is never applied: it is refused in every format, and

@@ -129,7 +129,7 @@ func (b *batch) checkReadOnly(c *Command) *fault.Fault {
 		if c.Principal == Cluster {
 			return nil // a key that signs tokens
 		}
-	case Put, DeleteRange, Txn, Compact, Tree, LeaseGrant, LeaseRevoke, LeaseExpire, LeaseCheckpoint:
+	case Put, DeleteRange, Txn, Compact, Tree, LeaseGrant, LeaseRevoke, LeaseExpire, LeaseCheckpoint, Administer:
 	default:
 		return nil
 	}
@@ -142,16 +142,26 @@ func (b *batch) applyFollow(q *commandpb.FollowRequest) (Outcome, error) {
 		return refuse(f), nil
 	}
 	var users *auth.Set
+	var records *auth.Change
 	if q.Users != nil {
 		var ok bool
 		if users, ok = b.followUsers(q.Users); !ok {
 			return refuse(fault.Malformed), nil
+		}
+		if b.next.Format >= adminFormat {
+			records = users.Begin()
+			if f := records.ReplaceRecords(adminRecordsOf(q.Users.Records)); f != nil {
+				return refuse(f), nil
+			}
 		}
 	}
 
 	if users != nil {
 		users.Write(&b.rows, b.next.auth)
 		b.next.auth = users
+	}
+	if records != nil {
+		b.next.auth = records.Done(&b.rows)
 	}
 	var o Outcome
 	from := len(b.events)

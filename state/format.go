@@ -43,8 +43,11 @@ const (
 	// historyFormat adds SetHistory, which gives all members the history ID, and FollowHistory.
 	historyFormat = 8
 
+	// adminFormat adds administrative records.
+	adminFormat = 9
+
 	// Format is the newest format that this version supports.
-	Format = 8
+	Format = 9
 )
 
 // kindFormats contains the first format of each kind of command. Before that
@@ -56,7 +59,7 @@ var kindFormats = [256]uint32{
 	LeaseGrant: 1, LeaseRevoke: 1, LeaseExpire: 1, LeaseCheckpoint: 1,
 	Tree: 1, RaiseFormat: 1,
 	Auth: authFormat, FollowSource: followFormat, Timestamp: timelineFormat, Downgrade: timelineFormat,
-	WitnessAdd: witnessFormat, SetHistory: historyFormat, FollowHistory: historyFormat,
+	WitnessAdd: witnessFormat, SetHistory: historyFormat, FollowHistory: historyFormat, Administer: adminFormat,
 }
 
 // existsIn reports whether a kind of command exists in a format.

@@ -757,6 +757,7 @@ type FollowedUsers struct {
 	Users         [][]byte               `protobuf:"bytes,3,rep,name=users,proto3" json:"users,omitempty"` // authpb.User
 	Roles         [][]byte               `protobuf:"bytes,4,rep,name=roles,proto3" json:"roles,omitempty"` // authpb.Role
 	GuestRoles    []string               `protobuf:"bytes,5,rep,name=guestRoles,proto3" json:"guestRoles,omitempty"`
+	Records       []*AdminRecord         `protobuf:"bytes,6,rep,name=records,proto3" json:"records,omitempty"` // ignored before format 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -826,6 +827,126 @@ func (x *FollowedUsers) GetGuestRoles() []string {
 	return nil
 }
 
+func (x *FollowedUsers) GetRecords() []*AdminRecord {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+// AdminRequest deletes and then sets administrative records: all of them, or none.
+type AdminRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Set           []*AdminRecord         `protobuf:"bytes,1,rep,name=set,proto3" json:"set,omitempty"`
+	Delete        []*AdminRecord         `protobuf:"bytes,2,rep,name=delete,proto3" json:"delete,omitempty"` // their values are ignored
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdminRequest) Reset() {
+	*x = AdminRequest{}
+	mi := &file_command_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdminRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdminRequest) ProtoMessage() {}
+
+func (x *AdminRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_command_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdminRequest.ProtoReflect.Descriptor instead.
+func (*AdminRequest) Descriptor() ([]byte, []int) {
+	return file_command_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *AdminRequest) GetSet() []*AdminRecord {
+	if x != nil {
+		return x.Set
+	}
+	return nil
+}
+
+func (x *AdminRequest) GetDelete() []*AdminRecord {
+	if x != nil {
+		return x.Delete
+	}
+	return nil
+}
+
+type AdminRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdminRecord) Reset() {
+	*x = AdminRecord{}
+	mi := &file_command_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdminRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdminRecord) ProtoMessage() {}
+
+func (x *AdminRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_command_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdminRecord.ProtoReflect.Descriptor instead.
+func (*AdminRecord) Descriptor() ([]byte, []int) {
+	return file_command_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *AdminRecord) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *AdminRecord) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *AdminRecord) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
 // TimestampRequest records that all revisions so far were made before a time.
 type TimestampRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -837,7 +958,7 @@ type TimestampRequest struct {
 
 func (x *TimestampRequest) Reset() {
 	*x = TimestampRequest{}
-	mi := &file_command_proto_msgTypes[9]
+	mi := &file_command_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -849,7 +970,7 @@ func (x *TimestampRequest) String() string {
 func (*TimestampRequest) ProtoMessage() {}
 
 func (x *TimestampRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_command_proto_msgTypes[9]
+	mi := &file_command_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -862,7 +983,7 @@ func (x *TimestampRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimestampRequest.ProtoReflect.Descriptor instead.
 func (*TimestampRequest) Descriptor() ([]byte, []int) {
-	return file_command_proto_rawDescGZIP(), []int{9}
+	return file_command_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TimestampRequest) GetTime() int64 {
@@ -892,7 +1013,7 @@ type ClusterEvent struct {
 
 func (x *ClusterEvent) Reset() {
 	*x = ClusterEvent{}
-	mi := &file_command_proto_msgTypes[10]
+	mi := &file_command_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -904,7 +1025,7 @@ func (x *ClusterEvent) String() string {
 func (*ClusterEvent) ProtoMessage() {}
 
 func (x *ClusterEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_command_proto_msgTypes[10]
+	mi := &file_command_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -917,7 +1038,7 @@ func (x *ClusterEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterEvent.ProtoReflect.Descriptor instead.
 func (*ClusterEvent) Descriptor() ([]byte, []int) {
-	return file_command_proto_rawDescGZIP(), []int{10}
+	return file_command_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ClusterEvent) GetTime() int64 {
@@ -1028,7 +1149,7 @@ const file_command_proto_rawDesc = "" +
 	"\x06create\x18\x05 \x01(\x03R\x06create\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\x03R\aversion\x12\x14\n" +
 	"\x05lease\x18\a \x01(\x03R\x05lease\x12\x12\n" +
-	"\x04note\x18\b \x01(\fR\x04note\"\x91\x01\n" +
+	"\x04note\x18\b \x01(\fR\x04note\"\xc8\x01\n" +
 	"\rFollowedUsers\x12\x18\n" +
 	"\aenabled\x18\x01 \x01(\bR\aenabled\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x14\n" +
@@ -1036,7 +1157,15 @@ const file_command_proto_rawDesc = "" +
 	"\x05roles\x18\x04 \x03(\fR\x05roles\x12\x1e\n" +
 	"\n" +
 	"guestRoles\x18\x05 \x03(\tR\n" +
-	"guestRoles\"\\\n" +
+	"guestRoles\x125\n" +
+	"\arecords\x18\x06 \x03(\v2\x1b.kvorum.command.AdminRecordR\arecords\"r\n" +
+	"\fAdminRequest\x12-\n" +
+	"\x03set\x18\x01 \x03(\v2\x1b.kvorum.command.AdminRecordR\x03set\x123\n" +
+	"\x06delete\x18\x02 \x03(\v2\x1b.kvorum.command.AdminRecordR\x06delete\"K\n" +
+	"\vAdminRecord\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\"\\\n" +
 	"\x10TimestampRequest\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x124\n" +
 	"\x06events\x18\x02 \x03(\v2\x1c.kvorum.command.ClusterEventR\x06events\"`\n" +
@@ -1059,7 +1188,7 @@ func file_command_proto_rawDescGZIP() []byte {
 }
 
 var file_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_command_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_command_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_command_proto_goTypes = []any{
 	(AuthChange_Op)(0),         // 0: kvorum.command.AuthChange.Op
 	(*LeaseExpireRequest)(nil), // 1: kvorum.command.LeaseExpireRequest
@@ -1071,8 +1200,10 @@ var file_command_proto_goTypes = []any{
 	(*FollowedLease)(nil),      // 7: kvorum.command.FollowedLease
 	(*FollowedChange)(nil),     // 8: kvorum.command.FollowedChange
 	(*FollowedUsers)(nil),      // 9: kvorum.command.FollowedUsers
-	(*TimestampRequest)(nil),   // 10: kvorum.command.TimestampRequest
-	(*ClusterEvent)(nil),       // 11: kvorum.command.ClusterEvent
+	(*AdminRequest)(nil),       // 10: kvorum.command.AdminRequest
+	(*AdminRecord)(nil),        // 11: kvorum.command.AdminRecord
+	(*TimestampRequest)(nil),   // 12: kvorum.command.TimestampRequest
+	(*ClusterEvent)(nil),       // 13: kvorum.command.ClusterEvent
 }
 var file_command_proto_depIdxs = []int32{
 	2,  // 0: kvorum.command.LeaseExpireRequest.leases:type_name -> kvorum.command.ExpiredLease
@@ -1081,12 +1212,15 @@ var file_command_proto_depIdxs = []int32{
 	9,  // 3: kvorum.command.FollowRequest.users:type_name -> kvorum.command.FollowedUsers
 	7,  // 4: kvorum.command.FollowRequest.leases:type_name -> kvorum.command.FollowedLease
 	8,  // 5: kvorum.command.FollowRequest.changes:type_name -> kvorum.command.FollowedChange
-	11, // 6: kvorum.command.TimestampRequest.events:type_name -> kvorum.command.ClusterEvent
-	7,  // [7:7] is the sub-list for method output_type
-	7,  // [7:7] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	11, // 6: kvorum.command.FollowedUsers.records:type_name -> kvorum.command.AdminRecord
+	11, // 7: kvorum.command.AdminRequest.set:type_name -> kvorum.command.AdminRecord
+	11, // 8: kvorum.command.AdminRequest.delete:type_name -> kvorum.command.AdminRecord
+	13, // 9: kvorum.command.TimestampRequest.events:type_name -> kvorum.command.ClusterEvent
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_command_proto_init() }
@@ -1101,7 +1235,7 @@ func file_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_command_proto_rawDesc), len(file_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   11,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -158,7 +158,7 @@ func Recover(ctx context.Context, o RecoverOptions) error {
 	})
 }
 
-// copy copies keys with their history, leases, users and roles.
+// copy copies keys with their history, leases, users, roles and administrative records.
 func (o *RecoverOptions) copy(ctx context.Context, from *state.Machine, to *state.Loader, written time.Time) error {
 	s, err := from.Snapshot()
 	if err != nil {
@@ -170,6 +170,9 @@ func (o *RecoverOptions) copy(ctx context.Context, from *state.Machine, to *stat
 		return err
 	}
 	if err := to.SetUsers(users.Enabled(), uint64(users.Revision()), users.Users(), users.Roles()); err != nil {
+		return err
+	}
+	if err := to.SetAdminRecords(users.AllRecords()); err != nil {
 		return err
 	}
 	var failed error

@@ -1,6 +1,6 @@
-// Package auth stores users, roles and their permissions, and computes what a user
-// may do. It hashes no passwords and has no clock: package api does both before a
-// change enters the log.
+// Package auth stores users, roles, their permissions and administrative records, and
+// computes what a user may do. It hashes no passwords and has no clock: package api does
+// both before a change enters the log.
 //
 // U1: a Set is immutable; a change returns another one that shares most of it.
 // U2: while authentication is enabled, there is a user root with the role root.
@@ -38,7 +38,7 @@ func BuiltIn(role string) bool {
 	return role == Root || role == Backup || role == Monitor || role == Maintain
 }
 
-// Revision counts the changes of users and roles.
+// Revision counts the changes of users, roles and records.
 type Revision uint64
 
 // User is a user without its permissions.
@@ -114,6 +114,9 @@ type Set struct {
 	users    *ordered.Set[User]
 	roles    *ordered.Set[Role]
 
+	records     *ordered.Set[Record]
+	recordBytes int // the sum of their sizes
+
 	rights sync.Map // of users and guests that made requests: name → *Rights
 }
 
@@ -177,6 +180,7 @@ func (s *Set) Begin() *Change {
 	s = s.orEmpty()
 	return &Change{next: s.revision + 1, set: &Set{
 		enabled: s.enabled, revision: s.revision, disabled: s.disabled, keys: s.keys, users: s.users, roles: s.roles,
+		records: s.records, recordBytes: s.recordBytes,
 	}}
 }
 

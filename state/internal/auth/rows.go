@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	"google.golang.org/protobuf/proto"
@@ -18,6 +19,7 @@ import (
 //	Auth 0          settings: version 1 | enabled 1 | revision 8 | disabled 8 | keys
 //	Auth 1 name     user: credential 8 | authpb.User without its name
 //	Auth 2 name     role: flags 1 | authpb.Role without its name
+//	Auth 3 kind 0 name   record: its value
 //
 // where a key is id 8 | created 8 | length 1 | secret, and numbers are big endian.
 var settingsKey = []byte{table.Auth, 0}
@@ -150,7 +152,7 @@ func RoleOf(m *authpb.Role) Role {
 }
 
 // Replace returns a Set with the users and roles of another store. It keeps the keys that sign
-// tokens. The tokens of a user end if its password has changed.
+// tokens, and the records. The tokens of a user end if its password has changed.
 func (s *Set) Replace(enabled bool, revision Revision, users []User, roles []Role) (*Set, error) {
 	s = s.orEmpty()
 	slices.SortFunc(users, User.Compare)
@@ -173,7 +175,7 @@ func (s *Set) Replace(enabled bool, revision Revision, users []User, roles []Rol
 	}
 	next := &Set{
 		enabled: enabled, revision: max(1, revision), disabled: s.disabled, keys: s.keys,
-		users: ordered.Build(users), roles: ordered.Build(roles),
+		users: ordered.Build(users), roles: ordered.Build(roles), records: s.records, recordBytes: s.recordBytes,
 	}
 	if s.enabled && !enabled {
 		next.disabled = next.revision
@@ -210,6 +212,7 @@ func Load(r table.Reader) (*Set, error) {
 	s := &Set{revision: 1}
 	var users []User
 	var roles []Role
+	var records []Record
 	var failed error
 	err := r.Scan([]byte{table.Auth}, []byte{table.Auth + 1}, func(key, value []byte) bool {
 		switch {
@@ -232,6 +235,10 @@ func Load(r table.Reader) (*Set, error) {
 				role.Permissions = append(role.Permissions, Permission{Range: of, Right: right, WithEnd: HasKeyEnd(p.Key, p.RangeEnd)})
 			}
 			roles = append(roles, role)
+		case len(key) > 2 && key[1] == 3:
+			record := Record{Value: string(value)}
+			record.Kind, record.Name, _ = strings.Cut(string(key[2:]), "\x00")
+			records, s.recordBytes = append(records, record), s.recordBytes+record.size()
 		default:
 			failed = errors.New("unknown row")
 		}
@@ -243,6 +250,6 @@ func Load(r table.Reader) (*Set, error) {
 	if err == nil {
 		err = failed
 	}
-	s.users, s.roles = ordered.Build(users), ordered.Build(roles)
+	s.users, s.roles, s.records = ordered.Build(users), ordered.Build(roles), ordered.Build(records)
 	return s, err
 }

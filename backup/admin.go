@@ -1,0 +1,43 @@
+package backup
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/kvorum/kvorum/internal/etcdfile"
+	"github.com/kvorum/kvorum/state"
+)
+
+// adminBucket contains the administrative records: kind | 0 | name -> value.
+const adminBucket = "kvorumAdmin"
+
+// AdminTarget is a UsersTarget that also receives the administrative records, after the users.
+type AdminTarget interface {
+	SetAdminRecords([]state.AdminRecord) error
+}
+
+func (c *content) adminRecords(visit visitor) error {
+	for _, r := range c.users.AllRecords() {
+		if err := visit([]byte(r.Kind+"\x00"+r.Name), []byte(r.Value)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// loadAdminRecords passes the records of a file to a target, if there are any and the target accepts them.
+func loadAdminRecords(f *etcdfile.File, to UsersTarget) error {
+	var records []state.AdminRecord
+	err := f.Pairs(adminBucket, func(key, value []byte) error {
+		kind, name, ok := strings.Cut(string(key), "\x00")
+		if !ok {
+			return fmt.Errorf("%w: administrative record %.50q", etcdfile.ErrDamaged, key)
+		}
+		records = append(records, state.AdminRecord{Kind: kind, Name: name, Value: string(value)})
+		return nil
+	})
+	if target, ok := to.(AdminTarget); ok && err == nil && len(records) > 0 {
+		return target.SetAdminRecords(records)
+	}
+	return err
+}
