@@ -3,7 +3,10 @@
 // refusal of a request and no failure of the server, and it is not logged.
 package fault
 
-import "errors"
+import (
+	"errors"
+	"fmt"
+)
 
 // Code is a gRPC status code. It is defined here so that the packages below api do not import
 // gRPC.
@@ -78,7 +81,20 @@ var (
 // Administrative records.
 var (
 	TooManyRecords = row(FailedPrecondition, "kvorum: quotas, suspensions and revocations exceed 16 MiB: delete some")
+	TooManyQuotas  = row(FailedPrecondition, "kvorum: at most 10000 prefixes can have a quota")
+	LeaseQuota     = row(ResourceExhausted, "kvorum: the user has reached its quota of leases: revoke some, or raise it")
+	WatcherQuota   = row(ResourceExhausted, "kvorum: the user has reached its quota of watchers: cancel some, or raise it")
+	UserSuspended  = row(PermissionDenied, "kvorum: the user is suspended: an administrator can resume it")
+	RootSuspended  = row(InvalidArgument, "kvorum: the user root cannot be suspended")
+	UserWasDeleted = row(PermissionDenied,
+		"kvorum: the client certificate was issued before its user was deleted: issue a new one")
 )
+
+// QuotasOverlap returns the refusal of quotas for two prefixes of which one begins with the other.
+func QuotasOverlap(outer, inner string) *Fault {
+	return &Fault{FailedPrecondition,
+		fmt.Sprintf("kvorum: quotas cannot overlap: %q contains %q: delete the existing one first", outer, inner)}
+}
 
 // Leases.
 var (

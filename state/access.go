@@ -39,7 +39,9 @@ func (v *View) Access(p Principal) Access {
 		a.refusal = fault.UserEmpty
 		return a
 	}
-	if a.rights = v.auth.Rights(p.User); a.rights != nil && auth.Revision(p.Revision) < a.rights.Since {
+	a.rights = v.auth.Rights(p.User)
+	a.refusal = v.withdrawn(p, a.rights)
+	if a.rights != nil && auth.Revision(p.Revision) < a.rights.Since {
 		a.refusal = fault.AuthOldRevision
 	}
 	return a
@@ -59,8 +61,8 @@ func (v *View) Unrestricted() bool { return !v.auth.Enabled() && v.incomplete() 
 // UserExists reports whether the principal is a known user.
 func (a Access) UserExists() bool { return a.rights != nil }
 
-// User refuses requests without a user. The owner of a client certificate needs no
-// account here, as in etcd.
+// User refuses requests without a user, and those of suspended and deleted users. Otherwise
+// the owner of a client certificate needs no account here, as in etcd.
 func (a Access) User() error {
 	if a.refusal != nil {
 		return a.refusal

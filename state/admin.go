@@ -3,6 +3,7 @@ package state
 import (
 	"iter"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/commandpb"
 	"github.com/kvorum/kvorum/state/internal/auth"
 )
@@ -15,7 +16,9 @@ import (
 type AdminRecord = auth.Record
 
 // AdminRecord returns the value of a record.
-func (v *View) AdminRecord(kind, name string) (value string, ok bool) { return v.auth.Record(kind, name) }
+func (v *View) AdminRecord(kind, name string) (value string, ok bool) {
+	return v.auth.Record(kind, name)
+}
 
 // AdminRecords yields the names and values of the records of a kind, sorted by name.
 func (v *View) AdminRecords(kind string) iter.Seq2[string, string] { return v.auth.Records(kind) }
@@ -43,9 +46,15 @@ func (b *batch) administer(q *commandpb.AdminRequest) (Outcome, error) {
 		change.DeleteRecord(r.Kind, r.Name)
 	}
 	for _, r := range adminRecordsOf(q.Set) {
+		if r.Kind == auth.SuspendedKind && r.Name == auth.Root {
+			return refuse(fault.RootSuspended), nil
+		}
 		if f := change.SetRecord(r); f != nil {
 			return refuse(f), nil
 		}
+	}
+	if f := checkQuotas(change.Records(quotaKind)); f != nil {
+		return refuse(f), nil
 	}
 
 	b.next.auth = change.Done(&b.rows)

@@ -104,6 +104,11 @@ func (b *batch) commit() error {
 	}
 	b.rows.batch.Close()
 	v.Checksum = b.rows.checksum
+	old := b.machine.View()
+	if !v.SameUsers(old) {
+		v.quotas, v.usersChanged = loadQuotas(v.auth, old.quotas, v.core.keys), make(chan struct{})
+		defer close(old.usersChanged)
+	}
 	v.keys = b.keys.Publish()
 	v.Revision, v.Compacted = v.keys.Revision, v.keys.Compacted
 	b.machine.view.Store(v)
@@ -195,7 +200,7 @@ func (b *batch) run(c *Command) (Outcome, error) {
 		return b.changeTree(c.Encoded)
 
 	case LeaseGrant:
-		return decode(c.Encoded, b.grantLease)
+		return decode(c.Encoded, func(q *pb.LeaseGrantRequest) (Outcome, error) { return b.grantLease(c.Principal, q) })
 	case LeaseRevoke:
 		return decode(c.Encoded, b.revokeLease)
 	case LeaseExpire:

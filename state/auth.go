@@ -37,6 +37,9 @@ func RoleOf(m *authpb.Role) Role { return auth.RoleOf(m) }
 // It may return false although they are equal.
 func (v *View) SameUsers(other *View) bool { return v.auth == other.auth }
 
+// UsersChanged returns a channel that is closed once the machine has a newer view for which SameUsers is false.
+func (v *View) UsersChanged() <-chan struct{} { return v.usersChanged }
+
 // Users returns the users and roles. It is never nil to its methods.
 func (v *View) Users() *Users { return v.auth }
 
@@ -70,7 +73,11 @@ func applyAuth(change *auth.Change, c *commandpb.AuthChange, format uint32) *fau
 	case commandpb.AuthChange_ADD_USER:
 		return change.AddUser(User{Name: c.User, PasswordHash: c.PasswordHash, NoPassword: c.NoPassword})
 	case commandpb.AuthChange_DELETE_USER:
-		return change.DeleteUser(c.User)
+		f := change.DeleteUser(c.User)
+		if f == nil && format >= adminFormat {
+			change.RecordDeletion(c.User, c.Created)
+		}
+		return f
 	case commandpb.AuthChange_CHANGE_PASSWORD:
 		return change.ChangePassword(c.User, c.PasswordHash)
 	case commandpb.AuthChange_GRANT_ROLE:

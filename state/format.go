@@ -43,7 +43,7 @@ const (
 	// historyFormat adds SetHistory, which gives all members the history ID, and FollowHistory.
 	historyFormat = 8
 
-	// adminFormat adds administrative records.
+	// adminFormat adds administrative records and the owners of leases, and refuses all commands of deleted users.
 	adminFormat = 9
 
 	// Format is the newest format that this version supports.

@@ -33,7 +33,7 @@ func CheckLeaseGrant(q *pb.LeaseGrantRequest) error {
 	return nil
 }
 
-func (b *batch) grantLease(q *pb.LeaseGrantRequest) (Outcome, error) {
+func (b *batch) grantLease(p Principal, q *pb.LeaseGrantRequest) (Outcome, error) {
 	id := LeaseID(q.ID)
 	if id == 0 {
 		return refuse(fault.LeaseNotFound), nil
@@ -48,6 +48,9 @@ func (b *batch) grantLease(q *pb.LeaseGrantRequest) (Outcome, error) {
 	l := Lease{ID: id, Granted: max(1, q.TTL)}
 	if b.next.Format >= originsFormat {
 		l.Since = uint64(b.next.Index)
+	}
+	if b.next.Format >= adminFormat {
+		l.Owner = p.User
 	}
 	b.next.leases = b.next.leases.Put(&b.rows, l)
 

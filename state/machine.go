@@ -64,7 +64,7 @@ type Machine struct {
 	broken error // if set, nothing is applied any more
 	member MemberID
 
-	sweeping sync.Mutex // held by Sweep, and by Restore while it replaces the table
+	sweeping sync.Mutex // held by Sweep, while a meter starts, and by Restore while it replaces the table
 }
 
 // core is the part of a machine that Restore replaces.
@@ -256,6 +256,7 @@ func (m *Machine) load(t table.Table) (*View, error) {
 	if v.deadlines, err = deadlines.Deadlines(); err != nil {
 		return nil, err
 	}
+	v.quotas, v.usersChanged = loadQuotas(v.auth, nil, v.core.keys), make(chan struct{})
 	v.keys = v.core.keys.View()
 	v.Revision, v.Compacted = v.keys.Revision, v.keys.Compacted
 	return v, nil

@@ -289,6 +289,7 @@ func (m *Machine) Restore(r io.Reader) error {
 	}
 	m.durable.Store(uint64(next.Index))
 	m.view.Store(next)
+	close(old.usersChanged)
 	if err := old.core.table.Close(); err != nil {
 		return fmt.Errorf("state: restore: close the old table: %w", err)
 	}

@@ -54,6 +54,10 @@ type View struct {
 	auth    *auth.Set
 	runs    []Run
 
+	// Derived from auth.
+	quotas       *quotas // nil if there are none
+	usersChanged chan struct{}
+
 	timeline  *timeline.Set // not nil
 	deadlines *tree.Deadlines
 	follow    *Follow // nil if this cluster has never followed another one

@@ -29,7 +29,7 @@ const (
 	AuthChange_DISABLE         AuthChange_Op = 2
 	AuthChange_ADD_TOKEN_KEY   AuthChange_Op = 3  // secret, created
 	AuthChange_ADD_USER        AuthChange_Op = 4  // user, passwordHash, noPassword
-	AuthChange_DELETE_USER     AuthChange_Op = 5  // user
+	AuthChange_DELETE_USER     AuthChange_Op = 5  // user; created: in milliseconds, or 0
 	AuthChange_CHANGE_PASSWORD AuthChange_Op = 6  // user, passwordHash
 	AuthChange_GRANT_ROLE      AuthChange_Op = 7  // user, role
 	AuthChange_REVOKE_ROLE     AuthChange_Op = 8  // user, role

@@ -7,6 +7,7 @@ import "slices"
 type Rights struct {
 	Root                      bool
 	Backup, Monitor, Maintain bool
+	Suspended                 bool
 
 	// Since is the revision before which credentials are invalid (U3).
 	Since Revision
@@ -25,7 +26,7 @@ func (s *Set) Rights(user string) *Rights {
 		return nil
 	}
 	r := s.rightsOf(u.Roles)
-	r.Since = max(u.Credential, s.disabled)
+	r.Since, r.Suspended = max(u.Credential, s.disabled), s.Suspended(user)
 	s.rights.Store(user, r)
 	return r
 }

@@ -39,6 +39,9 @@ type Lease struct {
 	// Since is the index of the entry that granted the lease, or 0: by a format before 6, or in another cluster. It
 	// distinguishes the lease from an earlier one with the same id.
 	Since uint64
+
+	// Owner is the user that granted the lease, or "". It counts for quotas, and gives no rights.
+	Owner string
 }
 
 // Compare orders leases by their ids.
@@ -62,6 +65,7 @@ func (a Attachment) Compare(b Attachment) int {
 type Set struct {
 	leases      *ordered.Set[Lease]
 	attachments *ordered.Set[Attachment]
+	owners      *ordered.Set[owner]
 }
 
 // Rows receives changes of the table.
@@ -123,6 +127,8 @@ func (s *Set) Size() int64 { return int64(s.Len()) * (rowKeyBytes + rowValueByte
 func (s *Set) Put(rows Rows, l Lease) *Set {
 	rows.Set(rowKey(l.ID), rowValue(l))
 	next := s.parts()
+	next.disown(l.ID)
+	next.count(l.Owner, 1)
 	next.leases = next.leases.With(l)
 	return &next
 }
@@ -131,6 +137,7 @@ func (s *Set) Put(rows Rows, l Lease) *Set {
 func (s *Set) Delete(rows Rows, id ID) *Set {
 	rows.Delete(rowKey(id))
 	next := s.parts()
+	next.disown(id)
 	next.leases = next.leases.Without(Lease{ID: id})
 	below, rest := next.attachments.Split(Attachment{Lease: id})
 	if id == math.MaxInt64 {
@@ -146,6 +153,7 @@ func (s *Set) Delete(rows Rows, id ID) *Set {
 func (s *Set) Remove(rows Rows, id ID) *Set {
 	rows.Delete(rowKey(id))
 	next := s.parts()
+	next.disown(id)
 	next.leases = next.leases.Without(Lease{ID: id})
 	return &next
 }
@@ -165,7 +173,7 @@ func (s *Set) Move(key string, from, to ID) *Set {
 	return &next
 }
 
-// A lease's row holds its granted and its remaining seconds, and Since unless that is 0.
+// A lease's row holds its granted and its remaining seconds, and then Since and Owner unless both are zero.
 const (
 	rowKeyBytes   = 1 + 8
 	rowValueBytes = 8 + 8
@@ -177,16 +185,16 @@ func rowKey(id ID) []byte {
 }
 
 func rowValue(l Lease) []byte {
-	b := binary.BigEndian.AppendUint64(make([]byte, 0, rowValueBytes+8), uint64(l.Granted))
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, rowValueBytes+8+len(l.Owner)), uint64(l.Granted))
 	b = binary.BigEndian.AppendUint64(b, uint64(l.Remaining))
-	if l.Since != 0 {
-		b = binary.BigEndian.AppendUint64(b, l.Since)
+	if l.Since != 0 || l.Owner != "" {
+		b = append(binary.BigEndian.AppendUint64(b, l.Since), l.Owner...)
 	}
 	return b
 }
 
 func parseRow(key, value []byte) (Lease, error) {
-	if len(key) != rowKeyBytes || len(value) != rowValueBytes && len(value) != rowValueBytes+8 {
+	if len(key) != rowKeyBytes || len(value) != rowValueBytes && len(value) < rowValueBytes+8 {
 		return Lease{}, fmt.Errorf("lease: damaged row %x: %x", key, value)
 	}
 	l := Lease{
@@ -195,7 +203,7 @@ func parseRow(key, value []byte) (Lease, error) {
 		Remaining: int64(binary.BigEndian.Uint64(value[8:])),
 	}
 	if len(value) > rowValueBytes {
-		l.Since = binary.BigEndian.Uint64(value[rowValueBytes:])
+		l.Since, l.Owner = binary.BigEndian.Uint64(value[rowValueBytes:]), string(value[rowValueBytes+8:])
 	}
 	if l.ID == 0 || l.Granted < 1 || l.Granted > SecondsMax || l.Remaining < 0 || l.Remaining > l.Granted {
 		return Lease{}, fmt.Errorf("lease: damaged row %x: %x", key, value)
@@ -239,6 +247,9 @@ func Load(r table.Reader, attachments []Attachment) (*Set, error) {
 		return nil, err
 	}
 	s := &Set{leases: ordered.Build(leases)}
+	for _, l := range leases {
+		s.count(l.Owner, 1)
+	}
 	slices.SortFunc(attachments, Attachment.Compare)
 	for i, a := range attachments {
 		if (i == 0 || attachments[i-1].Lease != a.Lease) && !s.Has(a.Lease) {

@@ -35,7 +35,7 @@ func TestSet_MatchesMap(t *testing.T) {
 		id := ids[r.IntN(len(ids))]
 		switch _, exists := next.leases[id]; {
 		case !exists || r.IntN(20) == 0:
-			next.leases[id] = Lease{id, 1 + r.Int64N(100), r.Int64N(2), r.Uint64N(2)}
+			next.leases[id] = Lease{id, 1 + r.Int64N(100), r.Int64N(2), r.Uint64N(2), []string{"", "a", "b"}[r.IntN(3)]}
 			next.set = next.set.Put(discardRows{}, next.leases[id])
 		case r.IntN(20) == 0:
 			delete(next.leases, id)

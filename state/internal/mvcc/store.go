@@ -32,6 +32,7 @@ type Store struct {
 	oldRoots    oldRoots
 	pages       pages
 	rebuilt     atomic.Pointer[rebuiltRoot] // nil: there is none
+	meters      atomic.Pointer[Meters]      // nil: there are none
 	floor       atomic.Int64                // versions below this revision may be missing
 	cachedBytes atomic.Int64                // size of the pairs in memory
 	bytes       atomic.Int64                // size of the rows

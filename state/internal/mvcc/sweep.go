@@ -19,7 +19,7 @@ type sweep struct {
 	target  Revision   // compacted revision; 0 between sweeps
 	work    []*record  // to visit
 	visited []visited  // for finishVisited
-	cut     []*version // the newest versions of removed chains, for collectRows
+	cut     []cutChain // for collectRows
 	rows    []sweptRow // to delete once all are collected
 	sorted  bool       // all rows are collected and sorted
 }
@@ -27,6 +27,12 @@ type sweep struct {
 type visited struct {
 	record    *record
 	tombstone *version // a deletion below the target that can be removed, or nil
+}
+
+// cutChain is the removed versions of one key.
+type cutChain struct {
+	newest *version
+	meter  *Meter // that counts them, or nil
 }
 
 type sweptRow struct {
@@ -103,7 +109,7 @@ func (s *Store) visit(r *record) {
 			v = p
 		}
 		if rest := v.cut(); rest != nil {
-			sw.cut = append(sw.cut, rest)
+			sw.cut = append(sw.cut, cutChain{rest, s.meterOf(r)})
 		}
 	}
 	sw.visited = append(sw.visited, seen)
@@ -120,7 +126,7 @@ func (s *Store) finishVisited() {
 	for _, seen := range sw.visited {
 		r := seen.record
 		if seen.tombstone != nil {
-			sw.cut = append(sw.cut, seen.tombstone)
+			sw.cut = append(sw.cut, cutChain{seen.tombstone, s.meterOf(r)})
 			next := r.oldestAbove(seen.tombstone.main)
 			if next == nil {
 				s.index.remove(r)
@@ -163,16 +169,19 @@ func (r *record) oldestAbove(at Revision) *version {
 func (s *Store) collectRows(budget int) int {
 	sw := &s.sweep
 	last := len(sw.cut) - 1
-	v := sw.cut[last]
+	v, meter := sw.cut[last].newest, sw.cut[last].meter
 	n := 0
 	for ; v != nil && n < budget; n++ {
 		sw.rows = append(sw.rows, sweptRow{v.at(), uint32(v.bytes()), v.single})
+		if meter != nil {
+			meter.bytes.Add(-v.bytes())
+		}
 		s.dropPair(v)
 		// Remaining versions may jump to this one. Without its pointers, the garbage
 		// collector can free the rest of the chain.
 		v = v.cut()
 	}
-	sw.cut[last] = v
+	sw.cut[last].newest = v
 	if v == nil {
 		sw.cut = sw.cut[:last]
 	}

@@ -284,6 +284,9 @@ func (w *Writer) Seal(events []Event) []Event {
 		}
 		s.writer.recent.push(recentWrite{p.record, v})
 		w.rows.Append(appendRowKey(w.keyBuf[:0], v.at()), appendRowHead(w.headBuf[:0], f, e.Before, v.note()), p.pair)
+		if m := s.meterOf(p.record); m != nil {
+			m.add(v, p.before)
+		}
 		bytes += v.bytes()
 		cached += int64(v.size)
 		events = append(events, e)

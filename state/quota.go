@@ -1,0 +1,268 @@
+package state
+
+import (
+	"encoding/binary"
+	"iter"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/state/internal/auth"
+	"github.com/kvorum/kvorum/state/internal/mvcc"
+	"github.com/kvorum/kvorum/state/internal/tree"
+)
+
+// Quotas are replicated, but Apply does not enforce them: stored bytes depend on how far a member's sweep is (I2).
+// A command is checked before it is proposed, so the commands in progress can exceed a quota.
+
+// Kinds of administrative records. A value consists of two limits, 8 bytes each.
+const (
+	quotaKind     = "quota" // by prefix
+	userQuotaKind = auth.UserQuotaKind
+)
+
+// quotasMax is how many prefixes may have a quota. Each change of users or records visits all of them.
+const quotasMax = 10_000
+
+// Quota limits the keys with a prefix. A limit of 0 is none.
+type Quota struct {
+	Prefix string
+	Bytes  int64 // including history
+	Keys   int64
+}
+
+// UserQuota limits what a user keeps open. A limit of 0 is none.
+type UserQuota struct {
+	User     string
+	Leases   int64 // in the cluster
+	Watchers int64 // on each member
+}
+
+// Request returns the request of an Administer command that sets the quota, or deletes it if it has no limit.
+func (q Quota) Request() *commandpb.AdminRequest {
+	return setLimits(quotaKind, q.Prefix, q.Bytes, q.Keys)
+}
+
+// Request returns the request of an Administer command that sets the quota, or deletes it if it has no limit.
+func (q UserQuota) Request() *commandpb.AdminRequest {
+	return setLimits(userQuotaKind, q.User, q.Leases, q.Watchers)
+}
+
+func setLimits(kind, name string, a, b int64) *commandpb.AdminRequest {
+	if a == 0 && b == 0 {
+		return DeleteAdminRecord(kind, name)
+	}
+	return SetAdminRecord(kind, name, binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(a)), uint64(b)))
+}
+
+func parseLimits(value string) (a, b int64) {
+	if len(value) < 16 {
+		return 0, 0
+	}
+	return int64(binary.BigEndian.Uint64([]byte(value[:8]))), int64(binary.BigEndian.Uint64([]byte(value[8:16])))
+}
+
+// checkQuotas returns the refusal of records with too many quotas, or with one prefix that begins with another.
+func checkQuotas(records iter.Seq2[string, string]) *fault.Fault {
+	n, last := 0, ""
+	for prefix := range records {
+		if n++; n > quotasMax {
+			return fault.TooManyQuotas
+		}
+		if n > 1 && strings.HasPrefix(prefix, last) {
+			return fault.QuotasOverlap(last, prefix)
+		}
+		last = prefix
+	}
+	return nil
+}
+
+// quotas are the decoded quotas of prefixes. They never change.
+type quotas struct {
+	limits []Quota
+	meters mvcc.Meters // of the limits with the same index
+}
+
+// loadQuotas decodes the quotas of prefixes and gives their meters to the store. It keeps the meters of
+// earlier quotas, which may be nil. The result is nil if there are no quotas.
+func loadQuotas(records *auth.Set, earlier *quotas, store *mvcc.Store) *quotas {
+	var q quotas
+	for prefix, value := range records.Records(quotaKind) {
+		limit, meter := Quota{Prefix: prefix}, &mvcc.Meter{Prefix: prefix}
+		limit.Bytes, limit.Keys = parseLimits(value)
+		if i := earlier.index(prefix); i >= 0 {
+			meter = earlier.meters[i]
+		}
+		q.limits, q.meters = append(q.limits, limit), append(q.meters, meter)
+	}
+	store.SetMeters(q.meters)
+	if len(q.limits) == 0 {
+		return nil
+	}
+	return &q
+}
+
+// index returns the index of the quota with exactly this prefix, or -1.
+func (q *quotas) index(prefix string) int {
+	if q != nil {
+		if i := q.meters.Find(prefix); i >= 0 && q.limits[i].Prefix == prefix {
+			return i
+		}
+	}
+	return -1
+}
+
+// Quotas returns the quotas of prefixes in order. The caller must not change them.
+func (v *View) Quotas() []Quota {
+	if v.quotas == nil {
+		return nil
+	}
+	return v.quotas.limits
+}
+
+// Quota returns the quota with exactly this prefix. It has no limits if there is none.
+func (v *View) Quota(prefix string) Quota {
+	if i := v.quotas.index(prefix); i >= 0 {
+		return v.quotas.limits[i]
+	}
+	return Quota{Prefix: prefix}
+}
+
+// UserQuota returns the quota of a user. It has no limits if there is none.
+func (v *View) UserQuota(user string) UserQuota {
+	value, _ := v.auth.Record(userQuotaKind, user)
+	q := UserQuota{User: user}
+	q.Leases, q.Watchers = parseLimits(value)
+	return q
+}
+
+// UserQuotas returns the quotas of users, sorted by name.
+func (v *View) UserQuotas() (all []UserQuota) {
+	for user := range v.auth.Records(userQuotaKind) {
+		all = append(all, v.UserQuota(user))
+	}
+	return all
+}
+
+// WithinQuota reports whether a command certainly exceeds no quota. It does not block. If it returns false,
+// CheckQuota decides.
+func (v *View) WithinQuota(c Command) bool {
+	if c.Kind == LeaseGrant {
+		limit := v.UserQuota(c.Principal.User).Leases
+		return limit <= 0 || int64(v.leases.OwnedBy(c.Principal.User)) < limit
+	}
+	if v.quotas == nil {
+		return true
+	}
+	g := growth{view: v}
+	g.command(c)
+	return g.fits(false)
+}
+
+// CheckQuota returns the refusal of a command that would exceed a quota. Deletions never do. The first call for a
+// prefix takes time for each of its versions.
+func (v *View) CheckQuota(c Command) error {
+	if v.WithinQuota(c) {
+		return nil
+	}
+	if c.Kind == LeaseGrant {
+		return fault.LeaseQuota
+	}
+	g := growth{view: v}
+	// Only the branch that would run now counts, so that a transaction can delete although its other branch writes.
+	if txn, ok := c.Request.(*pb.TxnRequest); !ok {
+		g.command(c)
+	} else if p, err := makePlan(txn, v.keys); err != nil {
+		g.txn(txn)
+	} else {
+		_ = p.each(func(op *pb.RequestOp) error {
+			g.put(op.GetRequestPut())
+			return nil
+		})
+	}
+	if !g.fits(true) {
+		return fault.NoSpace
+	}
+	return nil
+}
+
+// growth is what a command adds below each prefix with a quota.
+type growth struct {
+	view *View
+	adds map[int]Usage // by the index of the quota
+}
+
+func (g *growth) command(c Command) {
+	switch r := c.Request.(type) {
+	case *pb.PutRequest:
+		g.put(r)
+	case *pb.TxnRequest:
+		g.txn(r)
+	}
+	if c.Kind != Tree {
+		return
+	}
+	q, ok := tree.ParseRequest(c.Encoded)
+	if !ok || q.Op == TreeDelete || q.Op == TreeCompareAndDelete || q.Op == TreeExpire {
+		return
+	}
+	switch folder := strings.TrimSuffix(q.Path, "/") + "/"; {
+	case q.Op == TreeCreateInOrder:
+		g.write([]byte(folder+"0"), len(q.Value)) // stands for the new key
+	case q.Dir || g.view.keys.Get([]byte(folder)).Exists():
+		g.write([]byte(folder), 0)
+	default:
+		g.write([]byte(q.Path), len(q.Value))
+	}
+}
+
+// txn adds the puts of all branches.
+func (g *growth) txn(q *pb.TxnRequest) {
+	for _, branch := range [][]*pb.RequestOp{q.GetSuccess(), q.GetFailure()} {
+		for _, op := range branch {
+			g.put(op.GetRequestPut())
+			if nested := op.GetRequestTxn(); nested != nil {
+				g.txn(nested)
+			}
+		}
+	}
+}
+
+func (g *growth) put(q *pb.PutRequest) {
+	if q != nil {
+		g.write(q.Key, len(q.Value))
+	}
+}
+
+func (g *growth) write(key []byte, valueBytes int) {
+	i := g.view.quotas.meters.Find(string(key))
+	if i < 0 {
+		return
+	}
+	if g.adds == nil {
+		g.adds = map[int]Usage{}
+	}
+	adds := g.adds[i]
+	adds.Bytes += mvcc.PutBytes(len(key), valueBytes)
+	if g.view.quotas.limits[i].Keys > 0 && !g.view.keys.Get(key).Exists() {
+		adds.Keys++
+	}
+	g.adds[i] = adds
+}
+
+// fits reports whether the growth is within all quotas. Unless it may block, an unknown usage does not fit.
+func (g *growth) fits(mayBlock bool) bool {
+	for i, adds := range g.adds {
+		limit, meter := g.view.quotas.limits[i], g.view.quotas.meters[i]
+		if !mayBlock && !meter.Ready() {
+			return false
+		}
+		used := g.view.metered(meter)
+		if limit.Bytes > 0 && used.Bytes+adds.Bytes > limit.Bytes || adds.Keys > 0 && used.Keys+adds.Keys > limit.Keys {
+			return false
+		}
+	}
+	return true
+}
