@@ -1,0 +1,224 @@
+package httpapi
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/state"
+)
+
+type prefixQuota struct {
+	Prefix       string `json:"prefix"`
+	PrefixBase64 []byte `json:"prefix_base64,omitempty"`
+	Bytes        int64  `json:"bytes"`
+	HistoryBytes int64  `json:"history_bytes"`
+	BytesMax     int64  `json:"bytes_max"`
+	Keys         int64  `json:"keys"`
+	KeysMax      int64  `json:"keys_max"`
+}
+
+type userQuota struct {
+	User        string `json:"user"`
+	Leases      int    `json:"leases"`
+	LeasesMax   int64  `json:"leases_max"`
+	WatchersMax int64  `json:"watchers_max"`
+	Suspended   bool   `json:"suspended"`
+}
+
+type quotaList struct {
+	Prefixes       []prefixQuota `json:"prefixes"`
+	Users          []userQuota   `json:"users"`
+	Auth           bool          `json:"auth"`
+	AutoCompaction bool          `json:"auto_compaction"`
+}
+
+// quotasOf returns the quotas of the prefixes and users that are selected.
+func (a *API) quotasOf(view *state.View, prefix, user func(string) bool) quotaList {
+	list := quotaList{
+		Prefixes: []prefixQuota{}, Users: []userQuota{}, Auth: view.Users().Enabled(), AutoCompaction: a.compacts(),
+	}
+	for _, q := range view.Quotas() {
+		if prefix(q.Prefix) {
+			u := view.QuotaUsage(q.Prefix)
+			shown := prefixQuota{Bytes: u.Bytes, HistoryBytes: u.HistoryBytes, BytesMax: q.Bytes, Keys: u.Keys, KeysMax: q.Keys}
+			if utf8Text, raw := text(q.Prefix); raw == nil {
+				shown.Prefix = *utf8Text
+			} else {
+				shown.PrefixBase64 = raw
+			}
+			list.Prefixes = append(list.Prefixes, shown)
+		}
+	}
+	names := view.SuspendedUsers()
+	for _, q := range view.UserQuotas() {
+		names = append(names, q.User)
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		if q := view.UserQuota(name); user(name) {
+			list.Users = append(list.Users, userQuota{name, view.LeasesOf(name), q.Leases, q.Watchers, view.Users().Suspended(name)})
+		}
+	}
+	return list
+}
+
+// compacts reports whether this member is configured to compact automatically.
+func (a *API) compacts() bool {
+	return slices.ContainsFunc(a.options.Settings(), func(s Setting) bool {
+		value := fmt.Sprint(s.Value)
+		number, _ := strconv.ParseFloat(value, 64)
+		duration, _ := time.ParseDuration(value)
+		return s.Name == "auto-compaction-retention" && (number > 0 || duration > 0)
+	})
+}
+
+// listQuotas shows all quotas to operators. Other users see their own, and those of prefixes that they may read.
+func (a *API) listQuotas(r *request) (any, error) {
+	view, err := a.gate.View(r.ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	access, err := a.gate.Access(r.ctx, view)
+	if err != nil {
+		return nil, err
+	}
+	operator := access.Hash() == nil
+	return a.quotasOf(view, func(prefix string) bool {
+		span, _ := state.Span{End: []byte{0}}.Below(prefix)
+		return operator || access.Read(span.Key, span.End) == nil
+	}, func(user string) bool { return operator || access.Self(user) == nil }), nil
+}
+
+// subject returns a required parameter, and a current view, for a request that changes a record.
+func (a *API) subject(r *request, parameter string) (string, *state.View, error) {
+	const bytesMax = 4096
+	name := r.query[parameter]
+	if name == "" || len(name) > bytesMax {
+		return "", nil, invalid("the %s must have 1 to %d bytes", parameter, bytesMax)
+	}
+	if err := a.gate.Enter(r.ctx, false); err != nil {
+		return "", nil, err
+	}
+	view, err := a.gate.View(r.ctx, true)
+	return name, view, err
+}
+
+// administer changes records, and returns the quotas of one prefix or user afterwards.
+func (a *API) administer(r *request, q *commandpb.AdminRequest) (any, error) {
+	if _, err := a.gate.Propose(r.ctx, state.Administer, q); err != nil {
+		return nil, err
+	}
+	is := func(parameter string) func(string) bool {
+		return func(name string) bool { return name == r.query[parameter] }
+	}
+	return a.quotasOf(a.backend.View(), is("prefix"), is("user")), nil
+}
+
+// limit replaces a limit by a parameter, if the request has it.
+func (q query) limit(name string, limit *int64) error {
+	text, ok := q[name]
+	if !ok {
+		return nil
+	}
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || n < 0 {
+		return invalid("%s must be a number from 0 to %d", name, int64(math.MaxInt64))
+	}
+	*limit = n
+	return nil
+}
+
+var errNoQuota = status.Error(codes.NotFound, "kvorum: there is no such quota")
+
+func (a *API) setPrefixQuota(r *request) (any, error) {
+	prefix, view, err := a.subject(r, "prefix")
+	if err != nil {
+		return nil, err
+	}
+	q := view.Quota(prefix)
+	if err := errors.Join(r.query.limit("bytes", &q.Bytes), r.query.limit("keys", &q.Keys)); err != nil {
+		return nil, err
+	}
+	return a.administer(r, q.Request())
+}
+
+func (a *API) deletePrefixQuota(r *request) (any, error) {
+	prefix, view, err := a.subject(r, "prefix")
+	if err != nil {
+		return nil, err
+	}
+	none := state.Quota{Prefix: prefix}
+	if view.Quota(prefix) == none {
+		return nil, errNoQuota
+	}
+	return a.administer(r, none.Request())
+}
+
+// account is subject for a user, which must exist.
+func (a *API) account(r *request) (string, *state.View, error) {
+	user, view, err := a.subject(r, "user")
+	if err != nil {
+		return "", nil, err
+	}
+	if _, exists := view.Users().User(user); !exists {
+		return "", nil, status.Error(codes.NotFound, fault.UserNotFound.Text)
+	}
+	return user, view, nil
+}
+
+func (a *API) setUserQuota(r *request) (any, error) {
+	user, view, err := a.account(r)
+	if err != nil {
+		return nil, err
+	}
+	q := view.UserQuota(user)
+	if err := errors.Join(r.query.limit("leases", &q.Leases), r.query.limit("watchers", &q.Watchers)); err != nil {
+		return nil, err
+	}
+	return a.administer(r, q.Request())
+}
+
+func (a *API) deleteUserQuota(r *request) (any, error) {
+	user, view, err := a.account(r)
+	if err != nil {
+		return nil, err
+	}
+	none := state.UserQuota{User: user}
+	if view.UserQuota(user) == none {
+		return nil, errNoQuota
+	}
+	return a.administer(r, none.Request())
+}
+
+func (a *API) suspend(r *request) (any, error) {
+	user, _, err := a.account(r)
+	if err != nil {
+		return nil, err
+	}
+	return a.administer(r, state.SuspendUser(user))
+}
+
+func (a *API) resume(r *request) (any, error) {
+	certificates, err := r.query.truth("old_certificates")
+	if err != nil {
+		return nil, err
+	}
+	user, _, err := a.account(r)
+	if err != nil {
+		return nil, err
+	}
+	q := state.ResumeUser(user)
+	if certificates {
+		q.Delete = append(q.Delete, state.ForgetDeletedUser(user).Delete...)
+	}
+	return a.administer(r, q)
+}

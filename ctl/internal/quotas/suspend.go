@@ -1,0 +1,46 @@
+package quotas
+
+import (
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+)
+
+// UserCommands returns the subcommands suspend and resume of the command user.
+func UserCommands(a *app.App) []*cobra.Command {
+	suspend := &cobra.Command{
+		Use:   "suspend <name>",
+		Short: "Reject all requests of a user, and end its streams",
+		Long: `Reject all requests and logins of a user on all members, and end its streams. Its
+leases are no longer renewed, so they expire with their keys. It keeps its roles.`,
+		Example: "{{program}} user suspend alice",
+		Args:    app.OneArg("a user name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return send(a, cmd, http.MethodPut, "suspensions", url.Values{"user": args}, func(l list, p *printer.Printer) {
+				p.Linef("User %s suspended", args[0])
+				l.warn(cmd)
+			})
+		},
+	}
+	var certificates bool
+	resume := &cobra.Command{
+		Use:     "resume <name>",
+		Short:   "End the suspension of a user",
+		Example: "{{program}} user resume alice",
+		Args:    app.OneArg("a user name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			query := url.Values{"user": args, "old_certificates": {strconv.FormatBool(certificates)}}
+			return send(a, cmd, http.MethodDelete, "suspensions", query, func(_ list, p *printer.Printer) {
+				p.Linef("User %s resumed", args[0])
+			})
+		},
+	}
+	resume.Flags().BoolVar(&certificates, "old-certificates", false,
+		"also accept client certificates from before a user with this name was deleted")
+	return []*cobra.Command{suspend, resume}
+}
