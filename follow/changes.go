@@ -279,8 +279,13 @@ func hasKeys(view *state.View, id state.LeaseID) bool {
 // etcd 3.4 does not say whether they have changed, so they are read only if that is asked for.
 func (f *Follower) syncUsers(ctx context.Context, term state.Term, src *source, unknown bool) error {
 	enabled, revision, ok, err := src.users(ctx)
-	now := f.member.View().Users()
-	if err != nil || !ok && !unknown || ok && enabled == now.Enabled() && max(1, revision) == uint64(now.Revision()) {
+	view := f.member.View()
+	now, withRecords := view.Users(), view.Supports(state.Administer)
+	same := enabled == now.Enabled() && max(1, revision) == uint64(now.Revision())
+	if withRecords && revision > 1 && f.lacksRecords.Load() {
+		same = false
+	}
+	if err != nil || !ok && !unknown || ok && same {
 		return err
 	}
 	file, content, err := src.snapshot(ctx, f.o.Dir)
@@ -293,7 +298,10 @@ func (f *Follower) syncUsers(ctx context.Context, term state.Term, src *source, 
 		return err
 	}
 	p.next.After = 0 // keys may change meanwhile
-	return p.propose()
+	if err = p.propose(); err == nil && withRecords {
+		f.lacksRecords.Store(false)
+	}
+	return err
 }
 
 // syncCompaction compacts the history where the source has done that. No call returns its

@@ -44,6 +44,7 @@ func (f *Follower) copy(ctx context.Context, term state.Term, src *source) error
 	if err := c.propose(); err != nil {
 		return err
 	}
+	withRecords := f.member.View().Supports(state.Administer)
 	if err := backup.Load(ctx, content, &c); err != nil {
 		return err
 	}
@@ -51,7 +52,10 @@ func (f *Follower) copy(ctx context.Context, term state.Term, src *source) error
 		return errOldSnapshot
 	}
 	c.next.Revision, c.next.Compacted, c.next.Complete = int64(c.reached), compacted, true
-	return c.propose()
+	if err = c.propose(); err == nil && withRecords {
+		f.lacksRecords.Store(false)
+	}
+	return err
 }
 
 // copying receives the content of a snapshot (backup.Target) and proposes what is newer than the

@@ -48,7 +48,7 @@ func startAPIServer(t *testing.T, endpoints []string) *apiserver {
 	return a
 }
 
-func launchAPIServer(t testing.TB, endpoints []string) *apiserver {
+func launchAPIServer(t testing.TB, endpoints []string, flags ...string) *apiserver {
 	t.Helper()
 	path, err := exec.LookPath("kube-apiserver")
 	if err != nil {
@@ -76,13 +76,16 @@ func launchAPIServer(t testing.TB, endpoints []string) *apiserver {
 		}},
 	}
 	a.cmd = exec.Command(path,
-		"--etcd-servers=http://"+strings.Join(endpoints, ",http://"),
 		"--bind-address=127.0.0.1", "--secure-port="+address[strings.LastIndexByte(address, ':')+1:],
 		"--cert-dir="+dir, "--token-auth-file="+filepath.Join(dir, "tokens.csv"), "--authorization-mode=AlwaysAllow",
 		"--service-account-issuer=https://localhost", "--service-account-key-file="+filepath.Join(dir, "key.pem"),
 		"--service-account-signing-key-file="+filepath.Join(dir, "key.pem"),
 		"--service-cluster-ip-range=10.96.0.0/16", "--endpoint-reconciler-type=none",
 	)
+	if len(endpoints) > 0 {
+		flags = append(flags, "--etcd-servers=http://"+strings.Join(endpoints, ",http://"))
+	}
+	a.cmd.Args = append(a.cmd.Args, flags...)
 	a.cmd.Stdout, a.cmd.Stderr = &a.output, &a.output
 	a.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := a.cmd.Start(); err != nil {

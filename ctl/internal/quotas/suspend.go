@@ -19,7 +19,7 @@ func UserCommands(a *app.App) []*cobra.Command {
 		Long: `Reject all requests and logins of a user on all members, and end its streams. Its
 leases are no longer renewed, so they expire with their keys. It keeps its roles.`,
 		Example: "{{program}} user suspend alice",
-		Args:    app.OneArg("a user name"),
+		Args:    app.OneArg("user name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return send(a, cmd, http.MethodPut, "suspensions", url.Values{"user": args}, func(l list, p *printer.Printer) {
 				p.Linef("User %s suspended", args[0])
@@ -32,7 +32,7 @@ leases are no longer renewed, so they expire with their keys. It keeps its roles
 		Use:     "resume <name>",
 		Short:   "End the suspension of a user",
 		Example: "{{program}} user resume alice",
-		Args:    app.OneArg("a user name"),
+		Args:    app.OneArg("user name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query := url.Values{"user": args, "old_certificates": {strconv.FormatBool(certificates)}}
 			return send(a, cmd, http.MethodDelete, "suspensions", query, func(_ list, p *printer.Printer) {
