@@ -13,7 +13,7 @@ import (
 var (
 	helpFlag    = regexp.MustCompile(`^\s+(?:-(\w), )?--([\w-]+)(?: ([\w\[\]=".,]+))?(?:\s{2,}(.*))?$`)
 	helpDefault = regexp.MustCompile(`\(default (.*)\)$`)
-	helpCommand = regexp.MustCompile(`^  ([a-z][\w-]*)(?:\s{2,}.*)?$`)
+	completion  = regexp.MustCompile(`(?m)^([a-z][\w-]*)\t`)
 	serverFlag  = regexp.MustCompile(`^  --([\w-]+) '(.*)'$`)
 )
 
@@ -71,21 +71,19 @@ func help(t *testing.T, program string, args []string) string {
 	return string(out)
 }
 
-// commands returns a command, its flags, and the commands below it.
+// commands returns a command, its flags, and the commands below it. It takes their names from shell completion, so
+// that the layout of the help cannot hide one.
 func commands(t *testing.T, program string, command []string) []string {
 	t.Helper()
 	name := strings.Join(command, " ")
 	text := help(t, program, append(slices.Clone(command), "--help"))
 	found := append([]string{name}, flags(name, text)...)
-	listed := false
-	for line := range strings.Lines(text) {
-		line = strings.TrimSuffix(line, "\n")
-		switch m := helpCommand.FindStringSubmatch(line); {
-		case strings.HasSuffix(strings.ToLower(line), "commands:"):
-			listed = true
-		case line != "" && line[0] != ' ':
-			listed = false
-		case listed && m != nil && m[1] != "help":
+	if !strings.Contains(text, name+" [command]") {
+		return found // completion would offer arguments
+	}
+	offered := help(t, program, slices.Concat(command[:1], []string{"__complete"}, command[1:], []string{""}))
+	for _, m := range completion.FindAllStringSubmatch(offered, -1) {
+		if m[1] != "help" {
 			found = append(found, commands(t, program, append(slices.Clone(command), m[1]))...)
 		}
 	}
