@@ -243,7 +243,7 @@ type Backup struct {
 	Pieces     bool          // that backups share, instead of whole files
 }
 
-// Rotation is etcd's configuration of log rotation. It is parsed and ignored.
+// Rotation is etcd's configuration of log rotation.
 type Rotation struct {
 	MaxMegabytes int  `json:"maxsize"`
 	MaxAgeDays   int  `json:"maxage"`     // 0: no limit
