@@ -22,7 +22,7 @@ func openFile(o Options) (*file, error) {
 	f := &file{options: o}
 	// A device or a pipe cannot be renamed, and could block.
 	if info, err := os.Lstat(o.Path); err == nil && !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("the audit log must be a regular file, and %s is none", o.Path)
+		return nil, fmt.Errorf("the audit log must be a regular file, but %s is not", o.Path)
 	}
 	if err := f.open(); err != nil {
 		return nil, err
