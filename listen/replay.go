@@ -33,6 +33,9 @@ func (c *replay) Read(p []byte) (int, error) {
 
 func (c *replay) underlying() net.Conn { return c.Conn }
 
+// NetConn is for socket.NewWriter.
+func (c *replay) NetConn() net.Conn { return c.Conn }
+
 // nonblocking is a connection that can read and write without waiting, as a
 // socket can. Package rpc uses it.
 type nonblocking interface {

@@ -89,6 +89,9 @@ func (s *Splitter) sort(c net.Conn) {
 		c.Close()
 		return
 	}
+	if matches && s.prefix == HTTP2 {
+		c = newSecureSocket(c)
+	}
 	sorted := newReplay(c, head)
 	if matches {
 		s.matching.deliver(sorted)

@@ -4,11 +4,15 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"io"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/kvorum/kvorum/internal/socket"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -37,7 +41,9 @@ type connection struct {
 
 	mu struct {
 		sync.Mutex
-		out frameWriter
+		out    frameWriter
+		writer *socket.Writer // nil if the connection can only write by waiting
+		owes   bool           // the socket has not accepted all of an offer
 	}
 }
 
@@ -59,7 +65,7 @@ func (p *Peers) newConnection(raw net.Conn, channel Channel, h *hello, dismissed
 func (c *connection) write(add func(*frameWriter)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if add(&c.mu.out); len(c.mu.out.buf) == 0 {
+	if add(&c.mu.out); len(c.mu.out.buf) == 0 && !c.mu.owes {
 		return nil
 	}
 	err := c.flush()
@@ -67,19 +73,50 @@ func (c *connection) write(add func(*frameWriter)) error {
 	return err
 }
 
+// allowOffers prepares the connection for offer.
+func (c *connection) allowOffers() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.writer = socket.NewWriter(c.raw)
+}
+
+// offer sends a small message without waiting. It reports whether it has taken the message, and whether write must be
+// called to send the rest of it or to report an error.
+func (c *connection) offer(m *pb.Message) (taken, owes bool) {
+	if !c.mu.TryLock() {
+		return false, false
+	}
+	defer c.mu.Unlock()
+	if c.mu.writer == nil || c.mu.owes || c.mu.out.addMessage(m, c.p.o.MessageBytes) != nil {
+		return false, false
+	}
+	sent, err := c.mu.writer.Offer(c.mu.out.buf)
+	if err != nil {
+		c.raw.Close() // the reader ends the connection, and reports that messages were lost
+	}
+	c.sent.Add(uint64(len(c.mu.out.buf)))
+	c.mu.out.written()
+	c.mu.owes = !sent
+	return true, !sent
+}
+
 // flush sends the buffer in pieces, each with its own deadline, so that a slow
 // member is not taken for a dead one. Channel Snapshot has no write deadline:
 // the other member's disk may stall, and its alive frames show that it is still
 // there.
 func (c *connection) flush() error {
-	for b := c.mu.out.buf; len(b) > 0; {
+	var to io.Writer = c.raw
+	if c.mu.writer != nil {
+		to = c.mu.writer
+	}
+	for b := c.mu.out.buf; len(b) > 0 || c.mu.owes; c.mu.owes = false {
 		piece := b[:min(len(b), writeBytes)]
 		if c.channel != Snapshot {
 			if err := c.raw.SetWriteDeadline(time.Now().Add(c.p.o.WriteTimeout)); err != nil {
 				return err
 			}
 		}
-		n, err := c.raw.Write(piece)
+		n, err := to.Write(piece)
 		c.sent.Add(uint64(n))
 		if err != nil {
 			return fmt.Errorf("peer: write: %w", err)

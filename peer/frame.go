@@ -7,6 +7,9 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // PROTOCOL.md defines the frames.
@@ -66,6 +69,22 @@ func (w *frameWriter) close(t frameType) {
 	binary.BigEndian.PutUint32(head[12:], crc32.Checksum(payload, castagnoli))
 	binary.BigEndian.PutUint32(head[16:], crc32.Checksum(head[:16], castagnoli))
 	w.number++
+}
+
+// addMessage adds a frame with a raft message of at most limit bytes.
+func (w *frameWriter) addMessage(m *pb.Message, limit int) error {
+	w.open()
+	b, err := proto.MarshalOptions{}.MarshalAppend(w.buf, m)
+	if size := len(b) - len(w.buf); err == nil && size > limit {
+		err = fmt.Errorf("%w: %d bytes", errTooLarge, size)
+	}
+	if err != nil {
+		w.abandon()
+		return err
+	}
+	w.buf = b
+	w.close(frameMessage)
+	return nil
 }
 
 // abandon removes the open frame.

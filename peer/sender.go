@@ -10,7 +10,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/internal/socket"
 )
 
 // item is a queued message or call.
@@ -43,6 +44,7 @@ type sender struct {
 		bytes   int              // in queue and batch
 		down    bool             // the last attempt to connect failed
 		conn    *connection      // nil while there is none
+		offered time.Duration    // when sendAtOnce sent last, since the epoch
 		pending map[uint64]*call // calls without a response, by ID
 	}
 }
@@ -64,18 +66,36 @@ func (s *sender) enqueue(it item) bool {
 		s.mu.Unlock()
 		return false
 	}
-	s.mu.queue = append(s.mu.queue, it)
-	s.mu.count++
-	s.mu.bytes += it.size
-	first := len(s.mu.queue) == 1
+	taken, wake := s.sendAtOnce(it)
+	if !taken {
+		s.mu.queue = append(s.mu.queue, it)
+		s.mu.count++
+		s.mu.bytes += it.size
+		wake = len(s.mu.queue) == 1
+	}
 	s.mu.Unlock()
-	if first {
+	if wake {
 		select {
 		case s.wake <- struct{}{}:
 		default: // already notified
 		}
 	}
 	return true
+}
+
+// sendAtOnce sends an isolated small message from the caller's goroutine, which costs less than to wake the writer.
+// Messages in quick succession are queued, so that they share a system call. s.mu is held.
+func (s *sender) sendAtOnce(it item) (taken, wake bool) {
+	const isolated = 50 * time.Microsecond
+	if it.message == nil || it.size > socket.OfferMax || s.mu.count > 0 || s.mu.conn == nil {
+		return false, false
+	}
+	if time.Since(s.to.p.epoch)-s.mu.offered < isolated {
+		return false, false
+	}
+	taken, wake = s.mu.conn.offer(it.message)
+	s.mu.offered = time.Since(s.to.p.epoch)
+	return taken, wake
 }
 
 // run keeps the channel connected until ctx ends.
@@ -155,6 +175,9 @@ func (s *sender) waitBackoff(ctx context.Context, backoff time.Duration) bool {
 
 // connected records a new connection.
 func (s *sender) connected(conn *connection) {
+	if s.channel != Calls {
+		conn.allowOffers()
+	}
 	s.mu.Lock()
 	s.mu.down, s.mu.conn = false, conn
 	s.mu.Unlock()
@@ -352,16 +375,11 @@ func (s *sender) writeBatch(conn *connection, ping bool, now time.Time) (more bo
 }
 
 func (s *sender) encode(w *frameWriter, m *pb.Message) bool {
-	w.open()
-	b, err := proto.MarshalOptions{}.MarshalAppend(w.buf, m)
-	if err != nil || len(b)-len(w.buf) > s.to.p.o.MessageBytes {
-		s.to.p.o.Logger.Error("message cannot be sent", "peer-id", hex(s.to.id), "type", m.GetType(), "bytes", len(b)-len(w.buf), "error", err)
-		w.abandon()
+	if err := w.addMessage(m, s.to.p.o.MessageBytes); err != nil {
+		s.to.p.o.Logger.Error("message cannot be sent", "peer-id", hex(s.to.id), "type", m.GetType(), "error", err)
 		s.to.lost(1)
 		return false
 	}
-	w.buf = b
-	w.close(frameMessage)
 	return true
 }
 

@@ -76,9 +76,7 @@ func (r *Replica[R]) finishAppends(jobs []*pb.Message) error {
 		clear(responses)
 	}
 	r.responses = responses
-	if r.enqueue(func(in *inbox[R]) { in.appended = append(in.appended, jobs...) }) {
-		r.tryRound()
-	}
+	r.enqueueAndRun(func(in *inbox[R]) { in.appended = append(in.appended, jobs...) })
 
 	if durable := r.durable.Load(); durable != r.released {
 		r.released = durable

@@ -59,7 +59,7 @@ func (r *Replica[R]) apply(jobs []applyJob) error {
 		}
 		_, durable := r.machine.Applied()
 		r.durable.Store(durable)
-		r.enqueueAndWake(func(in *inbox[R]) { in.applied = append(in.applied, done...) })
+		r.enqueueAndRun(func(in *inbox[R]) { in.applied = append(in.applied, done...) })
 		clear(done)
 		clear(messages)
 		r.done, r.messages = done, messages

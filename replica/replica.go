@@ -436,7 +436,7 @@ func (r *Replica[R]) transferLeader(w *singleWaiter[R], to uint64) {
 // Step processes a message from another member. It does not block. The data of a
 // MsgSnap must be durable, and ready for Machine.Restore.
 func (r *Replica[R]) Step(m *pb.Message) {
-	r.enqueueAndWake(func(in *inbox[R]) {
+	r.enqueueAndRun(func(in *inbox[R]) {
 		if len(in.messages) < messagesMax {
 			in.messages = append(in.messages, m)
 		}
@@ -467,6 +467,13 @@ func (r *Replica[R]) enqueueAndWake(change func(*inbox[R])) bool {
 		r.notify()
 	}
 	return open
+}
+
+// enqueueAndRun changes the inbox and runs a round, unless the replica has stopped.
+func (r *Replica[R]) enqueueAndRun(change func(*inbox[R])) {
+	if r.enqueue(change) {
+		r.tryRound()
+	}
 }
 
 // enqueue changes the inbox. It returns false if the replica has stopped.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/loopback"
+	"github.com/kvorum/kvorum/internal/socket"
 	"github.com/kvorum/kvorum/listen"
 )
 
@@ -35,8 +36,11 @@ func newDialer(dial DialFunc, credentials *listen.Credentials) dialer {
 			return nil, fmt.Errorf("%s requires TLS, but this member has no certificate for its peers: set --peer-cert-file and --peer-key-file, or --peer-auto-tls", address)
 		}
 		conn, err := dial(ctx, network, name)
-		if err != nil || !secure {
-			return conn, err
+		if err != nil {
+			return nil, err
+		}
+		if conn = socket.New(conn); !secure {
+			return conn, nil
 		}
 		rules := credentials.Client()
 		if rules.ServerName == "" {
