@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -53,9 +52,9 @@ func newHandler(zone string, source Source, metrics *metric.Registry) *handler {
 	return h
 }
 
+// ServeDNS responds to a query that came by TCP.
 func (h *handler) ServeDNS(w dns.ResponseWriter, query *dns.Msg) {
-	_, udp := w.RemoteAddr().(*net.UDPAddr)
-	m := h.respond(query, udp)
+	m := h.respond(query, false)
 	h.queries[m.Rcode].Inc()
 	_ = w.WriteMsg(m) // the client may have disconnected
 }

@@ -1,10 +1,14 @@
 package dnsserver
 
 import (
+	"context"
 	"fmt"
+	"net"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/miekg/dns"
 
@@ -153,10 +157,35 @@ func FuzzRespond(f *testing.F) {
 	}
 	h := testHandler()
 	f.Fuzz(func(t *testing.T, packed []byte) {
-		if q := new(dns.Msg); q.Unpack(packed) == nil {
-			if r, size := exchange(t, h, q, true); size > udpBytesMax || r.Id != q.Id || h.queries[r.Rcode] == nil {
-				t.Errorf("%d bytes: %v", size, r)
-			}
+		response, r := h.respondPacked(packed, nil), new(dns.Msg)
+		if isQuery := len(packed) >= 12 && packed[2]&0x80 == 0; isQuery != (response != nil) {
+			t.Fatalf("the response to %x is %x", packed, response)
+		} else if isQuery && (r.Unpack(response) != nil || len(response) > udpBytesMax || !slices.Equal(response[:2], packed[:2])) {
+			t.Errorf("%d bytes: %v", len(response), r)
 		}
 	})
+}
+
+// A client accepts a response only from the address that it has asked.
+func TestServe_RespondsFromTheQueriedAddress(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux has more than one loopback address")
+	}
+	s, err := Listen(Options{Address: "0.0.0.0:0", Domain: "z"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	served := make(chan error)
+	go func() { served <- s.Serve(ctx, testHandler().source, new(metric.Registry)) }()
+	_, port, _ := net.SplitHostPort(s.Addr())
+	client := dns.Client{Timeout: time.Minute}
+	if r, _, err := client.Exchange(new(dns.Msg).SetQuestion("web.service.z.", dns.TypeA), "127.0.0.9:"+port); err != nil || len(r.Answer) != 2 {
+		t.Errorf("%v, %v", r, err)
+	}
+	cancel()
+	if err := <-served; err != nil {
+		t.Error(err)
+	}
 }

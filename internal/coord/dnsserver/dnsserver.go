@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime"
 	"strings"
 	"time"
 
@@ -26,6 +27,7 @@ const (
 
 const (
 	connectionsMax = 100 // by TCP; further ones wait
+	readersMax     = 4   // of the UDP socket, whose lock limits what more could do
 	idleTimeout    = 5 * time.Second
 )
 
@@ -45,7 +47,7 @@ type Source interface {
 // Server is the sockets of a DNS server.
 type Server struct {
 	zone, role string
-	udp        net.PacketConn
+	udp        datagrams
 	tcp        net.Listener
 }
 
@@ -64,7 +66,9 @@ func Listen(o Options) (*Server, error) {
 		if s.tcp, err = net.Listen("tcp", o.Address); err != nil {
 			break
 		}
-		if s.udp, err = net.ListenPacket("udp", s.tcp.Addr().String()); err == nil {
+		var udp net.PacketConn
+		if udp, err = net.ListenPacket("udp", s.tcp.Addr().String()); err == nil {
+			s.udp = newDatagrams(udp.(*net.UDPConn))
 			return s, nil
 		}
 		s.tcp.Close()
@@ -86,33 +90,34 @@ func (s *Server) Serve(ctx context.Context, source Source, metrics *metric.Regis
 	source.Publish(s.role)
 	h := newHandler(s.zone, source, metrics)
 	g, ctx := errgroup.WithContext(ctx)
-	for _, server := range []*dns.Server{
-		{PacketConn: s.udp, UDPSize: udpBytesMax},
-		{
-			Listener:    netutil.LimitListener(writeLimited{s.tcp}, connectionsMax),
-			IdleTimeout: func() time.Duration { return idleTimeout },
-		},
-	} {
-		// Shutdown fails for a server that has not started yet.
-		started, ended := make(chan struct{}), make(chan struct{})
-		server.Handler, server.NotifyStartedFunc = h, func() { close(started) }
-		g.Go(func() error {
-			defer close(ended)
-			if err := server.ActivateAndServe(); err != nil && !errors.Is(err, net.ErrClosed) {
-				return fmt.Errorf("serve DNS: %w", err)
-			}
-			return nil
-		})
-		g.Go(func() error {
-			<-ctx.Done()
-			select {
-			case <-started:
-				_ = server.Shutdown() // ActivateAndServe returns any error
-			case <-ended:
-			}
-			return nil
-		})
+	for range min(runtime.GOMAXPROCS(0), readersMax) {
+		g.Go(func() error { return s.udp.serve(h) })
 	}
+	// Shutdown fails for a server that has not started yet.
+	started, ended := make(chan struct{}), make(chan struct{})
+	server := &dns.Server{
+		Listener:          netutil.LimitListener(writeLimited{s.tcp}, connectionsMax),
+		IdleTimeout:       func() time.Duration { return idleTimeout },
+		Handler:           h,
+		NotifyStartedFunc: func() { close(started) },
+	}
+	g.Go(func() error {
+		defer close(ended)
+		if err := server.ActivateAndServe(); err != nil && !errors.Is(err, net.ErrClosed) {
+			return fmt.Errorf("serve DNS: %w", err)
+		}
+		return nil
+	})
+	g.Go(func() error {
+		<-ctx.Done()
+		s.udp.Close()
+		select {
+		case <-started:
+			_ = server.Shutdown() // ActivateAndServe returns any error
+		case <-ended:
+		}
+		return nil
+	})
 	return g.Wait()
 }
 
