@@ -47,7 +47,7 @@ internal/electionpb < api/internal/gate, api/internal/record, api/internal/v3, i
 internal/gateway < api, proxy
 internal/lineage    < state, peer, leader, member, follow, backup, archive, api..., server..., ctl..., internal/health, internal/folder
 internal/loopback < config, internal/health, api/internal/v3, server, server/bootstrap, cmd/kvorum/internal/access
-internal/certificate < listen, server..., cmd/kvorum...
+internal/certificate < api/internal/gate, listen, server..., cmd/kvorum...
 internal/pemfile < listen, ctl/internal/app, server..., api/internal/token, cmd/kvorum/internal/access
 internal/durable < internal/certificate, internal/folder, archive, peer, member, server/bootstrap, ctl/internal/backups
 internal/folder  < ctl..., api/internal/httpapi
@@ -145,6 +145,7 @@ internal/coord/dnsserver  < api, server, proxy, cmd/kvorum/internal/proxies
 ctl/internal/discovery < ctl
 ctl/internal/locks     < ctl
 ctl/internal/queues    < ctl
+ctl/internal/quotas    < ctl
 ctl/internal/child < ctl...
 internal/coord/kv     < internal/coord..., ctl...
 internal/coord/tenure < internal/coord..., ctl...

@@ -309,6 +309,7 @@ func (a *API) SetLimits(o Options) { a.gate.SetLimits(o.withDefaults().limits())
 func (a *API) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { a.modules.Run(ctx) })
+	wg.Go(func() { a.gate.EndWithdrawnCalls(ctx) })
 	a.console.Run(ctx)
 	wg.Wait()
 }
@@ -377,7 +378,7 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 		}
 	}
 	if a.options.NoV2 {
-		return mux, nil, nil
+		return a.gate.DropOutdatedCertificates(mux), nil, nil
 	}
 	tree := v2.New(v2.Options{
 		Members:   v3.NewCluster(a.services(), a.gate, a.backend),
@@ -385,7 +386,8 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 		Logger:    a.options.Logger,
 	}, a.gate, a.backend)
 	if a.options.CertificateUsers {
-		return tree.Guard(mux), nil, nil // plain requests do not show their certificate
+		// Plain requests do not show their certificate.
+		return a.gate.DropOutdatedCertificates(tree.Guard(mux)), nil, nil
 	}
 	return tree.Guard(mux), tree, nil
 }

@@ -36,6 +36,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/lease"
 	"github.com/kvorum/kvorum/ctl/internal/locks"
 	"github.com/kvorum/kvorum/ctl/internal/mirror"
+	"github.com/kvorum/kvorum/ctl/internal/quotas"
 	"github.com/kvorum/kvorum/ctl/internal/syncdir"
 )
 
@@ -92,6 +93,7 @@ func New(called string, trusted ...string) *cobra.Command {
 	}
 	root.AddGroup(groups[1:]...)
 	root.SetHelpCommandGroupID(cli.GroupUtility)
+	user := auth.UserCommand(a)
 	root.AddCommand(
 		kv.PutCommand(a), kv.GetCommand(a), kv.DelCommand(a), kv.TxnCommand(a), kv.CompactionCommand(a),
 		kv.WatchCommand(a),
@@ -100,7 +102,7 @@ func New(called string, trusted ...string) *cobra.Command {
 		cluster.EndpointCommand(a), cluster.MemberCommand(a), cluster.MoveLeaderCommand(a),
 		cluster.AlarmCommand(a), cluster.DefragCommand(a), cluster.DowngradeCommand(a),
 		backups.SnapshotCommand(a),
-		auth.AuthCommand(a), auth.UserCommand(a), auth.RoleCommand(a),
+		auth.AuthCommand(a), user, auth.RoleCommand(a),
 		bench.CheckCommand(a),
 		mirror.Command(a),
 		completionCommand(), optionsCommand(), versionCommand(a),
@@ -117,6 +119,8 @@ func New(called string, trusted ...string) *cobra.Command {
 			folders.ApplyCommand(a), folders.CopyCommand(a), folders.MoveCommand(a),
 			syncdir.Command(a),
 		)
+		root.AddCommand(quotas.Command(a))
+		user.AddCommand(quotas.UserCommands(a)...)
 		addFamilies(a, root)
 		// Cobra's own version flag uses a template, which makes the linker keep
 		// every exported method of the program.

@@ -670,6 +670,76 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Object"}
         default: {$ref: "#/components/responses/Error"}
+  /quotas:
+    get:
+      operationId: listQuotas
+      tags: [cluster]
+      summary: List quotas with their usage, and suspended users
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
+  /quotas/prefix:
+    put:
+      operationId: setPrefixQuota
+      tags: [cluster]
+      summary: Set the quota of a prefix
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string}, description: The prefix.}
+        - {name: bytes, in: query, schema: {type: integer}, description: The limit; 0 removes it.}
+        - {name: keys, in: query, schema: {type: integer}, description: The limit; 0 removes it.}
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: deletePrefixQuota
+      tags: [cluster]
+      summary: Delete the quota of a prefix
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string}, description: The prefix.}
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
+  /quotas/user:
+    put:
+      operationId: setUserQuota
+      tags: [cluster]
+      summary: Set the quota of a user
+      parameters:
+        - {name: user, in: query, required: true, schema: {type: string}, description: The user.}
+        - {name: leases, in: query, schema: {type: integer}, description: The limit; 0 removes it.}
+        - {name: watchers, in: query, schema: {type: integer}, description: The limit; 0 removes it.}
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: deleteUserQuota
+      tags: [cluster]
+      summary: Delete the quota of a user
+      parameters:
+        - {name: user, in: query, required: true, schema: {type: string}, description: The user.}
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
+  /suspensions:
+    put:
+      operationId: suspend
+      tags: [cluster]
+      summary: Suspend a user
+      parameters:
+        - {name: user, in: query, required: true, schema: {type: string}, description: The user.}
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: resume
+      tags: [cluster]
+      summary: Resume a user
+      parameters:
+        - {name: user, in: query, required: true, schema: {type: string}, description: The user.}
+        - {name: old_certificates, in: query, schema: {type: boolean}, description: Accept certificates from before a deletion.}
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
   /session:
     get:
       operationId: getSession

@@ -21,6 +21,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -67,6 +68,9 @@ type Follower struct {
 
 	promoting sync.Mutex // held by promote
 
+	// lacksRecords is set while the users may have been copied in a format without administrative records.
+	lacksRecords atomic.Bool
+
 	mu struct {
 		sync.Mutex
 		term           state.Term // in which Run follows the source, or 0
@@ -82,6 +86,7 @@ func New(o Options, m Member) *Follower {
 		o.NewClient = clientv3.New
 	}
 	f := &Follower{o: o, member: m}
+	f.lacksRecords.Store(!m.View().Supports(state.Administer))
 	f.registerMetrics(o.Metrics)
 	return f
 }

@@ -193,6 +193,7 @@ func MemberID(cert *x509.Certificate) uint64 {
 func (a *Authority) IssueClient(user string, now time.Time, validity time.Duration) (cert, key []byte, err error) {
 	template := newTemplate(nil, now, validity)
 	template.Subject = pkix.Name{CommonName: user}
+	template.URIs = append(template.URIs, issueTimeURI(now))
 	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 	return issue(template, a.cert, a.key)
 }

@@ -82,12 +82,15 @@ func (g *Gate) identify(ctx context.Context, view *state.View, now time.Time) (p
 		}
 		p = state.Principal{User: claims.User, Revision: claims.Revision}
 		a = view.Access(p)
-		if stale := a.User() != nil; !a.UserExists() || stale && !g.options.JWT {
+		if stale := fault.Of(a.User()) == fault.AuthOldRevision; !a.UserExists() || stale && !g.options.JWT {
 			return state.Principal{}, a, fault.InvalidAuthToken
 		}
 	} else {
 		if g.options.CertificateUsers {
 			p.User = rpc.CertificateName(ctx)
+		}
+		if hasOutdatedCertificate(ctx, view, p.User) {
+			return state.Principal{}, a, fault.UserWasDeleted
 		}
 		if p.User != "" {
 			p.Revision = math.MaxUint64 // no new password makes a certificate invalid
@@ -291,6 +294,14 @@ var methods = map[string]rule{
 	grpc_health_v1.Health_Check_FullMethodName: {anyone, read},
 	grpc_health_v1.Health_List_FullMethodName:  {anyone, read},
 	grpc_health_v1.Health_Watch_FullMethodName: {anyone, read},
+
+	"GET /api/v1/quotas":           {user, read},
+	"PUT /api/v1/quotas/prefix":    {root, write},
+	"DELETE /api/v1/quotas/prefix": {root, write},
+	"PUT /api/v1/quotas/user":      {root, write},
+	"DELETE /api/v1/quotas/user":   {root, write},
+	"PUT /api/v1/suspensions":      {root, write},
+	"DELETE /api/v1/suspensions":   {root, write},
 
 	"GET /api/v1/cluster":              {user, read},
 	"GET /api/v1/samples":              {user, read},

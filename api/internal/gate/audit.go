@@ -60,7 +60,8 @@ func Unauthorized(err error) bool {
 		return false
 	}
 	switch fault.Of(err) {
-	case fault.PermissionRefused, fault.AuthFailed, fault.InvalidAuthToken, fault.AuthOldRevision, fault.UserEmpty, fault.UserNotFound:
+	case fault.PermissionRefused, fault.AuthFailed, fault.InvalidAuthToken, fault.AuthOldRevision, fault.UserEmpty, fault.UserNotFound,
+		fault.UserSuspended, fault.UserWasDeleted:
 		return true
 	}
 	return false

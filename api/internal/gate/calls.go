@@ -213,7 +213,7 @@ func (m *Method) intercept(ctx context.Context, request any, _ *grpc.UnaryServer
 	ctx, _ = m.Trace(ctx)
 	ctx = m.calls.gate.WithNotes(ctx)
 	if err = m.Begin(ctx, request); err == nil {
-		response, err = handle(ctx, request)
+		response, err = m.handleGuarded(ctx, request, handle)
 	}
 	err = m.End(ctx, began, err, func() Messages {
 		return Messages{Request: request, Response: response, RequestBytes: size(request), ResponseBytes: size(response)}
@@ -267,6 +267,8 @@ func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv 
 	}
 	ctx, done := c.gate.leaderless.guard(identified)
 	defer done()
+	ctx, unguard := c.gate.guardUser(ctx)
+	defer unguard()
 	err := inner(srv, counted{stream, ctx, m, n})
 	if cause := fault.Of(context.Cause(ctx)); err != nil && cause != nil {
 		return cause

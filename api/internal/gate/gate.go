@@ -109,6 +109,7 @@ type Gate struct {
 
 	leaderless *leaderless
 	limits     atomic.Pointer[Limits]
+	open       openCalls
 
 	writes, reads rpc.Batcher[state.Outcome]
 

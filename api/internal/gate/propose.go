@@ -18,6 +18,7 @@ import (
 // applied here. A refusal by the state is an error.
 func (g *Gate) Propose(ctx context.Context, kind state.Kind, request proto.Message) (out state.Outcome, err error) {
 	began := time.Now()
+	g.stampDeletions(request)
 	work, err := g.workOf(request)
 	if err == nil {
 		out, err = g.propose(ctx, state.Command{Kind: kind, Request: request}, proto.Size(request), cost(request), work)
@@ -153,6 +154,9 @@ func (g *Gate) propose(ctx context.Context, c state.Command, size int, adds, wor
 		return state.Outcome{}, err
 	}
 	if err := g.permit(ctx, &c); err != nil {
+		return state.Outcome{}, err
+	}
+	if err := g.checkQuota(ctx, c); err != nil {
 		return state.Outcome{}, err
 	}
 	if err := g.awaitFormat(ctx, c.Kind); err != nil {

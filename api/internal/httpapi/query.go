@@ -102,6 +102,8 @@ func (q query) message(parameters string) proto.Message {
 	switch first, _, _ := strings.Cut(parameters, " "); first {
 	case "key":
 		return &pb.RangeRequest{Key: []byte(q["key"]), Serializable: true}
+	case "user":
+		return &pb.AuthUserGetRequest{Name: q["user"]}
 	case "prefix":
 		span, _ := state.Span{End: []byte{0}}.Below(q["prefix"])
 		return &pb.RangeRequest{Key: span.Key, RangeEnd: span.End, Serializable: true}

@@ -53,6 +53,9 @@ func (s auth) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.
 	if err := s.logins.Passwords.Verify(ctx, r.Name, rpc.ClientHost(ctx), u.PasswordHash, r.Password); err != nil {
 		return nil, err
 	}
+	if users.Suspended(r.Name) {
+		return nil, fault.UserSuspended
+	}
 	text, err := s.logins.Tokens.Issue(token.Claims{User: r.Name, Revision: uint64(users.Revision())}, time.Now())
 	if errors.Is(err, token.ErrVerifyOnly) {
 		return nil, status.Error(codes.Unknown, err.Error())

@@ -86,6 +86,9 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 			by, refusal = m.gate.Permit(ctx, state.Command{Kind: m.kind, Request: r}, began)
 			blocks = refusal != nil || gate.Costly(r) // a refusal has to be confirmed
 		}
+		if need == commit && !blocks {
+			blocks = !m.backend.View().WithinQuota(state.Command{Kind: m.kind, Request: r})
+		}
 		if blocks {
 			return out, rpc.Block, nil
 		}
