@@ -44,6 +44,7 @@ const (
 	historyFormat = 8
 
 	// adminFormat adds administrative records and the owners of leases, and refuses all commands of deleted users.
+	// A v2 write no longer adds a marker to a directory that other keys imply, and may ask for no markers at all.
 	adminFormat = 9
 
 	// Format is the newest format that this version supports.

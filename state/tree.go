@@ -107,9 +107,10 @@ func (v *View) SameDeadlines(other *View) bool { return v.deadlines == other.dea
 
 func (b *batch) changeTree(encoded []byte) (Outcome, error) {
 	q, ok := tree.ParseRequest(encoded)
-	if !ok {
+	if !ok || q.NoMarkers && b.next.Format < adminFormat {
 		return refuse(fault.Malformed), nil
 	}
+	q.KeepImplied = b.next.Format >= adminFormat
 	if q.Op == TreeExpire {
 		if b.access.restricted { // only the leader proposes that
 			return refuse(fault.PermissionRefused), nil

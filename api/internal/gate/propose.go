@@ -107,6 +107,11 @@ func (g *Gate) ProposeTree(ctx context.Context, q *state.TreeRequest) (state.Out
 	if !q.Valid() {
 		return state.Outcome{}, fault.Malformed
 	}
+	if q.NoMarkers {
+		if err := g.awaitFormat(ctx, state.Administer); err != nil { // both came with one format
+			return state.Outcome{}, err
+		}
+	}
 	const fixedBytes = 40 // of the fields besides the texts
 	began := time.Now()
 	encoded := q.Append(make([]byte, 0, fixedBytes+len(q.Path)+len(q.Value)+len(q.PrevValue)))

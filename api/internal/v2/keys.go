@@ -256,7 +256,7 @@ func changeOf(method, key string, q *request, now time.Time) state.TreeRequest {
 		}
 		return c
 	}
-	c.Value, c.Dir = q.value, q.dir
+	c.Value, c.Dir, c.NoMarkers = q.value, q.dir, q.noMarkers
 	if q.hasTTL {
 		c.Deadline = deadline(now, q.ttl)
 	}

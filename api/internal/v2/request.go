@@ -25,6 +25,7 @@ type request struct {
 	dir, recursive, sorted, quorum     bool
 	wait, stream                       bool
 	refresh, noValueOnSuccess          bool
+	noMarkers                          bool
 	hasTTL, hasPrevExist, hasPrevValue bool
 
 	// The form is a bare word, as in "curl -X PUT -d x". Scripts create an empty key that way, but it must not
@@ -91,6 +92,9 @@ func parse(method, query, contentType string, body []byte) (request, *refusal) {
 	_, q.hasPrevExist = f.get("prevExist")
 	if q.prevExist, err = f.truth("prevExist"); err != nil {
 		return q, &refusal{code: invalidField, cause: "invalid value for prevExist"}
+	}
+	if q.noMarkers, err = f.truth("noMarkers"); err != nil {
+		return q, &refusal{code: invalidField, cause: "invalid value for noMarkers"}
 	}
 	if q.refresh, err = f.truth("refresh"); err != nil {
 		return q, &refusal{code: invalidField, cause: "invalid value for refresh"}
@@ -173,7 +177,7 @@ func readForm(method, query, contentType string, body []byte) (form, error) {
 // known reports whether a parameter has a meaning.
 func known(name string) bool {
 	switch name {
-	case "value", "ttl", "dir", "prevExist", "prevValue", "prevIndex", "refresh", "noValueOnSuccess",
+	case "value", "ttl", "dir", "prevExist", "prevValue", "prevIndex", "refresh", "noValueOnSuccess", "noMarkers",
 		"recursive", "sorted", "quorum", "wait", "waitIndex", "stream":
 		return true
 	}

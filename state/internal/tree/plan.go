@@ -217,7 +217,7 @@ func (p *planner) put(action string, e entry, q *Request, created mvcc.Revision)
 		p.plan.Writes = append(p.plan.Writes, Write{Key: e.path, Delete: true})
 	}
 	ancestors(e.path, func(a string) bool {
-		if !p.keys.Get([]byte(a + "/")).Exists() {
+		if !q.NoMarkers && !p.keys.Get([]byte(a+"/")).Exists() && (!q.KeepImplied || empty(p.keys, a)) {
 			p.plan.Writes = append(p.plan.Writes, Write{Key: a + "/"})
 		}
 		return true

@@ -28,6 +28,12 @@ type Request struct {
 
 	Recursive bool // with Delete: remove a directory and everything below it
 
+	// NoMarkers creates no markers for the ancestors of the node, for readers of a prefix that cannot skip them.
+	NoMarkers bool
+
+	// KeepImplied creates none for ancestors that exist without one. It is not encoded: the state's format decides.
+	KeepImplied bool
+
 	// CompareAndSwap and CompareAndDelete compare these unless they are zero.
 	PrevValue string
 	PrevIndex uint64
@@ -39,7 +45,8 @@ const (
 	flagDir byte = 1 << iota
 	flagRefresh
 	flagRecursive
-	flags = flagDir | flagRefresh | flagRecursive
+	flagNoMarkers
+	flags = flagDir | flagRefresh | flagRecursive | flagNoMarkers
 )
 
 // Append appends the encoded request:
@@ -69,6 +76,9 @@ func (q *Request) Append(b []byte) []byte {
 	if q.Recursive {
 		f |= flagRecursive
 	}
+	if q.NoMarkers {
+		f |= flagNoMarkers
+	}
 	b = append(b, f)
 	for _, s := range []string{q.Path, q.Value, q.PrevValue} {
 		b = appendText(b, s)
@@ -88,6 +98,7 @@ func ParseRequest(b []byte) (Request, bool) {
 		return Request{}, false
 	}
 	q := Request{Op: Op(b[0]), Dir: b[1]&flagDir != 0, Refresh: b[1]&flagRefresh != 0, Recursive: b[1]&flagRecursive != 0}
+	q.NoMarkers = b[1]&flagNoMarkers != 0
 	r := reader{rest: b[2:]}
 	if q.Op == Expire {
 		for len(r.rest) > 0 && !r.failed {
