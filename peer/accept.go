@@ -329,6 +329,9 @@ func (p *Peers) receiveMessages(conn *connection) error {
 			if err := proto.Unmarshal(payload, m); err != nil {
 				return failure("decode message", err)
 			}
+			if m.From == nil && m.To == nil {
+				m.From, m.To = new(conn.id), new(p.o.ID)
+			}
 			if !validFromMember(m) || m.GetFrom() != conn.id || m.GetTo() != p.o.ID {
 				return fmt.Errorf("peer: %s from %s to %s on a connection of %s: %w",
 					m.GetType(), hex(m.GetFrom()), hex(m.GetTo()), hex(conn.id), errFrame)

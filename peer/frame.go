@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -52,6 +54,8 @@ type frameWriter struct {
 	number  uint32 // of the next frame
 	buf     []byte
 	at      int // start of the open frame
+
+	omitsEnds bool // messages have no From and To, which are a third of the size of most
 }
 
 // open starts a frame. Everything appended to buf until close is its payload.
@@ -82,9 +86,26 @@ func (w *frameWriter) addMessage(m *pb.Message, limit int) error {
 		w.abandon()
 		return err
 	}
+	if w.omitsEnds {
+		b = b[:len(w.buf)+len(withoutEnds(b[len(w.buf):]))]
+	}
 	w.buf = b
 	w.close(frameMessage)
 	return nil
+}
+
+// withoutEnds removes To and From from an encoded message, in place, if they follow its Type as usual.
+func withoutEnds(b []byte) []byte {
+	const typeField, toField, fromField = 1, 2, 3
+	var ends [fromField + 1]int // of the fields
+	for want := protowire.Number(typeField); want <= fromField; want++ {
+		number, _, n := protowire.ConsumeField(b[ends[want-1]:])
+		if number != want {
+			return b
+		}
+		ends[want] = ends[want-1] + n
+	}
+	return slices.Delete(b, ends[typeField], ends[fromField])
 }
 
 // abandon removes the open frame.

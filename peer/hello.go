@@ -47,6 +47,7 @@ type hello struct {
 	addresses   []string
 	callsBack   bool   // the sender opens connections that the receiver requests
 	keepsParts  bool   // the sender keeps the received part of a snapshot for the next connection
+	infersEnds  bool   // the sender accepts messages without From and To
 	callback    uint64 // not 0: the receiver has requested this connection, as this attempt
 	hasLeader   bool   // the sender follows a leader, or leads
 	token       uint64 // see Run
@@ -59,6 +60,7 @@ const (
 	callsBackFlag  = 1
 	keepsPartsFlag = 2
 	hasLeaderFlag  = 4
+	infersEndsFlag = 8
 )
 
 // Reason is why a member refuses or ends a connection.
@@ -212,6 +214,9 @@ func (h *hello) append(b []byte) []byte {
 	if h.keepsParts {
 		flags |= keepsPartsFlag
 	}
+	if h.infersEnds {
+		flags |= infersEndsFlag
+	}
 	if h.hasLeader {
 		flags |= hasLeaderFlag
 	}
@@ -308,6 +313,7 @@ func parseHello(b []byte) (*hello, error) {
 		h.callsBack, h.callback = b[0]&callsBackFlag != 0, binary.BigEndian.Uint64(b[1:])
 		h.keepsParts = b[0]&keepsPartsFlag != 0
 		h.hasLeader = b[0]&hasLeaderFlag != 0
+		h.infersEnds = b[0]&infersEndsFlag != 0
 		b = b[1+8:]
 		if len(b) > 8 { // since the version that has history IDs
 			encoded, _, _ := cutText(b[8:])

@@ -436,7 +436,7 @@ func (p *Peers) hello(channel Channel, to uint64) hello {
 	h := hello{
 		min: versionMin, max: versionMax, channel: channel,
 		cluster: p.o.Cluster, from: p.o.ID, to: to, incarnation: p.o.Incarnation,
-		membership: p.mu.membership.Index, server: p.o.Version, callsBack: !p.o.NoCallbacks,
+		membership: p.mu.membership.Index, server: p.o.Version, callsBack: !p.o.NoCallbacks, infersEnds: true,
 		keepsParts: p.o.SnapshotPause > 0, hasLeader: p.o.Leader() != 0, token: p.o.Token, lineage: p.o.Lineage(),
 	}
 	for _, m := range p.mu.membership.Members {
