@@ -25,7 +25,19 @@ import (
 // an empty one. A member that obeys the variable of an application exposes its data to the network. So the address
 // that the cluster has recorded for the member decides, and without such evidence the server does not start.
 type sharedVariables struct {
-	decided, obeyed bool // a reload keeps the decision of the start
+	decided, obeyed bool   // a reload keeps the decision of the start
+	warning         string // unless the variables are ignored
+}
+
+// ResolveShared returns env as a starting server would read it. If that server would not simply ignore ETCD_HOST and
+// ETCD_JOIN, it also returns a warning.
+func ResolveShared(args, env []string) (resolved []string, warning string) {
+	var v sharedVariables
+	if _, _, _ = v.parse(args, env, "kvorum"); v.obeyed { // the caller reports the errors of the settings
+		ignoring, _, _ := config.Parse(args, env, "kvorum")
+		env, _ = renameShared(env, ignoring)
+	}
+	return env, v.warning
 }
 
 // parse is config.Parse for a server that is about to start, or that reloads its settings.
@@ -48,14 +60,15 @@ func (v *sharedVariables) parse(args, env []string, called string) (*config.Serv
 			if v.obeyed, err = meantForServer(ignoring, obeying); err != nil {
 				err = fmt.Errorf("cannot determine whether %s should configure this server or another program (%w). "+
 					"For this server, %s. Otherwise, remove %[1]s from the environment of the server", variables, err, remedy)
+				v.warning = err.Error()
 			}
 		}
 	}
 	if !v.obeyed {
 		return ignoring, notes, err
 	}
-	note := config.Note{Level: slog.LevelWarn, Text: "using " + variables + ", which other programs may set too: " + remedy}
-	return obeying, append(obeyingNotes, note), nil
+	v.warning = "using " + variables + ", which other programs may set too: " + remedy
+	return obeying, append(obeyingNotes, config.Note{Level: slog.LevelWarn, Text: v.warning}), nil
 }
 
 // renameShared returns env with ETCD_HOST and ETCD_JOIN under their unambiguous names, and which of the two it has

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -77,7 +78,7 @@ func Command() *cobra.Command {
 // file of environment variables that systemd reads for the server.
 func inspect(args []string) (config.Report, error) {
 	if len(args) == 0 || strings.HasPrefix(args[0], "-") {
-		return config.Inspect(args, os.Environ(), "kvorum")
+		return inspectResolved(args, os.Environ(), nil)
 	}
 	if text, err := os.ReadFile(args[0]); err == nil { // otherwise the configuration file causes a better error
 		variables, ok, err := config.ParseVariables(args[0], text)
@@ -85,10 +86,29 @@ func inspect(args []string) (config.Report, error) {
 			return config.Report{Errors: []string{err.Error()}}, nil
 		}
 		if ok {
-			return config.InspectVariables(variables, args[1:], slices.DeleteFunc(os.Environ(), isSetting), "kvorum")
+			return inspectResolved(args[1:], slices.DeleteFunc(os.Environ(), isSetting), variables)
 		}
 	}
-	return config.Inspect(append([]string{"--config-file", args[0]}, args[1:]...), os.Environ(), "kvorum")
+	return inspectResolved(append([]string{"--config-file", args[0]}, args[1:]...), os.Environ(), nil)
+}
+
+// inspectResolved treats ETCD_HOST and ETCD_JOIN as a starting server does. The file may be nil.
+func inspectResolved(args, env []string, file *config.VariablesFile) (r config.Report, err error) {
+	var warning string
+	if file == nil {
+		env, warning = serve.ResolveShared(args, env)
+		r, err = config.Inspect(args, env, "kvorum")
+	} else {
+		var all []string
+		all, warning = serve.ResolveShared(args, slices.Concat(env, file.Env))
+		file.Env = all[len(env):]
+		r, err = config.InspectVariables(file, args, env, "kvorum")
+	}
+	if warning != "" {
+		ignored := func(n config.Note) bool { return strings.Contains(n.Text, "because other programs use this name") }
+		r.Notes = append(slices.DeleteFunc(r.Notes, ignored), config.Note{Level: slog.LevelWarn, Text: warning})
+	}
+	return r, err
 }
 
 func isSetting(variable string) bool {
