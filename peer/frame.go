@@ -7,6 +7,11 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 )
 
 // PROTOCOL.md defines the frames.
@@ -49,6 +54,8 @@ type frameWriter struct {
 	number  uint32 // of the next frame
 	buf     []byte
 	at      int // start of the open frame
+
+	omitsEnds bool // messages have no From and To, which are a third of the size of most
 }
 
 // open starts a frame. Everything appended to buf until close is its payload.
@@ -66,6 +73,39 @@ func (w *frameWriter) close(t frameType) {
 	binary.BigEndian.PutUint32(head[12:], crc32.Checksum(payload, castagnoli))
 	binary.BigEndian.PutUint32(head[16:], crc32.Checksum(head[:16], castagnoli))
 	w.number++
+}
+
+// addMessage adds a frame with a raft message of at most limit bytes.
+func (w *frameWriter) addMessage(m *pb.Message, limit int) error {
+	w.open()
+	b, err := proto.MarshalOptions{}.MarshalAppend(w.buf, m)
+	if size := len(b) - len(w.buf); err == nil && size > limit {
+		err = fmt.Errorf("%w: %d bytes", errTooLarge, size)
+	}
+	if err != nil {
+		w.abandon()
+		return err
+	}
+	if w.omitsEnds {
+		b = b[:len(w.buf)+len(withoutEnds(b[len(w.buf):]))]
+	}
+	w.buf = b
+	w.close(frameMessage)
+	return nil
+}
+
+// withoutEnds removes To and From from an encoded message, in place, if they follow its Type as usual.
+func withoutEnds(b []byte) []byte {
+	const typeField, toField, fromField = 1, 2, 3
+	var ends [fromField + 1]int // of the fields
+	for want := protowire.Number(typeField); want <= fromField; want++ {
+		number, _, n := protowire.ConsumeField(b[ends[want-1]:])
+		if number != want {
+			return b
+		}
+		ends[want] = ends[want-1] + n
+	}
+	return slices.Delete(b, ends[typeField], ends[fromField])
 }
 
 // abandon removes the open frame.
