@@ -16,7 +16,7 @@ func (s *Server) machineFacts() func() machine.Facts {
 		f := machine.Look(s.dir.Path)
 		f.Memory, f.MemoryAtStart = machine.Memory(), memoryAtStart
 		f.Exposed, f.OwnCA = exposed, s.Settings.PeerTLS.Cluster
-		f.Strangers = s.listeners.strangers.suspecting(s.member.View())
+		f.ForeignCallers = s.listeners.foreignCallers.suspecting(s.member.View())
 		f.Connections, f.ConnectionsMax = int64(limit.Open()), int64(limit.Max-reserved(limit))
 		if f.ConnectionsRunOut() {
 			if host, n := limit.Busiest(); n > 0 {

@@ -37,7 +37,7 @@ type Facts struct {
 	OwnCA           bool   `json:"own_ca,omitempty"`           // the cluster issues the certificates of its members
 	CertificateFile string `json:"certificate_file,omitempty"` // contains the certificate that expires first
 	CertificateIsCA bool   `json:"certificate_is_ca,omitempty"`
-	Strangers       string `json:"strangers,omitempty"` // hosts with another CA that call the only member of a cluster
+	ForeignCallers  string `json:"foreign_callers,omitempty"` // hosts with another CA that call a sole member
 }
 
 // Problem is what should be changed on a machine.
@@ -75,9 +75,9 @@ func (f Facts) ConnectionsRunOut() bool {
 
 // Problems returns the problems of a machine.
 func (f Facts) Problems() (all []Problem) {
-	if f.Strangers != "" {
+	if f.ForeignCallers != "" {
 		all = append(all, Problem{
-			ID: "second-cluster", Urgent: true, Title: "is called by members of another cluster, from " + f.Strangers,
+			ID: "second-cluster", Urgent: true, Title: "is called by members of another cluster, from " + f.ForeignCallers,
 			Text: "If it was one of them and has lost its data, it has bootstrapped a second cluster. Stop it, run " +
 				"this command on one of those hosts, and follow its output. Otherwise stop those members.",
 			Commands: []string{"kvorum join-token --rejoin"},

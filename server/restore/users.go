@@ -26,6 +26,7 @@ type users struct {
 	revision uint64
 	users    []state.User
 	roles    []state.Role
+	records  []state.AdminRecord
 }
 
 func readUsers(b archive.Backup, f *etcdfile.File) (*users, error) {
@@ -36,6 +37,12 @@ func readUsers(b archive.Backup, f *etcdfile.File) (*users, error) {
 // SetUsers implements backup.UsersTarget.
 func (u *users) SetUsers(enabled bool, revision uint64, users []state.User, roles []state.Role) error {
 	u.enabled, u.revision, u.users, u.roles = enabled, revision, users, roles
+	return nil
+}
+
+// SetAdminRecords implements backup.AdminTarget.
+func (u *users) SetAdminRecords(records []state.AdminRecord) error {
+	u.records = records
 	return nil
 }
 
@@ -117,17 +124,23 @@ func (u *users) reopens(later *users) (lines []string) {
 		lines = append(lines, "These roles were removed or changed later, and have their former permissions again: "+
 			names)
 	}
+	// Records restrict access, as a suspension does. So here the later ones matter.
+	if names := missingIn(u.records, later.records, recordName); names != "" {
+		lines = append(lines, "These administrative records were added or changed later, and are not restored: "+names)
+	}
 	return lines
 }
 
-// missingIn returns the quoted names of the elements of former that are not in later, or differ there.
-func missingIn[T any](later, former []T, name func(T) string) string {
+func recordName(r state.AdminRecord) string { return r.Kind + " " + r.Name }
+
+// missingIn returns the quoted names of the wanted elements that are not in a list, or differ there.
+func missingIn[T any](list, wanted []T, name func(T) string) string {
 	byName := map[string]T{}
-	for _, x := range later {
+	for _, x := range list {
 		byName[name(x)] = x
 	}
 	var names []string
-	for _, x := range former {
+	for _, x := range wanted {
 		if !reflect.DeepEqual(x, byName[name(x)]) {
 			names = append(names, fmt.Sprintf("%q", name(x)))
 		}

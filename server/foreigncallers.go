@@ -29,12 +29,12 @@ const (
 	// closed port several times within it.
 	bootstrapWait = time.Second
 
-	strangerMemory = 15 * time.Second // for which a call is reported; members retry more often
-	strangersMax   = 8
+	callerMemory = 15 * time.Second // for which a call is reported; members retry more often
+	callersMax   = 8
 )
 
-// strangers records the hosts that call the peer port as members of a cluster with another CA.
-type strangers struct {
+// foreignCallers records the hosts that call the peer port as members of a cluster with another CA.
+type foreignCallers struct {
 	// Immutable.
 	log    *slog.Logger
 	newCA  bool          // this start creates the CA of a cluster that other machines can reach
@@ -46,18 +46,18 @@ type strangers struct {
 	}
 }
 
-// newStrangers must be called before the CA is opened.
-func newStrangers(s *config.Server, log *slog.Logger) *strangers {
+// newForeignCallers must be called before the CA is opened.
+func newForeignCallers(s *config.Server, log *slog.Logger) *foreignCallers {
 	_, err := certificate.OpenAuthority(certificate.Dir(s.DataDir))
-	x := &strangers{log: log, called: make(chan struct{}, 1)}
+	x := &foreignCallers{log: log, called: make(chan struct{}, 1)}
 	x.newCA = errors.Is(err, fs.ErrNotExist) && s.PeerTLS.Cluster && s.AuthorityFile == "" && len(s.Join) == 0 &&
 		!loopback.Only(s.InitialAdvertisePeerURLs.Strings()...)
 	x.mu.last = map[string]time.Time{}
 	return x
 }
 
-// observing returns a listen.Options.Rejected that records strangers, and then calls next.
-func (x *strangers) observing(next func(net.Addr, error)) func(net.Addr, error) {
+// observing returns a listen.Options.Rejected that records such callers, and then calls next.
+func (x *foreignCallers) observing(next func(net.Addr, error)) func(net.Addr, error) {
 	return func(remote net.Addr, err error) {
 		if host, _, notTCP := net.SplitHostPort(remote.String()); notTCP == nil && rejectedByMember(err) {
 			x.record(host, time.Now())
@@ -74,12 +74,12 @@ func rejectedByMember(err error) bool {
 		strings.HasSuffix(err.Error(), "remote error: tls: bad certificate")
 }
 
-func (x *strangers) record(host string, now time.Time) {
+func (x *foreignCallers) record(host string, now time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.forget(now)
 	if _, known := x.mu.last[host]; !known {
-		if len(x.mu.last) == strangersMax {
+		if len(x.mu.last) == callersMax {
 			return
 		}
 		x.log.Warn("a member of a cluster with another CA calls this one. If this server has lost its data, stop it, "+
@@ -93,12 +93,12 @@ func (x *strangers) record(host string, now time.Time) {
 }
 
 // forget removes the hosts that have stopped calling. The caller holds mu.
-func (x *strangers) forget(now time.Time) {
-	maps.DeleteFunc(x.mu.last, func(_ string, at time.Time) bool { return now.Sub(at) > strangerMemory })
+func (x *foreignCallers) forget(now time.Time) {
+	maps.DeleteFunc(x.mu.last, func(_ string, at time.Time) bool { return now.Sub(at) > callerMemory })
 }
 
 // hosts returns the hosts that have called recently, separated by commas.
-func (x *strangers) hosts() string {
+func (x *foreignCallers) hosts() string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.forget(time.Now())
@@ -106,7 +106,7 @@ func (x *strangers) hosts() string {
 }
 
 // suspecting returns hosts if the view may be that of a second cluster, and otherwise "".
-func (x *strangers) suspecting(v *state.View) string {
+func (x *foreignCallers) suspecting(v *state.View) string {
 	if len(v.Members()) != 1 || len(v.RemovedMembers()) > 0 || v.Lineage.Origin != lineage.Bootstrapped {
 		return ""
 	}
@@ -116,7 +116,7 @@ func (x *strangers) suspecting(v *state.View) string {
 // checkBootstrap returns an error if a server without data must not bootstrap a cluster, because the members of an
 // existing one expect it at its address.
 func (s *Server) checkBootstrap(ctx context.Context) error {
-	x := s.listeners.strangers
+	x := s.listeners.foreignCallers
 	if !x.newCA {
 		return nil
 	}

@@ -24,19 +24,19 @@ func distrust(t *testing.T, address, serverName string) {
 	}
 }
 
-func TestStrangers_AreReportedButNeverStopAMember(t *testing.T) {
+func TestForeignCallers_AreReportedButNeverStopAMember(t *testing.T) {
 	t.Parallel()
 	first := run(t, filepath.Join(t.TempDir(), "m1"), peerPort)
 	facts := first.machineFacts()
 	wait.For(t, "the report", func() bool {
 		distrust(t, first.peerAddress(), certificate.MemberName)
-		return facts().Strangers == "127.0.0.1"
+		return facts().ForeignCallers == "127.0.0.1"
 	})
 	_, err := first.connect("").Put(t.Context(), "key", "value")
 	must(t, err)
 }
 
-func TestStrangers_PreventOnlyTheFirstBootstrap(t *testing.T) {
+func TestForeignCallers_PreventOnlyTheFirstBootstrap(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "m1")
 	log := slog.New(slog.DiscardHandler)
@@ -56,7 +56,7 @@ func TestStrangers_PreventOnlyTheFirstBootstrap(t *testing.T) {
 		defer s.dir.Close()
 		wait.For(t, "the call", func() bool {
 			distrust(t, settings.ListenPeerURLs[0].Host, serverName)
-			return serverName != certificate.MemberName || s.listeners.strangers.hosts() != ""
+			return serverName != certificate.MemberName || s.listeners.foreignCallers.hosts() != ""
 		})
 		return s.checkBootstrap(t.Context())
 	}
