@@ -72,6 +72,7 @@ type Call[R any] struct {
 
 	// For the Responder's use.
 	Reserved int64
+	Weight   int64
 	User     string
 
 	// Set when the call has finished or failed.

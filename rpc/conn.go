@@ -66,6 +66,8 @@ type conn struct {
 	handling atomic.Int32 // unary calls on workers
 	running  sync.WaitGroup
 
+	caller atomic.Pointer[caller] // of a recent call: see Caller
+
 	mu      sync.Mutex
 	drained sync.Cond // signals that output was written or has failed
 

@@ -21,7 +21,8 @@ type stream struct {
 	deadline time.Time // zero: none
 
 	ending ending
-	kept   any // see Keep
+	kept   any     // see Keep
+	caller *caller // see Caller
 
 	// Guarded by c.mu.
 	closed       bool // nothing can be sent or received any more

@@ -21,6 +21,9 @@ const (
 	TxnBytesMax = 256 << 20
 )
 
+// LargeKeys is the number of visited keys above which a read is large.
+const LargeKeys = mvcc.LargeKeys
+
 // oldRangeKeys is added to the cost of a range at an older revision: the store may have
 // to visit keys that were deleted since.
 const oldRangeKeys = TxnKeysMax / 10
@@ -129,4 +132,9 @@ func (b *budget) read(q *pb.RangeRequest, v mvcc.View) bool {
 		return false
 	}
 	return b.spend(v.Keys(q), 0) && b.spend(0, v.Bytes(q))
+}
+
+// VisitsMore reports whether a range visits more than n keys, without visiting them.
+func (v *View) VisitsMore(q *pb.RangeRequest, n int) bool {
+	return v.Check(q.Revision) == nil && v.keys.VisitsMore(q, n)
 }

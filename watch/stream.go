@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
@@ -23,6 +24,9 @@ type Request struct {
 	Previous bool // send with each event the pair that it replaced
 	Progress bool // report the watcher's position at intervals while it is idle
 	Fragment bool // the events of a revision may be sent in several answers
+
+	Count   *atomic.Int64 // is higher by one while the watcher exists; may be nil
+	Refusal error         // if not nil, the stream rejects the watcher with this reason
 }
 
 // Message is the next thing to send to the client.
@@ -85,6 +89,7 @@ type cursor struct {
 	sub        *subscription
 	next, prev *cursor // of the same subscription
 	id         int64
+	count      *atomic.Int64 // see Request.Count
 
 	noPut, noDelete, previous, progress, fragment bool
 
@@ -220,6 +225,8 @@ func (s *Stream) Watch(ctx context.Context, r Request) error {
 			return refuse(err.Error())
 		}
 		switch {
+		case r.Refusal != nil:
+			return refuse(r.Refusal.Error())
 		case end != "" && end != "\x00" && key >= end:
 			return refuse(emptyRange)
 		case r.ID != 0 && used:
@@ -232,7 +239,7 @@ func (s *Stream) Watch(ctx context.Context, r Request) error {
 		}
 		head := s.hub.Head()
 		c := &cursor{
-			id: r.ID, from: r.From,
+			id: r.ID, from: r.From, count: r.Count,
 			noPut: r.NoPut, noDelete: r.NoDelete, previous: r.Previous, progress: r.Progress, fragment: r.Fragment,
 		}
 		if r.From == 0 {
@@ -369,7 +376,14 @@ func (s *Stream) attach(c *cursor, key, end string) {
 	s.mu.cursors[c.id] = c
 	s.mu.live++
 	s.mu.keyBytes += len(key) + len(end)
-	s.hub.metrics.watchers.Add(1)
+	s.countWatcher(c, 1)
+}
+
+func (s *Stream) countWatcher(c *cursor, n int64) {
+	s.hub.metrics.watchers.Add(n)
+	if c.count != nil {
+		c.count.Add(n)
+	}
 }
 
 // detach ends the subscription of a cursor; its ID remains in use. The caller
@@ -387,7 +401,7 @@ func (s *Stream) detach(c *cursor) {
 	delete(s.mu.future, c.id)
 	s.mu.live--
 	s.mu.keyBytes -= len(c.sub.key) + len(c.sub.end)
-	s.hub.metrics.watchers.Add(-1)
+	s.countWatcher(c, -1)
 }
 
 // push publishes the staged events. The caller holds hub.mu.

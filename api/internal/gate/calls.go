@@ -175,6 +175,9 @@ func (m *Method) logSlow(ctx context.Context, began time.Time, took time.Duratio
 		slog.Int("response size", call.ResponseBytes),
 		slog.String("request content", record.Describe(call.Request)),
 	}
+	if user := m.calls.gate.Client(ctx).User; user != "" {
+		attributes = append(attributes, slog.String("user", user))
+	}
 	if id := tracing.ID(ctx); id != "" {
 		attributes = append(attributes, slog.String("trace", id))
 	}
@@ -212,12 +215,14 @@ func (m *Method) intercept(ctx context.Context, request any, _ *grpc.UnaryServer
 	began := time.Now()
 	ctx, _ = m.Trace(ctx)
 	ctx = m.calls.gate.WithNotes(ctx)
+	client := m.calls.gate.Client(ctx)
+	client.Called(began)
 	if err = m.Begin(ctx, request); err == nil {
 		response, err = handle(ctx, request)
 	}
-	err = m.End(ctx, began, err, func() Messages {
-		return Messages{Request: request, Response: response, RequestBytes: size(request), ResponseBytes: size(response)}
-	})
+	call := Messages{Request: request, Response: response, RequestBytes: size(request), ResponseBytes: size(response)}
+	client.Transferred(call.RequestBytes, call.ResponseBytes)
+	err = m.End(ctx, began, err, func() Messages { return call })
 	if err != nil {
 		return nil, err
 	}
@@ -225,6 +230,9 @@ func (m *Method) intercept(ctx context.Context, request any, _ *grpc.UnaryServer
 }
 
 func size(message any) int {
+	if m, ok := message.(interface{ Bytes() int }); ok {
+		return m.Bytes()
+	}
 	if m, ok := message.(proto.Message); ok && m.ProtoReflect().IsValid() {
 		return proto.Size(m)
 	}
@@ -259,6 +267,10 @@ func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv 
 	if err := c.gate.enterStream(ctx, m.name); err != nil {
 		return err
 	}
+	client := c.gate.Client(stream.Context())
+	client.Called(time.Now())
+	client.streams.Add(1)
+	defer client.streams.Add(-1)
 	identified := withIdentity(ctx)
 	if m.right != nil {
 		if err := c.gate.Allow(identified, m.right); err != nil {
@@ -267,7 +279,7 @@ func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv 
 	}
 	ctx, done := c.gate.leaderless.guard(identified)
 	defer done()
-	err := inner(srv, counted{stream, ctx, m, n})
+	err := inner(srv, counted{stream, ctx, m, n, client})
 	if cause := fault.Of(context.Cause(ctx)); err != nil && cause != nil {
 		return cause
 	}
@@ -277,17 +289,19 @@ func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv 
 // counted counts the messages of a stream.
 type counted struct {
 	grpc.ServerStream
-	ctx context.Context
-	m   *Method
-	n   *notes
+	ctx    context.Context
+	m      *Method
+	n      *notes
+	client *Client
 }
 
 func (s counted) Context() context.Context { return s.ctx }
 
 func (s counted) SendMsg(msg any) error {
-	n := messages(msg)
+	n, bytes := messages(msg), size(msg)
 	err := s.ServerStream.SendMsg(msg)
 	if err == nil {
+		s.client.Transferred(0, bytes)
 		s.m.sent.Add(n)
 	}
 	return err
@@ -297,7 +311,10 @@ func (s counted) RecvMsg(msg any) error {
 	err := s.ServerStream.RecvMsg(msg)
 	if err == nil {
 		s.m.received.Add(messages(msg))
-		if _, many := msg.(*rpc.Messages); !many {
+		s.client.Transferred(size(msg), 0)
+		if many, ok := msg.(*rpc.Messages); ok {
+			s.client.calls.Add(int64(many.Len()))
+		} else {
 			s.n.request = msg
 		}
 	}

@@ -4,6 +4,8 @@
 //	gate.go       the backend, admission, and reads
 //	propose.go    writes
 //	work.go       writes and reads that are expensive
+//	client.go     usage by user or address
+//	turns.go      fair turns between clients
 //	calls.go      what happens around every call: metrics, the slow log, statuses
 //	recovery.go   holds requests until a member that has started may serve
 //	leaderless.go ends streams when there is no leader
@@ -17,6 +19,7 @@ package gate
 
 import (
 	"context"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -108,6 +111,7 @@ type Gate struct {
 	ranges   timer
 
 	leaderless *leaderless
+	clients    *clientTable
 	limits     atomic.Pointer[Limits]
 
 	writes, reads rpc.Batcher[state.Outcome]
@@ -123,6 +127,7 @@ func New(o Options, b Backend) *Gate {
 	g := &Gate{
 		options: o, metrics: newMetrics(o.Metrics), backend: b,
 		leaderless: newLeaderless(b.Status, o.LeaderTimeout),
+		clients:    newClientTable(windowSizes(runtime.GOMAXPROCS(0), o.LargeReadsMax), time.Now()),
 		work:       semaphore.NewWeighted(workMax),
 		large:      make(chan struct{}, o.LargeReadsMax),
 		text:       make(chan struct{}, 1),

@@ -22,12 +22,15 @@ func (g *Gate) Propose(ctx context.Context, kind state.Kind, request proto.Messa
 	if err == nil {
 		out, err = g.propose(ctx, state.Command{Kind: kind, Request: request}, proto.Size(request), cost(request), work)
 	}
-	return out, g.conclude(kind, began, &out, err)
+	if err = g.conclude(kind, began, &out, err); err == nil && kind == state.LeaseGrant {
+		g.Client(ctx).leases.Add(1)
+	}
+	return out, err
 }
 
 // EnqueueProposal does the same without blocking: call waits in a batch. Its
-// Responder then gets the outcome from OutcomeOf. The request must not be Costly;
-// encoded is its encoding, and by is what Permit returned.
+// Responder then gets the outcome from OutcomeOf. The request must not be Costly, and its
+// client must have its turn (MayWrite); encoded is its encoding, and by is what Permit returned.
 func (g *Gate) EnqueueProposal(call Call, by state.Principal, kind state.Kind, request proto.Message, encoded []byte) error {
 	b, adds := g.writes.Open(call.Context), cost(request)
 	full, err := g.checkSpace(kind, adds)
@@ -39,7 +42,8 @@ func (g *Gate) EnqueueProposal(call Call, by state.Principal, kind state.Kind, r
 	if err != nil {
 		return g.conclude(kind, call.Began, nil, err)
 	}
-	call.User = by.User
+	call.User, call.Weight = by.User, weightOf(request, len(encoded))
+	g.Client(call.Context).take(writing, call.Weight)
 	if full {
 		call.Request = withoutValues(request)
 	} else {
@@ -71,6 +75,7 @@ func withoutValues(request proto.Message) []byte {
 // OutcomeOf returns the outcome for a call of EnqueueProposal.
 func (g *Gate) OutcomeOf(call *Call, kind state.Kind) (*state.Outcome, error) {
 	g.reserved.Add(-call.Reserved)
+	g.Client(call.Context).release(writing, call.Weight)
 	return call.Result, g.conclude(kind, call.Began, call.Result, call.Err)
 }
 
@@ -148,6 +153,16 @@ func (g *Gate) Configure(ctx context.Context, kind state.Kind, request proto.Mes
 // propose proposes a command whose request takes size bytes, and which adds some
 // bytes to the disk and causes some work.
 func (g *Gate) propose(ctx context.Context, c state.Command, size int, adds, work int64) (state.Outcome, error) {
+	// The turn comes first: the other checks may be outdated after the wait.
+	waited := false
+	if takesTurns(c.Kind) {
+		client, weight := g.Client(ctx), weightOf(c.Request, size)+work*keyWeight
+		var err error
+		if waited, err = g.awaitWrite(ctx, client, weight); err != nil {
+			return state.Outcome{}, err
+		}
+		defer client.release(writing, weight)
+	}
 	full, err := g.checkSpace(c.Kind, adds)
 	if err != nil {
 		return state.Outcome{}, err
@@ -171,7 +186,10 @@ func (g *Gate) propose(ctx context.Context, c state.Command, size int, adds, wor
 			return state.Outcome{}, err
 		}
 		defer done()
-		ctx = context.WithoutCancel(ctx) // it is under way until it is applied
+	}
+	if work > 0 || waited {
+		// It counts until it is applied. Otherwise a client that cancels could fill the log.
+		ctx = context.WithoutCancel(ctx)
 	}
 	return g.backend.Propose(ctx, command)
 }

@@ -58,6 +58,47 @@ func (g *Gate) workOf(req proto.Message) (int64, error) {
 // progress may make as large as a request can be.
 func (g *Gate) rewriteWork() int64 { return 1 + int64(g.options.RequestBytesMax)/workBytes }
 
+// weightOf returns the share of its client's window that a write of size bytes takes.
+func weightOf(request any, size int) int64 {
+	operations := 1
+	if r, ok := request.(*pb.TxnRequest); ok {
+		operations = max(1, len(r.Success), len(r.Failure))
+	}
+	return int64(size + operations*operationWeight)
+}
+
+// MayWrite reports whether a write of size bytes has its turn at now. If not, it has to use Propose.
+func (c *Client) MayWrite(request any, size int, now time.Time) bool {
+	return c.hasTurn(writing, weightOf(request, size), now)
+}
+
+// takesTurns reports whether commands of a kind wait for their client's turn. Those that
+// administer the cluster never do.
+func takesTurns(kind state.Kind) bool {
+	switch kind {
+	case state.Put, state.DeleteRange, state.Txn, state.Tree, state.LeaseGrant, state.LeaseRevoke:
+		return true
+	}
+	return false
+}
+
+// awaitWrite waits for the turn of a write, within the request timeout, and reports whether it had
+// to. Unless there is an error, the caller releases the weight when the write has ended.
+func (g *Gate) awaitWrite(ctx context.Context, c *Client, weight int64) (waited bool, err error) {
+	now := time.Now()
+	c.Competes(now)
+	if c.hasTurn(writing, weight, now) {
+		c.take(writing, weight)
+		return false, nil
+	}
+	limited, cancel := g.Limited(ctx)
+	defer cancel()
+	if err = c.await(limited, writing, weight); err != nil && ctx.Err() == nil {
+		err = fault.Timeout
+	}
+	return true, err
+}
+
 // startWork waits until a write with some work may start. The caller calls done when
 // the write has ended.
 func (g *Gate) startWork(ctx context.Context, work int64) (done func(), err error) {
@@ -87,11 +128,31 @@ type LargeRead struct {
 	Gate    *Gate
 	Context context.Context
 	done    func()
+	scanner *Client // has a turn for scanning; nil: none
+}
+
+// Scan waits until the client may read many keys. It must be called before Start.
+func (l *LargeRead) Scan() error {
+	c := l.Gate.Client(l.Context)
+	err := c.await(l.Context, scanning, 1)
+	if err == nil {
+		l.scanner = c
+	}
+	return err
+}
+
+// endScan ends the turn for scanning, if the read has one.
+func (l *LargeRead) endScan() {
+	if l.scanner != nil {
+		l.scanner.release(scanning, 1)
+		l.scanner = nil
+	}
 }
 
 // Start waits until a large read may run. Further calls return at once.
 func (l *LargeRead) Start() (err error) {
 	if l.done == nil {
+		l.endScan() // the client's smaller reads must not wait for a slot too
 		l.done, err = l.Gate.StartRead(l.Context, true)
 	}
 	return err
@@ -108,6 +169,11 @@ func (l *LargeRead) Range(view *state.View, r *pb.RangeRequest, inPieces bool) (
 			err = access.Read(r.Key, r.RangeEnd)
 		}
 		if err != nil {
+			return response, nil, err
+		}
+	}
+	if view.VisitsMore(r, scanKeys) && !view.VisitsMore(r, state.LargeKeys) {
+		if err := l.Scan(); err != nil {
 			return response, nil, err
 		}
 	}
@@ -128,6 +194,7 @@ func (l *LargeRead) Range(view *state.View, r *pb.RangeRequest, inPieces bool) (
 
 // End ends the read.
 func (l *LargeRead) End() {
+	l.endScan()
 	if l.done != nil {
 		l.done()
 	}
@@ -136,27 +203,35 @@ func (l *LargeRead) End() {
 // StartRead waits until a read may run; only large ones wait. The caller calls done
 // after the read.
 func (g *Gate) StartRead(ctx context.Context, large bool) (done func(), err error) {
-	return g.start(ctx, large, g.large)
+	return g.start(ctx, large, largeRead, g.large)
 }
 
 // StartText waits until a response may be converted to text, which takes several times
 // the memory of the response. Large ones are converted one after the other. The caller
 // calls done after the conversion.
 func (g *Gate) StartText(ctx context.Context, large bool) (done func(), err error) {
-	return g.start(ctx, large, g.text)
+	return g.start(ctx, large, largeText, g.text)
 }
 
-func (g *Gate) start(ctx context.Context, large bool, slots chan struct{}) (done func(), err error) {
+// start waits for the client's turn, and then for one of the slots that all clients share.
+func (g *Gate) start(ctx context.Context, large bool, r resource, slots chan struct{}) (done func(), err error) {
 	if !large {
 		return func() {}, nil
 	}
-	reads := g.metrics.largeReads
+	c, reads := g.Client(ctx), g.metrics.largeReads
+	c.Competes(time.Now())
 	reads.Add(1)
+	if err := c.await(ctx, r, 1); err != nil {
+		reads.Add(-1)
+		return nil, err
+	}
+	defer c.waitedSince(time.Now())
+	leave := func() { c.release(r, 1); reads.Add(-1) }
 	select {
 	case slots <- struct{}{}:
-		return func() { <-slots; reads.Add(-1) }, nil
+		return func() { <-slots; leave() }, nil
 	case <-ctx.Done():
-		reads.Add(-1)
+		leave()
 		return nil, ctx.Err()
 	}
 }

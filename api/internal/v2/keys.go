@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"mime"
+	"net"
 	"net/http"
 	"slices"
 	"strconv"
@@ -46,15 +47,27 @@ func (h *Handler) keys(w http.ResponseWriter, r *http.Request) {
 		send(w, failed(err))
 		return
 	}
+	ctx := h.begin(r.Context(), gate.TextAddress(r.RemoteAddr), len(r.URL.Path)+len(r.URL.RawQuery)+len(body))
 	if r.Method == http.MethodGet && q.wait && !q.quorum {
-		h.wait(w, r, &q)
-	} else if a := h.do(r.Context(), r.Method, &q); r.Context().Err() == nil {
+		h.wait(ctx, w, &q)
+	} else if a := h.do(ctx, r.Method, &q); ctx.Err() == nil {
 		send(w, a)
 	}
 }
 
+// begin counts a request for keys of size bytes, and returns its context.
+func (h *Handler) begin(ctx context.Context, from net.Addr, size int) context.Context {
+	ctx, client := h.gate.WithClient(ctx, from)
+	now := time.Now()
+	client.Called(now)
+	client.Competes(now)
+	client.Transferred(size, 0)
+	return ctx
+}
+
 // do serves all requests except those that wait.
-func (h *Handler) do(ctx context.Context, method string, q *request) reply {
+func (h *Handler) do(ctx context.Context, method string, q *request) (a reply) {
+	defer func() { h.gate.Client(ctx).Transferred(0, len(a.body)) }()
 	if method == http.MethodGet || method == http.MethodHead {
 		return h.read(ctx, q)
 	}

@@ -79,12 +79,15 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	if m.needs != nil {
 		need, blocks = m.needs(r)
 	}
+	client := m.gate.Client(ctx)
+	client.Competes(began)
 	var by state.Principal
 	if ok && !mayBlock {
 		if need == commit && !blocks {
 			var refusal error
 			by, refusal = m.gate.Permit(ctx, state.Command{Kind: m.kind, Request: r}, began)
-			blocks = refusal != nil || gate.Costly(r) // a refusal has to be confirmed
+			// A refusal has to be confirmed.
+			blocks = refusal != nil || gate.Costly(r) || !client.MayWrite(r, len(in), began)
 		}
 		if blocks {
 			return out, rpc.Block, nil
@@ -94,6 +97,7 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	if mayBlock {
 		ctx = m.gate.WithNotes(ctx)
 	}
+	client.Called(began)
 	err := m.calls.Begin(ctx, r)
 	if err == nil && !ok {
 		err = unreadable(in, r)
@@ -181,6 +185,7 @@ func (m *method[M]) answerWrite(outcome *state.Outcome, err error, out []byte) (
 func (m *method[M]) end(ctx context.Context, began time.Time, err error, in []byte, call gate.Messages) error {
 	var r M
 	logged := false
+	m.gate.Client(ctx).Transferred(len(in), call.ResponseBytes)
 	err = m.calls.End(ctx, began, err, func() gate.Messages {
 		if !logged {
 			logged = true

@@ -82,20 +82,8 @@ func (s watches) receive(ctx context.Context, client watchStream, stream *watch.
 			if !wire.Watch(b, q) {
 				return malformed(b, q)
 			}
-			began := time.Now()
-			var refusal error
-			create := q.GetCreateRequest()
-			if create != nil {
-				// The stream refuses the watcher. Before that, this waits if the right to watch
-				// may be too new for this member.
-				span := watcher(create).Span
-				refusal = s.gate.Allow(ctx, func(a state.Access) error { return a.Read(span.Key, span.End) })
-			}
-			if err := request(ctx, q, stream); err != nil {
+			if err := s.request(ctx, q, stream); err != nil {
 				return err
-			}
-			if create != nil {
-				s.gate.RecordRequest(ctx, began, create, refusal)
 			}
 		}
 		if err := rpc.SetHeldBytes(ctx, stream.Bytes()); err != nil {
@@ -105,11 +93,11 @@ func (s watches) receive(ctx context.Context, client watchStream, stream *watch.
 }
 
 // request passes a request to stream. Unknown requests have no effect.
-func request(ctx context.Context, q *pb.WatchRequest, stream *watch.Stream) error {
+func (s watches) request(ctx context.Context, q *pb.WatchRequest, stream *watch.Stream) error {
 	switch q := q.RequestUnion.(type) {
 	case *pb.WatchRequest_CreateRequest:
 		if r := q.CreateRequest; r != nil {
-			return stream.Watch(ctx, watcher(r))
+			return s.create(ctx, r, stream)
 		}
 	case *pb.WatchRequest_CancelRequest:
 		if r := q.CancelRequest; r != nil {
@@ -120,6 +108,19 @@ func request(ctx context.Context, q *pb.WatchRequest, stream *watch.Stream) erro
 			stream.Progress()
 		}
 	}
+	return nil
+}
+
+// create adds a watcher to stream, which reports a rejection to the client.
+func (s watches) create(ctx context.Context, r *pb.WatchCreateRequest, stream *watch.Stream) error {
+	began, w := time.Now(), watcher(r)
+	// The stream checks the permission again. This check waits if it may be too new for this member.
+	refusal := s.gate.Allow(ctx, func(a state.Access) error { return a.Read(w.Span.Key, w.Span.End) })
+	w.Count = s.gate.Client(ctx).Watchers()
+	if err := stream.Watch(ctx, w); err != nil {
+		return err
+	}
+	s.gate.RecordRequest(ctx, began, r, refusal)
 	return nil
 }
 

@@ -1,0 +1,246 @@
+package gate
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvorum/kvorum/rpc"
+	"github.com/kvorum/kvorum/state"
+)
+
+const (
+	// clientsMax bounds the memory of the table of clients. Further clients share one entry.
+	clientsMax = 16_384
+
+	// forgetAfter is how long the table keeps a client that has no streams and makes no calls.
+	forgetAfter = 10 * time.Minute
+
+	// sweepInterval is the minimum time between two searches for clients to forget.
+	sweepInterval = 10 * time.Second
+
+	// stampPrecision limits how often calls write their time to memory that all processors read.
+	stampPrecision = 100 * time.Millisecond
+)
+
+// ClientID identifies a client: by its user, or by its IP address if it has no user. Clients on
+// Unix sockets without a user have the zero ID.
+type ClientID struct {
+	User    string
+	Address netip.Addr
+}
+
+// Usage is what a client has used on this member.
+type Usage struct {
+	ClientID
+	Overflow bool      // the sum of the clients that did not fit into the table; the ID is zero
+	Since    time.Time // when the totals were zero
+
+	// Totals.
+	Calls         int64 // unary calls, HTTP requests, streams, and the requests on streams
+	ReceivedBytes int64
+	SentBytes     int64
+	LeasesGranted int64
+	Waited        time.Duration // for turns, summed over concurrent calls
+
+	// Current values.
+	Watchers int64 // including long polls of the v2 API
+	Streams  int64
+}
+
+// Client is the unit of accounting and of fair turns. Its methods may be called concurrently.
+type Client struct {
+	// Immutable.
+	ClientID
+	table *clientTable
+	since time.Time
+
+	calls, received, sent, leases, waited atomic.Int64
+	watchers, streams                     atomic.Int64
+
+	// In nanoseconds since the table was created.
+	called   atomic.Int64 // the last call
+	competed atomic.Int64 // the last read or write of keys
+	dropped  atomic.Bool  // from the table
+
+	windows [resources]window
+}
+
+// Called counts a call that began at now.
+func (c *Client) Called(now time.Time) {
+	c.calls.Add(1)
+	c.table.stamp(&c.called, now)
+}
+
+// Transferred counts the bytes of requests and responses.
+func (c *Client) Transferred(received, sent int) {
+	if received > 0 {
+		c.received.Add(int64(received))
+	}
+	if sent > 0 {
+		c.sent.Add(int64(sent))
+	}
+}
+
+// Watchers returns the counter of the client's open watchers on this member.
+func (c *Client) Watchers() *atomic.Int64 { return &c.watchers }
+
+func (c *Client) usage() Usage {
+	return Usage{
+		ClientID: c.ClientID, Overflow: c == c.table.overflow, Since: c.since,
+		Calls: c.calls.Load(), ReceivedBytes: c.received.Load(), SentBytes: c.sent.Load(),
+		LeasesGranted: c.leases.Load(), Waited: time.Duration(c.waited.Load()),
+		Watchers: c.watchers.Load(), Streams: c.streams.Load(),
+	}
+}
+
+// clientTable holds the recent clients of a member.
+type clientTable struct {
+	// Immutable.
+	created  time.Time
+	sizes    [resources]windowSize
+	overflow *Client
+	cluster  *Client // the member's own requests, which are not listed and never wait
+
+	// The last two clients that have read or written keys, the latest first. Written under mu.
+	competitors [2]atomic.Pointer[Client]
+
+	mu struct {
+		sync.RWMutex
+		byID  map[ClientID]*Client
+		swept time.Time
+	}
+}
+
+func newClientTable(sizes [resources]windowSize, now time.Time) *clientTable {
+	t := &clientTable{created: now.Add(-forgetAfter), sizes: sizes} // so that a zero stamp is old
+	t.overflow, t.cluster = &Client{table: t, since: now}, &Client{table: t, since: now}
+	t.mu.byID = map[ClientID]*Client{}
+	return t
+}
+
+// stamp stores now in last, unless that is recent, and reports whether it did.
+func (t *clientTable) stamp(last *atomic.Int64, now time.Time) bool {
+	if t.age(last, now) < stampPrecision {
+		return false
+	}
+	last.Store(int64(now.Sub(t.created)))
+	return true
+}
+
+func (t *clientTable) age(stamp *atomic.Int64, now time.Time) time.Duration {
+	return now.Sub(t.created) - time.Duration(stamp.Load())
+}
+
+// find returns the client with an ID, and adds it if it is new.
+func (t *clientTable) find(id ClientID, now time.Time) *Client {
+	t.mu.RLock()
+	c := t.mu.byID[id]
+	if c != nil {
+		t.stamp(&c.called, now) // under the lock, so that no sweep drops it now
+	}
+	t.mu.RUnlock()
+	if c != nil {
+		return c
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.sweep(now)
+	if c = t.mu.byID[id]; c == nil {
+		if len(t.mu.byID) >= clientsMax {
+			return t.overflow
+		}
+		c = &Client{ClientID: id, table: t, since: now}
+		t.mu.byID[id] = c
+	}
+	t.stamp(&c.called, now)
+	return c
+}
+
+// sweep drops the clients that are gone. The caller holds t.mu.
+func (t *clientTable) sweep(now time.Time) {
+	if now.Sub(t.mu.swept) < sweepInterval {
+		return
+	}
+	t.mu.swept = now
+	for id, c := range t.mu.byID {
+		if t.age(&c.called, now) > forgetAfter && c.streams.Load() == 0 && c.watchers.Load() == 0 {
+			c.dropped.Store(true)
+			delete(t.mu.byID, id)
+		}
+	}
+}
+
+func (t *clientTable) usage(now time.Time) []Usage {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.sweep(now)
+	all := make([]Usage, 0, len(t.mu.byID)+1)
+	for _, c := range t.mu.byID {
+		all = append(all, c.usage())
+	}
+	if rest := t.overflow.usage(); rest.Calls > 0 {
+		all = append(all, rest)
+	}
+	return all
+}
+
+// Usage returns the counters of this member's recent clients, in no particular order.
+func (g *Gate) Usage() []Usage { return g.clients.usage(time.Now()) }
+
+// knownClient is the client of a connection, as long as the users do not change.
+type knownClient struct {
+	*Client
+	users *state.Users
+}
+
+type clientKey struct{}
+
+// Client returns the client of a request. It does not block, and it does not authorize: a request
+// with invalid credentials belongs to its address.
+func (g *Gate) Client(ctx context.Context) *Client {
+	return rpc.Caller(ctx, func(last any) bool {
+		known := last.(*knownClient)
+		return known.users == g.backend.View().Users() && !known.dropped.Load()
+	}, func() any {
+		if known := ctx.Value(clientKey{}); known != nil {
+			return known
+		}
+		return g.findClient(ctx, func() netip.Addr {
+			address, _ := netip.ParseAddr(rpc.ClientHost(ctx))
+			return address
+		})
+	}).(*knownClient).Client
+}
+
+// WithClient returns the context of an HTTP request that has its principal, if any, but no peer.
+func (g *Gate) WithClient(ctx context.Context, from net.Addr) (context.Context, *Client) {
+	known := g.findClient(ctx, func() netip.Addr {
+		if tcp, ok := from.(*net.TCPAddr); ok {
+			return tcp.AddrPort().Addr()
+		}
+		address, _ := netip.ParseAddrPort(from.String())
+		return address.Addr()
+	})
+	return context.WithValue(ctx, clientKey{}, known), known.Client
+}
+
+func (g *Gate) findClient(ctx context.Context, address func() netip.Addr) *knownClient {
+	view, now := g.backend.View(), time.Now()
+	known := &knownClient{users: view.Users()}
+	p, _, _ := g.identify(ctx, view, now)
+	text, _ := tokenOf(ctx)
+	switch {
+	case p == state.Cluster || isOwnToken(text):
+		known.Client = g.clients.cluster
+	case p.User != "":
+		known.Client = g.clients.find(ClientID{User: p.User}, now)
+	default:
+		known.Client = g.clients.find(ClientID{Address: address().Unmap()}, now)
+	}
+	return known
+}
