@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 
 	"github.com/kvorum/kvorum/internal/machine"
 	"github.com/kvorum/kvorum/metric"
@@ -17,7 +18,8 @@ func FileLimit() int { return machine.FileLimit() }
 
 // Limit bounds the open connections of several listeners together, so that the process can
 // always open files for its data. At the limit, a new connection replaces the oldest one
-// whose client has made no request yet. If there is none, it is refused.
+// whose client has made no request yet. If there is none, it replaces a silent one of the address
+// that holds most (displace.go), or else is refused.
 type Limit struct {
 	// Immutable after the first Listen.
 	Max     int
@@ -25,8 +27,8 @@ type Limit struct {
 
 	mu     sync.Mutex
 	open   int
-	byHost map[netip.Addr]int // open TCP connections
-	unused list.List          // of *slot, oldest first; their clients have made no request
+	byHost map[netip.Addr]*list.List // of *slot: open TCP connections
+	unused list.List                 // of *slot, oldest first; their clients have made no request
 }
 
 // NewLimit returns a limit of most connections.
@@ -45,12 +47,20 @@ func (l *Limit) Open() int {
 func (l *Limit) Busiest() (host netip.Addr, connections int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for h, n := range l.byHost {
-		if n > connections {
-			host, connections = h, n
+	host, held := l.busiest()
+	if held == nil {
+		return host, 0
+	}
+	return host, held.Len()
+}
+
+func (l *Limit) busiest() (host netip.Addr, held *list.List) {
+	for h, slots := range l.byHost {
+		if held == nil || slots.Len() > held.Len() {
+			host, held = h, slots
 		}
 	}
-	return host, connections
+	return host, held
 }
 
 // slot is one connection of a Limit, whose mu guards it.
@@ -61,6 +71,11 @@ type slot struct {
 	unused *list.Element // nil: the client has made a request
 	group  *metric.Gauge // the open connections to which it belongs
 	left   bool
+
+	ofHost    *list.Element
+	client    bool         // its listener leaves a reserve, so it is not a peer's
+	active    atomic.Int64 // when it last received data, since epoch
+	displaced net.Addr     // of the silent connection that it replaced, or nil
 }
 
 var errFull = errors.New("listen: too many open connections: raise --max-connections, or the limit of open files")
@@ -69,23 +84,31 @@ var errFull = errors.New("listen: too many open connections: raise --max-connect
 func (l *Limit) add(c net.Conn, reserve int, group *metric.Gauge) (*slot, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	var displaced net.Addr
 	for l.open >= l.Max-reserve {
 		l.metrics.refused.Inc()
-		oldest := l.unused.Front()
-		if oldest == nil {
-			return nil, errFull
+		var p *slot
+		if oldest := l.unused.Front(); oldest != nil {
+			p = oldest.Value.(*slot)
+		} else if p = l.silent(); p != nil {
+			displaced = p.conn.RemoteAddr()
+		} else {
+			return nil, l.full()
 		}
-		p := oldest.Value.(*slot)
 		p.release()
 		p.conn.Close()
 	}
-	p := &slot{limit: l, conn: c, group: group}
+	p := &slot{limit: l, conn: c, group: group, client: reserve > 0, displaced: displaced}
+	p.touch()
 	if remote, ok := c.RemoteAddr().(*net.TCPAddr); ok {
 		if l.byHost == nil {
-			l.byHost = map[netip.Addr]int{}
+			l.byHost = map[netip.Addr]*list.List{}
 		}
 		p.host = remote.AddrPort().Addr().Unmap()
-		l.byHost[p.host]++
+		if l.byHost[p.host] == nil {
+			l.byHost[p.host] = list.New()
+		}
+		p.ofHost = l.byHost[p.host].PushBack(p)
 	}
 	group.Add(1)
 	p.unused = l.unused.PushBack(p)
@@ -103,7 +126,8 @@ func (p *slot) release() {
 	p.group.Add(-1)
 	p.limit.open--
 	if p.host.IsValid() {
-		if p.limit.byHost[p.host]--; p.limit.byHost[p.host] == 0 {
+		held := p.limit.byHost[p.host]
+		if held.Remove(p.ofHost); held.Len() == 0 {
 			delete(p.limit.byHost, p.host)
 		}
 	}

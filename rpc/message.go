@@ -167,13 +167,20 @@ func (s *stream) finishMessage(buf *buffer) error {
 // prefix sets the length in the prefix of b.
 func (s *stream) prefix(b []byte) error {
 	n := len(b) - prefixBytes + s.piecesBytes()
+	err := s.checkSendSize(n)
+	if err == nil {
+		putLength(b, n)
+	}
+	return err
+}
+
+func (s *stream) checkSendSize(n int) error {
 	if uint64(n) > math.MaxUint32 {
 		return status.Errorf(codes.ResourceExhausted, "grpc: message too large (%d bytes)", n)
 	}
 	if n > s.c.options.SendBytesMax {
 		return status.Errorf(codes.ResourceExhausted, "trying to send message larger than max (%d vs. %d)", n, s.c.options.SendBytesMax)
 	}
-	putLength(b, n)
 	return nil
 }
 

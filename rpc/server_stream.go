@@ -114,6 +114,9 @@ func (ss *serverStream) SetTrailer(md metadata.MD) { _ = (*transportStream)(ss.s
 // SendMsg sends a message, or all of Messages, and waits until the client's windows have
 // taken it.
 func (ss *serverStream) SendMsg(m any) error {
+	if large, ok := m.(*LargeMessage); ok {
+		return ss.sendLarge(large)
+	}
 	s := ss.s
 	var buf *buffer
 	var err error

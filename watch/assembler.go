@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"iter"
 	"unsafe"
 
 	"github.com/kvorum/kvorum/state"
@@ -15,6 +16,10 @@ type assembler struct {
 	// Immutable.
 	messageBytes int
 	previous     func(*state.Event) ([]byte, error)
+
+	// Set by Stream.AllowLarge.
+	revisionBytes int64
+	large         func(*cursor, state.Revision) iter.Seq2[Event, error]
 
 	deliveries []delivery
 	links      []int32         // by delivery: the next one of the same subscription
@@ -36,6 +41,7 @@ type part struct {
 	at     int32          // the first delivery that is not sent
 	from   state.Revision // of the cursor when the part was added
 	upto   state.Revision // position of the cursor after the last message; 0: that of its last event
+	large  state.Revision // a large revision instead of deliveries; 0: none
 }
 
 // shared describes the events of the last message. Most cursors of a
@@ -123,7 +129,7 @@ func (a *assembler) next() (m Message, ok bool, err error) {
 		if p.at == none {
 			a.sent++
 		}
-		if len(m.Events) > 0 || err != nil {
+		if len(m.Events) > 0 || m.Large != nil || err != nil {
 			p.cursor.busy = true
 			return m, true, err
 		}
@@ -136,6 +142,10 @@ func (a *assembler) next() (m Message, ok bool, err error) {
 func (a *assembler) message(p *part) (Message, error) {
 	c := p.cursor
 	m := Message{ID: c.id, Fragment: c.fragment}
+	if p.large != 0 {
+		m.Revision, m.Large = p.large, a.large(c, p.large)
+		return m, nil
+	}
 	if a.shared.fits(p) {
 		p.at = none
 		m.Events, m.Same = a.events, true
@@ -146,11 +156,15 @@ func (a *assembler) message(p *part) (Message, error) {
 	a.shared.at = none
 	a.events = a.events[:0]
 	size := 0
+	firstEvent, firstDelivery, sizeBefore := 0, p.at, 0 // where the current revision begins
 	for p.at != none {
 		e := a.deliveries[p.at].event
 		if size >= a.messageBytes && e.Revision != m.Revision {
 			m.Events = a.events
 			return m, nil
+		}
+		if e.Revision != m.Revision {
+			firstEvent, firstDelivery, sizeBefore = len(a.events), p.at, size
 		}
 		p.at = a.links[p.at]
 		m.Revision = e.Revision
@@ -165,7 +179,9 @@ func (a *assembler) message(p *part) (Message, error) {
 			}
 		}
 		a.events = append(a.events, event)
-		size += len(e.Pair) + len(event.Previous)
+		if size += len(e.Pair) + len(event.Previous); a.isLarge(int64(size - sizeBefore)) {
+			return a.cutLarge(p, m, firstEvent, firstDelivery), nil
+		}
 	}
 	if m.Events = a.events; !c.previous && p.from <= shareable.first {
 		shareable.last = m.Revision

@@ -20,6 +20,7 @@ type history struct {
 	keys   map[string]*subscription
 	ranges []*subscription
 	runs   []run
+	large  bool // it is a single large revision, and has no deliveries
 
 	took time.Duration  // reading the last piece from the table; 0: none was read, or the stream has paused since
 	head state.Revision // at the last pause
@@ -215,7 +216,7 @@ func (s *Stream) readTable(view *state.View) (upto state.Revision, all bool, err
 	if upto-from >= s.hub.limits.pieceRevisions {
 		upto = from + s.hub.limits.pieceRevisions - 1
 	}
-	var bytes int64
+	var bytes, bytesBefore int64 // the latter: before the revision last
 	last := from
 	for e, err := range view.History(r.hull(), from, upto) {
 		if err != nil {
@@ -224,8 +225,18 @@ func (s *Stream) readTable(view *state.View) (upto state.Revision, all bool, err
 		if bytes >= s.hub.limits.pieceBytes && e.Revision != last {
 			return last, false, nil
 		}
-		last = e.Revision
-		bytes += eventBytes(&e)
+		if e.Revision != last {
+			last, bytesBefore = e.Revision, bytes
+		}
+		if bytes += eventBytes(&e); s.out.isLarge(bytes - bytesBefore) {
+			if bytesBefore > 0 {
+				s.out.dropFrom(last)
+				return last - 1, false, nil // the next piece begins with it
+			}
+			s.out.discard()
+			r.large = true
+			return last, last >= s.head, nil
+		}
 		r.deliver(&s.out, &e)
 	}
 	return max(upto, from-1), upto >= s.head, nil
@@ -263,11 +274,16 @@ func (s *Stream) advance(upto state.Revision, all bool) {
 	r := &s.history
 	for _, c := range r.group {
 		if c.from <= upto {
-			s.out.addPart(c, upto)
+			if r.large {
+				s.out.addLarge(c, upto)
+			} else {
+				s.out.addPart(c, upto)
+			}
 			c.from = upto + 1
 		}
 		c.unsynced = !all
 	}
+	r.large = false
 	s.out.unlink()
 	if r.group = reuse(r.group); len(r.keys) > 64 {
 		r.keys = nil

@@ -107,11 +107,21 @@ func (h *Hub) stage(events []state.Event) {
 			continue
 		}
 		// A copy, so that a queue does not keep the whole batch in memory.
-		shared := new(state.Event)
-		*shared = events[i]
+		var shared *state.Event
 		for _, g := range h.mu.found {
 			for _, sub := range g.subs {
 				s := sub.stream
+				if len(s.staged) > h.limits.queueEvents {
+					// The queue will drop the batch, and needs only the first event of each subscription.
+					if sub.overflowed == h.Head()+1 {
+						continue
+					}
+					sub.overflowed = h.Head() + 1
+				}
+				if shared == nil {
+					shared = new(state.Event)
+					*shared = events[i]
+				}
 				if len(s.staged) == 0 {
 					h.mu.touched = append(h.mu.touched, s)
 				}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"math/rand/v2"
 	"slices"
+
+	"github.com/kvorum/kvorum/state"
 )
 
 // index finds the subscriptions that contain a key: single keys in a map, ranges
@@ -16,6 +18,9 @@ type index struct {
 // subscription is the interest of one stream in one span. All cursors of the
 // stream with this span share it.
 type subscription struct {
+	// The first revision of the last batch that was too large for the queue. Owned by the caller of Publish.
+	overflowed state.Revision
+
 	stream   *Stream
 	key, end string // as in requests
 	cursors  *cursor

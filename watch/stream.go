@@ -2,6 +2,7 @@ package watch
 
 import (
 	"context"
+	"iter"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -42,11 +43,17 @@ type Message struct {
 	Events   []Event // valid until the next message is requested
 	Same     bool    // the events equal those of the last message that had any
 	Fragment bool    // the events may be sent in several answers
+
+	// Large replaces Events for one large revision: see Stream.AllowLarge. Each iteration reads the
+	// events from the table again. There may be none.
+	Large iter.Seq2[Event, error]
 }
 
 // Progress reports whether the message contains only the position of a watcher: every
 // event up to its revision was sent.
-func (m Message) Progress() bool { return !m.Created && !m.Canceled && len(m.Events) == 0 }
+func (m Message) Progress() bool {
+	return !m.Created && !m.Canceled && len(m.Events) == 0 && m.Large == nil
+}
 
 // Event is one change, and the pair that it replaced if that was requested.
 type Event struct {
@@ -63,7 +70,8 @@ const (
 	duplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
 )
 
-// limits bound the memory of a stream (W4). A single revision may exceed them.
+// limits bound the memory of a stream (W4). A single revision may exceed them, unless the
+// stream has AllowLarge.
 type limits struct {
 	// Published events for a client that does not read. Beyond these, cursors
 	// become unsynced and read history when the client reads again.
@@ -71,7 +79,8 @@ type limits struct {
 	queueBytes  int64
 	replies     int // unread; then no further request is accepted
 
-	messageBytes int // approximate size of a message
+	messageBytes  int   // approximate size of a message
+	revisionBytes int64 // of the events of one revision, including previous pairs
 
 	// One piece of history. Synced cursors receive new events between pieces.
 	pieceBytes     int64
@@ -80,8 +89,8 @@ type limits struct {
 
 var defaultLimits = limits{
 	queueEvents: 4096, queueBytes: 1 << 20, replies: 128,
-	messageBytes: 32 << 10,
-	pieceBytes:   256 << 10, pieceRevisions: 10_000,
+	messageBytes: 32 << 10, revisionBytes: 4 << 20,
+	pieceBytes: 256 << 10, pieceRevisions: 10_000,
 }
 
 // cursor is the position of one watcher in history.

@@ -220,8 +220,11 @@ func (g *Gate) Client(ctx context.Context) *Client {
 // WithClient returns the context of an HTTP request that has its principal, if any, but no peer.
 func (g *Gate) WithClient(ctx context.Context, from net.Addr) (context.Context, *Client) {
 	known := g.findClient(ctx, func() netip.Addr {
-		if tcp, ok := from.(*net.TCPAddr); ok {
-			return tcp.AddrPort().Addr()
+		switch from := from.(type) {
+		case nil:
+			return netip.Addr{}
+		case *net.TCPAddr:
+			return from.AddrPort().Addr()
 		}
 		address, _ := netip.ParseAddrPort(from.String())
 		return address.Addr()

@@ -5,6 +5,8 @@
 //	propose.go    writes
 //	work.go       writes and reads that are expensive
 //	client.go     usage by user or address
+//	budget.go     memory of requests that grow with the stored data
+//	urgent.go     reads that do not wait for a long apply
 //	turns.go      fair turns between clients
 //	calls.go      what happens around every call: metrics, the slow log, statuses
 //	recovery.go   holds requests until a member that has started may serve
@@ -79,7 +81,8 @@ type Call = rpc.Call[state.Outcome]
 type Options struct {
 	Limits
 	RequestBytesMax int
-	LargeReadsMax   int // that run at a time
+	LargeReadsMax   int   // that run at a time
+	MemoryBytes     int64 // for requests that grow with the stored data: see budget.go
 	Timeout         time.Duration
 	LeaderTimeout   time.Duration
 	Follow          string // URLs of the cluster that an empty one is going to follow, or ""
@@ -118,6 +121,7 @@ type Gate struct {
 
 	reserved atomic.Int64 // bytes that writes in progress add to the disk at most
 	work     *semaphore.Weighted
+	memory   *semaphore.Weighted
 	large    chan struct{} // holds a value for each large read in progress
 	text     chan struct{} // holds a value for each large response that is being converted to text
 }
@@ -129,6 +133,7 @@ func New(o Options, b Backend) *Gate {
 		leaderless: newLeaderless(b.Status, o.LeaderTimeout),
 		clients:    newClientTable(windowSizes(runtime.GOMAXPROCS(0), o.LargeReadsMax), time.Now()),
 		work:       semaphore.NewWeighted(workMax),
+		memory:     semaphore.NewWeighted(o.MemoryBytes),
 		large:      make(chan struct{}, o.LargeReadsMax),
 		text:       make(chan struct{}, 1),
 	}
@@ -141,7 +146,7 @@ func New(o Options, b Backend) *Gate {
 		g.requests[kind] = newTimer(g.metrics.requestSeconds, requestName(state.Kind(kind)))
 	}
 	g.ranges = newTimer(g.metrics.rangeSeconds)
-	for _, limit := range []string{"path-levels", "quota-under-way", "transaction-cost"} {
+	for _, limit := range []string{"path-levels", "quota-under-way", "request-memory", "transaction-cost"} {
 		g.metrics.limited.With(limit) // shown before anything is refused
 	}
 	return g

@@ -156,7 +156,7 @@ func (g *Gate) propose(ctx context.Context, c state.Command, size int, adds, wor
 	// The turn comes first: the other checks may be outdated after the wait.
 	waited := false
 	if takesTurns(c.Kind) {
-		client, weight := g.Client(ctx), weightOf(c.Request, size)+work*keyWeight
+		client, weight := g.Client(ctx), weightOf(c.Request, size)+min(work*keyWeight, visitsWeightMax)
 		var err error
 		if waited, err = g.awaitWrite(ctx, client, weight); err != nil {
 			return state.Outcome{}, err
@@ -187,7 +187,15 @@ func (g *Gate) propose(ctx context.Context, c state.Command, size int, adds, wor
 		}
 		defer done()
 	}
-	if work > 0 || waited {
+	small := state.SmallFootprint(c.Request)
+	if !small {
+		done, err := g.Reserve(ctx, g.backend.View(), c.Request)
+		if err != nil {
+			return state.Outcome{}, err
+		}
+		defer done()
+	}
+	if work > 0 || waited || !small {
 		// It counts until it is applied. Otherwise a client that cancels could fill the log.
 		ctx = context.WithoutCancel(ctx)
 	}

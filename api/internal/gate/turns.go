@@ -33,10 +33,12 @@ const (
 	competesFor = 3 * time.Second
 
 	// The weight of a write is its size plus operationWeight for each operation. So a window holds
-	// 1 MiB or about 1,000 small writes. Each stored key that the write visits adds keyWeight.
+	// 1 MiB or about 1,000 small writes. Each stored key that the write visits adds keyWeight, up to
+	// visitsWeightMax: workMax bounds the rest, and the client's small writes must still fit.
 	writeWindow     = 1 << 20
 	operationWeight = 1 << 10
 	keyWeight       = 64
+	visitsWeightMax = writeWindow / 4
 
 	// scanKeys is the number of keys that a read visits in about 100 µs.
 	scanKeys = 1000

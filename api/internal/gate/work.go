@@ -28,13 +28,10 @@ const (
 
 // Costly reports whether a write may be expensive, and so may have to wait.
 func Costly(request any) bool {
-	switch r := request.(type) {
-	case *pb.PutRequest:
+	if r, ok := request.(*pb.PutRequest); ok {
 		return r.IgnoreValue
-	case *pb.TxnRequest:
-		return !state.PlainTxn(r)
 	}
-	return false
+	return !state.SmallFootprint(request)
 }
 
 // workOf returns the work of a request, or an error if it is too much.
@@ -129,6 +126,7 @@ type LargeRead struct {
 	Context context.Context
 	done    func()
 	scanner *Client // has a turn for scanning; nil: none
+	release func()  // the memory of a range; nil: none is reserved
 }
 
 // Scan waits until the client may read many keys. It must be called before Start.
@@ -158,6 +156,19 @@ func (l *LargeRead) Start() (err error) {
 	return err
 }
 
+// admit is Start for a range, and also waits for its memory. A response in pieces takes none.
+func (l *LargeRead) admit(view *state.View, r *pb.RangeRequest, inPieces bool) (err error) {
+	if err = l.Start(); err != nil || l.release != nil {
+		return err
+	}
+	if inPieces {
+		l.release, err = l.Gate.reserve(l.Context, view.SortedBytes(r))
+	} else {
+		l.release, err = l.Gate.Reserve(l.Context, view, r)
+	}
+	return err
+}
+
 // Range reads r from view if the client may read all of its keys. If the caller takes pieces, a large
 // answer comes as Pieces, which are read after End. Otherwise it has to be encoded before End: many that
 // are encoded at the same time would take much more memory.
@@ -177,13 +188,14 @@ func (l *LargeRead) Range(view *state.View, r *pb.RangeRequest, inPieces bool) (
 			return response, nil, err
 		}
 	}
+	admit := func() error { return l.admit(view, r, inPieces) }
 	switch {
 	case len(r.RangeEnd) == 0:
 		response, err = view.Range(r)
 	case inPieces:
-		response, pieces, err = view.RangeInPieces(r, l.Start, piecesMin)
+		response, pieces, err = view.RangeInPieces(r, admit, piecesMin)
 	default:
-		if response, err = view.AdmittedRange(r, l.Start); err == nil && state.AnswerBytes(response) > largeResponseBytes {
+		if response, err = view.AdmittedRange(r, admit); err == nil && state.AnswerBytes(response) > largeResponseBytes {
 			err = l.Start()
 		}
 	}
@@ -194,6 +206,9 @@ func (l *LargeRead) Range(view *state.View, r *pb.RangeRequest, inPieces bool) (
 
 // End ends the read.
 func (l *LargeRead) End() {
+	if l.release != nil {
+		l.release()
+	}
 	l.endScan()
 	if l.done != nil {
 		l.done()

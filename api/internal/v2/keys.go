@@ -191,7 +191,13 @@ func (h *Handler) node(ctx context.Context, q *request) (node state.Node, at sta
 		err := access.ReadNode(state.Node{Path: key, Dir: true})
 		if err == nil && done == nil {
 			below := spanOf(key)
-			done, err = h.gate.StartText(ctx, view.Large(&pb.RangeRequest{Key: below.Key, RangeEnd: below.End}))
+			large := view.Large(&pb.RangeRequest{Key: below.Key, RangeEnd: below.End})
+			if large {
+				err = h.gate.Fits(view, state.Listing{Path: key, Recursive: q.recursive})
+			}
+			if err == nil {
+				done, err = h.gate.StartText(ctx, large)
+			}
 		}
 		return err
 	})
@@ -232,6 +238,10 @@ func (h *Handler) write(ctx context.Context, method string, q *request) reply {
 	if err == nil {
 		// The rights are checked again when the change is applied.
 		err = h.gate.AllowTree(ctx, func(a state.Access) error { return a.WritePath(q.path, q.recursive) })
+	}
+	if err == nil && method == http.MethodDelete && q.recursive {
+		below := spanOf(change.Path)
+		err = h.gate.Fits(h.backend.View(), &pb.DeleteRangeRequest{Key: below.Key, RangeEnd: below.End})
 	}
 	var out state.Outcome
 	if err == nil {

@@ -101,6 +101,11 @@ func (s *server) readTxn(ctx context.Context, view *state.View, r *pb.TxnRequest
 		return out, err
 	}
 	defer done()
+	release, err := s.gate.Reserve(ctx, view, r)
+	if err != nil {
+		return out, err
+	}
+	defer release()
 	response, err := view.Txn(r)
 	if err != nil {
 		return out, err

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/internal/wire"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
@@ -150,7 +151,14 @@ func (s lease) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest
 		resp.TTL = l.Granted // only the followed cluster knows the rest
 	}
 	if r.Keys {
+		large := gate.LargeRead{Gate: s.gate, Context: ctx}
+		defer large.End()
 		for key := range view.LeaseKeys(id) {
+			if len(resp.Keys) == state.LargeKeys {
+				if err := large.Start(); err != nil {
+					return nil, err
+				}
+			}
 			resp.Keys = append(resp.Keys, []byte(key))
 		}
 	}
@@ -164,6 +172,11 @@ func (s lease) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.L
 	if err != nil {
 		return nil, err
 	}
+	done, err := s.gate.StartRead(ctx, view.LeaseCount() > state.LargeKeys)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
 	var ids []state.LeaseID
 	for l := range view.Leases() {
 		if err := access.ReadLease(l.ID); err != nil {

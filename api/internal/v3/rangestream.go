@@ -1,6 +1,7 @@
 package v3
 
 import (
+	"errors"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -71,6 +72,10 @@ func (s kv) sendPieces(stream grpc.ServerStream, view *state.View, r *pb.RangeRe
 			piece.Limit = min(keys, left)
 		}
 		a, err := read()
+		for errors.Is(err, fault.TooMuchMemory) && piece.Limit > 1 { // the values are larger than those before
+			piece.Limit /= 2
+			a, err = read()
+		}
 		if err != nil {
 			return err
 		}

@@ -31,6 +31,9 @@ type watchStream = grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]
 func (s watches) Watch(client watchStream) error {
 	stream := s.backend.Hub().Open()
 	defer stream.Close()
+	if rpc.TakesPieces(client.Context()) {
+		stream.AllowLarge()
+	}
 	stream.Permit(func(span state.Span) error {
 		return gate.StatusOf(s.gate.AllowNow(client.Context(), func(a state.Access) error { return a.Read(span.Key, span.End) }))
 	})
@@ -82,7 +85,13 @@ func (s watches) receive(ctx context.Context, client watchStream, stream *watch.
 			if !wire.Watch(b, q) {
 				return malformed(b, q)
 			}
-			if err := s.request(ctx, q, stream); err != nil {
+			var err error
+			if create := q.GetCreateRequest(); create != nil {
+				err = s.create(ctx, create, stream)
+			} else {
+				err = request(ctx, q, stream)
+			}
+			if err != nil {
 				return err
 			}
 		}
@@ -92,13 +101,9 @@ func (s watches) receive(ctx context.Context, client watchStream, stream *watch.
 	}
 }
 
-// request passes a request to stream. Unknown requests have no effect.
-func (s watches) request(ctx context.Context, q *pb.WatchRequest, stream *watch.Stream) error {
+// request passes a request other than a creation to stream. Unknown requests have no effect.
+func request(ctx context.Context, q *pb.WatchRequest, stream *watch.Stream) error {
 	switch q := q.RequestUnion.(type) {
-	case *pb.WatchRequest_CreateRequest:
-		if r := q.CreateRequest; r != nil {
-			return s.create(ctx, r, stream)
-		}
 	case *pb.WatchRequest_CancelRequest:
 		if r := q.CancelRequest; r != nil {
 			return stream.Cancel(ctx, r.WatchId)
@@ -116,7 +121,8 @@ func (s watches) create(ctx context.Context, r *pb.WatchCreateRequest, stream *w
 	began, w := time.Now(), watcher(r)
 	// The stream checks the permission again. This check waits if it may be too new for this member.
 	refusal := s.gate.Allow(ctx, func(a state.Access) error { return a.Read(w.Span.Key, w.Span.End) })
-	w.Count = s.gate.Client(ctx).Watchers()
+	client, overQuota := s.gate.AdmitWatcher(ctx)
+	w.Count, w.Refusal = client.Watchers(), gate.StatusOf(overQuota)
 	if err := stream.Watch(ctx, w); err != nil {
 		return err
 	}
@@ -181,7 +187,11 @@ func (w *watchSender) sendAll(m watch.Message, more func() (watch.Message, bool,
 	w.since, w.sentEvents = time.Now(), false
 	w.fill(&w.header)
 	for ok := true; ok; m, ok, err = more() {
-		w.add(m)
+		if m.Large == nil {
+			w.add(m)
+		} else if err := w.sendLarge(m); err != nil {
+			return err
+		}
 		if w.responses.Bytes() >= sendBytes {
 			if err := w.send(); err != nil {
 				return err
@@ -194,12 +204,17 @@ func (w *watchSender) sendAll(m watch.Message, more func() (watch.Message, bool,
 	return w.send()
 }
 
-// add adds the responses for a message: several if the watcher wants fragments.
-func (w *watchSender) add(m watch.Message) {
+// describe sets the fields of the response for a message, except its events.
+func (w *watchSender) describe(m watch.Message) {
 	w.header.Revision = int64(m.Revision)
 	w.response.Header, w.response.WatchId = &w.header, m.ID
 	w.response.Created, w.response.Canceled, w.response.CancelReason = m.Created, m.Canceled, m.Reason
 	w.response.CompactRevision, w.response.Fragment = int64(m.Compacted), false
+}
+
+// add adds the responses for a message: several if the watcher wants fragments.
+func (w *watchSender) add(m watch.Message) {
+	w.describe(m)
 	w.events += len(m.Events)
 	w.sentEvents = w.sentEvents || len(m.Events) > 0
 	if m.Progress() {

@@ -106,7 +106,11 @@ func FuzzWatch(f *testing.F) {
 			if proto.Unmarshal(encoded, q) != nil {
 				continue
 			}
-			if err := request(ended, q, stream); err != nil {
+			err := request(ended, q, stream)
+			if create := q.GetCreateRequest(); create != nil {
+				err = stream.Watch(ended, watcher(create))
+			}
+			if err != nil {
 				t.Fatal(err)
 			}
 			drain()

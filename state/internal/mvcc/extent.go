@@ -19,3 +19,44 @@ func (v View) VisitsMore(q *pb.RangeRequest, n int) bool {
 	_, keys := bounds(root, span)
 	return keys > n
 }
+
+// Extent is what a range reads.
+type Extent struct {
+	Visited     int   // keys
+	Pairs       int   // in the response
+	Bytes       int64 // of these pairs; an upper bound if the range has a limit and another order than by key
+	SortedBytes int64 // of the pairs that it loads to sort by value
+}
+
+// Extent returns the extent of a range whose revision was checked. It reads no values.
+func (v View) Extent(q *pb.RangeRequest) (e Extent) {
+	if q.CountOnly {
+		if v.VisitsMore(q, 0) {
+			_, e.Visited = bounds(v.root, Span{q.Key, q.RangeEnd})
+		}
+		return e
+	}
+	hits, _ := v.hits(q, v.revisionOf(q))
+	e.Visited = len(hits)
+	var largest int64
+	for _, h := range hits {
+		if !passes(q, h.version) {
+			continue
+		}
+		size := int64(h.version.size)
+		if q.SortTarget == pb.RangeRequest_VALUE {
+			e.SortedBytes += size
+		}
+		if q.KeysOnly {
+			size = int64(h.version.metaSize)
+		}
+		e.Pairs, e.Bytes, largest = e.Pairs+1, e.Bytes+size, max(largest, size)
+	}
+	if q.Limit > 0 && q.Limit < int64(e.Pairs) {
+		e.Pairs, e.Bytes = int(q.Limit), min(e.Bytes, q.Limit*largest)
+	}
+	return e
+}
+
+// Count returns the number of keys in a span.
+func (v View) Count(span Span) int { return v.count(span, v.Revision) }

@@ -1,0 +1,27 @@
+package gate
+
+import (
+	"context"
+	"time"
+
+	"github.com/kvorum/kvorum/state"
+)
+
+// urgentWait is how long an urgent request waits for the apply loop.
+const urgentWait = 300 * time.Millisecond
+
+// UrgentView is View for a linearizable request that can also be served from a slightly older state.
+// If the member has a leader but is still applying committed entries after urgentWait, it returns the
+// present view, and current is false.
+func (g *Gate) UrgentView(ctx context.Context) (view *state.View, current bool, err error) {
+	short, cancel := context.WithTimeout(ctx, urgentWait)
+	defer cancel()
+	if view, err = g.View(short, true); err == nil || short.Err() == nil || ctx.Err() != nil {
+		return view, true, err
+	}
+	if s := g.backend.Status(); s.Leader != 0 && s.Stall == "" && s.Applied < s.Committed {
+		return g.backend.View(), false, nil
+	}
+	view, err = g.View(ctx, true)
+	return view, true, err
+}

@@ -1,0 +1,54 @@
+package listen
+
+import (
+	"errors"
+	"fmt"
+	"time"
+)
+
+const (
+	// A client's connections may be displaced if it holds 1/greedyShare of the limit or more, and it
+	// has sent nothing on them for silentFor.
+	greedyShare = 4
+	silentFor   = 2 * time.Second
+
+	// candidatesMax bounds the search for a silent connection.
+	candidatesMax = 256
+)
+
+var epoch = time.Now()
+
+var errSilent = errors.New("listen: too many open connections: closed a silent one of the address that holds most")
+
+// touch records that the client has sent something. p may be nil.
+func (p *slot) touch() {
+	if p != nil {
+		p.active.Store(int64(time.Since(epoch)))
+	}
+}
+
+// silent returns a connection of the busiest address that a new one may displace, or nil. It prefers
+// the one that has been silent longest. l.mu is held.
+func (l *Limit) silent() (found *slot) {
+	_, held := l.busiest()
+	if held == nil || held.Len() < max(2, l.Max/greedyShare) {
+		return nil
+	}
+	oldest := int64(time.Since(epoch) - silentFor)
+	for range min(held.Len(), candidatesMax) {
+		p := held.Front().Value.(*slot)
+		held.MoveToBack(p.ofHost) // the next search continues here
+		if active := p.active.Load(); p.client && active < oldest {
+			found, oldest = p, active
+		}
+	}
+	return found
+}
+
+// full returns errFull with the busiest address. l.mu is held.
+func (l *Limit) full() error {
+	if host, held := l.busiest(); held != nil {
+		return fmt.Errorf("%w; %s holds %d", errFull, host, held.Len())
+	}
+	return errFull
+}

@@ -1,0 +1,50 @@
+package listen
+
+import (
+	"errors"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/kvorum/kvorum/metric"
+)
+
+type fromHost struct {
+	net.Conn
+	host   byte
+	closed bool
+}
+
+func (c *fromHost) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, c.host)} }
+func (c *fromHost) Close() error         { c.closed = true; return nil }
+
+func TestLimit_DisplacesSilentConnectionsOfTheBusiestAddress(t *testing.T) {
+	const reserve = 1
+	l := NewLimit(8+reserve, new(metric.Registry))
+	open := func(host byte) (*slot, error) { return l.add(&fromHost{host: host}, reserve, new(metric.Gauge)) }
+	var slots []*slot
+	for _, host := range []byte{1, 2, 2, 2, 2, 2, 2, 2} {
+		p, err := open(host)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.keep()
+		slots = append(slots, p)
+	}
+	slots[0].active.Add(-int64(10 * silentFor))
+	for _, p := range slots[1:] {
+		p.active.Add(int64(1000 * silentFor)) // however slowly the test runs
+	}
+	if _, err := open(3); !errors.Is(err, errFull) || !strings.Contains(err.Error(), "10.0.0.2 holds 7") {
+		t.Fatalf("all connections of the busiest address are in use: %v", err)
+	}
+	slots[4].active.Add(-int64(1002 * silentFor))
+	if p, err := open(3); err != nil || p.displaced == nil {
+		t.Fatal(err)
+	}
+	for i, p := range slots {
+		if closed := p.conn.(*fromHost).closed; closed != (i == 4) {
+			t.Errorf("connection %d: closed is %v", i, closed)
+		}
+	}
+}
