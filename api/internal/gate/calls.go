@@ -215,14 +215,12 @@ func (m *Method) intercept(ctx context.Context, request any, _ *grpc.UnaryServer
 	began := time.Now()
 	ctx, _ = m.Trace(ctx)
 	ctx = m.calls.gate.WithNotes(ctx)
-	client := m.calls.gate.Client(ctx)
-	client.Called(began)
 	if err = m.Begin(ctx, request); err == nil {
-		response, err = handle(ctx, request)
+		response, err = m.handleGuarded(ctx, request, handle)
 	}
-	call := Messages{Request: request, Response: response, RequestBytes: size(request), ResponseBytes: size(response)}
-	client.Transferred(call.RequestBytes, call.ResponseBytes)
-	err = m.End(ctx, began, err, func() Messages { return call })
+	err = m.End(ctx, began, err, func() Messages {
+		return Messages{Request: request, Response: response, RequestBytes: size(request), ResponseBytes: size(response)}
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -230,9 +228,6 @@ func (m *Method) intercept(ctx context.Context, request any, _ *grpc.UnaryServer
 }
 
 func size(message any) int {
-	if m, ok := message.(interface{ Bytes() int }); ok {
-		return m.Bytes()
-	}
 	if m, ok := message.(proto.Message); ok && m.ProtoReflect().IsValid() {
 		return proto.Size(m)
 	}
@@ -267,10 +262,6 @@ func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv 
 	if err := c.gate.enterStream(ctx, m.name); err != nil {
 		return err
 	}
-	client := c.gate.Client(stream.Context())
-	client.Called(time.Now())
-	client.streams.Add(1)
-	defer client.streams.Add(-1)
 	identified := withIdentity(ctx)
 	if m.right != nil {
 		if err := c.gate.Allow(identified, m.right); err != nil {
@@ -279,7 +270,9 @@ func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv 
 	}
 	ctx, done := c.gate.leaderless.guard(identified)
 	defer done()
-	err := inner(srv, counted{stream, ctx, m, n, client})
+	ctx, unguard := c.gate.guardUser(ctx)
+	defer unguard()
+	err := inner(srv, counted{stream, ctx, m, n})
 	if cause := fault.Of(context.Cause(ctx)); err != nil && cause != nil {
 		return cause
 	}
@@ -289,19 +282,17 @@ func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv 
 // counted counts the messages of a stream.
 type counted struct {
 	grpc.ServerStream
-	ctx    context.Context
-	m      *Method
-	n      *notes
-	client *Client
+	ctx context.Context
+	m   *Method
+	n   *notes
 }
 
 func (s counted) Context() context.Context { return s.ctx }
 
 func (s counted) SendMsg(msg any) error {
-	n, bytes := messages(msg), size(msg)
+	n := messages(msg)
 	err := s.ServerStream.SendMsg(msg)
 	if err == nil {
-		s.client.Transferred(0, bytes)
 		s.m.sent.Add(n)
 	}
 	return err
@@ -311,10 +302,7 @@ func (s counted) RecvMsg(msg any) error {
 	err := s.ServerStream.RecvMsg(msg)
 	if err == nil {
 		s.m.received.Add(messages(msg))
-		s.client.Transferred(size(msg), 0)
-		if many, ok := msg.(*rpc.Messages); ok {
-			s.client.calls.Add(int64(many.Len()))
-		} else {
+		if _, many := msg.(*rpc.Messages); !many {
 			s.n.request = msg
 		}
 	}

@@ -116,6 +116,7 @@ type Gate struct {
 	leaderless *leaderless
 	clients    *clientTable
 	limits     atomic.Pointer[Limits]
+	open       openCalls
 
 	writes, reads rpc.Batcher[state.Outcome]
 

@@ -89,6 +89,9 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 			// A refusal has to be confirmed.
 			blocks = refusal != nil || gate.Costly(r) || !client.MayWrite(r, len(in), began)
 		}
+		if need == commit && !blocks {
+			blocks = !m.backend.View().WithinQuota(state.Command{Kind: m.kind, Request: r})
+		}
 		if blocks {
 			return out, rpc.Block, nil
 		}
