@@ -14,9 +14,6 @@ type LargeMessage struct {
 	Encode func(write func(piece []byte) error) error
 }
 
-// Bytes returns the size of the message, including its prefix.
-func (m *LargeMessage) Bytes() int { return prefixBytes + m.Size }
-
 func (ss *serverStream) sendLarge(m *LargeMessage) error {
 	s, c := ss.s, ss.s.c
 	err := s.checkSendSize(m.Size)

@@ -18,6 +18,7 @@ import (
 
 // TestSingleRequests_StayWithinMemory sends small requests whose results are most of a member's memory.
 func TestSingleRequests_StayWithinMemory(t *testing.T) {
+	long(t)
 	const keys, limit = 300, 512 << 20
 	binary := serverBinary(t)
 	t.Setenv("GOMEMLIMIT", fmt.Sprint(limit))
@@ -102,8 +103,9 @@ func TestSingleRequests_StayWithinMemory(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, e := range response.Events {
-				if string(e.Kv.Key) != fmt.Sprintf("/a/%03d", n) || n < keys && !bytes.Equal(e.PrevKv.GetValue(), value) {
-					t.Fatalf("event %d has the key %s and %d previous bytes", n, e.Kv.Key, len(e.PrevKv.GetValue()))
+				previous := e.PrevKv.GetValue()
+				if string(e.Kv.Key) != fmt.Sprintf("/a/%03d", n) || n < keys && !bytes.Equal(previous, value) {
+					t.Fatalf("event %d has the key %s and %d previous bytes", n, e.Kv.Key, len(previous))
 				}
 				n++
 			}

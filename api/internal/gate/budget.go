@@ -2,7 +2,6 @@ package gate
 
 import (
 	"context"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -46,7 +45,6 @@ func (g *Gate) reserve(ctx context.Context, bytes int64) (done func(), err error
 	case bytes > g.options.MemoryBytes:
 		return nil, g.limited("request-memory", fault.TooMuchMemory)
 	}
-	defer g.Client(ctx).waitedSince(time.Now())
 	if err := g.memory.Acquire(ctx, bytes); err != nil {
 		return nil, err
 	}

@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// clientsMax bounds the memory of the table of clients. Further clients share one entry.
+	// clientsMax bounds the memory of the table of clients. Further clients share one entry, and never wait.
 	clientsMax = 16_384
 
-	// forgetAfter is how long the table keeps a client that has no streams and makes no calls.
+	// forgetAfter is how long the table keeps a client that has no watchers and makes no requests.
 	forgetAfter = 10 * time.Minute
 
 	// sweepInterval is the minimum time between two searches for clients to forget.
@@ -33,69 +33,24 @@ type ClientID struct {
 	Address netip.Addr
 }
 
-// Usage is what a client has used on this member.
-type Usage struct {
-	ClientID
-	Overflow bool      // the sum of the clients that did not fit into the table; the ID is zero
-	Since    time.Time // when the totals were zero
-
-	// Totals.
-	Calls         int64 // unary calls, HTTP requests, streams, and the requests on streams
-	ReceivedBytes int64
-	SentBytes     int64
-	LeasesGranted int64
-	Waited        time.Duration // for turns, summed over concurrent calls
-
-	// Current values.
-	Watchers int64 // including long polls of the v2 API
-	Streams  int64
-}
-
-// Client is the unit of accounting and of fair turns. Its methods may be called concurrently.
+// Client is the unit of fair turns. Its methods may be called concurrently.
 type Client struct {
 	// Immutable.
 	ClientID
 	table *clientTable
-	since time.Time
 
-	calls, received, sent, leases, waited atomic.Int64
-	watchers, streams                     atomic.Int64
+	watchers atomic.Int64
 
 	// In nanoseconds since the table was created.
-	called   atomic.Int64 // the last call
+	found    atomic.Int64 // the last lookup in the table
 	competed atomic.Int64 // the last read or write of keys
 	dropped  atomic.Bool  // from the table
 
 	windows [resources]window
 }
 
-// Called counts a call that began at now.
-func (c *Client) Called(now time.Time) {
-	c.calls.Add(1)
-	c.table.stamp(&c.called, now)
-}
-
-// Transferred counts the bytes of requests and responses.
-func (c *Client) Transferred(received, sent int) {
-	if received > 0 {
-		c.received.Add(int64(received))
-	}
-	if sent > 0 {
-		c.sent.Add(int64(sent))
-	}
-}
-
 // Watchers returns the counter of the client's open watchers on this member.
 func (c *Client) Watchers() *atomic.Int64 { return &c.watchers }
-
-func (c *Client) usage() Usage {
-	return Usage{
-		ClientID: c.ClientID, Overflow: c == c.table.overflow, Since: c.since,
-		Calls: c.calls.Load(), ReceivedBytes: c.received.Load(), SentBytes: c.sent.Load(),
-		LeasesGranted: c.leases.Load(), Waited: time.Duration(c.waited.Load()),
-		Watchers: c.watchers.Load(), Streams: c.streams.Load(),
-	}
-}
 
 // clientTable holds the recent clients of a member.
 type clientTable struct {
@@ -103,7 +58,7 @@ type clientTable struct {
 	created  time.Time
 	sizes    [resources]windowSize
 	overflow *Client
-	cluster  *Client // the member's own requests, which are not listed and never wait
+	cluster  *Client // the member's own requests, which never wait
 
 	// The last two clients that have read or written keys, the latest first. Written under mu.
 	competitors [2]atomic.Pointer[Client]
@@ -117,7 +72,7 @@ type clientTable struct {
 
 func newClientTable(sizes [resources]windowSize, now time.Time) *clientTable {
 	t := &clientTable{created: now.Add(-forgetAfter), sizes: sizes} // so that a zero stamp is old
-	t.overflow, t.cluster = &Client{table: t, since: now}, &Client{table: t, since: now}
+	t.overflow, t.cluster = &Client{table: t}, &Client{table: t}
 	t.mu.byID = map[ClientID]*Client{}
 	return t
 }
@@ -140,7 +95,7 @@ func (t *clientTable) find(id ClientID, now time.Time) *Client {
 	t.mu.RLock()
 	c := t.mu.byID[id]
 	if c != nil {
-		t.stamp(&c.called, now) // under the lock, so that no sweep drops it now
+		t.stamp(&c.found, now) // under the lock, so that no sweep drops it now
 	}
 	t.mu.RUnlock()
 	if c != nil {
@@ -154,10 +109,10 @@ func (t *clientTable) find(id ClientID, now time.Time) *Client {
 		if len(t.mu.byID) >= clientsMax {
 			return t.overflow
 		}
-		c = &Client{ClientID: id, table: t, since: now}
+		c = &Client{ClientID: id, table: t}
 		t.mu.byID[id] = c
 	}
-	t.stamp(&c.called, now)
+	t.stamp(&c.found, now)
 	return c
 }
 
@@ -168,29 +123,12 @@ func (t *clientTable) sweep(now time.Time) {
 	}
 	t.mu.swept = now
 	for id, c := range t.mu.byID {
-		if t.age(&c.called, now) > forgetAfter && c.streams.Load() == 0 && c.watchers.Load() == 0 {
+		if min(t.age(&c.found, now), t.age(&c.competed, now)) > forgetAfter && c.watchers.Load() == 0 {
 			c.dropped.Store(true)
 			delete(t.mu.byID, id)
 		}
 	}
 }
-
-func (t *clientTable) usage(now time.Time) []Usage {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.sweep(now)
-	all := make([]Usage, 0, len(t.mu.byID)+1)
-	for _, c := range t.mu.byID {
-		all = append(all, c.usage())
-	}
-	if rest := t.overflow.usage(); rest.Calls > 0 {
-		all = append(all, rest)
-	}
-	return all
-}
-
-// Usage returns the counters of this member's recent clients, in no particular order.
-func (g *Gate) Usage() []Usage { return g.clients.usage(time.Now()) }
 
 // knownClient is the client of a connection, as long as the users do not change.
 type knownClient struct {

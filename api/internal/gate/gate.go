@@ -4,7 +4,7 @@
 //	gate.go       the backend, admission, and reads
 //	propose.go    writes
 //	work.go       writes and reads that are expensive
-//	client.go     usage by user or address
+//	client.go     the user or address of a request
 //	budget.go     memory of requests that grow with the stored data
 //	urgent.go     reads that do not wait for a long apply
 //	turns.go      fair turns between clients

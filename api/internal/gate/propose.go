@@ -23,10 +23,7 @@ func (g *Gate) Propose(ctx context.Context, kind state.Kind, request proto.Messa
 	if err == nil {
 		out, err = g.propose(ctx, state.Command{Kind: kind, Request: request}, proto.Size(request), cost(request), work)
 	}
-	if err = g.conclude(kind, began, &out, err); err == nil && kind == state.LeaseGrant {
-		g.Client(ctx).leases.Add(1)
-	}
-	return out, err
+	return out, g.conclude(kind, began, &out, err)
 }
 
 // EnqueueProposal does the same without blocking: call waits in a batch. Its

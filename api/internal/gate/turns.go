@@ -115,12 +115,11 @@ func (c *Client) take(r resource, weight int64) { c.windows[r].used.Add(weight) 
 
 // await waits for the turn of a request, and takes it unless it returns the error of ctx.
 func (c *Client) await(ctx context.Context, r resource, weight int64) error {
-	w, began := &c.windows[r], time.Now()
-	if c.hasTurn(r, weight, began) {
+	w := &c.windows[r]
+	if c.hasTurn(r, weight, time.Now()) {
 		c.take(r, weight)
 		return nil
 	}
-	defer c.waitedSince(began)
 	self := &waiter{weight: weight, admitted: make(chan struct{})}
 	w.mu.Lock()
 	place := w.queue.PushBack(self)
@@ -145,8 +144,6 @@ func (c *Client) await(ctx context.Context, r resource, weight int64) error {
 	c.admit(r)
 	return ctx.Err()
 }
-
-func (c *Client) waitedSince(began time.Time) { c.waited.Add(int64(time.Since(began))) }
 
 // release removes a request from the window. It does not block.
 func (c *Client) release(r resource, weight int64) {

@@ -46,9 +46,6 @@ func TestTurns_LimitOnlyClientsWithCompetitors(t *testing.T) {
 		if used := busy.windows[writing].used.Load(); used != 2*writeWindow-1 {
 			t.Errorf("the window holds %d", used)
 		}
-		if waited := busy.usage().Waited; waited != 2*time.Second+competesFor {
-			t.Errorf("waited %v", waited)
-		}
 	})
 }
 
@@ -56,18 +53,14 @@ func TestClientTable_IsBounded(t *testing.T) {
 	now := time.Now()
 	table := newClientTable(windowSizes(2, 4), now)
 	table.find(ClientID{User: "watching"}, now).Watchers().Add(1)
-	for i := range 2 * clientsMax {
-		table.find(ClientID{User: fmt.Sprint(i)}, now).Called(now)
+	for i := range clientsMax + 10 {
+		table.find(ClientID{User: fmt.Sprint(i)}, now)
 	}
-	var calls int64
-	all := table.usage(now)
-	for _, u := range all {
-		calls += u.Calls
+	if n := len(table.mu.byID); n != clientsMax {
+		t.Errorf("%d clients", n)
 	}
-	if len(all) != clientsMax+1 || calls != 2*clientsMax {
-		t.Errorf("%d clients with %d calls", len(all), calls)
-	}
-	if all = table.usage(now.Add(2 * forgetAfter)); len(all) != 2 || all[0].User != "watching" || !all[1].Overflow {
-		t.Errorf("%d clients remain", len(all))
+	table.find(ClientID{User: "new"}, now.Add(2*forgetAfter))
+	if left := table.mu.byID; len(left) != 2 || left[ClientID{User: "watching"}] == nil {
+		t.Errorf("%d clients remain", len(left))
 	}
 }

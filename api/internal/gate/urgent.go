@@ -14,9 +14,10 @@ const urgentWait = 300 * time.Millisecond
 // If the member has a leader but is still applying committed entries after urgentWait, it returns the
 // present view, and current is false.
 func (g *Gate) UrgentView(ctx context.Context) (view *state.View, current bool, err error) {
-	short, cancel := context.WithTimeout(ctx, urgentWait)
+	end := time.Now().Add(urgentWait)
+	short, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
-	if view, err = g.View(short, true); err == nil || short.Err() == nil || ctx.Err() != nil {
+	if view, err = g.View(short, true); err == nil || time.Now().Before(end) || ctx.Err() != nil {
 		return view, true, err
 	}
 	if s := g.backend.Status(); s.Leader != 0 && s.Stall == "" && s.Applied < s.Committed {

@@ -240,7 +240,6 @@ func (g *Gate) start(ctx context.Context, large bool, r resource, slots chan str
 		reads.Add(-1)
 		return nil, err
 	}
-	defer c.waitedSince(time.Now())
 	leave := func() { c.release(r, 1); reads.Add(-1) }
 	select {
 	case slots <- struct{}{}:

@@ -47,7 +47,7 @@ func (h *Handler) keys(w http.ResponseWriter, r *http.Request) {
 		send(w, failed(err))
 		return
 	}
-	ctx := h.begin(r.Context(), gate.TextAddress(r.RemoteAddr), len(r.URL.Path)+len(r.URL.RawQuery)+len(body))
+	ctx := h.begin(r.Context(), gate.TextAddress(r.RemoteAddr))
 	if r.Method == http.MethodGet && q.wait && !q.quorum {
 		h.wait(ctx, w, &q)
 	} else if a := h.do(ctx, r.Method, &q); ctx.Err() == nil {
@@ -55,19 +55,15 @@ func (h *Handler) keys(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// begin counts a request for keys of size bytes, and returns its context.
-func (h *Handler) begin(ctx context.Context, from net.Addr, size int) context.Context {
+// begin returns the context of a request for keys, which identifies its client.
+func (h *Handler) begin(ctx context.Context, from net.Addr) context.Context {
 	ctx, client := h.gate.WithClient(ctx, from)
-	now := time.Now()
-	client.Called(now)
-	client.Competes(now)
-	client.Transferred(size, 0)
+	client.Competes(time.Now())
 	return ctx
 }
 
 // do serves all requests except those that wait.
-func (h *Handler) do(ctx context.Context, method string, q *request) (a reply) {
-	defer func() { h.gate.Client(ctx).Transferred(0, len(a.body)) }()
+func (h *Handler) do(ctx context.Context, method string, q *request) reply {
 	if method == http.MethodGet || method == http.MethodHead {
 		return h.read(ctx, q)
 	}

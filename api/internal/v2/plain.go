@@ -22,7 +22,7 @@ func (h *Handler) Answer(ctx context.Context, r *web.Request, out []byte) ([]byt
 	began := time.Now()
 	q, refused := parse(r.Method, r.Query, r.ContentType, r.Body)
 	q.path = strings.TrimPrefix(r.Path, keysPath)
-	ctx = h.begin(ctx, r.From, len(r.Path)+len(r.Query)+len(r.Body))
+	ctx = h.begin(ctx, r.From)
 	var w *watcher
 	var a reply
 	switch {

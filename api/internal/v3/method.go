@@ -100,7 +100,6 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	if mayBlock {
 		ctx = m.gate.WithNotes(ctx)
 	}
-	client.Called(began)
 	err := m.calls.Begin(ctx, r)
 	if err == nil && !ok {
 		err = unreadable(in, r)
@@ -188,7 +187,6 @@ func (m *method[M]) answerWrite(outcome *state.Outcome, err error, out []byte) (
 func (m *method[M]) end(ctx context.Context, began time.Time, err error, in []byte, call gate.Messages) error {
 	var r M
 	logged := false
-	m.gate.Client(ctx).Transferred(len(in), call.ResponseBytes)
 	err = m.calls.End(ctx, began, err, func() gate.Messages {
 		if !logged {
 			logged = true
