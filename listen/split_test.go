@@ -67,7 +67,7 @@ func TestSplitter_SortsByPrefix(t *testing.T) {
 			if _, tls := ConnectionState(accepted); tls != secure {
 				t.Errorf("TLS is %t, want %t", tls, secure)
 			}
-			if _, ok := accepted.(nonblocking); ok == secure {
+			if _, ok := accepted.(nonblocking); ok != (!secure || side == s.Matching()) {
 				t.Errorf("nonblocking is %t, and TLS %t", ok, secure)
 			}
 			accepted.Close()
