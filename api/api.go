@@ -272,6 +272,7 @@ func New(o Options, backend Backend) *API {
 		Limits:          o.limits(),
 		RequestBytesMax: o.RequestBytesMax,
 		LargeReadsMax:   o.LargeReadsMax,
+		MemoryBytes:     machine.Memory() / 3,
 		Timeout:         o.RequestTimeout,
 		LeaderTimeout:   o.LeaderTimeout,
 		Follow:          o.Follow,
@@ -369,7 +370,7 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 	}
 	if !a.options.NoGateway {
 		// In JSON, bytes are encoded as base64 and numbers as strings.
-		h, err := gateway.New(conn, 2*int64(a.MessageBytesMax()), a.admitText)
+		h, err := gateway.New(a.textConn(conn), 2*int64(a.MessageBytesMax()), a.admitText)
 		if err != nil {
 			return nil, nil, err
 		}

@@ -78,6 +78,13 @@ var (
 	StreamRevisions   = row(Unimplemented, "RangeStream does not support revision filters")
 )
 
+// Memory.
+var (
+	TooMuchMemory = row(ResourceExhausted,
+		"kvorum: the request needs more memory than the member allows: read or delete fewer keys at a time")
+	LargeRevisionGone = row(Unavailable, "kvorum: a large revision was compacted while it was sent: resume the watch")
+)
+
 // Administrative records.
 var (
 	TooManyRecords = row(FailedPrecondition, "kvorum: quotas, suspensions and revocations exceed 16 MiB: delete some")

@@ -11,28 +11,30 @@ import (
 // The table of etcd's client maps a text to the error that programs compare with.
 func TestTexts_MatchEtcdClient(t *testing.T) {
 	unknownToClients := map[*Fault]bool{
-		Malformed:        true, // our own
-		TreeRefused:      true,
-		PathTooDeep:      true,
-		TxnTooCostly:     true,
-		TooManyRecords:   true,
-		TooManyQuotas:    true,
-		LeaseQuota:       true,
-		WatcherQuota:     true,
-		UserSuspended:    true,
-		RootSuspended:    true,
-		UserWasDeleted:   true,
-		MemberURLsClear:  true,
-		MembersTooOld:    true,
-		NotFollowing:     true,
-		NotEmpty:         true,
-		FollowConflict:   true,
-		WitnessExists:    true,
-		LastWithData:     true,
-		OthersBehind:     true,
-		Recovering:       true,
-		PasswordTooLong:  true,                                // the text of a library
-		InvalidClientAPI: true, TimeoutWaitAppliedIndex: true, // the table lacks them
+		Malformed:         true, // our own
+		TreeRefused:       true,
+		PathTooDeep:       true,
+		TxnTooCostly:      true,
+		TooManyRecords:    true,
+		TooMuchMemory:     true,
+		LargeRevisionGone: true,
+		TooManyQuotas:     true,
+		LeaseQuota:        true,
+		WatcherQuota:      true,
+		UserSuspended:     true,
+		RootSuspended:     true,
+		UserWasDeleted:    true,
+		MemberURLsClear:   true,
+		MembersTooOld:     true,
+		NotFollowing:      true,
+		NotEmpty:          true,
+		FollowConflict:    true,
+		WitnessExists:     true,
+		LastWithData:      true,
+		OthersBehind:      true,
+		Recovering:        true,
+		PasswordTooLong:   true,                                // the text of a library
+		InvalidClientAPI:  true, TimeoutWaitAppliedIndex: true, // the table lacks them
 		WatchCanceled: true, RequestCanceled: true, RequestDeadline: true, PermissionNotGiven: true,
 		StreamSort: true, StreamRevisions: true, NotPrimary: true, NoPasswordUser: true,
 		NoElectionLeader: true, NotElected: true, LeaderMissing: true, SessionExpired: true, DowngradeAction: true,

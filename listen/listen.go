@@ -309,6 +309,9 @@ func (l *Listener) accept(socket net.Listener, m modes) {
 				continue
 			}
 		}
+		if taken != nil && taken.displaced != nil {
+			l.options.Rejected(taken.displaced, errSilent)
+		}
 		c = newSocket(counted{Conn: c, traffic: l.traffic, slot: taken})
 		if !m.secure {
 			l.deliver(c)
@@ -414,6 +417,7 @@ func (c *counted) Close() error {
 func (c *counted) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.received.Add(uint64(n))
+	c.slot.touch()
 	return n, err
 }
 

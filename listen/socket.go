@@ -25,6 +25,7 @@ func newSocket(c counted) net.Conn {
 func (s *plainSocket) ReadPooled(getBuffer func() []byte, putBuffer func()) (int, error) {
 	n, err := s.socket.ReadPooled(getBuffer, putBuffer)
 	s.received.Add(uint64(n))
+	s.slot.touch()
 	return n, err
 }
 

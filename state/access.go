@@ -243,12 +243,7 @@ func (a Access) lease(right auth.Right, id LeaseID) error {
 	if a.refusal != nil {
 		return a.refusal
 	}
-	for key := range a.view.LeaseKeys(id) {
-		if err := a.keys(right, []byte(key), nil); err != nil {
-			return err
-		}
-	}
-	return nil
+	return a.leaseKeys(right, id)
 }
 
 // ReadPath refuses a request of the v2 API to read a path unless the principal may read

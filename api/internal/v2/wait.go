@@ -15,8 +15,7 @@ import (
 
 // wait sends the header at once, then the first change that the client waits for, or
 // all changes if the client wants a stream.
-func (h *Handler) wait(w http.ResponseWriter, r *http.Request, q *request) {
-	ctx := r.Context()
+func (h *Handler) wait(ctx context.Context, w http.ResponseWriter, q *request) {
 	watcher, a := h.listen(ctx, q)
 	if watcher == nil {
 		send(w, a)
@@ -68,6 +67,10 @@ func (h *Handler) listen(ctx context.Context, q *request) (*watcher, reply) {
 	if err != nil {
 		return nil, failed(err)
 	}
+	client, err := h.gate.AdmitWatcher(ctx)
+	if err != nil {
+		return nil, failed(err)
+	}
 	view := h.backend.View()
 	from := view.Revision + 1
 	if q.waitIndex > 0 {
@@ -78,7 +81,8 @@ func (h *Handler) listen(ctx context.Context, q *request) (*watcher, reply) {
 	}
 	w.events = h.backend.Hub().Open()
 	w.events.Permit(w.permit)
-	if err := w.events.Watch(ctx, watch.Request{Span: spanOf(w.key), From: from}); err != nil {
+	wanted := watch.Request{Span: spanOf(w.key), From: from, Count: client.Watchers()}
+	if err := w.events.Watch(ctx, wanted); err != nil {
 		w.events.Close()
 		return nil, failed(err)
 	}

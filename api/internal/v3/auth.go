@@ -35,9 +35,16 @@ type auth struct {
 }
 
 // Authenticate verifies a password outside the log: logins of many clients at once must
-// not delay writes.
+// not delay writes. It does not wait for a long apply: a token for an outdated password becomes
+// invalid when the new password is applied.
 func (s auth) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	view, err := s.gate.View(ctx, true)
+	view, current, err := s.gate.UrgentView(ctx)
+	if err == nil && !current {
+		if response, err := s.logIn(ctx, view, r); err == nil {
+			return response, nil
+		}
+		view, err = s.gate.View(ctx, true) // the user or its password may be new
+	}
 	if errors.Is(err, fault.Stopped) {
 		// A member that has lost its data directory keeps its last state readable for a snapshot.
 		view, err = s.gate.View(ctx, false)
@@ -45,6 +52,12 @@ func (s auth) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.
 	if err != nil {
 		return nil, err
 	}
+	return s.logIn(ctx, view, r)
+}
+
+func (s auth) logIn(
+	ctx context.Context, view *state.View, r *pb.AuthenticateRequest,
+) (*pb.AuthenticateResponse, error) {
 	users := view.Users()
 	if !users.Enabled() {
 		return nil, fault.AuthNotEnabled

@@ -289,22 +289,7 @@ func (v View) Large(q *pb.RangeRequest) bool {
 }
 
 // many reports whether a range visits more than LargeKeys keys. It takes O(log n).
-func (v View) many(q *pb.RangeRequest) bool {
-	span, most := Span{q.Key, q.RangeEnd}, visitMax(q)
-	if span.one() {
-		return false
-	}
-	root, known := v.rootAt(v.revisionOf(q))
-	if !known {
-		_, known = v.store.pages.count(v.revisionOf(q), span)
-		root = v.root // without a page before it, the range has to visit all current keys
-	}
-	if known && (q.CountOnly || most > 0 && most <= LargeKeys) {
-		return false
-	}
-	_, n := bounds(root, span)
-	return n > LargeKeys
-}
+func (v View) many(q *pb.RangeRequest) bool { return v.VisitsMore(q, LargeKeys) }
 
 // answer returns the pair of a hit as the response contains it.
 func (s *Store) respond(rows table.Reader, h hit, at Revision, keysOnly bool) ([]byte, error) {
