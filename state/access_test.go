@@ -2,6 +2,7 @@ package state_test
 
 import (
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -100,9 +101,9 @@ func (m *accessModel) mayCommand(v *state.View, user string, c state.Command) bo
 	case *pb.TxnRequest:
 		return m.mayTxn(v, user, q)
 	case *pb.LeaseGrantRequest:
-		return user != ""
+		return user != "" && user != "deleted"
 	case *pb.LeaseRevokeRequest:
-		return user != "" && m.mayLease(v, user, write, q.ID)
+		return user != "" && user != "deleted" && m.mayLease(v, user, write, q.ID)
 	case *pb.CompactionRequest:
 		return m.root[user]
 	}
@@ -176,10 +177,13 @@ func TestRandomAccess_MatchesModel(t *testing.T) {
 					open.apply(t)
 				}
 				v := secured.View()
-				user := append(users, "root", "", "unknown")[r.IntN(len(users)+3)]
+				user := append(users, "root", "", "unknown", "deleted")[r.IntN(len(users)+4)]
 				p := state.Principal{User: user, Revision: 1 << 40}
-				if user == "" {
+				switch user {
+				case "":
 					p = state.Principal{}
+				case "unknown": // the name in a certificate, whereas "deleted" has a token
+					p.Revision = math.MaxUint64
 				}
 				q := r.read(int64(v.Revision))
 				if want, got := m.may(user, read, q.Key, q.RangeEnd), v.Access(p).Read(q.Key, q.RangeEnd) == nil; got != want {
