@@ -2,10 +2,12 @@ package watch
 
 import (
 	"context"
+	"iter"
 	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
@@ -23,6 +25,9 @@ type Request struct {
 	Previous bool // send with each event the pair that it replaced
 	Progress bool // report the watcher's position at intervals while it is idle
 	Fragment bool // the events of a revision may be sent in several answers
+
+	Count   *atomic.Int64 // is higher by one while the watcher exists; may be nil
+	Refusal error         // if not nil, the stream rejects the watcher with this reason
 }
 
 // Message is the next thing to send to the client.
@@ -38,11 +43,17 @@ type Message struct {
 	Events   []Event // valid until the next message is requested
 	Same     bool    // the events equal those of the last message that had any
 	Fragment bool    // the events may be sent in several answers
+
+	// Large replaces Events for one large revision: see Stream.AllowLarge. Each iteration reads the
+	// events from the table again. There may be none.
+	Large iter.Seq2[Event, error]
 }
 
 // Progress reports whether the message contains only the position of a watcher: every
 // event up to its revision was sent.
-func (m Message) Progress() bool { return !m.Created && !m.Canceled && len(m.Events) == 0 }
+func (m Message) Progress() bool {
+	return !m.Created && !m.Canceled && len(m.Events) == 0 && m.Large == nil
+}
 
 // Event is one change, and the pair that it replaced if that was requested.
 type Event struct {
@@ -59,7 +70,8 @@ const (
 	duplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
 )
 
-// limits bound the memory of a stream (W4). A single revision may exceed them.
+// limits bound the memory of a stream (W4). A single revision may exceed them, unless the
+// stream has AllowLarge.
 type limits struct {
 	// Published events for a client that does not read. Beyond these, cursors
 	// become unsynced and read history when the client reads again.
@@ -67,7 +79,8 @@ type limits struct {
 	queueBytes  int64
 	replies     int // unread; then no further request is accepted
 
-	messageBytes int // approximate size of a message
+	messageBytes  int   // approximate size of a message
+	revisionBytes int64 // of the events of one revision, including previous pairs
 
 	// One piece of history. Synced cursors receive new events between pieces.
 	pieceBytes     int64
@@ -76,8 +89,8 @@ type limits struct {
 
 var defaultLimits = limits{
 	queueEvents: 4096, queueBytes: 1 << 20, replies: 128,
-	messageBytes: 32 << 10,
-	pieceBytes:   256 << 10, pieceRevisions: 10_000,
+	messageBytes: 32 << 10, revisionBytes: 4 << 20,
+	pieceBytes: 256 << 10, pieceRevisions: 10_000,
 }
 
 // cursor is the position of one watcher in history.
@@ -85,6 +98,7 @@ type cursor struct {
 	sub        *subscription
 	next, prev *cursor // of the same subscription
 	id         int64
+	count      *atomic.Int64 // see Request.Count
 
 	noPut, noDelete, previous, progress, fragment bool
 
@@ -220,6 +234,8 @@ func (s *Stream) Watch(ctx context.Context, r Request) error {
 			return refuse(err.Error())
 		}
 		switch {
+		case r.Refusal != nil:
+			return refuse(r.Refusal.Error())
 		case end != "" && end != "\x00" && key >= end:
 			return refuse(emptyRange)
 		case r.ID != 0 && used:
@@ -232,7 +248,7 @@ func (s *Stream) Watch(ctx context.Context, r Request) error {
 		}
 		head := s.hub.Head()
 		c := &cursor{
-			id: r.ID, from: r.From,
+			id: r.ID, from: r.From, count: r.Count,
 			noPut: r.NoPut, noDelete: r.NoDelete, previous: r.Previous, progress: r.Progress, fragment: r.Fragment,
 		}
 		if r.From == 0 {
@@ -369,7 +385,14 @@ func (s *Stream) attach(c *cursor, key, end string) {
 	s.mu.cursors[c.id] = c
 	s.mu.live++
 	s.mu.keyBytes += len(key) + len(end)
-	s.hub.metrics.watchers.Add(1)
+	s.countWatcher(c, 1)
+}
+
+func (s *Stream) countWatcher(c *cursor, n int64) {
+	s.hub.metrics.watchers.Add(n)
+	if c.count != nil {
+		c.count.Add(n)
+	}
 }
 
 // detach ends the subscription of a cursor; its ID remains in use. The caller
@@ -387,7 +410,7 @@ func (s *Stream) detach(c *cursor) {
 	delete(s.mu.future, c.id)
 	s.mu.live--
 	s.mu.keyBytes -= len(c.sub.key) + len(c.sub.end)
-	s.hub.metrics.watchers.Add(-1)
+	s.countWatcher(c, -1)
 }
 
 // push publishes the staged events. The caller holds hub.mu.

@@ -28,13 +28,10 @@ const (
 
 // Costly reports whether a write may be expensive, and so may have to wait.
 func Costly(request any) bool {
-	switch r := request.(type) {
-	case *pb.PutRequest:
+	if r, ok := request.(*pb.PutRequest); ok {
 		return r.IgnoreValue
-	case *pb.TxnRequest:
-		return !state.PlainTxn(r)
 	}
-	return false
+	return !state.SmallFootprint(request)
 }
 
 // workOf returns the work of a request, or an error if it is too much.
@@ -57,6 +54,47 @@ func (g *Gate) workOf(req proto.Message) (int64, error) {
 // rewriteWork is the work of writing a stored value again, which an earlier write in
 // progress may make as large as a request can be.
 func (g *Gate) rewriteWork() int64 { return 1 + int64(g.options.RequestBytesMax)/workBytes }
+
+// weightOf returns the share of its client's window that a write of size bytes takes.
+func weightOf(request any, size int) int64 {
+	operations := 1
+	if r, ok := request.(*pb.TxnRequest); ok {
+		operations = max(1, len(r.Success), len(r.Failure))
+	}
+	return int64(size + operations*operationWeight)
+}
+
+// MayWrite reports whether a write of size bytes has its turn at now. If not, it has to use Propose.
+func (c *Client) MayWrite(request any, size int, now time.Time) bool {
+	return c.hasTurn(writing, weightOf(request, size), now)
+}
+
+// takesTurns reports whether commands of a kind wait for their client's turn. Those that
+// administer the cluster never do.
+func takesTurns(kind state.Kind) bool {
+	switch kind {
+	case state.Put, state.DeleteRange, state.Txn, state.Tree, state.LeaseGrant, state.LeaseRevoke:
+		return true
+	}
+	return false
+}
+
+// awaitWrite waits for the turn of a write, within the request timeout, and reports whether it had
+// to. Unless there is an error, the caller releases the weight when the write has ended.
+func (g *Gate) awaitWrite(ctx context.Context, c *Client, weight int64) (waited bool, err error) {
+	now := time.Now()
+	c.Competes(now)
+	if c.hasTurn(writing, weight, now) {
+		c.take(writing, weight)
+		return false, nil
+	}
+	limited, cancel := g.Limited(ctx)
+	defer cancel()
+	if err = c.await(limited, writing, weight); err != nil && ctx.Err() == nil {
+		err = fault.Timeout
+	}
+	return true, err
+}
 
 // startWork waits until a write with some work may start. The caller calls done when
 // the write has ended.
@@ -87,12 +125,46 @@ type LargeRead struct {
 	Gate    *Gate
 	Context context.Context
 	done    func()
+	scanner *Client // has a turn for scanning; nil: none
+	release func()  // the memory of a range; nil: none is reserved
+}
+
+// Scan waits until the client may read many keys. It must be called before Start.
+func (l *LargeRead) Scan() error {
+	c := l.Gate.Client(l.Context)
+	err := c.await(l.Context, scanning, 1)
+	if err == nil {
+		l.scanner = c
+	}
+	return err
+}
+
+// endScan ends the turn for scanning, if the read has one.
+func (l *LargeRead) endScan() {
+	if l.scanner != nil {
+		l.scanner.release(scanning, 1)
+		l.scanner = nil
+	}
 }
 
 // Start waits until a large read may run. Further calls return at once.
 func (l *LargeRead) Start() (err error) {
 	if l.done == nil {
+		l.endScan() // the client's smaller reads must not wait for a slot too
 		l.done, err = l.Gate.StartRead(l.Context, true)
+	}
+	return err
+}
+
+// admit is Start for a range, and also waits for its memory. A response in pieces takes none.
+func (l *LargeRead) admit(view *state.View, r *pb.RangeRequest, inPieces bool) (err error) {
+	if err = l.Start(); err != nil || l.release != nil {
+		return err
+	}
+	if inPieces {
+		l.release, err = l.Gate.reserve(l.Context, view.SortedBytes(r))
+	} else {
+		l.release, err = l.Gate.Reserve(l.Context, view, r)
 	}
 	return err
 }
@@ -111,13 +183,19 @@ func (l *LargeRead) Range(view *state.View, r *pb.RangeRequest, inPieces bool) (
 			return response, nil, err
 		}
 	}
+	if view.VisitsMore(r, scanKeys) && !view.VisitsMore(r, state.LargeKeys) {
+		if err := l.Scan(); err != nil {
+			return response, nil, err
+		}
+	}
+	admit := func() error { return l.admit(view, r, inPieces) }
 	switch {
 	case len(r.RangeEnd) == 0:
 		response, err = view.Range(r)
 	case inPieces:
-		response, pieces, err = view.RangeInPieces(r, l.Start, piecesMin)
+		response, pieces, err = view.RangeInPieces(r, admit, piecesMin)
 	default:
-		if response, err = view.AdmittedRange(r, l.Start); err == nil && state.AnswerBytes(response) > largeResponseBytes {
+		if response, err = view.AdmittedRange(r, admit); err == nil && state.AnswerBytes(response) > largeResponseBytes {
 			err = l.Start()
 		}
 	}
@@ -128,6 +206,10 @@ func (l *LargeRead) Range(view *state.View, r *pb.RangeRequest, inPieces bool) (
 
 // End ends the read.
 func (l *LargeRead) End() {
+	if l.release != nil {
+		l.release()
+	}
+	l.endScan()
 	if l.done != nil {
 		l.done()
 	}
@@ -136,27 +218,34 @@ func (l *LargeRead) End() {
 // StartRead waits until a read may run; only large ones wait. The caller calls done
 // after the read.
 func (g *Gate) StartRead(ctx context.Context, large bool) (done func(), err error) {
-	return g.start(ctx, large, g.large)
+	return g.start(ctx, large, largeRead, g.large)
 }
 
 // StartText waits until a response may be converted to text, which takes several times
 // the memory of the response. Large ones are converted one after the other. The caller
 // calls done after the conversion.
 func (g *Gate) StartText(ctx context.Context, large bool) (done func(), err error) {
-	return g.start(ctx, large, g.text)
+	return g.start(ctx, large, largeText, g.text)
 }
 
-func (g *Gate) start(ctx context.Context, large bool, slots chan struct{}) (done func(), err error) {
+// start waits for the client's turn, and then for one of the slots that all clients share.
+func (g *Gate) start(ctx context.Context, large bool, r resource, slots chan struct{}) (done func(), err error) {
 	if !large {
 		return func() {}, nil
 	}
-	reads := g.metrics.largeReads
+	c, reads := g.Client(ctx), g.metrics.largeReads
+	c.Competes(time.Now())
 	reads.Add(1)
+	if err := c.await(ctx, r, 1); err != nil {
+		reads.Add(-1)
+		return nil, err
+	}
+	leave := func() { c.release(r, 1); reads.Add(-1) }
 	select {
 	case slots <- struct{}{}:
-		return func() { <-slots; reads.Add(-1) }, nil
+		return func() { <-slots; leave() }, nil
 	case <-ctx.Done():
-		reads.Add(-1)
+		leave()
 		return nil, ctx.Err()
 	}
 }
