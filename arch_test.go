@@ -35,6 +35,11 @@ internal/socket  < listen, peer, server
 internal/profiles < api/internal/ops, proxy
 internal/health < leader, member, api, api/internal/httpapi, internal/backend, ctl/internal/diagnose
 internal/consensus/successor < replica, leader, member
+internal/consensus/accident  < member
+state            < internal/consensus/accident
+internal/lineage < internal/consensus/accident
+internal/commandpb < ctl/internal/backups
+internal/machine   < cmd/kvorum/internal/local
 internal/wire < state, api..., proxy/internal/merge
 internal/rowfile < state/internal/table
 internal/histogram < ctl/internal/load

@@ -375,7 +375,7 @@ func (l *Listener) handshake(c net.Conn, m modes) (net.Conn, error) {
 	secured := tls.Server(c, l.options.Credentials.Server())
 	if err := secured.HandshakeContext(ctx); err != nil {
 		answerPlain(err)
-		return nil, err
+		return nil, handshakeError{err, secured.ConnectionState().ServerName}
 	}
 	return secured, nil
 }

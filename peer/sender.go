@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"syscall"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -130,6 +131,10 @@ func (s *sender) run(ctx context.Context) {
 			break
 		}
 		backoff = min(2*backoff, o.BackoffMax)
+		if s.channel == Urgent && errors.Is(err, syscall.ECONNREFUSED) {
+			// A member that starts without its data must be called before it bootstraps a cluster.
+			backoff = min(backoff, 300*time.Millisecond)
+		}
 		if r, ok := refused(err); ok && r == Removed {
 			backoff = 10 * o.BackoffMax // a removal is final
 		}

@@ -33,6 +33,8 @@ type listeners struct {
 	credentials     *listen.Credentials // of the client port; nil: clear text
 	peerCredentials *listen.Credentials // of the peer port; nil: clear text
 
+	foreignCallers *foreignCallers // that call the peer port
+
 	limit *listen.Limit // of connections on all ports
 	web   *listen.HTTP  // access rules and limits of HTTP on all ports
 
@@ -43,6 +45,7 @@ type listeners struct {
 // openListeners replaces port 0 in the settings by the port that the system has
 // chosen.
 func openListeners(ctx context.Context, s *config.Server, dial DialFunc, metrics *metric.Registry, log *slog.Logger) (_ *listeners, err error) {
+	foreignCallers := newForeignCallers(s, log)
 	authority, err := openAuthority(ctx, s, dial, log)
 	if err != nil {
 		return nil, err
@@ -61,7 +64,7 @@ func openListeners(ctx context.Context, s *config.Server, dial DialFunc, metrics
 		Metrics:      metrics,
 		Rejected:     rejectionLog(log, "rejected connection on client endpoint"),
 	}
-	l := &listeners{authority: authority, credentials: credentials, dial: dial, limit: limit}
+	l := &listeners{authority: authority, credentials: credentials, dial: dial, limit: limit, foreignCallers: foreignCallers}
 	l.web = listen.NewHTTP(listen.Access{Origins: s.CORS, Hosts: s.HostWhitelist, Own: api.OwnPaths}, metrics)
 	for _, u := range slices.Concat(s.AdvertiseClientURLs, s.InitialAdvertisePeerURLs) {
 		l.web.Access.Names = append(l.web.Access.Names, u.Hostname())
@@ -144,7 +147,7 @@ func listenForPeers(ctx context.Context, s *config.Server, l *listeners, limit *
 		Credentials:  l.peerCredentials,
 		ReusePort:    s.ReusePort,
 		ReuseAddress: s.ReuseAddress,
-		Rejected:     rejectionLog(log, "rejected connection on peer endpoint"),
+		Rejected:     l.foreignCallers.observing(rejectionLog(log, "rejected connection on peer endpoint")),
 	})
 	if err != nil {
 		return nil, nameFlag(err, "--listen-peer-urls")

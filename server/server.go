@@ -258,6 +258,9 @@ func (s *Server) openMember(ctx context.Context, joining *bootstrap.Handler) (*m
 	}
 	var genesis state.Genesis
 	if !s.dir.Identity.Started && !s.dir.Identity.Restored {
+		if err := s.checkBootstrap(ctx); err != nil {
+			return nil, err
+		}
 		// Until the first log and table are on disk, the member has promised nothing
 		// and can be founded again.
 		id, first, err := bootstrap.Begin(ctx, bootstrapOptions(s.Settings, s.listeners, joining, s.log))

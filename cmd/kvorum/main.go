@@ -69,7 +69,7 @@ func newRoot() *cobra.Command {
 		backup.PersistentPreRun = func(*cobra.Command, []string) { local.UseServiceBackups() }
 	}
 	ctl.AddDefragment(root, server.Defragment)
-	ctl.SetDataDirs(root, local.DataDirs())
+	ctl.SetDataDirs(root, local.DoctorDirs())
 	access.LoginWithoutQuorum(root)
 	root.AddCommand(
 		serve.DevCommand(), serve.WitnessCommand(), settings.Command(),

@@ -2,6 +2,7 @@ package health
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/kvorum/kvorum/internal/machine"
 )
@@ -12,10 +13,14 @@ type Directory struct {
 	Cluster, Member ID            // that it belongs to; 0: unknown
 	Asked           bool          // whether the user has named it; one in the default place may be an old one
 	Machine         machine.Facts // about its disk
+	Stopped         string        // see machine.StopReason
 }
 
 // AboutDirectory returns what to do about a data directory. The cluster is zero if no member answers.
 func (c *Cluster) AboutDirectory(d Directory) []Todo {
+	if d.Stopped != "" && (d.Asked || !c.excludes(d)) {
+		return []Todo{accidentTodo(d)}
+	}
 	if c.excludes(d) {
 		if !d.Asked {
 			return nil
@@ -42,6 +47,19 @@ func (c *Cluster) AboutDirectory(d Directory) []Todo {
 		list = append(list, one)
 	}
 	return list
+}
+
+// accidentTodo repeats why the server of a directory has stopped. Commands in backquotes are listed separately, where
+// they are not wrapped.
+func accidentTodo(d Directory) Todo {
+	t := Todo{ID: "data-dir-accident", Level: Warn, Title: "The member in " + d.Path + " has stopped and cannot start"}
+	parts := strings.Split(d.Stopped, "`")
+	t.Commands = []string{}
+	for i := 1; i < len(parts)-1; i += 2 {
+		t.Commands, parts[i] = append(t.Commands, parts[i]), "the command below"
+	}
+	t.Text = "The reason: " + strings.Join(parts, "") + "."
+	return t
 }
 
 // excludes reports whether a directory certainly belongs to no member.

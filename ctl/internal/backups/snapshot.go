@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/commandpb"
 	"github.com/kvorum/kvorum/internal/durable"
 	"github.com/kvorum/kvorum/internal/etcdfile"
 )
@@ -131,7 +132,7 @@ func saveSnapshot(a *app.App, cmd *cobra.Command, name string) error {
 	var version string
 	err = a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
 		// Without the time in them, two snapshots of one state are equal, and restore to the same cluster ID.
-		ctx = metadata.AppendToOutgoingContext(ctx, "kvorum-reproducible", "true")
+		ctx = metadata.AppendToOutgoingContext(ctx, commandpb.ReproducibleHeader, "true")
 		stream, err := pb.NewMaintenanceClient(c.ActiveConnection()).Snapshot(ctx, &pb.SnapshotRequest{})
 		if err != nil {
 			return err

@@ -265,7 +265,7 @@ func examine(dir string, asked bool, c *health.Cluster) []finding {
 	case err != nil:
 		return []finding{{ID: "data-dir-unreadable", Level: health.Warn, Title: "Cannot examine " + dir, Text: err.Error() + ". Run this command as the user of the server.", Commands: []string{}}}
 	}
-	d := health.Directory{Path: dir, Asked: asked, Machine: machine.Look(dir)}
+	d := health.Directory{Path: dir, Asked: asked, Machine: machine.Look(dir), Stopped: machine.StopReason(dir)}
 	if took, err := machine.SyncTime(dir); err == nil {
 		d.Machine.SyncMS = took.Seconds() * 1000
 	}

@@ -2,6 +2,7 @@ package local
 
 import (
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/kvorum/kvorum/config"
@@ -15,6 +16,9 @@ const (
 	packagedUnit    = "/usr/lib/systemd/system/kvorum.service"
 	packagedDataDir = "/var/lib/kvorum/default"
 	packagedConfig  = "/etc/etcd/etcd.conf"
+
+	packagedWitnessDir = "/var/lib/kvorum/witness"
+	enabledUnits       = "/etc/systemd/system/multi-user.target.wants/"
 )
 
 func Packaged() bool {
@@ -31,8 +35,16 @@ func serverEnv() []string {
 	return serviceEnv(packagedConfig, os.Environ())
 }
 
+func isEnabled(unit string) bool {
+	_, err := os.Lstat(enabledUnits + unit)
+	return err == nil
+}
+
 func serviceEnv(file string, env []string) []string {
 	all := []string{"ETCD_DATA_DIR=" + packagedDataDir}
+	if isEnabled("kvorum-witness.service") && !isEnabled("kvorum.service") {
+		all = []string{"ETCD_DATA_DIR=" + packagedWitnessDir}
+	}
 	if text, err := os.ReadFile(file); err == nil {
 		if variables, ok, err := config.ParseVariables(file, text); ok && err == nil {
 			all = append(all, variables.Env...)
@@ -71,6 +83,9 @@ func StartCommand(flag, dataDir string) string {
 	if Packaged() {
 		if service, _, err := config.Parse(nil, serviceEnv(packagedConfig, nil), "kvorum"); err == nil && service.DataDir == dataDir {
 			return "systemctl start kvorum"
+		}
+		if filepath.Dir(dataDir) == filepath.Dir(packagedDataDir) && shell.Quote(dataDir) == dataDir {
+			return "echo ETCD_DATA_DIR=" + dataDir + " >>" + packagedConfig + " && systemctl start kvorum"
 		}
 	}
 	switch {

@@ -36,7 +36,7 @@ command on each machine and compare what it prints.
 
 "restore" is the command for backups.`,
 		Example: `  kvorum recover /mnt/m1 /mnt/m2
-  kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum`,
+  kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			tuning.PrepareProcess(cmd.Context())

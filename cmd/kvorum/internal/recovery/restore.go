@@ -164,6 +164,9 @@ not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
 			}
 			out := cmd.OutOrStdout()
 			fmt.Fprintf(out, "Restored revision %d, the state at %s, to %s.\n", r.Revision, r.Time.Local().Format(time.DateTime), o.DataDir)
+			for line := range strings.Lines(r.Warning) {
+				fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", strings.TrimSpace(line))
+			}
 			if r.Kept != "" {
 				fmt.Fprintf(out, "The data that were there are now in %s. Delete them when you no longer need them.\n", r.Kept)
 			}
