@@ -23,6 +23,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -309,7 +310,7 @@ func (l *Listener) accept(socket net.Listener, m modes) {
 				continue
 			}
 		}
-		c = newSocket(counted{Conn: c, traffic: l.traffic, slot: taken})
+		c = newSocket(counted{Conn: c, traffic: l.traffic, slot: taken, closed: new(atomic.Bool)})
 		if !m.secure {
 			l.deliver(c)
 			continue
@@ -374,7 +375,7 @@ func (l *Listener) handshake(c net.Conn, m modes) (net.Conn, error) {
 		answerPlain(err)
 		return nil, err
 	}
-	return secured, nil
+	return secured, l.options.Credentials.Track(secured)
 }
 
 // answerPlain explains to a client that uses http instead of https why its
@@ -395,13 +396,17 @@ func answerPlain(err error) {
 type counted struct {
 	net.Conn
 	traffic
-	slot *slot // nil: no limit
+	slot   *slot // nil: no limit
+	closed *atomic.Bool
 }
+
+func (c *counted) isClosed() bool { return c.closed.Load() }
 
 func (c *counted) limitSlot() *slot { return c.slot }
 
 // Close closes the connection, which then no longer counts towards the limit.
 func (c *counted) Close() error {
+	c.closed.Store(true)
 	err := c.Conn.Close()
 	if p := c.slot; p != nil {
 		p.limit.mu.Lock()

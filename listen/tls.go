@@ -21,7 +21,7 @@ import (
 )
 
 // TLS names the files and rules for one port. Changed files are read again: a new
-// certificate, authority or revocation takes effect with the next handshake.
+// certificate or authority takes effect with the next handshake, and a revocation also closes connections.
 type TLS struct {
 	CertFile, KeyFile             string
 	ClientCertFile, ClientKeyFile string // for dialing; default CertFile and KeyFile
@@ -39,6 +39,16 @@ type TLS struct {
 	// TrustedCAFile requires them. One that is presented is verified like any other, and the
 	// callers of ConnectionState decide what it permits.
 	OptionalCert bool
+
+	// Check returns an error for a verified certificate of the other end that must be rejected. It must not block.
+	// Default: none is rejected.
+	Check func(*x509.Certificate) error
+
+	// CloseUntrusted closes a connection when the CA of the other end is removed from TrustedCAFile.
+	CloseUntrusted bool
+
+	// Closed is called for each connection that is closed because its certificate is no longer accepted.
+	Closed func(remote net.Addr, err error)
 
 	// Renew creates or replaces the files if necessary, before they are read. Default: only
 	// others change them.
@@ -69,6 +79,7 @@ type Credentials struct {
 	base       *tls.Config
 
 	current atomic.Pointer[material]
+	open    connections
 
 	mu struct {
 		sync.Mutex
@@ -89,6 +100,8 @@ type material struct {
 	expiry  time.Time
 	first   Expiry
 
+	authorities []*x509.Certificate // in trusted
+
 	server *tls.Config
 }
 
@@ -106,6 +119,9 @@ func (t TLS) Load() (*Credentials, error) {
 	}
 	if t.Report == nil {
 		t.Report = func(error) {}
+	}
+	if t.Closed == nil {
+		t.Closed = func(net.Addr, error) {}
 	}
 	selfSigned := t.CertFile == "" && t.AutoDir != ""
 	if selfSigned {
@@ -223,6 +239,7 @@ func (c *Credentials) check(m *material) *material {
 	fresh.digest = sum
 	c.mu.refused = digest{}
 	c.current.Store(fresh)
+	c.CloseRevoked()
 	return fresh
 }
 
@@ -306,7 +323,7 @@ func (c *Credentials) parse(files map[string]file) (*material, error) {
 			m.trusted.AddCert(a)
 		}
 	}
-	m.first = c.firstExpiry(m, authorities)
+	m.authorities, m.first = authorities, c.firstExpiry(m, authorities)
 	if name := c.rules.CRLFile; name != "" {
 		if m.revoked, err = readRevoked(name, files[name], authorities, c.rules.Report); err != nil {
 			return nil, err
@@ -390,7 +407,7 @@ func (c *Credentials) admit(ctx context.Context, m *material, s tls.ConnectionSt
 			return err
 		}
 	}
-	if err := m.revoked.check(chains); err != nil {
+	if err := c.checkRevoked(m, chains); err != nil {
 		return err
 	}
 	if c.rules.Members && c.rules.ClientCertFile == "" {

@@ -59,6 +59,9 @@ type listeners struct {
 	address net.Addr
 	metrics *listen.Listener  // nil unless Options.Metrics is set
 	dns     *dnsserver.Server // nil unless Options.ListenDNS is set
+
+	credentials *listen.Credentials // nil: clear text
+	revocations *revocations
 }
 
 func (l *listeners) close() {
@@ -74,7 +77,8 @@ func (l *listeners) close() {
 }
 
 func openListeners(ctx context.Context, o Options) (_ *listeners, err error) {
-	address, credentials, err := clientListener(o)
+	revoked := new(revocations)
+	address, credentials, err := clientListener(o, revoked)
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +88,7 @@ func openListeners(ctx context.Context, o Options) (_ *listeners, err error) {
 			o.Logger.Warn("rejected connection on client endpoint", "remote-addr", fmt.Sprint(remote), "error", err)
 		},
 	}
-	l := &listeners{}
+	l := &listeners{credentials: credentials, revocations: revoked}
 	defer func() {
 		if err != nil {
 			l.close()
@@ -118,7 +122,7 @@ func openListeners(ctx context.Context, o Options) (_ *listeners, err error) {
 }
 
 // clientListener returns the address for clients and its certificates.
-func clientListener(o Options) (*url.URL, *listen.Credentials, error) {
+func clientListener(o Options, revoked *revocations) (*url.URL, *listen.Credentials, error) {
 	t := o.Clients
 	name, unix := strings.CutPrefix(o.Listen, "unix:")
 	address := &url.URL{Scheme: "http", Host: name}
@@ -136,6 +140,10 @@ func clientListener(o Options) (*url.URL, *listen.Credentials, error) {
 		CertFile: t.CertFile, KeyFile: t.KeyFile, TrustedCAFile: t.TrustedCAFile, CRLFile: t.CRLFile,
 		CipherSuites: t.CipherSuites, MinVersion: t.Min, MaxVersion: t.Max,
 		Report: func(err error) { o.Logger.Warn("TLS files for clients", "error", err) },
+		Check:  revoked.check,
+		Closed: func(remote net.Addr, err error) {
+			o.Logger.Warn("closed connection on client endpoint", "remote-addr", fmt.Sprint(remote), "error", err)
+		},
 	}
 	if t.CertFile == "" {
 		rules.AutoDir = filepath.Join(t.AutoDir, "auto-tls", "proxy")

@@ -77,6 +77,10 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) 
 	upCtx, stopUpstream := context.WithCancel(failed)
 	defer stopUpstream()
 	g.Go(func() error { up.Run(upCtx); return nil })
+	if o.Clients.TrustedCAFile != "" {
+		l.revocations.update(ctx, up.Transport(), l.credentials, o.Logger) // before the first request is served
+		g.Go(func() error { l.revocations.follow(upCtx, up.Transport(), l.credentials, o.Logger); return nil })
+	}
 	modulesCtx, stopModules := context.WithCancel(failed)
 	defer stopModules()
 	g.Go(func() error { coordination.Run(modulesCtx); return nil })

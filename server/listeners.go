@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/kvorum/kvorum/api"
@@ -33,6 +34,8 @@ type listeners struct {
 	credentials     *listen.Credentials // of the client port; nil: clear text
 	peerCredentials *listen.Credentials // of the peer port; nil: clear text
 
+	revoked atomic.Pointer[certificate.Revoked] // client certificates; nil until the member is open
+
 	limit *listen.Limit // of connections on all ports
 	web   *listen.HTTP  // access rules and limits of HTTP on all ports
 
@@ -47,21 +50,20 @@ func openListeners(ctx context.Context, s *config.Server, dial DialFunc, metrics
 	if err != nil {
 		return nil, err
 	}
-	credentials, err := clientCredentials(s, authority, log)
-	if err != nil {
+	limit := connectionLimit(s, metrics, log)
+	l := &listeners{authority: authority, dial: dial, limit: limit}
+	if l.credentials, err = clientCredentials(s, l, log); err != nil {
 		return nil, err
 	}
-	limit := connectionLimit(s, metrics, log)
 	options := listen.Options{
 		Limit:        limit,
 		Reserve:      reserved(limit),
-		Credentials:  credentials,
+		Credentials:  l.credentials,
 		ReusePort:    s.ReusePort,
 		ReuseAddress: s.ReuseAddress,
 		Metrics:      metrics,
 		Rejected:     rejectionLog(log, "rejected connection on client endpoint"),
 	}
-	l := &listeners{authority: authority, credentials: credentials, dial: dial, limit: limit}
 	l.web = listen.NewHTTP(listen.Access{Origins: s.CORS, Hosts: s.HostWhitelist, Own: api.OwnPaths}, metrics)
 	for _, u := range slices.Concat(s.AdvertiseClientURLs, s.InitialAdvertisePeerURLs) {
 		l.web.Access.Names = append(l.web.Access.Names, u.Hostname())
@@ -184,11 +186,12 @@ func withPorts(urls, listening config.URLs) config.URLs {
 
 // clientCredentials returns the credentials of the client port, or nil if it uses
 // clear text only.
-func clientCredentials(s *config.Server, a *issuer, log *slog.Logger) (*listen.Credentials, error) {
-	rules, any := tlsRules(s, s.ClientTLS, "client", s.ListenClientURLs, a, log)
+func clientCredentials(s *config.Server, l *listeners, log *slog.Logger) (*listen.Credentials, error) {
+	rules, any := tlsRules(s, s.ClientTLS, "client", s.ListenClientURLs, l.authority, log)
 	if !any {
 		return nil, nil
 	}
+	rules.Check = l.checkClient
 	return rules.Load()
 }
 
@@ -225,6 +228,7 @@ func tlsRules(s *config.Server, t config.TLS, port string, listening config.URLs
 		AllowedCNs: t.AllowedCNs, AllowedHostnames: t.AllowedHostnames,
 		MinVersion: uint16(s.TLSMin), MaxVersion: uint16(s.TLSMax), CipherSuites: s.CipherSuites,
 		Report: func(err error) { log.Warn("TLS files of the "+port+" port", "error", err) },
+		Closed: rejectionLog(log, "closed connection on "+port+" endpoint"),
 	}
 	if t.Cluster {
 		a.issue(&rules)

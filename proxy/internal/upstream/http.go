@@ -116,3 +116,6 @@ func (u *Upstream) candidates() (all []*member) {
 	}
 	return all
 }
+
+// Transport sends the proxy's own HTTP requests to a member. It ignores the host in their URLs.
+func (u *Upstream) Transport() http.RoundTripper { return &u.http }
