@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,10 +20,15 @@ import (
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
 
-// issuer issues this member's certificate, if its cluster makes its own.
+// issuer keeps this member's certificate current, if its cluster makes its own. It reads the authority for each use,
+// because "kvorum cert rotate" replaces the file.
 type issuer struct {
-	*certificate.Authority                                    // immutable
-	member                 atomic.Pointer[certificate.Member] // what the certificate says
+	// Immutable.
+	dir     string
+	witness bool // it has the key of the CA only until members can sign its certificate
+
+	member atomic.Pointer[certificate.Member] // what the certificate says
+	files  sync.Mutex                         // held while the files in dir are changed
 }
 
 // openAuthority returns the authority of this member's cluster, or nil if the settings
@@ -43,15 +49,16 @@ func openAuthority(ctx context.Context, s *config.Server, dial DialFunc, log *sl
 	if !s.PeerTLS.Cluster && !s.ClientTLS.Cluster {
 		return nil, nil
 	}
-	if s.AuthorityFile != "" && (missing || !hasData) {
-		missing = false
-		if opened, err = certificate.ReadAuthority(s.AuthorityFile); err == nil {
-			opened, err = certificate.StoreAuthority(dir, opened.Text())
-		}
+	_, noWitness := certificate.OpenWitness(dir)
+	keyless := s.Witness && noWitness == nil
+	if keyless && (hasData || s.AuthorityFile == "") {
+		missing, err = !id.Started && !id.Removed, nil
+	} else if s.AuthorityFile != "" && (missing || !hasData) {
+		missing, err = false, storeAuthorityFile(dir, s.AuthorityFile, opened)
 	} else if token, _ := certificate.ParseJoinToken(s.JoinToken); err == nil && !opened.IsNamedBy(token) {
-		// An attempt to found or join another cluster may have left it.
-		missing = !hasData
-		if hasData && s.JoinToken != "" && !id.Restored {
+		// An attempt to found or join another cluster may have left it. Or the token is that of a former CA.
+		missing = !hasData && !(opened.Rotated() && s.JoinToken != "" && token.Expired(time.Now()))
+		if hasData && s.JoinToken != "" && !id.Restored && !opened.Rotated() {
 			log.Warn("this member does not join, because it has data of another cluster than the join token: to "+
 				"join, stop it, run the command that 'kvorum join-token --rejoin' prints on a member, and start it "+
 				"again", "data-dir", s.DataDir)
@@ -60,26 +67,43 @@ func openAuthority(ctx context.Context, s *config.Server, dial DialFunc, log *sl
 	switch {
 	case !missing:
 	case id.Restored: // it begins a new cluster, even if it still has the flags with which it joined the former one
-		opened, err = certificate.CreateAuthority(dir, time.Now())
+		_, err = certificate.CreateAuthority(dir, time.Now())
+	case s.Witness && (keyless || s.JoinToken != ""):
+		err = enrollWitness(ctx, s, id, enrollOptions(s, dial, log))
 	case s.JoinToken != "":
-		opened, err = bootstrap.Enroll(ctx, bootstrap.EnrollOptions{Dir: dir, Join: s.Join, Token: s.JoinToken, Dial: dial, Logger: log})
+		_, err = bootstrap.Enroll(ctx, enrollOptions(s, dial, log))
 	case id.Certified:
 		err = fmt.Errorf("restore the file from a copy or another member: %w", err)
 	case len(s.Join) > 0:
 		err = errors.New("--join requires --join-token, since the members use TLS: run the command that 'kvorum " +
 			"join-token' prints on one of them, with --rejoin if this member has run before")
 	default:
-		opened, err = certificate.CreateAuthority(dir, time.Now())
+		_, err = certificate.CreateAuthority(dir, time.Now())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("certificates of the cluster: %w", err)
 	}
-	a := &issuer{Authority: opened}
+	a := &issuer{dir: dir, witness: s.Witness}
 	if id.Removed {
 		id.Member = 0 // it may join again, as a new member
 	}
 	a.describe(s, id.Member)
 	return a, nil
+}
+
+func enrollOptions(s *config.Server, dial DialFunc, log *slog.Logger) bootstrap.EnrollOptions {
+	return bootstrap.EnrollOptions{
+		Dir: certificate.Dir(s.DataDir), Join: s.Join, Token: s.JoinToken, Dial: dial, Logger: log,
+	}
+}
+
+// storeAuthorityFile copies --authority-file to dir, unless the stored authority, which may be nil, has replaced it.
+func storeAuthorityFile(dir, file string, stored *certificate.Authority) error {
+	given, err := certificate.ReadAuthority(file)
+	if err == nil && (stored == nil || !stored.Succeeds(given)) {
+		_, err = certificate.StoreAuthority(dir, given.Text())
+	}
+	return err
 }
 
 func clearText(urls config.URLs) config.URLs {
@@ -106,10 +130,29 @@ func (a *issuer) describe(s *config.Server, id uint64) {
 // issue makes a port use the member's certificate. Certificates of clients are welcome
 // but not required, unless the settings say so.
 func (a *issuer) issue(rules *listen.TLS) {
-	rules.CertFile, rules.KeyFile = a.MemberFile(), a.MemberFile()
+	rules.CertFile, rules.KeyFile = certificate.MemberFile(a.dir), certificate.MemberFile(a.dir)
 	rules.OptionalCert = rules.TrustedCAFile == ""
-	rules.TrustedCAFile = cmp.Or(rules.TrustedCAFile, a.File())
-	rules.Renew = func() error { return a.RenewMember(*a.member.Load(), time.Now()) }
+	rules.CloseUntrusted = rules.TrustedCAFile == ""
+	trusted := certificate.AuthorityFile(a.dir)
+	if a.witness {
+		trusted = certificate.ClientFile(a.dir)
+	}
+	rules.TrustedCAFile = cmp.Or(rules.TrustedCAFile, trusted)
+	rules.Renew = a.renew
+}
+
+// renew signs a new certificate if one is due. A witness without the key gets its own from the members.
+func (a *issuer) renew() error {
+	a.files.Lock()
+	defer a.files.Unlock()
+	authority, err := certificate.OpenAuthority(a.dir)
+	if a.witness && errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return authority.RenewMember(*a.member.Load(), time.Now())
 }
 
 // verifyMember returns an error unless the certificate of a connection names a member. On the
@@ -138,18 +181,20 @@ func (l *listeners) identify(s *config.Server, id uint64) {
 		return
 	}
 	l.authority.describe(s, id)
-	for _, c := range []*listen.Credentials{l.credentials, l.peerCredentials} {
-		if c != nil {
-			c.Reload()
-		}
+	l.reloadCertificates()
+}
+
+func (l *listeners) reloadCertificates() {
+	for _, c := range l.allCredentials() {
+		c.Reload()
 	}
 }
 
-// memberAuthority returns the authority that issues the certificates of all members, or
-// nil if the settings name others.
-func (l *listeners) memberAuthority(s *config.Server) *certificate.Authority {
+// certificateDir returns the directory of the certificates that the cluster issues to members, or "" if the settings
+// name others.
+func certificateDir(s *config.Server) string {
 	if !s.PeerTLS.Cluster {
-		return nil
+		return ""
 	}
-	return l.authority.Authority
+	return certificate.Dir(s.DataDir)
 }

@@ -41,18 +41,29 @@ func (l *listeners) allCredentials() []*listen.Credentials {
 // certificatesInterval is the time between two checks of the certificate files.
 const certificatesInterval = 2 * time.Second
 
-// maintainCertificates applies changes of the certificate files to open connections, until ctx ends.
+// maintainCertificates keeps the certificate files current and applies changes to open connections, until ctx ends.
 func (s *Server) maintainCertificates(ctx context.Context) {
 	ticker := time.NewTicker(certificatesInterval)
 	defer ticker.Stop()
+	logged := ""
 	for all := s.listeners.allCredentials(); len(all) > 0; {
+		var err error
+		if s.Settings.PeerTLS.Cluster && s.Settings.Witness {
+			err = s.renewWitness(ctx)
+		} else if s.Settings.PeerTLS.Cluster && s.Settings.AuthorityFile != "" {
+			err = s.listeners.authority.followFile(s.Settings.AuthorityFile, s.log)
+		}
+		if err != nil && err.Error() != logged && ctx.Err() == nil {
+			logged = err.Error()
+			s.log.Warn("cannot update the certificates of the cluster", "error", err)
+		}
+		for _, c := range all {
+			c.Refresh()
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-		}
-		for _, c := range all {
-			c.Refresh()
 		}
 	}
 }

@@ -1,12 +1,14 @@
 package certificate
 
 import (
+	"bytes"
 	"crypto"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
 	"fmt"
 	"net/url"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -31,8 +33,8 @@ var (
 	neverExpires = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 )
 
-// Authority signs the certificates of one cluster. Each member has a copy of it, so
-// that it can renew its own certificate while it is alone. The copies never change.
+// Authority signs the certificates of one cluster. Each member with data has a copy of it, so
+// that it can renew its own certificate while it is alone. Only a rotation changes the copies.
 type Authority struct {
 	// Immutable.
 	dir    string
@@ -40,6 +42,8 @@ type Authority struct {
 	key    crypto.Signer
 	text   []byte // of the file
 	secret []byte // signs join tokens
+
+	cross, former *x509.Certificate // see rotation.go; may be nil
 }
 
 // The files of an Authority.
@@ -71,36 +75,53 @@ func newAuthority(file string, cert *x509.Certificate, key crypto.Signer, text [
 		return nil, fmt.Errorf("%s is not an authority with its key: restore it from a copy, or from another member", file)
 	}
 	secret, err := x509.MarshalPKCS8PrivateKey(key)
-	return &Authority{filepath.Dir(file), cert, key, text, secret}, err
+	a := &Authority{dir: filepath.Dir(file), cert: cert, key: key, text: text, secret: secret}
+	a.readRotation()
+	return a, err
 }
 
-// CreateAuthority makes the authority of a new cluster and stores it in dir.
-func CreateAuthority(dir string, now time.Time) (*Authority, error) {
+func authorityTemplate(now time.Time) *x509.Certificate {
 	template := newTemplate(nil, now, 0)
 	template.Subject.CommonName = "kvorum cluster"
 	template.NotBefore, template.NotAfter = earliest, neverExpires
 	template.IsCA = true
 	template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 	template.ExtKeyUsage = nil
-	cert, key, err := issue(template, nil, nil)
+	return template
+}
+
+// CreateAuthority makes the authority of a new cluster and stores it in dir.
+func CreateAuthority(dir string, now time.Time) (*Authority, error) {
+	cert, key, err := issue(authorityTemplate(now), nil, nil)
 	if err != nil {
 		return nil, err
 	}
 	return StoreAuthority(dir, append(cert, key...))
 }
 
-// StoreAuthority stores the text of a member's authority in dir.
-func StoreAuthority(dir string, text []byte) (*Authority, error) {
+// ParseAuthority returns the authority in a text, for the member in dir. It does not store it.
+func ParseAuthority(dir string, text []byte) (*Authority, error) {
 	cert, key, err := parse(text)
 	if err != nil {
 		return nil, err
 	}
-	a, err := newAuthority(filepath.Join(dir, authorityFile), cert, key, text)
+	return newAuthority(AuthorityFile(dir), cert, key, text)
+}
+
+// StoreAuthority stores the text of a member's authority in dir.
+func StoreAuthority(dir string, text []byte) (*Authority, error) {
+	a, err := ParseAuthority(dir, text)
 	if err != nil {
 		return nil, err
 	}
-	return a, errors.Join(WriteFile(a.File(), text), WriteFile(ClientFile(dir), a.Certificate()))
+	return a, errors.Join(WriteFile(a.File(), text), WriteFile(ClientFile(dir), a.Trusted()))
 }
+
+// AuthorityFile is the file in a directory of certificates that contains the CA and its key.
+func AuthorityFile(dir string) string { return filepath.Join(dir, authorityFile) }
+
+// MemberFile is the file in a directory of certificates that contains the member's certificate and key.
+func MemberFile(dir string) string { return filepath.Join(dir, memberFile) }
 
 // ClientFile is the file in a directory of certificates with which clients verify members.
 func ClientFile(dir string) string { return filepath.Join(dir, clientFile) }
@@ -125,8 +146,11 @@ type Member struct {
 }
 
 // RenewMember writes a certificate for this member, unless there is one that says the
-// same, is valid, and has more than a third of its life left.
+// same, is valid, and has more than a third of its life left. It also repairs the file for clients.
 func (a *Authority) RenewMember(m Member, now time.Time) error {
+	if text, _ := os.ReadFile(ClientFile(a.dir)); !bytes.Contains(text, a.Certificate()) {
+		_ = WriteFile(ClientFile(a.dir), a.Trusted()) // a member with a full disk must start
+	}
 	current, _, _, err := read(a.MemberFile())
 	if err == nil && a.isCurrent(current, m, now) {
 		return nil
@@ -135,8 +159,7 @@ func (a *Authority) RenewMember(m Member, now time.Time) error {
 	template.URIs = m.uris()
 	cert, key, err := issue(template, a.cert, a.key)
 	if err == nil {
-		// A new member finds the authority in the chain, and compares its fingerprint.
-		err = WriteFile(a.MemberFile(), slices.Concat(cert, key, a.Certificate()))
+		err = WriteFile(a.MemberFile(), slices.Concat(cert, key, a.chain()))
 	}
 	if err != nil {
 		return fmt.Errorf("renew the certificate of this member: %w", err)
@@ -169,13 +192,18 @@ func (a *Authority) ReadMember() (Member, error) {
 	if err != nil {
 		return Member{}, err
 	}
+	return DescribedBy(cert), nil
+}
+
+// DescribedBy returns the ID and the peer URLs in the certificate of a member.
+func DescribedBy(cert *x509.Certificate) Member {
 	m := Member{ID: MemberID(cert)}
 	for _, u := range cert.URIs {
 		if u.Scheme != memberScheme {
 			m.PeerURLs = append(m.PeerURLs, u.String())
 		}
 	}
-	return m, nil
+	return m
 }
 
 // MemberID returns the member that a certificate names, or 0.
@@ -194,5 +222,9 @@ func (a *Authority) IssueClient(user string, now time.Time, validity time.Durati
 	template := newTemplate(nil, now, validity)
 	template.Subject = pkix.Name{CommonName: user}
 	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
-	return issue(template, a.cert, a.key)
+	cert, key, err = issue(template, a.cert, a.key)
+	if a.Rotating() {
+		cert = append(cert, encodeCertificates(a.cross)...) // for members and proxies that have only the former CA
+	}
+	return cert, key, err
 }

@@ -58,18 +58,26 @@ func issue(template, parent *x509.Certificate, signer crypto.Signer) (cert, key 
 	if parent == nil {
 		parent, signer = template, private
 	}
-	if template.SerialNumber, err = rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127)); err != nil {
-		return nil, nil, err
-	}
-	signed, err := x509.CreateCertificate(rand.Reader, template, parent, &private.PublicKey, signer)
-	if err != nil {
+	if cert, err = sign(template, parent, &private.PublicKey, signer); err != nil {
 		return nil, nil, err
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(private)
 	if err != nil {
 		return nil, nil, err
 	}
-	return encode("CERTIFICATE", signed), encode("PRIVATE KEY", der), nil
+	return cert, encode("PRIVATE KEY", der), nil
+}
+
+// sign returns a certificate with a random serial number for a public key, in PEM.
+func sign(template, parent *x509.Certificate, public crypto.PublicKey, signer crypto.Signer) (cert []byte, err error) {
+	if template.SerialNumber, err = rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127)); err != nil {
+		return nil, err
+	}
+	signed, err := x509.CreateCertificate(rand.Reader, template, parent, public, signer)
+	if err != nil {
+		return nil, err
+	}
+	return encode("CERTIFICATE", signed), nil
 }
 
 func encode(kind string, der []byte) []byte {

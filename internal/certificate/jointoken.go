@@ -41,13 +41,16 @@ func (a *Authority) fingerprint() [sha256.Size]byte { return sha256.Sum256(a.cer
 // IsNamedBy reports whether a token is for the cluster of this authority.
 func (a *Authority) IsNamedBy(t JoinToken) bool { return t.fingerprint == a.fingerprint() }
 
+// Expired reports whether the token is no longer valid.
+func (t JoinToken) Expired(now time.Time) bool { return !now.Before(t.expiry) }
+
 // Check returns why a token does not permit to join now, or nil.
 func (a *Authority) Check(t JoinToken, now time.Time) error {
 	expected := a.macOf(t)
 	switch {
 	case !hmac.Equal(t.mac[:], expected[:]):
 		return errors.New("the join token belongs to another cluster, or is damaged")
-	case !now.Before(t.expiry):
+	case t.Expired(now):
 		return fmt.Errorf("the join token expired at %s, and the clock of this member shows %s: run join-token on a member again, and synchronize the clocks if it is new",
 			t.expiry.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
@@ -85,8 +88,11 @@ func ParseJoinToken(text string) (t JoinToken, err error) {
 }
 
 // VerifyMember returns an error unless the other end of a connection has proved to be
-// a member of the token's cluster.
+// a member of the token's cluster. A witness does not count, because it could exchange the token for the CA's key.
 func (t JoinToken) VerifyMember(s tls.ConnectionState) error {
+	if len(s.PeerCertificates) > 0 && IsWitness(s.PeerCertificates[0]) {
+		return errors.New("this is a witness, which cannot admit members: set --join to a member with data")
+	}
 	for _, cert := range s.PeerCertificates {
 		if sha256.Sum256(cert.Raw) != t.fingerprint {
 			continue

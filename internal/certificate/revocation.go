@@ -3,6 +3,7 @@ package certificate
 import (
 	"crypto/sha256"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"math/big"
 	"slices"
@@ -61,6 +62,9 @@ type Revoked []string
 
 // CheckClient returns an error if a verified certificate must not be accepted from a client.
 func (r Revoked) CheckClient(cert *x509.Certificate) error {
+	if IsWitness(cert) {
+		return errors.New("the certificate of a witness is not valid for clients")
+	}
 	if len(r) == 0 {
 		return nil
 	}

@@ -47,6 +47,10 @@ func (o HandlerOptions) add(r *http.Request, witness bool) (state.Member, *statu
 	}
 	members := view.Members()
 	lost := slices.IndexFunc(members, request.replaces)
+	if fromWitness(r) && (!witness || lost >= 0 && !members[lost].Witness) {
+		return none, &statusError{http.StatusConflict, "the certificate of a witness cannot add or replace a member " +
+			"with data: use a join token, after 'kvorum member remove' of a member that is to be replaced"}
+	}
 	if lost >= 0 {
 		members = slices.Delete(slices.Clone(members), lost, lost+1)
 	}

@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -38,25 +39,51 @@ type EnrollOptions struct {
 
 // Enroll gets the authority of a running cluster and stores it.
 func Enroll(ctx context.Context, o EnrollOptions) (*certificate.Authority, error) {
+	a, err := FetchAuthority(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	return certificate.StoreAuthority(o.Dir, a.Text())
+}
+
+// FetchAuthority gets the authority of a running cluster.
+func FetchAuthority(ctx context.Context, o EnrollOptions) (*certificate.Authority, error) {
 	token, err := certificate.ParseJoinToken(o.Token)
 	if err != nil {
 		return nil, fmt.Errorf("--join-token: %w", err)
 	}
+	text, err := o.retry(ctx, func() ([]byte, error) {
+		return o.post(ctx, tokenTLS(token), "/authority", enrollRequest{token.String()})
+	})
+	response := (*statusError)(nil)
+	if errors.As(err, &response) && response.code == http.StatusNotFound && strings.HasPrefix(response.text, "404") {
+		return nil, fmt.Errorf("join: no member answers at %s: use the peer port, which is 2380 by default, and not that for clients", strings.Join(o.Join, ","))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return certificate.ParseAuthority(o.Dir, text)
+}
+
+// rejection is a final response of a member.
+type rejection struct{ response *statusError }
+
+func (e rejection) Error() string { return "join: " + e.response.text }
+func (e rejection) Unwrap() error { return e.response }
+
+// retry repeats a request until a member accepts or rejects it, for at most reachTimeout.
+func (o EnrollOptions) retry(ctx context.Context, request func() ([]byte, error)) ([]byte, error) {
 	if len(o.Join) == 0 {
 		return nil, errors.New("--join-token requires --join with the address of a member")
 	}
 	began := time.Now()
 	for {
-		text, err := o.request(ctx, token)
+		text, err := request()
 		if err == nil {
-			return certificate.StoreAuthority(o.Dir, text)
+			return text, nil
 		}
-		response := (*statusError)(nil)
-		if errors.As(err, &response) && response.code == http.StatusNotFound && strings.HasPrefix(response.text, "404") {
-			return nil, fmt.Errorf("join: no member answers at %s: use the peer port, which is 2380 by default, and not that for clients", strings.Join(o.Join, ","))
-		}
-		if errors.As(err, &response) && response.code != http.StatusServiceUnavailable {
-			return nil, fmt.Errorf("join: %s", response.text)
+		if response := (*statusError)(nil); errors.As(err, &response) && response.code != http.StatusServiceUnavailable {
+			return nil, rejection{response}
 		}
 		if time.Since(began) > reachTimeout {
 			return nil, fmt.Errorf("join: no member can be reached: check that one runs at an address of --join, and that it is the address of its peer port: %w", err)
@@ -70,64 +97,91 @@ func Enroll(ctx context.Context, o EnrollOptions) (*certificate.Authority, error
 	}
 }
 
-// request asks all members in turn, until one answers.
-func (o EnrollOptions) request(ctx context.Context, token certificate.JoinToken) (text []byte, err error) {
-	ctx, cancel := context.WithTimeout(ctx, addTimeout)
-	defer cancel()
-	dial := func(ctx context.Context, address string) (net.Conn, error) {
-		conn, err := o.Dial(ctx, "tcp", address)
-		if err != nil {
-			return nil, err
-		}
-		// The fingerprint in the token takes the place of a known authority.
-		secured := tls.Client(conn, &tls.Config{InsecureSkipVerify: true, VerifyConnection: token.VerifyMember})
-		if err := secured.HandshakeContext(ctx); err != nil {
-			return nil, errors.Join(err, conn.Close())
-		}
-		return secured, nil
-	}
+// post asks all members in turn, until one accepts the request.
+func (o EnrollOptions) post(ctx context.Context, config *tls.Config, path string, body any) (_ []byte, err error) {
 	for _, address := range o.Join {
-		if u, err := url.Parse(address); err == nil && u.Host != "" {
-			address = u.Host
-		}
-		_, response, failed := exchange(ctx, dial, address, http.MethodPost, "/authority", enrollRequest{token.String()})
+		one, cancel := context.WithTimeout(ctx, addTimeout)
+		_, response, failed := exchange(one, dialTLS(o.Dial, config), address, http.MethodPost, path, body)
+		cancel()
 		if failed == nil {
 			return response, nil
 		}
 		err = errors.Join(err, fmt.Errorf("ask %s: %w", address, failed))
 	}
-	return nil, err
+	return nil, cmp.Or(err, errors.New("no address of a member is known"))
+}
+
+// tokenTLS verifies members by the fingerprint in a token, in place of a known CA.
+func tokenTLS(token certificate.JoinToken) *tls.Config {
+	return &tls.Config{InsecureSkipVerify: true, VerifyConnection: token.VerifyMember}
+}
+
+// dialTLS returns a function that connects to HOST:PORT or to a URL with TLS, whatever its scheme.
+func dialTLS(
+	dial func(ctx context.Context, network, address string) (net.Conn, error), config *tls.Config,
+) func(context.Context, string) (net.Conn, error) {
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		if u, err := url.Parse(address); err == nil && u.Host != "" {
+			address = u.Host
+		}
+		conn, err := dial(ctx, "tcp", address)
+		if err != nil {
+			return nil, err
+		}
+		secured := tls.Client(conn, config)
+		if err := secured.HandshakeContext(ctx); err != nil {
+			return nil, errors.Join(err, conn.Close())
+		}
+		return secured, nil
+	}
+}
+
+// authority reads the authority of this member, which a rotation may have replaced.
+func (o HandlerOptions) authority() (*certificate.Authority, *statusError) {
+	if o.CertificateDir == "" {
+		return nil, &statusError{http.StatusNotFound,
+			"this cluster does not make its own certificates: leave out --join-token"}
+	}
+	a, err := certificate.OpenAuthority(o.CertificateDir)
+	if err != nil {
+		return nil, &statusError{http.StatusServiceUnavailable,
+			"this member does not have the key of the CA: ask a member with data"}
+	}
+	return a, nil
+}
+
+// checkToken verifies a join token, and records its use in the audit log.
+func (o HandlerOptions) checkToken(r *http.Request, a *certificate.Authority, text string) error {
+	began := time.Now()
+	token, err := certificate.ParseJoinToken(text)
+	if err == nil {
+		err = a.Check(token, began)
+	}
+	o.Members.RecordJoinToken(began, r.RemoteAddr, err)
+	return err
 }
 
 // enroll gives the authority to a new member that has a valid token.
 func (o HandlerOptions) enroll(w http.ResponseWriter, r *http.Request) {
-	if o.Authority == nil {
-		http.Error(w, "this cluster does not make its own certificates: leave out --join-token", http.StatusNotFound)
+	a, rejected := o.authority()
+	if rejected != nil {
+		http.Error(w, rejected.text, rejected.code)
 		return
 	}
-	began := time.Now()
 	var request enrollRequest
-	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 64<<10)).Decode(&request)
-	var token certificate.JoinToken
-	if err == nil {
-		token, err = certificate.ParseJoinToken(request.Token)
-	}
-	if err == nil {
-		err = o.Authority.Check(token, time.Now())
-	}
-	o.Members.RecordJoinToken(began, r.RemoteAddr, err)
-	if err != nil {
+	_ = json.NewDecoder(http.MaxBytesReader(w, r.Body, 64<<10)).Decode(&request) // otherwise there is no token
+	if err := o.checkToken(r, a, request.Token); err != nil {
 		http.Error(w, err.Error(), http.StatusForbidden)
 		return
 	}
 	o.Logger.Info("a new member received the authority of the cluster for a join token", "remote", r.RemoteAddr)
-	w.Write(o.Authority.Text())
+	w.Write(a.Text())
 }
 
 // forMembers passes only requests of members on, and of those that are about to join,
 // if members have certificates of their cluster.
 func (o HandlerOptions) forMembers(next http.HandlerFunc) http.HandlerFunc {
-	if o.Authority == nil {
+	if o.CertificateDir == "" {
 		return next
 	}
 	return func(w http.ResponseWriter, r *http.Request) {

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"path/filepath"
 	"strconv"
 	"sync/atomic"
 
@@ -62,6 +63,12 @@ type HandlerOptions struct {
 	// answered, and new ones get a copy of it for a join token.
 	Authority *certificate.Authority
 
+	// CertificateDir does the same as Authority, also on a witness that does not have the key of the CA.
+	CertificateDir string
+
+	// Rotation serves "kvorum cert rotate". nil: the CA cannot be rotated.
+	Rotation Rotation
+
 	// TrustLocal is set if members on the same machine need no certificate.
 	TrustLocal bool
 
@@ -71,6 +78,9 @@ type HandlerOptions struct {
 
 // Start makes h answer for the member that runs now.
 func (h *Handler) Start(o HandlerOptions) {
+	if o.Authority != nil {
+		o.CertificateDir = filepath.Dir(o.Authority.File())
+	}
 	mux := http.NewServeMux()
 	respond := func(w http.ResponseWriter, body any) {
 		w.Header().Set("Content-Type", "application/json")
@@ -79,6 +89,9 @@ func (h *Handler) Start(o HandlerOptions) {
 		_ = json.NewEncoder(w).Encode(body) // fails only if the client is gone
 	}
 	mux.HandleFunc("POST /authority", o.enroll)
+	mux.HandleFunc("POST "+witnessCertificatePath, o.afterRecovery(o.certifyWitness))
+	mux.HandleFunc("GET "+rotationPath, o.forMembers(o.rotation))
+	mux.HandleFunc("POST "+rotationPath, o.forMembers(o.rotation))
 	mux.HandleFunc("GET /members", o.forMembers(func(w http.ResponseWriter, r *http.Request) {
 		view := o.View()
 		if view.Index == 0 {

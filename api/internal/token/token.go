@@ -1,6 +1,6 @@
 // Package token issues the tokens that clients receive when they log in, and reads
 // them. A Signed token is valid on every member and after restarts, since the key
-// that signs it belongs to the replicated state; a JWT is signed with a key of the
+// that verifies it belongs to the replicated state; a JWT is signed with a key of the
 // operator.
 //
 // Neither knows whether the user still exists or has a new password: package state
@@ -8,6 +8,7 @@
 package token
 
 import (
+	"crypto/ed25519"
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
@@ -43,7 +44,8 @@ var ErrInvalid = errors.New("token: invalid")
 type Signed struct {
 	// Immutable.
 	ttl         time.Duration
-	keys        func() []state.TokenKey // the first one signs; it does not block
+	keys        func() []state.TokenKey // it does not block
+	own         *ownKeys                // nil or not supported: the first of keys signs
 	clocksAhead func() []time.Duration
 	opened      time.Time
 
@@ -67,11 +69,11 @@ func NewSigned(ttl time.Duration, keys func() []state.TokenKey, clocksAhead func
 	return &Signed{ttl: ttl, keys: keys, clocksAhead: clocksAhead, opened: time.Now()}
 }
 
-// Enable returns the changes that enable authentication. Logins need a key at once; from
-// then on the leader replaces it.
-func Enable(users *state.Users, now time.Time) []*commandpb.AuthChange {
+// Enable returns the changes that enable authentication. Unless members sign with their own
+// keys, logins need a shared one at once; from then on the leader replaces it.
+func Enable(view *state.View, now time.Time) []*commandpb.AuthChange {
 	changes := []*commandpb.AuthChange{{Op: commandpb.AuthChange_ENABLE}}
-	if len(users.TokenKeys()) == 0 {
+	if len(view.Users().TokenKeys()) == 0 && !view.SupportsPublicTokenKeys() {
 		const keyBytes = 32
 		secret := make([]byte, keyBytes)
 		rand.Read(secret)
@@ -84,28 +86,54 @@ func Enable(users *state.Users, now time.Time) []*commandpb.AuthChange {
 //
 //	version 1 | key 8 | issued 8 | revision 8 | user | MAC 32
 //
-// where numbers are big endian and the MAC is HMAC-SHA256 of all before it.
+// where numbers are big endian and the MAC is HMAC-SHA256 of all before it. Version 2 has an
+// Ed25519 signature in place of the MAC.
 const (
-	version   = 1
-	headBytes = 1 + 3*8
+	sharedVersion = 1
+	publicVersion = 2
+	headBytes     = 1 + 3*8
 )
 
 var encoding = base64.RawURLEncoding
 
 // Issue returns a token for a user that has logged in.
 func (s *Signed) Issue(c Claims, now time.Time) (string, error) {
-	keys := s.keys()
+	keys := s.keys() // before the format is checked, so that the first one is not public
+	if s.own != nil && s.own.supported() {
+		k := s.signingKey()
+		return s.issue(publicVersion, k.ID, c, now, func(b []byte) []byte { return ed25519.Sign(k.private, b) }), nil
+	}
 	if len(keys) == 0 {
 		return "", errors.New("token: there is no key yet to sign with")
 	}
-	b := []byte{version}
-	b = binary.BigEndian.AppendUint64(b, keys[0].ID)
+	return s.issue(sharedVersion, keys[0].ID, c, now, func(b []byte) []byte { return sign(keys[0], b) }), nil
+}
+
+func (s *Signed) issue(version byte, key uint64, c Claims, now time.Time, sign func([]byte) []byte) string {
+	b := binary.BigEndian.AppendUint64([]byte{version}, key)
 	b = binary.BigEndian.AppendUint64(b, uint64(now.UnixNano()))
 	b = binary.BigEndian.AppendUint64(b, c.Revision)
 	b = append(b, c.User...)
-	text := encoding.EncodeToString(append(b, sign(keys[0], b)...))
-	s.add(text, &session{claims: c, key: keys[0].ID}, now)
-	return text, nil
+	text := encoding.EncodeToString(append(b, sign(b)...))
+	s.add(text, &session{claims: c, key: key}, now)
+	return text
+}
+
+// verify returns the signed part of a token, or false. The key determines the algorithm, never the token: a public
+// key must not be used for a MAC.
+func verify(k state.TokenKey, token []byte) (body []byte, ok bool) {
+	version, size := byte(sharedVersion), sha256.Size
+	if k.Public {
+		version, size = publicVersion, ed25519.SignatureSize
+	}
+	if len(token) < headBytes+size || token[0] != version {
+		return nil, false
+	}
+	body, signature := token[:len(token)-size], token[len(token)-size:]
+	if k.Public {
+		return body, ed25519.Verify([]byte(k.Secret), body, signature)
+	}
+	return body, hmac.Equal(sign(k, body), signature)
 }
 
 func sign(k state.TokenKey, b []byte) []byte {
@@ -130,13 +158,16 @@ func (s *Signed) Read(text string, now time.Time) (Claims, error) {
 	}
 
 	b, err := encoding.DecodeString(text)
-	if err != nil || len(b) < headBytes+sha256.Size || b[0] != version || encoding.EncodeToString(b) != text {
+	if err != nil || len(b) < headBytes || encoding.EncodeToString(b) != text {
 		return Claims{}, ErrInvalid
 	}
-	body, mac := b[:len(b)-sha256.Size], b[len(b)-sha256.Size:]
-	id, issued := binary.BigEndian.Uint64(body[1:]), time.Unix(0, int64(binary.BigEndian.Uint64(body[9:])))
+	id, issued := binary.BigEndian.Uint64(b[1:]), time.Unix(0, int64(binary.BigEndian.Uint64(b[9:])))
 	key, ok := s.find(id)
-	if !ok || !hmac.Equal(sign(key, body), mac) || s.isOld(issued, now) {
+	if !ok || s.isOld(issued, now) {
+		return Claims{}, ErrInvalid
+	}
+	body, ok := verify(key, b)
+	if !ok {
 		return Claims{}, ErrInvalid
 	}
 	c := Claims{User: string(body[headBytes:]), Revision: binary.BigEndian.Uint64(body[17:])}
@@ -159,7 +190,7 @@ func (s *Signed) idle(used *session, now time.Time) time.Duration {
 	return now.Sub(s.opened) - time.Duration(used.used.Load())
 }
 
-func (s *Signed) find(id uint64) (key state.TokenKey, ok bool) {
+func (s *Signed) findPublished(id uint64) (key state.TokenKey, ok bool) {
 	for _, k := range s.keys() {
 		if k.ID == id {
 			return k, true

@@ -73,7 +73,7 @@ func (s auth) change(ctx context.Context, changes ...*commandpb.AuthChange) (*pb
 }
 
 func (s auth) AuthEnable(ctx context.Context, _ *pb.AuthEnableRequest) (*pb.AuthEnableResponse, error) {
-	header, err := s.change(ctx, token.Enable(s.backend.View().Users(), time.Now())...)
+	header, err := s.change(ctx, token.Enable(s.backend.View(), time.Now())...)
 	return &pb.AuthEnableResponse{Header: header}, err
 }
 

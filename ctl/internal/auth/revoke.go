@@ -50,7 +50,11 @@ role root.`,
 			if undo {
 				method, path, body, result = http.MethodDelete, "revocations/"+r.Serial, nil, "Reinstated"
 			}
-			raw, err := a.RequestAPI(cmd, method, path, body, new(any))
+			cfg, err := a.Config(cmd)
+			if err != nil {
+				return err
+			}
+			raw, err := a.RequestAPI(cmd, cfg, method, path, body, new(any))
 			if err != nil {
 				return err
 			}
@@ -113,8 +117,12 @@ expiry. Without the role root, only serial numbers are shown.`,
 {{program}} cert revoked -w table`,
 		Args: app.AtMost(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg, err := a.Config(cmd)
+			if err != nil {
+				return err
+			}
 			var list certificate.RevocationList
-			raw, err := a.RequestAPI(cmd, http.MethodGet, "revocations", nil, &list)
+			raw, err := a.RequestAPI(cmd, cfg, http.MethodGet, "revocations", nil, &list)
 			if err != nil {
 				return err
 			}

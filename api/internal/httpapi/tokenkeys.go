@@ -1,0 +1,49 @@
+package httpapi
+
+import (
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/api/internal/gate"
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/state"
+)
+
+var errJWT = status.Error(codes.FailedPrecondition,
+	"kvorum: tokens are signed with the key in --auth-token: replace that key and restart the members")
+
+// retireTokenKeys makes all members sign with new keys.
+func (a *API) retireTokenKeys(r *request) (any, error) {
+	return a.changeTokenKeys(r, func(view *state.View) (*commandpb.AuthRequest, int) {
+		retire := &commandpb.AuthChange{Op: commandpb.AuthChange_RETIRE_TOKEN_KEYS}
+		return &commandpb.AuthRequest{Changes: []*commandpb.AuthChange{retire}}, len(view.Users().TokenKeys())
+	})
+}
+
+// dropTokenKeys makes the tokens of retired keys invalid.
+func (a *API) dropTokenKeys(r *request) (any, error) {
+	return a.changeTokenKeys(r, func(view *state.View) (*commandpb.AuthRequest, int) {
+		q := view.DropTokenKeys(func(k state.TokenKey) bool { return k.Retired })
+		return q, len(q.GetChanges())
+	})
+}
+
+func (a *API) changeTokenKeys(r *request, change func(*state.View) (q *commandpb.AuthRequest, keys int)) (any, error) {
+	view, err := a.gate.View(r.ctx, true)
+	switch {
+	case err != nil:
+		return nil, err
+	case a.options.JWT:
+		return nil, errJWT
+	case !view.SupportsPublicTokenKeys():
+		return nil, fault.MembersTooOld
+	}
+	q, keys := change(view)
+	if q != nil { // by the cluster, because one that follows another has its own keys but rejects writes of users
+		_, err = a.gate.Propose(gate.WithPrincipal(r.ctx, state.Cluster), state.Auth, q)
+	}
+	return struct {
+		Keys int `json:"keys"`
+	}{keys}, err
+}

@@ -1,0 +1,58 @@
+package auth
+
+import (
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+)
+
+func authRotateCommand(a *app.App) *cobra.Command {
+	var grace time.Duration
+	cmd := &cobra.Command{
+		Use:   "rotate",
+		Short: "Replace the keys that sign login tokens",
+		Long: `Replace the keys that sign login tokens. New logins use new keys at once. After
+--grace, all earlier tokens are rejected; etcd's Go client then logs in again
+automatically. Passwords, certificates and open streams are not affected.`,
+		Example: `
+{{program}} --user root auth rotate
+{{program}} --user root auth rotate --grace 0`,
+		Args: app.AtMost(0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if grace < 0 {
+				return exit.BadArgsf("--grace must not be negative")
+			}
+			cfg, err := a.Config(cmd) // once, because it may prompt for a password
+			if err != nil {
+				return err
+			}
+			var result struct{ Keys int }
+			if _, err := a.RequestAPI(cmd, cfg, http.MethodPost, "token-keys/retire", nil, &result); err != nil {
+				return err
+			}
+			if grace > 0 && result.Keys > 0 {
+				fmt.Fprintf(cmd.ErrOrStderr(), "New logins use new keys. Earlier tokens are valid for %v more.\n", grace)
+				select {
+				case <-time.After(grace):
+				case <-cmd.Context().Done():
+					return fmt.Errorf("earlier tokens are still valid; run the command again: %w", cmd.Context().Err())
+				}
+			}
+			raw, err := a.RequestAPI(cmd, cfg, http.MethodPost, "token-keys/drop", nil, &result)
+			if err != nil {
+				return err
+			}
+			return a.Print(cmd, printer.Output{JSON: raw, Simple: func(p *printer.Printer) {
+				p.Linef("Token keys rotated: all earlier tokens are rejected")
+			}})
+		},
+	}
+	cmd.Flags().DurationVar(&grace, "grace", 10*time.Second, "time for which earlier tokens stay valid")
+	return cmd
+}

@@ -1,0 +1,81 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/server/bootstrap"
+	"github.com/kvorum/kvorum/state"
+)
+
+// enrollWitness gets the certificate with which a witness can ask to be added. If the cluster may still have or get
+// members of an earlier version, it gets the key of the CA instead.
+func enrollWitness(ctx context.Context, s *config.Server, id bootstrap.Identity, o bootstrap.EnrollOptions) error {
+	if id.Started && !id.Removed { // its files are lost
+		return bootstrap.CertifyWitness(ctx, o, id.Member, nil, true)
+	}
+	if own, err := certificate.OpenWitness(o.Dir); err == nil && own.ID == 0 && o.Token == "" {
+		return nil // from the last attempt
+	}
+	err := bootstrap.CertifyWitness(ctx, o, 0, s.InitialAdvertisePeerURLs.Strings(), true)
+	if errors.Is(err, bootstrap.ErrNoWitnessCertificates) && o.Token != "" {
+		if _, failed := bootstrap.Enroll(ctx, o); failed != nil {
+			return failed
+		}
+		o.Logger.Warn("this witness received the key of the CA, which gives access to all data", "reason", err)
+		return nil
+	}
+	return err
+}
+
+// identifyWitness gets a certificate with the ID of a witness that was just added.
+func (s *Server) identifyWitness(ctx context.Context) error {
+	if !s.Settings.Witness || !s.Settings.PeerTLS.Cluster {
+		return nil
+	}
+	o := enrollOptions(s.Settings, s.listeners.dial, s.log)
+	if own, err := certificate.OpenWitness(o.Dir); err != nil || own.ID == s.dir.Identity.Member {
+		return nil // it has the key of the CA, or the right certificate
+	}
+	o.Join = peerURLsOf(s.dir.Identity.OtherMembers(), o.Join)
+	if err := bootstrap.CertifyWitness(ctx, o, s.dir.Identity.Member, nil, true); err != nil {
+		return fmt.Errorf("get the certificate of this witness: %w", err)
+	}
+	return nil
+}
+
+// renewWitness gets a new certificate if one is due, or if the witness still has the key of the CA and no rollback
+// can need it.
+func (s *Server) renewWitness(ctx context.Context) error {
+	a, view := s.listeners.authority, s.member.View()
+	own, hasKey := certificate.OpenWitness(a.dir)
+	if !view.Supports(state.Administer) || hasKey == nil && !own.Due(time.Now()) {
+		return nil
+	}
+	o := enrollOptions(s.Settings, s.listeners.dial, s.log)
+	o.Join, o.Token = peerURLsOf(view.Members(), nil), ""
+	if err := bootstrap.CertifyWitness(ctx, o, s.dir.Identity.Member, nil, false); err != nil {
+		return fmt.Errorf("renew the certificate of this witness: %w", err)
+	}
+	if hasKey != nil {
+		s.log.Warn("this witness has deleted its copy of the CA's key; to make copies of its disk useless, run " +
+			"'kvorum cert rotate' on a member")
+	}
+	s.listeners.reloadCertificates()
+	return nil
+}
+
+// peerURLsOf returns the given addresses, followed by those of the members with data.
+func peerURLsOf(members []state.Member, given []string) []string {
+	urls := append([]string{}, given...)
+	for _, m := range members {
+		if !m.Witness {
+			urls = append(urls, m.PeerURLs...)
+		}
+	}
+	return urls
+}
