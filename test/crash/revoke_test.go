@@ -157,7 +157,9 @@ func presenting(t *testing.T, cert, key string) func(*tls.CertificateRequestInfo
 func post(config *tls.Config, url, token, body string) (status int, response string) {
 	web := http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}, Timeout: timeout}
 	request, _ := http.NewRequest(http.MethodPost, url, strings.NewReader(body))
-	request.Header.Set("Authorization", token)
+	if token != "" {
+		request.Header.Set("Authorization", token)
+	}
 	r, err := web.Do(request)
 	if err != nil {
 		return 0, err.Error()
@@ -177,7 +179,9 @@ func openWatch(t *testing.T, config *tls.Config, url, token string) (ended func(
 	t.Helper()
 	request, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, url+"/v3/watch",
 		strings.NewReader(`{"create_request":{"key":"YQ=="}}`))
-	request.Header.Set("Authorization", token)
+	if token != "" {
+		request.Header.Set("Authorization", token)
+	}
 	r, err := (&http.Transport{TLSClientConfig: config}).RoundTrip(request)
 	if err != nil || r.StatusCode != http.StatusOK {
 		t.Fatalf("watch at %s: %v, %v", url, r, err)
