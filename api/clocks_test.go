@@ -43,7 +43,7 @@ func TestAuth_TokenOfMemberWithOtherClock(t *testing.T) {
 		}
 	}
 	users := m.View().Users()
-	issuer := token.NewSigned(time.Minute, users.TokenKeys, func() []time.Duration { return nil })
+	issuer := New(Options{}, m.sequencer).logins.Tokens
 	text, err := issuer.Issue(token.Claims{User: "root", Revision: uint64(users.Revision())}, time.Now().Add(-difference))
 	if err != nil {
 		t.Fatal(err)
