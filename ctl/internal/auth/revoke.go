@@ -21,7 +21,8 @@ import (
 
 // CertCommand returns the command cert with the subcommands that a client can run.
 func CertCommand(a *app.App) *cobra.Command {
-	cmd := &cobra.Command{Use: "cert", Short: "Revoke client certificates"}
+	cmd := &cobra.Command{Use: "cert", Short: "Revoke client certificates", Example: `
+{{program}} cert revoke alice.crt`}
 	cmd.AddCommand(revokeCommand(a), revokedCommand(a))
 	return cmd
 }

@@ -37,7 +37,7 @@ automatically. Passwords, certificates and open streams are not affected.`,
 				return err
 			}
 			if grace > 0 && result.Keys > 0 {
-				fmt.Fprintf(cmd.ErrOrStderr(), "New logins use new keys. Earlier tokens are valid for %v more.\n", grace)
+				fmt.Fprintf(cmd.ErrOrStderr(), "New logins use new keys. Earlier tokens end in %v.\n", grace)
 				select {
 				case <-time.After(grace):
 				case <-cmd.Context().Done():
