@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"mime"
+	"net"
 	"net/http"
 	"slices"
 	"strconv"
@@ -46,11 +47,19 @@ func (h *Handler) keys(w http.ResponseWriter, r *http.Request) {
 		send(w, failed(err))
 		return
 	}
+	ctx := h.begin(r.Context(), gate.TextAddress(r.RemoteAddr))
 	if r.Method == http.MethodGet && q.wait && !q.quorum {
-		h.wait(w, r, &q)
-	} else if a := h.do(r.Context(), r.Method, &q); r.Context().Err() == nil {
+		h.wait(ctx, w, &q)
+	} else if a := h.do(ctx, r.Method, &q); ctx.Err() == nil {
 		send(w, a)
 	}
+}
+
+// begin returns the context of a request for keys, which identifies its client.
+func (h *Handler) begin(ctx context.Context, from net.Addr) context.Context {
+	ctx, client := h.gate.WithClient(ctx, from)
+	client.Competes(time.Now())
+	return ctx
 }
 
 // do serves all requests except those that wait.
@@ -178,7 +187,13 @@ func (h *Handler) node(ctx context.Context, q *request) (node state.Node, at sta
 		err := access.ReadNode(state.Node{Path: key, Dir: true})
 		if err == nil && done == nil {
 			below := spanOf(key)
-			done, err = h.gate.StartText(ctx, view.Large(&pb.RangeRequest{Key: below.Key, RangeEnd: below.End}))
+			large := view.Large(&pb.RangeRequest{Key: below.Key, RangeEnd: below.End})
+			if large {
+				err = h.gate.Fits(view, state.Listing{Path: key, Recursive: q.recursive})
+			}
+			if err == nil {
+				done, err = h.gate.StartText(ctx, large)
+			}
 		}
 		return err
 	})
@@ -219,6 +234,10 @@ func (h *Handler) write(ctx context.Context, method string, q *request) reply {
 	if err == nil {
 		// The rights are checked again when the change is applied.
 		err = h.gate.AllowTree(ctx, func(a state.Access) error { return a.WritePath(q.path, q.recursive) })
+	}
+	if err == nil && method == http.MethodDelete && q.recursive {
+		below := spanOf(change.Path)
+		err = h.gate.Fits(h.backend.View(), &pb.DeleteRangeRequest{Key: below.Key, RangeEnd: below.End})
 	}
 	var out state.Outcome
 	if err == nil {

@@ -79,12 +79,15 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	if m.needs != nil {
 		need, blocks = m.needs(r)
 	}
+	client := m.gate.Client(ctx)
+	client.Competes(began)
 	var by state.Principal
 	if ok && !mayBlock {
 		if need == commit && !blocks {
 			var refusal error
 			by, refusal = m.gate.Permit(ctx, state.Command{Kind: m.kind, Request: r}, began)
-			blocks = refusal != nil || gate.Costly(r) // a refusal has to be confirmed
+			// A refusal has to be confirmed.
+			blocks = refusal != nil || gate.Costly(r) || !client.MayWrite(r, len(in), began)
 		}
 		if need == commit && !blocks {
 			blocks = !m.backend.View().WithinQuota(state.Command{Kind: m.kind, Request: r})

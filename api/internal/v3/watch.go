@@ -31,6 +31,9 @@ type watchStream = grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]
 func (s watches) Watch(client watchStream) error {
 	stream := s.backend.Hub().Open()
 	defer stream.Close()
+	if rpc.TakesPieces(client.Context()) {
+		stream.AllowLarge()
+	}
 	stream.Permit(func(span state.Span) error {
 		return gate.StatusOf(s.gate.AllowNow(client.Context(), func(a state.Access) error { return a.Read(span.Key, span.End) }))
 	})
@@ -82,20 +85,14 @@ func (s watches) receive(ctx context.Context, client watchStream, stream *watch.
 			if !wire.Watch(b, q) {
 				return malformed(b, q)
 			}
-			began := time.Now()
-			var refusal error
-			create := q.GetCreateRequest()
-			if create != nil {
-				// The stream refuses the watcher. Before that, this waits if the right to watch
-				// may be too new for this member.
-				span := watcher(create).Span
-				refusal = s.gate.Allow(ctx, func(a state.Access) error { return a.Read(span.Key, span.End) })
+			var err error
+			if create := q.GetCreateRequest(); create != nil {
+				err = s.create(ctx, create, stream)
+			} else {
+				err = request(ctx, q, stream)
 			}
-			if err := request(ctx, q, stream); err != nil {
+			if err != nil {
 				return err
-			}
-			if create != nil {
-				s.gate.RecordRequest(ctx, began, create, refusal)
 			}
 		}
 		if err := rpc.SetHeldBytes(ctx, stream.Bytes()); err != nil {
@@ -104,13 +101,9 @@ func (s watches) receive(ctx context.Context, client watchStream, stream *watch.
 	}
 }
 
-// request passes a request to stream. Unknown requests have no effect.
+// request passes a request other than a creation to stream. Unknown requests have no effect.
 func request(ctx context.Context, q *pb.WatchRequest, stream *watch.Stream) error {
 	switch q := q.RequestUnion.(type) {
-	case *pb.WatchRequest_CreateRequest:
-		if r := q.CreateRequest; r != nil {
-			return stream.Watch(ctx, watcher(r))
-		}
 	case *pb.WatchRequest_CancelRequest:
 		if r := q.CancelRequest; r != nil {
 			return stream.Cancel(ctx, r.WatchId)
@@ -120,6 +113,20 @@ func request(ctx context.Context, q *pb.WatchRequest, stream *watch.Stream) erro
 			stream.Progress()
 		}
 	}
+	return nil
+}
+
+// create adds a watcher to stream, which reports a rejection to the client.
+func (s watches) create(ctx context.Context, r *pb.WatchCreateRequest, stream *watch.Stream) error {
+	began, w := time.Now(), watcher(r)
+	// The stream checks the permission again. This check waits if it may be too new for this member.
+	refusal := s.gate.Allow(ctx, func(a state.Access) error { return a.Read(w.Span.Key, w.Span.End) })
+	client, overQuota := s.gate.AdmitWatcher(ctx)
+	w.Count, w.Refusal = client.Watchers(), gate.StatusOf(overQuota)
+	if err := stream.Watch(ctx, w); err != nil {
+		return err
+	}
+	s.gate.RecordRequest(ctx, began, r, refusal)
 	return nil
 }
 
@@ -180,7 +187,11 @@ func (w *watchSender) sendAll(m watch.Message, more func() (watch.Message, bool,
 	w.since, w.sentEvents = time.Now(), false
 	w.fill(&w.header)
 	for ok := true; ok; m, ok, err = more() {
-		w.add(m)
+		if m.Large == nil {
+			w.add(m)
+		} else if err := w.sendLarge(m); err != nil {
+			return err
+		}
 		if w.responses.Bytes() >= sendBytes {
 			if err := w.send(); err != nil {
 				return err
@@ -193,12 +204,17 @@ func (w *watchSender) sendAll(m watch.Message, more func() (watch.Message, bool,
 	return w.send()
 }
 
-// add adds the responses for a message: several if the watcher wants fragments.
-func (w *watchSender) add(m watch.Message) {
+// describe sets the fields of the response for a message, except its events.
+func (w *watchSender) describe(m watch.Message) {
 	w.header.Revision = int64(m.Revision)
 	w.response.Header, w.response.WatchId = &w.header, m.ID
 	w.response.Created, w.response.Canceled, w.response.CancelReason = m.Created, m.Canceled, m.Reason
 	w.response.CompactRevision, w.response.Fragment = int64(m.Compacted), false
+}
+
+// add adds the responses for a message: several if the watcher wants fragments.
+func (w *watchSender) add(m watch.Message) {
+	w.describe(m)
 	w.events += len(m.Events)
 	w.sentEvents = w.sentEvents || len(m.Events) > 0
 	if m.Progress() {
