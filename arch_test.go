@@ -53,7 +53,10 @@ internal/gateway < api, proxy
 internal/lineage    < state, peer, leader, member, follow, backup, archive, api..., server..., ctl..., internal/health, internal/folder
 internal/loopback < config, internal/health, api/internal/v3, server, server/bootstrap, cmd/kvorum/internal/access
 internal/certificate < api/internal/gate, listen, server..., cmd/kvorum...
+internal/certificate < api/internal/httpapi, proxy, ctl/internal/auth
 internal/pemfile < listen, ctl/internal/app, server..., api/internal/token, cmd/kvorum/internal/access
+internal/pemfile < internal/certificate, ctl/internal/auth
+internal/shell   < cmd/kvorum/internal/access
 internal/durable < internal/certificate, internal/folder, archive, peer, member, server/bootstrap, ctl/internal/backups
 internal/folder  < ctl..., api/internal/httpapi
 

@@ -266,6 +266,7 @@ func New(o Options, backend Backend) *API {
 			}
 			return ahead
 		})
+		signed.UsePublicKeys(func() bool { return backend.View().SupportsPublicTokenKeys() }, a.publishTokenKey)
 		a.logins.Tokens, tokens = signed, signed
 	}
 	a.gate = gate.New(gate.Options{
@@ -296,7 +297,7 @@ func New(o Options, backend Backend) *API {
 	a.console = httpapi.New(httpapi.Options{
 		ReadOnly: o.ReadOnlyConsole, Name: o.ClusterName, Founders: o.Founders, Version: build.Version(),
 		Certificate: o.CertificateExpiry, Backups: o.Backups, Follower: o.Follower, Connections: o.Connections, Latency: o.Latency,
-		Machine: o.Machine, Settings: o.Settings, Log: o.RecentLog,
+		Machine: o.Machine, Settings: o.Settings, Log: o.RecentLog, JWT: o.JWT != nil,
 	}, a.gate, a.calls, backend)
 	a.modules = modules.New(a.host())
 	return a

@@ -118,6 +118,7 @@ func New(called string, trusted ...string) *cobra.Command {
 			folders.DiffCommand(a), folders.RestorePrefixCommand(a), folders.ExportCommand(a),
 			folders.ApplyCommand(a), folders.CopyCommand(a), folders.MoveCommand(a),
 			syncdir.Command(a),
+			auth.CertCommand(a),
 		)
 		root.AddCommand(quotas.Command(a))
 		user.AddCommand(quotas.UserCommands(a)...)

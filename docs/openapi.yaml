@@ -670,6 +670,52 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Object"}
         default: {$ref: "#/components/responses/Error"}
+  /revocations:
+    get:
+      operationId: listRevocations
+      tags: [cluster]
+      summary: List revoked client certificates; the list is null if If-None-Match has its ETag
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: revokeCertificate
+      tags: [cluster]
+      summary: Revoke a client certificate by its hexadecimal serial number
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {type: object, required: [serial], properties: {serial: {type: string}}}
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
+  /revocations/{serial}:
+    delete:
+      operationId: undoRevocation
+      tags: [cluster]
+      summary: Accept a revoked certificate again
+      parameters:
+        - {name: serial, in: path, required: true, schema: {type: string}, description: Hexadecimal serial number.}
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
+  /token-keys/retire:
+    post:
+      operationId: retireTokenKeys
+      tags: [cluster]
+      summary: Sign new tokens with new keys
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
+  /token-keys/drop:
+    post:
+      operationId: dropTokenKeys
+      tags: [cluster]
+      summary: Reject the tokens of retired keys
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
   /quotas:
     get:
       operationId: listQuotas

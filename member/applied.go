@@ -31,6 +31,8 @@ type applied struct {
 	slow      time.Duration   // duration of an apply beyond which onSlow is called
 	onSlow    func(took time.Duration, entries int)
 
+	usersChanged func(*state.View) // may be nil; see ObserveUsers
+
 	// Each has the capacity 1.
 	membersChanged chan struct{}
 	compacted      chan struct{} // there are versions to remove
@@ -174,6 +176,9 @@ func (a *applied) publish(before *state.View, outcomes []state.Outcome) {
 func (a *applied) recheckWatches(before *state.View) {
 	if !a.machine.View().SameUsers(before) {
 		a.hub.Recheck()
+		if a.usersChanged != nil {
+			a.usersChanged(a.machine.View())
+		}
 	}
 }
 

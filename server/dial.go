@@ -46,7 +46,13 @@ func newDialer(dial DialFunc, credentials *listen.Credentials) dialer {
 		if rules.ServerName == "" {
 			rules.ServerName = u.Hostname()
 		}
-		return encrypt(ctx, conn, rules)
+		if conn, err = encrypt(ctx, conn, rules); err != nil {
+			return nil, err
+		}
+		if err := credentials.Track(conn.(*tls.Conn)); err != nil {
+			return nil, errors.Join(err, conn.Close())
+		}
+		return conn, nil
 	}
 }
 

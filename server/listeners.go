@@ -54,7 +54,7 @@ func openListeners(ctx context.Context, s *config.Server, dial DialFunc, metrics
 		return nil, err
 	}
 	limit := connectionLimit(s, metrics, log)
-	l := &listeners{authority: authority, dial: dial, limit: limit}
+	l := &listeners{authority: authority, dial: dial, limit: limit, foreignCallers: foreignCallers}
 	if l.credentials, err = clientCredentials(s, l, log); err != nil {
 		return nil, err
 	}

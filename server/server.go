@@ -183,6 +183,7 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	if err != nil {
 		return nil, errors.Join(err, s.member.Close())
 	}
+	s.member.ObserveUsers(s.listeners.applyRevocations)
 	options.Follower = follower
 	options.CertificateExpiry = s.listeners.certificateExpiry
 	options.Connections = listen.ClientConnections(s.metrics).Value
@@ -194,8 +195,8 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	s.api = api.New(options, s.member)
 	joining.Start(bootstrap.HandlerOptions{
 		Cluster: s.dir.Identity.Cluster, View: s.member.View, Members: s.api.Members(), Token: settings.InitialClusterToken,
-		Authority: s.listeners.memberAuthority(s.Settings), TrustLocal: trustsLocal(s.Settings), Logger: s.log,
-		Recovered: s.member.Recovered,
+		CertificateDir: certificateDir(s.Settings), TrustLocal: trustsLocal(s.Settings), Logger: s.log,
+		Recovered: s.member.Recovered, Rotation: s.listeners,
 	})
 	return s, nil
 }
@@ -275,6 +276,9 @@ func (s *Server) openMember(ctx context.Context, joining *bootstrap.Handler) (*m
 		s.log.Info("this member already belongs to a cluster; --join has no effect", "data-dir", s.dir.Path)
 	}
 
+	if err := s.identifyWitness(ctx); err != nil {
+		return nil, err
+	}
 	s.listeners.identify(s.Settings, s.dir.Identity.Member)
 	options := memberOptions(s.Settings, s.dir, genesis, s.listeners, s.metrics, s.log)
 	options.Latency, options.Tracer = s.latency, s.tracer
@@ -346,6 +350,7 @@ func (s *Server) serve(ctx context.Context) error {
 	apiCtx, stopAPI := context.WithCancel(memberCtx)
 	defer stopAPI()
 	g.Go(func() error { s.api.Run(apiCtx); return nil })
+	g.Go(func() error { s.maintainCertificates(apiCtx); return nil })
 	s.serveDNS(apiCtx, g)
 	if s.archiver != nil {
 		g.Go(func() error {

@@ -58,6 +58,11 @@ func (b *batch) changeAuth(q *commandpb.AuthRequest) (Outcome, error) {
 }
 
 func applyAuth(change *auth.Change, c *commandpb.AuthChange, format uint32) *fault.Fault {
+	if format >= adminFormat {
+		if f, ok := applyTokenKey(change, c); ok {
+			return f
+		}
+	}
 	switch c.Op {
 	case commandpb.AuthChange_ENABLE:
 		return change.Enable()

@@ -71,10 +71,11 @@ func newRoot() *cobra.Command {
 	ctl.AddDefragment(root, server.Defragment)
 	ctl.SetDataDirs(root, local.DoctorDirs())
 	access.LoginWithoutQuorum(root)
+	access.AddCertCommands(root)
 	root.AddCommand(
 		serve.DevCommand(), serve.WitnessCommand(), settings.Command(),
 		recovery.RestoreCommand(), recovery.RecoverCommand(), recovery.ImportCommand(), recovery.RejoinCommand(),
-		access.JoinTokenCommand(), access.CertCommand(), access.ResetRootPasswordCommand(),
+		access.JoinTokenCommand(), access.ResetRootPasswordCommand(),
 		proxies.ProxyCommand(), proxies.GatewayCommand(),
 		man.Command(),
 	)

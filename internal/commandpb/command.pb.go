@@ -38,6 +38,10 @@ const (
 	AuthChange_DELETE_ROLE     AuthChange_Op = 11 // role
 	AuthChange_GRANT           AuthChange_Op = 12 // role, key, rangeEnd, right
 	AuthChange_REVOKE          AuthChange_Op = 13 // role, key, rangeEnd
+	// From format 9 on.
+	AuthChange_ADD_PUBLIC_KEY    AuthChange_Op = 14 // key, created
+	AuthChange_RETIRE_TOKEN_KEYS AuthChange_Op = 15
+	AuthChange_DROP_TOKEN_KEY    AuthChange_Op = 16 // keyID
 )
 
 // Enum value maps for AuthChange_Op.
@@ -57,22 +61,28 @@ var (
 		11: "DELETE_ROLE",
 		12: "GRANT",
 		13: "REVOKE",
+		14: "ADD_PUBLIC_KEY",
+		15: "RETIRE_TOKEN_KEYS",
+		16: "DROP_TOKEN_KEY",
 	}
 	AuthChange_Op_value = map[string]int32{
-		"UNKNOWN":         0,
-		"ENABLE":          1,
-		"DISABLE":         2,
-		"ADD_TOKEN_KEY":   3,
-		"ADD_USER":        4,
-		"DELETE_USER":     5,
-		"CHANGE_PASSWORD": 6,
-		"GRANT_ROLE":      7,
-		"REVOKE_ROLE":     8,
-		"SET_ROLES":       9,
-		"ADD_ROLE":        10,
-		"DELETE_ROLE":     11,
-		"GRANT":           12,
-		"REVOKE":          13,
+		"UNKNOWN":           0,
+		"ENABLE":            1,
+		"DISABLE":           2,
+		"ADD_TOKEN_KEY":     3,
+		"ADD_USER":          4,
+		"DELETE_USER":       5,
+		"CHANGE_PASSWORD":   6,
+		"GRANT_ROLE":        7,
+		"REVOKE_ROLE":       8,
+		"SET_ROLES":         9,
+		"ADD_ROLE":          10,
+		"DELETE_ROLE":       11,
+		"GRANT":             12,
+		"REVOKE":            13,
+		"ADD_PUBLIC_KEY":    14,
+		"RETIRE_TOKEN_KEYS": 15,
+		"DROP_TOKEN_KEY":    16,
 	}
 )
 
@@ -334,6 +344,7 @@ type AuthChange struct {
 	Guest         bool                   `protobuf:"varint,10,opt,name=guest,proto3" json:"guest,omitempty"`
 	Secret        []byte                 `protobuf:"bytes,11,opt,name=secret,proto3" json:"secret,omitempty"`
 	Created       int64                  `protobuf:"varint,12,opt,name=created,proto3" json:"created,omitempty"` // seconds since 1970
+	KeyID         uint64                 `protobuf:"varint,13,opt,name=keyID,proto3" json:"keyID,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -448,6 +459,13 @@ func (x *AuthChange) GetSecret() []byte {
 func (x *AuthChange) GetCreated() int64 {
 	if x != nil {
 		return x.Created
+	}
+	return 0
+}
+
+func (x *AuthChange) GetKeyID() uint64 {
+	if x != nil {
+		return x.KeyID
 	}
 	return 0
 }
@@ -1086,7 +1104,7 @@ const file_command_proto_rawDesc = "" +
 	"\vlearnersMax\x18\xe8\a \x01(\x04H\x00R\vlearnersMax\x88\x01\x01B\x0e\n" +
 	"\f_learnersMax\"C\n" +
 	"\vAuthRequest\x124\n" +
-	"\achanges\x18\x01 \x03(\v2\x1a.kvorum.command.AuthChangeR\achanges\"\xa3\x04\n" +
+	"\achanges\x18\x01 \x03(\v2\x1a.kvorum.command.AuthChangeR\achanges\"\xf8\x04\n" +
 	"\n" +
 	"AuthChange\x12-\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x1d.kvorum.command.AuthChange.OpR\x02op\x12\x12\n" +
@@ -1103,7 +1121,8 @@ const file_command_proto_rawDesc = "" +
 	"\x05guest\x18\n" +
 	" \x01(\bR\x05guest\x12\x16\n" +
 	"\x06secret\x18\v \x01(\fR\x06secret\x12\x18\n" +
-	"\acreated\x18\f \x01(\x03R\acreated\"\xd7\x01\n" +
+	"\acreated\x18\f \x01(\x03R\acreated\x12\x14\n" +
+	"\x05keyID\x18\r \x01(\x04R\x05keyID\"\x96\x02\n" +
 	"\x02Op\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\n" +
 	"\n" +
@@ -1122,7 +1141,10 @@ const file_command_proto_rawDesc = "" +
 	"\vDELETE_ROLE\x10\v\x12\t\n" +
 	"\x05GRANT\x10\f\x12\n" +
 	"\n" +
-	"\x06REVOKE\x10\r\"\xc9\x03\n" +
+	"\x06REVOKE\x10\r\x12\x12\n" +
+	"\x0eADD_PUBLIC_KEY\x10\x0e\x12\x15\n" +
+	"\x11RETIRE_TOKEN_KEYS\x10\x0f\x12\x12\n" +
+	"\x0eDROP_TOKEN_KEY\x10\x10\"\xc9\x03\n" +
 	"\rFollowRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x03R\x05after\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12\x18\n" +

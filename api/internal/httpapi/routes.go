@@ -73,6 +73,7 @@ type Backend interface {
 // Options have no defaults: package api sets all of them.
 type Options struct {
 	ReadOnly    bool              // refuse changes by the console
+	JWT         bool              // tokens are signed with a key of the operator
 	Name        string            // of the cluster, or ""
 	Founders    map[uint64]string // names of members in --initial-cluster, by ID
 	Version     string            // of this program
@@ -167,6 +168,11 @@ var routes = []route{
 	{"GET /api/v1/session", "", (*API).getSession},
 	{"POST /api/v1/session", "", (*API).login},
 	{"DELETE /api/v1/session", "", (*API).logout},
+	{"GET /api/v1/revocations", "", (*API).listRevocations},
+	{"POST /api/v1/revocations", "", (*API).revoke},
+	{"DELETE /api/v1/revocations/{serial}", "", (*API).undoRevocation},
+	{"POST /api/v1/token-keys/retire", "", (*API).retireTokenKeys},
+	{"POST /api/v1/token-keys/drop", "", (*API).dropTokenKeys},
 	{"POST /api/v1/document", "", (*API).document},
 	{"GET /api/v1/backups", "", (*API).listBackups},
 	{"POST /api/v1/backups", "", (*API).startBackup},

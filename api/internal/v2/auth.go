@@ -118,7 +118,7 @@ func (h *Handler) authSwitch(r *http.Request, view *state.View, _ string) (int, 
 	if !closed {
 		changes = append(changes, newRole(state.GuestRole, allKeys.KV)...)
 	}
-	err := h.change(r.Context(), append(changes, token.Enable(users, time.Now())...))
+	err := h.change(r.Context(), append(changes, token.Enable(h.backend.View(), time.Now())...))
 	if err == nil && !closed {
 		h.options.Logger.Warn("authentication is enabled, but clients of the v2 API without credentials can still read and write all keys; " +
 			"to prevent it, revoke the permissions of the role guest")

@@ -205,6 +205,9 @@ func probeTLS(ctx context.Context, endpoint, address string, conn net.Conn, conf
 		return fmt.Sprintf("The certificate of %s is not valid for that name (%v): use one of its names in --endpoints.", endpoint, name), false
 	case errors.As(err, &invalid):
 		return fmt.Sprintf("The certificate of %s is not valid: %v.", endpoint, invalid), false
+	case isAlert(err) && config != nil && (len(config.Certificates) > 0 || config.GetClientCertificate != nil):
+		return fmt.Sprintf("The server at %s rejected the client certificate (%v). It may be revoked, expired or "+
+			"from another CA: the server's log has the reason.", endpoint, Reason(err)), false
 	case isAlert(err):
 		return fmt.Sprintf("The server at %s refused the TLS handshake (%v). It probably requires a client certificate: add --cert FILE --key FILE.", endpoint, Reason(err)), false
 	}

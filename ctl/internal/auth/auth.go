@@ -39,8 +39,8 @@ what they may do.`,
 {{program}} --user alice put /app/greeting hello`,
 	}, authEnableCommand(a), authDisableCommand(a), authStatusCommand(a))
 	if a.Called != cli.Etcdctl {
-		cmd.Short += ", can"
-		cmd.AddCommand(authCanCommand(a))
+		cmd.Short += ", can, rotate"
+		cmd.AddCommand(authCanCommand(a), authRotateCommand(a))
 	}
 	return cmd
 }

@@ -99,6 +99,8 @@ type TokenKey struct {
 	ID      uint64 // one more than that of the key before
 	Secret  string
 	Created int64 // seconds since 1970
+	Public  bool  // Secret is the public key of a member; see publickeys.go
+	Retired bool  // it must not sign any more
 }
 
 // tokenKeysMax is how many keys are valid at a time: the tokens that a key has

@@ -46,7 +46,7 @@ func (s *Set) settings() []byte {
 		b = append(b, byte(len(k.Secret)))
 		b = append(b, k.Secret...)
 	}
-	return b
+	return s.appendKeyFlags(b)
 }
 
 func (s *Set) parseSettings(b []byte) error {
@@ -217,7 +217,7 @@ func Load(r table.Reader) (*Set, error) {
 	err := r.Scan([]byte{table.Auth}, []byte{table.Auth + 1}, func(key, value []byte) bool {
 		switch {
 		case len(key) == 2 && key[1] == 0:
-			failed = s.parseSettings(value)
+			failed = s.parseFlaggedSettings(value)
 		case len(key) > 2 && key[1] == 1 && len(value) >= 8:
 			var m authpb.User
 			failed = proto.Unmarshal(value[8:], &m)

@@ -80,14 +80,14 @@ func hosts(urls []string) string {
 	return strings.Join(all, ",")
 }
 
-func CertCommand() *cobra.Command {
-	c := &cobra.Command{
-		Use:     "cert",
-		Short:   "Make certificates for clients, and the authority of a new cluster",
-		GroupID: "server",
+// AddCertCommands adds the subcommands of cert that need the key of the CA.
+func AddCertCommands(root *cobra.Command) {
+	c, _, err := root.Find([]string{"cert"})
+	if err != nil || c == root {
+		panic("the root has no command cert")
 	}
-	c.AddCommand(clientCertCommand(), authorityCommand())
-	return c
+	c.Short, c.GroupID = "Issue and revoke client certificates; create and rotate the CA", "server"
+	c.AddCommand(clientCertCommand(), authorityCommand(), rotateCommand())
 }
 
 func authorityCommand() *cobra.Command {
@@ -129,7 +129,7 @@ func clientCertCommand() *cobra.Command {
 
 Run it on the machine of a member of a cluster that makes its own certificates. It
 writes USER.crt, USER.key and ca.crt. A client that presents the certificate needs no
-password. To withdraw it, delete the user.`,
+password. "kvorum cert revoke" withdraws it.`,
 		Example: "  kvorum cert client alice\n  kvorum --cacert ca.crt --cert alice.crt --key alice.key --endpoints https://10.0.0.1:2379 get --prefix /app/",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -149,6 +149,9 @@ password. To withdraw it, delete the user.`,
 			}
 			cert, key, err := a.IssueClient(user, time.Now(), validity)
 			if err != nil {
+				return err
+			}
+			if err := os.MkdirAll(out, 0o755); err != nil {
 				return err
 			}
 			path := func(name string) string { return filepath.Join(out, name) }

@@ -41,11 +41,14 @@ func (f *DataFlags) Authority() (*certificate.Authority, error) {
 	}
 	any := f.name == "" && f.dir == ""
 	if all := Authorities(); any && len(all) == 1 {
-		return certificate.OpenAuthority(filepath.Dir(all[0]))
-	}
-	if all := DataDirs(); any && len(all) > 1 && !IsMember(dataDir) {
+		dataDir = filepath.Dir(filepath.Dir(all[0]))
+	} else if all := DataDirs(); any && len(all) > 1 && !IsMember(dataDir) {
 		return nil, fmt.Errorf("%d members are on this machine: add --name with one of %s", len(all),
 			strings.Join(BaseNames(all), ", "))
+	}
+	if _, err := certificate.OpenWitness(certificate.Dir(dataDir)); err == nil {
+		return nil, fmt.Errorf("%s belongs to a witness, which does not have the key of the CA: run this command on "+
+			"the machine of a member with data", dataDir)
 	}
 	a, err := certificate.OpenAuthority(certificate.Dir(dataDir))
 	switch {
