@@ -97,7 +97,9 @@ func (f *Folder) readExport(root *node) error {
 			}
 		}
 	}
-	for _, field := range root.get("keys").fields {
+	fields := root.get("keys").fields
+	for i, field := range fields {
+		fields[i].value = nil // a large tree is freed while the map grows
 		name, err := readName(field.name)
 		if err != nil {
 			return field.value.errorf("%w", err)

@@ -29,7 +29,11 @@ type Entry struct {
 }
 
 // Names returns the names of all keys in order.
-func (f Folder) Names() []string { return slices.Sorted(maps.Keys(f.Keys)) }
+func (f Folder) Names() []string {
+	names := slices.AppendSeq(make([]string, 0, len(f.Keys)), maps.Keys(f.Keys))
+	slices.Sort(names)
+	return names
+}
 
 // Format is how a folder is written.
 type Format string
@@ -76,10 +80,10 @@ func FormatOf(path string) (Format, bool) {
 // Encode returns a folder as a document. title is a comment for its first line.
 func Encode(f Folder, format Format, title string) ([]byte, error) {
 	switch format {
-	case YAML:
-		return encodeYAML(f, PrintableLine(title))
-	case JSON:
-		return encodeJSON(f)
+	case YAML, JSON:
+		e := Encoder{Format: format, Title: title}
+		text, err := e.Page(f)
+		return append(text, e.End(f)...), err
 	case Env:
 		return EncodeVariables(f, title, "")
 	}

@@ -17,7 +17,8 @@ type jsonEntry struct {
 	TTL    int64   `json:"ttl,omitempty"`
 }
 
-func encodeJSON(f Folder) ([]byte, error) {
+// writeJSONKeys writes the entries of the object "keys", without a final newline. There must be at least one.
+func writeJSONKeys(out *bytes.Buffer, f Folder) error {
 	keys := make(map[string]any, len(f.Keys))
 	for name, e := range f.Keys {
 		text := string(e.Value)
@@ -36,15 +37,15 @@ func encodeJSON(f Folder) ([]byte, error) {
 		}
 		keys[writtenName(name)] = j
 	}
-	var out bytes.Buffer
-	e := json.NewEncoder(&out)
+	var object bytes.Buffer
+	e := json.NewEncoder(&object)
 	e.SetEscapeHTML(false)
-	e.SetIndent("", "  ")
-	err := e.Encode(struct {
-		Revision int64          `json:"revision,omitempty"`
-		Keys     map[string]any `json:"keys"`
-	}{f.Revision, keys})
-	return out.Bytes(), err
+	e.SetIndent("  ", "  ")
+	if err := e.Encode(keys); err != nil {
+		return err
+	}
+	out.Write(object.Bytes()[len("{\n") : object.Len()-len("\n  }\n")])
+	return nil
 }
 
 func parseJSON(text []byte) (*node, error) {

@@ -22,7 +22,7 @@ func EncodeNested(f Folder, format Format) ([]byte, error) {
 	var out bytes.Buffer
 	switch format {
 	case YAML:
-		err = writeYAML(&out, root.toYAML())
+		err = root.writeYAML(&out, "")
 	case JSON:
 		e := json.NewEncoder(&out)
 		e.SetEscapeHTML(false)
@@ -92,6 +92,52 @@ func (n *node) findLists() {
 // other programs, so such values have no quotes.
 func isLiteral(text string) bool {
 	return text == "true" || text == "false" || strings.Trim(text, "-.0123456789") == "" && json.Valid([]byte(text))
+}
+
+// weight returns the number of nodes in a tree, and stops counting above limit.
+func (n *node) weight(limit int) int {
+	sum := 1
+	for i := 0; i < len(n.fields) && sum <= limit; i++ {
+		sum += n.fields[i].value.weight(limit - sum)
+	}
+	return sum
+}
+
+// writeYAML writes a mapping or list with an indentation, in batches of about yamlBatchKeys nodes.
+func (n *node) writeYAML(out *bytes.Buffer, indent string) error {
+	for rest, first := n.fields, true; first || len(rest) > 0; first = false {
+		count, weight := 0, 0
+		for ; count < len(rest); count++ {
+			if weight += rest[count].value.weight(yamlBatchKeys); weight > yamlBatchKeys {
+				break
+			}
+		}
+		batch, large := rest[:count], (*node)(nil)
+		if count == 0 && len(rest) > 0 { // the library writes only the name, with a placeholder that is cut off
+			batch, large = []field{{rest[0].name, &node{text: "0"}}}, rest[0].value
+		}
+		var text bytes.Buffer
+		if err := writeYAML(&text, (&node{kind: n.kind, fields: batch}).toYAML()); err != nil {
+			return err
+		}
+		if large != nil {
+			text.Truncate(text.Len() - len(" 0\n"))
+			text.WriteByte('\n')
+		}
+		for line := range bytes.Lines(text.Bytes()) {
+			if len(line) > 1 {
+				out.WriteString(indent)
+			}
+			out.Write(line)
+		}
+		if large != nil {
+			if err := large.writeYAML(out, indent+"  "); err != nil {
+				return err
+			}
+		}
+		rest = rest[len(batch):]
+	}
+	return nil
 }
 
 func (n *node) toYAML() *yaml.Node {

@@ -2,6 +2,7 @@ package folder
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -88,6 +89,43 @@ func Parse(text []byte, format Format, o Options) (Document, error) {
 	}
 	err = d.flatten(root, "", o)
 	return d, err
+}
+
+// jsonStart matches the beginning of a JSON object or of an array of objects.
+var jsonStart = regexp.MustCompile(`^\x{feff}?\s*(?:\[\s*)?\{`)
+
+// GuessFormat returns the format of a document that has no name: JSON or YAML.
+func GuessFormat(text []byte) Format {
+	if jsonStart.Match(text) {
+		return JSON
+	}
+	return YAML
+}
+
+// Place makes the names of a document relative to the folder with a prefix. strip, if not nil, is the prefix that the
+// user wants removed from them. An empty document is rejected, because it is more likely a mistake than a request to
+// prune every key.
+func (d *Document) Place(prefix string, strip *string) error {
+	switch {
+	case len(d.Keys) == 0:
+		return errors.New("there are no keys in it")
+	case strip != nil:
+		d.Revision = 0 // it belongs to other names
+		return d.StripPrefix(*strip)
+	case d.Dump && d.StripPrefix(prefix) != nil:
+		return &OutsideError{Prefix: prefix, Common: d.CommonFolder()}
+	}
+	return nil
+}
+
+// OutsideError reports a dump whose keys are not all below the folder to which it is applied.
+type OutsideError struct {
+	Prefix string
+	Common string // the folder that contains the keys of the dump
+}
+
+func (e *OutsideError) Error() string {
+	return fmt.Sprintf("the keys of this dump are not all below %q", e.Prefix)
 }
 
 // withPasteHint adds to a syntax error the traces that copying from a web page has left in the text.

@@ -67,7 +67,7 @@ func writeState(root *os.Root, f Folder, files []string, incomplete bool) error 
 			}
 		}
 	}
-	text, err := encodeYAML(leased, "The other files in this directory are a copy of a folder of keys.")
+	text, err := Encode(leased, YAML, "The other files in this directory are a copy of a folder of keys.")
 	if err != nil {
 		return err
 	}

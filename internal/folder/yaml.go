@@ -13,28 +13,16 @@ import (
 // yamlBatchKeys is how many keys are encoded at a time. The library needs kilobytes of memory for each.
 const yamlBatchKeys = 1000
 
-func encodeYAML(f Folder, title string) ([]byte, error) {
-	var out bytes.Buffer
-	if title != "" {
-		fmt.Fprintf(&out, "# %s\n", title)
-	}
-	out.WriteString(f.historyLine())
-	if f.Revision > 0 {
-		fmt.Fprintf(&out, "revision: %d\n", f.Revision)
-	}
-	if len(f.Keys) == 0 {
-		return append(out.Bytes(), "keys: {}\n"...), nil
-	}
-	const header = "keys:\n"
-	out.WriteString(header)
+// writeYAMLKeys writes the entries of the mapping "keys".
+func writeYAMLKeys(out *bytes.Buffer, f Folder) error {
 	for names := range slices.Chunk(f.Names(), yamlBatchKeys) {
 		var part bytes.Buffer
 		if err := writeYAML(&part, yamlKeys(f, names)); err != nil {
-			return nil, err
+			return err
 		}
-		out.Write(part.Bytes()[len(header):])
+		out.Write(part.Bytes()[len("keys:\n"):])
 	}
-	return out.Bytes(), nil
+	return nil
 }
 
 // yamlKeys returns a document whose mapping "keys" contains the named keys of a folder.

@@ -16,6 +16,20 @@ import (
 // parseYAML returns one document of a YAML stream, counted from 1, or the only one if number is 0. Empty documents
 // are not counted.
 func parseYAML(text []byte, number int) (*node, error) {
+	if len(text) > yamlPieceBytes && (number == 0 || number == 1) {
+		if root := parseYAMLInPieces(text, yamlPieceBytes); root != nil {
+			return root, nil
+		}
+	}
+	chosen, err := chooseYAML(text, number)
+	if err != nil {
+		return nil, err
+	}
+	return convertYAML(chosen, newBudget(text))
+}
+
+// chooseYAML returns the library's tree of the document that parseYAML describes.
+func chooseYAML(text []byte, number int) (*yaml.Node, error) {
 	var chosen *yaml.Node
 	count, secondLine := 0, 0
 	for d := yaml.NewDecoder(bytes.NewReader(text)); ; {
@@ -45,8 +59,11 @@ func parseYAML(text []byte, number int) (*node, error) {
 	case number < 0 || number > count:
 		return nil, fmt.Errorf("there is no document %d: the file contains %d", number, count)
 	}
+	return chosen, nil
+}
 
-	c := yamlConverter{anchors: map[*yaml.Node]*node{}, aliased: map[*yaml.Node]bool{}, merges: newBudget(text)}
+func convertYAML(chosen *yaml.Node, merges *budget) (*node, error) {
+	c := yamlConverter{anchors: map[*yaml.Node]*node{}, aliased: map[*yaml.Node]bool{}, merges: merges}
 	root, err := c.convert(chosen)
 	if err != nil {
 		return nil, err

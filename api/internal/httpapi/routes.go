@@ -84,6 +84,8 @@ type Options struct {
 	Log         func() []json.RawMessage // its last lines
 	Connections func() int64             // of clients
 	Latency     *latency.Recorder        // nil: nothing is known of slow writes
+
+	RequestBytesMax int // of one proposal
 }
 
 // Setting is the value of a setting of this member. Secrets are hidden.

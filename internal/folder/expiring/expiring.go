@@ -1,0 +1,55 @@
+// Package expiring extends the RPC Range, so that a client can learn which keys have a TTL of the v2 API. etcd's
+// messages cannot express that.
+//
+// A client sends Header with an unsorted, unfiltered request that has a range end. The response then has an
+// additional field with one bit for each key. Proxies pass on both; etcd and earlier versions ignore the header.
+package expiring
+
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// Header is the name of the metadata that requests the field. Its value is ignored.
+const Header = "kvorum-expiring"
+
+// field is a number that RangeResponse does not use.
+const field = 1000
+
+// Set contains positions in RangeResponse.Kvs.
+type Set []byte
+
+// Add adds a position.
+func (s *Set) Add(i int) {
+	for len(*s) <= i/8 {
+		*s = append(*s, 0)
+	}
+	(*s)[i/8] |= 1 << (i % 8)
+}
+
+// Has reports whether the set contains a position.
+func (s Set) Has(i int) bool { return i/8 < len(s) && s[i/8]&(1<<(i%8)) != 0 }
+
+// Append adds the set to an encoded RangeResponse, unless it is empty.
+func (s Set) Append(response []byte) []byte {
+	if len(s) == 0 {
+		return response
+	}
+	return protowire.AppendBytes(protowire.AppendTag(response, field, protowire.BytesType), s)
+}
+
+// Of returns the set in a response.
+func Of(r *pb.RangeResponse) Set {
+	for b := r.ProtoReflect().GetUnknown(); len(b) > 0; {
+		number, kind, n := protowire.ConsumeField(b)
+		if n < 0 {
+			break
+		}
+		if number == field && kind == protowire.BytesType {
+			set, _ := protowire.ConsumeBytes(b[protowire.SizeTag(field):])
+			return set
+		}
+		b = b[n:]
+	}
+	return nil
+}

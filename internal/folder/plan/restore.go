@@ -1,0 +1,53 @@
+package plan
+
+import (
+	"bytes"
+	"iter"
+)
+
+// Difference is a key whose versions at two revisions are not the same.
+type Difference struct {
+	Name     string
+	From, To Key
+}
+
+// Differences yields differences. It ends after an error.
+type Differences = iter.Seq2[Difference, error]
+
+// Restored is the plan for a restore.
+type Restored struct {
+	Plan
+	Later int // keys that are skipped because they were changed again later
+}
+
+// Restore plans to undo differences. later lists the keys that have changed since the second revision of undo, and is
+// nil if that is the current one. Keys that had a lease or a TTL at either revision are skipped: a restore would
+// revive an expired lock permanently, or delete a live one.
+func Restore(undo, later Differences) (*Restored, error) {
+	changedLater := map[string]bool{}
+	if later != nil {
+		for d, err := range later {
+			if err != nil {
+				return nil, err
+			}
+			changedLater[d.Name] = true
+		}
+	}
+	p := &Restored{}
+	for d, err := range undo {
+		switch {
+		case err != nil:
+			return nil, err
+		case d.From.Owned() || d.To.Owned():
+			p.Owned++
+		case d.From.Exists() && d.To.Exists() && bytes.Equal(d.From.Value, d.To.Value):
+		case changedLater[d.Name]:
+			p.Later++
+		case d.From.Exists():
+			p.Changes = append(p.Changes, put(d.Name, d.From.Value, d.To))
+		default:
+			p.Changes = append(p.Changes, remove(d.To))
+		}
+	}
+	return p, nil
+}

@@ -1,0 +1,80 @@
+package folder
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"unicode/utf8"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// SyntaxBytesMax is the size up to which CheckSyntax parses a value.
+const SyntaxBytesMax = 1 << 20
+
+// SyntaxOf returns the format that the extension of a key names, if CheckSyntax supports it.
+func SyntaxOf(key string) (Format, bool) {
+	format, _ := InputFormatOf(key)
+	return format, format == YAML || format == JSON || format == TOML
+}
+
+// CheckSyntax returns the first syntax error in a value that another program will read. Unlike Parse, it accepts
+// whatever the format allows, such as YAML tags and multiple documents, and nothing else, such as comments in JSON.
+func CheckSyntax(value []byte, format Format) error {
+	if len(value) > SyntaxBytesMax {
+		return nil
+	}
+	value = bytes.TrimPrefix(value, []byte("\ufeff"))
+	switch format {
+	case YAML:
+		return checkYAML(value)
+	case JSON:
+		err := json.Unmarshal(value, new(json.RawMessage))
+		if syntax := (*json.SyntaxError)(nil); errors.As(err, &syntax) {
+			lines := lineCounter{text: value}
+			return fmt.Errorf("line %d: not JSON: %w", lines.at(max(0, int(syntax.Offset)-1)), err)
+		}
+		return err
+	case TOML:
+		if !utf8.Valid(value) {
+			return errors.New("not TOML: the text is not UTF-8")
+		}
+		_, err := parseTOML(value)
+		return err
+	}
+	return nil
+}
+
+func checkYAML(text []byte) error {
+	for d := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		var document yaml.Node
+		if err := d.Decode(&document); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return yamlError(text, err)
+		}
+		if err := checkUnique(&document); err != nil {
+			return err
+		}
+	}
+}
+
+// checkUnique returns an error if a mapping has a name twice. It does not follow aliases.
+func checkUnique(y *yaml.Node) error {
+	seen := map[[2]string]bool{}
+	for i, child := range y.Content {
+		if y.Kind == yaml.MappingNode && i%2 == 0 && child.Kind == yaml.ScalarNode {
+			name := [2]string{child.Tag, child.Value}
+			if seen[name] {
+				return fmt.Errorf("line %d: not YAML: %.80q is given twice", child.Line, child.Value)
+			}
+			seen[name] = true
+		}
+		if err := checkUnique(child); err != nil {
+			return err
+		}
+	}
+	return nil
+}
