@@ -257,8 +257,8 @@ func (a *API) diff(r *request) (any, error) {
 			}
 			one := difference{}
 			one.Key, one.KeyBase64 = text(d.Key)
-			if one.From, err = r.side(d.From, valueBytes); err == nil {
-				one.To, err = r.side(d.To, valueBytes)
+			if one.From, err = r.side(before, d.From, valueBytes); err == nil {
+				one.To, err = r.side(r.keys, d.To, valueBytes)
 			}
 			if err != nil {
 				return nil, err
@@ -273,11 +273,12 @@ func (a *API) diff(r *request) (any, error) {
 }
 
 // side returns one side of a difference, or nil for a key that did not exist.
-func (r *reader) side(v state.Version, valueBytes int) (*item, error) {
+func (r *reader) side(keys state.Keys, v state.Version, valueBytes int) (*item, error) {
 	if v.Revision == 0 {
 		return nil, nil
 	}
 	i, err := r.version(v, valueBytes)
+	i.Expires = state.Expires(keys, []byte(v.Key))
 	return &i, err
 }
 

@@ -39,6 +39,7 @@ type item struct {
 	CreateRevision int64   `json:"create_revision,omitempty"`
 	Version        int64   `json:"version,omitempty"`
 	Lease          string  `json:"lease,omitempty"`
+	Expires        bool    `json:"expires,omitempty"` // it has a TTL of the v2 API; only in differences
 	Time           *moment `json:"time,omitempty"`
 	User           *string `json:"user,omitempty"`
 

@@ -70,7 +70,7 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 			case !o.Prune && !doc.Replaces(name, stored.Value):
 				p.Kept++
 			case stored.Owned():
-				p.Owned++
+				p.skipOwned(stored.Expires)
 			default:
 				deletions = append(deletions, remove(stored))
 			}
@@ -84,7 +84,7 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 		switch {
 		case stored.Exists() && bytes.Equal(want.Value, stored.Value) && (want.Lease == 0 || stored.Lease != 0):
 		case stored.Expires:
-			p.Owned++
+			p.skipOwned(stored.Expires)
 		default:
 			if p.Changes == nil { // growing the slice would double the peak memory of a large folder
 				p.Changes = make([]Change, 0, unvisited)

@@ -36,7 +36,7 @@ func Copy(from, to Folder, mode Mode) (*Copied, error) {
 			return
 		}
 		if mode != Duplicate && source.Expires {
-			p.Owned++
+			p.skipOwned(true)
 			return
 		}
 		c := put(to.Prefix+name, source.Value, stored)

@@ -82,7 +82,14 @@ func remove(stored Key) Change {
 type Plan struct {
 	Changes  []Change
 	Owned    int // keys that are skipped because they have a lease or a TTL
+	Expiring int // those among them that have a TTL
 	Warnings []string
+}
+
+func (p *Plan) skipOwned(expires bool) {
+	if p.Owned++; expires {
+		p.Expiring++
+	}
 }
 
 // Conflicts returns the keys that have a conflict of one kind.

@@ -39,7 +39,7 @@ func Restore(undo, later Differences) (*Restored, error) {
 		case err != nil:
 			return nil, err
 		case d.From.Owned() || d.To.Owned():
-			p.Owned++
+			p.skipOwned(d.From.Expires || d.To.Expires)
 		case d.From.Exists() && d.To.Exists() && bytes.Equal(d.From.Value, d.To.Value):
 		case changedLater[d.Name]:
 			p.Later++

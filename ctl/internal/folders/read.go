@@ -1,0 +1,118 @@
+package folders
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/folder/expiring"
+	"github.com/kvorum/kvorum/internal/folder/plan"
+)
+
+// pageBytes is about how much a request reads.
+const pageBytes = 4 << 20
+
+// A reader reads a range of keys in pages, all at one revision.
+type reader struct {
+	a   *app.App
+	cmd *cobra.Command
+	c   *clientv3.Client
+
+	prefix, from, end string
+	revision          int64 // 0 until the first response, unless the caller sets it
+	keysOnly          bool
+	silent            bool // show no progress, because another reader does
+}
+
+// readFolder returns a reader of the keys with a prefix. Revision 0 is the newest.
+func readFolder(a *app.App, cmd *cobra.Command, c *clientv3.Client, prefix string, revision int64) *reader {
+	r := &reader{a: a, cmd: cmd, c: c, prefix: prefix, revision: revision}
+	if r.from, r.end = prefix, clientv3.GetPrefixRangeEnd(prefix); prefix == "" {
+		r.from, r.end = "\x00", "\x00" // every key
+	}
+	return r
+}
+
+// readNamed returns a reader of a folder if the name ends with a slash, and otherwise of one key.
+func readNamed(a *app.App, cmd *cobra.Command, c *clientv3.Client, name string) *reader {
+	r := readFolder(a, cmd, c, name, 0)
+	if !strings.HasSuffix(name, "/") {
+		r.from, r.end = name, name+"\x00"
+	}
+	return r
+}
+
+func (r *reader) get(ctx context.Context, from string, options ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(ctx, expiring.Header, "1"), r.a.CommandTimeout)
+	defer cancel()
+	if r.keysOnly {
+		options = append(options, clientv3.WithKeysOnly())
+	}
+	page, err := r.c.Get(ctx, from, append(options, clientv3.WithRange(r.end), clientv3.WithRev(r.revision))...)
+	if err == nil && r.revision == 0 {
+		r.revision = page.Header.Revision
+	}
+	return page, err
+}
+
+// pin fixes the revision before any key is read.
+func (r *reader) pin(ctx context.Context) error {
+	_, err := r.get(ctx, r.from, clientv3.WithCountOnly())
+	return err
+}
+
+// folder returns the keys, which are read as they are consumed.
+func (r *reader) folder(ctx context.Context) plan.Folder {
+	return plan.Folder{Prefix: r.prefix, Keys: func(yield func(plan.Key, error) bool) {
+		var progress tty.Bar
+		defer func() { progress.Finish() }()
+		for from, limit, done := r.from, int64(1000), int64(0); ; {
+			page, err := r.get(ctx, from, clientv3.WithLimit(limit))
+			if err != nil {
+				yield(plan.Key{}, err)
+				return
+			}
+			if done == 0 && page.Count > 10_000 && !r.silent {
+				progress = tty.NewBar(r.cmd, "Reading", page.Count, "keys")
+			}
+			size, expires := 1, expiring.Of((*pb.RangeResponse)(page))
+			for i, kv := range page.Kvs {
+				size += len(kv.Key) + len(kv.Value)
+				k := plan.Key{Name: string(kv.Key), Value: kv.Value, Revision: kv.ModRevision, Lease: kv.Lease}
+				if k.Expires = expires.Has(i); !yield(k, nil) {
+					return
+				}
+			}
+			if !page.More {
+				return
+			}
+			done += int64(len(page.Kvs))
+			progress.Set(done)
+			from = string(page.Kvs[len(page.Kvs)-1].Key) + "\x00"
+			limit = min(max(int64(len(page.Kvs))*pageBytes/int64(size), 1), 10_000)
+		}
+	}}
+}
+
+// namesAt returns the keys at an earlier revision without their values, as plan.Target.KeysAt requires.
+func (r *reader) namesAt(ctx context.Context, revision int64) plan.Keys {
+	earlier := *r
+	earlier.revision, earlier.keysOnly = revision, true
+	return func(yield func(plan.Key, error) bool) {
+		earlier.folder(ctx).Keys(func(k plan.Key, err error) bool {
+			if errors.Is(err, rpctypes.ErrCompacted) {
+				err = fmt.Errorf("%w: %w", plan.ErrCompacted, err)
+			}
+			return yield(k, err)
+		})
+	}
+}
