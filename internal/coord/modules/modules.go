@@ -8,6 +8,7 @@ import (
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/folderpoll"
 	"github.com/kvorum/kvorum/internal/coord/lock"
+	"github.com/kvorum/kvorum/internal/coord/machines"
 	"github.com/kvorum/kvorum/internal/coord/queue"
 	"github.com/kvorum/kvorum/internal/coord/services"
 )
@@ -24,7 +25,9 @@ type Set struct {
 // New returns the modules of a host.
 func New(host coord.Host) *Set {
 	s := &Set{Services: services.New(host)}
-	s.All = []coord.Module{s.Services, folderpoll.Module{}, lock.NewModule(host), queue.NewModule(host)}
+	s.All = []coord.Module{
+		s.Services, folderpoll.Module{}, machines.Module{}, lock.NewModule(host), queue.NewModule(host),
+	}
 	return s
 }
 
