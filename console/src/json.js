@@ -85,32 +85,3 @@ export function differences(before, after) {
   }
   return out;
 }
-
-/**
- * A JSON text with objects as maps and all other values as text: numbers as
- * they were written, null as "". Names that an object has twice are refused.
- */
-export function tree(text) {
-  JSON.parse(text); // throws an error with the place of the mistake
-  const tokens = text.match(token);
-  let i = 0;
-  const read = () => {
-    const t = tokens[i++];
-    if (t[0] === '"') return JSON.parse(t);
-    if (t !== '{' && t !== '[') return t === 'null' ? '' : t;
-    const end = t === '{' ? '}' : ']';
-    const out = t === '{' ? new Map() : [];
-    while (tokens[i] !== end) {
-      if (t === '{') {
-        const name = JSON.parse(tokens[i]);
-        if (out.has(name)) throw new Error(`“${name}” is given twice.`);
-        i += 2;
-        out.set(name, read());
-      } else out.push(read());
-      if (tokens[i] === ',') i++;
-    }
-    i++;
-    return out;
-  };
-  return read();
-}

@@ -49,20 +49,6 @@ const changes = page => page.changes.map(version);
 export const deleted = prefix => api('deleted', { prefix, limit: 200 }).then(changes);
 export const rare = (limit = 20) => api('rare', { limit }).then(changes);
 
-/** The keys below a prefix whose values differ between a revision and now. */
-export async function differences(prefix, from) {
-  const out = [];
-  let after, to;
-  do {
-    const page = await api('diff', { prefix, from, to, after, limit: 200 });
-    to = page.to;
-    out.push(...page.changes.map(c => ({ key: field(c, 'key'), from: version(c.from), to: version(c.to) })));
-    after = field(page, 'next');
-  } while (after);
-  const isSame = ({ from, to }) => from && to && !from.truncated && !to.truncated && from.value === to.value;
-  return out.filter(c => !isSame(c));
-}
-
 export const revisionAt = time => api('revision', { at: time }).then(r => r.revision);
 export const timeOf = revision => api('revision', { of: revision }).then(r => r.time);
 
@@ -133,7 +119,7 @@ export const isOwnChange = (key, entry) => unanswered.get(key)?.value === valueO
  * revision that was read; 0 if it did not exist. Returns {done, revision}, and
  * the current entry if another client had changed it.
  */
-export async function write(key, value, revision, repeated = false) {
+export async function write(key, value, revision) {
   const earlier = unanswered.get(key);
   let result;
   try {
@@ -151,65 +137,9 @@ export async function write(key, value, revision, repeated = false) {
   const current = entry(result.responses[0]?.response_range?.kvs?.[0]) ?? null;
   const latest = current?.revision ?? 0;
   const succeeded = earlier?.revision === revision && earlier.value === valueOf(current);
-  if (valueOf(current) === value && (repeated || result.repeated || succeeded)) return { done: true, revision: latest };
+  if (valueOf(current) === value && (result.repeated || succeeded)) return { done: true, revision: latest };
   return succeeded ? write(key, value, latest) : { done: false, current };
 }
-
-const BATCH = 100;
-const BATCH_BYTES = 500_000; // members refuse requests beyond 1.5 MiB, in which values are larger
-
-/** Parts of a list of changes, each small enough for one transaction. */
-function* batches(changes) {
-  let batch = [];
-  let size = 0;
-  for (const c of changes) {
-    const more = c.key.length + (c.value?.length ?? 0);
-    if (batch.length === BATCH || (batch.length && size + more > BATCH_BYTES)) {
-      yield batch;
-      batch = [];
-      size = 0;
-    }
-    batch.push(c);
-    size += more;
-  }
-  if (batch.length) yield batch;
-}
-
-/**
- * Writes many keys: [{key, value, revision}] as for write. Keys that changed
- * since are left alone. Returns the changes that were made, with the revision
- * that each key has now, and the keys that were left. If an error or the signal
- * ends it after the first changes, they are returned with the error.
- */
-export async function writeAll(changes, { progress = () => {}, signal } = {}) {
-  const made = [];
-  const left = [];
-  try {
-    for (const batch of batches(changes)) {
-      signal?.throwIfAborted();
-      const result = await transact({
-        compare: batch.map(c => unchanged(c.key, c.revision)),
-        success: batch.map(c => putOrDelete(c.key, c.value, c.revision)),
-      });
-      if (result.done) made.push(...batch.map(c => ({ ...c, now: c.value === null ? 0 : result.revision })));
-      else {
-        for (const c of batch) {
-          const one = await write(c.key, c.value, c.revision, result.repeated);
-          if (one.done) made.push({ ...c, now: c.value === null ? 0 : one.revision });
-          else left.push(c.key);
-        }
-      }
-      progress(made.length + left.length, changes.length);
-    }
-  } catch (error) {
-    if (!made.length) throw error;
-    return { made, left, error };
-  }
-  return { made, left };
-}
-
-/** Reverts changes that writeAll has made, whose values before are in before. */
-export const revert = made => writeAll(made.map(c => ({ key: c.key, value: c.before, revision: c.now })));
 
 /** All keys that begin with a prefix. */
 export const rangeOf = prefix => ({ key: prefix === '' ? 'AA==' : toBase64(prefix), range_end: endOf(prefix) });
@@ -217,27 +147,6 @@ export const rangeOf = prefix => ({ key: prefix === '' ? 'AA==' : toBase64(prefi
 /** Whether a key exists. */
 export const exists = key =>
   v3('kv/range', { key: toBase64(key), count_only: true }).then(r => Number(r.count ?? 0) > 0);
-
-/**
- * The changes, as for writeAll, that make keys what they were at an earlier
- * time, from differences. Keys on a lease belong to running programs and are
- * left alone: leased is their number.
- */
-export async function changesBack(differences, revision) {
-  const isLeased = ({ from, to }) => !!(to ?? from).lease;
-  const whole = async (version, key, at) =>
-    version?.truncated ? (await read(key, at)).value : (version?.value ?? null);
-  const changes = [];
-  for (const { key, from, to } of differences.filter(d => !isLeased(d))) {
-    changes.push({
-      key,
-      revision: to?.revision ?? 0,
-      value: await whole(from, key, revision),
-      before: await whole(to, key),
-    });
-  }
-  return { changes, leased: differences.length - changes.length };
-}
 
 // ---- Watching
 

@@ -188,7 +188,7 @@ func TestBringBack_UndoesADeploymentInAFolder(t *testing.T) {
 	p := open(t, cluster.Endpoints()[0], fmt.Sprintf("#/keys/config/?rev=%d", before))
 	p.click("Bring this folder back")
 	p.sees("3 keys will change")
-	p.sees("1 key on a lease left alone")
+	p.sees("1 key with a lease or TTL skipped")
 	p.click("Bring back")
 	p.sees("/config/ is as at")
 	expect(t, c, "/config/a", "1", 3)
@@ -341,6 +341,7 @@ func TestFolder_IsMovedExportedAndImported(t *testing.T) {
 	p.click("Review")
 	p.sees("3 keys will change")
 	p.sees("red blue")
+	p.click("Overwrite 1 marked key")
 	p.click("Move")
 	p.sees("3 keys below /new/")
 	expect(t, c, "/new/colour", "blue", 2)
@@ -366,9 +367,9 @@ func TestFolder_IsMovedExportedAndImported(t *testing.T) {
 
 	p.click("Folder")
 	p.click("Import")
-	p.fill("Document", "db:\n  port: [1]")
+	p.fill("Document", "db:\n  port: !secret x")
 	p.click("Review")
-	p.sees("line 2: the value of \"db/port\" is a list")
+	p.sees("line 2: YAML reads text that begins with !")
 	p.fill("Document", "db:\n  port: 7432\nmotd: |\n  two\n  lines")
 	p.click("Review")
 	p.sees("2 keys will change")
@@ -390,6 +391,65 @@ func TestFolder_IsMovedExportedAndImported(t *testing.T) {
 	p.sees("Deleted 2 keys")
 	expect(t, c, "/config/colour", "", 0)
 	expect(t, c, "/config/id", "9007199254740993", 1)
+}
+
+func TestImport_ReplacesListsAndMarksStaleKeys(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	c := cluster.Client()
+	exported := put(t, c, "/web/servers/0", "a", "/web/servers/1", "b", "/web/host", "old")
+	put(t, c, "/web/host", "hotfix")
+	p := open(t, cluster.Endpoints()[0], "#/keys/web/")
+	review := func(document string) {
+		p.click("Folder")
+		p.click("Import")
+		p.fill("Document", document)
+		p.click("Review")
+	}
+	review("servers: [c]")
+	p.sees("/web/servers/1 is deleted")
+	put(t, c, "/web/servers/0", "meanwhile")
+	p.click("Import")
+	p.sees("A key has just changed. Nothing was written.")
+	p.sees("meanwhile c")
+	p.click("Import")
+	p.sees("2 changes written")
+	expect(t, c, "/web/servers/1", "", 0)
+
+	review(fmt.Sprintf("revision: %d\nkeys: {host: old}", exported))
+	p.sees("Changed since the export")
+	p.await("a disabled button", "document.querySelector('dialog[open] .first').disabled")
+	p.click("Overwrite 1 marked key")
+	p.click("Import")
+	p.sees("1 change written")
+	expect(t, c, "/web/host", "old", 3)
+
+	eval[any](p, "void (URL.createObjectURL = blob => (blob.text().then(text => (window.saved = text)), '#/keys/web/'))")
+	p.click("Folder")
+	p.click("Export")
+	p.click("Nested")
+	p.click("Download")
+	p.await("the nested export", `window.saved === 'host: old\nservers:\n  - c\n'`)
+}
+
+func TestSave_WarnsOfInvalidSyntax(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	c := cluster.Client()
+	put(t, c, "/app/application.yml", "a: 1")
+	p := open(t, cluster.Endpoints()[0], "#/keys/app/application.yml?view=edit")
+	p.fill("Value", "a: 1\n b: 2")
+	p.click("Review")
+	p.sees("Syntax error: not YAML: line 2")
+	p.click("Save")
+	p.sees("Saved Undo")
+
+	p = open(t, cluster.Endpoints()[0], "#/keys/app/?new=1")
+	p.fill("Key", "/app/limits.json")
+	p.fill("Value", "{")
+	p.click("Create")
+	p.sees("Syntax error: line 1: not JSON")
+	expect(t, c, "/app/limits.json", "", 0)
+	p.click("Create anyway")
+	p.sees("Created /app/limits.json")
 }
 
 // More keys than one transaction deletes.

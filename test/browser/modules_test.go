@@ -43,11 +43,6 @@ func TestModules(t *testing.T) {
 		{"an object of Kubernetes", "protobuf.js", `m.kubernetes('k8s\0\n\t\n\x02v1\x12\x03Pod\x12\x10\n\x0e\n\x03web\x12\0\x1a\x05shop1').title`, "Pod shop1/web"},
 		{"fields of Kubernetes have their own names", "protobuf.js", `m.kubernetes('k8s\0\n\x0c\n\x02v1\x12\x06Secret\x12\x1f\n\x05\n\x03web\x12\x0e\n\x08password\x12\x02pw\x1a\x06Opaque').text`,
 			"apiVersion: v1\nkind: Secret\nmetadata:\n  name: web\ndata: password: pw\ntype: Opaque"},
-		{"documents survive", "document.js", `JSON.stringify(m.decode(m.encode('/a/', [
-			{key: '/a/x', value: 'text\n'}, {key: '/a/', value: ''}, {key: '/a/\udcff', value: 'a\0'}, {key: '/a/base64:', value: 'a\r', lease: '7f', ttl: 60},
-		], 5)).map(e => [e.key, e.value, e.lease]))`, `[["x","text\n",""],["","",""],["\udcff","a\u0000",""],["base64:","a\r","7f"]]`},
-		{"documents written by hand", "document.js", `JSON.stringify(m.decode('{"a":{"b":9007199254740993,"c":true},"keys":null}').map(e => [e.key, e.value]))`,
-			`[["a/b","9007199254740993"],["a/c","true"],["keys",""]]`},
 		{"damaged objects are no objects", "protobuf.js", `String(m.kubernetes('k8s\0\n\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff'))`, "null"},
 		{"commands quote for the shell", "format.js", `m.quote("it's") + m.quote('\x1b')`, `'it'\''s'$'\x1b'`},
 	} {

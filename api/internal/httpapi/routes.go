@@ -12,7 +12,10 @@
 //	samples.go  traffic and latencies of the last minutes
 //	slow.go     the slowest writes
 //	backups.go  backups
-//	document.go documents with keys
+//	document.go documents with keys, and the syntax of values
+//	plan.go     transactions that change folders
+//	export.go   folders as documents
+//	source.go   the keys that plans and exports read
 //
 // A request is admitted, checked and recorded like the request of etcd's API that reads or
 // changes the same: see gate.Calls.
@@ -163,6 +166,9 @@ var routes = []route{
 	{"POST /api/v1/session", "", (*API).login},
 	{"DELETE /api/v1/session", "", (*API).logout},
 	{"POST /api/v1/document", "", (*API).document},
+	{"POST /api/v1/syntax", "", (*API).syntax},
+	{"POST /api/v1/plan", "", (*API).plan},
+	{"POST /api/v1/export", "", (*API).export},
 	{"GET /api/v1/backups", "", (*API).listBackups},
 	{"POST /api/v1/backups", "", (*API).startBackup},
 	{"POST /api/v1/backups/{id}/verify", "", (*API).verifyBackup},

@@ -22,6 +22,7 @@ import (
 // below Prefix.
 var readPaths = map[string]bool{
 	Prefix + "session":        true,
+	Prefix + "export":         true,
 	"/v3/kv/range":            true,
 	"/v3/watch":               true,
 	"/v3/lease/leases":        true,

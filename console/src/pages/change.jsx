@@ -2,15 +2,15 @@
 
 import { byteLength, fromBytes } from '../bytes.js';
 import { bytes, count, dateAndClock, kvorum, number, quote } from '../format.js';
-import { deleteFolder, readKeys } from '../folder.js';
-import { changesBack, differences, exists, listDeep, revert, write, writeAll } from '../store.js';
+import { execute, loadPlan, syntaxProblem, undo } from '../plan.js';
+import { exists, write } from '../store.js';
 import { Command, Dialog, notify, Text } from '../parts.jsx';
 import { Fragment, h, useState } from '../preact.js';
 import { go, isFolder, link, parentOf } from '../route.js';
 import { explain, mayWrite, useResult } from '../server.js';
 import { Progress, useTask } from '../task.jsx';
 import { isBinary } from '../value.js';
-import { Review } from './review.jsx';
+import { Review, skippedByUndo } from './review.jsx';
 
 let unsaved = ''; // the value of a key that was not created: it is there again the next time
 
@@ -22,6 +22,8 @@ export function NewKey({ folder, close }) {
   const there =
     useResult(async () => (key && !isFolder(key) && (await exists(key).catch(() => false)) ? key : null), [key])
       .value === key;
+  const [warned, setWarned] = useState(null); // {key, value, problem} of the last syntax error
+  const syntax = warned?.key === key && warned.value === value && warned.problem;
   const allowed = mayWrite(key);
   const choose = async e => {
     const [file] = e.target.files;
@@ -31,6 +33,12 @@ export function NewKey({ folder, close }) {
     e.preventDefault();
     setBusy(true);
     setError('');
+    const problem = !syntax && (await syntaxProblem(key, value));
+    if (problem) {
+      setWarned({ key, value, problem });
+      setBusy(false);
+      return;
+    }
     try {
       const result = await write(key, value, 0);
       if (result.done) {
@@ -88,6 +96,11 @@ export function NewKey({ folder, close }) {
           <input type="file" onChange={choose} />
         </label>
         <Command command={kvorum(`put ${quote(key || 'KEY')} ${quote(byteLength(value) < 200 ? value : '…')}`)} />
+        {syntax && (
+          <p class="warn-text" role="alert">
+            Syntax error: <Text text={syntax} />.
+          </p>
+        )}
         <p class="error" role="alert">
           {there ? (
             <>
@@ -108,7 +121,7 @@ export function NewKey({ folder, close }) {
             Cancel
           </button>
           <button class="first" disabled={busy || there || isFolder(key) || !allowed}>
-            Create
+            {syntax ? 'Create anyway' : 'Create'}
           </button>
         </div>
       </form>
@@ -124,49 +137,30 @@ export function Delete({ path, keys, close }) {
   const [typed, setTyped] = useState('');
   const [error, setError] = useState('');
   const task = useTask();
-  const below = useResult(
-    async () => (keys ? { entries: [...(await readKeys(keys)).values()] } : listDeep(path, 0, 200)),
-    [],
-  );
-  const entries = below.value?.entries ?? [];
-  const total = below.value?.total ?? entries.length;
-  const leased = entries.filter(e => e.lease).length;
+  const below = useResult(() => loadPlan({ operation: 'delete', ...(keys ? { keys } : { prefix: path }) }), []);
+  const plan = below.value;
+  const { changes: entries = [], keys: total = 0, owned: leased = 0 } = plan ?? {};
   const many = total > TYPED;
   const one = keys?.length === 1;
   const name = one ? keys[0] : path;
-  const finish = (deleted, undo, more = '') => {
-    close();
-    if (!more) go('keys', keys && isFolder(path) ? path : parentOf(path));
-    const back = made => {
-      const others = made.left.length ? `, ${made.left.length} had been written again` : '';
-      notify(`${count(made.made.length, 'key is', 'keys are')} back${others}`);
-      go(one ? 'key' : 'keys', name);
-    };
-    notify(`Deleted ${one ? name : count(deleted, 'key')}${more}`, { undo: undo && (async () => back(await undo())) });
-  };
-  const deleteKeys = async options => {
-    const gone = entries.map(e => ({ key: e.key, value: null, revision: e.revision, before: e.value }));
-    const { made } = await writeAll(gone, options);
-    if (made.length) finish(made.length, () => revert(made));
-    else setError(`${one ? 'The key has' : 'The keys have'} just changed. Nothing was deleted; look at it again.`);
-  };
-  const deleteAll = async options => {
-    const { deleted, first, done } = await deleteFolder(path, total, below.value.revision, options);
-    if (!deleted && !done) {
-      setError('New keys have just been created here. Nothing was deleted; look at them again.');
-      return;
-    }
-    const undo = async () => {
-      const gone = (await differences(path, first - 1)).filter(c => !c.to);
-      return writeAll((await changesBack(gone, first - 1)).changes);
-    };
-    const rest = options.signal.aborted ? '. Stopped' : '. The rest has new keys and was left alone';
-    finish(deleted, deleted <= UNDO_MAX && undo, done ? '' : rest);
-  };
   const run = async () => {
     setError('');
     try {
-      await task.run(keys ? deleteKeys : deleteAll);
+      const outcome = await task.run(options => execute(plan, options));
+      const { error: ended } = outcome;
+      close();
+      if (!ended) go('keys', keys && isFolder(path) ? path : parentOf(path));
+      const back = async () => {
+        const restored = await undo(plan, outcome);
+        notify(`${count(restored.keys, 'key is', 'keys are')} back${skippedByUndo(restored.skipped)}`);
+        go(one ? 'key' : 'keys', name);
+      };
+      const more = !ended ? '' : `. ${ended.name === 'AbortError' ? 'Stopped.' : explain(ended)}`;
+      notify(`Deleted ${one ? name : count(outcome.keys, 'key')}${more}`, {
+        undo: outcome.keys <= UNDO_MAX && back,
+        bad: !!ended,
+      });
+      return;
     } catch (failure) {
       setError(explain(failure));
     }
@@ -184,9 +178,8 @@ export function Delete({ path, keys, close }) {
       </ul>
       <p>
         {leased > 0 &&
-          `${count(leased, 'key is', 'keys are')} on a lease: running programs use ${leased > 1 ? 'them' : 'it'}. `}
-        Watchers receive the change at once. As long as history is kept, {one ? 'the key' : 'the keys'} can be brought
-        back.
+          `${count(leased, 'key has', 'keys have')} a lease or TTL: running programs use ${leased > 1 ? 'them' : 'it'}. `}
+        Watchers receive the change at once. As long as history is kept, keys without a lease or TTL can be restored.
       </p>
       {many && (
         <label>
@@ -219,15 +212,10 @@ export function Delete({ path, keys, close }) {
 /** Undoes what happened below a path since a revision, for example a deployment. */
 export function BringBack({ revision, time, path, page, close }) {
   const then = time ? dateAndClock(time) : `revision ${number(revision)}`;
-  const load = async () =>
-    changesBack(
-      (await differences(path, revision)).filter(c => page === 'keys' || c.key === path),
-      revision,
-    );
   return (
     <Review
       title={`Bring back ${path} as at ${then}`}
-      load={load}
+      request={{ operation: 'restore', at: revision, ...(page === 'keys' ? { prefix: path } : { keys: [path] }) }}
       action="Bring back"
       said={`${path} is as at ${then}`}
       command={page === 'keys' && kvorum(`restore-prefix ${quote(path)} --at=${revision}`)}

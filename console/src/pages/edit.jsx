@@ -5,6 +5,7 @@ import { ago, bytes, count, number } from '../format.js';
 import { isJson } from '../json.js';
 import { isOwnChange, write } from '../store.js';
 import { Empty, notify, Text } from '../parts.jsx';
+import { syntaxProblem } from '../plan.js';
 import { Fragment, h, useEffect, useState } from '../preact.js';
 import { go, link } from '../route.js';
 import { explain } from '../server.js';
@@ -29,6 +30,7 @@ export function Edit({ name, entry, reload }) {
   const [step, setStep] = useState('write');
   const [error, setError] = useState('');
   const [busy, setBusy] = useState(false);
+  const [syntax, setSyntax] = useState(null); // the first syntax error in the reviewed value
   const value = editor?.store(text);
   const untouched = text === editor?.text;
   const same = value === (base?.value ?? null);
@@ -72,7 +74,11 @@ export function Edit({ name, entry, reload }) {
     }
     setBusy(false);
   };
-  const review = () => setStep(stale ? 'conflict' : 'review');
+  const showReview = async reviewed => {
+    setSyntax(await syntaxProblem(name, reviewed, json && !/\.(ya?ml|toml)$/i.test(name) ? 'json' : undefined));
+    setStep('review');
+  };
+  const review = () => (stale ? setStep('conflict') : showReview(value));
   const press = e => {
     if (e.key === 'Enter' && (e.ctrlKey || e.metaKey)) {
       e.preventDefault();
@@ -109,7 +115,7 @@ export function Edit({ name, entry, reload }) {
         take={merged => {
           setBase(entry);
           setText(merged);
-          setStep('review');
+          showReview(merged);
         }}
       />
     );
@@ -154,6 +160,11 @@ export function Edit({ name, entry, reload }) {
       {error && (
         <p class="error banner" role="alert">
           {error}
+        </p>
+      )}
+      {step === 'review' && syntax && (
+        <p class="banner warn" role="alert">
+          Syntax error: <Text text={syntax} />. You can still save the value.
         </p>
       )}
       {stale && !error && (

@@ -2,98 +2,125 @@
 
 import { Ask } from '../ask.jsx';
 import { fromBytes } from '../bytes.js';
-import { encode } from '../document.js';
-import { addTimes, readDocument, readFolder, readKeys, transfer } from '../folder.js';
 import { count, kvorum, quote } from '../format.js';
 import { Command, Dialog, download, notify, Switch } from '../parts.jsx';
-import { h, useEffect, useState } from '../preact.js';
+import { exportFolder, loadPlan } from '../plan.js';
+import { h, useState } from '../preact.js';
 import { go, isFolder } from '../route.js';
-import { explain } from '../server.js';
 import { listDeep } from '../store.js';
 import { Progress, useTask } from '../task.jsx';
 import { Review } from './review.jsx';
 
 const nameOf = path => path.split('/').filter(Boolean).at(-1) ?? 'keys';
 
-/** Reads what was chosen: keys, or everything below a folder if there are none. */
-const readChosen = async (folder, keys, revision, options) =>
-  keys
-    ? { entries: [...(await readKeys(keys, options)).values()], revision: 0 }
-    : readFolder(folder, revision, options);
+const contentOf = async file => fromBytes(new Uint8Array(await file.arrayBuffer()));
 
 /** Saves a folder, or the chosen keys in it, as a document. */
 export function Export({ folder, keys, revision, close }) {
   const task = useTask();
-  const [error, setError] = useState('');
-  useEffect(() => {
-    task
-      .run(async options => {
-        const now = keys ? (await listDeep(folder, 0, 1)).revision : 0; // before they are read
-        const { entries, revision: at } = await readChosen(folder, keys, revision, options);
-        download(`${nameOf(folder)}.json`, [encode(folder, await addTimes(entries), at || now)]);
-        close();
-        notify(`Exported ${count(entries.length, 'key')}`);
-      })
-      .catch(failure => (failure.name === 'AbortError' ? close() : setError(explain(failure))));
-  }, []);
+  const [format, setFormat] = useState('yaml');
+  const [nested, setNested] = useState(false);
+  const file = `${nameOf(folder)}.${format}`;
+  const write = () =>
+    task.run(async options => {
+      const total = keys?.length ?? (await listDeep(folder, 0, 1, revision)).total;
+      const request = { prefix: folder, keys: keys ?? undefined, revision: revision || 0, format, nested };
+      const exported = await exportFolder(request, total, options);
+      download(file, exported.parts);
+      return `Exported ${count(exported.keys, 'key')}`;
+    });
+  const title = `Export ${keys ? count(keys.length, 'key') : folder || 'all keys'}`;
   return (
-    <Dialog title={`Export ${keys ? count(keys.length, 'key') : folder || 'all keys'}`} close={close}>
+    <Ask title={title} action="Download" write={write} close={close}>
+      <Switch
+        label="Format"
+        value={format}
+        set={setFormat}
+        options={[
+          ['yaml', 'YAML'],
+          ['json', 'JSON'],
+        ]}
+      />
+      <label class="check">
+        <input type="checkbox" checked={nested} onChange={e => setNested(e.target.checked)} />
+        Nested mappings and lists, without a revision
+      </label>
+      {!keys && <Command command={kvorum(`export ${quote(folder)} ${quote(file)}${nested ? ' --nested' : ''}`)} />}
       <Progress task={task} />
-      <p class="error" role="alert">
-        {error}
-      </p>
-      {!keys && <Command command={kvorum(`export ${quote(folder)} ${quote(`${nameOf(folder)}.yaml`)}`)} />}
-    </Dialog>
+    </Ask>
   );
 }
 
-/** The changes that writing values would make: [{key, value}]. */
-async function compare(wanted) {
-  const there = await readKeys(wanted.map(w => w.key));
-  const free = wanted.filter(w => !w.lease && !there.get(w.key)?.lease);
-  const changes = free.map(({ key, value }) => {
-    const now = there.get(key);
-    return { key, value, revision: now?.revision ?? 0, before: now?.value ?? null };
-  });
-  return { changes: changes.filter(c => c.value !== c.before), leased: wanted.length - free.length };
-}
-
-/** Writes the keys of a document below a folder, after a review. */
+/** Writes the keys of a document below a folder, after a review. The server receives the bytes of the file. */
 export function Import({ folder, close }) {
   const [text, setText] = useState('');
-  const [entries, setEntries] = useState(null);
-  const choose = async e => {
-    const [file] = e.target.files;
-    if (file) setText(await file.text());
-  };
+  const [file, setFile] = useState(null);
+  const [planned, setPlanned] = useState(null);
   const title = `Import to ${folder || '/'}`;
-  if (entries) return <Review title={title} load={() => compare(entries)} action="Import" close={close} />;
-  const read = async () => setEntries((await readDocument(text)).map(entry => ({ ...entry, key: folder + entry.key })));
+  if (planned) return <Review title={title} {...planned} action="Import" close={close} />;
+  const read = async fields => {
+    const request = {
+      operation: 'apply',
+      prefix: folder,
+      content: file ? await contentOf(file) : text,
+      name: file?.name,
+      format: fields.format.value,
+      encoding: file ? fields.encoding.value.trim() : '',
+      document: Number(fields.document.value),
+      strip_prefix: fields.strip.value || undefined,
+      prune: fields.prune.checked,
+    };
+    setPlanned({ request, first: await loadPlan(request) });
+  };
   return (
-    <Ask
-      title={title}
-      action="Review"
-      disabled={!text.trim()}
-      write={read}
-      note="Other keys in the folder stay"
-      stays
-      close={close}
-    >
+    <Ask title={title} action="Review" disabled={!file && !text.trim()} write={read} stays close={close}>
       <label>
-        A YAML or JSON document
-        <input type="file" accept=".yaml,.yml,.json" onChange={choose} />
+        A YAML, JSON, TOML, INI, .properties or .env file
+        <input type="file" onChange={e => setFile(e.target.files[0])} />
       </label>
-      <label>
-        Document
-        <textarea
-          class="mono"
-          rows="8"
-          value={text}
-          placeholder={'colour: blue\ndb:\n  port: 5432'}
-          onInput={e => setText(e.target.value)}
-          spellcheck={false}
-        />
+      {!file && (
+        <label>
+          Document
+          <textarea
+            class="mono"
+            rows="8"
+            value={text}
+            placeholder={'colour: blue\ndb:\n  port: 5432'}
+            onInput={e => setText(e.target.value)}
+            spellcheck={false}
+          />
+        </label>
+      )}
+      <label class="check">
+        <input type="checkbox" name="prune" disabled={!folder} />
+        Delete the keys that the document does not have
       </label>
+      <details>
+        <summary>Options</summary>
+        <div class="sheet-form">
+          <label>
+            Format (--format)
+            <select name="format">
+              <option value="">Automatic</option>
+              {['yaml', 'json', 'toml', 'ini', 'properties', 'env'].map(format => (
+                <option>{format}</option>
+              ))}
+            </select>
+          </label>
+          <label>
+            Encoding of the file (--encoding)
+            <input name="encoding" placeholder="UTF-8 or UTF-16" autocomplete="off" />
+          </label>
+          <label>
+            Number of the YAML document (--document)
+            <input name="document" type="number" min="1" />
+          </label>
+          <label>
+            Prefix to remove from the names (--strip-prefix)
+            <input name="strip" class="mono" autocomplete="off" />
+          </label>
+        </div>
+      </details>
     </Ask>
   );
 }
@@ -103,12 +130,10 @@ export function Upload({ name, close }) {
   const [value, setValue] = useState(null);
   const choose = async e => {
     const [file] = e.target.files;
-    if (file) setValue(fromBytes(new Uint8Array(await file.arrayBuffer())));
+    if (file) setValue(await contentOf(file));
   };
-  if (value !== null)
-    return (
-      <Review title={`Replace ${name}`} load={() => compare([{ key: name, value }])} action="Save" close={close} />
-    );
+  const request = { operation: 'put', keys: [name], content: value };
+  if (value !== null) return <Review title={`Replace ${name}`} request={request} action="Save" close={close} />;
   return (
     <Dialog title="Upload a file as the value" close={close}>
       <div class="sheet-form">
@@ -139,23 +164,8 @@ export function Transfer({ path, keys, move: moving, close }) {
           : folder && !keys && (target.startsWith(path) || path.startsWith(target))
             ? 'One folder contains the other.'
             : '';
-  const load = async () => {
-    const { entries } = folder ? await readChosen(path, keys) : await readChosen('', [path]);
-    const free = entries.filter(e => !e.lease);
-    const names = free.map(e => target + e.key.slice(path.length));
-    const there = await readKeys(names);
-    const changes = free.map((from, i) => {
-      const now = there.get(names[i]) ?? null;
-      return { key: names[i], value: from.value, before: now?.value ?? null, from, there: now };
-    });
-    return { changes, leased: entries.length - free.length };
-  };
-  const write = (changes, options) =>
-    transfer(
-      changes.map(c => ({ from: c.from, to: c.key, there: c.there })),
-      move,
-      options,
-    );
+  const selected = folder ? (keys ?? undefined) : [path];
+  const request = { operation: move ? 'move' : 'copy', prefix: path, keys: selected, to: target };
   const what = keys ? count(keys.length, 'key') : path || 'all keys';
   if (ready) {
     const title = `${verb} ${what} to ${target}`;
@@ -165,8 +175,7 @@ export function Transfer({ path, keys, move: moving, close }) {
     return (
       <Review
         title={title}
-        load={load}
-        write={write}
+        request={request}
         action={verb}
         note={note}
         command={command}

@@ -42,13 +42,6 @@ export function History({ name, route }) {
   const isLatest = selected === latest;
   const wanted = isLatest ? versions[1] : selected;
   const restorable = wanted && (isLatest || !isGone(wanted)) && mayWrite(name);
-  const valueOf = async v => (isGone(v) ? null : (await read(name, v.revision)).value);
-  const load = async () => {
-    const value = await valueOf(wanted);
-    const before = await valueOf(latest);
-    const change = { key: name, value, before, revision: isGone(latest) ? 0 : latest.revision };
-    return { changes: value === before ? [] : [change] };
-  };
   useShortcuts({ j: () => select(i + 1), k: () => select(i - 1), r: () => restorable && setAsking(true) });
 
   if (!past) return <section class="pane">{error ? <Failure error={error} /> : <Loading />}</section>;
@@ -142,7 +135,7 @@ export function History({ name, route }) {
       {asking && (
         <Review
           title={isLatest ? 'Undo this change?' : 'Restore this version?'}
-          load={load}
+          request={{ operation: 'restore', keys: [name], at: Math.max(wanted.revision, past.compacted) }}
           action={isLatest ? 'Undo it' : 'Restore it'}
           said={wanted.time ? `Restored as it was ${ago(wanted.time)}` : `Restored revision ${number(wanted.revision)}`}
           close={() => setAsking(false)}

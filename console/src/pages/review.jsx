@@ -3,39 +3,49 @@
 import { Diff } from '../difference.jsx';
 import { count, number } from '../format.js';
 import { Changes, Command, Dialog, notify, Text } from '../parts.jsx';
+import { execute, loadPlan, undo } from '../plan.js';
 import { Fragment, h, useState } from '../preact.js';
 import { explain, useResult } from '../server.js';
-import { revert, writeAll } from '../store.js';
 import { Progress, useTask } from '../task.jsx';
 import { preview, summary } from '../value.js';
 
-const ROWS = 500;
+const conflicts = { stale: 'Changed since the export', differs: 'Exists', owned: 'Loses its lease or TTL' };
+
+/** The text that follows the result of an undo. */
+export const skippedByUndo = keys =>
+  keys ? `. ${count(keys, 'key was', 'keys were')} skipped: changed since, or with a lease or TTL` : '';
 
 /**
- * load returns {changes, leased}: changes as for writeAll, with the value before,
- * and the number of keys that are left alone because they are on a lease. write
- * makes the changes, said is what the message says then, and done is called afterwards.
+ * Shows the server's plan for a request, and executes it. first is that plan if the caller has loaded it, said replaces
+ * the final message, and done is called afterwards.
  */
-export function Review({ title, load, write = writeAll, action, said, note = '', command, close, done = () => {} }) {
-  const { value, error } = useResult(load, []);
+export function Review({ title, request, first, action, said, note = '', command, close, done = () => {} }) {
+  const [attempt, setAttempt] = useState(0);
+  const loaded = useResult(async () => (!attempt && first) || loadPlan(request), [attempt]);
+  const { value: plan, error } = loaded;
   const [problem, setProblem] = useState('');
+  const [confirmed, setConfirmed] = useState(null); // the plan whose conflicts the user has accepted
   const task = useTask();
-  const changes = value?.changes ?? [];
+  const changes = plan?.changes ?? [];
   const hint = changes.length > 1 ? 'Select one to see its difference. ' : '';
+  const reason = failure => (failure.name === 'AbortError' ? 'Stopped.' : explain(failure));
   const run = async () => {
     setProblem('');
     try {
-      const { made, left, error: ended } = await task.run(options => write(changes, options));
+      const outcome = await task.run(options => execute(plan, options));
       close();
-      const others = left.length ? ` ${count(left.length, 'key')} changed meanwhile and were left alone.` : '';
-      const reason = !ended ? '' : ended.name === 'AbortError' ? ' Stopped.' : ` ${explain(ended)}`;
-      notify(`${said ?? `${count(made.length, 'change')} written`}.${others}${reason}`, {
-        undo: made.length && (async () => notify(`${count((await revert(made)).made.length, 'change')} undone`)),
-        bad: !!ended,
+      const written = `${count(outcome.keys, 'change')} written.`;
+      notify(outcome.error ? `Only ${written} ${reason(outcome.error)}` : said ? `${said}.` : written, {
+        undo: async () => {
+          const { keys, skipped } = await undo(plan, outcome);
+          notify(`${count(keys, 'change')} undone${skippedByUndo(skipped)}`);
+        },
+        bad: !!outcome.error,
       });
       done();
     } catch (failure) {
-      setProblem(failure.name === 'AbortError' ? 'Stopped. Nothing was changed.' : explain(failure));
+      setProblem(reason(failure));
+      setAttempt(attempt + 1);
     }
   };
   return (
@@ -43,18 +53,29 @@ export function Review({ title, load, write = writeAll, action, said, note = '',
       <p>
         {error
           ? explain(error)
-          : !value
+          : !plan
             ? 'Comparing …'
-            : changes.length
-              ? `${count(changes.length, 'key')} will change. ${hint}${note}`
+            : plan.keys
+              ? `${count(plan.keys, 'key')} will change. ${hint}${note}`
               : 'Nothing would change.'}
       </p>
+      {plan?.warnings.map(warning => (
+        <p class="warn-text">
+          Warning: <Text text={warning} />.
+        </p>
+      ))}
       <ul class="review" tabindex="0" aria-label="Changes">
-        {changes.slice(0, ROWS).map(c => (
+        {changes.map(c => (
           <Row key={c.key} change={c} single={changes.length === 1} />
         ))}
-        {changes.length > ROWS && <li>and {number(changes.length - ROWS)} more</li>}
+        {plan?.keys > changes.length && <li>and {number(plan.keys - changes.length)} more</li>}
       </ul>
+      {plan?.conflicts > 0 && (
+        <label class="check">
+          <input type="checkbox" checked={confirmed === plan} onChange={e => setConfirmed(e.target.checked && plan)} />
+          Overwrite {count(plan.conflicts, 'marked key')}
+        </label>
+      )}
       <p class="error" role="alert">
         {problem}
       </p>
@@ -62,14 +83,20 @@ export function Review({ title, load, write = writeAll, action, said, note = '',
       <Progress task={task} />
       <div class="choices">
         <small>
-          {value?.leased
-            ? `${count(value.leased, 'key')} on a lease left alone: running programs own them.`
-            : 'A key that changes meanwhile is left alone.'}
+          {plan?.owned > 0 && `${count(plan.owned, 'key')} with a lease or TTL skipped: running programs own them. `}
+          {plan?.steps.length > 1
+            ? `This needs ${number(plan.steps.length)} transactions, so readers can see a partial change.`
+            : 'Nothing is written if one of these keys changes meanwhile.'}
         </small>
         <button type="button" onClick={close} autofocus>
           Cancel
         </button>
-        <button type="button" class="first" disabled={!changes.length || task.busy} onClick={run}>
+        <button
+          type="button"
+          class="first"
+          disabled={!!error || !plan?.steps.length || task.busy || (plan.conflicts > 0 && confirmed !== plan)}
+          onClick={run}
+        >
           {action}
         </button>
       </div>
@@ -78,7 +105,7 @@ export function Review({ title, load, write = writeAll, action, said, note = '',
 }
 
 function Row({ change, single }) {
-  const { key, value, before } = change;
+  const { key, value, before, conflict } = change;
   const [open, setOpen] = useState(single);
   const changes = summary(before, value);
   return (
@@ -89,6 +116,7 @@ function Row({ change, single }) {
             <Text text={key} />
           </code>
           <span>
+            {conflict && <b class="warn-text">{conflicts[conflict]}: </b>}
             {value === null ? (
               <b class="bad-text">is deleted</b>
             ) : before === null ? (

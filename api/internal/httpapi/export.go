@@ -1,0 +1,70 @@
+package httpapi
+
+import (
+	"cmp"
+
+	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/state"
+)
+
+// exportPageKeys is the maximum number of keys in one page of an export.
+const exportPageKeys = 10_000
+
+// export returns a page of the document that "kvorum export" writes. Nested documents and selected keys have one page.
+func (a *API) export(r *request) (any, error) {
+	var asked struct {
+		selection
+		Revision int64         `json:"revision"`
+		After    []byte        `json:"after"`
+		Format   folder.Format `json:"format"`
+		Nested   bool          `json:"nested"`
+	}
+	if err := readBody(r, &asked); err != nil {
+		return nil, err
+	}
+	prefix, format := string(asked.Prefix), cmp.Or(asked.Format, folder.YAML)
+	if format != folder.YAML && format != folder.JSON {
+		return nil, invalid("format must be yaml or json")
+	}
+	return a.readSource(r, asked.Revision, func(s *source) (any, error) {
+		response := struct {
+			Revision int64  `json:"revision"`
+			Keys     int    `json:"keys"`
+			Text     string `json:"text"`
+			Next     []byte `json:"next,omitempty"`
+		}{Revision: int64(s.keys.Revision)}
+		f := folder.Folder{Revision: response.Revision, History: s.view.Lineage.ID.String(), Keys: map[string]folder.Entry{}}
+		keys, paged := s.selected(s.keys, asked.selection), asked.Keys == nil && !asked.Nested
+		if paged {
+			keys = s.walk(s.keys, prefix, string(asked.After), func(string) bool { return true })
+		}
+		for k, err := range keys {
+			if err != nil {
+				return nil, err
+			}
+			lease, _ := s.view.Lease(state.LeaseID(k.Lease))
+			f.Keys[k.Name[len(prefix):]] = folder.Entry{Value: k.Value, Lease: k.Lease, TTL: lease.Granted}
+			if paged && (len(f.Keys) == exportPageKeys || s.loaded >= pageBytesMax) {
+				response.Next = []byte(k.Name)
+				break
+			}
+		}
+		if err := checkKept(s.keys); err != nil {
+			return nil, err
+		}
+		text, err := []byte(nil), error(nil)
+		if asked.Nested {
+			text, err = folder.EncodeNested(f, format)
+		} else {
+			e := folder.Encoder{Format: format, Title: folder.ExportTitle(prefix), Begun: paged && asked.After != nil}
+			if text, err = e.Page(f); response.Next == nil {
+				text = append(text, e.End(f)...)
+			}
+		}
+		if err != nil {
+			return nil, invalid("%v", err)
+		}
+		response.Keys, response.Text = len(f.Keys), string(text)
+		return response, nil
+	})
+}

@@ -1,0 +1,346 @@
+package httpapi
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"math/rand/v2"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/folder/plan"
+	"github.com/kvorum/kvorum/state"
+)
+
+const (
+	reviewMax    = 500 // changes that a response describes
+	commandBytes = 256 // reserved in a request for the user's identity
+)
+
+// planRequest is the body of POST plan. Names and contents are base64, as in the transactions of the response.
+type planRequest struct {
+	selection
+	Operation string `json:"operation"`
+	Force     bool   `json:"force"` // return the steps in spite of conflicts
+
+	To        []byte `json:"to"`    // copy, move
+	At        int64  `json:"at"`    // restore
+	Until     int64  `json:"until"` // restore
+	Content   []byte `json:"content"`
+	Name      string `json:"name"` // of the file with the content
+	Prune     bool   `json:"prune"`
+	Encoding  string `json:"encoding"`
+	Document  int    `json:"document"`
+	Strip     []byte `json:"strip_prefix"`
+	Format    string `json:"format"`
+	AsWritten bool   `json:"nested"`
+}
+
+type planResponse struct {
+	Revision  int64           `json:"revision"`
+	Keys      int             `json:"keys"` // that change; a moved key counts once
+	Conflicts int             `json:"conflicts"`
+	Owned     int             `json:"owned"`
+	Later     int             `json:"later"`
+	Warnings  []string        `json:"warnings"`
+	Changes   []plannedChange `json:"changes"`
+	Leases    []plannedLease  `json:"leases"`
+	Steps     []plannedStep   `json:"steps"`
+}
+
+type plannedChange struct {
+	Key      []byte `json:"key"`
+	Before   []byte `json:"before"` // null: the key does not exist
+	Value    []byte `json:"value"`  // null: the key is deleted
+	Conflict string `json:"conflict,omitempty"`
+}
+
+// plannedLease is a request for /v3/lease/grant.
+type plannedLease struct {
+	ID  int64 `json:"ID,string"`
+	TTL int64 `json:"TTL,string"`
+}
+
+type plannedStep struct {
+	Keys int             `json:"keys"`
+	Txn  json.RawMessage `json:"txn"`
+}
+
+// planner plans one request.
+type planner struct {
+	*source
+	planRequest
+	response planResponse
+	limits   plan.Limits
+	bytesMax int // of a request
+}
+
+// plan returns the transactions of an operation on keys, without executing them.
+func (a *API) plan(r *request) (any, error) {
+	var asked planRequest
+	if err := readBody(r, &asked); err != nil {
+		return nil, err
+	}
+	operation, known := map[string]func(*planner) error{
+		"apply": (*planner).apply, "put": (*planner).put, "copy": (*planner).copy, "move": (*planner).copy,
+		"delete": (*planner).delete, "restore": (*planner).restore,
+	}[asked.Operation]
+	if !known {
+		return nil, invalid("operation must be apply, put, copy, move, delete or restore")
+	}
+	if asked.Prefix == nil && asked.Keys == nil { // a missing field must not mean every key
+		return nil, invalid(`prefix or keys is required; "prefix": "" selects every key`)
+	}
+	return a.readSource(r, 0, func(s *source) (any, error) {
+		p := &planner{source: s, planRequest: asked, bytesMax: a.options.RequestBytesMax - commandBytes}
+		p.limits = plan.Limits{Changes: state.TxnKeysMax / 4, Bytes: p.bytesMax}
+		if ops := a.gate.Limits().TxnOpsMax; ops > 0 {
+			p.limits.Changes = min(p.limits.Changes, ops)
+		}
+		p.response = planResponse{
+			Revision: int64(s.keys.Revision), Warnings: []string{}, Changes: []plannedChange{},
+			Leases: []plannedLease{}, Steps: []plannedStep{},
+		}
+		err := operation(p)
+		if errors.As(err, new(plan.InvalidError)) {
+			err = invalid("%v", err)
+		}
+		return &p.response, err
+	})
+}
+
+func (p *planner) apply() error {
+	if len(p.Content) > documentBytesMax {
+		return errDocumentTooLarge
+	}
+	prefix := string(p.Prefix)
+	if p.Keys != nil || prefix == "" && p.Prune {
+		return invalid("apply takes a prefix, which must not be empty with prune")
+	}
+	format, known := folder.InputFormatOf(p.Name)
+	if p.Format != "" {
+		format = folder.Format(p.Format)
+	} else if !known {
+		format = folder.GuessFormat(p.Content)
+	}
+	doc, err := folder.Parse(p.Content, format, folder.Options{
+		Encoding: p.Encoding, Document: p.Document, Nested: p.AsWritten,
+	})
+	if err == nil {
+		var strip *string
+		if p.Strip != nil {
+			strip = new(string)
+			*strip = string(p.Strip)
+		}
+		err = doc.Place(prefix, strip)
+	}
+	if outside := (*folder.OutsideError)(nil); errors.As(err, &outside) {
+		return invalid("%v: remove the prefix %q to write them there", err, outside.Common)
+	} else if err != nil {
+		return invalid("%v", err)
+	}
+	// Other keys are only counted, so their values need not be loaded.
+	needed := func(key string) bool {
+		_, wanted := doc.Keys[key[len(prefix):]]
+		return wanted || p.Prune || doc.Replaces(key[len(prefix):], nil)
+	}
+	return p.applyTo(doc, plan.Folder{Prefix: prefix, Keys: p.walk(p.keys, prefix, "", needed)})
+}
+
+// put is apply for one key, whose value is the content.
+func (p *planner) put() error {
+	if len(p.Keys) != 1 {
+		return invalid("put takes one key")
+	}
+	doc := folder.Document{Folder: folder.Folder{Keys: map[string]folder.Entry{"": {Value: p.Content}}}}
+	return p.applyTo(doc, plan.Folder{Prefix: string(p.Keys[0]), Keys: p.named(p.keys, p.names())})
+}
+
+func (p *planner) applyTo(doc folder.Document, stored plan.Folder) error {
+	planned, err := plan.Apply(doc, plan.Target{
+		Folder: stored, Revision: int64(p.keys.Revision), Lineage: p.view.Lineage,
+		KeysAt: func(revision int64) plan.Keys {
+			earlier, err := p.view.Keys(revision)
+			if err != nil {
+				return func(yield func(plan.Key, error) bool) { yield(plan.Key{}, plan.ErrCompacted) }
+			}
+			return p.walk(earlier, stored.Prefix, "", func(string) bool { return false })
+		},
+	}, plan.ApplyOptions{Prune: p.Prune})
+	if err != nil {
+		return err
+	}
+	planned.Warnings = append(planned.Warnings, doc.Warnings...)
+	for _, m := range planned.Malformed {
+		planned.Warnings = append(planned.Warnings, fmt.Sprintf("the value of %q has a syntax error: %v", m.Key, m.Err))
+	}
+	err = planned.ReplaceLeases(func(id, ttl int64) (int64, error) {
+		if _, exists := p.view.Lease(state.LeaseID(id)); !exists {
+			id = 1 + rand.Int64N(math.MaxInt64-1)
+			p.response.Leases = append(p.response.Leases, plannedLease{id, ttl})
+		}
+		return id, nil
+	})
+	if err != nil {
+		return err
+	}
+	return p.describe(&planned.Plan)
+}
+
+func (p *planner) copy() error {
+	from, to := string(p.Prefix), string(p.To)
+	if p.To == nil {
+		return invalid("to is required")
+	}
+	if err := plan.CheckApart(from, to, p.Keys == nil); err != nil {
+		return err
+	}
+	var originals []plan.Key
+	var destinations []string
+	for k, err := range p.selected(p.keys, p.selection) {
+		if err != nil {
+			return err
+		}
+		originals, destinations = append(originals, k), append(destinations, to+k.Name[len(from):])
+	}
+	mode := plan.Duplicate
+	if p.Operation == "move" {
+		mode = plan.Move
+	}
+	planned, err := plan.Copy(plan.Folder{Prefix: from, Keys: plan.List(originals)},
+		plan.Folder{Prefix: to, Keys: p.named(p.keys, destinations)}, mode)
+	if err != nil {
+		return err
+	}
+	p.review(&plan.Plan{Changes: planned.Changes[:planned.Keys], Owned: planned.Owned})
+	return p.addChanges(planned.Changes)
+}
+
+// delete lists the keys without their values. Owned counts those with a lease or TTL, which are deleted too.
+func (p *planner) delete() error {
+	all := p.walk(p.keys, string(p.Prefix), "", func(string) bool { return false })
+	if p.Keys != nil {
+		all = p.selected(p.keys, p.selection)
+	}
+	listed := func(yield func(plan.Key, error) bool) {
+		all(func(k plan.Key, err error) bool {
+			if p.response.Keys++; len(p.response.Changes) < reviewMax {
+				p.response.Changes = append(p.response.Changes, plannedChange{Key: []byte(k.Name), Before: []byte{}})
+			}
+			if k.Owned() {
+				p.response.Owned++
+			}
+			return yield(k, err)
+		})
+	}
+	if p.Keys != nil {
+		planned, err := plan.Delete(listed)
+		if err != nil {
+			return err
+		}
+		return p.addChanges(planned.Changes)
+	}
+	span, _ := state.Span{End: []byte{0}}.Below(string(p.Prefix))
+	if len(span.Key) == 0 {
+		span.Key = []byte{0} // a request must name a key
+	}
+	steps, err := plan.DeleteRange(span.Key, span.End, int64(p.keys.Revision), listed)
+	if err != nil {
+		return err
+	}
+	return p.addSteps(slices.Values(steps))
+}
+
+func (p *planner) restore() error {
+	if p.At < 1 || p.Until != 0 && p.Until < p.At {
+		return invalid("at must be a revision, and until must not be before it")
+	}
+	then, err := p.view.Keys(p.At)
+	if err != nil {
+		return err
+	}
+	until, err := p.view.Keys(p.Until)
+	if err != nil {
+		return err
+	}
+	var later plan.Differences
+	if until.Revision < p.keys.Revision {
+		later = p.changed(until, p.keys, p.selection)
+	}
+	planned, err := plan.Restore(p.changed(then, until, p.selection), later)
+	if err != nil {
+		return err
+	}
+	p.response.Later = planned.Later
+	return p.describe(&planned.Plan)
+}
+
+func (p *planner) describe(planned *plan.Plan) error {
+	p.review(planned)
+	return p.addChanges(planned.Changes)
+}
+
+// review adds what the user sees before confirming.
+func (p *planner) review(planned *plan.Plan) {
+	r := &p.response
+	r.Keys, r.Owned, r.Warnings = len(planned.Changes), planned.Owned, append(r.Warnings, planned.Warnings...)
+	for c := range planned.ForReview() {
+		if c.Conflict != plan.None {
+			r.Conflicts++
+		}
+		if len(r.Changes) == reviewMax {
+			continue
+		}
+		shown := plannedChange{Key: []byte(c.Key), Conflict: c.Conflict.String()}
+		if c.Revision != 0 {
+			shown.Before = append([]byte{}, c.Before...)
+		}
+		if !c.Delete {
+			shown.Value = append([]byte{}, c.Value...)
+		}
+		r.Changes = append(r.Changes, shown)
+	}
+}
+
+func (p *planner) addChanges(changes []plan.Change) error {
+	if largest := plan.Largest(changes); proto.Size(plan.Txn([]plan.Change{largest})) > p.bytesMax {
+		return plan.TooLarge(largest)
+	}
+	size := 0
+	for i := range changes {
+		size += changes[i].Size()
+	}
+	if size > sourceBytesMax {
+		return errTooManyKeys
+	}
+	if p.response.Conflicts > 0 && !p.Force {
+		return nil
+	}
+	return p.addSteps(p.limits.Steps(changes))
+}
+
+// addSteps adds transactions. It fails unless the user may execute all of them, so that a missing permission cannot
+// leave a change half done.
+func (p *planner) addSteps(steps iter.Seq[plan.Step]) error {
+	access, err := p.gate.Access(p.ctx, p.view)
+	if err != nil {
+		return err
+	}
+	for step := range steps {
+		if err := cmp.Or(p.ctx.Err(), access.Txn(step.Txn)); err != nil {
+			return err
+		}
+		txn, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(step.Txn)
+		if err != nil {
+			return err
+		}
+		p.response.Steps = append(p.response.Steps, plannedStep{step.Keys, txn})
+	}
+	return nil
+}

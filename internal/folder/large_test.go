@@ -1,0 +1,91 @@
+package folder
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// checkPieces compares the two ways to parse a document, and reports whether it could be parsed in pieces.
+func checkPieces(t *testing.T, text []byte) bool {
+	pieces := parseYAMLInPieces(text, 1)
+	if pieces == nil || newBudget(text).measure(pieces, 0, 0) != nil {
+		return false
+	}
+	root, err := chooseYAML(text, 0)
+	if err != nil {
+		t.Fatalf("%q is accepted only in pieces: %v", text, err)
+	}
+	whole, err := convertYAML(root, newBudget(text))
+	if diff := cmp.Diff(whole, pieces, cmp.AllowUnexported(node{}, field{})); err != nil || diff != "" {
+		t.Fatalf("%q: %v\n%s", text, err, diff)
+	}
+	return true
+}
+
+var cutSamples = map[string]bool{
+	"# c\na:\n  b: |+\n    x\n\n  # c\n  c:\n  - 1\n  - 2\nd: {e: 1}\n": true,
+	"---\nrevision: 1\nkeys:\n  a: b\r\n  c: d":                         true,
+	"a:\n  plain\n  text\nb: 1\n":                                       true,
+	"a: \"x\nb: y\"\n":                                                  false,
+	"a: &x 1\nb: *x\n":                                                  false,
+	"a: 1\na: 2\n":                                                      false,
+	"a: 1\n---\nb: 2\n":                                                 false,
+}
+
+func TestParseYAMLInPieces_EqualsWhole(t *testing.T) {
+	for text, want := range cutSamples {
+		if got := checkPieces(t, []byte(text)); got != want {
+			t.Errorf("%q: parsed in pieces: %t", text, got)
+		}
+	}
+	r := rand.New(rand.NewPCG(1, 2))
+	for range 100 {
+		text, _ := Encode(random(r, 10), YAML, "")
+		checkPieces(t, text)
+	}
+}
+
+func FuzzParseYAMLInPieces(f *testing.F) {
+	for text := range cutSamples {
+		f.Add([]byte(text))
+	}
+	f.Fuzz(func(t *testing.T, text []byte) { checkPieces(t, text) })
+}
+
+func TestEncodeNested_JoinsBatches(t *testing.T) {
+	want := values{"z": "last"}
+	for i := range yamlBatchKeys + 100 {
+		want[fmt.Sprintf("a/list/0/%d", i)] = "two\nlines\n\n"
+		want[fmt.Sprintf("%s/k%d", strings.Repeat("long", 50), i)] = " x\ny"
+	}
+	text, err := EncodeNested(folderOf(want), YAML)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := Decode(text, YAML)
+	if diff := cmp.Diff(want, valuesOf(got)); err != nil || diff != "" {
+		t.Errorf("%v\n%.500s", err, diff)
+	}
+}
+
+func TestCheckSyntax(t *testing.T) {
+	for _, test := range []struct{ key, value, want string }{
+		{"a.yml", "a: !secret x\n---\n- b", ""},
+		{"a.yml", "", ""},
+		{"a.YAML", "a: 1\n b: 2", "line 2"},
+		{"a.yaml", "a: 1\na: 2", "given twice"},
+		{"a.json", "[1]", ""},
+		{"a.json", "{\n\"a\": 1,\n}", "line 3"},
+		{"a.toml", "a = ", "not TOML"},
+	} {
+		format, _ := SyntaxOf(test.key)
+		if err := CheckSyntax([]byte(test.value), format); (err == nil) != (test.want == "") ||
+			err != nil && !strings.Contains(err.Error(), test.want) {
+			t.Errorf("%q: %v, want %q", test.value, err, test.want)
+		}
+	}
+}
