@@ -285,7 +285,7 @@ func TestPlans_AreTheSameInCLIAndConsole(t *testing.T) {
 				got += succeed(t, page, err)["text"].(string)
 				request["after"], more = page["next"]
 			}
-			short := strings.NewReplacer(large, "large").Replace
+			short := func(text string) string { return strings.ReplaceAll(text, large, "large") }
 			if diff := cmp.Diff(short(string(succeed(t, want, err))), short(got)); diff != "" {
 				t.Errorf("%s: %s", name, diff)
 			}
