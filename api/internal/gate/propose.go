@@ -18,6 +18,7 @@ import (
 // applied here. A refusal by the state is an error.
 func (g *Gate) Propose(ctx context.Context, kind state.Kind, request proto.Message) (out state.Outcome, err error) {
 	began := time.Now()
+	g.stampDeletions(request)
 	work, err := g.workOf(request)
 	if err == nil {
 		out, err = g.propose(ctx, state.Command{Kind: kind, Request: request}, proto.Size(request), cost(request), work)
@@ -106,6 +107,11 @@ func (g *Gate) ProposeTree(ctx context.Context, q *state.TreeRequest) (state.Out
 	if !q.Valid() {
 		return state.Outcome{}, fault.Malformed
 	}
+	if q.NoMarkers {
+		if err := g.awaitFormat(ctx, state.Administer); err != nil { // both came with one format
+			return state.Outcome{}, err
+		}
+	}
 	const fixedBytes = 40 // of the fields besides the texts
 	began := time.Now()
 	encoded := q.Append(make([]byte, 0, fixedBytes+len(q.Path)+len(q.Value)+len(q.PrevValue)))
@@ -153,6 +159,9 @@ func (g *Gate) propose(ctx context.Context, c state.Command, size int, adds, wor
 		return state.Outcome{}, err
 	}
 	if err := g.permit(ctx, &c); err != nil {
+		return state.Outcome{}, err
+	}
+	if err := g.checkQuota(ctx, c); err != nil {
 		return state.Outcome{}, err
 	}
 	if err := g.awaitFormat(ctx, c.Kind); err != nil {
