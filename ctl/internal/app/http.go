@@ -132,4 +132,5 @@ func (a *App) CallAPI(cmd *cobra.Command, do func(ctx context.Context, c *client
 	})
 }
 
-type APIGetter func(path string, query url.Values, into any) (json.RawMessage, error)
+// APIGetter sends the GET requests of a command.
+type APIGetter = apiclient.Getter

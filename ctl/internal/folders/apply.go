@@ -2,7 +2,6 @@ package folders
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -11,18 +10,18 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf8"
+	"time"
 
 	"github.com/spf13/cobra"
-	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/ctl/internal/tty"
 	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/folder/plan"
 )
 
 // shownMax is how many differences apply shows. People read no more, and a diff of many keys takes longer than
@@ -33,7 +32,8 @@ type applyFlags struct {
 	source                            string
 	input                             sourceFlags
 	prune, force, dryRun, exitCode, y bool
-	trim, full, allKeys, hideValues   bool
+	trim, full, allKeys               bool
+	wait                              time.Duration
 }
 
 func ApplyCommand(a *app.App) *cobra.Command {
@@ -69,12 +69,22 @@ store since then, nothing is written without --force.`,
 					Hint: "Name a folder, such as /config/. If you mean every key, add --all-keys.",
 				}
 			}
+			if flags.wait < 0 {
+				return exit.BadArgsf("--wait must be a positive duration, as in --wait=5m")
+			}
+			if info, err := os.Stat(source); source == "-" || err == nil && info.Size() > largeInput {
+				defer compactHeap()()
+			}
 			want, err := readSource(a, cmd, source, FolderPrefix(target), flags.input)
 			if err != nil {
 				return err
 			}
 			return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				return apply(ctx, a, cmd, c, want, FolderPrefix(target), flags)
+				revision, err := apply(ctx, a, cmd, c, want, FolderPrefix(target), flags)
+				if err != nil || flags.wait == 0 || flags.dryRun {
+					return err
+				}
+				return awaitMachines(ctx, a, cmd, c, FolderPrefix(target), revision, flags.wait)
 			})
 		},
 	}
@@ -88,192 +98,149 @@ store since then, nothing is written without --force.`,
 	fs.BoolVarP(&flags.y, "yes", "y", false, "do not ask")
 	fs.BoolVar(&flags.trim, "trim", false, "leave out a line break at the end of a value, which editors add, unless the store has one there")
 	fs.BoolVar(&flags.full, "full", false, "show all differences, not only the first hundred")
-	fs.BoolVar(&flags.hideValues, "hide-values", false, "show only the names of the keys that differ, as for a CI log")
+	fs.BoolVar(&flags.input.hideValues, "hide-values", false, "show only the names of the keys that differ, as for a CI log")
+	fs.DurationVar(&flags.wait, "wait", 0, "fail unless all machines that report on this folder apply the change in time")
+	fs.Lookup("wait").NoOptDefVal = "1m"
 	return cmd
 }
 
-// apply makes the keys with a prefix equal to want.
-func apply(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, doc folder.Document, prefix string, flags applyFlags) (err error) {
-	want := doc.Folder
-	now, revisions, err := readFolder(ctx, a, cmd, c, prefix, 0)
-	if err != nil {
-		return err
+// apply makes the keys with a prefix equal to a document, and returns the revision of its last write, if any.
+func apply(
+	ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, doc folder.Document, prefix string,
+	flags applyFlags,
+) (revision int64, err error) {
+	now := readFolder(a, cmd, c, prefix, 0)
+	if err := now.pin(ctx); err != nil {
+		return 0, err
 	}
-	adoptHistory(ctx, cmd, c, &want)
-	if want.Revision > now.Revision {
-		warnf(cmd, "the export has revision %d and this cluster only %d, so recent changes are not detected.",
-			want.Revision, now.Revision)
-		want.Revision = 0
+	target := plan.Target{Folder: now.folder(ctx), Revision: now.revision}
+	if doc.History != "" {
+		target.Lineage = app.LineageOf(ctx, c)
+	}
+	if !flags.force {
+		target.KeysAt = func(revision int64) plan.Keys { return now.namesAt(ctx, revision) }
+	}
+	planned, err := plan.Apply(doc, target, plan.ApplyOptions{Prune: flags.prune, Trim: flags.trim})
+	if err != nil {
+		return 0, err
+	}
+	if err := checkSize(ctx, a, c, planned.Changes); err != nil { // before the difference is shown
+		return 0, err
 	}
 	p := &printer.Printer{Writer: bufio.NewWriter(cmd.OutOrStdout())}
 	defer p.Finish(&err)
-	where := "below " + prefix
-	if prefix == "" {
-		where = "in the whole store"
-	}
-
-	// What differs, and the keys of the store that the document does not have.
-	var puts, deletions, kept []string
-	var large []change
-	lineBreaks := 0
-	for _, name := range want.Names() {
-		w, n := want.Keys[name], now.Keys[name]
-		if flags.trim && !bytes.HasSuffix(n.Value, []byte("\n")) {
-			w.Value = withoutLineBreak(w.Value)
-			want.Keys[name] = w
-		}
-		if _, exists := now.Keys[name]; exists && bytes.Equal(w.Value, n.Value) && (w.Lease == 0 || n.Lease != 0) {
-			continue // a document without leases says nothing about them
-		}
-		if bytes.Equal(bytes.TrimSuffix(w.Value, []byte("\n")), n.Value) && len(n.Value) > 0 {
-			lineBreaks++
-		}
-		puts = append(puts, name)
-		if len(name)+len(w.Value) >= probedBytesMin {
-			large = append(large, change{op: clientv3.OpPut(prefix+name, string(w.Value))})
-		}
-	}
-	if err := checkSize(ctx, a, c, large); err != nil { // before the difference is shown, and also in a dry run
-		return err
-	}
-	leased := 0 // not pruned: running programs own them
-	for _, name := range now.Names() {
-		switch _, wanted := want.Keys[name]; {
-		case wanted:
-		case !flags.prune && !doc.Replaces(name, now.Keys[name].Value):
-			kept = append(kept, name)
-		case now.Keys[name].Lease != 0:
-			leased++
-		default:
-			deletions = append(deletions, name)
-		}
-	}
-	value := func(f folder.Folder, name string) []byte { // nil: the key does not exist
-		if e, exists := f.Keys[name]; exists {
-			return append([]byte{}, e.Value...)
-		}
-		return nil
-	}
-	all := slices.Concat(deletions, puts) // what is lost is shown first
-	shown := all[:min(len(all), shownMax)]
-	if flags.full {
-		shown = all
-	}
-	for _, name := range shown {
-		showChange(p, name, value(now, name), value(want, name), flags.hideValues)
-	}
-	if more := len(all) - len(shown); more > 0 {
-		p.Linef("%s not shown: --full shows all.", printer.Plural(more, "more difference is", "more differences are"))
-	}
-	if len(kept) > 0 {
-		p.Linef("%s %s that the document does not have: --prune deletes them.", printer.Plural(len(kept), "key", "keys"), where)
-	}
-	if leased > 0 {
-		p.Linef("%s with a lease: not deleted, since running programs own them.", printer.Plural(leased, "key", "keys"))
-	}
-	if lineBreaks > 0 {
-		p.Linef("%s only by a line break at the end, which editors add: --trim removes it.", printer.Plural(lineBreaks, "value differs", "values differ"))
-	}
-	if len(all) == 0 {
+	flags.show(cmd, p, planned, prefix)
+	if len(planned.Changes) == 0 {
 		p.Linef("No difference.")
-		return nil
+		return 0, nil
 	}
-	what := describeChanges(len(puts), len(deletions))
-	if !flags.force {
-		if err := checkUnchanged(ctx, a, cmd, c, want, now, revisions, prefix, all); err != nil {
-			return err
-		}
+	if stale := planned.Conflicts(plan.Stale); len(stale) > 0 && !flags.force {
+		return 0, staleError(stale, prefix, planned.Base)
 	}
+	ask := !flags.y && tty.TerminalInput(cmd) != nil
+	if (flags.dryRun || ask) && !fits(ctx, a, c, planned.Changes) {
+		p.Linef(severalSteps)
+	}
+	what := describeChanges(planned.Changes) + " " + below(prefix)
 	if flags.dryRun {
-		p.Linef("This would %s %s.", what, where)
-		if flags.exitCode {
-			return &exit.Failure{Code: exit.Differs}
+		if p.Linef("This would %s.", what); flags.exitCode {
+			return 0, &exit.Failure{Code: exit.Differs}
 		}
-		return nil
+		return 0, nil
 	}
 	if err := p.Flush(); err != nil {
-		return &exit.Failure{Code: exit.IO, Err: err}
+		return 0, &exit.Failure{Code: exit.IO, Err: err}
 	}
-	if !flags.y {
-		if err := agree(cmd, fmt.Sprintf("%s%s %s?", strings.ToUpper(what[:1]), what[1:], where)); err != nil {
-			return err
+	if ask {
+		if err := agree(cmd, strings.ToUpper(what[:1])+what[1:]+"?"); err != nil {
+			return 0, err
 		}
 	}
 
-	entries := make([]folder.Entry, 0, len(puts))
-	for _, name := range puts {
-		entries = append(entries, want.Keys[name])
-	}
-	leases, err := grantLeases(ctx, a, c, entries)
+	err = planned.ReplaceLeases(func(id, ttl int64) (int64, error) { return resolveLease(ctx, a, c, id, ttl) })
 	if err != nil {
-		return err
+		return 0, err
 	}
-	changes := make([]change, 0, len(all))
-	for _, name := range puts {
-		e, lease := want.Keys[name], clientv3.WithLease(leases[want.Keys[name].Lease])
-		if e.Lease == 0 && now.Keys[name].Lease != 0 {
-			lease = clientv3.WithIgnoreLease()
-		}
-		changes = append(changes, change{clientv3.OpPut(prefix+name, string(e.Value), lease), revisions[name]})
-	}
-	for _, name := range deletions {
-		changes = append(changes, change{clientv3.OpDelete(prefix + name), revisions[name]})
-	}
-	done, err := commit(ctx, a, cmd, c, changes, false)
+	done, err := commit(ctx, a, cmd, c, planned.Changes, false)
 	if done.changes() > 0 {
 		defer showUndo(a, p, prefix, done)
 	}
 	if err != nil {
-		return unfinished(done, len(changes), err)
+		return 0, unfinished(done, len(planned.Changes), err)
 	}
-	done.report(p, fmt.Sprintf("Changed %s %s", printer.Plural(len(changes), "key", "keys"), where))
-	if lineBreaks > 0 {
+	done.report(p, fmt.Sprintf("Changed %s %s", printer.Plural(done.changes(), "key", "keys"), below(prefix)))
+	if planned.Newlines > 0 {
 		p.Linef("The line breaks are in the store now, where --trim keeps them: undo this before you add it.")
 	}
-	if want.Revision == 0 || flags.source == "-" {
-		return nil
+	if planned.Base == 0 || flags.source == "-" {
+		return done.last, nil
 	}
 	if doc.UTF16 || flags.input.options.Document != 0 {
 		p.Linef("The revision in %s cannot be updated: export again before the next change.", flags.source)
-		return nil
+		return done.last, nil
 	}
-	if others, err := othersChanged(ctx, a, cmd, c, want, prefix, done.last); err != nil {
-		return err
+	others, err := plan.Drift(doc, planned.Base, readFolder(a, cmd, c, prefix, done.last).folder(ctx))
+	if err != nil {
+		return done.last, err
 	} else if others > 0 {
-		p.Linef("Others have changed %s %s meanwhile: export again before you go on.", printer.Plural(others, "key", "keys"), where)
-		return nil
+		p.Linef("Others have changed %s %s meanwhile: export again before you go on.",
+			printer.Plural(others, "key", "keys"), below(prefix))
+		return done.last, nil
 	}
-	if err := flags.noteRevision(done.last, want.History); err != nil {
-		return err
+	if err := flags.noteRevision(done.last, target.Lineage.ID.String()); err != nil {
+		return done.last, err
 	}
 	p.Linef("The revision in %s is %d now.", flags.source, done.last)
-	return nil
+	return done.last, nil
 }
 
-// othersChanged returns how many keys others have changed between the revision of an export and another one, such that
-// the document does not show it.
-func othersChanged(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, want folder.Folder, prefix string, at int64) (n int, err error) {
-	now, revisions, err := readFolder(ctx, a, cmd, c, prefix, at)
-	for name, e := range now.Keys {
-		if w, known := want.Keys[name]; revisions[name] > want.Revision && !(known && bytes.Equal(w.Value, e.Value)) {
-			n++
-		}
+func below(prefix string) string {
+	if prefix == "" {
+		return "in the whole store"
 	}
-	for name := range want.Keys {
-		if _, exists := now.Keys[name]; !exists {
-			n++
-		}
-	}
-	return n, err
+	return "below " + folder.PrintableLine(prefix)
 }
 
-// withoutLineBreak returns a text without the line break at its end. Bytes that are no text stay as they are.
-func withoutLineBreak(value []byte) []byte {
-	line, ended := bytes.CutSuffix(value, []byte("\n"))
-	if !ended || !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0 {
-		return value
+// show prints the changes and warnings of a plan, and what it skips.
+func (f applyFlags) show(cmd *cobra.Command, p *printer.Printer, planned *plan.Applied, prefix string) {
+	for _, warning := range planned.Warnings {
+		warnf(cmd, "%s.", warning)
 	}
-	return bytes.TrimSuffix(line, []byte("\r"))
+	for _, m := range planned.Malformed {
+		if f.input.hideValues {
+			m.Err = withoutValues(m.Err)
+		}
+		warnf(cmd, "the value of %s has a syntax error: %v.", m.Key, m.Err)
+	}
+	shown := 0
+	for change := range planned.ForReview() {
+		if shown == shownMax && !f.full {
+			p.Linef("%s not shown: --full shows all.",
+				printer.Plural(len(planned.Changes)-shown, "more difference is", "more differences are"))
+			break
+		}
+		showChange(p, change, prefix, f.input.hideValues)
+		shown++
+	}
+	if planned.Kept > 0 {
+		p.Linef("%s %s that the document does not have: --prune deletes them.",
+			printer.Plural(planned.Kept, "key", "keys"), below(prefix))
+	}
+	if leased := planned.Owned - planned.Expiring; leased > 0 {
+		p.Linef("%s with a lease: not deleted, since running programs own them.", printer.Plural(leased, "key", "keys"))
+	}
+	showExpiring(p, planned.Expiring)
+	if planned.Newlines > 0 {
+		p.Linef("%s only by a line break at the end, which editors add: --trim removes it.",
+			printer.Plural(planned.Newlines, "value differs", "values differ"))
+	}
+}
+
+// showExpiring reports the keys that a plan skips because of their v2 TTL.
+func showExpiring(p *printer.Printer, keys int) {
+	if keys > 0 {
+		p.Linef("%s with a TTL: not changed, since running programs own them.", printer.Plural(keys, "key", "keys"))
+	}
 }
 
 // revisionLine is where a document says of which revision it is.
@@ -300,7 +267,14 @@ func (f applyFlags) noteRevision(revision int64, history string) error {
 }
 
 // describeChanges returns what is going to happen: "change 3 keys and delete 1".
-func describeChanges(puts, deletions int) string {
+func describeChanges(changes []plan.Change) string {
+	deletions := 0
+	for i := range changes {
+		if changes[i].Delete {
+			deletions++
+		}
+	}
+	puts := len(changes) - deletions
 	switch {
 	case deletions == 0:
 		return "change " + printer.Plural(puts, "key", "keys")
@@ -310,40 +284,10 @@ func describeChanges(puts, deletions int) string {
 	return fmt.Sprintf("change %s and delete %d", printer.Plural(puts, "key", "keys"), deletions)
 }
 
-// checkUnchanged returns an error if keys that are going to be written were changed in the store
-// since the revision of the export.
-func checkUnchanged(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, want, now folder.Folder, revisions map[string]int64, prefix string, names []string) error {
-	if want.Revision == 0 || want.Revision >= now.Revision {
-		return nil
-	}
-	var changed, missing []string
-	for _, name := range names {
-		if revisions[name] > want.Revision {
-			changed = append(changed, name)
-		} else if revisions[name] == 0 {
-			missing = append(missing, name)
-		}
-	}
-	if len(missing) > 0 { // new in the document, or deleted in the store
-		existed := map[string]bool{}
-		_, err := readKeys(ctx, a, c, prefix, want.Revision, func(kv *mvccpb.KeyValue, _ int64) error {
-			existed[strings.TrimPrefix(string(kv.Key), prefix)] = true
-			return nil
-		}, clientv3.WithKeysOnly())
-		if errors.Is(err, rpctypes.ErrCompacted) {
-			warnf(cmd, "revision %d is compacted, so keys that were deleted since the export cannot be told from "+
-				"new ones: %s would be created.", want.Revision, printer.Plural(len(missing), "key", "keys"))
-		} else if err != nil {
-			return err
-		}
-		for _, name := range missing {
-			if existed[name] {
-				changed = append(changed, name)
-			}
-		}
-	}
-	if len(changed) == 0 {
-		return nil
+// staleError reports the keys that were changed in the store since the revision of an export.
+func staleError(changed []string, prefix string, revision int64) error {
+	for i := range changed {
+		changed[i] = changed[i][len(prefix):]
 	}
 	slices.Sort(changed)
 	shown := folder.PrintableLine(strings.Join(changed[:min(len(changed), 10)], ", "))
@@ -352,7 +296,7 @@ func checkUnchanged(ctx context.Context, a *app.App, cmd *cobra.Command, c *clie
 	}
 	return &exit.Failure{
 		Code: exit.Error,
-		Err:  fmt.Errorf("%s in the store since the export of revision %d: %s", printer.Plural(len(changed), "key was changed", "keys were changed"), want.Revision, shown),
+		Err:  fmt.Errorf("%s in the store since the export of revision %d: %s", printer.Plural(len(changed), "key was changed", "keys were changed"), revision, shown),
 		Hint: "Export to another file or directory and repeat your changes there, or add --force to replace the values of the store.",
 	}
 }

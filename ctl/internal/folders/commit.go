@@ -1,6 +1,7 @@
 package folders
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -16,17 +18,8 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/folder/plan"
 )
-
-// A change writes or deletes a key, unless it has changed since it was read.
-type change struct {
-	op       clientv3.Op
-	revision int64 // of its last modification when it was read; 0: it did not exist
-}
-
-func (c change) key() string { return string(c.op.KeyBytes()) }
-
-func (c change) size() int { return 2*len(c.op.KeyBytes()) + len(c.op.ValueBytes()) + 50 }
 
 // committed is the result of changes.
 type committed struct {
@@ -43,7 +36,7 @@ var errChanged = errors.New("a key has changed at the same moment")
 
 // commit makes changes in one transaction, or in as few as the limits of the cluster permit. If a key has
 // changed since it was read, it is skipped, or commit ends. After an error, the first changes have been made.
-func commit(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, all []change, skip bool) (done committed, err error) {
+func commit(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, all []plan.Change, skip bool) (done committed, err error) {
 	if len(all) > 1 {
 		if err := checkSize(ctx, a, c, all); err != nil {
 			return done, err
@@ -56,11 +49,7 @@ func commit(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Cli
 	defer progress.Finish()
 	limit := len(all) // operations that the cluster permits
 	for next, step := 0, limit; next < len(all); progress.Set(int64(next)) {
-		part, size := all[next:next], 0
-		for rest := all[next:]; len(part) < min(step, len(rest)) && (len(part) == 0 || size+rest[len(part)].size() <= max(app.StepBytesMax, a.MaxRequestBytes)); {
-			size += rest[len(part)].size()
-			part = rest[:len(part)+1]
-		}
+		part := all[next : next+clientLimits(a, step).Fit(all[next:])]
 		revision, err := commitStep(ctx, a, c, part)
 		switch half := (len(part) + 1) / 2; {
 		case err == nil:
@@ -73,16 +62,24 @@ func commit(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Cli
 		case len(part) > 1: // one of them has changed
 			step = half
 		default:
-			done.skipped = append(done.skipped, part[0].key())
+			done.skipped = append(done.skipped, part[0].Key)
 			next++
 		}
 	}
 	return done, nil
 }
 
-func (d *committed) add(part []change, revision int64) {
+// sendBytesDefault is the size of a request unless --max-request-bytes is given.
+const sendBytesDefault = 2 << 20
+
+// clientLimits returns the limits of a transaction with at most a number of changes.
+func clientLimits(a *app.App, changes int) plan.Limits {
+	return plan.Limits{Changes: changes, Bytes: max(app.StepBytesMax, a.MaxRequestBytes)}
+}
+
+func (d *committed) add(part []plan.Change, revision int64) {
 	for _, c := range part {
-		if c.op.IsDelete() {
+		if c.Delete {
 			d.deleted++
 		} else {
 			d.written++
@@ -95,16 +92,13 @@ func (d *committed) add(part []change, revision int64) {
 	d.last = revision
 }
 
-func commitStep(ctx context.Context, a *app.App, c *clientv3.Client, part []change) (revision int64, err error) {
+func commitStep(ctx context.Context, a *app.App, c *clientv3.Client, part []plan.Change) (revision int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 	defer cancel()
-	unchanged, ops := make([]clientv3.Cmp, 0, len(part)), make([]clientv3.Op, 0, len(part))
-	for _, ch := range part {
-		unchanged, ops = append(unchanged, clientv3.Compare(clientv3.ModRevision(ch.key()), "=", ch.revision)), append(ops, ch.op)
-	}
-	r, err := c.Txn(ctx).If(unchanged...).Then(ops...).Commit()
+	r, err := clientv3.RetryKVClient(c).Txn(ctx, plan.Txn(part),
+		grpc.WaitForReady(true), grpc.MaxCallSendMsgSize(cmp.Or(a.MaxRequestBytes, sendBytesDefault)))
 	if err != nil {
-		return 0, err
+		return 0, clientv3.ContextError(ctx, err)
 	}
 	if !r.Succeeded {
 		return 0, errChanged

@@ -7,7 +7,7 @@ import (
 
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/history"
+	"github.com/kvorum/kvorum/internal/folder/plan"
 )
 
 func TestRestoreKeys_LeavesKeysThatChangeMeanwhile(t *testing.T) {
@@ -23,15 +23,12 @@ func TestRestoreKeys_LeavesKeysThatChangeMeanwhile(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	key := func(name string) *string { return &name }
 	put("a", "new") // 2
 	put("b", "new") // 3
 	put("c", "new") // 4
-	old := "old"
-	var all []change
+	var all []plan.Change
 	for i, name := range []string{"a", "b", "c"} {
-		d := difference{Key: key(name), From: &history.KeyVersion{Value: &old}, To: &history.KeyVersion{Revision: int64(2 + i)}}
-		all = append(all, d.undo())
+		all = append(all, plan.Change{Key: name, Value: []byte("old"), Revision: int64(2 + i)})
 	}
 	put("b", "newer")
 	a := new(app.App)

@@ -2,7 +2,6 @@ package folders
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/folder/plan"
 	"github.com/kvorum/kvorum/internal/shell"
 )
 
@@ -81,11 +81,8 @@ func copyKeys(a *app.App, cmd *cobra.Command, from, to string, flags copyFlags, 
 		return exit.BadArgsf("%s takes two keys, or two folders whose names end with a slash", cmd.Name())
 	}
 	apart := func() error { // what must be true within a cluster
-		switch {
-		case from == to:
-			return exit.BadArgsf("both names are %s", from)
-		case isFolder && (strings.HasPrefix(to, from) || strings.HasPrefix(from, to)):
-			return exit.BadArgsf("%s and %s contain each other", from, to)
+		if err := plan.CheckApart(from, to, isFolder); err != nil {
+			return exit.BadArgsf("%w", err)
 		}
 		return nil
 	}
@@ -145,86 +142,87 @@ func sameCluster(ctx context.Context, a *app.App, one, other *clientv3.Client) (
 	return err == nil && r.TTL > 0, err
 }
 
-// readNamed returns the keys of a folder, or the one key with the name "".
-func readNamed(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, name string) (folder.Folder, map[string]int64, error) {
-	if strings.HasSuffix(name, "/") {
-		return readFolder(ctx, a, cmd, c, name, 0)
-	}
-	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
-	defer cancel()
-	f, revisions := folder.Folder{Keys: map[string]folder.Entry{}}, map[string]int64{}
-	r, err := c.Get(ctx, name)
-	if err == nil && len(r.Kvs) > 0 {
-		f.Keys[""], revisions[""] = folder.Entry{Value: r.Kvs[0].Value, Lease: r.Kvs[0].Lease}, r.Kvs[0].ModRevision
-	}
-	return f, revisions, err
-}
-
-func copyBetween(ctx context.Context, a *app.App, cmd *cobra.Command, source, destination *clientv3.Client, from, to string, flags copyFlags, move bool) (err error) {
-	keys, revisions, err := readNamed(ctx, a, cmd, source, from)
-	if err != nil {
-		return err
-	}
-	if len(keys.Keys) == 0 {
-		f := &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("no such key: %q", from)}
-		if strings.HasSuffix(from, "/") {
-			f.Err = fmt.Errorf("there are no keys below %q", from)
-		} else if r, err := source.Get(ctx, from+"/", clientv3.WithPrefix(), clientv3.WithCountOnly()); err == nil && r.Count > 0 {
-			f.Hint = fmt.Sprintf("It is a folder: {{program}} %s %s %s", cmd.Name(), shell.Quote(from+"/"), shell.Quote(to+"/"))
+func copyBetween(
+	ctx context.Context, a *app.App, cmd *cobra.Command, source, destination *clientv3.Client, from, to string,
+	flags copyFlags, move bool,
+) (err error) {
+	mode, verb := plan.Duplicate, "Copied"
+	if move {
+		if mode, verb = plan.Move, "Moved"; source != destination {
+			mode = plan.MoveAway
 		}
-		return f
 	}
-	there, taken, err := readNamed(ctx, a, cmd, destination, to)
+	stored := readNamed(a, cmd, destination, to)
+	stored.silent = true
+	planned, err := plan.Copy(readNamed(a, cmd, source, from).folder(ctx), stored.folder(ctx), mode)
 	if err != nil {
 		return err
+	}
+	if planned.Keys+planned.Owned == 0 {
+		return nothingToCopy(ctx, cmd, source, from, to)
 	}
 
 	p := &printer.Printer{Writer: bufio.NewWriter(cmd.OutOrStdout())}
 	defer p.Finish(&err)
-	var puts, deletions []change
-	var replaced []string
-	for _, name := range keys.Names() {
-		e := keys.Keys[name]
-		if old, exists := there.Keys[name]; exists && !bytes.Equal(old.Value, e.Value) {
-			replaced = append(replaced, to+name)
+	if flags.dryRun {
+		for _, c := range planned.Changes[:planned.Keys] {
+			p.Linef("%s -> %s", folder.PrintableLine(from+c.Key[len(to):]), folder.PrintableLine(c.Key))
 		}
-		if flags.dryRun {
-			p.Linef("%s -> %s", folder.PrintableLine(from+name), folder.PrintableLine(to+name))
-		}
-		lease := clientv3.NoLease
-		if move && source == destination {
-			lease = clientv3.LeaseID(e.Lease)
-		}
-		puts = append(puts, change{clientv3.OpPut(to+name, string(e.Value), clientv3.WithLease(lease)), taken[name]})
-		deletions = append(deletions, change{clientv3.OpDelete(from + name), revisions[name]})
 	}
-	if len(replaced) > 0 && !flags.force {
-		return &exit.Failure{
-			Code: exit.Error,
-			Err:  fmt.Errorf("%s with another value, such as %s", printer.Plural(len(replaced), "key exists", "keys exist"), folder.PrintableLine(replaced[0])),
-			Hint: "To replace them, add --force.",
-		}
+	if showExpiring(p, planned.Expiring); planned.Keys == 0 {
+		return &exit.Failure{Code: exit.Error, Err: errors.New("nothing was moved: a key would lose its TTL")}
+	}
+	if err := checkReplaced(planned); err != nil && !flags.force {
+		return err
+	}
+	changes, deletions := planned.Changes, []plan.Change(nil)
+	if mode == plan.MoveAway {
+		changes, deletions = changes[:planned.Keys], changes[planned.Keys:]
 	}
 	if flags.dryRun {
-		return nil
+		if !fits(ctx, a, destination, changes) {
+			warnf(cmd, "%s", severalSteps)
+		}
+		return checkSize(ctx, a, destination, changes)
 	}
-
-	done := "Copied"
-	if move {
-		done = "Moved"
-	}
-	if move && source == destination {
-		puts, deletions = append(puts, deletions...), nil
-	}
-	result, err := commit(ctx, a, cmd, destination, puts, false)
+	result, err := commit(ctx, a, cmd, destination, changes, false)
 	if err != nil {
-		return unfinished(result, len(puts), err)
+		return unfinished(result, len(changes), err)
 	}
-	if move && len(deletions) > 0 {
-		if removed, err := commit(ctx, a, cmd, source, deletions, false); err != nil {
-			return &exit.Failure{Code: exit.Error, Err: errors.Join(fmt.Errorf("all keys were copied, and %d of %d deleted", removed.changes(), len(deletions)), err), Hint: "Delete the others by hand, if the copies are right."}
+	if removed, err := commit(ctx, a, cmd, source, deletions, false); err != nil {
+		return &exit.Failure{
+			Code: exit.Error,
+			Err:  errors.Join(fmt.Errorf("all keys were copied, and %d of %d deleted", removed.changes(), len(deletions)), err),
+			Hint: "Delete the others by hand, if the copies are right.",
 		}
 	}
-	result.report(p, fmt.Sprintf("%s %s", done, printer.Plural(len(keys.Keys), "key", "keys")))
+	result.report(p, fmt.Sprintf("%s %s", verb, printer.Plural(planned.Keys, "key", "keys")))
 	return nil
+}
+
+func nothingToCopy(ctx context.Context, cmd *cobra.Command, source *clientv3.Client, from, to string) error {
+	f := &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("no such key: %q", from)}
+	if strings.HasSuffix(from, "/") {
+		f.Err = fmt.Errorf("there are no keys below %q", from)
+	} else if r, err := source.Get(ctx, from+"/", clientv3.WithPrefix(), clientv3.WithCountOnly()); err == nil && r.Count > 0 {
+		f.Hint = fmt.Sprintf("It is a folder: {{program}} %s %s %s", cmd.Name(), shell.Quote(from+"/"), shell.Quote(to+"/"))
+	}
+	return f
+}
+
+// checkReplaced returns an error if a plan replaces keys that need --force.
+func checkReplaced(planned *plan.Copied) error {
+	keys, what := planned.Conflicts(plan.Differs), "another value"
+	if len(keys) == 0 {
+		keys, what = planned.Conflicts(plan.Owned), "a lease or TTL"
+	}
+	if len(keys) == 0 {
+		return nil
+	}
+	return &exit.Failure{
+		Code: exit.Error,
+		Err: fmt.Errorf("%s with %s, such as %s",
+			printer.Plural(len(keys), "key exists", "keys exist"), what, folder.PrintableLine(keys[0])),
+		Hint: "To replace them, add --force.",
+	}
 }

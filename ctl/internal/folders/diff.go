@@ -5,7 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/url"
+	"iter"
 
 	"github.com/aymanbagabas/go-udiff"
 	"github.com/spf13/cobra"
@@ -18,62 +18,14 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/history"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/apiclient"
 	"github.com/kvorum/kvorum/internal/folder"
 )
 
-// difference is a key that differs between two revisions. A side is nil if the key did not
-// exist.
-type difference struct {
-	Key       *string             `json:"key,omitempty"`
-	KeyBase64 []byte              `json:"key_base64,omitempty"`
-	From      *history.KeyVersion `json:"from"`
-	To        *history.KeyVersion `json:"to"`
-}
-
-func (d *difference) key() string {
-	if d.Key != nil {
-		return *d.Key
-	}
-	return string(d.KeyBase64)
-}
-
-// differences calls each for every key with a prefix that differs between two revisions; to is
-// the newest if it is 0. It returns the later revision.
-func differences(get app.APIGetter, prefix string, from, to int64, each func(difference) error) (last int64, err error) {
-	query := url.Values{"prefix": {prefix}, "from": {fmt.Sprint(from)}, "full": {"true"}}
-	for {
-		if to > 0 {
-			query.Set("to", fmt.Sprint(to))
-		}
-		var page struct {
-			To         int64
-			Next       *string
-			NextBase64 []byte `json:"next_base64"`
-			Changes    []difference
-		}
-		if _, err := get("diff", query, &page); err != nil {
-			return 0, err
-		}
-		to = page.To // the next pages are of the same revision
-		for _, d := range page.Changes {
-			if err := each(d); err != nil {
-				return 0, err
-			}
-		}
-		if page.Next == nil && page.NextBase64 == nil {
-			return to, nil
-		}
-		query.Set("after", string(page.NextBase64))
-		if page.Next != nil {
-			query.Set("after", *page.Next)
-		}
-	}
-}
-
 // diff writes how the value of a key changes, in the format of diff -u.
-func diff(p *printer.Printer, key string, from, to *history.KeyVersion) {
+func diff(p *printer.Printer, key string, from, to *apiclient.Version) {
 	key = folder.PrintableLine(key)
-	label := func(v *history.KeyVersion) string {
+	label := func(v *apiclient.Version) string {
 		if v == nil {
 			return key + " (does not exist)"
 		}
@@ -86,31 +38,36 @@ func diff(p *printer.Printer, key string, from, to *history.KeyVersion) {
 		}
 		return made
 	}
-	p.WriteString(folder.Printable(udiff.Unified(label(from), label(to), from.Shown(), to.Shown())))
+	p.WriteString(folder.Printable(udiff.Unified(label(from), label(to), history.Shown(from), history.Shown(to))))
 }
 
 // differsFromEmpty reports whether the history reaches back to the empty store.
 func differsFromEmpty(get app.APIGetter) bool {
-	_, err := get("diff", url.Values{"from": {"1"}, "to": {"1"}}, new(struct{}))
-	return err == nil
+	for _, err := range get.Diff("", 1, 1) {
+		return err == nil
+	}
+	return true
 }
 
 func DiffCommand(a *app.App) *cobra.Command {
 	var from, to history.RevisionFlag
-	var keysOnly bool
+	var keysOnly, exitCode bool
 	cmd := &cobra.Command{
-		Use:     "diff [prefix]",
-		Short:   "Compare the keys with a prefix at two revisions or times",
+		Use:     "diff [prefix | folder folder]",
+		Short:   "Compare the keys with a prefix at two revisions or times, or two folders",
 		GroupID: cli.GroupKV,
 		Long: `Print which keys with a prefix differ between two revisions or times, and how, in the
-format of diff -u. With -w json, each key is one line.`,
+format of diff -u. With -w json, each key is one line.
+
+With two folders, compare their keys by name. --from then applies to the first, and --to to the second.`,
 		Example: `
 {{program}} diff /config/ --from "10 minutes ago"
 {{program}} diff /config/ --from 1200 --to 1250
+{{program}} diff /staging/ /prod/
 {{program}} diff --from 2026-12-22 --keys-only`,
-		Args: app.AtMost(1),
+		Args: app.AtMost(2),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if from.Text == "" {
+			if from.Text == "" && len(args) < 2 {
 				return exit.BadArgsf("--from is missing: a revision, or a time such as %s", history.MomentHelp)
 			}
 			prefix := ""
@@ -119,7 +76,7 @@ format of diff -u. With -w json, each key is one line.`,
 			}
 			p := &printer.Printer{Writer: bufio.NewWriter(cmd.OutOrStdout())}
 			defer p.Finish(&err)
-			return a.CallAPI(cmd, func(_ context.Context, _ *clientv3.Client, get app.APIGetter) error {
+			return a.CallAPI(cmd, func(ctx context.Context, c *clientv3.Client, get app.APIGetter) error {
 				first, err := from.Resolve(get)
 				if status.Code(err) == codes.OutOfRange && differsFromEmpty(get) {
 					first, err = 1, nil // the store is younger: it was empty then
@@ -131,17 +88,15 @@ format of diff -u. With -w json, each key is one line.`,
 				if err != nil {
 					return err
 				}
-				_, err = differences(get, prefix, first, last, func(d difference) error {
-					switch {
-					case a.WriteOut == printer.FormatJSON:
-						return json.NewEncoder(p).Encode(d)
-					case keysOnly:
-						p.Linef("%s", p.Bytes([]byte(d.key())))
-					default:
-						diff(p, d.key(), d.From, d.To)
-					}
-					return nil
-				})
+				var differ bool
+				if len(args) == 2 {
+					differ, err = compareFolders(ctx, a, cmd, c, p, args, [2]int64{first, last}, keysOnly)
+				} else {
+					differ, err = compareRevisions(a, p, get.Diff(prefix, first, last), keysOnly)
+				}
+				if err == nil && differ && exitCode {
+					return &exit.Failure{Code: exit.Differs}
+				}
 				return err
 			})
 		},
@@ -149,5 +104,25 @@ format of diff -u. With -w json, each key is one line.`,
 	from.Register(cmd.Flags(), "from", "state to compare with")
 	to.Register(cmd.Flags(), "to", "later state, default now")
 	cmd.Flags().BoolVar(&keysOnly, "keys-only", false, "print only the keys")
+	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "exit with 8 if there is a difference")
 	return cmd
+}
+
+func compareRevisions(
+	a *app.App, p *printer.Printer, all iter.Seq2[apiclient.Difference, error], keysOnly bool,
+) (differ bool, err error) {
+	for d, err := range all {
+		switch {
+		case err != nil:
+			return differ, err
+		case a.WriteOut == printer.FormatJSON:
+			_ = json.NewEncoder(p).Encode(d) // Finish reports a failed write
+		case keysOnly:
+			p.Linef("%s", folder.PrintableLine(p.Bytes([]byte(d.Name()))))
+		default:
+			diff(p, d.Name(), d.From, d.To)
+		}
+		differ = true
+	}
+	return differ, nil
 }

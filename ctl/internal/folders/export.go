@@ -1,11 +1,12 @@
 package folders
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -83,23 +84,21 @@ to one folder.`,
 				if err != nil {
 					return err
 				}
-				f, _, err := readFolder(ctx, a, cmd, c, prefix, revision)
-				if err != nil {
+				source := readFolder(a, cmd, c, prefix, revision)
+				if err := source.pin(ctx); err != nil {
 					return err
 				}
-				if skipLeases {
-					maps.DeleteFunc(f.Keys, func(_ string, e folder.Entry) bool { return e.Lease != 0 })
+				f := folder.Folder{Prefix: prefix, Keys: map[string]folder.Entry{}}
+				if !noRevision {
+					if f.Revision = source.revision; target != "" && target != "-" {
+						f.History = app.LineageOf(ctx, c).ID.String()
+					}
 				}
-				if len(f.Keys) == 0 {
-					return &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("there are no keys below %q", prefix)}
+				e := exporter{format: form, shape: shape, page: f}
+				if err := e.read(ctx, source, skipLeases); err != nil {
+					return err
 				}
-				at := f.Revision
-				if noRevision {
-					f.Revision = 0
-				} else if target != "" && target != "-" {
-					f.History = app.LineageOf(ctx, c).ID.String()
-				}
-				return exportTo(cmd, target, form, shape, f, prefix, at)
+				return e.write(cmd, target, source.revision)
 			}
 			if at.Text == "" {
 				return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error { return write(ctx, c, 0) })
@@ -116,25 +115,104 @@ to one folder.`,
 	at.Register(cmd.Flags(), "at", "export an earlier state")
 	shape.register(cmd.Flags())
 	cmd.Flags().StringVar(&format, "format", "", formatUsage)
-	cmd.Flags().BoolVar(&skipLeases, "skip-leases", false, "leave out keys with a lease, which running programs own")
+	cmd.Flags().BoolVar(&skipLeases, "skip-leases", false, "leave out keys with a lease or a TTL, which running programs own")
 	cmd.Flags().BoolVar(&noRevision, "no-revision", false, "leave out the revision, for files in Git: apply then also replaces keys that were changed in the store")
 	cli.CompleteValues(cmd, "format", "yaml", "json", "env", "dir")
 	return cmd
 }
 
-// exportTo writes a folder, and says so on standard error unless it is printed.
-func exportTo(cmd *cobra.Command, target string, form folder.Format, shape exportForm, f folder.Folder, prefix string, at int64) error {
+// An exporter collects an export. Nothing is written before all keys are read, so that an error cannot leave a
+// truncated document in a pipe. YAML and JSON are encoded page by page, which takes a fraction of the memory of the keys.
+type exporter struct {
+	format folder.Format
+	shape  exportForm
+
+	page    folder.Folder // the keys that are not yet encoded
+	encoder folder.Encoder
+	encoded [][]byte
+	keys    int
+}
+
+// exportPageKeys is the number of keys that are encoded together.
+const exportPageKeys = 5000
+
+func (e *exporter) paged() bool {
+	return !e.shape.nested && (e.format == folder.YAML || e.format == folder.JSON)
+}
+
+func (e *exporter) read(ctx context.Context, r *reader, skipOwned bool) error {
+	e.encoder = folder.Encoder{Format: e.format, Title: folder.ExportTitle(r.prefix)}
+	ttls, expiring := map[int64]int64{0: 0}, 0
+	for k, err := range r.folder(ctx).Keys {
+		if err != nil {
+			return err
+		}
+		if skipOwned && k.Owned() {
+			continue
+		}
+		if _, known := ttls[k.Lease]; !known {
+			ask, cancel := context.WithTimeout(ctx, r.a.CommandTimeout)
+			lease, err := r.c.TimeToLive(ask, clientv3.LeaseID(k.Lease))
+			if cancel(); err != nil {
+				return err
+			}
+			ttls[k.Lease] = lease.GrantedTTL
+		}
+		if k.Expires {
+			expiring++
+		}
+		e.page.Keys[k.Name[len(r.prefix):]] = folder.Entry{Value: k.Value, Lease: k.Lease, TTL: ttls[k.Lease]}
+		if e.keys++; e.keys == largeExport && e.paged() {
+			defer compactHeap()()
+		}
+		if e.paged() && len(e.page.Keys) == exportPageKeys {
+			if err := e.flush(); err != nil {
+				return err
+			}
+		}
+	}
+	if e.keys == 0 {
+		return &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("there are no keys below %q", r.prefix)}
+	}
+	if expiring > 0 {
+		warnf(r.cmd, "%s a TTL, which an export does not record: --skip-leases omits them.",
+			printer.Plural(expiring, "key has", "keys have"))
+	}
+	return nil
+}
+
+// largeExport is the number of keys from which compactHeap pays off.
+const largeExport = 200_000
+
+// flush encodes the keys of the page.
+func (e *exporter) flush() error {
+	text, err := e.encoder.Page(e.page)
+	clear(e.page.Keys)
+	e.encoded = append(e.encoded, bytes.Clone(text)) // without the spare capacity
+	return err
+}
+
+func (e *exporter) document() ([]byte, error) {
+	if !e.paged() {
+		return e.shape.encode(e.page, e.format, e.encoder.Title)
+	}
+	err := e.flush()
+	return slices.Concat(append(e.encoded, e.encoder.End(e.page))...), err
+}
+
+// write writes the export, and says so on standard error unless it is printed.
+func (e *exporter) write(cmd *cobra.Command, target string, at int64) error {
 	failed := func(err error) error {
 		if err != nil {
 			return &exit.Failure{Code: exit.IO, Err: err}
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "Exported %s as of revision %d to %s\n", printer.Plural(len(f.Keys), "key", "keys"), at, target)
+		fmt.Fprintf(cmd.ErrOrStderr(), "Exported %s as of revision %d to %s\n", printer.Plural(e.keys, "key", "keys"), at, target)
 		return nil
 	}
-	if form == folder.Directory {
-		c, err := folder.Write(target, f, nil)
+	if e.format == folder.Directory {
+		c, err := folder.Write(target, e.page, nil)
 		if long := (*folder.LongNames)(nil); errors.As(err, &long) {
-			return &exit.Failure{Code: exit.IO, Err: err, Hint: "Nothing was written. A document can contain it: {{program}} export " + shell.Quote(prefix) + " config.yaml"}
+			return &exit.Failure{Code: exit.IO, Err: err, Hint: "Nothing was written. A document can contain it: {{program}} export " + shell.Quote(e.page.Prefix) + " config.yaml"}
 		}
 		if err := failed(err); err != nil || c.Deleted == 0 {
 			return err
@@ -142,7 +220,7 @@ func exportTo(cmd *cobra.Command, target string, form folder.Format, shape expor
 		fmt.Fprintf(cmd.ErrOrStderr(), "Deleted %s\n", printer.Plural(c.Deleted, "file whose key no longer exists", "files whose keys no longer exist"))
 		return nil
 	}
-	text, err := shape.encode(f, form, "kvorum export "+prefix)
+	text, err := e.document()
 	if err != nil {
 		return &exit.Failure{Code: exit.Error, Err: err}
 	}

@@ -8,11 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"runtime/debug"
 	"strings"
 
 	"github.com/aymanbagabas/go-udiff"
 	"github.com/spf13/cobra"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -21,6 +22,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/ctl/internal/tty"
 	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/folder/plan"
 )
 
 // FolderPrefix returns the prefix of the keys in a folder.
@@ -31,85 +33,35 @@ func FolderPrefix(path string) string {
 	return path + "/"
 }
 
-// pageBytes is about how much a request reads.
-const pageBytes = 4 << 20
-
-// readKeys calls each for the keys with a prefix, in order, as of one revision, which it returns;
-// 0 means the newest. It reads them in pages, and the context limits none but the whole.
-func readKeys(ctx context.Context, a *app.App, c *clientv3.Client, prefix string, revision int64, each func(kv *mvccpb.KeyValue, total int64) error, opts ...clientv3.OpOption) (int64, error) {
-	from, end := prefix, clientv3.GetPrefixRangeEnd(prefix)
-	if prefix == "" {
-		from, end = "\x00", "\x00" // every key
-	}
-	total := int64(0)
-	for limit := int64(1000); ; {
-		page, cancel := context.WithTimeout(ctx, a.CommandTimeout)
-		r, err := c.Get(page, from, append([]clientv3.OpOption{clientv3.WithRange(end), clientv3.WithRev(revision), clientv3.WithLimit(limit)}, opts...)...)
-		cancel()
-		if err != nil {
-			return 0, err
-		}
-		if revision == 0 {
-			revision = r.Header.Revision
-		}
-		total = max(total, r.Count)
-		size := 1
-		for _, kv := range r.Kvs {
-			size += len(kv.Key) + len(kv.Value)
-			if err := each(kv, total); err != nil {
-				return 0, err
-			}
-		}
-		if !r.More {
-			return revision, nil
-		}
-		from = string(r.Kvs[len(r.Kvs)-1].Key) + "\x00"
-		limit = min(max(int64(len(r.Kvs))*pageBytes/int64(size), 1), 10_000)
-	}
+// showChange writes a change in the format of diff -u. The key is shown without a prefix.
+func showChange(p *printer.Printer, c plan.Change, prefix string, hide bool) {
+	name := c.Key[len(prefix):]
+	showValues(p, name, name, orNil(c.Before, c.Revision != 0), orNil(c.Value, !c.Delete), hide)
 }
 
-// readFolder returns the keys of a folder, and the modification revision of each.
-func readFolder(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, prefix string, revision int64) (folder.Folder, map[string]int64, error) {
-	f, revisions, ttls := folder.Folder{Prefix: prefix, Keys: map[string]folder.Entry{}}, map[string]int64{}, map[int64]int64{}
-	var reading tty.Bar
-	defer func() { reading.Finish() }()
-	at, err := readKeys(ctx, a, c, prefix, revision, func(kv *mvccpb.KeyValue, total int64) error {
-		if reading.Shown == nil && total > 10_000 {
-			reading = tty.NewBar(cmd, "Reading", total, "keys")
-		}
-		name, e := strings.TrimPrefix(string(kv.Key), prefix), folder.Entry{Value: kv.Value, Lease: kv.Lease}
-		if kv.Lease != 0 {
-			if _, known := ttls[kv.Lease]; !known {
-				ask, cancel := context.WithTimeout(ctx, a.CommandTimeout)
-				defer cancel()
-				r, err := c.TimeToLive(ask, clientv3.LeaseID(kv.Lease))
-				if err != nil {
-					return err
-				}
-				ttls[kv.Lease] = r.GrantedTTL
-			}
-			e.TTL = ttls[kv.Lease]
-		}
-		f.Keys[name], revisions[name] = e, kv.ModRevision
-		reading.Set(int64(len(f.Keys)))
+// orNil returns a value that is nil if and only if its key does not exist.
+func orNil(value []byte, exists bool) []byte {
+	switch {
+	case !exists:
 		return nil
-	})
-	f.Revision = at
-	return f, revisions, err
+	case value == nil:
+		return []byte{}
+	}
+	return value
 }
 
-// showChange writes how the value of a key changes, in the format of diff -u. nil means that the
-// key does not exist. With hide, only the two header lines are written.
-func showChange(p *printer.Printer, key string, from, to []byte, hide bool) {
-	key = folder.PrintableLine(key)
-	label := func(value []byte) string {
+// showValues writes how two values differ, in the format of diff -u. nil means that the key does not exist. With
+// hide, only the two header lines are written.
+func showValues(p *printer.Printer, fromKey, toKey string, from, to []byte, hide bool) {
+	label := func(key string, value []byte) string {
 		if value == nil {
-			return key + " (does not exist)"
+			key += " (does not exist)"
 		}
-		return key
+		return folder.PrintableLine(key)
 	}
+	fromKey, toKey = label(fromKey, from), label(toKey, to)
 	if hide {
-		p.Linef("--- %s\n+++ %s", label(from), label(to))
+		p.Linef("--- %s\n+++ %s", fromKey, toKey)
 		return
 	}
 	text := func(value []byte) string {
@@ -123,11 +75,11 @@ func showChange(p *printer.Printer, key string, from, to []byte, hide bool) {
 	if from == nil || to == nil || strings.HasSuffix(before, "\n") == strings.HasSuffix(after, "\n") {
 		before, after = finishLine(before), finishLine(after)
 	}
-	if difference := udiff.Unified(label(from), label(to), before, after); difference != "" {
+	if difference := udiff.Unified(fromKey, toKey, before, after); difference != "" {
 		p.WriteString(folder.Printable(difference))
 		return
 	}
-	p.Linef("--- %s\n+++ %s\n(%d bytes change to %d other bytes)", label(from), label(to), len(from), len(to))
+	p.Linef("--- %s\n+++ %s\n(%d bytes change to %d other bytes)", fromKey, toKey, len(from), len(to))
 }
 
 func finishLine(text string) string {
@@ -156,29 +108,33 @@ func agree(cmd *cobra.Command, question string) error {
 	return nil
 }
 
-// grantLeases returns, for the lease of each entry, one of the cluster: the same if it exists,
-// or a new one with the same time to live.
-func grantLeases(ctx context.Context, a *app.App, c *clientv3.Client, entries []folder.Entry) (map[int64]clientv3.LeaseID, error) {
-	leases := map[int64]clientv3.LeaseID{0: clientv3.NoLease}
-	for _, e := range entries {
-		if _, known := leases[e.Lease]; known {
-			continue
-		}
-		ask, cancel := context.WithTimeout(ctx, a.CommandTimeout)
-		defer cancel()
-		r, err := c.TimeToLive(ask, clientv3.LeaseID(e.Lease))
-		if err != nil && !errors.Is(err, rpctypes.ErrLeaseNotFound) {
-			return nil, err
-		}
-		if err == nil && r.TTL > 0 {
-			leases[e.Lease] = r.ID
-			continue
-		}
-		granted, err := c.Grant(ask, max(e.TTL, 1))
-		if err != nil {
-			return nil, err
-		}
-		leases[e.Lease] = granted.ID
+// resolveLease returns a lease if it still exists, and otherwise a new one with a TTL.
+func resolveLease(ctx context.Context, a *app.App, c *clientv3.Client, id, ttl int64) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+	defer cancel()
+	r, err := c.TimeToLive(ctx, clientv3.LeaseID(id))
+	if err != nil && !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+		return 0, err
 	}
-	return leases, nil
+	if err == nil && r.TTL > 0 {
+		return id, nil
+	}
+	granted, err := c.Grant(ctx, ttl)
+	if err != nil {
+		return 0, err
+	}
+	return int64(granted.ID), nil
+}
+
+// largeInput is the size of a document from which compactHeap pays off.
+const largeInput = 8 << 20
+
+// compactHeap makes the garbage collector run more often until restore is called, unless the user has configured it.
+// By default the heap grows to twice the size of a large document and its plan.
+func compactHeap() (restore func()) {
+	if os.Getenv("GOGC") != "" {
+		return func() {}
+	}
+	old := debug.SetGCPercent(20)
+	return func() { debug.SetGCPercent(old) }
 }

@@ -2,10 +2,9 @@ package folders
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"fmt"
-	"net/url"
+	"strconv"
 
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -16,6 +15,8 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/history"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/apiclient"
+	"github.com/kvorum/kvorum/internal/folder/plan"
 )
 
 type restoreFlags struct {
@@ -36,7 +37,7 @@ changes up to that state are undone: keys that were changed later stay as they a
 
 A prefix is no folder: /config also means /config-old/, and /config/ does not.
 
-Keys with a lease stay as they are, since running programs own them. So do keys that
+Keys with a lease or a TTL stay as they are, since running programs own them. So do keys that
 change meanwhile. All keys are restored at one revision, unless they exceed the limits of a
 transaction.`,
 		Example: `
@@ -60,16 +61,25 @@ transaction.`,
 	return cmd
 }
 
-// undo returns the change that brings a key back.
-func (d *difference) undo() change {
-	c := change{op: clientv3.OpDelete(d.key())}
-	if d.To != nil {
-		c.revision = d.To.Revision
+// differences adapts the differences of the HTTP API to the planner. seen, if not nil, receives each one.
+func differences(get app.APIGetter, prefix string, from, to int64, seen func(apiclient.Difference)) plan.Differences {
+	side := func(name string, v *apiclient.Version) plan.Key {
+		if v == nil {
+			return plan.Key{}
+		}
+		lease, _ := strconv.ParseUint(v.Lease, 16, 64) // absent if there is none
+		return plan.Key{Name: name, Value: v.Bytes(), Revision: v.Revision, Lease: int64(lease), Expires: v.Expires}
 	}
-	if d.From != nil {
-		c.op = clientv3.OpPut(d.key(), string(d.From.Bytes()))
+	return func(yield func(plan.Difference, error) bool) {
+		for d, err := range get.Diff(prefix, from, to) {
+			if seen != nil {
+				seen(d)
+			}
+			if name := d.Name(); !yield(plan.Difference{Name: name, From: side(name, d.From), To: side(name, d.To)}, err) {
+				return
+			}
+		}
 	}
-	return c
 }
 
 func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, get app.APIGetter, prefix string, flags restoreFlags) (err error) {
@@ -84,37 +94,29 @@ func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clien
 	if until > 0 && until < revision {
 		return exit.BadArgsf("--until is revision %d, which is before revision %d of --at", until, revision)
 	}
-	changedLater := map[string]bool{}
+	var changedLater plan.Differences
 	if until > 0 {
-		if _, err := differences(get, prefix, until, 0, func(d difference) error {
-			changedLater[d.key()] = true
-			return nil
-		}); err != nil {
-			return err
+		changedLater = differences(get, prefix, until, 0, nil)
+	}
+	ask := !flags.dryRun && !flags.yes && tty.TerminalInput(cmd) != nil
+	details := map[string]apiclient.Difference{} // with the times and users that are shown
+	planned, err := plan.Restore(differences(get, prefix, revision, until, func(d apiclient.Difference) {
+		if flags.dryRun || ask {
+			details[d.Name()] = d
 		}
+	}), changedLater)
+	if err != nil {
+		return err
 	}
 	p := &printer.Printer{Writer: bufio.NewWriter(cmd.OutOrStdout())}
 	defer p.Finish(&err)
-	ask := !flags.dryRun && !flags.yes && tty.TerminalInput(cmd) != nil
-	var all []change
-	leased, later := 0, 0
-	if _, err := differences(get, prefix, revision, until, func(d difference) error {
-		switch {
-		case d.From.Leased() || d.To.Leased():
-			leased++
-		case d.From != nil && d.To != nil && bytes.Equal(d.From.Bytes(), d.To.Bytes()):
-		case changedLater[d.key()]:
-			later++
-		default:
-			all = append(all, d.undo())
-			if flags.dryRun || ask && len(all) <= shownMax {
-				diff(p, d.key(), d.To, d.From)
-			}
+	all, leased, later := planned.Changes, planned.Owned-planned.Expiring, planned.Later
+	for i, change := range all {
+		if d := details[change.Key]; flags.dryRun || ask && i < shownMax {
+			diff(p, change.Key, d.To, d.From)
 		}
-		return nil
-	}); err != nil {
-		return err
 	}
+	defer showExpiring(p, planned.Expiring)
 	if leased > 0 {
 		defer func() { p.Linef("%s with a lease: not changed.", printer.Plural(leased, "key", "keys")) }()
 	}
@@ -179,13 +181,13 @@ func showUndo(a *app.App, p *printer.Printer, prefix string, done committed) {
 
 // hintDeleted prints how to get the keys back that were deleted last, if they were written after a revision.
 func hintDeleted(a *app.App, p *printer.Printer, get app.APIGetter, prefix string, after int64) {
-	var found struct{ Changes []history.ChangedKey }
-	if _, err := get("deleted", url.Values{"prefix": {prefix}, "limit": {"1000"}}, &found); err != nil || len(found.Changes) == 0 {
+	deleted, _, err := get.Deleted(prefix, 1000)
+	if err != nil || len(deleted) == 0 {
 		return
 	}
-	last := found.Changes[0].Revision
+	last := deleted[0].Revision
 	together := 0
-	for _, one := range found.Changes {
+	for _, one := range deleted {
 		if one.Revision == last && one.Type == "deleted" {
 			together++
 		}

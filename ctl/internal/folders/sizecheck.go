@@ -2,7 +2,6 @@ package folders
 
 import (
 	"context"
-	"fmt"
 	"math"
 	"slices"
 
@@ -10,29 +9,39 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/folder/plan"
 )
 
-// probedBytesMin is the size from which a change is checked against the limits of the cluster.
-const probedBytesMin = 256 << 10
+// assumedLimits are the limits below which changes are not checked against those of the cluster.
+var assumedLimits = plan.Limits{Changes: 128, Bytes: 256 << 10}
 
-// checkSize returns an error if the largest change does not fit in a request. The limit of the cluster is not known
-// to clients, so the change is sent in a transaction whose condition is never true.
-func checkSize(ctx context.Context, a *app.App, c *clientv3.Client, all []change) error {
-	if len(all) == 0 {
-		return nil
+// fits reports whether the cluster accepts changes in one transaction. Clients do not know its limits, so the changes
+// are sent with a condition that is never true. The real write reports any other error.
+func fits(ctx context.Context, a *app.App, c *clientv3.Client, changes []plan.Change) bool {
+	if assumedLimits.Fit(changes) == len(changes) && (len(changes) != 1 || changes[0].Size() < assumedLimits.Bytes) {
+		return true
 	}
-	largest := slices.MaxFunc(all, func(x, y change) int { return x.size() - y.size() })
-	if largest.size() < probedBytesMin {
-		return nil
+	if clientLimits(a, len(changes)).Fit(changes) < len(changes) {
+		return false
 	}
-	largest.revision = math.MaxInt64
-	if _, err := commitStep(ctx, a, c, []change{largest}); !tooLarge(err) {
-		return nil // the write reports any other error
+	probe := slices.Clone(changes)
+	probe[0].Revision = math.MaxInt64
+	_, err := commitStep(ctx, a, c, probe)
+	return !tooLarge(err)
+}
+
+// checkSize returns an error if the largest change does not fit in a request.
+func checkSize(ctx context.Context, a *app.App, c *clientv3.Client, all []plan.Change) error {
+	largest := plan.Largest(all)
+	if fits(ctx, a, c, []plan.Change{largest}) {
+		return nil
 	}
 	return &exit.Failure{
 		Code: exit.Error,
-		Err: fmt.Errorf("the key %.200q has %d bytes, which exceeds the size limit of a request",
-			largest.key(), len(largest.op.ValueBytes())),
+		Err:  plan.TooLarge(largest),
 		Hint: "Nothing was changed. Shorten the value, or raise --max-request-bytes on the members and for this command.",
 	}
 }
+
+// severalSteps is printed before changes that do not fit in one transaction.
+const severalSteps = "This needs several transactions, so readers can see a partial change."

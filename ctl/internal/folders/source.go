@@ -26,6 +26,7 @@ const sourceFormatList = "yaml, json, env, toml, ini, properties or dir"
 type sourceFlags struct {
 	format      string
 	stripPrefix string
+	hideValues  bool
 	options     folder.Options
 }
 
@@ -52,9 +53,6 @@ func sourceFormat(a *app.App, source, given string) (folder.Format, error) {
 	return folder.Format(given), nil
 }
 
-// jsonStart matches the beginning of a JSON object or of an array of objects.
-var jsonStart = regexp.MustCompile(`^\s*(?:\[\s*)?\{`)
-
 // readSource reads the document or directory that is applied to the folder with a prefix, and prints its warnings.
 func readSource(a *app.App, cmd *cobra.Command, source, prefix string, flags sourceFlags) (d folder.Document, err error) {
 	if _, err := os.Stat(source); source != "-" && err != nil {
@@ -77,6 +75,9 @@ func readSource(a *app.App, cmd *cobra.Command, source, prefix string, flags sou
 	if exit.IsFailure(err) { // an interrupt
 		return d, err
 	}
+	if err != nil && flags.hideValues && format != folder.Directory {
+		err = withoutValues(err)
+	}
 	place := ""
 	if source != "-" {
 		place = source + ": "
@@ -84,22 +85,18 @@ func readSource(a *app.App, cmd *cobra.Command, source, prefix string, flags sou
 	for _, warning := range d.Warnings {
 		warnf(cmd, "%s%s.", place, warning)
 	}
-	switch {
-	case err != nil:
-	case len(d.Keys) == 0:
-		err = errors.New("there are no keys in it")
-	case cmd.Flags().Changed("strip-prefix"):
-		d.Revision, err = 0, d.StripPrefix(flags.stripPrefix) // the revision belongs to other names
-	case d.Dump && d.StripPrefix(prefix) != nil:
-		err = fmt.Errorf("the keys of this dump are not all below %q: add --strip-prefix %s to write them there",
-			prefix, printer.ShellWord(d.CommonFolder()))
+	var strip *string
+	if cmd.Flags().Changed("strip-prefix") {
+		strip = &flags.stripPrefix
+	}
+	if err == nil {
+		err = d.Place(prefix, strip)
+	}
+	if outside := (*folder.OutsideError)(nil); errors.As(err, &outside) {
+		err = fmt.Errorf("%w: add --strip-prefix %s to write them there", err, printer.ShellWord(outside.Common))
 	}
 	if err != nil {
 		return d, &exit.Failure{Code: exit.InvalidInput, Err: fmt.Errorf("%s%w", place, err)}
-	}
-	if d.Revision != 0 && d.Origin != "" && d.Origin != folder.PrintableLine(prefix) {
-		warnf(cmd, "this is an export of %s, so recent changes below %s are not detected.", d.Origin, prefix)
-		d.Revision = 0
 	}
 	return d, nil
 }
@@ -114,10 +111,24 @@ func readDocument(cmd *cobra.Command, source string, format folder.Format, flags
 	if err != nil {
 		return folder.Document{}, err
 	}
-	if source == "-" && flags.format == "" && jsonStart.Match(text) {
-		format = folder.JSON
+	if source == "-" && flags.format == "" && format != folder.JSON {
+		format = folder.GuessFormat(text)
 	}
 	return folder.Parse(text, format, flags.options)
+}
+
+var lineNumber = regexp.MustCompile(`^(?:not YAML: )?(line \d+)`)
+
+// withoutValues replaces a syntax error, which may quote a value, with one that names only its line.
+func withoutValues(err error) error {
+	if errors.As(err, new(*os.PathError)) {
+		return err
+	}
+	place := "the text"
+	if found := lineNumber.FindStringSubmatch(err.Error()); found != nil {
+		place = found[1]
+	}
+	return fmt.Errorf("%s is not valid; omit --hide-values to see the cause", place)
 }
 
 // warnf prints a warning on standard error.

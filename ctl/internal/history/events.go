@@ -63,7 +63,7 @@ func keyEvents(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.
 	}
 	var all []ChangedKey
 	for _, one := range last {
-		versions, earlier, err := lastVersions(get, one.name(), limit)
+		versions, earlier, err := lastVersions(get, one.Name(), limit)
 		if err != nil {
 			return err
 		}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,29 +19,18 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/apiclient"
 )
 
-// KeyVersion is a version of a key in responses of the HTTP API.
-type KeyVersion struct {
-	Revision    int64     `json:"revision"`
-	Type        string    `json:"type"`
-	Time        time.Time `json:"time"`
-	User        string    `json:"user"`
-	Lease       string    `json:"lease"`
-	Size        int       `json:"size"`
-	Value       *string   `json:"value,omitempty"`
-	ValueBase64 []byte    `json:"value_base64,omitempty"`
-}
-
-func (v *KeyVersion) Bytes() []byte {
-	if v.Value != nil {
-		return []byte(*v.Value)
-	}
-	return v.ValueBase64
-}
+type (
+	// KeyVersion is a version of a key.
+	KeyVersion = apiclient.Version
+	// ChangedKey is a version of a key, with its name.
+	ChangedKey = apiclient.Change
+)
 
 // Shown returns the value for people, or what it is instead of text.
-func (v *KeyVersion) Shown() string {
+func Shown(v *KeyVersion) string {
 	switch {
 	case v == nil:
 		return ""
@@ -51,8 +39,6 @@ func (v *KeyVersion) Shown() string {
 	}
 	return strings.TrimSuffix(string(v.Bytes()), "\n") + "\n"
 }
-
-func (v *KeyVersion) Leased() bool { return v != nil && v.Lease != "" && v.Lease != "0" }
 
 // RevisionFlag is a revision or a time on the command line.
 type RevisionFlag struct{ Text string }
@@ -73,23 +59,7 @@ func (f *RevisionFlag) Resolve(get app.APIGetter) (int64, error) {
 	if err != nil {
 		return 0, exit.BadArgsf("%w", err)
 	}
-	var found struct{ Revision int64 }
-	_, err = get("revision", url.Values{"at": {at.UTC().Format(time.RFC3339Nano)}}, &found)
-	return found.Revision, err
-}
-
-// ChangedKey is a version of a key whose name it contains.
-type ChangedKey struct {
-	KeyVersion
-	Key       *string `json:"key,omitempty"`
-	KeyBase64 []byte  `json:"key_base64,omitempty"`
-}
-
-func (c *ChangedKey) name() string {
-	if c.Key != nil {
-		return *c.Key
-	}
-	return string(c.KeyBase64)
+	return get.RevisionAt(at.UTC().Format(time.RFC3339Nano))
 }
 
 func Command(a *app.App) *cobra.Command {
@@ -117,11 +87,7 @@ keys are listed by "events <prefix>".`,
 					}
 					return printChanges(a, cmd, get, all, more)
 				}
-				var found struct {
-					Versions []KeyVersion
-					More     bool
-				}
-				raw, err := get("history", url.Values{"key": args, "limit": {strconv.Itoa(limit)}}, &found)
+				found, err := get.History(args[0], limit)
 				if err != nil {
 					return err
 				}
@@ -135,9 +101,9 @@ keys are listed by "events <prefix>".`,
 				var rows [][]string
 				for i, when := range times(get, found.Versions) {
 					v := found.Versions[i]
-					rows = append(rows, []string{fmt.Sprint(v.Revision), when, v.User, v.Type, printer.Shorten(v.Shown(), 60)})
+					rows = append(rows, []string{fmt.Sprint(v.Revision), when, v.User, v.Type, printer.Shorten(Shown(&v), 60)})
 				}
-				return printHistory(a, cmd, raw, []string{"revision", "time", "user", "change", "value"}, rows, found.More)
+				return printHistory(a, cmd, found.Raw, []string{"revision", "time", "user", "change", "value"}, rows, found.More)
 			})
 		},
 	}
@@ -148,14 +114,9 @@ keys are listed by "events <prefix>".`,
 
 // lastChanges returns the last change of each key with a prefix, newest first.
 func lastChanges(ctx context.Context, a *app.App, c *clientv3.Client, get app.APIGetter, prefix string, limit int) (all []ChangedKey, more bool, err error) {
-	var deleted struct {
-		Changes []ChangedKey
-		More    bool
-	}
-	if _, err := get("deleted", url.Values{"prefix": {prefix}, "limit": {strconv.Itoa(limit)}}, &deleted); err != nil {
+	if all, more, err = get.Deleted(prefix, limit); err != nil {
 		return nil, false, err
 	}
-	all = deleted.Changes
 	reading, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 	defer cancel()
 	begin, options := prefix, []clientv3.OpOption{clientv3.WithPrefix()}
@@ -177,19 +138,15 @@ func lastChanges(ctx context.Context, a *app.App, c *clientv3.Client, get app.AP
 	if len(all) == 0 {
 		return nil, false, &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("no key in the history begins with %q", prefix)}
 	}
-	more = deleted.More || present.More || len(all) > limit
+	more = more || present.More || len(all) > limit
 	return newest(all, limit), more, nil
 }
 
 // lastVersions returns the last changes of a key, and whether there are more: a response has a limit, too.
 func lastVersions(get app.APIGetter, key string, limit int) (all []ChangedKey, more bool, err error) {
-	var found struct {
-		Versions []KeyVersion
-		More     bool
-	}
-	_, err = get("history", url.Values{"key": {key}, "limit": {strconv.Itoa(limit)}}, &found)
+	found, err := get.History(key, limit)
 	for _, v := range found.Versions {
-		all = append(all, ChangedKey{KeyVersion: v, Key: &key})
+		all = append(all, ChangedKey{Version: v, Named: apiclient.Named{Key: &key}})
 	}
 	return all, found.More, err
 }
@@ -207,11 +164,11 @@ func printChanges(a *app.App, cmd *cobra.Command, get app.APIGetter, all []Chang
 	}
 	var versions []KeyVersion
 	for _, one := range all {
-		versions = append(versions, one.KeyVersion)
+		versions = append(versions, one.Version)
 	}
 	var rows [][]string
 	for i, when := range times(get, versions) {
-		rows = append(rows, []string{fmt.Sprint(all[i].Revision), when, all[i].User, all[i].Type, printer.Shorten(all[i].name(), 100)})
+		rows = append(rows, []string{fmt.Sprint(all[i].Revision), when, all[i].User, all[i].Type, printer.Shorten(all[i].Name(), 100)})
 	}
 	return printHistory(a, cmd, raw, []string{"revision", "time", "user", "change", "key"}, rows, more)
 }
@@ -238,11 +195,7 @@ func times(get app.APIGetter, versions []KeyVersion) (all []string) {
 		text := printer.ShowTime(v.Time)
 		if v.Time.IsZero() {
 			if settled < 0 {
-				var found struct{ Revision int64 }
-				if _, err := get("revision", url.Values{"at": {"3s"}}, &found); err != nil {
-					found.Revision = 0 // the store is younger
-				}
-				settled = found.Revision
+				settled, _ = get.RevisionAt("3s") // 0 if the store is younger
 			}
 			if v.Revision > settled {
 				text = "now"
