@@ -157,6 +157,9 @@ func (p planCluster) read(t *testing.T, base string) (state string, revision int
 	r, err := p.root.Get(t.Context(), base, clientv3.WithPrefix())
 	var items []string
 	for _, kv := range succeed(t, r, err).Kvs {
+		if string(kv.Key) == base { // the v2 API's marker of a parent directory
+			continue
+		}
 		item := fmt.Sprintf("%s=%s", kv.Key[len(base):], kv.Value)
 		if kv.Lease != 0 {
 			item += "@lease"
