@@ -33,7 +33,8 @@ func (a *API) export(r *request) (any, error) {
 			Text     string `json:"text"`
 			Next     []byte `json:"next,omitempty"`
 		}{Revision: int64(s.keys.Revision)}
-		f := folder.Folder{Revision: response.Revision, History: s.view.Lineage.ID.String(), Keys: map[string]folder.Entry{}}
+		f := folder.Folder{Revision: response.Revision, Keys: map[string]folder.Entry{}}
+		f.History = s.view.Lineage.ID.String()
 		keys, paged := s.selected(s.keys, asked.selection), asked.Keys == nil && !asked.Nested
 		if paged {
 			keys = s.walk(s.keys, prefix, string(asked.After), func(string) bool { return true })

@@ -178,7 +178,7 @@ export function Delete({ path, keys, close }) {
       </ul>
       <p>
         {leased > 0 &&
-          `${count(leased, 'key has', 'keys have')} a lease or TTL: running programs use ${leased > 1 ? 'them' : 'it'}. `}
+          `${count(leased, 'key has', 'keys have')} a lease or TTL: programs use ${leased > 1 ? 'them' : 'it'}. `}
         Watchers receive the change at once. As long as history is kept, keys without a lease or TTL can be restored.
       </p>
       {many && (

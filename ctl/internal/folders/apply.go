@@ -98,8 +98,10 @@ store since then, nothing is written without --force.`,
 	fs.BoolVarP(&flags.y, "yes", "y", false, "do not ask")
 	fs.BoolVar(&flags.trim, "trim", false, "leave out a line break at the end of a value, which editors add, unless the store has one there")
 	fs.BoolVar(&flags.full, "full", false, "show all differences, not only the first hundred")
-	fs.BoolVar(&flags.input.hideValues, "hide-values", false, "show only the names of the keys that differ, as for a CI log")
-	fs.DurationVar(&flags.wait, "wait", 0, "fail unless all machines that report on this folder apply the change in time")
+	fs.BoolVar(&flags.input.hideValues, "hide-values", false,
+		"show only the names of the keys that differ, as for a CI log")
+	fs.DurationVar(&flags.wait, "wait", 0,
+		"fail unless all machines that report on this folder apply the change in time")
 	fs.Lookup("wait").NoOptDefVal = "1m"
 	return cmd
 }
@@ -296,7 +298,8 @@ func staleError(changed []string, prefix string, revision int64) error {
 	}
 	return &exit.Failure{
 		Code: exit.Error,
-		Err:  fmt.Errorf("%s in the store since the export of revision %d: %s", printer.Plural(len(changed), "key was changed", "keys were changed"), revision, shown),
+		Err: fmt.Errorf("%s in the store since the export of revision %d: %s",
+			printer.Plural(len(changed), "key was changed", "keys were changed"), revision, shown),
 		Hint: "Export to another file or directory and repeat your changes there, or add --force to replace the values of the store.",
 	}
 }

@@ -46,11 +46,13 @@ func compareFolders(
 		case keysOnly:
 			p.Linef("%s", folder.PrintableLine(p.Bytes([]byte(name))))
 		default:
-			showValues(p, left.prefix+name, right.prefix+name, orNil(l.Value, l.Exists()), orNil(r.Value, r.Exists()), false)
+			showValues(p, left.prefix+name, right.prefix+name,
+				orNil(l.Value, l.Exists()), orNil(r.Value, r.Exists()), false)
 		}
 	})
 	if err == nil && empty { // most likely misspelled
-		err = &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("there are no keys below %q or %q", left.prefix, right.prefix)}
+		err = fmt.Errorf("there are no keys below %q or %q", left.prefix, right.prefix)
+		return false, &exit.Failure{Code: exit.NotFound, Err: err}
 	}
 	return differ, err
 }

@@ -115,14 +115,15 @@ to one folder.`,
 	at.Register(cmd.Flags(), "at", "export an earlier state")
 	shape.register(cmd.Flags())
 	cmd.Flags().StringVar(&format, "format", "", formatUsage)
-	cmd.Flags().BoolVar(&skipLeases, "skip-leases", false, "leave out keys with a lease or a TTL, which running programs own")
+	cmd.Flags().BoolVar(&skipLeases, "skip-leases", false,
+		"leave out keys with a lease or a TTL, which running programs own")
 	cmd.Flags().BoolVar(&noRevision, "no-revision", false, "leave out the revision, for files in Git: apply then also replaces keys that were changed in the store")
 	cli.CompleteValues(cmd, "format", "yaml", "json", "env", "dir")
 	return cmd
 }
 
 // An exporter collects an export. Nothing is written before all keys are read, so that an error cannot leave a
-// truncated document in a pipe. YAML and JSON are encoded page by page, which takes a fraction of the memory of the keys.
+// truncated document in a pipe. YAML and JSON are encoded page by page, which saves memory.
 type exporter struct {
 	format folder.Format
 	shape  exportForm

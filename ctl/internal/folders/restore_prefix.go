@@ -75,7 +75,8 @@ func differences(get app.APIGetter, prefix string, from, to int64, seen func(api
 			if seen != nil {
 				seen(d)
 			}
-			if name := d.Name(); !yield(plan.Difference{Name: name, From: side(name, d.From), To: side(name, d.To)}, err) {
+			name := d.Name()
+			if !yield(plan.Difference{Name: name, From: side(name, d.From), To: side(name, d.To)}, err) {
 				return
 			}
 		}
