@@ -175,6 +175,9 @@ func (m *Method) logSlow(ctx context.Context, began time.Time, took time.Duratio
 		slog.Int("response size", call.ResponseBytes),
 		slog.String("request content", record.Describe(call.Request)),
 	}
+	if user := m.calls.gate.Client(ctx).User; user != "" {
+		attributes = append(attributes, slog.String("user", user))
+	}
 	if id := tracing.ID(ctx); id != "" {
 		attributes = append(attributes, slog.String("trace", id))
 	}
