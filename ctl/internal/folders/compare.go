@@ -23,8 +23,7 @@ func compareFolders(
 	ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, p *printer.Printer,
 	prefixes []string, revisions [2]int64, keysOnly bool,
 ) (differ bool, err error) {
-	left := readFolder(a, cmd, c, FolderPrefix(prefixes[0]), revisions[0])
-	right := readFolder(a, cmd, c, FolderPrefix(prefixes[1]), revisions[1])
+	left, right := readFolder(a, cmd, c, prefixes[0], revisions[0]), readFolder(a, cmd, c, prefixes[1], revisions[1])
 	if err := right.pin(ctx); err != nil {
 		return false, err
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
+	"strings"
 
 	"github.com/aymanbagabas/go-udiff"
 	"github.com/spf13/cobra"
@@ -67,6 +68,9 @@ With two folders, compare their keys by name. --from then applies to the first, 
 {{program}} diff --from 2026-12-22 --keys-only`,
 		Args: app.AtMost(2),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if len(args) == 2 && !(strings.HasSuffix(args[0], "/") && strings.HasSuffix(args[1], "/")) {
+				return exit.BadArgsf("diff takes one prefix, or two folders whose names end with a slash")
+			}
 			if from.Text == "" && len(args) < 2 {
 				return exit.BadArgsf("--from is missing: a revision, or a time such as %s", history.MomentHelp)
 			}
