@@ -58,6 +58,10 @@ internal/pemfile < listen, ctl/internal/app, server..., api/internal/token, cmd/
 internal/pemfile < internal/certificate, ctl/internal/auth
 internal/shell   < cmd/kvorum/internal/access
 internal/durable < internal/certificate, internal/folder, archive, peer, member, server/bootstrap, ctl/internal/backups
+internal/folder/plan < ctl/internal/folders, api/internal/httpapi
+internal/folder/expiring < ctl/internal/folders, api/internal/v3
+internal/folder  < internal/folder/plan
+internal/lineage < internal/folder/plan
 internal/folder  < ctl..., api/internal/httpapi
 
 state/internal/table < state/internal/mvcc, state/internal/lease, state/internal/auth, state/internal/member, state/internal/alarm, state/internal/timeline, state

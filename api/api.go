@@ -298,6 +298,7 @@ func New(o Options, backend Backend) *API {
 		ReadOnly: o.ReadOnlyConsole, Name: o.ClusterName, Founders: o.Founders, Version: build.Version(),
 		Certificate: o.CertificateExpiry, Backups: o.Backups, Follower: o.Follower, Connections: o.Connections, Latency: o.Latency,
 		Machine: o.Machine, Settings: o.Settings, Log: o.RecentLog, JWT: o.JWT != nil,
+		RequestBytesMax: o.RequestBytesMax,
 	}, a.gate, a.calls, backend)
 	a.modules = modules.New(a.host())
 	return a

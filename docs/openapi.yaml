@@ -601,6 +601,36 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Object"}
         default: {$ref: "#/components/responses/Error"}
+  /plan:
+    post:
+      operationId: plan
+      tags: [keys]
+      summary: Compute the guarded transactions of a change, without executing them
+      requestBody:
+        content: {application/json: {schema: {$ref: "#/components/schemas/PlanRequest"}}}
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
+  /export:
+    post:
+      operationId: export
+      tags: [keys]
+      summary: Get a page of a folder as a document
+      requestBody:
+        content: {application/json: {schema: {$ref: "#/components/schemas/ExportRequest"}}}
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
+  /syntax:
+    post:
+      operationId: checkSyntax
+      tags: [keys]
+      summary: Check the syntax of a value
+      requestBody:
+        content: {application/json: {schema: {$ref: "#/components/schemas/SyntaxRequest"}}}
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
   /cluster:
     get:
       operationId: getCluster
@@ -1026,6 +1056,40 @@ components:
       properties:
         text: {type: string}
         format: {type: string, enum: [yaml, json, env]}
+    PlanRequest:
+      type: object
+      required: [operation]
+      properties:
+        operation: {type: string, enum: [apply, put, copy, move, delete, restore]}
+        prefix: {type: string, format: byte}
+        keys: {type: array, items: {type: string, format: byte}, description: Only these keys.}
+        force: {type: boolean, description: Return the steps in spite of conflicts.}
+        to: {type: string, format: byte, description: Replaces the prefix in a copy or move.}
+        at: {type: integer, format: int64, description: The revision to restore.}
+        until: {type: integer, format: int64}
+        content: {type: string, format: byte, description: "The document, or the value of a put."}
+        name: {type: string, description: The name of the document's file.}
+        format: {type: string, enum: [yaml, json, env, toml, ini, properties]}
+        encoding: {type: string}
+        document: {type: integer}
+        strip_prefix: {type: string, format: byte}
+        nested: {type: boolean}
+        prune: {type: boolean}
+    ExportRequest:
+      type: object
+      properties:
+        prefix: {type: string, format: byte}
+        keys: {type: array, items: {type: string, format: byte}}
+        revision: {type: integer, format: int64}
+        after: {type: string, format: byte}
+        format: {type: string, enum: [yaml, json]}
+        nested: {type: boolean}
+    SyntaxRequest:
+      type: object
+      properties:
+        key: {type: string, format: byte}
+        value: {type: string, format: byte}
+        format: {type: string, enum: [yaml, json, toml]}
     Login:
       type: object
       properties:

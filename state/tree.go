@@ -101,6 +101,9 @@ func (v *View) treeChanges(at Revision) (changes []TreeChange, err error) {
 // Deadlines yields the deadlines of all nodes, the earliest first.
 func (v *View) Deadlines() iter.Seq[Deadline] { return v.deadlines.All() }
 
+// Expires reports whether a key, or a directory above it, has a deadline.
+func Expires(keys Keys, key []byte) bool { return tree.Expires(keys, key) }
+
 // SameDeadlines reports whether two views have the same deadlines. It may return false
 // although they are equal.
 func (v *View) SameDeadlines(other *View) bool { return v.deadlines == other.deadlines }

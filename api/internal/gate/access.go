@@ -325,6 +325,9 @@ var methods = map[string]rule{
 	"POST /api/v1/session":             {anyone, read}, // the call of Authenticate is recorded
 	"DELETE /api/v1/session":           {anyone, read},
 	"POST /api/v1/document":            {user, read}, // of what the request contains
+	"POST /api/v1/syntax":              {user, read}, // likewise
+	"POST /api/v1/plan":                {user, read}, // and keys
+	"POST /api/v1/export":              {user, read}, // and keys
 	"GET /api/v1/backups":              {backup, read},
 	"POST /api/v1/backups":             {backup, write},
 	"POST /api/v1/backups/{id}/verify": {backup, read},

@@ -61,7 +61,9 @@ func (s *server) readRange(ctx context.Context, view *state.View, r *pb.RangeReq
 	if err != nil {
 		return out, err
 	}
-	out = s.appendHeader(out, a.Revision)
+	if out, err = appendExpiring(ctx, &large, view, r, s.appendHeader(out, a.Revision)); err != nil {
+		return out, err
+	}
 	if pieces != nil {
 		rpc.AnswerInPieces(ctx, pieces)
 		return out, nil

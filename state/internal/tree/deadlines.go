@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/kvorum/kvorum/state/internal/mvcc"
 	"github.com/kvorum/kvorum/state/internal/ordered"
 )
 
@@ -60,6 +61,19 @@ func deadlineIn(key, encoded string) int64 {
 	n, err := parseNote(encoded, len(key))
 	must(err == nil, "stored notes can be decoded")
 	return n.deadline
+}
+
+// Expires reports whether a key, or a directory above it, has a deadline.
+func Expires(keys mvcc.View, key []byte) bool {
+	has := func(key []byte) bool { return noteOf(keys.Get(key), len(key)).deadline != 0 }
+	for i, ancestors := 1, 0; i < len(key) && ancestors <= ancestorsBytesMax; i++ {
+		if key[i] == '/' {
+			if ancestors += i; has(key[:i+1]) {
+				return true
+			}
+		}
+	}
+	return has(key)
 }
 
 // DeadlineLoader collects deadlines while the table is loaded.
