@@ -20,6 +20,7 @@ const stagedPrefix = ".kvorum-staged-"
 // a file system may persist a rename before the content, which leaves an empty file after a power loss.
 type batch struct {
 	root   *os.Root
+	access Access
 	each   bool // sync each file when it is written, instead of the whole file system
 	staged []stagedFile
 }
@@ -32,7 +33,7 @@ func (b *batch) stage(file string, content []byte, begin func() error) error {
 	old, err := b.root.Lstat(file)
 	if err != nil || !old.Mode().IsRegular() {
 		old = nil
-	} else if old.Size() == int64(len(content)) {
+	} else if old.Size() == int64(len(content)) && b.access.has(old) {
 		if now, err := b.root.ReadFile(file); err == nil && bytes.Equal(now, content) {
 			return nil
 		}
@@ -46,12 +47,12 @@ func (b *batch) stage(file string, content []byte, begin func() error) error {
 		return err
 	}
 	temp := path.Join(path.Dir(file), stagedPrefix+rand.Text())
-	f, err := b.root.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	f, err := b.root.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, b.access.createMode(old))
 	if err != nil {
 		return err
 	}
 	b.staged = append(b.staged, stagedFile{temp, file})
-	if err = fill(f, content, old); err == nil && b.each {
+	if err = b.access.fill(f, content, old); err == nil && b.each {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())

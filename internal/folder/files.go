@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -35,7 +36,10 @@ type Changes struct{ Written, Deleted int }
 // they are, others are replaced at once, and those that an earlier Write has made are deleted if they have no key.
 // last, if not nil, is what the last call has written: a file is read only if it or its key has changed since. If keys
 // cannot be files, nothing is changed, and the error is a *LongNames.
-func Write(dir string, f Folder, last *Folder) (c Changes, err error) {
+func Write(dir string, f Folder, last *Folder) (Changes, error) { return Access{}.Write(dir, f, last) }
+
+// Write is the function Write for files with this access.
+func (a Access) Write(dir string, f Folder, last *Folder) (c Changes, err error) {
 	files, err := f.files()
 	if err != nil {
 		return c, err
@@ -115,7 +119,7 @@ func Write(dir string, f Folder, last *Folder) (c Changes, err error) {
 		directories[path.Dir(file)] = true
 	}
 	removeEmpty(root, directories)
-	b := batch{root: root, each: !canSyncFiles}
+	b := batch{root: root, access: a, each: !canSyncFiles}
 	defer b.discard()
 	for _, key := range f.Names() {
 		file, value := files[key], f.Keys[key].Value
@@ -135,6 +139,17 @@ func Write(dir string, f Folder, last *Folder) (c Changes, err error) {
 		}
 	}
 	return c, writeState(root, f, mine, false)
+}
+
+// Missing reports whether a file that Write has made for the folder no longer exists.
+func Missing(dir string, f Folder) bool {
+	files, _ := f.files() // no error: they were written
+	for _, file := range files {
+		if _, err := os.Lstat(filepath.Join(dir, file)); errors.Is(err, fs.ErrNotExist) {
+			return true
+		}
+	}
+	return false
 }
 
 // earlierFiles returns the files that earlier calls of Write have made, or an error if f must not replace them. first means

@@ -2,9 +2,6 @@
 
 package folder
 
-import (
-	"io/fs"
-	"os"
-)
+import "io/fs"
 
-func keepOwner(*os.File, fs.FileInfo) error { return nil }
+func ownerOf(fs.FileInfo) (uid, gid int) { return -1, -1 }
