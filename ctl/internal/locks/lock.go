@@ -148,6 +148,8 @@ With --listen, print the proposal of the current leader and of each new one.`,
 			case !listen && a.Called != cli.Etcdctl:
 				h.Name, h.Value = args[0], args[1]
 				return runHolder(a, cmd, &h)
+			case a.Called != cli.Etcdctl:
+				return runListener(a, cmd, args[0])
 			}
 			return inSession(a, cmd, h.TTL, func(ctx context.Context, s *concurrency.Session) error {
 				e := concurrency.NewElection(s, args[0])

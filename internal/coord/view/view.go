@@ -51,6 +51,9 @@ type Update struct {
 
 	// Events are whole revisions, in order. An Update without any confirms that the copy is current.
 	Events []*mvccpb.Event
+
+	// Header is that of the response with the events. Follow sets it for resets and events.
+	Header *pb.ResponseHeader
 }
 
 // ResetTo returns the Update that replaces a copy with the keys at a revision.
@@ -172,7 +175,9 @@ func session(ctx context.Context, store coord.Store, o Options) error {
 	if err != nil {
 		return err
 	}
-	if err := o.Apply(ResetTo(kvs, header.Revision)); err != nil {
+	reset := ResetTo(kvs, header.Revision)
+	reset.Header = header
+	if err := o.Apply(reset); err != nil {
 		return stop{err}
 	}
 
@@ -324,7 +329,8 @@ func (f *follower) apply(ctx context.Context) error {
 			case r.Created:
 				created = true
 			case len(r.Events) > 0:
-				update, requests = Update{Revision: r.Events[len(r.Events)-1].Kv.ModRevision, Events: r.Events}, 0
+				update = Update{Revision: r.Events[len(r.Events)-1].Kv.ModRevision, Events: r.Events, Header: r.Header}
+				requests = 0
 			case r.Header.GetRevision() > f.revision.Load():
 				update.Revision = r.Header.Revision
 			}
