@@ -18,10 +18,10 @@ type templateServices struct {
 	store   coord.Store
 	timeout time.Duration
 	logf    func(format string, args ...any)
-	changed chan struct{} // capacity 1
+	changed func()
+	running *sync.WaitGroup
 
 	catalogs map[string]*services.Catalog // by name
-	running  sync.WaitGroup
 }
 
 // instances returns the instances of a service that have an address and all the tags, and should get traffic.
@@ -60,10 +60,7 @@ func (t *templateServices) follow(name string, catalog *services.Catalog) {
 		Apply: func(u view.Update) error {
 			if catalog.Apply(u); u.Reset || len(u.Events) > 0 {
 				failed = false
-				select {
-				case t.changed <- struct{}{}:
-				default:
-				}
+				t.changed()
 			}
 			return nil
 		},

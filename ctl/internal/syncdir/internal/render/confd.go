@@ -1,0 +1,97 @@
+package render
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"text/template"
+
+	"github.com/kvorum/kvorum/internal/folder"
+)
+
+// tree is the keys as confd's functions see them: each name is a clean path that begins with a slash.
+type tree struct{ index func() *index }
+
+func rooted(name string) string { return path.Join("/", name) }
+
+func confdFuncs(f folder.Folder) template.FuncMap {
+	t := tree{sync.OnceValue(func() *index {
+		x := &index{keys: make(map[string]folder.Entry, len(f.Keys))}
+		for _, name := range f.Names() { // in order, so that the same key wins if two have one path
+			if e := f.Keys[name]; !isMarker(name) || len(e.Value) > 0 {
+				x.keys[rooted(name)] = e
+			}
+		}
+		return x
+	})}
+	return template.FuncMap{
+		"exists": t.exists, "get": t.get, "getv": t.getv, "gets": t.gets, "getvs": t.getvs,
+		"ls":    func(dir string) []string { return t.children(dir, false) },
+		"lsdir": func(dir string) []string { return t.children(dir, true) },
+		"split": strings.Split, "join": strings.Join,
+	}
+}
+
+func (t tree) exists(name string) bool {
+	_, exists := t.index().keys[rooted(name)]
+	return exists
+}
+
+func (t tree) get(name string) (Pair, error) {
+	if !t.exists(name) {
+		return Pair{}, fmt.Errorf("there is no key %q", name)
+	}
+	return t.index().pair(rooted(name)), nil
+}
+
+func (t tree) getv(name string, otherwise ...string) (string, error) {
+	p, err := t.get(name)
+	if err != nil && len(otherwise) > 0 {
+		return otherwise[0], nil
+	}
+	return p.Value, err
+}
+
+// gets returns the keys that match a pattern of path.Match, sorted by name.
+func (t tree) gets(pattern string) (all []Pair, err error) {
+	if _, err := path.Match(pattern, ""); err != nil {
+		return nil, fmt.Errorf("%q: %w", pattern, err)
+	}
+	fixed := pattern
+	if i := strings.IndexAny(pattern, `*?[\`); i >= 0 {
+		fixed = pattern[:i]
+	}
+	for _, name := range t.index().below(fixed) {
+		if matches, _ := path.Match(pattern, name); matches {
+			all = append(all, t.index().pair(name))
+		}
+	}
+	return all, nil
+}
+
+// getvs returns the values of gets, sorted by value.
+func (t tree) getvs(pattern string) (values []string, err error) {
+	pairs, err := t.gets(pattern)
+	for _, p := range pairs {
+		values = append(values, p.Value)
+	}
+	slices.Sort(values)
+	return values, err
+}
+
+// children returns the names one level below a path. Like ls(1), it lists a key under its own path.
+func (t tree) children(dir string, foldersOnly bool) (names []string) {
+	if !foldersOnly && !strings.HasSuffix(dir, "/") && t.exists(dir) {
+		names = append(names, path.Base(dir))
+	}
+	prefix := strings.TrimSuffix(rooted(dir), "/") + "/"
+	for _, name := range t.index().below(prefix) {
+		if child, _, isFolder := strings.Cut(name[len(prefix):], "/"); child != "" && (isFolder || !foldersOnly) {
+			names = append(names, child)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

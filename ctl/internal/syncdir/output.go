@@ -1,0 +1,181 @@
+package syncdir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
+	"github.com/kvorum/kvorum/internal/coord/services"
+	"github.com/kvorum/kvorum/internal/folder"
+)
+
+// An output is a directory or a file that a job writes.
+type output interface {
+	path() string
+	mark() string  // the file that exists while the reload command has to run
+	missing() bool // something that it has written was deleted
+
+	// prepare returns the checked change that makes the output match the keys, or nil if none is needed.
+	prepare(update) (change, error)
+}
+
+// A change is the new content of an output.
+type change interface {
+	// commit reports whether it may have changed any file, also if it fails.
+	commit() (changed bool, err error)
+	discard()
+}
+
+// An update is what outputs are made from.
+type update struct {
+	keys    folder.Folder
+	first   bool // of this process
+	reset   bool // the keys were read again since the files were written
+	suspect bool // there are no keys, which must not change existing files
+	service func(name string, tags ...string) ([]services.Instance, error)
+	check   func(src, dest string) error // nil: none
+	logf    logFunc
+}
+
+// A directory has one file for each key.
+type directory struct {
+	name   string
+	access folder.Access
+
+	next    update
+	written *folder.Folder // by this process; nil: the next write compares all files
+	left    []string       // keys that cannot be files
+}
+
+func (d *directory) path() string  { return d.name }
+func (d *directory) mark() string  { return filepath.Join(d.name, ".kvorum-run") }
+func (d *directory) missing() bool { return d.written != nil && folder.Missing(d.name, *d.written) }
+func (d *directory) discard()      { d.next = update{} }
+
+func (d *directory) prepare(u update) (change, error) {
+	if d.next = u; u.reset {
+		d.written = nil
+	}
+	if u.check == nil || u.suspect || d.written != nil && d.written.Revision == u.keys.Revision {
+		return d, nil
+	}
+	temp, err := os.MkdirTemp("", "kvorum-check-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(temp)
+	if _, _, err := d.write(temp, nil); err != nil {
+		return nil, err
+	}
+	return d, u.check(temp, d.name)
+}
+
+func (d *directory) commit() (bool, error) {
+	keys, c, err := d.write(d.name, d.written)
+	if err != nil {
+		d.written = nil
+		return !errors.Is(err, folder.ErrForeign) && !errors.Is(err, folder.ErrNoKeys), err
+	}
+	if d.written = &keys; c == (folder.Changes{}) {
+		return false, nil
+	}
+	d.next.logf("%s: %s written, %d deleted, revision %d",
+		d.name, printer.Plural(c.Written, "file", "files"), c.Deleted, keys.Revision)
+	return true, nil
+}
+
+// write writes the keys whose names are valid for files, and returns them.
+func (d *directory) write(dir string, last *folder.Folder) (folder.Folder, folder.Changes, error) {
+	keys := d.next.keys
+	c, err := d.access.Write(dir, keys, last)
+	long, ok := errors.AsType[*folder.LongNames](err)
+	if !ok {
+		return keys, c, err
+	}
+	if !slices.Equal(long.Keys, d.left) {
+		d.next.logf("%v, so %s left out", err, printer.Plural(len(long.Keys), "key is", "keys are"))
+	}
+	d.left, keys.Keys = long.Keys, maps.Clone(keys.Keys)
+	for _, key := range long.Keys {
+		delete(keys.Keys, key)
+	}
+	c, err = d.access.Write(dir, keys, last)
+	return keys, c, err
+}
+
+// A file is made from a template.
+type file struct {
+	name     string
+	access   folder.Access
+	template render.Template
+}
+
+func (f *file) path() string { return f.name }
+
+func (f *file) mark() string {
+	return filepath.Join(filepath.Dir(f.name), "."+filepath.Base(f.name)+".kvorum-run")
+}
+
+func (f *file) missing() bool {
+	_, err := os.Stat(f.name)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+func (f *file) prepare(u update) (change, error) {
+	if u.first {
+		folder.RemovePrepared(f.name)
+	}
+	content, err := f.template.Execute(render.Input{
+		Keys: u.keys,
+		Service: func(name string, tags ...string) ([]services.Instance, error) {
+			u.suspect = false // such a template may need no keys
+			return u.service(name, tags...)
+		},
+	})
+	if err != nil || f.access.Holds(f.name, content) {
+		return nil, err
+	}
+	if old, err := os.Stat(f.name); u.suspect && err == nil && old.Size() > 0 && !(folder.Access{}).Holds(f.name, content) {
+		return nil, folder.ErrNoKeys
+	}
+	if err := os.MkdirAll(filepath.Dir(f.name), 0o755); err != nil {
+		return nil, err
+	}
+	r, err := f.access.Prepare(f.name, content)
+	if err != nil {
+		return nil, fmt.Errorf("writing %s: %w", f.name, err)
+	}
+	if u.check != nil {
+		if r.Path() == "" {
+			return nil, fmt.Errorf("%s cannot be checked, because it is not a regular file", f.name)
+		}
+		src, _ := filepath.Abs(r.Path()) // programs such as nginx resolve relative paths elsewhere
+		if err := u.check(cmp.Or(src, r.Path()), f.name); err != nil {
+			r.Discard()
+			return nil, err
+		}
+	}
+	return fileChange{r, func() { u.logf("%s: written, revision %d", f.name, u.keys.Revision) }}, nil
+}
+
+type fileChange struct {
+	replacement *folder.Replacement
+	log         func()
+}
+
+func (c fileChange) discard() { c.replacement.Discard() }
+
+func (c fileChange) commit() (bool, error) {
+	err := c.replacement.Commit()
+	if err == nil {
+		c.log()
+	}
+	return true, err
+}

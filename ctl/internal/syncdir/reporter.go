@@ -1,0 +1,110 @@
+package syncdir
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/internal/coord/kv"
+	"github.com/kvorum/kvorum/internal/coord/machines"
+)
+
+// A reporter keeps one report for each job in the store. A failure to report never delays the files.
+type reporter struct {
+	logf logFunc
+	wake chan struct{} // capacity 1
+
+	mu      sync.Mutex
+	reports []machines.Report // by job
+}
+
+func newReporter(machine string, jobs []*job, logf logFunc) (*reporter, error) {
+	r := &reporter{logf: logf, wake: make(chan struct{}, 1)}
+	for _, j := range jobs {
+		target, err := filepath.Abs(j.target())
+		if err != nil {
+			return nil, err
+		}
+		report := machines.Report{Machine: machine, Target: target, Prefixes: j.prefixes}
+		if err := report.Check(); err != nil {
+			return nil, err
+		}
+		r.reports = append(r.reports, report)
+	}
+	return r, nil
+}
+
+// set records the result of an update. It does nothing for a nil reporter.
+func (r *reporter) set(job int, keys *snapshot, err error) {
+	if r == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	report := &r.reports[job]
+	switch {
+	case err == nil:
+		report.Revision, report.Error = keys.Revision, ""
+	case report.Error == "" || report.Seen != keys.Revision: // the output of a retry may differ only in its time
+		report.Error = err.Error()
+	}
+	report.Seen, report.Keys = keys.Revision, keys.count
+	notify(r.wake)
+}
+
+// current returns the reports of the jobs that follow any keys.
+func (r *reporter) current() []machines.Report {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(r.reports), func(r machines.Report) bool { return len(r.Prefixes) == 0 })
+}
+
+// start sends the reports until stop is called, which withdraws them.
+func (r *reporter) start(ctx context.Context, session *cli.Session) (stop func()) {
+	running, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { r.run(running, session) })
+	return func() {
+		cancel()
+		wg.Wait()
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(session.Timeout, machines.Interval))
+		defer cancel()
+		for _, report := range r.current() {
+			_ = report.Withdraw(ctx, session.Store) // otherwise it expires
+		}
+	}
+}
+
+func (r *reporter) run(ctx context.Context, session *cli.Session) {
+	for logged := ""; ; {
+		var err error
+		for _, report := range r.current() {
+			limited, cancel := context.WithTimeout(ctx, session.Timeout)
+			err = report.Send(limited, session.Store)
+			if cancel(); err != nil {
+				break
+			}
+		}
+		pause := machines.Interval
+		switch text := status.Convert(err).Message(); {
+		case kv.Transient(err) || ctx.Err() != nil: // the views log outages
+			pause = time.Second / 2
+		case text != logged:
+			if logged = text; err != nil {
+				r.logf("Cannot report: %s. The user must read and write the keys of the service %s.",
+					text, machines.Service)
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-r.wake:
+		case <-time.After(pause):
+		}
+	}
+}

@@ -1,0 +1,134 @@
+package syncdir
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/kvorum/kvorum/ctl/internal/child"
+	"github.com/kvorum/kvorum/internal/coord/services"
+)
+
+const (
+	slowCommand = 10 * time.Second // is logged
+	stopGrace   = 2 * time.Second  // between SIGTERM and SIGKILL
+	tailBytes   = 600              // of the output, in an error
+)
+
+// A shell runs check and reload commands.
+type shell struct {
+	output  io.Writer
+	logf    logFunc
+	timeout time.Duration // 0: none
+	capture bool          // errors include the end of the output
+
+	guard   *child.Guard // started for the first command
+	closed  context.Context
+	cancel  context.CancelFunc
+	copying sync.WaitGroup
+}
+
+func (s *shell) close() {
+	if s.guard != nil {
+		s.cancel()
+		s.copying.Wait()
+		s.guard.Close()
+	}
+}
+
+// run runs a command, which errors call by the given name. After the timeout, or when ctx ends, it stops all
+// processes of the command. Otherwise those that the command leaves behind keep running.
+func (s *shell) run(ctx context.Context, command, name string) (err error) {
+	if s.guard == nil {
+		if s.guard, err = child.NewGuard(); err != nil {
+			return err
+		}
+		s.closed, s.cancel = context.WithCancel(context.Background())
+	}
+	output, finish := s.output, func() string { return "" }
+	if s.capture {
+		if output, finish, err = s.tee(); err != nil {
+			return err
+		}
+	}
+	p, err := s.guard.Start(child.Command{Args: []string{"sh", "-c", command}, Stdout: output, Stderr: output})
+	if err == nil {
+		err = s.wait(ctx, p, name)
+	}
+	switch tail := finish(); {
+	case err == nil:
+		return nil
+	case tail == "":
+		return fmt.Errorf("%.200s: %w", name, err)
+	default:
+		return fmt.Errorf("%.200s: %w: %s", name, err, tail)
+	}
+}
+
+func (s *shell) wait(ctx context.Context, p *child.Process, name string) error {
+	defer p.Close()
+	if s.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, s.timeout, fmt.Errorf("timed out after %v", s.timeout))
+		defer cancel()
+	}
+	for slow := time.After(slowCommand); ; {
+		select {
+		case <-p.Done():
+			return p.Wait()
+		case <-ctx.Done():
+			p.Stop(stopGrace)
+			return context.Cause(ctx)
+		case <-slow:
+			s.logf("%s: still running after %v. Changes wait for it; --exec-timeout sets a limit.", name, slowCommand)
+		}
+	}
+}
+
+// tee returns a pipe that leads to the output, and a function that returns the end of what was written. The pipe
+// outlives the command, because a server that the command has started would die if it were closed.
+func (s *shell) tee() (pipe io.Writer, finish func() string, err error) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		return nil, nil, err
+	}
+	var end tail
+	drained := make(chan struct{})
+	s.copying.Go(func() {
+		defer close(drained)
+		defer r.Close()
+		defer context.AfterFunc(s.closed, func() { r.Close() })()
+		_, _ = io.Copy(io.MultiWriter(&end, s.output), r) // there is nowhere to report a failure
+	})
+	return w, func() string {
+		w.Close()
+		select {
+		case <-drained:
+		case <-time.After(time.Second):
+		}
+		return end.String()
+	}, nil
+}
+
+// A tail keeps the last bytes that were written to it.
+type tail struct {
+	mu   sync.Mutex
+	last []byte
+}
+
+func (t *tail) Write(p []byte) (int, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.last = append(t.last, p...)
+	t.last = t.last[max(0, len(t.last)-tailBytes):]
+	return len(p), nil
+}
+
+func (t *tail) String() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return services.Line(string(t.last))
+}

@@ -1,0 +1,220 @@
+package syncdir
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/internal/coord"
+	"github.com/kvorum/kvorum/internal/coord/machines"
+	"github.com/kvorum/kvorum/internal/coord/view"
+	"github.com/kvorum/kvorum/internal/folder"
+)
+
+// delayMax limits how much longer than --settle a job waits for keys that keep changing.
+const delayMax = 5 * time.Second
+
+// A source holds the keys of all jobs, and decides when a job is due. It follows the store while commands run.
+//
+// Each prefix has its own view, and these advance independently. A job with several prefixes therefore waits until
+// all its views have reached the last change of any of them, so that it never sees half of a transaction.
+type source struct {
+	// Immutable after newSource.
+	options *options
+	logf    logFunc
+	wake    chan struct{} // capacity 1: a job may have become due
+
+	mu      sync.Mutex // protects all below
+	views   []*prefixView
+	readers map[*job]*reader
+	outage  string // the last failure that was logged
+}
+
+type prefixView struct {
+	prefix   string
+	keys     map[string][]byte
+	revision int64 // 0: not read yet
+	failed   bool
+}
+
+// A reader is what one job has not yet taken from the source.
+type reader struct {
+	inputs     []input
+	reset      bool
+	since, due time.Time // zero: nothing has changed
+}
+
+type input struct {
+	prefix  string
+	view    *prefixView
+	changed int64 // the revision of the last change of the prefix
+}
+
+// A snapshot is the keys of a job.
+type snapshot struct {
+	folder.Folder
+	count int64 // of all keys with the job's prefixes
+	reset bool  // the keys were read again since the last snapshot, possibly from another cluster
+}
+
+// outermost returns the prefixes that do not begin with another one.
+func outermost(prefixes []string) (outer []string) {
+	for _, prefix := range slices.Sorted(slices.Values(prefixes)) {
+		if len(outer) == 0 || !strings.HasPrefix(prefix, outer[len(outer)-1]) {
+			outer = append(outer, prefix)
+		}
+	}
+	return outer
+}
+
+func newSource(jobs []*job, o *options, logf logFunc) *source {
+	s := &source{options: o, logf: logf, wake: make(chan struct{}, 1), readers: map[*job]*reader{}}
+	var all []string
+	for _, j := range jobs {
+		all = append(all, j.prefixes...)
+	}
+	for _, prefix := range outermost(all) {
+		s.views = append(s.views, &prefixView{prefix: prefix})
+	}
+	for _, j := range jobs {
+		r := &reader{}
+		r.touch(0)
+		for _, prefix := range j.prefixes {
+			i := slices.IndexFunc(s.views, func(v *prefixView) bool { return strings.HasPrefix(prefix, v.prefix) })
+			r.inputs = append(r.inputs, input{prefix: prefix, view: s.views[i]})
+		}
+		s.readers[j] = r
+	}
+	return s
+}
+
+func (r *reader) touch(delay time.Duration) {
+	if r.due = time.Now().Add(delay); r.since.IsZero() {
+		r.since = time.Now()
+	}
+}
+
+// follow keeps one view current. It survives failures of the cluster, and returns errors that would recur.
+func (s *source) follow(ctx context.Context, session *cli.Session, v *prefixView) error {
+	o := view.Options{Timeout: session.Timeout, Apply: func(u view.Update) error { s.apply(v, u); return nil }}
+	o.Key, o.End = view.Prefix(v.prefix)
+	o.Failed = func(err error) error {
+		if s.options.once || coord.Is(err, rpctypes.ErrPermissionDenied) {
+			return err
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		v.failed = true
+		if text := status.Convert(err).Message(); s.outage == "" || text != s.outage && coord.Denied(err) {
+			s.outage = text
+			s.logf("%s. The files stay as they are until a member answers.", text)
+		}
+		return nil
+	}
+	return view.Follow(ctx, session.Store, o)
+}
+
+func (s *source) apply(v *prefixView, u view.Update) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer notify(s.wake)
+	v.revision, v.failed = u.Revision, false
+	if s.outage != "" && !slices.ContainsFunc(s.views, func(v *prefixView) bool { return v.failed }) {
+		s.outage = ""
+		s.logf("A member answers again, at revision %d.", u.Revision)
+	}
+	if u.Reset {
+		v.keys = map[string][]byte{}
+	}
+	var changed []string
+	for _, e := range u.Events {
+		key := string(e.Kv.Key)
+		if s.options.report && machines.IsReport(key) {
+			continue
+		}
+		if changed = append(changed, key); e.Type == mvccpb.DELETE {
+			delete(v.keys, key)
+		} else {
+			v.keys[key] = e.Kv.Value
+		}
+	}
+	for _, r := range s.readers {
+		for i := range r.inputs {
+			switch in := &r.inputs[i]; {
+			case in.view != v:
+			case u.Reset:
+				in.changed, r.reset = u.Revision, true
+				r.touch(0)
+			case slices.ContainsFunc(changed, func(key string) bool { return strings.HasPrefix(key, in.prefix) }):
+				in.changed = u.Revision
+				r.touch(s.options.settle)
+			}
+		}
+	}
+}
+
+// touch makes a job due soon, for a reason other than its keys.
+func (s *source) touch(j *job, delay time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r := s.readers[j]; r.since.IsZero() {
+		r.touch(delay)
+		notify(s.wake)
+	}
+}
+
+// take returns the keys of a job if it is due. Otherwise it returns when the job will be due, or the zero time.
+func (s *source) take(j *job) (*snapshot, time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.readers[j]
+	if r.since.IsZero() || slices.ContainsFunc(r.inputs, func(in input) bool { return in.view.revision == 0 }) {
+		return nil, time.Time{}
+	}
+	var changed int64
+	for _, in := range r.inputs {
+		changed = max(changed, in.changed)
+	}
+	revision := changed
+	for _, in := range r.inputs {
+		revision = min(revision, in.view.revision)
+	}
+	due := r.since.Add(s.options.settle + delayMax)
+	if revision == changed && r.due.Before(due) {
+		due = r.due
+	}
+	if time.Now().Before(due) {
+		return nil, due
+	}
+
+	taken := &snapshot{reset: r.reset}
+	taken.Folder = folder.Folder{Revision: revision, Prefix: j.root, Keys: map[string]folder.Entry{}}
+	for _, in := range r.inputs {
+		for key, value := range in.view.keys {
+			if !strings.HasPrefix(key, in.prefix) {
+				continue
+			}
+			if taken.count++; j.selects(key) {
+				taken.Keys[key[len(j.root):]] = folder.Entry{Value: value}
+			}
+		}
+	}
+	if r.reset, r.since = false, (time.Time{}); revision < changed {
+		r.touch(0) // again when the views agree
+	}
+	return taken, time.Time{}
+}
+
+func notify(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,142 @@
+package syncdir
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/internal/coord/services"
+	"github.com/kvorum/kvorum/internal/folder"
+)
+
+const (
+	retryInterval  = 10 * time.Second // after an update has failed
+	repairInterval = 2 * time.Second  // between searches for deleted files
+	serviceDelay   = 100 * time.Millisecond
+)
+
+type logFunc = func(format string, args ...any)
+
+// A syncer runs the jobs of one sync command, one at a time.
+type syncer struct {
+	options
+	cmd      *cobra.Command
+	jobs     []*job
+	reporter *reporter // nil without --report
+
+	source   *source
+	services *templateServices
+	shell    *shell
+}
+
+func (s *syncer) logf(format string, args ...any) { cli.Logf(s.cmd, format, args...) }
+
+// follow updates the files, and again after each change.
+func (s *syncer) follow(ctx context.Context, session *cli.Session) error {
+	s.shell = &shell{output: s.cmd.ErrOrStderr(), logf: s.logf, timeout: s.timeout, capture: s.report}
+	defer s.shell.close()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	// A view that fails ends the loop, but not a command that is running.
+	following, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	s.source = newSource(s.jobs, &s.options, s.logf)
+	for _, v := range s.source.views {
+		wg.Go(func() { cancel(s.source.follow(following, session, v)) })
+	}
+	s.services = &templateServices{
+		ctx: following, store: session.Store, timeout: session.Timeout, logf: s.logf, running: &wg,
+		catalogs: map[string]*services.Catalog{},
+		changed: func() {
+			for _, j := range s.jobs {
+				if j.usesServices.Load() {
+					s.source.touch(j, serviceDelay)
+				}
+			}
+		},
+	}
+	for {
+		next, err := s.round(ctx)
+		if err != nil {
+			return err
+		}
+		if s.once && s.jobs[len(s.jobs)-1].attempted {
+			return s.result()
+		}
+		select {
+		case <-following.Done():
+			return context.Cause(following)
+		case <-s.source.wake:
+		case <-time.After(time.Until(next)):
+		}
+	}
+}
+
+// round updates the jobs that are due, and returns when to look again.
+func (s *syncer) round(ctx context.Context) (next time.Time, err error) {
+	next = time.Now().Add(repairInterval)
+	for i, j := range s.jobs {
+		if s.once && j.attempted {
+			continue
+		}
+		if j.needsUpdate() {
+			s.source.touch(j, 0)
+		}
+		keys, due := s.source.take(j)
+		if keys != nil {
+			if err := s.update(ctx, j, keys); err != nil {
+				return next, err
+			}
+			s.reporter.set(i, keys, j.err)
+		}
+		for _, t := range []time.Time{due, j.again} {
+			if !t.IsZero() && t.Before(next) {
+				next = t
+			}
+		}
+		if !j.attempted { // the first updates are in order, because a check may need an earlier file
+			break
+		}
+	}
+	return next, nil
+}
+
+// update updates a job, and schedules its next attempt. It returns only errors that end the command.
+func (s *syncer) update(ctx context.Context, j *job, keys *snapshot) error {
+	first := !j.attempted
+	j.err, j.attempted, j.again = j.update(ctx, s, keys), true, time.Time{}
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case s.once:
+	case errors.Is(j.err, folder.ErrForeign), errors.Is(j.err, folder.ErrNoKeys) && first:
+		return j.failure()
+	case errors.Is(j.err, folder.ErrNoKeys):
+		s.logf("There are no keys below %s. %s stays unchanged until there are some.", j.from(), j.target())
+	case j.err != nil:
+		s.logf("%v. Retrying in %v.", j.err, retryInterval)
+		j.again = time.Now().Add(retryInterval)
+	case s.refresh > 0:
+		j.again = time.Now().Add(s.refresh)
+	}
+	return nil
+}
+
+// result returns the failure of the last job that has failed, and logs those of the others.
+func (s *syncer) result() error {
+	var last error
+	for _, j := range s.jobs {
+		if err := j.failure(); err != nil {
+			if last != nil {
+				s.logf("%v", last)
+			}
+			last = err
+		}
+	}
+	return last
+}
