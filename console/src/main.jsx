@@ -11,6 +11,7 @@ import { Cluster } from './pages/cluster.jsx';
 import { Keys } from './pages/keys.jsx';
 import { Leases } from './pages/leases.jsx';
 import { Live } from './pages/live.jsx';
+import { Machines } from './pages/machines.jsx';
 import { Overview } from './pages/overview.jsx';
 import { Queues } from './pages/queues.jsx';
 import { Services } from './pages/services.jsx';
@@ -22,6 +23,7 @@ const pages = [
   { id: 'keys', name: 'Keys', letter: 'k', icon: 'keys', Page: Keys },
   { id: 'live', name: 'Live', letter: 'l', icon: 'pulse', Page: Live },
   { id: 'services', name: 'Services', letter: 's', Page: Services },
+  { id: 'machines', name: 'Machines', letter: 'm', Page: Machines },
   { id: 'cluster', name: 'Cluster', letter: 'c', icon: 'members', Page: Cluster },
   { id: 'leases', name: 'Leases', letter: 'e', Page: Leases },
   { id: 'queues', name: 'Queues', letter: 'q', Page: Queues },

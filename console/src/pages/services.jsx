@@ -27,7 +27,7 @@ const ROWS_MAX = 200;
 const REFRESH_MS = 2000;
 
 /** Like useResult, and reloads periodically: a list can become stale without a new revision. */
-function useCurrent(load) {
+export function useCurrent(load) {
   const result = useResult(load, []);
   useEffect(() => {
     const timer = setInterval(() => document.hidden || result.reload(), REFRESH_MS);
