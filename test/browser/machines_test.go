@@ -1,9 +1,12 @@
 package browser
 
 import (
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/kvorum/kvorum/internal/coord"
+	"github.com/kvorum/kvorum/internal/coord/kv"
 	"github.com/kvorum/kvorum/internal/coord/machines"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
@@ -12,11 +15,16 @@ func TestMachines_ShowsWhyAChangeWasRejected(t *testing.T) {
 	cluster := kvorumtest.Start(t, 1)
 	p := open(t, cluster.Endpoints()[0], "#/machines")
 	p.sees("No machine reports its configuration.")
+	store := coord.NewStore(cluster.Client().ActiveConnection())
+	var heartbeats sync.WaitGroup
+	t.Cleanup(heartbeats.Wait)
 	for name, reason := range map[string]string{"web1": "", "web2": "unexpected <b>"} {
 		r := machines.Report{Machine: name, Target: "/etc/shop", Prefixes: []string{"/c/"}, Seen: 1, Error: reason}
-		if err := r.Send(t.Context(), coord.NewStore(cluster.Client().ActiveConnection())); err != nil {
-			t.Fatal(err)
-		}
+		heartbeats.Go(func() {
+			for ctx := t.Context(); ctx.Err() == nil; kv.Sleep(ctx, time.Second) {
+				_ = r.Send(ctx, store) // the page shows whether it has succeeded
+			}
+		})
 	}
 	p.sees("1 of 2 configurations current.")
 	p.sees("unexpected <b>")

@@ -64,7 +64,8 @@ func TestMachines_AreListedAndConfirmChanges(t *testing.T) {
 			t.Errorf("after the wait, %s contains %q, %v", name, text, err)
 		}
 	}
-	rejection := "two, " + dir + "/two: the check of " + dir + "/two failed: ! grep -h bad {{.src}}/a: exit status 1: bad1"
+	rejection := "two, " + dir + "/two: the check of " + dir + "/two failed: " +
+		"! grep -h bad {{.src}}/a: exit status 1: bad1"
 	for range 2 { // the second run changes nothing
 		apply(1, rejection, "{a: bad1, b: 1}", "--wait")
 	}

@@ -62,7 +62,8 @@ reload_cmd = "cat %[1]s/lb.conf >>%[1]s/log; echo >>%[1]s/log"
 	writeFile(t, dir, "templates/env.tmpl", `{{getv "/none/x" "default"}}`)
 	writeFile(t, out, "env.conf", "from the package")
 	writeFile(t, dir, "conf.d/more/b.toml",
-		fmt.Sprintf("[template]\nsrc='env.tmpl'\ndest='%s/env.conf'\nkeys=['/']\ncheck_cmd='test -f %[1]s/lb.conf'", out))
+		fmt.Sprintf("[template]\nsrc='env.tmpl'\ndest='%s/env.conf'\nkeys=['/']\n"+
+			"check_cmd='test -f %[1]s/lb.conf'", out))
 	n.run("put /prod/name shop")
 	n.run("put /prod/up/a 1")
 	n.run("put /prod/upper x")
@@ -165,7 +166,8 @@ func TestSync_FollowsThroughFailures(t *testing.T) {
 	server.Kill()
 	must(t, os.RemoveAll(server.DataDir))
 	n.run("snapshot restore " + dir + "/s.db --data-dir=" + server.DataDir + " --name=m1 --initial-cluster-token=" +
-		server.Token + " --initial-cluster=m1=" + server.PeerURL() + " --initial-advertise-peer-urls=" + server.PeerURL())
+		server.Token + " --initial-cluster=m1=" + server.PeerURL() +
+		" --initial-advertise-peer-urls=" + server.PeerURL())
 	server.Run(t)
 	awaitFile(t, dir+"/files/a", "saved")
 	holder.prints("the lock was lost")

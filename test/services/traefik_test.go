@@ -62,7 +62,8 @@ http:
 	const notFound = "404 404 page not found\n"
 	for _, provider := range []string{"file.filename=" + file, "etcd.endpoints=" + n.addr} {
 		addr := port.Free(t)
-		daemon(t, "traefik", "--entrypoints.web.address="+addr, "--global.checknewversion=false", "--providers."+provider)
+		daemon(t, "traefik", "--entrypoints.web.address="+addr, "--global.checknewversion=false",
+			"--providers."+provider)
 		wait.For(t, provider, func() bool { return get("http://"+addr+"/plain/a") == "200 /plain/a " })
 		for url, want := range map[string]string{
 			"https://" + addr + "/secure/a": "200 /a 007",

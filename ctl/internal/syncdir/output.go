@@ -142,7 +142,8 @@ func (f *file) prepare(u update) (change, error) {
 	if err != nil || f.access.Holds(f.name, content) {
 		return nil, err
 	}
-	if old, err := os.Stat(f.name); u.suspect && err == nil && old.Size() > 0 && !(folder.Access{}).Holds(f.name, content) {
+	old, err := os.Stat(f.name)
+	if u.suspect && err == nil && old.Size() > 0 && !(folder.Access{}).Holds(f.name, content) {
 		return nil, folder.ErrNoKeys
 	}
 	if err := os.MkdirAll(filepath.Dir(f.name), 0o755); err != nil {

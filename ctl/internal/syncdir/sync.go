@@ -62,7 +62,7 @@ func Command(a *app.App) *cobra.Command {
 		Long:    help,
 		Example: `
 {{program}} sync /config/ /etc/shop --exec "systemctl reload shop" --report
-{{program}} sync /lb/ --template nginx.tmpl:/etc/nginx/nginx.conf --check "nginx -t -c {{.src}}" --exec "nginx -s reload"
+{{program}} sync /lb/ --template nginx.tmpl:nginx.conf --check "nginx -t -c {{.src}}" --exec "nginx -s reload"
 {{program}} sync /config/ /etc/shop --once               # for scripts and init containers
 {{program}} sync --confd /etc/confd`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -106,7 +106,7 @@ func Command(a *app.App) *cobra.Command {
 	fs.BoolVar(&o.once, "once", false, "end when the files are equal to the store")
 	fs.DurationVar(&o.settle, "settle", 250*time.Millisecond, "wait until the keys have not changed for this time")
 	fs.DurationVar(&o.refresh, "refresh", 0, "also render the templates at this interval, for DNS lookups")
-	fs.BoolVar(&o.report, "report", false, "report the revision and the result to the cluster; see the command machines")
+	fs.BoolVar(&o.report, "report", false, "report the revision and the result; see the command machines")
 	fs.StringVar(&o.machine, "machine", "", "name of this machine in reports (default: the host name)")
 	return cmd
 }

@@ -74,7 +74,7 @@ func (t Template) parse(in Input) (*template.Template, error) {
 	if _, err := with(native, confd).Parse(string(text)); err != nil {
 		return nil, err
 	}
-	return nil, fmt.Errorf("%s: use either key, keyOr and keys, or confd's get, gets, getv, getvs, ls and lsdir", t.File)
+	return nil, fmt.Errorf("%s: use either key, keyOr and keys, or confd's functions such as getv and ls", t.File)
 }
 
 // Pair is a key in a template.

@@ -46,7 +46,8 @@ func TestExecute(t *testing.T) {
 		{`{{lt "a" 1}}`, "error: cannot compare"},
 		{`{{json "1 2"}}`, "error: after top-level value"},
 
-		{`{{getv "/up/a"}} {{getv "/no" "d"}}{{getv "/no" ""}} {{exists "/up"}} {{(get "/up/a").Key}}`, "z:1 d false /up/a"},
+		{`{{getv "/up/a"}} {{getv "/no" "d"}}{{getv "/no" ""}} {{exists "/up"}} {{(get "/up/a").Key}}`,
+			"z:1 d false /up/a"},
 		{`{{range gets "/up/*"}}{{base .Key}}={{.Value}};{{end}}{{gets "/no/*"}}`, "a=z:1;bb=y:2;[]"},
 		{`{{join (getvs "/up/*") ","}} {{getvs "/*/*/c"}} {{index (split (getv "/up/a") ":") 1}}`, "y:2,z:1 [x:3] 1"},
 		{`{{ls "/up"}} {{lsdir "/up/"}} {{ls "/up/a"}} {{lsdir "/"}} {{ls "/no"}}`, "[a bb more] [more] [a] [up] []"},
