@@ -119,6 +119,7 @@ func New(called string, trusted ...string) *cobra.Command {
 			folders.ApplyCommand(a), folders.CopyCommand(a), folders.MoveCommand(a),
 			syncdir.Command(a),
 			auth.CertCommand(a),
+			syncdir.Command(a), syncdir.MachinesCommand(a),
 		)
 		root.AddCommand(quotas.Command(a))
 		user.AddCommand(quotas.UserCommands(a)...)
