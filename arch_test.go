@@ -153,6 +153,11 @@ internal/coord/view    < internal/coord..., ctl...
 internal/coord/modules < api, proxy
 internal/coord/services   < internal/coord/modules, internal/coord/dnsserver, ctl/internal/syncdir, ctl/internal/discovery
 internal/coord/folderpoll < internal/coord/modules
+internal/coord/services   < internal/coord/machines, ctl/internal/syncdir/internal/render
+internal/coord/machines   < internal/coord/modules, ctl...
+internal/folder  < ctl/internal/syncdir/internal/render
+internal/durable < ctl/internal/syncdir
+ctl/internal/syncdir/internal/render < ctl/internal/syncdir
 internal/coord/dnsserver  < api, server, proxy, cmd/kvorum/internal/proxies
 ctl/internal/discovery < ctl
 ctl/internal/locks     < ctl

@@ -117,7 +117,6 @@ func New(called string, trusted ...string) *cobra.Command {
 			history.Command(a), history.EventsCommand(a),
 			folders.DiffCommand(a), folders.RestorePrefixCommand(a), folders.ExportCommand(a),
 			folders.ApplyCommand(a), folders.CopyCommand(a), folders.MoveCommand(a),
-			syncdir.Command(a),
 			auth.CertCommand(a),
 			syncdir.Command(a), syncdir.MachinesCommand(a),
 		)

@@ -479,6 +479,18 @@ paths:
           description: Success.
           content: {application/json: {schema: {$ref: "#/components/schemas/Folder"}}}
         default: {$ref: "#/components/responses/Error"}
+  /machines:
+    get:
+      operationId: listMachines
+      tags: [services]
+      summary: List the machines that run sync with --report
+      parameters:
+        - $ref: "#/components/parameters/prefix"
+      responses:
+        "200":
+          description: Success.
+          content: {application/json: {schema: {$ref: "#/components/schemas/Machines"}}}
+        default: {$ref: "#/components/responses/Error"}
   /ls:
     get:
       operationId: ls
@@ -945,6 +957,24 @@ components:
       properties:
         locks: {type: array, items: {$ref: "#/components/schemas/Lock"}}
         complete: {type: boolean}
+    Machines:
+      type: object
+      properties:
+        revision: {type: integer, format: int64}
+        machines:
+          type: array
+          items:
+            type: object
+            properties:
+              id: {type: string}
+              machine: {type: string}
+              target: {type: string}
+              prefixes: {type: array, items: {type: string}}
+              status: {type: string, enum: [current, behind, failed, silent, drained, unknown]}
+              revision: {type: integer, format: int64, description: The last revision that was written and reloaded.}
+              seen: {type: integer, format: int64, description: The last revision that was attempted.}
+              keys: {type: integer, format: int64}
+              error: {type: string}
     Written:
       type: object
       properties:

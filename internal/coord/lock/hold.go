@@ -4,11 +4,15 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/kv"
 	"github.com/kvorum/kvorum/internal/coord/tenure"
+	"github.com/kvorum/kvorum/internal/coord/view"
 )
 
 // callTimeout limits the calls that have no Request.
@@ -40,22 +44,19 @@ func (h *Held) renew(ctx context.Context) error {
 	return err
 }
 
-// watch returns when the entry is gone. It reads the entry whenever a watch ends, for whatever reason.
+// watch returns when the entry is gone, or when ctx ends.
 func (h *Held) watch(ctx context.Context) {
-	for revision := h.Revision; ctx.Err() == nil; {
-		kv.Await(ctx, h.store, revision, nil, kv.Deletion(h.Key))
-		limited, cancel := context.WithTimeout(ctx, callTimeout)
-		r, now, err := kv.Read(limited, h.store, kv.Get(h.Key))
-		cancel()
-		if err != nil {
-			kv.Sleep(ctx, kv.RetryPause)
-			continue
-		}
-		if kv.First(r[0]).GetCreateRevision() != h.Token {
-			return
-		}
-		revision = now
-	}
+	_ = view.Follow(ctx, h.store, view.Options{
+		Key: h.Key, Timeout: callTimeout,
+		Failed: func(error) error { return nil }, // renewals decide whether an outage ends the tenure
+		Apply: func(u view.Update) error {
+			other := func(e *mvccpb.Event) bool { return e.Kv.CreateRevision != h.Token } // 0 for a deletion
+			if u.Reset && len(u.Events) == 0 || slices.ContainsFunc(u.Events, other) {
+				return ErrLost
+			}
+			return nil
+		},
+	})
 }
 
 // Release releases the lock by revoking its lease, even if ctx has ended. After an error the lease expires.
