@@ -29,6 +29,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/commandpb"
 	"github.com/kvorum/kvorum/internal/followpb"
+	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
 )
@@ -130,17 +131,10 @@ func (f *Follower) Run(ctx context.Context, term state.Term) error {
 		stalled = again
 		if ctx.Err() == nil && !behind {
 			f.fail(err)
-			pause(ctx, retryInterval)
+			pause.For(ctx, retryInterval)
 		}
 	}
 	return ctx.Err()
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 // fail records why the source is not followed. nil means that it is.
@@ -196,7 +190,7 @@ func (f *Follower) session(ctx context.Context, term state.Term, behind bool) er
 // ready waits until the state supports following, and is up to date.
 func (f *Follower) ready(ctx context.Context) error {
 	for !f.member.View().Supports(state.FollowSource) {
-		if pause(ctx, 20*time.Millisecond); ctx.Err() != nil {
+		if pause.For(ctx, 20*time.Millisecond); ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}

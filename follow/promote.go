@@ -11,6 +11,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/commandpb"
 	"github.com/kvorum/kvorum/internal/followpb"
+	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -117,7 +118,7 @@ func (f *Follower) catchUp(ctx context.Context, term state.Term, src *source) er
 		return err
 	}
 	for f.member.View().Revision < last {
-		if pause(ctx, time.Millisecond); ctx.Err() != nil {
+		if pause.For(ctx, time.Millisecond); ctx.Err() != nil {
 			return fmt.Errorf("wait for revision %d: %w", last, ctx.Err())
 		}
 	}

@@ -3,14 +3,12 @@ package leader
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/commandpb"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
@@ -28,6 +26,10 @@ type LeaseOptions struct {
 	// need time to reconnect then, so leases no longer than Checkpoint start with their full TTL.
 	// Default: it never does.
 	AfterOutage func() bool
+
+	// Lookahead is a Cluster.Barrier that may return before the committed commands are applied, and then returns
+	// them. Renewals use it, so that they do not wait for a long apply. Default: Cluster.Barrier.
+	Lookahead func(context.Context) (unapplied [][]byte, err error)
 
 	Metrics *metric.Registry // default: not exported
 }
@@ -62,6 +64,8 @@ func (o LeaseOptions) withDefaults() LeaseOptions {
 //	    later moment.
 //	E3: an expiry is proposed in the term in which it was found, and refused in
 //	    any other. Once it is proposed, the lease cannot be renewed.
+//	E4: no lease expires while a renewal waits for a long apply, nor within the
+//	    grace afterwards: other renewals may be queued behind it on its stream.
 type Leases struct {
 	// Immutable after NewLeases.
 	o          LeaseOptions
@@ -89,10 +93,14 @@ type Leases struct {
 // NewLeases returns Leases whose Run has to be called while this member leads.
 func NewLeases(o LeaseOptions, leadership *Leadership, cluster Cluster) *Leases {
 	o = o.withDefaults()
-	return &Leases{
+	l := &Leases{
 		o: o, metrics: newMetrics(o.Metrics), leadership: leadership, cluster: cluster,
 		proposer: proposer{cluster, o.Clock, o.Pause}, wake: make(chan struct{}, 1),
 	}
+	if o.Lookahead == nil {
+		l.o.Lookahead = l.barrier
+	}
+	return l
 }
 
 // Observe is called by the apply loop with the outcomes of each apply.
@@ -290,112 +298,6 @@ func (l *Leases) proposeDue(ctx context.Context, term state.Term, d dueLeases) e
 		}
 		_, err := l.proposer.propose(ctx, state.Command{Kind: state.LeaseCheckpoint, Term: term, Request: q})
 		return err
-	}
-	return nil
-}
-
-var errRetry = errors.New("leader: the answers are out of date")
-
-// Renew renews leases and returns their granted TTL in seconds, or 0 for those
-// that do not exist. It fails unless this member leads.
-func (l *Leases) Renew(ctx context.Context, ids []state.LeaseID) ([]int64, error) {
-	ttls, err := l.query(ctx, ids, func(now time.Duration, t *leaseTimer) (int64, bool) {
-		final := l.mu.timers.renew(now, t)
-		return int64(t.ttl / time.Second), final
-	})
-	renewed := 0
-	for i, ttl := range ttls {
-		if ttl != notFound {
-			renewed++
-		}
-		ttls[i] = max(0, ttl)
-	}
-	if err == nil {
-		l.metrics.renewed.Add(uint64(renewed))
-	}
-	return ttls, err
-}
-
-// Remaining returns the remaining TTL of leases in seconds, or -1 for those that
-// do not exist. It fails unless this member leads.
-func (l *Leases) Remaining(ctx context.Context, ids []state.LeaseID) ([]int64, error) {
-	return l.query(ctx, ids, func(now time.Duration, t *leaseTimer) (int64, bool) {
-		return int64(min(max(0, t.expires-now), t.ttl) / time.Second), true
-	})
-}
-
-// notFound is the response of query for a lease that does not exist.
-const notFound = -1
-
-// query calls ask for the timer of each lease and returns the responses. If an
-// answer is not final, all leases are asked again after the next change.
-func (l *Leases) query(ctx context.Context, ids []state.LeaseID, ask func(time.Duration, *leaseTimer) (response int64, final bool)) ([]int64, error) {
-	responses, asked := make([]int64, len(ids)), make([]*leaseTimer, len(ids))
-	for {
-		term, changed, err := l.collect(ids, asked, responses, ask)
-		if err != nil {
-			return nil, err
-		}
-		if changed != nil {
-			if l.o.Clock.Wait(ctx, never, changed); ctx.Err() != nil {
-				return nil, ctx.Err()
-			}
-			continue
-		}
-		if err := l.cluster.Barrier(ctx); err != nil {
-			return nil, err
-		}
-		if err := l.confirm(term, ids, asked, responses); err != errRetry {
-			return responses, err
-		}
-	}
-}
-
-// collect sets asked and responses. If one of them is not final, it returns a channel that is
-// closed at the next change.
-func (l *Leases) collect(ids []state.LeaseID, asked []*leaseTimer, responses []int64, ask func(time.Duration, *leaseTimer) (int64, bool)) (term state.Term, changed <-chan struct{}, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.mu.term == 0 {
-		return 0, nil, fault.NotLeader
-	}
-	now := l.now()
-	allFinal := true
-	for i, id := range ids {
-		asked[i], responses[i] = l.mu.timers.byID[id], notFound
-		if t := asked[i]; t != nil {
-			var final bool
-			responses[i], final = ask(now, t)
-			allFinal = allFinal && final
-		}
-	}
-	if allFinal {
-		return l.mu.term, nil, nil
-	}
-	if len(l.mu.timers.staleCheckpoints) > 0 {
-		notify(l.wake)
-	}
-	return l.mu.term, l.nextChange(), nil
-}
-
-// confirm is called after a barrier. It returns an error unless this member was
-// the leader when the responses were collected. Leases that were revoked since are
-// reported as not found. If a lease was granted since, perhaps with the ID of an earlier one,
-// its grant may have been committed before, and it returns errRetry.
-func (l *Leases) confirm(term state.Term, ids []state.LeaseID, asked []*leaseTimer, responses []int64) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if current, _ := l.leadership.current(); current != term || l.mu.term != term {
-		return fault.NotLeader
-	}
-	for i, id := range ids {
-		switch l.mu.timers.byID[id] {
-		case nil:
-			responses[i] = notFound
-		case asked[i]:
-		default:
-			return errRetry
-		}
 	}
 	return nil
 }

@@ -28,6 +28,7 @@ type leaseTimers struct {
 	byID               map[state.LeaseID]*leaseTimer
 	heap               timerHeap
 	staleCheckpoints   []state.LeaseID // of leases that were renewed since
+	heldUntil          time.Duration   // no lease expires earlier (E4)
 }
 
 type leaseTimer struct {
@@ -208,7 +209,7 @@ func (c *leaseTimers) takeDue(now time.Duration, limit int) (d dueLeases, next t
 		if t.dueAt > now || d.len() >= limit {
 			return d, t.dueAt
 		}
-		if t.expires <= now {
+		if t.expires = max(t.expires, c.heldUntil); t.expires <= now {
 			t.expiring = true
 			heap.Pop(&c.heap)
 			d.expired = append(d.expired, expiredLease{t.id, t.since})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/health"
+	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 )
@@ -33,13 +34,13 @@ func (m *Member) openHealth() {
 	m.AddLeaderTask(m.assessCluster)
 	m.o.Metrics.GaugeFunc("kvorum_server_stalled",
 		"1 if writes or committed entries have made no progress on this member for five seconds.",
-		func() float64 { return oneIf(m.stall() != "") })
+		func() float64 { return metric.OneIf(m.stall() != "") })
 	m.o.Metrics.GaugesFunc("kvorum_cluster_member_working",
 		"1 if a member responds, its log advances, and it agrees with the leader. Only the leader reports it.",
 		func(yield func(float64, ...string)) {
 			if c := m.health.cluster.Load(); c != nil {
 				for _, one := range c.Members {
-					yield(oneIf(one.Works()), one.ID.String(), cmp.Or(one.Name, one.ID.String()))
+					yield(metric.OneIf(one.Works()), one.ID.String(), cmp.Or(one.Name, one.ID.String()))
 				}
 			}
 		}, "member_id", "member")
@@ -50,13 +51,6 @@ func (m *Member) openHealth() {
 				yield(float64(c.Tolerance))
 			}
 		})
-}
-
-func oneIf(b bool) float64 {
-	if b {
-		return 1
-	}
-	return 0
 }
 
 // trackProgress samples the progress of this member until ctx ends.
@@ -82,7 +76,7 @@ func (m *Member) sample() health.Sample {
 	status := m.replica.Status()
 	s := health.Sample{
 		Leader: status.Leader, Leads: status.Role == replica.Leader,
-		Waiting: m.replica.Pending() > 0, Failed: m.replica.Failed(),
+		Waiting: m.replica.Pending() > 0, Failed: m.replica.Failed(), Completed: m.applied.ownEntries.Load(),
 		Last: m.replica.LastIndex(), Committed: status.Commit, Applied: status.Applied,
 	}
 	digest := fnv.New64a()

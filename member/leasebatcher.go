@@ -7,23 +7,25 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/state"
 )
 
-// leaseBatcher combines calls about leases and sends them to the leader. Normally one request is in flight, with
-// the IDs of all pending calls, so the leader receives few requests however many clients renew their leases.
+// leaseBatcher combines calls about leases and sends them to the leader, which therefore receives few requests however
+// many clients renew their leases. On a local network one request is in flight. If that takes more than a tenth of a
+// tick, requests overlap, so that a call does not wait for the round trip of an earlier one.
 //
 // A request that is overdue, or was sent to a former leader, is followed by another one but not canceled: on a slow
 // path it is the one that succeeds first. A call takes the first response to any request that contains it.
 type leaseBatcher struct {
 	// Immutable.
-	send     leaseFunc
-	handle   func(ctx context.Context, from uint64, request []byte) ([]byte, error) // serves other members' requests
-	leader   func() uint64                                                          // 0: none is known
-	tick     time.Duration                                                          // between retries
-	overdue  time.Duration                                                          // age of a request or call
-	failOver bool                                                                   // see Member.Renew
-	wake     chan struct{}                                                          // capacity 1: pending has changed
+	send    leaseFunc
+	handle  func(ctx context.Context, from uint64, request []byte) ([]byte, error) // serves other members' requests
+	leader  func() uint64                                                          // 0: none is known
+	tick    time.Duration                                                          // between retries
+	overdue time.Duration                                                          // age of a request or call
+	cutOff  func() bool                                                            // see Member.Renew; may be nil
+	wake    chan struct{}                                                          // capacity 1: pending has changed
 
 	mu struct {
 		sync.Mutex
@@ -34,10 +36,13 @@ type leaseBatcher struct {
 	// Owned by run.
 	calls    []*leaseCall    // without a result
 	requests []*leaseRequest // in flight, oldest first
+
+	duration    time.Duration // of the last successful request
+	nextRequest time.Time     // none is sent earlier, so that the requests in flight are spread over a round trip
 }
 
-// leaseRequestsMax limits the requests in flight. At the limit, the newest one is replaced.
-const leaseRequestsMax = 8
+// leaseRequestsMax limits the requests in flight. At the limit, a retry replaces the newest one.
+const leaseRequestsMax = 16
 
 // leaseFunc returns a number of seconds for each lease.
 type leaseFunc func(context.Context, []state.LeaseID) ([]int64, error)
@@ -46,6 +51,8 @@ type leaseCall struct {
 	ctx   context.Context
 	ids   []state.LeaseID
 	began time.Time
+
+	request *leaseRequest // the newest one that contains it; owned by run
 
 	done     chan struct{} // closed when the result is set
 	finished bool          // owned by run
@@ -63,10 +70,11 @@ func (c *leaseCall) finish(seconds []int64, err error) {
 func (c *leaseCall) waiting() bool { return !c.finished && c.ctx.Err() == nil }
 
 type leaseRequest struct {
-	calls  []*leaseCall
-	leader uint64
-	sent   time.Time
-	cancel context.CancelFunc
+	calls   []*leaseCall
+	leader  uint64
+	sent    time.Time
+	retryAt time.Time // when its calls are sent again
+	cancel  context.CancelFunc
 
 	seconds []int64
 	err     error
@@ -106,37 +114,13 @@ func (b *leaseBatcher) run(ctx context.Context) {
 	defer senders.Wait()
 	defer b.close()
 	responses := make(chan *leaseRequest)
-	tick := time.NewTimer(b.tick)
-	defer tick.Stop()
-	ticking := true
+	timer := time.NewTimer(b.tick)
+	defer timer.Stop()
 	for {
-		wake := b.wake
-		if len(b.requests) > 0 {
-			wake = nil // new calls wait for the response, or for the next tick
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-wake:
-		case <-tick.C:
-			ticking = false
-		case r := <-responses:
-			if !b.complete(r) {
-				tick.Reset(b.tick) // there may be a new leader then
-				ticking = true
-				continue
-			}
-		}
-		b.refresh()
-		if len(b.calls) == 0 {
-			continue
-		}
-		if !ticking {
-			tick.Reset(b.tick)
-			ticking = true
-		}
-		if b.requestDue() {
-			r, send := b.newRequest(ctx)
+		now := time.Now()
+		b.refresh(now)
+		if calls := b.dueCalls(now); len(calls) > 0 {
+			r, send := b.newRequest(ctx, calls, now)
 			senders.Go(func() {
 				send()
 				select {
@@ -145,19 +129,36 @@ func (b *leaseBatcher) run(ctx context.Context) {
 				}
 			})
 		}
+		wake, wait := b.wake, b.tick
+		if now.Before(b.nextRequest) {
+			wake, wait = nil, b.nextRequest.Sub(now)
+		} else if len(b.requests) == leaseRequestsMax {
+			wake = nil
+		}
+		if len(b.calls) > 0 || wake == nil {
+			timer.Reset(wait)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-wake:
+		case <-timer.C:
+		case r := <-responses:
+			b.complete(r, time.Now())
+		}
 	}
 }
 
 // refresh takes the new calls, and drops the calls and requests that no client waits for.
-func (b *leaseBatcher) refresh() {
+func (b *leaseBatcher) refresh(now time.Time) {
 	b.mu.Lock()
 	b.calls = append(b.calls, b.mu.pending...)
 	b.mu.pending = nil
 	b.mu.Unlock()
 
-	cutOff := b.failOver && b.leader() == 0
+	cutOff := b.cutOff != nil && b.cutOff()
 	b.calls = slices.DeleteFunc(b.calls, func(c *leaseCall) bool {
-		if cutOff && time.Since(c.began) >= b.overdue {
+		if cutOff && now.Sub(c.began) >= b.overdue {
 			// Not NoLeader: on that error, Go's client abandons the leases of callers that require a leader.
 			c.finish(nil, fault.TimeoutConnectionLost)
 		}
@@ -172,26 +173,37 @@ func (b *leaseBatcher) refresh() {
 	})
 }
 
-func (b *leaseBatcher) requestDue() bool {
-	if len(b.requests) == 0 {
-		return true
+// dueCalls returns the calls to send now.
+func (b *leaseBatcher) dueCalls(now time.Time) (due []*leaseCall) {
+	leader := b.leader()
+	if leader == 0 || now.Before(b.nextRequest) {
+		return nil
 	}
-	newest, leader := b.requests[len(b.requests)-1], b.leader()
-	return leader != 0 && (leader != newest.leader || time.Since(newest.sent) >= b.overdue)
+	stale := func(r *leaseRequest) bool { return r.leader != leader || !now.Before(r.retryAt) }
+	if n := len(b.requests); n == leaseRequestsMax && !stale(b.requests[n-1]) {
+		return nil
+	}
+	for _, c := range b.calls {
+		if c.request == nil || stale(c.request) {
+			due = append(due, c)
+		}
+	}
+	return due
 }
 
-// newRequest adds a request for all calls. send blocks until the request has its result.
-func (b *leaseBatcher) newRequest(ctx context.Context) (r *leaseRequest, send func()) {
+// newRequest adds a request. send blocks until it has its result.
+func (b *leaseBatcher) newRequest(ctx context.Context, calls []*leaseCall, now time.Time) (_ *leaseRequest, send func()) {
 	if n := len(b.requests); n == leaseRequestsMax {
-		b.requests[n-1].cancel()
+		b.requests[n-1].cancel() // it is stale, so its calls are in the new request
 		b.requests = b.requests[:n-1]
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	r = &leaseRequest{calls: slices.Clone(b.calls), leader: b.leader(), sent: time.Now(), cancel: cancel}
+	r := &leaseRequest{calls: calls, leader: b.leader(), sent: now, retryAt: now.Add(b.overdue), cancel: cancel}
 	b.requests = append(b.requests, r)
+	b.nextRequest = now.Add(min(max(b.tick/10, 2*b.duration/leaseRequestsMax), b.tick))
 	var ids []state.LeaseID
-	for _, c := range r.calls {
-		ids = append(ids, c.ids...)
+	for _, c := range calls {
+		c.request, ids = r, append(ids, c.ids...)
 	}
 	return r, func() {
 		defer cancel()
@@ -199,23 +211,27 @@ func (b *leaseBatcher) newRequest(ctx context.Context) (r *leaseRequest, send fu
 	}
 }
 
-// complete passes the result of a request to its calls. It returns false if the request has failed.
-func (b *leaseBatcher) complete(r *leaseRequest) bool {
+// complete passes the result of a request to its calls. Those that remain without one are retried after a tick.
+func (b *leaseBatcher) complete(r *leaseRequest, now time.Time) {
 	i := slices.Index(b.requests, r)
 	if i < 0 {
-		return true // canceled
+		return // canceled
 	}
 	b.requests = slices.Delete(b.requests, i, i+1)
-	if r.err != nil {
-		return false
+	if r.retryAt = now.Add(b.tick); r.err != nil {
+		return
+	}
+	if b.duration = now.Sub(r.sent); len(b.requests) == 0 {
+		b.nextRequest = now
 	}
 	seconds := r.seconds
 	for _, c := range r.calls {
 		n := len(c.ids)
-		c.finish(seconds[:n:n], nil)
+		if !slices.Contains(seconds[:n], leader.Undecided) {
+			c.finish(seconds[:n:n], nil)
+		}
 		seconds = seconds[n:]
 	}
-	return true
 }
 
 func (b *leaseBatcher) close() {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -23,18 +24,19 @@ func startBatcher(t *testing.T, delay func(leader uint64) time.Duration) *testBa
 	b := &testBatcher{}
 	b.leaderID.Store(1)
 	b.leaseBatcher = &leaseBatcher{
-		leader: b.leaderID.Load, tick: 100 * time.Millisecond, overdue: time.Second, failOver: true,
-		wake: make(chan struct{}, 1),
+		leader: b.leaderID.Load, tick: 100 * time.Millisecond, overdue: time.Second,
+		cutOff: func() bool { return b.leaderID.Load() == 0 },
+		wake:   make(chan struct{}, 1),
 		send: func(ctx context.Context, ids []state.LeaseID) (seconds []int64, _ error) {
-			leader := b.leaderID.Load()
-			if leader == 0 {
+			to := b.leaderID.Load()
+			if to == 0 {
 				return nil, fault.NoLeader
 			}
 			b.sent.Add(1)
 			b.inFlight.Add(1)
 			defer b.inFlight.Add(-1)
 			select {
-			case <-time.After(delay(leader)):
+			case <-time.After(delay(to)):
 			case <-ctx.Done():
 				return nil, ctx.Err()
 			}
@@ -78,13 +80,45 @@ func TestLeaseBatcher_RetryDoesNotCancelSlowRequest(t *testing.T) {
 
 func TestLeaseBatcher_CombinesCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := startBatcher(t, func(uint64) time.Duration { return 10 * time.Millisecond })
+		b := startBatcher(t, func(uint64) time.Duration { return 5 * time.Millisecond })
 		for id := range int64(100) {
-			go b.expect(t, id, nil, 10*time.Millisecond)
+			go b.expect(t, id, nil, 5*time.Millisecond)
 			synctest.Wait()
 		}
 		if time.Sleep(time.Second); b.sent.Load() != 2 {
 			t.Errorf("%d requests for 100 calls", b.sent.Load())
+		}
+	})
+}
+
+func TestLeaseBatcher_OverlapsRequestsToDistantLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const trip = 300 * time.Millisecond
+		b := startBatcher(t, func(uint64) time.Duration { return trip })
+		b.expect(t, 0, nil, trip)
+		for id := range int64(1000) {
+			go b.expect(t, id, nil, trip)
+			time.Sleep(3 * time.Millisecond)
+		}
+		if time.Sleep(time.Second); b.sent.Load() > 100 {
+			t.Errorf("%d requests for 1000 calls", b.sent.Load())
+		}
+	})
+}
+
+func TestLeaseBatcher_RetriesOnlyUndecidedCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := startBatcher(t, func(uint64) time.Duration { return time.Millisecond })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		go b.expect(t, 6, nil, time.Millisecond) // the next two calls share a request
+		synctest.Wait()
+		go b.expect(t, 7, nil, time.Millisecond)
+		if _, err := b.call(ctx, []state.LeaseID{leader.Undecided}); err != fault.Timeout {
+			t.Errorf("an undecided call ended with %v", err)
+		}
+		if n := b.sent.Load(); n < 5 || n > 12 {
+			t.Errorf("%d requests in ten ticks", n)
 		}
 	})
 }

@@ -13,13 +13,18 @@ import (
 
 // Calls to the leader. Request: ids of leases, 8 bytes each, big endian.
 // Response: a number of seconds for each, in the same form.
+//
+// A request to renew may end with the byte partialResults. The response may then contain leader.Undecided. Earlier
+// versions reject such a request as malformed.
 const (
 	callRenew     = "lease-renew"
 	callRemaining = "lease-remaining"
+
+	partialResults = 1
 )
 
 // Renew renews leases and returns their TTL in seconds, or 0 for those that do
-// not exist. It fails after an election timeout if this member knows no leader, so
+// not exist. It fails after an election timeout if this member is cut off from a quorum, so
 // that the client has time to renew them through another member.
 func (m *Member) Renew(ctx context.Context, ids []state.LeaseID) ([]int64, error) {
 	return m.renewals.call(ctx, ids)
@@ -41,11 +46,12 @@ func (m *Member) openLeases() {
 	m.leases = leader.NewLeases(leader.LeaseOptions{
 		Grace:       m.electionTimeout(),
 		AfterOutage: m.afterOutage,
+		Lookahead:   func(ctx context.Context) ([][]byte, error) { return m.replica.Lookahead(ctx) },
 		Metrics:     m.o.Metrics,
 	}, &m.leadership, m)
-	m.renewals = m.newLeaseBatcher(leaseRoute{m, callRenew, m.leases.Renew})
-	m.renewals.failOver = true
-	m.remainders = m.newLeaseBatcher(leaseRoute{m, callRemaining, m.leases.Remaining})
+	m.renewals = m.newLeaseBatcher(leaseRoute{m, callRenew, m.leases.Renew, m.leases.TryRenew})
+	m.renewals.cutOff = func() bool { return m.replica.Status().CutOff() }
+	m.remainders = m.newLeaseBatcher(leaseRoute{m, callRemaining, m.leases.Remaining, nil})
 }
 
 // afterOutage reports whether this leader's term follows a restart, or more time without a leader than
@@ -73,9 +79,10 @@ func (m *Member) newLeaseBatcher(route leaseRoute) *leaseBatcher {
 
 // leaseRoute takes one kind of request about leases to the leader.
 type leaseRoute struct {
-	member *Member
-	method string    // of the call to another member
-	local  leaseFunc // answers if this member leads
+	member  *Member
+	method  string    // of the call to another member
+	local   leaseFunc // answers if this member leads
+	partial leaseFunc // like local, but may return leader.Undecided; may be nil
 }
 
 // callLeader sends one request to the current leader.
@@ -84,16 +91,18 @@ func (b leaseRoute) callLeader(ctx context.Context, ids []state.LeaseID) ([]int6
 	switch {
 	case s.Leader == 0:
 		return nil, fault.NoLeader
+	case s.Role == replica.Leader && b.partial != nil:
+		return b.partial(ctx, ids)
 	case s.Role == replica.Leader:
 		return b.local(ctx, ids)
 	case b.member.peers == nil:
 		return nil, fault.NotLeader
 	}
-	request := make([]byte, 0, 8*len(ids))
+	request := make([]byte, 0, 8*len(ids)+1)
 	for _, id := range ids {
 		request = binary.BigEndian.AppendUint64(request, uint64(id))
 	}
-	response, err := b.member.peers.Call(ctx, s.Leader, b.method, request)
+	response, err := b.call(ctx, s.Leader, request)
 	if err != nil {
 		return nil, err
 	}
@@ -107,8 +116,23 @@ func (b leaseRoute) callLeader(ctx context.Context, ids []state.LeaseID) ([]int6
 	return seconds, nil
 }
 
+// call asks for partial results if the method and the leader's version have them.
+func (b leaseRoute) call(ctx context.Context, to uint64, request []byte) ([]byte, error) {
+	if b.partial != nil {
+		response, err := b.member.peers.Call(ctx, to, b.method, append(request, partialResults))
+		if fault.Of(err) != fault.Malformed {
+			return response, err
+		}
+	}
+	return b.member.peers.Call(ctx, to, b.method, request)
+}
+
 // handle answers the request of another member's batcher.
 func (b leaseRoute) handle(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
+	local := b.local
+	if n := len(request); n%8 == 1 && request[n-1] == partialResults && b.partial != nil {
+		local, request = b.partial, request[:n-1]
+	}
 	if len(request)%8 != 0 {
 		return nil, fault.Malformed
 	}
@@ -119,7 +143,7 @@ func (b leaseRoute) handle(ctx context.Context, _ uint64, request []byte) ([]byt
 	if b.member.o.Witness {
 		return nil, fault.NotLeader // not for long: the caller tries again
 	}
-	seconds, err := b.local(ctx, ids)
+	seconds, err := local(ctx, ids)
 	response := make([]byte, 0, len(request))
 	for _, n := range seconds {
 		response = binary.BigEndian.AppendUint64(response, uint64(n))

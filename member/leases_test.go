@@ -92,6 +92,11 @@ func TestLeases_AreRenewedAndExpire(t *testing.T) {
 		t.Errorf("response %x, %v", response, err)
 	}
 
+	response, err = m.renewals.handle(ctx, 2, []byte{0, 0, 0, 0, 0, 0, 0, 1, partialResults})
+	if want := []byte{0, 0, 0, 0, 0, 0, long >> 8, long & 0xff}; err != nil || !slices.Equal(response, want) {
+		t.Errorf("response with partial results %x, %v", response, err)
+	}
+
 	// A canceled call.
 	canceled, cancelCall := context.WithCancel(ctx)
 	cancelCall()

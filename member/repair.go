@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/internal/build"
 	"github.com/kvorum/kvorum/internal/durable"
 	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/internal/shell"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/replica"
@@ -114,7 +115,7 @@ func (r *repair) run(ctx context.Context, founders []state.Member) (err error) {
 	defer stop()
 
 	wait := max(repairWaitMin, repairTimeouts*time.Duration(o.Replica.Core.ElectionTicks)*o.Replica.Tick)
-	for end := time.Now().Add(wait); time.Now().Before(end) && sleep(ctx, 100*time.Millisecond); {
+	for end := time.Now().Add(wait); time.Now().Before(end) && pause.For(ctx, 100*time.Millisecond); {
 		for _, p := range r.peers.Status() {
 			if p.Active.IsZero() {
 				continue
@@ -255,7 +256,7 @@ func (t *remoteTable) fetch() (err error) {
 		t.rest, err = t.r.peers.Call(ctx, t.member, callTableCopy, request)
 		cancel()
 		broken := errors.Is(err, peer.ErrLost) || err != nil && !t.r.peers.Connected(t.member)
-		if !broken || t.offset == 0 || attempt == retries || !sleep(t.ctx, time.Second) {
+		if !broken || t.offset == 0 || attempt == retries || !pause.For(t.ctx, time.Second) {
 			break
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/pause"
 )
 
 // ErrTableDamaged is part of an error of Open or Run that OpenOrRepair may be able to repair.
@@ -178,19 +179,10 @@ func (m *Member) watchStorage(ctx context.Context) error {
 		case <-s.failure.Done():
 			return context.Cause(s.failure)
 		case <-s.newFiles:
-			sleep(ctx, 10*time.Millisecond) // Pebble announces files just before it lists them
+			pause.For(ctx, 10*time.Millisecond) // Pebble announces files just before it lists them
 		case <-tick.C:
 		case <-ctx.Done():
 		}
 	}
 	return nil
-}
-
-// sleep reports whether d has passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -44,19 +45,19 @@ func isDamage(err error) bool {
 // verifyTable verifies the files of the table repeatedly until ctx ends. The table itself reports
 // damage to storage.reportDamage.
 func (m *Member) verifyTable(ctx context.Context) {
-	for pause := verifyDelay; sleep(ctx, pause); {
+	for delay := verifyDelay; pause.For(ctx, delay); {
 		began := time.Now()
 		files, err := m.machine.Files()
 		for _, f := range files {
 			err = errors.Join(err, m.machine.Verify(f))
-			if !sleep(ctx, time.Duration(f.Bytes)*time.Second/verifyBytesPerSecond) {
+			if !pause.For(ctx, time.Duration(f.Bytes)*time.Second/verifyBytesPerSecond) {
 				return
 			}
 		}
 		if err != nil {
 			m.o.Log.Warn("could not verify the table", "error", err)
 		}
-		pause = max(verifyPauseMin, verifyPauseFactor*time.Since(began))
+		delay = max(verifyPauseMin, verifyPauseFactor*time.Since(began))
 	}
 }
 

@@ -108,3 +108,11 @@ func (h *Histogram) Read() (count uint64, sum float64, atMost map[float64]uint64
 	}
 	return count + h.counts[len(h.bounds)].Load(), math.Float64frombits(h.sum.Load()), atMost
 }
+
+// OneIf returns the value of a gauge that reports a condition: 1 if it holds, otherwise 0.
+func OneIf(condition bool) float64 {
+	if condition {
+		return 1
+	}
+	return 0
+}

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/internal/pending"
 )
 
@@ -97,7 +98,7 @@ func (p *Peers) accept(ctx context.Context, listener net.Listener) error {
 		case err != nil:
 			// Usually too many open files, which passes.
 			p.logOnce("", "cannot accept peers", err)
-			sleep(ctx, backoff)
+			pause.For(ctx, backoff)
 			backoff = min(2*backoff, acceptBackoffMax)
 			continue
 		}

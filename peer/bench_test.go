@@ -58,7 +58,7 @@ func BenchmarkMessages(b *testing.B) {
 				nodes[0].p.Send(batch[:n])
 				sent += n
 				for sent-arrived.Load() > 20000 {
-					pause() // raft has a window too
+					nap() // raft has a window too
 				}
 			}
 			<-all

@@ -33,7 +33,7 @@ func (x *proxy) cutSnapshots(b *node, count int, after int64) (left func() int) 
 			return true
 		}
 		for received() < began+uint64(after)/2 {
-			pause()
+			nap()
 		}
 		count--
 		return false

@@ -736,7 +736,7 @@ func TestSnapshot_NewerReplacesOlder(t *testing.T) {
 				if _, err := w.Write(make([]byte, 4<<10)); err != nil {
 					return nil, err
 				}
-				pause()
+				nap()
 			}
 			return metadata(index), nil
 		}

@@ -509,13 +509,3 @@ func (p *Peers) Status() []Status {
 func hex(id uint64) string { return strconv.FormatUint(id, 16) }
 
 func failure(step string, err error) error { return fmt.Errorf("peer: %s: %w", step, err) }
-
-// sleep waits for d or the end of ctx.
-func sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-}

@@ -139,7 +139,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func pause() { <-time.After(time.Millisecond) }
+func nap() { <-time.After(time.Millisecond) }
 
 func (n *node) id() uint64 { return n.p.o.ID }
 

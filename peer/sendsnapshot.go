@@ -8,6 +8,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/kvorum/kvorum/internal/pause"
 )
 
 // snapshotSender sends snapshots to one member, one at a time.
@@ -72,7 +74,7 @@ func (s *snapshotSender) run(ctx context.Context) {
 			p.o.Logger.Warn("failed to send snapshot", "peer-id", to, "error", err)
 			// Raft asks for the next snapshot as soon as SnapshotSent is
 			// called.
-			sleep(one, p.o.jitter(backoff))
+			pause.For(one, p.o.jitter(backoff))
 			backoff = min(2*backoff, p.o.BackoffMax)
 		}
 		if errors.Is(err, errReplaced) {

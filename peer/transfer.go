@@ -13,6 +13,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/internal/pause"
 )
 
 const (
@@ -245,7 +247,7 @@ func (t *transfer) pause(err error) error {
 	if time.Since(t.broken) > o.SnapshotPause {
 		return fmt.Errorf("peer: the snapshot could not be continued within %v and begins anew: %w", o.SnapshotPause, err)
 	}
-	sleep(t.ctx, o.jitter(t.backoff))
+	pause.For(t.ctx, o.jitter(t.backoff))
 	t.backoff = min(2*t.backoff, o.BackoffMax)
 	return nil
 }
@@ -359,6 +361,6 @@ func (l *link) pace(n int) {
 	}
 	due := time.Duration(float64(l.paced) / float64(rate) * float64(time.Second))
 	if ahead := due - time.Since(l.began); ahead > 0 {
-		sleep(l.ctx, ahead)
+		pause.For(l.ctx, ahead)
 	}
 }

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"cmp"
+	"slices"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -88,6 +89,26 @@ func (e *election) suspicionTimeout() uint64 {
 	}
 	heartbeat := uint64(c.o.HeartbeatTicks)
 	return min(e.timeout(), max(suspicionMin*heartbeat, 2*all[1]+heartbeat))
+}
+
+// silent reports whether a follower has not responded to this leader for as long as makes a leader suspect.
+func (e *election) silent(id uint64) bool {
+	heard := e.stall.termTick
+	if f := e.handover.followers[id]; f != nil {
+		heard = max(heard, f.heardTick)
+	}
+	return e.c.tick-heard >= e.suspicionTimeout()
+}
+
+// CutOff reports whether this member knows no leader, or leads while a quorum is silent. In the second case raft
+// takes up to two election timeouts to step down.
+func (s *Status) CutOff() bool {
+	if s.Role != Leader {
+		return s.Leader == raft.None
+	}
+	return !quorumConnected(s.Voters, s.ID, func(id uint64) bool {
+		return !slices.ContainsFunc(s.Progress, func(p Progress) bool { return p.ID == id && p.Silent })
+	})
 }
 
 // ProcessEnded reports that the process of a member has ended. If this is wrong, or

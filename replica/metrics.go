@@ -36,19 +36,12 @@ func (r *Replica[R]) registerStatus() {
 		name, help string
 		read       func(s *Status) float64
 	}{
-		{"etcd_server_has_leader", "1 if this member knows a leader.", func(s *Status) float64 { return oneIf(s.Leader != 0) }},
-		{"etcd_server_is_leader", "1 if this member leads.", func(s *Status) float64 { return oneIf(s.Leader != 0 && s.Leader == s.ID) }},
-		{"etcd_server_is_learner", "1 if this member has no vote.", func(s *Status) float64 { return oneIf(slices.Contains(s.Learners, s.ID)) }},
+		{"etcd_server_has_leader", "1 if this member knows a leader.", func(s *Status) float64 { return metric.OneIf(s.Leader != 0) }},
+		{"etcd_server_is_leader", "1 if this member leads.", func(s *Status) float64 { return metric.OneIf(s.Leader != 0 && s.Leader == s.ID) }},
+		{"etcd_server_is_learner", "1 if this member has no vote.", func(s *Status) float64 { return metric.OneIf(slices.Contains(s.Learners, s.ID)) }},
 		{"etcd_server_proposals_committed_total", "Index of the last entry known to be committed.", func(s *Status) float64 { return float64(s.Commit) }},
 		{"etcd_server_proposals_applied_total", "Index of the last entry applied here.", func(s *Status) float64 { return float64(s.Applied) }},
 	} {
 		r.o.Metrics.GaugeFunc(g.name, g.help, func() float64 { return g.read(r.Status()) })
 	}
-}
-
-func oneIf(yes bool) float64 {
-	if yes {
-		return 1
-	}
-	return 0
 }

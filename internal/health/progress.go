@@ -25,7 +25,7 @@ type Stall string
 const (
 	StallCommit Stall = "commit" // the member leads, and no quorum acknowledges its entries
 	StallApply  Stall = "apply"  // committed entries are not applied
-	StallWrites Stall = "writes" // writes of its clients wait, and no entries arrive
+	StallWrites Stall = "writes" // writes of its clients wait, and none completes
 )
 
 // Progress is a member's recent history in the consensus. Versions up to 0.2.0 do not report it.
@@ -56,6 +56,7 @@ type Sample struct {
 	Last, Committed, Applied uint64 // log indexes
 	Waiting                  bool   // writes wait for their results
 	Failed                   uint64 // writes that have timed out or were canceled, since the start
+	Completed                uint64 // increases when one of this member's writes has its result
 	Members                  string // digest of the member list
 	Followers                []Follower
 }
@@ -73,7 +74,8 @@ func (s Sample) stallSince(before Sample) Stall {
 		return StallApply
 	case s.Committed == before.Committed && s.Leads && before.Leads && before.Last > before.Committed:
 		return StallCommit
-	case s.Applied == before.Applied && (s.Waiting || s.Failed != before.Failed):
+	case s.Completed == before.Completed && (s.Waiting || s.Failed != before.Failed):
+		// Entries of other members do not count: they may arrive while this member's writes cannot leave.
 		return StallWrites
 	}
 	return ""

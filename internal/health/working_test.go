@@ -157,6 +157,10 @@ func TestVerdict_CountsOnlyWorkingVoters(t *testing.T) {
 				second := uint64(r.trackers[2].now / time.Second)
 				r.samples[2].Waiting, r.samples[2].Failed = second%3 != 0, second/3
 			}},
+		{name: "only the writes of others commit", seconds: 6, verdict: "degraded", todo: "member-blocked",
+			fault: func(r *replay) { r.samples[2].Waiting = true }},
+		{name: "writes always wait, and complete", seconds: 60, verdict: "healthy", tolerance: 1,
+			fault: func(r *replay) { r.samples[2].Waiting, r.samples[2].Completed = true, r.samples[2].Applied }},
 		{name: "nothing commits", seconds: 6, verdict: "writes-stalled", todo: "member-blocked", text: "MTU",
 			fault: func(r *replay) {
 				for i := range r.samples {

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -125,6 +127,49 @@ type verdictScene struct {
 	*cluster
 	lead, a, b *clusterMember
 	out        []*clusterMember // cannot be suspended, or do not belong to the cluster any more
+	witness    *clusterMember   // nil: none
+}
+
+// newVerdictScene returns a healthy cluster of three voters, which may have a special third member.
+func newVerdictScene(t *testing.T, third string) *verdictScene {
+	s := &verdictScene{cluster: &cluster{t: t, network: newNetwork(), flags: []string{"--logger=zap"}}}
+	switch third {
+	case withWitness:
+		s.cluster, s.witness = newWitnessCluster(t)
+	case withOwnDisk:
+		s.newMember()
+		s.newMember()
+		s.newMember().dir = filepath.Join(newDisk(t), "data")
+		s.found(0)
+	default:
+		s.found(3)
+	}
+	s.await("a healthy cluster", func() bool { return statusCode(s.members[0]) == 0 })
+	s.lead = s.leader()
+	others := append(s.others(s.lead), s.witness)
+	s.a, s.b = others[0], others[1]
+	return s
+}
+
+const (
+	withWitness = "witness"
+	withOwnDisk = "own disk"
+)
+
+// freeze makes the disk of the third member hang, while that member leads or follows.
+func (s *verdictScene) freeze(t *testing.T, leading bool) {
+	m := s.members[2]
+	if s.lead, s.a, s.b = s.members[0], s.members[1], m; leading {
+		s.lead, s.b = m, s.members[0]
+	}
+	s.await("the chosen leader", func() bool {
+		_, err := s.leader().client.MoveLeader(t.Context(), s.lead.id)
+		return err == nil
+	})
+	disk := filepath.Dir(m.dir)
+	t.Cleanup(func() { _ = exec.Command("fsfreeze", "--unfreeze", disk).Run() }) // or it is not frozen
+	run(t, "fsfreeze", "--freeze", disk)
+	s.out = append(s.out, m)
 }
 
 func (s *verdictScene) disturb(what trouble, from, to *clusterMember) {
@@ -146,38 +191,39 @@ var verdictFaults = []struct {
 	name   string
 	always bool     // also outside the campaign
 	causes []string // one of which the doctor must name
+	third  string   // see newVerdictScene
 	inject func(*testing.T, *verdictScene)
 }{
-	{"none", true, []string{"healthy"}, func(*testing.T, *verdictScene) {}},
-	{"follower killed", false, []string{"member-down"}, func(_ *testing.T, s *verdictScene) { s.lose(s.b) }},
-	{"leader killed", false, []string{"member-down"}, func(_ *testing.T, s *verdictScene) { s.lose(s.lead) }},
-	{"quorum killed", false, []string{"no-quorum"}, func(_ *testing.T, s *verdictScene) { s.lose(s.lead, s.b) }},
-	{"follower suspended", false, []string{"member-down"}, func(t *testing.T, s *verdictScene) {
+	{"none", true, []string{"healthy"}, "", func(*testing.T, *verdictScene) {}},
+	{"follower killed", false, []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) { s.lose(s.b) }},
+	{"leader killed", false, []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) { s.lose(s.lead) }},
+	{"quorum killed", false, []string{"no-quorum"}, "", func(_ *testing.T, s *verdictScene) { s.lose(s.lead, s.b) }},
+	{"follower suspended", false, []string{"member-down"}, "", func(t *testing.T, s *verdictScene) {
 		s.b.pause(t)
 		s.out = append(s.out, s.b)
 	}},
-	{"leader isolated", false, []string{"member-down"}, func(_ *testing.T, s *verdictScene) {
+	{"leader isolated", false, []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) {
 		s.sever(s.lead, s.a)
 		s.sever(s.lead, s.b)
 	}},
-	{"follower receives nothing", false, []string{"member-down"}, func(_ *testing.T, s *verdictScene) {
+	{"follower receives nothing", false, []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) {
 		s.disturb(trouble{hold: true}, s.lead, s.b)
 		s.disturb(trouble{hold: true}, s.a, s.b)
 	}},
-	{"link to the leader", true, []string{"member-leaderless", "link-down"}, func(_ *testing.T, s *verdictScene) {
+	{"link to the leader", true, []string{"member-leaderless", "link-down"}, "", func(_ *testing.T, s *verdictScene) {
 		s.sever(s.lead, s.b)
 	}},
-	{"link from the asked member to the leader", false, []string{"member-leaderless", "link-down"},
+	{"link from the asked member to the leader", false, []string{"member-leaderless", "link-down"}, "",
 		func(_ *testing.T, s *verdictScene) { s.sever(s.lead, s.a) }},
-	{"link between followers", true, []string{"link-down"}, func(_ *testing.T, s *verdictScene) { s.sever(s.a, s.b) }},
-	{"MTU towards a follower", true, []string{"member-log-stalled"}, func(_ *testing.T, s *verdictScene) {
+	{"link between followers", true, []string{"link-down"}, "", func(_ *testing.T, s *verdictScene) { s.sever(s.a, s.b) }},
+	{"MTU towards a follower", true, []string{"member-log-stalled"}, "", func(_ *testing.T, s *verdictScene) {
 		s.disturb(trouble{mtu: 1400}, s.lead, s.b)
 		s.disturb(trouble{mtu: 1400}, s.a, s.b)
 	}},
-	{"MTU on all links", true, []string{"writes-stalled"}, func(_ *testing.T, s *verdictScene) {
+	{"MTU on all links", true, []string{"writes-stalled"}, "", func(_ *testing.T, s *verdictScene) {
 		s.network.set(trouble{mtu: 1400}, ways(s.members, s.members)...)
 	}},
-	{"older data directory", false, []string{"member-down"}, func(t *testing.T, s *verdictScene) {
+	{"older data directory", false, []string{"member-down"}, "", func(t *testing.T, s *verdictScene) {
 		s.kill(s.b)
 		run(t, "cp", "-a", s.b.dir, s.b.dir+".old")
 		s.start(s.b, "new")
@@ -190,7 +236,38 @@ var verdictFaults = []struct {
 		s.start(s.b, "new")
 		s.b.code(t) // it notices that it has lost entries
 	}},
-	{"alarm", false, []string{"writes-stopped"}, func(t *testing.T, s *verdictScene) {
+	{"follower's disk hangs", false, []string{"member-log-stalled"}, withOwnDisk, func(t *testing.T, s *verdictScene) {
+		s.freeze(t, false)
+	}},
+	{"leader's disk hangs", false, []string{"member-log-stalled"}, withOwnDisk, func(t *testing.T, s *verdictScene) {
+		s.freeze(t, true)
+	}},
+	{"corrupt member", false, []string{"member-corrupt"}, "", func(t *testing.T, s *verdictScene) {
+		s.kill(s.b)
+		forge(t, s.b)
+		s.start(s.b, "new")
+	}},
+	{"clone of a follower", false, []string{"healthy"}, "", func(t *testing.T, s *verdictScene) {
+		clone := *s.b
+		clone.site = newSite(t)
+		s.b.pause(t)
+		run(t, "cp", "-a", s.b.dir, clone.dir)
+		if err := s.b.Process.Signal(syscall.SIGCONT); err != nil {
+			t.Fatal(err)
+		}
+		s.start(&clone, "new")
+		clone.code(t) // it finds the original running
+	}},
+	{"witness", false, []string{"healthy"}, withWitness, func(*testing.T, *verdictScene) {}},
+	{"witness killed", false, []string{"member-down"}, withWitness, func(_ *testing.T, s *verdictScene) {
+		s.lose(s.witness)
+	}},
+	{"leader killed beside a witness", false, []string{"member-down"}, withWitness,
+		func(_ *testing.T, s *verdictScene) { s.lose(s.lead) }},
+	{"MTU from a follower", false, []string{"member-blocked"}, "", func(_ *testing.T, s *verdictScene) {
+		s.disturb(trouble{mtu: 1400}, s.a, s.lead)
+	}},
+	{"alarm", false, []string{"writes-stopped"}, "", func(t *testing.T, s *verdictScene) {
 		raise := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: s.a.id, Alarm: pb.AlarmType_NOSPACE}
 		if _, err := pb.NewMaintenanceClient(s.a.client.ActiveConnection()).Alarm(t.Context(), raise); err != nil {
 			t.Fatal(err)
@@ -208,11 +285,8 @@ func TestVerdict_MatchesReality(t *testing.T) {
 		}
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
-			s := &verdictScene{cluster: &cluster{t: t, network: newNetwork(), flags: []string{"--logger=zap"}}}
-			s.found(3)
-			s.await("a healthy cluster", func() bool { return statusCode(s.members[0]) == 0 })
-			s.lead = s.leader()
-			s.a, s.b = s.others(s.lead)[0], s.others(s.lead)[1]
+			s := newVerdictScene(t, f.third)
+			defer s.keepOutput()
 			keepWriting(t, s.lead, 1, 200*time.Millisecond)
 			keepWriting(t, s.a, 1, 200*time.Millisecond)
 
@@ -259,6 +333,13 @@ func (s *verdictScene) check(t *testing.T, claimed claim) {
 	}
 	if !claimed.writable() {
 		return
+	}
+	if s.witness != nil && claimed.survives() {
+		resume := paused(s.witness)
+		if !anyWrites(t, members, timeout) {
+			t.Errorf("the doctor says %q, but writes stop without the witness", claimed.Status.Title)
+		}
+		resume()
 	}
 	for i, m := range members {
 		resume := paused(m)
