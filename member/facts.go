@@ -78,7 +78,7 @@ func (m *Member) handleCondition(context.Context, []byte) ([]byte, error) {
 
 // FactsOf asks another member for its facts.
 func (m *Member) FactsOf(ctx context.Context, id state.MemberID) (health.Facts, error) {
-	return health.Ask(ctx, m.callTo(id))
+	return m.health.asker.Ask(ctx, uint64(id), m.callTo(id))
 }
 
 func (m *Member) callTo(id state.MemberID) health.Call {

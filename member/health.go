@@ -23,6 +23,7 @@ const assessmentInterval = 2 * time.Second
 type healthState struct {
 	stalled atomic.Bool                    // at the last sample; spares requests the lock
 	cluster atomic.Pointer[health.Cluster] // nil unless this member leads
+	asker   health.Asker
 
 	mu struct {
 		sync.Mutex

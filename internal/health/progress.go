@@ -126,7 +126,8 @@ func (t *Tracker) Observe(s Sample) {
 
 // Progress returns the progress up to now. A problem that has ended since the last sample is not reported.
 func (t *Tracker) Progress(now Sample) *Progress {
-	p := &Progress{Leader: now.Leader, Applied: now.Applied, Starting: !t.hadLeader && now.Leader == 0}
+	t.hadLeader = t.hadLeader || now.Leader != 0 // also before the first sample
+	p := &Progress{Leader: now.Leader, Applied: now.Applied, Starting: !t.hadLeader}
 	p.FailedTerms = len(t.failedTerms)
 	if now.Leader == t.last.Leader {
 		p.LeaderFor = t.leaderFor

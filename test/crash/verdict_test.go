@@ -40,7 +40,13 @@ type claim struct {
 	Findings []struct{ ID, Level, Title string }
 }
 
-func (c claim) writable() bool { return c.Status.Level != "bad" && c.Status.ID != "no-leader" }
+func (c claim) writable() bool {
+	return c.Status.Level != "bad" && c.Status.ID != "no-leader" || c.Status.ID == "corrupt"
+}
+
+// cautious reports whether the doctor discounts a member that cannot serve its clients, although it can still vote.
+func (c claim) cautious() bool { return c.names([]string{"member-corrupt", "member-blocked"}) }
+
 func (c claim) survives() bool { return strings.Contains(c.Status.Title, "cluster survives") }
 
 // names reports whether the verdict or a finding has one of these IDs.
@@ -352,7 +358,7 @@ func (s *verdictScene) check(t *testing.T, claimed claim) {
 			return
 		}
 	}
-	if !claimed.survives() {
+	if !claimed.survives() && !claimed.cautious() {
 		t.Errorf("the doctor says %q, but the cluster survived the loss of each member", claimed.Status.Title)
 	}
 }

@@ -56,7 +56,7 @@ const (
 	silentAfter = 3 * time.Second // without a response to a ping, which members send each second
 )
 
-// ask returns what is known of all members. It waits for the slowest one, but not longer than
+// ask returns what is known of all members. It waits for the slowest one, which must begin to respond within
 // askTimeout.
 func (a *API) ask() []health.Record {
 	a.records.Lock()
@@ -93,15 +93,13 @@ func (a *API) ask() []health.Record {
 // askOther adds to r what another member says of itself, and what the pings say about it.
 func (a *API) askOther(ctx context.Context, id state.MemberID, p backend.PeerTraffic, r *health.Record) {
 	r.LastAnswer, r.RoundTrip, r.UsualTrip = p.LastAnswer, p.Last, p.Mean
-	sent := time.Now()
 	theirs, err := a.backend.FactsOf(ctx, id)
-	received := time.Now()
 	if err != nil {
 		// A busy member may be late.
 		r.Answers = p.Connected && time.Since(p.LastAnswer) < silentAfter
 		r.Rejects = health.Rejected(err)
 		return
 	}
-	r.Answers, r.LastAnswer, r.Facts = true, received, &theirs
-	r.ClockAhead = theirs.Clock.Sub(sent.Add(received.Sub(sent) / 2))
+	r.Answers, r.LastAnswer, r.Facts = true, time.Now(), &theirs
+	r.ClockAhead = p.ClockAhead
 }
