@@ -191,8 +191,8 @@ func (b *leaseBatcher) dueCalls(now time.Time) (due []*leaseCall) {
 	return due
 }
 
-// newRequest adds a request. send blocks until it has its result.
-func (b *leaseBatcher) newRequest(ctx context.Context, calls []*leaseCall, now time.Time) (_ *leaseRequest, send func()) {
+// newRequest adds a request. The function that it returns sends the request and waits for its result.
+func (b *leaseBatcher) newRequest(ctx context.Context, calls []*leaseCall, now time.Time) (*leaseRequest, func()) {
 	if n := len(b.requests); n == leaseRequestsMax {
 		b.requests[n-1].cancel() // it is stale, so its calls are in the new request
 		b.requests = b.requests[:n-1]

@@ -33,7 +33,8 @@ func TestRenew_OvertakesLongApply(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for id := range int64(2) {
-		if _, err := m.Propose(ctx, command(t, state.LeaseGrant, &pb.LeaseGrantRequest{ID: id + 1, TTL: 200})); err != nil {
+		grant := command(t, state.LeaseGrant, &pb.LeaseGrantRequest{ID: id + 1, TTL: 200})
+		if _, err := m.Propose(ctx, grant); err != nil {
 			t.Fatal(err)
 		}
 	}
