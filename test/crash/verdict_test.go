@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -321,6 +322,12 @@ func TestVerdict_MatchesReality(t *testing.T) {
 			s.await("status to agree", func() bool {
 				return (statusCode(s.a) == 0) == (claimed.Status.ID == "healthy")
 			})
+			if slices.Contains(f.causes, "member-blocked") {
+				s.await("/readyz to fail", func() bool {
+					r, err := http.Get("http://" + s.a.addr + "/readyz")
+					return err == nil && r.Body.Close() == nil && r.StatusCode == http.StatusServiceUnavailable
+				})
+			}
 			s.check(t, claimed)
 		})
 	}
