@@ -31,6 +31,7 @@ internal/exposition < api/internal/ops, proxy
 internal/build < api, api/internal/ops, member, ctl, ctl/internal/diagnose, cmd/kvorum/internal/man, cmd/kvorum/internal/serve
 internal/backend < api..., member, server/archiver
 internal/pending < listen, peer
+internal/pause < member, peer, follow
 internal/socket  < listen, peer, server
 internal/profiles < api/internal/ops, proxy
 internal/health < leader, member, api, api/internal/httpapi, internal/backend, ctl/internal/diagnose

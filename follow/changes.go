@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvorum/kvorum/backup"
 	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -182,7 +183,7 @@ func (f *Follower) poll(ctx context.Context, term state.Term, src *source) error
 		f.mu.Lock()
 		f.mu.sourceRevision = last
 		f.mu.Unlock()
-		pause(ctx, pollInterval)
+		pause.For(ctx, pollInterval)
 		view := f.member.View()
 		switch {
 		case view.Follow().Promoted:

@@ -43,6 +43,7 @@ type applied struct {
 	unflushed    atomic.Int64 // bytes of commands that are not durable
 
 	expiredNodes atomic.Uint64 // of the v2 API
+	ownEntries   atomic.Uint64 // applied entries that a caller on this member was waiting for
 
 	// Owned by the apply loop.
 	entries       []state.Entry  // reused
@@ -91,6 +92,9 @@ func (a *applied) Apply(entries []replica.Entry) ([]state.Outcome, error) {
 	for _, e := range entries {
 		if e.Index <= uint64(index) {
 			a.measure(&e, began, ended)
+			if e.NeedsResults {
+				a.ownEntries.Add(1)
+			}
 		}
 	}
 	if took := ended.Sub(began); took > a.slow {

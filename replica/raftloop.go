@@ -94,6 +94,7 @@ func (r *Replica[R]) tick(now time.Time) {
 	l.recovery.tick(r.core)
 	n := r.ticks.Add(1)
 	r.expireRequests(n)
+	r.finishLookaheads(n)
 	if l.unmarked && n-l.appendTick >= uint64(r.o.Core.ElectionTicks) {
 		l.unmarked = false
 		r.appends.put(idleMarker)

@@ -14,6 +14,7 @@
 //	appendloop.go  writes the log, and
 //	applyloop.go   applies committed entries, with the Applier of apply.go
 //	pending.go     calls that wait for a result
+//	lookahead.go   a barrier that does not wait for a long apply
 //	recovery.go    when a member that has started may serve, with commitfile.go
 //	forcenew.go    removes all other members after they were lost
 //	replay.go      applies the log of a stopped member

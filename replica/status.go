@@ -101,6 +101,8 @@ type Progress struct {
 	Active  bool   // a message from it was received within an election timeout
 	Learner bool
 	Losses  int // how often in succession it has lost leadership recently
+
+	Silent bool // it has not responded for much longer than heartbeats usually take
 }
 
 // Incarnation returns the number of this run of the member, counted from 1.
@@ -141,6 +143,7 @@ func (c *Core) Status(all bool) Status {
 				s.Progress = append(s.Progress, Progress{
 					ID: id, Match: p.Match, Next: p.Next, State: p.State.String(),
 					Active: p.RecentActive, Learner: kind == raft.ProgressTypeLearner, Losses: c.election.tenures.lost(id, c.tick),
+					Silent: c.election.silent(id),
 				})
 			}
 		})

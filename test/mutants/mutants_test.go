@@ -855,13 +855,13 @@ var mutants = []mutant{
 	{
 		name: "renewed without a quorum",
 		like: "a former leader renews a lease",
-		file: "leader/leases.go",
+		file: "leader/leasequery.go",
 		edits: []string{
-			`if err := l.cluster.Barrier(ctx); err != nil {`,
-			`if true {
-				return responses, nil
+			`unapplied, err := q.barrier(ctx)`,
+			`if q.allDecided() {
+				return q.results, nil
 			}
-			if err := l.cluster.Barrier(ctx); err != nil {`,
+			unapplied, err := q.barrier(ctx)`,
 		},
 		foundBy: []suite{simulation},
 	},

@@ -157,6 +157,28 @@ func (h leaderCluster) Barrier(ctx context.Context) error {
 	return err
 }
 
+func (h leaderCluster) lookahead(ctx context.Context) (commands [][]byte, err error) {
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	wait, unapplied := h.step.Lookahead()
+	h.scheduleRound()
+	h.await(ctx, func() bool {
+		_, _, there := wait.Outcome()
+		return there
+	})
+	if ctx.Err() != nil {
+		wait.Cancel()
+		return nil, ctx.Err()
+	}
+	for _, command := range unapplied() {
+		h.w.mark("renewal ahead of the apply loop")
+		commands = append(commands, command[min(numberBytes, len(command)):])
+	}
+	_, err, _ = wait.Outcome()
+	return commands, err
+}
+
 // Propose proposes a command of the leader's tasks.
 func (h leaderCluster) Propose(ctx context.Context, command []byte) (state.Outcome, error) {
 	if ctx.Err() != nil {

@@ -164,6 +164,7 @@ func (m *member) open() error {
 	m.leadership, m.leadingTerm, m.leaderTask = &leader.Leadership{}, 0, leaderTask{}
 	m.leases = leader.NewLeases(leader.LeaseOptions{
 		Grace: w.election(), Checkpoint: w.checkpoint, Batch: w.expiryBatch, Clock: leaderCluster{m},
+		Lookahead: leaderCluster{m}.lookahead,
 	}, m.leadership, leaderCluster{m})
 	m.deadlines = leader.NewDeadlines(leader.DeadlineOptions{Batch: w.expiryBatch, Clock: leaderCluster{m}}, leaderCluster{m})
 	v := m.state.View()
