@@ -2,6 +2,7 @@ package backup
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/kvorum/kvorum/internal/etcdfile"
@@ -14,6 +15,14 @@ const adminBucket = "kvorumAdmin"
 // AdminTarget is a UsersTarget that also receives the administrative records, after the users.
 type AdminTarget interface {
 	SetAdminRecords([]state.AdminRecord) error
+}
+
+// withoutUnused omits adminBucket if it would be empty, so that earlier versions write the same file of that state.
+func (c *content) withoutUnused(buckets []etcdfile.Bucket) []etcdfile.Bucket {
+	if len(c.users.AllRecords()) > 0 {
+		return buckets
+	}
+	return slices.DeleteFunc(buckets, func(b etcdfile.Bucket) bool { return b.Name == adminBucket })
 }
 
 func (c *content) adminRecords(visit visitor) error {

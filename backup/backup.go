@@ -58,7 +58,7 @@ func NewWriter(ctx context.Context, s *state.Snapshot) (*etcdfile.Writer, error)
 	if err != nil {
 		return nil, err
 	}
-	return etcdfile.NewWriter([]etcdfile.Bucket{
+	return etcdfile.NewWriter(c.withoutUnused([]etcdfile.Bucket{
 		{Name: etcdfile.AuthBucket, Pairs: c.auth},
 		{Name: etcdfile.RoleBucket, Pairs: c.roles},
 		{Name: etcdfile.UserBucket, Pairs: c.userRows},
@@ -70,7 +70,7 @@ func NewWriter(ctx context.Context, s *state.Snapshot) (*etcdfile.Writer, error)
 		{Name: stampsBucket, Pairs: c.stamps},
 		{Name: etcdfile.LeaseBucket, Pairs: c.leases},
 		{Name: etcdfile.MetaBucket, Pairs: c.meta},
-	})
+	}))
 }
 
 func newContent(ctx context.Context, s *state.Snapshot, after state.Revision) (*content, error) {

@@ -50,7 +50,7 @@ func NewChangesWriter(ctx context.Context, s *state.Snapshot, after state.Revisi
 		}
 		return nil
 	}
-	return etcdfile.NewWriter([]etcdfile.Bucket{
+	return etcdfile.NewWriter(c.withoutUnused([]etcdfile.Bucket{
 		{Name: etcdfile.AuthBucket, Pairs: c.auth},
 		{Name: etcdfile.RoleBucket, Pairs: c.roles},
 		{Name: etcdfile.UserBucket, Pairs: c.userRows},
@@ -64,7 +64,7 @@ func NewChangesWriter(ctx context.Context, s *state.Snapshot, after state.Revisi
 		{Name: timesBucket, Pairs: times},
 		{Name: etcdfile.LeaseBucket, Pairs: c.usedLeases},
 		{Name: etcdfile.MetaBucket, Pairs: c.meta},
-	})
+	}))
 }
 
 func millis(t time.Time) []byte { return binary.BigEndian.AppendUint64(nil, uint64(t.UnixMilli())) }
