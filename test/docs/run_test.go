@@ -33,6 +33,7 @@ var notRun = []struct{ begin, reason string }{
 	{"kvorum member remove", "needs several members"},
 	{"kvorum member update", "needs the ID of a member"},
 	{"kvorum move-leader", "needs several members"},
+	{"kvorum cert rotate --join", "needs several members; test/crash rotates a CA with the printed commands"},
 	{"kvorum follow", "needs a cluster that follows another one"},
 	{"kvorum import", "needs the data of an etcd; server/etcdimport has some"},
 	{"kvorum recover", "needs the data of stopped members"},
@@ -68,8 +69,6 @@ var notRun = []struct{ begin, reason string }{
 	{"sed", "needs kubeadm's Kubernetes"},
 	{"aws", "needs a bucket of AWS"},
 	{"editor", "is for people"},
-	{"FOLDER=", "is a file of settings"},
-	{"OPTIONS=", "is a file of settings"},
 }
 
 var (

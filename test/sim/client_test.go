@@ -283,7 +283,7 @@ func (o *op) read() {
 	v := m.state.View()
 	m.observeServed(uint64(v.Index))
 	q := o.request.(*pb.RangeRequest)
-	refusal := w.oracle.accountsAt(v.Index).refuse(o.principal, q, nil)
+	refusal := w.oracle.accountsAt(v.Index).refuse(v.Format, o.principal, q, nil)
 	if got := fault.Of(v.Access(o.principal).Read(q.Key, q.RangeEnd)); got != refusal {
 		w.fail("%v by %+v at index %d: %v, expected %v", o, o.principal, v.Index, got, refusal)
 	}

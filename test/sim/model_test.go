@@ -234,7 +234,7 @@ func (m *model) command(o *op, term uint64) string {
 		m.refusal = fault.Corrupt
 		return text(nil, m.refusal, m.revision)
 	}
-	if m.refusal = m.accounts.refuse(o.principal, o.request, m.leaseKeys); m.refusal != nil {
+	if m.refusal = m.accounts.refuse(m.format, o.principal, o.request, m.leaseKeys); m.refusal != nil {
 		return text(nil, m.refusal, m.revision)
 	}
 	m.addsWitness = o.kind == opAddWitness

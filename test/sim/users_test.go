@@ -77,7 +77,7 @@ func (a *accounts) may(roles []string, right authpb.Permission_Type, key, end []
 
 // refuse returns why a principal may not make a request, or nil. keys returns the keys
 // of a lease.
-func (a *accounts) refuse(p state.Principal, request any, keys func(lease int64) []string) *fault.Fault {
+func (a *accounts) refuse(format uint32, p state.Principal, request any, keys func(lease int64) []string) *fault.Fault {
 	if !a.enabled || p == state.Cluster {
 		return nil
 	}
@@ -91,6 +91,8 @@ func (a *accounts) refuse(p state.Principal, request any, keys func(lease int64)
 		return fault.UserEmpty
 	} else if known && p.Revision < max(u.since, a.disabled) {
 		return fault.AuthOldRevision
+	} else if !known && p.Revision != math.MaxUint64 && format >= 9 { // the token of a deleted user
+		return fault.PermissionRefused
 	}
 
 	read := func(key, end []byte) bool { return a.may(roles, authpb.Permission_READ, key, end) }

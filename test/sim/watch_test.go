@@ -153,7 +153,8 @@ func (l *watchClient) lacksRights() bool {
 // refusalOf returns why the client may not watch the keys of a watcher now.
 func (l *watchClient) refusalOf(c *watcher) *fault.Fault {
 	m := l.member
-	return l.w.oracle.accountsAt(m.state.View().Index).refuse(m.identify(l.login), newRange(c.request.Span.Key, c.request.Span.End), nil)
+	v, read := m.state.View(), newRange(c.request.Span.Key, c.request.Span.End)
+	return l.w.oracle.accountsAt(v.Index).refuse(v.Format, m.identify(l.login), read, nil)
 }
 
 // observeRights is called after a member has changed its view. It determines the watches
