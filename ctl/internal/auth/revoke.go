@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/apiclient"
 	"github.com/kvorum/kvorum/internal/certificate"
 	"github.com/kvorum/kvorum/internal/pemfile"
 )
@@ -55,7 +56,8 @@ role root.`,
 			if err != nil {
 				return err
 			}
-			raw, err := a.RequestAPI(cmd, cfg, method, path, body, new(any))
+			q := apiclient.Request{Method: method, Path: path}
+			raw, err := a.RequestAPI(cmd, cfg, q, body, new(any))
 			if err != nil {
 				return err
 			}
@@ -123,7 +125,8 @@ expiry. Without the role root, only serial numbers are shown.`,
 				return err
 			}
 			var list certificate.RevocationList
-			raw, err := a.RequestAPI(cmd, cfg, http.MethodGet, "revocations", nil, &list)
+			q := apiclient.Request{Method: http.MethodGet, Path: "revocations"}
+			raw, err := a.RequestAPI(cmd, cfg, q, nil, &list)
 			if err != nil {
 				return err
 			}

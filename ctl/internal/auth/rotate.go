@@ -10,6 +10,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/apiclient"
 )
 
 func authRotateCommand(a *app.App) *cobra.Command {
@@ -33,7 +34,8 @@ automatically. Passwords, certificates and open streams are not affected.`,
 				return err
 			}
 			var result struct{ Keys int }
-			if _, err := a.RequestAPI(cmd, cfg, http.MethodPost, "token-keys/retire", nil, &result); err != nil {
+			q := apiclient.Request{Method: http.MethodPost, Path: "token-keys/retire"}
+			if _, err := a.RequestAPI(cmd, cfg, q, nil, &result); err != nil {
 				return err
 			}
 			if grace > 0 && result.Keys > 0 {
@@ -44,7 +46,8 @@ automatically. Passwords, certificates and open streams are not affected.`,
 					return fmt.Errorf("earlier tokens are still valid; run the command again: %w", cmd.Context().Err())
 				}
 			}
-			raw, err := a.RequestAPI(cmd, cfg, http.MethodPost, "token-keys/drop", nil, &result)
+			q.Path = "token-keys/drop"
+			raw, err := a.RequestAPI(cmd, cfg, q, nil, &result)
 			if err != nil {
 				return err
 			}

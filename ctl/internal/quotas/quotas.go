@@ -2,7 +2,6 @@
 package quotas
 
 import (
-	"encoding/json"
 	"fmt"
 	"math"
 	"net/http"
@@ -17,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/apiclient"
 )
 
 // list is the response of all routes for quotas and suspensions.
@@ -45,13 +45,16 @@ func send(a *app.App, cmd *cobra.Command, method, path string, query url.Values,
 	if err := a.NoTable(); err != nil {
 		return err
 	}
-	return a.SendAPI(cmd, method, path, query, func(body json.RawMessage) error {
-		var l list
-		if err := json.Unmarshal(body, &l); err != nil {
-			return err
-		}
-		return a.Print(cmd, printer.Output{JSON: body, Simple: func(p *printer.Printer) { simple(l, p) }})
-	})
+	cfg, err := a.Config(cmd)
+	if err != nil {
+		return err
+	}
+	var l list
+	body, err := a.RequestAPI(cmd, cfg, apiclient.Request{Method: method, Path: path, Query: query}, nil, &l)
+	if err != nil {
+		return err
+	}
+	return a.Print(cmd, printer.Output{JSON: body, Simple: func(p *printer.Printer) { simple(l, p) }})
 }
 
 // Command returns the command quota.

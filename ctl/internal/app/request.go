@@ -13,9 +13,8 @@ import (
 // RequestAPI sends one request to a path below /api/v1/, with body as JSON unless it is nil. It decodes the response
 // and also returns it unchanged.
 func (a *App) RequestAPI(
-	cmd *cobra.Command, cfg clientv3.Config, method, path string, body, into any,
+	cmd *cobra.Command, cfg clientv3.Config, q apiclient.Request, body, into any,
 ) (raw json.RawMessage, err error) {
-	q := apiclient.Request{Method: method, Path: path}
 	if body != nil {
 		if q.Body, err = json.Marshal(body); err != nil {
 			return nil, err
