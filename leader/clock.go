@@ -14,6 +14,19 @@ type Clock interface {
 	Wait(ctx context.Context, d time.Duration, wake <-chan struct{})
 }
 
+// waitWatching is c.Wait, and reports whether it has returned more than late after its time, as it does if the process
+// was suspended. It may return early, so that no suspension fits within a wait. If late is 0, it only waits.
+func waitWatching(ctx context.Context, c Clock, d time.Duration, wake <-chan struct{}, late time.Duration) bool {
+	if late == 0 || d == never {
+		c.Wait(ctx, d, wake)
+		return false
+	}
+	d = min(d, late/2)
+	end := c.Now().Add(d)
+	c.Wait(ctx, d, wake)
+	return c.Now().Sub(end) > late
+}
+
 type systemClock struct{}
 
 func (systemClock) Now() time.Time { return time.Now() }

@@ -18,6 +18,7 @@ type DeadlineOptions struct {
 	// refresh their keys then, so none is removed for Grace. Default: it never does.
 	AfterOutage func() bool
 	Grace       time.Duration // default 10 s
+	Suspension  time.Duration // see LeaseOptions
 }
 
 func (o DeadlineOptions) withDefaults() DeadlineOptions {
@@ -74,7 +75,11 @@ func (d *Deadlines) Run(ctx context.Context, term state.Term) error {
 		}
 		due, wait := d.due(view)
 		if len(due) == 0 {
-			d.o.Clock.Wait(ctx, wait, d.wake)
+			if waitWatching(ctx, d.o.Clock, wait, d.wake, d.o.Suspension) {
+				if err := d.awaitRefreshes(ctx); err != nil {
+					return err
+				}
+			}
 			continue
 		}
 		q := state.TreeRequest{Op: state.TreeExpire, Expired: due}

@@ -27,6 +27,10 @@ type LeaseOptions struct {
 	// Default: it never does.
 	AfterOutage func() bool
 
+	// Suspension is how much too late a wait must end to show that the process or its machine was suspended. No client
+	// could renew meanwhile, so that counts as an outage. Default: no delay does.
+	Suspension time.Duration
+
 	// Lookahead is a Cluster.Barrier that may return before the committed commands are applied, and then returns
 	// them. Renewals use it, so that they do not wait for a long apply. Default: Cluster.Barrier.
 	Lookahead func(context.Context) (unapplied [][]byte, err error)
@@ -186,12 +190,21 @@ func (l *Leases) expire(ctx context.Context, term state.Term, restarted bool) er
 		}
 		l.markStored(requested)
 		if d.len() == 0 {
-			l.o.Clock.Wait(ctx, wait, l.wake)
+			l.wait(ctx, wait, l.wake)
 		} else {
-			l.o.Clock.Wait(ctx, l.o.Pause, nil) // what becomes due in the meantime is proposed together
+			l.wait(ctx, l.o.Pause, nil) // what becomes due in the meantime is proposed together
 		}
 	}
 	return ctx.Err()
+}
+
+// wait may return early. It notes if this process is suspended meanwhile.
+func (l *Leases) wait(ctx context.Context, d time.Duration, wake <-chan struct{}) {
+	if waitWatching(ctx, l.o.Clock, d, wake, l.o.Suspension) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.mu.timers.resumed = l.now()
+	}
 }
 
 // start creates the timers once everything that was committed before this term is

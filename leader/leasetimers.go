@@ -29,6 +29,7 @@ type leaseTimers struct {
 	heap               timerHeap
 	staleCheckpoints   []state.LeaseID // of leases that were renewed since
 	heldUntil          time.Duration   // no lease expires earlier (E4)
+	resumed            time.Duration   // after the last suspension of the process; 0: there was none
 }
 
 type leaseTimer struct {
@@ -208,6 +209,10 @@ func (c *leaseTimers) takeDue(now time.Duration, limit int) (d dueLeases, next t
 		t := c.heap[0]
 		if t.dueAt > now || d.len() >= limit {
 			return d, t.dueAt
+		}
+		if c.resumed > 0 && t.ttl <= c.checkpointInterval { // as after an outage
+			t.ends = max(t.ends, later(c.resumed, t.ttl))
+			t.expires = max(t.expires, t.ends)
 		}
 		if t.expires = max(t.expires, c.heldUntil); t.expires <= now {
 			t.expiring = true

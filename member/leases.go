@@ -42,10 +42,12 @@ func (m *Member) SortByEnd(ids []state.LeaseID) { m.leases.SortByEnd(ids) }
 // openLeases creates what measures the time of leases and v2 keys while this
 // member leads, and the batchers of calls about leases.
 func (m *Member) openLeases() {
-	m.deadlines = leader.NewDeadlines(leader.DeadlineOptions{AfterOutage: m.afterOutage}, m)
+	const suspension = 2 * time.Second // longer than the pauses of a busy machine
+	m.deadlines = leader.NewDeadlines(leader.DeadlineOptions{AfterOutage: m.afterOutage, Suspension: suspension}, m)
 	m.leases = leader.NewLeases(leader.LeaseOptions{
 		Grace:       m.electionTimeout(),
 		AfterOutage: m.afterOutage,
+		Suspension:  suspension,
 		Lookahead:   func(ctx context.Context) ([][]byte, error) { return m.replica.Lookahead(ctx) },
 		Metrics:     m.o.Metrics,
 	}, &m.leadership, m)

@@ -36,6 +36,31 @@ func TestAbandonedLease_ExpiresWhileLeadersChange(t *testing.T) {
 	}
 }
 
+// The only member stays leader while it is suspended, so no election restarts the timers.
+func TestLease_SurvivesASuspendedServer(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, []string{"--logger=zap"})
+	const ttl = 5
+	lease, err := c.c.Grant(t.Context(), ttl)
+	if err == nil {
+		_, err = c.c.KeepAliveOnce(t.Context(), lease.ID)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	resume := paused(c.members[0])
+	time.Sleep((ttl + 1) * time.Second)
+	resumed := time.Now()
+	resume()
+	c.await("the end of the abandoned lease", func() bool {
+		left, err := c.c.TimeToLive(t.Context(), lease.ID)
+		return err == nil && left.TTL < 0
+	})
+	if lived := time.Since(resumed); lived < ttl*time.Second {
+		t.Errorf("the lease expired %v after the server resumed, before its client could renew it", lived)
+	}
+}
+
 // The client then has time to use another member. The error is not "no leader", on which Go's client gives up leases.
 func TestKeepAlive_EndsEarlyAtMemberThatIsCutOff(t *testing.T) {
 	t.Parallel()
