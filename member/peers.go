@@ -92,7 +92,7 @@ func (m *Member) receive(message *raftpb.Message) {
 	if message.GetType() == raftpb.MsgApp {
 		m.traffic.received.Add(1)
 	}
-	m.replica.Step(message)
+	m.replica.Receive(message)
 }
 
 // connected reports whether a member can be reached.

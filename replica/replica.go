@@ -437,11 +437,19 @@ func (r *Replica[R]) transferLeader(w *singleWaiter[R], to uint64) {
 // Step processes a message from another member. It does not block. The data of a
 // MsgSnap must be durable, and ready for Machine.Restore.
 func (r *Replica[R]) Step(m *pb.Message) {
-	r.enqueueAndRun(func(in *inbox[R]) {
-		if len(in.messages) < messagesMax {
-			in.messages = append(in.messages, m)
-		}
-	})
+	r.enqueueAndWake(func(in *inbox[R]) { in.addMessage(m) })
+}
+
+// Receive is Step for a goroutine that reads from the network. It saves a wake-up by processing
+// the message itself, so the caller must hold no lock that Transport.Send needs.
+func (r *Replica[R]) Receive(m *pb.Message) {
+	r.enqueueAndRun(func(in *inbox[R]) { in.addMessage(m) })
+}
+
+func (in *inbox[R]) addMessage(m *pb.Message) {
+	if len(in.messages) < messagesMax {
+		in.messages = append(in.messages, m)
+	}
 }
 
 // ReportUnreachable reports that messages to a member were lost.

@@ -25,6 +25,7 @@ type model struct {
 	compacted int64
 	leases    map[int64]state.Lease
 	granting  uint64 // state.Lease.Since of leases that are granted now
+	format    uint32 // in force
 
 	// Result of the last TreeRequest.
 	change    *state.TreeChange

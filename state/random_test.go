@@ -297,6 +297,7 @@ func TestRandomCommands_MatchModel(t *testing.T) {
 				var changes []*state.TreeChange
 				var nodeErrors []*state.TreeError
 				events := len(m.events)
+				m.format = b.View().Format
 				if m.granting = 0; b.View().Format >= 6 {
 					m.granting = uint64(b.applied + 1)
 				}

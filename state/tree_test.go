@@ -323,7 +323,7 @@ func (t *attempt) putNode(action, path string, dir bool, value string, with note
 		t.doDelete(&pb.DeleteRangeRequest{Key: []byte(path)})
 	}
 	for _, a := range ancestors(path) {
-		if t.keys[a+"/"] == nil {
+		if t.keys[a+"/"] == nil && (t.model.format < 9 || before.kind(a) != isImplied) {
 			t.doPut(&pb.PutRequest{Key: []byte(a + "/")})
 		}
 	}
