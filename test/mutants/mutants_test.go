@@ -675,8 +675,8 @@ var mutants = []mutant{
 		edits: []string{
 			`case Put, DeleteRange, Txn, LeaseRevoke, Tree, Alarm:`,
 			`case Put, DeleteRange, Txn, LeaseRevoke, Tree, Alarm, Auth:`,
-			`MemberPromote, WitnessAdd, Auth, Downgrade:`,
-			`MemberPromote, WitnessAdd:`,
+			`MemberPromote, WitnessAdd, Auth, Downgrade, Administer:`,
+			`MemberPromote, WitnessAdd, Administer:`,
 		},
 		foundBy: []suite{simulation},
 	},
