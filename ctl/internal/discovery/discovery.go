@@ -10,8 +10,11 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/services"
 )
 
@@ -48,7 +51,13 @@ func servicesCommand(env cli.Env) *cobra.Command {
 			}
 			return env.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				catalog, err := services.Read(ctx, s.Store, name, s.Timeout)
-				if err != nil {
+				if name == "" && coord.Is(err, rpctypes.ErrPermissionDenied) {
+					return &cli.Error{
+						Code: int(exit.Permission), Err: rpctypes.ErrPermissionDenied,
+						Hint: "Listing all services needs read permission on the prefix /kvorum/services/. " +
+							"To list one: {{program}} services NAME",
+					}
+				} else if err != nil {
 					return err
 				}
 				if name == "" {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
@@ -31,6 +32,11 @@ func awaitMachines(
 	progress.Finish()
 	if errors.As(err, new(*machines.WaitError)) {
 		return &exit.Failure{Code: exit.Error, Err: err}
+	} else if coord.Is(err, rpctypes.ErrPermissionDenied) {
+		return &exit.Failure{
+			Code: exit.Permission, Err: rpctypes.ErrPermissionDenied,
+			Hint: "The change is applied. --wait needs read permission on the prefix /kvorum/services/kvorum-sync.",
+		}
 	} else if err != nil {
 		return clientv3.ContextError(ctx, err)
 	}
