@@ -178,6 +178,26 @@ func TestUser_IsLimitedSuspendedAndDeletedOnAllMembers(t *testing.T) {
 	}
 }
 
+func TestQuota_LimitsTheWatchersOfAUser(t *testing.T) {
+	t.Parallel()
+	urls, ctx := kvorumtest.Start(t, 1, "--bcrypt-cost=4").Endpoints(), within(t, 2*time.Minute)
+	for _, line := range []string{"user add root:p", "quota set --for-user root --watchers 2", "auth enable"} {
+		command(t, urls[0], line)
+	}
+	c, err := clientv3.New(clientv3.Config{Endpoints: urls, Username: "root", Password: "p", Logger: zap.NewNop()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for i := range 2 {
+		if r := <-c.Watch(ctx, "k", clientv3.WithCreatedNotify()); !r.Created || r.Err() != nil {
+			t.Fatalf("watcher %d: %+v", i, r)
+		}
+	}
+	third := <-c.Watch(ctx, "k", clientv3.WithCreatedNotify())
+	rejected(t, "third watcher", third.Err(), "quota of watchers")
+}
+
 func TestQuota_ReachesAFollowingCluster(t *testing.T) {
 	t.Parallel()
 	source := kvorumtest.Start(t, 1).Endpoints()[0]
