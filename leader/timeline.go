@@ -60,6 +60,7 @@ func (t Timeline) Run(ctx context.Context, term state.Term) error {
 		view := t.View()
 		if first { // not before, because a new member has no name yet
 			event("leader", fmt.Sprintf("Term %d", term), "%s is the leader", nameOf(view, t.Self))
+			observeInitialMembers(last, event)
 		}
 		if asks > 0 {
 			asks--
@@ -98,6 +99,19 @@ func nameOf(v *state.View, id state.MemberID) string {
 		return m.Name
 	}
 	return hex(id)
+}
+
+// observeInitialMembers reports the members of a new cluster that published their names before the leader took its
+// first view, and which a comparison of views would therefore miss.
+func observeInitialMembers(first *state.View, event func(kind, text, title string, args ...any)) {
+	if len(first.ClusterEvents()) > 0 {
+		return
+	}
+	for _, m := range first.Members() {
+		if m.Name != "" {
+			event("member", "", "%s has joined", m.Name)
+		}
+	}
 }
 
 // observe reports what has changed between two views.

@@ -96,3 +96,34 @@ func TestTimeline_RecordsTimesAndEvents(t *testing.T) {
 		<-done
 	})
 }
+
+func TestTimeline_ReportsInitialMembersOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		c.raiseFormat()
+		publish := state.Command{Kind: state.Publish, Request: &pb.Member{ID: 1, Name: "m1"}}
+		if err := c.propose(t.Context(), publish); err != nil {
+			t.Fatal(err)
+		}
+		timeline := Timeline{
+			Self: 1, View: c.machine.View, Propose: c.propose, Log: slog.New(slog.DiscardHandler),
+			Reachable:  func(state.MemberID) bool { return true },
+			Leaderless: func(context.Context, state.Term) time.Duration { return 0 },
+		}
+		for range 2 { // the second run is that of a later leader
+			ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
+			if err := timeline.Run(ctx, c.term); !errors.Is(err, context.DeadlineExceeded) {
+				t.Fatal(err)
+			}
+			cancel()
+		}
+
+		var titles []string
+		for _, e := range c.machine.View().ClusterEvents() {
+			titles = append(titles, e.Title)
+		}
+		if want := []string{"m1 is the leader", "m1 has joined", "m1 is the leader"}; !slices.Equal(titles, want) {
+			t.Errorf("events:\ngot  %q\nwant %q", titles, want)
+		}
+	})
+}

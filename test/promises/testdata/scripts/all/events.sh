@@ -1,0 +1,10 @@
+# The events of a cluster. The leader records them once a second. The releases can miss that the first member has
+# joined, so a second one joins while the leader is watching.
+serve m1
+place m2
+await "kvorum events | grep 'm1 is the leader'"
+await "kvorum member add m2 --learner --peer-urls http://${peer[m2]}"
+start m2 --initial-cluster "m1=http://${peer[m1]},m2=http://${peer[m2]}" --initial-cluster-state existing
+await "kvorum events | grep m2"
+
+formats 'events'
