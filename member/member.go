@@ -40,6 +40,7 @@ type Member struct {
 	swept                *notifier
 	tableFailed          tableFailure
 	storage              *storage
+	scrubber             *scrubber
 	autopilot            *leader.Autopilot
 	syncSeconds          *metric.Histogram   // of the log
 	describe             func(*health.Facts) // see Describe; nil: nothing to add
@@ -69,6 +70,7 @@ func (m *Member) run(ctx context.Context) error {
 	g.Go(func() error { m.verifyTable(ctx); return nil })
 	g.Go(func() error { return m.sweep(ctx) })
 	g.Go(func() error { return m.flush(ctx) })
+	g.Go(func() error { m.runScrubs(ctx); return nil })
 	g.Go(func() error { return m.awaitRemoval(ctx) })
 	go m.watchDisks(ctx) // which may hang with its file system
 	g.Go(func() error {

@@ -42,6 +42,9 @@ type Options struct {
 	// Dir is the data directory. If it is set, the member stops writing when that is deleted or replaced.
 	Dir string
 
+	// OldData returns the paths of data that the member no longer uses, which a scrub reports. Default: none.
+	OldData func() ([]string, error)
+
 	// Restored means that the table exists although the member may be Fresh.
 	Restored bool
 
@@ -141,7 +144,7 @@ func open(o Options, failed tableFailure) (_ *Member, err error) {
 	}
 
 	m := &Member{o: o, metrics: newMetrics(o.Metrics), syncSeconds: wal.SyncSeconds(o.Metrics), machine: machine, removalReported: make(chan struct{}, 1), received: receivedSnapshots{fs: o.FS}, swept: newNotifier(), tableFailed: failed}
-	m.storage = storage
+	m.storage, m.scrubber = storage, newScrubber()
 	if o.Peers != nil {
 		m.received.dir = o.Peers.Dir
 	}

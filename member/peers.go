@@ -42,6 +42,7 @@ func (m *Member) openPeers() (err error) {
 	}
 	m.Handle(callCaughtUp, m.handleCaughtUp)
 	m.Handle(callHasData, m.handleHasData)
+	m.Handle(callScrub, m.handleScrub)
 	m.Handle(health.CallFacts, m.handleFacts)
 	m.Handle(health.CallCondition, m.handleCondition)
 	m.peers.Handle(callReach, m.handleReach)

@@ -20,6 +20,7 @@ const shutdownTimeout = 25 * time.Second
 // openStorage opens the member in the data directory, and repairs its table if necessary.
 func (s *Server) openStorage(ctx context.Context, o member.Options) (*member.Member, error) {
 	o.Dir, o.Replica.Log.WAL.FloorFile = s.dir.Path, bootstrap.FloorFile(s.dir.Path)
+	o.OldData = func() ([]string, error) { return s.dir.OldData(logDir(s.Settings, s.dir)) }
 	if o.Restored = s.dir.Identity.Restored; o.Restored {
 		o.Check = func(v *state.View) error { return bootstrap.CheckRestored(s.Settings, len(v.Members())) }
 	}

@@ -112,6 +112,8 @@ type Log struct {
 	floorFile vfs.File // nil before the first write
 	err       error    // the first failure; no operation is possible after it
 
+	recycleFrom uint64 // segments with lower numbers do not become spares; see Cut
+
 	size atomic.Int64
 }
 
@@ -251,7 +253,7 @@ func (l *Log) firstAfterOldest() Position {
 func (l *Log) releaseOldest() error {
 	old := l.segments[0]
 	name := l.path(old.number, segmentSuffix)
-	if len(l.spares) < sparesMax && old.size <= l.o.SegmentBytes {
+	if len(l.spares) < sparesMax && old.size <= l.o.SegmentBytes && old.number >= l.recycleFrom {
 		if err := l.o.FS.Rename(name, l.path(old.number, spareSuffix)); err != nil {
 			return fmt.Errorf("wal: put segment %d aside: %w", old.number, err)
 		}

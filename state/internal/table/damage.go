@@ -33,6 +33,9 @@ type OnDisk interface {
 
 	// ExtendLastFile makes the next flush merge the new rows with the last file, if that is small.
 	ExtendLastFile() error
+
+	// Scrub prepares the removal of deleted rows from all files.
+	Scrub() *Scrub
 }
 
 // File is a file of rows.
@@ -194,24 +197,24 @@ func (t *disk) KeepOpen() error {
 	return nil
 }
 
+// revisionKeyBytes is the length of History followed by a revision. The keys of rows from SplitKey on are longer.
+const revisionKeyBytes = 1 + 8
+
 // ExtendLastFile deletes a key that lies within the range of the last file and is not a row.
 // Pebble merges only files that overlap, so without this, each flush of a quiet store would leave
 // a tiny file for ever.
 func (t *disk) ExtendLastFile() error {
-	const (
-		smallBytes  = 1 << 20
-		prefixBytes = 1 + 8 // the keys of rows from SplitKey on are longer
-	)
+	const smallBytes = 1 << 20
 	list := *t.files.list.Load()
 	if len(list) == 0 {
 		return nil
 	}
 	last := list[len(list)-1]
-	if last.size >= smallBytes || len(last.last) < prefixBytes {
+	if last.size >= smallBytes || len(last.last) < revisionKeyBytes {
 		return nil
 	}
 	b := t.Batch()
 	defer b.Close()
-	b.Delete(last.last[:prefixBytes])
+	b.Delete(last.last[:revisionKeyBytes])
 	return b.Commit()
 }

@@ -1,0 +1,163 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/apiclient"
+	"github.com/kvorum/kvorum/internal/pause"
+)
+
+// scrubReport is the response to POST scrub. GET returns only Members.
+type scrubReport struct {
+	Revision  int64         `json:"revision"`
+	Compacted int64         `json:"compacted"`
+	Follows   string        `json:"follows,omitempty"`
+	Backups   string        `json:"backups,omitempty"`
+	Members   []memberScrub `json:"members"`
+}
+
+type memberScrub struct {
+	ID      string   `json:"id"`
+	Name    string   `json:"name"`
+	State   string   `json:"state"`
+	Step    string   `json:"step,omitempty"`
+	Error   string   `json:"error,omitempty"`
+	Skipped []string `json:"skipped,omitempty"`
+}
+
+// ScrubCommand returns the command "scrub".
+func ScrubCommand(a *app.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "scrub",
+		Short: "Remove deleted and compacted values from the files of all members",
+		Long: `Remove deleted and compacted values from the files of all members, including
+learners and a witness. Delete or overwrite the value and compact the history first.
+
+Members keep serving. All must be running, and each needs as much free disk space as
+its data takes. If the scrub is interrupted, run it again. At the end, it lists the
+places that it cannot reach, such as backups.`,
+		GroupID: cli.GroupCluster,
+		Example: `
+{{program}} --user root scrub`,
+		Args: app.AtMost(0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg, err := a.Config(cmd)
+			if err != nil {
+				return err
+			}
+			var report scrubReport
+			err = a.WithClientOf(cmd, cfg, func(ctx context.Context, _ *clientv3.Client) error {
+				api := a.APIClient(cfg)
+				defer api.Close()
+				s := scrub{api: api, timeout: a.CommandTimeout, progress: cmd.ErrOrStderr()}
+				if err := s.call(ctx, http.MethodPost, &report); err != nil {
+					return err
+				}
+				report.Members, err = s.await(ctx)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			return a.Print(cmd, printer.Output{JSON: report, Simple: report.print})
+		},
+	}
+}
+
+// scrub is one run of the command.
+type scrub struct {
+	api      *apiclient.Client
+	timeout  time.Duration
+	progress io.Writer
+}
+
+func (s scrub) call(ctx context.Context, method string, into *scrubReport) error {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	_, err := app.CallJSON(ctx, s.api, apiclient.Request{Method: method, Path: "scrub", Idempotent: true}, into)
+	return err
+}
+
+// await polls until all members are done. It tolerates members that do not respond for the timeout of a command.
+func (s scrub) await(ctx context.Context) ([]memberScrub, error) {
+	began := time.Now()
+	responded, printed := began, map[string]string{}
+	for delay := 50 * time.Millisecond; pause.For(ctx, delay); delay = min(2*delay, time.Second) {
+		var now scrubReport
+		silent := s.call(ctx, http.MethodGet, &now)
+		running := false
+		for _, m := range now.Members {
+			switch m.State {
+			case "done":
+			case "idle":
+				return nil, incomplete(fmt.Errorf("member %s has restarted or joined in the meantime", m.Name))
+			case "failed":
+				return nil, incomplete(fmt.Errorf("member %s: %s", m.Name, m.Error))
+			case "unknown":
+				silent = errors.Join(silent, fmt.Errorf("member %s: %s", m.Name, m.Error))
+			default:
+				running = true
+				// A step is repeated every ten seconds, to show that the member is alive.
+				elapsed := time.Since(began).Round(time.Second)
+				if shown := fmt.Sprint(m.Step, elapsed/(10*time.Second)); elapsed > 0 && printed[m.ID] != shown {
+					printed[m.ID] = shown
+					fmt.Fprintf(s.progress, "%v %s: %s\n", elapsed, m.Name, m.Step)
+				}
+			}
+		}
+		switch {
+		case silent == nil && !running:
+			return now.Members, nil
+		case silent == nil:
+			responded = time.Now()
+		case time.Since(responded) > s.timeout:
+			return nil, incomplete(silent)
+		}
+	}
+	return nil, ctx.Err()
+}
+
+func incomplete(cause error) error {
+	return &exit.Failure{
+		Code: exit.Error, Err: fmt.Errorf("the scrub is incomplete: %w", cause),
+		Hint: "No data was lost. Run the command again when all members are healthy.",
+	}
+}
+
+func (r *scrubReport) print(p *printer.Printer) {
+	for _, m := range r.Members {
+		p.Linef("Scrubbed member %s", m.Name)
+	}
+	p.Linef("\nDeleted values can remain in:")
+	if after := max(r.Compacted, 1); r.Revision > after && r.Follows == "" {
+		p.Linef("- the history after revision %d. To remove it, run `kvorum compaction %d` and scrub again",
+			after, r.Revision)
+	} else if r.Revision > after {
+		p.Linef("- the history after revision %d. To remove it, compact the source cluster and scrub again", after)
+	}
+	for _, m := range r.Members {
+		for _, path := range m.Skipped {
+			p.Linef("- %s on member %s, which does not use it. Delete it when you no longer need it", path, m.Name)
+		}
+	}
+	if r.Follows != "" {
+		p.Linef("- the source cluster at %s. Scrub it separately", r.Follows)
+	}
+	if r.Backups != "" {
+		p.Linef("- the backups in %s", r.Backups)
+	}
+	p.Linef("- snapshots, removed members, and clusters that follow this one")
+	p.Linef("- memory, and disk blocks that the file system has freed but not overwritten")
+}

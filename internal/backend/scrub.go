@@ -1,0 +1,38 @@
+package backend
+
+import (
+	"context"
+
+	"github.com/kvorum/kvorum/internal/health"
+)
+
+// Scrubber is a member that can remove deleted and compacted values from the files of all members.
+type Scrubber interface {
+	// StartScrub starts a scrub on every member, or on none if one is not ready. The error is for operators.
+	StartScrub(ctx context.Context) ([]Scrub, error)
+
+	// Scrubs returns the state of the last scrub on every member.
+	Scrubs(ctx context.Context) []Scrub
+}
+
+// States of a Scrub.
+const (
+	ScrubIdle    = "idle" // the member has not scrubbed since it started
+	ScrubRunning = "running"
+	ScrubDone    = "done"
+	ScrubFailed  = "failed"
+	ScrubUnknown = "unknown" // the member cannot be asked
+)
+
+// Scrub is the state of the last scrub on one member. Members exchange it in JSON.
+type Scrub struct {
+	ID      health.ID `json:"id"`
+	Name    string    `json:"name"`
+	Applied uint64    `json:"applied"` // index of the last entry, now
+	State   string    `json:"state"`
+	Step    string    `json:"step,omitempty"`  // while it is running
+	Error   string    `json:"error,omitempty"` // if it has failed, or is unknown
+
+	// Skipped are the paths of old data that the scrub has left for the operator to delete.
+	Skipped []string `json:"skipped,omitempty"`
+}

@@ -1,0 +1,197 @@
+package table
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// Scrub removes the rows from all files that were deleted or overwritten before its first step. It runs concurrently
+// with readers and writers, and changes no row.
+//
+// Compact is not enough for that. While a snapshot is open, Pebble writes a deleted row into the same file as its
+// deletion, and Compact never rewrites a file in the lowest level unless newer rows overlap it. A replaced file also
+// stays on disk while an iterator reads it. So a scrub
+//
+//  1. waits for the snapshots that can read deleted rows, and for the compactions that still respect them;
+//  2. compacts the range of each file that has deletions or overwritten rows, until that file is replaced;
+//  3. waits until the replaced files, and the folders of replaced tables, are deleted.
+//
+// Pebble's manifest is not rewritten. It contains the first and last key of each file, but no values, and the keys of
+// events are revisions.
+type Scrub struct {
+	table *disk
+	next  func(Canceler) (waits bool, err error) // nil: done
+
+	sequence pebble.SeqNum        // no deletion that the scrub covers is newer
+	files    []pebble.SSTableInfo // to be replaced
+	done     int                  // of files
+	rounds   int                  // over files
+	obsolete []string             // names of files of rows that were not part of the table at the end of step 2
+}
+
+// ScrubStatus is the result of a step.
+type ScrubStatus struct {
+	Done  bool
+	Waits bool // for readers or compactions; the caller should pause before the next step
+
+	Files, Rewritten int
+}
+
+func (t *disk) Scrub() *Scrub {
+	s := &Scrub{table: t}
+	s.next = s.begin
+	return s
+}
+
+// Step does the next part of the work. It returns ErrClosed if the table was replaced.
+func (s *Scrub) Step(ctx Canceler) (status ScrubStatus, err error) {
+	if err := s.table.acquire(); err != nil {
+		return status, err
+	}
+	defer s.table.release()
+	if s.next != nil {
+		status.Waits, err = s.next(ctx)
+	}
+	status.Done, status.Files, status.Rewritten = s.next == nil && err == nil, len(s.files), s.done
+	return status, err
+}
+
+func (s *Scrub) begin(Canceler) (waits bool, err error) {
+	if err := s.table.Flush(); err != nil {
+		return false, err
+	}
+	tables, err := s.table.tables()
+	for _, info := range tables {
+		s.sequence = max(s.sequence, info.LargestSeqNum)
+	}
+	s.next = s.awaitSnapshots
+	return false, err
+}
+
+func (s *Scrub) awaitSnapshots(Canceler) (waits bool, err error) {
+	m := s.table.db.Metrics()
+	if m.Snapshots.Count > 0 && m.Snapshots.EarliestSeqNum <= s.sequence || m.Compact.NumInProgress > 0 {
+		return true, nil
+	}
+	tables, err := s.table.tables(pebble.WithProperties())
+	s.files = slices.DeleteFunc(tables, func(info pebble.SSTableInfo) bool {
+		return s.writtenOnce(info) && info.Properties.NumDeletions == 0 && info.Properties.SnapshotPinnedKeys == 0
+	})
+	s.next = s.overlap
+	return false, err
+}
+
+// writtenOnce reports whether a file contains only rows that are never overwritten.
+func (s *Scrub) writtenOnce(info pebble.SSTableInfo) bool {
+	return bytes.Compare(info.Smallest.UserKey, []byte{History}) >= 0
+}
+
+// overlap deletes keys that are not rows at the files, so that a compaction has to merge each of them.
+func (s *Scrub) overlap(Canceler) (waits bool, err error) {
+	b := s.table.Batch()
+	defer b.Close()
+	for _, info := range s.files {
+		below, above := s.unusedKeys(info)
+		b.Delete(below)
+		b.Delete(above)
+	}
+	if err := b.Commit(); err != nil {
+		return false, err
+	}
+	s.next, s.done = s.compact, 0
+	return false, s.table.Flush()
+}
+
+// unusedKeys returns two keys that no row has, on either side of the last key of a file.
+func (s *Scrub) unusedKeys(info pebble.SSTableInfo) (below, above []byte) {
+	if !s.writtenOnce(info) {
+		return []byte{Local - 1}, []byte{History - 1}
+	}
+	below = make([]byte, revisionKeyBytes)
+	copy(below, info.Largest.UserKey)
+	return below, binary.BigEndian.AppendUint64([]byte{below[0]}, binary.BigEndian.Uint64(below[1:])+1)
+}
+
+// compact compacts the range of one file. That is needed even if the file is gone: its deletions may not have reached
+// the level of their rows.
+func (s *Scrub) compact(ctx Canceler) (waits bool, err error) {
+	if s.done == len(s.files) {
+		return false, s.endRound()
+	}
+	info := s.files[s.done]
+	from, to := s.unusedKeys(info)
+	if bytes.Compare(info.Smallest.UserKey, from) < 0 {
+		from = info.Smallest.UserKey
+	}
+	for range 2 { // Pebble determines the lowest level first, and may move rows below it meanwhile
+		if err := s.table.Compact(ctx, from, to); err != nil {
+			return false, err
+		}
+	}
+	s.done++
+	return false, nil
+}
+
+// endRound begins another round for the files that Pebble has only moved, or else lists the obsolete ones.
+func (s *Scrub) endRound() error {
+	const roundsMax = 10
+	obsolete, live, err := s.list()
+	if err != nil {
+		return err
+	}
+	left := slices.DeleteFunc(slices.Clone(s.files), func(info pebble.SSTableInfo) bool {
+		return !live[fileName(info.FileNum)]
+	})
+	switch s.rounds++; {
+	case len(left) == 0:
+		s.next, s.obsolete = s.awaitRemoval, obsolete
+	case s.rounds == roundsMax:
+		return fmt.Errorf("table: %s was not rewritten", s.table.path(fileName(left[0].FileNum)))
+	default:
+		s.next, s.files, s.done = s.overlap, left, 0
+	}
+	return nil
+}
+
+// list returns the names of the files of rows that are part of the table, and of the other ones on disk. Those include
+// files that are still being written.
+func (s *Scrub) list() (others []string, live map[string]bool, err error) {
+	tables, err := s.table.tables()
+	if err != nil {
+		return nil, nil, err
+	}
+	live = make(map[string]bool, len(tables))
+	for _, info := range tables {
+		live[fileName(info.FileNum)] = true
+	}
+	names, err := s.table.opts.FS.List(s.table.path(""))
+	if err != nil {
+		return nil, nil, fmt.Errorf("table: list folder: %w", err)
+	}
+	return slices.DeleteFunc(names, func(name string) bool {
+		number, isHeads := strings.CutSuffix(name, headsSuffix)
+		return !isHeads && !isRowFile(name) || live[name] || live[number+".sst"]
+	}), live, nil
+}
+
+func (s *Scrub) awaitRemoval(Canceler) (waits bool, err error) {
+	t := s.table
+	others, _, err := s.list()
+	folders, listErr := t.opts.FS.List(t.opts.Dir)
+	if err = errors.Join(err, listErr); err != nil {
+		return false, err
+	}
+	s.obsolete = slices.DeleteFunc(s.obsolete, func(name string) bool { return !slices.Contains(others, name) })
+	replaced := func(name string) bool { return isFolder(name) && name != t.name }
+	if len(s.obsolete) > 0 || slices.ContainsFunc(folders, replaced) {
+		return true, nil
+	}
+	s.next = nil
+	return false, errors.Join(syncDir(t.opts.FS, t.path("")), syncDir(t.opts.FS, t.opts.Dir))
+}
