@@ -163,6 +163,12 @@ func rejection(q Request, r Response) error {
 	return &Error{Response: r, Path: q.path(), Message: body.Error, Code: body.Code}
 }
 
+// Token logs in if necessary, and returns the token for requests by other clients. It is empty if none is needed.
+// The timeout applies to each endpoint.
+func (c *Client) Token(ctx context.Context, timeout time.Duration) (string, error) {
+	return c.token(ctx, timeout, false)
+}
+
 // token returns the token of the client, or "" if it needs none.
 func (c *Client) token(ctx context.Context, timeout time.Duration, renew bool) (string, error) {
 	if c.options.Token != "" || c.options.User == "" {

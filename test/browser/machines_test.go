@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/internal/coord/kv"
 	"github.com/kvorum/kvorum/internal/coord/machines"
+	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 
@@ -21,7 +21,7 @@ func TestMachines_ShowsWhyAChangeWasRejected(t *testing.T) {
 	for name, reason := range map[string]string{"web1": "", "web2": "unexpected <b>"} {
 		r := machines.Report{Machine: name, Target: "/etc/shop", Prefixes: []string{"/c/"}, Seen: 1, Error: reason}
 		heartbeats.Go(func() {
-			for ctx := t.Context(); ctx.Err() == nil; kv.Sleep(ctx, time.Second) {
+			for ctx := t.Context(); ctx.Err() == nil; pause.For(ctx, time.Second) {
 				_ = r.Send(ctx, store) // the page shows whether it has succeeded
 			}
 		})

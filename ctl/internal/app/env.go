@@ -27,15 +27,12 @@ import (
 // ToFailure converts the errors of a family. Errors of the store become those that explain knows.
 func ToFailure(err error) error {
 	var (
-		own      *cli.Error
 		rejected *coord.Error
 		response *apiclient.Error
 	)
 	switch {
 	case err == nil, exit.IsFailure(err):
 		return err
-	case errors.As(err, &own):
-		return &exit.Failure{Code: exit.Code(own.Code), Err: own.Err, Hint: own.Hint}
 	case errors.As(err, &rejected):
 		return &exit.Failure{Code: exitOfStatus(rejected.Status), Err: err}
 	case errors.As(err, &response) && response.Message == "":
@@ -83,7 +80,7 @@ func (e Env) Connect(cmd *cobra.Command, do func(context.Context, *cli.Session) 
 		return err
 	}
 	return e.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
-		api := e.apiClient(cfg)
+		api := e.APIClient(cfg)
 		defer api.Close()
 		s := &cli.Session{Client: c, Store: StoreOf(c.ActiveConnection()), API: api, Timeout: e.CommandTimeout}
 		return ToFailure(do(ctx, s))
@@ -105,7 +102,7 @@ func (e Env) Dial(cmd *cobra.Command) (*cli.Session, func(), error) {
 	if cfg.Username != "" {
 		conn = coord.WithPassword(StoreOf(conn).Conn, cfg.Username, cfg.Password)
 	}
-	api := e.apiClient(cfg)
+	api := e.APIClient(cfg)
 	s := &cli.Session{Store: StoreOf(conn), API: api, Timeout: e.CommandTimeout}
 	return s, func() { api.Close(); c.Close() }, nil
 }

@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/ctl/internal/exit"
@@ -30,8 +29,8 @@ type HTTPRequest struct {
 	Answered     *http.Header // receives the header of the response, if not nil
 }
 
-// apiClient returns the HTTP client for the endpoints and the user of cfg.
-func (a *App) apiClient(cfg clientv3.Config) *apiclient.Client {
+// APIClient returns the HTTP client for the endpoints and the user of cfg.
+func (a *App) APIClient(cfg clientv3.Config) *apiclient.Client {
 	o := apiclient.Options{
 		TLS: cfg.TLS, DialTimeout: a.DialTimeout, Token: cfg.Token, User: cfg.Username, Password: cfg.Password,
 	}
@@ -45,7 +44,7 @@ func (a *App) apiClient(cfg clientv3.Config) *apiclient.Client {
 
 // SendHTTP sends a request as it is to the first endpoint that can be reached.
 func (a *App) SendHTTP(ctx context.Context, cfg clientv3.Config, q HTTPRequest) (status int, body []byte, err error) {
-	c := a.apiClient(cfg)
+	c := a.APIClient(cfg)
 	defer c.Close()
 	r, err := c.Send(ctx, apiclient.Request{
 		Method: q.Method, Path: q.Path, Query: q.Query, Header: q.Header, Body: []byte(q.Body),
@@ -64,41 +63,11 @@ func IsDialError(err error) bool {
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-func (a *App) SendEndpoint(ctx context.Context, cfg clientv3.Config, endpoint string, q HTTPRequest) (status int, body []byte, err error) {
-	cfg.Endpoints = []string{endpoint}
-	return a.SendHTTP(ctx, cfg, q)
-}
-
-// Authorize returns the headers of requests by the user of the command.
-func (a *App) Authorize(ctx context.Context, c *clientv3.Client, cfg clientv3.Config) (http.Header, error) {
-	header := http.Header{}
-	switch {
-	case cfg.Token != "":
-		header.Set("Authorization", cfg.Token)
-	case cfg.Username != "":
-		login, err := c.Authenticate(ctx, cfg.Username, cfg.Password)
-		if err != nil && !errors.Is(err, rpctypes.ErrAuthNotEnabled) {
-			return nil, err
-		}
-		if err == nil {
-			header.Set("Authorization", login.Token)
-		}
-	}
-	return header, nil
-}
-
-// GetAPI sends a GET request to a path below /api/v1/ and decodes the response, which it also
-// returns as it is. The headers are those of authorize.
-func (a *App) GetAPI(ctx context.Context, cfg clientv3.Config, header http.Header, path string, query url.Values, into any) (json.RawMessage, error) {
-	cfg.Token, cfg.Username = "", ""
-	c := a.apiClient(cfg)
-	defer c.Close()
-	return getJSON(ctx, c, apiclient.Request{Path: path, Query: query, Header: header}, into)
-}
-
 const noAPIHint = "This command needs a server of kvorum that was started without --console=off."
 
-func getJSON(ctx context.Context, c *apiclient.Client, q apiclient.Request, into any) (json.RawMessage, error) {
+// CallJSON sends a request and decodes the response, which it also returns unchanged. Its errors are those that
+// Explain knows.
+func CallJSON(ctx context.Context, c *apiclient.Client, q apiclient.Request, into any) (json.RawMessage, error) {
 	r, err := c.Do(ctx, q)
 	var rejected *apiclient.Error
 	switch {
@@ -114,20 +83,19 @@ func getJSON(ctx context.Context, c *apiclient.Client, q apiclient.Request, into
 	return nil, rejected.Unwrap()
 }
 
-// CallAPI is WithClient for commands that use the HTTP API. get is GetAPI with the time limit of
-// a command.
+// CallAPI is WithClient for commands that use the HTTP API. Each call of get has the time limit of a command.
 func (a *App) CallAPI(cmd *cobra.Command, do func(ctx context.Context, c *clientv3.Client, get APIGetter) error) error {
 	cfg, err := a.Config(cmd)
 	if err != nil {
 		return err
 	}
 	return a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
-		api := a.apiClient(cfg)
+		api := a.APIClient(cfg)
 		defer api.Close()
 		return do(ctx, c, func(path string, query url.Values, into any) (json.RawMessage, error) {
 			ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 			defer cancel()
-			return getJSON(ctx, api, apiclient.Request{Path: path, Query: query}, into)
+			return CallJSON(ctx, api, apiclient.Request{Path: path, Query: query}, into)
 		})
 	})
 }

@@ -21,9 +21,9 @@ func (a *App) RequestAPI(
 		}
 	}
 	err = a.CallWith(cmd, cfg, func(ctx context.Context, _ *clientv3.Client) (err error) {
-		api := a.apiClient(cfg)
+		api := a.APIClient(cfg)
 		defer api.Close()
-		raw, err = getJSON(ctx, api, q, into)
+		raw, err = CallJSON(ctx, api, q, into)
 		return err
 	})
 	return raw, err

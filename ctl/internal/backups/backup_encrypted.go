@@ -2,7 +2,7 @@ package backups
 
 import (
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"path/filepath"
@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/archive"
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/apiclient"
 )
 
 // backupByServer asks a server to make the backup, because the destination is encrypted and only the server has the
@@ -31,28 +32,24 @@ func backupByServer(a *app.App, cmd *cobra.Command, to *archive.Archive, locatio
 	if err != nil {
 		return err
 	}
-	return a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
-		limited, cancel := context.WithTimeout(ctx, a.CommandTimeout)
-		defer cancel()
-		header, err := a.Authorize(limited, c, cfg)
+	return a.WithClientOf(cmd, cfg, func(ctx context.Context, _ *clientv3.Client) error {
+		api := a.APIClient(cfg)
+		defer api.Close()
+		server, err := apiclient.Call[struct{ Location string }](ctx, api,
+			apiclient.Request{Path: "backups", Timeout: a.CommandTimeout})
 		if err != nil {
-			return err
-		}
-		var server struct{ Location string }
-		if _, err := a.GetAPI(ctx, cfg, header, "backups", nil, &server); err != nil {
 			return rejected("the server could not be asked to make it: " + err.Error())
 		}
 		if !sameLocation(server.Location, archive.Redacted(location)) {
 			return rejected("the server does not use this destination")
 		}
-		request := app.HTTPRequest{Method: http.MethodPost, Path: "/api/v1/backups", Header: header}
-		code, body, err := a.SendHTTP(ctx, cfg, request)
+		request := apiclient.Request{Method: http.MethodPost, Path: "backups"}
+		made, err := apiclient.Call[struct{ ID string }](ctx, api, request)
+		if failed := (*apiclient.Error)(nil); errors.As(err, &failed) {
+			return rejected(fmt.Sprintf("the server could not make it (status %d): %s", failed.Status, failed.Message))
+		}
 		if err != nil {
 			return err
-		}
-		var made struct{ ID, Error string }
-		if json.Unmarshal(body, &made) != nil || code >= http.StatusBadRequest {
-			return rejected(fmt.Sprintf("the server could not make it (status %d): %s", code, made.Error))
 		}
 		all, err := to.List(ctx)
 		if err != nil {

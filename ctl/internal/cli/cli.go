@@ -1,5 +1,5 @@
 // Package cli is what a family of commands in a package of its own receives from package app: connections
-// according to the global flags, output formats and exit codes.
+// according to the global flags, and output formats.
 package cli
 
 import (
@@ -46,35 +46,6 @@ type Result struct {
 	Header []string
 	Rows   [][]string
 	Text   func(io.Writer) // for the default format; default: Header and Rows in aligned columns
-}
-
-// Exit codes that families share with the other commands.
-const (
-	ExitError       = 1
-	ExitInterrupted = 5
-	ExitNotFound    = 7
-	ExitBadArgs     = 128
-)
-
-// Error ends a command with an exit code. A *coord.Error gets its code from its status instead.
-type Error struct {
-	Code int
-	Err  error  // nil: nothing is printed
-	Hint string // the remedy, if any
-}
-
-func (e *Error) Error() string {
-	if e.Err == nil {
-		return fmt.Sprintf("exit code %d", e.Code)
-	}
-	return e.Err.Error()
-}
-
-func (e *Error) Unwrap() error { return e.Err }
-
-// BadArgs returns the error for invalid arguments or flags.
-func BadArgs(format string, args ...any) error {
-	return &Error{Code: ExitBadArgs, Err: fmt.Errorf(format, args...)}
 }
 
 // Logf writes a line with the time to the standard error of a long-running command.

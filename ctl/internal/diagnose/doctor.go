@@ -8,7 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"net"
-	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -25,6 +24,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/apiclient"
 	"github.com/kvorum/kvorum/internal/health"
 	"github.com/kvorum/kvorum/internal/machine"
 )
@@ -124,8 +124,8 @@ func diagnose(a *app.App, cmd *cobra.Command, dirs []string) (diagnosis, error) 
 	}
 	var report health.Cluster
 	a.Patience = time.Second // a member that is down is what the command has to report
-	err = a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
-		asked, answered, err := askCluster(ctx, a, c, cfg, &report)
+	err = a.WithClientOf(cmd, cfg, func(ctx context.Context, _ *clientv3.Client) error {
+		asked, answered, err := askCluster(ctx, a, cfg, &report)
 		if app.IsDialError(err) {
 			return a.ExplainNoResponse(ctx, cfg, &exit.Failure{Err: err})
 		}
@@ -171,8 +171,11 @@ func diagnose(a *app.App, cmd *cobra.Command, dirs []string) (diagnosis, error) 
 func silence(ctx context.Context, a *app.App, cfg clientv3.Config) string {
 	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 	defer cancel()
-	var session struct{ Silent, Members int }
-	if _, err := a.GetAPI(ctx, cfg, nil, "session", nil, &session); err != nil || session.Silent == 0 {
+	cfg.Token, cfg.Username = "", ""
+	api := a.APIClient(cfg)
+	defer api.Close()
+	session, err := apiclient.Call[struct{ Silent, Members int }](ctx, api, apiclient.Request{Path: "session"})
+	if err != nil || session.Silent == 0 {
 		return "Without a quorum, users cannot log in: start the members that are down."
 	}
 	return fmt.Sprintf("%d of %d members do not answer it either: start them. Without a quorum, users cannot log in.", session.Silent, session.Members)
@@ -180,16 +183,16 @@ func silence(ctx context.Context, a *app.App, cfg clientv3.Config) string {
 
 // askCluster sends GET cluster to the endpoints until one answers, and returns when it was asked
 // and when it had answered.
-func askCluster(ctx context.Context, a *app.App, c *clientv3.Client, cfg clientv3.Config, report *health.Cluster) (asked, answered time.Time, err error) {
+func askCluster(
+	ctx context.Context, a *app.App, cfg clientv3.Config, report *health.Cluster,
+) (asked, answered time.Time, err error) {
 	for _, endpoint := range cfg.Endpoints {
-		one := a.Only(cfg, endpoint)
+		api := a.APIClient(a.Only(cfg, endpoint))
 		asked = time.Now()
 		limited, cancel := context.WithTimeout(ctx, a.CommandTimeout)
-		var header http.Header
-		if header, err = a.Authorize(limited, c, one); err == nil {
-			_, err = a.GetAPI(limited, one, header, "cluster", nil, report)
-		}
+		_, err = app.CallJSON(limited, api, apiclient.Request{Path: "cluster"}, report)
 		cancel()
+		api.Close()
 		if err == nil || ctx.Err() != nil {
 			break
 		}

@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"os"
 	"regexp"
@@ -28,6 +27,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/apiclient"
 	"github.com/kvorum/kvorum/internal/build"
 	"github.com/kvorum/kvorum/internal/health"
 )
@@ -129,12 +129,15 @@ func (b *bundle) collect(cmd *cobra.Command, dirs []string) error {
 		b.miss("everything about the members", errors.New("none of them answers at "+strings.Join(cfg.Endpoints, ", ")))
 		return nil
 	}
-	return a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
-		header, err := a.Authorize(ctx, c, cfg)
+	return a.WithClientOf(cmd, cfg, func(ctx context.Context, _ *clientv3.Client) error {
+		api := a.APIClient(cfg)
+		defer api.Close()
+		token, err := api.Token(ctx, a.CommandTimeout)
 		if err != nil {
 			return err
 		}
-		ask := asker{b, cfg, header}
+		cfg.Token, cfg.Username, cfg.Password = token, "", "" // the addresses that members name get no password
+		ask := asker{b, cfg}
 		var cluster health.Cluster
 		for _, one := range []struct{ path, name, about string }{
 			{"/api/v1/cluster", "cluster.json", "status, members, versions, machines"},
@@ -171,38 +174,38 @@ func (b *bundle) collect(cmd *cobra.Command, dirs []string) error {
 // asker sends requests of one user.
 type asker struct {
 	*bundle
-	cfg    clientv3.Config
-	header http.Header
+	cfg clientv3.Config // with the token of the user
 }
 
 // get returns the response of the first endpoint that has one.
 func (k asker) get(ctx context.Context, endpoints []string, path string, query url.Values) (body []byte, err error) {
 	for _, endpoint := range endpoints {
 		cfg := k.app.Only(k.cfg, endpoint)
-		limited, cancel := context.WithTimeout(ctx, k.app.CommandTimeout+k.profile)
-		var status int
-		status, body, err = k.app.SendEndpoint(limited, cfg, endpoint, app.HTTPRequest{Method: http.MethodGet, Path: path, Query: query, Header: k.headerFor(endpoint)})
-		cancel()
-		if err == nil && status == http.StatusOK {
-			return body, nil
-		}
+		cfg.Token = k.tokenFor(endpoint)
+		api := k.app.APIClient(cfg)
+		var r apiclient.Response
+		r, err = api.Do(ctx, apiclient.Request{Path: path, Query: query, Timeout: k.app.CommandTimeout + k.profile})
+		api.Close()
 		if err == nil {
-			err = fmt.Errorf("status %d: %s", status, printer.Shorten(string(body), 200))
+			return r.Body, nil
+		}
+		if errors.As(err, new(*apiclient.Error)) {
+			err = fmt.Errorf("status %d: %s", r.Status, printer.Shorten(string(r.Body), 200))
 		}
 	}
 	return nil, err
 }
 
-// headerFor returns the headers for an endpoint, which may be what a member says of itself. A login that was made
+// tokenFor returns the token for an endpoint, which may be what a member says of itself. A login that was made
 // with TLS is never sent without.
-func (k asker) headerFor(endpoint string) http.Header {
+func (k asker) tokenFor(endpoint string) string {
 	plain := func(e string) bool {
 		return strings.HasPrefix(e, "http://") || k.cfg.TLS == nil && !strings.HasPrefix(e, "https://")
 	}
 	if plain(endpoint) && !slices.ContainsFunc(k.cfg.Endpoints, plain) {
-		return http.Header{}
+		return ""
 	}
-	return k.header
+	return k.cfg.Token
 }
 
 // member adds what one member knows. Some of the endpoints may be those of others.

@@ -2,14 +2,12 @@ package diagnose
 
 import (
 	"crypto/tls"
-	"net/http"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 func TestSupportBundle_SendsLoginsAsSafelyAsTheUser(t *testing.T) {
-	login := http.Header{"Authorization": {"token"}}
 	for _, tt := range []struct {
 		endpoint string // of the user
 		tls      *tls.Config
@@ -22,8 +20,8 @@ func TestSupportBundle_SendsLoginsAsSafelyAsTheUser(t *testing.T) {
 		{"m1:2379", nil, "http://m2:2379", true},
 		{"http://m1:2379", nil, "http://m2:2379", true},
 	} {
-		k := asker{cfg: clientv3.Config{Endpoints: []string{tt.endpoint}, TLS: tt.tls}, header: login}
-		if sent := k.headerFor(tt.member).Get("Authorization") != ""; sent != tt.sent {
+		k := asker{cfg: clientv3.Config{Endpoints: []string{tt.endpoint}, TLS: tt.tls, Token: "token"}}
+		if sent := k.tokenFor(tt.member) != ""; sent != tt.sent {
 			t.Errorf("%s, with %s: sent %v, want %v", tt.member, tt.endpoint, sent, tt.sent)
 		}
 	}

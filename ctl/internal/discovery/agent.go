@@ -20,10 +20,10 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/check"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/internal/coord/kv"
 	"github.com/kvorum/kvorum/internal/coord/lock"
 	"github.com/kvorum/kvorum/internal/coord/services"
 	"github.com/kvorum/kvorum/internal/coord/view"
+	"github.com/kvorum/kvorum/internal/pause"
 )
 
 // retryInterval is the time between attempts while the store is unavailable.
@@ -265,7 +265,7 @@ func (a *agent) complete(ctx context.Context) (services.Registration, bool) {
 		case !logged:
 			a.logf("the cluster is unavailable; retrying: %s", status.Convert(err).Message())
 		}
-		kv.Sleep(ctx, retryInterval)
+		pause.For(ctx, retryInterval)
 	}
 }
 

@@ -52,8 +52,8 @@ func servicesCommand(env cli.Env) *cobra.Command {
 			return env.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				catalog, err := services.Read(ctx, s.Store, name, s.Timeout)
 				if name == "" && coord.Is(err, rpctypes.ErrPermissionDenied) {
-					return &cli.Error{
-						Code: int(exit.Permission), Err: rpctypes.ErrPermissionDenied,
+					return &exit.Failure{
+						Code: exit.Permission, Err: rpctypes.ErrPermissionDenied,
 						Hint: "Listing all services needs read permission on the prefix /kvorum/services/. " +
 							"To list one: {{program}} services NAME",
 					}
@@ -66,8 +66,8 @@ func servicesCommand(env cli.Env) *cobra.Command {
 				}
 				service := catalog.Service(name)
 				if len(service.Instances) == 0 {
-					return &cli.Error{
-						Code: cli.ExitNotFound, Err: fmt.Errorf("the service %s has no instances", name),
+					return &exit.Failure{
+						Code: exit.NotFound, Err: fmt.Errorf("the service %s has no instances", name),
 						Hint: "To list all services: {{program}} services",
 					}
 				}
@@ -125,8 +125,8 @@ DNS clients may use its address for another five seconds.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name, id, ok := strings.Cut(args[0], "/")
 			if !ok {
-				return &cli.Error{
-					Code: cli.ExitBadArgs, Err: fmt.Errorf("%q: expected SERVICE/ID", args[0]),
+				return &exit.Failure{
+					Code: exit.BadArgs, Err: fmt.Errorf("%q: expected SERVICE/ID", args[0]),
 					Hint: "To list the IDs of a service: {{program}} services SERVICE",
 				}
 			}

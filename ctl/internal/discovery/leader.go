@@ -7,6 +7,7 @@ import (
 	"github.com/kvorum/kvorum/internal/coord/kv"
 	"github.com/kvorum/kvorum/internal/coord/lock"
 	"github.com/kvorum/kvorum/internal/coord/services"
+	"github.com/kvorum/kvorum/internal/pause"
 )
 
 // eligible reports whether the instance may lead: it is registered, healthy and not drained.
@@ -56,7 +57,7 @@ func (a *agent) campaign(ctx context.Context, r services.Registration) {
 				logged = err.Error()
 				a.logf("cannot take part in the election; retrying: %v", err)
 			}
-			kv.Sleep(term, retryInterval)
+			pause.For(term, retryInterval)
 		}
 		cancel()
 		if <-ended; ctx.Err() == nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/check"
 	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/services"
 )
@@ -114,16 +115,16 @@ func (s *seconds) Set(text string) error {
 func (f *registerFlags) parse(cmd *cobra.Command, args []string) (err error) {
 	if dash := cmd.ArgsLenAtDash(); dash >= 0 {
 		if args, f.command = args[:dash], args[dash:]; len(f.command) == 0 {
-			return cli.BadArgs("a command must follow --")
+			return exit.BadArgsf("a command must follow --")
 		}
 	}
 	if len(args) < 1 || len(args) > 2 {
-		return cli.BadArgs("register needs a service name and at most one address; put -- before a command")
+		return exit.BadArgsf("register needs a service name and at most one address; put -- before a command")
 	}
 	r := &f.registration
 	if r.Service = args[0]; len(args) == 2 {
 		if r.Addr = args[1]; r.Addr == "" {
-			return cli.BadArgs("the address is empty; omit it for an instance without one")
+			return exit.BadArgsf("the address is empty; omit it for an instance without one")
 		}
 	}
 	host, _ := os.Hostname()
@@ -143,18 +144,18 @@ func (f *registerFlags) parse(cmd *cobra.Command, args []string) (err error) {
 	m := &f.monitor
 	switch {
 	case m.Interval <= 0 || m.Timeout <= 0 || m.FailAfter < 1 || m.PassAfter < 1:
-		return cli.BadArgs("--check-interval, --check-timeout, --fail-after and --pass-after must be positive")
+		return exit.BadArgsf("--check-interval, --check-timeout, --fail-after and --pass-after must be positive")
 	case f.drainWait < 0 || f.stopTimeout < 0:
-		return cli.BadArgs("--drain-wait and --stop-timeout must not be negative")
+		return exit.BadArgsf("--drain-wait and --stop-timeout must not be negative")
 	case f.noCheck && len(f.checks)+len(f.checkCommands) > 0:
-		return cli.BadArgs("--no-check cannot be combined with a check")
+		return exit.BadArgsf("--no-check cannot be combined with a check")
 	case slices.ContainsFunc(f.checkCommands, func(c string) bool { return strings.TrimSpace(c) == "" }):
-		return cli.BadArgs("--check-command is empty")
+		return exit.BadArgsf("--check-command is empty")
 	}
 	for _, text := range f.checks {
 		c, err := check.Parse(text, &tls.Config{InsecureSkipVerify: f.checkInsecure})
 		if err != nil {
-			return cli.BadArgs("--check %q: %w", text, err)
+			return exit.BadArgsf("--check %q: %w", text, err)
 		}
 		m.Checks = append(m.Checks, c)
 	}
@@ -265,10 +266,10 @@ func (f *registerFlags) run(cmd *cobra.Command, s *cli.Session) error {
 // finish records the end of the command, and returns the result of register. An instance that has failed stays
 // listed with the reason until its record expires.
 func (a *agent) finish(result error, requested bool) error {
-	var exit *child.ExitError
-	errors.As(result, &exit)
-	if exit != nil && exit.Signal != nil && child.Terminates(exit.Signal) {
-		result, exit = nil, nil // it was asked to stop, by this process or from the terminal
+	var exited *child.ExitError
+	errors.As(result, &exited)
+	if exited != nil && exited.Signal != nil && child.Terminates(exited.Signal) {
+		result, exited = nil, nil // it was asked to stop, by this process or from the terminal
 	}
 	a.stop()
 	ctx, cancel := context.WithTimeout(context.Background(), a.session.Timeout)
@@ -284,8 +285,8 @@ func (a *agent) finish(result error, requested bool) error {
 		a.logf("cannot record that the instance has stopped: %v", err)
 	}
 	a.resign(ctx)
-	if exit != nil {
-		return &cli.Error{Code: exit.Code, Err: fmt.Errorf("%s: %w", a.flags.command[0], exit)}
+	if exited != nil {
+		return &exit.Failure{Code: exit.Code(exited.Code), Err: fmt.Errorf("%s: %w", a.flags.command[0], exited)}
 	}
 	return result
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/kv"
+	"github.com/kvorum/kvorum/internal/pause"
 )
 
 func Command(a *app.App) *cobra.Command {
@@ -217,7 +218,7 @@ func keepAlive(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.
 			unavailable = true
 			fmt.Fprintf(cmd.ErrOrStderr(), "The lease cannot be renewed: %v. Retrying.\n", err)
 		}
-		kv.Sleep(ctx, kv.RetryPause)
+		pause.For(ctx, kv.RetryPause)
 	}
 	return nil
 }

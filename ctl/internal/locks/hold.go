@@ -16,7 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/lock"
 	"github.com/kvorum/kvorum/internal/coord/tenure"
@@ -106,7 +106,7 @@ func (h *Holder) Run(ctx context.Context, cmd *cobra.Command, s coord.Store) err
 func (h *Holder) acquire(ctx context.Context, cmd *cobra.Command, s coord.Store) (*lock.Held, error) {
 	const secondsMax = 9_000_000_000 // of a lease
 	if h.TTL > secondsMax {
-		return nil, cli.BadArgs("--ttl must not exceed %d seconds", int64(secondsMax))
+		return nil, exit.BadArgsf("--ttl must not exceed %d seconds", int64(secondsMax))
 	}
 	r := lock.Request{
 		Name: h.Name, Value: h.Value, Limit: h.Limit, TTL: time.Duration(h.TTL) * time.Second, Wait: lock.Forever,
@@ -128,7 +128,7 @@ func (h *Holder) acquire(ctx context.Context, cmd *cobra.Command, s coord.Store)
 	}
 	held, err := lock.Hold(ctx, s, r)
 	if errors.As(err, new(*lock.BusyError)) {
-		return nil, &cli.Error{Code: exitBusy, Err: err}
+		return nil, &exit.Failure{Code: exitBusy, Err: err}
 	}
 	return held, err
 }
@@ -147,7 +147,7 @@ func (h *Holder) hold(ctx context.Context, cmd *cobra.Command, s coord.Store, he
 	case <-ctx.Done():
 		return nil
 	case <-held.Lost():
-		return &cli.Error{Code: cli.ExitError, Err: lostError(cmd, held.Err())}
+		return &exit.Failure{Code: exit.Error, Err: lostError(cmd, held.Err())}
 	}
 }
 
@@ -165,7 +165,7 @@ func (h *Holder) runCommand(ctx context.Context, cmd *cobra.Command, guard *chil
 		return err
 	}
 	if cause := held.Err(); cause != nil && !h.keepRunning {
-		return &cli.Error{Code: cli.ExitError, Err: fmt.Errorf("%w: the command was not started", lostError(cmd, cause))}
+		return &exit.Failure{Code: exit.Error, Err: fmt.Errorf("%w: the command was not started", lostError(cmd, cause))}
 	}
 	p, err := guard.Start(child.Command{
 		Args: h.Command,
@@ -178,7 +178,7 @@ func (h *Holder) runCommand(ctx context.Context, cmd *cobra.Command, guard *chil
 		Stdin: cmd.InOrStdin(), Stdout: cmd.OutOrStdout(), Stderr: cmd.ErrOrStderr(),
 	})
 	if err != nil {
-		return &cli.Error{Code: cli.ExitError, Err: err}
+		return &exit.Failure{Code: exit.Error, Err: err}
 	}
 	defer p.Close()
 
@@ -194,10 +194,10 @@ func (h *Holder) runCommand(ctx context.Context, cmd *cobra.Command, guard *chil
 			hint = "The cluster did not confirm a renewal in time. A longer --ttl survives longer outages.\n" + hint
 		}
 		err := fmt.Errorf("%w: the command was ended", lostError(cmd, lost))
-		return &cli.Error{Code: cli.ExitError, Err: err, Hint: hint}
+		return &exit.Failure{Code: exit.Error, Err: err, Hint: hint}
 	}
-	if exit, ok := errors.AsType[*child.ExitError](err); ok {
-		return &cli.Error{Code: exit.Code & 0xff, Err: err}
+	if exited, ok := errors.AsType[*child.ExitError](err); ok {
+		return &exit.Failure{Code: exit.Code(exited.Code & 0xff), Err: err}
 	}
 	return err
 }

@@ -14,9 +14,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/apiclient"
 	"github.com/kvorum/kvorum/internal/coord/kv"
 	"github.com/kvorum/kvorum/internal/coord/queue"
+	"github.com/kvorum/kvorum/internal/pause"
 )
 
 func enqueueCommand(env cli.Env) *cobra.Command {
@@ -59,12 +61,12 @@ func enqueueCommand(env cli.Env) *cobra.Command {
 				}
 				added, err := apiclient.Call[queue.Added](ctx, s.API, request)
 				for transient(err) && ctx.Err() == nil {
-					kv.Sleep(ctx, kv.RetryPause)
+					pause.For(ctx, kv.RetryPause)
 					added, err = apiclient.Call[queue.Added](ctx, s.API, request)
 				}
 				if transient(err) {
 					hint := "The job may have been added. With --id, it is safe to repeat the command."
-					return &cli.Error{Code: cli.ExitError, Err: err, Hint: hint}
+					return &exit.Failure{Code: exit.Error, Err: err, Hint: hint}
 				}
 				if err != nil {
 					return err
@@ -99,12 +101,12 @@ func readJob(ctx context.Context, cmd *cobra.Command, args []string) ([]byte, er
 		case err != nil:
 			return nil, fmt.Errorf("read the job: %w", err)
 		case len(body) == 0: // most likely the output of a command that has failed
-			return nil, &cli.Error{
-				Code: cli.ExitBadArgs, Err: errors.New("standard input is empty"),
+			return nil, &exit.Failure{
+				Code: exit.BadArgs, Err: errors.New("standard input is empty"),
 				Hint: `To add an empty job: {{program}} enqueue QUEUE ""`,
 			}
 		case len(body) > queue.JobBytesMax:
-			return nil, cli.BadArgs("a job must not be larger than %d bytes: store the data elsewhere, and enqueue its address",
+			return nil, exit.BadArgsf("a job must not be larger than %d bytes: store the data elsewhere, and enqueue its address",
 				queue.JobBytesMax)
 		}
 		return body, nil

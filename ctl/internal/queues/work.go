@@ -20,10 +20,12 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/apiclient"
 	"github.com/kvorum/kvorum/internal/coord/kv"
 	"github.com/kvorum/kvorum/internal/coord/queue"
 	"github.com/kvorum/kvorum/internal/coord/tenure"
+	"github.com/kvorum/kvorum/internal/pause"
 )
 
 const (
@@ -31,7 +33,6 @@ const (
 	pollTime = 10 * time.Second
 
 	concurrencyMax = 1000
-	exitPermission = 10
 )
 
 // worker is one run of the command work.
@@ -95,11 +96,11 @@ more jobs, and exits when they have ended.`,
 func (w *worker) check() error {
 	switch {
 	case w.ttl < 1 || w.ttl > kv.Seconds(queue.TTLMax):
-		return cli.BadArgs("--ttl must be a number of seconds from 1 to %d", kv.Seconds(queue.TTLMax))
+		return exit.BadArgsf("--ttl must be a number of seconds from 1 to %d", kv.Seconds(queue.TTLMax))
 	case w.timeout < 0:
-		return cli.BadArgs("--timeout must not be negative")
+		return exit.BadArgsf("--timeout must not be negative")
 	case w.concurrency < 1 || w.concurrency > concurrencyMax:
-		return cli.BadArgs("--concurrency must be a number from 1 to %d", concurrencyMax)
+		return exit.BadArgsf("--concurrency must be a number from 1 to %d", concurrencyMax)
 	}
 	if err := queue.CheckName(w.queue); err != nil {
 		return err
@@ -143,10 +144,10 @@ func (w *worker) loop(ctx context.Context) error {
 			if !w.failing.Swap(true) {
 				cli.Logf(w.cmd, "cannot take jobs, retrying: %v", err)
 			}
-			kv.Sleep(ctx, 5*kv.RetryPause)
+			pause.For(ctx, 5*kv.RetryPause)
 		case statusOf(err) == http.StatusUnauthorized, statusOf(err) == http.StatusForbidden:
-			return &cli.Error{
-				Code: exitPermission, Err: err,
+			return &exit.Failure{
+				Code: exit.Permission, Err: err,
 				Hint: fmt.Sprintf("Use --user with a role that may read and write the prefix %s%s/.", queue.Prefix, w.queue),
 			}
 		case err != nil, w.drain:
@@ -223,7 +224,7 @@ func (w *worker) process(ctx context.Context, j *job) error {
 	defer cancel()
 	r, err := w.onClaim(reporting, j, method, suffix, query)
 	for !errors.Is(err, tenure.ErrGone) && transient(err) && reporting.Err() == nil {
-		kv.Sleep(reporting, kv.RetryPause)
+		pause.For(reporting, kv.RetryPause)
 		r, err = w.onClaim(reporting, j, method, suffix, query)
 	}
 	var released queue.Released
@@ -252,7 +253,7 @@ func (w *worker) execute(ctx context.Context, j *job, claim *tenure.Tenure) (fai
 		Stdin: bytes.NewReader(j.body), Stdout: w.cmd.OutOrStdout(), Stderr: w.cmd.ErrOrStderr(),
 	})
 	if err != nil {
-		return err, &cli.Error{Code: cli.ExitError, Err: err}
+		return err, &exit.Failure{Code: exit.Error, Err: err}
 	}
 	defer p.Close()
 	if w.timeout > 0 {

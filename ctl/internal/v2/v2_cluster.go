@@ -200,7 +200,7 @@ func (c *v2) health(cmd *cobra.Command) error {
 func (c *v2) isHealthy(ctx context.Context, cfg clientv3.Config, endpoint string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.totalTimeout)
 	defer cancel()
-	_, body, err := c.SendEndpoint(ctx, c.Only(cfg, endpoint), endpoint, app.HTTPRequest{Method: http.MethodGet, Path: "/health", Header: http.Header{}})
+	_, body, err := c.SendHTTP(ctx, c.Only(cfg, endpoint), app.HTTPRequest{Method: http.MethodGet, Path: "/health", Header: http.Header{}})
 	var response struct{ Health string }
 	if err == nil {
 		err = json.Unmarshal(body, &response)

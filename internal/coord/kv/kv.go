@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/coord"
+	"github.com/kvorum/kvorum/internal/pause"
 )
 
 // Op is an operation of a transaction.
@@ -125,14 +126,6 @@ func Transient(err error) bool {
 // RetryPause is the time between a failed call and the next attempt.
 const RetryPause = 100 * time.Millisecond
 
-// Sleep waits for a duration, or until ctx ends.
-func Sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-}
-
 // awaitMax limits the time that Await trusts a watch. A watch stays silent if its member is cut off, or
 // if the store was restored to an earlier revision.
 const awaitMax = 5 * time.Second
@@ -163,7 +156,7 @@ func Await(
 			}
 		}
 	}
-	Sleep(ctx, RetryPause)
+	pause.For(ctx, RetryPause)
 }
 
 // Changes returns a watch of the keys with a prefix, or of those changes that filters let pass.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/coord"
+	"github.com/kvorum/kvorum/internal/pause"
 )
 
 // pollInterval is the time between two readings for metrics.
@@ -15,7 +16,7 @@ const pollInterval = 5 * time.Second
 func Poll[T any](
 	ctx context.Context, host coord.Host, prefix string, read func(context.Context) (T, error), publish func(T),
 ) {
-	for ; host.HasKeys != nil && ctx.Err() == nil; Sleep(ctx, pollInterval) {
+	for ; host.HasKeys != nil && ctx.Err() == nil; pause.For(ctx, pollInterval) {
 		var result T
 		if host.HasKeys(prefix) {
 			limited, cancel := context.WithTimeout(ctx, pollInterval)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/kv"
+	"github.com/kvorum/kvorum/internal/pause"
 )
 
 // Forever is the Wait of a request without a time limit.
@@ -252,7 +253,7 @@ func (c *contender) wait(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case kv.Transient(err) && left > 0:
-			kv.Sleep(ctx, kv.RetryPause)
+			pause.For(ctx, kv.RetryPause)
 			continue
 		case err != nil:
 			return err

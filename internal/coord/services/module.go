@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/internal/coord/kv"
 	"github.com/kvorum/kvorum/internal/coord/view"
+	"github.com/kvorum/kvorum/internal/pause"
 )
 
 // Module serves services at a member or proxy. It follows all of them with one watch, as the host, and serves that
@@ -61,7 +61,7 @@ func (m *Module) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() {
-		for ; ctx.Err() == nil; kv.Sleep(ctx, policyInterval) {
+		for ; ctx.Err() == nil; pause.For(ctx, policyInterval) {
 			m.updatePolicy(ctx)
 			m.streams.closeOld()
 		}
@@ -99,7 +99,7 @@ func (m *Module) failed(ctx context.Context) func(error) error {
 		}
 		warned = true
 		m.catalog.Apply(view.ResetTo(nil, 0)) // ends the long polls
-		kv.Sleep(ctx, deniedInterval)
+		pause.For(ctx, deniedInterval)
 		return nil
 	}
 }
