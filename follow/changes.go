@@ -281,7 +281,7 @@ func hasKeys(view *state.View, id state.LeaseID) bool {
 func (f *Follower) syncUsers(ctx context.Context, term state.Term, src *source, unknown bool) error {
 	enabled, revision, ok, err := src.users(ctx)
 	view := f.member.View()
-	now, withRecords := view.Users(), view.Supports(state.Administer)
+	now, withRecords := view.Users(), view.SupportsAdminRecords()
 	same := enabled == now.Enabled() && max(1, revision) == uint64(now.Revision())
 	if withRecords && revision > 1 && f.lacksRecords.Load() {
 		same = false

@@ -44,7 +44,7 @@ func (f *Follower) copy(ctx context.Context, term state.Term, src *source) error
 	if err := c.propose(); err != nil {
 		return err
 	}
-	withRecords := f.member.View().Supports(state.Administer)
+	withRecords := f.member.View().SupportsAdminRecords()
 	if err := backup.Load(ctx, content, &c); err != nil {
 		return err
 	}

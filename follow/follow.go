@@ -87,7 +87,7 @@ func New(o Options, m Member) *Follower {
 		o.NewClient = clientv3.New
 	}
 	f := &Follower{o: o, member: m}
-	f.lacksRecords.Store(!m.View().Supports(state.Administer))
+	f.lacksRecords.Store(!m.View().SupportsAdminRecords())
 	f.registerMetrics(o.Metrics)
 	return f
 }

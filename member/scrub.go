@@ -67,17 +67,13 @@ func (s *scrubber) finish(result backend.Scrub) {
 }
 
 // await reports a step, and calls check until it returns nil. It returns the last error if that takes too long.
-func (s *scrubber) await(ctx context.Context, step string, check func() error) error {
+func (s *scrubber) await(ctx context.Context, step string, check func() error) (err error) {
 	s.setStep(step)
-	for began := time.Now(); ; {
-		err := check()
-		if err == nil || time.Since(began) > scrubPatience {
-			return err
-		}
-		if !pause.For(ctx, scrubInterval) {
-			return ctx.Err()
-		}
-	}
+	pause.Until(ctx, scrubInterval, scrubPatience, func() bool {
+		err = check()
+		return err == nil
+	})
+	return err
 }
 
 // runScrubs runs the requested scrubs until ctx ends.

@@ -29,6 +29,8 @@ type issuer struct {
 
 	member atomic.Pointer[certificate.Member] // what the certificate says
 	files  sync.Mutex                         // held while the files in dir are changed
+
+	renewed time.Time // when a member last signed the certificate of this witness; owned by maintainCertificates
 }
 
 // openAuthority returns the authority of this member's cluster, or nil if the settings
@@ -97,10 +99,11 @@ func enrollOptions(s *config.Server, dial DialFunc, log *slog.Logger) bootstrap.
 	}
 }
 
-// storeAuthorityFile copies --authority-file to dir, unless the stored authority, which may be nil, has replaced it.
+// storeAuthorityFile copies --authority-file to dir, unless the stored authority, which may be nil, has replaced it or
+// is the same. During a rotation, only the stored one trusts the former CA.
 func storeAuthorityFile(dir, file string, stored *certificate.Authority) error {
 	given, err := certificate.ReadAuthority(file)
-	if err == nil && (stored == nil || !stored.Succeeds(given)) {
+	if err == nil && (stored == nil || !stored.Succeeds(given) && !stored.Same(given)) {
 		_, err = certificate.StoreAuthority(dir, given.Text())
 	}
 	return err

@@ -48,19 +48,28 @@ func (s *Server) identifyWitness(ctx context.Context) error {
 	return nil
 }
 
+// witnessRenewalPause is the least time between two renewals. If the clock of the witness is wrong by weeks, each new
+// certificate is due at once.
+const witnessRenewalPause = time.Hour
+
 // renewWitness gets a new certificate if one is due, or if the witness still has the key of the CA and no rollback
 // can need it.
 func (s *Server) renewWitness(ctx context.Context) error {
 	a, view := s.listeners.authority, s.member.View()
 	own, hasKey := certificate.OpenWitness(a.dir)
-	if !view.Supports(state.Administer) || hasKey == nil && !own.Due(time.Now()) {
+	if !view.SupportsWitnessCertificates() || hasKey == nil && !own.Due(time.Now()) {
+		return nil
+	}
+	if hasKey == nil && time.Since(a.renewed) < witnessRenewalPause {
 		return nil
 	}
 	o := enrollOptions(s.Settings, s.listeners.dial, s.log)
 	o.Join, o.Token = peerURLsOf(view.Members(), nil), ""
 	if err := bootstrap.CertifyWitness(ctx, o, s.dir.Identity.Member, nil, false); err != nil {
-		return fmt.Errorf("renew the certificate of this witness: %w", err)
+		return fmt.Errorf("renew the certificate of this witness: %w; if it has expired, run the command that "+
+			"'kvorum join-token --rejoin' prints on a member", err)
 	}
+	a.renewed = time.Now()
 	if hasKey != nil {
 		s.log.Warn("this witness has deleted its copy of the CA's key; to make copies of its disk useless, run " +
 			"'kvorum cert rotate' on a member")

@@ -16,3 +16,17 @@ func For(ctx context.Context, d time.Duration) bool {
 	}
 	return ctx.Err() == nil
 }
+
+// Until calls done at once, and again after each interval until it returns true. It returns false if timeout passes or
+// ctx ends first. If done is true at once, Until does not read the clock.
+func Until(ctx context.Context, interval, timeout time.Duration, done func() bool) bool {
+	if done() {
+		return true
+	}
+	for began := time.Now(); time.Since(began) < timeout && For(ctx, interval); {
+		if done() {
+			return true
+		}
+	}
+	return false
+}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -120,7 +121,8 @@ func (o HandlerOptions) certifyWitness(w http.ResponseWriter, r *http.Request) {
 	if rejected == nil {
 		m, rejected = o.witnessFor(r, q, authority)
 	}
-	if rejected == nil && !o.awaitFormat(r.Context()) {
+	supported := func() bool { return o.View().SupportsWitnessCertificates() }
+	if rejected == nil && !pause.Until(r.Context(), formatInterval, formatTimeout, supported) {
 		rejected = &statusError{http.StatusNotFound, ErrNoWitnessCertificates.Error()}
 	}
 	if rejected != nil {
@@ -136,16 +138,11 @@ func (o HandlerOptions) certifyWitness(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(grant) // fails only if the client is gone
 }
 
-// awaitFormat reports whether no member can be rolled back to a version whose witnesses need the key of the CA. A
-// new cluster takes a moment to get there.
-func (o HandlerOptions) awaitFormat(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-	for !o.View().Supports(state.Administer) && ctx.Err() == nil {
-		time.Sleep(20 * time.Millisecond)
-	}
-	return o.View().Supports(state.Administer)
-}
+// A new cluster takes a moment to raise its format.
+const (
+	formatInterval = 20 * time.Millisecond
+	formatTimeout  = 3 * time.Second
+)
 
 const tokenAdvice = ": run the command that 'kvorum join-token --rejoin' prints on a member"
 

@@ -104,23 +104,45 @@ func (h *trustHost) kill() {
 	<-h.ended
 }
 
-// trustCluster starts members that make their own certificates, with the user root. The name witness starts one.
+// serve starts a member with data, or a witness if that is the name of the host.
+func (h *trustHost) serve(flags string) {
+	h.t.Helper()
+	h.command = fmt.Sprintf("kvorum server --name %s --listen-client-urls %s --advertise-client-urls %[2]s",
+		h.name, h.url())
+	if h.name == "witness" {
+		h.command = "kvorum witness"
+	}
+	h.command += " --listen-peer-urls https://" + h.address + ":12380 " + flags
+	h.start("ready to ")
+}
+
+// joinFlags returns the flags with which another member joins this one.
+func (h *trustHost) joinFlags() string {
+	h.t.Helper()
+	_, join, _ := strings.Cut(printed(h.t, h.sh("kvorum join-token"), "kvorum server"), " --join ")
+	return "--join " + join
+}
+
+// startProxy starts a proxy of this member, which uses its certificate.
+func (h *trustHost) startProxy(flags string) *trustHost {
+	h.t.Helper()
+	proxy := newTrustHost(h.t, "proxy")
+	proxy.command = fmt.Sprintf("kvorum proxy --endpoints %s --cacert %s --cert-file %s --key-file %[3]s "+
+		"--listen-addr %s:12379 %s", h.url(), h.file("ca.crt"), h.file("member.pem"), proxy.address, flags)
+	proxy.start("started gRPC proxy")
+	return proxy
+}
+
+// trustCluster starts members that make their own certificates, with the user root.
 func trustCluster(t *testing.T, firstFlags string, names ...string) (all []*trustHost) {
 	t.Parallel()
 	for i, name := range names {
 		h := newTrustHost(t, name)
-		h.command = fmt.Sprintf("kvorum server --name %s --listen-client-urls %s --advertise-client-urls %[2]s", name, h.url())
-		if name == "witness" {
-			h.command = "kvorum witness"
+		flags := firstFlags
+		if i > 0 {
+			flags = all[0].joinFlags()
 		}
-		h.command += " --listen-peer-urls https://" + h.address + ":12380 "
-		if i == 0 {
-			h.command += firstFlags
-		} else {
-			_, join, _ := strings.Cut(printed(t, all[0].sh("kvorum join-token"), "kvorum server"), " --join ")
-			h.command += "--join " + join
-		}
-		h.start("ready to ")
+		h.serve(flags)
 		if all = append(all, h); i == 0 {
 			h.sh(h.client() + " user add root:secret")
 			h.sh(h.client() + " auth enable")
@@ -195,10 +217,12 @@ func openWatch(t *testing.T, config *tls.Config, url, token string) (ended func(
 	return done.Load
 }
 
-func (h *trustHost) login() string {
+func (h *trustHost) login() string { return h.loginAs("root") }
+
+func (h *trustHost) loginAs(user string) string {
 	h.t.Helper()
 	_, response := post(clientTLS(h.t, h.file("ca.crt"), ""), h.url()+"/v3/auth/authenticate", "",
-		`{"name":"root","password":"secret"}`)
+		`{"name":"`+user+`","password":"secret"}`)
 	_, token, found := strings.Cut(response, `"token":"`)
 	if !found {
 		h.t.Fatalf("login: %s", response)
@@ -256,10 +280,7 @@ func TestRevocation_AppliesToMembersAndProxies(t *testing.T) {
 	m1.sh("kvorum cert client root --dir kept")
 	lost := clientTLS(t, ca, filepath.Join(m1.home, "lost", "root"))
 	kept := clientTLS(t, ca, filepath.Join(m1.home, "kept", "root"))
-	proxy := newTrustHost(t, "proxy")
-	proxy.command = fmt.Sprintf("kvorum proxy --endpoints %s --cacert %s --trusted-ca-file %[2]s --cert-file %s "+
-		"--key-file %[3]s --listen-addr %s:12379", m1.url(), ca, m1.file("member.pem"), proxy.address)
-	proxy.start("started gRPC proxy")
+	proxy := m1.startProxy("--trusted-ca-file " + ca)
 	lost.ServerName, kept.ServerName = "localhost", "localhost"
 	token := m1.login() // a proxy does not pass the user of a certificate on
 

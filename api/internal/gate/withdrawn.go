@@ -20,7 +20,30 @@ import (
 // openCalls are the streams and the calls that wait for other clients.
 type openCalls struct {
 	sync.Mutex
-	cancel map[*identity]context.CancelCauseFunc
+	calls map[*openCall]struct{}
+}
+
+type openCall struct {
+	known  *identity
+	cancel context.CancelCauseFunc
+	opened *state.Users // when the call began
+}
+
+// withdrawn returns the fault that ends the call as of a view, or nil.
+func (c *openCall) withdrawn(view *state.View) *fault.Fault {
+	p := c.known.Load()
+	if p == nil {
+		return nil
+	}
+	if f := view.Withdrawn(*p); f != nil {
+		return f
+	}
+	// A member that catches up may apply the deletion of a user together with the creation of another of that name.
+	before, _ := c.opened.Deleted(p.User)
+	if now, _ := view.Users().Deleted(p.User); now > before && view.Users().Enabled() {
+		return fault.PermissionRefused
+	}
+	return nil
 }
 
 // guardUser returns the context of a long call, which ends with a fault when its user is suspended or deleted. The
@@ -29,20 +52,20 @@ func (g *Gate) guardUser(ctx context.Context) (_ context.Context, done func()) {
 	if ctx.Value(identityKey{}) == nil {
 		ctx = withIdentity(ctx)
 	}
-	known := ctx.Value(identityKey{}).(*identity)
 	ctx, cancel := context.WithCancelCause(ctx)
+	call := &openCall{ctx.Value(identityKey{}).(*identity), cancel, g.backend.View().Users()}
 	g.open.Lock()
-	if g.open.cancel == nil {
-		g.open.cancel = map[*identity]context.CancelCauseFunc{}
+	if g.open.calls == nil {
+		g.open.calls = map[*openCall]struct{}{}
 	}
-	g.open.cancel[known] = cancel
+	g.open.calls[call] = struct{}{}
 	g.open.Unlock()
 	_, _ = g.Access(ctx, g.backend.View()) // identifies an idle stream; the handler reports any error
 	return ctx, func() {
 		cancel(nil)
 		g.open.Lock()
 		defer g.open.Unlock()
-		delete(g.open.cancel, known)
+		delete(g.open.calls, call)
 	}
 }
 
@@ -51,11 +74,9 @@ func (g *Gate) EndWithdrawnCalls(ctx context.Context) {
 	for ctx.Err() == nil {
 		view := g.backend.View()
 		g.open.Lock()
-		for known, cancel := range g.open.cancel {
-			if p := known.Load(); p != nil {
-				if f := view.Withdrawn(*p); f != nil {
-					cancel(f)
-				}
+		for call := range g.open.calls {
+			if f := call.withdrawn(view); f != nil {
+				call.cancel(f)
 			}
 		}
 		g.open.Unlock()

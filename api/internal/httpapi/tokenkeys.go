@@ -11,7 +11,8 @@ import (
 )
 
 var errJWT = status.Error(codes.FailedPrecondition,
-	"kvorum: tokens are signed with the key in --auth-token: replace that key and restart the members")
+	"kvorum: tokens are signed with the key in --auth-token: add a new public key to pub-key, then replace priv-key, "+
+		"then remove the former public key, and restart all members after each step")
 
 // retireTokenKeys makes all members sign with new keys.
 func (a *API) retireTokenKeys(r *request) (any, error) {

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,16 +24,17 @@ import (
 // JWTOptions of NewJWT. Method and one of the files have no default.
 type JWTOptions struct {
 	Method         string // RS256, ES384, PS512, EdDSA, HS256 ...
-	PublicKeyFile  string // PEM of a key or certificate; default: derived from the private key
+	PublicKeyFile  string // PEM of a certificate, or of one or more keys; default: derived from the private key
 	PrivateKeyFile string // PEM, or the secret itself for HS*; default: tokens are only read
 	TTL            time.Duration
 }
 
 // JWT are tokens in the format of RFC 7519, with the claims username and revision.
 type JWT struct {
-	method       jwt.SigningMethod
-	sign, verify any // keys; sign is nil if tokens are only read
-	ttl          time.Duration
+	method jwt.SigningMethod
+	sign   any                   // nil if tokens are only read
+	verify []jwt.VerificationKey // several while the key is rotated
+	ttl    time.Duration
 
 	// Tokens that were verified, since that takes far longer than a get.
 	verified sync.Map // text → verified
@@ -77,7 +79,7 @@ func NewJWT(o JWTOptions) (*JWT, error) {
 		if len(private) == 0 {
 			return nil, errMissingKey
 		}
-		t.sign, t.verify = private, private
+		t.sign, t.verify = private, []jwt.VerificationKey{private}
 		return t, nil
 	}
 
@@ -86,25 +88,30 @@ func NewJWT(o JWTOptions) (*JWT, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", o.PrivateKeyFile, err)
 		}
-		t.sign, t.verify = key, key.Public()
+		t.sign, t.verify = key, []jwt.VerificationKey{key.Public()}
 	}
 	if len(public) > 0 {
-		key, err := parsePublic(public)
+		keys, err := parsePublic(public)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", o.PublicKeyFile, err)
 		}
-		if equal, ok := t.verify.(interface{ Equal(crypto.PublicKey) bool }); ok && !equal.Equal(key) {
+		if t.sign != nil && !slices.ContainsFunc(keys, t.verifiesOwn) {
 			return nil, errMismatch
 		}
-		t.verify = key
+		t.verify = keys
 	}
 	if t.verify == nil {
 		return nil, errMissingKey
 	}
-	if !t.suits() {
+	if !slices.ContainsFunc(t.verify, t.suits) {
 		return nil, fmt.Errorf("%w: %s does not work with a key of this kind", errOptions, o.Method)
 	}
 	return t, nil
+}
+
+// verifiesOwn reports whether a public key belongs to the key that signs.
+func (t *JWT) verifiesOwn(key jwt.VerificationKey) bool {
+	return t.sign.(crypto.Signer).Public().(interface{ Equal(crypto.PublicKey) bool }).Equal(key)
 }
 
 func readKey(name string) ([]byte, error) {
@@ -140,12 +147,27 @@ func parsePrivate(text []byte) (crypto.Signer, error) {
 	return key.(crypto.Signer), nil // all private keys of x509 are
 }
 
-func parsePublic(text []byte) (any, error) {
+// parsePublic returns the key of the first block, and those of all further public keys. Further certificates are
+// ignored: they are the chain of the first, and a CA must not be able to sign tokens.
+func parsePublic(text []byte) (keys []jwt.VerificationKey, err error) {
 	text, damaged := pemfile.Clean(text)
-	block, _ := pem.Decode(text)
-	if block == nil {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if len(keys) > 0 && !strings.HasSuffix(block.Type, "PUBLIC KEY") {
+			continue
+		}
+		key, err := parsePublicBlock(block)
+		if err != nil {
+			return nil, err
+		}
+		keys = append(keys, key)
+	}
+	if len(keys) == 0 {
 		return nil, damaged
 	}
+	return keys, nil
+}
+
+func parsePublicBlock(block *pem.Block) (any, error) {
 	switch block.Type {
 	case "CERTIFICATE":
 		certificate, err := x509.ParseCertificate(block.Bytes)
@@ -159,17 +181,17 @@ func parsePublic(text []byte) (any, error) {
 	return x509.ParsePKIXPublicKey(block.Bytes)
 }
 
-// suits reports whether the key is of the kind that the method needs.
-func (t *JWT) suits() bool {
+// suits reports whether a key is of the kind that the method needs.
+func (t *JWT) suits(public jwt.VerificationKey) bool {
 	switch method := t.method.(type) {
 	case *jwt.SigningMethodRSA, *jwt.SigningMethodRSAPSS:
-		_, ok := t.verify.(*rsa.PublicKey)
+		_, ok := public.(*rsa.PublicKey)
 		return ok
 	case *jwt.SigningMethodECDSA:
-		key, ok := t.verify.(*ecdsa.PublicKey)
+		key, ok := public.(*ecdsa.PublicKey)
 		return ok && key.Curve.Params().BitSize == method.CurveBits
 	case *jwt.SigningMethodEd25519:
-		_, ok := t.verify.(ed25519.PublicKey)
+		_, ok := public.(ed25519.PublicKey)
 		return ok
 	}
 	return false
@@ -210,7 +232,8 @@ func (t *JWT) check(text string, now time.Time) (v verified, err error) {
 		jwt.WithTimeFunc(func() time.Time { return now }),
 	)
 	claims := jwt.MapClaims{}
-	if _, err := parser.ParseWithClaims(text, claims, func(*jwt.Token) (any, error) { return t.verify, nil }); err != nil {
+	keys := func(*jwt.Token) (any, error) { return jwt.VerificationKeySet{Keys: t.verify}, nil }
+	if _, err := parser.ParseWithClaims(text, claims, keys); err != nil {
 		return v, ErrInvalid
 	}
 	user, isText := claims["username"].(string)

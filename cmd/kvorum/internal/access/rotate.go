@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/internal/shell"
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
@@ -161,18 +162,19 @@ func rotate(a, next *certificate.Authority) (rotated *certificate.Authority, err
 	return rotated, err
 }
 
-// switchTimeout is how long a running server may take to notice the new CA.
-const switchTimeout = 30 * time.Second
+const (
+	switchInterval = 100 * time.Millisecond // between two checks whether a server uses the new CA
+	switchTimeout  = 30 * time.Second       // for the server on this machine, which is known to have the files
+	surveyTimeout  = 3 * time.Second        // for other servers, which check their files every two seconds
+)
 
 // awaitSwitch waits until the server of a directory of certificates has signed its own with the new CA.
 func awaitSwitch(ctx context.Context, dir string) error {
 	if d, err := bootstrap.ReadStopped(filepath.Dir(dir)); err == nil {
 		return d.Close()
 	}
-	for end := time.Now().Add(switchTimeout); !certificate.HasCurrent(dir); time.Sleep(50 * time.Millisecond) {
-		if ctx.Err() != nil || time.Now().After(end) {
-			return errors.New("the new CA is stored, but the server does not use it yet: check its log and version")
-		}
+	if !pause.Until(ctx, switchInterval, switchTimeout, func() bool { return certificate.HasCurrent(dir) }) {
+		return errors.New("the new CA is stored, but the server does not use it yet: check its log and version")
 	}
 	return nil
 }
@@ -242,11 +244,13 @@ func (r *rotation) finishAll(ctx context.Context) error {
 	behind := func(a *certificate.Authority, s *bootstrap.Survey) []string {
 		return names(s, func(m bootstrap.Surveyed) bool { return !a.Signed(m.Certificate) })
 	}
-	a, s, err := r.survey(ctx)
-	if err == nil && len(behind(a, s)) > 0 {
-		time.Sleep(time.Second) // a server reads its files at most once a second
+	var a *certificate.Authority
+	var s *bootstrap.Survey
+	var err error
+	pause.Until(ctx, switchInterval, surveyTimeout, func() bool {
 		a, s, err = r.survey(ctx)
-	}
+		return err != nil || len(behind(a, s)) == 0
+	})
 	if err != nil {
 		return err
 	}
