@@ -64,10 +64,17 @@ func (s *Server) renewWitness(ctx context.Context) error {
 		return nil
 	}
 	o := enrollOptions(s.Settings, s.listeners.dial, s.log)
-	o.Join, o.Token = peerURLsOf(view.Members(), nil), ""
-	if err := bootstrap.CertifyWitness(ctx, o, s.dir.Identity.Member, nil, false); err != nil {
-		return fmt.Errorf("renew the certificate of this witness: %w; if it has expired, run the command that "+
-			"'kvorum join-token --rejoin' prints on a member", err)
+	o.Join = peerURLsOf(view.Members(), nil)
+	// A token replaces an expired certificate. Unlike a rejoin, that needs no quorum and keeps the log.
+	expired := hasKey == nil && own.Expired(time.Now())
+	if token, err := certificate.ParseJoinToken(o.Token); !expired || err != nil || token.Expired(time.Now()) {
+		o.Token = ""
+	}
+	if err := bootstrap.CertifyWitness(ctx, o, s.dir.Identity.Member, nil, false); err != nil && expired {
+		return fmt.Errorf("the certificate of this witness has expired: restart it with a new --join-token, which "+
+			"'kvorum join-token' prints on a member: %w", err)
+	} else if err != nil {
+		return fmt.Errorf("renew the certificate of this witness: %w", err)
 	}
 	a.renewed = time.Now()
 	if hasKey != nil {

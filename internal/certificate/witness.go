@@ -127,6 +127,9 @@ func (w *Witness) Due(now time.Time) bool {
 	return now.Before(w.cert.NotBefore) || now.After(w.cert.NotAfter.Add(witnessRenewal-witnessValidity))
 }
 
+// Expired reports whether members reject the certificate because of its age.
+func (w *Witness) Expired(now time.Time) bool { return now.After(w.cert.NotAfter) }
+
 // TrustsFormer reports whether the witness in dir is in a rotation that is not finished.
 func TrustsFormer(dir string) bool {
 	text, _ := os.ReadFile(ClientFile(dir))

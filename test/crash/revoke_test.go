@@ -1,6 +1,7 @@
 package crash
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -210,8 +211,9 @@ func openWatch(t *testing.T, config *tls.Config, url, token string) (ended func(
 	}
 	var done atomic.Bool
 	go func() {
-		_, _ = io.Copy(io.Discard, r.Body)
-		r.Body.Close()
+		defer r.Body.Close()
+		for lines := bufio.NewScanner(r.Body); lines.Scan() && !strings.Contains(lines.Text(), `"canceled":true`); {
+		}
 		done.Store(true)
 	}()
 	return done.Load

@@ -196,8 +196,9 @@ func TestWitness_RenewsItsCertificate(t *testing.T) {
 	votes() // with the new certificate
 
 	age(366)
-	witness.start("if it has expired")
+	witness.command, _, _ = strings.Cut(witness.command, "--join ")
+	witness.start("restart it with a new --join-token")
 	witness.kill()
-	witness.sh(printed(t, m1.sh("kvorum join-token --rejoin"), "kvorum rejoin"))
+	witness.command += m1.joinFlags() // the cluster has no quorum without the witness
 	votes()
 }
