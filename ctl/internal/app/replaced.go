@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/pause"
 )
 
 // A watch resumes on whichever cluster answers at its endpoints. If that was restored or bootstrapped again, the
@@ -39,12 +40,7 @@ func UntilReplaced(ctx context.Context, c *clientv3.Client) (_ context.Context, 
 	known, ended := StatusOf(ctx, c), make(chan struct{})
 	go func() {
 		defer close(ended)
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(replacedInterval):
-			}
+		for pause.For(ctx, replacedInterval) {
 			switch now := StatusOf(ctx, c); {
 			case now == nil:
 			case known != nil && isReplaced(ctx, c, known, now):

@@ -116,7 +116,9 @@ its arguments, or "progress" to request a progress notification.`,
 			a.Patience = math.MaxInt64 // as after a lost connection
 			if interactive {
 				return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
-					return watchLines(a, cmd, clientv3.WithRequireLeader(ctx), c)
+					return inOneCluster(ctx, a, c, func(ctx context.Context) error {
+						return watchLines(a, cmd, clientv3.WithRequireLeader(ctx), c)
+					})
 				})
 			}
 			request, err := flags.request(args, cmd.ArgsLenAtDash())
@@ -129,7 +131,12 @@ its arguments, or "progress" to request a progress notification.`,
 			}
 			return a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
 				w := watcher{app: a, cmd: cmd}
-				refused, err := w.follow(ctx, c.Watch(clientv3.WithRequireLeader(ctx), request.key, request.opts...), request.command)
+				var refused error
+				err := inOneCluster(ctx, a, c, func(ctx context.Context) (err error) {
+					events := c.Watch(clientv3.WithRequireLeader(ctx), request.key, request.opts...)
+					refused, err = w.follow(ctx, events, request.command)
+					return err
+				})
 				if err != nil {
 					return err
 				}
@@ -149,6 +156,21 @@ its arguments, or "progress" to request a progress notification.`,
 	flags.register(cmd.Flags())
 	cmd.Flags().BoolVarP(&interactive, "interactive", "i", false, "read watch commands from standard input")
 	return cmd
+}
+
+// inOneCluster runs watch, and ends it with an error if the cluster is restored or replaced, because it would miss
+// events silently. etcdctl does not check.
+func inOneCluster(ctx context.Context, a *app.App, c *clientv3.Client, watch func(context.Context) error) error {
+	if a.Called == cli.Etcdctl {
+		return watch(ctx)
+	}
+	ctx, stop := app.UntilReplaced(ctx, c)
+	defer stop()
+	err := watch(ctx)
+	if errors.Is(context.Cause(ctx), app.ErrReplaced) {
+		return &exit.Failure{Code: exit.Error, Err: app.ErrReplaced, Hint: "Read the keys again, and start a new watch."}
+	}
+	return err
 }
 
 // A watcher prints the events of its watches.

@@ -2,9 +2,11 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,18 +14,22 @@ import (
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/coord/kv"
+	"github.com/kvorum/kvorum/internal/coord/view"
 	"github.com/kvorum/kvorum/internal/lineage"
 )
 
 func Command(a *app.App) *cobra.Command {
 	var m mirror
-	var rev int64
 	var noPrefix bool
 	var to app.Globals
 	cmd := &cobra.Command{
@@ -34,7 +40,9 @@ func Command(a *app.App) *cobra.Command {
 copied changes is printed every 30 seconds. Leases and revisions are not copied, and keys
 that only the destination has stay there.
 
-With --rev, the changes from that revision on are copied, instead of the keys.`,
+With --rev, the changes from that revision on are copied, instead of the keys. Without it, the
+command catches up after a compaction. If the source is restored or replaced, it fails, because
+the destination may have the only copy of newer data: --follow-restores overwrites that.`,
 		Example: `
 {{program}} make-mirror 10.0.0.9:2379
 {{program}} make-mirror --prefix /config/ --dest-prefix /site1/config/ 10.0.0.9:2379`,
@@ -51,6 +59,12 @@ With --rev, the changes from that revision on are copied, instead of the keys.`,
 			if m.opsMax == 0 {
 				return exit.BadArgsf("--max-txn-ops must be at least 1")
 			}
+			if m.restores && m.rev > 1 {
+				return exit.BadArgsf("--follow-restores cannot be combined with --rev")
+			}
+			// After --rev, the keys that were copied are not all known. etcdctl fails at a compaction.
+			m.recovers = m.restores || m.rev <= 1 && a.Called != cli.Etcdctl
+			m.cmd = cmd
 			cfg, err := a.Config(cmd)
 			if err != nil {
 				return err
@@ -75,18 +89,14 @@ With --rev, the changes from that revision on are copied, instead of the keys.`,
 					if source := app.StatusOf(ctx, c); source != nil && lineage.OfStatus(source).ID != history {
 						m.cluster = 0 // servers with the same settings have the same cluster ID
 					}
-					ctx, cancel := app.UntilReplaced(ctx, c)
+					ctx, cancel := context.WithCancel(ctx)
 					var reporting sync.WaitGroup
-					reporting.Go(func() { m.report(ctx, cmd) })
+					reporting.Go(func() { m.report(ctx) })
 					defer reporting.Wait()
 					defer cancel()
-					err := m.run(ctx, rev)
+					err := m.run(ctx, a.CommandTimeout)
 					if cmd.Context().Err() != nil {
 						return exit.ByInterrupt()
-					}
-					if errors.Is(context.Cause(ctx), app.ErrReplaced) {
-						return &exit.Failure{Code: exit.Error, Err: fmt.Errorf("source: %w", app.ErrReplaced),
-							Hint: "Start make-mirror again, without --rev, to copy its keys."}
 					}
 					return err
 				})
@@ -95,16 +105,18 @@ With --rev, the changes from that revision on are copied, instead of the keys.`,
 	}
 	fs := cmd.Flags()
 	fs.StringVar(&m.prefix, "prefix", "", "copy only keys with this prefix")
-	fs.Int64Var(&rev, "rev", 0, "copy the changes from this revision on")
+	fs.Int64Var(&m.rev, "rev", 0, "copy the changes from this revision on")
 	fs.UintVar(&m.opsMax, "max-txn-ops", 128, "maximum number of operations in a transaction")
 	fs.StringVar(&m.newPrefix, "dest-prefix", "", "replace --prefix by this one in the destination")
 	fs.BoolVar(&noPrefix, "no-dest-prefix", false, "remove --prefix from the keys in the destination")
+	fs.BoolVar(&m.restores, "follow-restores", false, "copy all keys again if the source is restored or replaced")
 	to.RegisterDestination(fs)
 	return cmd
 }
 
 // A mirror copies keys and their changes from one cluster to another.
 type mirror struct {
+	cmd      *cobra.Command
 	from, to *clientv3.Client
 	explain  func(error) error // of to
 	cluster  uint64            // ID of to; 0 if it is known to be another cluster than from
@@ -112,11 +124,19 @@ type mirror struct {
 	prefix, newPrefix string
 	opsMax            uint // of a transaction
 
+	rev      int64 // the first revision to copy; at most 1: copy the keys
+	recovers bool  // from a compaction
+	restores bool  // are followed
+
+	// known has the modification revision of each key that the destination has from the source. It is nil unless
+	// the mirror recovers.
+	known map[string]int64
+
 	copied atomic.Int64
 }
 
 // report prints how many changes were copied, every 30 seconds until ctx ends.
-func (m *mirror) report(ctx context.Context, cmd *cobra.Command) {
+func (m *mirror) report(ctx context.Context) {
 	ticker := time.NewTicker(30 * time.Second)
 	defer ticker.Stop()
 	for {
@@ -124,33 +144,68 @@ func (m *mirror) report(ctx context.Context, cmd *cobra.Command) {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-			fmt.Fprintln(cmd.OutOrStdout(), m.copied.Load())
+			fmt.Fprintln(m.cmd.OutOrStdout(), m.copied.Load())
 		}
 	}
 }
 
-// run copies all keys, or with rev > 1 none, and then their changes until ctx ends.
-func (m *mirror) run(ctx context.Context, rev int64) (err error) {
-	if rev <= 1 {
-		if rev, err = m.copyKeys(ctx); err != nil {
+// run copies the keys, and then their changes until ctx ends. The timeout applies to the checks of the source.
+func (m *mirror) run(ctx context.Context, timeout time.Duration) error {
+	o := view.Options{Timeout: timeout, Load: m.load}
+	o.Key, o.End = view.Prefix(m.prefix)
+	failing := false
+	o.Apply = func(u view.Update) error {
+		if failing = false; len(u.Events) == 0 {
+			return nil
+		}
+		if err := m.checkCluster(u.Header.ClusterId); err != nil {
 			return err
+		}
+		return m.copyEvents(ctx, u.Events)
+	}
+	o.Failed = func(err error) error {
+		if !kv.Transient(err) && status.Code(err) != codes.Unknown { // the view's own errors have no code
+			return rpctypes.Error(err)
+		}
+		if !failing && !errors.Is(err, view.ErrReplaced) {
+			cli.Logf(m.cmd, "Cannot follow the source, retrying: %s.", status.Convert(err).Message())
+		}
+		failing = true
+		return nil
+	}
+	return view.Follow(ctx, app.StoreOf(m.from.ActiveConnection()), o)
+}
+
+// load implements view.Options.Load.
+func (m *mirror) load(ctx context.Context, cause error) (revision int64, err error) {
+	replaced := errors.Is(cause, view.ErrReplaced)
+	switch {
+	case cause == nil && m.rev > 1:
+		return m.rev - 1, nil
+	case cause == nil && m.recovers:
+		m.known = map[string]int64{}
+	case cause == nil:
+	case replaced && !m.restores:
+		return 0, &exit.Failure{
+			Code: exit.Error, Err: fmt.Errorf("source: %w", app.ErrReplaced),
+			Hint: "Start make-mirror again, without --rev, to copy its keys.",
+		}
+	case !m.recovers:
+		return 0, cause
+	default:
+		cli.Logf(m.cmd, "Reading all keys again: %v.", cause)
+	}
+	if replaced {
+		for key := range m.known {
+			m.known[key] = 0 // revisions of another history
 		}
 	}
-	for r := range m.from.Watch(ctx, m.prefix, clientv3.WithPrefix(), clientv3.WithRev(rev)) {
-		if r.CompactRevision != 0 {
-			return rpctypes.ErrCompacted
-		}
-		if err := r.Err(); err != nil {
-			return app.ReasonOf(err)
-		}
-		if err := m.checkCluster(r.Header.ClusterId); err != nil {
-			return err
-		}
-		if err := m.copyEvents(ctx, r.Events); err != nil {
-			return err
+	for {
+		revision, err = m.copyKeys(ctx, replaced)
+		if !m.recovers || exit.IsFailure(err) || !errors.Is(err, rpctypes.ErrCompacted) {
+			return revision, err
 		}
 	}
-	return ctx.Err()
 }
 
 // checkCluster returns an error if each copy would be copied again, without an end.
@@ -165,27 +220,30 @@ func (m *mirror) checkCluster(source uint64) error {
 	}
 }
 
-// copyKeys copies the keys of one revision, and returns the next one.
-func (m *mirror) copyKeys(ctx context.Context) (next int64, err error) {
-	begin, end := m.prefix, clientv3.GetPrefixRangeEnd(m.prefix)
-	if begin == "" {
-		begin, end = "\x00", "\x00"
-	}
-	var revision int64
-	for {
-		page, err := m.from.Get(ctx, begin, clientv3.WithRange(end), clientv3.WithLimit(int64(m.opsMax)), clientv3.WithRev(revision))
+// copyKeys copies the keys of one revision, which it returns. It skips known keys that have not changed, and deletes
+// those that the source no longer has.
+func (m *mirror) copyKeys(ctx context.Context, replaced bool) (revision int64, err error) {
+	ops, gone := transaction{mirror: m}, maps.Clone(m.known)
+	for begin, end := view.Prefix(m.prefix); ; {
+		page, err := m.from.Get(ctx, begin,
+			clientv3.WithRange(end), clientv3.WithLimit(int64(m.opsMax)), clientv3.WithRev(revision))
 		if err != nil {
 			return 0, err
 		}
 		if err := m.checkCluster(page.Header.ClusterId); err != nil {
 			return 0, err
 		}
-		if revision == 0 {
-			revision = page.Header.Revision
+		if replaced && revision == 0 && len(page.Kvs) == 0 { // more likely a mistake than a request to delete them all
+			cli.Logf(m.cmd, "The source has no keys, so those of the destination stay.")
+			clear(m.known)
+			return page.Header.Revision, nil
 		}
-		ops := transaction{mirror: m}
-		for _, kv := range page.Kvs {
-			if err := ops.add(ctx, clientv3.OpPut(m.rename(kv.Key), string(kv.Value))); err != nil {
+		revision = cmp.Or(revision, page.Header.Revision)
+		for _, pair := range page.Kvs {
+			if delete(gone, string(pair.Key)); m.known[string(pair.Key)] == pair.ModRevision {
+				continue
+			}
+			if err := ops.add(ctx, &mvccpb.Event{Kv: pair}); err != nil {
 				return 0, err
 			}
 		}
@@ -193,14 +251,20 @@ func (m *mirror) copyKeys(ctx context.Context) (next int64, err error) {
 			return 0, err
 		}
 		if !page.More {
-			return revision + 1, nil
+			break
 		}
 		begin = string(page.Kvs[len(page.Kvs)-1].Key) + "\x00"
 	}
+	for key := range gone {
+		if err := ops.add(ctx, &mvccpb.Event{Type: mvccpb.DELETE, Kv: &mvccpb.KeyValue{Key: []byte(key)}}); err != nil {
+			return 0, err
+		}
+	}
+	return revision, ops.commit(ctx)
 }
 
 // copyEvents copies the changes of each revision in one transaction, if it is not too large.
-func (m *mirror) copyEvents(ctx context.Context, events []*clientv3.Event) error {
+func (m *mirror) copyEvents(ctx context.Context, events []*mvccpb.Event) error {
 	ops := transaction{mirror: m}
 	var revision int64
 	for _, e := range events {
@@ -210,11 +274,7 @@ func (m *mirror) copyEvents(ctx context.Context, events []*clientv3.Event) error
 			}
 			revision = e.Kv.ModRevision
 		}
-		op := clientv3.OpPut(m.rename(e.Kv.Key), string(e.Kv.Value))
-		if e.Type == clientv3.EventTypeDelete {
-			op = clientv3.OpDelete(m.rename(e.Kv.Key))
-		}
-		if err := ops.add(ctx, op); err != nil {
+		if err := ops.add(ctx, e); err != nil {
 			return err
 		}
 	}
@@ -231,9 +291,17 @@ type transaction struct {
 }
 
 // add adds a change, and first commits the others if there are too many.
-func (t *transaction) add(ctx context.Context, op clientv3.Op) error {
+func (t *transaction) add(ctx context.Context, e *mvccpb.Event) error {
+	m := t.mirror
+	op := clientv3.OpPut(m.rename(e.Kv.Key), string(e.Kv.Value))
+	if e.Type == mvccpb.DELETE {
+		op = clientv3.OpDelete(m.rename(e.Kv.Key))
+		delete(m.known, string(e.Kv.Key))
+	} else if m.known != nil {
+		m.known[string(e.Kv.Key)] = e.Kv.ModRevision // a commit that fails ends the command
+	}
 	size := len(op.KeyBytes()) + len(op.ValueBytes())
-	if len(t.ops) == int(t.mirror.opsMax) || t.size+size > app.StepBytesMax {
+	if len(t.ops) == int(m.opsMax) || t.size+size > app.StepBytesMax {
 		if err := t.commit(ctx); err != nil {
 			return err
 		}

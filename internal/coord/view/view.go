@@ -2,9 +2,9 @@
 // outages.
 //
 // A watch that resumes at its last revision is not enough: after a restore, the store reuses revisions, and the
-// watch waits or skips changes without an error. So a broken watch is never resumed; all keys are read again. A
-// proxy may hide the break, so a periodic linearizable read also checks that the store is still the same one,
-// and that the watch has caught up with it.
+// watch waits or skips changes without an error. So after a broken watch all keys are read again, unless
+// Options.Load is set. A proxy may hide the break, so a periodic linearizable read also checks that the store is
+// still the same one, and that the watch has caught up with it.
 //
 //	V1: after each Update, the copy equals the range at one revision.
 //	V2: a copy that stops following the store is reported within Options.ProbeInterval plus Options.Timeout.
@@ -75,6 +75,11 @@ type Options struct {
 	// Apply receives the updates. An error ends Follow. While Apply runs, changes wait.
 	Apply func(Update) error
 
+	// Load, if not nil, replaces the resets of a copy that is not kept in memory. It copies the range, and returns the
+	// revision after which Apply must receive the changes. An error ends Follow. A broken watch is then resumed if the
+	// store is the same. Otherwise Load is called again, with ErrReplaced or rpctypes.ErrCompacted as the cause.
+	Load func(ctx context.Context, cause error) (revision int64, err error)
+
 	// Failed is called after each failed attempt to follow the store: the copy may be stale until the next Update.
 	// An error ends Follow. By default, Follow ends if the user lacks the permission, and retries otherwise.
 	Failed func(error) error
@@ -83,7 +88,7 @@ type Options struct {
 // Prefix returns Key and End for all keys with a prefix.
 func Prefix(prefix string) (key, end string) { return cmp.Or(prefix, "\x00"), coord.PrefixEnd(prefix) }
 
-// stop wraps an error of Options.Apply.
+// stop wraps an error of Options.Apply or Options.Load.
 type stop struct{ error }
 
 // Follow calls o.Apply and o.Failed, on the caller's goroutine, until ctx ends or one of them returns an error.
@@ -91,8 +96,8 @@ type stop struct{ error }
 func Follow(ctx context.Context, store coord.Store, o Options) error {
 	o.Timeout = cmp.Or(o.Timeout, 3*time.Second)
 	o.ProbeInterval = cmp.Or(o.ProbeInterval, time.Second)
-	for {
-		err := session(ctx, store, o)
+	for at := new(position); ; {
+		err := session(ctx, store, o, at)
 		if s := (stop{}); errors.As(err, &s) {
 			return s.error
 		}
@@ -100,6 +105,7 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case coord.Is(err, rpctypes.ErrCompacted):
+			at.lost = rpctypes.ErrCompacted
 			continue
 		case o.Failed != nil:
 			if err := o.Failed(err); err != nil {
@@ -159,8 +165,8 @@ func read(
 	}
 }
 
-// session reads all keys, and follows their changes until something fails.
-func session(ctx context.Context, store coord.Store, o Options) error {
+// session makes the copy valid, and follows the changes until something fails. It advances at.
+func session(ctx context.Context, store coord.Store, o Options, at *position) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -171,27 +177,30 @@ func session(ctx context.Context, store coord.Store, o Options) error {
 	if err != nil {
 		return err
 	}
-	kvs, header, err := Read(ctx, store, o.Key, o.End, o.Timeout)
-	if err != nil {
+	begin := at.restart
+	if o.Load != nil {
+		begin = at.resume
+	}
+	if err := begin(ctx, store, o, history); err != nil {
 		return err
 	}
-	reset := ResetTo(kvs, header.Revision)
-	reset.Header = header
-	if err := o.Apply(reset); err != nil {
-		return stop{err}
-	}
+	at.history = cmp.Or(at.history, history)
 
 	f := follower{
-		options: o, store: store, first: header, history: history,
+		options: o, store: store, first: *at, history: at.history,
 		responses: make(chan *pb.WatchResponse), targets: make(chan int64), reached: make(chan struct{}, 1),
 	}
-	f.revision.Store(header.Revision)
+	f.revision.Store(at.revision)
 	wg.Go(func() { cancel(f.probe(ctx)) })
 	if f.stream, err = store.Watch.Watch(requireLeader(ctx)); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	wg.Go(func() { cancel(f.receive(ctx)) })
-	return f.apply(ctx)
+	err = f.apply(ctx)
+	if at.revision = f.revision.Load(); errors.Is(err, ErrReplaced) {
+		at.lost = ErrReplaced
+	}
+	return err
 }
 
 // requireLeader returns the context of a stream that a member ends when it loses its leader.
@@ -209,7 +218,7 @@ type follower struct {
 	// Immutable once the goroutines that use them have started.
 	options Options
 	store   coord.Store
-	first   *pb.ResponseHeader // of the read
+	first   position // at which the watch starts
 	stream  pb.Watch_WatchClient
 
 	responses chan *pb.WatchResponse
@@ -234,10 +243,10 @@ func (f *follower) receive(ctx context.Context) error {
 	}
 }
 
-var (
-	errReplaced = errors.New("the store was restored or replaced")
-	errBehind   = errors.New("the watch does not keep up with the store")
-)
+// ErrReplaced means that the revisions of the copy have another meaning in the store.
+var ErrReplaced = errors.New("the store was restored or replaced")
+
+var errBehind = errors.New("the watch does not keep up with the store")
 
 // historyOf returns the history ID of the store, which is zero if the store has none or does not tell this user.
 func historyOf(ctx context.Context, store coord.Store, timeout time.Duration) (lineage.ID, error) {
@@ -259,14 +268,12 @@ func (f *follower) probe(ctx context.Context) error {
 		case <-time.After(f.options.ProbeInterval):
 		}
 		seen := f.revision.Load()
-		limited, cancel := context.WithTimeout(ctx, f.options.Timeout)
-		r, err := f.store.KV.Range(limited, &pb.RangeRequest{Key: []byte(f.options.Key), CountOnly: true})
-		cancel()
+		header, err := currentHeader(ctx, f.store, f.options)
 		if err != nil {
 			return err
 		}
-		if r.Header.ClusterId != f.first.ClusterId || r.Header.Revision < seen {
-			return errReplaced
+		if header.ClusterId != f.first.cluster || header.Revision < seen {
+			return ErrReplaced
 		}
 		if n%historyProbes == 0 {
 			history, err := historyOf(ctx, f.store, f.options.Timeout)
@@ -274,12 +281,12 @@ func (f *follower) probe(ctx context.Context) error {
 				return err
 			}
 			if history.Differs(f.history) {
-				return errReplaced
+				return ErrReplaced
 			}
 			f.history = cmp.Or(f.history, history)
 		}
 		select {
-		case f.targets <- r.Header.Revision:
+		case f.targets <- header.Revision:
 		case <-ctx.Done():
 			return nil
 		}
@@ -295,7 +302,7 @@ func (f *follower) probe(ctx context.Context) error {
 // revision of the last probe.
 func (f *follower) apply(ctx context.Context) error {
 	// Errors of Send are left to Recv, which knows their cause.
-	_ = f.stream.Send(createRequest(f.options.Key, f.options.End, f.first.Revision+1))
+	_ = f.stream.Send(createRequest(f.options.Key, f.options.End, max(f.first.revision+1, f.first.from)))
 	var (
 		target   int64            // 0: none
 		again    <-chan time.Time // while there is a target
