@@ -3,6 +3,7 @@ package folder
 import (
 	"cmp"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 )
@@ -31,7 +32,7 @@ func (a Access) createMode(old fs.FileInfo) fs.FileMode {
 }
 
 // fill sets the access of a new file that replaces old, which may be nil, and writes its content.
-func (a Access) fill(f *os.File, content []byte, old fs.FileInfo) error {
+func (a Access) fill(f *os.File, write func(io.Writer) error, old fs.FileInfo) error {
 	uid, gid, mode := -1, -1, a.Mode
 	if old != nil {
 		if mode = cmp.Or(mode, old.Mode().Perm()); os.Geteuid() == 0 { // only root can give files away
@@ -47,7 +48,7 @@ func (a Access) fill(f *os.File, content []byte, old fs.FileInfo) error {
 		err = errors.Join(err, f.Chmod(mode))
 	}
 	if err == nil {
-		_, err = f.Write(content)
+		err = write(f)
 	}
 	return err
 }

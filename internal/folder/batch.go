@@ -52,7 +52,7 @@ func (b *batch) stage(file string, content []byte, begin func() error) error {
 		return err
 	}
 	b.staged = append(b.staged, stagedFile{temp, file})
-	if err = b.access.fill(f, content, old); err == nil && b.each {
+	if err = b.access.fill(f, writing(content), old); err == nil && b.each {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())

@@ -1,12 +1,12 @@
 package folder
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
 	"regexp"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 )
 
 // The lines of a file of variables that say what its names cannot.
@@ -41,44 +41,29 @@ func variableOf(key string) string {
 	return name
 }
 
-func encodeEnv(f Folder, title, prefix string) ([]byte, error) {
-	var out strings.Builder
-	if title != "" {
-		fmt.Fprintf(&out, "# %s\n", title)
+func (l *List) writeVariables(out *bufio.Writer, form Form) error {
+	if form.Title != "" {
+		fmt.Fprintf(out, "# %s\n", PrintableLine(form.Title))
 	}
-	out.WriteString(f.historyLine())
-	if f.Revision > 0 {
-		fmt.Fprintf(&out, "%s%d\n", envRevision, f.Revision)
+	out.WriteString(Folder{Revision: l.Revision, History: l.History}.historyLine())
+	if l.Revision > 0 {
+		fmt.Fprintf(out, "%s%d\n", envRevision, l.Revision)
 	}
-	if prefix != "" {
-		fmt.Fprintf(&out, "%s%q\n", envPrefix, prefix)
+	if form.EnvPrefix != "" {
+		fmt.Fprintf(out, "%s%q\n", envPrefix, form.EnvPrefix)
 	}
-	keys := map[string]string{}
-	for _, key := range f.Names() {
-		e, name := f.Keys[key], prefix+variableOf(key)
-		if err := checkVariable(key, name); err != nil {
-			return nil, err
-		}
-		if other, taken := keys[name]; taken {
-			return nil, fmt.Errorf("the keys %q and %q would both be the variable %s: use YAML, JSON or a directory", other, key, name)
-		}
-		keys[name] = key
-		value := string(e.Value)
-		switch {
-		case !utf8.ValidString(value) || strings.ContainsAny(value, "\x00\r"):
-			return nil, fmt.Errorf("the value of %q is no text that a variable can have: use YAML, JSON or a directory", key)
-		case e.Lease != 0:
-			return nil, fmt.Errorf("the key %q has a lease, which a variable cannot have: use YAML, JSON or a directory, or leave such keys out", key)
-		}
+	for i := range l.keys {
+		key, value := l.name(i), l.value(i)
+		name := form.EnvPrefix + variableOf(key)
 		if name != key {
-			fmt.Fprintf(&out, "%s%s\n", envKey, strconv.Quote(key))
+			fmt.Fprintf(out, "%s%s\n", envKey, strconv.Quote(key))
 		}
 		if !plainValue.MatchString(value) {
 			value = `"` + inQuotes.Replace(value) + `"`
 		}
-		fmt.Fprintf(&out, "%s=%s\n", name, value)
+		fmt.Fprintf(out, "%s=%s\n", name, value)
 	}
-	return []byte(out.String()), nil
+	return nil
 }
 
 func (d *Document) readEnv(text []byte) error {

@@ -6,7 +6,6 @@
 package folder
 
 import (
-	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -79,15 +78,7 @@ func FormatOf(path string) (Format, bool) {
 
 // Encode returns a folder as a document. title is a comment for its first line.
 func Encode(f Folder, format Format, title string) ([]byte, error) {
-	switch format {
-	case YAML, JSON:
-		e := Encoder{Format: format, Title: title}
-		text, err := e.Page(f)
-		return append(text, e.End(f)...), err
-	case Env:
-		return EncodeVariables(f, title, "")
-	}
-	return nil, fmt.Errorf("unknown format %q: must be yaml, json, env or dir", format)
+	return Form{Format: format, Title: title}.Encode(f)
 }
 
 // Decode is Parse with the default options, and returns only the keys.

@@ -52,8 +52,8 @@ func parseJSON(text []byte) (*node, error) {
 	text = blankComments(text)
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
-	r := jsonReader{lines: lineCounter{text: text}, Decoder: d}
-	n, err := r.value(0)
+	r := jsonReader{lines: lineCounter{text: text}, budget: newBudget(text), Decoder: d}
+	n, err := r.value(0, 0)
 	if err == nil {
 		if _, more := d.Token(); !errors.Is(more, io.EOF) {
 			err = fmt.Errorf("line %d: more text follows the end of the document", r.line())
@@ -101,18 +101,22 @@ func blankComments(text []byte) []byte {
 }
 
 type jsonReader struct {
-	lines lineCounter
+	lines  lineCounter
+	budget *budget // is spent as by measure, but stops the parser early
 	*json.Decoder
 }
 
 func (r *jsonReader) line() int { return r.lines.at(int(r.InputOffset())) }
 
-func (r *jsonReader) value(depth int) (*node, error) {
+func (r *jsonReader) value(nameBytes, depth int) (*node, error) {
 	token, err := r.Token()
 	if err != nil {
 		return nil, err
 	}
 	n := &node{line: r.line()}
+	if err := r.budget.spend(n, nodeBytes+nameBytes); err != nil {
+		return nil, err
+	}
 	switch token := token.(type) {
 	case nil:
 		return n, nil
@@ -133,7 +137,7 @@ func (r *jsonReader) value(depth int) (*node, error) {
 				}
 				name = token.(string)
 			}
-			v, err := r.value(depth + 1)
+			v, err := r.value(nameBytes+len(name)+1, depth+1)
 			if err != nil {
 				return nil, err
 			}

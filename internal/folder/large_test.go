@@ -1,8 +1,11 @@
 package folder
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -62,13 +65,33 @@ func TestEncodeNested_JoinsBatches(t *testing.T) {
 		want[fmt.Sprintf("a/list/0/%d", i)] = "two\nlines\n\n"
 		want[fmt.Sprintf("%s/k%d", strings.Repeat("long", 50), i)] = " x\ny"
 	}
-	text, err := EncodeNested(folderOf(want), YAML)
-	if err != nil {
-		t.Fatal(err)
+	for _, format := range []Format{YAML, JSON} {
+		text, err := EncodeNested(folderOf(want), format)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := Parse(text, format, Options{})
+		if diff := cmp.Diff(want, valuesOf(got.Folder)); err != nil || diff != "" || len(got.lists) != 2 {
+			t.Errorf("%s: %v, lists %v\n%.500s", format, err, got.lists, diff)
+		}
+		var indented bytes.Buffer
+		if format == JSON && (json.Indent(&indented, text, "", "  ") != nil || indented.String() != string(text)) {
+			t.Errorf("the indentation is irregular: %.500s", cmp.Diff(indented.String(), string(text)))
+		}
 	}
-	got, err := Decode(text, YAML)
-	if diff := cmp.Diff(want, valuesOf(got)); err != nil || diff != "" {
-		t.Errorf("%v\n%.500s", err, diff)
+}
+
+func TestInListOrder(t *testing.T) {
+	var want []string
+	for i := range 12 {
+		want = append(want, fmt.Sprintf("list/%d/a", i), fmt.Sprintf("list/%d/b", i))
+	}
+	want = append(want, "list2", "other/0", "other/1", "other/10", "other/11") // not a list, because 2 is missing
+	for i := 3; i < 10; i++ {
+		want = append(want, fmt.Sprint("other/", i))
+	}
+	if diff := cmp.Diff(want, InListOrder(slices.Sorted(slices.Values(want)))); diff != "" {
+		t.Error(diff)
 	}
 }
 

@@ -1,11 +1,10 @@
 package folder
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"slices"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -15,113 +14,104 @@ import (
 // EncodeNested returns a folder as a YAML or JSON document in which folders are mappings, or lists if their names are
 // 0, 1, 2 and so on. The document has no revision. It is an error if Parse would not return the same keys for it.
 func EncodeNested(f Folder, format Format) ([]byte, error) {
-	root, err := nest(f)
-	if err != nil {
-		return nil, fmt.Errorf("%w, which a nested document cannot express: export without --nested", err)
-	}
-	var out bytes.Buffer
-	switch format {
-	case YAML:
-		err = root.writeYAML(&out, "")
-	case JSON:
-		e := json.NewEncoder(&out)
-		e.SetEscapeHTML(false)
-		e.SetIndent("", "  ")
-		err = e.Encode(root.toJSON())
-	default:
-		err = fmt.Errorf("a nested document is YAML or JSON, not %s", format)
-	}
-	return out.Bytes(), err
+	return Form{Format: format, Nested: true}.Encode(f)
 }
 
-// nest builds the tree of a folder.
-func nest(f Folder) (*node, error) {
-	root := &node{kind: mapping}
-	for _, name := range f.Names() {
-		e, parts := f.Keys[name], strings.Split(name, "/")
-		switch {
-		case e.Lease != 0:
-			return nil, fmt.Errorf("the key %q has a lease", name)
-		case !utf8.ValidString(name) || !utf8.Valid(e.Value):
-			return nil, fmt.Errorf("the key %q is binary", name)
-		case len(parts) > depthMax:
-			return nil, fmt.Errorf("the key %.80q has more than %d levels", name, depthMax)
-		}
-		n, end := root, 0
-		for _, part := range parts[:len(parts)-1] {
-			// The keys of a folder are adjacent in sorted order, so only the last field can be its mapping.
-			end += len(part) + 1
-			if last := len(n.fields) - 1; last < 0 || n.fields[last].name != part || n.fields[last].value.kind == scalar {
-				if _, isKey := f.Keys[name[:end-1]]; isKey {
-					return nil, fmt.Errorf("%q is both a key and a folder", name[:end-1])
-				}
-				n.fields = append(n.fields, field{part, &node{kind: mapping}})
-			}
-			n = n.fields[len(n.fields)-1].value
-		}
-		n.fields = append(n.fields, field{parts[len(parts)-1], &node{text: string(e.Value)}})
+// checkNested returns an error if Parse would not return the same keys for the nested document.
+func (l *List) checkNested() error {
+	failed := func(format string, args ...any) error {
+		return fmt.Errorf(format+", which a nested document cannot express: export without --nested", args...)
 	}
-	for _, f := range root.fields {
-		f.value.findLists()
-	}
-	if root.isExport(false) || root.isEtcdDump() {
-		return nil, fmt.Errorf("the name %q has a special meaning at the top level", root.fields[0].name)
-	}
-	return root, nil
-}
-
-// findLists turns the mappings whose names are consecutive indexes into lists.
-func (n *node) findLists() {
-	for _, f := range n.fields {
-		f.value.findLists()
-	}
-	index := func(f field) int {
-		i, err := strconv.Atoi(f.name)
-		if err != nil || !isIndex(f.name) {
-			return len(n.fields)
-		}
-		return i
-	}
-	if n.kind == mapping && !slices.ContainsFunc(n.fields, func(f field) bool { return index(f) >= len(n.fields) }) {
-		n.kind = list
-		slices.SortFunc(n.fields, func(a, b field) int { return index(a) - index(b) })
-	}
-}
-
-// isLiteral reports whether text is a boolean or a decimal number in both YAML and JSON. The nested form is meant for
-// other programs, so such values have no quotes.
-func isLiteral(text string) bool {
-	return text == "true" || text == "false" || strings.Trim(text, "-.0123456789") == "" && json.Valid([]byte(text))
-}
-
-// weight returns the number of nodes in a tree, and stops counting above limit.
-func (n *node) weight(limit int) int {
-	sum := 1
-	for i := 0; i < len(n.fields) && sum <= limit; i++ {
-		sum += n.fields[i].value.weight(limit - sum)
-	}
-	return sum
-}
-
-// writeYAML writes a mapping or list with an indentation, in batches of about yamlBatchKeys nodes.
-func (n *node) writeYAML(out *bytes.Buffer, indent string) error {
-	for rest, first := n.fields, true; first || len(rest) > 0; first = false {
-		count, weight := 0, 0
-		for ; count < len(rest); count++ {
-			if weight += rest[count].value.weight(yamlBatchKeys); weight > yamlBatchKeys {
-				break
+	for i := range l.keys {
+		switch name := l.name(i); {
+		case l.leases[i].Lease != 0:
+			return failed("the key %q has a lease", name)
+		case !utf8.ValidString(name) || !utf8.ValidString(l.value(i)):
+			return failed("the key %q is binary", name)
+		case strings.Count(name, "/") >= depthMax:
+			return failed("the key %.80q has more than %d levels", name, depthMax)
+		case i+1 < len(l.keys) && strings.HasPrefix(l.name(i+1), name):
+			if j := l.search(i, len(l.keys), 0, name+"/"); j < len(l.keys) && strings.HasPrefix(l.name(j), name+"/") {
+				return failed("%q is both a key and a folder", name)
 			}
 		}
-		batch, large := rest[:count], (*node)(nil)
-		if count == 0 && len(rest) > 0 { // the library writes only the name, with a placeholder that is cut off
-			batch, large = []field{{rest[0].name, &node{text: "0"}}}, rest[0].value
+	}
+	if top := l.outline(); top.isExport(false) || top.isEtcdDump() {
+		return failed("the name %q has a special meaning at the top level", top.fields[0].name)
+	}
+	return nil
+}
+
+// outline returns the part of the tree by which Parse recognizes exports and dumps.
+func (l *List) outline() *node {
+	const ordinaryMax = 5 // more than the top level of either has
+	top := &node{kind: mapping}
+	for name, b := range l.root().children(mapping) {
+		if len(top.fields) >= ordinaryMax && name != "keys" && name != "revision" {
+			continue
 		}
+		n := &node{kind: b.kind()}
+		if b.leaf {
+			n.text = b.value(b.from)
+		}
+		for _, name := range []string{"cluster_id", "revision"} {
+			if _, found := b.child(name); found {
+				n.fields = append(n.fields, field{name: name})
+			}
+		}
+		top.fields = append(top.fields, field{name, n})
+	}
+	return top
+}
+
+func (l *List) writeNested(out *bufio.Writer, form Form) error {
+	if form.Format == YAML {
+		return l.root().writeYAML(out, "")
+	}
+	defer out.WriteByte('\n')
+	return l.root().writeJSON(out, "")
+}
+
+// placeholder is the value of a child that is too large for a batch. The library writes only its name.
+const placeholder = "0"
+
+// batches calls write for consecutive children of a folder, with about yamlBatchKeys nodes at a time. A larger child
+// is alone in its batch, and is passed as large.
+func (b branch) batches(write func(batch *node, large *branch) error) error {
+	batch, total := &node{kind: b.kind()}, 0
+	for name, child := range b.children(batch.kind) {
+		weight := child.weight(yamlBatchKeys)
+		if total += weight; total > yamlBatchKeys && len(batch.fields) > 0 {
+			if err := write(batch, nil); err != nil {
+				return err
+			}
+			batch.fields, total = nil, weight
+		}
+		if weight <= yamlBatchKeys {
+			batch.fields = append(batch.fields, field{name, child.tree()})
+			continue
+		}
+		large := child
+		if err := write(&node{kind: batch.kind, fields: []field{{name, &node{text: placeholder}}}}, &large); err != nil {
+			return err
+		}
+		total = 0
+	}
+	if len(batch.fields) == 0 && b.from < b.to {
+		return nil
+	}
+	return write(batch, nil)
+}
+
+// writeYAML writes a mapping or list with an indentation.
+func (b branch) writeYAML(out *bufio.Writer, indent string) error {
+	return b.batches(func(batch *node, large *branch) error {
 		var text bytes.Buffer
-		if err := writeYAML(&text, (&node{kind: n.kind, fields: batch}).toYAML()); err != nil {
+		if err := writeYAML(&text, batch.toYAML()); err != nil {
 			return err
 		}
 		if large != nil {
-			text.Truncate(text.Len() - len(" 0\n"))
+			text.Truncate(text.Len() - len(" "+placeholder+"\n"))
 			text.WriteByte('\n')
 		}
 		for line := range bytes.Lines(text.Bytes()) {
@@ -130,14 +120,44 @@ func (n *node) writeYAML(out *bytes.Buffer, indent string) error {
 			}
 			out.Write(line)
 		}
-		if large != nil {
-			if err := large.writeYAML(out, indent+"  "); err != nil {
-				return err
-			}
+		if large == nil {
+			return nil
 		}
-		rest = rest[len(batch):]
-	}
-	return nil
+		return large.writeYAML(out, indent+"  ")
+	})
+}
+
+// writeJSON writes an object or array. Its lines after the first have an indentation.
+func (b branch) writeJSON(out *bufio.Writer, indent string) error {
+	end := ""
+	err := b.batches(func(batch *node, large *branch) error {
+		var encoded strings.Builder
+		e := json.NewEncoder(&encoded)
+		e.SetEscapeHTML(false)
+		e.SetIndent(indent, "  ")
+		if err := e.Encode(batch.toJSON()); err != nil {
+			return err
+		}
+		text := strings.TrimSuffix(encoded.String(), "\n")
+		if end != "" { // the bracket is already open
+			text = "," + text[1:]
+		}
+		last := max(0, strings.LastIndexByte(text, '\n'))
+		if text, end = text[:last], text[last:]; large == nil {
+			out.WriteString(text)
+			return nil
+		}
+		out.WriteString(strings.TrimSuffix(text, placeholder))
+		return large.writeJSON(out, indent+"  ")
+	})
+	out.WriteString(end)
+	return err
+}
+
+// isLiteral reports whether text is a boolean or a decimal number in both YAML and JSON. The nested form is meant for
+// other programs, so such values have no quotes.
+func isLiteral(text string) bool {
+	return text == "true" || text == "false" || strings.Trim(text, "-.0123456789") == "" && json.Valid([]byte(text))
 }
 
 func (n *node) toYAML() *yaml.Node {

@@ -249,7 +249,7 @@ func TestEncode_TextStaysText(t *testing.T) {
 		if text, err := Encode(folderOf(keys), Env, ""); err == nil {
 			t.Errorf("%s is written as %s", key, text)
 		}
-		text, err := EncodeVariables(folderOf(keys), "", "APP_")
+		text, err := Form{Format: Env, EnvPrefix: "APP_"}.Encode(folderOf(keys))
 		if got, _ := Decode(text, Env); err != nil || !maps.Equal(keys, valuesOf(got)) {
 			t.Errorf("%v: %s is read as %v", err, text, got)
 		}

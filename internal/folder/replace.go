@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,19 +16,29 @@ import (
 
 // ReplaceFile gives a file new content at once, and keeps its mode and owner. A link stays, and what is no
 // regular file, such as a device, is written to.
-func ReplaceFile(name string, content []byte) error {
-	r, err := Access{}.Prepare(name, content)
+func ReplaceFile(name string, content []byte) error { return ReplaceFileWith(name, writing(content)) }
+
+// ReplaceFileWith is ReplaceFile for the content that write produces. It may call write twice.
+func ReplaceFileWith(name string, write func(io.Writer) error) error {
+	r, err := Access{}.prepare(name, write)
 	if err != nil {
 		return err
 	}
 	return r.Commit()
 }
 
+func writing(content []byte) func(io.Writer) error {
+	return func(w io.Writer) error {
+		_, err := w.Write(content)
+		return err
+	}
+}
+
 // A Replacement is the new content of a file, which is not yet in its place. Call Commit or Discard.
 type Replacement struct {
-	name    string
-	content []byte
-	temp    *os.File // nil if the file is not a regular one
+	name  string
+	write func(io.Writer) error
+	temp  *os.File // nil if the file is not a regular one
 }
 
 // resolve returns the file that a name leads to, and the prefix of the names of its temporary files.
@@ -51,8 +62,12 @@ func (a Access) Holds(name string, content []byte) bool {
 // Prepare writes the new content of a file to a temporary file beside it. Its name is unique, because another
 // command may write the same file.
 func (a Access) Prepare(name string, content []byte) (*Replacement, error) {
+	return a.prepare(name, writing(content))
+}
+
+func (a Access) prepare(name string, write func(io.Writer) error) (*Replacement, error) {
 	name, prefix := resolve(name)
-	r := &Replacement{name: name, content: content}
+	r := &Replacement{name: name, write: write}
 	old, err := os.Stat(name)
 	if err == nil && !old.Mode().IsRegular() {
 		return r, nil
@@ -61,7 +76,7 @@ func (a Access) Prepare(name string, content []byte) (*Replacement, error) {
 	if r.temp, err = os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, a.createMode(old)); err != nil {
 		return nil, err
 	}
-	if err := a.fill(r.temp, content, old); err != nil {
+	if err := a.fill(r.temp, write, old); err != nil {
 		r.Discard()
 		return nil, err
 	}
@@ -88,7 +103,7 @@ func (r *Replacement) Commit() error {
 	if err != nil {
 		return err
 	}
-	if _, err = f.Write(r.content); err == nil && r.temp != nil {
+	if err = r.write(f); err == nil && r.temp != nil {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())

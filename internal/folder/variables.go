@@ -2,8 +2,10 @@ package folder
 
 import (
 	"fmt"
+	"hash/maphash"
 	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 var (
@@ -26,10 +28,41 @@ func checkVariable(key, name string) error {
 	return nil
 }
 
-// EncodeVariables is like Encode for the format Env, and begins the name of every variable with prefix.
-func EncodeVariables(f Folder, title, prefix string) ([]byte, error) {
+// checkVariables returns an error for the first key that cannot be a variable whose name begins with prefix.
+func (l *List) checkVariables(prefix string) error {
 	if prefix != "" && !variableName.MatchString(prefix) {
-		return nil, fmt.Errorf("%q is not a valid prefix for variables: use letters, digits and _", prefix)
+		return fmt.Errorf("%q is not a valid prefix for variables: use letters, digits and _", prefix)
 	}
-	return encodeEnv(f, PrintableLine(title), prefix)
+	// A map of all names would double the memory, so only those with a repeated hash are kept.
+	seed, hashes := maphash.MakeSeed(), make([]uint64, len(l.keys))
+	for i := range l.keys {
+		hashes[i] = maphash.String(seed, prefix+variableOf(l.name(i)))
+	}
+	slices.Sort(hashes)
+	repeated, keys := map[uint64]bool{}, map[string]string{}
+	for i := 1; i < len(hashes); i++ {
+		if hashes[i] == hashes[i-1] {
+			repeated[hashes[i]] = true
+		}
+	}
+	const remedy = "use YAML, JSON or a directory"
+	for i := range l.keys {
+		key, value := l.name(i), l.value(i)
+		name := prefix + variableOf(key)
+		if err := checkVariable(key, name); err != nil {
+			return err
+		}
+		switch other, taken := keys[name]; {
+		case taken:
+			return fmt.Errorf("the keys %q and %q would both be the variable %s: %s", other, key, name, remedy)
+		case !utf8.ValidString(value) || strings.ContainsAny(value, "\x00\r"):
+			return fmt.Errorf("the value of %q is not text that a variable can hold: %s", key, remedy)
+		case l.leases[i].Lease != 0:
+			return fmt.Errorf("the key %q has a lease, which a variable cannot have: %s, or leave such keys out",
+				key, remedy)
+		case repeated[maphash.String(seed, name)]:
+			keys[name] = key
+		}
+	}
+	return nil
 }

@@ -85,6 +85,9 @@ func TestLargeFolders(t *testing.T) {
 		measure(keys, "apply YAML", 500, "apply", file, prefix)
 		measure(keys, "export YAML", 200, "export", prefix, filepath.Join(dir, "out.yaml"))
 		measure(keys, "export JSON", 200, "export", prefix, filepath.Join(dir, "out.json"))
+		measure(keys, "nested YAML", 200, "export", prefix, filepath.Join(dir, "nested.yaml"), "--nested")
+		measure(keys, "nested JSON", 200, "export", prefix, filepath.Join(dir, "nested.json"), "--nested")
+		measure(keys, "export .env", 200, "export", prefix, filepath.Join(dir, "out.env"))
 		measure(keys, "dry run JSON", 500, "apply", filepath.Join(dir, "out.json"), prefix+"new/", "--dry-run")
 	}
 }

@@ -2,12 +2,14 @@ package services
 
 import (
 	"net/http"
+	"os"
 	"strings"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/naming/endpoints"
+	"go.yaml.in/yaml/v3"
 )
 
 func TestHTTP_InstanceLifecycle(t *testing.T) {
@@ -198,12 +200,31 @@ func TestHTTP_AppliesPermissions(t *testing.T) {
 	}
 }
 
+// documentedRoutes returns a request for each route below /api/v1. TestOpenAPI_DescribesAllRoutes checks that the
+// description is complete.
+func documentedRoutes(t *testing.T) (requests []string) {
+	text, err := os.ReadFile("../../docs/openapi.yaml")
+	must(t, err)
+	var description struct{ Paths map[string]map[string]any }
+	must(t, yaml.Unmarshal(text, &description))
+	for path, methods := range description.Paths {
+		for method := range methods {
+			requests = append(requests, strings.ToUpper(method)+" "+strings.NewReplacer("{", "", "}", "").Replace(path[1:]))
+		}
+	}
+	if len(requests) < 50 {
+		t.Fatalf("only %d routes are described", len(requests))
+	}
+	return requests
+}
+
 func TestHTTP_ServesWhatTheSettingsAllow(t *testing.T) {
 	t.Parallel()
 	_, off := startMember(t, "--console=off")
-	for _, request := range []string{"GET services", "GET cluster", "GET /v1/catalog/services", "GET /ui/"} {
-		off.want(request, "", 404, "")
+	for _, request := range append(documentedRoutes(t), "GET /v1/catalog/services", "GET /ui/", "GET /") {
+		off.want(request, "", 404, "page not found")
 	}
+	off.startProxy().want("POST export", "{}", 404, "")
 	off.start("register", "web", "10.0.0.1:80", "--no-check")
 	off.resolves("web", "NOERROR 10.0.0.1")
 

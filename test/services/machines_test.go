@@ -35,6 +35,7 @@ func TestMachines_AreListedAndConfirmChanges(t *testing.T) {
 	member.run("put /c/app/b 1")
 	member.enableUsers(map[string][]string{
 		"web": {"read /c/", "readwrite " + reports}, "ci": {"readwrite /c/app/", "read " + reports},
+		"blind": {"readwrite /c/app/"},
 	})
 	proxy, dir := member.startProxy(), t.TempDir()
 	apply := func(code int, output, text string, flags ...string) {
@@ -43,6 +44,9 @@ func TestMachines_AreListedAndConfirmChanges(t *testing.T) {
 		proxy.fails(code, output, append([]string{"apply", file, "/c/app/", "--prune", "--user=ci:pw"}, flags...)...)
 	}
 	apply(1, "no machine reports", "{a: 1, b: 1}", "--wait")
+	proxy.fails(10, "Nothing was changed", "apply", writeFile(t, dir, "c.yaml", "a: 9"), "/c/app/", "--wait",
+		"--user=blind:pw")
+	proxy.fails(0, "/c/app/a\n1\n", "get", "/c/app/a", "--user=blind:pw")
 	one := member.start("sync", "/c/", dir+"/one", "--report", "--machine=one", "--user=web:pw")
 	two := proxy.start("sync", "/c/app/", dir+"/two", "--report", "--machine=two", "--user=web:pw",
 		"--check=! grep -h bad {{.src}}/a")

@@ -72,16 +72,20 @@ store since then, nothing is written without --force.`,
 			if flags.wait < 0 {
 				return exit.BadArgsf("--wait must be a positive duration, as in --wait=5m")
 			}
-			if info, err := os.Stat(source); source == "-" || err == nil && info.Size() > largeInput {
-				defer compactHeap()()
-			}
-			want, err := readSource(a, cmd, source, FolderPrefix(target), flags.input)
+			defer flags.input.heap.restore()
+			want, err := readSource(a, cmd, source, FolderPrefix(target), &flags.input)
 			if err != nil {
 				return err
 			}
 			return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
+				waits := flags.wait != 0 && !flags.dryRun
+				if waits {
+					if err := checkReports(ctx, a, c); err != nil {
+						return err
+					}
+				}
 				revision, err := apply(ctx, a, cmd, c, want, FolderPrefix(target), flags)
-				if err != nil || flags.wait == 0 || flags.dryRun {
+				if err != nil || !waits {
 					return err
 				}
 				return awaitMachines(ctx, a, cmd, c, FolderPrefix(target), revision, flags.wait)
@@ -119,10 +123,8 @@ func apply(
 	if doc.History != "" {
 		target.Lineage = app.LineageOf(ctx, c)
 	}
-	if !flags.force {
-		target.KeysAt = func(revision int64) plan.Keys { return now.namesAt(ctx, revision) }
-	}
-	planned, err := plan.Apply(doc, target, plan.ApplyOptions{Prune: flags.prune, Trim: flags.trim})
+	target.KeysAt = func(revision int64) plan.Keys { return now.namesAt(ctx, revision) }
+	planned, err := plan.Apply(doc, target, plan.ApplyOptions{Prune: flags.prune, Trim: flags.trim, Force: flags.force})
 	if err != nil {
 		return 0, err
 	}

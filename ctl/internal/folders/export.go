@@ -1,12 +1,10 @@
 package folders
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -88,13 +86,22 @@ to one folder.`,
 				if err := source.pin(ctx); err != nil {
 					return err
 				}
-				f := folder.Folder{Prefix: prefix, Keys: map[string]folder.Entry{}}
+				e := exporter{
+					form: folder.Form{
+						Format: form, Title: folder.ExportTitle(prefix), Nested: shape.nested, EnvPrefix: shape.envPrefix,
+					},
+					files: folder.Folder{Prefix: prefix, Keys: map[string]folder.Entry{}},
+				}
 				if !noRevision {
-					if f.Revision = source.revision; target != "" && target != "-" {
-						f.History = app.LineageOf(ctx, c).ID.String()
+					if e.list.Revision = source.revision; target != "" && target != "-" {
+						e.list.History = app.LineageOf(ctx, c).ID.String()
 					}
 				}
-				e := exporter{format: form, shape: shape, page: f}
+				var h heap
+				defer h.restore()
+				if source.count > largeExport {
+					h.compact()
+				}
 				if err := e.read(ctx, source, skipLeases); err != nil {
 					return err
 				}
@@ -123,26 +130,20 @@ to one folder.`,
 }
 
 // An exporter collects an export. Nothing is written before all keys are read, so that an error cannot leave a
-// truncated document in a pipe. YAML and JSON are encoded page by page, which saves memory.
+// truncated document in a pipe.
 type exporter struct {
-	format folder.Format
-	shape  exportForm
-
-	page    folder.Folder // the keys that are not yet encoded
-	encoder folder.Encoder
-	encoded [][]byte
-	keys    int
-}
-
-// exportPageKeys is the number of keys that are encoded together.
-const exportPageKeys = 5000
-
-func (e *exporter) paged() bool {
-	return !e.shape.nested && (e.format == folder.YAML || e.format == folder.JSON)
+	form  folder.Form
+	list  folder.List   // the revision, and the keys of a document
+	files folder.Folder // the keys of a directory
+	keys  int
 }
 
 func (e *exporter) read(ctx context.Context, r *reader, skipOwned bool) error {
-	e.encoder = folder.Encoder{Format: e.format, Title: folder.ExportTitle(r.prefix)}
+	add := func(name string, entry folder.Entry) { e.files.Keys[name] = entry }
+	if e.form.Format != folder.Directory {
+		add = e.list.Add
+		e.list.Grow(int(r.count))
+	}
 	ttls, expiring := map[int64]int64{0: 0}, 0
 	for k, err := range r.folder(ctx).Keys {
 		if err != nil {
@@ -162,15 +163,8 @@ func (e *exporter) read(ctx context.Context, r *reader, skipOwned bool) error {
 		if k.Expires {
 			expiring++
 		}
-		e.page.Keys[k.Name[len(r.prefix):]] = folder.Entry{Value: k.Value, Lease: k.Lease, TTL: ttls[k.Lease]}
-		if e.keys++; e.keys == largeExport && e.paged() {
-			defer compactHeap()()
-		}
-		if e.paged() && len(e.page.Keys) == exportPageKeys {
-			if err := e.flush(); err != nil {
-				return err
-			}
-		}
+		add(k.Name[len(r.prefix):], folder.Entry{Value: k.Value, Lease: k.Lease, TTL: ttls[k.Lease]})
+		e.keys++
 	}
 	if e.keys == 0 {
 		return &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("there are no keys below %q", r.prefix)}
@@ -182,25 +176,6 @@ func (e *exporter) read(ctx context.Context, r *reader, skipOwned bool) error {
 	return nil
 }
 
-// largeExport is the number of keys from which compactHeap pays off.
-const largeExport = 200_000
-
-// flush encodes the keys of the page.
-func (e *exporter) flush() error {
-	text, err := e.encoder.Page(e.page)
-	clear(e.page.Keys)
-	e.encoded = append(e.encoded, bytes.Clone(text)) // without the spare capacity
-	return err
-}
-
-func (e *exporter) document() ([]byte, error) {
-	if !e.paged() {
-		return e.shape.encode(e.page, e.format, e.encoder.Title)
-	}
-	err := e.flush()
-	return slices.Concat(append(e.encoded, e.encoder.End(e.page))...), err
-}
-
 // write writes the export, and says so on standard error unless it is printed.
 func (e *exporter) write(cmd *cobra.Command, target string, at int64) error {
 	failed := func(err error) error {
@@ -210,10 +185,11 @@ func (e *exporter) write(cmd *cobra.Command, target string, at int64) error {
 		fmt.Fprintf(cmd.ErrOrStderr(), "Exported %s as of revision %d to %s\n", printer.Plural(e.keys, "key", "keys"), at, target)
 		return nil
 	}
-	if e.format == folder.Directory {
-		c, err := folder.Write(target, e.page, nil)
+	if e.form.Format == folder.Directory {
+		e.files.Revision, e.files.History = e.list.Revision, e.list.History
+		c, err := folder.Write(target, e.files, nil)
 		if long := (*folder.LongNames)(nil); errors.As(err, &long) {
-			return &exit.Failure{Code: exit.IO, Err: err, Hint: "Nothing was written. A document can contain it: {{program}} export " + shell.Quote(e.page.Prefix) + " config.yaml"}
+			return &exit.Failure{Code: exit.IO, Err: err, Hint: "Nothing was written. A document can contain it: {{program}} export " + shell.Quote(e.files.Prefix) + " config.yaml"}
 		}
 		if err := failed(err); err != nil || c.Deleted == 0 {
 			return err
@@ -221,15 +197,15 @@ func (e *exporter) write(cmd *cobra.Command, target string, at int64) error {
 		fmt.Fprintf(cmd.ErrOrStderr(), "Deleted %s\n", printer.Plural(c.Deleted, "file whose key no longer exists", "files whose keys no longer exist"))
 		return nil
 	}
-	text, err := e.document()
+	write, err := e.list.Document(e.form)
 	if err != nil {
 		return &exit.Failure{Code: exit.Error, Err: err}
 	}
 	if target == "-" {
-		if _, err := cmd.OutOrStdout().Write(text); err != nil {
+		if err := write(cmd.OutOrStdout()); err != nil {
 			return &exit.Failure{Code: exit.IO, Err: fmt.Errorf("writing the output: %w", err)}
 		}
 		return nil
 	}
-	return failed(folder.ReplaceFile(target, text))
+	return failed(folder.ReplaceFileWith(target, write))
 }

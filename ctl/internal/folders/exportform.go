@@ -31,13 +31,3 @@ func (e exportForm) check(target, given string, format folder.Format) error {
 	}
 	return nil
 }
-
-func (e exportForm) encode(f folder.Folder, format folder.Format, title string) ([]byte, error) {
-	switch {
-	case e.nested:
-		return folder.EncodeNested(f, format)
-	case format == folder.Env:
-		return folder.EncodeVariables(f, title, e.envPrefix)
-	}
-	return folder.Encode(f, format, title)
-}

@@ -126,15 +126,24 @@ func resolveLease(ctx context.Context, a *app.App, c *clientv3.Client, id, ttl i
 	return int64(granted.ID), nil
 }
 
-// largeInput is the size of a document from which compactHeap pays off.
-const largeInput = 8 << 20
+// The size of a document, and the number of exported keys, from which heap.compact pays off.
+const (
+	largeInput  = 8 << 20
+	largeExport = 200_000
+)
 
-// compactHeap makes the garbage collector run more often until restore is called, unless the user has configured it.
-// By default the heap grows to twice the size of a large document and its plan.
-func compactHeap() (restore func()) {
-	if os.Getenv("GOGC") != "" {
-		return func() {}
+// heap tunes the garbage collector. By default the heap grows to twice the size of a large folder.
+type heap struct{ oldPercent int }
+
+// compact makes the garbage collector run more often until restore is called, unless the user has configured it.
+func (h *heap) compact() {
+	if os.Getenv("GOGC") == "" {
+		h.oldPercent = debug.SetGCPercent(20)
 	}
-	old := debug.SetGCPercent(20)
-	return func() { debug.SetGCPercent(old) }
+}
+
+func (h *heap) restore() {
+	if h.oldPercent != 0 {
+		debug.SetGCPercent(h.oldPercent)
+	}
 }

@@ -29,6 +29,7 @@ type reader struct {
 
 	prefix, from, end string
 	revision          int64 // 0 until the first response, unless the caller sets it
+	count             int64 // of the keys; set by pin
 	keysOnly          bool
 	silent            bool // show no progress, because another reader does
 }
@@ -66,7 +67,10 @@ func (r *reader) get(ctx context.Context, from string, options ...clientv3.OpOpt
 
 // pin fixes the revision before any key is read.
 func (r *reader) pin(ctx context.Context) error {
-	_, err := r.get(ctx, r.from, clientv3.WithCountOnly())
+	page, err := r.get(ctx, r.from, clientv3.WithCountOnly())
+	if err == nil {
+		r.count = page.Count
+	}
 	return err
 }
 

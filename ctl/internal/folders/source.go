@@ -28,6 +28,7 @@ type sourceFlags struct {
 	stripPrefix string
 	hideValues  bool
 	options     folder.Options
+	heap        heap
 }
 
 func (f *sourceFlags) register(cmd *cobra.Command) {
@@ -54,7 +55,9 @@ func sourceFormat(a *app.App, source, given string) (folder.Format, error) {
 }
 
 // readSource reads the document or directory that is applied to the folder with a prefix, and prints its warnings.
-func readSource(a *app.App, cmd *cobra.Command, source, prefix string, flags sourceFlags) (d folder.Document, err error) {
+func readSource(
+	a *app.App, cmd *cobra.Command, source, prefix string, flags *sourceFlags,
+) (d folder.Document, err error) {
 	if _, err := os.Stat(source); source != "-" && err != nil {
 		return d, &exit.Failure{Code: exit.InvalidInput, Err: err}
 	}
@@ -101,7 +104,9 @@ func readSource(a *app.App, cmd *cobra.Command, source, prefix string, flags sou
 	return d, nil
 }
 
-func readDocument(cmd *cobra.Command, source string, format folder.Format, flags sourceFlags) (folder.Document, error) {
+func readDocument(
+	cmd *cobra.Command, source string, format folder.Format, flags *sourceFlags,
+) (folder.Document, error) {
 	text, err := tty.UntilInterrupted(cmd, func() ([]byte, error) {
 		if source == "-" {
 			return io.ReadAll(cmd.InOrStdin())
@@ -110,6 +115,9 @@ func readDocument(cmd *cobra.Command, source string, format folder.Format, flags
 	})
 	if err != nil {
 		return folder.Document{}, err
+	}
+	if len(text) > largeInput {
+		flags.heap.compact()
 	}
 	if source == "-" && flags.format == "" && format != folder.JSON {
 		format = folder.GuessFormat(text)

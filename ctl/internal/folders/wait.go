@@ -16,7 +16,27 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/tty"
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/machines"
+	"github.com/kvorum/kvorum/internal/coord/services"
 )
+
+// checkReports returns an error if the user may not read the reports that awaitMachines needs.
+func checkReports(ctx context.Context, a *app.App, c *clientv3.Client) error {
+	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+	defer cancel()
+	key, end := services.Range(machines.Service)
+	_, err := c.Get(ctx, key, clientv3.WithRange(end), clientv3.WithCountOnly())
+	if errors.Is(err, rpctypes.ErrPermissionDenied) {
+		return reportsDenied("Nothing was changed.")
+	}
+	return err
+}
+
+func reportsDenied(outcome string) error {
+	return &exit.Failure{
+		Code: exit.Permission, Err: rpctypes.ErrPermissionDenied,
+		Hint: outcome + " --wait needs read permission on the prefix /kvorum/services/kvorum-sync.",
+	}
+}
 
 // awaitMachines waits until the machines that follow a folder have applied a revision, or its current state if the
 // revision is 0.
@@ -33,10 +53,7 @@ func awaitMachines(
 	if errors.As(err, new(*machines.WaitError)) {
 		return &exit.Failure{Code: exit.Error, Err: err}
 	} else if coord.Is(err, rpctypes.ErrPermissionDenied) {
-		return &exit.Failure{
-			Code: exit.Permission, Err: rpctypes.ErrPermissionDenied,
-			Hint: "The change is applied. --wait needs read permission on the prefix /kvorum/services/kvorum-sync.",
-		}
+		return reportsDenied("The change is applied.")
 	} else if err != nil {
 		return clientv3.ContextError(ctx, err)
 	}

@@ -17,8 +17,7 @@ type Target struct {
 	Revision int64 // at which Keys are read
 	Lineage  lineage.Lineage
 
-	// KeysAt returns the keys at an earlier revision; their values are not used. If it is nil, the plan does not
-	// mark keys that were deleted since the export.
+	// KeysAt returns the keys at an earlier revision; their values are not used.
 	KeysAt func(revision int64) Keys
 }
 
@@ -26,6 +25,7 @@ type Target struct {
 type ApplyOptions struct {
 	Prune bool // delete the keys that the document does not have
 	Trim  bool // ignore the final newline of a value, unless the stored value has one
+	Force bool // the caller ignores conflicts, so keys that were deleted since the export need not be marked
 }
 
 // Applied is the plan for a document.
@@ -93,7 +93,7 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 		}
 		unvisited--
 	})
-	if err == nil {
+	if err == nil && !o.Force {
 		err = p.markDeleted(t)
 	}
 	p.Changes = append(p.Changes, deletions...)
@@ -150,10 +150,21 @@ func (p *Applied) base(doc folder.Document, t Target) int64 {
 	case revision > t.Revision:
 		p.warnf("the export has revision %d and this cluster only %d, so recent changes are not detected",
 			revision, t.Revision)
+	case doc.Origin == "" && t.wasEmpty(revision): // a JSON export does not name its folder
+		p.warnf("there were no keys below %s at revision %d, so this is not an export of that folder, and recent "+
+			"changes are not detected", t.Prefix, revision)
 	default:
 		return revision
 	}
 	return 0
+}
+
+// wasEmpty reports whether the folder is known to have had no keys at a revision.
+func (t Target) wasEmpty(revision int64) bool {
+	for range t.KeysAt(revision) { // a key, or an error
+		return false
+	}
+	return true
 }
 
 // markDeleted marks the writes of keys that existed at the time of the export and were deleted since. The changes
@@ -165,7 +176,7 @@ func (p *Applied) markDeleted(t Target) error {
 			created++
 		}
 	}
-	if created == 0 || p.Base == 0 || p.Base == t.Revision || t.KeysAt == nil {
+	if created == 0 || p.Base == 0 || p.Base == t.Revision {
 		return nil
 	}
 	for old, err := range t.KeysAt(p.Base) {

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"text/template"
 
 	"github.com/kvorum/kvorum/internal/coord/services"
@@ -125,6 +126,13 @@ func nativeFuncs(f folder.Folder) template.FuncMap {
 		}
 		return name[1:]
 	}
+	ranks := sync.OnceValue(func() map[string]int {
+		ranks := make(map[string]int, len(f.Keys))
+		for i, name := range folder.InListOrder(slices.DeleteFunc(slices.Clone(x.below("")), isMarker)) {
+			ranks[name] = i
+		}
+		return ranks
+	})
 	return template.FuncMap{
 		"key": func(name string) (string, error) {
 			value, exists := x.value(relative(name))
@@ -149,6 +157,7 @@ func nativeFuncs(f folder.Folder) template.FuncMap {
 					all = append(all, x.pair(name))
 				}
 			}
+			slices.SortFunc(all, func(a, b Pair) int { return ranks()[a.Key] - ranks()[b.Key] })
 			return all
 		},
 		"split": func(separator, text string) []string { return strings.Split(text, separator) },

@@ -1,0 +1,66 @@
+package services
+
+import (
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/kvorum/kvorum/test/compat/process"
+)
+
+// A power loss keeps any subset of the changes since the last sync, so the order of the system calls decides whether
+// a file can be left empty, or a reload can be lost.
+func TestSync_SyncsBeforeItRenames(t *testing.T) {
+	t.Parallel()
+	if err := exec.Command("strace", "-f", "-o", os.DevNull, "true").Run(); err != nil {
+		t.Skipf("strace cannot be run here: %v", err)
+	}
+	_, n := startMember(t)
+	dir := t.TempDir()
+	template := "--template=" + writeFile(t, t.TempDir(), "t", `{{key "a"}}`) + ":" + dir + "/conf"
+	steps := []struct{ pattern, name string }{
+		{`openat\(.*kvorum-run", O_WRONLY`, "mark"},
+		{`write\(.*\.kvorum-(new|staged)-`, "write"},
+		{`fsync\(.*\.kvorum-(new|staged)-`, "sync-file"},
+		{`fsync\(`, "sync-dir"},
+		{`syncfs\(`, "sync-all"},
+		{`rename.*\.kvorum\.yaml"`, "rename-state"},
+		{`rename`, "rename"},
+		{`execve\(.*: reload`, "reload"},
+		{`unlinkat\(.*kvorum-run"`, "unmark"},
+	}
+	const state = "write sync-file rename-state sync-dir"
+	for target, want := range map[string]string{
+		template:       "write mark sync-dir sync-file rename sync-dir reload unmark",
+		dir + "/files": "mark sync-dir " + state + " write sync-all rename sync-all " + state + " reload unmark",
+	} {
+		args := []string{"sync", "/c/", target, "--once", "--exec=: reload"}
+		n.run("put /c/a 1")
+		n.fails(0, "", args...)
+		n.run("put /c/a 2")
+		log := t.TempDir() + "/log"
+		p := start(t, exec.Command("strace", slices.Concat(
+			[]string{"-f", "-y", "-s", "500", "-o", log, "-e", "trace=%file,write,fsync,syncfs", process.Binary(t)}, args,
+			[]string{"--endpoints=" + n.addr, "--command-timeout=1m", "--dial-timeout=1m"})...))
+		if code := p.exit(); code != 0 {
+			t.Fatalf("exit code %d", code)
+		}
+		text, err := os.ReadFile(log)
+		must(t, err)
+		var got []string
+		for _, line := range slices.Collect(strings.Lines(string(text)))[1:] { // the first starts kvorum
+			for _, step := range steps {
+				if regexp.MustCompile(`^\d+ +` + step.pattern).MatchString(line) {
+					got = append(got, step.name)
+					break
+				}
+			}
+		}
+		if got := strings.Join(slices.Compact(got), " "); got != want {
+			t.Errorf("%s:\n got %s\nwant %s", target, got, want)
+		}
+	}
+}
