@@ -31,7 +31,7 @@ internal/exposition < api/internal/ops, proxy
 internal/build < api, api/internal/ops, member, ctl, ctl/internal/diagnose, cmd/kvorum/internal/man, cmd/kvorum/internal/serve
 internal/backend < api..., member, server/archiver
 internal/pending < listen, peer
-internal/pause < member, peer, follow
+internal/pause < member, peer, follow, internal/coord..., ctl...
 internal/socket  < listen, peer, server
 internal/profiles < api/internal/ops, proxy
 internal/health < leader, member, api, api/internal/httpapi, internal/backend, ctl/internal/diagnose
@@ -152,7 +152,7 @@ internal/apiclient < ctl...
 internal/coord         < internal/coord..., api, api/internal/httpapi, proxy, ctl...
 internal/coord/view    < internal/coord..., ctl...
 internal/coord/modules < api, proxy
-internal/coord/services   < internal/coord/modules, internal/coord/dnsserver, ctl/internal/syncdir, ctl/internal/discovery
+internal/coord/services   < internal/coord/modules, internal/coord/dnsserver, ctl/internal/syncdir, ctl/internal/discovery, ctl/internal/folders
 internal/coord/folderpoll < internal/coord/modules
 internal/coord/services   < internal/coord/machines, ctl/internal/syncdir/internal/render
 internal/coord/machines   < internal/coord/modules, ctl...

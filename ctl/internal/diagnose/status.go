@@ -142,7 +142,7 @@ func readClusterStatus(ctx context.Context, a *app.App, c *clientv3.Client, cfg 
 	var known health.Cluster
 	limited, cancel := context.WithTimeout(ctx, a.DialTimeout)
 	defer cancel()
-	_, _, unknown := askCluster(limited, a, c, cfg, &known)
+	_, _, unknown := askCluster(limited, a, cfg, &known)
 
 	alarms, alarmsErr := c.AlarmList(ctx)
 	if alarmsErr != nil {
