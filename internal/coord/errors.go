@@ -70,8 +70,10 @@ func NeedsLogin(err error) bool {
 		Is(err, rpctypes.ErrAuthOldRevision) || Is(err, rpctypes.ErrAuthFailed)
 }
 
-// Denied reports whether the store has rejected a call because of its user.
-func Denied(err error) bool { return NeedsLogin(err) || Is(err, rpctypes.ErrPermissionDenied) }
+// Denied reports whether the store has rejected a call because of its user, for example one that is suspended.
+func Denied(err error) bool {
+	return NeedsLogin(err) || Is(err, rpctypes.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied
+}
 
 // WriteError sends the response for an error.
 func WriteError(w http.ResponseWriter, err error) {
