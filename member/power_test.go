@@ -413,6 +413,7 @@ type powerTest struct {
 	keep  int
 	flush uint64 // entries after which the table is flushed
 	load  load
+	scrub bool // during and after the load
 
 	each  int
 	all   bool
@@ -460,7 +461,11 @@ func (o *powerTest) run() error {
 		r := start(m)
 		l := o.load
 		l.seed += uint64(round)
-		if err := l.run(o.t, m, h); err != nil {
+		run := l.run
+		if o.scrub {
+			run = l.runScrubbing
+		}
+		if err := run(o.t, m, h); err != nil {
 			return errors.Join(fmt.Errorf("round %d: %w", round, err), r.shutdown())
 		}
 		if err := r.shutdown(); err != nil {

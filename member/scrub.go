@@ -12,6 +12,7 @@ import (
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/replica"
+	"github.com/kvorum/kvorum/state"
 )
 
 // A scrub removes deleted and compacted values from the files of this member. It is not replicated and stores no
@@ -141,33 +142,35 @@ func (m *Member) readyToScrub(ctx context.Context) error {
 }
 
 func (m *Member) scrubTable(ctx context.Context) error {
-	m.scrubber.setStep("rewriting files")
+	const rewriting = "rewriting files"
+	m.scrubber.setStep(rewriting)
 	step := m.machine.Scrub()
-	for progressed := time.Now(); ; {
+	for progressed := time.Now(); ctx.Err() == nil; {
 		status, err := step(ctx)
 		switch {
 		case err != nil || status.Done:
 			return err
-		case !status.Waits:
-			progressed = time.Now()
-			if status.Files > 0 {
-				m.scrubber.setStep(fmt.Sprintf("rewriting files (%d of %d)", status.Rewritten, status.Files))
-			}
-		case time.Since(progressed) > scrubPatience:
-			return errors.New("its old files are still in use: wait until backups, snapshots and large reads have ended")
-		default:
-			if time.Since(progressed) > time.Second {
+		case status.Wait == state.ScrubWaitsForReaders:
+			if waited := time.Since(progressed); waited > scrubPatience {
+				return errors.New("its old data is in use: wait until backups, snapshots and large reads have ended")
+			} else if waited > time.Second {
 				m.scrubber.setStep("waiting for backups, snapshots and large reads to end")
 			}
-			if !pause.For(ctx, scrubInterval) {
-				return ctx.Err()
-			}
+			pause.For(ctx, scrubInterval)
+			continue
+		case status.Wait == state.ScrubWaitsForCompactions: // they already remove much of the data
+			m.scrubber.setStep(rewriting)
+			pause.For(ctx, scrubInterval)
+		case status.Files > 0:
+			m.scrubber.setStep(fmt.Sprintf("%s (%d of %d)", rewriting, status.Rewritten, status.Files))
 		}
+		progressed = time.Now()
 	}
+	return ctx.Err()
 }
 
-// scrubLog removes all present files of the log, once every member has applied their entries. Until then, the log of a
-// witness may have the only other copy of an acknowledged write (I4), and a member that is behind would need a snapshot.
+// scrubLog removes all present files of the log, once every member has applied their entries. Until then, a witness
+// may have the only other copy of an acknowledged write (I4), and a member that is behind would need a snapshot.
 func (m *Member) scrubLog(ctx context.Context) error {
 	cut, err := m.replica.CutLog(ctx)
 	if err != nil {

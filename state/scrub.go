@@ -9,6 +9,12 @@ import (
 // ScrubStatus is the result of a step of Machine.Scrub.
 type ScrubStatus = table.ScrubStatus
 
+// Values of ScrubStatus.Wait.
+const (
+	ScrubWaitsForReaders     = table.ForReaders
+	ScrubWaitsForCompactions = table.ForCompactions
+)
+
 // Scrub returns a function that removes what Sweep has deleted from the files, in steps. The caller repeats it until
 // it is done or fails. It may run concurrently with all other methods.
 func (m *Machine) Scrub() (step func(Canceler) (ScrubStatus, error)) {

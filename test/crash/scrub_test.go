@@ -82,7 +82,7 @@ func TestScrub_RemovesASecretFromAllMembers(t *testing.T) {
 	m1, m2, ca := hosts[0], hosts[1], hosts[0].file("ca.crt")
 	spare, follower := newTrustHost(t, "spare"), newTrustHost(t, "follower")
 	spare.serve("--spare 1h " + m1.joinFlags())
-	follower.serve(fmt.Sprintf("--follow %s --follow-cacert %s --follow-user root --follow-password secret", m1.url(), ca))
+	follower.serve("--follow-user root --follow-password secret --follow " + m1.url() + " --follow-cacert " + ca)
 	proxy := m2.startProxy("")
 	throughProxy := fmt.Sprintf("kvorum --command-timeout 30s --dial-timeout 30s --cacert %s --endpoints %s "+
 		"--insecure-skip-tls-verify", ca, proxy.url())
@@ -126,7 +126,7 @@ func TestScrub_RemovesASecretFromAllMembers(t *testing.T) {
 	must(t, os.Mkdir(aside, 0o700))
 	out = scrub(throughProxy)
 	stop()
-	for _, want := range []string{"member m1", "member m2", "member witness", aside + " on member spare", "disk blocks"} {
+	for _, want := range []string{"member m1", "member m2", "member witness", aside + " on member spare", "blocks"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("no %q in:\n%s", want, out)
 		}

@@ -26,7 +26,7 @@ import (
 // events are revisions.
 type Scrub struct {
 	table *disk
-	next  func(Canceler) (waits bool, err error) // nil: done
+	next  func(Canceler) (Wait, error) // nil: done
 
 	sequence pebble.SeqNum        // no deletion that the scrub covers is newer
 	files    []pebble.SSTableInfo // to be replaced
@@ -35,10 +35,19 @@ type Scrub struct {
 	obsolete []string             // names of files of rows that were not part of the table at the end of step 2
 }
 
+// Wait is the reason why a step has made no progress. The caller should pause before the next one.
+type Wait int
+
+const (
+	NoWait Wait = iota
+	ForReaders
+	ForCompactions
+)
+
 // ScrubStatus is the result of a step.
 type ScrubStatus struct {
-	Done  bool
-	Waits bool // for readers or compactions; the caller should pause before the next step
+	Done bool
+	Wait Wait
 
 	Files, Rewritten int
 }
@@ -56,35 +65,38 @@ func (s *Scrub) Step(ctx Canceler) (status ScrubStatus, err error) {
 	}
 	defer s.table.release()
 	if s.next != nil {
-		status.Waits, err = s.next(ctx)
+		status.Wait, err = s.next(ctx)
 	}
 	status.Done, status.Files, status.Rewritten = s.next == nil && err == nil, len(s.files), s.done
 	return status, err
 }
 
-func (s *Scrub) begin(Canceler) (waits bool, err error) {
+func (s *Scrub) begin(Canceler) (Wait, error) {
 	if err := s.table.Flush(); err != nil {
-		return false, err
+		return NoWait, err
 	}
 	tables, err := s.table.tables()
 	for _, info := range tables {
 		s.sequence = max(s.sequence, info.LargestSeqNum)
 	}
 	s.next = s.awaitSnapshots
-	return false, err
+	return NoWait, err
 }
 
-func (s *Scrub) awaitSnapshots(Canceler) (waits bool, err error) {
+func (s *Scrub) awaitSnapshots(Canceler) (Wait, error) {
 	m := s.table.db.Metrics()
-	if m.Snapshots.Count > 0 && m.Snapshots.EarliestSeqNum <= s.sequence || m.Compact.NumInProgress > 0 {
-		return true, nil
+	if m.Snapshots.Count > 0 && m.Snapshots.EarliestSeqNum <= s.sequence {
+		return ForReaders, nil
+	}
+	if m.Compact.NumInProgress > 0 {
+		return ForCompactions, nil
 	}
 	tables, err := s.table.tables(pebble.WithProperties())
 	s.files = slices.DeleteFunc(tables, func(info pebble.SSTableInfo) bool {
 		return s.writtenOnce(info) && info.Properties.NumDeletions == 0 && info.Properties.SnapshotPinnedKeys == 0
 	})
 	s.next = s.overlap
-	return false, err
+	return NoWait, err
 }
 
 // writtenOnce reports whether a file contains only rows that are never overwritten.
@@ -93,7 +105,7 @@ func (s *Scrub) writtenOnce(info pebble.SSTableInfo) bool {
 }
 
 // overlap deletes keys that are not rows at the files, so that a compaction has to merge each of them.
-func (s *Scrub) overlap(Canceler) (waits bool, err error) {
+func (s *Scrub) overlap(Canceler) (Wait, error) {
 	b := s.table.Batch()
 	defer b.Close()
 	for _, info := range s.files {
@@ -102,10 +114,10 @@ func (s *Scrub) overlap(Canceler) (waits bool, err error) {
 		b.Delete(above)
 	}
 	if err := b.Commit(); err != nil {
-		return false, err
+		return NoWait, err
 	}
 	s.next, s.done = s.compact, 0
-	return false, s.table.Flush()
+	return NoWait, s.table.Flush()
 }
 
 // unusedKeys returns two keys that no row has, on either side of the last key of a file.
@@ -120,9 +132,9 @@ func (s *Scrub) unusedKeys(info pebble.SSTableInfo) (below, above []byte) {
 
 // compact compacts the range of one file. That is needed even if the file is gone: its deletions may not have reached
 // the level of their rows.
-func (s *Scrub) compact(ctx Canceler) (waits bool, err error) {
+func (s *Scrub) compact(ctx Canceler) (Wait, error) {
 	if s.done == len(s.files) {
-		return false, s.endRound()
+		return NoWait, s.endRound()
 	}
 	info := s.files[s.done]
 	from, to := s.unusedKeys(info)
@@ -131,11 +143,11 @@ func (s *Scrub) compact(ctx Canceler) (waits bool, err error) {
 	}
 	for range 2 { // Pebble determines the lowest level first, and may move rows below it meanwhile
 		if err := s.table.Compact(ctx, from, to); err != nil {
-			return false, err
+			return NoWait, err
 		}
 	}
 	s.done++
-	return false, nil
+	return NoWait, nil
 }
 
 // endRound begins another round for the files that Pebble has only moved, or else lists the obsolete ones.
@@ -180,18 +192,18 @@ func (s *Scrub) list() (others []string, live map[string]bool, err error) {
 	}), live, nil
 }
 
-func (s *Scrub) awaitRemoval(Canceler) (waits bool, err error) {
+func (s *Scrub) awaitRemoval(Canceler) (Wait, error) {
 	t := s.table
 	others, _, err := s.list()
 	folders, listErr := t.opts.FS.List(t.opts.Dir)
 	if err = errors.Join(err, listErr); err != nil {
-		return false, err
+		return NoWait, err
 	}
 	s.obsolete = slices.DeleteFunc(s.obsolete, func(name string) bool { return !slices.Contains(others, name) })
 	replaced := func(name string) bool { return isFolder(name) && name != t.name }
 	if len(s.obsolete) > 0 || slices.ContainsFunc(folders, replaced) {
-		return true, nil
+		return ForReaders, nil
 	}
 	s.next = nil
-	return false, errors.Join(syncDir(t.opts.FS, t.path("")), syncDir(t.opts.FS, t.opts.Dir))
+	return NoWait, errors.Join(syncDir(t.opts.FS, t.path("")), syncDir(t.opts.FS, t.opts.Dir))
 }
