@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/commandpb"
@@ -39,15 +40,19 @@ func TestScrub_KeepsTheLogForAMemberThatLacksIt(t *testing.T) {
 	r := start(m)
 	defer r.shutdown()
 	const absent = 0xb
-	configure := func(command []byte, vote backend.Vote) {
+	configure := func(kind state.Kind, request proto.Message, vote backend.Vote) {
 		t.Helper()
+		command, err := state.Command{Kind: kind, Principal: state.Cluster, Request: request}.Append(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
 		out, err := m.Configure(t.Context(), command, backend.Change{Member: absent, Vote: vote})
 		if err != nil || out.Refusal != nil {
 			t.Fatal(err, out.Refusal)
 		}
 	}
 	add := &commandpb.MemberAddRequest{ID: absent, PeerURLs: []string{"http://localhost:1"}, IsLearner: true}
-	configure(command(t, state.MemberAdd, add), backend.Learner)
+	configure(state.MemberAdd, add, backend.Learner)
 	if _, err := m.StartScrub(t.Context()); err == nil || !strings.Contains(err.Error(), "member remove b") {
 		t.Errorf("a scrub without a member: %v", err)
 	}
@@ -68,7 +73,7 @@ func TestScrub_KeepsTheLogForAMemberThatLacksIt(t *testing.T) {
 		t.Fatalf("the scrub has not waited for the member: %v", err)
 	}
 
-	configure(command(t, state.MemberRemove, &pb.MemberRemoveRequest{ID: absent}), backend.NoMember)
+	configure(state.MemberRemove, &pb.MemberRemoveRequest{ID: absent}, backend.NoMember)
 	if err := m.scrub(t.Context()); err != nil || hasLog() {
 		t.Fatalf("the log remains without the member: %v", err)
 	}
