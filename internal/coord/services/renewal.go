@@ -30,7 +30,8 @@ func (m *Module) renewUnchanged(ctx context.Context, r *coord.Request, reg *Regi
 	if age := seconds - renewed.Load(); age >= recordRenewal || age < 0 {
 		leases = append(leases, s.keys[recordKey].Lease)
 	}
-	if m.streams.renew(ctx, r, leases) != nil || slices.Contains(leases, 0) {
+	send := func(batch []int64) error { return m.streams.renew(ctx, r, batch) }
+	if !m.batches.renew(ctx, r.Caller, leases, send) {
 		return false
 	}
 	if len(leases) > 1 {
