@@ -4,9 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"os"
-	"os/signal"
 	"slices"
-	"syscall"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/term"
@@ -22,26 +20,23 @@ type reloader struct {
 	settings chan *config.Server
 }
 
-// run returns when ctx ends, or when a SIGHUP means that the terminal of this process was closed.
-func (r reloader) run(ctx context.Context) {
-	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGHUP)
-	defer signal.Stop(signals)
+// run returns when ctx ends, or when a SIGHUP means that the terminal of this process was closed. A reload that is
+// requested during the start takes place as soon as the server is ready.
+func (r reloader) run(ctx context.Context, signals <-chan os.Signal) {
 	terminals := openTerminals()
+	var due <-chan struct{} // r.ready while a reload is pending
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-signals:
-		}
-		if !slices.Equal(openTerminals(), terminals) {
-			return
-		}
-		select {
-		case <-r.ready:
+			if !slices.Equal(openTerminals(), terminals) {
+				return
+			}
+			due = r.ready
+		case <-due:
+			due = nil
 			r.reload(ctx)
-		default:
-			r.log.Warn("the configuration is not reloaded, because the server does not serve yet")
 		}
 	}
 }

@@ -93,8 +93,11 @@ func (p process) serve(args []string) int {
 		log: log, ready: make(chan struct{}), settings: make(chan *config.Server),
 		parse: func() (*config.Server, []config.Note, error) { return p.parse(args, os.Environ(), called) },
 	}
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	defer signal.Stop(hangups)
 	go func() {
-		reload.run(ctx)
+		reload.run(ctx, hangups)
 		stop()
 	}()
 	if settings.MemoryLock {
