@@ -28,6 +28,7 @@ type Module struct {
 	policy  atomic.Pointer[policy] // nil: not known yet
 	permits permits
 	streams streams
+	batches batches
 }
 
 // New returns the module of a host.
