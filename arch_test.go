@@ -94,6 +94,7 @@ web    < api..., server
 listen < server, proxy, proxy/internal/upstream
 api/internal/gate    < api...
 api/internal/record  < api/internal/gate, api/internal/v2, api/internal/v3
+api/internal/usage   < api...
 api/internal/v3      < api
 api/internal/v2      < api
 api/internal/httpapi < api

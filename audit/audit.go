@@ -11,12 +11,14 @@
 // A1: a file consists of whole lines, in the order of Add.
 // A2: lines that do not fit into memory are lost, but counted: in the file at the place where
 // they are missing, in a metric, and in the server's log.
+// A3: Reconfigure loses no line. Each one is in the old file or in the new one.
 package audit
 
 import (
 	"log/slog"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvorum/kvorum/metric"
@@ -36,6 +38,7 @@ const (
 
 // Options of a Log. Only Metrics and Logger have defaults: none.
 type Options struct {
+	Off      bool // record nothing and open no file, until Reconfigure
 	Path     string
 	Reads    bool // package gate records requests that only read, too
 	MaxBytes int64
@@ -48,15 +51,19 @@ type Options struct {
 // Log is an audit log that is open.
 type Log struct {
 	// Immutable after Open.
-	options  Options
+	log      *slog.Logger
 	records  *metric.Counter
 	lost     *metric.Counter
+	changes  chan change
 	wake     chan struct{} // there are flushBytes
 	stop     chan struct{} // closed by Close
 	finished chan struct{} // closed when run has returned
 
+	// Written by run. enabled changes only while mu is held.
+	enabled, reads atomic.Bool
+
 	// Owned by run.
-	file    *file
+	file    *file // nil: the log is off, and all its lines are written
 	buffer  []byte
 	lines   []byte // the part of buffer that is not written yet
 	failing bool
@@ -73,29 +80,90 @@ func Open(o Options) (*Log, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	f, err := openFile(o)
-	if err != nil {
-		return nil, err
-	}
 	l := &Log{
-		options: o, file: f,
+		log: o.Logger, changes: make(chan change),
 		records:  o.Metrics.Counter("kvorum_audit_records_total", "Records of the audit log."),
 		lost:     o.Metrics.Counter("kvorum_audit_lost_records_total", "Records that are missing in the audit log because its file could not be written in time."),
 		wake:     make(chan struct{}, 1),
 		stop:     make(chan struct{}),
 		finished: make(chan struct{}),
 	}
+	if err := l.configure(o); err != nil {
+		return nil, err
+	}
 	go l.run()
 	return l, nil
 }
 
-// Reads reports whether requests that only read are recorded, too.
-func (l *Log) Reads() bool { return l.options.Reads }
+// change is a call of Reconfigure.
+type change struct {
+	options Options
+	result  chan error
+}
 
-// Add adds a line, which ends with a newline. It copies the line and does not block.
+// Reconfigure applies all options except Metrics and Logger. If it returns an error, the earlier options stay in
+// force. It waits for the disk, and must not be called after Close.
+func (l *Log) Reconfigure(o Options) error {
+	c := change{o, make(chan error)}
+	l.changes <- c
+	return <-c.result
+}
+
+// configure runs between two writes, so the new file may be the same as the old one. Lines that the old file
+// rejects go to the new one. If the log is turned off, the old file stays open until it has taken them.
+func (l *Log) configure(o Options) error {
+	if !o.Off {
+		f, err := openFile(o)
+		if err != nil {
+			return err
+		}
+		l.flush()
+		l.closeFile()
+		l.file = f
+	}
+	l.mu.Lock()
+	l.reads.Store(o.Reads)
+	l.enabled.Store(!o.Off)
+	l.mu.Unlock()
+	l.closeIfOff()
+	return nil
+}
+
+// closeIfOff closes the file of a log that is off, provided that all lines can be written.
+func (l *Log) closeIfOff() {
+	if l.Enabled() {
+		return
+	}
+	for l.flush() {
+	}
+	if len(l.lines) == 0 {
+		l.closeFile()
+	}
+}
+
+func (l *Log) closeFile() {
+	if l.file == nil {
+		return
+	}
+	if err := l.file.Close(); err != nil {
+		l.log.Error("cannot close the audit log", "error", err)
+	}
+	l.file = nil
+}
+
+// Enabled reports whether requests are recorded. A nil Log is not enabled.
+func (l *Log) Enabled() bool { return l != nil && l.enabled.Load() }
+
+// Reads reports whether requests that only read are recorded, too.
+func (l *Log) Reads() bool { return l.reads.Load() }
+
+// Add adds a line, which ends with a newline, unless the log is off. It copies the line and does not block.
 func (l *Log) Add(line []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if !l.Enabled() {
+		return
+	}
 	if len(l.mu.waiting) >= waitingBytesMax {
 		l.mu.lost++
 		l.lost.Inc()
@@ -130,6 +198,8 @@ func (l *Log) run() {
 		select {
 		case <-tick.C:
 		case <-wake:
+		case c := <-l.changes:
+			c.result <- l.configure(c.options)
 		case <-l.stop:
 			for l.flush() {
 			}
@@ -137,6 +207,7 @@ func (l *Log) run() {
 			return
 		}
 		l.flush()
+		l.closeIfOff()
 	}
 }
 
@@ -145,11 +216,9 @@ func (l *Log) end() {
 	n := len(l.lines) + len(l.mu.waiting)
 	l.mu.Unlock()
 	if n > 0 {
-		l.options.Logger.Error("the last records of the audit log are lost: its file cannot be written", "bytes", n)
+		l.log.Error("the last records of the audit log are lost: its file cannot be written", "bytes", n)
 	}
-	if err := l.file.Close(); err != nil {
-		l.options.Logger.Error("cannot close the audit log", "error", err)
-	}
+	l.closeFile()
 }
 
 // flush writes the lines that wait. It returns false if there were none, or if the file
@@ -176,9 +245,9 @@ func (l *Log) flush() bool {
 func (l *Log) report(err error) {
 	switch failed := err != nil; {
 	case failed && !l.failing:
-		l.options.Logger.Error("cannot write the audit log: records wait in memory, and are lost when there are too many", "error", err)
+		l.log.Error("cannot write the audit log: records wait in memory, and are lost when there are too many", "error", err)
 	case !failed && l.failing:
-		l.options.Logger.Info("the audit log can be written again", "file", l.options.Path)
+		l.log.Info("the audit log can be written again", "file", l.file.options.Path)
 	}
 	l.failing = err != nil
 }
@@ -195,7 +264,7 @@ func (l *Log) take() {
 	l.mu.lost = 0
 	l.mu.Unlock()
 	if lost > 0 { // after the last line that waited
-		l.options.Logger.Error("records are missing in the audit log: its file could not be written in time", "records", lost)
+		l.log.Error("records are missing in the audit log: its file could not be written in time", "records", lost)
 		l.buffer = time.Now().UTC().AppendFormat(append(l.buffer, `{"time":"`...), time.RFC3339Nano)
 		l.buffer = strconv.AppendUint(append(l.buffer, `","lost":`...), lost, 10)
 		l.buffer = append(l.buffer, '}', '\n')

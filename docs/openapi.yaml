@@ -758,6 +758,27 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Object"}
         default: {$ref: "#/components/responses/Error"}
+  /top:
+    get:
+      operationId: getTop
+      tags: [cluster]
+      summary: Read the usage of all members by client and by prefix
+      description: >-
+        Requires the role system:monitor or system:backup. Rates are averages per second. `active` is the average number
+        of calls in progress, and `waiting` the part that waits for its turn. A row without a name is the sum of all
+        others. `notes` names the members whose traffic is missing.
+      parameters:
+        - name: seconds
+          in: query
+          schema: {type: integer, minimum: 1, maximum: 60, default: 5}
+          description: The period that the rates cover.
+        - name: limit
+          in: query
+          schema: {type: integer, minimum: 1, maximum: 250, default: 100}
+          description: The number of clients and of prefixes. Those with the largest share of any column are returned.
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
   /quotas:
     get:
       operationId: listQuotas

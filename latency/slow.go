@@ -11,6 +11,7 @@ import (
 type Write struct {
 	Time    time.Time // when it was answered
 	Request string    // its kind
+	User    string    // "": none, or unknown
 	Took    time.Duration
 	Stages  [stages]time.Duration // all 0: unknown
 	During  []string              // what else the member did at the time
@@ -26,6 +27,11 @@ const (
 // Wrote is called for each answered write, with the index of its entry. It does nothing
 // unless the write is the slowest of this period so far.
 func (l *Recorder) Wrote(request string, index uint64, began time.Time, took time.Duration) {
+	l.WroteAs(func() string { return "" }, request, index, began, took)
+}
+
+// WroteAs is Wrote for the write of a user. It calls user only if it records the write.
+func (l *Recorder) WroteAs(user func() string, request string, index uint64, began time.Time, took time.Duration) {
 	if l == nil {
 		return
 	}
@@ -36,6 +42,7 @@ func (l *Recorder) Wrote(request string, index uint64, began time.Time, took tim
 	}
 
 	w := Write{Time: l.Time(ended), Request: request, Took: took, During: collections(began, l.Time(ended))}
+	w.User = user()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	slowest := &l.mu.writes[now%periodsMax]

@@ -74,6 +74,7 @@ type Call[R any] struct {
 	Reserved int64
 	Weight   int64
 	User     string
+	Meter    any
 
 	// Set when the call has finished or failed.
 	Result *R // nil if it failed, or if the event has no results

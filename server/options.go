@@ -181,23 +181,11 @@ func newTracer(s *config.Server, metrics *metric.Registry, log *slog.Logger) *tr
 	return tracer
 }
 
-// openAudit opens the audit log, or returns nil if it is off.
-func openAudit(s *config.Server, dir *bootstrap.DataDir, metrics *metric.Registry, log *slog.Logger) (*audit.Log, error) {
-	a := s.Audit
-	if a.Level == "off" {
-		return nil, nil
+func auditOptions(a config.Audit, dir *bootstrap.DataDir, metrics *metric.Registry, log *slog.Logger) audit.Options {
+	return audit.Options{
+		Off: a.Level == "off", Reads: a.Level == "all", Path: cmp.Or(a.File, filepath.Join(dir.Path, "audit.log")),
+		MaxBytes: a.MaxBytes, MaxFiles: a.MaxFiles, MaxAge: a.MaxAge, Metrics: metrics, Logger: log,
 	}
-	if a.File == "" {
-		a.File = filepath.Join(dir.Path, "audit.log")
-	}
-	opened, err := audit.Open(audit.Options{
-		Path: a.File, Reads: a.Level == "all", MaxBytes: a.MaxBytes, MaxFiles: a.MaxFiles, MaxAge: a.MaxAge,
-		Metrics: metrics, Logger: log,
-	})
-	if err != nil {
-		return nil, fmt.Errorf("--audit-log-file: %w", err)
-	}
-	return opened, nil
 }
 
 // newArchiver returns nil if there are no automatic backups.

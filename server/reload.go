@@ -32,6 +32,12 @@ func (s *Server) apply(start, from, to *config.Server) {
 			c.Reload()
 		}
 	}
+	if to.Audit != from.Audit {
+		if err := s.audit.Reconfigure(auditOptions(to.Audit, s.dir, s.metrics, s.log)); err != nil {
+			s.log.Error("cannot open the audit log: its settings are unchanged; correct audit-log-file and reload", "error", err)
+			to.Audit = from.Audit
+		}
+	}
 	s.api.SetLimits(api.Options{
 		QuotaBytes: to.QuotaBackendBytes, TxnOpsMax: to.MaxTxnOps, LearnersMax: to.MaxLearners, SlowRequest: to.Log.SlowRequest,
 	})

@@ -86,7 +86,7 @@ type Server struct {
 	tracer    *tracing.Tracer // nil: off
 	listeners *listeners
 	dir       *bootstrap.DataDir
-	audit     *audit.Log         // nil: off
+	audit     *audit.Log         // also while it is off
 	archiver  *archiver.Archiver // nil: no automatic backups
 	member    *member.Member
 	api       *api.API
@@ -172,8 +172,8 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	if err := s.dir.CheckWitness(settings.Witness); err != nil {
 		return nil, err
 	}
-	if s.audit, err = openAudit(s.Settings, s.dir, s.metrics, s.log); err != nil {
-		return nil, err
+	if s.audit, err = audit.Open(auditOptions(s.Settings.Audit, s.dir, s.metrics, s.log)); err != nil {
+		return nil, fmt.Errorf("--audit-log-file: %w", err)
 	}
 	options.Audit, options.Latency, options.Tracer = s.audit, s.latency, s.tracer
 	if s.member, err = s.openMember(ctx, joining); err != nil {

@@ -16,6 +16,7 @@ import { Overview } from './pages/overview.jsx';
 import { Queues } from './pages/queues.jsx';
 import { Services } from './pages/services.jsx';
 import { SignIn, SignInAgain } from './pages/signin.jsx';
+import { Usage } from './pages/usage.jsx';
 
 // Narrow screens show the pages with an icon, and the others in a menu.
 const pages = [
@@ -25,6 +26,7 @@ const pages = [
   { id: 'services', name: 'Services', letter: 's', Page: Services },
   { id: 'machines', name: 'Machines', letter: 'm', Page: Machines },
   { id: 'cluster', name: 'Cluster', letter: 'c', icon: 'members', Page: Cluster },
+  { id: 'usage', name: 'Usage', letter: 'u', Page: Usage },
   { id: 'leases', name: 'Leases', letter: 'e', Page: Leases },
   { id: 'queues', name: 'Queues', letter: 'q', Page: Queues },
   { id: 'access', name: 'Access', letter: 'a', Page: Access },

@@ -313,6 +313,7 @@ var methods = map[string]rule{
 	"GET /api/v1/events":               {user, read},
 	"GET /api/v1/member":               {hash, read},
 	"GET /api/v1/slow":                 {user, read},
+	"GET /api/v1/top":                  {hash, read},
 	"GET /api/v1/ls":                   {user, read}, // and keys
 	"GET /api/v1/keys":                 {user, read}, // and keys
 	"GET /api/v1/search":               {user, read}, // and keys

@@ -45,7 +45,7 @@ func onlyReads(request any) bool {
 // are refused because of their user belong to writes.
 func (g *Gate) Records(reads bool, err error) bool {
 	log := g.options.Audit
-	return log != nil && (!reads || log.Reads() || Unauthorized(err))
+	return log.Enabled() && (!reads || log.Reads() || Unauthorized(err))
 }
 
 // Record writes a request to the audit log, which must be enabled.
@@ -80,7 +80,7 @@ type notes struct {
 
 // WithNotes returns the context of a request that may be recorded.
 func (g *Gate) WithNotes(ctx context.Context) context.Context {
-	if g.options.Audit == nil {
+	if !g.options.Audit.Enabled() {
 		return ctx
 	}
 	return context.WithValue(ctx, notesKey{}, new(notes))
@@ -88,7 +88,7 @@ func (g *Gate) WithNotes(ctx context.Context) context.Context {
 
 // noteUser notes the user of a request once identify knows it.
 func (g *Gate) noteUser(ctx context.Context, user string) {
-	if g.options.Audit == nil || user == "" {
+	if !g.options.Audit.Enabled() || user == "" {
 		return
 	}
 	if n, ok := ctx.Value(notesKey{}).(*notes); ok && n.user.Load() == nil {

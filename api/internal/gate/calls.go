@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/api/internal/record"
+	"github.com/kvorum/kvorum/api/internal/usage"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/electionpb"
 	"github.com/kvorum/kvorum/internal/lockpb"
@@ -128,10 +130,15 @@ type Messages struct {
 	User                        string // "": unknown
 }
 
-// End counts the outcome of a unary call and returns its error as a status. It calls
+// End counts the outcome and the cost of a unary call, and returns its error as a status. It calls
 // messages only if the call is logged.
-func (m *Method) End(ctx context.Context, began time.Time, err error, messages func() Messages) error {
+func (m *Method) End(ctx context.Context, began time.Time, err error, cost usage.Call, messages func() Messages) error {
 	took := time.Since(began)
+	if m.waits {
+		cost.End(0, err == nil)
+	} else {
+		cost.End(took, err == nil)
+	}
 	if m.calls.gate.Records(m.reads, err) {
 		call := messages()
 		m.record(ctx, began, took, call.User, call.Request, call.Response, err)
@@ -212,14 +219,16 @@ func (c *Calls) Wrap(desc *grpc.ServiceDesc) *grpc.ServiceDesc {
 }
 
 func (m *Method) intercept(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (response any, err error) {
-	began := time.Now()
+	began, client := time.Now(), m.calls.gate.Client(ctx)
 	ctx, _ = m.Trace(ctx)
 	ctx = m.calls.gate.WithNotes(ctx)
 	if err = m.Begin(ctx, request); err == nil {
 		response, err = m.handleGuarded(ctx, request, handle)
 	}
-	err = m.End(ctx, began, err, func() Messages {
-		return Messages{Request: request, Response: response, RequestBytes: size(request), ResponseBytes: size(response)}
+	m.calls.gate.countLease(client, response)
+	cost := usage.Call{Meter: m.calls.gate.Meter(client, KeyOf(request)), Received: size(request), Sent: size(response)}
+	err = m.End(ctx, began, err, cost, func() Messages {
+		return Messages{Request: request, Response: response, RequestBytes: cost.Received, ResponseBytes: cost.Sent}
 	})
 	if err != nil {
 		return nil, err
@@ -228,8 +237,15 @@ func (m *Method) intercept(ctx context.Context, request any, _ *grpc.UnaryServer
 }
 
 func size(message any) int {
-	if m, ok := message.(proto.Message); ok && m.ProtoReflect().IsValid() {
-		return proto.Size(m)
+	switch m := message.(type) {
+	case *rpc.Messages:
+		return m.Bytes()
+	case *rpc.LargeMessage:
+		return m.Size
+	case proto.Message:
+		if m.ProtoReflect().IsValid() {
+			return proto.Size(m)
+		}
 	}
 	return 0
 }
@@ -272,7 +288,13 @@ func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv 
 	defer done()
 	ctx, unguard := c.gate.guardUser(ctx)
 	defer unguard()
-	err := inner(srv, counted{stream, ctx, m, n})
+	s := &counted{ServerStream: stream, ctx: ctx, m: m, n: n}
+	client := c.gate.Client(ctx)
+	s.client.Store(client)
+	if client.User != "" {
+		n.user.Store(&client.User) // the audit log may be enabled after the token has expired
+	}
+	err := inner(srv, s)
 	if cause := fault.Of(context.Cause(ctx)); err != nil && cause != nil {
 		return cause
 	}
@@ -282,29 +304,42 @@ func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv 
 // counted counts the messages of a stream.
 type counted struct {
 	grpc.ServerStream
-	ctx context.Context
-	m   *Method
-	n   *notes
+	ctx    context.Context
+	m      *Method
+	n      *notes
+	client atomic.Pointer[Client]
+	key    []byte // of a stream with one request, which is received before anything is sent
 }
 
-func (s counted) Context() context.Context { return s.ctx }
+func (s *counted) Context() context.Context { return s.ctx }
 
-func (s counted) SendMsg(msg any) error {
-	n := messages(msg)
+// meter returns the current meter of the stream. An idle stream may outlive its client's entry in the table.
+func (s *counted) meter() *usage.Meter {
+	g := s.m.calls.gate
+	if s.client.Load().dropped.Load() {
+		s.client.Store(g.Client(s.ctx))
+	}
+	return g.Meter(s.client.Load(), s.key)
+}
+
+func (s *counted) SendMsg(msg any) error {
+	n, bytes := messages(msg), size(msg)
 	err := s.ServerStream.SendMsg(msg)
 	if err == nil {
 		s.m.sent.Add(n)
+		s.meter().Send(bytes)
 	}
 	return err
 }
 
-func (s counted) RecvMsg(msg any) error {
+func (s *counted) RecvMsg(msg any) error {
 	err := s.ServerStream.RecvMsg(msg)
 	if err == nil {
 		s.m.received.Add(messages(msg))
 		if _, many := msg.(*rpc.Messages); !many {
-			s.n.request = msg
+			s.n.request, s.key = msg, KeyOf(msg)
 		}
+		s.meter().Receive(int(messages(msg)), size(msg))
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvorum/kvorum/api/internal/usage"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 )
@@ -37,8 +38,10 @@ type ClientID struct {
 type Client struct {
 	// Immutable.
 	ClientID
+	name  string // see ClientID.Name
 	table *clientTable
 
+	account  usage.Account
 	watchers atomic.Int64
 
 	// In nanoseconds since the table was created.
@@ -59,6 +62,8 @@ type clientTable struct {
 	sizes    [resources]windowSize
 	overflow *Client
 	cluster  *Client // the member's own requests, which never wait
+
+	ledger usage.Ledger
 
 	// The last two clients that have read or written keys, the latest first. Written under mu.
 	competitors [2]atomic.Pointer[Client]
@@ -109,7 +114,7 @@ func (t *clientTable) find(id ClientID, now time.Time) *Client {
 		if len(t.mu.byID) >= clientsMax {
 			return t.overflow
 		}
-		c = &Client{ClientID: id, table: t}
+		c = &Client{ClientID: id, name: id.Name(), table: t}
 		t.mu.byID[id] = c
 	}
 	t.stamp(&c.found, now)
@@ -123,7 +128,8 @@ func (t *clientTable) sweep(now time.Time) {
 	}
 	t.mu.swept = now
 	for id, c := range t.mu.byID {
-		if min(t.age(&c.found, now), t.age(&c.competed, now)) > forgetAfter && c.watchers.Load() == 0 {
+		idle := min(t.age(&c.found, now), t.age(&c.competed, now)) > forgetAfter
+		if idle && c.watchers.Load() == 0 && c.account.Idle() {
 			c.dropped.Store(true)
 			delete(t.mu.byID, id)
 		}

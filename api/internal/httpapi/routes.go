@@ -11,6 +11,8 @@
 //	facts.go    what this server adds to the facts of its member, and those of the others
 //	samples.go  traffic and latencies of the last minutes
 //	slow.go     the slowest writes
+//	top.go      usage by client and prefix
+//	census.go   what each prefix stores
 //	backups.go  backups
 //	document.go documents with keys, and the syntax of values
 //	plan.go     transactions that change folders
@@ -26,12 +28,14 @@ import (
 	"encoding/json"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
+	"github.com/kvorum/kvorum/api/internal/usage"
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/followpb"
 	"github.com/kvorum/kvorum/internal/health"
@@ -117,23 +121,29 @@ type API struct {
 
 	samples samples
 	records records
+	census  *census
 }
 
 // New returns the API of a backend. It must be called before the backend runs, because other
 // members call it.
 func New(o Options, g *gate.Gate, calls *gate.Calls, b Backend) *API {
-	a := &API{options: o, gate: g, calls: calls, backend: b, started: time.Now()}
+	a := &API{options: o, gate: g, calls: calls, backend: b, started: time.Now(), census: newCensus(b.View)}
 	b.Describe(a.describe)
 	b.Handle(callSlow, a.handleSlow)
+	b.Handle(callUsage, a.handleUsage)
 	return a
 }
 
 // Run measures until ctx ends.
 func (a *API) Run(ctx context.Context) {
+	var counting sync.WaitGroup
+	defer counting.Wait()
+	counting.Go(func() { a.census.run(ctx) })
 	second := time.NewTicker(time.Second)
 	defer second.Stop()
 	for {
 		a.samples.measure(a.readTotals(time.Now()))
+		a.gate.DrainUsage(time.Now())
 		select {
 		case <-ctx.Done():
 			return
@@ -155,6 +165,7 @@ var routes = []route{
 	{"GET /api/v1/events", "", (*API).events},
 	{"GET /api/v1/member", "", (*API).getMember},
 	{"GET /api/v1/slow", "", (*API).slow},
+	{"GET /api/v1/top", "seconds limit", (*API).top},
 	{"GET /api/v1/ls", "prefix offset around limit revision", (*API).ls},
 	{"GET /api/v1/keys", "prefix offset around limit preview revision", (*API).listKeys},
 	{"GET /api/v1/search", "prefix text after limit revision", (*API).search},
@@ -254,16 +265,21 @@ func (a *API) route(one route, services grpc.ClientConnInterface) http.HandlerFu
 		asked := &request{Request: r, ctx: ctx, query: q, gate: a.gate, services: services, response: w}
 		defer asked.endText()
 		var response any
-		same := q.message(one.parameters)
+		same, client := q.message(one.parameters), a.gate.Client(ctx)
 		if err = method.Begin(ctx, same); err == nil {
 			response, err = one.serve(a, asked)
 		}
-		method.End(ctx, began, err, func() gate.Messages { return gate.Messages{Request: same, RequestBytes: proto.Size(same)} })
+		received := len(r.RequestURI) + int(min(max(0, r.ContentLength), bodyBytesMax))
+		cost := usage.Call{Meter: a.gate.Meter(client, gate.KeyOf(same)), Received: received}
+		method.End(ctx, began, err, cost, func() gate.Messages {
+			return gate.Messages{Request: same, RequestBytes: proto.Size(same)}
+		})
 		if err != nil {
 			refuse(w, 0, err)
 			return
 		}
 		body := encode(response)
+		cost.Meter.Send(len(body))
 		asked.endText() // before the client reads
 		write(w, http.StatusOK, body)
 	}

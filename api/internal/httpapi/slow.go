@@ -21,6 +21,7 @@ type slowWrite struct {
 	Time    moment            `json:"time"`
 	Member  string            `json:"member"`
 	Request string            `json:"request"`
+	User    string            `json:"user,omitempty"`
 	Took    number            `json:"took_ms"`
 	Reason  string            `json:"reason"`
 	Stages  map[string]number `json:"stages_ms"`
@@ -39,6 +40,7 @@ func (a *API) slowWrites() []slowWrite {
 	own := a.memberName(a.backend.Status().Member)
 	for _, w := range a.options.Latency.Slowest() {
 		s := slowWrite{Time: moment{Time: w.Time}, Member: own, Request: w.Request, Took: inMilliseconds(w.Took), Reason: w.Reason(), Stages: map[string]number{}, During: append([]string{}, w.During...)}
+		s.User = w.User
 		for stage, took := range w.Stages {
 			s.Stages[latency.Stage(stage).String()] = inMilliseconds(took)
 		}
@@ -56,18 +58,23 @@ func (a *API) memberName(id state.MemberID) string {
 	return fmt.Sprintf("%x", id)
 }
 
-// slow returns the slowest writes of all members, and which members have not answered.
+// slow returns the slowest writes of all members, and which members have not answered. Only operators see the users.
 func (a *API) slow(r *request) (any, error) {
 	response := struct {
 		Writes  []slowWrite `json:"writes"`
 		Missing []string    `json:"missing"`
 	}{a.slowWrites(), []string{}}
-	for id, other := range a.callOthers(r.ctx, callSlow) {
+	for id, other := range a.callOthers(r.ctx, callSlow, nil, func(state.Member) bool { return true }) {
 		var theirs []slowWrite
 		if other.err != nil || json.Unmarshal(other.body, &theirs) != nil {
 			response.Missing = append(response.Missing, a.memberName(id))
 		}
 		response.Writes = append(response.Writes, theirs...)
+	}
+	if a.gate.AllowNow(r.ctx, state.Access.Hash) != nil {
+		for i := range response.Writes {
+			response.Writes[i].User = ""
+		}
 	}
 	slices.SortFunc(response.Writes, func(a, b slowWrite) int { return b.Time.Compare(a.Time.Time) })
 	slices.Sort(response.Missing)
@@ -81,21 +88,23 @@ type response struct {
 	sent, received time.Time
 }
 
-// callOthers sends a call without a request to all other members at once. It waits for the slowest
+// callOthers sends a call to the other members that are selected, all at once. It waits for the slowest
 // response, but not longer than askTimeout.
-func (a *API) callOthers(ctx context.Context, call string) map[state.MemberID]response {
+func (a *API) callOthers(
+	ctx context.Context, call string, request []byte, selected func(state.Member) bool,
+) map[state.MemberID]response {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var calls sync.WaitGroup
 	responses := map[state.MemberID]response{}
 	for _, m := range a.backend.View().Members() {
-		if m.ID == a.backend.Status().Member {
+		if m.ID == a.backend.Status().Member || !selected(m) {
 			continue
 		}
 		calls.Go(func() {
 			r := response{sent: time.Now()}
-			r.body, r.err = a.backend.Call(ctx, m.ID, call, nil)
+			r.body, r.err = a.backend.Call(ctx, m.ID, call, request)
 			r.received = time.Now()
 			mu.Lock()
 			defer mu.Unlock()

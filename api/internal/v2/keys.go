@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
+	"github.com/kvorum/kvorum/api/internal/usage"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/state"
@@ -62,15 +63,29 @@ func (h *Handler) begin(ctx context.Context, from net.Addr) context.Context {
 	return ctx
 }
 
-// do serves all requests except those that wait.
-func (h *Handler) do(ctx context.Context, method string, q *request) reply {
-	if method == http.MethodGet || method == http.MethodHead {
-		return h.read(ctx, q)
+// do serves and counts all requests except those that wait.
+func (h *Handler) do(ctx context.Context, method string, q *request) (a reply) {
+	began, reads := time.Now(), method == http.MethodGet || method == http.MethodHead
+	switch {
+	case reads:
+		a = h.read(ctx, q)
+	case q.onlyIfEmpty && h.mayHaveValue(ctx, *q):
+		a = (&refusal{code: invalidForm, cause: errUnknownFields.Error()}).reply()
+	default:
+		a = h.write(ctx, method, q)
 	}
-	if q.onlyIfEmpty && h.mayHaveValue(ctx, *q) {
-		return (&refusal{code: invalidForm, cause: errUnknownFields.Error()}).reply()
+	cost := usage.Call{Meter: h.meter(ctx, q), Received: len(q.path) + len(q.value), Sent: len(a.body), Writes: !reads}
+	cost.End(time.Since(began), a.status < http.StatusMultipleChoices)
+	return a
+}
+
+// meter returns the meter of a request. The directory /shop belongs to the prefix /shop/.
+func (h *Handler) meter(ctx context.Context, q *request) *usage.Meter {
+	key := append(make([]byte, 0, 128), q.key()...)
+	if q.dir || q.recursive {
+		key = append(key, '/')
 	}
-	return h.write(ctx, method, q)
+	return h.gate.Meter(h.gate.Client(ctx), key)
 }
 
 // mayHaveValue returns false only if the key of a request is known to be empty or missing.

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
+	"github.com/kvorum/kvorum/api/internal/usage"
 	"github.com/kvorum/kvorum/internal/wire"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
@@ -100,6 +101,8 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	if mayBlock {
 		ctx = m.gate.WithNotes(ctx)
 	}
+	meter := m.gate.Meter(client, gate.KeyOf(r))
+	call := gate.Call{Context: ctx, Responder: m, Began: began, Meter: meter}
 	err := m.calls.Begin(ctx, r)
 	if err == nil && !ok {
 		err = unreadable(in, r)
@@ -113,10 +116,10 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	case mayBlock || need == nothing:
 		out, response, err = m.respond(ctx, began, need, r, out)
 	case need == barrier:
-		m.gate.EnqueueRead(gate.Call{Context: ctx, Responder: m, Began: began}, in)
+		m.gate.EnqueueRead(call, in)
 		return out, rpc.Wait, nil
 	default:
-		if err = m.gate.EnqueueProposal(gate.Call{Context: ctx, Responder: m, Began: began}, by, m.kind, r, in); err == nil {
+		if err = m.gate.EnqueueProposal(call, by, m.kind, r, in); err == nil {
 			return out, rpc.Wait, nil
 		}
 	}
@@ -124,7 +127,7 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	if mayBlock {
 		size += rpc.PiecesBytes(ctx)
 	}
-	return out, rpc.Answer, m.end(ctx, began, err, in, gate.Messages{Response: response, ResponseBytes: size, User: by.User})
+	return out, rpc.Answer, m.end(&call, err, in, gate.Messages{Response: response, ResponseBytes: size, User: by.User})
 }
 
 // answer waits for what a request needs and appends its response. It also returns that of a
@@ -163,7 +166,7 @@ func (m *method[M]) Respond(c *gate.Call, out []byte) ([]byte, error) {
 		defer m.free(r)
 		out, err = m.answerRead(c.Context, c.Began, view, err, r, out)
 	}
-	return out, m.end(c.Context, c.Began, err, c.Request, gate.Messages{Response: response, ResponseBytes: len(out) - size, User: c.User})
+	return out, m.end(c, err, c.Request, gate.Messages{Response: response, ResponseBytes: len(out) - size, User: c.User})
 }
 
 func (m *method[M]) answerRead(ctx context.Context, began time.Time, view *state.View, err error, r M, out []byte) ([]byte, error) {
@@ -184,10 +187,13 @@ func (m *method[M]) answerWrite(outcome *state.Outcome, err error, out []byte) (
 }
 
 // end ends a call with the encoding of its request.
-func (m *method[M]) end(ctx context.Context, began time.Time, err error, in []byte, call gate.Messages) error {
+func (m *method[M]) end(c *gate.Call, err error, in []byte, call gate.Messages) error {
 	var r M
 	logged := false
-	err = m.calls.End(ctx, began, err, func() gate.Messages {
+	cost := usage.Call{
+		Meter: c.Meter.(*usage.Meter), Received: len(in), Sent: call.ResponseBytes, Writes: call.Response != nil,
+	}
+	err = m.calls.End(c.Context, c.Began, err, cost, func() gate.Messages {
 		if !logged {
 			logged = true
 			var ok bool

@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 )
 
@@ -24,6 +25,7 @@ type slowWrite struct {
 	Time    time.Time
 	Member  string
 	Request string
+	User    string
 	Took    float64 `json:"took_ms"`
 	Reason  string
 	During  []string
@@ -51,6 +53,9 @@ func (s slowest) simple(p *printer.Printer) {
 	}
 	for _, w := range s.Writes {
 		p.Linef("%s  %s  %s  %s", printer.ShowTime(w.Time), w.Member, w.Request, w.Reason)
+		if w.User != "" {
+			p.Linef("    user: %s", cli.Cell(w.User))
+		}
 		if len(w.During) > 0 {
 			p.Linef("    meanwhile: %s", strings.Join(w.During, "; "))
 		}
@@ -62,7 +67,11 @@ func (s slowest) simple(p *printer.Printer) {
 
 func (s slowest) table() (header []string, rows [][]string) {
 	for _, w := range s.Writes {
-		rows = append(rows, []string{printer.ShowTime(w.Time), w.Member, w.Request, w.Reason, strings.Join(w.During, "; ")})
+		request := w.Request
+		if w.User != "" {
+			request += " by " + cli.Cell(w.User)
+		}
+		rows = append(rows, []string{printer.ShowTime(w.Time), w.Member, request, w.Reason, strings.Join(w.During, "; ")})
 	}
 	return []string{"time", "member", "request", "where the time went", "meanwhile"}, rows
 }

@@ -1,0 +1,117 @@
+package gate
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/api/internal/usage"
+	"github.com/kvorum/kvorum/internal/electionpb"
+	"github.com/kvorum/kvorum/internal/lockpb"
+	"github.com/kvorum/kvorum/state"
+)
+
+// The beginnings of the names of clients in a usage.Report.
+const (
+	userName    = "u"
+	addressName = "a"
+)
+
+// Name returns the name of a client in a usage.Report.
+func (id ClientID) Name() string {
+	switch {
+	case id.User != "":
+		return userName + id.User
+	case id.Address.IsValid():
+		return addressName + id.Address.String()
+	}
+	return addressName + "unix"
+}
+
+// SplitName returns the user or the address in the name of a client. Both are empty for usage.Others.
+func SplitName(name string) (user, address string) {
+	if user, ok := strings.CutPrefix(name, userName); ok {
+		return user, ""
+	}
+	return "", strings.TrimPrefix(name, addressName)
+}
+
+// Meter returns the meter for a client's requests for a key. It does not block.
+func (g *Gate) Meter(c *Client, key []byte) *usage.Meter {
+	if len(key) == 0 || c == g.clients.cluster {
+		return &c.account.Keyless
+	}
+	return g.clients.ledger.Meter(&c.account, g.backend.View().UsagePrefix(key))
+}
+
+// KeyOf returns the key that decides the prefix of a request, or nil. For a transaction it is the first one.
+func KeyOf(request any) []byte {
+	switch r := request.(type) {
+	case interface{ GetKey() []byte }:
+		return r.GetKey()
+	case *pb.TxnRequest:
+		for _, branch := range [][]*pb.RequestOp{r.GetSuccess(), r.GetFailure()} {
+			if len(branch) > 0 {
+				return keyOfOperation(branch[0])
+			}
+		}
+		if len(r.GetCompare()) > 0 {
+			return r.Compare[0].GetKey()
+		}
+	case *lockpb.LockRequest, *electionpb.CampaignRequest, *electionpb.LeaderRequest:
+		return append(slices.Clip(r.(interface{ GetName() []byte }).GetName()), '/')
+	case interface{ GetLeader() *electionpb.LeaderKey }:
+		return r.GetLeader().GetKey()
+	}
+	return nil
+}
+
+func keyOfOperation(op *pb.RequestOp) []byte {
+	switch r := op.GetRequest().(type) {
+	case *pb.RequestOp_RequestPut:
+		return r.RequestPut.GetKey()
+	case *pb.RequestOp_RequestRange:
+		return r.RequestRange.GetKey()
+	case *pb.RequestOp_RequestDeleteRange:
+		return r.RequestDeleteRange.GetKey()
+	}
+	return KeyOf(op.GetRequestTxn())
+}
+
+// accounts yields the accounts of all clients except the member itself.
+func (t *clientTable) accounts(yield func(string, *usage.Account) bool) {
+	t.mu.RLock()
+	all := slices.Collect(maps.Values(t.mu.byID))
+	t.mu.RUnlock()
+	for _, c := range all {
+		if !yield(c.name, &c.account) {
+			return
+		}
+	}
+	yield(usage.Others, &t.overflow.account)
+}
+
+// countLease attributes the lease in a response to a client without a user.
+func (g *Gate) countLease(c *Client, response any) {
+	if r, ok := response.(*pb.LeaseGrantResponse); ok && r != nil && c.User == "" && c != g.clients.cluster {
+		g.clients.ledger.Granted(&c.account, r.ID)
+	}
+}
+
+func (g *Gate) usageSource() usage.Source {
+	return usage.Source{Accounts: g.clients.accounts, LeaseExists: func(id int64) bool {
+		_, ok := g.backend.View().Lease(state.LeaseID(id)) // an earlier view may lack a lease that was just granted
+		return ok
+	}}
+}
+
+// DrainUsage records the traffic since the last call. The caller calls it once a second.
+func (g *Gate) DrainUsage(now time.Time) { g.clients.ledger.Drain(g.usageSource(), now) }
+
+// Usage returns the traffic of this member's clients in the last seconds, and what they keep open.
+func (g *Gate) Usage(seconds int) usage.Report {
+	return g.clients.ledger.Report(g.usageSource(), seconds)
+}

@@ -1,0 +1,117 @@
+package httpapi
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/kvorum/kvorum/api/internal/usage"
+	"github.com/kvorum/kvorum/state"
+)
+
+// censusRest is how many times its duration a count stays current. Counts thus use at most 2 % of a processor.
+const censusRest = 50
+
+// A census counts what each prefix stores. That takes time for each stored version, so it runs only on request, and
+// all requests share its result.
+type census struct {
+	// Immutable.
+	view   func() *state.View
+	wanted chan struct{}
+
+	mu struct {
+		sync.Mutex
+		last  *usage.Report // nil: no count has ended yet
+		until time.Time     // when last is outdated
+		ended chan struct{} // closed by the next count
+	}
+}
+
+func newCensus(view func() *state.View) *census {
+	c := &census{view: view, wanted: make(chan struct{}, 1)}
+	c.mu.ended = make(chan struct{})
+	return c
+}
+
+// result returns a current count, which the caller must not change. If ctx ends first, it returns the previous one,
+// or nil.
+func (c *census) result(ctx context.Context) *usage.Report {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Now().Before(c.mu.until) {
+		return c.mu.last
+	}
+	select {
+	case c.wanted <- struct{}{}:
+	default:
+	}
+	ended := c.mu.ended
+	c.mu.Unlock()
+	select {
+	case <-ended:
+	case <-ctx.Done():
+	}
+	c.mu.Lock()
+	return c.mu.last
+}
+
+// run counts on request until ctx ends.
+func (c *census) run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.wanted:
+		}
+		began := time.Now()
+		report, err := countPrefixes(ctx, c.view())
+		if err != nil {
+			return
+		}
+		c.mu.Lock()
+		c.mu.last, c.mu.until = &report, time.Now().Add(censusRest*time.Since(began))
+		close(c.mu.ended)
+		c.mu.ended = make(chan struct{})
+		select {
+		case <-c.wanted: // this count has served that request
+		default:
+		}
+		c.mu.Unlock()
+	}
+}
+
+// countPrefixes returns the keys, sizes and leases of the top-level prefixes, and of longer ones with a quota. It
+// fails only if ctx ends.
+func countPrefixes(ctx context.Context, view *state.View) (usage.Report, error) {
+	r := usage.NewReport()
+	add := func(prefix string, u state.Usage) {
+		r.Prefixes.Add(prefix, usage.Row{Values: usage.Values{
+			usage.Keys: float64(u.Keys), usage.Bytes: float64(u.Bytes), usage.HistoryBytes: float64(u.HistoryBytes),
+		}})
+	}
+	all, err := view.TopLevelUsage(ctx.Err)
+	for _, u := range all {
+		add(u.Prefix, u.Usage)
+	}
+	for _, q := range view.Quotas() {
+		if state.TopLevel(q.Prefix) != q.Prefix {
+			add(q.Prefix, view.QuotaUsage(q.Prefix))
+		}
+	}
+
+	counted := map[string]state.LeaseID{} // the last lease of each prefix
+	for l := range view.Leases() {
+		for key := range view.LeaseKeys(l.ID) {
+			for _, prefix := range []string{state.TopLevel(key), key[:len(view.UsagePrefix([]byte(key)))]} {
+				if r.Prefixes[prefix] == nil {
+					prefix = usage.Others
+				}
+				if counted[prefix] != l.ID {
+					counted[prefix] = l.ID
+					r.Prefixes.Add(prefix, usage.Set(usage.Leases, 1))
+				}
+			}
+		}
+	}
+	return r, err
+}

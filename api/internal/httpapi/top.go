@@ -1,0 +1,188 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/kvorum/kvorum/api/internal/gate"
+	"github.com/kvorum/kvorum/api/internal/usage"
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/state"
+)
+
+// callUsage is a call to any member. Request: a number of seconds as text. Response: a usage.Report as JSON.
+const callUsage = "usage"
+
+// topRates are the columns that clients and prefixes share.
+type topRates struct {
+	Calls    float64 `json:"calls_per_second"`
+	Received float64 `json:"received_bytes_per_second"`
+	Sent     float64 `json:"sent_bytes_per_second"`
+	Written  float64 `json:"written_bytes_per_second"`
+	Active   float64 `json:"active"`
+	Watchers int64   `json:"watchers"`
+	Leases   int64   `json:"leases"`
+}
+
+type clientName struct {
+	User    string `json:"user,omitempty"`
+	Address string `json:"address,omitempty"`
+}
+
+type topClient struct {
+	clientName
+	topRates
+	Waiting     float64 `json:"waiting"`
+	LeasesMax   int64   `json:"leases_max"`
+	WatchersMax int64   `json:"watchers_max"`
+	Suspended   bool    `json:"suspended"`
+}
+
+type topPrefix struct {
+	Prefix       *string `json:"prefix,omitempty"`
+	PrefixBase64 []byte  `json:"prefix_base64,omitempty"`
+	topRates
+	Keys         int64      `json:"keys"`
+	Bytes        int64      `json:"bytes"`
+	HistoryBytes int64      `json:"history_bytes"`
+	KeysMax      int64      `json:"keys_max"`
+	BytesMax     int64      `json:"bytes_max"`
+	Sender       clientName `json:"sender,omitzero"`
+}
+
+type topReport struct {
+	Seconds  int         `json:"seconds"`
+	Members  int         `json:"members"` // whose traffic is included
+	Notes    []string    `json:"notes"`   // what is missing, and why
+	Bytes    int64       `json:"bytes"`
+	BytesMax int64       `json:"bytes_max"`
+	Clients  []topClient `json:"clients"`
+	Prefixes []topPrefix `json:"prefixes"`
+}
+
+func (a *API) handleUsage(_ context.Context, request []byte) ([]byte, error) {
+	seconds, err := strconv.Atoi(string(request))
+	if err != nil || seconds < 1 || seconds > usage.SecondsMax {
+		return nil, fault.Malformed
+	}
+	return json.Marshal(a.gate.Usage(seconds))
+}
+
+// top returns the usage of the cluster by client and by prefix. It needs no quorum, and waits at most askTimeout.
+func (a *API) top(r *request) (any, error) {
+	seconds, err := r.query.number("seconds", 5, 1, usage.SecondsMax)
+	if err != nil {
+		return nil, err
+	}
+	limit, err := r.query.number("limit", 100, 1, usage.RowsMax)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, askTimeout)
+	defer cancel()
+	stored := make(chan *usage.Report, 1)
+	go func() { stored <- a.census.result(ctx) }()
+
+	top := &topReport{Seconds: seconds, Notes: []string{}, BytesMax: max(0, a.gate.Limits().QuotaBytes)}
+	top.Bytes, _ = a.backend.Size()
+	view, sum := a.backend.View(), a.sumMembers(ctx, top)
+	for user, n := range view.LeasesByUser() {
+		sum.Clients.Add(gate.ClientID{User: user}.Name(), usage.Set(usage.Leases, float64(n)))
+	}
+	if counted := <-stored; counted != nil {
+		sum.Add(*counted)
+	} else {
+		top.Notes = append(top.Notes, "The sizes of the prefixes are still being counted.")
+	}
+	top.setRows(view, sum.Trim(limit))
+	return top, nil
+}
+
+// sumMembers returns the traffic of all members, and notes in top which are missing.
+func (a *API) sumMembers(ctx context.Context, top *topReport) usage.Report {
+	sum := a.gate.Usage(top.Seconds)
+	top.Members = 1
+	missing := func(id state.MemberID, reason string) {
+		top.Notes = append(top.Notes, "The traffic of "+a.memberName(id)+" is missing: "+reason+".")
+	}
+	const silent = "it does not respond"
+	responds := map[state.MemberID]bool{}
+	for _, p := range a.backend.Traffic().Peers {
+		responds[p.ID] = p.Connected && (p.LastAnswer.IsZero() || time.Since(p.LastAnswer) < silentAfter)
+	}
+	responses := a.callOthers(ctx, callUsage, strconv.AppendInt(nil, int64(top.Seconds), 10), func(m state.Member) bool {
+		if !m.Witness && !responds[m.ID] {
+			missing(m.ID, silent)
+		}
+		return !m.Witness && responds[m.ID]
+	})
+	for id, other := range responses {
+		var theirs usage.Report
+		switch {
+		case other.err != nil && strings.Contains(other.err.Error(), `no method "`+callUsage+`"`):
+			missing(id, "it runs an older version")
+		case other.err != nil || json.Unmarshal(other.body, &theirs) != nil:
+			missing(id, silent)
+		default:
+			sum.Add(theirs)
+			top.Members++
+		}
+	}
+	slices.Sort(top.Notes)
+	return sum
+}
+
+func (top *topReport) setRows(view *state.View, sum usage.Report) {
+	top.Clients, top.Prefixes = []topClient{}, []topPrefix{}
+	for _, name := range busiestFirst(sum.Clients) {
+		v := sum.Clients[name].Values
+		c := topClient{clientName: nameOfClient(name), topRates: ratesOf(v), Waiting: roundRate(v[usage.Waited])}
+		q := view.UserQuota(c.User)
+		c.LeasesMax, c.WatchersMax, c.Suspended = q.Leases, q.Watchers, view.Users().Suspended(c.User)
+		top.Clients = append(top.Clients, c)
+	}
+	for _, prefix := range busiestFirst(sum.Prefixes) {
+		row, q := sum.Prefixes[prefix], view.Quota(prefix)
+		v := row.Values
+		p := topPrefix{
+			topRates: ratesOf(v), Sender: nameOfClient(row.Sender), KeysMax: q.Keys, BytesMax: q.Bytes,
+			Keys: int64(v[usage.Keys]), Bytes: int64(v[usage.Bytes]), HistoryBytes: int64(v[usage.HistoryBytes]),
+		}
+		p.Prefix, p.PrefixBase64 = text(prefix)
+		top.Prefixes = append(top.Prefixes, p)
+	}
+}
+
+// busiestFirst returns the names of rows by their time in calls. Idle ones follow by what they hold.
+func busiestFirst(rows usage.Rows) []string {
+	return slices.SortedFunc(maps.Keys(rows), func(a, b string) int {
+		for _, column := range []int{usage.Active, usage.Calls, usage.Bytes, usage.Watchers, usage.Leases} {
+			if order := cmp.Compare(rows[b].Values[column], rows[a].Values[column]); order != 0 {
+				return order
+			}
+		}
+		return cmp.Compare(a, b)
+	})
+}
+
+func nameOfClient(name string) (c clientName) {
+	c.User, c.Address = gate.SplitName(name)
+	return c
+}
+
+func ratesOf(v usage.Values) topRates {
+	return topRates{
+		Calls: roundRate(v[usage.Calls]), Active: roundRate(v[usage.Active]),
+		Received: roundRate(v[usage.Received]), Sent: roundRate(v[usage.Sent]), Written: roundRate(v[usage.Written]),
+		Watchers: int64(v[usage.Watchers]), Leases: int64(v[usage.Leases]),
+	}
+}
+
+func roundRate(x float64) float64 { return math.Round(x*1000) / 1000 }

@@ -1,0 +1,158 @@
+import { fromBase64 } from '../bytes.js';
+import { bytes, count, kvorum, number, rounded } from '../format.js';
+import { Command, Failure, Level, Loading, Text } from '../parts.jsx';
+import { Fragment, h, useState } from '../preact.js';
+import { link } from '../route.js';
+import { api } from '../server.js';
+import { useCurrent } from './services.jsx';
+
+const SECONDS = 10;
+const ROWS_SHOWN = 20;
+const PERMISSION_DENIED = 7;
+
+/**
+ * @typedef {{ user?: string, address?: string }} Client
+ * @typedef {Client & Record<string, any>} Row a client or a prefix, with the fields of GET top
+ * @typedef {{ field: string, title: string, help: string, format: (n: number) => string }} Column
+ */
+
+/** @type {(field: string, title: string, help: string, format: (n: number) => string) => Column} */
+const column = (field, title, help, format) => ({ field, title, help, format });
+/** @param {number} n */
+const size = n => bytes(Math.round(n));
+/** @param {number} n */
+const average = n => n.toFixed(2);
+
+const traffic = [
+  column('calls_per_second', 'Calls/s', 'Calls per second', rounded),
+  column('received_bytes_per_second', 'In/s', 'Bytes of requests', size),
+  column('sent_bytes_per_second', 'Out/s', 'Bytes of responses', size),
+  column('written_bytes_per_second', 'Written/s', 'Bytes of successful writes, which add to the history', size),
+  column('active', 'Active', 'Average number of calls in progress', average),
+];
+const held = [column('watchers', 'Watchers', 'Open watchers', number), column('leases', 'Leases', 'Leases', number)];
+const clientColumns = [
+  ...traffic,
+  column('waiting', 'Waiting', 'Average number of calls that wait for their turn', average),
+  ...held,
+];
+const prefixColumns = [
+  ...traffic,
+  ...held,
+  column('keys', 'Keys', 'Existing keys', number),
+  column('bytes', 'Size', 'Bytes stored, including history', size),
+  column('history_bytes', 'History', 'Bytes that a compaction can free', size),
+];
+
+export function Usage() {
+  const { value, error } = useCurrent(() => api('top', { seconds: SECONDS }));
+  if (error?.code === PERMISSION_DENIED) return <Title>This page requires the role system:monitor.</Title>;
+  if (!value) return error ? <Failure error={error} /> : <Loading />;
+  return (
+    <>
+      <Title>
+        {count(value.members, 'member')}, last {value.seconds} seconds. The store holds {bytes(value.bytes)}
+        {value.bytes_max > 0 && ` of ${bytes(value.bytes_max)}`}.
+      </Title>
+      {error && <Failure error={error} />}
+      {value.notes.map((/** @type {string} */ note) => (
+        <p role="status" key={note}>
+          <Level level="warn">
+            <Text text={note} />
+          </Level>
+        </p>
+      ))}
+      <Table title="Users" first="User or address" rows={value.clients} columns={clientColumns} Name={ClientName} />
+      <Table title="Prefixes" first="Prefix" rows={value.prefixes} columns={prefixColumns} Name={PrefixName} />
+      <Command command={kvorum('top')} />
+    </>
+  );
+}
+
+/** @param {{ children?: any }} props */
+function Title({ children }) {
+  return (
+    <header class="title">
+      <div>
+        <h1>Usage</h1>
+        <p>{children}</p>
+      </div>
+    </header>
+  );
+}
+
+/** @param {{ row: Row }} props */
+function ClientName({ row }) {
+  const name = row.user ?? row.address;
+  if (!name) return <span class="faint">others</span>;
+  return (
+    <>
+      <Text text={name} /> {row.suspended && <Level level="warn">suspended</Level>}
+    </>
+  );
+}
+
+/** @param {{ row: Row }} props */
+function PrefixName({ row }) {
+  const prefix = row.prefix ?? fromBase64(row.prefix_base64);
+  if (!prefix) return <span class="faint">others</span>;
+  return (
+    <>
+      <a href={link('keys', prefix)}>
+        <Text text={prefix} />
+      </a>
+      {row.sender && (
+        <span class="faint">
+          {' from '}
+          <Text text={row.sender.user ?? row.sender.address} />
+        </span>
+      )}
+    </>
+  );
+}
+
+/** @param {{ title: string, first: string, rows: Row[], columns: Column[], Name: typeof ClientName }} props */
+function Table({ title, first, rows, columns, Name }) {
+  const [order, setOrder] = useState('active');
+  const shown = [...rows].sort((a, b) => b[order] - a[order]).slice(0, ROWS_SHOWN);
+  return (
+    <>
+      <header class="title second">
+        <h2>{title}</h2>
+      </header>
+      <div class="scroll" tabindex={0} role="region" aria-label={title}>
+        <table class="usage">
+          <thead>
+            <tr>
+              <th class="wide">{first}</th>
+              {columns.map(c => (
+                <th class="n" key={c.field} aria-sort={c.field === order ? 'descending' : undefined}>
+                  <button type="button" title={c.help} onClick={() => setOrder(c.field)}>
+                    {c.title}
+                  </button>
+                </th>
+              ))}
+            </tr>
+          </thead>
+          <tbody>
+            {shown.map(row => (
+              <tr key={`${row.user}/${row.address}/${row.prefix}/${row.prefix_base64}`}>
+                <td class="mono wide">
+                  <Name row={row} />
+                </td>
+                {columns.map(c => (
+                  <td class={row[c.field] ? 'n' : 'n faint'} key={c.field}>
+                    {c.format(row[c.field])}
+                    {row[`${c.field}_max`] > 0 && <span class="faint"> of {c.format(row[`${c.field}_max`])}</span>}
+                  </td>
+                ))}
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      </div>
+      {!rows.length && <p class="faint">None.</p>}
+      {rows.length > ROWS_SHOWN && <p class="faint">The first {ROWS_SHOWN} are shown.</p>}
+    </>
+  );
+}
