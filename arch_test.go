@@ -31,7 +31,7 @@ internal/exposition < api/internal/ops, proxy
 internal/build < api, api/internal/ops, member, ctl, ctl/internal/diagnose, cmd/kvorum/internal/man, cmd/kvorum/internal/serve
 internal/backend < api..., member, server/archiver
 internal/pending < listen, peer
-internal/pause < member, peer, follow
+internal/pause < member, peer, follow, internal/coord..., ctl...
 internal/socket  < listen, peer, server
 internal/profiles < api/internal/ops, proxy
 internal/health < leader, member, api, api/internal/httpapi, internal/backend, ctl/internal/diagnose
@@ -167,6 +167,7 @@ ctl/internal/queues    < ctl
 ctl/internal/quotas    < ctl
 ctl/internal/child < ctl...
 internal/coord/kv     < internal/coord..., ctl...
+internal/coord/reserve < internal/coord/queue, api/internal/gate
 internal/coord/tenure < internal/coord..., ctl...
 internal/coord/lock   < internal/coord..., ctl...
 internal/coord/queue  < internal/coord/modules, ctl/internal/queues

@@ -763,10 +763,7 @@ paths:
       operationId: getTop
       tags: [cluster]
       summary: Read the usage of all members by client and by prefix
-      description: >-
-        Requires the role system:monitor or system:backup. Rates are averages per second. `active` is the average number
-        of calls in progress, and `waiting` the part that waits for its turn. A row without a name is the sum of all
-        others. `notes` names the members whose traffic is missing.
+      description: Requires the role system:monitor or system:backup. A row without a name is the sum of all others.
       parameters:
         - name: seconds
           in: query
@@ -777,7 +774,20 @@ paths:
           schema: {type: integer, minimum: 1, maximum: 250, default: 100}
           description: The number of clients and of prefixes. Those with the largest share of any column are returned.
       responses:
-        "200": {$ref: "#/components/responses/Object"}
+        "200":
+          description: The usage, the busiest first.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  seconds: {type: integer}
+                  members: {type: integer, description: The number of members whose traffic is included.}
+                  notes: {type: array, items: {type: string}, description: What is missing and why.}
+                  bytes: {type: integer, format: int64, description: The size of the store.}
+                  bytes_max: {type: integer, format: int64, description: Its quota; 0 is none.}
+                  clients: {type: array, items: {$ref: "#/components/schemas/Usage"}}
+                  prefixes: {type: array, items: {$ref: "#/components/schemas/Usage"}}
         default: {$ref: "#/components/responses/Error"}
   /quotas:
     get:
@@ -930,6 +940,34 @@ components:
       schema: {type: string},
       description: "LOCK:TOKEN, the field fence of the grant."}
   schemas:
+    Usage:
+      type: object
+      description: The usage of a client or a prefix. A limit of 0 is none.
+      properties:
+        user: {type: string}
+        address: {type: string, description: Of a client without a user.}
+        prefix: {type: string}
+        prefix_base64: {type: string, description: Replaces a prefix that is not UTF-8.}
+        calls_per_second: {type: number}
+        received_bytes_per_second: {type: number}
+        sent_bytes_per_second: {type: number}
+        written_bytes_per_second: {type: number, description: Successful writes add to the history.}
+        active: {type: number, description: The average number of calls in progress.}
+        waiting: {type: number, description: The average number of a client's calls that wait for their turn.}
+        watchers: {type: integer}
+        watchers_max: {type: integer, format: int64, description: On each member.}
+        leases: {type: integer, description: That a client has granted or that have a key with the prefix.}
+        leases_max: {type: integer, format: int64}
+        suspended: {type: boolean}
+        keys: {type: integer, format: int64}
+        keys_max: {type: integer, format: int64}
+        bytes: {type: integer, format: int64, description: Stored below the prefix with its history.}
+        bytes_max: {type: integer, format: int64}
+        history_bytes: {type: integer, format: int64}
+        sender:
+          type: object
+          description: An estimate of the client that has sent the most bytes to the prefix.
+          properties: {user: {type: string}, address: {type: string}}
     Duration: {type: string, description: A number of seconds or a duration such as 1m30s., example: 30s}
     Error:
       type: object

@@ -163,14 +163,20 @@ func (v *View) WithinQuota(c Command) bool {
 
 // CheckQuota returns the refusal of a command that would exceed a quota. Deletions never do. The first call for a
 // prefix takes time for each of its versions.
-func (v *View) CheckQuota(c Command) error {
+func (v *View) CheckQuota(c Command) error { return v.checkQuota(c, false) }
+
+// CheckQuotaWithReserve is CheckQuota for a command that may exceed the quota of a prefix by a tenth, and at least
+// by 1 MiB and 1,000 keys.
+func (v *View) CheckQuotaWithReserve(c Command) error { return v.checkQuota(c, true) }
+
+func (v *View) checkQuota(c Command, reserve bool) error {
 	if v.WithinQuota(c) {
 		return nil
 	}
 	if c.Kind == LeaseGrant {
 		return fault.LeaseQuota
 	}
-	g := growth{view: v}
+	g := growth{view: v, reserve: reserve}
 	// Only the branch that would run now counts, so that a transaction can delete although its other branch writes.
 	if txn, ok := c.Request.(*pb.TxnRequest); !ok {
 		g.command(c)
@@ -192,6 +198,8 @@ func (v *View) CheckQuota(c Command) error {
 type growth struct {
 	view *View
 	adds map[int]Usage // by the index of the quota
+
+	reserve bool // see CheckQuotaWithReserve
 }
 
 func (g *growth) command(c Command) {
@@ -260,6 +268,9 @@ func (g *growth) fits(mayBlock bool) bool {
 			return false
 		}
 		used := g.view.metered(meter)
+		if g.reserve {
+			used.Bytes, used.Keys = used.Bytes-max(limit.Bytes/10, 1<<20), used.Keys-max(limit.Keys/10, 1000)
+		}
 		if limit.Bytes > 0 && used.Bytes+adds.Bytes > limit.Bytes || adds.Keys > 0 && used.Keys+adds.Keys > limit.Keys {
 			return false
 		}

@@ -65,6 +65,7 @@ func TestAccessibility(t *testing.T) {
 		{fmt.Sprintf("#/keys/config/?rev=%d", before), "Back to now"}, {"#/keys/config/?new=1", "A folder exists"},
 		{"#/live", "Hold"}, {"#/live?show=deleted", "Deleted"}, {"#/cluster", "What happened"}, {"#/cluster?add=1", "On the new machine"}, {"#/cluster?remove=m1", "Afterwards"},
 		{"#/leases", "Keys that expire with it"}, {"#/access", "Every client"}, {"#/backups", "Last backup"},
+		{"#/usage", "/config/"},
 	} {
 		check(view.address, view.text)
 	}

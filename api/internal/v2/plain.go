@@ -113,6 +113,7 @@ func (w chunkedWatcher) Next(out []byte) ([]byte, bool) {
 			out = strconv.AppendInt(out, int64(len(line)), 16)
 			out = append(out, "\r\n"...)
 			out = append(append(out, line...), "\r\n"...)
+			w.meter.Send(len(line))
 		}
 		if done {
 			return append(out, "0\r\n\r\n"...), true

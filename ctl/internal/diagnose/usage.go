@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -25,6 +26,9 @@ const (
 	prefixFull = 0.9    // of the prefix's quota
 )
 
+// usageTimeout is the time limit for each endpoint. A member that works responds within a second.
+const usageTimeout = 3 * time.Second
+
 // usageFindings returns the findings that name users and prefixes. There are none if the member has an older
 // version, or if the user of the command lacks the role system:monitor.
 func usageFindings(ctx context.Context, a *app.App, cfg clientv3.Config) []finding {
@@ -33,7 +37,7 @@ func usageFindings(ctx context.Context, a *app.App, cfg clientv3.Config) []findi
 	api := a.APIClient(cfg)
 	defer api.Close()
 	top, err := apiclient.Getter(func(path string, query url.Values, into any) (json.RawMessage, error) {
-		return app.CallJSON(ctx, api, apiclient.Request{Path: path, Query: query}, into)
+		return app.CallJSON(ctx, api, apiclient.Request{Path: path, Query: query, Timeout: usageTimeout}, into)
 	}).Top(60, topRowsMax)
 	if err != nil {
 		return nil

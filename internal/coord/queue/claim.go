@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/kv"
+	"github.com/kvorum/kvorum/internal/coord/reserve"
 )
 
 // Receipt identifies one attempt at a job. Its random part, unlike a revision, does not recur after a restore.
@@ -99,7 +100,7 @@ func (q *queue) ackRound(_ context.Context, requests []*ackCall) []*ackCall {
 
 // Renew makes a claim last for ttl from now.
 func (m *Module) Renew(ctx context.Context, c Caller, name string, r Receipt, ttl time.Duration) error {
-	q := m.queue(name)
+	q, ctx := m.queue(name), reserve.With(ctx)
 	return unlessGone(q.leases.commit(ctx, c.Store, func(lease func(time.Duration) int64) *pb.TxnRequest {
 		return q.ifClaimed(r, kv.Put(q.of(claims, r.id), []byte(r.String()), lease(ttl)))
 	}))
@@ -143,6 +144,7 @@ func (m *Module) Release(ctx context.Context, c Caller, name string, r Receipt, 
 	if job.Attempts >= job.AttemptsMax {
 		result = Released{Dead: true}
 	}
+	ctx = reserve.With(ctx)
 	return result, unlessGone(q.leases.commit(ctx, c.Store, func(lease func(time.Duration) int64) *pb.TxnRequest {
 		ops := []kv.Op{kv.Put(q.of(jobs, r.id), job.encode(), 0)}
 		if result.Dead {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/kv"
+	"github.com/kvorum/kvorum/internal/coord/reserve"
 )
 
 // Take asks for a job. The zero value is valid.
@@ -113,7 +114,7 @@ func (q *queue) takeRound(untilArrival context.Context, workers []*takeCall) []*
 // claim tries to give each worker its job. A worker stays unfinished if another host was faster, or if the job
 // turns out to be dead.
 func (q *queue) claim(ctx context.Context, s coord.Store, workers []*takeCall) {
-	began := time.Now()
+	began, ctx := time.Now(), reserve.With(ctx)
 	attempts := make([]*Claim, len(workers))
 	written, err := q.leases.commit(ctx, s, func(lease func(time.Duration) int64) *pb.TxnRequest {
 		txn := &pb.TxnRequest{}
