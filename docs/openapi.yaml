@@ -58,6 +58,7 @@ paths:
         "410":
           description: The place in line was lost.
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        "429": {$ref: "#/components/responses/Error"}
         default: {$ref: "#/components/responses/Error"}
   /locks/{name}/{id}:
     put:
@@ -109,6 +110,7 @@ paths:
         "412":
           description: The token does not hold the lock.
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
+        "429": {$ref: "#/components/responses/Error"}
         default: {$ref: "#/components/responses/Error"}
     delete:
       operationId: fencedDelete
@@ -223,6 +225,7 @@ paths:
           content: {application/octet-stream: {schema: {type: string, format: binary}}}
         "204":
           description: No job is waiting.
+        "429": {$ref: "#/components/responses/Error"}
         default: {$ref: "#/components/responses/Error"}
   /queues/{name}/claims:
     get:

@@ -186,7 +186,7 @@ func TestQuota_HoldsAfterRestoreAndPromotion(t *testing.T) {
 	root, source := shared(t, "--backup-to="+backups)
 	for _, line := range []string{
 		"quota set /shop/ --keys 1", "put /shop/a 1", "quota set --for-user root --leases 1", "user suspend ann",
-		"backup now", "snapshot save " + filepath.Join(dir, "db"),
+		"backup now " + backups, "snapshot save " + filepath.Join(dir, "db"),
 	} {
 		root.run("kvorum " + line)
 	}
