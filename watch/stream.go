@@ -28,6 +28,8 @@ type Request struct {
 
 	Count   *atomic.Int64 // is higher by one while the watcher exists; may be nil
 	Refusal error         // if not nil, the stream rejects the watcher with this reason
+
+	PrefixCount *atomic.Int64 // a second counter like Count
 }
 
 // Message is the next thing to send to the client.
@@ -98,7 +100,7 @@ type cursor struct {
 	sub        *subscription
 	next, prev *cursor // of the same subscription
 	id         int64
-	count      *atomic.Int64 // see Request.Count
+	counts     [2]*atomic.Int64 // see Request.Count
 
 	noPut, noDelete, previous, progress, fragment bool
 
@@ -248,7 +250,7 @@ func (s *Stream) Watch(ctx context.Context, r Request) error {
 		}
 		head := s.hub.Head()
 		c := &cursor{
-			id: r.ID, from: r.From, count: r.Count,
+			id: r.ID, from: r.From, counts: [2]*atomic.Int64{r.Count, r.PrefixCount},
 			noPut: r.NoPut, noDelete: r.NoDelete, previous: r.Previous, progress: r.Progress, fragment: r.Fragment,
 		}
 		if r.From == 0 {
@@ -390,8 +392,10 @@ func (s *Stream) attach(c *cursor, key, end string) {
 
 func (s *Stream) countWatcher(c *cursor, n int64) {
 	s.hub.metrics.watchers.Add(n)
-	if c.count != nil {
-		c.count.Add(n)
+	for _, count := range c.counts {
+		if count != nil {
+			count.Add(n)
+		}
 	}
 }
 

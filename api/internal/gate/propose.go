@@ -23,7 +23,7 @@ func (g *Gate) Propose(ctx context.Context, kind state.Kind, request proto.Messa
 	if err == nil {
 		out, err = g.propose(ctx, state.Command{Kind: kind, Request: request}, proto.Size(request), cost(request), work)
 	}
-	return out, g.conclude(kind, began, &out, err)
+	return out, g.conclude(ctx, kind, began, &out, err)
 }
 
 // EnqueueProposal does the same without blocking: call waits in a batch. Its
@@ -33,12 +33,12 @@ func (g *Gate) EnqueueProposal(call Call, by state.Principal, kind state.Kind, r
 	b, adds := g.writes.Open(call.Context), cost(request)
 	full, err := g.checkSpace(kind, adds)
 	if err != nil {
-		return g.conclude(kind, call.Began, nil, err)
+		return g.conclude(call.Context, kind, call.Began, nil, err)
 	}
 	c := state.Command{Kind: kind, Principal: by, Request: request, Encoded: encoded}
 	command, err := g.appendCommand(b.Space(commandBytes+len(by.User)+len(encoded)), c, adds, full)
 	if err != nil {
-		return g.conclude(kind, call.Began, nil, err)
+		return g.conclude(call.Context, kind, call.Began, nil, err)
 	}
 	call.User, call.Weight = by.User, weightOf(request, len(encoded))
 	g.Client(call.Context).take(writing, call.Weight)
@@ -74,7 +74,7 @@ func withoutValues(request proto.Message) []byte {
 func (g *Gate) OutcomeOf(call *Call, kind state.Kind) (*state.Outcome, error) {
 	g.reserved.Add(-call.Reserved)
 	g.Client(call.Context).release(writing, call.Weight)
-	return call.Result, g.conclude(kind, call.Began, call.Result, call.Err)
+	return call.Result, g.conclude(call.Context, kind, call.Began, call.Result, call.Err)
 }
 
 // treeLevelsMax is how many names the path of a written tree node may have. A write
@@ -127,7 +127,7 @@ func (g *Gate) ProposeTree(ctx context.Context, q *state.TreeRequest) (state.Out
 	}
 	c := state.Command{Kind: state.Tree, Encoded: encoded}
 	out, err := g.propose(context.WithoutCancel(ctx), c, len(encoded), adds, work)
-	err = g.conclude(state.Tree, began, &out, err)
+	err = g.conclude(ctx, state.Tree, began, &out, err)
 	if out.TreeError != nil {
 		err = out.TreeError
 	}
@@ -150,7 +150,7 @@ func (g *Gate) Configure(ctx context.Context, kind state.Kind, request proto.Mes
 		return state.Outcome{}, err
 	}
 	out, err := g.backend.Configure(ctx, command, change)
-	return out, g.conclude(kind, began, &out, err)
+	return out, g.conclude(ctx, kind, began, &out, err)
 }
 
 // propose proposes a command whose request takes size bytes, and which adds some
@@ -290,7 +290,7 @@ func (g *Gate) permit(ctx context.Context, c *state.Command) error {
 
 // conclude counts a proposal and returns its error, or the reason why it was refused.
 // out may be nil if there is an error.
-func (g *Gate) conclude(kind state.Kind, began time.Time, out *state.Outcome, err error) error {
+func (g *Gate) conclude(ctx context.Context, kind state.Kind, began time.Time, out *state.Outcome, err error) error {
 	if err == nil {
 		if out.Refusal != nil {
 			err = out.Refusal
@@ -307,7 +307,8 @@ func (g *Gate) conclude(kind state.Kind, began time.Time, out *state.Outcome, er
 			if kind == state.Tree {
 				name = "v2 write" // it has no label of its own in etcd's metrics
 			}
-			g.options.Latency.Wrote(name, uint64(out.Index), began, time.Duration(seconds*float64(time.Second)))
+			user := func() string { return g.Client(ctx).User }
+			g.options.Latency.WroteAs(user, name, uint64(out.Index), began, time.Duration(seconds*float64(time.Second)))
 		}
 	}
 	return err

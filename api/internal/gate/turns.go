@@ -120,6 +120,7 @@ func (c *Client) await(ctx context.Context, r resource, weight int64) error {
 		c.take(r, weight)
 		return nil
 	}
+	defer c.account.Wait(time.Now())
 	self := &waiter{weight: weight, admitted: make(chan struct{})}
 	w.mu.Lock()
 	place := w.queue.PushBack(self)

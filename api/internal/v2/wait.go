@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvorum/kvorum/api/internal/usage"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/watch"
 )
@@ -39,6 +40,7 @@ func (h *Handler) wait(ctx context.Context, w http.ResponseWriter, q *request) {
 			if _, err := w.Write(line); err != nil {
 				return
 			}
+			watcher.meter.Send(len(line))
 		}
 		if done || len(lines) > 0 && flush() != nil {
 			return
@@ -50,6 +52,7 @@ func (h *Handler) wait(ctx context.Context, w http.ResponseWriter, q *request) {
 type watcher struct {
 	h                 *Handler
 	ctx               context.Context // with the principal
+	meter             *usage.Meter
 	events            *watch.Stream
 	path, key         string // as sent, and clean
 	recursive, stream bool
@@ -60,6 +63,8 @@ type watcher struct {
 // reply with an error.
 func (h *Handler) listen(ctx context.Context, q *request) (*watcher, reply) {
 	w := &watcher{h: h, ctx: ctx, path: q.path, key: q.key(), recursive: q.recursive, stream: q.stream}
+	w.meter = h.meter(ctx, q)
+	w.meter.Receive(1, len(q.path))
 	err := h.gate.Enter(ctx, true)
 	if err == nil {
 		err = h.gate.AllowTree(ctx, q.mayRead)
@@ -81,7 +86,7 @@ func (h *Handler) listen(ctx context.Context, q *request) (*watcher, reply) {
 	}
 	w.events = h.backend.Hub().Open()
 	w.events.Permit(w.permit)
-	wanted := watch.Request{Span: spanOf(w.key), From: from, Count: client.Watchers()}
+	wanted := watch.Request{Span: spanOf(w.key), From: from, Count: client.Watchers(), PrefixCount: &w.meter.Watchers}
 	if err := w.events.Watch(ctx, wanted); err != nil {
 		w.events.Close()
 		return nil, failed(err)

@@ -123,6 +123,7 @@ func (s watches) create(ctx context.Context, r *pb.WatchCreateRequest, stream *w
 	refusal := s.gate.Allow(ctx, func(a state.Access) error { return a.Read(w.Span.Key, w.Span.End) })
 	client, overQuota := s.gate.AdmitWatcher(ctx)
 	w.Count, w.Refusal = client.Watchers(), gate.StatusOf(overQuota)
+	w.PrefixCount = &s.gate.Meter(client, w.Span.Key).Watchers
 	if err := stream.Watch(ctx, w); err != nil {
 		return err
 	}

@@ -34,6 +34,8 @@ import (
 type diagnosis struct {
 	Status   *health.Verdict `json:"status"` // null: no member answers
 	Findings []finding       `json:"findings"`
+
+	usage []finding // they name prefixes, so a support bundle omits them
 }
 
 // finding is a problem with its remedy.
@@ -62,7 +64,8 @@ func DoctorCommand(a *app.App) *cobra.Command {
 		Long: `Look at the cluster, its members and their machines, and print what should be
 done, the most urgent first, with commands that help. Any member that answers is
 enough: the members report their disks, clocks, certificates, versions and
-settings to each other. Every user may ask.
+settings to each other. Every user may ask. Findings that name users and
+prefixes require the role system:monitor.
 
 On a machine with a stopped member, examine its data directory and disk too:
 --data-dir, or those in the default place.
@@ -83,6 +86,8 @@ The exit code is 1 if there is something to do. Hints do not count.`,
 			if err != nil {
 				return err
 			}
+			d.Findings = append(d.Findings, d.usage...)
+			d.sort()
 			if err := a.Print(cmd, printer.Output{JSON: d, Simple: func(p *printer.Printer) { d.write(p, styleOf(cmd.OutOrStdout())) }}); err != nil {
 				return err
 			}
@@ -125,6 +130,9 @@ func diagnose(a *app.App, cmd *cobra.Command, dirs []string) (diagnosis, error) 
 	var report health.Cluster
 	a.Patience = time.Second // a member that is down is what the command has to report
 	err = a.WithClientOf(cmd, cfg, func(ctx context.Context, _ *clientv3.Client) error {
+		var usage sync.WaitGroup
+		defer usage.Wait()
+		usage.Go(func() { d.usage = usageFindings(ctx, a, cfg) })
 		asked, answered, err := askCluster(ctx, a, cfg, &report)
 		if app.IsDialError(err) {
 			return a.ExplainNoResponse(ctx, cfg, &exit.Failure{Err: err})
@@ -163,8 +171,12 @@ func diagnose(a *app.App, cmd *cobra.Command, dirs []string) (diagnosis, error) 
 	for _, dir := range dirs {
 		d.Findings = append(d.Findings, examine(dir, cmd.Flags().Changed(dataDirFlag), &report)...)
 	}
-	slices.SortStableFunc(d.Findings, func(a, b finding) int { return cmp.Compare(rank(a.Level), rank(b.Level)) })
+	d.sort()
 	return d, nil
+}
+
+func (d diagnosis) sort() {
+	slices.SortStableFunc(d.Findings, func(a, b finding) int { return cmp.Compare(rank(a.Level), rank(b.Level)) })
 }
 
 // silence returns what a member says about the others without a login.
