@@ -221,8 +221,7 @@ func TestScrub_SurvivesKills(t *testing.T) {
 	c.kill(second)
 	must(t, os.RemoveAll(filepath.Join(second.dir, "table")))
 	c.join(second)
-	c.awaitLog(second, "repaired the table")
-	second.ready(t, second.client)
+	c.wantRepaired(t, second, nil)
 	c.wantEqual()
 
 	c.kill(first)

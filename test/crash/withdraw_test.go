@@ -131,7 +131,7 @@ func TestWithdrawal_AppliesEverywhere(t *testing.T) {
 	m1.start("ready to ")
 	check("after a restart", isKept)
 
-	m1.admin("backup now")
+	m1.admin("backup now " + backups)
 	m1.kill()
 	witness.kill()
 	out := m1.sh("kvorum restore " + backups + " --name m1")
