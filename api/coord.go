@@ -28,7 +28,12 @@ func (a *API) host() coord.Host {
 }
 
 // DNSSource returns the services for a DNS server. They are followed while Run runs.
-func (a *API) DNSSource() dnsserver.Source { return a.modules.Services }
+func (a *API) DNSSource() dnsserver.Source {
+	if a.backend.Status().Replica {
+		return freshServices{a.modules.Services, a.backend}
+	}
+	return a.modules.Services
+}
 
 // insideConn is the connection to the member's own gRPC services, which exists only once HTTP has been called.
 type insideConn struct {

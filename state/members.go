@@ -35,10 +35,10 @@ func (v *View) MemberMessages() []*pb.Member {
 	return out
 }
 
-// learners returns the number of learners.
-func (v *View) learners() (n uint64) {
+// Learners returns the number of learners that may become voters. Read replicas are not among them.
+func (v *View) Learners() (n uint64) {
 	for _, m := range v.Members() {
-		if m.Learner {
+		if m.Learner && !m.Replica {
 			n++
 		}
 	}
@@ -63,10 +63,17 @@ func (b *batch) publish(q *pb.Member) (Outcome, error) {
 }
 
 func (b *batch) addMember(q *commandpb.MemberAddRequest) (Outcome, error) {
-	return b.putNewMember(q, false)
+	return b.putNewMember(q, Member{})
 }
 
-func (b *batch) putNewMember(q *commandpb.MemberAddRequest, witness bool) (Outcome, error) {
+// addReplica adds a learner that can never be promoted.
+func (b *batch) addReplica(q *commandpb.MemberAddRequest) (Outcome, error) {
+	q.IsLearner, q.LearnersMax = true, nil
+	return b.putNewMember(q, Member{Replica: true})
+}
+
+// putNewMember completes m, which has only its role, and stores it.
+func (b *batch) putNewMember(q *commandpb.MemberAddRequest, m Member) (Outcome, error) {
 	id := MemberID(q.ID)
 	if b.next.members.WasRemoved(id) {
 		return refuse(fault.MemberNotFound), nil // no id is used twice
@@ -80,11 +87,11 @@ func (b *batch) putNewMember(q *commandpb.MemberAddRequest, witness bool) (Outco
 	if _, taken := b.next.members.FindByPeerURL(q.PeerURLs, id); taken {
 		return refuse(fault.PeerURLExists), nil
 	}
-	if q.IsLearner && q.LearnersMax != nil && b.next.learners() >= *q.LearnersMax {
+	if q.IsLearner && q.LearnersMax != nil && b.next.Learners() >= *q.LearnersMax {
 		return refuse(fault.TooManyLearners), nil
 	}
 
-	m := Member{ID: id, PeerURLs: q.PeerURLs, Learner: q.IsLearner, Witness: witness}
+	m.ID, m.PeerURLs, m.Learner = id, q.PeerURLs, q.IsLearner
 	b.next.members = b.next.members.Put(&b.rows, m)
 
 	return Outcome{Response: &pb.MemberAddResponse{Header: header(0), Member: m.Message(), Members: b.next.MemberMessages()}}, nil
@@ -141,6 +148,9 @@ func (b *batch) promoteMember(q *pb.MemberPromoteRequest) (Outcome, error) {
 	}
 	if !m.Learner {
 		return refuse(fault.NotLearner), nil
+	}
+	if m.Replica {
+		return refuse(fault.ReplicaPromotion), nil
 	}
 
 	m.Learner = false

@@ -20,7 +20,7 @@ import (
 // witnessKinds are the kinds of commands that a witness applies.
 var witnessKinds = [256]bool{
 	Publish: true, MemberAdd: true, MemberRemove: true, MemberUpdate: true, MemberPromote: true, WitnessAdd: true, RaiseFormat: true,
-	SetHistory: true,
+	SetHistory: true, ReplicaAdd: true,
 }
 
 // CheckedOnce reports whether the rights of a principal are checked only before a command of this kind is proposed: by
@@ -66,7 +66,7 @@ func (b *batch) addWitness(q *commandpb.MemberAddRequest) (Outcome, error) {
 		return refuse(fault.WitnessExists), nil
 	}
 	q.IsLearner, q.LearnersMax = true, nil
-	return b.putNewMember(q, true)
+	return b.putNewMember(q, Member{Witness: true})
 }
 
 // keepsData reports whether a voter with data is left when a member is removed.

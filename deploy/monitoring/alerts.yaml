@@ -6,6 +6,7 @@ groups:
       - alert: KvorumCannotWrite
         expr: |
           sum by (job) (up{job=~".*(kvorum|etcd).*"}) <= count by (job) (up{job=~".*(kvorum|etcd).*"}) / 2
+          unless max by (job) (kvorum_cluster_failure_tolerance) >= 0 # read replicas are no part of the quorum
           or max by (job) (etcd_server_has_leader) == 0
         for: 1m
         labels: {severity: critical}

@@ -42,6 +42,15 @@ tests:
         eval_time: 8m
         exp_samples: [{labels: 'ALERTS{alertname="KvorumMemberDown", alertstate="firing", instance="m3", job="kvorum", severity="warning"}', value: 1}]
 
+  - name: read replicas that are down do not cost the quorum
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum", instance="m1"}', values: "1x20"}
+      - {series: 'up{job="kvorum", instance="r1"}', values: "0x20"}
+      - {series: 'kvorum_cluster_failure_tolerance{job="kvorum", instance="m1"}', values: "0x20"}
+    alert_rule_test:
+      - {alertname: KvorumCannotWrite, eval_time: 10m, exp_alerts: []}
+
   - name: two members of three are down
     interval: 1m
     input_series:

@@ -16,6 +16,8 @@ type Status struct {
 	Member  state.MemberID
 	Leader  state.MemberID // 0 if none is known
 	Learner bool           // this member has no vote
+	Replica bool           // it is a read replica: a learner that serves all requests
+	Stale   bool           // it is a read replica that may be too far behind to serve
 
 	Term      state.Term
 	Committed state.Index
@@ -42,6 +44,7 @@ const (
 	NoMember Vote = iota
 	Learner       // receives the log and has no vote
 	Voter
+	Replica // a learner that is never promoted
 )
 
 // Batch is calls of one connection that are proposed or confirmed together.

@@ -46,6 +46,9 @@ func aboutMachines(c *Cluster) (list []Todo) {
 				})
 			}
 		}
+		if own := c.member(c.Member); m.Replica || own != nil && own.Replica {
+			continue // the distance to a read replica causes no elections
+		}
 		if timeout, err := time.ParseDuration(m.settings["election-timeout"]); err == nil && m.usualTrip*tripsTimeout > timeout {
 			list = append(list, Todo{
 				ID: "election-timeout-short", Level: Warn, Title: fmt.Sprintf("The election timeout of %v is short for a round trip of %v to %s", timeout, m.usualTrip.Round(time.Millisecond), m.label()),

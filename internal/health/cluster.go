@@ -97,6 +97,7 @@ type Member struct {
 	PeerURLs   []string `json:"peer_urls"`
 	Voter      bool     `json:"voter"`
 	Witness    bool     `json:"witness,omitempty"` // a voter without data
+	Replica    bool     `json:"replica,omitempty"` // serves clients, and never gets a vote
 
 	Answers       bool     `json:"answers"`
 	Problem       Problem  `json:"problem,omitempty"` // why it does not work although it responds
@@ -136,6 +137,7 @@ type Record struct {
 	Founder              string // its name in --initial-cluster, if that is known
 	ClientURLs, PeerURLs []string
 	Learner, Witness     bool
+	Replica              bool
 
 	Answers              bool
 	Rejects              bool          // it is connected, but does not know the reporting member
@@ -219,7 +221,7 @@ func (r Record) member() Member {
 	m := Member{
 		ID: ID(r.ID), Name: r.Name, ClientURLs: append([]string{}, r.ClientURLs...), PeerURLs: append([]string{}, r.PeerURLs...), Voter: !r.Learner, Witness: r.Witness,
 		Answers: r.Answers, LastAnswer: Time{r.LastAnswer}, founder: r.Founder,
-		facts: r.Facts, rejects: r.Rejects,
+		Replica: r.Replica, facts: r.Facts, rejects: r.Rejects,
 	}
 	if r.RoundTrip > 0 && r.Answers {
 		trip := Number(r.RoundTrip.Seconds() * 1000)
@@ -246,4 +248,10 @@ func (r Record) member() Member {
 }
 
 // Judge sets the verdict and what to do.
-func (c *Cluster) Judge(now time.Time) { c.Status, c.Todo = judge(c), whatToDo(c, now) }
+func (c *Cluster) Judge(now time.Time) {
+	if c.isolatedReplica() {
+		c.Status, c.Todo = aboutIsolatedReplica(c)
+		return
+	}
+	c.Status, c.Todo = judge(c), whatToDo(c, now)
+}

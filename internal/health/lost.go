@@ -22,7 +22,7 @@ func silentMember(c *Cluster, m *Member, quorum bool) Todo {
 	case failure != "":
 		t.ID, t.Text = "member-tls-failed", "It runs, but TLS between the members fails: "+failure+
 			". Check the files of --peer-cert-file and --peer-trusted-ca-file on both sides, and the clocks."
-	case !quorum:
+	case !quorum && !m.Replica:
 		t.Text = "Start it again" + m.place() + ". With a quorum, the cluster continues by itself."
 	case m.Name == "" && m.LastAnswer.IsZero():
 		t.Text = "Start it" + m.place() + ", or remove it."
@@ -34,9 +34,12 @@ func silentMember(c *Cluster, m *Member, quorum bool) Todo {
 		t.ID, t.Title = "member-not-started", cmp.Or(m.founder, "A new member")+" has not started yet"
 		t.Commands = []string{"kvorum member remove " + m.ID.String()}
 	}
-	if quorum {
+	switch {
+	case m.Replica:
+		t.Level, t.Text = Soon, "It is a read replica, so the quorum is not affected. "+t.Text
+	case quorum:
 		t.Page, t.PageTitle = "cluster?replace="+url.QueryEscape(m.label()), "Replace it"
-	} else {
+	default:
 		t.Level = Bad
 	}
 	return t

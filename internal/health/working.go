@@ -219,7 +219,7 @@ func (c *Cluster) leaderlessForLong() bool {
 func (c *Cluster) leadersFail() bool {
 	failed, othersWait := 0, false
 	for _, m := range c.Members {
-		if p := m.progress(); p != nil {
+		if p := m.progress(); p != nil && !m.Replica {
 			failed += p.FailedTerms
 			othersWait = othersWait || p.Stalling && p.FailedTerms == 0
 		}

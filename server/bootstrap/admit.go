@@ -26,12 +26,17 @@ type joinRequest struct {
 	Rejoin bool `json:"rejoin,omitempty"`
 }
 
-// witnessPath is /members for a witness. Earlier versions do not know it: they would add an ordinary member.
-const witnessPath = "/witnesses"
+// Each role has its own path for a joinRequest, so an earlier version rejects a role that it does not know. It would
+// ignore a new field, and add an ordinary member.
+const (
+	memberPath  = "/members"
+	witnessPath = "/witnesses"
+	replicaPath = "/replicas"
+)
 
 // add adds the member that requests it. A reason that may pass is answered as
 // unavailable, one that the operator has to remove as a conflict.
-func (o HandlerOptions) add(r *http.Request, witness bool) (state.Member, *statusError) {
+func (o HandlerOptions) add(r *http.Request, path string) (state.Member, *statusError) {
 	var none state.Member
 	// A web page in an operator's browser must not add members.
 	if r.Header.Get("Origin") != "" {
@@ -47,7 +52,7 @@ func (o HandlerOptions) add(r *http.Request, witness bool) (state.Member, *statu
 	}
 	members := view.Members()
 	lost := slices.IndexFunc(members, request.replaces)
-	if fromWitness(r) && (!witness || lost >= 0 && !members[lost].Witness) {
+	if fromWitness(r) && (path != witnessPath || lost >= 0 && !members[lost].Witness) {
 		return none, &statusError{http.StatusConflict, "the certificate of a witness cannot add or replace a member " +
 			"with data: use a join token, after 'kvorum member remove' of a member that is to be replaced"}
 	}
@@ -63,8 +68,11 @@ func (o HandlerOptions) add(r *http.Request, witness bool) (state.Member, *statu
 		}
 	}
 	add := o.Members.Add
-	if witness {
+	switch path {
+	case witnessPath:
 		add = o.Members.AddWitness
+	case replicaPath:
+		add = o.Members.AddReplica
 	}
 	added, err := add(r.Context(), r.RemoteAddr, request.PeerURLs)
 	switch fault.Of(err) {
@@ -78,6 +86,8 @@ func (o HandlerOptions) add(r *http.Request, witness bool) (state.Member, *statu
 		return none, &statusError{http.StatusConflict, err.Error()}
 	case fault.TooManyLearners:
 		err = fmt.Errorf("%w: learners become voters one after the other, and spares stay learners, unless --max-learners allows more", err)
+	case fault.MembersTooOld:
+		err = fmt.Errorf(`%w, and remove --hold-format ("kvorum doctor" names the members)`, err)
 	case fault.Unhealthy:
 		err = fmt.Errorf("%w: %s", err, missing(view.Members(), o.Members.Running))
 	}

@@ -39,6 +39,10 @@ func Begin(ctx context.Context, o Options) (Identity, state.Genesis, error) {
 	if o.Settings.Witness && len(o.Settings.Join) == 0 {
 		return Identity{}, state.Genesis{}, errors.New("a witness joins a running cluster: set --join to the address of a member")
 	}
+	if o.Settings.Replica && len(o.Settings.Join) == 0 {
+		return Identity{}, state.Genesis{},
+			errors.New("a read replica joins a running cluster: set --join to the address of a member")
+	}
 	if len(o.Settings.Join) > 0 {
 		id, err := newJoiner(o).run(ctx)
 		if err != nil || id.Joined {

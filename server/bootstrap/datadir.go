@@ -20,9 +20,9 @@ import (
 )
 
 // A member refuses a data directory of a newer format than this, and changes nothing in
-// it. Format 2 has the fields Unfinished and Restored, format 3 Witness. A directory has the oldest format
-// that has all its fields, so that older versions can open as many as possible.
-const formatVersion = 3
+// it. Format 2 has the fields Unfinished and Restored, format 3 Witness, format 4 Replica. A directory has the oldest
+// format that has all its fields, so that older versions can open as many as possible.
+const formatVersion = 4
 
 // DataDir is the data directory of a member, locked while it is open:
 //
@@ -67,7 +67,7 @@ type Identity struct {
 	Restored bool `json:"restored,omitempty"`
 
 	// Joined is set if the member has added itself to its cluster. Such a member
-	// requests its promotion once it has all data.
+	// requests its promotion once it has all data, unless it is a spare or a read replica.
 	Joined bool `json:"joined,omitempty"`
 
 	// Others are the members of the cluster that this one has joined, as they were then: ID=URL, separated by
@@ -89,6 +89,9 @@ type Identity struct {
 
 	// Witness is set if the member has a vote and no data.
 	Witness bool `json:"witness,omitempty"`
+
+	// Replica is set if the member has data and never gets a vote.
+	Replica bool `json:"replica,omitempty"`
 }
 
 // NewIdentity returns the identity of a cluster of one that continues with the data of another
@@ -317,6 +320,9 @@ func (d *DataDir) SaveIdentity(id Identity) error {
 	}
 	if id.Witness {
 		id.Format = 3
+	}
+	if id.Replica {
+		id.Format = 4
 	}
 	text, err := json.MarshalIndent(id, "", "  ")
 	if err != nil {

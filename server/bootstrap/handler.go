@@ -104,9 +104,9 @@ func (h *Handler) Start(o HandlerOptions) {
 		}
 		respond(w, all)
 	}))
-	for path, witness := range map[string]bool{"/members": false, witnessPath: true} {
+	for _, path := range []string{memberPath, witnessPath, replicaPath} {
 		mux.HandleFunc("POST "+path, o.afterRecovery(o.forMembers(func(w http.ResponseWriter, r *http.Request) {
-			added, err := o.add(r, witness)
+			added, err := o.add(r, path)
 			if err != nil {
 				http.Error(w, err.text, err.code)
 				return

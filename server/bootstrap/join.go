@@ -75,6 +75,9 @@ func (j *joiner) run(ctx context.Context) (Identity, error) {
 			if j.Settings.Witness {
 				message = "added to the cluster as a witness; it votes once it has the log"
 			}
+			if j.Settings.Replica {
+				message = "added to the cluster as a read replica; it serves clients once it has all data"
+			}
 			if spare := j.Settings.Spare; spare > 0 {
 				message = fmt.Sprintf("added to the cluster as a spare; it replaces a voter that has been unreachable for %v", spare)
 			}
@@ -142,7 +145,10 @@ func (j *joiner) attempt(ctx context.Context) (Identity, error) {
 	for _, info := range found {
 		var added memberInfo
 		if added, err = j.requestFrom(ctx, info.from); err == nil {
-			return Identity{Cluster: info.id, Member: added.ID, Joined: true, Witness: j.Settings.Witness, Others: others(info.members)}, nil
+			return Identity{
+				Cluster: info.id, Member: added.ID, Joined: true, Others: others(info.members),
+				Witness: j.Settings.Witness, Replica: j.Settings.Replica,
+			}, nil
 		}
 		if response := (*statusError)(nil); errors.As(err, &response) && response.code == http.StatusConflict {
 			break
@@ -160,6 +166,9 @@ func (j *joiner) auto() bool { return j.Settings.InitialClusterState == "auto" &
 func (j *joiner) mayFound(ctx context.Context) error {
 	addresses := j.addresses(j.PeerScheme)
 	founder := j.Settings.Join[0]
+	if j.Settings.Replica {
+		return errors.New("no member with data can be reached, and a read replica cannot bootstrap a cluster")
+	}
 	if !slices.Contains(j.request.PeerURLs, addresses[0]) {
 		return fmt.Errorf("no member with data can be reached; if none has any, %s founds the cluster", founder)
 	}
@@ -187,13 +196,18 @@ func (j *joiner) mayFound(ctx context.Context) error {
 func (j *joiner) requestFrom(ctx context.Context, address string) (added memberInfo, err error) {
 	ctx, cancel := context.WithTimeout(ctx, addTimeout)
 	defer cancel()
-	path := "/members"
-	if j.Settings.Witness {
+	path := memberPath
+	switch {
+	case j.Settings.Witness:
 		path = witnessPath
+	case j.Settings.Replica:
+		path = replicaPath
 	}
 	_, body, err := exchange(ctx, j.DialPeer, address, http.MethodPost, path, j.request)
-	if response := (*statusError)(nil); j.Settings.Witness && errors.As(err, &response) && response.code == http.StatusNotFound {
-		return added, &statusError{http.StatusServiceUnavailable, address + " runs a version that knows no witnesses: upgrade all members"}
+	var response *statusError
+	if path != memberPath && errors.As(err, &response) && response.code == http.StatusNotFound {
+		return added, &statusError{http.StatusServiceUnavailable,
+			fmt.Sprintf("%s runs a version that knows no %s: upgrade all members", address, path[1:])}
 	}
 	if err == nil {
 		err = json.Unmarshal(body, &added)

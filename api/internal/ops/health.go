@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/fault"
 )
 
 // check is a part of a probe.
@@ -36,7 +38,10 @@ var (
 		return nil
 	}}
 	nonLearner = check{"non_learner", func(_ context.Context, m Member) error {
-		if m.Status().Learner {
+		switch s := m.Status(); {
+		case s.Stale:
+			return fault.ReplicaStale
+		case s.Learner && !s.Replica:
 			return errors.New("not supported for learner")
 		}
 		return nil
@@ -81,6 +86,9 @@ func unhealthy(r *http.Request, m Member) (reason string) {
 			name = "UNKNOWN"
 		}
 		return "ALARM " + name
+	}
+	if m.Status().Stale {
+		return "REPLICA STALE"
 	}
 	local := query.Get("serializable") == "true"
 	if !local && m.Status().Leader == 0 {

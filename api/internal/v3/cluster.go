@@ -43,19 +43,20 @@ func (s cluster) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.Mem
 	return s.add(ctx, state.MemberAdd, urls, r.IsLearner)
 }
 
-// add adds a voter, a learner, or a learner that becomes a witness: kind is MemberAdd or WitnessAdd.
+// add adds a member. kind is MemberAdd for a voter or learner; WitnessAdd and ReplicaAdd always add a learner.
 func (s cluster) add(ctx context.Context, kind state.Kind, urls []string, learner bool) (*pb.MemberAddResponse, error) {
-	view := s.backend.View()
-	if kind == state.MemberAdd && learner && len(view.Members())-len(voters(view))+1 > s.gate.Limits().LearnersMax {
+	if kind == state.MemberAdd && learner && s.backend.View().Learners() >= uint64(s.gate.Limits().LearnersMax) {
 		return nil, fault.TooManyLearners
 	}
-	if s.options.StrictReconfig {
+	if s.options.StrictReconfig && kind != state.ReplicaAdd { // a read replica never affects the quorum
 		if err := s.health().mayAdd(learner); err != nil {
 			return nil, err
 		}
 	}
 	m, vote := &commandpb.MemberAddRequest{ID: newMemberID(), PeerURLs: urls, IsLearner: learner}, backend.Voter
-	if learner {
+	if kind == state.ReplicaAdd {
+		vote = backend.Replica
+	} else if learner {
 		vote = backend.Learner
 		m.LearnersMax = proto.Uint64(uint64(s.gate.Limits().LearnersMax)) // without effect on a witness
 	}
@@ -104,6 +105,8 @@ func (s cluster) promote(ctx context.Context, id state.MemberID) (*pb.MemberProm
 		return nil, fault.MemberNotFound
 	case !m.Learner:
 		return nil, fault.NotLearner
+	case m.Replica:
+		return nil, fault.ReplicaPromotion
 	}
 	if err := s.backend.CaughtUp(ctx, id); err != nil {
 		return nil, err

@@ -36,55 +36,64 @@ func NewMembers(o Options, g *gate.Gate, b Backend) Members {
 // same URLs that has never started is the one that joins: the response to its first request
 // was lost.
 func (m Members) Add(ctx context.Context, from string, addresses []string) (added state.Member, err error) {
-	return m.addAs(ctx, from, addresses, false)
+	return m.addAs(ctx, from, addresses, state.MemberAdd)
 }
 
 // AddWitness does the same with a witness.
 func (m Members) AddWitness(ctx context.Context, from string, addresses []string) (added state.Member, err error) {
-	return m.addAs(ctx, from, addresses, true)
+	return m.addAs(ctx, from, addresses, state.WitnessAdd)
 }
 
-func (m Members) addAs(ctx context.Context, from string, addresses []string, witness bool) (added state.Member, err error) {
+// AddReplica does the same with a read replica.
+func (m Members) AddReplica(ctx context.Context, from string, addresses []string) (added state.Member, err error) {
+	return m.addAs(ctx, from, addresses, state.ReplicaAdd)
+}
+
+func (m Members) addAs(
+	ctx context.Context, from string, addresses []string, kind state.Kind,
+) (added state.Member, err error) {
 	began := time.Now()
 	defer func() {
 		m.record(pb.Cluster_MemberAdd_FullMethodName, began, from, &pb.MemberAddRequest{PeerURLs: addresses, IsLearner: true}, err)
 	}()
-	return m.add(ctx, addresses, witness)
+	return m.add(ctx, addresses, kind)
 }
 
-func (m Members) add(ctx context.Context, addresses []string, witness bool) (state.Member, error) {
+func (m Members) add(ctx context.Context, addresses []string, kind state.Kind) (state.Member, error) {
 	ctx = gate.WithPrincipal(ctx, state.Cluster)
 	urls, err := m.cluster.peerURLs(addresses)
 	if err != nil {
 		return state.Member{}, err
 	}
-	if known, ok, err := m.unstarted(ctx, urls, witness); ok || err != nil {
-		return known, err
+	wanted := state.Member{
+		PeerURLs: urls, Learner: true, Witness: kind == state.WitnessAdd, Replica: kind == state.ReplicaAdd,
 	}
-	kind := state.MemberAdd
-	if witness {
-		kind = state.WitnessAdd
+	if known, ok, err := m.unstarted(ctx, wanted); ok || err != nil {
+		return known, err
 	}
 	added, err := m.cluster.add(ctx, kind, urls, true)
 	if fault.Of(err) == fault.PeerURLExists {
 		// Its first request may have been committed in the meantime.
-		if known, ok, err := m.unstarted(ctx, urls, witness); ok || err != nil {
+		if known, ok, err := m.unstarted(ctx, wanted); ok || err != nil {
 			return known, err
 		}
 	}
 	if err != nil {
 		return state.Member{}, err
 	}
-	return state.Member{ID: state.MemberID(added.Member.ID), PeerURLs: urls, Learner: true, Witness: witness}, nil
+	wanted.ID = state.MemberID(added.Member.ID)
+	return wanted, nil
 }
 
-func (m Members) unstarted(ctx context.Context, urls []string, witness bool) (found state.Member, ok bool, err error) {
+// unstarted returns the member that has the URLs and the role of wanted, and has never started.
+func (m Members) unstarted(ctx context.Context, wanted state.Member) (found state.Member, ok bool, err error) {
 	view, err := m.cluster.gate.View(ctx, true)
 	if err != nil {
 		return found, false, err
 	}
 	for _, one := range view.Members() {
-		if one.Name == "" && one.Witness == witness && slices.Equal(slices.Sorted(slices.Values(one.PeerURLs)), urls) {
+		if one.Name == "" && one.Witness == wanted.Witness && one.Replica == wanted.Replica &&
+			slices.Equal(slices.Sorted(slices.Values(one.PeerURLs)), wanted.PeerURLs) {
 			return one, true, nil
 		}
 	}

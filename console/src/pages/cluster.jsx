@@ -137,7 +137,7 @@ export function Cluster({ route, cluster }) {
                       {here && works(m) && m.voter && !m.witness && m !== leader && manages && (
                         <Item onClick={() => lead(m)}>Make it the leader</Item>
                       )}
-                      {!m.voter && manages && <Item onClick={() => promote(m)}>Let it vote</Item>}
+                      {!m.voter && !m.replica && manages && <Item onClick={() => promote(m)}>Let it vote</Item>}
                       <Item hint={m.id} onClick={async () => notify((await copyText(m.id)) ? 'Copied' : m.id)}>
                         Copy its id
                       </Item>
@@ -213,9 +213,11 @@ function role(m, cluster) {
         )}
       </>
     );
-  if (!m.voter) return <>learner{m.progress !== null && <small>{Math.round(m.progress * 100)} % copied</small>}</>;
+  if (!m.voter && !m.replica)
+    return <>learner{m.progress !== null && <small>{Math.round(m.progress * 100)} % copied</small>}</>;
   if (m.problem) return <b class="bad-text">{problemOf(m)}</b>;
   if (m.witness) return 'witness';
+  if (m.replica) return 'read replica';
   if (m.id === cluster.leader)
     return (
       <>
@@ -252,7 +254,7 @@ const Effect = ({ now, then }) => (
 function Add({ cluster, instead, close }) {
   const [before] = useState(() => new Set(cluster.members.map(m => m.id)));
   const [name, setName] = useState(() => `m${cluster.members.length + 1}`);
-  const joined = cluster.members.find(m => !before.has(m.id));
+  const joined = cluster.members.find(m => !before.has(m.id) && !m.replica);
   const votes = quorumOf(cluster.members).voters + (joined?.voter ? 0 : 1);
   const peer = cluster.members.find(m => m.answers && m.peer_urls[0])?.peer_urls[0] ?? '';
   const secure = peer.startsWith('https');

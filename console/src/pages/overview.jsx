@@ -58,8 +58,9 @@ function Quorum({ cluster }) {
       ) : (
         'does not answer'
       );
-    if (!m.voter) return 'learner';
+    if (!m.voter && !m.replica) return 'learner';
     if (m.problem) return problemOf(m);
+    if (m.replica) return 'read replica';
     if (m.witness) return 'witness';
     return m.id === cluster.leader ? 'leader' : cluster.leader ? 'follower' : 'no leader';
   };

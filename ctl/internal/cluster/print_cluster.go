@@ -163,6 +163,8 @@ func memberListOutput(r *pb.MemberListResponse, hex bool) printer.Output {
 				status = "unstarted" // a member publishes its name at its first start
 			} else if commandpb.IsWitness(m) {
 				status = "witness"
+			} else if commandpb.IsReplica(m) {
+				status = "replica"
 			}
 			rows = append(rows, []string{
 				printer.HexID(m.GetID()), status, m.GetName(),
@@ -189,6 +191,9 @@ func memberListOutput(r *pb.MemberListResponse, hex bool) printer.Output {
 				p.Field("IsLearner", m.GetIsLearner())
 				if commandpb.IsWitness(m) {
 					p.Field("IsWitness", true)
+				}
+				if commandpb.IsReplica(m) {
+					p.Field("IsReplica", true)
 				}
 				p.Linef("")
 			}

@@ -44,7 +44,8 @@ type memberStatus struct {
 	ID          string   `json:"id"`
 	Name        string   `json:"name"`
 	Endpoint    string   `json:"endpoint"`
-	Role        string   `json:"role"`              // leader, follower, learner, or unreachable
+	Role        string   `json:"role"`              // leader, follower, learner, replica, witness, or unreachable
+	Replica     bool     `json:"replica,omitempty"` // also while it is unreachable
 	Version     string   `json:"version,omitempty"` // of etcd, whose API it serves
 	Kvorum      string   `json:"kvorum_version,omitempty"`
 	DBSize      int64    `json:"db_size"`
@@ -205,6 +206,7 @@ func judgeFromHere(members []*pb.Member, responses []*pb.StatusResponse, alarms 
 		r := responses[i]
 		cutOff := c.Leader != 0 && r.GetLeader() == 0 // from the others
 		records[i] = health.Record{ID: m.GetID(), Name: m.GetName(), Learner: m.GetIsLearner(), Witness: commandpb.IsWitness(m), Answers: r != nil && !cutOff}
+		records[i].Replica = commandpb.IsReplica(m)
 		if records[i].Witness {
 			records[i].Answers = c.Leader != 0 // it cannot be asked from here
 		}
@@ -225,6 +227,7 @@ func judgeFromHere(members []*pb.Member, responses []*pb.StatusResponse, alarms 
 // here.
 func readMemberStatus(ctx context.Context, a *app.App, cfg clientv3.Config, m *pb.Member) (*pb.StatusResponse, memberStatus) {
 	s := memberStatus{ID: printer.HexID(m.GetID()), Name: m.GetName(), Role: "unreachable", Errors: []string{}}
+	s.Replica = commandpb.IsReplica(m)
 	if commandpb.IsWitness(m) {
 		s.Role = "witness" // it serves no clients; the other members say whether it answers
 		return nil, s
@@ -245,7 +248,9 @@ func readMemberStatus(ctx context.Context, a *app.App, cfg clientv3.Config, m *p
 		s.RaftIndex, s.RaftApplied = r.GetRaftIndex(), r.GetRaftAppliedIndex()
 		s.Errors = append(s.Errors, r.GetErrors()...)
 		s.Role = "follower"
-		if r.GetIsLearner() {
+		if s.Replica {
+			s.Role = "replica"
+		} else if r.GetIsLearner() {
 			s.Role = "learner"
 		}
 		return r, s

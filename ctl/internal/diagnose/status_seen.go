@@ -25,10 +25,10 @@ func overrule(a *app.App,
 ) health.Verdict {
 	var unreachable, leaders []string
 	for _, m := range members {
-		switch m.Role {
-		case "unreachable":
+		switch {
+		case m.Role == "unreachable" && !m.Replica: // a read replica may be reachable only from its own site
 			unreachable = append(unreachable, cmp.Or(m.Name, m.ID))
-		case "leader":
+		case m.Role == "leader":
 			leaders = append(leaders, m.Endpoint)
 		}
 	}

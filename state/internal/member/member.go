@@ -28,6 +28,7 @@ type Member struct {
 	ClientURLs []string
 	Learner    bool
 	Witness    bool // it has a vote and the log, but no data
+	Replica    bool // a learner that serves clients and is never promoted
 }
 
 // Set contains the members of a cluster and the ids of removed ones. The nil set is empty.
@@ -147,7 +148,10 @@ func Load(r table.Reader) (*Set, error) {
 			failed = fmt.Errorf("member: decode %x: %w", key, failed)
 			return false
 		}
-		s = s.with(Member{ID(m.ID), m.Name, m.PeerURLs, m.ClientURLs, m.IsLearner, commandpb.IsWitness(&m)})
+		s = s.with(Member{
+			ID: ID(m.ID), Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs,
+			Learner: m.IsLearner, Witness: commandpb.IsWitness(&m), Replica: commandpb.IsReplica(&m),
+		})
 		return true
 	})
 	if err == nil {
@@ -159,8 +163,11 @@ func Load(r table.Reader) (*Set, error) {
 // Message returns the member as a message of the API.
 func (m Member) Message() *pb.Member {
 	message := &pb.Member{ID: uint64(m.ID), Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, IsLearner: m.Learner}
-	if m.Witness {
+	switch {
+	case m.Witness:
 		commandpb.MarkWitness(message)
+	case m.Replica:
+		commandpb.MarkReplica(message)
 	}
 	return message
 }

@@ -22,7 +22,7 @@ import (
 func JoinTokenCommand() *cobra.Command {
 	var from local.DataFlags
 	var validity time.Duration
-	var rejoin bool
+	var rejoin, replica bool
 	c := &cobra.Command{
 		Use:     "join-token",
 		Short:   "Print the command that adds another machine to the cluster",
@@ -56,6 +56,9 @@ new member.`,
 				command = local.PackagedJoinCommand
 				fmt.Fprintln(c.ErrOrStderr(), "Install the package on the next machine, and run this as root:")
 			}
+			if replica {
+				command = local.ForReplica(command)
+			}
 			fmt.Fprintf(c.OutOrStdout(), command+"\n", hosts(member.PeerURLs), a.NewJoinToken(expiry))
 			fmt.Fprintf(c.ErrOrStderr(), "The token is valid until %s.\n", expiry.Format(time.DateTime))
 			if loopback.Only(member.PeerURLs...) {
@@ -67,6 +70,8 @@ new member.`,
 	from.Add(c)
 	c.Flags().DurationVar(&validity, "validity", time.Hour, "time until the token expires")
 	c.Flags().BoolVar(&rejoin, "rejoin", false, "print the command for a member that has lost its data")
+	c.Flags().BoolVar(&replica, "replica", false, "print the command that adds a read replica")
+	c.MarkFlagsMutuallyExclusive("rejoin", "replica")
 	return c
 }
 

@@ -78,6 +78,12 @@ const (
 	PackagedJoinCommand = `printf '%%s\n' "ETCD_NAME=$(hostname)" "KVORUM_JOIN=%s" "KVORUM_JOIN_TOKEN=%s" >>/etc/etcd/etcd.conf && systemctl enable kvorum && systemctl restart kvorum`
 )
 
+// ForReplica returns the variant of JoinCommand or PackagedJoinCommand that adds a read replica.
+func ForReplica(command string) string {
+	return strings.NewReplacer(" --join ", " --replica --join ", ` "KVORUM_JOIN=`, ` KVORUM_REPLICA=true "KVORUM_JOIN=`).
+		Replace(command)
+}
+
 // StartCommand returns how to start the server after its data were restored. flag is the --data-dir of that command.
 func StartCommand(flag, dataDir string) string {
 	if Packaged() {

@@ -30,6 +30,8 @@ Stop the server, run this command on its machine, and start the server as before
 old data into a subdirectory, joins as a new member, and removes the member that had its peer
 address. The other members must have a quorum; otherwise, use "kvorum recover".
 
+To turn a member into a read replica or back, add or remove --replica before that start.
+
 If the certificates in the data directory are lost too, run "kvorum join-token --rejoin" on
 another member. It prints this command with a token.`,
 		Example: "  kvorum rejoin --join 10.0.0.2:2380,10.0.0.3:2380\n" +

@@ -1,0 +1,64 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/kvorum/kvorum/api/internal/gate"
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/coord"
+	"github.com/kvorum/kvorum/internal/coord/dnsserver"
+	"github.com/kvorum/kvorum/internal/coord/services"
+)
+
+// The gate rejects new requests while a read replica is stale. This file stops what does not pass the gate again:
+// open streams, and responses from the caches of the coordination modules.
+
+// staleInterval is how often a read replica checks whether it must end its streams.
+const staleInterval = 100 * time.Millisecond
+
+// endStaleCalls ends all streams and waiting calls while a read replica is stale, so that their clients use another
+// member. It returns when ctx ends, or at once on other members.
+func (a *API) endStaleCalls(ctx context.Context) {
+	if !a.backend.Status().Replica {
+		return
+	}
+	tick := time.NewTicker(staleInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if a.backend.Status().Stale {
+			a.gate.EndOpenCalls(fault.ReplicaStale)
+			a.backend.Hub().End(fault.ReplicaStale) // v2 waits are not calls of the gate
+		}
+	}
+}
+
+// unlessStale returns a handler that rejects requests while a read replica is stale.
+func (a *API) unlessStale(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if a.backend.Status().Stale && !gate.Diagnostic(r.Method+" "+r.URL.Path) {
+			coord.WriteError(w, gate.StatusOf(fault.ReplicaStale))
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// freshServices causes SERVFAIL while a read replica is stale, so that resolvers try another server.
+type freshServices struct {
+	dnsserver.Source
+	backend Backend
+}
+
+func (f freshServices) Public(name string) (s *services.Service, stale bool) {
+	if f.backend.Status().Stale {
+		return nil, true
+	}
+	return f.Source.Public(name)
+}

@@ -1,0 +1,20 @@
+package health
+
+// isolatedReplica reports whether the reporting member is a read replica that reaches no voter. It then knows nothing
+// about the cluster, which may well be healthy.
+func (c *Cluster) isolatedReplica() bool {
+	own := c.member(c.Member)
+	return own != nil && own.Replica && c.Answering == 0
+}
+
+// aboutIsolatedReplica returns the verdict and the only finding of an isolated replica.
+func aboutIsolatedReplica(c *Cluster) (Verdict, []Todo) {
+	const id = "replica-isolated"
+	title := "The read replica " + c.member(c.Member).label() + " reaches no voter"
+	verdict := Verdict{ID: id, Level: Bad, Short: "replica isolated", Title: title + ".",
+		Text: "The cluster may still work. This replica rejects all requests after --replica-max-staleness."}
+	return verdict, []Todo{{
+		ID: id, Level: Bad, Title: title, Commands: []string{},
+		Text: `Run "kvorum doctor" against a voter. If the cluster is healthy, check the network between the peer ports.`,
+	}}
+}
