@@ -81,7 +81,7 @@ func (m *Member) confirmFreshness(ctx context.Context) {
 		case stale:
 			warned = true
 			m.o.Log.Warn("this read replica rejects requests until it has caught up with the leader",
-				"replica-max-staleness", m.o.ReplicaStaleness, "error", err)
+				"replica-max-staleness", m.o.ReplicaStaleness.String(), "error", err)
 		default:
 			warned = false
 			m.o.Log.Info("this read replica has caught up and serves requests again")

@@ -1,5 +1,19 @@
 package health
 
+// aboutReplicas returns a sentence about the read replicas that respond, or "" if there are none.
+func (c *Cluster) aboutReplicas() string {
+	var names []string
+	for _, m := range c.Members {
+		if m.Replica && m.Answers {
+			names = append(names, m.label())
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return list(names, "is a read replica and has no vote.", "are read replicas and have no vote.")
+}
+
 // isolatedReplica reports whether the reporting member is a read replica that reaches no voter. It then knows nothing
 // about the cluster, which may well be healthy.
 func (c *Cluster) isolatedReplica() bool {

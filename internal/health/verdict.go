@@ -109,6 +109,7 @@ func judge(c *Cluster) Verdict {
 		v.Title = fmt.Sprintf("Healthy. The cluster survives the loss of %s.", plural(spare, "member"))
 	}
 	v.Text = cmp.Or(c.aboutVotes(), v.Text)
+	v.Text = strings.TrimSpace(v.Text + " " + c.aboutReplicas())
 	if learners := c.names(false, false); len(learners) > 0 {
 		v.Text = strings.TrimSpace(v.Text + " " + list(learners, "is down, but has no vote.", "are down, but have no vote."))
 	}

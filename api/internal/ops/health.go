@@ -22,7 +22,12 @@ type check struct {
 
 var (
 	serializableRead = check{"serializable_read", func(ctx context.Context, m Member) error { return m.Read(ctx, false) }}
-	linearizableRead = check{"linearizable_read", func(ctx context.Context, m Member) error { return m.Read(ctx, true) }}
+	linearizableRead = check{"linearizable_read", func(ctx context.Context, m Member) error {
+		if m.Status().Stale {
+			return fault.ReplicaStale // the read would wait for its timeout
+		}
+		return m.Read(ctx, true)
+	}}
 	dataCorruption   = check{"data_corruption", func(_ context.Context, m Member) error {
 		for _, a := range m.Alarms() {
 			if a.Alarm == pb.AlarmType_CORRUPT {
@@ -38,10 +43,7 @@ var (
 		return nil
 	}}
 	nonLearner = check{"non_learner", func(_ context.Context, m Member) error {
-		switch s := m.Status(); {
-		case s.Stale:
-			return fault.ReplicaStale
-		case s.Learner && !s.Replica:
+		if s := m.Status(); s.Learner && !s.Replica {
 			return errors.New("not supported for learner")
 		}
 		return nil

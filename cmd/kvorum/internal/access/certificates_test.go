@@ -67,6 +67,16 @@ func TestJoinCommand_ConfiguresThePackage(t *testing.T) {
 	}
 }
 
+func TestJoinCommand_AddsAReplica(t *testing.T) {
+	for command, want := range map[string]string{
+		local.JoinCommand: " --replica --join %s ", local.PackagedJoinCommand: " KVORUM_REPLICA=true ",
+	} {
+		if got := local.ForReplica(command); strings.Count(got, want) != 1 {
+			t.Errorf("%s does not contain %q", got, want)
+		}
+	}
+}
+
 // A start that failed leaves an authority without a member.
 func TestJoinToken_SaysThatNoMemberHasStarted(t *testing.T) {
 	data := t.TempDir()

@@ -1,0 +1,348 @@
+package crash
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/commandpb"
+)
+
+const servesClients = "ready to serve client requests"
+
+// startJoining starts a member that joins at another one, unless it has data.
+func (c *cluster) startJoining(m, at *clusterMember, flags ...string) {
+	c.t.Helper()
+	c.join(m, slices.Concat(c.flags, []string{"--initial-advertise-peer-urls=" + m.url, "--join=" + at.peer}, flags)...)
+}
+
+// addReplica adds a read replica and waits until it serves.
+func (c *cluster) addReplica(flags ...string) *clusterMember {
+	c.t.Helper()
+	r := c.newMember()
+	c.startJoining(r, c.members[0], append(flags, "--replica")...)
+	c.awaitLog(r, servesClients)
+	r.id = c.status(r).Header.MemberId
+	return r
+}
+
+// succeeds retries a request until a member answers it, and fails the test if the answer is an error.
+func succeeds(t *testing.T, what string, request func() error) {
+	t.Helper()
+	if err := insist(t, request); err != nil {
+		t.Fatalf("%s: %v", what, err)
+	}
+}
+
+// awaitHTTP repeats a request until its response has a status and contains a text.
+func (c *cluster) awaitHTTP(m *clusterMember, request string, code int, text string) {
+	c.t.Helper()
+	method, path, _ := strings.Cut(request, " ")
+	c.await(fmt.Sprintf("%s to return %d and %q", request, code, text), func() bool {
+		r, err := http.NewRequestWithContext(c.t.Context(), method, m.site.url()+path, nil)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		response, err := http.DefaultClient.Do(r)
+		if err != nil {
+			return false
+		}
+		defer response.Body.Close()
+		body, _ := io.ReadAll(response.Body)
+		return response.StatusCode == code && strings.Contains(string(body), text)
+	})
+}
+
+// awaitDNS repeats the query for the service "web" until its response has a code.
+func (c *cluster) awaitDNS(address string, code int) {
+	c.t.Helper()
+	c.await("the DNS response "+dns.RcodeToString[code], func() bool {
+		response, err := dns.Exchange(new(dns.Msg).SetQuestion("web.service.kvorum.internal.", dns.TypeA), address)
+		return err == nil && response.Rcode == code
+	})
+}
+
+// dnsAddress returns the address that the system has chosen for a member's DNS server.
+func (c *cluster) dnsAddress(m *clusterMember) string {
+	c.awaitLog(m, "serving DNS")
+	_, rest, _ := strings.Cut(m.output.String(), `"serving DNS","address":"`)
+	address, _, _ := strings.Cut(rest, `"`)
+	return address
+}
+
+// wantFresh writes at a voter and expects each write in the replica's next linearizable read, and in its watch.
+func wantFresh(t *testing.T, voter, replica *clientv3.Client, events clientv3.WatchChan, values ...string) {
+	t.Helper()
+	for _, value := range values {
+		succeeds(t, "put", func() error { _, err := voter.Put(t.Context(), "fresh", value); return err })
+		var got *clientv3.GetResponse
+		succeeds(t, "get", func() (err error) { got, err = replica.Get(t.Context(), "fresh"); return err })
+		if len(got.Kvs) != 1 || string(got.Kvs[0].Value) != value {
+			t.Fatalf("the replica returns %v, want %q", got.Kvs, value)
+		}
+		for seen := false; !seen; { // a retried put may cause two events
+			select {
+			case r, open := <-events:
+				if !open || r.Err() != nil {
+					t.Fatalf("the watch ended: %v", r.Err())
+				}
+				seen = slices.ContainsFunc(r.Events, func(e *clientv3.Event) bool { return string(e.Kv.Value) == value })
+			case <-time.After(timeout):
+				t.Fatalf("the watch does not report %q", value)
+			}
+		}
+	}
+}
+
+func TestReplica_ServesEverythingWithoutAVote(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, slices.Concat(clusterFlags, []string{"--enable-v2=true"}))
+	ctx, voters := t.Context(), slices.Clone(c.members)
+	r := c.addReplica()
+	small := c.addReplica("--quota-backend-bytes=1") // although --max-learners is 1
+
+	events := r.client.Watch(ctx, "fresh", clientv3.WithRev(1))
+	wantFresh(t, c.c, r.client, events, strings.Fields("a b c d e f g h i j")...)
+	var lease *clientv3.LeaseGrantResponse
+	succeeds(t, "grant", func() (err error) { lease, err = r.client.Grant(ctx, 600); return err })
+	succeeds(t, "put", func() error { _, err := r.client.Put(ctx, "k", "v", clientv3.WithLease(lease.ID)); return err })
+	succeeds(t, "keep-alive", func() error { _, err := r.client.KeepAliveOnce(ctx, lease.ID); return err })
+	c.putV2(r, "two", "2")
+	c.awaitHTTP(r, "GET /v2/keys/two?quorum=true", http.StatusOK, `"value":"2"`)
+	c.awaitHTTP(r, "POST /api/v1/locks/report?ttl=1", http.StatusOK, "token")
+	c.awaitHTTP(r, "GET /readyz", http.StatusOK, "ok")
+	c.awaitHTTP(r, "GET /metrics", http.StatusOK, "kvorum_server_is_replica 1")
+
+	// Its quota stops only its own writes.
+	err := insist(t, func() error { _, err := small.client.Put(ctx, "k", "v"); return err })
+	if !refusedWith(err, fault.NoSpace) {
+		t.Errorf("a put beyond the replica's quota: %v", err)
+	}
+	c.put(1, 1)
+
+	// It never votes or leads.
+	err = insist(t, func() error { _, err := c.c.MemberPromote(ctx, r.id); return err })
+	if status.Convert(err).Message() != fault.ReplicaPromotion.Text {
+		t.Errorf("promote: %v", err)
+	}
+	c.await("a rejected transfer of leadership", func() bool {
+		_, err := c.leader().client.MoveLeader(ctx, r.id)
+		if err == nil {
+			t.Fatal("leadership moved to the replica")
+		}
+		return refusedWith(err, fault.BadTransferee)
+	})
+	synced := client(t, voters[0].addr)
+	succeeds(t, "sync", func() error { return synced.Sync(ctx) })
+	if got := synced.Endpoints(); len(got) != len(voters) {
+		t.Errorf("auto-sync uses %v", got)
+	}
+
+	// A failed replica is no failure of the cluster, and two of three voters remain a quorum.
+	c.kill(small)
+	c.await("a healthy status", func() bool {
+		out, err := exec.Command(kvorum, "status", "--exit-code", "--dial-timeout=1s", "--endpoints="+r.addr,
+			"-w", "json").Output()
+		return strings.Contains(string(out), `"role":"replica"`) && err == nil
+	})
+	c.kill(c.leader())
+	wantFresh(t, c.c, r.client, events, "after the leader's failure")
+
+	// It leaves room for a learner, and ends when it is removed.
+	learner := newSite(t).peer
+	succeeds(t, "add a learner", func() error {
+		_, err := c.c.MemberAddAsLearner(ctx, []string{"http://" + learner})
+		if refusedWith(err, fault.PeerURLExists) || refusedWith(err, fault.TooManyLearners) && len(r.list(t)) == 6 {
+			return nil // an earlier attempt has succeeded
+		}
+		return err
+	})
+	succeeds(t, "remove", func() error {
+		if _, err := c.c.MemberRemove(ctx, r.id); !refusedWith(err, fault.MemberNotFound) {
+			return err
+		}
+		return nil
+	})
+	if code := r.code(t); code != 0 {
+		t.Errorf("the removed replica ended with %d:\n%s", code, r.output)
+	}
+}
+
+// A replica that is cut off stops serving, also after a restart, because it does not learn of revoked rights.
+func TestReplica_StopsServingWhileCutOff(t *testing.T) {
+	t.Parallel()
+	c := &cluster{t: t, network: newNetwork(), flags: slices.Concat(clusterFlags, []string{"--enable-v2=true"})}
+	c.found(1)
+	ctx, voter := t.Context(), c.members[0]
+	flags := []string{"--replica", "--replica-max-staleness=3s", "--listen-dns=127.0.0.1:0"}
+	r := c.addReplica(flags...)
+	resolver := c.dnsAddress(r)
+	c.awaitHTTP(r, "PUT /api/v1/services/web/n1?addr=10.0.0.1:80&ttl=600", http.StatusOK, "")
+	c.awaitHTTP(r, "GET /api/v1/services/web", http.StatusOK, "10.0.0.1")
+	c.awaitDNS(resolver, dns.RcodeSuccess)
+
+	var poll *http.Response
+	c.await("a v2 wait", func() bool {
+		var err error
+		if poll, err = r.openV2(ctx, "GET", "keys/never?wait=true", ""); err != nil {
+			return false
+		}
+		body := poll.Body
+		t.Cleanup(func() { body.Close() })
+		return poll.StatusCode == http.StatusOK
+	})
+	var watch pb.Watch_WatchClient
+	succeeds(t, "watch", func() (err error) {
+		if watch, err = pb.NewWatchClient(r.client.ActiveConnection()).Watch(ctx); err == nil {
+			create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("never")}}
+			_ = watch.Send(&pb.WatchRequest{RequestUnion: create}) // Recv reports the error
+			_, err = watch.Recv()
+		}
+		return err
+	})
+
+	read := func(ctx context.Context) error { // without the retries of clientv3
+		_, err := pb.NewKVClient(r.client.ActiveConnection()).Range(ctx,
+			&pb.RangeRequest{Key: []byte("key0"), Serializable: true})
+		return err
+	}
+	stale := func(err error) bool { return status.Convert(err).Message() == fault.ReplicaStale.Text }
+	out, in := c.around(r)
+	cut := func(what trouble) { c.network.set(what, slices.Concat(out, in)...) }
+	cut(trouble{hold: true})
+	c.await("rejected reads", func() bool { return stale(read(ctx)) })
+	if _, err := watch.Recv(); !stale(err) {
+		t.Errorf("the watch ended with %v", err)
+	}
+	if body, err := io.ReadAll(poll.Body); err != nil || len(body) > 0 {
+		t.Errorf("the v2 wait ended with %q, %v", body, err)
+	}
+	for _, request := range []string{"GET /v2/keys/", "GET /api/v1/services/web", "GET /api/v1/keys"} {
+		c.awaitHTTP(r, request, http.StatusServiceUnavailable, fault.ReplicaStale.Text)
+	}
+	c.awaitHTTP(r, "GET /health?serializable=true", http.StatusServiceUnavailable, "REPLICA STALE")
+	c.awaitHTTP(r, "GET /readyz", http.StatusServiceUnavailable, fault.ReplicaStale.Text)
+	c.awaitHTTP(r, "GET /livez", http.StatusOK, "ok")
+	c.awaitDNS(resolver, dns.RcodeServerFailure)
+	cut(trouble{refuse: true})
+	c.awaitHTTP(r, "GET /api/v1/cluster", http.StatusOK, `"id":"replica-isolated"`)
+	cut(trouble{})
+	c.awaitLog(r, "has caught up and serves requests again")
+	c.awaitDNS(resolver, dns.RcodeSuccess)
+
+	// While it is away, the cluster enables authentication and compacts its history.
+	c.kill(r)
+	cut(trouble{refuse: true})
+	c.put(100, 1000)
+	succeeds(t, "compact", func() error { _, err := c.c.Compact(ctx, c.status(voter).Header.Revision); return err })
+	c.members = c.members[:1]
+	c.enableAuth()
+	c.stop(voter) // so that it no longer keeps its log for the replica
+	c.start(voter, "new")
+	c.startJoining(r, voter, flags...)
+	c.awaitHTTP(r, "GET /livez", http.StatusOK, "ok")
+	c.await("rejected reads", func() bool {
+		err := read(ctx)
+		if err == nil {
+			t.Fatal("the replica serves a client without a user")
+		}
+		return stale(err)
+	})
+	cut(trouble{})
+	c.awaitLog(r, "received snapshot")
+	c.awaitLog(r, servesClients)
+	if err := insist(t, func() error { return read(ctx) }); status.Convert(err).Message() != fault.UserEmpty.Text {
+		t.Errorf("a read without a user: %v", err)
+	}
+	succeeds(t, "a login and a read", func() error {
+		login, err := r.client.Authenticate(ctx, "root", "password")
+		if err != nil {
+			return err
+		}
+		return read(metadata.AppendToOutgoingContext(ctx, "token", login.Token))
+	})
+}
+
+func TestReplica_ChangesItsRoleOnlyByRejoining(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, clusterFlags)
+	voter, r := c.members[0], c.addReplica()
+	rejects := func(text string, flags ...string) {
+		t.Helper()
+		c.startJoining(r, voter, flags...)
+		if code := r.code(t); code == 0 || !strings.Contains(r.output.String(), text) {
+			t.Errorf("a start with %q ended with %d:\n%s", flags, code, r.output)
+		}
+	}
+	rejoin := func(flags ...string) *pb.Member {
+		t.Helper()
+		run(t, kvorum, "rejoin", "--data-dir="+r.dir, "--join="+voter.peer)
+		c.startJoining(r, voter, flags...)
+		c.awaitLog(r, servesClients)
+		members := r.list(t)
+		i := slices.IndexFunc(members, func(m *pb.Member) bool { return m.Name == r.name })
+		if len(members) != 2 || i < 0 {
+			t.Fatalf("the members are %v", members)
+		}
+		c.stop(r)
+		return members[i]
+	}
+
+	c.stop(r)
+	rejects("start the server with --replica")
+	rejects("use 'kvorum recover'", "--replica", "--force-new-cluster")
+	if m := rejoin("--replica"); !commandpb.IsReplica(m) || !m.IsLearner || m.ID == r.id {
+		t.Errorf("after a rejoin with --replica: %v", m)
+	}
+	if m := rejoin(); commandpb.IsReplica(m) || m.IsLearner {
+		t.Errorf("after a rejoin without --replica: %v", m)
+	}
+	rejects("start the server without --replica", "--replica")
+}
+
+// An earlier version would promote a replica, so none is added before all members are upgraded.
+func TestReplica_WaitsForTheUpgrade(t *testing.T) {
+	t.Parallel()
+	for _, from := range releases {
+		reason, tested := map[string]string{
+			"c5150a4": fault.MembersTooOld.Text,
+			"fd20880": "member m0 is unreachable or does not support read replicas",
+		}[from.commit[:7]]
+		if !tested {
+			continue
+		}
+		t.Run(from.commit[:7], func(t *testing.T) {
+			c := &cluster{t: t, flags: clusterFlags}
+			old, upgraded := c.newMember(), c.newMember()
+			old.program = from.program(t)
+			c.start(old, "new")
+			c.start(upgraded, "new")
+			c.ready()
+
+			r := &clusterMember{site: newSite(t), name: "r"}
+			c.join(r, "--replica", "--join="+old.peer)
+			c.awaitLog(r, "waiting to be added", "runs a version that knows no replicas")
+			c.kill(r)
+			c.join(r, "--replica", "--join="+upgraded.peer)
+			c.awaitLog(r, "waiting to be added", reason)
+
+			c.stop(old)
+			old.program = kvorum
+			c.start(old, "new")
+			c.awaitLog(r, servesClients)
+		})
+	}
+}
