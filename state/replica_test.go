@@ -23,8 +23,8 @@ func TestReplica_IsNeverPromoted(t *testing.T) {
 			return m
 		}
 		m, first := open(), []Member{{ID: 1, PeerURLs: []string{"http://1"}}}
-		err := m.Bootstrap(Genesis{Cluster: 7, Format: replicaFormat - 1, Members: first, Configuration: []byte{0}, Index: 1})
-		if err != nil {
+		genesis := Genesis{Cluster: 7, Format: replicaFormat - 1, Members: first, Configuration: []byte{0}, Index: 1}
+		if err := m.Bootstrap(genesis); err != nil {
 			t.Fatal(err)
 		}
 		apply := func(c Command, want *fault.Fault) {
@@ -35,7 +35,8 @@ func TestReplica_IsNeverPromoted(t *testing.T) {
 				t.Fatal(err)
 			}
 			at := m.View().Index + 1
-			out, err := m.Apply([]Entry{{Index: at, Term: 1, Commands: [][]byte{command}, Configuration: []byte{byte(at)}}})
+			entry := Entry{Index: at, Term: 1, Commands: [][]byte{command}, Configuration: []byte{byte(at)}}
+			out, err := m.Apply([]Entry{entry})
 			if err != nil || out[0].Refusal != want {
 				t.Fatalf("entry %d: %+v, %v, want %v", at, out, err, want)
 			}

@@ -29,6 +29,6 @@ func aboutIsolatedReplica(c *Cluster) (Verdict, []Todo) {
 		Text: "The cluster may still work. This replica rejects all requests after --replica-max-staleness."}
 	return verdict, []Todo{{
 		ID: id, Level: Bad, Title: title, Commands: []string{},
-		Text: `Run "kvorum doctor" against a voter. If the cluster is healthy, check the network between the peer ports.`,
+		Text: `Run "kvorum doctor" against a voter. If it is healthy, check the network between the peer ports.`,
 	}}
 }

@@ -17,7 +17,7 @@ func TestReplica_DoesNotChangeTheVerdict(t *testing.T) {
 	}{
 		{"all run", 4, []uint64{1, 2, 3, 4, 5}, "healthy", 1, nil},
 		{"the replicas are down", 1, []uint64{1, 2, 3}, "healthy", 1, []string{"member-down soon"}},
-		{"they do not make a quorum", 4, []uint64{1, 4, 5}, "no-quorum", -1, []string{"member-down bad", "no-quorum bad"}},
+		{"they add no votes", 4, []uint64{1, 4, 5}, "no-quorum", -1, []string{"member-down bad", "no-quorum bad"}},
 		{"they reach only each other", 4, []uint64{4, 5}, "replica-isolated", -2, []string{"replica-isolated bad"}},
 	} {
 		c := &Cluster{Member: tt.reporter, Leader: 1}

@@ -10,7 +10,7 @@ func (d *DataDir) CheckReplica(replica bool) error {
 	case d.Identity.Member == 0 || d.Identity.Replica == replica:
 		return nil
 	case replica:
-		return fmt.Errorf("%s does not belong to a read replica: start the server without --replica. %s", d.Path, change)
+		return fmt.Errorf("%s does not belong to a replica: start the server without --replica. %s", d.Path, change)
 	}
 	return fmt.Errorf("%s belongs to a read replica: start the server with --replica. %s", d.Path, change)
 }

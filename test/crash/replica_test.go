@@ -99,7 +99,9 @@ func wantFresh(t *testing.T, voter, replica *clientv3.Client, events clientv3.Wa
 				if !open || r.Err() != nil {
 					t.Fatalf("the watch ended: %v", r.Err())
 				}
-				seen = slices.ContainsFunc(r.Events, func(e *clientv3.Event) bool { return string(e.Kv.Value) == value })
+				for _, e := range r.Events {
+					seen = seen || string(e.Kv.Value) == value
+				}
 			case <-time.After(timeout):
 				t.Fatalf("the watch does not report %q", value)
 			}

@@ -28,7 +28,7 @@ var (
 		}
 		return m.Read(ctx, true)
 	}}
-	dataCorruption   = check{"data_corruption", func(_ context.Context, m Member) error {
+	dataCorruption = check{"data_corruption", func(_ context.Context, m Member) error {
 		for _, a := range m.Alarms() {
 			if a.Alarm == pb.AlarmType_CORRUPT {
 				return errors.New("alarm activated: CORRUPT")

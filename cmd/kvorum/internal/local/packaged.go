@@ -80,8 +80,8 @@ const (
 
 // ForReplica returns the variant of JoinCommand or PackagedJoinCommand that adds a read replica.
 func ForReplica(command string) string {
-	return strings.NewReplacer(" --join ", " --replica --join ", ` "KVORUM_JOIN=`, ` KVORUM_REPLICA=true "KVORUM_JOIN=`).
-		Replace(command)
+	command = strings.Replace(command, " --join ", " --replica --join ", 1)
+	return strings.Replace(command, ` "KVORUM_JOIN=`, ` KVORUM_REPLICA=true "KVORUM_JOIN=`, 1)
 }
 
 // StartCommand returns how to start the server after its data were restored. flag is the --data-dir of that command.
