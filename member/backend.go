@@ -33,20 +33,14 @@ func (m *Member) Propose(ctx context.Context, command []byte) (state.Outcome, er
 func (m *Member) ProposeAll(b *backend.Batch) { m.replica.ProposeAll(b, b.Messages()) }
 
 func (m *Member) Configure(ctx context.Context, command []byte, change backend.Change) (state.Outcome, error) {
-	var err error
-	switch change.Vote {
-	case backend.NoMember:
-		err = m.keepsData(ctx, change.Member)
-	case backend.Replica:
-		err = m.checkReplicaSupport(ctx)
-	}
-	if err != nil {
-		return state.Outcome{}, err
+	if change.Vote == backend.NoMember {
+		if err := m.keepsData(ctx, change.Member); err != nil {
+			return state.Outcome{}, err
+		}
 	}
 	kind := map[backend.Vote]raftpb.ConfChangeType{
 		backend.NoMember: raftpb.ConfChangeRemoveNode,
 		backend.Learner:  raftpb.ConfChangeAddLearnerNode,
-		backend.Replica:  raftpb.ConfChangeAddLearnerNode,
 		backend.Voter:    raftpb.ConfChangeAddNode,
 	}[change.Vote]
 	return m.replica.Configure(ctx, &raftpb.ConfChangeV2{

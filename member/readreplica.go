@@ -3,13 +3,10 @@ package member
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/kvorum/kvorum/metric"
-	"github.com/kvorum/kvorum/state"
 )
 
 // A read replica is a learner that serves clients and is never promoted. The cluster commits without it, so it may
@@ -68,7 +65,11 @@ func (m *Member) AwaitReplica(ctx context.Context) {
 func (m *Member) confirmFreshness(ctx context.Context) {
 	for warned := false; m.isReadReplica() && ctx.Err() == nil; {
 		began, pause := time.Now(), min(confirmInterval, m.o.ReplicaStaleness/4)
-		attempt, cancel := context.WithTimeout(ctx, m.o.ReplicaStaleness)
+		since := &began
+		if !m.stale() {
+			since = m.fresh.confirmed.Load() // so that the warning is logged when the replica stops serving
+		}
+		attempt, cancel := context.WithDeadline(ctx, since.Add(m.o.ReplicaStaleness))
 		err := m.Barrier(attempt)
 		cancel()
 		if err != nil {
@@ -91,31 +92,4 @@ func (m *Member) confirmFreshness(ctx context.Context) {
 		case <-time.After(pause):
 		}
 	}
-}
-
-// callReplicas is a call to any member. Request and response are empty. Versions without read replicas return an error.
-const callReplicas = "replicas"
-
-func handleReplicas(context.Context, []byte) ([]byte, error) { return nil, nil }
-
-// checkReplicaSupport returns an error unless all members support read replicas. The format does not prove that:
-// the first builds with format 9 would reject the command that the others apply.
-func (m *Member) checkReplicaSupport(ctx context.Context) error {
-	members := m.View().Members()
-	if slices.ContainsFunc(members, func(one state.Member) bool { return one.Replica }) {
-		return nil
-	}
-	for _, one := range members {
-		if uint64(one.ID) == m.o.ID {
-			continue
-		}
-		attempt, cancel := context.WithTimeout(ctx, 2*m.electionTimeout())
-		_, err := m.Call(attempt, one.ID, callReplicas, nil)
-		cancel()
-		if err != nil {
-			return fmt.Errorf("member %s is unreachable or does not support read replicas: start, upgrade or remove it",
-				cmp.Or(one.Name, fmt.Sprintf("%x", uint64(one.ID))))
-		}
-	}
-	return nil
 }

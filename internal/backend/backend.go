@@ -44,7 +44,6 @@ const (
 	NoMember Vote = iota
 	Learner       // receives the log and has no vote
 	Voter
-	Replica // a learner that is never promoted
 )
 
 // Batch is calls of one connection that are proposed or confirmed together.

@@ -239,6 +239,7 @@ func TestReplica_StopsServingWhileCutOff(t *testing.T) {
 	c.awaitHTTP(r, "GET /readyz", http.StatusServiceUnavailable, fault.ReplicaStale.Text)
 	c.awaitHTTP(r, "GET /livez", http.StatusOK, "ok")
 	c.awaitDNS(resolver, dns.RcodeServerFailure)
+	c.awaitLog(r, "rejects requests until it has caught up")
 	cut(trouble{refuse: true})
 	c.awaitHTTP(r, "GET /api/v1/cluster", http.StatusOK, `"id":"replica-isolated"`)
 	cut(trouble{})
@@ -318,33 +319,22 @@ func TestReplica_ChangesItsRoleOnlyByRejoining(t *testing.T) {
 // An earlier version would promote a replica, so none is added before all members are upgraded.
 func TestReplica_WaitsForTheUpgrade(t *testing.T) {
 	t.Parallel()
-	for _, from := range releases {
-		reason, tested := map[string]string{
-			"c5150a4": fault.MembersTooOld.Text,
-			"fd20880": "member m0 is unreachable or does not support read replicas",
-		}[from.commit[:7]]
-		if !tested {
-			continue
-		}
-		t.Run(from.commit[:7], func(t *testing.T) {
-			c := &cluster{t: t, flags: clusterFlags}
-			old, upgraded := c.newMember(), c.newMember()
-			old.program = from.program(t)
-			c.start(old, "new")
-			c.start(upgraded, "new")
-			c.ready()
+	c := &cluster{t: t, flags: clusterFlags}
+	old, upgraded := c.newMember(), c.newMember()
+	old.program = release{"c5150a4613e5", 7, true}.program(t)
+	c.start(old, "new")
+	c.start(upgraded, "new")
+	c.ready()
 
-			r := &clusterMember{site: newSite(t), name: "r"}
-			c.join(r, "--replica", "--join="+old.peer)
-			c.awaitLog(r, "waiting to be added", "runs a version that knows no replicas")
-			c.kill(r)
-			c.join(r, "--replica", "--join="+upgraded.peer)
-			c.awaitLog(r, "waiting to be added", reason)
+	r := &clusterMember{site: newSite(t), name: "r"}
+	c.join(r, "--replica", "--join="+old.peer)
+	c.awaitLog(r, "waiting to be added", "replicas: upgrade all members")
+	c.kill(r)
+	c.join(r, "--replica", "--join="+upgraded.peer)
+	c.awaitLog(r, "waiting to be added", fault.MembersTooOld.Text)
 
-			c.stop(old)
-			old.program = kvorum
-			c.start(old, "new")
-			c.awaitLog(r, servesClients)
-		})
-	}
+	c.stop(old)
+	old.program = kvorum
+	c.start(old, "new")
+	c.awaitLog(r, servesClients)
 }

@@ -54,11 +54,9 @@ func (s cluster) add(ctx context.Context, kind state.Kind, urls []string, learne
 		}
 	}
 	m, vote := &commandpb.MemberAddRequest{ID: newMemberID(), PeerURLs: urls, IsLearner: learner}, backend.Voter
-	if kind == state.ReplicaAdd {
-		vote = backend.Replica
-	} else if learner {
+	if learner {
 		vote = backend.Learner
-		m.LearnersMax = proto.Uint64(uint64(s.gate.Limits().LearnersMax)) // without effect on a witness
+		m.LearnersMax = proto.Uint64(uint64(s.gate.Limits().LearnersMax)) // only MemberAdd checks it
 	}
 	return configure[*pb.MemberAddResponse](ctx, s.server, kind, m, backend.Change{Member: state.MemberID(m.ID), Vote: vote})
 }
