@@ -39,7 +39,7 @@ internal/consensus/successor < replica, leader, member
 internal/consensus/accident  < member
 state            < internal/consensus/accident
 internal/lineage < internal/consensus/accident
-internal/commandpb < ctl/internal/backups
+internal/commandpb < ctl/internal/backups, proxy/internal/upstream
 internal/machine   < cmd/kvorum/internal/local
 internal/wire < state, api..., proxy/internal/merge
 internal/rowfile < state/internal/table
@@ -155,7 +155,7 @@ internal/coord/view    < internal/coord..., ctl...
 internal/coord/modules < api, proxy
 internal/coord/services   < internal/coord/modules, internal/coord/dnsserver, ctl/internal/syncdir, ctl/internal/discovery, ctl/internal/folders
 internal/coord/folderpoll < internal/coord/modules
-internal/coord/services   < internal/coord/machines, ctl/internal/syncdir/internal/render
+internal/coord/services   < internal/coord/machines, ctl/internal/syncdir/internal/render, api
 internal/coord/machines   < internal/coord/modules, ctl...
 internal/folder  < ctl/internal/syncdir/internal/render
 internal/durable < ctl/internal/syncdir

@@ -313,6 +313,7 @@ func (a *API) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { a.modules.Run(ctx) })
 	wg.Go(func() { a.gate.EndWithdrawnCalls(ctx) })
+	wg.Go(func() { a.endStaleCalls(ctx) })
 	a.console.Run(ctx)
 	wg.Wait()
 }
@@ -361,6 +362,9 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 	session := func(next http.Handler) http.Handler { return next }
 	if !a.options.NoConsole {
 		routes := a.console.Session(coord.Handler(conn, a.modules.All, a.console.Handler(conn)))
+		if a.backend.Status().Replica {
+			routes = a.unlessStale(routes)
+		}
 		for _, path := range modules.Paths {
 			mux.Handle(path, routes)
 		}

@@ -80,6 +80,8 @@ type Server struct {
 	AdvertiseClientURLs      URLs
 	Join                     []string      // members of a running cluster to join
 	Spare                    time.Duration // after which this member replaces a voter that is unreachable; 0: it is no spare
+	Replica                  bool          // serves clients, and never gets a vote
+	ReplicaMaxStaleness      time.Duration // how long a replica serves after it was last known to be up to date
 	JoinToken                string        // permits to join, and identifies the cluster
 	AuthorityFile            string        // of the cluster, for a member without data
 	Host                     string        // address of this machine, for URLs that are not set

@@ -49,6 +49,7 @@ func (p *parser) derive(s *Server) error {
 		p.deriveCluster(s),
 		s.AutoCompaction.derive(),
 		s.checkTiming(),
+		s.checkReplica(),
 		p.checkListeners(s),
 		s.checkTLS(),
 		s.FeatureGates.check(),

@@ -33,6 +33,8 @@ func TestTexts_MatchEtcdClient(t *testing.T) {
 		LastWithData:      true,
 		OthersBehind:      true,
 		Recovering:        true,
+		ReplicaPromotion:  true,
+		ReplicaStale:      true,
 		PasswordTooLong:   true,                                // the text of a library
 		InvalidClientAPI:  true, TimeoutWaitAppliedIndex: true, // the table lacks them
 		WatchCanceled: true, RequestCanceled: true, RequestDeadline: true, PermissionNotGiven: true,

@@ -144,6 +144,7 @@ func (m *Member) records(ctx context.Context) []health.Record {
 	for i, one := range members {
 		r := &records[i]
 		*r = health.Record{ID: uint64(one.ID), Name: one.Name, Learner: one.Learner, Witness: one.Witness}
+		r.Replica = one.Replica
 		if r.Answers = r.ID == m.o.ID || m.connected(r.ID); r.Answers {
 			calls.Go(func() {
 				f, err := m.askBriefly(ctx, one.ID)

@@ -53,6 +53,7 @@ type Member struct {
 	traffic struct{ sent, received atomic.Uint64 } // MsgApp messages
 	rare    rareChanges
 	health  healthState
+	fresh   freshness
 }
 
 // Run runs the member until ctx ends or something fails, and closes it. It
@@ -78,6 +79,7 @@ func (m *Member) run(ctx context.Context) error {
 		return m.leadership.Run(ctx, m.leaderTasks()...)
 	})
 	g.Go(func() error { m.trackProgress(ctx); return nil })
+	g.Go(func() error { m.confirmFreshness(ctx); return nil })
 	g.Go(func() error { m.renewals.run(ctx); return nil })
 	g.Go(func() error { m.remainders.run(ctx); return nil })
 	if m.peers != nil {

@@ -39,6 +39,9 @@ type Options struct {
 	Expected ExpectedIdentity // Open refuses the data of another member
 	Witness  bool             // the member votes, and has no data: see witness.go
 
+	// ReplicaStaleness is set for a read replica: how long it serves after it was last known to be up to date.
+	ReplicaStaleness time.Duration
+
 	// Dir is the data directory. If it is set, the member stops writing when that is deleted or replaced.
 	Dir string
 
@@ -152,6 +155,7 @@ func open(o Options, failed tableFailure) (_ *Member, err error) {
 	m.hub = watch.New(watchOptions)
 	m.openLeases()
 	m.openHealth()
+	m.openReadReplica()
 	m.applied = &applied{
 		machine: machine, self: state.MemberID(o.ID), witness: o.Witness, hub: m.hub, leases: m.leases, deadlines: m.deadlines, received: m.received,
 		history:        newNotifier(),

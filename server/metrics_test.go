@@ -70,6 +70,8 @@ var still = map[string]string{
 	"kvorum_service_instances":                      "there are no services",
 	"kvorum_services_down":                          "there are no services",
 	"kvorum_services_stale_seconds":                 "there are no services",
+	"kvorum_server_is_replica":                      "both members vote",
+	"kvorum_replica_staleness_seconds":              "both members vote",
 	"kvorum_server_is_witness":                      "both members have data",
 	"etcd_server_proposals_pending":                 "nothing is pending at the end",
 	"etcd_server_proposals_failed_total":            "a proposal fails only without a quorum",

@@ -56,6 +56,10 @@ func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genes
 		trustLocal := trustsLocal(s)
 		verify = func(conn net.Conn, id uint64) error { return verifyMember(conn, id, trustLocal) }
 	}
+	var staleness time.Duration
+	if s.Replica {
+		staleness = s.ReplicaMaxStaleness
+	}
 	tableFiles, _ := shareFiles(machine.FileLimit())
 	return member.Options{
 		FS: privateFS{vfs.Default}, Cluster: dir.Identity.Cluster, ID: dir.Identity.Member,
@@ -104,6 +108,8 @@ func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genes
 		HoldFormat: s.HoldFormat,
 		Spare:      s.Spare,
 		Priority:   s.LeaderPriority,
+
+		ReplicaStaleness: staleness,
 
 		Metrics: metrics,
 		Log:     log,

@@ -172,6 +172,9 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	if err := s.dir.CheckWitness(settings.Witness); err != nil {
 		return nil, err
 	}
+	if err := s.dir.CheckReplica(settings.Replica); err != nil {
+		return nil, err
+	}
 	if s.audit, err = audit.Open(auditOptions(s.Settings.Audit, s.dir, s.metrics, s.log)); err != nil {
 		return nil, fmt.Errorf("--audit-log-file: %w", err)
 	}
@@ -367,7 +370,9 @@ func (s *Server) serve(ctx context.Context) error {
 		}
 		g.Go(func() error { s.followAddress(memberCtx); return nil })
 		g.Go(func() error { s.resetRootPassword(memberCtx); return nil })
-		if s.Settings.Spare == 0 && s.dir.Identity.Joined {
+		if s.Settings.Replica {
+			s.member.AwaitReplica(memberCtx)
+		} else if s.Settings.Spare == 0 && s.dir.Identity.Joined {
 			bootstrap.Promote(memberCtx, bootstrap.PromoteOptions{
 				ID: state.MemberID(s.dir.Identity.Member), View: s.member.View, Members: s.api.Members(),
 				Learner: func() bool { return s.member.Status().Learner },

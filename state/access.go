@@ -338,7 +338,7 @@ func (k Kind) access(a Access) error {
 		return a.User()
 	case Compact:
 		return a.Maintain()
-	case MemberAdd, MemberRemove, MemberUpdate, MemberPromote, WitnessAdd, Auth, Downgrade, Administer:
+	case MemberAdd, ReplicaAdd, MemberRemove, MemberUpdate, MemberPromote, WitnessAdd, Auth, Downgrade, Administer:
 		return a.Root()
 	}
 	return fault.PermissionRefused // only the cluster proposes these

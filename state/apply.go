@@ -214,6 +214,8 @@ func (b *batch) run(c *Command) (Outcome, error) {
 		return decode(c.Encoded, b.addMember)
 	case WitnessAdd:
 		return decode(c.Encoded, b.addWitness)
+	case ReplicaAdd:
+		return decode(c.Encoded, b.addReplica)
 	case MemberRemove:
 		return decode(c.Encoded, b.removeMember)
 	case MemberUpdate:

@@ -46,6 +46,7 @@ const (
 	SetHistory    Kind = 22 // HistoryRequest, which encodes itself
 	FollowHistory Kind = 23 // the history ID of the cluster that this one follows, 16 bytes
 	Administer    Kind = 24 // commandpb.AdminRequest
+	ReplicaAdd    Kind = 25 // commandpb.MemberAddRequest; like MemberAdd, it changes raft's configuration
 )
 
 // Trace is the kind of a command that is never applied: it is refused in every format, and

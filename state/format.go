@@ -47,6 +47,9 @@ const (
 	// A v2 write no longer adds a marker to a directory that other keys imply, and may ask for no markers at all.
 	adminFormat = 9
 
+	// replicaFormat adds read replicas.
+	replicaFormat = 9
+
 	// Format is the newest format that this version supports.
 	Format = 9
 )
@@ -61,6 +64,7 @@ var kindFormats = [256]uint32{
 	Tree: 1, RaiseFormat: 1,
 	Auth: authFormat, FollowSource: followFormat, Timestamp: timelineFormat, Downgrade: timelineFormat,
 	WitnessAdd: witnessFormat, SetHistory: historyFormat, FollowHistory: historyFormat, Administer: adminFormat,
+	ReplicaAdd: replicaFormat,
 }
 
 // existsIn reports whether a kind of command exists in a format.

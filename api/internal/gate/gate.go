@@ -192,7 +192,7 @@ func (g *Gate) enter(ctx context.Context, learner, corrupt bool) error {
 	switch {
 	case !corrupt && g.backend.View().Corrupt(s.Member):
 		return fault.Corrupt
-	case s.Learner && !learner:
+	case s.Learner && !s.Replica && !learner:
 		return fault.LearnerUnsupported
 	case s.Leader == 0 && requiresLeader(ctx):
 		return fault.NoLeader

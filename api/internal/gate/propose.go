@@ -237,6 +237,9 @@ const commandBytes = 16
 // instead, and reserves nothing. Members do not fill up at the same moment, and one
 // that could not apply what the others apply would have to be rebuilt.
 func (g *Gate) appendCommand(dst []byte, c state.Command, adds int64, full bool) ([]byte, error) {
+	if full && g.backend.Status().Replica {
+		return dst, fault.NoSpace // a read replica must not stop the writes of the whole cluster
+	}
 	if full {
 		c = state.Command{Kind: state.Alarm, Principal: state.Cluster, Request: &pb.AlarmRequest{
 			Action:   pb.AlarmRequest_ACTIVATE,

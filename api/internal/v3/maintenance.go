@@ -44,6 +44,9 @@ func (s maintenance) Status(context.Context, *pb.StatusRequest) (*pb.StatusRespo
 	if now.Leader == 0 {
 		resp.Errors = append(resp.Errors, fault.NoLeader.Text)
 	}
+	if now.Stale {
+		resp.Errors = append(resp.Errors, fault.ReplicaStale.Text)
+	}
 	for _, a := range view.Alarms(pb.AlarmType_NONE) {
 		resp.Errors = append(resp.Errors, describeAlarm(a))
 	}

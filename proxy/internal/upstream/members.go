@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/internal/commandpb"
 )
 
 // condition is the result of the latest health check.
@@ -134,7 +136,7 @@ func (u *Upstream) advertised(ctx context.Context, configured []string) (found [
 	}
 	all = true
 	for _, m := range list.Members {
-		if known[m.ID] {
+		if known[m.ID] || commandpb.IsReplica(m) { // a read replica may be far away, so it must be configured
 			continue
 		}
 		// A member may advertise anything.

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/commandpb"
 	"github.com/kvorum/kvorum/test/leak"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -50,6 +51,7 @@ type fake struct {
 	pb.UnimplementedClusterServer
 	cluster, id uint64
 	urls        []string // client URLs in its member list
+	replicaURL  string   // the one among them that belongs to a read replica
 	lost        atomic.Bool
 	asked       atomic.Int64
 }
@@ -68,6 +70,9 @@ func (f *fake) MemberList(context.Context, *pb.MemberListRequest) (*pb.MemberLis
 	r := &pb.MemberListResponse{}
 	for i, url := range f.urls {
 		r.Members = append(r.Members, &pb.Member{ID: uint64(i + 1), ClientURLs: []string{url}})
+		if url == f.replicaURL {
+			commandpb.MarkReplica(r.Members[i])
+		}
 	}
 	return r, nil
 }
@@ -173,6 +178,19 @@ func TestUnhealthyMember_IsNotUsed(t *testing.T) {
 	first.lost.Store(false)
 	wait.For(t, "one to come back", func() bool { return u.healthyMembers() == 1 })
 	ask(t, u, 10)
+}
+
+func TestReplicas_AreNotDiscovered(t *testing.T) {
+	first, second, replica := &fake{cluster: 1, id: 1}, &fake{cluster: 1, id: 2}, &fake{cluster: 1, id: 3}
+	urls := []string{first.serve(t), second.serve(t), replica.serve(t)}
+	for _, f := range []*fake{first, second} {
+		f.urls, f.replicaURL = urls, urls[2]
+	}
+	u := run(t, Options{Endpoints: urls[:1]})
+	wait.For(t, "the second voter", func() bool { return u.healthyMembers() >= 2 })
+	if all := u.Members(); len(all) != 2 {
+		t.Errorf("the proxy uses %v", all)
+	}
 }
 
 func TestUpstream_WithoutMembers(t *testing.T) {
