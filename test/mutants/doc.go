@@ -1,6 +1,6 @@
 // Package mutants tests the tests: it makes a deliberate mistake in the
-// program and expects the simulation or the tests of a package to fail. Most
-// mistakes are those of etcd's past.
+// program and expects the simulation or the tests of a package to fail. Over a
+// third of the mistakes are modeled on bugs that etcd has fixed.
 //
 // A mutant is a small replacement of code. It exists only in the copy of a file
 // that is compiled instead of the original (go build -overlay).
