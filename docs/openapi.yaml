@@ -1147,7 +1147,7 @@ components:
       type: object
       properties:
         text: {type: string}
-        format: {type: string, enum: [yaml, json, env]}
+        format: {type: string, enum: [yaml, json, env, toml, ini, properties]}
     PlanRequest:
       type: object
       required: [operation]
