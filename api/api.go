@@ -355,7 +355,9 @@ func (a *API) Members() Members { return v3.NewMembers(a.services(), a.gate, a.b
 //
 // The second handler, if not nil, may serve plain requests instead of the first.
 func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.Handler, err error) {
-	a.inside.conn.Store(&conn)
+	unlimited := conn
+	a.inside.conn.Store(&unlimited)
+	conn = a.gate.TextLimit().Conn(conn)
 	mux := http.NewServeMux()
 	ops.Register(mux, ops.Options{Versions: a.versions, Pprof: a.options.Pprof}, a.gate, a.metrics, a.options.Metrics)
 	session := func(next http.Handler) http.Handler { return next }
@@ -372,7 +374,7 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 	}
 	if !a.options.NoGateway {
 		// In JSON, bytes are encoded as base64 and numbers as strings.
-		h, err := gateway.New(a.textConn(conn), 2*int64(a.MessageBytesMax()), a.admitText)
+		h, err := gateway.New(conn, 2*int64(a.MessageBytesMax()), a.admitText)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -402,6 +404,8 @@ func (a *API) admitText(ctx context.Context, request any) (done func(), err erro
 	switch r := request.(type) {
 	case *pb.RangeRequest:
 		return a.gate.StartText(ctx, large(r))
+	case *pb.DeleteRangeRequest:
+		return a.gate.StartText(ctx, r.PrevKv && large(&pb.RangeRequest{Key: r.Key, RangeEnd: r.RangeEnd}))
 	case *pb.TxnRequest:
 		ops := slices.Concat(r.Success, r.Failure)
 		return a.gate.StartText(ctx, len(ops) > 10 || slices.ContainsFunc(ops, func(op *pb.RequestOp) bool { return large(op.GetRequestRange()) }))

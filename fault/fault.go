@@ -83,6 +83,9 @@ var (
 	TooMuchMemory = row(ResourceExhausted,
 		"kvorum: the request needs more memory than the member allows: read or delete fewer keys at a time")
 	LargeRevisionGone = row(Unavailable, "kvorum: a large revision was compacted while it was sent: resume the watch")
+	ResponseLost      = row(Unknown, "kvorum: the request was executed, but its response is too large to deliver")
+	LeaseTooLarge     = row(ResourceExhausted,
+		"kvorum: the lease has more keys than the member can delete at once: use several leases")
 )
 
 // Administrative records.

@@ -18,6 +18,8 @@ func TestTexts_MatchEtcdClient(t *testing.T) {
 		TooManyRecords:    true,
 		TooMuchMemory:     true,
 		LargeRevisionGone: true,
+		ResponseLost:      true,
+		LeaseTooLarge:     true,
 		TooManyQuotas:     true,
 		LeaseQuota:        true,
 		WatcherQuota:      true,

@@ -45,6 +45,9 @@ const (
 
 	// handOverLeasesMax limits the checkpoints that a hand-over waits for.
 	handOverLeasesMax = 10_000
+
+	// expiryKeysMax limits the keys that one command deletes, and so its memory. A larger lease expires alone.
+	expiryKeysMax = 10_000
 )
 
 func (o LeaseOptions) withDefaults() LeaseOptions {
@@ -293,9 +296,13 @@ func (l *Leases) markStored(requested uint64) {
 // proposeDue proposes what is due and waits until it is applied. Proposals never
 // overlap, so the last checkpoint of a lease is the newest.
 func (l *Leases) proposeDue(ctx context.Context, term state.Term, d dueLeases) error {
-	if len(d.expired) > 0 {
-		q := new(commandpb.LeaseExpireRequest)
-		for _, e := range d.expired {
+	for rest := d.expired; len(rest) > 0; {
+		q, view := new(commandpb.LeaseExpireRequest), l.cluster.View()
+		for keys := 0; len(rest) > 0; rest = rest[1:] {
+			e := rest[0]
+			if keys += view.LeaseKeyCount(e.id); keys > expiryKeysMax && len(q.Leases) > 0 {
+				break
+			}
 			q.Leases = append(q.Leases, &commandpb.ExpiredLease{ID: int64(e.id), Since: e.since})
 		}
 		out, err := l.proposer.propose(ctx, state.Command{Kind: state.LeaseExpire, Term: term, Request: q})

@@ -605,3 +605,25 @@ func randomLeases(t *testing.T, seed uint64) {
 		}
 	}
 }
+
+func TestExpiry_DeletesLargeLeasesOneAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const leases = 3
+		c := newTestCluster(t)
+		for id := range int64(leases) {
+			c.grant(id+1, 5)
+			txn := new(pb.TxnRequest)
+			for i := range expiryKeysMax/2 + 1 {
+				put := &pb.PutRequest{Key: fmt.Appendf(nil, "%d/%d", id, i), Lease: id + 1}
+				txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
+			}
+			c.do(state.Txn, state.Command{Request: txn})
+		}
+		c.set(func() { c.mu.commands = 0 })
+		c.newLeader(LeaseOptions{Checkpoint: time.Hour}).lead(2)
+		c.at(10 * time.Second)
+		if got := c.commands(); got < leases {
+			t.Errorf("%d commands to expire %d large leases", got, leases)
+		}
+	})
+}

@@ -3,13 +3,16 @@ package listen
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"time"
 )
 
 const (
-	// A client's connections may be displaced if it holds 1/greedyShare of the limit or more, and it
-	// has sent nothing on them for silentFor.
+	// A client's connections may be displaced if it has sent nothing on them for silentFor, and if it holds
+	// 1/greedyShare of the limit, or greedyLead more than twice as many as the new connection's client.
+	// The second rule covers a leak that many hosts share.
 	greedyShare = 4
+	greedyLead  = 16
 	silentFor   = 2 * time.Second
 
 	// candidatesMax bounds the search for a silent connection.
@@ -27,11 +30,15 @@ func (p *slot) touch() {
 	}
 }
 
-// silent returns a connection of the busiest address that a new one may displace, or nil. It prefers
-// the one that has been silent longest. l.mu is held.
-func (l *Limit) silent() (found *slot) {
+// silent returns a connection of the busiest address that a new one from host may displace, or nil. It
+// prefers the one that has been silent longest. l.mu is held.
+func (l *Limit) silent(host netip.Addr) (found *slot) {
+	own := 0
+	if slots := l.byHost[host]; slots != nil {
+		own = slots.Len()
+	}
 	_, held := l.busiest()
-	if held == nil || held.Len() < max(2, l.Max/greedyShare) {
+	if held == nil || held.Len() < max(2, min(l.Max/greedyShare, 2*own+greedyLead)) {
 		return nil
 	}
 	oldest := int64(time.Since(epoch) - silentFor)

@@ -48,3 +48,23 @@ func TestLimit_DisplacesSilentConnectionsOfTheBusiestAddress(t *testing.T) {
 		}
 	}
 }
+
+func TestLimit_AdmitsAProbeWhenManyHostsLeak(t *testing.T) {
+	const hosts, each, reserve = 10, 20, 1
+	l := NewLimit(hosts*each+reserve, new(metric.Registry))
+	open := func(host int) (*slot, error) { return l.add(&fromHost{host: byte(host)}, reserve, new(metric.Gauge)) }
+	for i := range hosts * each {
+		p, err := open(i % hosts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.keep()
+		p.active.Add(-int64(2 * silentFor))
+	}
+	if _, err := open(0); !errors.Is(err, errFull) {
+		t.Errorf("a host that has its share: %v", err)
+	}
+	if p, err := open(hosts); err != nil || p.displaced == nil {
+		t.Errorf("a host without connections: %v", err)
+	}
+}

@@ -85,12 +85,17 @@ func (l *Limit) add(c net.Conn, reserve int, group *metric.Gauge) (*slot, error)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var displaced net.Addr
+	var host netip.Addr
+	remote, tcp := c.RemoteAddr().(*net.TCPAddr)
+	if tcp {
+		host = remote.AddrPort().Addr().Unmap()
+	}
 	for l.open >= l.Max-reserve {
 		l.metrics.refused.Inc()
 		var p *slot
 		if oldest := l.unused.Front(); oldest != nil {
 			p = oldest.Value.(*slot)
-		} else if p = l.silent(); p != nil {
+		} else if p = l.silent(host); p != nil {
 			displaced = p.conn.RemoteAddr()
 		} else {
 			return nil, l.full()
@@ -100,11 +105,11 @@ func (l *Limit) add(c net.Conn, reserve int, group *metric.Gauge) (*slot, error)
 	}
 	p := &slot{limit: l, conn: c, group: group, client: reserve > 0, displaced: displaced}
 	p.touch()
-	if remote, ok := c.RemoteAddr().(*net.TCPAddr); ok {
+	if tcp {
 		if l.byHost == nil {
 			l.byHost = map[netip.Addr]*list.List{}
 		}
-		p.host = remote.AddrPort().Addr().Unmap()
+		p.host = host
 		if l.byHost[p.host] == nil {
 			l.byHost[p.host] = list.New()
 		}

@@ -26,7 +26,6 @@ import (
 	_ "github.com/kvorum/kvorum/internal/lockpb"
 	"github.com/kvorum/kvorum/proxy/internal/merge"
 	"github.com/kvorum/kvorum/proxy/internal/namespace"
-	"github.com/kvorum/kvorum/proxy/internal/upstream"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/tracing"
 )
@@ -40,7 +39,7 @@ var services = []protoreflect.FullName{
 // forwarder forwards gRPC calls. Most requests and responses pass as the bytes
 // that were received.
 type forwarder struct {
-	up         *upstream.Upstream
+	up         members
 	namespace  namespace.Prefix
 	watches    *merge.Watches
 	keepAlives *merge.KeepAlives
@@ -154,9 +153,8 @@ func refusal(err error) error {
 	return err
 }
 
-// forwardMetadata returns the context of a call to a member, with the client's
-// metadata.
-func forwardMetadata(ctx context.Context) context.Context {
+// forwardMetadata returns the client's metadata for a call to a member.
+func forwardMetadata(ctx context.Context) metadata.MD {
 	came, _ := metadata.FromIncomingContext(ctx)
 	headers := metadata.MD{}
 	for name, values := range came {
@@ -170,12 +168,12 @@ func forwardMetadata(ctx context.Context) context.Context {
 	for name, value := range tracing.Headers(ctx) {
 		headers.Set(name, value)
 	}
-	return metadata.NewOutgoingContext(ctx, headers)
+	return headers
 }
 
 // forward calls a member and appends the response to out.
 func (f *forwarder) forward(ctx context.Context, m *method, in, out []byte) ([]byte, error) {
-	ctx = forwardMetadata(ctx)
+	ctx = f.up.outgoing(ctx)
 	if m.rewrite {
 		return f.forwardRewritten(ctx, m, in, out)
 	}
@@ -271,7 +269,7 @@ func (f *forwarder) forwardRewritten(ctx context.Context, m *method, in, out []b
 
 // forwardStream forwards a call with a stream of responses.
 func (f *forwarder) forwardStream(m *method, stream grpc.ServerStream) error {
-	ctx, cancel := context.WithCancel(forwardMetadata(stream.Context()))
+	ctx, cancel := context.WithCancel(f.up.outgoing(stream.Context()))
 	defer cancel()
 	// Without a namespace, messages are not decoded: all their fields are
 	// unknown to Empty.
@@ -357,6 +355,7 @@ func (codec) Marshal(v any) (mem.BufferSlice, error) {
 
 func (codec) Unmarshal(data mem.BufferSlice, v any) error {
 	out := v.(*raw)
+	*out = slices.Grow(*out, data.Len())
 	for _, part := range data {
 		*out = append(*out, part.ReadOnlyData()...)
 	}

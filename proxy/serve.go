@@ -11,6 +11,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/coord/modules"
 	"github.com/kvorum/kvorum/internal/gateway"
+	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/responselimit"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/merge"
@@ -24,7 +26,11 @@ import (
 func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) error {
 	registry := new(metric.Registry)
 	ns := namespace.Prefix(o.Namespace)
-	watches := merge.NewWatches(merge.WatchOptions{Upstream: up.HealthyStreams(), Namespace: ns, Metrics: registry, Logger: o.Logger})
+	memory := machine.Memory()
+	calls := newMembers(up, memory, o.ReceiveBytesMax)
+	watches := merge.NewWatches(merge.WatchOptions{
+		Upstream: up.HealthyStreams(), Limit: calls.limit, Namespace: ns, Metrics: registry, Logger: o.Logger,
+	})
 	defer watches.Close()
 	up.BeginRead = watches.BeginRead
 	keepAlives := merge.NewKeepAlives(merge.KeepAliveOptions{Upstream: up.HealthyStreams(), Metrics: registry, Logger: o.Logger})
@@ -47,27 +53,31 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) 
 		return err
 	}
 	defer inside.Close()
+	text := responselimit.Limit(memory / textPart).Conn(inside)
 	// In JSON, bytes are encoded in base64 and numbers as text.
-	json, err := gateway.New(inside, 2*int64(o.SendBytesMax+frameOverhead), nil)
+	json, err := gateway.New(text, 2*int64(o.SendBytesMax+frameOverhead), nil)
 	if err != nil {
 		return err
 	}
 	shared := listen.NewHTTP(listen.Access{Origins: o.Origins, Hosts: o.Hosts, Own: modules.Paths}, registry)
 	coordination := newModules(o, inside, registry)
-	api := newHandler(up, registry, tracer.Handler(json), apiHandler(up, inside, coordination.All, ns), ns, o.Profiles)
+	api := newHandler(up, registry, tracer.Handler(json), apiHandler(up, text, coordination.All, ns), ns, o.Profiles)
 
 	server := rpc.New(rpc.Options{
 		HTTP:                 shared.Handler(api),
 		TLS:                  listen.ConnectionState,
 		Requested:            listen.Keep,
 		ReceiveBytesMax:      o.SendBytesMax + frameOverhead,
+		HeldBytesMax:         int(min(memory/heldPart, 1<<30)),
 		ConcurrentStreamsMax: o.ConcurrentStreamsMax,
 		PingIntervalMin:      o.KeepAliveMinTime,
 		PingWithoutStream:    true,
 		KeepaliveInterval:    o.KeepAliveInterval,
 		KeepaliveTimeout:     o.KeepAliveTimeout,
 	})
-	forwarder := &forwarder{up: up, namespace: ns, watches: watches, keepAlives: keepAlives, metrics: newMetrics(registry, up), tracer: tracer}
+	forwarder := &forwarder{
+		up: calls, namespace: ns, watches: watches, keepAlives: keepAlives, metrics: newMetrics(registry, up), tracer: tracer,
+	}
 	if err := forwarder.register(server); err != nil {
 		return err
 	}

@@ -1,17 +1,25 @@
 package rpc
 
 import (
+	"context"
+
 	"golang.org/x/net/http2"
 )
 
 // LargeMessage is a protobuf message of a streaming method that is encoded while the client reads
-// it. SendMsg takes it if TakesPieces reports true.
+// it. It is never compressed, which gRPC allows for any message of a compressed stream.
 type LargeMessage struct {
 	Size int
 
 	// Encode passes the Size bytes of the message to write, in pieces. write copies a piece, and waits
 	// until the client's windows have taken it.
 	Encode func(write func(piece []byte) error) error
+}
+
+// TakesLargeMessages reports whether SendMsg of the call with a context takes a LargeMessage.
+func TakesLargeMessages(ctx context.Context) bool {
+	_, ok := ctx.Value(callKey{}).(*transportStream)
+	return ok
 }
 
 func (ss *serverStream) sendLarge(m *LargeMessage) error {

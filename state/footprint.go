@@ -13,12 +13,18 @@ import (
 type Footprint struct {
 	Memory int64 // bytes
 	Work   int64 // keys visited; each comparedBytes of compared values count as one
+
+	// The response.
+	Pairs int
+	Bytes int64
 }
 
 const (
 	responseCopies = 3   // of a pair in a response: as stored, decoded, and encoded
 	pairOverhead   = 200 // bytes of a decoded pair
 	deletionBytes  = 400 // of a deleted key until its revision is published
+	keyCopies      = 3   // of its name in that time: in the event, and in a batch that grows by doubling
+	leaseIDBytes   = 12  // of a lease in a list
 	comparedBytes  = 512
 
 	// fewPairs is how many single pairs a request may return without an estimate.
@@ -53,8 +59,8 @@ type Listing struct {
 	Recursive bool
 }
 
-// Footprint returns the footprint of a range, Listing, deletion or transaction whose response is built
-// in memory. It stops counting above most. Of a transaction, the larger branch counts.
+// Footprint returns the footprint of a range, Listing, deletion, transaction or lease request whose
+// response is built in memory. It stops counting above most. Of a transaction, the larger branch counts.
 func (v *View) Footprint(request any, most Footprint) Footprint {
 	e := estimate{keys: v.keys, most: most}
 	switch q := request.(type) {
@@ -66,8 +72,48 @@ func (v *View) Footprint(request any, most Footprint) Footprint {
 		e.delete(q)
 	case *pb.TxnRequest:
 		e.txn(q)
+	case *pb.LeaseLeasesRequest:
+		e.respond(v.LeaseCount(), int64(v.LeaseCount())*leaseIDBytes)
+	case *pb.LeaseTimeToLiveRequest:
+		for key := range v.LeaseKeys(LeaseID(q.ID)) {
+			if e.respond(1, int64(len(key))); e.exceeded() {
+				break
+			}
+		}
+	case *pb.LeaseRevokeRequest:
+		first, _ := v.leases.KeyFrom(LeaseID(q.ID), "")
+		e.Memory = deletionMemory(v.LeaseKeyCount(LeaseID(q.ID)), len(first))
 	}
 	return e.Footprint
+}
+
+func deletionMemory(keys, keyBytes int) int64 {
+	return int64(keys) * int64(deletionBytes+keyCopies*keyBytes)
+}
+
+// OverfillsLease reports whether a put or transaction attaches a key to a lease whose end takes more than
+// some memory already. It assumes that the keys of a lease have similar lengths.
+func (v *View) OverfillsLease(request any, memory int64) bool {
+	switch q := request.(type) {
+	case *pb.PutRequest:
+		if q.GetLease() == 0 || deletionMemory(v.leases.Attached(), len(q.Key)) <= memory {
+			return false
+		}
+		id := LeaseID(q.Lease)
+		first, _ := v.leases.KeyFrom(id, "")
+		return deletionMemory(v.LeaseKeyCount(id), min(len(first), len(q.Key))) > memory &&
+			v.keys.Get(q.Key).Lease != q.Lease
+	case *pb.TxnRequest:
+		overfills := func(op *pb.RequestOp) bool {
+			if nested := op.GetRequestTxn(); nested != nil {
+				return v.OverfillsLease(nested, memory)
+			}
+			return v.OverfillsLease(op.GetRequestPut(), memory)
+		}
+		return v.leases.Attached() > 0 &&
+			(slices.ContainsFunc(q.Success, overfills) || slices.ContainsFunc(q.Failure, overfills))
+	}
+	return false
 }
 
 // SortedBytes returns the size of the pairs that a range loads to sort them.
@@ -92,6 +138,7 @@ func (e *estimate) exceeded() bool { return e.Memory > e.most.Memory || e.Work >
 
 func (e *estimate) respond(pairs int, bytes int64) {
 	e.Memory += int64(pairs)*pairOverhead + responseCopies*bytes
+	e.Pairs, e.Bytes = e.Pairs+pairs, e.Bytes+bytes
 }
 
 func (e *estimate) read(q *pb.RangeRequest) {
@@ -113,7 +160,10 @@ func (e *estimate) read(q *pb.RangeRequest) {
 }
 
 func (e *estimate) delete(q *pb.DeleteRangeRequest) {
-	e.Memory += int64(e.keys.Count(Span{Key: q.Key, End: q.RangeEnd})) * deletionBytes
+	e.Memory += deletionMemory(e.keys.Count(Span{Key: q.Key, End: q.RangeEnd}), 0)
+	if !e.exceeded() {
+		e.Memory += keyCopies * e.keys.KeyBytes(Span{Key: q.Key, End: q.RangeEnd})
+	}
 	if q.PrevKv {
 		e.read(&pb.RangeRequest{Key: q.Key, RangeEnd: q.RangeEnd})
 	}
@@ -138,6 +188,7 @@ func (e *estimate) txn(q *pb.TxnRequest) {
 	e.Footprint, e.puts = before, puts
 	e.branch(q.GetFailure())
 	e.Memory, e.Work = max(e.Memory, success.Memory), max(e.Work, success.Work)
+	e.Pairs, e.Bytes = max(e.Pairs, success.Pairs), max(e.Bytes, success.Bytes)
 	e.puts = append(successPuts, e.puts[len(puts):]...)
 }
 

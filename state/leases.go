@@ -25,6 +25,9 @@ func (v *View) LeaseCount() int { return v.leases.Len() }
 // LeaseKeys yields the keys that are attached to a lease, in order.
 func (v *View) LeaseKeys(id LeaseID) iter.Seq[string] { return v.leases.Keys(id) }
 
+// LeaseKeyCount returns the number of keys that are attached to a lease.
+func (v *View) LeaseKeyCount(id LeaseID) int { return v.leases.KeyCount(id) }
+
 // CheckLeaseGrant returns an error if the TTL is too long.
 func CheckLeaseGrant(q *pb.LeaseGrantRequest) error {
 	if q.TTL > LeaseSecondsMax {

@@ -3,6 +3,7 @@ package state
 import (
 	"errors"
 	"iter"
+	"math"
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
@@ -20,6 +21,8 @@ type (
 	TreeError = tree.Error
 	// TreeChange is the change of one node.
 	TreeChange = tree.Change
+	// TreePage is some of the changes of a revision.
+	TreePage = tree.Page
 	// Node is a file or a directory of the tree.
 	Node = tree.Node
 	// Deadline is the time at which a node is removed.
@@ -80,22 +83,26 @@ func (v *View) OldestTreeChange() Revision {
 // revision it returns nothing. If the revision is compacted, also while it is read,
 // the error is a *TreeError.
 func (v *View) TreeChanges(at Revision) (changes []TreeChange, err error) {
-	return Newest(v, func(v *View) ([]TreeChange, error) { return v.treeChanges(at) })
+	page, err := v.TreePage(at, 0, math.MaxInt, nil)
+	return page.Changes, err
 }
 
-func (v *View) treeChanges(at Revision) (changes []TreeChange, err error) {
-	switch {
-	case at > v.Revision:
-		return nil, nil
-	case at <= v.Compacted:
-		err = mvcc.ErrOvertaken
-	default:
-		changes, err = tree.Changes(v.keys, at)
-	}
-	if errors.Is(err, mvcc.ErrOvertaken) {
-		return nil, &TreeError{Code: tree.EventsCleared, Index: v.Revision}
-	}
-	return changes, err
+// TreePage is TreeChanges for about bytesMax of the changes. from is 0, or Next of the previous
+// page. If wanted is not nil, changes of paths that it rejects may be omitted.
+func (v *View) TreePage(at Revision, from int32, bytesMax int, wanted func(path string) bool) (TreePage, error) {
+	return Newest(v, func(v *View) (page TreePage, err error) {
+		switch {
+		case at > v.Revision:
+		case at <= v.Compacted:
+			err = mvcc.ErrOvertaken
+		default:
+			page, err = tree.Changes(v.keys, mvcc.Position{Main: at, Sub: from}, bytesMax, wanted)
+		}
+		if errors.Is(err, mvcc.ErrOvertaken) {
+			err = &TreeError{Code: tree.EventsCleared, Index: v.Revision}
+		}
+		return page, err
+	})
 }
 
 // Deadlines yields the deadlines of all nodes, the earliest first.

@@ -2,17 +2,21 @@ package gate
 
 import (
 	"context"
+	"unicode/utf8"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/responselimit"
 	"github.com/kvorum/kvorum/state"
 )
 
 // Some requests need memory in proportion to the stored data: transactions and deletions that
-// return pairs, deletions of many keys, and ranges that cannot be sent in pieces. The gate estimates
-// that memory first. It rejects a request that exceeds Options.MemoryBytes, and delays one that
-// does not fit beside those in progress.
+// return pairs, deletions of many keys, lists of leases, and ranges that cannot be sent in pieces. The
+// gate estimates that memory first. It rejects a request that exceeds Options.MemoryBytes, or whose
+// response exceeds the client's responselimit. It delays one that does not fit beside those in progress.
+//
+// The end of a lease cannot be rejected, so the gate limits the keys that are attached to one.
 
 const (
 	// unbudgetedBytes is the memory that a request may take without waiting for the budget.
@@ -21,20 +25,43 @@ const (
 	// A request may do scanWorkMin of work (see state.Footprint), or scanPasses for each stored key.
 	scanWorkMin = 10_000_000
 	scanPasses  = 4
-
-	// textCopies is how many times its encoded size a response takes while it is converted to JSON.
-	textCopies = 6
 )
 
-// memoryOf returns the memory that a request needs in view, or an error if its work is too much.
-func (g *Gate) memoryOf(view *state.View, request any) (int64, error) {
+// memoryOf returns the memory that a request needs in view, or an error if its work is too much, or if
+// its response exceeds limit.
+func (g *Gate) memoryOf(view *state.View, request any, limit responselimit.Limit) (int64, error) {
 	stored := view.KeyCount(state.Span{End: []byte{0}})
 	most := state.Footprint{Memory: g.options.MemoryBytes, Work: max(scanWorkMin, scanPasses*int64(stored))}
 	f := view.Footprint(request, most)
 	if _, txn := request.(*pb.TxnRequest); txn && f.Work > most.Work {
 		return 0, g.limited("transaction-cost", fault.TxnTooCostly)
 	}
+	if !limit.Allows(f.Pairs, f.Bytes) {
+		return 0, g.limited("request-memory", fault.TooMuchMemory)
+	}
 	return f.Memory, nil
+}
+
+// checkLeases rejects a write that attaches a key to a lease whose end would exceed the budget.
+func (g *Gate) checkLeases(request any) error {
+	if g.backend.View().OverfillsLease(request, g.options.MemoryBytes) {
+		return g.limited("request-memory", fault.LeaseTooLarge)
+	}
+	return nil
+}
+
+// reserveWrite waits for the memory of a write. done is nil if it needs little.
+func (g *Gate) reserveWrite(ctx context.Context, request any) (done func(), err error) {
+	view := g.backend.View()
+	if _, revoke := request.(*pb.LeaseRevokeRequest); revoke {
+		if bytes := view.Footprint(request, state.Footprint{}).Memory; bytes > unbudgetedBytes {
+			return g.reserve(ctx, min(bytes, g.options.MemoryBytes))
+		}
+	}
+	if state.SmallFootprint(request) {
+		return nil, nil
+	}
+	return g.Reserve(ctx, view, request)
 }
 
 // reserve waits until some memory is available. The caller calls done when it has released it.
@@ -51,10 +78,10 @@ func (g *Gate) reserve(ctx context.Context, bytes int64) (done func(), err error
 	return func() { g.memory.Release(bytes) }, nil
 }
 
-// Reserve waits for the memory that a range, deletion or transaction needs if its response is built
-// as a whole. The caller calls done after that.
+// Reserve waits for the memory that a request needs if its response is built as a whole. The caller
+// calls done after that.
 func (g *Gate) Reserve(ctx context.Context, view *state.View, request any) (done func(), err error) {
-	bytes, err := g.memoryOf(view, request)
+	bytes, err := g.memoryOf(view, request, responselimit.Of(ctx))
 	if err != nil {
 		return nil, err
 	}
@@ -63,15 +90,39 @@ func (g *Gate) Reserve(ctx context.Context, view *state.View, request any) (done
 
 // Fits returns the error of Reserve for a request that is too large, but reserves nothing.
 func (g *Gate) Fits(view *state.View, request any) error {
-	bytes, err := g.memoryOf(view, request)
-	if err == nil && bytes > g.options.MemoryBytes {
-		err = g.limited("request-memory", fault.TooMuchMemory)
+	bytes, err := g.memoryOf(view, request, responselimit.None)
+	if err != nil {
+		return err
 	}
-	return err
+	return g.FitsBytes(bytes)
 }
 
-// TextBytesMax is the size of the largest response that may be converted to JSON.
-func (g *Gate) TextBytesMax() int64 { return g.options.MemoryBytes / textCopies }
+// FitsBytes is Fits for a request whose memory is known.
+func (g *Gate) FitsBytes(bytes int64) error {
+	if bytes > g.options.MemoryBytes {
+		return g.limited("request-memory", fault.TooMuchMemory)
+	}
+	return nil
+}
+
+// TextLimit is the limit for responses that are converted to JSON, which takes as much memory again.
+func (g *Gate) TextLimit() responselimit.Limit { return responselimit.Limit(g.options.MemoryBytes / 2) }
+
+// TextBytes returns an upper bound of the size of s in a JSON string. Binary data takes up to six
+// times its length.
+func TextBytes(s string) int {
+	const escaped = len(`\u0000`)
+	size := len(s)
+	for _, r := range s {
+		switch {
+		case r == '"' || r == '\\' || r == '\n' || r == '\r' || r == '\t':
+			size++
+		case r < ' ' || r == '<' || r == '>' || r == '&' || r == utf8.RuneError || r == '\u2028' || r == '\u2029':
+			size += escaped - 1
+		}
+	}
+	return size
+}
 
 // AdmitWatcher returns the client of a new watcher, and an error if its user has reached its quota.
 func (g *Gate) AdmitWatcher(ctx context.Context) (*Client, error) {

@@ -255,10 +255,10 @@ func (g *Gate) Range(ctx context.Context, view *state.View, r *pb.RangeRequest) 
 	return response, err
 }
 
-// Read reads one key, to check that the member works.
+// Read reads one key, to check that the member works. It does not wait for a long apply.
 func (g *Gate) Read(ctx context.Context, linear bool) error {
 	ctx = WithPrincipal(ctx, state.Cluster)
-	view, err := g.View(ctx, linear)
+	view, err := g.probeView(ctx, linear)
 	if err == nil {
 		_, err = g.Range(ctx, view, &pb.RangeRequest{Key: []byte{0}, Limit: 1})
 	}

@@ -32,6 +32,9 @@ func (g *Gate) Propose(ctx context.Context, kind state.Kind, request proto.Messa
 func (g *Gate) EnqueueProposal(call Call, by state.Principal, kind state.Kind, request proto.Message, encoded []byte) error {
 	b, adds := g.writes.Open(call.Context), cost(request)
 	full, err := g.checkSpace(kind, adds)
+	if err == nil {
+		err = g.checkLeases(request)
+	}
 	if err != nil {
 		return g.conclude(kind, call.Began, nil, err)
 	}
@@ -176,6 +179,9 @@ func (g *Gate) propose(ctx context.Context, c state.Command, size int, adds, wor
 	if err := g.checkQuota(ctx, c); err != nil {
 		return state.Outcome{}, err
 	}
+	if err := g.checkLeases(c.Request); err != nil {
+		return state.Outcome{}, err
+	}
 	if err := g.awaitFormat(ctx, c.Kind); err != nil {
 		return state.Outcome{}, err
 	}
@@ -193,15 +199,14 @@ func (g *Gate) propose(ctx context.Context, c state.Command, size int, adds, wor
 		}
 		defer done()
 	}
-	small := state.SmallFootprint(c.Request)
-	if !small {
-		done, err := g.Reserve(ctx, g.backend.View(), c.Request)
-		if err != nil {
-			return state.Outcome{}, err
-		}
-		defer done()
+	release, err := g.reserveWrite(ctx, c.Request)
+	if err != nil {
+		return state.Outcome{}, err
 	}
-	if work > 0 || waited || !small {
+	if release != nil {
+		defer release()
+	}
+	if work > 0 || waited || release != nil {
 		// It counts until it is applied. Otherwise a client that cancels could fill the log.
 		ctx = context.WithoutCancel(ctx)
 	}

@@ -20,9 +20,22 @@ func (g *Gate) UrgentView(ctx context.Context) (view *state.View, current bool, 
 	if view, err = g.View(short, true); err == nil || time.Now().Before(end) || ctx.Err() != nil {
 		return view, true, err
 	}
-	if s := g.backend.Status(); s.Leader != 0 && s.Stall == "" && s.Applied < s.Committed {
+	if s := g.backend.Status(); s.Leader != 0 && s.Applied < s.Committed {
 		return g.backend.View(), false, nil
 	}
 	view, err = g.View(ctx, true)
 	return view, true, err
+}
+
+// confirmer is a Backend that can confirm its contact with a quorum during a long apply.
+type confirmer interface {
+	Confirm(ctx context.Context) error
+}
+
+// probeView is View for a health probe. Unlike UrgentView, it fails without a quorum.
+func (g *Gate) probeView(ctx context.Context, linear bool) (*state.View, error) {
+	if c, ok := g.backend.(confirmer); ok && linear && !g.Recovering() {
+		return g.viewAfter(ctx, c.Confirm(ctx))
+	}
+	return g.View(ctx, linear)
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/responselimit"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -156,16 +157,22 @@ func (l *LargeRead) Start() (err error) {
 	return err
 }
 
-// admit is Start for a range, and also waits for its memory. A response in pieces takes none.
+// admit is Start for a range, and also waits for its memory. A response in pieces takes none here, but
+// may exceed the client's limit.
 func (l *LargeRead) admit(view *state.View, r *pb.RangeRequest, inPieces bool) (err error) {
 	if err = l.Start(); err != nil || l.release != nil {
 		return err
 	}
-	if inPieces {
-		l.release, err = l.Gate.reserve(l.Context, view.SortedBytes(r))
-	} else {
+	if !inPieces {
 		l.release, err = l.Gate.Reserve(l.Context, view, r)
+		return err
 	}
+	if limit := responselimit.Of(l.Context); limit != responselimit.None {
+		if _, err := l.Gate.memoryOf(view, r, limit); err != nil {
+			return err
+		}
+	}
+	l.release, err = l.Gate.reserve(l.Context, view.SortedBytes(r))
 	return err
 }
 

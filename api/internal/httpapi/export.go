@@ -3,12 +3,16 @@ package httpapi
 import (
 	"cmp"
 
+	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/internal/folder"
 	"github.com/kvorum/kvorum/state"
 )
 
 // exportPageKeys is the maximum number of keys in one page of an export.
 const exportPageKeys = 10_000
+
+// exportCopies is how many times its size a document takes until it is part of a response.
+const exportCopies = 5
 
 // export returns a page of the document that "kvorum export" writes. Nested documents and selected keys have one page.
 func (a *API) export(r *request) (any, error) {
@@ -39,7 +43,12 @@ func (a *API) export(r *request) (any, error) {
 		if paged {
 			keys = s.walk(s.keys, prefix, string(asked.After), func(string) bool { return true })
 		}
+		var textBytes int64
 		for k, err := range keys {
+			if err == nil && !paged {
+				textBytes += int64(gate.TextBytes(k.Name) + gate.TextBytes(string(k.Value)))
+				err = a.gate.FitsBytes(exportCopies * textBytes)
+			}
 			if err != nil {
 				return nil, err
 			}

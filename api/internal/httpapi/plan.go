@@ -229,8 +229,10 @@ func (p *planner) delete() error {
 		all = p.selected(p.keys, p.selection)
 	}
 	listed := func(yield func(plan.Key, error) bool) {
+		shownBytes := 0
 		all(func(k plan.Key, err error) bool {
-			if p.response.Keys++; len(p.response.Changes) < reviewMax {
+			if p.response.Keys++; len(p.response.Changes) < reviewMax && shownBytes < pageBytesMax {
+				shownBytes += len(k.Name)
 				p.response.Changes = append(p.response.Changes, plannedChange{Key: []byte(k.Name), Before: []byte{}})
 			}
 			if k.Owned() {

@@ -6,8 +6,6 @@ import (
 	"math"
 	"net/http"
 	"strings"
-	"sync/atomic"
-	"time"
 
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/watch"
@@ -30,11 +28,12 @@ func (h *Handler) wait(ctx context.Context, w http.ResponseWriter, q *request) {
 		return
 	}
 	for {
-		m, err := watcher.events.Next(ctx)
-		if err != nil {
-			return // the client finds a response without an event, or the end of its stream
+		if len(watcher.pending) == 0 {
+			if m, err := watcher.events.Next(ctx); err != nil || !watcher.note(m) {
+				return // the client finds a response without an event, or the end of its stream
+			}
 		}
-		lines, done := watcher.lines(nil, m)
+		lines, done := watcher.lines()
 		for _, line := range lines {
 			if _, err := w.Write(line); err != nil {
 				return
@@ -53,7 +52,10 @@ type watcher struct {
 	events            *watch.Stream
 	path, key         string // as sent, and clean
 	recursive, stream bool
-	last              state.Revision // that was examined
+
+	last    state.Revision   // that was examined
+	pending []state.Revision // whose changes are not sent yet
+	from    int32            // the next page of the first of them
 }
 
 // listen returns a watcher and the reply whose body its changes are, or nil and the
@@ -80,6 +82,7 @@ func (h *Handler) listen(ctx context.Context, q *request) (*watcher, reply) {
 		return nil, lacked(oldest, from, view.Revision).reply()
 	}
 	w.events = h.backend.Hub().Open()
+	w.events.AllowLarge()
 	w.events.Permit(w.permit)
 	wanted := watch.Request{Span: spanOf(w.key), From: from, Count: client.Watchers()}
 	if err := w.events.Watch(ctx, wanted); err != nil {
@@ -102,36 +105,72 @@ func (w *watcher) Close() {
 	w.h.counts.watchers.Add(-1)
 }
 
-// lines appends the changes in a message that the client waits for, and reports whether
-// no more will follow.
-func (w *watcher) lines(lines [][]byte, m watch.Message) (_ [][]byte, done bool) {
-	access, err := w.h.gate.TreeAccess(w.ctx, w.h.backend.View())
-	if err != nil || m.Canceled {
-		return lines, true
+// note records the revisions of a message that concern the watcher, and reports whether more may follow.
+func (w *watcher) note(m watch.Message) (more bool) {
+	if m.Large != nil {
+		for e, err := range m.Large {
+			if err != nil {
+				return false
+			}
+			if within(w.key, e.Key) {
+				w.pending = append(w.pending, e.Revision)
+				break
+			}
+		}
 	}
 	for _, e := range m.Events {
-		if e.Revision == w.last || !within(w.key, e.Key) {
-			continue
+		if e.Revision != w.last && within(w.key, e.Key) {
+			w.last, w.pending = e.Revision, append(w.pending, e.Revision)
 		}
-		w.last = e.Revision
-		changed, err := w.h.recent.at(w.h.backend.View(), e.Revision)
+	}
+	return !m.Canceled
+}
+
+// lines returns the next changes that the client waits for, and reports whether no more will follow. It returns
+// none only if no revision is pending.
+func (w *watcher) lines() (lines [][]byte, done bool) {
+	view := w.h.backend.View()
+	access, err := w.h.gate.TreeAccess(w.ctx, view)
+	if err != nil {
+		return nil, true
+	}
+	for size := 0; len(w.pending) > 0 && size < pageBytes; {
+		p, err := w.nextPage(view)
 		if err != nil {
 			return lines, true
 		}
-		for i := range changed.changes {
-			c := &changed.changes[i]
+		for i := range p.Changes {
+			c := &p.Changes[i]
 			if !concerns(c, w.key, w.recursive) {
 				continue
 			}
 			if !c.Node.Dir && access.Read([]byte(c.Node.Path), nil) != nil {
 				continue // a file at a path with a slash, which permits only what is below
 			}
-			if lines = append(lines, changed.lines[i]); !w.stream {
+			if lines, size = append(lines, p.lines[i]), size+len(p.lines[i]); !w.stream {
 				return lines, true
 			}
 		}
 	}
 	return lines, false
+}
+
+// nextPage returns the next changes of the first pending revision.
+func (w *watcher) nextPage(view *state.View) (p *page, err error) {
+	if w.from == 0 {
+		p, err = w.h.recent.firstPage(view, w.pending[0])
+	} else {
+		p, err = readPage(view, w.pending[0], w.from, func(path string) bool {
+			return w.recursive && within(w.key, path) || within(path, w.key)
+		})
+	}
+	if err != nil {
+		return nil, err
+	}
+	if w.from = p.Next; w.from == 0 {
+		w.pending = w.pending[1:]
+	}
+	return p, nil
 }
 
 // lacked returns the refusal for a revision whose history was compacted.
@@ -168,33 +207,4 @@ func concerns(c *state.TreeChange, path string, recursive bool) bool {
 	}
 	// The node was removed with a directory above it.
 	return c.Node.Dir && removes(c.Action) && within(is, path)
-}
-
-// revisionChanges is the changes of one revision, also encoded.
-type revisionChanges struct {
-	revision state.Revision
-	changes  []state.TreeChange
-	lines    [][]byte
-}
-
-// recent caches the changes of the last revision, for which many clients may wait.
-type recent struct {
-	last atomic.Pointer[revisionChanges]
-}
-
-func (r *recent) at(view *state.View, revision state.Revision) (*revisionChanges, error) {
-	if last := r.last.Load(); last != nil && last.revision == revision {
-		return last, nil
-	}
-	changes, err := view.TreeChanges(revision)
-	if err != nil {
-		return nil, err
-	}
-	found := &revisionChanges{revision: revision, changes: changes, lines: make([][]byte, len(changes))}
-	e := encoder{now: time.Now(), event: true}
-	for i := range changes {
-		found.lines[i] = e.appendChange(nil, &changes[i])
-	}
-	r.last.Store(found)
-	return found, nil
 }

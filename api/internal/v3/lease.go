@@ -10,7 +10,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/internal/wire"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
@@ -151,28 +150,41 @@ func (s lease) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest
 		resp.TTL = l.Granted // only the followed cluster knows the rest
 	}
 	if r.Keys {
-		large := gate.LargeRead{Gate: s.gate, Context: ctx}
-		defer large.End()
+		done, err := s.startList(ctx, view, r, view.LeaseKeyCount(id))
+		if err != nil {
+			return nil, err
+		}
+		defer done()
+		resp.Keys = slices.Grow(resp.Keys, view.LeaseKeyCount(id))
 		for key := range view.LeaseKeys(id) {
-			if len(resp.Keys) == state.LargeKeys {
-				if err := large.Start(); err != nil {
-					return nil, err
-				}
-			}
 			resp.Keys = append(resp.Keys, []byte(key))
 		}
 	}
 	return resp, nil
 }
 
+// startList waits for the turn and the memory of a request that lists n leases or keys.
+func (s lease) startList(ctx context.Context, view *state.View, request any, n int) (done func(), err error) {
+	end, err := s.gate.StartRead(ctx, n > state.LargeKeys)
+	if err != nil {
+		return nil, err
+	}
+	release, err := s.gate.Reserve(ctx, view, request)
+	if err != nil {
+		end()
+		return nil, err
+	}
+	return func() { release(); end() }, nil
+}
+
 // LeaseLeases answers from this member's state.
-func (s lease) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
+func (s lease) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
 	view := s.backend.View()
 	access, err := s.gate.Access(ctx, view)
 	if err != nil {
 		return nil, err
 	}
-	done, err := s.gate.StartRead(ctx, view.LeaseCount() > state.LargeKeys)
+	done, err := s.startList(ctx, view, r, view.LeaseCount())
 	if err != nil {
 		return nil, err
 	}

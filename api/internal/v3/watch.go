@@ -31,7 +31,7 @@ type watchStream = grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]
 func (s watches) Watch(client watchStream) error {
 	stream := s.backend.Hub().Open()
 	defer stream.Close()
-	if rpc.TakesPieces(client.Context()) {
+	if rpc.TakesLargeMessages(client.Context()) {
 		stream.AllowLarge()
 	}
 	stream.Permit(func(span state.Span) error {

@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/responselimit"
 	"github.com/kvorum/kvorum/internal/wire"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/watch"
@@ -55,14 +56,16 @@ func (w *watchSender) sendFragments(events iter.Seq2[watch.Event, error]) error 
 // sendWhole sends one response. It reads the events twice, because a message begins with its size.
 func (w *watchSender) sendWhole(events iter.Seq2[watch.Event, error]) error {
 	piece := wire.AppendWatch(nil, &w.response)
-	size := len(piece)
+	size, count, limit := len(piece), 0, responselimit.Of(w.stream.Context())
 	var scratch []byte
 	for e, err := range events {
 		if err != nil {
 			return err
 		}
 		scratch = wire.AppendEvent(scratch[:0], kind(&e), e.Pair, e.Previous)
-		size += len(scratch)
+		if size, count = size+len(scratch), count+1; !limit.Allows(count, int64(size)) {
+			return fault.TooMuchMemory
+		}
 	}
 	if size == len(piece) {
 		return nil // no event is for this watcher

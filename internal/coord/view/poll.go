@@ -60,7 +60,9 @@ func (p Poll) awaitEvent(ctx context.Context, store coord.Store, from int64) {
 	ctx, cancel := context.WithTimeout(requireLeader(ctx), p.Wait)
 	defer cancel()
 	stream, err := store.Watch.Watch(ctx)
-	if err != nil || stream.Send(createRequest(p.Key, p.End, from)) != nil {
+	create := createRequest(p.Key, p.End, from)
+	create.GetCreateRequest().Fragment = true // the first event is enough
+	if err != nil || stream.Send(create) != nil {
 		return
 	}
 	for {

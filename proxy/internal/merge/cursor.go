@@ -262,7 +262,7 @@ func (w *Watches) handleEvents(c *cursor, m *pb.WatchResponse) {
 			part = encode(rest)
 		}
 		x.next = last + 1
-		if w.sendEvents(x, m.Header, rest, part) {
+		if w.sendEvents(x, m.Header, part) {
 			wake = append(wake, x.client)
 		}
 		sent += len(rest)

@@ -74,7 +74,7 @@ func (s *memberStream) create(c *cursor) {
 	s.creating = append(s.creating, c)
 	r := &pb.WatchCreateRequest{
 		Key: []byte(c.spec.key), RangeEnd: []byte(c.spec.end), StartRevision: c.next,
-		PrevKv: c.spec.previous, ProgressNotify: true,
+		PrevKv: c.spec.previous, ProgressNotify: true, Fragment: true,
 	}
 	if c.spec.noPut {
 		r.Filters = append(r.Filters, pb.WatchCreateRequest_NOPUT)
@@ -216,14 +216,18 @@ func (s *memberStream) serve() (received bool, err error) {
 		w.mu.Unlock()
 	}()
 	for {
-		m, err := stream.Recv()
+		m, fits, err := w.receiveWhole(ctx, stream)
 		if err != nil {
 			return received, err
 		}
 		received = true
 		w.mu.Lock()
-		if s.ctx.Err() == nil {
+		switch {
+		case s.ctx.Err() != nil:
+		case fits:
 			w.handle(s, m)
+		default:
+			w.handleTooLarge(s, m)
 		}
 		w.mu.Unlock()
 	}

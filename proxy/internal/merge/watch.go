@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -19,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/responselimit"
 	"github.com/kvorum/kvorum/internal/wire"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/namespace"
@@ -30,6 +32,8 @@ type WatchOptions struct {
 	// Upstream opens streams to a healthy member, and ends them when the member
 	// becomes unhealthy.
 	Upstream grpc.ClientConnInterface
+
+	Limit responselimit.Limit // for the events of a revision; default: none
 
 	Namespace     namespace.Prefix
 	QueueBytesMax int              // queued for one client; default 8 MiB
@@ -49,7 +53,8 @@ type Watches struct {
 	running sync.WaitGroup
 	metrics watchMetrics
 
-	seen atomic.Pointer[storeRevision]
+	seen      atomic.Pointer[storeRevision]
+	gathering chan struct{} // holds a value while the fragments of a response are received
 
 	mu struct {
 		sync.Mutex
@@ -74,7 +79,10 @@ func NewWatches(o WatchOptions) *Watches {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	w := &Watches{options: o, metrics: newWatchMetrics(o.Metrics)}
+	if o.Limit == 0 {
+		o.Limit = responselimit.None
+	}
+	w := &Watches{options: o, metrics: newWatchMetrics(o.Metrics), gathering: make(chan struct{}, 1)}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.seen.Store(new(storeRevision))
 	w.mu.groups = map[string]*group{}
@@ -187,7 +195,9 @@ type clientStream struct {
 	nextID   int64
 	paused   map[*watcher]struct{} // continue when the client has read its queue
 
-	anyPaused atomic.Bool // read without the lock
+	// Read without the lock.
+	anyPaused atomic.Bool
+	bytes     atomic.Int64 // of the watchers
 }
 
 // response is a response to a client. The encoding of its events is shared between watchers.
@@ -217,6 +227,9 @@ type watcher struct {
 	announced bool    // its creation was sent to the client
 	cursor    *cursor // nil while paused
 }
+
+// bytes estimates the memory of a watcher.
+func (x *watcher) bytes() int64 { return int64(256 + len(x.spec.key) + len(x.spec.end)) }
 
 // duplicateID is etcd's error text.
 const (
@@ -266,6 +279,15 @@ const sendBytes = 32 << 10
 func sendAll(stream watchStream, all []response) error {
 	var encoded rpc.Messages
 	for i, r := range all {
+		if len(r.events) > inPiecesBytes {
+			if err := stream.SendMsg(&encoded); err != nil {
+				return err
+			}
+			if err := sendLarge(stream, r); err != nil {
+				return err
+			}
+			continue
+		}
 		encoded.Add(func(out []byte) []byte { return append(wire.AppendWatch(out, r.WatchResponse), r.events...) })
 		if encoded.Bytes() >= sendBytes || i == len(all)-1 {
 			if err := stream.SendMsg(&encoded); err != nil {
@@ -301,6 +323,9 @@ func (w *Watches) receive(ctx context.Context, stream watchStream, s *clientStre
 			}
 		case *pb.WatchRequest_ProgressRequest:
 			w.progressRequested(s)
+		}
+		if err := rpc.SetHeldBytes(ctx, int(s.bytes.Load())); err != nil {
+			return err
 		}
 	}
 }
@@ -375,6 +400,7 @@ func (w *Watches) create(s *clientStream, r *pb.WatchCreateRequest) {
 		}
 	}
 	s.watchers[x.id] = x
+	s.bytes.Add(x.bytes())
 	w.metrics.watchers.Add(1)
 	w.metrics.merged.Add(1)
 	x.floor = w.seen.Load().revision
@@ -397,6 +423,7 @@ func (w *Watches) cancelWatcher(s *clientStream, id int64) {
 // remove removes a watcher.
 func (w *Watches) remove(x *watcher) {
 	delete(x.client.watchers, x.id)
+	x.client.bytes.Add(-x.bytes())
 	delete(x.client.paused, x)
 	w.detach(x)
 	w.metrics.watchers.Add(-1)
@@ -433,42 +460,24 @@ func (w *Watches) sendCreated(x *watcher) {
 }
 
 // sendEvents queues events for x, and reports whether the caller must signal its client. Their
-// encoding in body is shared between watchers.
-func (w *Watches) sendEvents(x *watcher, header *pb.ResponseHeader, events []*mvccpb.Event, body []byte) (wake bool) {
+// encoding is shared between watchers.
+func (w *Watches) sendEvents(x *watcher, header *pb.ResponseHeader, events []byte) (wake bool) {
 	s := x.client
 	waiting := 0
 	for len(events) > 0 {
 		n := len(events)
-		if x.fragment && len(body) > w.options.ResponseMax {
-			n = fragment(events, w.options.ResponseMax)
+		if x.fragment && n > w.options.ResponseMax {
+			n = fragmentBytes(events, w.options.ResponseMax)
 		}
-		part := body
-		if n < len(events) {
-			part = encode(events[:n])
-		}
-		m := response{&pb.WatchResponse{Header: header, WatchId: x.id, Fragment: n < len(events)}, part}
+		m := response{&pb.WatchResponse{Header: header, WatchId: x.id, Fragment: n < len(events)}, events[:n]}
 		var first bool
-		waiting, first = s.out.add(m, controlBytes+len(part))
-		wake = wake || first
-		if events = events[n:]; len(events) > 0 {
-			body = encode(events)
-		}
+		waiting, first = s.out.add(m, controlBytes+n)
+		wake, events = wake || first, events[n:]
 	}
 	if waiting > w.options.QueueBytesMax {
 		w.pause(x)
 	}
 	return wake
-}
-
-// fragment returns the number of events that fit into bytesMax, at least one.
-func fragment(events []*mvccpb.Event, bytesMax int) int {
-	size := 0
-	for i, e := range events {
-		if size += proto.Size(e) + 8; size >= bytesMax && i > 0 {
-			return i
-		}
-	}
-	return len(events)
 }
 
 // eventsField is the field number of events in WatchResponse.
@@ -477,9 +486,14 @@ const eventsField = 11
 // encode encodes events as the fields of a WatchResponse, to be shared by many
 // responses.
 func encode(events []*mvccpb.Event) (b []byte) {
+	size := 0
+	for _, e := range events {
+		size += protowire.SizeTag(eventsField) + protowire.SizeBytes(proto.Size(e))
+	}
+	b = slices.Grow(b, size)
 	for _, e := range events {
 		b = protowire.AppendTag(b, eventsField, protowire.BytesType)
-		b = protowire.AppendVarint(b, uint64(proto.Size(e)))
+		b = protowire.AppendVarint(b, uint64(proto.MarshalOptions{UseCachedSize: true}.Size(e)))
 		b, _ = proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(b, e) // cannot fail: the event was decoded before
 	}
 	return b

@@ -43,8 +43,10 @@ const probeTimeout = 1500 * time.Millisecond
 func (u *Upstream) check(ctx context.Context, m *member) {
 	timed, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+	busy := u.askBusy(timed, m)
 	observe := u.BeginRead()
 	resp, err := pb.NewKVClient(u.conn).Range(onMember(timed, m), &pb.RangeRequest{Key: []byte("health"), KeysOnly: true}, grpc.WaitForReady(true))
+	applying := busy() && status.Code(err) == codes.DeadlineExceeded
 	if ctx.Err() != nil {
 		return
 	}
@@ -64,6 +66,10 @@ func (u *Upstream) check(ctx context.Context, m *member) {
 
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	// A long apply delays reads on all members, but not keep-alives, so the last healthy member stays in use.
+	if applying && !slices.ContainsFunc(u.mu.members, func(o *member) bool { return o != m && o.is(healthy) }) {
+		return
+	}
 	if now == unhealthy && status.Code(err) == codes.DeadlineExceeded && m.dialErr != nil {
 		reason = m.dialErr.Error()
 	}
@@ -91,6 +97,18 @@ func (u *Upstream) check(ctx context.Context, m *member) {
 	}
 	close(u.mu.changed)
 	u.mu.changed = make(chan struct{})
+}
+
+// askBusy asks a healthy member whether it is ready, if a third of its check passes without a response. The returned
+// function ends that, and reports whether the member has said so.
+func (u *Upstream) askBusy(ctx context.Context, m *member) (ready func() bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	result := make(chan bool, 1)
+	timer := time.AfterFunc(probeTimeout/3, func() { result <- m.is(healthy) && u.http.ready(ctx, m) })
+	return func() bool {
+		cancel()
+		return !timer.Stop() && <-result
+	}
 }
 
 // logHealth logs when members become available, and when none is left. If none is

@@ -84,11 +84,7 @@ func (h *httpForwarder) RoundTrip(r *http.Request) (*http.Response, error) {
 	turn := int(h.turn.Add(1) % uint32(len(candidates)))
 	for i := 0; ; i++ {
 		out := r.Clone(r.Context())
-		address := candidates[(turn+i)%len(candidates)].address
-		out.URL.Host = hostOf(address)
-		if u, err := url.Parse(address); err == nil {
-			out.Host = u.Host
-		}
+		direct(out, candidates[(turn+i)%len(candidates)])
 		if body != nil {
 			out.Body = io.NopCloser(body) // the transport closes it even if the connection fails
 		}
@@ -97,6 +93,29 @@ func (h *httpForwarder) RoundTrip(r *http.Request) (*http.Response, error) {
 			return resp, err
 		}
 	}
+}
+
+// direct addresses a request to a member.
+func direct(r *http.Request, m *member) {
+	r.URL.Host = hostOf(m.address)
+	if u, err := url.Parse(m.address); err == nil {
+		r.Host = u.Host
+	}
+}
+
+// ready reports whether a member passes its readiness probe.
+func (h *httpForwarder) ready(ctx context.Context, m *member) bool {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://member/readyz", nil)
+	if err != nil {
+		return false
+	}
+	direct(r, m)
+	response, err := h.transport.RoundTrip(r)
+	if err != nil {
+		return false
+	}
+	defer response.Body.Close()
+	return response.StatusCode == http.StatusOK
 }
 
 // candidates returns the healthy members. If there are none, it returns the

@@ -58,5 +58,14 @@ func (v View) Extent(q *pb.RangeRequest) (e Extent) {
 	return e
 }
 
+// KeyBytes returns the total length of the keys in a span.
+func (v View) KeyBytes(span Span) (sum int64) {
+	v.each(span, func(r *record, _ *version) bool {
+		sum += int64(len(r.key()))
+		return true
+	})
+	return sum
+}
+
 // Count returns the number of keys in a span.
 func (v View) Count(span Span) int { return v.count(span, v.Revision) }

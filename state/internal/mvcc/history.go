@@ -119,15 +119,16 @@ func (v View) Previous(e Event) ([]byte, error) {
 	return r.pair, err
 }
 
-// ChangesAt calls visit for the changes of one revision, in order, until it returns false. It
-// returns an error if the revision is not above the compacted one, also if that changes
-// meanwhile. The bytes are valid until visit returns.
-func (v View) ChangesAt(at Revision, visit func(key []byte, deleted bool, note []byte) bool) error {
+// ChangesAt calls visit for the changes of one revision from a position on, in order, until it
+// returns false. It returns an error if the revision is not above the compacted one, also if that
+// changes meanwhile. The bytes are valid until visit returns.
+func (v View) ChangesAt(from Position, visit func(sub int32, key []byte, deleted bool, note []byte) bool) error {
+	at := from.Main
 	if at <= v.Compacted {
 		return fault.Compacted
 	}
 	var failed error
-	err := v.store.rows.Scan(appendRowKey(nil, Position{at, 0}), appendRowKey(nil, Position{at + 1, 0}), func(key, value []byte) bool {
+	err := v.store.rows.Scan(appendRowKey(nil, from), appendRowKey(nil, Position{at + 1, 0}), func(key, value []byte) bool {
 		var r row
 		var f pairMeta
 		if r, failed = parseRow(key, value); failed != nil {
@@ -136,7 +137,7 @@ func (v View) ChangesAt(at Revision, visit func(key []byte, deleted bool, note [
 		if f, failed = parsePair(r.pair); failed != nil {
 			return false
 		}
-		return visit(f.key, r.deleted, r.note) && !r.single
+		return visit(r.at.Sub, f.key, r.deleted, r.note) && !r.single
 	})
 	if err == nil {
 		err = failed

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"slices"
 	"unsafe"
 )
 
@@ -268,6 +269,7 @@ func (w *Writer) Seal(events []Event) []Event {
 		w.pending[0].version.single = true
 	}
 	var bytes, cached int64
+	events = slices.Grow(events, len(w.pending)) // in steps, a large revision would take five times the memory
 	for _, p := range w.pending {
 		v := p.version
 		e := Event{Revision: v.main, Sub: v.sub, Deleted: v.deleted, Pair: p.pair}

@@ -7,13 +7,27 @@ import (
 	"github.com/kvorum/kvorum/state/internal/mvcc"
 )
 
-// Changes returns the changes of the tree at a revision. If the revision was made by a
-// request for the tree, that is one change, which the note describes. Otherwise each
-// event may be a change. The error is mvcc.ErrOvertaken if the revision is compacted.
-func Changes(keys mvcc.View, at mvcc.Revision) ([]Change, error) {
-	r := changeReader{before: keys.At(at - 1), after: keys.At(at)}
+// Page is some of the changes of a revision.
+type Page struct {
+	Changes []Change
+	Next    int32 // where the next page begins; 0: there is none
+}
+
+// changeBytes is the memory of a change besides its paths and values.
+const changeBytes = 300
+
+// Changes returns the changes of the tree at a revision from a position on, until they exceed
+// bytesMax. If the revision was made by a request for the tree, that is one change, which the
+// note describes. Otherwise each event may be a change, unless wanted rejects its path; nil
+// accepts all. The error is mvcc.ErrOvertaken if the revision is compacted.
+func Changes(keys mvcc.View, from mvcc.Position, bytesMax int, wanted func(path string) bool) (Page, error) {
+	r := changeReader{before: keys.At(from.Main - 1), after: keys.At(from.Main), wanted: wanted}
 	var failed error
-	err := keys.ChangesAt(at, func(key []byte, deleted bool, encoded []byte) bool {
+	err := keys.ChangesAt(from, func(sub int32, key []byte, deleted bool, encoded []byte) bool {
+		if r.bytes > bytesMax {
+			r.Next = sub
+			return false
+		}
 		if len(encoded) > 0 {
 			failed = r.readNote(key, encoded)
 			return false
@@ -23,17 +37,19 @@ func Changes(keys mvcc.View, at mvcc.Revision) ([]Change, error) {
 	})
 	switch {
 	case errors.Is(err, fault.Compacted) || r.before.Overtaken():
-		return nil, mvcc.ErrOvertaken
+		return Page{}, mvcc.ErrOvertaken
 	case err == nil:
 		err = failed
 	}
-	return r.changes, err
+	return r.Page, err
 }
 
 // changeReader derives changes of the tree from the events of a revision.
 type changeReader struct {
 	before, after mvcc.View
-	changes       []Change
+	wanted        func(path string) bool
+	Page
+	bytes int // of the changes
 }
 
 // readNote adds the change that the note beside an event describes.
@@ -59,7 +75,7 @@ func (r *changeReader) readNote(key, encoded []byte) error {
 // a directory without a marker may get one.
 func (r *changeReader) readEvent(key string, deleted bool) error {
 	path, marker, ok := parseKey(key)
-	if !ok {
+	if !ok || r.wanted != nil && !r.wanted(path) {
 		return nil
 	}
 	was, is := lookupVisible(r.before, path), lookupVisible(r.after, path)
@@ -101,8 +117,8 @@ func (r *changeReader) add(action string, refresh bool, was entry, n Node) error
 		if prev.Value, err = was.value(); err != nil {
 			return err
 		}
-		c.Prev = &prev
+		c.Prev, r.bytes = &prev, r.bytes+len(prev.Path)+len(prev.Value)
 	}
-	r.changes = append(r.changes, c)
+	r.Changes, r.bytes = append(r.Changes, c), r.bytes+changeBytes+len(n.Path)+len(n.Value)
 	return nil
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
 	"github.com/kvorum/kvorum/ctl"
 	"github.com/kvorum/kvorum/internal/coord/dnsserver"
 	"github.com/kvorum/kvorum/internal/logging"
@@ -204,6 +205,7 @@ func (f *proxyFlags) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	o.Logger = proxyLogger(cmd, f.debug)
+	tuning.LimitHeap()
 	for _, name := range append(slices.Clone(noEffect), noEffectBare...) {
 		if cmd.Flags().Changed(name) {
 			o.Logger.Warn("--" + name + " has no effect: " + withoutEffect(name))

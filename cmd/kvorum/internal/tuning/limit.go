@@ -1,0 +1,16 @@
+package tuning
+
+import (
+	"os"
+	"runtime/debug"
+
+	"github.com/kvorum/kvorum/internal/machine"
+)
+
+// LimitHeap makes the garbage collector run before the process reaches its memory limit. It is for processes that do
+// not call PrepareProcess.
+func LimitHeap() {
+	if os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(machine.Memory() / 100 * memoryPercent)
+	}
+}
