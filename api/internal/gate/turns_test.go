@@ -49,6 +49,27 @@ func TestTurns_LimitOnlyClientsWithCompetitors(t *testing.T) {
 	})
 }
 
+func TestTurns_PauseBetweenQueuedLargeWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const took = 5 * time.Millisecond
+		table := newClientTable(windowSizes(2, 4), time.Now())
+		busy := table.find(ClientID{User: "busy"}, time.Now())
+		table.find(ClientID{User: "quiet"}, time.Now()).Competes(time.Now())
+		busy.take(writing, writeWindow)
+		for size, want := range map[int]time.Duration{largeWriteBytes - 1: took, largeWriteBytes: took + pauseFactor*took} {
+			began := time.Now()
+			time.AfterFunc(took, func() { busy.endWrite(writeWindow, size, began) })
+			if err := busy.await(t.Context(), writing, writeWindow); err != nil || time.Since(began) != want {
+				t.Errorf("after %d bytes, the next write began after %v, want %v: %v", size, time.Since(began), want, err)
+			}
+		}
+		busy.endWrite(writeWindow, largeWriteBytes, time.Now().Add(-took))
+		if !busy.hasTurn(writing, writeWindow, time.Now()) {
+			t.Error("a client without a queue pauses")
+		}
+	})
+}
+
 func TestClientTable_IsBounded(t *testing.T) {
 	now := time.Now()
 	table := newClientTable(windowSizes(2, 4), now)

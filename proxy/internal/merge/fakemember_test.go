@@ -203,6 +203,10 @@ func (m watchMember) Watch(stream pb.Watch_WatchServer) error {
 					}
 				}
 				p.next = max(p.next, min(limit, m.head()+1))
+				for p.r.Fragment && len(r.Events) > 3 {
+					responses = append(responses, &pb.WatchResponse{Header: r.Header, WatchId: id, Events: r.Events[:3], Fragment: true})
+					r.Events = r.Events[3:]
+				}
 				if len(r.Events) > 0 {
 					responses = append(responses, r)
 				}

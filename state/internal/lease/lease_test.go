@@ -78,6 +78,9 @@ func TestSet_MatchesMap(t *testing.T) {
 			if got := slices.Collect(v.set.Keys(id)); !slices.Equal(got, want) {
 				t.Fatalf("keys on %d: %q, want %q", id, got, want)
 			}
+			if got := v.set.KeyCount(id); got != len(want) {
+				t.Fatalf("%d keys on %d, want %d", got, id, len(want))
+			}
 			for range v.set.Keys(id) { // stopped at the first
 				break
 			}
