@@ -23,7 +23,7 @@ func (g *Gate) Propose(ctx context.Context, kind state.Kind, request proto.Messa
 	if err == nil {
 		out, err = g.propose(ctx, state.Command{Kind: kind, Request: request}, proto.Size(request), cost(request), work)
 	}
-	return out, g.conclude(kind, began, &out, err)
+	return out, g.conclude(ctx, kind, began, &out, err)
 }
 
 // EnqueueProposal does the same without blocking: call waits in a batch. Its
@@ -36,12 +36,12 @@ func (g *Gate) EnqueueProposal(call Call, by state.Principal, kind state.Kind, r
 		err = g.checkLeases(request)
 	}
 	if err != nil {
-		return g.conclude(kind, call.Began, nil, err)
+		return g.conclude(call.Context, kind, call.Began, nil, err)
 	}
 	c := state.Command{Kind: kind, Principal: by, Request: request, Encoded: encoded}
 	command, err := g.appendCommand(b.Space(commandBytes+len(by.User)+len(encoded)), c, adds, full)
 	if err != nil {
-		return g.conclude(kind, call.Began, nil, err)
+		return g.conclude(call.Context, kind, call.Began, nil, err)
 	}
 	call.User, call.Weight = by.User, weightOf(request, len(encoded))
 	g.Client(call.Context).take(writing, call.Weight)
@@ -77,7 +77,7 @@ func withoutValues(request proto.Message) []byte {
 func (g *Gate) OutcomeOf(call *Call, kind state.Kind) (*state.Outcome, error) {
 	g.reserved.Add(-call.Reserved)
 	g.Client(call.Context).endWrite(call.Weight, len(call.Request), call.Began)
-	return call.Result, g.conclude(kind, call.Began, call.Result, call.Err)
+	return call.Result, g.conclude(call.Context, kind, call.Began, call.Result, call.Err)
 }
 
 // treeLevelsMax is how many names the path of a written tree node may have. A write
@@ -130,7 +130,7 @@ func (g *Gate) ProposeTree(ctx context.Context, q *state.TreeRequest) (state.Out
 	}
 	c := state.Command{Kind: state.Tree, Encoded: encoded}
 	out, err := g.propose(context.WithoutCancel(ctx), c, len(encoded), adds, work)
-	err = g.conclude(state.Tree, began, &out, err)
+	err = g.conclude(ctx, state.Tree, began, &out, err)
 	if out.TreeError != nil {
 		err = out.TreeError
 	}
@@ -153,7 +153,7 @@ func (g *Gate) Configure(ctx context.Context, kind state.Kind, request proto.Mes
 		return state.Outcome{}, err
 	}
 	out, err := g.backend.Configure(ctx, command, change)
-	return out, g.conclude(kind, began, &out, err)
+	return out, g.conclude(ctx, kind, began, &out, err)
 }
 
 // propose proposes a command whose request takes size bytes, and which adds some
@@ -242,6 +242,9 @@ const commandBytes = 16
 // instead, and reserves nothing. Members do not fill up at the same moment, and one
 // that could not apply what the others apply would have to be rebuilt.
 func (g *Gate) appendCommand(dst []byte, c state.Command, adds int64, full bool) ([]byte, error) {
+	if full && g.backend.Status().Replica {
+		return dst, fault.NoSpace // a read replica must not stop the writes of the whole cluster
+	}
 	if full {
 		c = state.Command{Kind: state.Alarm, Principal: state.Cluster, Request: &pb.AlarmRequest{
 			Action:   pb.AlarmRequest_ACTIVATE,
@@ -295,7 +298,7 @@ func (g *Gate) permit(ctx context.Context, c *state.Command) error {
 
 // conclude counts a proposal and returns its error, or the reason why it was refused.
 // out may be nil if there is an error.
-func (g *Gate) conclude(kind state.Kind, began time.Time, out *state.Outcome, err error) error {
+func (g *Gate) conclude(ctx context.Context, kind state.Kind, began time.Time, out *state.Outcome, err error) error {
 	if err == nil {
 		if out.Refusal != nil {
 			err = out.Refusal
@@ -312,7 +315,8 @@ func (g *Gate) conclude(kind state.Kind, began time.Time, out *state.Outcome, er
 			if kind == state.Tree {
 				name = "v2 write" // it has no label of its own in etcd's metrics
 			}
-			g.options.Latency.Wrote(name, uint64(out.Index), began, time.Duration(seconds*float64(time.Second)))
+			user := func() string { return g.Client(ctx).User }
+			g.options.Latency.WroteAs(user, name, uint64(out.Index), began, time.Duration(seconds*float64(time.Second)))
 		}
 	}
 	return err
