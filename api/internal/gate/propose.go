@@ -76,7 +76,7 @@ func withoutValues(request proto.Message) []byte {
 // OutcomeOf returns the outcome for a call of EnqueueProposal.
 func (g *Gate) OutcomeOf(call *Call, kind state.Kind) (*state.Outcome, error) {
 	g.reserved.Add(-call.Reserved)
-	g.Client(call.Context).endWrite(call.Weight, len(call.Request), call.Began)
+	g.Client(call.Context).endWrite(call.Weight, call.Began)
 	return call.Result, g.conclude(call.Context, kind, call.Began, call.Result, call.Err)
 }
 
@@ -167,7 +167,7 @@ func (g *Gate) propose(ctx context.Context, c state.Command, size int, adds, wor
 		if waited, err = g.awaitWrite(ctx, client, weight); err != nil {
 			return state.Outcome{}, err
 		}
-		defer client.endWrite(weight, size, time.Now())
+		defer client.endWrite(weight, time.Now())
 	}
 	full, err := g.checkSpace(c.Kind, adds)
 	if err != nil {

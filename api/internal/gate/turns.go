@@ -42,10 +42,10 @@ const (
 
 	// The pause after a large write is a multiple of its duration. pausesMax bounds the pauses of a
 	// client's whole queue, so that they do not make its writes time out.
-	largeWriteBytes = writeWindow / 2
-	pauseFactor     = 7
-	pauseMax        = 100 * time.Millisecond
-	pausesMax       = 2 * time.Second
+	largeWeight = writeWindow / 2
+	pauseFactor = 7
+	pauseMax    = 100 * time.Millisecond
+	pausesMax   = 2 * time.Second
 
 	// scanKeys is the number of keys that a read visits in about 100 µs.
 	scanKeys = 1000
@@ -163,12 +163,12 @@ func (c *Client) release(r resource, weight int64) {
 	}
 }
 
-// endWrite is release for a write of size bytes that began at some time. A large write occupies the
-// disk for many times as long as a small one, and again when the table is flushed. So if its client
-// has more waiting, the next one starts only after a pause.
-func (c *Client) endWrite(weight int64, size int, began time.Time) {
+// endWrite is release for a write that began at some time. A large write occupies the disk or the
+// apply loop for many times as long as a small one, and causes flushes and garbage collections. So if
+// its client has more waiting, the next one starts only after a pause.
+func (c *Client) endWrite(weight int64, began time.Time) {
 	waiting := c.windows[writing].waiting.Load()
-	if size < largeWriteBytes || waiting == 0 {
+	if weight < largeWeight || waiting == 0 {
 		c.release(writing, weight)
 		return
 	}

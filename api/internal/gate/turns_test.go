@@ -55,17 +55,17 @@ func TestTurns_PauseBetweenQueuedLargeWrites(t *testing.T) {
 		table := newClientTable(windowSizes(2, 4), time.Now())
 		busy := table.find(ClientID{User: "busy"}, time.Now())
 		table.find(ClientID{User: "quiet"}, time.Now()).Competes(time.Now())
-		busy.take(writing, writeWindow)
-		for size, want := range map[int]time.Duration{largeWriteBytes - 1: took, largeWriteBytes: took + pauseFactor*took} {
+		for weight, want := range map[int64]time.Duration{largeWeight - 1: took, largeWeight: took + pauseFactor*took} {
+			busy.take(writing, weight)
 			began := time.Now()
-			time.AfterFunc(took, func() { busy.endWrite(writeWindow, size, began) })
+			time.AfterFunc(took, func() { busy.endWrite(weight, began) })
 			if err := busy.await(t.Context(), writing, writeWindow); err != nil || time.Since(began) != want {
-				t.Errorf("after %d bytes, the next write began after %v, want %v: %v", size, time.Since(began), want, err)
+				t.Errorf("weight %d: the next write began after %v, want %v: %v", weight, time.Since(began), want, err)
 			}
-		}
-		busy.endWrite(writeWindow, largeWriteBytes, time.Now().Add(-took))
-		if !busy.hasTurn(writing, writeWindow, time.Now()) {
-			t.Error("a client without a queue pauses")
+			busy.endWrite(writeWindow, began)
+			if !busy.hasTurn(writing, writeWindow, time.Now()) {
+				t.Fatal("a client without a queue pauses")
+			}
 		}
 	})
 }
