@@ -109,7 +109,7 @@ func TestChoose_ByNameAndGroup(t *testing.T) {
 		t.Error(err)
 	}
 	o.only, o.members = "", 1
-	if chosen, long, err = choose(o); err != nil || len(long) > 0 || len(chosen) < 15 {
+	if chosen, long, err = choose(o); err != nil || len(long) != 2 || long[0].Name != "steady" || len(chosen) < 15 {
 		t.Errorf("%d chosen, long %v, %v", len(chosen), long, err)
 	}
 	o.only = longGroup
@@ -137,7 +137,7 @@ func TestGoal_Verdict(t *testing.T) {
 }
 
 func TestProduct_Command(t *testing.T) {
-	for binary, want := range map[string]int{"/x/kvorum": 2, "/x/etcd": 1} {
+	for binary, want := range map[string]int{"/x/kvorum": 2, "/x/etcd": 1, "/x/etcd-3.7": 1} {
 		if got := (product{binary: binary}).command(); len(got) != want {
 			t.Errorf("%s is started as %q", binary, got)
 		}

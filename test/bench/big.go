@@ -16,6 +16,8 @@ type target struct {
 	o    options
 	keys load.Keys
 	hot  load.Keys // few keys that are written repeatedly
+
+	round int // of a repeated step
 }
 
 func newTarget(o options, s *server) *target {

@@ -59,6 +59,7 @@ func newCertificate(dir string) (*certificate, error) {
 		trust:    &tls.Config{RootCAs: x509.NewCertPool()},
 	}
 	c.trust.RootCAs.AddCert(parsed)
+	c.trust.Certificates = []tls.Certificate{{Certificate: [][]byte{signed}, PrivateKey: key}} // for mTLS
 	for file, block := range map[string]*pem.Block{
 		c.certFile: {Type: "CERTIFICATE", Bytes: signed},
 		c.keyFile:  {Type: "PRIVATE KEY", Bytes: secret},

@@ -24,12 +24,13 @@ type machine struct {
 	SyncMicros float64 `json:"fdatasync_micros"` // median of a 4 KiB append
 	Go         string  `json:"go"`
 	Commit     string  `json:"commit"`
+	Kvorum     string  `json:"kvorum"`
 	Etcd       string  `json:"etcd"`
 	Command    string  `json:"command"`
 	Time       string  `json:"time"`
 }
 
-func describe(root, dir string, etcd product) (machine, error) {
+func describe(root, dir string, products [2]product) (machine, error) {
 	m := machine{
 		CPU:     procField("/proc/cpuinfo", "model name"),
 		Cores:   runtime.NumCPU(),
@@ -53,11 +54,13 @@ func describe(root, dir string, etcd product) (machine, error) {
 	if m.SyncMicros, err = syncMicros(dir); err != nil {
 		return m, fmt.Errorf("fdatasync: %w", err)
 	}
-	version, err := exec.Command(etcd.binary, "--version").Output()
-	if err != nil {
-		return m, fmt.Errorf("version of %s: %w", etcd.binary, err)
+	for i, line := range []*string{&m.Kvorum, &m.Etcd} {
+		version, err := exec.Command(products[i].binary, "--version").Output()
+		if err != nil {
+			return m, fmt.Errorf("version of %s: %w", products[i].binary, err)
+		}
+		*line, _, _ = strings.Cut(string(version), "\n")
 	}
-	m.Etcd, _, _ = strings.Cut(string(version), "\n")
 	return m, nil
 }
 

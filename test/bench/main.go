@@ -44,6 +44,14 @@ type options struct {
 	alone   bool
 	peers   bool
 	chart   string
+
+	etcdutl    string
+	page       string
+	rate       float64
+	nodes      int
+	etcdNodes  int
+	step       time.Duration
+	searchTime time.Duration
 }
 
 // duration returns the length of the measured part of a round.
@@ -74,7 +82,8 @@ func parse() options {
 	var o options
 	quick := flag.Bool("quick", false, "quick test: one round of half a second, few keys")
 	list := flag.Bool("list", false, "print the names of the loads and exit")
-	flag.StringVar(&o.only, "only", "", "names of loads and groups, separated by commas (see --list); default: all except groups "+longGroup+" and "+v2Group)
+	flag.StringVar(&o.only, "only", "", "names of loads and groups, separated by commas (see --list); "+
+		"default: groups "+headlineGroup+", kv, tls, cluster, watch and lease")
 	flag.IntVar(&o.rounds, "rounds", 5, "number of times that each load runs with each server")
 	flag.Float64Var(&o.seconds, "seconds", 3, "measured seconds in each round, after a warm-up of a fifth of that")
 	flag.IntVar(&o.conns, "conns", 8, "number of connections for loads with many callers")
@@ -94,6 +103,13 @@ func parse() options {
 	flag.BoolVar(&o.peers, "peers", false, "compare puts with those of Redis, ZooKeeper and NATS, and run nothing else")
 	flag.StringVar(&o.chart, "chart", "", "with -peers: draw the results into this SVG file; for group scale: one for each load into this directory")
 	flag.BoolVar(&o.json, "json", false, "print JSON instead of tables")
+	flag.StringVar(&o.etcdutl, "etcdutl", "", "path of etcdutl, for footprint; default: built from test/bench/etcd")
+	flag.StringVar(&o.page, "page", "", "Markdown files, separated by commas: run their loads and update their tables")
+	flag.Float64Var(&o.rate, "rate", 300, "requests per second for steady and slow-disk")
+	flag.IntVar(&o.nodes, "nodes", 4000, "number of nodes at which the search of nodes starts")
+	flag.IntVar(&o.etcdNodes, "etcd-nodes", 0, "the same for etcd; default: as --nodes")
+	flag.DurationVar(&o.step, "step", time.Minute, "how long nodes holds each number of nodes")
+	flag.DurationVar(&o.searchTime, "search", 0, "time limit of that search for each server; default: none")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		fmt.Fprintf(os.Stderr, "bench: unknown argument %q\n", flag.Arg(0))
@@ -110,12 +126,20 @@ func parse() options {
 	}
 	if *quick {
 		o.rounds, o.seconds, o.keys, o.big, o.clients, o.fails = 1, 0.5, 10_000, 20_000, 2000, 5
+		o.nodes, o.step, o.searchTime = 100, 2*time.Second, 10*time.Second
 	}
 	return o
 }
 
 // bench runs the chosen loads and prints the report, also if some have failed.
 func bench(ctx context.Context, o options) error {
+	docs, err := openPages(o.page)
+	if err != nil {
+		return err
+	}
+	if o.only == "" {
+		o.only = strings.Join(docs.loads, ",")
+	}
 	chosen, long, err := choose(o)
 	if err != nil {
 		return err
@@ -136,9 +160,15 @@ func bench(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
+	if o.etcdutl == "" && slices.ContainsFunc(long, func(s *section) bool { return s.Name == footprintName }) {
+		o.etcdutl = filepath.Join(dir, "etcdutl")
+		if err := compile(ctx, o.etcdutl, etcdModule(root), "go.etcd.io/etcd/etcdutl/v3"); err != nil {
+			return err
+		}
+	}
 
 	var r report
-	if r.Machine, err = describe(root, dir, products[1]); err != nil {
+	if r.Machine, err = describe(root, dir, products); err != nil {
 		return err
 	}
 	r.Members = o.members
@@ -146,6 +176,9 @@ func bench(ctx context.Context, o options) error {
 	progress("%v", r.Machine)
 	if o.peers {
 		return comparePeers(ctx, o, products, r.Machine, root, dir)
+	}
+	if err := docs.setMachine(r.Machine, o); err != nil {
+		return err
 	}
 	if r.Floor, err = measureFloor(ctx, o); err != nil {
 		return err
@@ -166,6 +199,9 @@ func bench(ctx context.Context, o options) error {
 			break
 		}
 		err := l.compare(ctx, o, products, dir)
+		if ctx.Err() == nil {
+			err = errors.Join(err, docs.setSection(l, err != nil))
+		}
 		if err == nil && o.chart != "" && l.Grows != "" {
 			err = writeChart(filepath.Join(o.chart, l.Name+".svg"), l.panel())
 		}
@@ -189,19 +225,26 @@ func bench(ctx context.Context, o options) error {
 }
 
 // longGroup takes too long for the default, and v2Group requires an etcd that
-// is not built here.
+// is not built here. headlineGroup is printed first; the manual shows it and
+// manualGroup.
 const (
+	headlineGroup = "headline"
+	manualGroup   = "manual"
+
 	longGroup = "long"
 	v2Group   = "v2"
 )
 
 func sections(o options) []*section {
 	return []*section{bigSection(o), watchIdle(o), watchBehind(o), leaseExpiry(o), idleConnections(o), flat(o), longPolls(o), authCost(o), logins(o), manyUsers(o), savingSnapshots(o), savingChanges(o), followerLag(o), sharedConnection(o), largestCluster(o), putTails(o), manyPods(o), failoverTimes(o),
-		moreKeys(o), largerValues(), moreWatchers(o), hotKey(), moreConnections(o), moreMembers(), proxies(o), readReplica()}
+		moreKeys(o), largerValues(), moreWatchers(o), hotKey(), moreConnections(o), moreMembers(), proxies(o), readReplica(),
+		steady(o), saturated(o), slowDisk(o), otherRequests(o), footprint(o)}
 }
 
 func (s *section) group() string {
 	switch {
+	case s.in != "":
+		return s.in
 	case s.v2:
 		return v2Group
 	case strings.HasPrefix(s.Name, "auth-"):
@@ -235,7 +278,8 @@ func (c comparison) group() string {
 func choose(o options) (chosen []comparison, long []*section, err error) {
 	all, alsoLong := comparisons(o), sections(o)
 	if o.only == "" {
-		return slices.DeleteFunc(all, func(c comparison) bool { return c.v2 }), nil, nil
+		return slices.DeleteFunc(all, func(c comparison) bool { return c.v2 }),
+			slices.DeleteFunc(alsoLong, func(s *section) bool { return s.group() != headlineGroup }), nil
 	}
 	for name := range strings.SplitSeq(o.only, ",") {
 		known := false
@@ -248,7 +292,7 @@ func choose(o options) (chosen []comparison, long []*section, err error) {
 			if s.Name != name && s.group() != name {
 				continue
 			}
-			if o.members > 1 && !s.cluster {
+			if o.members > 1 && !s.cluster && s.in == "" {
 				return nil, nil, fmt.Errorf("%s requires clusters of one member", s.Name)
 			}
 			long, known = append(long, s), true
@@ -282,7 +326,7 @@ func build(ctx context.Context, o options, root, dir string) ([2]product, error)
 	products[0].secure, products[1].secure = secure, secure // removed later for loads without TLS
 	for i, from := range [2]struct{ folder, source string }{
 		{root, "./cmd/kvorum"},
-		{filepath.Join(root, "test", "bench", "etcd"), "go.etcd.io/etcd/server/v3"},
+		{etcdModule(root), "go.etcd.io/etcd/server/v3"},
 	} {
 		p := &products[i]
 		if p.binary != "" {
@@ -291,15 +335,25 @@ func build(ctx context.Context, o options, root, dir string) ([2]product, error)
 			}
 			continue
 		}
-		progress("building %s", p.name)
 		p.binary = filepath.Join(dir, p.name)
-		command := program.Go(ctx, from.folder, "build", "-o", p.binary, from.source)
-		command.Stdout, command.Stderr = os.Stderr, os.Stderr
-		if err := command.Run(); err != nil {
-			return products, fmt.Errorf("build %s: %w", p.name, err)
+		if err := compile(ctx, p.binary, from.folder, from.source); err != nil {
+			return products, err
 		}
 	}
 	return products, nil
+}
+
+func etcdModule(root string) string { return filepath.Join(root, "test", "bench", "etcd") }
+
+// compile builds a package of the module in folder.
+func compile(ctx context.Context, binary, folder, source string) error {
+	progress("building %s", filepath.Base(binary))
+	command := program.Go(ctx, folder, "build", "-o", binary, source)
+	command.Stdout, command.Stderr = os.Stderr, os.Stderr
+	if err := command.Run(); err != nil {
+		return fmt.Errorf("build %s: %w", filepath.Base(binary), err)
+	}
+	return nil
 }
 
 // respond runs the floor server: it prints its address, and answers until ctx

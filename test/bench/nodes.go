@@ -1,129 +1,132 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
-	"github.com/kvorum/kvorum/test/bench/load"
+	"github.com/kvorum/kvorum/test/bench/internal/kube"
 )
 
-// kind is a kind of object that Kubernetes stores for each node.
-type kind struct {
-	keys    string
-	each    uint64  // objects for a node
-	value   int     // bytes
-	updates float64 // of a node per second
-}
+// nodesTail is the p99 latency that is still good enough.
+const nodesTail = 100 * time.Millisecond
 
-// kinds are what a cluster of Kubernetes writes when nothing unusual happens: kubelets renew
-// their leases each ten seconds, and report the status of nodes and pods.
-var kinds = []kind{
-	{"/registry/leases/kube-node-lease/node-", 1, 500, 1. / 10},
-	{"/registry/minions/node-", 1, 8 << 10, 1. / 60},
-	{"/registry/pods/default/pod-", 3, 3 << 10, 1. / 30},
-	{"/registry/events/default/event-", 2, 1 << 10, 1. / 80},
-}
-
-func (k kind) of(nodes uint64) load.Keys {
-	return load.Keys{Prefix: k.keys, Bytes: len(k.keys) + 8, Count: nodes * k.each}
-}
-
-const (
-	apiservers = 3                      // each uses a member of its own if there are several, watches all kinds, and reads pages of pods
-	nodesTail  = 100 * time.Millisecond // p99 of writes that is still good enough
-	nodesFirst = 4000
-)
-
-// largestCluster searches for the largest number of nodes with which 99 % of the writes take at most
-// nodesTail. The writes are an open loop: nodes do not wait for each other.
+// largestCluster searches for the largest Kubernetes cluster that the server keeps up with.
 func largestCluster(o options) *section {
-	return &section{Name: "nodes", cluster: true, What: fmt.Sprintf("Kubernetes with %d apiservers: nodes with a p99 of writes up to %v", apiservers, nodesTail), steps: []step{
-		func(ctx context.Context, h *target) ([]measure, error) {
-			var stored, good uint64
-			var best *load.Result
-			bad := uint64(0)
-			for n := uint64(nodesFirst); ; {
-				for _, k := range kinds {
-					fill := load.Fill{Keys: k.of(n), Value: k.value, First: min(stored, n) * k.each}
-					if fill.Requests() == 0 {
-						continue
-					}
-					if _, err := h.run(ctx, fill, load.Options{Requests: fill.Requests()}); err != nil {
-						return nil, err
-					}
-				}
-				stored = max(stored, n)
-				if err := awaitIdle(ctx, h.server); err != nil {
-					return nil, err
-				}
-				result, err := h.serveNodes(ctx, n, stored)
-				if err != nil {
-					return nil, err
-				}
-				tail := result.Latency.Quantile(0.99)
-				progress("%-15s %-7s %d nodes: %.0f writes per second, p99 %v, latest %v", "nodes", h.name, n, result.Rate(), tail, result.Latency.Max())
-				if tail <= nodesTail {
-					good, best = n, result
-				} else {
-					bad = n
-				}
-				switch {
-				case bad == 0:
-					n = 2 * good
-				case good == 0:
-					return nil, fmt.Errorf("the p99 of writes is %v with %d nodes", tail, n)
-				case bad-good <= good/8:
-					resident, err := h.resident()
-					return []measure{
-						measure{name: "nodes", unit: number, value: float64(good)}.withGoal(goal{Of: ofBoth, AtLeast: 5}),
-						{name: "writes", unit: perSecond, value: best.Rate()},
-						durationMeasure("writes, p50", best.Latency.Quantile(0.5)),
-						durationMeasure("writes, p99", best.Latency.Quantile(0.99)),
-						{name: "CPU for a write", unit: microseconds, value: micros(best.PerRequest(best.ServerCPU))},
-						{name: "memory", unit: byteCount, value: float64(resident)},
-					}, err
-				default:
-					n = (good + bad) / 2
-				}
-			}
-		},
-	}}
+	members := "one member"
+	if o.members > 1 {
+		members = fmt.Sprintf("%d members", o.members)
+	}
+	return &section{
+		Name: "nodes", cluster: true, mutual: true, apart: true, steps: []step{searchNodes},
+		What: fmt.Sprintf("%s, steps of %g s", members, o.stepDuration().Seconds()),
+	}
 }
 
-// serveNodes runs the load of a number of nodes and of the apiservers between them and the
-// server, which stores the objects of at least as many. It checks that each apiserver receives each event.
-func (h *target) serveNodes(ctx context.Context, nodes, stored uint64) (*load.Result, error) {
-	var writes load.Mix
-	var rate float64
-	for _, k := range kinds {
-		perSecond := k.updates * float64(nodes)
-		writes = append(writes, load.Part{Load: load.Update{Keys: k.of(nodes), Value: k.value}, Share: perSecond})
-		rate += perSecond
-	}
-	before, err := load.Head(ctx, h.at(load.Options{}))
-	if err != nil {
-		return nil, err
-	}
-	watch := load.Watch{Span: func(i int) ([]byte, []byte) { return kinds[i%len(kinds)].of(nodes).Part(0, 1) }}
-	streams, err := load.Open(ctx, watch, h.at(load.Options{Others: h.addresses(), Conns: apiservers, Streams: len(kinds)}))
-	if err != nil {
-		return nil, err
-	}
-	defer streams.Close()
+func (o options) stepDuration() time.Duration { return max(o.step, o.duration()) }
 
-	duration := max(10*time.Second, time.Duration(h.o.seconds*float64(time.Second)))
-	var result *load.Result
-	pages := load.Page{Keys: kinds[2].of(stored), Value: kinds[2].value, Limit: 500}
-	_, err = h.runDuring(ctx, pages, load.Options{Others: h.addresses(), Conns: apiservers, Streams: 4, Rate: apiservers}, func() (err error) {
-		result, err = h.run(ctx, writes, load.Options{
-			Others: h.addresses(), Conns: apiservers, Streams: 1000, Rate: rate, Warmup: duration / 5, Duration: duration, Seed: nodes,
-		})
-		return errors.Join(err, result.Err())
-	})
+func searchNodes(ctx context.Context, h *target) ([]measure, error) {
+	cluster, err := kube.Connect(append(h.addresses(), h.client), h.trust())
 	if err != nil {
 		return nil, err
 	}
-	return result, awaitEvents(ctx, h.server, streams, before, apiservers)
+	defer cluster.Close()
+
+	nodes := h.o.nodes
+	if h.name == "etcd" {
+		nodes = cmp.Or(h.o.etcdNodes, nodes)
+	}
+	var found bounds
+	var best []measure
+	for began := time.Now(); nodes > 0; nodes = found.next() {
+		if h.o.searchTime > 0 && found.passed > 0 && time.Since(began)+h.o.stepDuration() > h.o.searchTime {
+			break
+		}
+		measures, overload, err := h.serveNodes(ctx, cluster, nodes)
+		if err != nil {
+			return nil, fmt.Errorf("%d nodes: %w", nodes, err)
+		}
+		if overload == nil {
+			found.passed, best = nodes, measures
+		} else {
+			found.failed = nodes
+		}
+	}
+	if found.passed == 0 {
+		return nil, fmt.Errorf("even %d nodes are too many", found.failed)
+	}
+	name := fmt.Sprintf("simulated Kubernetes nodes with %d pods each", kube.PodsPerNode)
+	return append([]measure{
+		measure{name: name, unit: number, value: float64(found.passed)}.withGoal(goal{Of: ofBoth, AtLeast: 6}),
+		{name: "nodes in the smallest step that failed", unit: number, value: float64(found.failed), unlike: true},
+	}, best...), nil
+}
+
+// serveNodes runs one step. overload is why the server did not keep up, or nil.
+func (h *target) serveNodes(ctx context.Context, c *kube.Cluster, nodes int) (_ []measure, overload, err error) {
+	// The previous step may have left a backlog, or an election.
+	for attempt := range 3 {
+		if attempt > 0 {
+			progress("%-15s %-7s retrying after: %v", "nodes", h.name, err)
+		}
+		if err = errors.Join(awaitIdle(ctx, h.server), c.Resize(ctx, nodes)); err == nil || ctx.Err() != nil {
+			break
+		}
+	}
+	if err = errors.Join(err, awaitIdle(ctx, h.server)); err != nil {
+		return nil, nil, err
+	}
+	progress("%-15s %-7s %d nodes are stored", "nodes", h.name, nodes)
+
+	before, errBefore := h.cpu()
+	r, err := c.Run(ctx, h.o.stepDuration(), nodesTail)
+	after, errAfter := h.cpu()
+	memory, errMemory := h.memberMemory()
+	if err := errors.Join(err, errBefore, errAfter, errMemory); err != nil {
+		return nil, nil, err
+	}
+	writes := float64(r.Writes.Count())
+	verdict := "passed"
+	if r.Overload != nil {
+		verdict = "failed: " + r.Overload.Error()
+	}
+	progress("%-15s %-7s %d nodes for %.0f s, %.0f writes per second, p50 %v, p99 %v, %.2f cores: %s", "nodes", h.name,
+		nodes, r.Elapsed.Seconds(), writes/r.Elapsed.Seconds(), r.Writes.Quantile(0.5), r.Writes.Quantile(0.99),
+		(after-before).Seconds()/r.Elapsed.Seconds(), verdict)
+	measures := []measure{
+		{name: "writes", unit: perSecond, value: writes / r.Elapsed.Seconds()},
+		durationMeasure("write, p50 latency", r.Writes.Quantile(0.5)),
+		durationMeasure("write, p99 latency", r.Writes.Quantile(0.99)),
+		durationMeasure("list page, p50 latency", r.Pages.Quantile(0.5)),
+		{name: "CPU time per write", unit: microseconds, value: micros(after-before) / writes},
+		{name: "memory per member", unit: byteCount, value: memory},
+	}
+	for i := range measures {
+		measures[i].unlike = true // each server is at its own limit
+	}
+	return measures, r.Overload, nil
+}
+
+// bounds are the largest number of nodes that has passed and the smallest that has failed; 0: none yet.
+type bounds struct{ passed, failed int }
+
+// next returns the number of nodes to try, or 0 if the search is complete. It moves by a factor of 1.5 until it has
+// both bounds, and then bisects until they are within an eighth of each other.
+func (b bounds) next() int {
+	var next float64
+	switch {
+	case b.failed == 0:
+		next = float64(b.passed) * 1.5
+	case b.passed == 0:
+		next = float64(b.failed) / 1.5
+	case b.failed-b.passed > b.passed/8:
+		next = math.Sqrt(float64(b.passed) * float64(b.failed))
+	}
+	if next < kube.MinNodes {
+		return 0
+	}
+	return int(math.Round(significant(next, 2)))
 }

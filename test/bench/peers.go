@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/test/bench/load"
 	"github.com/kvorum/kvorum/test/bench/peer"
 	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/test/port"
 )
 
 // store is a store that is compared by its puts. All of them acknowledge a put when it is synced.
@@ -136,7 +137,7 @@ func etcdStore(o options, p product) store {
 // startPeer starts a program and waits until it accepts clients. The command is followed by the name of a file with
 // the configuration, which has places for the data directory and the port.
 func startPeer(ctx context.Context, o options, dir string, command []string, configuration string, protocol func(fill bool) peer.Protocol) (running, error) {
-	addr, err := freePort()
+	addr, err := port.Find()
 	if err != nil {
 		return running{}, err
 	}

@@ -108,8 +108,13 @@ func (r *report) markdown() string {
 	fmt.Fprintf(&b, "\n\nFloor, a server that stores nothing: %.0f/s, %.1f µs of CPU for the client and %.1f µs for the server.\n",
 		r.Floor.Rate, r.Floor.ClientCPU, r.Floor.ServerCPU)
 
-	if r.Members > 1 {
-		fmt.Fprintf(&b, "Clusters of %d members on this machine, using the leader; CPU is the sum of all members.\n", r.Members)
+	for _, s := range r.Sections {
+		if s.group() == headlineGroup {
+			b.WriteString(s.markdown(a, z))
+		}
+	}
+	if r.Members > 1 && len(r.Loads) > 0 {
+		fmt.Fprintf(&b, "\nClusters of %d members on this machine, using the leader; CPU is the sum of all members.\n", r.Members)
 	}
 	if len(r.Loads) > 0 {
 		rates := table{{"load", "callers", a, z, "rate ×", a + " p50", z + " p50", a + " p99", z + " p99", "p99 ×", a + " CPU", z + " CPU", "goal"}}
@@ -124,22 +129,28 @@ func (r *report) markdown() string {
 				row.verdict(),
 			})
 		}
-		fmt.Fprintf(&b, "Other processes and threads of the kernel used %.0f %% of the cores (median of the rounds).\n", 100*r.others())
+		fmt.Fprintf(&b, "\nOther processes and threads of the kernel used %.0f %% of the cores (median of the rounds).\n", 100*r.others())
 		fmt.Fprintf(&b, "\nRates are requests per second; CPU is the server's CPU time for one request. All are medians of the rounds.\n"+
 			"× is the median ratio of %s to %s within a round: higher is better for rates, lower for p99.\n\n%s", a, z, rates)
 	}
 	for _, s := range r.Sections {
-		if s.Grows != "" {
-			fmt.Fprintf(&b, "\n%s:\n\n%s", s.What, s.lines())
-			continue
+		if s.group() != headlineGroup {
+			b.WriteString(s.markdown(a, z))
 		}
-		figures := table{{s.What, a, z, a + " / " + z, "goal"}}
-		for _, f := range s.Figures {
-			figures = append(figures, []string{f.Name, f.show(0), f.show(1), f.ratio(), f.verdict()})
-		}
-		fmt.Fprintf(&b, "\n%s", figures)
 	}
 	return b.String()
+}
+
+// markdown returns the section's table for the servers with the names a and z.
+func (s *section) markdown(a, z string) string {
+	if s.Grows != "" {
+		return fmt.Sprintf("\n%s:\n\n%s", s.What, s.lines())
+	}
+	figures := table{{s.What, a, z, a + " / " + z, "goal"}}
+	for _, f := range s.Figures {
+		figures = append(figures, []string{f.Name, f.show(0), f.show(1), f.ratio(), f.verdict()})
+	}
+	return fmt.Sprintf("\n%s", figures)
 }
 
 func (r row) show(i int, text string) string {

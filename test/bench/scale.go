@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/histogram"
 	"github.com/kvorum/kvorum/test/bench/load"
 	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/test/port"
 )
 
 // point is a size at which the figures of a curve are measured.
@@ -328,7 +329,7 @@ func startProxy(ctx context.Context, p product, dir string, endpoints ...string)
 	}
 	p.name, p.secure = "proxy", nil
 	s := &server{product: p, dir: own}
-	if s.client, err = freePort(); err == nil {
+	if s.client, err = port.Find(); err == nil {
 		// A proxy behind proxies must not find the members by itself.
 		err = s.launch([]string{p.binary, "proxy", "--endpoints", strings.Join(endpoints, ","), "--listen-addr", s.client, "--endpoints-auto-sync-interval", "0"})
 	}
@@ -439,10 +440,10 @@ func (s *server) addLearner(ctx context.Context, get load.Get) (*server, error) 
 	}
 	l := &server{product: s.product, dir: own}
 	l.flags = append(slices.Clone(l.flags), "--initial-cluster-state", "existing")
-	if l.client, err = freePort(); err != nil {
+	if l.client, err = port.Find(); err != nil {
 		return nil, err
 	}
-	if l.peer, err = freePort(); err != nil {
+	if l.peer, err = port.Find(); err != nil {
 		return nil, err
 	}
 	l.initial = s.initial + "," + l.member() + "=http://" + l.peer

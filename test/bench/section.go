@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -20,6 +21,15 @@ type section struct {
 	cluster bool // start as many members as in options
 	members int  // start this many; 0: one
 
+	in       string     // its group for --only; default: by its name
+	mutual   bool       // use mTLS for clients and members, even without --tls
+	repeated bool       // run each step once in each round, and report medians
+	apart    bool       // run all steps with one server before the other one starts
+	wrappers [][]string // as in product
+
+	// prepare runs once with each server, before the steps. It may be nil.
+	prepare func(context.Context, *target) error
+
 	// Of a curve only.
 	Grows  string   `json:"grows,omitempty"`
 	points []string // the size in each step
@@ -36,6 +46,11 @@ type figure struct {
 	Unit   unit       `json:"unit"`
 	Values [2]float64 `json:"values"`
 	Goal   *goal      `json:"goal,omitempty"`
+
+	Rounds [2][]float64 `json:"rounds"` // what Values summarize
+
+	step   int
+	unlike bool // as in measure
 }
 
 type unit string
@@ -46,9 +61,32 @@ const (
 	byteCount    unit = "bytes"
 	share        unit = "share"
 	number       unit = "number"
+	requestBytes unit = "bytes per request"
+	failures     unit = "failures" // of all rounds together
 )
 
-func (f figure) show(i int) string { return f.Unit.show(f.Values[i]) }
+// add records the value of a round with a server.
+func (f *figure) add(i int, value float64) {
+	f.Rounds[i] = append(f.Rounds[i], value)
+	if f.Unit == failures {
+		f.Values[i] += value
+	} else {
+		f.Values[i] = median(f.Rounds[i])
+	}
+}
+
+func (m measure) show() string {
+	f := figure{Unit: m.unit}
+	f.add(0, m.value)
+	return f.show(0)
+}
+
+func (f figure) show(i int) string {
+	if f.Unit == failures && f.Rounds[i] != nil {
+		return rate(f.Values[i]) // 0 is a result
+	}
+	return f.Unit.show(f.Values[i])
+}
 
 func (u unit) show(value float64) string {
 	if value == 0 {
@@ -57,8 +95,10 @@ func (u unit) show(value float64) string {
 	switch u {
 	case perSecond:
 		return rate(value) + "/s"
-	case number:
+	case number, failures:
 		return rate(value)
+	case requestBytes:
+		return rate(value) + " B"
 	case byteCount:
 		return size(value)
 	case share:
@@ -70,7 +110,7 @@ func (u unit) show(value float64) string {
 func (f figure) ratio() string { return ratio(f.quotient()) }
 
 func (f figure) quotient() float64 {
-	if f.Values[1] == 0 {
+	if f.Values[1] == 0 || f.unlike {
 		return 0
 	}
 	return f.Values[0] / f.Values[1]
@@ -92,6 +132,8 @@ type measure struct {
 	unit  unit
 	value float64
 	goal  *goal
+
+	unlike bool // the servers are under different loads, so their values have no ratio
 }
 
 func durationMeasure(name string, d time.Duration) measure {
@@ -108,17 +150,25 @@ func (m measure) withGoal(g goal) measure {
 // are only seconds apart. After an error, the section contains the figures
 // until then.
 func (s *section) compare(ctx context.Context, o options, products [2]product, dir string) error {
-	var targets []*target
-	var servers []*server
 	if s.v2 {
 		products = o.withV2(products)
 	}
-	through := products[:]
-	if s.alone || o.alone {
-		through = products[:1]
+	switch {
+	case s.alone || o.alone:
+		return s.run(ctx, o, dir, 0, products[:1])
+	case s.apart:
+		return errors.Join(s.run(ctx, o, dir, 0, products[:1]), s.run(ctx, o, dir, 1, products[1:]))
 	}
-	for _, p := range through {
-		if !o.tls {
+	return s.run(ctx, o, dir, 0, products[:])
+}
+
+// run starts the products and runs the steps. Their values begin at the given column of the figures.
+func (s *section) run(ctx context.Context, o options, dir string, column int, products []product) error {
+	var targets []*target
+	var servers []*server
+	for _, p := range products {
+		p.mutual, p.wrappers = s.mutual, s.wrappers
+		if !o.tls && !s.mutual {
 			p.secure = nil
 		}
 		members := max(1, s.members)
@@ -130,36 +180,53 @@ func (s *section) compare(ctx context.Context, o options, products [2]product, d
 			return err
 		}
 		defer own.remove()
-		targets, servers = append(targets, newTarget(o, own)), append(servers, own)
+		h := newTarget(o, own)
+		targets, servers = append(targets, h), append(servers, own)
+		if s.prepare != nil {
+			if err := s.prepare(ctx, h); err != nil {
+				return fmt.Errorf("prepare %s: %w", p.name, err)
+			}
+		}
+	}
+	rounds := 1
+	if s.repeated {
+		rounds = o.rounds
 	}
 	for number, step := range s.steps {
-		from := len(s.Figures)
-		for place := range targets {
-			i := (place + number) % len(targets)
-			if err := awaitIdle(ctx, servers...); err != nil {
-				return err
-			}
-			measures, err := step(ctx, targets[i])
-			if err != nil {
-				return fmt.Errorf("%s of %s: %w", s.Name, targets[i].name, err)
-			}
-			for _, m := range measures {
-				if len(targets) == 1 && m.goal != nil && m.goal.Of != ofKvorum {
-					m.goal = nil // it compares both
+		for round := range rounds {
+			for place := range targets {
+				i := (place + number + round) % len(targets)
+				if err := awaitIdle(ctx, servers...); err != nil {
+					return err
 				}
-				at := slices.IndexFunc(s.Figures[from:], func(f figure) bool { return f.Name == m.name })
-				if at < 0 {
-					at = len(s.Figures) - from
-					s.Figures = append(s.Figures, figure{Name: m.name, Unit: m.unit, Goal: m.goal})
+				targets[i].round = round
+				measures, err := step(ctx, targets[i])
+				if err != nil {
+					return fmt.Errorf("%s of %s: %w", s.Name, targets[i].name, err)
 				}
-				f := &s.Figures[from+at]
-				f.Values[i] = m.value
-				if s.Grows != "" {
-					f.At = s.points[number]
+				for _, m := range measures {
+					if (s.alone || o.alone) && m.goal != nil && m.goal.Of != ofKvorum {
+						m.goal = nil // it compares both
+					}
+					f := s.figure(number, m)
+					f.add(column+i, m.value)
+					progress("%-15s %-7s %s %s: %s", s.Name, targets[i].name, f.At, f.Name, m.show())
 				}
-				progress("%-15s %-7s %s %s: %s", s.Name, targets[i].name, f.At, f.Name, f.show(i))
 			}
 		}
 	}
 	return nil
+}
+
+// figure returns the figure of a step's measure, and adds it if it is new.
+func (s *section) figure(step int, m measure) *figure {
+	at := slices.IndexFunc(s.Figures, func(f figure) bool { return f.step == step && f.Name == m.name })
+	if at < 0 {
+		at = len(s.Figures)
+		s.Figures = append(s.Figures, figure{Name: m.name, Unit: m.unit, Goal: m.goal, step: step, unlike: m.unlike})
+		if s.Grows != "" {
+			s.Figures[at].At = s.points[step]
+		}
+	}
+	return &s.Figures[at]
 }

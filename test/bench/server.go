@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -21,6 +20,7 @@ import (
 
 	"github.com/kvorum/kvorum/test/bench/load"
 	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/test/port"
 )
 
 // product is a server program under test.
@@ -28,8 +28,22 @@ type product struct {
 	name   string
 	binary string
 	secure *certificate // nil: no TLS
+	mutual bool         // with secure: mTLS, for clients and between members
 	flags  []string     // additional ones
+
+	wrappers [][]string // for each member, a command that runs it; default: none
 }
+
+// peerURL returns the URL of a peer address.
+func (p product) peerURL(addr string) string {
+	if p.mutual {
+		return "https://" + addr
+	}
+	return "http://" + addr
+}
+
+// isEtcd reports whether the program has etcd's command line, as kvorum does under that name.
+func (p product) isEtcd() bool { return strings.HasPrefix(filepath.Base(p.binary), "etcd") }
 
 // url returns the URL of a client address.
 func (p product) url(addr string) string {
@@ -49,7 +63,7 @@ func (p product) trust() *tls.Config {
 // command returns the program and its subcommand: kvorum needs one unless it is
 // called etcd.
 func (p product) command() []string {
-	if filepath.Base(p.binary) == "etcd" {
+	if p.isEtcd() {
 		return []string{p.binary}
 	}
 	return []string{p.binary, "server"}
@@ -63,6 +77,7 @@ type server struct {
 	client  string // host:port
 	peer    string
 	initial string // the members of its cluster
+	number  int    // in initial
 	others  []*server
 	process *exec.Cmd
 	exited  chan struct{}
@@ -80,20 +95,20 @@ func newServer(ctx context.Context, p product, dir string, members int) (_ *serv
 		}
 	}()
 	var initial []string
-	for range members {
+	for number := range members {
 		own, err := os.MkdirTemp(dir, p.name+"-")
 		if err != nil {
 			return nil, err
 		}
-		s := &server{product: p, dir: own}
+		s := &server{product: p, dir: own, number: number}
 		all = append(all, s)
-		if s.client, err = freePort(); err != nil {
+		if s.client, err = port.Find(); err != nil {
 			return nil, err
 		}
-		if s.peer, err = freePort(); err != nil {
+		if s.peer, err = port.Find(); err != nil {
 			return nil, err
 		}
-		initial = append(initial, s.member()+"=http://"+s.peer)
+		initial = append(initial, s.member()+"="+p.peerURL(s.peer))
 	}
 	for _, s := range all {
 		s.initial = strings.Join(initial, ",")
@@ -145,15 +160,6 @@ func (s *server) addresses() (all []string) {
 // member returns the name of the member.
 func (s *server) member() string { return filepath.Base(s.dir) }
 
-func freePort() (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	defer l.Close()
-	return l.Addr().String(), nil
-}
-
 func (s *server) data() string   { return filepath.Join(s.dir, "data") }
 func (s *server) output() string { return filepath.Join(s.dir, "output") }
 
@@ -177,8 +183,8 @@ func (s *server) start() error {
 		"--data-dir", s.data(),
 		"--listen-client-urls", s.url(s.client),
 		"--advertise-client-urls", s.url(s.client),
-		"--listen-peer-urls", "http://"+s.peer,
-		"--initial-advertise-peer-urls", "http://"+s.peer,
+		"--listen-peer-urls", s.peerURL(s.peer),
+		"--initial-advertise-peer-urls", s.peerURL(s.peer),
 		"--initial-cluster", s.initial,
 		// More than any load writes.
 		"--quota-backend-bytes", strconv.Itoa(64<<30),
@@ -186,6 +192,14 @@ func (s *server) start() error {
 	command = append(command, s.flags...)
 	if s.secure != nil {
 		command = append(command, "--cert-file", s.secure.certFile, "--key-file", s.secure.keyFile)
+	}
+	if s.mutual {
+		cert, key := s.secure.certFile, s.secure.keyFile
+		command = append(command, "--client-cert-auth", "--trusted-ca-file", cert,
+			"--peer-cert-file", cert, "--peer-key-file", key, "--peer-client-cert-auth", "--peer-trusted-ca-file", cert)
+	}
+	if s.wrappers != nil {
+		command = slices.Concat(s.wrappers[s.number], command)
 	}
 	return s.launch(command)
 }
@@ -357,17 +371,32 @@ func (s *server) cpu() (time.Duration, error) {
 
 // resident returns the resident memory of the process in bytes.
 func (s *server) resident() (int64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.process.Process.Pid))
+	kib, err := s.procNumber("status", "VmRSS")
+	return kib << 10, err
+}
+
+// procNumber returns a field of one of the process's files in /proc.
+func (s *server) procNumber(file, field string) (int64, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", s.process.Process.Pid, file))
 	if err != nil {
 		return 0, err
 	}
 	for line := range strings.Lines(string(text)) {
-		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
-			kib, err := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
-			return kib << 10, err
+		if rest, ok := strings.CutPrefix(line, field+":"); ok {
+			return strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
 		}
 	}
-	return 0, errors.New("no VmRSS in status")
+	return 0, fmt.Errorf("no %s in %s", field, file)
+}
+
+// memberMemory returns the mean resident memory of the members in bytes.
+func (s *server) memberMemory() (mean float64, err error) {
+	all := s.all()
+	for _, member := range all {
+		resident, memberErr := member.resident()
+		mean, err = mean+float64(resident)/float64(len(all)), errors.Join(err, memberErr)
+	}
+	return mean, err
 }
 
 // steadyMemory waits until the resident memory has not changed by more than 1 %

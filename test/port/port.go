@@ -2,6 +2,7 @@
 package port
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -22,17 +23,25 @@ var reserved struct {
 // it to a client while the server is down.
 func Free(t testing.TB) string {
 	t.Helper()
+	addr, err := Find()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return addr
+}
+
+// Find is Free for programs that are not tests.
+func Find() (string, error) {
 	for range 1000 {
 		addr := fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(20_000))
 		if conn := reserve(addr); conn != nil {
 			reserved.Lock()
 			reserved.conns = append(reserved.conns, conn)
 			reserved.Unlock()
-			return addr
+			return addr, nil
 		}
 	}
-	t.Fatal("no free port found")
-	return ""
+	return "", errors.New("no free port found")
 }
 
 // Take reserves addresses until the test ends. It returns false if one of them

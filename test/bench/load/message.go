@@ -68,11 +68,12 @@ func appendLogin(b []byte, user, password string) []byte {
 
 func appendKeepAlive(b []byte, id int64) []byte { return appendInt(b, 1, id) }
 
-func appendWatch(b, key, end []byte, from int64) []byte {
+func appendWatch(b, key, end []byte, from int64, prevKV bool) []byte {
 	return appendNested(b, 1, func(b []byte) []byte {
 		b = appendBytes(b, 1, key)
 		b = appendBytes(b, 2, end)
-		return appendInt(b, 3, from)
+		b = appendInt(b, 3, from)
+		return appendBool(b, 6, prevKV)
 	})
 }
 

@@ -33,9 +33,9 @@ func TestRequests_EqualGeneratedCode(t *testing.T) {
 		"keep-alive":     {appendKeepAlive(nil, 7), &etcdserverpb.LeaseKeepAliveRequest{ID: 7}},
 		"login":          {appendLogin(nil, "user", "secret"), &etcdserverpb.AuthenticateRequest{Name: "user", Password: "secret"}},
 		"watch": {
-			appendWatch(nil, key, value, 300),
+			appendWatch(nil, key, value, 300, true),
 			&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CreateRequest{
-				CreateRequest: &etcdserverpb.WatchCreateRequest{Key: key, RangeEnd: value, StartRevision: 300},
+				CreateRequest: &etcdserverpb.WatchCreateRequest{Key: key, RangeEnd: value, StartRevision: 300, PrevKv: true},
 			}},
 		},
 		"txn of puts": {appendPutIn(appendPutIn(nil, key, value), long, value), puts(key, value, long, value)},

@@ -195,6 +195,8 @@ type Watch struct {
 
 	From  int64 // start revision, default the next one
 	Timed bool  // values contain the time of their put: measure latencies
+
+	PrevKV bool // events also contain the previous value
 }
 
 func (l Watch) Caller(number, _ int, _ *rand.Rand) StreamCaller {
@@ -212,7 +214,7 @@ func (w *watcher) Open(line *Call) Method {
 	for i := range w.Watchers {
 		line.Send(func(b []byte) []byte {
 			key, end := w.Span(w.first + i)
-			return appendWatch(b, key, end, w.From)
+			return appendWatch(b, key, end, w.From, w.PrevKV)
 		})
 	}
 	return WatchWatch

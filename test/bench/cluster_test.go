@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/test/bench/internal/kube"
+	"github.com/kvorum/kvorum/test/compat/process"
+)
+
+func TestMain(m *testing.M) {
+	code := m.Run()
+	process.Cleanup()
+	os.Exit(code)
+}
+
+// startSecure starts members of kvorum with mTLS.
+func startSecure(t *testing.T, members int) *server {
+	t.Helper()
+	secure, err := newCertificate(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := product{name: "kvorum", binary: process.Binary(t), secure: secure, mutual: true}
+	s, err := newServer(t.Context(), p, t.TempDir(), members)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.remove)
+	return s
+}
+
+func TestSteady_CountsTheWorkOfThreeMembers(t *testing.T) {
+	t.Parallel()
+	h := newTarget(options{rate: 100, seconds: 1, value: 1000, big: 100}, startSecure(t, 3))
+	r, err := h.runSteadily(t.Context(), putRequest)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// On a busy machine an election may fail some requests. Each of the others is sent to a follower.
+	if least := float64(100-r.failed) / 100 * 1000; r.latency.Count() != 100 || r.failed == 100 || r.each.peerBytes < least {
+		t.Errorf("%d requests, %d failed (%v), each %+v", r.latency.Count(), r.failed, r.firstError, r.each)
+	}
+}
+
+func TestOpenLoop_DoesNotWaitForResponses(t *testing.T) {
+	t.Parallel()
+	due := []time.Duration{0, 0, 50 * time.Millisecond}
+	var all sync.WaitGroup
+	all.Add(len(due))
+	failure := errors.New("failure")
+	r := openLoop(t.Context(), due, func(_ context.Context, i int) error {
+		all.Done()
+		all.Wait()
+		if i == 1 {
+			return failure
+		}
+		return nil
+	})
+	if r.latency.Count() != 3 || r.latency.Max() < due[2] || r.failed != 1 || r.firstError != failure {
+		t.Errorf("%d calls, longest %v, %d failed: %v", r.latency.Count(), r.latency.Max(), r.failed, r.firstError)
+	}
+}
+
+func TestSchedule_HasTheRate(t *testing.T) {
+	due := schedule(rand.New(rand.NewPCG(1, 2)), 1000, 10*time.Second)
+	if last := due[len(due)-1]; len(due) != 10_000 || !slices.IsSorted(due) || (last-10*time.Second).Abs() > time.Second {
+		t.Errorf("%d requests in %v", len(due), last)
+	}
+}
+
+func TestKubernetes_RunsAfterAnAbortedStep(t *testing.T) {
+	t.Parallel()
+	ctx, s := t.Context(), startSecure(t, 1)
+	c, err := kube.Connect([]string{s.client}, s.trust())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	client, err := s.dial(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	step := func(nodes int, duration, limit time.Duration) *kube.Result {
+		t.Helper()
+		if err := c.Resize(ctx, nodes); err != nil {
+			t.Fatal(err)
+		}
+		pods, err := client.Get(ctx, "/registry/pods/", clientv3.WithPrefix(), clientv3.WithCountOnly())
+		if err != nil || pods.Count != int64(nodes*kube.PodsPerNode) {
+			t.Fatalf("pods of %d nodes: %v, %v", nodes, pods, err)
+		}
+		r, err := c.Run(ctx, duration, limit)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return r
+	}
+	// No write is this fast, so the step ends after a hundredth of its 10,000 writes.
+	if r := step(500, time.Minute, time.Nanosecond); r.Overload == nil || r.Writes.Count() <= 100 {
+		t.Errorf("%d writes, overload: %v", r.Writes.Count(), r.Overload)
+	}
+	// 400 nodes send 160 requests per second. Each of the 12 connections may round up.
+	r := step(400, 3*time.Second, time.Minute)
+	requests := r.Writes.Count() + r.Gets.Count()
+	if r.Overload != nil || requests < 480 || requests > 492 || r.Pages.Count() < kube.APIServers {
+		t.Errorf("%d requests, %d gets, %d pages, overload: %v", requests, r.Gets.Count(), r.Pages.Count(), r.Overload)
+	}
+}
+
+func TestBounds_CloseInOnTheLimit(t *testing.T) {
+	for limit := 20; limit < 100_000; limit += 1 + limit/50 {
+		var b bounds
+		steps := 0
+		for nodes := 4000; nodes > 0 && steps < 100; nodes, steps = b.next(), steps+1 {
+			if nodes <= limit {
+				b.passed = nodes
+			} else {
+				b.failed = nodes
+			}
+		}
+		near := 2700 <= limit && limit < 6000
+		if b.passed > limit || b.failed <= limit || b.failed-b.passed > b.passed/8 || near && steps > 5 {
+			t.Errorf("limit %d: %+v after %d steps", limit, b, steps)
+		}
+	}
+}

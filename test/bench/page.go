@@ -1,0 +1,191 @@
+package main
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"math"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// block is a part of a Markdown page that the benchmark writes. Its name is that of a load, or machineBlock.
+var block = regexp.MustCompile(`(?s)(<!-- bench: (\S+) -->\n).*?(<!-- end -->)`)
+
+const machineBlock = "machine"
+
+// pageSet is the files of --page. They are rewritten after each load, so a later failure loses nothing.
+type pageSet struct {
+	files []string
+	loads []string  // the names of their blocks
+	names [2]string // of the servers, with their versions
+}
+
+// openPages finds the blocks in a list of files that are separated by commas.
+func openPages(list string) (*pageSet, error) {
+	p := &pageSet{}
+	if list == "" {
+		return p, nil
+	}
+	p.files = strings.Split(list, ",")
+	for _, file := range p.files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return nil, err
+		}
+		for _, match := range block.FindAllStringSubmatch(string(text), -1) {
+			if name := match[2]; name != machineBlock && !slices.Contains(p.loads, name) {
+				p.loads = append(p.loads, name)
+			}
+		}
+	}
+	if len(p.loads) == 0 {
+		return nil, fmt.Errorf("%s: no table is between <!-- bench: LOAD --> and <!-- end -->", list)
+	}
+	return p, nil
+}
+
+// setMachine states where and how the figures are measured.
+func (p *pageSet) setMachine(m machine, o options) error {
+	for i, version := range []string{m.Kvorum, m.Etcd} {
+		words := strings.Fields(version) // such as "etcd Version: 3.7.3"
+		if len(words) > 0 {
+			p.names[i] = words[0] + " " + strings.TrimPrefix(words[len(words)-1], "v")
+		}
+	}
+	command := "go run ./test/bench"
+	flag.Visit(func(f *flag.Flag) {
+		// Local paths mean nothing to a reader, and --only repeats a part of a run.
+		if !slices.Contains([]string{"kvorum", "etcd", "etcdutl", "dir", "only", "json"}, f.Name) {
+			command += fmt.Sprintf(" -%s=%s", f.Name, f.Value)
+		}
+	})
+	return p.update(machineBlock, fmt.Sprintf(
+		"All members and the client share one machine: %s, %d cores, %.0f GiB.\n"+
+			"A sync on its %s file system takes %.0f µs. The store holds %s keys with random values of %d bytes.\n"+
+			"Figures are medians of %d rounds of %g s, in which the servers alternate.\n\n```\n%s\n```\n",
+		m.CPU, m.Cores, m.MemoryGiB, m.FileSystem, m.SyncMicros, grouped(int(o.keys)), o.value,
+		o.rounds, o.seconds, command), nil)
+}
+
+// setSection writes the table of a load. If it has failed, the figures of an earlier run are removed nevertheless.
+func (p *pageSet) setSection(s *section, failed bool) error {
+	text := fmt.Sprintf("| %s | %s | %s | ratio |\n|---|---:|---:|---:|\n", s.What, p.names[0], p.names[1])
+	rows := map[string]string{}
+	for _, f := range s.Figures {
+		rows[f.Name] = "| " + strings.Join(f.cells(), " | ") + " |\n"
+		text += rows[f.Name]
+	}
+	if failed {
+		text += "\n**This measurement failed and is incomplete.**\n"
+	}
+	return p.update(s.Name, text, rows)
+}
+
+// update replaces a block's text. In files without blocks, such as a README that quotes some figures, it replaces the
+// table rows whose first cell is a key of rows.
+func (p *pageSet) update(name, text string, rows map[string]string) error {
+	for _, file := range p.files {
+		old, err := os.ReadFile(file)
+		if err != nil {
+			return err
+		}
+		var updated string
+		if block.Match(old) {
+			updated = block.ReplaceAllStringFunc(string(old), func(found string) string {
+				if match := block.FindStringSubmatch(found); match[2] == name {
+					return match[1] + "\n" + text + "\n" + match[3]
+				}
+				return found
+			})
+		} else {
+			updated = replaceRows(string(old), rows)
+		}
+		if err := os.WriteFile(file, []byte(updated), 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// replaceRows replaces rows by their first cell, in tables with a column "ratio".
+func replaceRows(text string, rows map[string]string) string {
+	var b strings.Builder
+	inTable := false
+	for line := range strings.Lines(text) {
+		inTable = strings.HasPrefix(line, "|") && (inTable || strings.Contains(line, "| ratio |"))
+		if inTable {
+			line = cmp.Or(rows[strings.TrimSpace(strings.Split(line, "|")[1])], line)
+		}
+		b.WriteString(line)
+	}
+	return b.String()
+}
+
+// tie is the factor within which two figures are considered equal.
+const tie = 1.1
+
+// cells returns a row of a page, with the better value in bold. The ratio is that of the rounded values, so a reader
+// can recompute it.
+func (f figure) cells() []string {
+	var values [2]float64
+	row := []string{f.Name, "–", "–", ""}
+	for i, value := range f.Values {
+		if value != 0 || f.Unit == failures && f.Rounds[i] != nil {
+			values[i], row[1+i] = f.Unit.rounded(value)
+		}
+	}
+	if f.unlike || slices.Contains(row, "–") {
+		return row
+	}
+	ours, theirs := values[0], values[1]
+	if ours > 0 && theirs > 0 {
+		row[3] = decimal(ours/theirs, 2)
+	}
+	if max(ours, theirs) > tie*min(ours, theirs) {
+		better := &row[2]
+		if higherIsBetter := f.Unit == perSecond || f.Unit == number; (ours > theirs) == higherIsBetter {
+			better = &row[1]
+		}
+		*better = "**" + *better + "**"
+	}
+	return row
+}
+
+// rounded returns a value to three significant digits, and its text.
+func (u unit) rounded(value float64) (float64, string) {
+	scale, suffix := 1.0, ""
+	switch {
+	case u == failures || u == number:
+		return value, grouped(int(value))
+	case u == perSecond:
+		suffix = "/s"
+	case u == requestBytes:
+		suffix = " B"
+	case u == byteCount:
+		scale, suffix = 1<<20, " MiB"
+	case u == microseconds && value >= 1000:
+		scale, suffix = 1000, " ms"
+	case u == microseconds:
+		suffix = " µs"
+	}
+	return significant(value/scale, 3) * scale, decimal(value/scale, 3) + suffix
+}
+
+// significant rounds a positive number to significant digits.
+func significant(x float64, digits int) float64 {
+	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(x, 'e', digits-1, 64), 64) // it always parses
+	return rounded
+}
+
+// decimal formats a positive number with significant digits, and commas between thousands.
+func decimal(x float64, digits int) string {
+	x = significant(x, digits)
+	if places := digits - 1 - int(math.Floor(math.Log10(x))); places > 0 {
+		return strconv.FormatFloat(x, 'f', places, 64)
+	}
+	return grouped(int(x))
+}
