@@ -46,7 +46,8 @@ func TestSteady_CountsTheWorkOfThreeMembers(t *testing.T) {
 		t.Fatal(err)
 	}
 	// On a busy machine an election may fail some requests. Each of the others is sent to a follower.
-	if least := float64(100-r.failed) / 100 * 1000; r.latency.Count() != 100 || r.failed == 100 || r.each.peerBytes < least {
+	least := float64(100-r.failed) / 100 * 1000
+	if r.latency.Count() != 100 || r.failed == 100 || r.each.peerBytes < least {
 		t.Errorf("%d requests, %d failed (%v), each %+v", r.latency.Count(), r.failed, r.firstError, r.each)
 	}
 }
@@ -72,7 +73,8 @@ func TestOpenLoop_DoesNotWaitForResponses(t *testing.T) {
 
 func TestSchedule_HasTheRate(t *testing.T) {
 	due := schedule(rand.New(rand.NewPCG(1, 2)), 1000, 10*time.Second)
-	if last := due[len(due)-1]; len(due) != 10_000 || !slices.IsSorted(due) || (last-10*time.Second).Abs() > time.Second {
+	last := due[len(due)-1]
+	if len(due) != 10_000 || !slices.IsSorted(due) || (last-10*time.Second).Abs() > time.Second {
 		t.Errorf("%d requests in %v", len(due), last)
 	}
 }

@@ -237,8 +237,8 @@ const (
 
 func sections(o options) []*section {
 	return []*section{bigSection(o), watchIdle(o), watchBehind(o), leaseExpiry(o), idleConnections(o), flat(o), longPolls(o), authCost(o), logins(o), manyUsers(o), savingSnapshots(o), savingChanges(o), followerLag(o), sharedConnection(o), largestCluster(o), putTails(o), manyPods(o), failoverTimes(o),
-		moreKeys(o), largerValues(), moreWatchers(o), hotKey(), moreConnections(o), moreMembers(), proxies(o), readReplica(),
-		steady(o), saturated(o), slowDisk(o), otherRequests(o), footprint(o)}
+		moreKeys(o), largerValues(), moreWatchers(o), hotKey(), moreConnections(o), moreMembers(), proxies(o),
+		readReplica(), steady(o), saturated(o), slowDisk(o), otherRequests(o), footprint(o)}
 }
 
 func (s *section) group() string {

@@ -65,8 +65,8 @@ func (p *pageSet) setMachine(m machine, o options) error {
 	})
 	return p.update(machineBlock, fmt.Sprintf(
 		"All members and the client share one machine: %s, %d cores, %.0f GiB.\n"+
-			"A sync on its %s file system takes %.0f µs. The store holds %s keys with random values of %d bytes.\n"+
-			"Figures are medians of %d rounds of %g s, in which the servers alternate.\n\n```\n%s\n```\n",
+			"A sync on %s takes %.0f µs. Except for Kubernetes, the store holds %s random values of %d bytes,\n"+
+			"and request figures are medians of %d rounds of %g s in which the servers alternate.\n\n```\n%s\n```\n",
 		m.CPU, m.Cores, m.MemoryGiB, m.FileSystem, m.SyncMicros, grouped(int(o.keys)), o.value,
 		o.rounds, o.seconds, command), nil)
 }

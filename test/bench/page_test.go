@@ -58,7 +58,8 @@ func TestPages_EachLoadReplacesOnlyItsFigures(t *testing.T) {
 		t.Fatal(p, err)
 	}
 	p.names = [2]string{"ours", "theirs"}
-	s := &section{Name: "a", What: "what", Figures: []figure{measured("memory", byteCount, [2]float64{1 << 20, 2 << 20})}}
+	memory := measured("memory", byteCount, [2]float64{1 << 20, 2 << 20})
+	s := &section{Name: "a", What: "what", Figures: []figure{memory}}
 	if err := p.setSection(s, true); err != nil {
 		t.Fatal(err)
 	}

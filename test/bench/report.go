@@ -114,7 +114,8 @@ func (r *report) markdown() string {
 		}
 	}
 	if r.Members > 1 && len(r.Loads) > 0 {
-		fmt.Fprintf(&b, "\nClusters of %d members on this machine, using the leader; CPU is the sum of all members.\n", r.Members)
+		fmt.Fprintf(&b, "\nClusters of %d members on this machine, using the leader; CPU is the sum of all members.\n",
+			r.Members)
 	}
 	if len(r.Loads) > 0 {
 		rates := table{{"load", "callers", a, z, "rate ×", a + " p50", z + " p50", a + " p99", z + " p99", "p99 ×", a + " CPU", z + " CPU", "goal"}}
@@ -129,7 +130,8 @@ func (r *report) markdown() string {
 				row.verdict(),
 			})
 		}
-		fmt.Fprintf(&b, "\nOther processes and threads of the kernel used %.0f %% of the cores (median of the rounds).\n", 100*r.others())
+		fmt.Fprintf(&b, "\nOther processes and threads of the kernel used %.0f %% of the cores (median of the rounds).\n",
+			100*r.others())
 		fmt.Fprintf(&b, "\nRates are requests per second; CPU is the server's CPU time for one request. All are medians of the rounds.\n"+
 			"× is the median ratio of %s to %s within a round: higher is better for rates, lower for p99.\n\n%s", a, z, rates)
 	}

@@ -30,9 +30,12 @@ func saturated(o options) *section {
 	}
 	return &section{
 		Name: "saturated", in: headlineGroup, members: 3, mutual: true, repeated: true,
-		What:    fmt.Sprintf("three members, %d callers", o.conns*o.streams),
+		What:    fmt.Sprintf("three members, %d clients", o.conns*o.streams),
 		prepare: storeKeys,
-		steps:   []step{turn("put", load.Put{Keys: keys, Value: o.value}), turn("get", load.Get{Keys: keys, Value: o.value})},
+		steps: []step{
+			turn("put", load.Put{Keys: keys, Value: o.value}),
+			turn("get", load.Get{Keys: keys, Value: o.value}),
+		},
 	}
 }
 

@@ -34,7 +34,7 @@ func slowDisk(o options) *section {
 		Name: "slow-disk", in: manualGroup, members: 3, mutual: true, repeated: true,
 		What:     "three members, the leader with a slow disk",
 		wrappers: [][]string{delaySyncs(slowSync), delaySyncs(normalSync), delaySyncs(normalSync)},
-		steps:    []step{turn},
+		prepare:  storeKeys, steps: []step{turn},
 	}
 }
 

@@ -35,7 +35,9 @@ func TestRequests_EqualGeneratedCode(t *testing.T) {
 		"watch": {
 			appendWatch(nil, key, value, 300, true),
 			&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CreateRequest{
-				CreateRequest: &etcdserverpb.WatchCreateRequest{Key: key, RangeEnd: value, StartRevision: 300, PrevKv: true},
+				CreateRequest: &etcdserverpb.WatchCreateRequest{
+					Key: key, RangeEnd: value, StartRevision: 300, PrevKv: true,
+				},
 			}},
 		},
 		"txn of puts": {appendPutIn(appendPutIn(nil, key, value), long, value), puts(key, value, long, value)},
