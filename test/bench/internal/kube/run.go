@@ -82,7 +82,10 @@ func (c *Cluster) Run(ctx context.Context, duration, limit time.Duration) (*Resu
 	began, sent := time.Now(), make(chan struct{})
 	background.Go(func() { abortOn(c.compactAt(s, start, duration/2)) })
 	for i, client := range c.clients {
-		background.Go(func() { abortOn(c.listPods(s, client, sent, &pages[i])) })
+		background.Go(func() {
+			pause.For(s, pageInterval*time.Duration(i)/APIServers) // API servers are not synchronized
+			abortOn(c.listPods(s, client, sent, &pages[i]))
+		})
 	}
 	failures := make([]error, len(all))
 	for i, t := range all {
