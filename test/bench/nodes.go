@@ -59,8 +59,10 @@ func searchNodes(ctx context.Context, h *target) ([]measure, error) {
 		return nil, fmt.Errorf("even %d nodes are too many", found.failed)
 	}
 	name := fmt.Sprintf("simulated Kubernetes nodes with %d pods each", kube.PodsPerNode)
+	// Without a failed step, the result is only a lower bound.
+	largest := measure{name: name, unit: number, value: float64(found.passed), unlike: found.failed == 0}
 	return append([]measure{
-		measure{name: name, unit: number, value: float64(found.passed)}.withGoal(goal{Of: ofBoth, AtLeast: 6}),
+		largest.withGoal(goal{Of: ofBoth, AtLeast: 6}),
 		{name: "nodes in the smallest step that failed", unit: number, value: float64(found.failed), unlike: true},
 	}, best...), nil
 }

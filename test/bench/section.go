@@ -133,7 +133,7 @@ type measure struct {
 	value float64
 	goal  *goal
 
-	unlike bool // the servers are under different loads, so their values have no ratio
+	unlike bool // the values are not comparable, such as those under different loads, and have no ratio
 }
 
 func durationMeasure(name string, d time.Duration) measure {
@@ -223,10 +223,12 @@ func (s *section) figure(step int, m measure) *figure {
 	at := slices.IndexFunc(s.Figures, func(f figure) bool { return f.step == step && f.Name == m.name })
 	if at < 0 {
 		at = len(s.Figures)
-		s.Figures = append(s.Figures, figure{Name: m.name, Unit: m.unit, Goal: m.goal, step: step, unlike: m.unlike})
+		s.Figures = append(s.Figures, figure{Name: m.name, Unit: m.unit, Goal: m.goal, step: step})
 		if s.Grows != "" {
 			s.Figures[at].At = s.points[step]
 		}
 	}
-	return &s.Figures[at]
+	f := &s.Figures[at]
+	f.unlike = f.unlike || m.unlike
+	return f
 }
