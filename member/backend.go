@@ -67,6 +67,8 @@ func (m *Member) Status() backend.Status {
 		Member:    state.MemberID(s.ID),
 		Leader:    state.MemberID(s.Leader),
 		Learner:   slices.Contains(s.Learners, s.ID),
+		Replica:   m.isReadReplica(),
+		Stale:     m.stale(),
 		Term:      state.Term(s.Term),
 		Committed: state.Index(s.Commit),
 		Applied:   state.Index(s.Applied),

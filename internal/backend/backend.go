@@ -16,6 +16,8 @@ type Status struct {
 	Member  state.MemberID
 	Leader  state.MemberID // 0 if none is known
 	Learner bool           // this member has no vote
+	Replica bool           // it is a read replica: a learner that serves all requests
+	Stale   bool           // it is a read replica that may be too far behind to serve
 
 	Term      state.Term
 	Committed state.Index

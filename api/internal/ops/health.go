@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/fault"
 )
 
 // check is a part of a probe.
@@ -20,8 +22,13 @@ type check struct {
 
 var (
 	serializableRead = check{"serializable_read", func(ctx context.Context, m Member) error { return m.Read(ctx, false) }}
-	linearizableRead = check{"linearizable_read", func(ctx context.Context, m Member) error { return m.Read(ctx, true) }}
-	dataCorruption   = check{"data_corruption", func(_ context.Context, m Member) error {
+	linearizableRead = check{"linearizable_read", func(ctx context.Context, m Member) error {
+		if m.Status().Stale {
+			return fault.ReplicaStale // the read would wait for its timeout
+		}
+		return m.Read(ctx, true)
+	}}
+	dataCorruption = check{"data_corruption", func(_ context.Context, m Member) error {
 		for _, a := range m.Alarms() {
 			if a.Alarm == pb.AlarmType_CORRUPT {
 				return errors.New("alarm activated: CORRUPT")
@@ -36,7 +43,7 @@ var (
 		return nil
 	}}
 	nonLearner = check{"non_learner", func(_ context.Context, m Member) error {
-		if m.Status().Learner {
+		if s := m.Status(); s.Learner && !s.Replica {
 			return errors.New("not supported for learner")
 		}
 		return nil
@@ -81,6 +88,9 @@ func unhealthy(r *http.Request, m Member) (reason string) {
 			name = "UNKNOWN"
 		}
 		return "ALARM " + name
+	}
+	if m.Status().Stale {
+		return "REPLICA STALE"
 	}
 	local := query.Get("serializable") == "true"
 	if !local && m.Status().Leader == 0 {
