@@ -123,6 +123,9 @@ func (r resource) job(templates string, warnf logFunc) (*job, error) {
 
 func (r resource) access(warnf logFunc) (folder.Access, error) {
 	a, err := parseAccess(r.Mode, r.Owner, r.Group)
+	if err == nil && r.Mode != "" && r.Mode[0] != '0' {
+		warnf("the mode %s is read as an octal number, but confd reads it as a decimal one", r.Mode)
+	}
 	if r.UID != nil && *r.UID >= 0 {
 		a.UID = r.UID
 	}

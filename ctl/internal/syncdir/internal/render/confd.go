@@ -12,12 +12,27 @@ import (
 )
 
 // tree is the keys as confd's functions see them: each name is a clean path that begins with a slash.
-type tree struct{ index func() *index }
+type tree struct {
+	index func() *index
+
+	// exact is set for resource files, whose output must equal confd's. There, a name that is not a clean path
+	// matches no key, and ls "/" lists no folders.
+	exact bool
+}
+
+// entry is a key that prints as in confd, with two fields.
+type entry struct{ Key, Value string }
+
+// Name returns the last part of the key, like the field of Pair.
+func (e entry) Name() string { return path.Base(e.Key) }
+
+// matches is the result of gets. As in confd, it has its own type, which reverse leaves unchanged.
+type matches []entry
 
 func rooted(name string) string { return path.Join("/", name) }
 
-func confdFuncs(f folder.Folder) template.FuncMap {
-	t := tree{sync.OnceValue(func() *index {
+func confdFuncs(f folder.Folder, exact bool) template.FuncMap {
+	t := tree{exact: exact, index: sync.OnceValue(func() *index {
 		x := &index{keys: make(map[string]folder.Entry, len(f.Keys))}
 		for _, name := range f.Names() { // in order, so that the same key wins if two have one path
 			if e := f.Keys[name]; !isMarker(name) || len(e.Value) > 0 {
@@ -31,31 +46,33 @@ func confdFuncs(f folder.Folder) template.FuncMap {
 		"ls":    func(dir string) []string { return t.children(dir, false) },
 		"lsdir": func(dir string) []string { return t.children(dir, true) },
 		"split": strings.Split, "join": strings.Join,
+		"sortKVByLength": func(list []entry) []entry { return byLength(list, func(e entry) string { return e.Key }) },
 	}
 }
 
 func (t tree) exists(name string) bool {
 	_, exists := t.index().keys[rooted(name)]
-	return exists
+	return exists && (!t.exact || name == rooted(name))
 }
 
-func (t tree) get(name string) (Pair, error) {
-	if !t.exists(name) {
-		return Pair{}, fmt.Errorf("there is no key %q", name)
+func (t tree) get(name string) (entry, error) {
+	value, exists := t.index().value(rooted(name))
+	if !exists {
+		return entry{}, fmt.Errorf("there is no key %q", name)
 	}
-	return t.index().pair(rooted(name)), nil
+	return entry{rooted(name), value}, nil
 }
 
 func (t tree) getv(name string, otherwise ...string) (string, error) {
-	p, err := t.get(name)
-	if err != nil && len(otherwise) > 0 {
+	if len(otherwise) > 0 && !t.exists(name) {
 		return otherwise[0], nil
 	}
-	return p.Value, err
+	e, err := t.get(name)
+	return e.Value, err
 }
 
 // gets returns the keys that match a pattern of path.Match, sorted by name.
-func (t tree) gets(pattern string) (all []Pair, err error) {
+func (t tree) gets(pattern string) (all matches, err error) {
 	if _, err := path.Match(pattern, ""); err != nil {
 		return nil, fmt.Errorf("%q: %w", pattern, err)
 	}
@@ -64,8 +81,9 @@ func (t tree) gets(pattern string) (all []Pair, err error) {
 		fixed = pattern[:i]
 	}
 	for _, name := range t.index().below(fixed) {
-		if matches, _ := path.Match(pattern, name); matches {
-			all = append(all, t.index().pair(name))
+		if ok, _ := path.Match(pattern, name); ok {
+			value, _ := t.index().value(name)
+			all = append(all, entry{name, value})
 		}
 	}
 	return all, nil
@@ -88,7 +106,11 @@ func (t tree) children(dir string, foldersOnly bool) (names []string) {
 	}
 	prefix := strings.TrimSuffix(rooted(dir), "/") + "/"
 	for _, name := range t.index().below(prefix) {
-		if child, _, isFolder := strings.Cut(name[len(prefix):], "/"); child != "" && (isFolder || !foldersOnly) {
+		child, _, isFolder := strings.Cut(name[len(prefix):], "/")
+		if t.exact && dir == "/" && isFolder && !foldersOnly {
+			continue
+		}
+		if child != "" && (isFolder || !foldersOnly) {
 			names = append(names, child)
 		}
 	}

@@ -87,6 +87,8 @@ func reverse(list any) any {
 	switch list := list.(type) {
 	case []string:
 		slices.Reverse(list)
+	case []entry:
+		slices.Reverse(list)
 	case []Pair:
 		slices.Reverse(list)
 	}

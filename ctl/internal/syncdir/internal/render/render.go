@@ -62,7 +62,7 @@ func (t Template) parse(in Input) (*template.Template, error) {
 		}
 		return parsed
 	}
-	native, confd := nativeFuncs(in.Keys), confdFuncs(in.Keys)
+	native, confd := nativeFuncs(in.Keys), confdFuncs(in.Keys, t.Confd)
 	dialects := []*template.Template{with(native).Option("missingkey=error"), with(confd)}
 	if t.Confd {
 		slices.Reverse(dialects)

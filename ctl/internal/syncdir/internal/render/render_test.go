@@ -10,16 +10,16 @@ import (
 	"github.com/kvorum/kvorum/internal/folder"
 )
 
-func execute(t testing.TB, text string, keys map[string]string) (string, error) {
-	file := filepath.Join(t.TempDir(), "t")
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+func execute(t testing.TB, template Template, text string, keys map[string]string) (string, error) {
+	template.File = filepath.Join(t.TempDir(), "t")
+	if err := os.WriteFile(template.File, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	f := folder.Folder{Prefix: "/lb/", Keys: map[string]folder.Entry{}}
 	for name, value := range keys {
 		f.Keys[name] = folder.Entry{Value: []byte(value)}
 	}
-	out, err := Template{File: file}.Execute(Input{Keys: f})
+	out, err := template.Execute(Input{Keys: f})
 	return string(out), err
 }
 
@@ -70,10 +70,32 @@ func TestExecute(t *testing.T) {
 		{`{{seq 0 2000000}}`, "error: must not have more"},
 		{`{{map "a"}}`, "error: expected pairs"},
 	} {
-		got, err := execute(t, c[0], keys)
+		got, err := execute(t, Template{}, c[0], keys)
 		if want, fails := strings.CutPrefix(c[1], "error: "); fails != (err != nil) ||
 			fails && !strings.Contains(err.Error(), want) || !fails && got != want {
 			t.Errorf("%s returns %q, %v; want %s", c[0], got, err, c[1])
+		}
+	}
+}
+
+// The results with Confd are those of confd 0.16.
+func TestExecute_OrderAndNames(t *testing.T) {
+	keys := map[string]string{"top": "t", "l/": ""}
+	for i := range 11 {
+		keys[fmt.Sprint("l/", i)] = fmt.Sprint(i, " ")
+	}
+	for _, c := range []struct {
+		confd      bool
+		text, want string
+	}{
+		{false, `{{range keys "l/"}}{{.Value}}{{end}}`, "0 1 2 3 4 5 6 7 8 9 10 "},
+		{false, `{{exists "top"}} {{getv "top" "d"}} {{ls "/"}} {{(get "/top").Name}}`, "true t [l top] top"},
+		{true, `{{exists "top"}} {{getv "top" "d"}} {{getv "/top/" "d"}} {{ls "/"}}`, "false d d [top]"},
+		{true, `{{range reverse (gets "/l/*")}}{{.Value}}{{end}}`, "0 1 10 2 3 4 5 6 7 8 9 "},
+		{true, `{{get "/top"}} {{gets "/t*"}}`, "{/top t} [{/top t}]"},
+	} {
+		if got, err := execute(t, Template{Confd: c.confd}, c.text, keys); got != c.want || err != nil {
+			t.Errorf("%s returns %q, %v; want %q", c.text, got, err, c.want)
 		}
 	}
 }
@@ -86,7 +108,7 @@ func BenchmarkExecute_NestedLoops(b *testing.B) {
 		}
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			for b.Loop() {
-				_, err := execute(b, `{{range lsdir "/s"}}{{getvs (printf "/s/%s/*" .)}}{{end}}`, keys)
+				_, err := execute(b, Template{}, `{{range lsdir "/s"}}{{getvs (printf "/s/%s/*" .)}}{{end}}`, keys)
 				if err != nil {
 					b.Fatal(err)
 				}
