@@ -81,6 +81,19 @@ func TestEncodeNested_JoinsBatches(t *testing.T) {
 	}
 }
 
+func TestRejectDenseYAML_SparesStrings(t *testing.T) {
+	dense := "[" + strings.Repeat("1,", 300_000) + "1]"
+	for text, want := range map[string]bool{
+		"a: 1\nb: @\n": true, "a: {b: [0, @]}": true,
+		"a: '@'": false, "a: |\n  @\n": false, "a: x @": false, "a: 1 # @": false, "a: x\n  @": false,
+		"a: 1\n<<: {a: @}": false, "a: 1\n---\nb: @": false,
+	} {
+		if err := rejectDenseYAML([]byte(strings.Replace(text, "@", dense, 1)), 1); (err != nil) != want {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
 func TestInListOrder(t *testing.T) {
 	var want []string
 	for i := range 12 {

@@ -49,7 +49,9 @@ func Parse(text []byte, format Format, o Options) (Document, error) {
 	var root *node
 	switch format {
 	case YAML:
-		root, err = parseYAML(text, o.Document)
+		if err = rejectDenseYAML(text, o.Document); err == nil {
+			root, err = parseYAML(text, o.Document)
+		}
 	case JSON:
 		root, err = parseJSON(text)
 	case TOML:
