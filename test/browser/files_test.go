@@ -11,13 +11,14 @@ import (
 // choose selects a file in the open dialog.
 func (p *page) choose(name, content string) {
 	p.t.Helper()
+	encoded := base64.StdEncoding.EncodeToString([]byte(content))
 	p.await("a file input", fmt.Sprintf(`(e => {
 		if (!e) return false;
 		const chosen = new DataTransfer();
 		chosen.items.add(new File([Uint8Array.from(atob(%q), c => c.charCodeAt(0))], %q));
 		e.files = chosen.files;
 		return e.dispatchEvent(new Event('change', { bubbles: true }));
-	})(document.querySelector('dialog[open] input[type=file]'))`, base64.StdEncoding.EncodeToString([]byte(content)), name))
+	})(document.querySelector('dialog[open] input[type=file]'))`, encoded, name))
 }
 
 func TestImport_ReadsFilesWithOptions(t *testing.T) {
