@@ -43,7 +43,8 @@ func TestSync_SyncsBeforeItRenames(t *testing.T) {
 		n.run("put /c/a 2")
 		log := t.TempDir() + "/log"
 		p := start(t, exec.Command("strace", slices.Concat(
-			[]string{"-f", "-y", "-s", "500", "-o", log, "-e", "trace=%file,write,fsync,syncfs", process.Binary(t)}, args,
+			[]string{"-f", "-y", "-s", "500", "-o", log, "-e", "trace=%file,write,fsync,syncfs"},
+			[]string{process.Binary(t)}, args,
 			[]string{"--endpoints=" + n.addr, "--command-timeout=1m", "--dial-timeout=1m"})...))
 		if code := p.exit(); code != 0 {
 			t.Fatalf("exit code %d", code)

@@ -207,9 +207,10 @@ func documentedRoutes(t *testing.T) (requests []string) {
 	must(t, err)
 	var description struct{ Paths map[string]map[string]any }
 	must(t, yaml.Unmarshal(text, &description))
+	braces := strings.NewReplacer("{", "", "}", "")
 	for path, methods := range description.Paths {
 		for method := range methods {
-			requests = append(requests, strings.ToUpper(method)+" "+strings.NewReplacer("{", "", "}", "").Replace(path[1:]))
+			requests = append(requests, strings.ToUpper(method)+" "+braces.Replace(path[1:]))
 		}
 	}
 	if len(requests) < 50 {

@@ -79,7 +79,8 @@ func TestMirror_FollowsThroughFailures(t *testing.T) {
 	server.Kill()
 	must(t, os.RemoveAll(server.DataDir))
 	n.run("snapshot restore " + snapshot + " --data-dir=" + server.DataDir + " --name=m1 --initial-cluster-token=" +
-		server.Token + " --initial-cluster=m1=" + server.PeerURL() + " --initial-advertise-peer-urls=" + server.PeerURL())
+		server.Token + " --initial-cluster=m1=" + server.PeerURL() +
+		" --initial-advertise-peer-urls=" + server.PeerURL())
 	server.Run(t)
 	fails(plain, "restored or replaced")
 	fails(watch, "restored or replaced")

@@ -88,7 +88,8 @@ to one folder.`,
 				}
 				e := exporter{
 					form: folder.Form{
-						Format: form, Title: folder.ExportTitle(prefix), Nested: shape.nested, EnvPrefix: shape.envPrefix,
+						Format: form, Title: folder.ExportTitle(prefix),
+						Nested: shape.nested, EnvPrefix: shape.envPrefix,
 					},
 					files: folder.Folder{Prefix: prefix, Keys: map[string]folder.Entry{}},
 				}
