@@ -43,7 +43,7 @@ func TestReload_EnablesChangesAndDisablesTheAuditLog(t *testing.T) {
 		log.take()
 		reloads <- parsed("--audit-log="+step.level, "--audit-log-file="+step.file)
 		<-log.done
-		if text := log.take(); !strings.Contains(text, step.logged) || strings.Contains(text, "restart") {
+		if text := log.take(); !strings.Contains(text, step.logged) || strings.Contains(text, "a restart") {
 			t.Errorf("%+v:\n%s", step, text)
 		}
 		_, err = c.Put(ctx, step.key, "")

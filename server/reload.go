@@ -34,7 +34,7 @@ func (s *Server) apply(start, from, to *config.Server) {
 	}
 	if to.Audit != from.Audit {
 		if err := s.audit.Reconfigure(auditOptions(to.Audit, s.dir, s.metrics, s.log)); err != nil {
-			s.log.Error("cannot open the audit log: its settings are unchanged; correct audit-log-file and reload", "error", err)
+			s.log.Error("cannot open the audit log, so its settings are unchanged: check audit-log-file", "error", err)
 			to.Audit = from.Audit
 		}
 	}

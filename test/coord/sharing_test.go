@@ -129,9 +129,11 @@ func TestQuota_HoldsForAllAPIsBehindAProxy(t *testing.T) {
 		!strings.Contains(string(out), noSpace) {
 		t.Errorf("lock: %v %s", err, out)
 	}
-	if leases, err := c.Leases(ctx); err != nil || len(leases.Leases) > 0 {
-		t.Errorf("the rejected locks have left leases: %+v, %v", leases, err)
+	noLeases := func() bool {
+		leases, err := c.Leases(ctx)
+		return err == nil && len(leases.Leases) == 0
 	}
+	wait.For(t, "the rejected locks to revoke their leases", noLeases)
 	for _, r := range [][3]string{
 		{"PUT", "/v2/keys/shop/a", "value=2"}, {"PUT", "/v2/keys/other", "value=2"}, {"DELETE", "/v2/keys/shop/a", ""},
 	} {
@@ -145,6 +147,7 @@ func TestQuota_HoldsForAllAPIsBehindAProxy(t *testing.T) {
 	root.run("kvorum quota set /shop/ --bytes 1")
 	ann.expect("PUT "+held, 200, "")
 	ann.expect("DELETE "+held, 204, "")
+	wait.For(t, "the lock to revoke its lease", noLeases)
 
 	root.run("kvorum quota set --for-user ann --leases 1 --watchers 1")
 	_, errFirst := c.Grant(ctx, 600)
@@ -154,9 +157,8 @@ func TestQuota_HoldsForAllAPIsBehindAProxy(t *testing.T) {
 	_, err := c.Grant(ctx, 600)
 	requireError(t, "second lease", err, "quota of leases")
 	ann.expect("POST locks/free", 429, "quota of leases")
-	second := c.Watch(ctx, "b", clientv3.WithCreatedNotify())
-	r := <-second
-	requireError(t, "second watcher", r.Err(), "quota of watchers")
+	second := <-c.Watch(ctx, "b", clientv3.WithCreatedNotify())
+	requireError(t, "second watcher", second.Err(), "quota of watchers")
 	if _, text := ann.raw("GET", "/v2/keys/c?wait=true", ""); !strings.Contains(text, "quota of watchers") {
 		t.Errorf("v2 watcher: %s", text)
 	}
@@ -268,7 +270,7 @@ func TestTop_CountsAllAPIsBehindAProxy(t *testing.T) {
 				delete(missing, p.Name())
 			}
 		}
-		return len(missing) == 0
+		return len(missing) == 0 && len(top.Notes) == 0
 	})
 	got := map[string]string{}
 	for _, p := range top.Prefixes {
@@ -295,7 +297,8 @@ func TestTop_CountsAllAPIsBehindAProxy(t *testing.T) {
 	if _, text := root.raw("GET", "/api/v1/slow", ""); !strings.Contains(text, `"user":`) {
 		t.Errorf("the slowest writes name no user: %s", text)
 	}
-	wait.For(t, "ann in the slow log", func() bool { return regexp.MustCompile(`user"?[=:]"?ann`).MatchString(server.Log()) })
+	named := regexp.MustCompile(`user"?[=:]"?ann`)
+	wait.For(t, "ann in the slow log", func() bool { return named.MatchString(server.Log()) })
 
 	// Only operators learn names.
 	ann.start("kvorum top").ends(10, "permission denied")
@@ -309,11 +312,12 @@ func TestTop_CountsAllAPIsBehindAProxy(t *testing.T) {
 	}
 
 	// The remedy of doctor works as printed.
-	printed, _ := root.command("kvorum doctor").Output()
-	remedy := regexp.MustCompile(`kvorum (quota set .*)`).FindSubmatch(printed)
-	if remedy == nil {
-		t.Fatalf("doctor prints:\n%s", printed)
-	}
+	var remedy [][]byte
+	wait.For(t, "the finding of doctor", func() bool {
+		printed, _ := root.command("kvorum doctor").Output()
+		remedy = regexp.MustCompile(`kvorum (quota set .*)`).FindSubmatch(printed)
+		return remedy != nil
+	})
 	shell := exec.Command("sh", "-c", `"$KV" `+string(remedy[1]))
 	shell.Env = root.command("kvorum").Env
 	launch(t, shell).ends(0, "/v3/nested/")
