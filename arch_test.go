@@ -23,7 +23,7 @@ const module = "github.com/kvorum/kvorum"
 // Adding an import is a decision about the architecture, not a way to make a
 // build pass: change ARCHITECTURE.md in the same commit.
 const allowedImports = `
-fault    < follow, state..., replica, peer, watch, leader, rpc, api..., member, server..., listen, internal/gateway, proxy...
+fault    < follow, state..., replica, peer, watch, leader, rpc, api..., member, server..., listen, internal/gateway, internal/responselimit, proxy...
 metric   < latency, tracing, follow, state..., replica..., wal, audit, peer, watch, leader, rpc, api..., member, server..., listen, proxy..., internal/exposition
 latency  < replica, member, server, tracing, api, api/internal/gate, api/internal/httpapi
 tracing  < member, server, api, api/internal/gate, proxy, cmd/kvorum/internal/proxies
@@ -51,6 +51,7 @@ internal/followpb   < follow, api/internal/gate, api/internal/httpapi, api/inter
 internal/lockpb     < api/internal/gate, api/internal/record, api/internal/v3, internal/gateway, proxy, proxy/internal/namespace
 internal/electionpb < api/internal/gate, api/internal/record, api/internal/v3, internal/gateway, proxy, proxy/internal/namespace
 internal/gateway < api, proxy
+internal/responselimit < api/internal/gate, api/internal/v3, proxy, proxy/internal/merge
 internal/lineage    < state, peer, leader, member, follow, backup, archive, api..., server..., ctl..., internal/health, internal/folder
 internal/loopback < config, internal/health, api/internal/v3, server, server/bootstrap, cmd/kvorum/internal/access
 internal/certificate < api/internal/gate, listen, server..., cmd/kvorum...
@@ -89,7 +90,7 @@ leader                   < member, server
 follow                   < server
 
 audit  < api..., server
-rpc    < api..., server, proxy, proxy/internal/merge, internal/gateway, internal/backend
+rpc    < api..., server, proxy, proxy/internal/merge, internal/gateway, internal/responselimit, internal/backend
 web    < api..., server
 listen < server, proxy, proxy/internal/upstream
 api/internal/gate    < api...
@@ -148,7 +149,7 @@ cmd/kvorum/internal/proxies  < cmd/kvorum
 cmd/kvorum/internal/recovery < cmd/kvorum
 cmd/kvorum/internal/serve    < cmd/kvorum, cmd/kvorum/internal/settings
 cmd/kvorum/internal/settings < cmd/kvorum
-cmd/kvorum/internal/tuning   < cmd/kvorum/internal/recovery, cmd/kvorum/internal/serve
+cmd/kvorum/internal/tuning   < cmd/kvorum/internal/proxies, cmd/kvorum/internal/recovery, cmd/kvorum/internal/serve
 internal/apiclient < ctl...
 internal/coord         < internal/coord..., api, api/internal/httpapi, proxy, ctl...
 internal/coord/view    < internal/coord..., ctl...

@@ -174,7 +174,11 @@ func (h *Handler) read(ctx context.Context, q *request) reply {
 		return failed(err)
 	}
 	hide(&node)
-	b := slices.Grow(newBuffer(), textBytes(&node))
+	size := textBytes(&node)
+	if err := h.gate.FitsBytes(2 * int64(size)); err != nil { // it is copied once more when it is sent
+		return failed(err)
+	}
+	b := slices.Grow(newBuffer(), size)
 	b = append(b, `{"action":"get","node":`...)
 	b = encoder{now: time.Now()}.appendNode(b, &node, false)
 	return reply{http.StatusOK, at, h.gate.Status(), append(b, '}', '\n')}
@@ -223,7 +227,7 @@ func (h *Handler) node(ctx context.Context, q *request) (node state.Node, at sta
 func textBytes(n *state.Node) (size int) {
 	for i := range n.Nodes {
 		child := &n.Nodes[i]
-		size += 100 + len(child.Path) + len(child.Value) + textBytes(child)
+		size += 100 + gate.TextBytes(child.Path) + gate.TextBytes(child.Value) + textBytes(child)
 	}
 	return size
 }

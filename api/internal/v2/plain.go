@@ -97,17 +97,20 @@ type chunkedWatcher struct{ *watcher }
 // Notify makes f be called when Next may have something to append.
 func (w chunkedWatcher) Notify(f func()) { w.events.Notify(f) }
 
-// Next appends the changes of one message, since all of history may not fit into memory.
+// Next appends only some changes, since all of history may not fit into memory.
 func (w chunkedWatcher) Next(out []byte) ([]byte, bool) {
 	for {
-		m, ok, err := w.events.Try(w.ctx)
-		if err == nil && !ok {
-			return out, false
-		}
 		var lines [][]byte
-		done := err != nil
+		done := false
+		if len(w.pending) == 0 {
+			m, ok, err := w.events.Try(w.ctx)
+			if err == nil && !ok {
+				return out, false
+			}
+			done = err != nil || !w.note(m)
+		}
 		if !done {
-			lines, done = w.lines(nil, m)
+			lines, done = w.lines()
 		}
 		for _, line := range lines {
 			out = strconv.AppendInt(out, int64(len(line)), 16)
