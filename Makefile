@@ -10,7 +10,7 @@ SEED     ?= 1
 RUNS     ?= 2000
 MUTANTS  ?= .
 KUBE     ?= bin/kube/bin
-EARLIER  ?= cb55ea2 80d01cb d013f3d bf7736a 80faf93 0b320a4 fd4b352 93d2708 c5150a4 1881f7d fd20880
+EARLIER  ?= cb55ea2 80d01cb d013f3d bf7736a 80faf93 0b320a4 fd4b352 93d2708 c5150a4 1881f7d 8a61c0c
 
 .PHONY: build check test race fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim mutants bench run cluster packages packages-test
 

@@ -39,7 +39,7 @@ var releases = []release{
 	{"93d2708662c797b2e3cf51cd57f8ab4ed6f303d2", 7, false},
 	{"c5150a4613e5f1f8dbebf020496347afb95d2027", 7, true},
 	{"1881f7d58af6513edf9452378fb860cb7860c232", 8, false},
-	{"fd2088016d01b3fe7d5208ae69efa505dc7835a9", 9, false},
+	{"8a61c0c97aba7c60c48f52c926d820fa3f0d4389", 9, false},
 }
 
 const (

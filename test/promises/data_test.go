@@ -50,7 +50,7 @@ var versions = []struct {
 	{"fd4b352", true, true}, // format 6
 	{"93d2708", true, true}, // format 7
 	{"1881f7d", true, true}, // format 8
-	{"fd20880", true, true}, // format 9
+	{"8a61c0c", true, true}, // format 9
 }
 
 func TestMain(m *testing.M) {
