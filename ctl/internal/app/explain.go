@@ -95,7 +95,6 @@ For a disk, delete other files on it, or enlarge it. For the quota, or if there 
   {{program}} compaction "$rev"    # delete old versions
 Writes are accepted again within seconds. If the quota was reached, a larger --quota-backend-bytes on all servers helps, too.
 An alarm that was raised by hand, or with --autopilot=false, stays until: {{program}} alarm disarm
-If other keys can be written, only this prefix has reached its quota: kvorum quota list
 If there is no alarm, a prefix has reached its own quota. To see which: kvorum quota list`
 
 // NoResponse reports whether a request failed without a response from a server.
