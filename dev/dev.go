@@ -106,11 +106,12 @@ type console struct {
 	ended []string // how it ended: "killed", "stopped" or "ended"; "" while it runs
 	ready []bool   // whether the user knows that it serves clients
 
-	started bool // the banner was shown
-	locked  bool // authentication is enabled, so members do not report their status
-	leader  int  // index, or none
-	term    uint64
-	quit    bool
+	started  bool // the banner was shown
+	locked   bool // authentication is enabled, so members do not report their status
+	noQuorum bool // whether the last report of a missing leader gave that as the cause
+	leader   int  // index, or none
+	term     uint64
+	quit     bool
 }
 
 const none = -1
@@ -266,7 +267,7 @@ func (c *console) observe(ctx context.Context) error {
 			c.say("authentication is enabled: to see the leader, use %s --user root status", c.Program)
 		}
 	}
-	leader := c.cluster.Leader(statuses)
+	leader, noQuorum := c.cluster.Leader(statuses), running <= c.Nodes/2
 	switch {
 	case c.locked && !c.started && ready == c.Nodes:
 		c.started, c.leader = true, none
@@ -277,9 +278,9 @@ func (c *console) observe(ctx context.Context) error {
 			c.started, c.leader, c.term = true, leader, statuses[leader].RaftTerm
 			c.banner(statuses)
 		}
-	case leader == none && c.leader != none:
-		c.leader = none
-		if running <= c.Nodes/2 {
+	case leader == none && (c.leader != none || noQuorum && !c.noQuorum): // the quorum may be lost during an election
+		c.leader, c.noQuorum = none, noQuorum
+		if noQuorum {
 			c.say("no leader: %d of %d members are running, writes need %d", running, c.Nodes, c.Nodes/2+1)
 		} else {
 			c.say("no leader: the other members are electing one")

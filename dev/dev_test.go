@@ -181,7 +181,7 @@ func want(t *testing.T, c *clientv3.Client, key, value string, opts ...clientv3.
 func TestCluster(t *testing.T) {
 	t.Parallel()
 	s := begin(t, Options{Nodes: 3})
-	dir := s.expect(`3 members are ready. Data and logs: (\S+) \(removed at the end`)[1]
+	dir := s.expect(`3 members are ready. Data and logs: (\S+) \(removed on exit`)[1]
 	s.expect(`Ctrl-C`)
 	put(t, s.client(1), "a", "1")
 	want(t, s.client(3), "a", "1")

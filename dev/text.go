@@ -10,9 +10,9 @@ import (
 )
 
 const commands = `
-  kill N      end a member at once, as a crash would
+  kill N      kill a member immediately, as a crash would
   stop N      shut a member down: it transfers leadership first
-  start N     start a member again, on the data it had
+  start N     start a member again, with its existing data
   restart N   stop, then start
   status      show all members
   quit        stop all members, like Ctrl-C
@@ -26,7 +26,7 @@ func (c *console) help() { fmt.Fprint(c.Out, commands) }
 func (c *console) banner(statuses []cluster.Status) {
 	kept := "kept"
 	if c.temporary {
-		kept = "removed at the end; --data-dir DIR keeps them"
+		kept = "removed on exit; --data-dir DIR keeps them"
 	}
 	count := "1 member is"
 	if c.Nodes > 1 {
