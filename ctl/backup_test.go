@@ -67,7 +67,7 @@ func TestBackup(t *testing.T) {
 		{args: []string{"verify"}, want: "revision 2: complete and undamaged"},
 		{args: []string{"verify", "--all"}, code: 1, want: "1 of 3 files are damaged"},
 		{args: []string{"verify", "--all"}, code: 1, want: "revision 2: matches its checksums"},
-		{args: []string{"download"}, code: 128, want: "to which file?"},
+		{args: []string{"download"}, code: 128, want: "the output file is missing"},
 		{args: []string{"download", file, "--revision=9"}, code: 7, want: "there is no backup of revision 9"},
 		{args: []string{"download", file}, want: "Revision 2 is in " + file},
 		{args: []string{"now", endpoints, "--recipients=nonsense"}, before: func() { t.Setenv("KVORUM_BACKUP_PIECES", "") }, code: 1, want: "public keys for backups"},

@@ -59,7 +59,7 @@ func TestDoctor_WithoutMembers(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, out, _ := runCommand("kvorum", "", "doctor", "--endpoints=127.0.0.1:1", "--data-dir="+dir, "-w=json")
-	for _, want := range []string{`"status":null`, `"title":"No member answers at 127.0.0.1:1"`, "connection refused", "The member in " + dir + " is not running"} {
+	for _, want := range []string{`"status":null`, `"title":"No member responds at 127.0.0.1:1"`, "connection refused", "The member in " + dir + " is not running"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("no %s in %s", want, out)
 		}

@@ -50,7 +50,7 @@ func TestMistakes(t *testing.T) {
 	// A password is the first line of a file, however that was saved.
 	for file, want := range map[string]string{
 		"p": "b", "p\n": "b", "p\r\n\r\n": "b", "\ufeffp\r\n": "b",
-		"\xff\xfep\x00\n\x00": "not in UTF-8", "\n": "no password",
+		"\xff\xfep\x00\n\x00": "not valid UTF-8", "\n": "no password",
 	} {
 		if _, stdout, stderr := runCommand("kvorum", file, "get", "a", "--user=root"); !strings.Contains(stdout+stderr, want) {
 			t.Errorf("the password %q: no %q in\n%s%s", file, want, stdout, stderr)

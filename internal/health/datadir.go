@@ -27,7 +27,7 @@ func (c *Cluster) AboutDirectory(d Directory) []Todo {
 		}
 		return []Todo{{
 			ID: "data-dir-unused", Level: Hint, Title: "No member of this cluster uses " + d.Path,
-			Text:     "It belongs to another cluster, to one that was replaced by \"kvorum recover\" or a restore, or to a member that was removed. Delete it once its data are not needed.",
+			Text:     "It belongs to another cluster, to one that was replaced by \"kvorum recover\" or a restore, or to a member that was removed. Delete it once its data is no longer needed.",
 			Commands: []string{},
 		}}
 	}
@@ -60,6 +60,13 @@ func accidentTodo(d Directory) Todo {
 	}
 	t.Text = "The reason: " + strings.Join(parts, "") + "."
 	return t
+}
+
+// SaysDown reports whether a finding says that a member of the cluster is down. Findings carry no member ID, but in all
+// versions the title of this one begins with the member's label.
+func (c *Cluster) SaysDown(findingID, title string, member ID) bool {
+	m := c.member(member)
+	return findingID == "member-down" && m != nil && strings.HasPrefix(title, m.label()+" ")
 }
 
 // excludes reports whether a directory certainly belongs to no member.

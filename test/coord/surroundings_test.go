@@ -39,7 +39,11 @@ func TestUsers_ThroughProxy(t *testing.T) {
 	ann.expect("PUT locks/mine/"+held.field("id"), 200, "")
 	ann.expect("DELETE locks/mine/"+held.field("id"), 204, "")
 	waiter.ends(0, "^runs\n$")
-	eve.start("kvorum lock mine echo never").ends(10, "permission denied")
+	eve.start("kvorum lock mine echo never").ends(10, "permission denied\n.* readwrite .* prefix mine/")
+	for _, line := range []string{"enqueue mine job", "queues show mine"} {
+		eve.start("kvorum "+line).ends(10, "permission denied\n.* prefix /kvorum/queues/mine/")
+	}
+	eve.start("kvorum queues").ends(10, "permission denied\n.* read .* prefix /kvorum/queues/\\.")
 
 	taken := ann.later("POST queues/mine/take?wait=2m&ttl=600")
 	eve.expect("POST queues/mine/take", 403, "")

@@ -89,7 +89,7 @@ func TestDrill_FirstMemberMakesAnotherCA(t *testing.T) {
 		h.resume()
 	}
 	m1.awaitLog("a member of a cluster with another CA")
-	out := m1.doctor("is called by members of another cluster")
+	out := m1.doctor("receives connections from members of another cluster")
 	m1.kill()
 	m1.rejoin(others[0].sh(printed(t, out, "kvorum join-token")))
 	d.verify()
@@ -109,7 +109,11 @@ func TestDrill_RollbackAcrossRestart(t *testing.T) {
 		h.fails("rolled back")
 		h.start() // a restart does not forget it
 		h.fails("found at an earlier start")
-		h.rejoin(h.doctor("rolled back"))
+		advice := h.doctor("rolled back")
+		if strings.Contains(advice, "Start it again") {
+			d.t.Errorf("doctor advises a start that fails:\n%s", advice)
+		}
+		h.rejoin(advice)
 	})
 }
 

@@ -63,7 +63,7 @@ func IsDialError(err error) bool {
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-const noAPIHint = "This command needs a server of kvorum that was started without --console=off."
+const noAPIHint = "This command requires a kvorum server that was started without --console=off."
 
 // CallJSON sends a request and decodes the response, which it also returns unchanged. Its errors are those that
 // Explain knows.

@@ -30,7 +30,7 @@ func Run(ctx context.Context, root *cobra.Command) int {
 		f.Hint = fmt.Sprintf("Run '%s --help' for usage.", cmd.CommandPath())
 	}
 	if f.Hint == "" && errors.Is(err, syscall.ENOSPC) {
-		f.Hint = "The disk is full. Free space on it, or choose a place on another disk, and run the command again."
+		f.Hint = "The disk is full. Free space on it, or choose a path on another disk, and run the command again."
 	}
 	if f.Hint != "" {
 		fmt.Fprintln(cmd.ErrOrStderr(), strings.ReplaceAll(f.Hint, cli.Program, root.Name()))

@@ -27,7 +27,7 @@ func AuthCommand(a *app.App) *cobra.Command {
 		Short:   "Manage authentication: enable, disable, status",
 		GroupID: cli.GroupUsers,
 		Long: `Enable or disable authentication. While it is disabled, every client may read and
-write everything. While it is enabled, clients log in as a user, whose roles permit
+write everything. While it is enabled, clients log in as a user, whose roles determine
 what they may do.`,
 		Example: `
 {{program}} user add root                 # prompts for a password
@@ -84,7 +84,7 @@ func grantRoot(ctx context.Context, c *clientv3.Client) error {
 func authDisableCommand(a *app.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "disable",
-		Short: "Permit every client to do everything",
+		Short: "Disable authentication, so that every client has full access",
 		Long: `Disable authentication: from now on, every client may read and write everything.
 Users and roles are kept.`,
 		Example: "{{program}} --user root auth disable",
@@ -123,7 +123,7 @@ func authStatusCommand(a *app.App) *cobra.Command {
 		Use:   "status",
 		Short: "Show whether authentication is enabled",
 		Long: `Show whether authentication is enabled, and the revision of users and roles, which
-grows with each change of them. This works without logging in.`,
+increases whenever they change. This works without logging in.`,
 		Example: "{{program}} auth status",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 0 {

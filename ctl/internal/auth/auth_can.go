@@ -21,8 +21,8 @@ func authCanCommand(a *app.App) *cobra.Command {
 	var keys keyArgs
 	cmd := &cobra.Command{
 		Use:   "can <user> read|write|readwrite <key> [range_end]",
-		Short: "Find out what a user may do, and by which role",
-		Long: `Find out whether a user may read or write a key, or all keys of a range, and by
+		Short: "Check whether a user has a permission, and through which role",
+		Long: `Check whether a user may read or write a key, or all keys of a range, and through
 which roles. If not, the exit code is 1, and the output contains the first keys for
 which a permission is missing. It does not matter whether the keys exist.`,
 		Example: `
@@ -31,11 +31,11 @@ which a permission is missing. It does not matter whether the keys exist.`,
 {{program}} --user alice auth can alice read /config      # users may ask about themselves`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) < 3 || len(args) > 4 {
-				return exit.BadArgsf("auth can needs a user, a right, and a key or range")
+				return exit.BadArgsf("auth can needs a user, a permission type, and a key or range")
 			}
 			right, ok := authpb.Permission_Type_value[strings.ToUpper(args[1])]
 			if !ok {
-				return exit.BadArgsf("the right must be read, write or readwrite, not %q", args[1])
+				return exit.BadArgsf("the permission type must be read, write or readwrite, not %q", args[1])
 			}
 			key, end, err := keys.parse(args[2:])
 			if err != nil {

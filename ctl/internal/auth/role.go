@@ -32,8 +32,8 @@ The role root permits everything.`,
 	}, roleAddCommand(a), roleDeleteCommand(a), roleGetCommand(a), roleListCommand(a),
 		roleGrantCommand(a), roleRevokeCommand(a))
 	if a.Called != cli.Etcdctl {
-		cmd.Long += ` These roles permit a part of it, and
-do not have to be created either:
+		cmd.Long += ` These built-in roles grant limited
+administrative access:
 
   system:backup      read everything: snapshots and hashes
   system:monitor     read hashes, to compare members
@@ -177,7 +177,7 @@ type keyArgs struct{ prefix, fromKey bool }
 
 func (k *keyArgs) register(fs *pflag.FlagSet) {
 	fs.BoolVar(&k.prefix, "prefix", false, "all keys that begin with <key>")
-	fs.BoolVar(&k.fromKey, "from-key", false, "all keys from <key> on, in the order of bytes")
+	fs.BoolVar(&k.fromKey, "from-key", false, "all keys greater than or equal to <key>, in byte order")
 }
 
 // parse returns the range in the form of the API: without an end it is one key, and a

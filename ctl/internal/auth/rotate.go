@@ -56,6 +56,6 @@ automatically. Passwords, certificates and open streams are not affected.`,
 			}})
 		},
 	}
-	cmd.Flags().DurationVar(&grace, "grace", 10*time.Second, "time for which earlier tokens stay valid")
+	cmd.Flags().DurationVar(&grace, "grace", 10*time.Second, "how long earlier tokens stay valid")
 	return cmd
 }

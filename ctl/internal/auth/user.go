@@ -38,7 +38,7 @@ func userAddCommand(a *app.App) *cobra.Command {
 		Short: "Add a user, who may do nothing until a role is granted",
 		Long: `Add a user. The command prompts for the password. NAME:PASSWORD sets it without a
 prompt, but other users of this machine may see the command line: scripts should
-rather pass the password on standard input, with --interactive=false.`,
+instead pass the password on standard input, with --interactive=false.`,
 		Example: `
 {{program}} user add alice
 {{program}} user add alice --interactive=false < password.txt
@@ -96,8 +96,8 @@ func userGetCommand(a *app.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "get <name>",
 		Short: "Show the roles of a user",
-		Long: `Show the roles of a user, and with --detail their permissions. Users may look at
-themselves; the others require the role root.`,
+		Long: `Show the roles of a user, and with --detail their permissions. Users may view
+themselves; viewing others requires the role root.`,
 		Example: `
 {{program}} user get alice
 {{program}} user get alice --detail`,
@@ -199,7 +199,7 @@ func userGrantRoleCommand(a *app.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "grant-role <user> <role>",
 		Short: "Grant a role to a user",
-		Long: `Grant a role to a user. It takes effect at once, also for clients that are logged
+		Long: `Grant a role to a user. It takes effect immediately, even for clients that are logged
 in.`,
 		Example: "{{program}} user grant-role alice app",
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -58,7 +58,7 @@ func Command(a *app.App) *cobra.Command {
 	verify := &cobra.Command{
 		Use:   "verify [LOCATION]",
 		Short: "Read the newest backup and check that it is complete and undamaged",
-		Long: `Read the newest backup and the changes since, or everything, and check that they are
+		Long: `Read the newest backup and the later changes (or all files), and check that they are
 complete and undamaged. Without a private key, encrypted files are only compared with their
 checksums.`,
 		Example: "{{program}} backup verify /mnt/backups --all",
@@ -76,19 +76,19 @@ checksums.`,
 	}
 	historyFlag(verify, &history)
 	verify.Flags().BoolVar(&every, "all", false, "verify all backups and changes")
-	verify.Flags().StringVar(&identity, "identity", "", "file with the private key of age for encrypted backups")
+	verify.Flags().StringVar(&identity, "identity", "", "file with the age private key for encrypted backups")
 
 	var recipients []string
 	var pieces bool
 	now := &cobra.Command{
 		Use:   "now [LOCATION]",
 		Short: "Make a backup",
-		Long: `Make a backup of the cluster at --endpoints. The data pass through a temporary file on
-this machine. The servers of the cluster count the backup as one of theirs, if it is made
-where they store them.
+		Long: `Make a backup of the cluster at --endpoints. The data passes through a temporary file on
+this machine. The servers of the cluster treat the backup as one of their own if it is
+written to their destination.
 
 If the destination contains encrypted backups and no public keys are given, the server makes
-the backup with its own settings. The command never adds a plain one there.`,
+the backup with its own settings. The command never adds an unencrypted backup there.`,
 		Example: "{{program}} backup now /mnt/backups",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(recipients) == 0 {
@@ -109,8 +109,8 @@ the backup with its own settings. The command never adds a plain one there.`,
 			return backupNow(a, cmd, archive.Options{Location: location, Recipients: recipients}, pieces)
 		},
 	}
-	now.Flags().StringSliceVar(&recipients, "recipients", nil, "public keys of age to encrypt the backup for (default $KVORUM_BACKUP_RECIPIENTS)")
-	now.Flags().BoolVar(&pieces, "pieces", false, "store only the pieces that earlier backups do not have, instead of a whole file (default $KVORUM_BACKUP_PIECES)")
+	now.Flags().StringSliceVar(&recipients, "recipients", nil, "age public keys to encrypt the backup for (default $KVORUM_BACKUP_RECIPIENTS)")
+	now.Flags().BoolVar(&pieces, "pieces", false, "incremental backup: store only the pieces that earlier backups lack (default $KVORUM_BACKUP_PIECES)")
 
 	return app.Family(&cobra.Command{
 		Use:     "backup",
@@ -135,9 +135,9 @@ func locationOf(args []string) (string, error) {
 	case len(args) == 1:
 		return args[0], nil
 	case len(args) > 1:
-		return "", exit.BadArgsf("there can be only one location")
+		return "", exit.BadArgsf("only one location can be given")
 	case location == "":
-		return "", exit.BadArgsf("where are the backups? Name the location, or set KVORUM_BACKUP_TO")
+		return "", exit.BadArgsf("the backup location is missing: pass it as an argument, or set KVORUM_BACKUP_TO")
 	}
 	return location, nil
 }
@@ -284,7 +284,7 @@ func verifyBackups(cmd *cobra.Command, from *archive.Archive, all, newest []arch
 	case damaged > 0:
 		return fmt.Errorf("%d of %d files are damaged", damaged, len(all))
 	case unread > 0:
-		return fmt.Errorf("%d of %d files could not be read, which says nothing about their content", unread, len(all))
+		return fmt.Errorf("%d of %d files could not be read, so they were not verified", unread, len(all))
 	}
 	return nil
 }

@@ -20,13 +20,13 @@ func downloadCommand() *cobra.Command {
 	var revision int64
 	cmd := &cobra.Command{
 		Use:   "download FILE [LOCATION]",
-		Short: "Write a backup to a file, like one of \"snapshot save\"",
+		Short: "Write a backup to a file, in the format of \"snapshot save\"",
 		Long: `Write the newest backup, or another one, to a file. "{{program}} snapshot restore" and etcd
-restore it. It does not contain the changes since the backup.`,
+can restore it. It does not contain the changes since the backup.`,
 		Example: "{{program}} backup download backup.db /mnt/backups",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return exit.BadArgsf("to which file?")
+				return exit.BadArgsf("the output file is missing")
 			}
 			from, err := openArchive(archive.Options{IdentityFile: identity}, args[1:])
 			if err != nil {
@@ -56,7 +56,7 @@ restore it. It does not contain the changes since the backup.`,
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&identity, "identity", "", "file with the private key of age for encrypted backups")
+	cmd.Flags().StringVar(&identity, "identity", "", "file with the age private key for encrypted backups")
 	cmd.Flags().Int64Var(&revision, "revision", 0, "revision of the backup (default: the newest one)")
 	historyFlag(cmd, &history)
 	return cmd

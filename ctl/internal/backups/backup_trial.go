@@ -50,8 +50,8 @@ func AddTrialRestore(root *cobra.Command, restore func(context.Context, TrialOpt
 		panic("ctl: the root has no command to verify backups")
 	}
 	flags := cmd.Flags()
-	flags.Bool("restore", false, "also restore the newest state into a directory in $TMPDIR, and compare hashes")
-	flags.Bool("compare", false, "like --restore, and compare the result with the cluster at --endpoints")
+	flags.Bool("restore", false, "also test a restore of the newest state, in a temporary directory in $TMPDIR")
+	flags.Bool("compare", false, "like --restore, and also compare the result with the cluster at --endpoints")
 	flag := flags.Lookup("restore")
 	flag.Value = &trialFlag{flag.Value, restore}
 }
@@ -74,7 +74,7 @@ func tryRestore(a *app.App, cmd *cobra.Command, o TrialOptions) error {
 	case cmd.Context().Err() != nil:
 		return exit.ByInterrupt()
 	case errors.Is(err, archive.ErrNoIdentity):
-		return fmt.Errorf("the trial restore failed: %w (--identity)", err)
+		return fmt.Errorf("the trial restore failed: %w: pass it with --identity", err)
 	case exit.IsFailure(err):
 		return err
 	case err != nil:
@@ -83,12 +83,16 @@ func tryRestore(a *app.App, cmd *cobra.Command, o TrialOptions) error {
 	out := cmd.OutOrStdout()
 	fmt.Fprintf(out, "Trial restore of revision %d, the state at %s: hash %d\n",
 		t.Revision, t.Time.Local().Format(time.DateTime), t.Hash)
-	fmt.Fprintf(out, "It matches the hashes of the backup and of %d files with changes.\n", t.Changes)
+	saved := "the backup"
+	if t.Changes > 0 {
+		saved += " and the changes saved since"
+	}
+	fmt.Fprintf(out, "The restore succeeded, and its data matches %s. The temporary copy was deleted.\n", saved)
 	if t.Cluster {
 		fmt.Fprintln(out, "It matches the hash of the cluster.")
 	} else if compare {
-		return fmt.Errorf("the cluster has compacted its history, so its hash at revision %d is unknown: try again",
-			t.Revision)
+		return fmt.Errorf("the cluster has compacted its history, so its hash at revision %d is unknown: "+
+			"retry after the next backup", t.Revision)
 	}
 	return nil
 }

@@ -29,7 +29,7 @@ func AddDefragment(root *cobra.Command, defragment func(ctx context.Context, dat
 	if root.Name() == cli.Etcdutl {
 		cmd := &cobra.Command{
 			Use:     "defrag --data-dir DIR",
-			Short:   "Return the space of deleted data in the directory of a stopped server to the file system",
+			Short:   "Defragment the data directory of a stopped server to free disk space",
 			GroupID: cli.GroupUtility,
 			Args:    cobra.NoArgs,
 			Example: "{{program}} defrag --data-dir /var/lib/kvorum",
@@ -83,7 +83,7 @@ to etcd, save a snapshot and restore it there.`,
 			if _, err := os.Stat(filepath.Join(dataDir, "member", "snap", "db")); err == nil {
 				return &exit.Failure{
 					Code: exit.Error, Err: fmt.Errorf("%s is a data directory of etcd", dataDir),
-					Hint: "Use etcd's own etcdutl, or take over the data with \"kvorum import\".",
+					Hint: "Use etcd's own etcdutl, or import the data with \"kvorum import\".",
 				}
 			}
 			if _, err := os.Stat(dataDir); err != nil {
@@ -104,6 +104,6 @@ to etcd, save a snapshot and restore it there.`,
 	if err := cmd.MarkFlagRequired("target-version"); err != nil {
 		panic(err) // there is no such flag
 	}
-	cmd.Flags().Bool("force", false, "accepted for compatibility, without effect")
+	cmd.Flags().Bool("force", false, "accepted for compatibility; has no effect")
 	return cmd
 }

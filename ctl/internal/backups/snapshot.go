@@ -71,7 +71,7 @@ func HashFileCommand(a *app.App) *cobra.Command {
 	var revision int64
 	cmd := &cobra.Command{
 		Use:     "hashkv FILE",
-		Short:   "Print the hash of the keys in a snapshot, which a server returns too",
+		Short:   "Print the hash of the keys in a snapshot, for comparison with a server's",
 		GroupID: cli.GroupUtility,
 		Example: "{{program}} hashkv backup.db --rev=4711",
 		RunE: func(cmd *cobra.Command, args []string) error {

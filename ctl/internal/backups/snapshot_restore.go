@@ -33,17 +33,17 @@ func AddRestore(root *cobra.Command, restore func(context.Context, RestoreOption
 	var unused uint64
 	cmd := &cobra.Command{
 		Use:   "restore FILE --data-dir DIR",
-		Short: "Make the data directory of a new cluster from a snapshot",
-		Long: `Make the data directory of a member of a new cluster from a snapshot of kvorum or
+		Short: "Create the data directory of a new cluster from a snapshot",
+		Long: `Create the data directory of a member of a new cluster from a snapshot of kvorum or
 etcd. Then start the server with the same --data-dir and --name.
 
 For several members, restore the same file on each of them, with the same
 --initial-cluster and token, and with the name and peer URLs of the member. To restore
-the same file once more, give a new token: it keeps the members of the first time out.
+the same file again, use a new token: it keeps out the members of the first restore.
 
-Clients that have seen later revisions than the snapshot's, such as the caches of
-Kubernetes, would miss changes. With --bump-revision and --mark-compacted they read
-everything again. The number must be greater than that of all writes since the
+Clients that have seen later revisions than the snapshot's, such as Kubernetes
+caches, would miss changes. With --bump-revision and --mark-compacted they read
+everything again. The number must be greater than the number of writes since the
 snapshot.`,
 		Example: `
 {{program}} snapshot restore backup.db --data-dir /var/lib/kvorum
@@ -77,16 +77,16 @@ snapshot.`,
 		},
 	}
 	fs := cmd.Flags()
-	fs.StringVar(&o.DataDir, "data-dir", "", "directory to make, which must be empty or not exist (default NAME.etcd)")
+	fs.StringVar(&o.DataDir, "data-dir", "", "directory to create; must be empty or absent (default NAME.etcd)")
 	fs.StringVar(&o.WALDir, "wal-dir", "", "--wal-dir of the server, if it has one: it must be empty")
 	fs.StringVar(&o.Name, "name", "default", "name of this member")
 	fs.StringVar(&o.InitialCluster, "initial-cluster", "default=http://localhost:2380", "all members of the new cluster: NAME=URL,...")
-	fs.StringVar(&o.Token, "initial-cluster-token", "etcd-cluster", "makes the cluster different from others with the same members; the default also depends on the file")
+	fs.StringVar(&o.Token, "initial-cluster-token", "etcd-cluster", "distinguishes the cluster from others with the same members; the default also depends on the file")
 	fs.StringVar(&o.PeerURLs, "initial-advertise-peer-urls", "http://localhost:2380", "peer URLs of this member, as in --initial-cluster")
 	fs.BoolVar(&o.SkipHashCheck, "skip-hash-check", false, "accept a file without a hash, such as a copy of member/snap/db")
 	fs.Uint64Var(&o.BumpRevision, "bump-revision", 0, "increase the revision by this number")
 	fs.BoolVar(&compacted, "mark-compacted", false, "mark all revisions before the new one as compacted (required with --bump-revision)")
-	fs.Uint64Var(&unused, "initial-memory-map-size", 0, "accepted for compatibility, without effect")
+	fs.Uint64Var(&unused, "initial-memory-map-size", 0, "accepted for compatibility; has no effect")
 	cli.NameExamples(cmd, root.Name())
 
 	snapshot, _, err := root.Find([]string{"snapshot"})

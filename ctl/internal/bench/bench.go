@@ -58,7 +58,7 @@ users, and latencies include the time that a request was late. To find realistic
 latencies, first measure the maximum, then use half of it as --rate.
 
 The keys are determined by --seed and are the same in each run. There must be no
-other keys with their prefix, and they are deleted in the end (but see --keep).`,
+other keys with their prefix, and they are deleted afterwards (but see --keep).`,
 		Example: `
 {{program}} bench put
 {{program}} bench get --clients=200 --duration=30s
@@ -109,7 +109,7 @@ func workloadCommand(a *app.App, w workload) *cobra.Command {
 	}
 	fs.StringVar(&o.prefix, "prefix", "kvorum-bench/", "prefix of all keys")
 	fs.Uint64Var(&o.seed, "seed", 1, "seed of the random sequence of keys")
-	fs.BoolVar(&o.keep, "keep", false, "use existing keys, and do not delete them in the end")
+	fs.BoolVar(&o.keep, "keep", false, "use existing keys, and do not delete them afterwards")
 	return cmd
 }
 
@@ -132,7 +132,7 @@ func (o *benchOptions) check() error {
 		return exit.BadArgsf("--key-size is %d, but with the prefix %q and %d keys it must be at least %d",
 			o.keySize, o.prefix, o.keys, len(o.prefix)+digits)
 	case o.prefix == "":
-		return exit.BadArgsf("--prefix must not be empty: all keys with the prefix are deleted in the end")
+		return exit.BadArgsf("--prefix must not be empty: all keys with the prefix are deleted afterwards")
 	case o.ops < 0 || int64(o.ops) > o.keys:
 		return exit.BadArgsf("--ops is %d, but must be at most the number of keys, %d", o.ops, o.keys)
 	case o.reads < 0 || o.reads > 100:
@@ -191,7 +191,7 @@ func bench(a *app.App, cmd *cobra.Command, w workload, o benchOptions) error {
 	case cleared != nil:
 		return fmt.Errorf("deleting the keys with prefix %q: %w", o.prefix, cleared)
 	case cmd.Context().Err() != nil:
-		return &exit.Failure{Code: exit.Interrupted, Err: errors.New("interrupted: the results include the requests until then")}
+		return &exit.Failure{Code: exit.Interrupted, Err: errors.New("interrupted: the results cover only the completed requests")}
 	case failed > 0:
 		return &exit.Failure{Code: exit.Error, Err: fmt.Errorf("%d of %d requests failed", failed, all)}
 	}
@@ -208,7 +208,7 @@ func (b *benchmark) measure(cmd *cobra.Command, w workload) (load.Result, error)
 	if !b.ours && !b.keep {
 		return load.Result{}, &exit.Failure{
 			Code: exit.InvalidInput,
-			Err:  fmt.Errorf("%d keys with the prefix %q exist already", existing, b.prefix),
+			Err:  fmt.Errorf("%d keys with the prefix %q already exist", existing, b.prefix),
 			Hint: fmt.Sprintf("Use another --prefix, use these keys with --keep, or delete them: {{program}} del --prefix %s", printer.ShellWord(b.prefix)),
 		}
 	}

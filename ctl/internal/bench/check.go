@@ -97,7 +97,7 @@ func checkFlags(cmd *cobra.Command, size, prefix *string, then *afterCheck) {
 	fs.StringVar(size, "load", "s", "size of the load: s, m, l or xl")
 	fs.StringVar(prefix, "prefix", "/etcdctl-check-"+name+"/", "prefix of the keys to write; there must be no keys with it")
 	fs.BoolVar(&then.compact, "auto-compact", false, "compact the store after deleting the keys")
-	fs.BoolVar(&then.defrag, "auto-defrag", false, "defragment the endpoints in the end")
+	fs.BoolVar(&then.defrag, "auto-defrag", false, "defragment the endpoints afterwards")
 	cli.CompleteValues(cmd, "load", "s", "m", "l", "xl")
 }
 

@@ -20,7 +20,7 @@ func DowngradeCommand(a *app.App) *cobra.Command {
 		GroupID: cli.GroupCluster,
 		Long: `Lower the version of etcd's API that the cluster reports, by one minor version.
 
-A cluster of etcd also prepares its files for the older version. A cluster of kvorum has
+An etcd cluster also prepares its files for the older version. A kvorum cluster has
 nothing to prepare, and its data directories cannot be read by etcd. To move to etcd,
 save a snapshot and restore it there: each version from 3.4 on can read it.`,
 		Example: `

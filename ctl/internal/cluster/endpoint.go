@@ -82,8 +82,8 @@ func healthCommand(a *app.App, cluster *bool) *cobra.Command {
 		Use:   "health",
 		Short: "Check that each endpoint can serve linearizable reads",
 		Long: `Read a key from each endpoint, and list the alarms. An endpoint is healthy if the
-read succeeds (or fails only for lack of permission) and no alarm concerns it:
-different data on another member do not. If an endpoint is not healthy, the exit code is 1.`,
+read succeeds (or fails only for lack of permission) and no alarm applies to it; corruption
+on another member does not count. If an endpoint is not healthy, the exit code is 1.`,
 		Example: `
 {{program}} endpoint health
 {{program}} --endpoints=10.0.0.1:2379,10.0.0.2:2379 endpoint health -w table`,

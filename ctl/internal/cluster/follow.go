@@ -25,7 +25,7 @@ func FollowCommand(a *app.App) *cobra.Command {
 		Short:   "Take over from a followed cluster: promote",
 		GroupID: cli.GroupCluster,
 		Long: `A cluster that was started with "server --follow" copies another one, follows its
-changes and accepts no writes. The command status shows how far it is behind.`,
+changes and accepts no writes. "status" shows the replication lag.`,
 		Example: `
 {{program}} status
 {{program}} follow promote`,
@@ -40,11 +40,11 @@ func promoteCommand(a *app.App) *cobra.Command {
 		Long: `Take over from the followed cluster.
 
 It stops the writes there, waits for the last change, and then accepts writes here.
-Reads and watches go on in both clusters. The followed cluster keeps refusing writes,
+Reads and watches continue in both clusters. The followed cluster keeps rejecting writes,
 so that no client writes to the wrong one.
 
-With --force the followed cluster is not needed. Changes that have not arrived are
-missing then. If it is still running, it still accepts writes: stop it first.`,
+With --force the followed cluster is not needed. Changes that have not been replicated
+are lost. If it is still running, it still accepts writes: stop it first.`,
 		Example: `
 {{program}} follow promote
 {{program}} follow promote --force     # the followed cluster is gone`,

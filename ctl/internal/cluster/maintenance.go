@@ -63,7 +63,7 @@ func DefragCommand(a *app.App) *cobra.Command {
 	var cluster bool
 	cmd := &cobra.Command{
 		Use:     "defrag",
-		Short:   "Return the space of deleted data to the file system",
+		Short:   "Defragment the store to free the disk space of deleted data",
 		GroupID: cli.GroupCluster,
 		Example: `
 {{program}} defrag

@@ -68,10 +68,10 @@ func memberAddCommand(a *app.App) *cobra.Command {
 		Use:   "add <name>",
 		Short: "Add a member, and print the settings to start it with",
 		Long: `Add a member to the cluster, and print the settings to start it with, on an empty
-data directory. It counts for the quorum at once, even before it has started.
+data directory. It counts toward the quorum immediately, even before it has started.
 To avoid that, add it with --learner and promote it when it has caught up.
 
-"kvorum server --join" does all of this by itself.`,
+"kvorum server --join" does all of this automatically.`,
 		Example: `
 {{program}} member add m4 --peer-urls=http://10.0.0.4:2380 --learner
 {{program}} member promote 8e9e05c52164694d`,
@@ -104,15 +104,15 @@ To avoid that, add it with --learner and promote it when it has caught up.
 		},
 	}
 	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "peer URLs of the new member, separated by commas")
-	cmd.Flags().BoolVar(&learner, "learner", false, "add it without a vote, until it is promoted")
+	cmd.Flags().BoolVar(&learner, "learner", false, "add it as a non-voting member")
 	return cmd
 }
 
 func memberPromoteCommand(a *app.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "promote <id>",
-		Short:   "Give a learner a vote",
-		Long:    `Give a learner a vote. This is refused until the learner has caught up.`,
+		Short:   "Promote a learner to a voting member",
+		Long:    `Promote a learner to a voting member. This is rejected until the learner has caught up.`,
 		Example: "{{program}} member promote 8e9e05c52164694d",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			find, err := member(a, args)
@@ -169,7 +169,7 @@ func memberRemoveCommand(a *app.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "remove <id>",
 		Short: "Remove a member permanently",
-		Long: `Remove a member. Its process ends, and its data directory cannot be used again: to
+		Long: `Remove a member. Its process exits, and its data directory cannot be used again: to
 replace the member, add a new one with an empty data directory.
 
 Instead of the ID, kvorum also accepts the name of the member.`,

@@ -57,15 +57,15 @@ func DoctorCommand(a *app.App) *cobra.Command {
 	var dirs *[]string
 	cmd := &cobra.Command{
 		Use:     "doctor",
-		Short:   "Find out what is wrong with the cluster, and what to do",
+		Short:   "Diagnose problems of the cluster, and suggest remedies",
 		GroupID: cli.GroupCluster,
-		Long: `Look at the cluster, its members and their machines, and print what should be
-done, the most urgent first, with commands that help. Any member that answers is
+		Long: `Check the cluster, its members and their machines, and print the problems, most
+urgent first, with commands that fix them. One reachable member is
 enough: the members report their disks, clocks, certificates, versions and
-settings to each other. Every user may ask.
+settings to each other. Any user may run this command.
 
 On a machine with a stopped member, examine its data directory and disk too:
---data-dir, or those in the default place.
+--data-dir, or those in the default location.
 
 The exit code is 1 if there is something to do. Hints do not count.`,
 		Example: `
@@ -156,12 +156,13 @@ func diagnose(a *app.App, cmd *cobra.Command, dirs []string) (diagnosis, error) 
 		if cfg.Username != "" {
 			text += "\n" + silence(cmd.Context(), a, cfg)
 		}
-		d.Findings = append(d.Findings, finding{ID: "no-response", Level: health.Bad, Title: "No member answers at " + strings.Join(cfg.Endpoints, ", "), Text: text, Commands: []string{}})
+		d.Findings = append(d.Findings, finding{ID: "no-response", Level: health.Bad, Title: "No member responds at " + strings.Join(cfg.Endpoints, ", "), Text: text, Commands: []string{}})
 	} else if err != nil {
 		return d, err
 	}
 	for _, dir := range dirs {
 		d.Findings = append(d.Findings, examine(dir, cmd.Flags().Changed(dataDirFlag), &report)...)
+		referToAccident(d.Findings, dir, &report)
 	}
 	slices.SortStableFunc(d.Findings, func(a, b finding) int { return cmp.Compare(rank(a.Level), rank(b.Level)) })
 	return d, nil
@@ -178,7 +179,7 @@ func silence(ctx context.Context, a *app.App, cfg clientv3.Config) string {
 	if err != nil || session.Silent == 0 {
 		return "Without a quorum, users cannot log in: start the members that are down."
 	}
-	return fmt.Sprintf("%d of %d members do not answer it either: start them. Without a quorum, users cannot log in.", session.Silent, session.Members)
+	return fmt.Sprintf("%d of %d members do not respond to it either: start them. Without a quorum, users cannot log in.", session.Silent, session.Members)
 }
 
 // askCluster sends GET cluster to the endpoints until one answers, and returns when it was asked
@@ -247,7 +248,7 @@ func unreachable(ctx context.Context, a *app.App, report *health.Cluster) (all [
 			}
 			found[i] = []finding{{
 				ID: "member-unreachable", Level: health.Soon, Title: fmt.Sprintf("%s works, but clients cannot reach it from here", cmp.Or(m.Name, m.ID.String())),
-				Text:     fmt.Sprintf("It says that clients find it at %s (%v). Check the firewall, or start it with other --advertise-client-urls.", strings.Join(m.ClientURLs, ", "), app.Reason(last)),
+				Text:     fmt.Sprintf("It advertises %s to clients (%v). Check the firewall, or correct its --advertise-client-urls.", strings.Join(m.ClientURLs, ", "), app.Reason(last)),
 				Commands: []string{},
 			}}
 		})

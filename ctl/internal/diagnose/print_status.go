@@ -36,7 +36,7 @@ func (s clusterStatus) table() (header []string, rows [][]string) {
 func (s clusterStatus) simple(p *printer.Printer) {
 	verdict := cmp.Or(s.Status.Short, "healthy")
 	if !s.Healthy {
-		verdict = "NOT healthy: " + s.Status.Title + " The command doctor says what to do."
+		verdict = "NOT healthy: " + s.Status.Title + ` Run "kvorum doctor" for advice.`
 	}
 	p.Linef("cluster   %s, %s", s.ClusterID, verdict)
 	p.Linef("leader    %s", s.leaderName())

@@ -41,13 +41,13 @@ func SupportBundleCommand(a *app.App) *cobra.Command {
 		Use:     "support-bundle",
 		Short:   "Collect what a bug report needs, without secrets",
 		GroupID: cli.GroupCluster,
-		Long: `Write a .tar.gz with the findings of the doctor, and the status, settings,
-metrics, traffic and last log lines of all members that answer. With
+		Long: `Write a .tar.gz with the findings of "doctor", and the status, settings,
+metrics, traffic and last log lines of all members that respond. With
 --enable-pprof on the members, it contains profiles too.
 
 It never contains values of keys, passwords, tokens or private keys, and names of
 keys only with --with-keys. Addresses and the names of members and users are in
-it. It is a plain archive: look at it before you send it.
+it. It is a plain archive: review it before you send it.
 
 With users and roles, the settings and the log require the role system:monitor.`,
 		Example: `
@@ -126,7 +126,7 @@ func (b *bundle) collect(cmd *cobra.Command, dirs []string) error {
 		return err
 	}
 	if d.Status == nil {
-		b.miss("everything about the members", errors.New("none of them answers at "+strings.Join(cfg.Endpoints, ", ")))
+		b.miss("everything about the members", errors.New("no member responds at "+strings.Join(cfg.Endpoints, ", ")))
 		return nil
 	}
 	return a.WithClientOf(cmd, cfg, func(ctx context.Context, _ *clientv3.Client) error {
@@ -158,7 +158,7 @@ func (b *bundle) collect(cmd *cobra.Command, dirs []string) error {
 		for _, m := range cluster.Members {
 			name := cmp.Or(m.Name, m.ID.String())
 			if !m.Answers {
-				b.miss(name, errors.New("does not answer: add the end of its log yourself"))
+				b.miss(name, errors.New("does not respond: add the end of its log yourself"))
 				continue
 			}
 			if m.Witness {

@@ -58,7 +58,7 @@ func servicesCommand(env cli.Env) *cobra.Command {
 							"To list one: {{program}} services NAME",
 					}
 				} else if err != nil {
-					return err
+					return exit.NeedsPermission(err, "read", services.Prefix+name+"/")
 				}
 				if name == "" {
 					all, _ := catalog.Services()
@@ -116,7 +116,7 @@ func drainCommand(env cli.Env) *cobra.Command {
 		Use:     "drain <service>/<id>",
 		Short:   "Take an instance of a service out of traffic, or return it",
 		GroupID: Group.ID,
-		Long: `Take an instance out of traffic until --undo, also across its restarts. The instance keeps running.
+		Long: `Take an instance out of traffic until --undo, even if it restarts. The instance keeps running.
 DNS clients may use its address for another five seconds.`,
 		Example: `
 {{program}} drain web/n1 --reason "kernel update"
@@ -139,13 +139,13 @@ DNS clients may use its address for another five seconds.`,
 				defer cancel()
 				text := fmt.Sprintf("%s is drained. To return it: %s drain %[1]s --undo", args[0], cmd.Root().Name())
 				if undo {
-					text = args[0] + " is not drained."
+					text = args[0] + " gets traffic again with its next heartbeat, if its checks pass."
 					_, err = services.Undrain(ctx, s.Store, name, id)
 				} else {
 					_, err = services.Drain(ctx, s.Store, name, id, reason)
 				}
 				if err != nil {
-					return err
+					return exit.NeedsPermission(err, "readwrite", services.Prefix+name+"/")
 				}
 				result.Text = func(w io.Writer) { fmt.Fprintln(w, text) }
 				return env.Print(cmd, result)

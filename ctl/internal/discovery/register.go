@@ -75,7 +75,7 @@ An instance without an address reports that a machine or a job is alive, and its
 	flags.StringVar(&r.ID, "id", "", "ID of the instance, unique in the service (default: HOSTNAME-PORT)")
 	flags.IntVar(&r.Weight, "weight", services.DefaultWeight, "share of the traffic, from 1 to 65535")
 	flags.StringArrayVar(&r.Tags, "tag", nil, "tag of the instance; can be repeated")
-	flags.StringArrayVar(&f.meta, "meta", nil, "further information, as KEY=VALUE; can be repeated")
+	flags.StringArrayVar(&f.meta, "meta", nil, "metadata, as KEY=VALUE; can be repeated")
 	flags.StringVar(&r.Note, "note", "", "text for operators")
 	flags.StringVar(&f.noteFile, "note-file", "", "file whose last line is the note; read at each heartbeat")
 	r.TTL = services.DefaultTTL

@@ -30,7 +30,7 @@ const (
 )
 
 const Help = `0    success
-1    the server refused the request, or another error
+1    the server rejected the request, or another error
 2    no endpoint can be reached
 3    invalid input (txn)
 4    unsupported value of a flag

@@ -32,7 +32,7 @@ type committed struct {
 func (d *committed) changes() int { return d.written + d.deleted }
 
 // errChanged is returned if a key has changed since it was read.
-var errChanged = errors.New("a key has changed at the same moment")
+var errChanged = errors.New("a key was changed concurrently")
 
 // commit makes changes in one transaction, or in as few as the limits of the cluster permit. If a key has
 // changed since it was read, it is skipped, or commit ends. After an error, the first changes have been made.
@@ -128,7 +128,7 @@ func unfinished(done committed, total int, err error) error {
 	switch {
 	case done.changes() > 0:
 		f.Err = fmt.Errorf("%d of %s were changed: %w", done.changes(), printer.Plural(total, "key", "keys"), err)
-		f.Hint = "Run the command again: it continues with the others."
+		f.Hint = "Run the command again: it resumes with the remaining keys."
 	case !errors.Is(err, errChanged):
 		return err // the usual explanation
 	}

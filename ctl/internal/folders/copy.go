@@ -29,7 +29,7 @@ type copyFlags struct {
 }
 
 func (f *copyFlags) register(fs *pflag.FlagSet) {
-	fs.BoolVar(&f.force, "force", false, "replace keys that exist and have other values")
+	fs.BoolVar(&f.force, "force", false, "replace keys that exist with different values")
 	fs.BoolVar(&f.dryRun, "dry-run", false, "print the keys, and change nothing")
 	fs.StringVar(&f.dest, "dest", "", "address of the other cluster, if the destination is not in the same one")
 	f.to.RegisterDestination(fs)
@@ -42,8 +42,8 @@ func CopyCommand(a *app.App) *cobra.Command {
 		Short:   "Copy a key, or a folder of keys",
 		GroupID: cli.GroupFolders,
 		Long: `Copy a key or, if the names end with a slash, all keys of a folder. The copies appear at one
-revision, unless they exceed the limits of a transaction. Keys that exist with other values are
-not replaced without --force. Leases are not copied: the copies stay.`,
+revision, unless they exceed the limits of a transaction. Keys that exist with different values are
+not replaced without --force. Leases are not copied, so the copies do not expire.`,
 		Example: `
 {{program}} cp /config/colour /config/colour-old
 {{program}} cp /config/ /config-old/
@@ -63,7 +63,7 @@ func MoveCommand(a *app.App) *cobra.Command {
 		GroupID: cli.GroupFolders,
 		Long: `Rename a key or, if the names end with a slash, all keys of a folder: at one revision, unless they
 exceed the limits of a transaction. Then all are copied before the first one is deleted. Keys keep
-their leases within a cluster. Keys that exist with other values are not replaced without --force.`,
+their leases within a cluster. Keys that exist with different values are not replaced without --force.`,
 		Example: `
 {{program}} mv /config/color /config/colour
 {{program}} mv /staging/ /production/ --dry-run`,
@@ -193,7 +193,7 @@ func copyBetween(
 		return &exit.Failure{
 			Code: exit.Error,
 			Err:  errors.Join(fmt.Errorf("all keys were copied, and %d of %d deleted", removed.changes(), len(deletions)), err),
-			Hint: "Delete the others by hand, if the copies are right.",
+			Hint: "Check the copies, then delete the remaining keys manually.",
 		}
 	}
 	result.report(p, fmt.Sprintf("%s %s", verb, printer.Plural(planned.Keys, "key", "keys")))

@@ -3,10 +3,12 @@ package folders
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
@@ -28,17 +30,17 @@ func RestorePrefixCommand(a *app.App) *cobra.Command {
 	var flags restoreFlags
 	cmd := &cobra.Command{
 		Use:     "restore-prefix <prefix>",
-		Short:   "Bring the keys with a prefix back to how they were",
+		Short:   "Restore the keys with a prefix to an earlier revision or time",
 		GroupID: cli.GroupKV,
-		Long: `Bring all keys with a prefix back to how they were at a revision or time, while the cluster
+		Long: `Restore all keys with a prefix to their state at an earlier revision or time, while the cluster
 runs: changed and deleted keys get their values back, and keys that did not exist are
 deleted. On a terminal, the command shows what would change, and asks. With --until, only
 changes up to that state are undone: keys that were changed later stay as they are.
 
-A prefix is no folder: /config also means /config-old/, and /config/ does not.
+Prefixes match literally: /config also matches /config-old/, but /config/ does not.
 
 Keys with a lease or a TTL stay as they are, since running programs own them. So do keys that
-change meanwhile. All keys are restored at one revision, unless they exceed the limits of a
+change concurrently. All keys are restored at one revision, unless they exceed the limits of a
 transaction.`,
 		Example: `
 {{program}} restore-prefix /config/ --at "10 minutes ago" --dry-run
@@ -55,9 +57,9 @@ transaction.`,
 		},
 	}
 	flags.at.Register(cmd.Flags(), "at", "state to restore")
-	flags.until.Register(cmd.Flags(), "until", "leave keys that were changed after this state")
+	flags.until.Register(cmd.Flags(), "until", "skip keys that were changed after this state")
 	cmd.Flags().BoolVar(&flags.dryRun, "dry-run", false, "print what would change, and change nothing")
-	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not prompt for confirmation")
 	return cmd
 }
 
@@ -83,6 +85,19 @@ func differences(get app.APIGetter, prefix string, from, to int64, seen func(api
 	}
 }
 
+// explainCompacted returns the error for an --at before the last compaction.
+func explainCompacted(ctx context.Context, a *app.App, c *clientv3.Client, prefix string, at int64) error {
+	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+	defer cancel()
+	hint := fmt.Sprintf("Nothing was changed: a compaction has deleted revision %d.", at)
+	if r := <-c.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(at)); r.CompactRevision > 0 {
+		hint += fmt.Sprintf(" The oldest possible --at is %d.", r.CompactRevision)
+	}
+	hint += "\nFor an older state, restore a backup into a separate directory, and copy the keys from a server " +
+		"on it: see \"kvorum restore --help\"."
+	return &exit.Failure{Code: exit.Error, Err: rpctypes.ErrCompacted, Hint: hint}
+}
+
 func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, get app.APIGetter, prefix string, flags restoreFlags) (err error) {
 	revision, err := flags.at.Resolve(get)
 	if err != nil {
@@ -106,6 +121,9 @@ func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clien
 			details[d.Name()] = d
 		}
 	}), changedLater)
+	if errors.Is(err, rpctypes.ErrCompacted) {
+		return explainCompacted(ctx, a, c, prefix, revision)
+	}
 	if err != nil {
 		return err
 	}
@@ -162,14 +180,14 @@ func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clien
 		return &exit.Failure{
 			Code: exit.Error,
 			Err:  fmt.Errorf("%d of %s were restored: %w", done.changes(), printer.Plural(len(all), "key", "keys"), err),
-			Hint: "Run the command again: it continues with the others.",
+			Hint: "Run the command again: it resumes with the remaining keys.",
 		}
 	}
 	if len(done.skipped) > 0 {
 		return &exit.Failure{
 			Code: exit.Error,
 			Err:  fmt.Errorf("%s changed at the same time, and were not restored: %q", printer.Plural(len(done.skipped), "key", "keys"), done.skipped),
-			Hint: "Look at them, and run the command again.",
+			Hint: "Check them, and run the command again.",
 		}
 	}
 	return nil

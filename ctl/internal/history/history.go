@@ -69,8 +69,8 @@ func Command(a *app.App) *cobra.Command {
 		Use:     "history <key>",
 		Short:   "List the changes of a key: when, by which user, and what",
 		GroupID: cli.GroupKV,
-		Long: `List the changes of a key, newest first, as far back as the history reaches. It works
-for deleted keys too. Times are known to a second. Users are known if authentication was
+		Long: `List the changes of a key, newest first, back to the last compaction. It works
+for deleted keys too. Times are accurate to a second. Users are shown if authentication was
 enabled. With --prefix, list the last change of each key that begins with <key>; all changes of these
 keys are listed by "events <prefix>".`,
 		Example: `
@@ -94,7 +94,7 @@ keys are listed by "events <prefix>".`,
 				if len(found.Versions) == 0 {
 					f := &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("no such key in the history: %q", args[0])}
 					if strings.HasSuffix(args[0], "/") {
-						f.Hint = fmt.Sprintf("For the keys that begin so, run '%s history --prefix %s'.", cli.Program, args[0])
+						f.Hint = fmt.Sprintf("For the keys with this prefix, run '%s history --prefix %s'.", cli.Program, args[0])
 					}
 					return f
 				}

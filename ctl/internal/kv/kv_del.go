@@ -91,7 +91,7 @@ It is not an error if there are none.`,
 // uncertain says in the error of a write whether it may have been executed.
 func uncertain(err error) error {
 	if f := (*exit.Failure)(nil); errors.As(err, &f) && f.Code == exit.Error && app.NoResponse(f.Err) {
-		f.Hint = "The change may have been made, or may still be made: look before you repeat it.\n" + f.Hint
+		f.Hint = "The change may have been applied, or may still be applied: check before you retry.\n" + f.Hint
 	}
 	return err
 }

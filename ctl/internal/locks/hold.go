@@ -26,17 +26,17 @@ import (
 const exitBusy = 75
 
 // Help describes what lock and elect have in common.
-const Help = `The command runs in a process group of its own, and receives the signals that
+const Help = `The command runs in its own process group, and receives the signals that
 {{program}} receives. If {{program}} cannot renew its lease, the group gets SIGTERM
-and then SIGKILL before --ttl is over. It is also stopped when the key is deleted,
+and then SIGKILL before --ttl expires. It is also stopped when the key is deleted,
 and killed when {{program}} is killed.
 
-Only fencing protects against a machine that is paused and then resumes. The
-command finds in KVORUM_LOCK_TOKEN a number that is higher for each new holder, and
-in KVORUM_LOCK_FENCE the value for "put --fence" and "del --fence". ETCD_LOCK_KEY
+Only fencing protects against a machine that is paused and then resumes. For the
+command, KVORUM_LOCK_TOKEN is a fencing token that increases with each holder, and
+KVORUM_LOCK_FENCE is the value for "put --fence" and "del --fence". ETCD_LOCK_KEY
 and ETCD_LOCK_REV are set as by etcdctl; do not compare the latter with a token.
 
-The exit code is that of the command, or 75 if --wait is over.`
+The exit code is that of the command, or 75 if --wait times out.`
 
 // Holder is one run of lock or elect.
 type Holder struct {
@@ -130,7 +130,7 @@ func (h *Holder) acquire(ctx context.Context, cmd *cobra.Command, s coord.Store)
 	if errors.As(err, new(*lock.BusyError)) {
 		return nil, &exit.Failure{Code: exitBusy, Err: err}
 	}
-	return held, err
+	return held, exit.NeedsPermission(err, "readwrite", h.Name+"/")
 }
 
 func (h *Holder) hold(ctx context.Context, cmd *cobra.Command, s coord.Store, held *lock.Held) error {
@@ -189,7 +189,7 @@ func (h *Holder) runCommand(ctx context.Context, cmd *cobra.Command, guard *chil
 		lost, err = p.RunDuring(held.Tenure, signals)
 	}
 	if lost != nil {
-		hint := "With --keep-running, the command would continue beside the next holder."
+		hint := "With --keep-running, the command would continue alongside the next holder."
 		if lost == tenure.ErrExpiring {
 			hint = "The cluster did not confirm a renewal in time. A longer --ttl survives longer outages.\n" + hint
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/coord/lock"
 )
 
@@ -32,7 +33,7 @@ To take a lock from its holder, revoke the lease that is shown as ID.`,
 				if len(args) == 1 {
 					l, err := lock.Get(ctx, s.Store, args[0])
 					if err != nil {
-						return err
+						return exit.NeedsPermission(err, "read", args[0]+"/")
 					}
 					return env.Print(cmd, details(l))
 				}

@@ -35,7 +35,7 @@ func enqueueCommand(env cli.Env) *cobra.Command {
 		Example: `
 {{program}} enqueue mail ann@example.com
 {{program}} enqueue thumbnails --delay 5m < request.json
-{{program}} enqueue invoices --id order-1042 1042    # a repetition adds nothing`,
+{{program}} enqueue invoices --id order-1042 1042    # a retry adds no duplicate`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := queue.CheckName(args[0]); err != nil {
@@ -65,11 +65,11 @@ func enqueueCommand(env cli.Env) *cobra.Command {
 					added, err = apiclient.Call[queue.Added](ctx, s.API, request)
 				}
 				if transient(err) {
-					hint := "The job may have been added. With --id, it is safe to repeat the command."
+					hint := "The job may have been added. With --id, it is safe to retry the command."
 					return &exit.Failure{Code: exit.Error, Err: err, Hint: hint}
 				}
 				if err != nil {
-					return err
+					return exit.NeedsPermission(err, "readwrite", queue.Prefix+args[0]+"/")
 				}
 				return env.Print(cmd, cli.Result{JSON: added, Text: func(w io.Writer) { fmt.Fprintln(w, added.ID) }})
 			})
@@ -77,7 +77,7 @@ func enqueueCommand(env cli.Env) *cobra.Command {
 	}
 	cmd.Flags().DurationVar(&delay, "delay", 0, "time before the job can be taken")
 	cmd.Flags().IntVar(&attempts, "attempts", queue.AttemptsDefault, "attempts after which the job is dead")
-	cmd.Flags().IntVar(&length, "max-length", queue.LengthMax, "fail if the queue has this many jobs already")
+	cmd.Flags().IntVar(&length, "max-length", queue.LengthMax, "fail if the queue already has this many jobs")
 	cmd.Flags().StringVar(&id, "id", "", "idempotency key: for 10 minutes, further jobs with it are not added")
 	return cmd
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/queue"
 )
@@ -38,7 +39,7 @@ func queuesCommand(env cli.Env) *cobra.Command {
 		Example: `
 {{program}} queues
 {{program}} queues dead mail      # jobs whose last attempt has failed
-{{program}} queues retry mail     # give all of them new attempts`,
+{{program}} queues retry mail     # retry all of them`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return env.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
@@ -46,7 +47,7 @@ func queuesCommand(env cli.Env) *cobra.Command {
 				defer cancel()
 				all, err := queue.List(ctx, s.Store, queue.ListMax)
 				if err != nil {
-					return err
+					return exit.NeedsPermission(err, "read", queue.Prefix)
 				}
 				if !all.Complete {
 					fmt.Fprintf(cmd.ErrOrStderr(), "Warning: only the first %d queues are listed.\n", queue.ListMax)
@@ -65,13 +66,13 @@ func queuesCommand(env cli.Env) *cobra.Command {
 		})
 	}
 	one, two := cobra.ExactArgs(1), cobra.ExactArgs(2)
-	add("show <queue>", "Show the numbers of one queue", "show mail", one, show)
+	add("show <queue>", "Show the statistics of one queue", "show mail", one, show)
 	add("claims <queue>", "List the jobs that workers have taken", "claims mail", one, listJobs(queue.Claimed))
 	add("dead <queue>", "List the jobs whose last attempt has failed", "dead mail", one, listJobs(queue.Dead))
-	add("cat <queue> <job>", "Print the bytes of a job", "cat mail 17", two, cat)
-	add("retry <queue> [job|all]", "Give a dead job, or all, new attempts", "retry mail 17", cobra.RangeArgs(1, 2),
+	add("cat <queue> <job>", "Print the payload of a job", "cat mail 17", two, cat)
+	add("retry <queue> [job|all]", "Retry a dead job, or all of them", "retry mail 17", cobra.RangeArgs(1, 2),
 		change("Retrying", queue.Retry))
-	add("discard <queue> <job|all>", "Delete a dead job, or all", "discard mail all", two,
+	add("discard <queue> <job|all>", "Delete a dead job, or all of them", "discard mail all", two,
 		change("Discarded", queue.Discard))
 	add("delete <queue>", "Delete a queue with all its jobs", "delete mail", one, change("Deleted",
 		func(ctx context.Context, s coord.Store, name string, _ int64) (int64, error) {
@@ -93,7 +94,7 @@ func run(env cli.Env, cmd *cobra.Command, args []string, do action) error {
 		defer cancel()
 		result, err := do(ctx, s.Store, args[0], id)
 		if err != nil {
-			return err
+			return exit.NeedsPermission(err, "readwrite", queue.Prefix+args[0]+"/")
 		}
 		return env.Print(cmd, result)
 	})

@@ -58,7 +58,7 @@ func workCommand(env cli.Env) *cobra.Command {
 		Short: "Run a command for each job of a queue",
 		Long: `Take jobs from a queue, oldest first, and run a command for each, with the job on
 its standard input. Exit code 0 acknowledges the job. After any other, the job is
-retried with a growing delay, and is dead after its last attempt.
+retried with exponential backoff, and is dead after its last attempt.
 
 A job is delivered at least once: if a worker dies, another one gets the job after
 --ttl. KVORUM_QUEUE, KVORUM_JOB and KVORUM_JOB_ATTEMPT tell the command which it is.

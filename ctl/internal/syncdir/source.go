@@ -114,7 +114,7 @@ func (s *source) follow(ctx context.Context, session *cli.Session, v *prefixView
 		v.failed = true
 		if text := status.Convert(err).Message(); s.outage == "" || text != s.outage && coord.Denied(err) {
 			s.outage = text
-			s.logf("%s. The files stay as they are until a member answers.", text)
+			s.logf("%s. The files stay unchanged until a member responds.", text)
 		}
 		return nil
 	}
@@ -128,7 +128,7 @@ func (s *source) apply(v *prefixView, u view.Update) {
 	v.revision, v.failed = u.Revision, false
 	if s.outage != "" && !slices.ContainsFunc(s.views, func(v *prefixView) bool { return v.failed }) {
 		s.outage = ""
-		s.logf("A member answers again, at revision %d.", u.Revision)
+		s.logf("A member responds again, at revision %d.", u.Revision)
 	}
 	if u.Reset {
 		v.keys = map[string][]byte{}

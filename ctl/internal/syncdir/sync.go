@@ -57,7 +57,7 @@ func Command(a *app.App) *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
 		Use:     "sync <folder> [directory]",
-		Short:   "Keep files equal to a folder of keys, and run a command after changes",
+		Short:   "Keep files in sync with a folder of keys, and run a command after changes",
 		GroupID: cli.GroupFolders,
 		Long:    help,
 		Example: `
@@ -96,14 +96,14 @@ func Command(a *app.App) *cobra.Command {
 		},
 	}
 	fs := cmd.Flags()
-	fs.StringVar(&o.reload, "exec", "", "command for the shell, which runs after files have changed")
+	fs.StringVar(&o.reload, "exec", "", "shell command to run after files have changed")
 	fs.StringVar(&o.check, "check", "", "shell command that must accept the new file, {{.src}}, before it is used")
 	fs.DurationVar(&o.timeout, "exec-timeout", 0, "stop a check or reload command after this time (default: never)")
 	fs.StringArrayVar(&o.templates, "template", nil, "write a file from a template, as TEMPLATE:FILE; can be repeated")
 	fs.StringVar(&o.confd, "confd", "", "directory with confd's conf.d and templates")
 	fs.StringVar(&o.mode, "mode", "", "octal mode of the files, such as 0640 (default: unchanged, or 0644)")
 	fs.StringVar(&o.owner, "owner", "", "owner of the files, as USER, USER:GROUP or :GROUP (default: unchanged)")
-	fs.BoolVar(&o.once, "once", false, "end when the files are equal to the store")
+	fs.BoolVar(&o.once, "once", false, "exit once the files are in sync with the store")
 	fs.DurationVar(&o.settle, "settle", 250*time.Millisecond, "wait until the keys have not changed for this time")
 	fs.DurationVar(&o.refresh, "refresh", 0, "also render the templates at this interval, for DNS lookups")
 	fs.BoolVar(&o.report, "report", false, "report the revision and the result; see the command machines")

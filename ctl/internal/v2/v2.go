@@ -169,7 +169,7 @@ func (c *v2) unavailable(ctx context.Context, cfg clientv3.Config, err error) er
 		err = op
 	}
 	f := &exit.Failure{Code: exit.BadConnection, Etcdctl: v2Unavailable, Err: fmt.Errorf(" client: etcd cluster is unavailable or misconfigured; error #0: %w", err)}
-	f.Hint = fmt.Sprintf("No member answers at %s.", strings.Join(cfg.Endpoints, ", "))
+	f.Hint = fmt.Sprintf("No member responds at %s.", strings.Join(cfg.Endpoints, ", "))
 	return f
 }
 

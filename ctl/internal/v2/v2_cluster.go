@@ -308,7 +308,7 @@ func (c *v2) userCommand() *cobra.Command {
 			return jsonRequest(http.MethodPut, path(name), u), nil
 		}
 	}
-	grant, revoke := c.act("grant <user>", "Grant roles to a user", "User %s updated", withRoles(true)), c.act("revoke <user>", "Revoke roles of a user", "User %s updated", withRoles(false))
+	grant, revoke := c.act("grant <user>", "Grant roles to a user", "User %s updated", withRoles(true)), c.act("revoke <user>", "Revoke roles from a user", "User %s updated", withRoles(false))
 	for _, cmd := range []*cobra.Command{grant, revoke} {
 		cmd.Flags().StringVar(&roles, "roles", "", "roles, separated by commas")
 	}
@@ -334,7 +334,7 @@ func (c *v2) roleCommand() *cobra.Command {
 		},
 	}
 	get := &cobra.Command{
-		Use: "get <role>", Short: "Show the rights of a role", Args: v2Arguments(1),
+		Use: "get <role>", Short: "Show the permissions of a role", Args: v2Arguments(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r := v2Role{Permissions: &v2Permissions{}}
 			if err := c.call(cmd, app.HTTPRequest{Method: http.MethodGet, Path: path(args[0])}, &r); err != nil {
@@ -356,7 +356,7 @@ func (c *v2) roleCommand() *cobra.Command {
 	rights := func(grant bool) func(*cobra.Command, string) (app.HTTPRequest, error) {
 		return func(_ *cobra.Command, name string) (app.HTTPRequest, error) {
 			if keys == "" || !read && !write && !both {
-				return app.HTTPRequest{}, &exit.Failure{Code: exit.Error, Err: errors.New("needed: --path, and one of --read, --write and --readwrite")}
+				return app.HTTPRequest{}, &exit.Failure{Code: exit.Error, Err: errors.New("--path and one of --read, --write or --readwrite are required")}
 			}
 			p := &v2Permissions{}
 			if read || both {
@@ -374,12 +374,12 @@ func (c *v2) roleCommand() *cobra.Command {
 			return jsonRequest(http.MethodPut, path(name), r), nil
 		}
 	}
-	grant, revoke := c.act("grant <role>", "Grant rights to a role", "Role %s updated", rights(true)), c.act("revoke <role>", "Revoke rights of a role", "Role %s updated", rights(false))
+	grant, revoke := c.act("grant <role>", "Grant permissions to a role", "Role %s updated", rights(true)), c.act("revoke <role>", "Revoke permissions from a role", "Role %s updated", rights(false))
 	for _, cmd := range []*cobra.Command{grant, revoke} {
 		cmd.Flags().StringVar(&keys, "path", "", "key, or all keys that begin with PATH*")
-		cmd.Flags().BoolVar(&read, "read", false, "the right to read")
-		cmd.Flags().BoolVar(&write, "write", false, "the right to write")
-		cmd.Flags().BoolVar(&both, "readwrite", false, "the right to read and write")
+		cmd.Flags().BoolVar(&read, "read", false, "permission to read")
+		cmd.Flags().BoolVar(&write, "write", false, "permission to write")
+		cmd.Flags().BoolVar(&both, "readwrite", false, "permission to read and write")
 	}
 	return app.Family(&cobra.Command{Use: "role", Short: "Manage roles"}, list, get, grant, revoke,
 		c.act("add <role>", "Add a role", "Role %s created", func(_ *cobra.Command, name string) (app.HTTPRequest, error) {
@@ -404,6 +404,6 @@ func (c *v2) authCommand() *cobra.Command {
 		}
 	}
 	return app.Family(&cobra.Command{Use: "auth", Short: "Enable or disable authentication"},
-		set("enable", "Demand a user for each request", http.MethodPut, "Authentication Enabled"),
+		set("enable", "Require authentication for each request", http.MethodPut, "Authentication Enabled"),
 		set("disable", "Permit all requests", http.MethodDelete, "Authentication Disabled"))
 }

@@ -93,7 +93,7 @@ func (c *v2) getCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&sorted, "sort", false, "sort the result")
-	cmd.Flags().BoolVarP(&quorum, "quorum", "q", false, "ask a majority of the members")
+	cmd.Flags().BoolVarP(&quorum, "quorum", "q", false, "require a quorum for the read")
 	return cmd
 }
 
@@ -134,8 +134,8 @@ func (c *v2) lsCommand() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&sorted, "sort", false, "sort the result")
 	cmd.Flags().BoolVarP(&recursive, "recursive", "r", false, "list everything below the directory")
-	cmd.Flags().BoolVarP(&slash, "slash", "p", false, "print a slash behind the names of directories")
-	cmd.Flags().BoolVarP(&quorum, "quorum", "q", false, "ask a majority of the members")
+	cmd.Flags().BoolVarP(&slash, "slash", "p", false, "append a slash to directory names")
+	cmd.Flags().BoolVarP(&quorum, "quorum", "q", false, "require a quorum for the read")
 	return cmd
 }
 

@@ -86,7 +86,7 @@ func (c *v2) watchCommand() *cobra.Command {
 		},
 	}
 	w.register(cmd.Flags())
-	cmd.Flags().BoolVarP(&forever, "forever", "f", false, "go on until interrupted")
+	cmd.Flags().BoolVarP(&forever, "forever", "f", false, "keep watching until interrupted")
 	return cmd
 }
 

@@ -71,6 +71,10 @@ func (e *BusyError) Foreign() (Entry, bool) {
 // ErrLost reports that an entry does not exist any more.
 var ErrLost = coord.Errorf(http.StatusGone, "the lock was lost: its session is expired, or its key was deleted")
 
+// errDropped is ErrLost for a client that was still waiting.
+var errDropped = coord.Errorf(http.StatusGone,
+	"the lock was not acquired: the client's lease expired, or its key was deleted, while it was waiting")
+
 // Grant is an entry, which holds the lock once Acquire has returned it.
 type Grant struct {
 	Name  string
@@ -107,6 +111,9 @@ func Acquire(ctx context.Context, s coord.Store, r Request) (Grant, error) {
 		return Grant{}, err
 	}
 	err := c.wait(ctx)
+	if errors.Is(err, ErrLost) {
+		err = errDropped
+	}
 	rejected, _ := errors.AsType[*coord.Error](err)
 	if err != nil && (r.Ticket == "" || rejected != nil && rejected.Status == http.StatusConflict) {
 		_ = revoke(ctx, s, c.grant.Lease, r.Timeout) // otherwise the lease expires
@@ -216,7 +223,7 @@ func (c *contender) checkLimit(ctx context.Context) error {
 		return err
 	}
 	return coord.Errorf(http.StatusConflict,
-		"the lock %q is in use with the limit %d, not %d: all its clients must give the same limit",
+		"the lock %q is in use with the limit %d, not %d: all its clients must use the same limit",
 		c.Name, l.Limit, c.Limit).With("limit", l.Limit)
 }
 

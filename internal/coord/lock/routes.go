@@ -94,7 +94,7 @@ func requestOf(r *coord.Request) (Request, error) {
 	case q.Limit > 1 && q.Value != "":
 		err = coord.Invalid("value", "requires the limit 1")
 	case r.Params.Has("ticket") && len(q.Ticket) < ticketBytesMin:
-		err = coord.Invalid("ticket", "must be a unique text of at least %d bytes, such as a UUID", ticketBytesMin)
+		err = coord.Invalid("ticket", "must be a unique string of at least %d bytes, such as a UUID", ticketBytesMin)
 	}
 	return q, err
 }

@@ -91,7 +91,7 @@ func (m *Module) servePut(r *coord.Request, name string) (any, error) {
 	}
 	p := Put{Delay: delay, Attempts: int(attempts), LengthMax: length, Key: r.Params.Get("id"), KeyTTL: keyTTL}
 	if r.Params.Has("id") && (p.Key == "" || len(p.Key) > textBytesMax) {
-		return nil, coord.Invalid("id", "must have 1 to %d bytes", textBytesMax)
+		return nil, coord.Invalid("id", "must be 1 to %d bytes long", textBytesMax)
 	}
 	var err error
 	if p.Body, err = r.ReadBody(JobBytesMax); err != nil {
