@@ -47,7 +47,7 @@ func ParseInitialCluster(text string) (InitialCluster, error) {
 		}
 		peer := urls[0].String()
 		if owner, taken := owners[peer]; taken {
-			return nil, fmt.Errorf("%s is given to %s and again to %s", peer, owner, name)
+			return nil, fmt.Errorf("%s is assigned to both %s and %s", peer, owner, name)
 		}
 		owners[peer] = name
 		if i := slices.IndexFunc(c, func(s Seed) bool { return s.Name == name }); i >= 0 {
@@ -123,7 +123,7 @@ func ClusterID(members []uint64) uint64 {
 // IP address are equal, which may need DNS lookups.
 func (s *Server) CheckBootstrap(ctx context.Context) error {
 	if s.JoinToken != "" && len(s.Join) == 0 {
-		return errors.New("config: --join-token needs --join with the address of a member: without it, this member would found a cluster of its own")
+		return errors.New("config: --join-token requires --join with the address of a member: without it, this member would bootstrap its own cluster")
 	}
 	seed, ok := s.InitialCluster.Seed(s.Name)
 	if !ok {

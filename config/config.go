@@ -265,6 +265,9 @@ type Tracing struct {
 type Note struct {
 	Level slog.Level
 	Text  string
+
+	// SharedVariable marks the note that ETCD_HOST or ETCD_JOIN is ignored because other programs use that name.
+	SharedVariable bool
 }
 
 // UsageError reports a command line or environment that cannot be parsed. The
@@ -371,7 +374,7 @@ type parser struct {
 }
 
 func (p *parser) note(level slog.Level, format string, args ...any) {
-	p.notes = append(p.notes, Note{level, fmt.Sprintf(format, args...)})
+	p.notes = append(p.notes, Note{Level: level, Text: fmt.Sprintf(format, args...)})
 }
 
 func (p *parser) isGiven(name string) bool {
@@ -388,9 +391,9 @@ func (p *parser) give(g given) {
 	switch before, ok := p.given[name]; {
 	case !ok:
 	case before.rank != g.rank:
-		p.note(slog.LevelInfo, "%s wins over %s", g.from, before.from)
+		p.note(slog.LevelInfo, "%s overrides %s", g.from, before.from)
 	case g.rank != rankFlag: // scripts append flags to replace earlier ones
-		p.note(slog.LevelWarn, "%s wins over %s", g.from, before.from)
+		p.note(slog.LevelWarn, "%s overrides %s", g.from, before.from)
 	}
 	p.given[name] = g
 }

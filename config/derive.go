@@ -88,7 +88,7 @@ func (p *parser) deriveCluster(s *Server) error {
 	}
 
 	if s.InitialClusterState == "auto" && len(s.Join) < 2 {
-		errs = append(errs, errors.New("config: --initial-cluster-state=auto requires --join with the peer addresses of all founding members, this one included"))
+		errs = append(errs, errors.New("config: --initial-cluster-state=auto requires --join with the peer addresses of all initial members, including this one"))
 	}
 
 	p.derivePeerTLS(s)
@@ -181,7 +181,7 @@ func (p *parser) deriveAddresses(s *Server) error {
 		}
 		if host == "" {
 			if host, err = p.address(remote...); err != nil {
-				return fmt.Errorf("config: cannot find out the address of this machine: set --host: %w", err)
+				return fmt.Errorf("config: cannot determine the address of this machine: set --host: %w", err)
 			}
 		}
 		own := slices.Clone(*side.listen)
@@ -206,7 +206,7 @@ func (p *parser) deriveAddresses(s *Server) error {
 		}
 		*side.listen = own
 		if s.Host == "" {
-			p.note(slog.LevelInfo, "listening on %s, to be reachable for the other members; use --%s to change that", own, side.flag)
+			p.note(slog.LevelInfo, "listening on %s, so that the other members can connect; use --%s to change that", own, side.flag)
 		}
 	}
 	return nil
@@ -249,7 +249,7 @@ func (p *parser) advertisedPeers(s *Server) (URLs, error) {
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("config: cannot find out the address of this machine: set --initial-advertise-peer-urls: %w", err)
+			return nil, fmt.Errorf("config: cannot determine the address of this machine: set --initial-advertise-peer-urls: %w", err)
 		}
 		own[i].Host = net.JoinHostPort(host, own[i].Port())
 		p.note(slog.LevelInfo, "advertising %s to other members; use --initial-advertise-peer-urls to change that", own[i].String())
@@ -321,7 +321,7 @@ func (p *parser) checkListeners(s *Server) error {
 		risk  string // of clear text on a network
 	}{
 		{"listen-peer-urls", s.ListenPeerURLs, s.PeerTLS,
-			"--peer-cert-file and --peer-key-file, found the cluster with one member and let the others --join it with a token, or start all with the same --authority-file",
+			"--peer-cert-file and --peer-key-file, bootstrap the cluster with one member and let the others --join it with a token, or start all with the same --authority-file",
 			"every host that reaches it can join the cluster and read all data"},
 		{"listen-client-urls", s.ListenClientURLs, s.ClientTLS, "--cert-file and --key-file, or --auto-tls",
 			"data and passwords can be read on the network"},
@@ -408,7 +408,7 @@ func (s *Server) checkTLS() error {
 		{"peer-crl-file", s.PeerTLS.CRLFile != ""},
 	} {
 		if rule.given && s.PeerTLS.Cluster {
-			errs = append(errs, fmt.Errorf("config: --%s requires --peer-cert-file and --peer-key-file: without them, the cluster makes the certificates of its members itself", rule.flag))
+			errs = append(errs, fmt.Errorf("config: --%s requires --peer-cert-file and --peer-key-file: without them, the cluster issues the certificates of its members", rule.flag))
 		}
 	}
 	if s.TLSMax != 0 && s.TLSMin > s.TLSMax {

@@ -44,14 +44,14 @@ func ParseVariables(path string, text []byte) (*VariablesFile, bool, error) {
 	}
 	if !utf8.Valid(text) {
 		line := 1 + bytes.Count(text[:len(text)-len(invalidTail(text))], []byte("\n"))
-		return nil, true, fmt.Errorf("%s:%d: the text is not in UTF-8: systemd refuses the file", path, line)
+		return nil, true, fmt.Errorf("%s:%d: the text is not valid UTF-8: systemd rejects the file", path, line)
 	}
 	f := &VariablesFile{lines: make(map[string]string)}
 	r := variableReader{text: string(text), line: 1}
 	for r.next() {
 		at := fmt.Sprintf("%s:%d", path, r.began)
 		note := func(format string, args ...any) {
-			f.notes = append(f.notes, Note{slog.LevelWarn, at + ": " + fmt.Sprintf(format, args...)})
+			f.notes = append(f.notes, Note{Level: slog.LevelWarn, Text: at + ": " + fmt.Sprintf(format, args...)})
 		}
 		if strings.HasPrefix(r.name, byteOrderMark+"#") {
 			continue
@@ -61,13 +61,13 @@ func ParseVariables(path string, text []byte) (*VariablesFile, bool, error) {
 			continue
 		}
 		if r.open {
-			note("%s: the quotation mark has no counterpart, so the value goes on in the next lines", r.name)
+			note("%s: the quotation mark is not closed, so the value continues on the next lines", r.name)
 		}
 		if r.mixed {
-			note("%s: what follows the quotation mark is no comment, but a part of the value", r.name)
+			note("%s: the text after the quotation mark is part of the value, not a comment", r.name)
 		}
 		if before := f.lines[r.name]; before != "" {
-			note("%s wins over %s", r.name, before)
+			note("%s overrides %s", r.name, before)
 		}
 		f.lines[r.name] = at
 		f.Env = append(f.Env, r.name+"="+r.value)
@@ -216,7 +216,7 @@ func (r *variableReader) ignored() error {
 	case isExport:
 		return fmt.Errorf("delete the word \"export\" before %s", strings.TrimSpace(exported))
 	case !variableName.MatchString(r.name):
-		return fmt.Errorf("%q is no name of a variable: it may contain letters, digits and _", r.name)
+		return fmt.Errorf("%q is not a valid variable name: use only letters, digits and _", r.name)
 	case strings.ContainsFunc(r.value, func(c rune) bool { return c < ' ' && c != '\t' && c != '\n' || c == 0x7f }):
 		return fmt.Errorf("the value of %s contains a control character", r.name)
 	}

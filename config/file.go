@@ -87,13 +87,13 @@ func explainYAML(path string, data []byte, top *yaml.Node, err error) error {
 			return fmt.Errorf("config: %s:%d: the line begins with a tab: use spaces", path, i+1)
 		}
 		if bytes.HasPrefix(line, []byte("```")) {
-			return fmt.Errorf("config: %s:%d: the line begins with ```, which belongs to the page that the text was copied from: delete it", path, i+1)
+			return fmt.Errorf("config: %s:%d: the line begins with ```, a Markdown code fence: delete it", path, i+1)
 		}
 		if bytes.Contains(line, []byte("\u00a0")) {
 			return fmt.Errorf("config: %s:%d: the line contains a no-break space, which looks like a space: type it again", path, i+1)
 		}
 		if top != nil && top.Column > 1 && i >= top.Line && len(indentation) < top.Column-1 && startsContent(line[len(indentation):]) {
-			return fmt.Errorf("config: %s:%d: reading stopped here, because the settings before are indented by %d: let all begin in the same column", path, i+1, top.Column-1)
+			return fmt.Errorf("config: %s:%d: reading stopped here, because the preceding settings are indented by %d: indent all settings equally", path, i+1, top.Column-1)
 		}
 	}
 	what := yamlLine.FindStringSubmatch(err.Error())

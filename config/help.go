@@ -15,7 +15,7 @@ func Usage(w io.Writer, called string) error {
 	fmt.Fprintf(&b, `Usage:
 
   %[1]s [flags]
-    Start a server. Without flags it forms a cluster of one that serves clients on
+    Start a server. Without flags it forms a single-member cluster that serves clients on
     localhost:2379.
 
   %[1]s --version
@@ -29,8 +29,8 @@ func Usage(w io.Writer, called string) error {
     configuration files work unchanged.
 
 Every flag can also be set by an environment variable: --data-dir by KVORUM_DATA_DIR or, if
-etcd has the same setting, ETCD_DATA_DIR. Flags take precedence over environment variables, and
-these over the file.
+etcd has the same setting, ETCD_DATA_DIR. Flags take precedence over environment variables,
+which take precedence over the file.
 
 `, called)
 	for _, g := range settings(new(Server)) {

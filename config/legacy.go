@@ -17,7 +17,7 @@ type legacy struct {
 const (
 	noProxy     = "the proxy mode was removed: use kvorum proxy"
 	noDiscovery = "the v2 discovery service was removed: use --discovery-endpoints with --discovery-token, or --discovery-srv"
-	ignoredEver = "it is not used since etcd 2"
+	ignoredEver = "it has been unused since etcd 2"
 )
 
 var legacies = map[string]legacy{

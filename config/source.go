@@ -57,9 +57,9 @@ func (g given) doubt(v value) string {
 	case v.nanos && n > -int64(time.Millisecond) && n < int64(time.Millisecond):
 		return fmt.Sprintf("a number without a unit means nanoseconds, as in etcd: write %ss if it is in seconds", number)
 	case v.bytes && n > 0 && n < 1024:
-		return fmt.Sprintf("a number without a unit means bytes: write %sMiB or %[1]sGiB if that is meant", number)
+		return fmt.Sprintf("a number without a unit means bytes: write %sMiB or %[1]sGiB if that is intended", number)
 	case g.number != "" && g.text != number && g.text[0] == '0' && strings.Trim(g.text, "01234567") == "":
-		return fmt.Sprintf("YAML reads %s as %s, because of the 0 in front: delete it", g.text, number)
+		return fmt.Sprintf("YAML reads %s as %s, because of the leading 0: remove it", g.text, number)
 	}
 	return ""
 }

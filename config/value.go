@@ -390,7 +390,7 @@ func parseAuthToken(text string) (AuthToken, error) {
 			}
 			t.TTL = ttl
 		default:
-			return t, fmt.Errorf("unknown option %q of jwt: there are sign-method, pub-key, priv-key and ttl", key)
+			return t, fmt.Errorf("unknown jwt option %q: expected sign-method, pub-key, priv-key or ttl", key)
 		}
 	}
 	if t.SignMethod == "" {

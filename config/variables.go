@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -62,15 +63,17 @@ func sortedVariables(env []string) []string {
 func (p *parser) acceptForeign(row *setting, variable, text string) bool {
 	own := "KVORUM_" + strings.TrimPrefix(variable, "ETCD_")
 	if row.name == "host" || row.name == "join" {
-		p.note(slog.LevelWarn, "%s is ignored, because other programs use this name: for --%s, set %s", variable, row.name, own)
+		text := fmt.Sprintf("%s is ignored, because other programs use this name: for --%s, set %s",
+			variable, row.name, own)
+		p.notes = append(p.notes, Note{Level: slog.LevelWarn, Text: text, SharedVariable: true})
 		return false
 	}
 	err := row.value.set(text) // apply sets it again
 	if err != nil {
-		p.note(slog.LevelWarn, "%s is ignored, because it is no setting of etcd, and not valid for --%s: for that, set %s", variable, row.name, own)
+		p.note(slog.LevelWarn, "%s is ignored, because it is not an etcd setting and not valid for --%s: use %s instead", variable, row.name, own)
 		return false
 	}
-	p.note(slog.LevelWarn, "%s sets --%s, which etcd does not have: better set %s", variable, row.name, own)
+	p.note(slog.LevelWarn, "%s sets --%s, which etcd does not have: prefer %s", variable, row.name, own)
 	return true
 }
 
@@ -79,11 +82,11 @@ func (p *parser) doubt(variable, text string) {
 	what := ""
 	switch first := text[0]; {
 	case first == '"' || first == '\'':
-		what = "begins with a quotation mark, which is a part of the value: delete it"
+		what = "begins with a quotation mark, which is part of the value: delete it"
 	case strings.Contains(text, " #"):
-		what = "contains \" #\": what follows is no comment, but a part of the value"
+		what = "contains \" #\": the text after it is part of the value, not a comment"
 	case strings.Contains(text, "${") || strings.Contains(text, "$HOME") || strings.HasPrefix(text, "~/"):
-		what = "is used as it is: write a path without $ and ~"
+		what = "is used literally: write a path without $ and ~"
 	}
 	if what != "" {
 		p.note(slog.LevelWarn, "%s=%s %s", variable, hidePasswords(text), what)

@@ -43,7 +43,7 @@ func (s *Server) checkWitness() error {
 		errs = append(errs, errors.New("config: --force-new-cluster: a witness has no data: continue with the data directory of a member"))
 	}
 	if s.InitialClusterState == "auto" {
-		errs = append(errs, errors.New("config: --initial-cluster-state=auto: a witness founds no cluster: set only --join"))
+		errs = append(errs, errors.New("config: --initial-cluster-state=auto: a witness cannot bootstrap a cluster: set only --join"))
 	}
 	return errors.Join(errs...)
 }

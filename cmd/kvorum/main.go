@@ -52,7 +52,7 @@ func newRoot() *cobra.Command {
 	root.AddGroup(&cobra.Group{ID: "server", Title: "Server commands:"})
 	root.AddCommand(&cobra.Command{
 		Use:     "server [flags]",
-		Short:   "Run a member of a cluster, by default a cluster of one",
+		Short:   "Run a member of a cluster, by default a single-member cluster",
 		GroupID: "server",
 		Example: "  kvorum server\n  kvorum server --name m1 --host 10.0.0.1\n  kvorum join-token          # prints the command for the next machine",
 

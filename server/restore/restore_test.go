@@ -264,7 +264,7 @@ func TestRun_RefusesDamagedFiles(t *testing.T) {
 		skip    bool // the check of the hash
 		message string
 	}{
-		"empty":                       {func([]byte) []byte { return nil }, false, "does not begin as an etcd database"},
+		"empty":                       {func([]byte) []byte { return nil }, false, "is not an etcd database"},
 		"cut off":                     {func(b []byte) []byte { return b[:8192+etcdfile.HashBytes] }, false, "truncated after 8192 bytes"},
 		"without hash":                {func(b []byte) []byte { return b[:content] }, false, "snapshot missing hash but --skip-hash-check=false"},
 		"one bit":                     {func(b []byte) []byte { b[bytes.Index(b, []byte("k3"))] ^= 1; return b }, false, "expected sha256 ["},

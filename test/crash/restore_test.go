@@ -35,7 +35,7 @@ func TestRestore_Killed(t *testing.T) {
 	to := newSite(t)
 	restore := func() *process { return start(t, kvorum, "snapshot", "restore", file, "--data-dir="+to.dir) }
 	began := time.Now()
-	if p := restore(); p.code(t) != 0 {
+	if p := restore(); p.code(t) != 0 || !strings.Contains(p.output.String(), "Warning: authentication is disabled") {
 		t.Fatalf("restore: %s", p.output)
 	}
 	duration := time.Since(began)

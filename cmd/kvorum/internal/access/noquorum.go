@@ -59,7 +59,7 @@ func LoginWithoutQuorum(root *cobra.Command) {
 				instead["endpoints"], instead["cacert"] = endpoint, filepath.Join(dir, "ca.crt")
 				instead["cert"], instead["key"] = filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")
 			}
-			fmt.Fprintf(cmd.ErrOrStderr(), "The cluster has no quorum, so it cannot check passwords. A certificate takes their place.\n")
+			fmt.Fprintf(cmd.ErrOrStderr(), "The cluster has no quorum, so it cannot check passwords. Using a certificate instead.\n")
 			for name, value := range instead {
 				if err := flags.Set(name, value); err != nil {
 					return err

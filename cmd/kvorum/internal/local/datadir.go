@@ -53,7 +53,7 @@ func (f *DataFlags) Authority() (*certificate.Authority, error) {
 	a, err := certificate.OpenAuthority(certificate.Dir(dataDir))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("no member in %s makes its own certificates: run this command on the machine of a member, with the same --name or --data-dir", dataDir)
+		return nil, fmt.Errorf("no member in %s issues its own certificates: run this command on the machine of a member, with the same --name or --data-dir", dataDir)
 	case errors.Is(err, fs.ErrPermission):
 		return nil, fmt.Errorf("%w: run this command as the user of the server", err)
 	}

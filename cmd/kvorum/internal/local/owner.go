@@ -58,7 +58,7 @@ func giveTo(dir string, uid, gid int) error {
 		return root.Lchown(name, uid, gid)
 	})
 	if err != nil {
-		return fmt.Errorf("give %s to the user of the server: %w", dir, err)
+		return fmt.Errorf("change the owner of %s to the server's user: %w", dir, err)
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ func Command() *cobra.Command {
 		Short:   "Write the man pages of all commands to a directory",
 		GroupID: "server",
 		Long: `Write the man pages of all commands to a directory, which is created if it does not exist.
-The date on them is that of SOURCE_DATE_EPOCH if it is set, otherwise today's.`,
+They are dated SOURCE_DATE_EPOCH if it is set, otherwise today.`,
 		Example: "  kvorum man /usr/local/share/man/man1\n  man kvorum-server",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -20,17 +20,17 @@ func ImportCommand() *cobra.Command {
 	var o etcdimport.Options
 	cmd := &cobra.Command{
 		Use:     "import <etcd's data directory>",
-		Short:   "Take over the data of a stopped etcd server",
+		Short:   "Import the data of a stopped etcd server",
 		GroupID: "server",
 		Long: `Write the data of a stopped etcd server of version 3.4 to 3.7 into a new data
 directory. Nothing in the old one changes, so etcd can be started again.
 
 The new directory has all keys with their revisions and history, leases, users and
-roles, also what etcd had not written to its database yet when it was stopped. Keys
-of the v2 API are added to the others.
+roles, including changes that etcd had not yet written to its database. Keys of the
+v2 API are merged with the v3 keys.
 
-The result is a cluster of one member. Of a cluster with several members, import one
-directory: that with the highest last entry, which the command prints.`,
+The result is a single-member cluster. If etcd had several members, import only the
+directory with the highest last log entry, which the command prints.`,
 		Example: `  kvorum import /var/lib/etcd
   kvorum import /var/lib/etcd --data-dir /var/lib/kvorum`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -61,14 +61,14 @@ directory: that with the highest last entry, which the command prints.`,
 				return fmt.Errorf("%w: stop it first, or import a copy of the directory", err)
 			}
 			if err != nil {
-				return fmt.Errorf("%w; nothing was imported, and %s is as it was", err, o.From)
+				return fmt.Errorf("%w; nothing was imported, and %s is unchanged", err, o.From)
 			}
 			printSummary(cmd.OutOrStdout(), o, summary, local.StartCommand(flag, o.To))
 			return nil
 		},
 	}
 	cmd.Flags().StringVar(&o.To, "data-dir", "", "the new data directory (default: that of kvorum server)")
-	cmd.Flags().StringVar(&o.WAL, "wal-dir", "", "what etcd was started with as --wal-dir, if anything")
+	cmd.Flags().StringVar(&o.WAL, "wal-dir", "", "the --wal-dir of etcd, if it had one")
 	return cmd
 }
 

@@ -21,20 +21,20 @@ func RecoverCommand() *cobra.Command {
 	var dataDir string
 	cmd := &cobra.Command{
 		Use:     "recover DIRECTORY...",
-		Short:   "Continue with the data directories that are left after a quorum is lost",
+		Short:   "Recover from a permanent loss of quorum, or from a damaged data directory",
 		GroupID: "server",
-		Long: `When most members of a cluster are lost for good, the others cannot go on. This command looks
-at the data directories that are left, says what each of them knows, and which is the best.
-With --data-dir it makes a new cluster of one member from that one.
+		Long: `When a majority of the members is permanently lost, the others cannot continue. This command
+compares the remaining data directories, and reports which one is the most up to date.
+With --data-dir, it creates a new single-member cluster from that directory.
 
-It also saves what can be read from a damaged directory that a server refuses, and lists what
+It also salvages what can be read from a damaged directory that a server rejects, and lists what
 is missing.
 
 Stop the servers first. Nothing in the old directories changes. They can be copies: the
-command needs identity.json, synced, table, wal and received. Name all that are left at once, or run the
-command on each machine and compare what it prints.
+command needs identity.json, synced, table, wal and received. Specify all of them at once, or run the
+command on each machine and compare the output.
 
-"restore" is the command for backups.`,
+To restore a backup, use "kvorum restore".`,
 		Example: `  kvorum recover /mnt/m1 /mnt/m2
   kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
 		Args: cobra.MinimumNArgs(1),
@@ -46,7 +46,7 @@ command on each machine and compare what it prints.
 			printDamage(out, all)
 			for _, r := range all {
 				if r.Err != nil && !errors.Is(r.Err, restore.ErrWitness) && dataDir != "" {
-					return fmt.Errorf("nothing was recovered, because %s may know more: repair it or leave it out", r.Dir)
+					return fmt.Errorf("nothing was recovered, because %s may hold newer entries: repair it or leave it out", r.Dir)
 				}
 			}
 			best, err := restore.Best(all)
@@ -75,7 +75,7 @@ command on each machine and compare what it prints.
 			err = local.KeepOwner(dataDir, func() error { return restore.Recover(cmd.Context(), o) })
 			progress.Finish()
 			if err != nil {
-				return fmt.Errorf("%w; nothing was recovered, and %s is as it was", err, best.Dir)
+				return fmt.Errorf("%w; nothing was recovered, and %s is unchanged", err, best.Dir)
 			}
 			printRecovered(out, best, o)
 			kept, err := keepAuthority(best.Dir, dataDir)
@@ -83,7 +83,7 @@ command on each machine and compare what it prints.
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&dataDir, "data-dir", "", "make this data directory, which must be empty or not exist, from the best one")
+	cmd.Flags().StringVar(&dataDir, "data-dir", "", "create this data directory, which must be empty or not exist, from the best one")
 	return cmd
 }
 

@@ -57,7 +57,7 @@ func RestoreForServer(root *cobra.Command) {
 		panic("the root has no command to restore snapshots")
 	}
 	flags := cmd.Flags()
-	flags.Lookup("data-dir").Usage = "directory to make, which must be empty or not exist (default: as for kvorum server)"
+	flags.Lookup("data-dir").Usage = "directory to create, which must be empty or not exist (default: as for kvorum server)"
 	start, link := "", ""
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		given, name := flags.Lookup("data-dir").Value.String(), flags.Lookup("name").Value.String()
@@ -78,11 +78,23 @@ func RestoreForServer(root *cobra.Command) {
 		}
 		return flags.Set("data-dir", dataDir)
 	}
-	cmd.PostRun = func(cmd *cobra.Command, _ []string) {
+	cmd.PostRun = func(cmd *cobra.Command, args []string) {
+		warnWithoutAuth(cmd.ErrOrStderr(), args[0])
 		if link != "" {
 			linkDataDir(cmd.ErrOrStderr(), link, flags.Lookup("data-dir").Value.String())
 		}
 		fmt.Fprintf(cmd.ErrOrStderr(), "Start the server, with its other flags:\n\n  %s\n", start)
+	}
+}
+
+// warnWithoutAuth warns if authentication is disabled in a snapshot. The cluster may have enabled it since, and the
+// restore would then silently give every client full access.
+func warnWithoutAuth(w io.Writer, snapshot string) {
+	if enabled, err := restore.AuthEnabled(snapshot); err != nil {
+		fmt.Fprintf(w, "Warning: cannot determine whether authentication is enabled in %s: %v\n", snapshot, err)
+	} else if !enabled {
+		fmt.Fprintln(w, "Warning: authentication is disabled in this snapshot, so every client has full access.\n"+
+			"If the cluster needs it, enable it before clients can reach the server: see \"kvorum auth --help\".")
 	}
 }
 
@@ -113,15 +125,15 @@ func RestoreCommand() *cobra.Command {
 		Use:     "restore [LOCATION]",
 		Short:   "Restore the data of a cluster from its backups",
 		GroupID: "server",
-		Long: `Restore the data of a cluster from the backups that its servers have made (--backup-to),
-as of now or of a time before. Stop the server first. What is in its data directory is kept.
+		Long: `Restore the data of a cluster from its automatic backups (--backup-to), to the latest state
+or to a point in time. Stop the server first. The old contents of its data directory are kept.
 
-The result is a cluster of one member. The others return with "kvorum rejoin". If the data
+The result is a single-member cluster. Add the others with "kvorum rejoin". If the data
 directory still contains the CA of the cluster, that is kept, so clients keep working.
 
-Revisions continue far above all that were saved, and earlier history is not available. So
-clients that have seen more than was restored, such as the caches of Kubernetes, read
-everything again. --bump-revision=0 changes that.
+The revision is bumped far above the last saved one, and earlier history is compacted. This
+makes clients that have seen later revisions, such as Kubernetes caches, read everything
+again. --bump-revision=0 disables it.
 
 LOCATION is the value of --backup-to: a directory, or s3://BUCKET/PREFIX?endpoint=URL. It is
 not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
@@ -143,7 +155,7 @@ not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
 				location = args[0]
 			}
 			if location == "" {
-				return errors.New("where are the backups? Name the location, or set KVORUM_BACKUP_TO")
+				return errors.New("the backup location is missing: pass it as an argument, or set KVORUM_BACKUP_TO")
 			}
 			if at != "" {
 				if o.At, err = ctl.ParseTime(at, time.Now()); err != nil {
@@ -160,7 +172,7 @@ not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
 			})
 			progress.Finish()
 			if err != nil {
-				return fmt.Errorf("%w; nothing was restored, and %s is as it was", err, o.DataDir)
+				return fmt.Errorf("%w; nothing was restored, and %s is unchanged", err, o.DataDir)
 			}
 			out := cmd.OutOrStdout()
 			fmt.Fprintf(out, "Restored revision %d, the state at %s, to %s.\n", r.Revision, r.Time.Local().Format(time.DateTime), o.DataDir)
@@ -168,7 +180,7 @@ not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
 				fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", strings.TrimSpace(line))
 			}
 			if r.Kept != "" {
-				fmt.Fprintf(out, "The data that were there are now in %s. Delete them when you no longer need them.\n", r.Kept)
+				fmt.Fprintf(out, "The previous data is now in %s. Delete it when you no longer need it.\n", r.Kept)
 			}
 			fmt.Fprintf(out, "Start the server, with its other flags but without --initial-cluster:\n\n  %s\n",
 				local.StartCommand(o.DataDir, o.DataDir))
@@ -187,8 +199,8 @@ not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
 	fs.Int64Var(&o.Revision, "revision", 0, "restore the state at this revision")
 	fs.StringVar(&o.DataDir, "data-dir", "", "data directory of the server (default: as for kvorum server)")
 	fs.StringVar(&name, "name", "", "name of the member on this machine, if its server has --name but no --data-dir")
-	fs.StringVar(&identity, "identity", "", "file with the private key of age for encrypted backups")
-	fs.Uint64Var(&o.BumpRevision, "bump-revision", bumpDefault, "continue with revisions that are higher than the last one by this number; 0 keeps revisions and history as they were")
+	fs.StringVar(&identity, "identity", "", "file with the age private key for encrypted backups")
+	fs.Uint64Var(&o.BumpRevision, "bump-revision", bumpDefault, "increase the revision by this number; 0 keeps revisions and history unchanged")
 	addHistoryFlag(cmd, &o)
 	return cmd
 }

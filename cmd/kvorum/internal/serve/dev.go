@@ -29,7 +29,7 @@ Members listen for clients on 127.0.0.1:2379, 22379, 32379. Flags after "--" are
 settings of "kvorum server" for each member.`,
 		Example: `  kvorum dev
   kvorum dev --nodes 3
-  kvorum dev --nodes 3 --port 3379 --data-dir ./cluster    # next to the other, and kept
+  kvorum dev --nodes 3 --port 3379 --data-dir ./cluster    # a second cluster, with persistent data
   kvorum dev -- --quota-backend-bytes=64MiB`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if dash := cmd.ArgsLenAtDash(); len(args) > 0 && dash != 0 {
@@ -45,8 +45,8 @@ settings of "kvorum server" for each member.`,
 		},
 	}
 	cmd.Flags().IntVar(&o.Nodes, "nodes", 1, "number of members, 1 to 9")
-	cmd.Flags().IntVar(&o.Port, "port", dev.DefaultPort, "port of the first member for clients; the others use this port + 20000, + 30000, + 30100 ...")
-	cmd.Flags().StringVar(&o.DataDir, "data-dir", "", "directory for the data (default: a temporary one, removed at the end)")
+	cmd.Flags().IntVar(&o.Port, "port", dev.DefaultPort, "client port of the first member; the others use this port + 20000, + 30000, + 30100 ...")
+	cmd.Flags().StringVar(&o.DataDir, "data-dir", "", "directory for the data (default: a temporary one, removed on exit)")
 	return cmd
 }
 

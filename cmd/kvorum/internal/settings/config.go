@@ -53,14 +53,14 @@ func Command() *cobra.Command {
 	}
 	cmd.AddCommand(
 		inspecting("check", "Report all errors in the configuration of a server",
-			"Read the configuration as \"kvorum server\" would: from the flags, the environment and the file. Report all\nerrors and warnings at once, with the lines of the file. The exit code is 1 if a server would not start.\n\nFILE is a configuration file (--config-file), or a file of environment variables that systemd reads for the\nserver, such as /etc/etcd/etcd.conf.",
+			"Read the configuration as \"kvorum server\" would: from the flags, the environment and the file. Report all\nerrors and warnings at once, with line numbers. The exit code is 1 if a server would not start.\n\nFILE is a configuration file (--config-file), or a file of environment variables that systemd reads for the\nserver, such as /etc/etcd/etcd.conf.",
 			"  kvorum config check /etc/kvorum.yaml\n  kvorum config check --name m1 --listen-client-urls https://10.0.0.1:2379", checkConfig),
 		inspecting("show", "Show the value of each setting and where it comes from",
 			"Show the value of each setting that \"kvorum server\" would use, and where it comes from: the default, the\nfile, the environment or a flag. Passwords and tokens are hidden. -w json prints JSON.",
 			"  kvorum config show /etc/kvorum.yaml\n  kvorum config show -w json | jq '.[] | select(.source != \"default\")'", showConfig),
 		&cobra.Command{
 			Use: "schema", Short: "Print the JSON schema of the configuration file", Args: cobra.NoArgs,
-			Long:    "Print the JSON schema of the configuration file, with which editors complete and check it.",
+			Long:    "Print the JSON schema of the configuration file, for completion and validation in editors.",
 			Example: "  kvorum config schema > kvorum.schema.json",
 			RunE: func(cmd *cobra.Command, _ []string) error {
 				text, err := config.Schema()
@@ -105,7 +105,7 @@ func inspectResolved(args, env []string, file *config.VariablesFile) (r config.R
 		r, err = config.InspectVariables(file, args, env, "kvorum")
 	}
 	if warning != "" {
-		ignored := func(n config.Note) bool { return strings.Contains(n.Text, "because other programs use this name") }
+		ignored := func(n config.Note) bool { return n.SharedVariable }
 		r.Notes = append(slices.DeleteFunc(r.Notes, ignored), config.Note{Level: slog.LevelWarn, Text: warning})
 	}
 	return r, err

@@ -46,7 +46,7 @@ func TestConfigCommand(t *testing.T) {
 		{"show VARIABLES --log-level=info -w json", `"name":"name","value":"m3","source":"environment","from":"ETCD_NAME"},{"name":"data-dir","value":"/`, false},
 		{"check --help", "Usage:", false},
 		{"check --name=m4 --data-dir=none --initial-cluster=m1=http://10.0.0.1:2380", "error:   --name=m4 is not in --initial-cluster", true},
-		{"check --join-token=kvj1_x --data-dir=none", "error:   --join-token needs --join", true},
+		{"check --join-token=kvj1_x --data-dir=none", "error:   --join-token requires --join", true},
 	} {
 		var out bytes.Buffer
 		cmd := Command()
