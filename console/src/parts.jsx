@@ -523,7 +523,7 @@ export function download(name, parts) {
 /** An error that a page shows in place of its data. */
 export const Failure = ({ error }) => (
   <div class="nothing" role="alert">
-    <h2>{error.code === 7 ? 'No right to see this' : 'This could not be loaded'}</h2>
+    <h2>{error.code === 7 ? 'Permission denied' : 'This could not be loaded'}</h2>
     <p>{error.message.replace(/^etcdserver: /, '')}</p>
   </div>
 );

@@ -37,7 +37,7 @@ export async function send(path, { method, body, signal = AbortSignal.timeout(TI
     });
   } catch (error) {
     throw new RequestError(
-      error.name === 'TimeoutError' ? 'The request timed out.' : 'The member does not answer.',
+      error.name === 'TimeoutError' ? 'The request timed out.' : 'The member is not responding.',
       null,
       0,
     );
@@ -220,7 +220,7 @@ export const mayManage = () => !isReadOnly() && isAdmin();
 /** An error in words, with what it means for the change that caused it. */
 export function explain(error) {
   const user = shared.session?.user;
-  if (error.code === 7) return `${user || 'This user'} has no right to do this. Nothing was changed.`;
+  if (error.code === 7) return `${user || 'This user'} does not have permission to do this. Nothing was changed.`;
   if (/space exceeded/.test(error.message)) return 'The store is out of space: nothing was changed. Deleting works.';
   if (/request is too large/.test(error.message))
     return 'Larger than the server accepts (--max-request-bytes). Nothing was changed.';

@@ -11,7 +11,7 @@ license: Apache-2.0
 description: |-
   Strongly consistent key-value store that speaks etcd's API
   Server and client in one program, also under the names etcd, etcdctl and
-  etcdutl. The server does not start by itself after the installation.
+  etcdutl. The server does not start automatically after installation.
 
 scripts:
   postinstall: ${SOURCE}/deploy/packages/postinstall.sh

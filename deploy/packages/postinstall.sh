@@ -14,9 +14,9 @@ done
 [ -d /run/systemd/system ] || exit 0
 systemctl daemon-reload
 if systemctl --quiet is-active kvorum; then
-	echo "kvorum still runs the former version. Restart one member after the other: systemctl restart kvorum"
+	echo "kvorum still runs the previous version. Restart the members one at a time: systemctl restart kvorum"
 elif systemctl --quiet is-active kvorum-witness; then
-	echo "The witness still runs the former version. Restart it: systemctl restart kvorum-witness"
+	echo "The witness still runs the previous version. Restart it: systemctl restart kvorum-witness"
 elif ! systemctl --quiet is-enabled kvorum 2>/dev/null; then
 	echo "Configure kvorum in /etc/etcd/etcd.conf, then start it: systemctl enable --now kvorum"
 fi

@@ -26,7 +26,7 @@ func TestOverview_NamesTheMemberThatIsDown(t *testing.T) {
 
 	cluster.Kill(silent)
 	p.sees(fmt.Sprintf("m%d is down. The cluster does not survive the loss of another member.", silent))
-	p.sees(fmt.Sprintf("m%d has not answered for", silent))
+	p.sees(fmt.Sprintf("m%d has not responded for", silent))
 
 	// Without the other follower, one of two members would be left.
 	p.address(fmt.Sprintf("#/cluster?remove=m%d", other))
@@ -36,7 +36,7 @@ func TestOverview_NamesTheMemberThatIsDown(t *testing.T) {
 
 	p.click(fmt.Sprintf("Actions for m%d", silent))
 	p.click("Remove …")
-	p.fill("To go on", fmt.Sprintf("m%d", silent))
+	p.fill("To confirm", fmt.Sprintf("m%d", silent))
 	p.click("Remove")
 	p.sees(fmt.Sprintf("m%d was removed.", silent))
 	p.sees("2 members")
@@ -239,6 +239,6 @@ func TestSignIn_WithoutQuorum_SaysHowManyMembersAreSilent(t *testing.T) {
 	cluster.Kill((leader + 1) % 3)
 	cluster.Kill((leader + 2) % 3)
 	p := open(t, cluster.Endpoints()[leader], "")
-	p.sees("No quorum: 2 of 3 members do not answer.")
+	p.sees("No quorum: 2 of 3 members do not respond.")
 	p.sees("kvorum doctor")
 }

@@ -57,7 +57,7 @@ func TestEdit_MergesAConflictAndCanBeUndone(t *testing.T) {
 	p.sees("Save this?")
 	put(t, c, "/config/limits.json", `{"perMinute":120,"id":9007199254740993,"burst":60}`)
 	p.click("Save")
-	p.sees("changed this key while you wrote")
+	p.sees("changed this key while you were editing")
 	expect(t, c, "/config/limits.json", `{"perMinute":120,"id":9007199254740993,"burst":60}`, 2)
 
 	p.click("Merge both")
@@ -159,10 +159,10 @@ func TestSave_WithoutAConnection_KeepsTheText(t *testing.T) {
 	p.click("Edit")
 	p.fill("Value", "a long text")
 	cluster.Kill(0)
-	p.sees("does not answer any more")
+	p.sees("is no longer responding")
 	p.sees("Continue at m")
 	cluster.Restart(0)
-	p.seesNo("does not answer any more")
+	p.seesNo("is no longer responding")
 	p.click("Review")
 	p.click("Save")
 	p.sees("Saved Undo")
@@ -186,11 +186,11 @@ func TestBringBack_UndoesADeploymentInAFolder(t *testing.T) {
 	}
 
 	p := open(t, cluster.Endpoints()[0], fmt.Sprintf("#/keys/config/?rev=%d", before))
-	p.click("Bring this folder back")
+	p.click("Restore this folder")
 	p.sees("3 keys will change")
 	p.sees("1 key with a lease or TTL skipped")
-	p.click("Bring back")
-	p.sees("/config/ is as at")
+	p.click("Restore")
+	p.sees("Restored /config/ as of")
 	expect(t, c, "/config/a", "1", 3)
 	expect(t, c, "/config/b", "1", 1)
 	expect(t, c, "/config/new", "", 0)
@@ -283,7 +283,7 @@ func TestDelete_AsksForTheNumberAndCanBeUndone(t *testing.T) {
 	p.click("Folder")
 	p.click("Delete")
 	p.sees("Delete 12 keys?")
-	p.fill("To go on", "12")
+	p.fill("To confirm", "12")
 	p.click("Delete")
 	p.sees("Deleted 12 keys")
 	if r, err := c.Get(t.Context(), "/old/", clientv3.WithPrefix()); err != nil || len(r.Kvs) != 0 {
@@ -471,7 +471,7 @@ func TestDelete_LargeFolder(t *testing.T) {
 	p.sees("20,100 keys below /many/")
 	p.click("Folder")
 	p.click("Delete")
-	p.fill("To go on", fmt.Sprint(keys))
+	p.fill("To confirm", fmt.Sprint(keys))
 	p.click("Delete")
 	p.sees("Deleted 20,100 keys")
 	if r, err := c.Get(t.Context(), "/many", clientv3.WithPrefix(), clientv3.WithCountOnly()); err != nil || r.Count != 2 {
@@ -489,7 +489,7 @@ func TestSave_OutOfSpace_KeepsTheText(t *testing.T) {
 		}
 	}
 	p := open(t, cluster.Endpoints()[0], "#/keys/config/colour")
-	p.sees("Out of space. Writes are refused.")
+	p.sees("Out of space. Writes are rejected.")
 	p.click("Edit")
 	p.fill("Value", "a long text")
 	p.click("Review")

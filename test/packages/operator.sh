@@ -60,7 +60,7 @@ timeout 60 grep -q --max-count 1 'reloaded the configuration' <(journalctl --fol
 step "upgrade: the member goes on, and the configuration is kept"
 member=$(systemctl show -P MainPID kvorum)
 apt install --reinstall "$deb"
-grep 'Restart one member after the other' /tmp/apt
+grep 'Restart the members one at a time' /tmp/apt
 [ "$(systemctl show -P MainPID kvorum)" = "$member" ]
 systemctl restart kvorum
 [ "$(etcdctl get greeting --print-value-only)" = hello ]

@@ -64,7 +64,7 @@ function Range({ right }) {
 function Enable({ cluster, close }) {
   const write = async fields => {
     const [password, again] = [fields.password.value, fields.again.value];
-    if (password !== again) throw new Error('The passwords are different.');
+    if (password !== again) throw new Error('The passwords do not match.');
     const exists = failure => {
       if (!/already exist|already granted/.test(failure.message)) throw failure;
     };
@@ -74,14 +74,14 @@ function Enable({ cluster, close }) {
     await v3('auth/user/grant', { user: 'root', role: 'root' }).catch(exists);
     await v3('auth/enable');
     await signIn('root', password);
-    return 'Users are enabled. You are root.';
+    return 'Authentication is enabled. You are root.';
   };
   const { connections } = cluster.clients;
   return (
-    <Ask title="Enable users" action="Enable" write={write} close={close}>
+    <Ask title="Enable authentication" action="Enable" write={write} close={close}>
       <p>
         {connections > 0 && `${count(connections, 'connection')} now. `}
-        Programs that do not log in are refused at once.
+        Programs that do not log in are rejected immediately.
       </p>
       <input type="hidden" name="username" autocomplete="username" value="root" />
       <label>
@@ -113,7 +113,7 @@ export function Access({ route, cluster }) {
         <section class="begin">
           <h2>Require a name and a password from now on:</h2>
           <button type="button" class="first" disabled={!mayManage()} onClick={() => setDialog('enable')}>
-            Enable users …
+            Enable authentication …
           </button>
           <Command command={kvorum('user add root')} />
           <Command command={kvorum('auth enable')} />
@@ -312,7 +312,7 @@ function UserForm({ user, roles, close }) {
         </label>
       )}
       <label>
-        {user.name ? 'New password, if it is to change' : 'Password'}
+        {user.name ? 'New password (optional)' : 'Password'}
         <input name="password" type="password" required={!user.name} autocomplete="new-password" />
       </label>
       <fieldset>
@@ -347,7 +347,7 @@ function RoleForm({ role, close }) {
         name,
         perm: { permType: fields.kind.value, key: prefix === '' ? 'AA==' : toBase64(prefix), range_end: endOf(prefix) },
       });
-    return role.name ? `${name} was changed.` : `${name} was created. Give it to users.`;
+    return role.name ? `${name} was changed.` : `${name} was created. Grant it to users.`;
   };
   const remove = async () => {
     await v3('auth/role/delete', { role: role.name });

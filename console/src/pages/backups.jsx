@@ -63,7 +63,7 @@ export function Backups({ cluster }) {
         <header class="title">
           <div>
             <h1>Backups</h1>
-            <p>There are no automatic backups. If all machines are lost, the data are lost.</p>
+            <p>There are no automatic backups. If all machines are lost, the data is lost.</p>
           </div>
         </header>
         <section class="begin">
@@ -170,7 +170,7 @@ export function Backups({ cluster }) {
 
 const ways = [
   ['folder', 'A folder', 'The cluster continues. You see the difference first.'],
-  ['all', 'The whole cluster', 'If its data are lost or wrong beyond repair.'],
+  ['all', 'The whole cluster', 'If its data is lost or damaged beyond repair.'],
   ['copy', 'A copy to look at', 'A separate member on your machine.'],
 ];
 
@@ -185,7 +185,7 @@ function Restore({ backup: b, cluster, close }) {
     folder: kept
       ? [
           [
-            'The history of the cluster still covers this time. Select a folder as it was, and bring it back:',
+            'The history of the cluster still covers this time. Select a folder as it was, and restore it:',
             null,
             <a class="button" href={link('keys', '/', { rev: b.revision })}>
               Open the store as it was

@@ -183,7 +183,7 @@ export function Delete({ path, keys, close }) {
       </p>
       {many && (
         <label>
-          To go on, type the number of keys: {total}
+          To confirm, type the number of keys: {total}
           <input value={typed} onInput={e => setTyped(e.target.value)} inputmode="numeric" autocomplete="off" />
         </label>
       )}
@@ -214,10 +214,10 @@ export function BringBack({ revision, time, path, page, close }) {
   const then = time ? dateAndClock(time) : `revision ${number(revision)}`;
   return (
     <Review
-      title={`Bring back ${path} as at ${then}`}
+      title={`Restore ${path} as of ${then}`}
       request={{ operation: 'restore', at: revision, ...(page === 'keys' ? { prefix: path } : { keys: [path] }) }}
-      action="Bring back"
-      said={`${path} is as at ${then}`}
+      action="Restore"
+      said={`Restored ${path} as of ${then}`}
       command={page === 'keys' && kvorum(`restore-prefix ${quote(path)} --at=${revision}`)}
       close={close}
       done={() => go(page, path)}

@@ -170,8 +170,8 @@ export function Edit({ name, entry, reload }) {
       {stale && !error && (
         <p class="banner warn" role="status">
           {entry
-            ? `${entry.user || 'Another client'} changed this key while you write.`
-            : 'This key was deleted while you write.'}{' '}
+            ? `${entry.user || 'Another client'} changed this key while you were editing.`
+            : 'This key was deleted while you were editing.'}{' '}
           Review shows both changes.
         </p>
       )}
@@ -200,7 +200,7 @@ export function Edit({ name, entry, reload }) {
         <span>
           {broken ? (
             <>
-              <b class="warn-text">No longer valid JSON.</b> It can be saved all the same.
+              <b class="warn-text">No longer valid JSON.</b> You can still save it.
             </>
           ) : json ? (
             `Valid JSON${editor.line ? ', stored on one line as before' : ''}.`
@@ -241,8 +241,8 @@ function Conflict({ base, mine, value, theirs, cancel, take }) {
         <div>
           <h2 id="conflict" tabindex="-1" ref={focusOnce}>
             {theirs
-              ? `${theirs.user || 'Another client'} ${base ? 'changed' : 'created'} this key while you wrote`
-              : 'This key was deleted while you wrote'}
+              ? `${theirs.user || 'Another client'} ${base ? 'changed' : 'created'} this key while you were editing`
+              : 'This key was deleted while you were editing'}
           </h2>
           <p>
             Nothing was overwritten.{' '}

@@ -160,7 +160,7 @@ export function Transfer({ path, keys, move: moving, close }) {
       : folder && !isFolder(target)
         ? 'The name of a folder ends with a slash.'
         : !folder && isFolder(target)
-          ? 'Type a name behind the slash.'
+          ? 'Type a name after the slash.'
           : folder && !keys && (target.startsWith(path) || path.startsWith(target))
             ? 'One folder contains the other.'
             : '';

@@ -110,8 +110,8 @@ export function History({ name, route }) {
             value={other}
             set={setOther}
             options={[
-              ['before', 'With the one before'],
-              ['now', 'With now'],
+              ['before', 'With previous'],
+              ['now', 'With current'],
             ]}
           />
           <button type="button" class="first" disabled={!restorable} onClick={() => setAsking(true)}>

@@ -95,7 +95,7 @@ const Missing = ({ name, versions, revision }) =>
     <Empty title={versions[0].type === 'expired' ? 'This key expired with its lease' : 'This key was deleted'}>
       <p>Its history is still there.</p>
       <a class="button first" href={link('key', name, { view: 'history' })}>
-        See it, or bring it back
+        View or restore it
       </a>
     </Empty>
   ) : (

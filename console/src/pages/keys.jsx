@@ -208,7 +208,7 @@ function Past({ revision, path, page }) {
       </span>
       {mayWrite(path) && (
         <button type="button" onClick={() => setOpen(true)}>
-          Bring this {page === 'keys' ? 'folder' : 'key'} back …
+          Restore this {page === 'keys' ? 'folder' : 'key'} …
         </button>
       )}
       <a href={link(page, path)}>Back to now</a>

@@ -67,7 +67,7 @@ export function Leases({ route }) {
         <input
           type="search"
           aria-label="Find leases"
-          placeholder="Id, or a key"
+          placeholder="Lease ID or key"
           value={text}
           onInput={e => setText(e.target.value)}
         />
@@ -116,7 +116,7 @@ export function Leases({ route }) {
           </div>
           {found > rows.length && (
             <p class="faint">
-              {number(rows.length)} of {number(found)} leases. Enter an id or a key to find others.
+              {number(rows.length)} of {number(found)} leases. Enter an ID or a key to find others.
             </p>
           )}
         </>
@@ -124,7 +124,7 @@ export function Leases({ route }) {
         value && (
           <p class="faint">
             {total ? (
-              'No lease has this id or key.'
+              'No lease has this ID or key.'
             ) : (
               <>
                 There are no leases. Try: <code>{kvorum('lease grant 60')}</code>

@@ -133,7 +133,7 @@ export function Live({ route }) {
   const state = error ? (
     <>
       <b class="warn-text">
-        {error.code === 7 ? 'You may not read all keys here.' : 'The connection was lost. Trying again …'}
+        {error.code === 7 ? 'You may not read all keys here.' : 'The connection was lost. Retrying …'}
       </b>
       {error.code === 7 &&
         shared.rights
@@ -149,7 +149,7 @@ export function Live({ route }) {
     'Deleted keys that were not written again, as far back as history goes.'
   ) : still || scrolled ? (
     <>
-      <b>{held ? 'On hold.' : 'Still while you read.'}</b>{' '}
+      <b>{held ? 'Paused.' : 'Paused while you read.'}</b>{' '}
       {waited ? `${count(waited, 'new change')}.` : 'Nothing new yet.'}
     </>
   ) : (
@@ -196,7 +196,7 @@ export function Live({ route }) {
           width="120"
           height="24"
           role="img"
-          aria-label="Changes a second in the last minute"
+          aria-label="Changes per second in the last minute"
         >
           {rates.slice(0, 59).map((n, i) => (
             <rect x={i * 2} y={24 - (n / top) * 24} width="1.4" height={(n / top) * 24} />
@@ -204,7 +204,7 @@ export function Live({ route }) {
         </svg>
         <b class="rate">{rounded(rate)}/s</b>
         <button type="button" class="hold" aria-pressed={held} onClick={() => setHeld(!held)}>
-          {held ? 'Go on' : 'Hold'}
+          {held ? 'Resume' : 'Pause'}
         </button>
       </div>
       <div class="state">
@@ -236,7 +236,7 @@ export function Live({ route }) {
             <Event key={`${e.revision} ${e.key}`} event={e} above={rows[i - 1]} below={rows[i + 1]} />
           ))}
           {!rows.length && (
-            <Empty title={folded.length ? 'Too much happens to show each change' : 'Nothing has happened yet'}>
+            <Empty title={folded.length ? 'Too many changes to show individually' : 'Nothing has happened yet'}>
               <p>
                 {folded.length ? (
                   'Select a folder above.'
@@ -341,7 +341,7 @@ function Deleted({ prefix, text }) {
           </span>
           <small>{e.user}</small>
           <button type="button" disabled={!mayWrite(e.key)} onClick={() => bringBack(e)}>
-            Bring back
+            Restore
           </button>
         </div>
       ))}
@@ -355,7 +355,7 @@ function Deleted({ prefix, text }) {
                 below <Text text={prefix} />
               </>
             )}{' '}
-            that are deleted appear here and can be brought back, as long as history is kept.
+            that are deleted appear here and can be restored, as long as history is kept.
           </p>
         </Empty>
       )}

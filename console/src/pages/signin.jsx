@@ -10,12 +10,12 @@ export function SignIn() {
   useEffect(() => {
     const ask = async () => {
       const { silent, members } = await api('session');
-      if (silent) return { text: `No quorum: ${silent} of ${members} members do not answer.`, silent };
+      if (silent) return { text: `No quorum: ${silent} of ${members} members do not respond.`, silent };
       const { health, reason } = await (await fetch('/health', { headers: ownHeader })).json();
       if (health === 'true') return { text: 'The cluster is healthy.' };
       return { text: `The cluster is not healthy${reason && `: ${reason}`}.` };
     };
-    const update = () => ask().then(setState, () => setState({ text: 'The member does not answer.' }));
+    const update = () => ask().then(setState, () => setState({ text: 'The member is not responding.' }));
     update();
     const timer = setInterval(update, ASK_MS);
     return () => clearInterval(timer);
@@ -28,7 +28,7 @@ export function SignIn() {
         {state.silent && (
           <>
             <small>
-              No user can sign in until they are back. On the machine of a member, this says which ones are down:
+              No user can sign in until they are back. On the machine of a member, this shows which ones are down:
             </small>
             <Command command="kvorum doctor" />
           </>
@@ -43,7 +43,7 @@ export function SignIn() {
 /** The session is over while a page is open: what was typed in it stays. */
 export const SignInAgain = () => (
   <Dialog title="Sign in again">
-    <p>The session is over. What you wrote is still here.</p>
+    <p>The session has expired. What you wrote is still here.</p>
     <Form />
   </Dialog>
 );
@@ -61,7 +61,7 @@ function Form() {
     } catch (failure) {
       setError(
         failure.uncertain
-          ? 'The member did not answer in time. Try again.'
+          ? 'The member did not respond in time. Try again.'
           : /authentication failed|invalid user/.test(failure.message)
             ? 'Name or password is wrong.'
             : failure.message.replace(/^etcdserver: /, ''),

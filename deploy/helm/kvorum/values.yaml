@@ -31,7 +31,7 @@ backup:
   interval: 6h
   keep: 28
   incremental: false
-  recipients: [] # public keys of age, for encryption
+  recipients: [] # age public keys, for encryption
 
 persistence:
   size: 20Gi
