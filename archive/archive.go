@@ -177,7 +177,7 @@ func (a *Archive) saveFile(ctx context.Context, b Backup, write func(io.Writer) 
 	}
 	sum := written.Sum(nil)
 	if !slices.Equal(stored.Sum(nil), sum) {
-		return 0, errors.New("what is read back differs from what was written")
+		return 0, errors.New("the data read back differs from what was written")
 	}
 	return size, a.store.put(ctx, name+sumSuffix, strings.NewReader(hex.EncodeToString(sum)+"  "+name+"\n"))
 }
@@ -231,7 +231,7 @@ func (a *Archive) encode(to io.Writer, write func(io.Writer) error) error {
 }
 
 // ErrNoIdentity is returned for an encrypted backup if there is no private key.
-var ErrNoIdentity = errors.New("the backup is encrypted: its private key is needed")
+var ErrNoIdentity = errors.New("the backup is encrypted: its private key is required")
 
 // ErrUnreadable is part of errors that say nothing about the content of a backup: it could not be read, for example
 // because of missing rights.

@@ -200,7 +200,7 @@ func TestArchive_FailedBackupsLeaveNothing(t *testing.T) {
 		"damaged on the way": {
 			write: writes(noise(1 << 20)),
 			store: func(s store) store { return faultyStore{s} },
-			want:  "what is read back differs",
+			want:  "the data read back differs",
 		},
 		"canceled": {
 			write: func(to io.Writer) error {

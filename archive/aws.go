@@ -75,7 +75,7 @@ func (s awsSettings) authorities() *x509.CertPool {
 // credentials returns the current credentials. The SDK caches and renews them.
 func (s awsSettings) credentials(ctx context.Context) (aws.Credentials, error) {
 	if s.err != nil {
-		return aws.Credentials{}, fmt.Errorf("the settings of AWS: %w", s.err)
+		return aws.Credentials{}, fmt.Errorf("load the AWS configuration: %w", s.err)
 	}
 	limited, cancel := context.WithTimeout(ctx, credentialsTimeout)
 	defer cancel()

@@ -61,7 +61,7 @@ func (c Content) Claim(cluster Cluster) (Claim, error) {
 		return claim, nil
 	}
 	return Claim{}, fmt.Errorf("%w, which saved revision %d at %s. If this server has lost its data, stop it, and "+
-		"join it to that cluster or run \"kvorum restore\". Otherwise give this cluster a destination of its own",
+		"join it to that cluster or run \"kvorum restore\". Otherwise give this cluster its own destination",
 		ErrForeign, newest.Revision, newest.Time.Local().Format(time.DateTime))
 }
 

@@ -204,10 +204,10 @@ func (d *directory) explain(err error) error {
 	case !known || self == owner:
 		return err
 	case self == 0:
-		return fmt.Errorf("%w: the file system refuses root, as shares do. Run the command as the owner of %s: sudo -u '#%d' …", err, place, owner)
+		return fmt.Errorf("%w: the file system denies access to root (root squash). Run the command as the owner of %s: sudo -u '#%d' …", err, place, owner)
 	default:
-		return fmt.Errorf("%w: %s belongs to the user with the number %d, but this process runs with %d. On a share, the user needs the same number on all machines; "+
-			"if only this one uses the directory, run as root \"chown -R %d %s\"", err, place, owner, self, self, place)
+		return fmt.Errorf("%w: %s is owned by UID %d, but this process runs as UID %d. On a share, the user needs the same UID on all machines; "+
+			"if only this machine uses the directory, run as root \"chown -R %d %s\"", err, place, owner, self, self, place)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 // minute: its caller may hold a snapshot, for which the table keeps data that it would have deleted.
 const defaultPatience = 30 * time.Second
 
-var errStalled = errors.New("there was no progress for too long")
+var errStalled = errors.New("timed out without progress")
 
 // stepsMax limits the threads that wait for a file system that does not respond.
 const stepsMax = 16

@@ -229,7 +229,7 @@ func (a *Archive) addPieces(ctx context.Context, b *Backup, file *etcdfile.Write
 	}
 	for _, name := range names {
 		if _, ok := there[name]; !ok {
-			return nil, fmt.Errorf("%s/%s was deleted meanwhile", piecesDir, name)
+			return nil, fmt.Errorf("%s/%s was deleted concurrently", piecesDir, name)
 		}
 	}
 	return names, nil
@@ -262,7 +262,7 @@ func (a *Archive) checkPiece(ctx context.Context, name string) error {
 	_, err := a.fetchPiece(ctx, name, pieceAttempts)
 	if errors.Is(err, errDamaged) {
 		_ = a.pieces.remove(ctx, name)
-		err = fmt.Errorf("what is read back differs from what was written: %w", err)
+		err = fmt.Errorf("the data read back differs from what was written: %w", err)
 	}
 	return err
 }
@@ -375,7 +375,7 @@ func (a *Archive) pieceNames(ctx context.Context, b Backup) (names []string, err
 	names = strings.Split(strings.TrimSuffix(list.String(), "\n"), "\n")
 	for _, name := range names {
 		if p, ok := parsePiece(name); !ok || p.encrypted() != b.Encrypted {
-			return nil, fmt.Errorf("%w: %.200q in its list is no piece", errDamaged, name)
+			return nil, fmt.Errorf("%w: %.200q in its list is not a valid piece", errDamaged, name)
 		}
 	}
 	return names, nil
@@ -450,7 +450,7 @@ func (a *Archive) eachPiece(ctx context.Context, b Backup, names []string, use f
 		}
 		r := <-one
 		if errors.Is(r.err, errMissing) && a.isDeleted(ctx, b) {
-			return unreadable(errors.New("a server has deleted this backup meanwhile (--backup-keep)"))
+			return unreadable(errors.New("a server deleted this backup while it was being read (--backup-keep)"))
 		}
 		if r.err != nil {
 			return r.err

@@ -309,7 +309,7 @@ func TestRead_SaysThatTheBackupWasDeletedMeanwhile(t *testing.T) {
 				}
 			})
 		}
-		if err := a.Read(t.Context(), old, io.Discard); !errors.Is(err, ErrUnreadable) || !strings.Contains(err.Error(), "deleted this backup meanwhile") {
+		if err := a.Read(t.Context(), old, io.Discard); !errors.Is(err, ErrUnreadable) || !strings.Contains(err.Error(), "deleted this backup while it was being read") {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -320,7 +320,7 @@ func TestRead_RefusesNamesOfOtherFiles(t *testing.T) {
 	b := Backup{Time: noon, Revision: 1, Pieces: true, Size: 7}
 	_, err := a.saveFile(t.Context(), b, writes([]byte("../../secret\n")))
 	must(t, err)
-	if err := a.Read(t.Context(), b, io.Discard); err == nil || !strings.Contains(err.Error(), "is no piece") {
+	if err := a.Read(t.Context(), b, io.Discard); err == nil || !strings.Contains(err.Error(), "is not a valid piece") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -415,7 +415,7 @@ func TestSavePieces_NoticesThatAPieceWasDeletedMeanwhile(t *testing.T) {
 	savePieces(t, a, noon, 1, database(t, 0, someRows))
 	old := pieceFiles(t, a)[4]
 	store.refuse = func(string) error { return store.remove(t.Context(), old) }
-	if _, err := a.SavePieces(t.Context(), Backup{Time: noon, Revision: 2}, database(t, 0, someRows+1)); err == nil || !strings.Contains(err.Error(), old+" was deleted meanwhile") {
+	if _, err := a.SavePieces(t.Context(), Backup{Time: noon, Revision: 2}, database(t, 0, someRows+1)); err == nil || !strings.Contains(err.Error(), old+" was deleted concurrently") {
 		t.Errorf("got %v", err)
 	}
 }

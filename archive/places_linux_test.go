@@ -85,7 +85,7 @@ func TestDirectory_ThatRefusesRoot(t *testing.T) {
 	// A server with another number can only say so.
 	cmd = exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), squashedVariable+"="+dir, userVariable+"=1")
-	if out, _ := cmd.CombinedOutput(); !strings.Contains(string(out), "belongs to the user with the number 12345, but this process runs with 12346") {
+	if out, _ := cmd.CombinedOutput(); !strings.Contains(string(out), "is owned by UID 12345, but this process runs as UID 12346") {
 		t.Errorf("another user gets: %s", out)
 	}
 }

@@ -48,7 +48,7 @@ func openBucket(location string) (*bucket, error) {
 	}
 	for key := range u.Query() {
 		if key != "endpoint" && key != "region" {
-			return nil, fmt.Errorf("%s: unknown parameter %q: there are endpoint and region", location, key)
+			return nil, fmt.Errorf("%s: unknown parameter %q: expected endpoint or region", location, key)
 		}
 	}
 	if u.Host == "" || u.User != nil {

@@ -27,7 +27,7 @@ var formatKey = []byte("format") // in etcdfile.FormatBucket; the value has 4 by
 type FormatError uint32
 
 func (e FormatError) Error() string {
-	return fmt.Sprintf("the file is of format %d, written by a newer version; this one reads up to %d: install the newer version", uint32(e), Format)
+	return fmt.Sprintf("the file has format %d, written by a newer version; this one reads up to %d: install the newer version", uint32(e), Format)
 }
 
 func (c *content) format(visit visitor) error {

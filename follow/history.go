@@ -34,7 +34,7 @@ func (f *Follower) checkHistory(ctx context.Context, src *source) error {
 	switch shared, related := now.Shares(followed); {
 	case followed.IsZero() || view.Follow().Source == "": // nothing is known, or nothing was copied
 	case !related:
-		return fmt.Errorf("at its address there is another cluster now, with the history ID %v instead of %v",
+		return fmt.Errorf("its address now belongs to another cluster, with the history ID %v instead of %v",
 			now.ID, followed)
 	case state.Revision(shared) < view.Revision:
 		return fmt.Errorf("it has lost changes: it was restored to revision %d, and this cluster has revision %d",

@@ -7,12 +7,12 @@ import (
 )
 
 func (f *Follower) registerMetrics(r *metric.Registry) {
-	r.GaugeFunc("kvorum_follow_lag_revisions", "Revisions of the followed cluster that have not arrived, on the leader.", func() float64 {
+	r.GaugeFunc("kvorum_follow_lag_revisions", "Revisions of the followed cluster not yet replicated. Only the leader reports it.", func() float64 {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		return max(0, float64(f.mu.sourceRevision-f.member.View().Revision))
 	})
-	r.GaugeFunc("kvorum_follow_lag_seconds", "Time since this cluster had all changes of the followed one, on the leader. Up to 2 s are normal.", func() float64 {
+	r.GaugeFunc("kvorum_follow_lag_seconds", "Replication lag behind the followed cluster, on the leader. Up to 2 s is normal.", func() float64 {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if f.mu.synced.IsZero() {

@@ -40,7 +40,7 @@ func (f *Follower) Promote(ctx context.Context, q *followpb.PromoteRequest) (*fo
 	if err := f.propose(ctx, 0, next); err != nil && !errors.Is(err, errPromoted) {
 		return nil, err
 	}
-	f.o.Log.Warn("this cluster follows no longer, by force", "source", view.Follow().Source, "revision", f.member.View().Revision)
+	f.o.Log.Warn("this cluster was promoted with --force", "source", view.Follow().Source, "revision", f.member.View().Revision)
 	return &followpb.PromoteResponse{Revision: int64(f.member.View().Revision), Before: before}, nil
 }
 
@@ -67,9 +67,9 @@ func (f *Follower) promote(ctx context.Context) (*followpb.PromoteResponse, erro
 	case view.Follow().Promoted:
 		return &followpb.PromoteResponse{Revision: int64(view.Revision)}, nil
 	case view.Follow().Copying:
-		return nil, errors.New("the first copy is not complete")
+		return nil, errors.New("the initial copy is not complete")
 	case failure != "":
-		return nil, fmt.Errorf("this cluster does not follow at present: %s: if the source is gone, use --force", failure)
+		return nil, fmt.Errorf("this cluster is not currently following: %s: if the source is gone, use --force", failure)
 	case term == 0:
 		return nil, fault.NotLeader
 	}

@@ -119,7 +119,7 @@ func (c *Cluster) Server(i int) *kvorum.Server {
 	c.t.Helper()
 	s := c.members.Members[i].Server()
 	if s == nil {
-		c.t.Fatalf("member %d does not run", i)
+		c.t.Fatalf("member %d is not running", i)
 	}
 	return s
 }

@@ -69,7 +69,7 @@ const repeatedAfter = time.Hour
 func NewAutopilot(r *metric.Registry) *Autopilot {
 	return &Autopilot{
 		Clock:   systemClock{},
-		actions: r.Counters("kvorum_autopilot_actions_total", "Actions that the autopilot has taken while this member led.", "action"),
+		actions: r.Counters("kvorum_autopilot_actions_total", "Actions that the autopilot has taken while this member was the leader.", "action"),
 	}
 }
 
@@ -153,7 +153,7 @@ func (a *Autopilot) Obey(ctx context.Context, term state.Term, to state.MemberID
 	recording, cancel := context.WithTimeout(ctx, obeyTimeout)
 	defer cancel()
 	if err := a.record(recording, term, MoveLeader, nameOf(a.View(), to)+" takes over leadership", "An operator has moved it."); err != nil && ctx.Err() == nil {
-		a.Log.Warn("could not record that leadership was moved by hand, so it may move again", "error", err)
+		a.Log.Warn("could not record that leadership was moved manually, so it may move again", "error", err)
 	}
 }
 

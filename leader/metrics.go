@@ -6,7 +6,7 @@ type metrics struct{ renewed, expired *metric.Counter }
 
 func newMetrics(r *metric.Registry) metrics {
 	return metrics{
-		renewed: r.Counter("etcd_debugging_lease_renewed_total", "Leases renewed while this member led."),
-		expired: r.Counter("etcd_debugging_server_lease_expired_total", "Leases that ran out."),
+		renewed: r.Counter("etcd_debugging_lease_renewed_total", "Leases renewed while this member was the leader."),
+		expired: r.Counter("etcd_debugging_server_lease_expired_total", "Leases that expired."),
 	}
 }

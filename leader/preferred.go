@@ -77,7 +77,7 @@ func (p Preferred) Run(ctx context.Context, _ state.Term) error {
 		if err == nil {
 			p.Log.Info("returned leadership to the preferred member", "member", nameOf(p.View(), to))
 		} else if ctx.Err() == nil { // otherwise the term is over
-			p.Log.Warn("could not return leadership to the preferred member; trying again", "member", nameOf(p.View(), to), "after", preferredPause, "error", err)
+			p.Log.Warn("could not return leadership to the preferred member; retrying", "member", nameOf(p.View(), to), "after", preferredPause, "error", err)
 			p.Clock.Wait(ctx, preferredPause, nil)
 			earlier = nil
 		}

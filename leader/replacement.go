@@ -131,7 +131,7 @@ func (r replacement) plan() string {
 	if r.lost.ID == 0 || r.spare.ID == 0 || r.lost.silent < steadyTime {
 		return ""
 	}
-	return fmt.Sprintf("%s has not answered for %v; %s replaces it in %v", r.lost.Name, r.lost.silent, r.spare.Name, max(0, r.spare.Spare-r.lost.silent))
+	return fmt.Sprintf("%s has not responded for %v; %s replaces it in %v", r.lost.Name, r.lost.silent, r.spare.Name, max(0, r.spare.Spare-r.lost.silent))
 }
 
 // take takes a step. It returns false if that has failed.
@@ -140,12 +140,12 @@ func (r Replacement) take(ctx context.Context, term state.Term, step replacement
 	command := state.Command{Kind: state.MemberPromote, Term: term, Request: &pb.MemberPromoteRequest{ID: uint64(step.spare.ID)}}
 	if step.lost.ID != 0 {
 		action, title = Replace, fmt.Sprintf("%s replaces %s", step.spare.Name, step.lost.Name)
-		text = fmt.Sprintf("%s had not answered for %v.", step.lost.Name, step.lost.silent)
+		text = fmt.Sprintf("%s had not responded for %v.", step.lost.Name, step.lost.silent)
 		command = state.Command{Kind: state.MemberRemove, Term: term, Request: &pb.MemberRemoveRequest{ID: uint64(step.lost.ID)}}
 	}
 	if err := r.Change(ctx, command); err != nil {
 		if ctx.Err() == nil {
-			r.Log.Warn("autopilot: could not replace a member; trying again", "action", action, "error", err)
+			r.Log.Warn("autopilot: could not replace a member; retrying", "action", action, "error", err)
 		}
 		return false
 	}

@@ -164,7 +164,7 @@ func (s Space) Run(ctx context.Context, term state.Term) error {
 				s.compact(ctx, term, used)
 			}
 			if next := max(p.next, nearlyFull); next < 1 && used >= spaceBack {
-				history = fmt.Sprintf("Half of the history is given up once %.0f %% of the quota is used; it is %.0f %%", 100*next, 100*used)
+				history = fmt.Sprintf("Half of the history is compacted once %.0f %% of the quota is used; it is %.0f %%", 100*next, 100*used)
 			}
 		}
 		s.plan(GiveUp, 0, history)

@@ -57,10 +57,10 @@ func (u Upgrade) Run(ctx context.Context, term state.Term) error {
 			continue
 		}
 		if attempt >= quietAttempts && ctx.Err() == nil {
-			u.announce(fmt.Sprintf("The data stay in format %d, which earlier versions can read, although this version has format %d: %s", u.View().Format, state.Format, strings.ReplaceAll(err.Error(), "\n", "; ")))
+			u.announce(fmt.Sprintf("The data stays in format %d, which earlier versions can read, although this version has format %d: %s", u.View().Format, state.Format, strings.ReplaceAll(err.Error(), "\n", "; ")))
 		}
 		if attempt == quietAttempts {
-			u.Log.Warn("the format of the state stays as it is until all members run a version that supports the next one", "format", u.View().Format, "error", err)
+			u.Log.Warn("the data format is not upgraded until all members run a version that supports the next one", "format", u.View().Format, "error", err)
 		}
 		select {
 		case <-ctx.Done():

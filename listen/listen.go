@@ -169,7 +169,7 @@ func Address(u url.URL) (network, name string, secure bool, err error) {
 	case "unix", "unixs":
 		return "unix", u.Host + u.Path, u.Scheme == "unixs", nil
 	}
-	return "", "", false, fmt.Errorf("listen: %s: want http, https, unix or unixs", u.String())
+	return "", "", false, fmt.Errorf("listen: %s: the scheme must be http, https, unix or unixs", u.String())
 }
 
 func open(ctx context.Context, network, name string, o Options) (net.Listener, error) {
@@ -189,7 +189,7 @@ func open(ctx context.Context, network, name string, o Options) (net.Listener, e
 		return nil, fmt.Errorf("listen: %s is in use%s: %w", name, holder(name), err)
 	}
 	if errors.Is(err, syscall.EADDRNOTAVAIL) {
-		return nil, fmt.Errorf("listen: %s is no address of this machine%s: %w", name, ownAddresses(), err)
+		return nil, fmt.Errorf("listen: %s is not an address of this machine%s: %w", name, ownAddresses(), err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("listen: %w", err)
@@ -220,7 +220,7 @@ func removeStale(ctx context.Context, name string) error {
 		return nil
 	}
 	if err == nil && info.Mode()&os.ModeSocket == 0 {
-		return fmt.Errorf("listen: %s exists and is no socket", name)
+		return fmt.Errorf("listen: %s exists and is not a socket", name)
 	}
 	var d net.Dialer
 	if c, err := d.DialContext(ctx, "unix", name); err == nil {
@@ -228,7 +228,7 @@ func removeStale(ctx context.Context, name string) error {
 		return fmt.Errorf("listen: %s is in use: %w", name, syscall.EADDRINUSE)
 	}
 	if err := os.Remove(name); err != nil {
-		return fmt.Errorf("listen: remove the socket of a former process: %w", err)
+		return fmt.Errorf("listen: remove a stale socket: %w", err)
 	}
 	return nil
 }

@@ -99,7 +99,7 @@ func TestListen_UnixSockets(t *testing.T) {
 		t.Errorf("a socket in use was replaced: %v", err)
 	}
 	must(t, os.WriteFile("file", nil, 0o600))
-	if _, err := Listen(t.Context(), parseURLs(t, "unix://file"), Options{}); err == nil || !strings.Contains(err.Error(), "no socket") {
+	if _, err := Listen(t.Context(), parseURLs(t, "unix://file"), Options{}); err == nil || !strings.Contains(err.Error(), "not a socket") {
 		t.Errorf("a file was replaced: %v", err)
 	}
 }
@@ -131,7 +131,7 @@ func TestListen_NamesProcessThatUsesPort(t *testing.T) {
 
 func TestListen_NamesTheAddressesOfThisMachine(t *testing.T) {
 	_, err := Listen(t.Context(), parseURLs(t, "http://192.0.2.1:0"), Options{})
-	if !errors.Is(err, syscall.EADDRNOTAVAIL) || !strings.Contains(err.Error(), "no address of this machine, which has 127.0.0.1") {
+	if !errors.Is(err, syscall.EADDRNOTAVAIL) || !strings.Contains(err.Error(), "not an address of this machine, which has 127.0.0.1") {
 		t.Errorf("got %v", err)
 	}
 }

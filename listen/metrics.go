@@ -10,7 +10,7 @@ type traffic struct {
 
 // ClientConnections returns the gauge of r that counts the open connections of clients.
 func ClientConnections(r *metric.Registry) *metric.Gauge {
-	return r.Gauge("kvorum_client_connections", "Connections of clients that are open.")
+	return r.Gauge("kvorum_client_connections", "Open client connections.")
 }
 
 func newTraffic(r *metric.Registry) traffic {
@@ -28,8 +28,8 @@ type limitMetrics struct {
 
 func newLimitMetrics(r *metric.Registry) limitMetrics {
 	return limitMetrics{
-		connections: r.Gauge("kvorum_connections", "Connections that are open, on all ports."),
-		refused:     r.Counter("kvorum_connections_refused_total", "Connections refused, or closed before their client asked for anything, because there were too many."),
+		connections: r.Gauge("kvorum_connections", "Open connections on all ports."),
+		refused:     r.Counter("kvorum_connections_refused_total", "Connections rejected, or closed before their first request, because of the connection limit."),
 	}
 }
 
@@ -40,7 +40,7 @@ type httpMetrics struct {
 
 func newHTTPMetrics(r *metric.Registry) httpMetrics {
 	return httpMetrics{
-		pagesRefused: r.Counter("kvorum_web_pages_refused_total", "HTTP requests refused because a web page may have sent them."),
-		slowBodies:   r.Counter("kvorum_http_slow_bodies_total", "HTTP requests and answers cut off because the client sent or read too slowly."),
+		pagesRefused: r.Counter("kvorum_web_pages_refused_total", "HTTP requests rejected because a web page may have sent them."),
+		slowBodies:   r.Counter("kvorum_http_slow_bodies_total", "HTTP requests and responses aborted because the client sent or read too slowly."),
 	}
 }

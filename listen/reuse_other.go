@@ -9,7 +9,7 @@ import (
 
 func reuse(_ syscall.RawConn, port, address bool) error {
 	if port || address {
-		return errors.New("this system cannot share a port: leave out --socket-reuse-port and --socket-reuse-address")
+		return errors.New("this system cannot share a port: omit --socket-reuse-port and --socket-reuse-address")
 	}
 	return nil
 }

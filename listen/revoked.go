@@ -81,7 +81,7 @@ func readRevoked(name string, f file, authorities []*x509.Certificate, report fu
 }
 
 func signedByOne(list *x509.RevocationList, authorities []*x509.Certificate) error {
-	err := fmt.Errorf("issued by %v, which is no trusted authority", list.Issuer)
+	err := fmt.Errorf("issued by %v, which is not a trusted CA", list.Issuer)
 	for _, a := range authorities {
 		if !bytes.Equal(a.RawSubject, list.RawIssuer) {
 			continue

@@ -34,7 +34,7 @@ func (t *TLS) renewSelfSigned() {
 			err = certificate.WriteFile(name, data)
 		}
 		if err != nil {
-			return fmt.Errorf("listen: make a self-signed certificate: %w", err)
+			return fmt.Errorf("listen: create a self-signed certificate: %w", err)
 		}
 		return nil
 	}

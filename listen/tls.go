@@ -131,7 +131,7 @@ func (t TLS) Load() (*Credentials, error) {
 		t.Renew = func() error { return nil }
 	}
 	if t.CRLFile != "" && t.TrustedCAFile == "" {
-		return nil, fmt.Errorf("listen: %s cannot be verified: name the authority that signed it as trusted", t.CRLFile)
+		return nil, fmt.Errorf("listen: %s cannot be verified: add the CA that signed it to the trusted CAs", t.CRLFile)
 	}
 	suites, err := cipherSuites(t.CipherSuites)
 	if err != nil {
@@ -233,7 +233,7 @@ func (c *Credentials) check(m *material) *material {
 	fresh, err := c.parse(files)
 	if err = errors.Join(renewErr, err); err != nil {
 		c.mu.refused = sum
-		c.rules.Report(fmt.Errorf("listen: keeping the former certificates: %w", err))
+		c.rules.Report(fmt.Errorf("listen: keeping the previous certificates: %w", err))
 		return m
 	}
 	fresh.digest = sum
@@ -331,7 +331,7 @@ func (c *Credentials) parse(files map[string]file) (*material, error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		if damaged := files[name].damaged; damaged != nil {
-			c.rules.Report(fmt.Errorf("listen: %s is used without a part of it: %w", name, damaged))
+			c.rules.Report(fmt.Errorf("listen: %s is only partly usable: %w", name, damaged))
 		}
 	}
 	m.server = c.serverConfig(m)
@@ -423,7 +423,7 @@ func (c *Credentials) admit(ctx context.Context, m *material, s tls.ConnectionSt
 	}
 	if names := c.rules.AllowedHostnames; len(names) > 0 &&
 		!slices.ContainsFunc(names, func(name string) bool { return leaf.VerifyHostname(name) == nil }) {
-		return fmt.Errorf("%w: good for %q, of which none is allowed", errNotAllowed, leaf.DNSNames)
+		return fmt.Errorf("%w: valid for %q, none of which is allowed", errNotAllowed, leaf.DNSNames)
 	}
 	if c.rules.CheckAddress {
 		return checkAddress(ctx, leaf, remote)

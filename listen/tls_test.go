@@ -344,7 +344,7 @@ func TestTLS_LoadErrors(t *testing.T) {
 	encrypted := pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte("x")})
 	var damaged error
 	part := TLS{CertFile: cert, KeyFile: key, TrustedCAFile: f.write("part", append(slices.Clone(ours.PEM), theirs.PEM[:100]...)), Report: func(err error) { damaged = err }}
-	if _, err := part.Load(); err != nil || damaged == nil || !strings.Contains(damaged.Error(), "part is used without a part of it: line") {
+	if _, err := part.Load(); err != nil || damaged == nil || !strings.Contains(damaged.Error(), "part is only partly usable: line") {
 		t.Errorf("a file that was cut: %v, reported %v", err, damaged)
 	}
 	for _, tt := range []struct {
@@ -358,8 +358,8 @@ func TestTLS_LoadErrors(t *testing.T) {
 		{TLS{CertFile: cert, KeyFile: key, TrustedCAFile: key}, "contains no certificate"},
 		{TLS{CertFile: cert, KeyFile: key, TrustedCAFile: ca, CRLFile: "/none"}, "no such file"},
 		{TLS{CertFile: cert, KeyFile: key, TrustedCAFile: ca, CRLFile: cert}, "cert"},
-		{TLS{CertFile: cert, KeyFile: key, CRLFile: f.write("crl", ours.Revoke(time.Now()))}, "name the authority"},
-		{TLS{CertFile: cert, KeyFile: key, TrustedCAFile: ca, CRLFile: f.write("crl2", theirs.Revoke(time.Now()))}, "no trusted authority"},
+		{TLS{CertFile: cert, KeyFile: key, CRLFile: f.write("crl", ours.Revoke(time.Now()))}, "add the CA that signed it"},
+		{TLS{CertFile: cert, KeyFile: key, TrustedCAFile: ca, CRLFile: f.write("crl2", theirs.Revoke(time.Now()))}, "not a trusted CA"},
 		{TLS{CertFile: cert, KeyFile: key, CipherSuites: []string{"TLS_RSA_WITH_RC4_128_SHA"}}, "choose from TLS_AES_128_GCM_SHA256"},
 		{TLS{CertFile: cert, KeyFile: key, CipherSuites: []string{"nonsense"}}, "unknown or no longer safe"},
 	} {

@@ -49,7 +49,7 @@ func (o *Options) openTable(s *storage, failed tableFailure) (*state.Machine, er
 	}
 	suspect := o.isSuspect()
 	if suspect {
-		o.Log.Info("verifying the whole table, because damage was found before this start", "dir", options.Dir)
+		o.Log.Info("verifying all stored data, because damage was found before this start", "dir", options.Dir)
 	}
 	if err := verifyFiles(machine, suspect); err != nil {
 		return nil, errors.Join(o.unusableTable(err, machine.View()), machine.Close())

@@ -65,7 +65,7 @@ func (m *Member) shrink(ctx context.Context, free uint64) {
 	}
 	if data, _ := m.machine.Size(); uint64(data) < free/2 && m.machine.DiskBytes() > 2*data {
 		if err := m.Defragment(ctx); err != nil && ctx.Err() == nil {
-			m.o.Log.Warn("could not shrink the table on a disk that is almost full", "error", err)
+			m.o.Log.Warn("could not defragment the store on a disk that is almost full", "error", err)
 		}
 	}
 }

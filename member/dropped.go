@@ -56,7 +56,7 @@ func (m *Member) checkDropped(ctx context.Context) error {
 	if accepted || by.id == 0 || removalConfirmed(m.replica.Status(), reporters) {
 		return nil
 	}
-	return &AccidentError{Dropped, by.name + " has gone on without this member", by.urls}
+	return &AccidentError{Dropped, by.name + " has continued without this member", by.urls}
 }
 
 // removalConfirmed reports whether this member was certainly removed. reporters has an entry for each member that says so:

@@ -29,7 +29,7 @@ func (m *Member) supportedFormat(ctx context.Context, id state.MemberID) (uint32
 	}
 	switch {
 	case err != nil && !m.connected(uint64(id)):
-		return 0, errors.New("does not answer")
+		return 0, errors.New("does not respond")
 	case err != nil:
 		return 0, err
 	case len(response) != 4:

@@ -51,7 +51,7 @@ func (m *Member) TransferLeadership(ctx context.Context) error {
 		if to := s.Successor; to != 0 && suitable(to) {
 			err := m.transferLeader(ctx, state.MemberID(to))
 			if err == nil {
-				m.o.Log.Info("handed leadership over", "to", fmt.Sprintf("%x", to))
+				m.o.Log.Info("transferred leadership", "to", fmt.Sprintf("%x", to))
 			}
 			return err
 		}
@@ -72,7 +72,7 @@ func (m *Member) transferIfCorrupt(ctx context.Context, _ state.Term) error {
 	for {
 		if m.View().Corrupt(state.MemberID(m.o.ID)) {
 			if err := m.TransferLeadership(ctx); err != nil && ctx.Err() == nil {
-				m.o.Log.Warn("could not hand leadership over", "error", err)
+				m.o.Log.Warn("could not transfer leadership", "error", err)
 			}
 		}
 		select {

@@ -46,7 +46,7 @@ func (e *AccidentError) Error() string {
 		SecondCluster: "this member started without data and bootstrapped a second cluster, but its original cluster " +
 			"still exists",
 		Dropped: "this member was removed from the cluster or dropped by --force-new-cluster",
-		Outvoted: "most members of the cluster have other data than this one, because they were bootstrapped or " +
+		Outvoted: "most members of the cluster have different data than this one, because they were bootstrapped or " +
 			"restored without it",
 	}[e.Accident] + " (" + e.Evidence + ")"
 }

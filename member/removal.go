@@ -41,7 +41,7 @@ func (m *Member) awaitRemoval(ctx context.Context) error {
 		}
 		if late && len(by) > warned {
 			warned = len(by)
-			m.o.Log.Warn("other members say that this one was removed from the cluster, but too few of the voters that it knows: it goes on; if it was removed, stop it and delete its data directory", "said-by", by)
+			m.o.Log.Warn("some members report that this one was removed from the cluster, but too few voters confirm it: it keeps running; if it was removed, stop it and delete its data directory", "said-by", by)
 		}
 		retry = time.After(m.electionTimeout())
 	}

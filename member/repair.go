@@ -73,7 +73,7 @@ func OpenOrRepair(ctx context.Context, o Options, founders []state.Member) (*Mem
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
 		case errors.Is(repairErr, errOnlyMember):
-			err = fmt.Errorf("%w: read %s: %w; %w: put the right files back, or restore a backup",
+			err = fmt.Errorf("%w: read %s: %w; %w: restore the correct files, or restore a backup",
 				ErrTableDamaged, damaged.dir, damaged.err, errOnlyMember)
 		default:
 			err = fmt.Errorf("%w. It was not repaired automatically, because %w", err, repairErr)
@@ -107,7 +107,7 @@ func (r *repair) run(ctx context.Context, founders []state.Member) (err error) {
 	if r.alone() {
 		return errOnlyMember
 	}
-	o.Log.Warn("the table is damaged; looking for a member to copy it from", "error", r.damaged.err)
+	o.Log.Warn("the storage engine is damaged; looking for a member to copy the data from", "error", r.damaged.err)
 	stop, err := r.connect(ctx, founders)
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (r *repair) run(ctx context.Context, founders []state.Member) (err error) {
 	for _, id := range slices.Sorted(maps.Keys(r.reasons)) {
 		fmt.Fprintf(&reasons, " (%x: %v)", id, r.reasons[id])
 	}
-	return fmt.Errorf("no other member provided its table within %v%s; each start tries again", wait, &reasons)
+	return fmt.Errorf("no other member provided its data within %v%s; each start tries again", wait, &reasons)
 }
 
 // alone reports whether the cluster certainly has no other member.
@@ -218,7 +218,7 @@ func (r *repair) install(from uint64) error {
 	if err != nil {
 		return fmt.Errorf("the copy could not be installed: %w", err)
 	}
-	r.o.Log.Warn("repaired the table with a copy from another member; check the disk, then delete the damaged files",
+	r.o.Log.Warn("repaired the storage engine from another member; check the disk, then delete the damaged files",
 		"peer-id", fmt.Sprintf("%x", from), "damaged-files", dir+damagedSuffix)
 	return nil
 }
@@ -265,7 +265,7 @@ func (t *remoteTable) fetch() (err error) {
 	}
 	if t.offset += uint64(len(t.rest)); time.Since(t.logged) >= 10*time.Second {
 		t.logged = time.Now()
-		t.r.o.Log.Info("copying the table", "peer-id", fmt.Sprintf("%x", t.member), "bytes", t.offset)
+		t.r.o.Log.Info("copying the data of another member", "peer-id", fmt.Sprintf("%x", t.member), "bytes", t.offset)
 	}
 	return err
 }

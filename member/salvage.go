@@ -133,7 +133,7 @@ func (s *salvager) fromTable() (*Salvaged, error) {
 	s.machines = append(s.machines, m)
 	s.restoreReceived(m)
 	if m.View().Index == 0 {
-		return nil, errors.New("the table is empty")
+		return nil, errors.New("the storage engine is empty")
 	}
 	return s.replay(m)
 }

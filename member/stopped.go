@@ -71,7 +71,7 @@ func openStoppedTable(o StoppedOptions, fs *overlayFS, failed tableFailure, veri
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the table in %s: %w", o.TableDir, err)
+		return nil, fmt.Errorf("read the stored data in %s: %w", o.TableDir, err)
 	}
 	return machine, nil
 }
@@ -80,7 +80,7 @@ func (o StoppedOptions) stateOptions(fs vfs.FS, failed tableFailure) state.Optio
 	return state.Options{
 		FS: fs, Dir: o.TableDir, NoCompactions: true,
 		Cluster: state.ClusterID(o.Cluster), Member: state.MemberID(o.ID),
-		Broken:  func(err error) { failed.report(fmt.Errorf("read the table in %s: %w", o.TableDir, err)) },
+		Broken:  func(err error) { failed.report(fmt.Errorf("read the stored data in %s: %w", o.TableDir, err)) },
 		Damaged: func(error) {}, // the read returns the error
 	}
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // ErrTableDamaged is part of an error of Open or Run that OpenOrRepair may be able to repair.
-var ErrTableDamaged = errors.New("the table is damaged")
+var ErrTableDamaged = errors.New("the storage engine is damaged")
 
 var errDirectoryLost = errors.New("the data directory is lost")
 
@@ -93,8 +93,8 @@ func (s *storage) reportDamage(err error) {
 		return
 	}
 	s.report.Do(func() {
-		s.log.Error("the table is damaged: this member stops serving, and copies the table from another member. "+
-			"If there is none, restore a backup or run 'kvorum recover' on the data directory", "error", err)
+		s.log.Error("the storage engine is damaged: this member stops serving, and copies the data from "+
+			"another member. If there is none, restore a backup or run 'kvorum recover' on the data directory", "error", err)
 		s.fail(fmt.Errorf("%w: %w", ErrTableDamaged, err))
 	})
 }

@@ -55,7 +55,7 @@ func (m *Member) handleTableCopy(ctx context.Context, from uint64, body []byte) 
 			return nil, err
 		}
 		s.ForWitness = m.isWitness(state.MemberID(from))
-		m.o.Log.Info("sending the table to a member whose table is damaged", "peer-id", fmt.Sprintf("%x", from))
+		m.o.Log.Info("sending the data to a member whose storage engine is damaged", "peer-id", fmt.Sprintf("%x", from))
 		c = m.storage.copies.start(from, id, s)
 	}
 	return c.read(offset)

@@ -56,7 +56,7 @@ func (f tableFailure) run(do func() error) error {
 // check returns err if the engine can handle it, and otherwise ends the member.
 func (fs tableFS) check(err error) error {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		fs.failed.report(fmt.Errorf("change the table: %w", err))
+		fs.failed.report(fmt.Errorf("write the storage engine's files: %w", err))
 	}
 	return err
 }

@@ -55,7 +55,7 @@ func (m *Member) verifyTable(ctx context.Context) {
 			}
 		}
 		if err != nil {
-			m.o.Log.Warn("could not verify the table", "error", err)
+			m.o.Log.Warn("could not verify the storage engine", "error", err)
 		}
 		delay = max(verifyPauseMin, verifyPauseFactor*time.Since(began))
 	}

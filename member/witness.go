@@ -46,9 +46,9 @@ func checkWitness(v *state.View, self state.MemberID, witness bool) error {
 	case !known || m.Witness == witness:
 		return nil
 	case witness:
-		return errors.New("these are the data of an ordinary member: start it with 'kvorum server', or give the witness an empty data directory")
+		return errors.New("this is the data of an ordinary member: start it with 'kvorum server', or give the witness an empty data directory")
 	}
-	return errors.New("these are the data of a witness, which contain no keys: start it with 'kvorum witness', or give the new member an empty data directory")
+	return errors.New("this is the data of a witness, which contains no keys: start it with 'kvorum witness', or give the new member an empty data directory")
 }
 
 func (m *Member) isWitness(id state.MemberID) bool {

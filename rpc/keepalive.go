@@ -143,7 +143,7 @@ func (c *conn) tick() {
 	}
 	if c.out.responses > 0 && !c.closing && due(c.out.progressAt, c.options.WriteTimeout) {
 		c.server.metrics.refused.Inc()
-		c.out.goAway(c.lastID, http2.ErrCodeEnhanceYourCalm, "answers are not read")
+		c.out.goAway(c.lastID, http2.ErrCodeEnhanceYourCalm, "responses are not read")
 		c.closeCalls()
 		c.close()
 	}

@@ -331,7 +331,7 @@ func TestWriteTimeout_UnreadAnswer(t *testing.T) {
 				got += len(data.Data())
 			}
 		}
-		w.expectAfter(20*time.Second, "goaway ENHANCE_YOUR_CALM answers are not read", "closed")
+		w.expectAfter(20*time.Second, "goaway ENHANCE_YOUR_CALM responses are not read", "closed")
 	})
 }
 

@@ -30,12 +30,12 @@ const (
 )
 
 var errHeld = status.Error(codes.ResourceExhausted,
-	"grpc: too much waits on this connection, or on all: send less at once")
+	"grpc: too much request data is pending on this connection or server: send less at once")
 
 // errUnread ends a call if too many unread responses are pending already. The code must not
 // mean that the call had no effect: its handler has run.
 var errUnread = status.Error(codes.Unavailable,
-	"grpc: too many answers wait to be read on this connection, or on all: read them first")
+	"grpc: too many unread responses on this connection or server: read them first")
 
 // charge adds bytes, which may be negative, to what a call holds. c.mu is held.
 func (c *conn) charge(s *stream, bytes int) {

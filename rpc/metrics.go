@@ -9,7 +9,7 @@ type metrics struct {
 
 func newMetrics(r *metric.Registry) metrics {
 	return metrics{
-		held:    r.Gauge("kvorum_client_held_bytes", "Memory that gRPC clients take: open calls, requests that wait and answers that were not read."),
-		refused: r.Counter("kvorum_client_refused_total", "gRPC calls refused and connections ended because a client went beyond a limit of HTTP/2 or of memory."),
+		held:    r.Gauge("kvorum_client_held_bytes", "Memory used for gRPC clients: open calls, pending requests and unread responses."),
+		refused: r.Counter("kvorum_client_refused_total", "gRPC calls rejected and connections closed because a client exceeded an HTTP/2 or memory limit."),
 	}
 }

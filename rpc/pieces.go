@@ -28,7 +28,7 @@ type Pieces interface {
 // hold, such as a snapshot, may take more and more space the longer it is held.
 const piecesTimeouts = 30
 
-var errPieces = status.Error(codes.Internal, "grpc: the answer has another size than announced")
+var errPieces = status.Error(codes.Internal, "grpc: the response size differs from the announced size")
 
 // TakesPieces reports whether the Handler of a call, which may block, can use AnswerInPieces.
 // A compressed answer has to be complete before its length is known.

@@ -18,7 +18,7 @@ func Defragment(ctx context.Context, dataDir string) (err error) {
 		return err
 	}
 	if id == (bootstrap.Identity{}) {
-		return fmt.Errorf("%s contains no data of kvorum", dataDir)
+		return fmt.Errorf("%s contains no kvorum data", dataDir)
 	}
 	dir, err := bootstrap.OpenDataDir(dataDir)
 	if err != nil {

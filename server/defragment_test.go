@@ -14,7 +14,7 @@ func TestDefragment_RequiresTheDataOfAStoppedServer(t *testing.T) {
 			t.Errorf("got %v, want %s", err, want)
 		}
 	}
-	refused("contains no data of kvorum")
+	refused("contains no kvorum data")
 
 	ctx, stop := context.WithCancel(t.Context())
 	serves, ended := make(chan struct{}), make(chan error, 1)

@@ -73,7 +73,7 @@ func newPeerDialer(s *config.Server, l *listeners) dialer {
 		clear, local := strings.HasPrefix(address, "http:"), loopback.Only(address)
 		switch {
 		case clear && peersUseTLS(s) && !(s.PeerTLS.Cluster && local):
-			return nil, fmt.Errorf("%s is in clear text, but --listen-peer-urls of this member accepts TLS only: give the other member an https address (member update)", address)
+			return nil, fmt.Errorf("%s does not use TLS, but --listen-peer-urls of this member accepts TLS only: give the other member an https address (member update)", address)
 		case !clear && local && l.peerCredentials == nil:
 			return listen.Dial(ctx, address, func(ctx context.Context, network, name string) (net.Conn, error) {
 				conn, err := l.dial(ctx, network, name)

@@ -39,7 +39,7 @@ func TestPeerDialer_RefusesClearText(t *testing.T) {
 		if err == nil {
 			conn.Close()
 		}
-		if tt.ok != (err == nil) || !tt.ok && !strings.Contains(err.Error(), "clear text") {
+		if tt.ok != (err == nil) || !tt.ok && !strings.Contains(err.Error(), "does not use TLS") {
 			t.Errorf("%v: %v", tt.listen.Strings(), err)
 		}
 	}

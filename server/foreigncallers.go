@@ -82,8 +82,8 @@ func (x *foreignCallers) record(host string, now time.Time) {
 		if len(x.mu.last) == callersMax {
 			return
 		}
-		x.log.Warn("a member of a cluster with another CA calls this one. If this server has lost its data, stop it, "+
-			"and run `kvorum join-token --rejoin` on that host", "host", host)
+		x.log.Warn("a member of a cluster with another CA connects to this one. If this server has lost its data, "+
+			"stop it, and run `kvorum join-token --rejoin` on that host", "host", host)
 	}
 	x.mu.last[host] = now
 	select {

@@ -76,7 +76,7 @@ func completeSalvaged(t table.Table, gaps []table.Gap) (loss Loss, err error) {
 		return loss, err
 	}
 	if loss.Position && last == 1 {
-		return loss, errors.New("state: the table contains no readable keys")
+		return loss, errors.New("state: the storage engine contains no readable keys")
 	}
 
 	b := t.Batch()

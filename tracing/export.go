@@ -87,8 +87,8 @@ func New(o Options) (*Tracer, error) {
 // Counters returns the numbers of spans that were sent and lost. A server without a Tracer
 // shows them, too.
 func Counters(r *metric.Registry) (sent, dropped *metric.Counter) {
-	return r.Counter("kvorum_trace_spans_total", "Spans sent to the collector of traces."),
-		r.Counter("kvorum_trace_spans_dropped_total", "Spans that were lost because the collector of traces did not take them.")
+	return r.Counter("kvorum_trace_spans_total", "Spans sent to the trace collector."),
+		r.Counter("kvorum_trace_spans_dropped_total", "Spans dropped because the trace collector did not accept them.")
 }
 
 // Close sends the remaining spans, but takes no longer than timeout.
@@ -139,7 +139,7 @@ func (e *sender) ExportSpans(ctx context.Context, spans []sdk.ReadOnlySpan) erro
 	}
 	e.sent.Add(uint64(len(spans)))
 	if e.failing.CompareAndSwap(true, false) {
-		e.log.Info("the collector of traces takes spans again", "lost", e.dropped.Value())
+		e.log.Info("the trace collector accepts spans again", "lost", e.dropped.Value())
 	}
 	return nil
 }
@@ -148,6 +148,6 @@ func (e *sender) ExportSpans(ctx context.Context, spans []sdk.ReadOnlySpan) erro
 func (e *sender) lose(n int, reason any) {
 	e.dropped.Add(uint64(n))
 	if e.failing.CompareAndSwap(false, true) {
-		e.log.Warn("spans of traces are lost: check that the collector runs, and --distributed-tracing-address", "reason", reason)
+		e.log.Warn("spans are being dropped: check that the collector is running at --distributed-tracing-address", "reason", reason)
 	}
 }

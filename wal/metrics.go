@@ -10,7 +10,7 @@ type metrics struct {
 // SyncSeconds returns the histogram of r that measures how long it takes to make a batch of a log
 // durable.
 func SyncSeconds(r *metric.Registry) *metric.Histogram {
-	return r.Histogram("etcd_disk_wal_fsync_duration_seconds", "Time to make a batch of the log durable.", metric.Doubling(0.001, 14))
+	return r.Histogram("etcd_disk_wal_fsync_duration_seconds", "Time to sync a batch of the write-ahead log (fsync).", metric.Doubling(0.001, 14))
 }
 
 func newMetrics(r *metric.Registry) metrics {

@@ -251,11 +251,11 @@ func (l *Log) readHeaders(numbers []uint64) ([]header, error) {
 		case h.number != number:
 			reason = fmt.Sprintf("the file holds segment %d", h.number)
 		case i > 0 && number != numbers[i-1]+1:
-			reason = fmt.Sprintf("segment %d, which stood before this one, is missing", number-1)
+			reason = fmt.Sprintf("segment %d, which precedes this one, is missing", number-1)
 		case i > 0 && (h.prevEnd < headerBytes || h.first < headers[i-1].first):
 			reason = "the segment does not follow the one before"
 		case h.started < headerBytes || h.first == 0:
-			reason = "the segment header makes no sense"
+			reason = "the segment header is invalid"
 		}
 		if reason != "" {
 			return nil, &Corruption{File: name, Reason: reason}

@@ -52,7 +52,7 @@ func publish(ctx context.Context, c *clientv3.Client, assignments []string) erro
 	for _, a := range assignments {
 		name, value, ok := strings.Cut(a, "=")
 		if !ok {
-			return fmt.Errorf("%q is no NAME=VALUE", a)
+			return fmt.Errorf("%q is not NAME=VALUE", a)
 		}
 		puts = append(puts, clientv3.OpPut(settings+name, value))
 	}

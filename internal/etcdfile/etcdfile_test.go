@@ -89,8 +89,8 @@ func TestOpen_NamesTheDamage(t *testing.T) {
 		name, message string
 		change        func(b []byte) []byte
 	}{
-		{"empty", "does not begin as", func(b []byte) []byte { return nil }},
-		{"other file", "does not begin as", func(b []byte) []byte { return bytes.Repeat([]byte("x"), 10000) }},
+		{"empty", "not an etcd database", func(b []byte) []byte { return nil }},
+		{"other file", "not an etcd database", func(b []byte) []byte { return bytes.Repeat([]byte("x"), 10000) }},
 		{"truncated", "truncated after 40960 bytes", func(b []byte) []byte { return b[:40960] }},
 		{"page number", "page 3 has the number", func(b []byte) []byte { b[3*pageBytes]++; return b }},
 		{"page type", "page 3 has the type", func(b []byte) []byte { b[3*pageBytes+8] = 7; return b }},

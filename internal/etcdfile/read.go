@@ -109,7 +109,7 @@ func (f *File) readMeta() error {
 	case failed != nil:
 		return fmt.Errorf("read the first pages: %w", failed)
 	case !found:
-		return damaged("it does not begin as an etcd database")
+		return damaged("it is not an etcd database")
 	case m.pageBytes < pageBytesMin || m.pageBytes > pageBytesMax || m.pageBytes&(m.pageBytes-1) != 0:
 		return damaged("pages of %d bytes", m.pageBytes)
 	case m.pages > uint64(f.size)/uint64(m.pageBytes):

@@ -33,7 +33,7 @@ func (r Revision) Append(dst []byte) []byte {
 func ParseRevision(b []byte) (Revision, error) {
 	deleted := len(b) == revisionBytes+1 && b[revisionBytes] == deletedMark
 	if len(b) != revisionBytes && !deleted || b[8] != '_' {
-		return Revision{}, damaged("%.50x is no revision", b)
+		return Revision{}, damaged("%.50x is not a valid revision", b)
 	}
 	r := Revision{int64(binary.BigEndian.Uint64(b)), int64(binary.BigEndian.Uint64(b[9:])), deleted}
 	if r.Main < 0 || r.Sub < 0 {
@@ -98,7 +98,7 @@ func ParsePair(b []byte) (p Pair, err error) {
 		}
 	})
 	if !ok {
-		return p, damaged("%.50x is no pair", b)
+		return p, damaged("%.50x is not a valid key-value pair", b)
 	}
 	return p, nil
 }
@@ -127,7 +127,7 @@ func ParseLease(b []byte) (l Lease, err error) {
 		}
 	})
 	if !ok {
-		return l, damaged("%.50x is no lease", b)
+		return l, damaged("%.50x is not a valid lease", b)
 	}
 	return l, nil
 }

@@ -81,7 +81,7 @@ func (l *Log) read(progress func(read, total int64) error) error {
 		done += f.size
 	}
 	if s.metadata == nil {
-		return &Damage{l.files[0].name, 0, "it does not say which member it belongs to"}
+		return &Damage{l.files[0].name, 0, "it contains no member ID"}
 	}
 	return nil
 }
@@ -204,7 +204,7 @@ func (s *scan) record(b []byte, number int, offset int64) error {
 
 func (s *scan) owner(data []byte) error {
 	if s.metadata != nil && !bytes.Equal(data, s.metadata) {
-		return errors.New("it belongs to another member than the file before")
+		return errors.New("it belongs to a different member than the previous file")
 	}
 	s.metadata = append([]byte{}, data...) // not nil, even if it is empty
 	return numbers(data, map[protowire.Number]*uint64{1: &s.log.Member, 2: &s.log.Cluster})

@@ -34,9 +34,9 @@ func (a Alarm) kind() string {
 // alarms has a row for each alarm of etcd's API, the worst first.
 var alarms = []knownAlarm{
 	{"CORRUPT", Verdict{Bad, "data differ", "A member holds different data.", "It serves no requests until it is replaced.", "corrupt"}, replaceCorrupt},
-	{"NOSPACE", Verdict{Bad, "out of space", "Out of space. Writes are refused.", "Reads and deletions still work.", "out-of-space"}, makeSpace},
-	{disksFull, Verdict{Bad, "out of space", "Out of space. Writes are refused.", "Reads and deletions still work.", "out-of-space"}, makeSpaceOnDisks},
-	{writesStopped, Verdict{Bad, "writes stopped", "The alarm NOSPACE was raised by hand. Writes are refused.", "Reads and deletions still work.", "writes-stopped"}, allowWrites},
+	{"NOSPACE", Verdict{Bad, "out of space", "Out of space. Writes are rejected.", "Reads and deletions still work.", "out-of-space"}, makeSpace},
+	{disksFull, Verdict{Bad, "out of space", "Out of space. Writes are rejected.", "Reads and deletions still work.", "out-of-space"}, makeSpaceOnDisks},
+	{writesStopped, Verdict{Bad, "writes stopped", "The alarm NOSPACE was raised manually. Writes are rejected.", "Reads and deletions still work.", "writes-stopped"}, allowWrites},
 }
 
 // alarm reports whether an alarm of a kind is active.
@@ -52,7 +52,7 @@ func (c *Cluster) endAlarm(raised Alarm) Todo {
 		}
 	}
 	return Todo{
-		ID: "alarm", Level: Bad, Title: "The alarm " + raised.Alarm + " is active", Text: "Look up its cause in the documentation of the version that runs, and clear it afterwards.",
+		ID: "alarm", Level: Bad, Title: "The alarm " + raised.Alarm + " is active", Text: "Look up its cause in the documentation of the running version, and clear it afterwards.",
 		Commands: []string{"kvorum alarm list", "kvorum alarm disarm"},
 	}
 }
@@ -93,7 +93,7 @@ func (c *Cluster) untilSpace(t Todo) Todo {
 
 func allowWrites(*Cluster, Alarm) Todo {
 	return Todo{
-		ID: "writes-stopped", Level: Bad, Title: "The alarm NOSPACE was raised by hand", Text: "Writes are refused until it is cleared, however much space there is.",
+		ID: "writes-stopped", Level: Bad, Title: "The alarm NOSPACE was raised manually", Text: "Writes are rejected until it is cleared, regardless of free space.",
 		Commands: []string{"kvorum alarm disarm"},
 	}
 }
@@ -111,6 +111,6 @@ func replaceCorrupt(c *Cluster, raised Alarm) Todo {
 	}
 	return Todo{
 		ID: "cluster-corrupt", Level: Bad, Title: "The members have different data, and there is no majority",
-		Text: "All requests for keys are refused. Compare the members, or restore a backup.", Commands: []string{"kvorum endpoint hashkv --cluster"},
+		Text: "All requests for keys are rejected. Compare the members, or restore a backup.", Commands: []string{"kvorum endpoint hashkv --cluster"},
 	}
 }

@@ -40,7 +40,7 @@ func AskBriefly(ctx context.Context, call Call) (f Facts, err error) {
 		err = f.add(ctx, call, CallCondition, "")
 	}
 	if err == nil && f.Syncs == nil {
-		err = fmt.Errorf("the member does not say how fast its disk is")
+		err = fmt.Errorf("the member does not report its disk latency")
 	}
 	return f, err
 }

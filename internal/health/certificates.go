@@ -24,7 +24,7 @@ func aboutCertificates(c *Cluster, now time.Time) (all []Todo) {
 		} else if f != nil && f.CertificateFile != "" {
 			t.Text = fmt.Sprintf("Replace %s and its key.", f.CertificateFile)
 		}
-		t.Text += " Members read the files again without a restart."
+		t.Text += " Members reload the files without a restart."
 		switch days := int(left.Hours() / 24); {
 		case left < 0:
 			t.ID, t.Level, t.Title = "certificate-expired", Bad, subject+" has expired"

@@ -27,15 +27,15 @@ func aboutFormat(c *Cluster) []Todo {
 			older = append(older, m.label())
 		}
 	}
-	t := Todo{ID: "old-format", Level: Soon, Title: "The data keep an old format", Text: reason + " What needs the new one is refused meanwhile."}
+	t := Todo{ID: "old-format", Level: Soon, Title: "The data is held in an old format", Text: reason + " Features that need the new format are unavailable."}
 	remedy := func(names []string, text string) {
 		if len(names) > 0 {
 			t.Text += " " + fmt.Sprintf(text, and(names))
 		}
 	}
-	remedy(silent, "Start %s, or remove what is lost for good.")
+	remedy(silent, "Start %s, or remove members that are permanently lost.")
 	remedy(older, "Upgrade %s.")
-	remedy(holding, "Once it is certain that no member goes back to the earlier version, remove --hold-format from the settings of %s.")
+	remedy(holding, "Once you no longer need to roll back the upgrade, remove --hold-format from the settings of %s.")
 	if len(silent)+len(older) == 0 && len(holding) > 0 {
 		t.Level = Hint // as the operator wants it
 	}

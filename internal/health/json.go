@@ -37,7 +37,7 @@ func (id *ID) UnmarshalJSON(b []byte) error {
 	}
 	n, err := strconv.ParseUint(*digits, 16, 64)
 	if err != nil {
-		return fmt.Errorf("%q is no ID: want hexadecimal digits", *digits)
+		return fmt.Errorf("%q is not a valid ID: expected hexadecimal digits", *digits)
 	}
 	*id = ID(n)
 	return nil

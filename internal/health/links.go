@@ -54,12 +54,12 @@ func aboutLinks(c *Cluster) (todo []Todo) {
 		t := Todo{
 			ID: "link-one-way", Level: Soon, Since: Time{f.Since},
 			Title:    fmt.Sprintf("%s not been able to connect to %s for", list(f.members, "has", "have"), to),
-			Text:     fmt.Sprintf("They work together over connections that %s opens. If it cannot open them any more, it is cut off.", to),
+			Text:     fmt.Sprintf("They communicate over connections that %s opens. If it can no longer open them, it is cut off.", to),
 			Commands: []string{fmt.Sprintf("kvorum member update %s --peer-urls=URL", f.to.ID)},
 		}
 		if len(f.apart) > 0 {
 			t.ID, t.Level = "link-down", Warn
-			t.Text = fmt.Sprintf("%s cannot connect to %s either, so they exchange nothing.", to, and(f.apart))
+			t.Text = fmt.Sprintf("%s cannot connect to %s either, so they cannot communicate.", to, and(f.apart))
 		}
 		t.Text += fmt.Sprintf(" Let connections from %s to the peer port%s pass the firewalls, or correct its address %s if that is wrong. The last error: %s.",
 			f.from(), f.to.place(), strings.Join(f.to.PeerURLs, ","), strings.TrimPrefix(f.Error, "peer: "))

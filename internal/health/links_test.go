@@ -40,7 +40,7 @@ func TestWhatToDo_NamesLinksThatFail(t *testing.T) {
 	// A member that is down is no problem of the network.
 	c = scene("vvx")
 	c.Members[0].links = link(false)
-	if todo := whatToDo(c, now); len(todo) != 1 || !strings.Contains(todo[0].Title, "m3 does not answer") {
+	if todo := whatToDo(c, now); len(todo) != 1 || !strings.Contains(todo[0].Title, "m3 does not respond") {
 		t.Errorf("a member that is down: %+v", todo)
 	}
 }

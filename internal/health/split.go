@@ -18,7 +18,7 @@ func aboutSplit(c *Cluster, other *Member) (t Todo, split bool) {
 		return t, false
 	}
 	t = Todo{
-		ID: string(Diverged), Level: Bad, Title: fmt.Sprintf("%s runs in a cluster of its own, without %s", other.label(), and(without)),
+		ID: string(Diverged), Level: Bad, Title: fmt.Sprintf("%s runs in a separate cluster, without %s", other.label(), and(without)),
 		Text: fmt.Sprintf("It was probably started with --force-new-cluster. Clients that know both clusters read and write different data. "+
 			"Compare them, stop the members of the one that is not needed, and let them join the other with 'kvorum rejoin'. Until then, remove %s from the endpoints of one of them.", other.label()),
 		Commands: []string{},

@@ -49,13 +49,13 @@ func TestJudge(t *testing.T) {
 		{follower, Warn, "No changes arrive from the followed cluster.", "stay"},
 		{scene("v"), Good, "Healthy, with one member.", "Three members"},
 		{scene("vv"), Good, "Healthy. The cluster does not survive the loss of a member.", "Three members"},
-		{scene("vvx"), Warn, "m3 is down. The cluster does not survive the loss of another member.", "as before"},
+		{scene("vvx"), Warn, "m3 is down. The cluster does not survive the loss of another member.", "served normally"},
 		{scene("vvvvx"), Warn, "m5 is down. The cluster survives the loss of one more member.", ""},
 		{scene("vvvxx"), Warn, "m4 and m5 are down. The cluster does not survive the loss of another member.", ""},
-		{scene("vxx"), Bad, "No quorum. Nothing can be written.", "m2 and m3 do not answer. Two of three voting members are needed, m1 answers."},
-		{scene("vvxxx"), Bad, "No quorum. Nothing can be written.", "m3, m4 and m5 do not answer. Three of five voting members are needed, m1 and m2 answer."},
+		{scene("vxx"), Bad, "No quorum. Nothing can be written.", "m2 and m3 do not respond. Two of three voting members are needed, m1 responds."},
+		{scene("vvxxx"), Bad, "No quorum. Nothing can be written.", "m3, m4 and m5 do not respond. Three of five voting members are needed, m1 and m2 respond."},
 		{election, Warn, "No leader. Writes wait.", "electing"},
-		{alarm(scene("vvx"), "NOSPACE"), Bad, "Out of space. Writes are refused.", "deletions"},
+		{alarm(scene("vvx"), "NOSPACE"), Bad, "Out of space. Writes are rejected.", "deletions"},
 		{alarm(alarm(scene("vvv"), "NOSPACE"), "CORRUPT"), Bad, "A member holds different data.", ""},
 	} {
 		got := judge(tt.cluster)
@@ -79,8 +79,8 @@ func TestWhatToDo(t *testing.T) {
 	c.Alarms = []Alarm{{Member: 3, Alarm: "CORRUPT"}}
 	want := []string{
 		"bad m3 has different data than the majority",
-		"warn m2 has not answered for",
-		"warn There was no backup for",
+		"warn m2 has not responded for",
+		"warn No backup has been made for",
 		"soon 85 % of the quota is used",
 		"soon The certificate of m1 expires in two days",
 	}
@@ -165,7 +165,7 @@ func TestAlarms_RaisedByHand(t *testing.T) {
 	c.Space.Quota, c.Space.Used = &quota, 85
 	c.Alarms = []Alarm{{1, "NOSPACE", "client"}}
 	c.Judge(time.Now())
-	if c.Status.Short != "writes stopped" || len(c.Todo) != 2 || c.Todo[0].Title != "The alarm NOSPACE was raised by hand" ||
+	if c.Status.Short != "writes stopped" || len(c.Todo) != 2 || c.Todo[0].Title != "The alarm NOSPACE was raised manually" ||
 		!slices.Equal(c.Todo[0].Commands, []string{"kvorum alarm disarm"}) || c.Todo[1].Title != "85 % of the quota is used" {
 		t.Errorf("%+v, %+v", c.Status, c.Todo)
 	}

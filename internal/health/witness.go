@@ -43,7 +43,7 @@ func aboutWitness(c *Cluster) (all []Todo) {
 	if silent, behind := c.awaited(); len(silent) > 0 {
 		return []Todo{{
 			ID: "waiting-for-member", Level: Bad, Title: fmt.Sprintf("Only %s the newest changes", list(silent, "has", "have")),
-			Text: fmt.Sprintf("Start %s again: the cluster continues by itself. Only if the data there are lost for good, continue with the older ones of %s.",
+			Text: fmt.Sprintf("Start %s again: the cluster recovers automatically. Only if that data is permanently lost, continue with the older data of %s.",
 				them(silent), and(behind)),
 			Commands: []string{"kvorum recover DIR…"},
 		}}
@@ -52,7 +52,7 @@ func aboutWitness(c *Cluster) (all []Todo) {
 		if m.BehindWitness {
 			all = append(all, Todo{
 				ID: "behind-witness", Level: Warn, Title: m.label() + " has missed more than the witness keeps",
-				Text: fmt.Sprintf("Start %s while the other members run: it gets its data from them. If these fail before, writes wait until one of them is back. Nothing is lost.", m.label()),
+				Text: fmt.Sprintf("Start %s while the other members run: it gets its data from them. If they fail first, writes wait until one of them is back. Nothing is lost.", m.label()),
 			})
 		}
 	}
@@ -77,5 +77,5 @@ func (c *Cluster) aboutVotes() string {
 	case len(withData) == 1:
 		return fmt.Sprintf("Only %s has the data: %s is a witness. With another member, the cluster survives the loss of one.", withData[0], witness)
 	}
-	return witness + " is a witness: it has a vote, and no data."
+	return witness + " is a witness: it votes but stores no data."
 }

@@ -36,7 +36,7 @@ func TestWitness_WhatItCannotReplace(t *testing.T) {
 	}{
 		{"m2 is down and misses much", withWitness(true, 2000, 0), "m2 is down. The cluster does not survive the loss of another member.", "m2 has missed more than the witness keeps"},
 		{"m2 has returned, and m1 is down", withWitness(false, 0, 500), "No leader. Writes wait for m1.", "Only m1 has the newest changes"},
-		{"the same, but the witness has all that m2 has missed", withWitness(false, 0, 1500), "No leader. Writes wait.", "m1 does not answer"},
+		{"the same, but the witness has all that m2 has missed", withWitness(false, 0, 1500), "No leader. Writes wait.", "m1 does not respond"},
 	} {
 		var titles []string
 		for _, todo := range tt.cluster.Todo {
@@ -51,7 +51,7 @@ func TestWitness_WhatItCannotReplace(t *testing.T) {
 func TestWitness_HasNoData(t *testing.T) {
 	c := scene("vvv")
 	c.Members[2].Witness = true
-	if v := judge(c); v.Title != "Healthy. The cluster survives the loss of one member." || v.Text != "m3 is a witness: it has a vote, and no data." {
+	if v := judge(c); v.Title != "Healthy. The cluster survives the loss of one member." || v.Text != "m3 is a witness: it votes but stores no data." {
 		t.Errorf("two members and a witness: %+v", v)
 	}
 	c = scene("vv")

@@ -77,7 +77,7 @@ func (f Facts) ConnectionsRunOut() bool {
 func (f Facts) Problems() (all []Problem) {
 	if f.ForeignCallers != "" {
 		all = append(all, Problem{
-			ID: "second-cluster", Urgent: true, Title: "is called by members of another cluster, from " + f.ForeignCallers,
+			ID: "second-cluster", Urgent: true, Title: "receives connections from members of another cluster, from " + f.ForeignCallers,
 			Text: "If it was one of them and has lost its data, it has bootstrapped a second cluster. Stop it, run " +
 				"this command on one of those hosts, and follow its output. Otherwise stop those members.",
 			Commands: []string{"kvorum join-token --rejoin"},
@@ -86,7 +86,7 @@ func (f Facts) Problems() (all []Problem) {
 	if low := min(f.DiskBytes/lowDiskPart, lowDiskBytes); f.DiskBytes > 0 && f.DiskFree < low {
 		all = append(all, Problem{
 			ID: "disk-almost-full", Urgent: f.DiskFree < low/4, Title: fmt.Sprintf("has only %s free on its disk", humanize.IBytes(uint64(f.DiskFree))),
-			Text:     "A member stops when its disk is full. Delete what does not belong to it, or enlarge the disk.",
+			Text:     "A member stops when its disk is full. Delete unrelated files, or enlarge the disk.",
 			Commands: []string{"du -xh -d 2 / | sort -h | tail"},
 		})
 	}
@@ -94,8 +94,8 @@ func (f Facts) Problems() (all []Problem) {
 		all = append(all, Problem{
 			ID: "inodes-almost-used", Urgent: f.InodesFree < low/4,
 			Title: fmt.Sprintf("has only %d free inodes on its disk", f.InodesFree),
-			Text: "A member stops when it cannot create a file, however much space is free. " +
-				"Delete small files that do not belong to it.",
+			Text: "A member stops when it cannot create a file, regardless of free space. " +
+				"Delete unrelated small files.",
 			Commands: []string{"du -x --inodes -d 3 / | sort -n | tail"},
 		})
 	}
@@ -103,17 +103,17 @@ func (f Facts) Problems() (all []Problem) {
 	case "tmpfs", "ramfs":
 		all = append(all, Problem{
 			ID: "data-in-memory", Urgent: true, Title: "keeps its data in memory (" + f.FileSystem + ")",
-			Text: "They are lost when the machine restarts. Move the data directory to a disk.",
+			Text: "The data is lost when the machine restarts. Move the data directory to a disk.",
 		})
 	case "overlay":
 		all = append(all, Problem{
 			ID: "data-in-container", Urgent: true, Title: "keeps its data in its container (" + f.FileSystem + ")",
-			Text: "They are deleted with it. Mount a volume on the data directory.",
+			Text: "The data is deleted with the container. Mount a volume on the data directory.",
 		})
 	case "fuse":
 		all = append(all, Problem{
-			ID: "data-on-fuse", Title: "keeps its data on a file system of another program (" + f.FileSystem + ")",
-			Text: "GlusterFS, JuiceFS, sshfs and others are such. Each write waits for that program, and some lose synced data when it or its server fails. Move the data directory to a local disk.",
+			ID: "data-on-fuse", Title: "keeps its data on a FUSE file system (" + f.FileSystem + ")",
+			Text: "Examples are GlusterFS, JuiceFS and sshfs. Each write waits for the FUSE daemon, and some lose synced data when it or its server fails. Move the data directory to a local disk.",
 		})
 	case "nfs", "smb", "cifs", "ceph", "9p", "afs":
 		all = append(all, Problem{
@@ -124,14 +124,14 @@ func (f Facts) Problems() (all []Problem) {
 	if f.SyncMS > slowSync {
 		all = append(all, Problem{
 			ID: "disk-slow", Urgent: f.SyncMS > verySlowSync, Title: fmt.Sprintf("takes %.0f ms to sync its disk", f.SyncMS),
-			Text:     "Each write waits for the disks of a majority. Look for other programs that write to this one, or give the log a faster disk of its own (--wal-dir).",
+			Text:     "Each write waits for the disks of a quorum. Look for other programs that write to this disk, or give the log a faster, dedicated disk (--wal-dir).",
 			Commands: []string{"iostat -x 1"},
 		})
 	}
 	if f.FilesMax > 0 && float64(f.Files) > filesMax*float64(f.FilesMax) {
 		all = append(all, Problem{
 			ID: "files-almost-used", Urgent: true, Title: fmt.Sprintf("has %d files and connections open, of %d", f.Files, f.FilesMax),
-			Text: "At the limit it refuses connections. Start it with a higher one: LimitNOFILE=65536 in the unit of systemd, or ulimit -n.",
+			Text: "At the limit it rejects connections. Raise the limit: LimitNOFILE=65536 in the systemd unit, or ulimit -n.",
 		})
 	}
 	if f.ConnectionsRunOut() {
@@ -151,7 +151,7 @@ func (f Facts) Problems() (all []Problem) {
 			ID: "memory-limit-lowered",
 			Title: fmt.Sprintf("may use only %s of memory, but started with %s",
 				humanize.IBytes(uint64(f.Memory)), humanize.IBytes(uint64(f.MemoryAtStart))),
-			Text: "Its caches are sized for the former limit. Restart it, or raise the limit again.",
+			Text: "Its caches are sized for the previous limit. Restart it, or raise the limit again.",
 		})
 	}
 	if f.Swapped > swappedMax {

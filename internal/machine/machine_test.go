@@ -33,7 +33,7 @@ func TestProblems(t *testing.T) {
 		{Facts{Memory: gib, MemoryAtStart: 4 * gib}, "may use only 1.0 GiB of memory, but started with 4.0 GiB"},
 		{Facts{FileSystem: "tmpfs"}, "!keeps its data in memory (tmpfs)"},
 		{Facts{FileSystem: "overlay"}, "!keeps its data in its container (overlay)"},
-		{Facts{FileSystem: "fuse"}, "keeps its data on a file system of another program (fuse)"},
+		{Facts{FileSystem: "fuse"}, "keeps its data on a FUSE file system (fuse)"},
 		{Facts{FileSystem: "nfs", Swapped: gib}, "keeps its data on a network file system (nfs), has 1.0 GiB of its memory in swap"},
 	} {
 		var got []string

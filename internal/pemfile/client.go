@@ -30,7 +30,7 @@ func Client(config *tls.Config, certFile, keyFile, caFile string, warn func(erro
 			return nil, fmt.Errorf("%s: %w", caFile, cmp.Or(damaged, err))
 		}
 		if damaged != nil {
-			warn(fmt.Errorf("%s is used without a part of it: %w", caFile, damaged))
+			warn(fmt.Errorf("%s is only partly usable: %w", caFile, damaged))
 		}
 		config.RootCAs = x509.NewCertPool()
 		for _, ca := range all {

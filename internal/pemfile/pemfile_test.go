@@ -110,7 +110,7 @@ func TestClient_ReadsItsFiles(t *testing.T) {
 	certFile, keyFile, part := write("cert", "\ufeff"+cert), write("key", key), write("part", cert+cert[:100])
 	var warned error
 	config, err := Client(nil, certFile, keyFile, part, func(err error) { warned = err })
-	if err != nil || config.RootCAs == nil || warned == nil || !strings.Contains(warned.Error(), "part is used without a part of it") {
+	if err != nil || config.RootCAs == nil || warned == nil || !strings.Contains(warned.Error(), "part is only partly usable") {
 		t.Fatalf("%v, warned of %v", err, warned)
 	}
 	if shown, err := config.GetClientCertificate(nil); err != nil || len(shown.Certificate) != 1 {

@@ -45,7 +45,7 @@ func serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if r.FormValue("seconds") != "" {
-		http.Error(w, "profiles of a period are served for profile and trace only: take "+name+" twice, and compare them with go tool pprof -diff_base", http.StatusBadRequest)
+		http.Error(w, "only profile and trace accept a duration: take "+name+" twice, and compare them with go tool pprof -diff_base", http.StatusBadRequest)
 		return
 	}
 	if collect, _ := strconv.Atoi(r.FormValue("gc")); name == "heap" && collect > 0 {

@@ -19,7 +19,7 @@ func TestProfiles(t *testing.T) {
 		{"heap?gc=1", "\x1f\x8b", http.StatusOK}, // gzip
 		{"profile?seconds=0.01", "\x1f\x8b", http.StatusOK},
 		{"trace?seconds=0.01", "go 1.", http.StatusOK},
-		{"heap?seconds=1", "profiles of a period", http.StatusBadRequest},
+		{"heap?seconds=1", "only profile and trace accept a duration", http.StatusBadRequest},
 		{"none", "unknown profile", http.StatusNotFound},
 	} {
 		w := httptest.NewRecorder()

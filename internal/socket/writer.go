@@ -13,7 +13,7 @@ const (
 	backlogMax = 4 * pieceBytes // more can only be TLS responses to a peer that does not read
 )
 
-var errBacklog = errors.New("the other side does not read")
+var errBacklog = errors.New("the remote end is not reading")
 
 // Writer writes to a connection that may use TLS, with or without waiting.
 //

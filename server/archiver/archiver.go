@@ -76,9 +76,9 @@ func New(o Options) *Archiver {
 		o:            o,
 		due:          make(chan struct{}, 1),
 		requests:     make(chan chan<- result),
-		newest:       o.Metrics.Gauge("kvorum_backup_newest_timestamp_seconds", "Time of the newest backup, as this member saw it when it led last; 0 for none."),
-		changesSaved: o.Metrics.Gauge("kvorum_backup_changes_timestamp_seconds", "Time up to which all changes are saved, as of when this member led last."),
-		failures:     o.Metrics.Counter("kvorum_backup_failures_total", "Attempts to save or delete backups or changes that failed."),
+		newest:       o.Metrics.Gauge("kvorum_backup_newest_timestamp_seconds", "Time of the newest backup, as of when this member was last the leader; 0 for none."),
+		changesSaved: o.Metrics.Gauge("kvorum_backup_changes_timestamp_seconds", "Time up to which all changes are saved, as of when this member was last the leader."),
+		failures:     o.Metrics.Counter("kvorum_backup_failures_total", "Failed attempts to save or delete backups or changes."),
 	}
 }
 
@@ -97,7 +97,7 @@ func (a *Archiver) Run(ctx context.Context, m Member) {
 			a.known = archive.Backup{}
 		} else {
 			if !compared && a.o.Archive.SharesDisk(ctx, a.o.DataDir) {
-				a.o.Log.Warn("the backups are on the disk of the data, and would be lost with it; if their directory should be a share, check that it is mounted", "directory", a.o.Location)
+				a.o.Log.Warn("the backups are on the same disk as the data, and would be lost with it; if their directory should be a share, check that it is mounted", "directory", a.o.Location)
 			}
 			compared = true
 			err := a.saveIfDue(ctx, m)

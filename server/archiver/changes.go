@@ -108,7 +108,7 @@ func (c *changes) report(ctx context.Context, began time.Time, err error) {
 		text := err.Error()
 		a.unsaved.Store(&text)
 		if !c.failing {
-			a.o.Log.Warn("could not save the changes since the last backup; trying again", "error", err, "interval", a.o.Changes)
+			a.o.Log.Warn("could not save the changes since the last backup; retrying", "error", err, "interval", a.o.Changes)
 		}
 	}
 	if err == nil && c.failing {

@@ -29,16 +29,16 @@ func (d *DataDir) Remedy(s *config.Server, stopped error) error {
 			_, err := d.requestRejoin(s.Join, "")
 			return errors.Join(fmt.Errorf("%w: when it is started again, it joins as a new member", a), err)
 		}
-		advice = "to let it return as a new member, " + advice
+		advice = "to rejoin it as a new member, " + advice
 	case member.Cloned:
-		advice = "to make it an additional member, give it a name and addresses of its own, " + advice
+		advice = "to make it an additional member, give it its own name and addresses, " + advice
 	case member.SecondCluster:
 		advice = "to return to the original cluster, " + advice
 	case member.Dropped:
-		return fmt.Errorf("%w: to take part in that cluster, %s. To keep the data of this member instead, stop that "+
+		return fmt.Errorf("%w: to join that cluster, %s. To keep the data of this member instead, stop that "+
 			"one first", a, advice)
 	case member.Outvoted:
-		return fmt.Errorf("%w: if their data are the right ones, %s. To continue with the data of this member "+
+		return fmt.Errorf("%w: if their data is correct, %s. To continue with the data of this member "+
 			"instead, stop the others and run `kvorum recover %s`", a, advice, shell.Quote(d.Path))
 	}
 	return d.recordStop(fmt.Errorf("%w: %s", a, advice))
@@ -46,9 +46,9 @@ func (d *DataDir) Remedy(s *config.Server, stopped error) error {
 
 // RefuseBootstrap returns and records the error of a server without data that members on these hosts are calling.
 func (d *DataDir) RefuseBootstrap(hosts string) error {
-	return d.recordStop(fmt.Errorf("%s is empty, but members of an existing cluster call this address from %s, so "+
-		"no new cluster is bootstrapped: mount the disk if it is missing; otherwise run `kvorum join-token --rejoin` "+
-		"on one of those hosts, and follow its output", d.Path, hosts))
+	return d.recordStop(fmt.Errorf("%s is empty, but members of an existing cluster connect to this address "+
+		"from %s, so no new cluster is bootstrapped: mount the disk if it is missing; otherwise run "+
+		"`kvorum join-token --rejoin` on one of those hosts, and follow its output", d.Path, hosts))
 }
 
 // recordStop makes later starts fail with an error, and returns it.
@@ -63,7 +63,7 @@ func checkStopped(dataDir string) error {
 	if err != nil {
 		return nil // what is wrong with the directory is reported when it is opened
 	}
-	return fmt.Errorf("%s. This was found at an earlier start; to start with these data nevertheless, delete %s",
+	return fmt.Errorf("%s. This was found at an earlier start; to start with this data anyway, delete %s",
 		strings.TrimSpace(string(text)), name)
 }
 

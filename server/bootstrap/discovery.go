@@ -88,7 +88,7 @@ func registryClient(d config.Discovery, log *slog.Logger) (*clientv3.Client, err
 	if err != nil {
 		return nil, err
 	}
-	warn := func(problem error) { log.Warn("a file for the discovery is damaged", "error", problem) }
+	warn := func(problem error) { log.Warn("a TLS file for discovery is damaged", "error", problem) }
 	if o.TLS, err = pemfile.Client(o.TLS, d.CertFile, d.KeyFile, d.CAFile, warn); err != nil {
 		return nil, err
 	}

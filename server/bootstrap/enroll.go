@@ -57,7 +57,7 @@ func FetchAuthority(ctx context.Context, o EnrollOptions) (*certificate.Authorit
 	})
 	response := (*statusError)(nil)
 	if errors.As(err, &response) && response.code == http.StatusNotFound && strings.HasPrefix(response.text, "404") {
-		return nil, fmt.Errorf("join: no member answers at %s: use the peer port, which is 2380 by default, and not that for clients", strings.Join(o.Join, ","))
+		return nil, fmt.Errorf("join: no member responds at %s: use the peer port, which is 2380 by default, not the client port", strings.Join(o.Join, ","))
 	}
 	if err != nil {
 		return nil, err
@@ -140,7 +140,7 @@ func dialTLS(
 func (o HandlerOptions) authority() (*certificate.Authority, *statusError) {
 	if o.CertificateDir == "" {
 		return nil, &statusError{http.StatusNotFound,
-			"this cluster does not make its own certificates: leave out --join-token"}
+			"this cluster does not issue its own certificates: omit --join-token"}
 	}
 	a, err := certificate.OpenAuthority(o.CertificateDir)
 	if err != nil {
@@ -174,7 +174,7 @@ func (o HandlerOptions) enroll(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusForbidden)
 		return
 	}
-	o.Logger.Info("a new member received the authority of the cluster for a join token", "remote", r.RemoteAddr)
+	o.Logger.Info("a new member received the CA of the cluster with a join token", "remote", r.RemoteAddr)
 	w.Write(a.Text())
 }
 
@@ -191,7 +191,7 @@ func (o HandlerOptions) forMembers(next http.HandlerFunc) http.HandlerFunc {
 				next(w, r)
 				return
 			}
-			http.Error(w, "only members are answered: get a token with join-token on a member, and start this one with --join-token", http.StatusForbidden)
+			http.Error(w, "the caller is not a member: get a token with join-token on a member, and start this one with --join-token", http.StatusForbidden)
 			return
 		}
 		if id := certificate.MemberID(r.TLS.PeerCertificates[0]); o.View().Removed(state.MemberID(id)) {

@@ -23,10 +23,10 @@ func checkEtcdLayout(dataDir string, log *slog.Logger) error {
 		return nil // ReadIdentity rejects the data of etcd
 	}
 	if _, err := os.Stat(filepath.Join(dataDir, identityName)); err != nil && separateVolume(dir) {
-		return fmt.Errorf("%s is a mount point or a link, but kvorum keeps its data in %s itself, so they would not "+
+		return fmt.Errorf("%s is a mount point or a link, but kvorum keeps its data in %s itself, so it would not "+
 			"be on that volume: mount it at %[2]s, or set --data-dir=%[1]s", dir, dataDir)
 	}
-	log.Warn("the data are not in the subdirectory that etcd uses: scripts that copy, move or delete it have no "+
+	log.Warn("the data is not in the subdirectory that etcd uses: scripts that copy, move or delete it have no "+
 		"effect", "unused", dir, "data-dir", dataDir)
 	return nil
 }

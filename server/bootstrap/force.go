@@ -57,7 +57,7 @@ func majorityRuns(ctx context.Context, o Options, own Identity, members []state.
 		}
 	}
 	if running > voters/2 {
-		return fmt.Errorf("%d of the %d voters run, and are a majority without this member: if it is to continue alone, stop them first", running, voters)
+		return fmt.Errorf("%d of the %d voters are running and form a quorum without this member: if it is to continue alone, stop them first", running, voters)
 	}
 	return ctx.Err()
 }

@@ -36,7 +36,7 @@ func TestJoinRequest_Conflicts(t *testing.T) {
 		{"a first member that listens for itself alone", joinRequest{"c", []string{"http://c:2380"}, "", false, false}, local, "", "member a has the address http://localhost:2380"},
 		{"the same token", joinRequest{"c", []string{"http://c:2380"}, "x", false, false}, members, "x", ""},
 		{"no token in particular", joinRequest{"c", []string{"http://c:2380"}, "", false, false}, members, "x", ""},
-		{"another token", joinRequest{"c", []string{"http://c:2380"}, "y", false, false}, members, "x", "another --initial-cluster-token"},
+		{"another token", joinRequest{"c", []string{"http://c:2380"}, "y", false, false}, members, "x", "a different --initial-cluster-token"},
 	} {
 		got := tt.request.conflict(tt.members, tt.token)
 		if got == "" && tt.want != "" || !strings.Contains(got, tt.want) || got != "" && tt.want == "" {
@@ -48,7 +48,7 @@ func TestJoinRequest_Conflicts(t *testing.T) {
 func TestJoin_NamesTheMemberThatIsMissing(t *testing.T) {
 	members := []state.Member{{ID: 0xa, Name: "a"}, {ID: 0xb, Name: "b"}, {ID: 0xc, Name: "c", Learner: true}}
 	for down, want := range map[state.MemberID]string{
-		0xb: "b cannot be reached: start it, or if it is lost for good, run 'kvorum member remove b'",
+		0xb: "b cannot be reached: start it, or if it is permanently lost, run 'kvorum member remove b'",
 		0xc: "connected for only a few seconds", // a learner is not needed
 	} {
 		if got := missing(members, func(id state.MemberID) bool { return id != down }); !strings.Contains(got, want) {

@@ -17,7 +17,7 @@ func CheckRestored(s *config.Server, members int) error {
 	for _, seed := range s.InitialCluster {
 		names = append(names, seed.Name)
 	}
-	return fmt.Errorf("data directory %s was restored or imported for a cluster of %d, but %s names %s: started so, each of them would be a cluster of its own. "+
+	return fmt.Errorf("data directory %s was restored or imported for a cluster of %d, but %s names %s: each of them would start a separate cluster. "+
 		"Remove that setting, start this member, and let the others join it with 'kvorum rejoin'. "+
 		"Or restore a snapshot for all of them, on each machine: kvorum snapshot restore FILE --data-dir NEW --name %s --initial-cluster %s --initial-advertise-peer-urls %s",
 		s.DataDir, members, s.Source("initial-cluster"), strings.Join(names, ", "),

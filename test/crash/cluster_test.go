@@ -444,7 +444,7 @@ func TestLeadership_IsTransferred(t *testing.T) {
 	// And by a leader that stops.
 	c.stop(to)
 	now := c.status(c.leader())
-	if !to.hurried() && (now.RaftTerm != before.RaftTerm+2 || !strings.Contains(to.output.String(), "handed leadership over")) {
+	if !to.hurried() && (now.RaftTerm != before.RaftTerm+2 || !strings.Contains(to.output.String(), "transferred leadership")) {
 		t.Errorf("term %d before, then %d\n%s", before.RaftTerm+1, now.RaftTerm, to.output)
 	}
 	c.put(1, 1)

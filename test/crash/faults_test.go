@@ -225,12 +225,12 @@ func TestStart_ReportsFaultsAndChangesNothing(t *testing.T) {
 		{
 			name:  "identity of another cluster",
 			spoil: anotherIdentity("cluster_id"), mend: mendIdentity,
-			code: 1, says: []string{"{dir}/table", "belongs to cluster", "not to 4d", "put the right files back"},
+			code: 1, says: []string{"{dir}/table", "belongs to cluster", "not to 4d", "restore the correct files"},
 		},
 		{
 			name:  "identity of another member",
 			spoil: anotherIdentity("member_id"), mend: mendIdentity,
-			code: 1, says: []string{"{dir}/table", "belongs to member", "not to 4d", "put the right files back"},
+			code: 1, says: []string{"{dir}/table", "belongs to member", "not to 4d", "restore the correct files"},
 		},
 		{
 			name:  "identity of a newer format",

@@ -33,7 +33,7 @@ func TestForceNewCluster_KeepsData(t *testing.T) {
 	// While the others run, it would be a second cluster.
 	c.kill(last)
 	c.join(last, forced...)
-	c.awaitLog(last, "are a majority without this member")
+	c.awaitLog(last, "form a quorum without this member")
 	last.ready(t, last.client)
 	if list := last.list(t); len(list) != 3 {
 		t.Errorf("members %v", list)
@@ -103,7 +103,7 @@ func TestForceNewCluster_DroppedMembersFormNoOtherOne(t *testing.T) {
 		c.start(m, "new")
 	}
 	for _, m := range dropped {
-		if code := m.code(t); code != 1 || !strings.Contains(m.output.String(), "m0 (http://"+last.peer+") has gone on without this member") {
+		if code := m.code(t); code != 1 || !strings.Contains(m.output.String(), "m0 (http://"+last.peer+") has continued without this member") {
 			t.Errorf("%s ends with %d:\n%s", m.name, code, m.output)
 		}
 	}
@@ -119,6 +119,6 @@ func TestForceNewCluster_DroppedMembersFormNoOtherOne(t *testing.T) {
 	last.ready(t, last.client)
 	wait.For(t, "the doctor names the other cluster", func() bool {
 		out, _ := exec.Command(kvorum, "--endpoints="+dropped[0].addr, "doctor").CombinedOutput()
-		return strings.Contains(string(out), "m0 runs in a cluster of its own, without m1 and m2")
+		return strings.Contains(string(out), "m0 runs in a separate cluster, without m1 and m2")
 	})
 }

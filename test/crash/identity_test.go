@@ -47,11 +47,11 @@ func TestStart_WithWrongIdentityIsRefused(t *testing.T) {
 	// Another cluster token, and another member list.
 	place.flags = []string{"--initial-cluster-token=another"}
 	c.start(place, "new")
-	c.awaitLog(place, "a founder of this new cluster still runs in another one")
+	c.awaitLog(place, "an initial member of this new cluster still runs in another one")
 	c.kill(place)
 	place.flags = []string{"--initial-cluster=" + place.name + "=" + place.url + "," + other.name + "=" + other.url}
 	c.start(place, "new")
-	place.refused(t, "already runs in cluster", "would found cluster", "--initial-cluster")
+	place.refused(t, "already runs in cluster", "would bootstrap cluster", "--initial-cluster")
 
 	// Another member's data.
 	c.kill(other)
@@ -77,7 +77,7 @@ func TestStart_WithWrongIdentityIsRefused(t *testing.T) {
 	place.refused(t, "--initial-cluster says that "+other.name+" is at ", "--initial-advertise-peer-urls", "make both the same")
 	place.flags = []string{fmt.Sprintf("--initial-cluster=%s=%s,%s=%s", place.name, place.url, other.name, place.url)}
 	c.start(place, "new")
-	if code := place.code(t); code != 2 || !strings.Contains(place.output.String(), place.url+" is given to ") {
+	if code := place.code(t); code != 2 || !strings.Contains(place.output.String(), place.url+" is assigned to both ") {
 		t.Errorf("an address for two: code %d\n%s", code, place.output)
 	}
 	if _, err := other.client.MemberAdd(t.Context(), []string{place.url}); !refusedWith(err, fault.PeerURLExists) {
@@ -88,7 +88,7 @@ func TestStart_WithWrongIdentityIsRefused(t *testing.T) {
 	place.flags = []string{"--initial-cluster=" + place.name + "=" + place.url}
 	c.start(place, "new")
 	place.ready(t, place.client)
-	c.awaitLog(other, "cluster ID mismatch", "remedy", "join with an empty data directory")
+	c.awaitLog(other, "cluster ID mismatch", "remedy", "rejoin it with an empty data directory")
 	c.kill(place)
 
 	place.dir, place.flags = own, nil

@@ -38,7 +38,7 @@ func TestRemoval_NeedsConfirmation(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- impostor.Run(ctx, l) }()
-	c.awaitLog(victim, "other members say that this one was removed from the cluster")
+	c.awaitLog(victim, "some members report that this one was removed from the cluster")
 	c.put(10, 10)
 	cancel()
 	if err := <-ended; err != nil {

@@ -67,7 +67,7 @@ var repairFlags = []string{"--heartbeat-interval=50", "--election-timeout=500", 
 
 func (c *cluster) wantRepaired(t *testing.T, m *clusterMember, all []written) {
 	t.Helper()
-	c.awaitLog(m, "repaired the table")
+	c.awaitLog(m, "repaired the storage engine")
 	m.ready(t, m.client)
 	wantWritten(t, m.client, all)
 	if id := c.status(m).Header.MemberId; id != m.id {

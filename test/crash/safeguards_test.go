@@ -56,9 +56,9 @@ func TestLog_RefusesSegmentsThatDoNotFit(t *testing.T) {
 		must(t, os.WriteFile(to, b, 0o600))
 	}
 	for says, damage := range map[string]func(site){
-		"which stood before this one, is missing": func(s site) { must(t, os.Remove(s.segments(t)[1])) },
-		"the one that followed it is missing":     func(s site) { must(t, os.Remove(s.segments(t)[2])) },
-		"file of another member or cluster":       func(s site) { overwrite(other.segments(t)[0], s.segments(t)[0]) },
+		"which precedes this one, is missing": func(s site) { must(t, os.Remove(s.segments(t)[1])) },
+		"the one that followed it is missing": func(s site) { must(t, os.Remove(s.segments(t)[2])) },
+		"file of another member or cluster":   func(s site) { overwrite(other.segments(t)[0], s.segments(t)[0]) },
 		"was synced": func(s site) { // the whole log is rolled back
 			must(t, os.RemoveAll(filepath.Join(s.dir, "wal")))
 			must(t, os.CopyFS(filepath.Join(s.dir, "wal"), os.DirFS(filepath.Join(earlier.dir, "wal"))))

@@ -160,7 +160,7 @@ func TestPeerTLS_RequiresAllowedName(t *testing.T) {
 	c.kill(place)
 	p.give(place, p.Issue("any"))
 	c.start(place, "new")
-	c.awaitLog(c.others(place)[0], "rejected connection on peer endpoint", `good for [\"localhost\"], of which none is allowed`)
+	c.awaitLog(c.others(place)[0], "rejected connection on peer endpoint", `valid for [\"localhost\"], none of which is allowed`)
 	c.serveWithout(place)
 }
 

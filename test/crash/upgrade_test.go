@@ -191,7 +191,7 @@ func testUpgrade(t *testing.T, from release, old string) {
 
 	// There is no collector, so members that trace log this.
 	c.await("a traced write", func() bool {
-		return slices.ContainsFunc(c.members, func(m *clusterMember) bool { return strings.Contains(m.output.String(), "spans of traces are lost") })
+		return slices.ContainsFunc(c.members, func(m *clusterMember) bool { return strings.Contains(m.output.String(), "spans are being dropped") })
 	})
 	stop()
 	writers.Wait()

@@ -38,7 +38,7 @@ func testUpgradeWitness(t *testing.T, from release, old string) {
 	rights("old members")
 	witness := &clusterMember{site: newSite(t), name: "witness"}
 	c.joinWitness(witness, second)
-	c.awaitLog(witness, "waiting to be added", "runs a version that knows no witnesses")
+	c.awaitLog(witness, "waiting to be added", "runs a version that does not support witnesses")
 	c.kill(witness)
 
 	upgrade(first)

@@ -19,12 +19,12 @@ type metrics struct {
 
 func newMetrics(r *metric.Registry) metrics {
 	return metrics{
-		ranges:         r.Counter("etcd_mvcc_range_total", "Ranges answered here."),
-		rangeSeconds:   r.Histograms("etcd_server_range_duration_seconds", "Time to assemble the answer of a range.", metric.Doubling(0.0001, 20), "success"),
-		requestSeconds: r.Histograms("etcd_server_request_duration_seconds", "Time from a request's admission to its answer.", metric.Doubling(0.001, 14), "type", "success"),
-		writeSeconds:   r.Histogram("kvorum_write_duration_seconds", "Time from a write's admission to its answer, in finer steps than etcd's metrics have.", writeBounds()),
-		limited:        r.Counters("kvorum_limited_requests_total", "Requests refused by a limit, by its name; see docs/limits.md.", "limit"),
-		largeReads:     r.Gauge("kvorum_large_reads", "Large reads that run or wait to run."),
+		ranges:         r.Counter("etcd_mvcc_range_total", "Range requests served by this member."),
+		rangeSeconds:   r.Histograms("etcd_server_range_duration_seconds", "Time to assemble the response to a range request.", metric.Doubling(0.0001, 20), "success"),
+		requestSeconds: r.Histograms("etcd_server_request_duration_seconds", "Time from a request's admission to its response.", metric.Doubling(0.001, 14), "type", "success"),
+		writeSeconds:   r.Histogram("kvorum_write_duration_seconds", "Time from a write's admission to its response, with finer buckets than etcd's.", writeBounds()),
+		limited:        r.Counters("kvorum_limited_requests_total", "Requests rejected by a limit, by limit name; see docs/limits.md.", "limit"),
+		largeReads:     r.Gauge("kvorum_large_reads", "Large reads that are running or queued."),
 	}
 }
 
@@ -102,11 +102,11 @@ func newCallMetrics(r *metric.Registry, durations bool) callMetrics {
 		started:  r.Counters("grpc_server_started_total", "Calls begun.", "grpc_method", "grpc_service", "grpc_type"),
 		received: r.Counters("grpc_server_msg_received_total", "Messages received in calls.", "grpc_method", "grpc_service", "grpc_type"),
 		sent:     r.Counters("grpc_server_msg_sent_total", "Messages sent in calls.", "grpc_method", "grpc_service", "grpc_type"),
-		handled:  r.Counters("grpc_server_handled_total", "Calls ended, by their code.", "grpc_code", "grpc_method", "grpc_service", "grpc_type"),
-		clients:  r.Counters("etcd_server_client_requests_total", "Calls by the version that the client claims.", "type", "client_api_version"),
+		handled:  r.Counters("grpc_server_handled_total", "Completed calls, by status code.", "grpc_code", "grpc_method", "grpc_service", "grpc_type"),
+		clients:  r.Counters("etcd_server_client_requests_total", "Calls by the API version that the client reports.", "type", "client_api_version"),
 	}
 	if durations {
-		m.seconds = r.Histograms("grpc_server_handling_seconds", "Time from a call's begin to its end.",
+		m.seconds = r.Histograms("grpc_server_handling_seconds", "Duration of calls.",
 			[]float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10}, "grpc_method", "grpc_service", "grpc_type")
 	}
 	return m

@@ -317,7 +317,12 @@ func tooEarly(view *state.View) error {
 	if began == 0 {
 		return status.Error(codes.OutOfRange, "kvorum: no revision is known for that time")
 	}
-	return status.Errorf(codes.OutOfRange, "kvorum: the history begins at %s: choose a later time", milliseconds(began).UTC().Format(time.RFC3339Nano))
+	remedy := "choose a later time"
+	if view.Compacted > 1 {
+		remedy += "; earlier revisions were compacted, and are only in backups"
+	}
+	return status.Errorf(codes.OutOfRange, "kvorum: the history begins at %s: %s",
+		milliseconds(began).UTC().Format(time.RFC3339Nano), remedy)
 }
 
 // revision returns the revision at a time, or the time of a revision.
@@ -328,7 +333,7 @@ func (a *API) revision(r *request) (any, error) {
 	}
 	view := a.backend.View()
 	if at, ok := r.query["at"]; ok == (of != 0) {
-		return nil, invalid("either at or of is needed")
+		return nil, invalid("either at or of is required")
 	} else if ok {
 		moment, err := timeOrAge(at, time.Now())
 		if err != nil {

@@ -22,7 +22,7 @@ type (
 
 var (
 	errPath   = status.Error(codes.NotFound, "kvorum: there is no such path; docs/api.md lists them")
-	errMethod = status.Error(codes.Unimplemented, "kvorum: the path has other methods")
+	errMethod = status.Error(codes.Unimplemented, "kvorum: the method is not allowed for this path")
 )
 
 // refuse answers with an error. Status 0 means that of the error's code.

@@ -36,7 +36,7 @@ func parseQuery(text, known string) (query, error) {
 			if known == "" {
 				return nil, invalid("this request has no parameters")
 			}
-			return nil, invalid("the parameter %.40q is unknown; known are: %s", name, known)
+			return nil, invalid("the parameter %.40q is unknown; known parameters: %s", name, known)
 		}
 		if len(value) > 1 {
 			return nil, invalid("the parameter %s is given more than once", name)

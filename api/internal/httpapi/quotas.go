@@ -103,7 +103,7 @@ func (a *API) subject(r *request, parameter string) (string, *state.View, error)
 	const bytesMax = 4096
 	name := r.query[parameter]
 	if name == "" || len(name) > bytesMax {
-		return "", nil, invalid("the %s must have 1 to %d bytes", parameter, bytesMax)
+		return "", nil, invalid("the %s must be 1 to %d bytes long", parameter, bytesMax)
 	}
 	if err := a.gate.Enter(r.ctx, false); err != nil {
 		return "", nil, err

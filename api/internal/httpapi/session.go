@@ -40,7 +40,7 @@ func reads(r *http.Request) bool {
 	return readPaths[r.URL.Path] || r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, Prefix)
 }
 
-var errReadOnly = status.Error(codes.PermissionDenied, "kvorum: the console can only read, because of --console=readonly")
+var errReadOnly = status.Error(codes.PermissionDenied, "kvorum: the console is read-only (--console=readonly)")
 
 // Session returns a handler for requests of the console: their cookie takes the place of a
 // token. It passes all other requests on unchanged.

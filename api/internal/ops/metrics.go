@@ -39,11 +39,11 @@ type Feature struct {
 func Metrics(r *metric.Registry, id Identity) http.Handler {
 	registerIdentity(r, id)
 	registerUnused(r)
-	r.GaugeFunc("os_fd_used", "Files held open.", func() float64 {
+	r.GaugeFunc("os_fd_used", "Open file descriptors.", func() float64 {
 		used, _ := machine.OpenFiles()
 		return float64(used)
 	})
-	r.GaugeFunc("os_fd_limit", "Files that may be held open.", func() float64 {
+	r.GaugeFunc("os_fd_limit", "Limit of open file descriptors.", func() float64 {
 		_, limit := machine.OpenFiles()
 		return float64(limit)
 	})
@@ -53,7 +53,7 @@ func Metrics(r *metric.Registry, id Identity) http.Handler {
 
 func registerIdentity(r *metric.Registry, id Identity) {
 	r.Gauges("etcd_server_version", "1 for the server version that clients see.", "server_version").With(id.Versions().Server).Set(1)
-	r.GaugesFunc("etcd_cluster_version", "1 for the version that all members speak.", func(yield func(float64, ...string)) {
+	r.GaugesFunc("etcd_cluster_version", "1 for the version that all members support.", func(yield func(float64, ...string)) {
 		cluster := id.Versions().Cluster // major and minor are shown
 		if end := strings.LastIndexByte(cluster, '.'); strings.Count(cluster, ".") == 2 {
 			cluster = cluster[:end]
@@ -61,10 +61,10 @@ func registerIdentity(r *metric.Registry, id Identity) {
 		yield(1, cluster)
 	}, "cluster_version")
 	r.Gauges("etcd_server_go_version", "1 for the version of Go that built the server.", "server_go_version").With(runtime.Version()).Set(1)
-	r.Gauges("etcd_server_id", "1 for this member's id, in hexadecimal.", "server_id").With(fmt.Sprintf("%x", uint64(id.Member))).Set(1)
+	r.Gauges("etcd_server_id", "1 for this member's ID, in hexadecimal.", "server_id").With(fmt.Sprintf("%x", uint64(id.Member))).Set(1)
 	r.Gauges("kvorum_build_info", "1 for the build that is running.", "version").With(build.Version()).Set(1)
-	r.GaugeFunc("etcd_server_quota_backend_bytes", "Size at which writes are refused.", func() float64 { return float64(id.QuotaBytes()) })
-	r.GaugesFunc("kvorum_certificate_expiry_timestamp_seconds", "Time at which the first certificate of this member expires. Missing without TLS.", func(yield func(float64, ...string)) {
+	r.GaugeFunc("etcd_server_quota_backend_bytes", "Size at which writes are rejected.", func() float64 { return float64(id.QuotaBytes()) })
+	r.GaugesFunc("kvorum_certificate_expiry_timestamp_seconds", "Time at which the first certificate of this member expires. Absent without TLS.", func(yield func(float64, ...string)) {
 		if id.Certificate == nil {
 			return
 		}
@@ -74,11 +74,11 @@ func registerIdentity(r *metric.Registry, id Identity) {
 	})
 	if id.Machine != nil {
 		r.GaugeFunc("kvorum_disk_size_bytes", "Size of the disk with the data directory.", func() float64 { return float64(id.Machine().DiskBytes) })
-		r.GaugeFunc("kvorum_disk_free_bytes", "Free space on it.", func() float64 { return float64(id.Machine().DiskFree) })
-		r.GaugeFunc("kvorum_disk_inodes", "Inodes of that disk; 0 if their number is not fixed.", func() float64 { return float64(id.Machine().Inodes) })
-		r.GaugeFunc("kvorum_disk_free_inodes", "Free inodes on it.", func() float64 { return float64(id.Machine().InodesFree) })
+		r.GaugeFunc("kvorum_disk_free_bytes", "Free space on the data directory's disk.", func() float64 { return float64(id.Machine().DiskFree) })
+		r.GaugeFunc("kvorum_disk_inodes", "Inodes of the data directory's disk; 0 if their number is not fixed.", func() float64 { return float64(id.Machine().Inodes) })
+		r.GaugeFunc("kvorum_disk_free_inodes", "Free inodes on the data directory's disk.", func() float64 { return float64(id.Machine().InodesFree) })
 	}
-	features := r.Gauges("etcd_server_feature_enabled", "1 for each feature that is on, 0 for each that is off.", "name", "stage")
+	features := r.Gauges("etcd_server_feature_enabled", "1 if a feature is enabled, 0 if it is disabled.", "name", "stage")
 	for _, f := range id.Features {
 		enabled := features.With(f.Name, f.Stage)
 		if f.Enabled {

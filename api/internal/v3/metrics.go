@@ -12,9 +12,9 @@ type watchMetrics struct {
 
 func newWatchMetrics(r *metric.Registry) watchMetrics {
 	return watchMetrics{
-		events:   r.Histogram("etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds", "Time to send an answer with events.", metric.Doubling(0.001, 14)),
-		event:    r.Histogram("etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds", "The same, for each event.", metric.Doubling(0.001, 14)),
-		control:  r.Histogram("etcd_debugging_server_watch_send_loop_control_stream_duration_seconds", "Time to send an answer about a watcher.", metric.Doubling(0.001, 14)),
-		progress: r.Histogram("etcd_debugging_server_watch_send_loop_progress_duration_seconds", "Time to send a report of progress.", metric.Doubling(0.001, 14)),
+		events:   r.Histogram("etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds", "Time to send a watch response with events.", metric.Doubling(0.001, 14)),
+		event:    r.Histogram("etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds", "Time to send a watch response, per event.", metric.Doubling(0.001, 14)),
+		control:  r.Histogram("etcd_debugging_server_watch_send_loop_control_stream_duration_seconds", "Time to send a watch control response.", metric.Doubling(0.001, 14)),
+		progress: r.Histogram("etcd_debugging_server_watch_send_loop_progress_duration_seconds", "Time to send a progress notification.", metric.Doubling(0.001, 14)),
 	}
 }

@@ -97,7 +97,7 @@ func (e Evidence) Judge() *Verdict {
 	case f != nil && len(v.Members()) == 1 && v.Lineage.Origin == lineage.Bootstrapped &&
 		(f.HasLeader || v.Revision <= 1):
 		// A leftover of a cluster that was abandoned on purpose has no leader, and cannot stop a member that has data.
-		calls := fmt.Sprintf("its member at %s calls this one", strings.Join(f.URLs, ","))
+		calls := fmt.Sprintf("its member at %s connects to this one", strings.Join(f.URLs, ","))
 		return &Verdict{SecondCluster, calls, f.URLs}
 	}
 	return nil
