@@ -39,7 +39,7 @@ internal/consensus/successor < replica, leader, member
 internal/consensus/accident  < member
 state            < internal/consensus/accident
 internal/lineage < internal/consensus/accident
-internal/commandpb < ctl/internal/backups
+internal/commandpb < ctl/internal/backups, proxy/internal/upstream
 internal/machine   < cmd/kvorum/internal/local
 internal/wire < state, api..., proxy/internal/merge
 internal/rowfile < state/internal/table
@@ -94,6 +94,7 @@ web    < api..., server
 listen < server, proxy, proxy/internal/upstream
 api/internal/gate    < api...
 api/internal/record  < api/internal/gate, api/internal/v2, api/internal/v3
+api/internal/usage   < api...
 api/internal/v3      < api
 api/internal/v2      < api
 api/internal/httpapi < api
@@ -154,7 +155,7 @@ internal/coord/view    < internal/coord..., ctl...
 internal/coord/modules < api, proxy
 internal/coord/services   < internal/coord/modules, internal/coord/dnsserver, ctl/internal/syncdir, ctl/internal/discovery, ctl/internal/folders
 internal/coord/folderpoll < internal/coord/modules
-internal/coord/services   < internal/coord/machines, ctl/internal/syncdir/internal/render
+internal/coord/services   < internal/coord/machines, ctl/internal/syncdir/internal/render, api
 internal/coord/machines   < internal/coord/modules, ctl...
 internal/folder  < ctl/internal/syncdir/internal/render
 internal/durable < ctl/internal/syncdir
@@ -166,6 +167,7 @@ ctl/internal/queues    < ctl
 ctl/internal/quotas    < ctl
 ctl/internal/child < ctl...
 internal/coord/kv     < internal/coord..., ctl...
+internal/coord/reserve < internal/coord/queue, api/internal/gate
 internal/coord/tenure < internal/coord..., ctl...
 internal/coord/lock   < internal/coord..., ctl...
 internal/coord/queue  < internal/coord/modules, ctl/internal/queues

@@ -86,7 +86,7 @@ type Server struct {
 	tracer    *tracing.Tracer // nil: off
 	listeners *listeners
 	dir       *bootstrap.DataDir
-	audit     *audit.Log         // nil: off
+	audit     *audit.Log         // also while it is off
 	archiver  *archiver.Archiver // nil: no automatic backups
 	member    *member.Member
 	api       *api.API
@@ -172,8 +172,11 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	if err := s.dir.CheckWitness(settings.Witness); err != nil {
 		return nil, err
 	}
-	if s.audit, err = openAudit(s.Settings, s.dir, s.metrics, s.log); err != nil {
+	if err := s.dir.CheckReplica(settings.Replica); err != nil {
 		return nil, err
+	}
+	if s.audit, err = audit.Open(auditOptions(s.Settings.Audit, s.dir, s.metrics, s.log)); err != nil {
+		return nil, fmt.Errorf("--audit-log-file: %w", err)
 	}
 	options.Audit, options.Latency, options.Tracer = s.audit, s.latency, s.tracer
 	if s.member, err = s.openMember(ctx, joining); err != nil {
@@ -367,7 +370,9 @@ func (s *Server) serve(ctx context.Context) error {
 		}
 		g.Go(func() error { s.followAddress(memberCtx); return nil })
 		g.Go(func() error { s.resetRootPassword(memberCtx); return nil })
-		if s.Settings.Spare == 0 && s.dir.Identity.Joined {
+		if s.Settings.Replica {
+			s.member.AwaitReplica(memberCtx)
+		} else if s.Settings.Spare == 0 && s.dir.Identity.Joined {
 			bootstrap.Promote(memberCtx, bootstrap.PromoteOptions{
 				ID: state.MemberID(s.dir.Identity.Member), View: s.member.View, Members: s.api.Members(),
 				Learner: func() bool { return s.member.Status().Learner },
