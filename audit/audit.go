@@ -82,8 +82,8 @@ func Open(o Options) (*Log, error) {
 	}
 	l := &Log{
 		log: o.Logger, changes: make(chan change),
-		records:  o.Metrics.Counter("kvorum_audit_records_total", "Records of the audit log."),
-		lost:     o.Metrics.Counter("kvorum_audit_lost_records_total", "Records that are missing in the audit log because its file could not be written in time."),
+		records:  o.Metrics.Counter("kvorum_audit_records_total", "Audit log records."),
+		lost:     o.Metrics.Counter("kvorum_audit_lost_records_total", "Audit log records dropped because the file could not be written in time."),
 		wake:     make(chan struct{}, 1),
 		stop:     make(chan struct{}),
 		finished: make(chan struct{}),

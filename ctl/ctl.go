@@ -83,7 +83,7 @@ func New(called string, trusted ...string) *cobra.Command {
 			backups.SnapshotCommand(a), backups.HashFileCommand(a), backups.MigrateCommand(),
 			completionCommand(), optionsCommand(), versionCommand(a),
 		)
-		root.PersistentFlags().Duration("timeout", 10*time.Second, "accepted for compatibility: a data directory in use is an error at once")
+		root.PersistentFlags().Duration("timeout", 10*time.Second, "accepted for compatibility: fails immediately if the data directory is in use")
 		cli.NameExamples(root, called)
 		return root
 	}

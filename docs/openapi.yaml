@@ -47,7 +47,7 @@ paths:
         - {name: value, in: query, schema: {type: string}, description: Proposal in an election.}
         - {name: ticket, in: query,
            schema: {type: string},
-           description: Unique text of 16 bytes or more. A repeated request with it keeps its place.}
+           description: Unique string of 16 bytes or more. A retry with it keeps its place in line.}
       responses:
         "200":
           description: The client holds the lock.
@@ -73,7 +73,7 @@ paths:
           description: Success.
           content: {application/json: {schema: {$ref: "#/components/schemas/Grant"}}}
         "409":
-          description: The client still waits.
+          description: The client is still waiting.
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         "410":
           description: The lock was lost.
@@ -141,7 +141,7 @@ paths:
     get:
       operationId: getQueue
       tags: [queues]
-      summary: Read the numbers of a queue
+      summary: Read the statistics of a queue
       parameters:
         - $ref: "#/components/parameters/queue"
       responses:
@@ -157,10 +157,10 @@ paths:
         - $ref: "#/components/parameters/queue"
         - {name: delay, in: query,
            schema: {$ref: "#/components/schemas/Duration"},
-           description: Time before it can be taken.}
+           description: Time before the job can be taken.}
         - {name: attempts, in: query,
            schema: {type: integer, format: int64},
-           description: After which it is dead; default 5.}
+           description: Attempts after which the job is dead; default 5.}
         - {name: max_length, in: query,
            schema: {type: integer, format: int64},
            description: Reject it if the queue has this many jobs.}
@@ -210,7 +210,7 @@ paths:
         - $ref: "#/components/parameters/queue"
         - {name: ttl, in: query,
            schema: {$ref: "#/components/schemas/Duration"},
-           description: Of the claim; default 30 s.}
+           description: TTL of the claim; default 30 s.}
         - $ref: "#/components/parameters/wait"
         - {name: worker, in: query, schema: {type: string}, description: Describes the client.}
       responses:
@@ -250,7 +250,7 @@ paths:
         - $ref: "#/components/parameters/receipt"
         - {name: ttl, in: query,
            schema: {$ref: "#/components/schemas/Duration"},
-           description: Default that of the take.}
+           description: Defaults to the TTL with which the job was taken.}
       responses:
         "200":
           description: Success.
@@ -277,13 +277,13 @@ paths:
     post:
       operationId: releaseJob
       tags: [queues]
-      summary: Give a job back after a failure
+      summary: Release a job after a failure
       parameters:
         - $ref: "#/components/parameters/queue"
         - $ref: "#/components/parameters/receipt"
         - {name: delay, in: query,
            schema: {$ref: "#/components/schemas/Duration"},
-           description: Default doubles with each attempt.}
+           description: Time before the retry; the default doubles with each attempt.}
         - {name: error, in: query, schema: {type: string}, description: Why the attempt has failed.}
       responses:
         "200":
@@ -297,7 +297,7 @@ paths:
     get:
       operationId: getJob
       tags: [queues]
-      summary: Read the bytes of a job
+      summary: Read the payload of a job
       parameters:
         - $ref: "#/components/parameters/queue"
         - $ref: "#/components/parameters/job"
@@ -353,7 +353,7 @@ paths:
     post:
       operationId: retryAll
       tags: [queues]
-      summary: Give all dead jobs new attempts
+      summary: Retry all dead jobs
       parameters:
         - $ref: "#/components/parameters/queue"
       responses:
@@ -365,7 +365,7 @@ paths:
     post:
       operationId: retry
       tags: [queues]
-      summary: Give a dead job new attempts
+      summary: Retry a dead job
       parameters:
         - $ref: "#/components/parameters/queue"
         - $ref: "#/components/parameters/job"
@@ -389,7 +389,7 @@ paths:
         - $ref: "#/components/parameters/tag"
       responses:
         "200":
-          description: In the format json.
+          description: The response for format=json.
           content: {application/json: {schema: {$ref: "#/components/schemas/Services"}}}
         default: {$ref: "#/components/responses/Error"}
   /services/{name}:
@@ -403,10 +403,10 @@ paths:
         - $ref: "#/components/parameters/wait"
         - {name: format, in: query, schema: {type: string}, description: "json, text or prometheus."}
         - $ref: "#/components/parameters/tag"
-        - {name: all, in: query, schema: {type: boolean}, description: Also those that should get no traffic.}
+        - {name: all, in: query, schema: {type: boolean}, description: Include instances that get no traffic.}
       responses:
         "200":
-          description: In the format json.
+          description: The response for format=json.
           content: {application/json: {schema: {$ref: "#/components/schemas/Service"}}}
         default: {$ref: "#/components/responses/Error"}
   /services/{name}/{id}:
@@ -424,7 +424,7 @@ paths:
         - {name: meta, in: query, schema: {type: array, items: {type: string}}, description: KEY=VALUE.}
         - {name: note, in: query, schema: {type: string}, description: Status text.}
         - {name: owner, in: query, schema: {type: string}, description: Describes the client.}
-        - {name: failing, in: query, schema: {type: string}, description: Reason to get no traffic.}
+        - {name: failing, in: query, schema: {type: string}, description: Why the instance should get no traffic.}
       responses:
         "200":
           description: Success.
@@ -460,7 +460,7 @@ paths:
     delete:
       operationId: undrain
       tags: [services]
-      summary: End the draining of an instance
+      summary: Return a drained instance to traffic
       parameters:
         - $ref: "#/components/parameters/service"
         - $ref: "#/components/parameters/instance"
@@ -575,7 +575,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/prefix"
         - {name: from, in: query, schema: {type: integer, format: int64}, description: Older revision.}
-        - {name: to, in: query, schema: {type: integer, format: int64}, description: Default the newest.}
+        - {name: to, in: query, schema: {type: integer, format: int64}, description: Defaults to the latest.}
         - $ref: "#/components/parameters/afterKey"
         - $ref: "#/components/parameters/limit"
         - $ref: "#/components/parameters/full"
@@ -650,7 +650,7 @@ paths:
     get:
       operationId: getCluster
       tags: [cluster]
-      summary: Read the members, the health and what to do
+      summary: Read the members, the health and the findings
       responses:
         "200": {$ref: "#/components/responses/Object"}
         default: {$ref: "#/components/responses/Error"}
@@ -662,7 +662,7 @@ paths:
       parameters:
         - {name: since, in: query,
            schema: {type: string, format: date-time},
-           description: Field end of the previous response.}
+           description: The end field of the previous response.}
       responses:
         "200": {$ref: "#/components/responses/Object"}
         default: {$ref: "#/components/responses/Error"}
@@ -709,7 +709,7 @@ paths:
     post:
       operationId: verifyBackup
       tags: [cluster]
-      summary: Read a backup again and compare it
+      summary: Verify a backup
       parameters:
         - {name: id, in: path, required: true, schema: {type: string}, description: ID of the backup.}
       responses:
@@ -913,11 +913,11 @@ components:
     queue: {name: name, in: path, required: true, schema: {type: string}, description: Name of the queue.}
     receipt: {name: receipt, in: path, required: true,
       schema: {type: string},
-      description: Header Kvorum-Receipt of the take.}
+      description: The Kvorum-Receipt header of the take response.}
     job: {name: id, in: path, required: true, schema: {type: integer, format: int64}, description: ID of the job.}
     service: {name: name, in: path, required: true, schema: {type: string}, description: Name of the service.}
     instance: {name: id, in: path, required: true, schema: {type: string}, description: ID of the instance.}
-    prefix: {name: prefix, in: query, schema: {type: string}, description: Beginning of the keys.}
+    prefix: {name: prefix, in: query, schema: {type: string}, description: Key prefix.}
     offset: {name: offset, in: query, schema: {type: integer, format: int64}, description: Entries to skip.}
     around: {name: around, in: query, schema: {type: string}, description: Return the page with this key.}
     limit: {name: limit, in: query,
@@ -925,23 +925,23 @@ components:
       description: "Entries in the response, at most 1000."}
     revision: {name: revision, in: query,
       schema: {type: integer, format: int64},
-      description: Revision to read; default the newest.}
-    afterKey: {name: after, in: query, schema: {type: string}, description: Field next of the previous page.}
+      description: Revision to read; defaults to the latest.}
+    afterKey: {name: after, in: query, schema: {type: string}, description: The next field of the previous page.}
     afterJob: {name: after, in: query,
       schema: {type: integer, format: int64},
-      description: Field next of the previous page.}
-    full: {name: full, in: query, schema: {type: boolean}, description: Do not cut values after 64 KiB.}
+      description: The next field of the previous page.}
+    full: {name: full, in: query, schema: {type: boolean}, description: Do not truncate values at 64 KiB.}
     since: {name: since, in: query,
       schema: {type: integer, format: int64},
       description: Revision of the previous response; wait for a change.}
-    wait: {name: wait, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: Longest time to wait.}
+    wait: {name: wait, in: query, schema: {$ref: "#/components/schemas/Duration"}, description: Maximum time to wait.}
     tag: {name: tag, in: query,
       schema: {type: array, items: {type: string}},
       description: Only instances with all these tags.}
     fencedKey: {name: key, in: query, required: true, schema: {type: string}, description: Key to change.}
     fence: {name: fence, in: query, required: true,
       schema: {type: string},
-      description: "LOCK:TOKEN, the field fence of the grant."}
+      description: "LOCK:TOKEN, the fence field of the grant."}
   schemas:
     Usage:
       type: object
@@ -976,11 +976,11 @@ components:
       type: object
       properties:
         error: {type: string}
-        code: {type: integer, format: int64, description: Of gRPC.}
+        code: {type: integer, format: int64, description: gRPC status code.}
         field: {type: string, description: The parameter that is not valid.}
         holders: {type: array, items: {$ref: "#/components/schemas/Entry"}}
-        id: {type: string, description: Of a waiter with a ticket.}
-        limit: {type: integer, format: int64, description: Of the semaphore.}
+        id: {type: string, description: ID of a waiter with a ticket.}
+        limit: {type: integer, format: int64, description: Limit of the semaphore.}
     Grant:
       type: object
       properties:
@@ -997,7 +997,7 @@ components:
       properties:
         key: {type: string}
         id: {type: string}
-        token: {type: integer, format: int64, description: Only of a holder.}
+        token: {type: integer, format: int64, description: Fencing token; set only for a holder.}
         value: {type: string}
         foreign: {type: boolean, description: The key blocks the lock without belonging to it.}
         owner: {type: string}
@@ -1155,7 +1155,7 @@ components:
         operation: {type: string, enum: [apply, put, copy, move, delete, restore]}
         prefix: {type: string, format: byte}
         keys: {type: array, items: {type: string, format: byte}, description: Only these keys.}
-        force: {type: boolean, description: Return the steps in spite of conflicts.}
+        force: {type: boolean, description: Return the steps despite conflicts.}
         to: {type: string, format: byte, description: Replaces the prefix in a copy or move.}
         at: {type: integer, format: int64, description: The revision to restore.}
         until: {type: integer, format: int64}

@@ -98,7 +98,7 @@ var reasons = [stages]string{
 	Quorum:    "waiting for other members (network, and their disks)",
 	ApplyWait: "waiting for earlier writes to be applied",
 	Apply:     "being applied",
-	Answer:    "being answered (processor)",
+	Answer:    "sending the response (CPU)",
 }
 
 // Reason says in words where the time of a write went. It leaves out what took less than a

@@ -180,7 +180,7 @@ func newTracer(s *config.Server, metrics *metric.Registry, log *slog.Logger) *tr
 		Metrics: metrics, Logger: log,
 	})
 	if err != nil {
-		log.Error("there are no traces: correct --distributed-tracing-address", "error", err)
+		log.Error("tracing is disabled: correct --distributed-tracing-address", "error", err)
 		tracing.Counters(metrics)
 		return nil
 	}

@@ -290,12 +290,12 @@ func (s *Server) openMember(ctx context.Context, joining *bootstrap.Handler) (*m
 		options.MayForce = func(members []state.Member) bool {
 			err := bootstrap.MayContinueAlone(ctx, bootstrapOptions(s.Settings, s.listeners, joining, s.log), s.dir.Identity, members)
 			if refused = err != nil; refused && ctx.Err() == nil {
-				s.log.Error("--force-new-cluster has no effect, because there could be two clusters. If the members that are left are no majority, 'kvorum recover' finds out which data directory is the best", "reason", err, "data-dir", s.dir.Path)
+				s.log.Error("--force-new-cluster has no effect, because there could be two clusters. If the remaining members do not form a quorum, 'kvorum recover' finds the best data directory", "reason", err, "data-dir", s.dir.Path)
 			}
 			return !refused
 		}
 	} else if s.Settings.ForceNewCluster {
-		s.log.Warn("--force-new-cluster has no effect: it was applied already, or there were no data. Remove the flag. It takes effect again only after one start without it", "data-dir", s.dir.Path)
+		s.log.Warn("--force-new-cluster has no effect: it was applied already, or there was no data. Remove the flag. It takes effect again only after one start without it", "data-dir", s.dir.Path)
 	}
 	m, err := s.openStorage(ctx, options)
 	if err != nil {

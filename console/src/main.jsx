@@ -75,7 +75,7 @@ function App() {
           {navigation}
         </header>
         <main class="signin">
-          <p role="status">{lostAt ? 'The member does not answer. Trying again …' : problem}</p>
+          <p role="status">{lostAt ? 'The member is not responding. Retrying …' : problem}</p>
         </main>
       </>
     );
@@ -123,7 +123,7 @@ function App() {
                 Signed in as <b>{session.user}</b>.{' '}
               </>
             )}
-            {member?.name} answers. {isReadOnly() && 'The console only reads.'}
+            Connected to {member?.name}. {isReadOnly() && 'The console is read-only.'}
           </p>
           <Items label="Settings">
             {Object.entries(themes).map(([id, title]) => (
@@ -193,7 +193,7 @@ function Lost({ cluster, member, since }) {
   const others = cluster.members.filter(m => m !== member && m.answers && m.client_urls[0]);
   return (
     <div class="strip bad" role="alert">
-      <b>{member?.name ?? 'The member'} does not answer any more.</b> The page shows what was true at {clock(since)}.
+      <b>{member?.name ?? 'The member'} is no longer responding.</b> The page shows the state at {clock(since)}.
       {others.map(m => (
         <a href={`${m.client_urls[0]}/ui/${location.hash}`}>Continue at {m.name}</a>
       ))}
@@ -328,7 +328,7 @@ const shortcuts = [
   [
     'Keys',
     [
-      ['↑ ↓', 'Along a folder'],
+      ['↑ ↓', 'Previous, next key'],
       ['→ ←', 'Into a folder, out of it'],
       ['e', 'Edit the value'],
       ['h', 'History of the key'],
@@ -348,7 +348,7 @@ const shortcuts = [
   [
     'Live',
     [
-      ['Space', 'Hold, go on'],
+      ['Space', 'Pause, resume'],
       ['f', 'Filter'],
     ],
   ],

@@ -20,7 +20,7 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: The member {{ $labels.instance }} does not answer
+          summary: The member {{ $labels.instance }} does not respond
           description: The others continue, but fewer of them may fail. Start it again; if its machine is lost, replace it.
           runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#members-and-quorum
 
@@ -59,7 +59,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: One in a hundred writes to {{ $labels.job }} takes {{ $value | humanizeDuration }} or more
+          summary: The p99 write latency of {{ $labels.job }} is {{ $value | humanizeDuration }}
           description: The dashboard shows whether disks, the network or the load is the reason.
           runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#slow-writes
 
@@ -69,7 +69,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to sync
-          description: Look for other programs that write to it, or give the log a faster disk of its own (--wal-dir).
+          description: Look for other programs that write to it, or give the log a faster, dedicated disk (--wal-dir).
           runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#slow-writes
 
       - alert: KvorumAlarm
@@ -77,7 +77,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The cluster {{ $labels.job }} has the alarm {{ $labels.alarm_type }}
-          description: With NOSPACE, the quota is reached or disks are almost full, and writes are refused. With CORRUPT, a member holds different data and has to be replaced.
+          description: With NOSPACE, the quota is reached or disks are almost full, and writes are rejected. With CORRUPT, a member holds different data and has to be replaced.
           runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#space
 
       - alert: KvorumQuotaAlmostUsed
@@ -86,7 +86,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The cluster {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota
-          description: At the quota, writes are refused. Delete keys that are not needed, compact the history, or raise --quota-backend-bytes.
+          description: At the quota, writes are rejected. Delete keys that are not needed, compact the history, or raise --quota-backend-bytes.
           runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#space
 
       - alert: KvorumDiskAlmostFull
@@ -95,7 +95,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B free
-          description: A member stops when its disk is full. Delete what does not belong to it, or enlarge the disk.
+          description: A member stops when its disk is full. Delete unrelated files, or enlarge the disk.
           runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#space
 
       - alert: KvorumInodesAlmostUsed
@@ -104,7 +104,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The disk of {{ $labels.instance }} has only {{ $value }} free inodes
-          description: A member stops when it cannot create a file. Delete small files that do not belong to it.
+          description: A member stops when it cannot create a file. Delete unrelated small files.
           runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#space
 
       - alert: KvorumConnectionsAlmostUsed
@@ -122,7 +122,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The member {{ $labels.instance }} has {{ $value | humanizePercentage }} of its files and connections open
-          description: At the limit it refuses connections. Start it with a higher limit of open files.
+          description: At the limit it rejects connections. Raise its open file limit.
           runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#space
 
       - alert: KvorumServiceDown
@@ -140,7 +140,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
-          description: It may be a CA certificate; "kvorum doctor" names the file. Members read it again without a restart.
+          description: It may be a CA certificate; "kvorum doctor" names the file. Members reload it without a restart.
           runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#certificates-and-backups
 
       - alert: KvorumNoRecentBackup
@@ -149,5 +149,5 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The cluster {{ $labels.job }} has made no backup for a day
-          description: The log of the leader contains the reason. "kvorum backup now" tries again at once.
+          description: The log of the leader contains the reason. "kvorum backup now" retries immediately.
           runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#certificates-and-backups

@@ -138,7 +138,7 @@ func envValue(raw string) (value, rest string, err error) {
 		case c == quote:
 			more, rest, _ := strings.Cut(text[i+1:], "\n")
 			if more = strings.TrimSpace(more); more != "" && more[0] != '#' {
-				return "", "", fmt.Errorf("%q follows behind the quotes: put the whole value in quotes", more)
+				return "", "", fmt.Errorf("unexpected %q after the closing quote: put the whole value in quotes", more)
 			}
 			return out.String(), rest, nil
 		case c == '\\' && quote == '"' && i+1 < len(text):
@@ -156,5 +156,5 @@ func envValue(raw string) (value, rest string, err error) {
 			out.WriteByte(c)
 		}
 	}
-	return "", "", errors.New("the quotes do not end")
+	return "", "", errors.New("the closing quote is missing")
 }

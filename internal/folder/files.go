@@ -15,7 +15,7 @@ import (
 )
 
 // ErrForeign is returned if a directory has files that Write has not made, or is the copy of another folder.
-var ErrForeign = errors.New("the directory contains files that are no copy of a folder: choose an empty one")
+var ErrForeign = errors.New("the directory contains files that are not a copy of a folder: choose an empty one")
 
 // ErrNoKeys is returned if a folder without keys would delete all files of an earlier copy.
 var ErrNoKeys = errors.New("the folder has no keys, and the directory has files of an earlier copy")
@@ -238,7 +238,7 @@ func Read(dir string) (Folder, error) {
 		if info, err := root.Stat(file); err != nil {
 			return f, err
 		} else if !info.Mode().IsRegular() { // a read from a pipe may wait forever
-			return f, fmt.Errorf("%s is no regular file", file)
+			return f, fmt.Errorf("%s is not a regular file", file)
 		}
 		value, err := root.ReadFile(file)
 		if err != nil {

@@ -153,11 +153,11 @@ func TestDecode_Errors(t *testing.T) {
 		{YAML, "revision: x\nkeys: {a: b}\n", `line 1: revision "x"`},
 		{JSON, `{"a": "b",`, "ends too early"},
 		{JSON, "{\n\"a\": b}", "line 2: not JSON"},
-		{JSON, `{"a": "b"} x`, "more text"},
+		{JSON, `{"a": "b"} x`, "unexpected data"},
 		{JSON, `{"a": "b", "a": "c"}`, "twice"},
 		{JSON, strings.Repeat(`{"a":`, 100_000), "too deeply"},
 		{Env, "A=b\nB\n", `line 2: expected NAME=value, got "B"`},
-		{Env, "A=\"b\nc\n", "line 1: the quotes do not end"},
+		{Env, "A=\"b\nc\n", "line 1: the closing quote is missing"},
 		{Env, "A=\"b\nc\"\nA=d\n", `line 3: the key "A" is given twice`},
 		{YAML, "a: \xff", "UTF-8"},
 	} {

@@ -56,7 +56,7 @@ func parseJSON(text []byte) (*node, error) {
 	n, err := r.value(0, 0)
 	if err == nil {
 		if _, more := d.Token(); !errors.Is(more, io.EOF) {
-			err = fmt.Errorf("line %d: more text follows the end of the document", r.line())
+			err = fmt.Errorf("line %d: unexpected data after the document", r.line())
 		}
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {

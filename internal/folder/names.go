@@ -66,11 +66,11 @@ func keyOf(path string) (string, error) {
 				continue
 			}
 			if j+2 >= len(part) {
-				return "", fmt.Errorf("%s: a %% in the name of a file is followed by two hexadecimal digits: write %%25", path)
+				return "", fmt.Errorf("%s: a %% in a file name must be followed by two hexadecimal digits: write %%25", path)
 			}
 			b, err := strconv.ParseUint(part[j+1:j+3], 16, 8)
 			if err != nil {
-				return "", fmt.Errorf("%s: a %% in the name of a file is followed by two hexadecimal digits: write %%25", path)
+				return "", fmt.Errorf("%s: a %% in a file name must be followed by two hexadecimal digits: write %%25", path)
 			}
 			out.WriteByte(byte(b))
 			j += 2
@@ -87,7 +87,7 @@ const nameBytesMax = 255
 type LongNames struct{ Keys []string }
 
 func (e *LongNames) Error() string {
-	return fmt.Sprintf("the name of a file has up to %d bytes, which is too short for the key %.60q…", nameBytesMax, e.Keys[0])
+	return fmt.Sprintf("a file name is limited to %d bytes, which is too short for the key %.60q…", nameBytesMax, e.Keys[0])
 }
 
 // files returns the path of the file for each key.

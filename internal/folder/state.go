@@ -80,4 +80,4 @@ func writeState(root *os.Root, f Folder, files []string, incomplete bool) error 
 }
 
 // errIncomplete is the error for a directory in which files are missing or old.
-var errIncomplete = errors.New("the last export into this directory did not end: run it again")
+var errIncomplete = errors.New("the last export into this directory did not finish: run it again")

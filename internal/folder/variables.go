@@ -58,7 +58,7 @@ func (l *List) checkVariables(prefix string) error {
 		case !utf8.ValidString(value) || strings.ContainsAny(value, "\x00\r"):
 			return fmt.Errorf("the value of %q is not text that a variable can hold: %s", key, remedy)
 		case l.leases[i].Lease != 0:
-			return fmt.Errorf("the key %q has a lease, which a variable cannot have: %s, or leave such keys out",
+			return fmt.Errorf("the key %q has a lease, which a variable cannot have: %s, or omit such keys",
 				key, remedy)
 		case repeated[maphash.String(seed, name)]:
 			keys[name] = key

@@ -52,7 +52,7 @@ func aboutMachines(c *Cluster) (list []Todo) {
 		if timeout, err := time.ParseDuration(m.settings["election-timeout"]); err == nil && m.usualTrip*tripsTimeout > timeout {
 			list = append(list, Todo{
 				ID: "election-timeout-short", Level: Warn, Title: fmt.Sprintf("The election timeout of %v is short for a round trip of %v to %s", timeout, m.usualTrip.Round(time.Millisecond), m.label()),
-				Text: fmt.Sprintf("Late heartbeats cause elections, in which writes wait. Restart the members, one after the other, with --heartbeat-interval=%d --election-timeout=%d.",
+				Text: fmt.Sprintf("Late heartbeats cause elections, which delay writes. Restart the members one at a time with --heartbeat-interval=%d --election-timeout=%d.",
 					roundUp(m.usualTrip, 50*time.Millisecond).Milliseconds(), roundUp(tripsTimeout*m.usualTrip, 500*time.Millisecond).Milliseconds()),
 			})
 		}
@@ -100,14 +100,14 @@ func aboutSettings(c *Cluster) (list []Todo) {
 	if len(versions) > 1 {
 		list = append(list, Todo{
 			ID: "versions-differ", Level: Soon, Title: "The members run different versions",
-			Text: shares(versions) + ". Finish the upgrade, one member after the other: new features wait for it.",
+			Text: shares(versions) + ". Finish the rolling upgrade: new features are unavailable until then.",
 		})
 	}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		if len(values[name]) > 1 {
 			list = append(list, Todo{
 				ID: "settings-differ", Level: Soon, Title: "The members have different values of --" + name,
-				Text: shares(values[name]) + ". Which one counts depends on the member that leads or answers. Restart those that differ with the right value.",
+				Text: shares(values[name]) + ". The effective value depends on which member leads or responds. Restart the members that differ with the correct value.",
 			})
 		}
 	}
@@ -124,8 +124,8 @@ func aboutSettings(c *Cluster) (list []Todo) {
 	if c.Backup == nil {
 		list = append(list, Todo{
 			ID: "no-backups", Level: Hint, Title: "There are no automatic backups",
-			Text: "A majority of lost disks, or a mistake, would cost the data. Start all members with --backup-to and a directory or bucket.",
-			Page: "backups", PageTitle: "Plan them",
+			Text: "Losing a majority of the disks, or a mistake, would cause data loss. Start all members with --backup-to and a directory or bucket.",
+			Page: "backups", PageTitle: "Set up backups",
 		})
 	}
 	if plain := c.plainText(); len(plain) > 0 {

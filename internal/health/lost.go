@@ -10,24 +10,24 @@ import (
 
 // silentMember returns what to do about a member that does not respond.
 func silentMember(c *Cluster, m *Member, quorum bool) Todo {
-	t := Todo{ID: "member-down", Level: Warn, Title: m.label() + " does not answer"}
+	t := Todo{ID: "member-down", Level: Warn, Title: m.label() + " does not respond"}
 	if !m.LastAnswer.IsZero() {
-		t.Title, t.Since = m.label()+" has not answered for", m.LastAnswer
+		t.Title, t.Since = m.label()+" has not responded for", m.LastAnswer
 	}
 	switch failure := c.tlsFailure(m); {
 	case failure != "" && c.hasOwnCA():
-		t.ID, t.Text = "member-tls-failed", "It runs, but TLS between the members fails: "+failure+
+		t.ID, t.Text = "member-tls-failed", "It is running, but TLS between the members fails: "+failure+
 			". Check the clocks. If it has started without its data, it has bootstrapped a second cluster with another CA: "+
 			"stop it. "+c.afterLostDisk(m)
 	case failure != "":
-		t.ID, t.Text = "member-tls-failed", "It runs, but TLS between the members fails: "+failure+
+		t.ID, t.Text = "member-tls-failed", "It is running, but TLS between the members fails: "+failure+
 			". Check the files of --peer-cert-file and --peer-trusted-ca-file on both sides, and the clocks."
 	case !quorum && !m.Replica:
-		t.Text = "Start it again" + m.place() + ". With a quorum, the cluster continues by itself."
+		t.Text = "Start it again" + m.place() + ". With a quorum, the cluster recovers automatically."
 	case m.Name == "" && m.LastAnswer.IsZero():
 		t.Text = "Start it" + m.place() + ", or remove it."
 	default:
-		t.Text = "Start it again" + m.place() + ": it catches up by itself. " +
+		t.Text = "Start it again" + m.place() + ": it catches up automatically. " +
 			cmp.Or(c.planned("replace-member", m.ID), c.afterLostDisk(m))
 	}
 	if m.Name == "" && m.LastAnswer.IsZero() && t.ID == "member-down" {
@@ -52,8 +52,8 @@ func (c *Cluster) afterLostDisk(m *Member) string {
 	if c.hasOwnCA() {
 		steps = `"kvorum join-token --rejoin" on another member, and the command that it prints on ` + m.label()
 	}
-	return fmt.Sprintf(`If its data are lost, first run %s. To go on without it, run "kvorum member remove %s".`,
-		steps, m.label())
+	return fmt.Sprintf(`If its data is lost or was rolled back, first run %s. `+
+		`To continue without it, run "kvorum member remove %s".`, steps, m.label())
 }
 
 // hasOwnCA reports whether the cluster issues its own certificates.
@@ -64,7 +64,7 @@ func (c *Cluster) hasOwnCA() bool {
 // rejoin returns the steps that replace the data of a running member.
 func (c *Cluster) rejoin(m *Member) (text string, commands []string) {
 	text = fmt.Sprintf("Stop %s, run this command on its machine with the --data-dir of its server, and start it as "+
-		"before. Its present data are set aside.", m.label())
+		"before. Its current data is set aside.", m.label())
 	if c.hasOwnCA() {
 		text += ` If it has lost its certificates, use the command that "kvorum join-token --rejoin" prints on another member.`
 	}

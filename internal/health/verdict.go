@@ -52,8 +52,8 @@ func judge(c *Cluster) Verdict {
 	}
 	if c.Answering < c.Needed {
 		return Verdict{Bad, "no quorum", "No quorum. Nothing can be written.", fmt.Sprintf(
-			"%s not answer. %s of %s are needed, %s. Serializable reads are answered, but may be old.",
-			list(silent, "does", "do"), first(count(c.Needed)), plural(c.Voters, "voting member"), list(answering, "answers", "answer")), "no-quorum"}
+			"%s not respond. %s of %s are needed, %s. Serializable reads are served, but may be stale.",
+			list(silent, "does", "do"), first(count(c.Needed)), plural(c.Voters, "voting member"), list(answering, "responds", "respond")), "no-quorum"}
 	}
 	if i := slices.IndexFunc(c.Members, func(m Member) bool { return m.Problem == Diverged }); i >= 0 {
 		m := c.Members[i]
@@ -72,19 +72,19 @@ func judge(c *Cluster) Verdict {
 	trouble, leader := strings.Join(troubled, "; "), c.member(c.Leader)
 	switch {
 	case len(c.Alarms) > 0:
-		return Verdict{Bad, "alarm", "The alarm " + c.Alarms[0].Alarm + " is active.", "A newer version of kvorum knows what it means.", "alarm"}
+		return Verdict{Bad, "alarm", "The alarm " + c.Alarms[0].Alarm + " is active.", "It was raised by a newer version of kvorum.", "alarm"}
 	case len(awaited) > 0:
 		return Verdict{Bad, "no leader", "No leader. Writes wait for " + and(awaited) + ".", list(behind, "has", "have") + " missed more than the witness keeps.", "no-leader"}
 	case c.leadersFail():
-		return Verdict{Bad, "writes stalled", "Writes do not complete.", "No leader manages to commit.", "writes-stalled"}
+		return Verdict{Bad, "writes stalled", "Writes do not complete.", "No leader is able to commit.", "writes-stalled"}
 	case c.leaderlessForLong():
-		return Verdict{Bad, "no leader", "No leader. Writes wait.", "The elections do not succeed.", "no-leader"}
+		return Verdict{Bad, "no leader", "No leader. Writes wait.", "Elections keep failing.", "no-leader"}
 	case c.Leader == 0:
 		return Verdict{Warn, "no leader", "No leader. Writes wait.", "The members are electing one, which takes about a second.", "no-leader"}
 	case spare < 0 || leader != nil && leader.Problem != "":
 		return Verdict{Bad, "writes stalled", "Writes do not complete.", trouble + ".", "writes-stalled"}
 	case trouble != "":
-		v := Verdict{Warn, trouble, trouble + ". " + survives(spare), "Reads and writes are answered as before.", "degraded"}
+		v := Verdict{Warn, trouble, trouble + ". " + survives(spare), "Reads and writes are served normally.", "degraded"}
 		if len(c.troubled()) > 0 {
 			v.Text = "The other members serve reads and writes."
 		}
@@ -92,9 +92,9 @@ func judge(c *Cluster) Verdict {
 	case spare < c.Voters-c.Needed:
 		a, b := c.brokenLink()
 		trouble = a.label() + " and " + b.label() + " are not connected"
-		return Verdict{Warn, trouble, trouble + ". " + survives(spare), "Reads and writes are answered as before.", "degraded"}
+		return Verdict{Warn, trouble, trouble + ". " + survives(spare), "Reads and writes are served normally.", "degraded"}
 	case c.Following != nil && c.Following.Error != "":
-		return Verdict{Warn, "not following", "No changes arrive from the followed cluster.", "The data here stay as they are.", "not-following"}
+		return Verdict{Warn, "not following", "No changes arrive from the followed cluster.", "The data in this cluster stays unchanged.", "not-following"}
 	}
 	v := Verdict{ID: "healthy", Level: Good, Short: "healthy"}
 	if failing := failingLinks(c); len(failing) > 0 {
@@ -159,8 +159,8 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 	tlsFails := slices.ContainsFunc(list, func(t Todo) bool { return t.ID == "member-tls-failed" })
 	if !quorum && !c.begins() && !tlsFails {
 		add(Todo{
-			ID: "no-quorum", Level: Bad, Title: "If too many members are lost for good",
-			Text:     "Compare the data directories that are left. The best one can continue as a cluster of one member, which others join.",
+			ID: "no-quorum", Level: Bad, Title: "If too many members are permanently lost",
+			Text:     "Compare the remaining data directories. The best one can continue as a single-member cluster, which others join.",
 			Commands: []string{"kvorum recover DIR…"},
 		})
 	}
@@ -173,7 +173,7 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 		case c.Backup.Error != "":
 			add(Todo{ID: "backup-failed", Level: Warn, Title: "The last backup failed", Text: c.Backup.Error, Commands: []string{"kvorum backup list"}, Page: "backups", PageTitle: "Show the backups"})
 		case !last.IsZero() && now.Sub(last.Time) > 2*every:
-			add(Todo{ID: "backup-overdue", Level: Warn, Title: "There was no backup for", Since: last, Text: "The log of the leader contains the reason.", Page: "backups", PageTitle: "Show the backups"})
+			add(Todo{ID: "backup-overdue", Level: Warn, Title: "No backup has been made for", Since: last, Text: "The log of the leader contains the reason.", Page: "backups", PageTitle: "Show the backups"})
 		}
 	}
 	if c.Following != nil && c.Following.Error != "" {
@@ -187,7 +187,7 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 			}
 			add(Todo{
 				ID: "quota-almost-used", Level: level, Title: fmt.Sprintf("%.0f %% of the quota is used", part*100),
-				Text: "At the quota, writes are refused. Delete keys that are not needed, or " + raiseQuota,
+				Text: "At the quota, writes are rejected. Delete keys that are not needed, or " + raiseQuota,
 				Page: "keys/", PageTitle: "Look for large folders",
 			})
 		}
@@ -209,7 +209,7 @@ func (c *Cluster) begins() bool {
 func missingFounder(m *Member) Todo {
 	return Todo{
 		ID: "member-not-started", Level: Warn, Title: m.label() + " has not started yet",
-		Text: "Start it" + m.place() + " with the same --initial-cluster. If it runs already, its log says why it does not connect.",
+		Text: "Start it" + m.place() + " with the same --initial-cluster. If it is already running, its log shows why it cannot connect.",
 	}
 }
 

@@ -103,9 +103,9 @@ func missing(members []state.Member, running func(state.MemberID) bool) string {
 		}
 	}
 	if len(down) == 0 {
-		return "its members have been connected for only a few seconds: this one is added when that has lasted"
+		return "its members have been connected for only a few seconds: this one is added once they are stable"
 	}
-	return fmt.Sprintf("it accepts a new member only while enough others run, and %s cannot be reached: start it, or if it is lost for good, run 'kvorum member remove %s'",
+	return fmt.Sprintf("it accepts a new member only while enough others run, and %s cannot be reached: start it, or if it is permanently lost, run 'kvorum member remove %s'",
 		strings.Join(down, ", "), down[0])
 }
 
@@ -136,7 +136,7 @@ const emptyDirectory = "but the data directory is empty"
 // if it can.
 func (q joinRequest) conflict(members []state.Member, token string) string {
 	if q.Token != "" && token != "" && q.Token != token {
-		return "this cluster was founded with another --initial-cluster-token: check that --join names the right cluster"
+		return "this cluster was bootstrapped with a different --initial-cluster-token: check that --join names the right cluster"
 	}
 	own := slices.Sorted(slices.Values(q.PeerURLs))
 	for _, m := range members {
@@ -148,7 +148,7 @@ func (q joinRequest) conflict(members []state.Member, token string) string {
 				m.ID, m.Name, strings.Join(own, ","))
 		case same:
 		case m.Name == q.Name:
-			return fmt.Sprintf("the name %s belongs to member %x at %s: choose another --name for this one, or remove the other if it is gone for good (member remove %[2]x)",
+			return fmt.Sprintf("the name %s belongs to member %x at %s: choose another --name for this one, or remove the other if it is permanently lost (member remove %[2]x)",
 				q.Name, m.ID, strings.Join(m.PeerURLs, ","))
 		case loopback.Only(q.PeerURLs...) && !loopback.Only(m.PeerURLs...):
 			return fmt.Sprintf("members on other machines cannot reach this member at %s: set --listen-peer-urls or --initial-advertise-peer-urls to an address of this machine",

@@ -83,12 +83,12 @@ func found(ctx context.Context, s *config.Server, others peerClient, log *slog.L
 			}
 			if response.id != id.Cluster && m.Name != "" && s.InitialClusterToken != config.DefaultToken && response.token != "" && response.token != s.InitialClusterToken {
 				// A token of its own says that a new cluster is meant, in place of the one that runs.
-				log.Warn("a founder of this new cluster still runs in another one: this member waits until it is started again, with an empty data directory and the new --initial-cluster-token",
+				log.Warn("an initial member of this new cluster still runs in another one: this member waits until it is started again, with an empty data directory and the new --initial-cluster-token",
 					"member", m.Name, "address", response.from, "its-token", response.token)
 				break
 			}
 			if response.id != id.Cluster && m.Name != "" {
-				return id, state.Genesis{}, fmt.Errorf("%s, of --initial-cluster, already runs in cluster %x, but this member would found cluster %x: to join the running cluster, add this member to it (member add) and set --initial-cluster-state=existing; otherwise correct --initial-cluster or --initial-cluster-token", m.Name, response.id, id.Cluster)
+				return id, state.Genesis{}, fmt.Errorf("%s, of --initial-cluster, already runs in cluster %x, but this member would bootstrap cluster %x: to join the running cluster, add this member to it (member add) and set --initial-cluster-state=existing; otherwise correct --initial-cluster or --initial-cluster-token", m.Name, response.id, id.Cluster)
 			}
 		}
 	}

@@ -87,7 +87,7 @@ func (c peerClient) cluster(ctx context.Context, address string) (clusterInfo, e
 		return info, err
 	}
 	if info.id, err = strconv.ParseUint(header.Get(clusterHeader), 16, 64); err != nil {
-		return info, fmt.Errorf("read its cluster id: %w", err)
+		return info, fmt.Errorf("read its cluster ID: %w", err)
 	}
 	info.token, _ = url.QueryUnescape(header.Get(tokenHeader))
 	return info, json.Unmarshal(body, &info.members)

@@ -109,7 +109,7 @@ func NewIdentity() Identity {
 // new. It returns an error if no server of this version can run on the directory.
 func ReadIdentity(path string) (Identity, error) {
 	if _, err := os.Stat(filepath.Join(path, "member", "snap", "db")); err == nil {
-		return Identity{}, fmt.Errorf("data directory %s contains the data of an etcd server: to take them over, stop etcd, run \"kvorum import %[1]s --data-dir NEW\" and start with --data-dir NEW; otherwise choose another --data-dir", path)
+		return Identity{}, fmt.Errorf("data directory %s contains the data of an etcd server: to import it, stop etcd, run \"kvorum import %[1]s --data-dir NEW\" and start with --data-dir NEW; otherwise choose another --data-dir", path)
 	}
 	if info, err := os.Stat(path); err == nil && !info.IsDir() {
 		return Identity{}, fmt.Errorf("data directory %s is a file: choose another --data-dir", path)
@@ -282,7 +282,7 @@ func (d *DataDir) read() error {
 		return nil
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("the data belong to another user (%w): %s", err, takeOver(d.Path))
+		return fmt.Errorf("the data belongs to another user (%w): %s", err, takeOver(d.Path))
 	}
 	if err != nil {
 		return fmt.Errorf("read the identity in the data directory: %w", err)
@@ -297,7 +297,7 @@ func (d *DataDir) read() error {
 		return fmt.Errorf("data directory %s is incomplete, because a restore or import was interrupted: run that command again", d.Path)
 	}
 	if d.Identity.Member == 0 || d.Identity.Cluster == 0 {
-		return d.damaged("damaged (no member or cluster id): restore it")
+		return d.damaged("damaged (no member or cluster ID): restore it")
 	}
 	// Without this field, the member would be taken for one that has never run.
 	var required struct{ Started *bool }

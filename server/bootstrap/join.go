@@ -67,7 +67,7 @@ func (j *joiner) run(ctx context.Context) (Identity, error) {
 	for {
 		id, err := j.attempt(ctx)
 		if err == nil && !id.Joined {
-			j.Logger.Info("founding the cluster: no member in --join has data", "cluster-id", fmt.Sprintf("%x", id.Cluster))
+			j.Logger.Info("bootstrapping the cluster: no member in --join has data", "cluster-id", fmt.Sprintf("%x", id.Cluster))
 			return id, nil
 		}
 		if err == nil {
@@ -170,7 +170,7 @@ func (j *joiner) mayFound(ctx context.Context) error {
 		return errors.New("no member with data can be reached, and a read replica cannot bootstrap a cluster")
 	}
 	if !slices.Contains(j.request.PeerURLs, addresses[0]) {
-		return fmt.Errorf("no member with data can be reached; if none has any, %s founds the cluster", founder)
+		return fmt.Errorf("no member with data can be reached; if none has any, %s bootstraps the cluster", founder)
 	}
 	answered := map[string]string{j.request.Name: addresses[0]} // a name may lead to another member than it should
 	for _, address := range addresses[1:] {
@@ -181,13 +181,13 @@ func (j *joiner) mayFound(ctx context.Context) error {
 		case founder:
 			name := header.Get(nameHeader)
 			if other, twice := answered[name]; twice {
-				return fmt.Errorf("%s is answered by %s, as is %s: give each member a --name and an address of its own", address, name, other)
+				return fmt.Errorf("%s is answered by %s, as is %s: give each member its own --name and address", address, name, other)
 			}
 			answered[name] = address
 		case "":
-			return fmt.Errorf("no member with data can be reached; this one founds the cluster once all others in --join have answered that they have none: ask %s: %v", address, err)
+			return fmt.Errorf("no member with data can be reached; this one bootstraps the cluster once all others in --join have confirmed that they have none: ask %s: %v", address, err)
 		default:
-			return fmt.Errorf("%s expects that %s founds the cluster: give all members the same --join", address, expected)
+			return fmt.Errorf("%s expects that %s bootstraps the cluster: give all members the same --join", address, expected)
 		}
 	}
 	return nil
@@ -207,7 +207,7 @@ func (j *joiner) requestFrom(ctx context.Context, address string) (added memberI
 	var response *statusError
 	if path != memberPath && errors.As(err, &response) && response.code == http.StatusNotFound {
 		return added, &statusError{http.StatusServiceUnavailable,
-			fmt.Sprintf("%s runs a version that knows no %s: upgrade all members", address, path[1:])}
+			fmt.Sprintf("%s runs a version that does not support %s: upgrade all members", address, path[1:])}
 	}
 	if err == nil {
 		err = json.Unmarshal(body, &added)

@@ -120,7 +120,7 @@ func Prepare(s *config.Server, log *slog.Logger) error {
 	}
 	if r == nil {
 		if id, _ := ReadIdentity(s.DataDir); id.Restored && len(s.InitialCluster) <= 1 && !s.PeerTLS.Cluster {
-			log.Info("this member begins a restored cluster; run this command on each former member",
+			log.Info("this member bootstraps a restored cluster; run this command on each former member",
 				"command", "kvorum rejoin --join "+shell.Quote(strings.Join(s.InitialAdvertisePeerURLs.Strings(), ",")))
 		}
 		return checkStopped(s.DataDir)
@@ -135,7 +135,7 @@ func Prepare(s *config.Server, log *slog.Logger) error {
 			return fmt.Errorf("set the old data aside: %w", err)
 		}
 		if kept := filepath.Join(d.Path, r.Kept); isDir(kept) {
-			log.Info("set the old data aside; delete them when this member has joined", "directory", kept)
+			log.Info("set the old data aside; delete it when this member has joined", "directory", kept)
 		}
 	} else if d.read() == nil && d.Identity.Started { // the last start ended just before Joined
 		return d.Joined()

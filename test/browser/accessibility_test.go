@@ -61,9 +61,9 @@ func TestAccessibility(t *testing.T) {
 	}
 	for _, view := range []struct{ address, text string }{
 		{"#/overview", "What people changed"}, {"#/keys/config/", "2 keys below /config/"}, {"#/keys/config/a.json", "Last changes"},
-		{"#/keys/config/a.json?view=edit", "Valid JSON"}, {"#/keys/config/a.json?view=history", "With the one before"},
+		{"#/keys/config/a.json?view=edit", "Valid JSON"}, {"#/keys/config/a.json?view=history", "With previous"},
 		{fmt.Sprintf("#/keys/config/?rev=%d", before), "Back to now"}, {"#/keys/config/?new=1", "A folder exists"},
-		{"#/live", "Hold"}, {"#/live?show=deleted", "Deleted"}, {"#/cluster", "What happened"}, {"#/cluster?add=1", "On the new machine"}, {"#/cluster?remove=m1", "Afterwards"},
+		{"#/live", "Pause"}, {"#/live?show=deleted", "Deleted"}, {"#/cluster", "What happened"}, {"#/cluster?add=1", "On the new machine"}, {"#/cluster?remove=m1", "Afterwards"},
 		{"#/leases", "Keys that expire with it"}, {"#/access", "Every client"}, {"#/backups", "Last backup"},
 		{"#/usage", "/config/"},
 	} {

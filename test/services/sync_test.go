@@ -149,7 +149,7 @@ func TestSync_FollowsThroughFailures(t *testing.T) {
 
 	// An outage, during which the history is compacted.
 	server.Kill()
-	p.prints("The files stay as they are")
+	p.prints("The files stay unchanged")
 	for _, q := range []*program{p, listener} {
 		q.signal(syscall.SIGSTOP)
 	}

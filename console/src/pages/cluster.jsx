@@ -80,7 +80,7 @@ export function Cluster({ route, cluster }) {
           </h1>
           <p>
             {spare >= 0 && `The cluster ${survives(spare)}. `}
-            {needed} of {voters} must answer for writes to succeed.
+            {needed} of {voters} must respond for writes to succeed.
           </p>
         </div>
         <button type="button" class="first" disabled={!manages || !leader} onClick={() => setDialog({ add: true })}>
@@ -129,7 +129,7 @@ export function Cluster({ route, cluster }) {
                   <Menu plain name={`Actions for ${m.name}`} label={<Icon name="more" />}>
                     {!here && leader && m !== leader && m.voter && !m.witness && manages && (
                       <p>
-                        Only the leader hands over:{' '}
+                        Only the leader can transfer leadership:{' '}
                         <a href={`${leader.client_urls[0]}/ui/#/cluster`}>open this page at {leader.name}</a>.
                       </p>
                     )}
@@ -137,9 +137,9 @@ export function Cluster({ route, cluster }) {
                       {here && works(m) && m.voter && !m.witness && m !== leader && manages && (
                         <Item onClick={() => lead(m)}>Make it the leader</Item>
                       )}
-                      {!m.voter && !m.replica && manages && <Item onClick={() => promote(m)}>Let it vote</Item>}
+                      {!m.voter && !m.replica && manages && <Item onClick={() => promote(m)}>Promote to voter</Item>}
                       <Item hint={m.id} onClick={async () => notify((await copyText(m.id)) ? 'Copied' : m.id)}>
-                        Copy its id
+                        Copy its ID
                       </Item>
                       {manages && (
                         <Item danger onClick={() => setDialog({ remove: m })}>
@@ -157,7 +157,7 @@ export function Cluster({ route, cluster }) {
       {problems.length > 0 && <Todo list={problems} />}
       <dl class="aside">
         <div>
-          <dt>Cluster id</dt>
+          <dt>Cluster ID</dt>
           <dd class="mono">{cluster.id}</dd>
         </div>
         <div>
@@ -169,7 +169,7 @@ export function Cluster({ route, cluster }) {
           <dd>{number(cluster.revision)}</dd>
         </div>
         <div>
-          <dt>Answered by</dt>
+          <dt>Served by</dt>
           <dd>{cluster.members.find(m => m.id === cluster.member)?.name}</dd>
         </div>
       </dl>
@@ -304,7 +304,7 @@ function Add({ cluster, instead, close }) {
         </>
       )}
       <p>
-        The new member copies the data while the cluster goes on, and votes as soon as it is in sync.
+        The new member copies the data while the cluster keeps running, and votes as soon as it is in sync.
         {instead && ` Then remove ${instead}.`}
       </p>
       <div class="join" role="status">
@@ -364,7 +364,7 @@ function Remove({ cluster, member, close }) {
     if (!cluster.leader) return 'Without a quorum no member can be removed.';
     if (!silent) return 'It is the only member.';
     return (
-      `${silent.name} does not ${silent.answers ? 'work' : 'answer'}: without ${member.name} too few members ` +
+      `${silent.name} does not ${silent.answers ? 'work' : 'respond'}: without ${member.name} too few members ` +
       `would be left, and no write would succeed. Remove ${silent.name} instead, or start it again.`
     );
   };
@@ -385,12 +385,12 @@ function Remove({ cluster, member, close }) {
       ) : (
         <>
           <p>
-            {member.id === cluster.leader && 'It is the leader: another member takes over. '}It stops by itself and
-            cannot come back under its id. To replace it, add the new member first.
+            {member.id === cluster.leader && 'It is the leader: another member takes over. '}It stops automatically and
+            cannot rejoin with the same ID. To replace it, add the new member first.
           </p>
           <Command command={kvorum(`member remove ${member.id}`)} />
           <label>
-            To go on, type its name: {member.name}
+            To confirm, type its name: {member.name}
             <input
               value={typed}
               onInput={e => setTyped(e.target.value)}

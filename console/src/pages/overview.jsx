@@ -56,7 +56,7 @@ function Quorum({ cluster }) {
           silent for <Since time={m.last_answer} />
         </>
       ) : (
-        'does not answer'
+        'not responding'
       );
     if (!m.voter && !m.replica) return 'learner';
     if (m.problem) return problemOf(m);
@@ -85,7 +85,7 @@ function Quorum({ cluster }) {
   return (
     <ol
       class={`quorum ${answering < needed ? 'lost' : ''}`}
-      aria-label={`${answering} of ${voters} members answer, ${needed} are needed`}
+      aria-label={`${answering} of ${voters} members respond, ${needed} are needed`}
     >
       {members.slice(0, needed).map(item)}
       <li class="line">
@@ -232,8 +232,8 @@ function Facts({ cluster }) {
             : growth === null
               ? ''
               : days === Infinity
-                ? 'It does not grow'
-                : `Full in ${daysInWords(days)} at this pace`}
+                ? 'Not growing'
+                : `Full in ${daysInWords(days)} at this rate`}
         </small>
       </dd>
       <dt>History</dt>
@@ -264,9 +264,9 @@ function Facts({ cluster }) {
           </>
         ) : (
           <>
-            <b>None is planned</b>
+            <b>Not scheduled</b>
             <small>
-              <a href="#/backups">Plan one</a>
+              <a href="#/backups">Set up backups</a>
             </small>
           </>
         )}

@@ -50,7 +50,7 @@ func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit
 		f.Hint = fmt.Sprintf("Check the name and password of user %q.", cfg.Username)
 	case errors.Is(err, rpctypes.ErrInvalidAuthToken), errors.Is(err, rpctypes.ErrAuthOldRevision):
 		f.Code = exit.Permission
-		f.Hint = "The token is not valid, or no longer. Set another --auth-jwt-token, or log in with --user."
+		f.Hint = "The token is invalid or has expired. Set another --auth-jwt-token, or log in with --user."
 	case errors.Is(err, rpctypes.ErrRootUserNotExist):
 		f.Hint = "Create it first: {{program}} user add root"
 	case errors.Is(err, rpctypes.ErrUserNotFound):
@@ -64,7 +64,7 @@ func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit
 	case errors.Is(err, rpctypes.ErrNoSpace):
 		f.Hint = noSpaceHint
 	case errors.Is(err, rpctypes.ErrCompacted):
-		f.Hint = "The history before that revision was deleted by a compaction. Use a later --rev, or none."
+		f.Hint = "That revision was deleted by a compaction. Use a later one; older data is only in backups."
 	case errors.Is(err, rpctypes.ErrTooManyOps):
 		f.Hint = "Split the transaction, or restart the servers with a larger --max-txn-ops."
 	case errors.Is(err, rpctypes.ErrRequestTooLarge):
@@ -86,7 +86,7 @@ func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit
 const UserNotFoundHint = "To list the users that exist: {{program}} user list"
 
 const unhealthyHint = `Members can be changed only while enough of them are connected, and for at least five seconds. To see which one is down: kvorum doctor
-Start it. If it is lost for good, remove it before another one is added: {{program}} member remove NAME`
+Start it. If it is permanently lost, remove it before you add another one: {{program}} member remove NAME`
 
 const noSpaceHint = `The store accepts only reads and deletes: it has reached its quota, or disks are almost full. To see which: kvorum doctor
 For a disk, delete other files on it, or enlarge it. For the quota, or if there are no other files:
@@ -94,7 +94,7 @@ For a disk, delete other files on it, or enlarge it. For the quota, or if there 
   rev=$({{program}} get x -w fields | sed -n 's/"Revision" : //p')
   {{program}} compaction "$rev"    # delete old versions
 Writes are accepted again within seconds. If the quota was reached, a larger --quota-backend-bytes on all servers helps, too.
-An alarm that was raised by hand, or with --autopilot=false, stays until: {{program}} alarm disarm
+An alarm that was raised manually, or with --autopilot=false, stays until: {{program}} alarm disarm
 If there is no alarm, a prefix has reached its own quota. To see which: kvorum quota list`
 
 // NoResponse reports whether a request failed without a response from a server.
@@ -113,7 +113,7 @@ func (a *App) ExplainNoResponse(ctx context.Context, cfg clientv3.Config, f *exi
 	for _, endpoint := range cfg.Endpoints {
 		hint, open := Probe(ctx, endpoint, cfg.TLS, ProbeTimeout)
 		if hint == "" {
-			hint = fmt.Sprintf("%s accepts connections but did not answer within %v. It may be overloaded or without a leader: "+
+			hint = fmt.Sprintf("%s accepts connections but did not respond within %v. It may be overloaded or without a leader: "+
 				"try {{program}} endpoint status, or a longer --command-timeout.", endpoint, a.CommandTimeout)
 		}
 		reached = reached || open
@@ -198,9 +198,9 @@ func probeTLS(ctx context.Context, endpoint, address string, conn net.Conn, conf
 		// preface.
 		return fmt.Sprintf("The server at %s does not use TLS: use http://%s without --cacert, --cert and --key.", endpoint, address), false
 	case errors.As(err, &authority) && config.RootCAs != nil:
-		return fmt.Sprintf("The certificate of %s is not signed by a CA in --cacert. Either its CA is another one, or the server does not send the certificates between: append them to the file of its --cert-file.", endpoint), false
+		return fmt.Sprintf("The certificate of %s is not signed by a CA in --cacert. Either another CA signed it, or the server does not send its intermediate certificates: append them to its --cert-file.", endpoint), false
 	case errors.As(err, &authority):
-		return fmt.Sprintf("The certificate of %s is signed by an unknown CA: add --cacert FILE with the certificate of that CA. If the cluster makes its own, it is tls/ca.crt in the data directory of each member.", endpoint), false
+		return fmt.Sprintf("The certificate of %s is signed by an unknown CA: add --cacert FILE with the certificate of that CA. If the cluster issues its own certificates, it is tls/ca.crt in the data directory of each member.", endpoint), false
 	case errors.As(err, &name):
 		return fmt.Sprintf("The certificate of %s is not valid for that name (%v): use one of its names in --endpoints.", endpoint, name), false
 	case errors.As(err, &invalid):
@@ -209,7 +209,7 @@ func probeTLS(ctx context.Context, endpoint, address string, conn net.Conn, conf
 		return fmt.Sprintf("The server at %s rejected the client certificate (%v). It may be revoked, expired or "+
 			"from another CA: the server's log has the reason.", endpoint, Reason(err)), false
 	case isAlert(err):
-		return fmt.Sprintf("The server at %s refused the TLS handshake (%v). It probably requires a client certificate: add --cert FILE --key FILE.", endpoint, Reason(err)), false
+		return fmt.Sprintf("The server at %s rejected the TLS handshake (%v). It probably requires a client certificate: add --cert FILE --key FILE.", endpoint, Reason(err)), false
 	}
 	return fmt.Sprintf("The TLS handshake with %s failed: %v.", endpoint, err), false
 }

@@ -61,7 +61,7 @@ func (s slowest) simple(p *printer.Printer) {
 		}
 	}
 	if len(s.Missing) > 0 {
-		p.Linef("No answer from %s.", strings.Join(s.Missing, ", "))
+		p.Linef("No response from %s.", strings.Join(s.Missing, ", "))
 	}
 }
 

@@ -64,8 +64,8 @@ func StatusCommand(a *app.App) *cobra.Command {
 		GroupID: cli.GroupCluster,
 		Long: `Show members, leader, revision, sizes and alarms of the cluster. The list of
 members comes from one endpoint, their status from each member. If the cluster follows
-another one, show how far it is behind. If the autopilot is going to do something, such as
-replacing a member, say what and when.
+another one, show how far it is behind. If the autopilot plans an action, such as
+replacing a member, show what and when.
 
 With --slow, show the slowest writes of the last hour instead, what they waited for, and
 what else their members did at the time.`,
@@ -101,7 +101,7 @@ what else their members did at the time.`,
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "exit with code 5 unless the cluster is healthy: all members with a vote work, all are reachable from here, and no alarm is active")
+	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "exit with code 5 unless the cluster is healthy: all voters work, all are reachable from here, and no alarm is active")
 	cmd.Flags().BoolVar(&slow, "slow", false, "show the slowest writes of the last hour and where their time went")
 	return cmd
 }
@@ -178,7 +178,7 @@ func readClusterStatus(ctx context.Context, a *app.App, c *clientv3.Client, cfg 
 			s.Kvorum = *m.Version
 		}
 		if m.Witness && unknown == nil && !m.Answers {
-			s.Errors = append(s.Errors, "does not answer the other members")
+			s.Errors = append(s.Errors, "does not respond to the other members")
 		}
 		if m.Problem != "" {
 			s.Errors = append(s.Errors, "does not work: "+string(m.Problem))

@@ -40,7 +40,7 @@ func ApplyCommand(a *app.App) *cobra.Command {
 	var flags applyFlags
 	cmd := &cobra.Command{
 		Use:     "apply <directory|file|-> <folder>",
-		Short:   "Make a folder of keys equal to files, or to a document",
+		Short:   "Update a folder of keys to match a document or a directory of files",
 		GroupID: cli.GroupFolders,
 		Long: `Compare the keys of a folder with a document or a directory of files, show
 the difference, and write it: at one revision, unless it exceeds the limits of a transaction.
@@ -49,7 +49,7 @@ A document is YAML, JSON, .env, TOML, INI or .properties, or the output of "cons
 "etcdctl get -w json". A list becomes the keys name/0, name/1 and so on, and is replaced as a whole.
 
 On a terminal, the command asks before it writes. Keys that the document does not have stay,
-unless --prune is given. If the document is an export, and somebody has changed one of these keys in the
+unless --prune is given. If the document is an export, and one of these keys has changed in the
 store since then, nothing is written without --force.`,
 		Example: `
 {{program}} export /config/ config.yaml && vi config.yaml
@@ -96,11 +96,11 @@ store since then, nothing is written without --force.`,
 	flags.input.register(cmd)
 	fs.BoolVar(&flags.prune, "prune", false, "delete the keys that the document does not have")
 	fs.BoolVar(&flags.allKeys, "all-keys", false, `with --prune: permit the folder "", which is every key of the store`)
-	fs.BoolVar(&flags.force, "force", false, "write also if keys were changed in the store since the export")
+	fs.BoolVar(&flags.force, "force", false, "write even if keys were changed in the store since the export")
 	fs.BoolVar(&flags.dryRun, "dry-run", false, "show the difference, and change nothing")
 	fs.BoolVar(&flags.exitCode, "exit-code", false, "with --dry-run: exit with 8 if there is a difference")
-	fs.BoolVarP(&flags.y, "yes", "y", false, "do not ask")
-	fs.BoolVar(&flags.trim, "trim", false, "leave out a line break at the end of a value, which editors add, unless the store has one there")
+	fs.BoolVarP(&flags.y, "yes", "y", false, "do not prompt for confirmation")
+	fs.BoolVar(&flags.trim, "trim", false, "remove a trailing newline from each value, unless the stored value has one")
 	fs.BoolVar(&flags.full, "full", false, "show all differences, not only the first hundred")
 	fs.BoolVar(&flags.input.hideValues, "hide-values", false,
 		"show only the names of the keys that differ, as for a CI log")
@@ -187,7 +187,7 @@ func apply(
 	if err != nil {
 		return done.last, err
 	} else if others > 0 {
-		p.Linef("Others have changed %s %s meanwhile: export again before you go on.",
+		p.Linef("Others have changed %s %s meanwhile: export again before you continue.",
 			printer.Plural(others, "key", "keys"), below(prefix))
 		return done.last, nil
 	}
@@ -302,6 +302,6 @@ func staleError(changed []string, prefix string, revision int64) error {
 		Code: exit.Error,
 		Err: fmt.Errorf("%s in the store since the export of revision %d: %s",
 			printer.Plural(len(changed), "key was changed", "keys were changed"), revision, shown),
-		Hint: "Export to another file or directory and repeat your changes there, or add --force to replace the values of the store.",
+		Hint: "Export to another file or directory and repeat your changes there, or add --force to overwrite the stored values.",
 	}
 }

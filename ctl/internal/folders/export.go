@@ -18,7 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/shell"
 )
 
-const formatUsage = "yaml, json, env or dir (default: as the name of the file says)"
+const formatUsage = "yaml, json, env or dir (default: by the file name)"
 
 // formatFor returns the format of a document or directory.
 func formatFor(a *app.App, path, given string) (folder.Format, error) {
@@ -124,8 +124,8 @@ to one folder.`,
 	shape.register(cmd.Flags())
 	cmd.Flags().StringVar(&format, "format", "", formatUsage)
 	cmd.Flags().BoolVar(&skipLeases, "skip-leases", false,
-		"leave out keys with a lease or a TTL, which running programs own")
-	cmd.Flags().BoolVar(&noRevision, "no-revision", false, "leave out the revision, for files in Git: apply then also replaces keys that were changed in the store")
+		"omit keys with a lease or a TTL, which running programs own")
+	cmd.Flags().BoolVar(&noRevision, "no-revision", false, "omit the revision, for files in Git: apply then also replaces keys that were changed in the store")
 	cli.CompleteValues(cmd, "format", "yaml", "json", "env", "dir")
 	return cmd
 }

@@ -34,7 +34,7 @@ func Command(a *app.App) *cobra.Command {
 	var to app.Globals
 	cmd := &cobra.Command{
 		Use:     "make-mirror <destination>",
-		Short:   "Copy keys to another cluster, and go on with their changes",
+		Short:   "Copy keys to another cluster, and keep replicating their changes",
 		GroupID: cli.GroupUtility,
 		Long: `Copy keys to another cluster, then copy each change, until interrupted. The number of
 copied changes is printed every 30 seconds. Leases and revisions are not copied, and keys
@@ -107,7 +107,7 @@ the destination may have the only copy of newer data: --follow-restores overwrit
 	fs.StringVar(&m.prefix, "prefix", "", "copy only keys with this prefix")
 	fs.Int64Var(&m.rev, "rev", 0, "copy the changes from this revision on")
 	fs.UintVar(&m.opsMax, "max-txn-ops", 128, "maximum number of operations in a transaction")
-	fs.StringVar(&m.newPrefix, "dest-prefix", "", "replace --prefix by this one in the destination")
+	fs.StringVar(&m.newPrefix, "dest-prefix", "", "replace --prefix with this prefix in the destination")
 	fs.BoolVar(&noPrefix, "no-dest-prefix", false, "remove --prefix from the keys in the destination")
 	fs.BoolVar(&m.restores, "follow-restores", false, "copy all keys again if the source is restored or replaced")
 	to.RegisterDestination(fs)

@@ -37,14 +37,14 @@ func ParseReceipt(text string) (r Receipt, _ error) {
 		r.random, _ = strconv.ParseInt(parts[2], 10, 64)
 	}
 	if r.id == 0 || r.seconds == 0 || r.seconds > kv.Seconds(TTLMax) || r.String() != text {
-		return Receipt{}, coord.Invalid("receipt", "must be the header %s of a take", HeaderReceipt)
+		return Receipt{}, coord.Invalid("receipt", "must be the %s header of a take response", HeaderReceipt)
 	}
 	return r, nil
 }
 
 // ErrClaimGone rejects a receipt that comes too late.
 var ErrClaimGone = coord.Errorf(http.StatusGone,
-	"the claim does not exist any more: it has expired, or its job was already acknowledged or released")
+	"the claim no longer exists: it has expired, or its job was already acknowledged or released")
 
 // ifClaimed returns a transaction that is executed only while the receipt is valid (Q3).
 func (k keys) ifClaimed(r Receipt, ops ...kv.Op) *pb.TxnRequest {

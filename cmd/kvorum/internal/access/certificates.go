@@ -29,8 +29,8 @@ func JoinTokenCommand() *cobra.Command {
 		GroupID: "server",
 		Long: `Print the command that adds another machine to the cluster.
 
-Run it on the machine of a member. The token in the command permits to join, and
-with that to read all data, until it expires. It also identifies the cluster to the
+Run it on the machine of a member. Until it expires, the token in the command lets
+a machine join and therefore read all data. It also identifies the cluster to the
 new member.`,
 		Example: "  kvorum join-token\n  kvorum join-token --validity 10m",
 		Args:    cobra.NoArgs,
@@ -41,7 +41,7 @@ new member.`,
 			}
 			member, err := a.ReadMember()
 			if errors.Is(err, fs.ErrNotExist) { // a start that failed leaves the authority
-				return fmt.Errorf("%s belongs to no member yet: start the server first, or name another member with --name or --data-dir", filepath.Dir(filepath.Dir(a.File())))
+				return fmt.Errorf("%s does not belong to a member yet: start the server first, or name another member with --name or --data-dir", filepath.Dir(filepath.Dir(a.File())))
 			}
 			if err != nil {
 				return err
@@ -50,7 +50,7 @@ new member.`,
 			command := local.JoinCommand
 			if rejoin {
 				command = local.RejoinTokenCommand
-				fmt.Fprintln(c.ErrOrStderr(), "Stop the server of the member that is to return. Run this on its "+
+				fmt.Fprintln(c.ErrOrStderr(), "Stop the server of the member that must rejoin. Run this on its "+
 					"machine, with the --name or --data-dir\nof that server if it has one, and start it as before:")
 			} else if local.Packaged() {
 				command = local.PackagedJoinCommand
@@ -62,7 +62,7 @@ new member.`,
 			fmt.Fprintf(c.OutOrStdout(), command+"\n", hosts(member.PeerURLs), a.NewJoinToken(expiry))
 			fmt.Fprintf(c.ErrOrStderr(), "The token is valid until %s.\n", expiry.Format(time.DateTime))
 			if loopback.Only(member.PeerURLs...) {
-				fmt.Fprintln(c.ErrOrStderr(), "Other machines cannot reach this member: start it with --host and the address of this machine first.")
+				fmt.Fprintln(c.ErrOrStderr(), loopbackAdvice)
 			}
 			return nil
 		},
@@ -74,6 +74,10 @@ new member.`,
 	c.MarkFlagsMutuallyExclusive("rejoin", "replica")
 	return c
 }
+
+const loopbackAdvice = `This member has a loopback address, so the command works only on this machine, where the new
+member also needs its own --name, --listen-peer-urls and URLs for clients. To add another
+machine, first restart this member with a --host that other machines can reach.`
 
 // hosts returns HOST:PORT of URLs, separated by commas.
 func hosts(urls []string) string {
@@ -99,8 +103,8 @@ func authorityCommand() *cobra.Command {
 	var out string
 	c := &cobra.Command{
 		Use:   "authority",
-		Short: "Make the authority of a new cluster before its members start",
-		Long: `Make the authority of a new cluster before its members start.
+		Short: "Create the CA of a new cluster before its members start",
+		Long: `Create the CA of a new cluster before its members start.
 
 It writes authority.pem, with which members issue their own certificates: start all of
 them with --authority-file. The file gives access to all data, so keep it secret. Clients
@@ -109,7 +113,7 @@ verify members with ca.crt.`,
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if _, err := certificate.OpenAuthority(out); !errors.Is(err, fs.ErrNotExist) {
-				return errors.Join(fmt.Errorf("there is an authority in %s already: choose another --dir", out), err)
+				return errors.Join(fmt.Errorf("%s already contains a CA: choose another --dir", out), err)
 			}
 			a, err := certificate.CreateAuthority(out, time.Now())
 			if err != nil {
@@ -129,18 +133,18 @@ func clientCertCommand() *cobra.Command {
 	var validity time.Duration
 	c := &cobra.Command{
 		Use:   "client USER",
-		Short: "Make a certificate with which a client is a user",
-		Long: `Make a certificate with which a client is a user.
+		Short: "Issue a client certificate for a user",
+		Long: `Issue a client certificate for a user.
 
-Run it on the machine of a member of a cluster that makes its own certificates. It
+Run it on the machine of a member of a cluster that issues its own certificates. It
 writes USER.crt, USER.key and ca.crt. A client that presents the certificate needs no
-password. "kvorum cert revoke" withdraws it.`,
+password. "kvorum cert revoke" revokes it.`,
 		Example: "  kvorum cert client alice\n  kvorum --cacert ca.crt --cert alice.crt --key alice.key --endpoints https://10.0.0.1:2379 get --prefix /app/",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			user := args[0]
 			if user == "" || user != filepath.Base(user) || strings.HasPrefix(user, ".") {
-				return fmt.Errorf("%q cannot be a file name, which the user's name becomes", user)
+				return fmt.Errorf("the user name %q cannot be used as a file name", user)
 			}
 			var a *certificate.Authority
 			var err error

@@ -21,10 +21,10 @@ func RejoinCommand() *cobra.Command {
 	var token string
 	c := &cobra.Command{
 		Use:     "rejoin --join ADDRESS,...",
-		Short:   "Let a member whose data are lost or wrong return to its cluster",
+		Short:   "Rejoin a member whose data is lost or invalid to its cluster",
 		GroupID: "server",
-		Long: `Let a member whose data directory is lost, damaged, rolled back or left over from before a
-restore return to its cluster. This works for any member and for a witness, whatever their flags.
+		Long: `Rejoin a member to its cluster if its data directory is lost, damaged, rolled back or left
+over from before a restore. This works for any member and for a witness, whatever their flags.
 
 Stop the server, run this command on its machine, and start the server as before. It moves its
 old data into a subdirectory, joins as a new member, and removes the member that had its peer
@@ -55,7 +55,7 @@ another member. It prints this command with a token.`,
 				return err
 			}
 			fmt.Fprintf(c.OutOrStdout(), "Start the server of %s as before. It joins as a new member, in place of "+
-				"its former self.\n", dir)
+				"the old one.\n", dir)
 			if local.IsMember(dir) {
 				fmt.Fprintf(c.OutOrStdout(), "It keeps its old data in %s.\n", kept)
 			}
@@ -115,10 +115,10 @@ func printAfterRestore(w io.Writer, dataDir string, keptAuthority bool, peerURLs
 			shell.Quote(strings.Join(peerURLs, ",")))
 		return
 	default:
-		fmt.Fprintf(w, "If the cluster made its own certificates and has no --authority-file, it gets a new CA: "+
+		fmt.Fprintf(w, "If the cluster issued its own certificates and has no --authority-file, it gets a new CA: "+
 			"clients need\n%s and new certificates (kvorum cert client).\n",
 			certificate.ClientFile(certificate.Dir(dataDir)))
-		fmt.Fprintln(w, "If it did not make its own, the server logs the command for the other members instead.")
+		fmt.Fprintln(w, "If it did not issue its own, the server logs the command for the other members instead.")
 	}
 	fmt.Fprintf(w, "Then stop the other members. This prints the command to run on each of their machines before you "+
 		"start\nthem as before:\n\n  %s\n", tokenCommand)
