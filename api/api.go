@@ -283,7 +283,7 @@ func New(o Options, backend Backend) *API {
 	o.Metrics.GaugeFunc("etcd_debugging_auth_revision", "Revision of users and roles.", func() float64 {
 		return float64(backend.View().Users().Revision())
 	})
-	o.Metrics.GaugeFunc("kvorum_server_is_witness", "1 if this member is a witness: it has a vote, and no data.", func() float64 {
+	o.Metrics.GaugeFunc("kvorum_server_is_witness", "1 if this member is a witness: it votes but stores no data.", func() float64 {
 		if own, _ := backend.View().Member(backend.Status().Member); own.Witness {
 			return 1
 		}

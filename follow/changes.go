@@ -58,7 +58,7 @@ func (p *pieces) add(c *commandpb.FollowedChange) error {
 // propose proposes what was collected. The last revision must be complete.
 func (p *pieces) propose() error {
 	if p.bytes > pieceBytesMax {
-		return fmt.Errorf("the changes of revision %d take %d MiB; at most %d MiB can be followed", p.last, p.bytes>>20, pieceBytesMax>>20)
+		return fmt.Errorf("the changes of revision %d take %d MiB; at most %d MiB can be replicated", p.last, p.bytes>>20, pieceBytesMax>>20)
 	}
 	if err := p.follower.propose(p.ctx, p.term, p.next); err != nil {
 		return err

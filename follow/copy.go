@@ -13,7 +13,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-var errOldSnapshot = errors.New("a member of the source that is behind the others has sent a snapshot: trying again")
+var errOldSnapshot = errors.New("the snapshot came from a lagging member of the source: retrying")
 
 // copy makes the state equal to a snapshot of the source. If the state is not empty, it is that of
 // an earlier revision of the source.

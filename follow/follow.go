@@ -222,13 +222,13 @@ func (f *Follower) check(ctx context.Context, src *source) (state.Revision, erro
 	case view.Follow().Cluster != 0 && view.Follow().Cluster != cluster:
 		return 0, otherCluster(cluster)
 	case last < view.Revision:
-		return 0, fmt.Errorf("it has lost changes: its revision is %d, that of this cluster %d", last, view.Revision)
+		return 0, fmt.Errorf("it has lost changes: its revision is %d, but this cluster has %d", last, view.Revision)
 	}
 	return last, f.checkHistory(ctx, src)
 }
 
 func otherCluster(id uint64) error {
-	return fmt.Errorf("at its address there is another cluster now, with the ID %x", id)
+	return fmt.Errorf("its address now belongs to another cluster, with the ID %x", id)
 }
 
 // propose proposes a piece of the source's state. A refusal is an error.
@@ -261,7 +261,7 @@ func (f *Follower) Status(ctx context.Context) *followpb.StatusResponse {
 	}
 	r, err := call(ctx, f.member, CallStatus, new(followpb.StatusRequest), new(followpb.StatusResponse), f.HandleStatus)
 	if err != nil {
-		own.Error = fmt.Sprintf("the leader does not answer: %v", err)
+		own.Error = fmt.Sprintf("the leader does not respond: %v", err)
 		return own
 	}
 	return r

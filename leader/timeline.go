@@ -67,7 +67,7 @@ func (t Timeline) Run(ctx context.Context, term state.Term) error {
 			if d := t.Leaderless(ctx, term); d > 0 {
 				asks = 0
 				if d >= leaderlessMin {
-					event("leader", "Nothing could be written: too few members answered, or none won an election.", "%v without a leader", d.Round(time.Second))
+					event("leader", "Nothing could be written: too few members responded, or none won an election.", "%v without a leader", d.Round(time.Second))
 				}
 			}
 		}

@@ -21,7 +21,7 @@ const (
 
 var epoch = time.Now()
 
-var errSilent = errors.New("listen: too many open connections: closed a silent one of the address that holds most")
+var errSilent = errors.New("listen: too many open connections: closed an idle one from the address that holds the most")
 
 // touch records that the client has sent something. p may be nil.
 func (p *slot) touch() {

@@ -231,9 +231,9 @@ const historyPauseFactor = 40
 // tableError adds to an error of the table what the operator can do.
 func tableError(dir string, err error) error {
 	if errors.As(err, new(state.NewerFormatError)) {
-		return fmt.Errorf("read the table in %s: %w", dir, err)
+		return fmt.Errorf("read the stored data in %s: %w", dir, err)
 	}
-	return fmt.Errorf("read the table in %s: %w: put the right files back, or %s", dir, err, rejoinAdvice)
+	return fmt.Errorf("read the stored data in %s: %w: restore the correct files, or %s", dir, err, rejoinAdvice)
 }
 
 // forceNewCommands returns the commands that go with the membership changes of a

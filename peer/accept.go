@@ -129,12 +129,12 @@ func (p *Peers) serve(ctx context.Context, raw net.Conn) {
 	defer stop()
 
 	h, err := p.identify(raw)
-	caller, what := "", "refused a peer"
+	caller, what := "", "rejected a peer"
 	switch {
 	case err != nil:
 		raw.Close()
 		caller, _, _ = net.SplitHostPort(raw.RemoteAddr().String())
-		what = "refused a connection"
+		what = "rejected a connection"
 	case h.callback != 0:
 		caller, err = hex(h.from), p.acceptCallback(raw, h)
 	default:

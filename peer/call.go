@@ -25,7 +25,7 @@ var (
 	// been executed.
 	ErrLost = errors.New("peer: connection lost during a call")
 
-	errResponse = errors.New("peer: malformed answer")
+	errResponse = errors.New("peer: malformed response")
 
 	// A provisional member may only send raft messages and snapshots; see
 	// admit.
@@ -295,7 +295,7 @@ func (s *callServer) start(ctx context.Context, payload []byte) error {
 func (s *callServer) respond(id uint64, response []byte, err error) error {
 	kind, code := uint8(responseDone), uint32(0)
 	if err == nil && len(response)+13 > s.p.o.MessageBytes {
-		err = fmt.Errorf("the answer has %d bytes, at most %d can be sent", len(response), s.p.o.MessageBytes-13)
+		err = fmt.Errorf("the response has %d bytes, at most %d can be sent", len(response), s.p.o.MessageBytes-13)
 	}
 	if f := fault.Of(err); f != nil {
 		kind, code, response = responseRefused, uint32(f.Code), []byte(f.Text)

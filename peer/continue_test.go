@@ -118,7 +118,7 @@ func TestInterruptedSnapshot_IsRemovedByReceiver(t *testing.T) {
 		t.Errorf("%d failures are counted", n)
 	}
 	reconnect()
-	if a.snapshotEnd() || !strings.Contains(a.log.String(), "begins anew") {
+	if a.snapshotEnd() || !strings.Contains(a.log.String(), "restarts") {
 		t.Errorf("the sender does not notice that the receiver has lost its part:\n%s", a.log)
 	}
 	sendUntilTaken(a, b)
@@ -128,7 +128,7 @@ func TestInterruptedSnapshot_IsRemovedByReceiver(t *testing.T) {
 func TestInterruptedSnapshot_IsGivenUpBySender(t *testing.T) {
 	a, b := start(t, 1, machine(70, 4<<20), pausing(time.Millisecond)), start(t, 2)
 	reconnect := interrupted(t, a, b, 2<<20)
-	if a.snapshotEnd() || !strings.Contains(a.log.String(), "begins anew") {
+	if a.snapshotEnd() || !strings.Contains(a.log.String(), "restarts") {
 		t.Errorf("the sender waits for ever:\n%s", a.log)
 	}
 	reconnect()

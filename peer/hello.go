@@ -119,16 +119,16 @@ func (r Reason) remedy() string {
 	switch r {
 	case WrongCluster:
 		return "one of the two members was started with another cluster token or member list, or has the data of " +
-			"another cluster: find out which one, and let it join with an empty data directory ('kvorum rejoin')"
+			"another cluster: determine which one, and rejoin it with an empty data directory ('kvorum rejoin')"
 	case WrongMember:
 		return "two members share an address or a data directory: give each its own"
 	case Removed:
-		return "stop it, and let it return with 'kvorum rejoin'"
+		return "stop it, and add it again with 'kvorum rejoin'"
 	case WrongHistory:
 		return "one of the two members was bootstrapped or restored without the other: stop the one with the wrong " +
-			"data, and let it return with 'kvorum rejoin'"
+			"data, and add it again with 'kvorum rejoin'"
 	case Outdated, OutdatedMember:
-		return "stop that member, and let it return with 'kvorum rejoin'"
+		return "stop that member, and add it again with 'kvorum rejoin'"
 	case Duplicate:
 		return "stop the copy"
 	case IncompatibleVersion:

@@ -239,7 +239,7 @@ func (p *Peers) dialFirst(ctx context.Context, addresses []string, own hello) (r
 func closedEarly(raw net.Conn, err error) error {
 	_, secured := raw.(*tls.Conn)
 	if secured && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)) {
-		return fmt.Errorf("tls: the other member closed the connection, perhaps because it refuses this member's certificate: its log says why: %w", err)
+		return fmt.Errorf("tls: the other member closed the connection, perhaps because it rejects this member's certificate: see its log: %w", err)
 	}
 	return err
 }
@@ -283,7 +283,7 @@ func (p *Peers) dial(ctx context.Context, address string, own hello) (_ net.Conn
 	case response.refusal != 0:
 		return nil, nil, &Refused{response.refusal, response.text}
 	case response.to != p.o.ID || response.attempt != own.attempt:
-		return nil, nil, &Refused{Malformed, "the answer belongs to another hello"}
+		return nil, nil, &Refused{Malformed, "the response belongs to another hello"}
 	case !compatible(response):
 		return nil, nil, &Refused{IncompatibleVersion, fmt.Sprintf("the other member supports %d to %d", response.min, response.max)}
 	}

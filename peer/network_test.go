@@ -379,7 +379,7 @@ func TestHello_RefusesOtherCallers(t *testing.T) {
 				if n := strings.Count(a.log.String(), "cannot connect"); n != 1 {
 					t.Errorf("the caller logs %d lines:\n%s", n, a.log)
 				}
-				if n := strings.Count(b.log.String(), "refused a peer"); n != 1 {
+				if n := strings.Count(b.log.String(), "rejected a peer"); n != 1 {
 					t.Errorf("the receiver logs %d lines:\n%s", n, b.log)
 				}
 				if a.p.Status()[0].ReportsRemoval {

@@ -78,7 +78,7 @@ func (s *snapshotSender) run(ctx context.Context) {
 			backoff = min(2*backoff, p.o.BackoffMax)
 		}
 		if errors.Is(err, errReplaced) {
-			p.o.Logger.Info("the snapshot begins anew, because raft has asked for another one", "peer-id", to)
+			p.o.Logger.Info("the snapshot transfer restarts, because raft has requested another one", "peer-id", to)
 		}
 		s.mu.Lock()
 		replaced := s.mu.next != nil

@@ -152,7 +152,7 @@ func (t *transfer) connect() error {
 	t.link = l
 	keepsParts := conn.keepsParts && t.to.p.o.SnapshotPause > 0
 	if t.resumable && !keepsParts {
-		return finalError{errors.New("peer: the other member cannot continue snapshots any more")}
+		return finalError{errors.New("peer: the other member can no longer resume snapshots")}
 	}
 	if keepsParts {
 		t.announce.Context = binary.BigEndian.AppendUint64(nil, t.number)
@@ -216,7 +216,7 @@ func (t *transfer) confirm(offset int64) error {
 		t.unconfirmed = t.unconfirmed[1:]
 	}
 	if offset != t.confirmed {
-		return finalError{fmt.Errorf("peer: the other member has %d bytes of the snapshot now, but it had %d: it begins anew", offset, t.confirmed)}
+		return finalError{fmt.Errorf("peer: the other member has %d bytes of the snapshot now, but it had %d: the transfer restarts", offset, t.confirmed)}
 	}
 	return nil
 }
@@ -245,7 +245,7 @@ func (t *transfer) pause(err error) error {
 		return fmt.Errorf("peer: the snapshot is not continued, because %s leads now: %w", hex(leader), err)
 	}
 	if time.Since(t.broken) > o.SnapshotPause {
-		return fmt.Errorf("peer: the snapshot could not be continued within %v and begins anew: %w", o.SnapshotPause, err)
+		return fmt.Errorf("peer: the snapshot could not be resumed within %v and restarts: %w", o.SnapshotPause, err)
 	}
 	pause.For(t.ctx, o.jitter(t.backoff))
 	t.backoff = min(2*t.backoff, o.BackoffMax)

@@ -19,14 +19,14 @@ type metrics struct {
 
 func newMetrics(r *metric.Registry) metrics {
 	return metrics{
-		pending:        r.Gauge("etcd_server_proposals_pending", "Proposals that wait to be committed."),
+		pending:        r.Gauge("etcd_server_proposals_pending", "Proposals waiting to be committed."),
 		failed:         r.Counter("etcd_server_proposals_failed_total", "Proposals that were not committed."),
-		leaderChanges:  r.Counter("etcd_server_leader_changes_seen_total", "How often this member saw leadership change."),
-		slowReads:      r.Counter("etcd_server_slow_read_indexes_total", "Confirmations of leadership for reads that were slow or failed."),
-		failedReads:    r.Counter("etcd_server_read_indexes_failed_total", "Confirmations of leadership for reads that failed."),
-		dropped:        r.Counter("kvorum_peer_messages_dropped_total", "Messages of other members that no correct member sends to this one as it is now."),
-		lateHeartbeats: r.Counter("etcd_server_heartbeat_send_failures_total", "Heartbeats that left too late."),
-		entryCommands:  r.Histogram("kvorum_entry_commands", "Commands in one entry of the log.", metric.Doubling(1, 12)),
+		leaderChanges:  r.Counter("etcd_server_leader_changes_seen_total", "Leader changes seen by this member."),
+		slowReads:      r.Counter("etcd_server_slow_read_indexes_total", "Read index requests that were slow or failed."),
+		failedReads:    r.Counter("etcd_server_read_indexes_failed_total", "Read index requests that failed."),
+		dropped:        r.Counter("kvorum_peer_messages_dropped_total", "Invalid Raft messages received from other members."),
+		lateHeartbeats: r.Counter("etcd_server_heartbeat_send_failures_total", "Heartbeats that were sent late."),
+		entryCommands:  r.Histogram("kvorum_entry_commands", "Commands per log entry.", metric.Doubling(1, 12)),
 	}
 }
 
@@ -37,10 +37,10 @@ func (r *Replica[R]) registerStatus() {
 		read       func(s *Status) float64
 	}{
 		{"etcd_server_has_leader", "1 if this member knows a leader.", func(s *Status) float64 { return metric.OneIf(s.Leader != 0) }},
-		{"etcd_server_is_leader", "1 if this member leads.", func(s *Status) float64 { return metric.OneIf(s.Leader != 0 && s.Leader == s.ID) }},
-		{"etcd_server_is_learner", "1 if this member has no vote.", func(s *Status) float64 { return metric.OneIf(slices.Contains(s.Learners, s.ID)) }},
+		{"etcd_server_is_leader", "1 if this member is the leader.", func(s *Status) float64 { return metric.OneIf(s.Leader != 0 && s.Leader == s.ID) }},
+		{"etcd_server_is_learner", "1 if this member is a learner.", func(s *Status) float64 { return metric.OneIf(slices.Contains(s.Learners, s.ID)) }},
 		{"etcd_server_proposals_committed_total", "Index of the last entry known to be committed.", func(s *Status) float64 { return float64(s.Commit) }},
-		{"etcd_server_proposals_applied_total", "Index of the last entry applied here.", func(s *Status) float64 { return float64(s.Applied) }},
+		{"etcd_server_proposals_applied_total", "Index of the last entry applied by this member.", func(s *Status) float64 { return float64(s.Applied) }},
 	} {
 		r.o.Metrics.GaugeFunc(g.name, g.help, func() float64 { return g.read(r.Status()) })
 	}

@@ -42,7 +42,7 @@ func openAuthority(ctx context.Context, s *config.Server, dial DialFunc, log *sl
 	opened, err := certificate.OpenAuthority(dir)
 	missing := errors.Is(err, fs.ErrNotExist)
 	if missing && s.PeerTLS.ByDefault && hasData && !id.Certified && !id.Restored {
-		log.Warn("members use no TLS among each other, because this one was founded before that was the default")
+		log.Warn("peer connections do not use TLS, because this member was bootstrapped before that was the default")
 		s.PeerTLS.Cluster = false
 		s.ListenPeerURLs, s.InitialAdvertisePeerURLs = clearText(s.ListenPeerURLs), clearText(s.InitialAdvertisePeerURLs)
 	}

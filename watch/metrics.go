@@ -17,9 +17,9 @@ type metrics struct {
 func newMetrics(r *metric.Registry) metrics {
 	return metrics{
 		events:   r.Counter("etcd_debugging_mvcc_events_total", "Events sent to watchers."),
-		pending:  r.Gauge("etcd_debugging_mvcc_pending_events_total", "Events that wait to be sent."),
+		pending:  r.Gauge("etcd_debugging_mvcc_pending_events_total", "Events waiting to be sent."),
 		watchers: r.Gauge("etcd_debugging_mvcc_watcher_total", "Watchers."),
 		slow:     r.Gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that read history to catch up."),
-		streams:  r.Gauge("etcd_debugging_mvcc_watch_stream_total", "Streams of watchers."),
+		streams:  r.Gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams."),
 	}
 }

@@ -72,7 +72,7 @@ func ReadAuthority(file string) (*Authority, error) {
 
 func newAuthority(file string, cert *x509.Certificate, key crypto.Signer, text []byte) (*Authority, error) {
 	if key == nil || !cert.IsCA {
-		return nil, fmt.Errorf("%s is not an authority with its key: restore it from a copy, or from another member", file)
+		return nil, fmt.Errorf("%s does not contain a CA certificate and its key: restore it from a copy, or from another member", file)
 	}
 	secret, err := x509.MarshalPKCS8PrivateKey(key)
 	a := &Authority{dir: filepath.Dir(file), cert: cert, key: key, text: text, secret: secret}

@@ -104,7 +104,7 @@ func (s *Signed) Issue(c Claims, now time.Time) (string, error) {
 		return s.issue(publicVersion, k.ID, c, now, func(b []byte) []byte { return ed25519.Sign(k.private, b) }), nil
 	}
 	if len(keys) == 0 {
-		return "", errors.New("token: there is no key yet to sign with")
+		return "", errors.New("token: no signing key is available yet")
 	}
 	return s.issue(sharedVersion, keys[0].ID, c, now, func(b []byte) []byte { return sign(keys[0], b) }), nil
 }

@@ -13,10 +13,10 @@ type watchMetrics struct {
 
 func newWatchMetrics(r *metric.Registry) watchMetrics {
 	return watchMetrics{
-		watchers: r.Gauge("kvorum_proxy_watchers", "Watchers of clients."),
-		upstream: r.Gauge("kvorum_proxy_upstream_watchers", "Watchers of the proxy at members."),
-		merged:   r.Gauge("etcd_grpc_proxy_watchers_coalescing_total", "Watchers of clients beyond those at members."),
-		spared:   r.Counter("etcd_grpc_proxy_events_coalescing_total", "Events sent to clients beyond those received from members."),
+		watchers: r.Gauge("kvorum_proxy_watchers", "Client watchers."),
+		upstream: r.Gauge("kvorum_proxy_upstream_watchers", "Watchers that the proxy holds on members."),
+		merged:   r.Gauge("etcd_grpc_proxy_watchers_coalescing_total", "Client watchers saved by coalescing."),
+		spared:   r.Counter("etcd_grpc_proxy_events_coalescing_total", "Events saved by coalescing."),
 	}
 }
 

@@ -148,7 +148,7 @@ func (w *Watches) beginAnew(before *storeRevision, revision int64) {
 			break
 		}
 	}
-	w.options.Logger.Warn("the store has begun anew: clients that watched it before have to read again", "revision", revision, "former", before.revision)
+	w.options.Logger.Warn("the store was restored or replaced: clients that watched it must read again", "revision", revision, "former", before.revision)
 	for _, g := range w.mu.groups {
 		g.header = nil
 		for s := range g.clients {

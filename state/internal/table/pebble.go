@@ -220,7 +220,7 @@ func (t *disk) pebbleOptions() *pebble.Options {
 	if working == nil {
 		working = func(string, bool) {}
 	}
-	const flush, compaction, stall = "flush of the table", "compaction of the table", "table refuses writes until a flush has ended"
+	const flush, compaction, stall = "storage engine flush", "storage engine compaction", "storage engine write stall"
 	p := &pebble.Options{
 		FS:                 o.FS,
 		Logger:             logger{t},

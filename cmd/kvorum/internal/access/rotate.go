@@ -35,7 +35,7 @@ func rotateCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "rotate",
 		Short: "Replace the CA of the cluster, without a restart",
-		Long: `Replace the CA of a cluster that makes its own certificates, without a restart.
+		Long: `Replace the CA of a cluster that issues its own certificates, without a restart.
 
 Run it on the machine of one member with data. It creates the new CA and prints the
 next steps; run it again to see which are left. Both CAs are trusted until --finish,
@@ -66,9 +66,9 @@ to the new CA when their copies of the file change.`,
 	f := c.Flags()
 	f.StringSliceVar(&r.join, "join", nil, "peer address of a member that has the new CA")
 	f.StringVar(&r.token, "join-token", "", "token of the new CA, as this command prints it on that member")
-	f.StringVar(&r.file, "authority-file", "", "replace the CA in this file instead of that of a member")
+	f.StringVar(&r.file, "authority-file", "", "replace the CA in this file instead of a member's CA")
 	f.BoolVar(&r.finish, "finish", false, "make all members stop trusting the former CA")
-	f.BoolVar(&r.force, "force", false, "finish although clients are connected with certificates of the former CA")
+	f.BoolVar(&r.force, "force", false, "finish even if clients are connected with certificates of the former CA")
 	c.MarkFlagsRequiredTogether("join", "join-token")
 	c.MarkFlagsMutuallyExclusive("join-token", "authority-file", "finish")
 	return c
@@ -90,7 +90,7 @@ func (r *rotation) survey(ctx context.Context) (*certificate.Authority, *bootstr
 	}
 	for _, m := range s.Members {
 		if m.Err != nil {
-			err = errors.Join(err, fmt.Errorf("cannot ask member %s: %w", m.Name, m.Err))
+			err = errors.Join(err, fmt.Errorf("cannot query member %s: %w", m.Name, m.Err))
 		}
 	}
 	return a, s, err

@@ -42,12 +42,12 @@ JSON, the v2 API and /api/v1.
 
 A proxy stores no data. It can be started before the cluster, killed at any time,
 and run on every machine. It distributes calls over the healthy members, and follows
-changes of the cluster.
+membership changes.
 
 Watches on the same keys share one watch at a member, and all keep-alives share one
 stream. With --namespace, clients see only the keys below a prefix, without the
 prefix, and can neither read nor change any other key. Leases, members and
-maintenance remain those of the whole cluster.
+maintenance remain cluster-wide.
 
 Lists of services, and DNS with --listen-dns, are served from memory, also while the
 cluster is down.
@@ -75,7 +75,7 @@ func GatewayCommand() *cobra.Command {
 		Use:     "gateway --endpoints HOST:PORT,...",
 		Short:   "Forward TCP connections to the members",
 		GroupID: "server",
-		Long: `Forward TCP connections to the members in turn. Unlike "kvorum proxy", it does
+		Long: `Forward TCP connections to the members, round robin. Unlike "kvorum proxy", it does
 not interpret them: TLS is between client and member, and a connection stays with the
 member that it was forwarded to.`,
 		Example: `  kvorum gateway --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379
@@ -140,10 +140,10 @@ func (f *proxyFlags) register(fs *pflag.FlagSet) {
 	f.srv.register(fs)
 	fs.DurationVar(&f.sync, "endpoints-auto-sync-interval", 10*time.Second, "interval between updates of the member list; 0: never")
 	fs.StringVar(&f.o.Listen, "listen-addr", proxy.DefaultListen, "address to listen on: host:port or unix:file")
-	fs.StringVar(&f.o.Namespace, "namespace", "", "prefix to put before all keys")
+	fs.StringVar(&f.o.Namespace, "namespace", "", "prefix to prepend to all keys")
 
 	fs.StringVar(&f.o.ListenDNS, "listen-dns", "",
-		"address on which to answer DNS queries for services, as 127.0.0.1:8053")
+		"address on which to answer DNS queries for services, such as 127.0.0.1:8053")
 	fs.StringVar(&f.o.DNSDomain, "dns-domain", dnsserver.DefaultDomain, "domain of the DNS names of services")
 	fs.StringVar(&f.o.DNSRole, "dns-role", dnsserver.DefaultRole,
 		"with authentication, DNS shows the services that this role may read")
@@ -152,34 +152,34 @@ func (f *proxyFlags) register(fs *pflag.FlagSet) {
 
 	fs.StringVar(&f.o.Upstream.TrustedCAFile, "cacert", "", "CA certificates that verify the members (default: the system's)")
 	fs.StringVar(&f.o.Upstream.CertFile, "cert", "", "client certificate for the members")
-	fs.StringVar(&f.o.Upstream.KeyFile, "key", "", "its private key")
+	fs.StringVar(&f.o.Upstream.KeyFile, "key", "", "private key of the certificate")
 	fs.BoolVar(&f.o.Upstream.Insecure, "insecure-skip-tls-verify", false, "do not verify the members' certificates (for tests only)")
 
 	fs.StringVar(&f.o.Clients.CertFile, "cert-file", "", "certificate for clients; enables TLS")
-	fs.StringVar(&f.o.Clients.KeyFile, "key-file", "", "its private key")
+	fs.StringVar(&f.o.Clients.KeyFile, "key-file", "", "private key of the certificate")
 	fs.StringVar(&f.o.Clients.TrustedCAFile, "trusted-ca-file", "", "CA certificates that verify clients; requires client certificates")
 	fs.StringVar(&f.o.Clients.CRLFile, "client-crl-file", "", "revocation list for client certificates")
 	fs.BoolVar(&f.autoTLS, "auto-tls", false, "serve clients with a self-signed certificate, stored in --data-dir")
 	fs.StringVar(&f.dataDir, "data-dir", "default.proxy", "directory for the certificate of --auto-tls; nothing else is written")
 	fs.IntVar(&f.o.Clients.AutoYears, "self-signed-cert-validity", 1, "validity of the self-signed certificate in years")
 	fs.StringSliceVar(&f.o.Clients.CipherSuites, "listen-cipher-suites", nil, "cipher suites of TLS 1.2 for clients (default: Go's)")
-	fs.StringVar(&f.min, "tls-min-version", "TLS1.2", "lowest TLS version for clients: TLS1.2 or TLS1.3")
-	fs.StringVar(&f.max, "tls-max-version", "", "highest TLS version for clients (default: Go's)")
+	fs.StringVar(&f.min, "tls-min-version", "TLS1.2", "minimum TLS version for clients: TLS1.2 or TLS1.3")
+	fs.StringVar(&f.max, "tls-max-version", "", "maximum TLS version for clients (default: Go's)")
 
-	fs.IntVar(&f.o.SendBytesMax, "max-send-bytes", 1536*1024, "largest request; should equal the members' --max-request-bytes")
+	fs.IntVar(&f.o.SendBytesMax, "max-send-bytes", 1536*1024, "maximum request size; should equal the members' --max-request-bytes")
 	fs.IntVar(&f.o.ReceiveBytesMax, "max-recv-bytes", math.MaxInt32, "largest response")
-	fs.Uint32Var(&f.o.ConcurrentStreamsMax, "max-concurrent-streams", math.MaxUint32, "concurrent calls of one client connection")
+	fs.Uint32Var(&f.o.ConcurrentStreamsMax, "max-concurrent-streams", math.MaxUint32, "maximum concurrent calls per client connection")
 	fs.DurationVar(&f.o.MemberKeepAliveInterval, "dial-keepalive-time", 10*time.Second, "interval between pings on an idle connection to a member")
-	fs.DurationVar(&f.o.MemberKeepAliveTimeout, "dial-keepalive-timeout", 5*time.Second, "timeout of such a ping")
-	fs.DurationVar(&f.o.KeepAliveMinTime, "grpc-keepalive-min-time", 5*time.Second, "least interval between a client's pings; others are disconnected")
+	fs.DurationVar(&f.o.MemberKeepAliveTimeout, "dial-keepalive-timeout", 5*time.Second, "timeout of a ping to a member")
+	fs.DurationVar(&f.o.KeepAliveMinTime, "grpc-keepalive-min-time", 5*time.Second, "disconnect clients that ping more often than this")
 	fs.DurationVar(&f.keepAliveInterval, "grpc-keepalive-interval", 2*time.Hour, "interval between pings on an idle client connection; 0: never")
-	fs.DurationVar(&f.keepAliveTimeout, "grpc-keepalive-timeout", 20*time.Second, "timeout of such a ping; 0: none")
+	fs.DurationVar(&f.keepAliveTimeout, "grpc-keepalive-timeout", 20*time.Second, "timeout of a client ping; 0: none")
 
 	fs.StringSliceVar(&f.o.Origins, "cors", nil, "origins of web pages that may use the proxy, as https://HOST:PORT; *: all")
 	fs.StringSliceVar(&f.o.Hosts, "host-whitelist", nil, "accepted host names in HTTP requests without TLS; *: all")
 	fs.StringVar(&f.o.Metrics, "metrics-addr", "", "additional URL that serves /metrics and /health, as http://127.0.0.1:4379")
 	fs.BoolVar(&f.o.Profiles, "enable-pprof", false, "serve /debug/pprof/")
-	fs.BoolVar(&f.traces, "enable-distributed-tracing", false, "send traces to an OpenTelemetry collector; the variables OTEL_* of OpenTelemetry apply")
+	fs.BoolVar(&f.traces, "enable-distributed-tracing", false, "send traces to an OpenTelemetry collector; the OTEL_* variables apply")
 	fs.StringVar(&f.tracing.Address, "distributed-tracing-address", tracing.DefaultAddress, "address of the collector, which receives OTLP over gRPC")
 	fs.BoolVar(&f.debug, "debug", false, "log debug messages")
 	for _, name := range noEffect {
@@ -276,7 +276,7 @@ func (f *gatewayFlags) register(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&f.o.Endpoints, "endpoints", nil, "addresses of members, separated by commas")
 	f.srv.register(fs)
 	fs.StringVar(&f.o.Listen, "listen-addr", proxy.DefaultListen, "address to listen on")
-	fs.DurationVar(&f.o.RetryDelay, "retry-delay", time.Minute, "time before an unreachable member is tried again, unless no other member is reachable")
+	fs.DurationVar(&f.o.RetryDelay, "retry-delay", time.Minute, "time before an unreachable member is retried, unless no other member is reachable")
 	fs.StringVar(&f.ca, "trusted-ca-file", "", "")
 	_ = fs.MarkHidden("trusted-ca-file")
 }

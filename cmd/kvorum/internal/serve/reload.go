@@ -49,7 +49,7 @@ func (r reloader) reload(ctx context.Context) {
 		r.log.Log(ctx, note.Level, note.Text)
 	}
 	if err != nil {
-		r.log.Error("the configuration is invalid: the server keeps the former settings", "error", err)
+		r.log.Error("the configuration is invalid: the server keeps the previous settings", "error", err)
 		return
 	}
 	select {

@@ -102,7 +102,7 @@ func (p process) serve(args []string) int {
 	}()
 	if settings.MemoryLock {
 		if err := tuning.LockMemory(); err != nil {
-			log.Error("could not lock the process in memory: raise the limit of locked memory (LimitMEMLOCK=infinity in the unit of systemd, or ulimit -l unlimited), or remove --memory-mlock", "error", err)
+			log.Error("could not lock the process in memory: raise the limit of locked memory (LimitMEMLOCK=infinity in the systemd unit, or ulimit -l unlimited), or remove --memory-mlock", "error", err)
 			return 1
 		}
 	}
