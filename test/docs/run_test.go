@@ -38,7 +38,6 @@ var notRun = []struct{ begin, reason string }{
 	{"kvorum import", "needs the data of an etcd; server/etcdimport has some"},
 	{"kvorum recover", "needs the data of stopped members"},
 	{"kvorum restore --", "needs backups of the time or revision in the document"},
-	{"kvorum --endpoints 10.0.0.4", "needs a second cluster"},
 	{"kvorum --endpoints https", "needs a second cluster"},
 	{"kvorum --user shop put /other", "fails, as the document says"},
 	{"kvorum get /config/<TAB>", "is a key on the keyboard"},
