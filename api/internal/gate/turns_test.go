@@ -49,6 +49,27 @@ func TestTurns_LimitOnlyClientsWithCompetitors(t *testing.T) {
 	})
 }
 
+func TestTurns_PauseBetweenQueuedLargeWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const took = 5 * time.Millisecond
+		table := newClientTable(windowSizes(2, 4), time.Now())
+		busy := table.find(ClientID{User: "busy"}, time.Now())
+		table.find(ClientID{User: "quiet"}, time.Now()).Competes(time.Now())
+		for weight, want := range map[int64]time.Duration{largeWeight - 1: took, largeWeight: took + pauseFactor*took} {
+			busy.take(writing, weight)
+			began := time.Now()
+			time.AfterFunc(took, func() { busy.endWrite(weight, began) })
+			if err := busy.await(t.Context(), writing, writeWindow); err != nil || time.Since(began) != want {
+				t.Errorf("weight %d: the next write began after %v, want %v: %v", weight, time.Since(began), want, err)
+			}
+			busy.endWrite(writeWindow, began)
+			if !busy.hasTurn(writing, writeWindow, time.Now()) {
+				t.Fatal("a client without a queue pauses")
+			}
+		}
+	})
+}
+
 func TestClientTable_IsBounded(t *testing.T) {
 	now := time.Now()
 	table := newClientTable(windowSizes(2, 4), now)
