@@ -33,8 +33,8 @@ func (g *Gate) Recovering() bool {
 func (g *Gate) EndOpenCalls(cause *fault.Fault) {
 	g.open.Lock()
 	defer g.open.Unlock()
-	for _, cancel := range g.open.cancel {
-		cancel(cause)
+	for call := range g.open.calls {
+		call.cancel(cause)
 	}
 }
 
