@@ -32,6 +32,7 @@ internal/build < api, api/internal/ops, member, ctl, ctl/internal/diagnose, cmd/
 internal/backend < api..., member, server/archiver
 internal/pending < listen, peer
 internal/pause < member, peer, follow, internal/coord..., ctl...
+internal/pause < api/internal/gate, server/bootstrap, cmd/kvorum/internal/access
 internal/socket  < listen, peer, server
 internal/profiles < api/internal/ops, proxy
 internal/health < leader, member, api, api/internal/httpapi, internal/backend, ctl/internal/diagnose

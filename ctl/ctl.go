@@ -111,7 +111,7 @@ func New(called string, trusted ...string) *cobra.Command {
 		root.AddCommand(
 			dirs.LsCommand(a), dirs.TreeCommand(a), dirs.MkCommand(a), dirs.RmCommand(a),
 			diagnose.StatusCommand(a), diagnose.DoctorCommand(a), diagnose.SupportBundleCommand(a),
-			diagnose.TopCommand(a), cluster.FollowCommand(a),
+			diagnose.TopCommand(a), cluster.FollowCommand(a), cluster.ScrubCommand(a),
 			bench.Command(a),
 			backups.HashFileCommand(a), backups.Command(a),
 			history.Command(a), history.EventsCommand(a),

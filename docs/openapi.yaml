@@ -745,6 +745,21 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Object"}
         default: {$ref: "#/components/responses/Error"}
+  /scrub:
+    get:
+      operationId: getScrub
+      tags: [cluster]
+      summary: Get the state of the last scrub on each member
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: startScrub
+      tags: [cluster]
+      summary: Start to remove deleted and compacted values from the files of all members
+      responses:
+        "200": {$ref: "#/components/responses/Object"}
+        default: {$ref: "#/components/responses/Error"}
   /token-keys/retire:
     post:
       operationId: retireTokenKeys

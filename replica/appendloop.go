@@ -20,7 +20,10 @@ func (r *Replica[R]) appendLoop(ctx context.Context) error {
 		if jobs, ok = r.appends.take(jobs); !ok {
 			return nil
 		}
-		var err error
+		err := r.runLogTask()
+		if err != nil {
+			return err
+		}
 		if jobs, err = r.recordSynced(jobs); err != nil {
 			return err
 		}

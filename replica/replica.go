@@ -17,6 +17,7 @@
 //	lookahead.go   a barrier that does not wait for a long apply
 //	recovery.go    when a member that has started may serve, with commitfile.go
 //	forcenew.go    removes all other members after they were lost
+//	erase.go       removes the log's files for a scrub
 //	replay.go      applies the log of a stopped member
 //	replica.go     the API
 //
@@ -151,6 +152,7 @@ type Replica[R any] struct {
 
 	wake     chan struct{} // capacity 1: the raft loop has to look at its inbox
 	restored chan struct{} // capacity 1: the apply loop has restored a snapshot
+	logTasks chan logTask  // capacity 1: for the append loop
 
 	status      atomic.Pointer[Status]
 	ticks       atomic.Uint64
@@ -258,6 +260,7 @@ func open[R any](machine Machine[R], o Options[R], log *raftlog.Log, applied uin
 		pending:  newPending[R](o.ID, log.Incarnation()),
 		wake:     make(chan struct{}, 1),
 		restored: make(chan struct{}, 1),
+		logTasks: make(chan logTask, 1),
 		appends:  newQueue[*pb.Message](),
 		applies:  newQueue[applyJob](),
 		commits:  newCommitFile(o.Log.WAL),

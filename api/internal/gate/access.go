@@ -300,6 +300,8 @@ var methods = map[string]rule{
 	"DELETE /api/v1/revocations/{serial}": {root, write},
 	"POST /api/v1/token-keys/retire":      {root, write},
 	"POST /api/v1/token-keys/drop":        {root, write},
+	"GET /api/v1/scrub":                   {root, read},
+	"POST /api/v1/scrub":                  {root, write},
 	"GET /api/v1/quotas":                  {user, read},
 	"PUT /api/v1/quotas/prefix":           {root, write},
 	"DELETE /api/v1/quotas/prefix":        {root, write},

@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/backend"
+	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -113,7 +115,7 @@ func (g *Gate) ProposeTree(ctx context.Context, q *state.TreeRequest) (state.Out
 		return state.Outcome{}, fault.Malformed
 	}
 	if q.NoMarkers {
-		if err := g.awaitFormat(ctx, state.Administer); err != nil { // both came with one format
+		if err := g.awaitSupport(ctx, (*state.View).SupportsNoMarkers); err != nil {
 			return state.Outcome{}, err
 		}
 	}
@@ -219,17 +221,17 @@ const formatInterval = 20 * time.Millisecond
 // awaitFormat returns once the state supports a kind of command. A new cluster has the
 // first format, and raises it as soon as all members have answered.
 func (g *Gate) awaitFormat(ctx context.Context, kind state.Kind) error {
-	for began := time.Now(); !g.backend.View().Supports(kind); {
-		if time.Since(began) > g.options.Timeout/2 { // clients wait for less than the whole
-			return fault.MembersTooOld
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(formatInterval):
-		}
+	return g.awaitSupport(ctx, func(v *state.View) bool { return v.Supports(kind) })
+}
+
+// awaitSupport is awaitFormat for any check of the format.
+func (g *Gate) awaitSupport(ctx context.Context, supports func(*state.View) bool) error {
+	supported := func() bool { return supports(g.backend.View()) }
+	// Clients wait for less than the whole timeout.
+	if pause.Until(ctx, formatInterval, g.options.Timeout/2, supported) {
+		return nil
 	}
-	return nil
+	return cmp.Or(ctx.Err(), error(fault.MembersTooOld))
 }
 
 // commandBytes is the size of a client's command without its user and its request, at

@@ -189,6 +189,8 @@ var routes = []route{
 	{"DELETE /api/v1/revocations/{serial}", "", (*API).undoRevocation},
 	{"POST /api/v1/token-keys/retire", "", (*API).retireTokenKeys},
 	{"POST /api/v1/token-keys/drop", "", (*API).dropTokenKeys},
+	{"GET /api/v1/scrub", "", (*API).getScrub},
+	{"POST /api/v1/scrub", "", (*API).startScrub},
 	{"POST /api/v1/document", "", (*API).document},
 	{"POST /api/v1/syntax", "", (*API).syntax},
 	{"POST /api/v1/plan", "", (*API).plan},

@@ -77,6 +77,8 @@ func (l *Log) readBack(index uint64) (*run, error) {
 			var mark Mark
 			mark, damaged = decodeMark(record.Data)
 			r.prev = entryID{mark.Index, mark.Term}
+		case at == from && record.Type == recordHead && len(record.Data) >= headHeader:
+			r.prev = lastBefore(record.Data)
 		case record.Type != recordEntry:
 		case len(record.Data) < entryHeader:
 			damaged = ErrCorrupt

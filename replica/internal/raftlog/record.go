@@ -114,7 +114,7 @@ func (l *Log) write() error {
 // one is near.
 func (l *Log) notePosition(index uint64, at wal.Position, size int) {
 	for n := len(l.positions); n > 0 && l.positions[n-1].index >= index; n-- {
-		l.positions = l.positions[:n-1]
+		l.positions, l.sincePosition = l.positions[:n-1], positionBytes // the replacement is noted in its place
 	}
 	if n := len(l.positions); n == 0 || index >= l.positions[n-1].index+positionInterval || l.sincePosition >= positionBytes {
 		l.positions = append(l.positions, entryPosition{index, at})
@@ -139,6 +139,11 @@ func (l *Log) head() []wal.Record {
 	b = binary.LittleEndian.AppendUint64(b, s.last.term)
 	b = appendMark(b, s.mark)
 	return []wal.Record{{Type: recordHead, Data: b}}
+}
+
+// lastBefore returns the last entry before the segment of a head, which has a headHeader at least.
+func lastBefore(head []byte) entryID {
+	return entryID{binary.LittleEndian.Uint64(head[32:]), binary.LittleEndian.Uint64(head[40:])}
 }
 
 func appendHard(b []byte, h hardState) []byte {
@@ -209,10 +214,11 @@ func (p *replay) apply(at wal.Position, r wal.Record) error {
 		if err != nil {
 			return err
 		}
-		last := entryID{binary.LittleEndian.Uint64(r.Data[32:]), binary.LittleEndian.Uint64(r.Data[40:])}
+		last := lastBefore(r.Data)
 		switch {
 		case !p.anchored:
 			p.restartAfter(last)
+			l.notePosition(last.index, at, 0)
 		case last != l.last:
 			return fmt.Errorf("the segment continues entry %d of term %d, the log is at %d of term %d: %w",
 				last.index, last.term, l.last.index, l.last.term, ErrCorrupt)
