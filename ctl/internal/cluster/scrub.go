@@ -140,13 +140,19 @@ func (r *scrubReport) print(p *printer.Printer) {
 	for _, m := range r.Members {
 		p.Linef("Scrubbed member %s", m.Name)
 	}
-	p.Linef("\nDeleted values can remain in:")
-	if after := max(r.Compacted, 1); r.Revision > after && r.Follows == "" {
-		p.Linef("- the history after revision %d. To remove it, run `kvorum compaction %d` and scrub again",
-			after, r.Revision)
-	} else if r.Revision > after {
-		p.Linef("- the history after revision %d. To remove it, compact the source cluster and scrub again", after)
+	if after := max(r.Compacted, 1); r.Revision > after {
+		remedy := fmt.Sprintf("run `kvorum compaction %d`", r.Revision)
+		if r.Follows != "" {
+			remedy = "compact the source cluster"
+		}
+		p.Linef("\nWarning: values that were deleted or overwritten after revision %d were not removed.", after)
+		p.Linef("To remove them, %s and scrub again.", remedy)
 	}
+	if r.Compacted > 0 {
+		p.Linef("\nThe names of keys that were deleted at revision %d remain until a later revision is compacted.",
+			r.Compacted)
+	}
+	p.Linef("\nDeleted values can remain in:")
 	for _, m := range r.Members {
 		for _, path := range m.Skipped {
 			p.Linef("- %s on member %s, which does not use it. Delete it when you no longer need it", path, m.Name)
@@ -156,7 +162,7 @@ func (r *scrubReport) print(p *printer.Printer) {
 		p.Linef("- the source cluster at %s. Scrub it separately", r.Follows)
 	}
 	if r.Backups != "" {
-		p.Linef("- the backups in %s", r.Backups)
+		p.Linef("- the backups in %s. Switch --backup-to to a new destination, and then delete them", r.Backups)
 	}
 	p.Linef("- snapshots, removed members, and clusters that follow this one")
 	p.Linef("- memory, and disk blocks that the file system has freed but not overwritten")

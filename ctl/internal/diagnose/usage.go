@@ -102,7 +102,11 @@ func aboutPrefix(top apiclient.Top, p apiclient.TopPrefix) []finding {
 	}
 	var raise string
 	if reaches(p.Bytes, p.BytesMax, prefixFull) {
-		raise += " --bytes " + roundBytes(2*max(p.Bytes, p.BytesMax))
+		bytes := 2 * max(p.Bytes, p.BytesMax)
+		if top.BytesMax > p.BytesMax {
+			bytes = min(bytes, top.BytesMax) // the store holds no more
+		}
+		raise += " --bytes " + roundBytes(bytes)
 	}
 	if reaches(p.Keys, p.KeysMax, prefixFull) {
 		raise += fmt.Sprint(" --keys ", 2*max(p.Keys, p.KeysMax))
@@ -123,6 +127,9 @@ func aboutPrefix(top apiclient.Top, p apiclient.TopPrefix) []finding {
 	})
 	if !overlaps && (p.BytesMax == 0 || p.BytesMax > top.BytesMax/2) {
 		text += " A quota keeps it from filling the store for everyone."
+		if excess := p.Bytes - top.BytesMax/2; excess > 0 {
+			text += " The one below rejects its writes until " + showBytes(excess) + " is deleted or compacted."
+		}
 		commands = append(commands, commandFor("kvorum quota set", name, " --bytes "+roundBytes(top.BytesMax/2))...)
 	}
 	return []finding{{

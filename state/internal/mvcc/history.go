@@ -119,10 +119,17 @@ func (v View) Previous(e Event) ([]byte, error) {
 	return r.pair, err
 }
 
-// ChangesAt calls visit for the changes of one revision from a position on, in order, until it
-// returns false. It returns an error if the revision is not above the compacted one, also if that
-// changes meanwhile. The bytes are valid until visit returns.
-func (v View) ChangesAt(from Position, visit func(sub int32, key []byte, deleted bool, note []byte) bool) error {
+// ChangesAt calls visit for the changes of one revision, in order, until it returns false. It
+// returns an error if the revision is not above the compacted one, also if that changes
+// meanwhile. The bytes are valid until visit returns.
+func (v View) ChangesAt(at Revision, visit func(key []byte, deleted bool, note []byte) bool) error {
+	return v.ChangesFrom(Position{Main: at}, func(_ int32, key []byte, deleted bool, note []byte) bool {
+		return visit(key, deleted, note)
+	})
+}
+
+// ChangesFrom is ChangesAt for the rest of a revision, from a position on.
+func (v View) ChangesFrom(from Position, visit func(sub int32, key []byte, deleted bool, note []byte) bool) error {
 	at := from.Main
 	if at <= v.Compacted {
 		return fault.Compacted

@@ -23,7 +23,7 @@ const changeBytes = 300
 func Changes(keys mvcc.View, from mvcc.Position, bytesMax int, wanted func(path string) bool) (Page, error) {
 	r := changeReader{before: keys.At(from.Main - 1), after: keys.At(from.Main), wanted: wanted}
 	var failed error
-	err := keys.ChangesAt(from, func(sub int32, key []byte, deleted bool, encoded []byte) bool {
+	err := keys.ChangesFrom(from, func(sub int32, key []byte, deleted bool, encoded []byte) bool {
 		if r.bytes > bytesMax {
 			r.Next = sub
 			return false
