@@ -1,5 +1,7 @@
 package health
 
+import "strings"
+
 // aboutReplicas returns a sentence about the read replicas that respond, or "" if there are none.
 func (c *Cluster) aboutReplicas() string {
 	var names []string
@@ -27,8 +29,12 @@ func aboutIsolatedReplica(c *Cluster) (Verdict, []Todo) {
 	title := "The read replica " + c.member(c.Member).label() + " reaches no voter"
 	verdict := Verdict{ID: id, Level: Bad, Short: "replica isolated", Title: title + ".",
 		Text: "The cluster may still work. This replica rejects all requests after --replica-max-staleness."}
-	return verdict, []Todo{{
-		ID: id, Level: Bad, Title: title, Commands: []string{},
-		Text: `Run "kvorum doctor" against a voter. If it is healthy, check the network between the peer ports.`,
-	}}
+	text := `Run "kvorum doctor" against a voter. If it is healthy, check the network between the peer ports.`
+	for _, l := range c.member(c.Member).links {
+		if strings.Contains(l.Error, "cluster ID mismatch") || strings.Contains(l.Error, "history ID mismatch") {
+			text = "Another cluster responds at the address of a voter, as it does after a restore. " +
+				`Stop this replica, run "kvorum rejoin" on its machine, and start it as before.`
+		}
+	}
+	return verdict, []Todo{{ID: id, Level: Bad, Title: title, Text: text, Commands: []string{}}}
 }

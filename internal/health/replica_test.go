@@ -2,6 +2,7 @@ package health
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -42,6 +43,20 @@ func TestReplica_DoesNotChangeTheVerdict(t *testing.T) {
 		findings = slices.Compact(findings)
 		if c.Status.ID != tt.verdict || c.Tolerance != tt.tolerance || !slices.Equal(findings, tt.findings) {
 			t.Errorf("%s: %+v, tolerance %d, findings %q", tt.story, c.Status, c.Tolerance, findings)
+		}
+	}
+}
+
+func TestReplica_OfAnotherClusterMustRejoin(t *testing.T) {
+	for reason, rejoin := range map[string]bool{
+		"cluster ID mismatch": true, "history ID mismatch": true, "connection refused": false,
+	} {
+		c := &Cluster{Member: 2}
+		facts := &Facts{Links: []Link{{To: 1, Error: reason}}}
+		c.SetMembers([]Record{{ID: 1, Name: "m1"}, {ID: 2, Name: "r1", Learner: true, Replica: true, Answers: true, Facts: facts}})
+		c.Judge(time.Now())
+		if text := c.Todo[0].Text; strings.Contains(text, "rejoin") != rejoin || strings.Contains(text, "network") == rejoin {
+			t.Errorf("%s: %s", reason, text)
 		}
 	}
 }

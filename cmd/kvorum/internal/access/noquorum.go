@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
-	"fmt"
 	"net"
 	"net/http"
 	"net/url"
@@ -56,10 +55,15 @@ func LoginWithoutQuorum(root *cobra.Command) {
 				if endpoint == "" {
 					return run(cmd, args)
 				}
-				instead["endpoints"], instead["cacert"] = endpoint, filepath.Join(dir, "ca.crt")
+				list := flags.Lookup("endpoints")
+				list.Changed = true
+				if err := list.Value.(pflag.SliceValue).Replace([]string{endpoint}); err != nil { // Set would append
+					return err
+				}
+				instead["cacert"] = filepath.Join(dir, "ca.crt")
 				instead["cert"], instead["key"] = filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")
 			}
-			fmt.Fprintf(cmd.ErrOrStderr(), "The cluster has no quorum, so it cannot check passwords. Using a certificate instead.\n")
+			cmd.PrintErrln("The member reaches no quorum, so it cannot check passwords. Using a certificate instead.")
 			for name, value := range instead {
 				if err := flags.Set(name, value); err != nil {
 					return err
@@ -81,28 +85,82 @@ func flagOrVariable(flags *pflag.FlagSet, name string) string {
 	return strings.Trim(f.Value.String(), "[]") // of a list
 }
 
-// certify writes a certificate for a user to dir, and returns the address of the member on this machine with which to use
-// it. It returns "" if there is none, or if it has a quorum.
+// defaultEndpoint is the endpoint of a command that names none.
+const defaultEndpoint = "127.0.0.1:2379"
+
+// certify writes a certificate for a user to dir, and returns the URL with which to use it. It returns "" if the member
+// at the endpoints has a quorum, or if its CA is not on this machine.
 func certify(ctx context.Context, user, dir, endpoints string) string {
-	host, port, err := net.SplitHostPort(strings.TrimPrefix(strings.TrimPrefix(strings.Split(endpoints, ",")[0], "https://"), "http://"))
-	if err != nil {
-		host, port = "localhost", "2379"
+	authorities := readableAuthorities()
+	if len(authorities) == 0 {
+		return ""
 	}
-	for _, a := range readableAuthorities() {
-		member, err := a.ReadMember()
-		if err != nil {
-			continue
-		}
-		for _, peer := range member.PeerURLs {
-			u, err := url.Parse(peer)
-			if err != nil || host != u.Hostname() && !loopback.Only("http://"+net.JoinHostPort(host, port)) {
-				continue // the command asks another machine
-			}
-			endpoint := "https://" + net.JoinHostPort(u.Hostname(), port)
-			roots := x509.NewCertPool()
-			roots.AppendCertsFromPEM(a.Certificate())
+	named := firstResponding(ctx, strings.Split(endpoints, ","))
+	switch {
+	case strings.HasPrefix(named, "https://"):
+		return certifyAt(ctx, user, dir, authorities, func(*certificate.Authority) []string { return []string{named} })
+	case named == "" && endpoints == defaultEndpoint:
+		return certifyAt(ctx, user, dir, authorities, onPortOf("http://"+defaultEndpoint))
+	case named == "" || !loopback.Only(named):
+		return ""
+	}
+	// A member serves plain text on localhost and TLS on its own address, but so may a member of another cluster. Both
+	// checks wait for a leader, so they run concurrently.
+	lacks := make(chan bool, 1)
+	go func() { lacks <- unhealthy(ctx, []string{named}, nil) }()
+	if endpoint := certifyAt(ctx, user, dir, authorities, onPortOf(named)); <-lacks {
+		return endpoint
+	}
+	return ""
+}
+
+// certifyAt is certify for the first URL whose server has a certificate of one of the CAs, and no quorum.
+func certifyAt(
+	ctx context.Context, user, dir string, all []*certificate.Authority, urls func(*certificate.Authority) []string,
+) string {
+	for _, a := range all {
+		roots := x509.NewCertPool()
+		roots.AppendCertsFromPEM(a.Certificate())
+		for _, endpoint := range urls(a) {
 			if lacksQuorum(ctx, []string{endpoint}, &tls.Config{RootCAs: roots}) && writeClient(a, user, dir) == nil {
 				return endpoint
+			}
+		}
+	}
+	return ""
+}
+
+// onPortOf returns a function that lists the hosts of a local member as TLS URLs with the port of endpoint.
+func onPortOf(endpoint string) func(*certificate.Authority) []string {
+	_, port, _ := net.SplitHostPort(strings.TrimPrefix(endpoint, "http://"))
+	return func(a *certificate.Authority) (urls []string) {
+		member, err := a.ReadMember()
+		if err != nil {
+			return nil
+		}
+		for _, peer := range member.PeerURLs {
+			if u, err := url.Parse(peer); err == nil {
+				urls = append(urls, "https://"+net.JoinHostPort(u.Hostname(), port))
+			}
+		}
+		return urls
+	}
+}
+
+// firstResponding returns the first endpoint that responds, as a URL, or "".
+func firstResponding(ctx context.Context, endpoints []string) string {
+	// No credentials are sent, and the caller verifies the server.
+	client := newClient(&tls.Config{InsecureSkipVerify: true}, 5*time.Second)
+	for _, endpoint := range endpoints {
+		endpoint = strings.TrimSuffix(strings.TrimSpace(endpoint), "/")
+		urls := []string{"https://" + endpoint, "http://" + endpoint}
+		if strings.Contains(endpoint, "://") {
+			urls = []string{endpoint}
+		}
+		for _, u := range urls {
+			if response, err := get(ctx, client, u+"/version"); err == nil {
+				response.Body.Close()
+				return u
 			}
 		}
 	}
@@ -134,23 +192,23 @@ func writeClient(a *certificate.Authority, user, dir string) error {
 	return err
 }
 
-// lacksQuorum reports whether the first member that answers cannot confirm a read. An alarm does not count: passwords
-// can be checked despite it.
+// lacksQuorum is unhealthy for the endpoints that can use TLS. Without it, a certificate does not help.
 func lacksQuorum(ctx context.Context, endpoints []string, config *tls.Config) bool {
-	client := http.Client{
-		Timeout:   10 * time.Second, // servers wait for a leader
-		Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true},
-	}
+	var urls []string
 	for _, endpoint := range endpoints {
-		address := strings.TrimPrefix(strings.TrimSpace(endpoint), "https://")
-		if strings.Contains(address, "://") { // without TLS, a certificate does not help
-			continue
+		if address := strings.TrimPrefix(strings.TrimSpace(endpoint), "https://"); !strings.Contains(address, "://") {
+			urls = append(urls, "https://"+address)
 		}
-		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+address+"/health?exclude=NOSPACE&exclude=CORRUPT", nil)
-		if err != nil {
-			continue
-		}
-		response, err := client.Do(request)
+	}
+	return unhealthy(ctx, urls, config)
+}
+
+// unhealthy reports whether the first member that responds cannot confirm a read. An alarm does not count: passwords
+// can be checked despite it.
+func unhealthy(ctx context.Context, urls []string, config *tls.Config) bool {
+	client := newClient(config, 10*time.Second) // servers wait for a leader
+	for _, u := range urls {
+		response, err := get(ctx, client, u+"/health?exclude=NOSPACE&exclude=CORRUPT")
 		if err != nil {
 			continue
 		}
@@ -159,4 +217,16 @@ func lacksQuorum(ctx context.Context, endpoints []string, config *tls.Config) bo
 		return json.NewDecoder(response.Body).Decode(&reply) == nil && reply.Health == "false"
 	}
 	return false
+}
+
+func newClient(config *tls.Config, timeout time.Duration) *http.Client {
+	return &http.Client{Timeout: timeout, Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
+}
+
+func get(ctx context.Context, client *http.Client, url string) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
+	}
+	return client.Do(request)
 }

@@ -3,6 +3,7 @@ package access
 import (
 	"crypto/tls"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -14,8 +15,8 @@ import (
 	"github.com/kvorum/kvorum/internal/certificate"
 )
 
-// On the machine of a member that has no quorum, commands get a certificate for their user. With a quorum, passwords work.
-func TestCertify_OnlyWithoutQuorum(t *testing.T) {
+// localMember creates a data directory in the default location, and returns the certificate of its member.
+func localMember(t *testing.T) tls.Certificate {
 	state := t.TempDir()
 	t.Setenv("XDG_STATE_HOME", state)
 	dataDir := filepath.Join(state, "kvorum", "m1")
@@ -36,6 +37,12 @@ func TestCertify_OnlyWithoutQuorum(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return own
+}
+
+// On the machine of a member that has no quorum, commands get a certificate for their user. With a quorum, passwords work.
+func TestCertify_OnlyWithoutQuorum(t *testing.T) {
+	own := localMember(t)
 	for _, healthy := range []string{"true", "false"} {
 		member := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if !slices.Contains(r.URL.Query()["exclude"], "NOSPACE") { // the store is full, which is not a lost quorum
@@ -52,6 +59,37 @@ func TestCertify_OnlyWithoutQuorum(t *testing.T) {
 		_, failed := tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key"))
 		if wanted := healthy == "false"; (endpoint == member.URL) != wanted || (failed == nil) != wanted {
 			t.Errorf("healthy is %s: %q, %v", healthy, endpoint, failed)
+		}
+	}
+}
+
+// A member on this machine must not replace the one that the user has named, which may belong to another cluster.
+func TestCertify_KeepsToTheNamedMember(t *testing.T) {
+	own := localMember(t)
+	start := func(healthy string, secure bool) *httptest.Server {
+		s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			io.WriteString(w, `{"health":"`+healthy+`"}`)
+		}))
+		t.Cleanup(s.Close)
+		if secure {
+			s.TLS = &tls.Config{Certificates: []tls.Certificate{own}}
+			s.StartTLS()
+		} else {
+			s.Start()
+		}
+		return s
+	}
+	isolated, down := start("false", true), start("true", true)
+	down.Close()
+	_, port, _ := net.SplitHostPort(isolated.Listener.Addr().String())
+	for _, tt := range []struct{ story, endpoints, want string }{
+		{"the named member is down", "https://127.0.0.2:" + port, ""},
+		{"the second one has a quorum", "https://127.0.0.2:" + port + "," + start("true", true).URL, ""},
+		{"it has a quorum and no TLS", "127.0.0.2:" + port + "," + start("true", false).URL, ""},
+		{"the second one has no quorum", down.URL + "," + isolated.URL, isolated.URL},
+	} {
+		if got := certify(t.Context(), "root", t.TempDir(), tt.endpoints); got != tt.want {
+			t.Errorf("%s: %q, want %q", tt.story, got, tt.want)
 		}
 	}
 }
