@@ -33,7 +33,7 @@ func aboutIsolatedReplica(c *Cluster) (Verdict, []Todo) {
 	for _, l := range c.member(c.Member).links {
 		if strings.Contains(l.Error, "cluster ID mismatch") || strings.Contains(l.Error, "history ID mismatch") {
 			text = "Another cluster responds at the address of a voter, as it does after a restore. " +
-				`Stop this replica, run "kvorum rejoin" on its machine, and start it as before.`
+				`Stop this replica. On a voter, "kvorum join-token --rejoin" prints the command that adds it again.`
 		}
 	}
 	return verdict, []Todo{{ID: id, Level: Bad, Title: title, Text: text, Commands: []string{}}}

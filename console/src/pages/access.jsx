@@ -1,10 +1,10 @@
 import { Ask } from '../ask.jsx';
 import { endOf, fromBase64, toBase64 } from '../bytes.js';
 import { count, kvorum } from '../format.js';
-import { Command, Failure, Text } from '../parts.jsx';
+import { Command, Failure, Level, Text } from '../parts.jsx';
 import { Fragment, h, useState } from '../preact.js';
 import { link } from '../route.js';
-import { covers, isAdmin, mayManage, rightsOf, shared, signIn, useResult, v3 } from '../server.js';
+import { api, covers, isAdmin, mayManage, rightsOf, shared, signIn, useResult, v3 } from '../server.js';
 
 const everything = { role: 'root', read: true, write: true, from: '\0', to: '\0' };
 
@@ -21,7 +21,8 @@ async function load() {
   const roles = await Promise.all(
     all.map(async name => ({ name, rights: name === 'root' ? [everything] : await rightsOf(name) })),
   );
-  return { users, roles };
+  const limited = (await api('quotas').catch(() => null))?.users ?? []; // an older member has no such route
+  return { users, roles, suspended: limited.filter(u => u.suspended).map(u => u.user) };
 }
 
 /** What a right covers: {prefix} for all keys that begin with it, {key} for one, or {from, to}. */
@@ -125,15 +126,16 @@ export function Access({ route, cluster }) {
   }
   if (!value) return error && <Failure error={error} />;
 
-  const { users, roles } = value;
+  const { users, roles, suspended } = value;
   const user = users.find(u => u.name === name) ?? users[0];
   const manages = mayManage();
   const close = () => {
     setDialog(null);
     reload();
   };
+  const blocked = suspended.includes(user?.name);
   const hits = roles
-    .filter(r => user?.roles.includes(r.name))
+    .filter(r => !blocked && user?.roles.includes(r.name))
     .flatMap(r => r.rights.filter(right => covers(right, key)).map(right => ({ ...right, role: r.name })));
   const reads = hits.some(r => r.read);
   const writes = hits.some(r => r.write);
@@ -181,7 +183,9 @@ export function Access({ route, cluster }) {
                     {i > 0 && ' '}Role {r.role} may {verb(r)} <Range right={r} />.
                   </>
                 ))
-              : `No role of ${user?.name} covers this key.`}
+              : blocked
+                ? `The user ${user.name} is suspended.`
+                : `No role of ${user?.name} covers this key.`}
           </span>
         </p>
       </section>
@@ -215,6 +219,7 @@ export function Access({ route, cluster }) {
                     >
                       {u.name}
                     </button>
+                    {suspended.includes(u.name) && <Level level="warn">suspended</Level>}
                   </td>
                   <td class="wide">{u.roles.join(', ') || <span class="faint">none</span>}</td>
                   <td class="do">

@@ -32,6 +32,9 @@ func UnknownCommand(cmd *cobra.Command, name string) *exit.Failure {
 	for _, other := range cmd.Commands() {
 		if slices.Contains(other.SuggestFor, name) { // better than names that are only similar
 			near = []string{other.Name()}
+			if other.Flags().Lookup(name) != nil {
+				near[0] += " --" + name
+			}
 		}
 	}
 	if len(near) > 0 {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"net/url"
 	"strings"
 	"syscall"
@@ -25,7 +26,9 @@ import (
 // request.
 func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit.Failure {
 	f := &exit.Failure{Code: exit.Error, Err: err}
-	if s := status.Convert(err); strings.HasPrefix(s.Message(), "kvorum: ") {
+	s := status.Convert(err)
+	own := strings.HasPrefix(s.Message(), "kvorum: ")
+	if own {
 		f.Err = errors.New(s.Message()) // without the words of gRPC, as the client library does with errors of etcd
 	}
 	if ctx.Err() != nil {
@@ -62,7 +65,10 @@ func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit
 	case errors.Is(err, rpctypes.ErrInvalidAuthMgmt):
 		f.Hint = "While authentication is enabled, the user root and its role root cannot be removed. The end of a range must be greater than its key."
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		f.Hint = noSpaceHint
+		f.Hint = prefixQuotaHint
+		if a.hasSpaceAlarm(ctx, cfg) {
+			f.Hint = noSpaceHint
+		}
 	case errors.Is(err, rpctypes.ErrCompacted):
 		f.Hint = "That revision was deleted by a compaction. Use a later one; older data is only in backups."
 	case errors.Is(err, rpctypes.ErrTooManyOps):
@@ -77,6 +83,9 @@ func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit
 		f.Hint = "This is not a client port. Members serve clients on port 2379 by default, and other members on port 2380."
 	case errors.Is(err, rpctypes.ErrCorrupt):
 		f.Hint = "If another cluster took over from this one with \"follow promote\", write there. Otherwise the members have different data: {{program}} alarm list"
+	case own && s.Code() == codes.PermissionDenied:
+		f.Code = exit.Permission
+	case own && s.Code() == codes.Unavailable: // a server has responded, with the reason
 	case NoResponse(err):
 		return a.ExplainNoResponse(ctx, cfg, f)
 	}
@@ -94,8 +103,23 @@ For a disk, delete other files on it, or enlarge it. For the quota, or if there 
   rev=$({{program}} get x -w fields | sed -n 's/"Revision" : //p')
   {{program}} compaction "$rev"    # delete old versions
 Writes are accepted again within seconds. If the quota was reached, a larger --quota-backend-bytes on all servers helps, too.
-An alarm that was raised manually, or with --autopilot=false, stays until: {{program}} alarm disarm
-If there is no alarm, a prefix has reached its own quota. To see which: kvorum quota list`
+An alarm that was raised manually, or with --autopilot=false, stays until: {{program}} alarm disarm`
+
+const prefixQuotaHint = `The write exceeds a quota, probably that of its prefix. To see the usage: kvorum quota list
+Delete keys below the prefix, or have its quota raised. History counts toward its bytes until it is compacted.
+If no prefix is near its quota, the store or a disk is full: kvorum doctor`
+
+// hasSpaceAlarm reports whether a server confirms a NOSPACE alarm. The quota of a prefix causes the same error, but no
+// alarm.
+func (a *App) hasSpaceAlarm(ctx context.Context, cfg clientv3.Config) bool {
+	if len(cfg.Endpoints) == 0 {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+	defer cancel()
+	_, body, err := a.SendHTTP(ctx, cfg, HTTPRequest{Method: http.MethodGet, Path: "/health"})
+	return err == nil && strings.Contains(string(body), "NOSPACE")
+}
 
 // NoResponse reports whether a request failed without a response from a server.
 func NoResponse(err error) bool {
@@ -254,9 +278,12 @@ func ReasonOf(refused error) error {
 	if refused == nil {
 		return nil
 	}
-	_, reason, _ := strings.Cut(refused.Error(), " desc = ")
+	code, reason, _ := strings.Cut(refused.Error(), " desc = ")
 	if known := rpctypes.Error(errors.New(reason)); errors.As(known, new(rpctypes.EtcdError)) {
 		return known
+	}
+	if strings.HasSuffix(code, codes.PermissionDenied.String()) {
+		return status.Error(codes.PermissionDenied, reason)
 	}
 	return refused
 }

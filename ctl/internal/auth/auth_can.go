@@ -45,10 +45,17 @@ which a permission is missing. It does not matter whether the keys exist.`,
 			if asked.to != "" && asked.to <= asked.from {
 				return exit.BadArgsf("the range is empty: its end must be greater than its key")
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
+			cfg, err := a.Config(cmd)
+			if err != nil {
+				return err
+			}
+			return a.CallWith(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
 				v, err := rightsOf(ctx, c, args[0], authpb.Permission_Type(right), asked)
 				if err != nil {
 					return err
+				}
+				if isSuspended(ctx, a, cfg, args[0]) {
+					v = verdict{Roles: []string{}, Missing: v.Missing, Suspended: true}
 				}
 				if err := a.Print(cmd, v.output()); err != nil {
 					return err
@@ -72,6 +79,8 @@ type verdict struct {
 	Allowed bool     `json:"allowed"`
 	Roles   []string `json:"roles"`             // that permit it together
 	Missing string   `json:"missing,omitempty"` // the first permission that would be necessary
+
+	Suspended bool `json:"suspended,omitempty"`
 }
 
 func (v verdict) output() printer.Output {
@@ -79,6 +88,8 @@ func (v verdict) output() printer.Output {
 		JSON: v,
 		Simple: func(p *printer.Printer) {
 			switch {
+			case v.Suspended:
+				p.Linef("no: the user is suspended")
 			case !v.Allowed:
 				p.Linef("no: missing permission to %s", v.Missing)
 			case len(v.Roles) == 1:
@@ -91,9 +102,17 @@ func (v verdict) output() printer.Output {
 			p.Field("Allowed", v.Allowed)
 			p.Field("Roles", v.Roles)
 			p.Quoted("Missing", v.Missing)
+			if v.Suspended {
+				p.Field("Suspended", true)
+			}
 		},
 		Table: func() (header []string, rows [][]string) {
-			return []string{"allowed", "roles", "missing"}, [][]string{{fmt.Sprint(v.Allowed), strings.Join(v.Roles, ", "), v.Missing}}
+			header = []string{"allowed", "roles", "missing"}
+			row := []string{fmt.Sprint(v.Allowed), strings.Join(v.Roles, ", "), v.Missing}
+			if v.Suspended {
+				header, row = append(header, "suspended"), append(row, "true")
+			}
+			return header, [][]string{row}
 		},
 	}
 }

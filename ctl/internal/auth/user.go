@@ -106,10 +106,17 @@ themselves; viewing others requires the role root.`,
 				return exit.BadArgsf("user get command requires user name as its argument")
 			}
 			name := args[0]
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
+			cfg, err := a.Config(cmd)
+			if err != nil {
+				return err
+			}
+			return a.CallWith(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
 				r, err := c.UserGet(ctx, name)
 				if err != nil {
 					return err
+				}
+				if isSuspended(ctx, a, cfg, name) {
+					defer noteSuspension(a, cmd)
 				}
 				if !detail {
 					return printUsers(a, cmd, userOutput((*pb.AuthUserGetResponse)(r), name))

@@ -102,6 +102,7 @@ what else their members did at the time.`,
 		},
 	}
 	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "exit with code 5 unless the cluster is healthy: all voters work, all are reachable from here, and no alarm is active")
+	cmd.SuggestFor = []string{"slow"}
 	cmd.Flags().BoolVar(&slow, "slow", false, "show the slowest writes of the last hour and where their time went")
 	return cmd
 }

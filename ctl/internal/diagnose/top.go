@@ -72,7 +72,9 @@ func TopCommand(a *app.App) *cobra.Command {
 		Short:   "Show which users and prefixes use the cluster",
 		GroupID: cli.GroupCluster,
 		Long: `Show the usage of all members by user and by prefix. A client without a user is
-shown by its address. On a terminal, the tables refresh every second.
+shown by its address, as are logins and the health checks of a proxy. Rates are
+averages over the past --interval and lag by up to a second; the command does
+not wait. On a terminal, the tables refresh every second.
 
   IN, OUT   bytes of requests and responses
   WRITTEN   bytes of successful writes, which add to the history
@@ -206,8 +208,8 @@ func fitted(top apiclient.Top, height int) apiclient.Top {
 }
 
 func (o topOptions) write(out io.Writer, top apiclient.Top) {
-	fmt.Fprintf(out, "%s, last %d s. The store holds %s", printer.Plural(top.Members, "member", "members"), top.Seconds,
-		showBytes(top.Bytes))
+	fmt.Fprintf(out, "%s, past %d s (up to 1 s ago). The store holds %s",
+		printer.Plural(top.Members, "member", "members"), top.Seconds, showBytes(top.Bytes))
 	if top.BytesMax > 0 {
 		fmt.Fprintf(out, " of %s", showBytes(top.BytesMax))
 	}
@@ -222,6 +224,9 @@ func (o topOptions) write(out io.Writer, top apiclient.Top) {
 	}
 	for _, c := range top.Clients {
 		name := cmp.Or(showClient(c.ClientName), "(others)")
+		if c.Address != "" {
+			name += " (no user)"
+		}
 		if c.Suspended {
 			name += " (suspended)"
 		}

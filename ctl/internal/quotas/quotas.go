@@ -117,6 +117,10 @@ compacted. Prefixes with quotas cannot overlap.`,
 				query.Set("bytes", strconv.FormatUint(n, 10))
 			}
 			return send(a, cmd, http.MethodPut, path, query, func(l list, p *printer.Printer) {
+				if len(l.Prefixes)+len(l.Users) == 0 { // the response lists only this quota
+					p.Linef("Quota deleted")
+					return
+				}
 				l.print(p)
 				l.warn(cmd)
 			})
