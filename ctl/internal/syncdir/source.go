@@ -1,6 +1,7 @@
 package syncdir
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"strings"
@@ -21,10 +22,21 @@ import (
 // delayMax limits how much longer than --settle a job waits for keys that keep changing.
 const delayMax = 5 * time.Second
 
+// outageMin is how long a view must have been out of date for the wait of delayMax to start again. Shorter gaps do
+// not restart it, or a watch that keeps breaking could delay a job forever.
+const outageMin = 3 * time.Second
+
+// stallMin is the duration of a confirmation that suggests an election. Writers were then held up too, so the keys
+// must settle once more.
+const stallMin = 100 * time.Millisecond
+
 // A source holds the keys of all jobs, and decides when a job is due. It follows the store while commands run.
 //
 // Each prefix has its own view, and these advance independently. A job with several prefixes therefore waits until
 // all its views have reached the last change of any of them, so that it never sees half of a transaction.
+//
+// A silent watch does not prove that keys have settled: it may be broken or behind. So a job whose keys have changed
+// also waits until the store has confirmed that its views were current when the job became due.
 type source struct {
 	// Immutable after newSource.
 	options *options
@@ -42,12 +54,16 @@ type prefixView struct {
 	keys     map[string][]byte
 	revision int64 // 0: not read yet
 	failed   bool
+	current  time.Time     // keys has all changes that were made before it
+	probe    chan struct{} // capacity 1: requests a later time for current
 }
 
 // A reader is what one job has not yet taken from the source.
 type reader struct {
 	inputs     []input
 	reset      bool
+	unsettled  bool      // keys have changed
+	stalled    bool      // see stallMin
 	since, due time.Time // zero: nothing has changed
 }
 
@@ -81,7 +97,7 @@ func newSource(jobs []*job, o *options, logf logFunc) *source {
 		all = append(all, j.prefixes...)
 	}
 	for _, prefix := range outermost(all) {
-		s.views = append(s.views, &prefixView{prefix: prefix})
+		s.views = append(s.views, &prefixView{prefix: prefix, probe: make(chan struct{}, 1)})
 	}
 	for _, j := range jobs {
 		r := &reader{}
@@ -105,6 +121,7 @@ func (r *reader) touch(delay time.Duration) {
 func (s *source) follow(ctx context.Context, session *cli.Session, v *prefixView) error {
 	o := view.Options{Timeout: session.Timeout, Apply: func(u view.Update) error { s.apply(v, u); return nil }}
 	o.Key, o.End = view.Prefix(v.prefix)
+	o.Probe, o.Current = v.probe, func(asOf time.Time) { s.confirm(v, asOf) }
 	o.Failed = func(err error) error {
 		if s.options.once || coord.Is(err, rpctypes.ErrPermissionDenied) {
 			return err
@@ -121,17 +138,32 @@ func (s *source) follow(ctx context.Context, session *cli.Session, v *prefixView
 	return view.Follow(ctx, session.Store, o)
 }
 
+func (s *source) confirm(v *prefixView, asOf time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	v.current = asOf
+	for _, r := range s.readers {
+		if r.unsettled && !r.stalled && time.Since(asOf) > stallMin {
+			r.stalled = true
+			r.touch(s.options.settle)
+		}
+	}
+	notify(s.wake)
+}
+
 func (s *source) apply(v *prefixView, u view.Update) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer notify(s.wake)
+	startup := v.revision == 0 && !v.failed
 	v.revision, v.failed = u.Revision, false
 	if s.outage != "" && !slices.ContainsFunc(s.views, func(v *prefixView) bool { return v.failed }) {
 		s.outage = ""
 		s.logf("A member responds again, at revision %d.", u.Revision)
 	}
+	var old map[string][]byte // the keys before a reset that it has not yet repeated
 	if u.Reset {
-		v.keys = map[string][]byte{}
+		old, v.keys = v.keys, map[string][]byte{}
 	}
 	var changed []string
 	for _, e := range u.Events {
@@ -139,21 +171,34 @@ func (s *source) apply(v *prefixView, u view.Update) {
 		if s.options.report && machines.IsReport(key) {
 			continue
 		}
-		if changed = append(changed, key); e.Type == mvccpb.DELETE {
+		if value, had := old[key]; !startup && (!had || !bytes.Equal(value, e.Kv.Value)) {
+			changed = append(changed, key)
+		}
+		if delete(old, key); e.Type == mvccpb.DELETE {
 			delete(v.keys, key)
 		} else {
 			v.keys[key] = e.Kv.Value
 		}
 	}
+	for key := range old {
+		changed = append(changed, key)
+	}
 	for _, r := range s.readers {
 		for i := range r.inputs {
-			switch in := &r.inputs[i]; {
-			case in.view != v:
-			case u.Reset:
+			in := &r.inputs[i]
+			if in.view != v {
+				continue
+			}
+			if u.Reset {
 				in.changed, r.reset = u.Revision, true
-				r.touch(0)
-			case slices.ContainsFunc(changed, func(key string) bool { return strings.HasPrefix(key, in.prefix) }):
-				in.changed = u.Revision
+				if r.since.IsZero() {
+					r.touch(0)
+				} else if time.Since(v.current) > outageMin {
+					r.since = time.Now()
+				}
+			}
+			if slices.ContainsFunc(changed, func(key string) bool { return strings.HasPrefix(key, in.prefix) }) {
+				in.changed, r.unsettled = u.Revision, true
 				r.touch(s.options.settle)
 			}
 		}
@@ -193,6 +238,16 @@ func (s *source) take(j *job) (*snapshot, time.Time) {
 	if time.Now().Before(due) {
 		return nil, due
 	}
+	confirmed := true
+	for _, in := range r.inputs {
+		if r.unsettled && in.view.current.Before(due) {
+			confirmed = false
+			notify(in.view.probe)
+		}
+	}
+	if !confirmed {
+		return nil, time.Time{}
+	}
 
 	taken := &snapshot{reset: r.reset}
 	taken.Folder = folder.Folder{Revision: revision, Prefix: j.root, Keys: map[string]folder.Entry{}}
@@ -206,7 +261,7 @@ func (s *source) take(j *job) (*snapshot, time.Time) {
 			}
 		}
 	}
-	if r.reset, r.since = false, (time.Time{}); revision < changed {
+	if r.reset, r.unsettled, r.stalled, r.since = false, false, false, (time.Time{}); revision < changed {
 		r.touch(0) // again when the views agree
 	}
 	return taken, time.Time{}

@@ -2,6 +2,7 @@ package view
 
 import (
 	"context"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -20,6 +21,7 @@ type position struct {
 
 // restart reads all keys, and passes them to Options.Apply.
 func (p *position) restart(ctx context.Context, store coord.Store, o Options, history lineage.ID) error {
+	began := time.Now()
 	kvs, header, err := Read(ctx, store, o.Key, o.End, o.Timeout)
 	if err != nil {
 		return err
@@ -29,6 +31,7 @@ func (p *position) restart(ctx context.Context, store coord.Store, o Options, hi
 	if err := o.Apply(reset); err != nil {
 		return stop{err}
 	}
+	o.Current(began)
 	*p = position{cluster: header.ClusterId, history: history, revision: header.Revision}
 	return nil
 }

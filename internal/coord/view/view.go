@@ -72,6 +72,11 @@ type Options struct {
 
 	ProbeInterval time.Duration // between the checks that the copy is current; default 1 s
 
+	// Current, if not nil, is called after each reset and each check, possibly on another goroutine: Apply has
+	// received all changes that were made before asOf. A value on Probe starts the next check early.
+	Current func(asOf time.Time)
+	Probe   <-chan struct{}
+
 	// Apply receives the updates. An error ends Follow. While Apply runs, changes wait.
 	Apply func(Update) error
 
@@ -96,6 +101,9 @@ type stop struct{ error }
 func Follow(ctx context.Context, store coord.Store, o Options) error {
 	o.Timeout = cmp.Or(o.Timeout, 3*time.Second)
 	o.ProbeInterval = cmp.Or(o.ProbeInterval, time.Second)
+	if o.Current == nil {
+		o.Current = func(time.Time) {}
+	}
 	for at := new(position); ; {
 		err := session(ctx, store, o, at)
 		if s := (stop{}); errors.As(err, &s) {
@@ -266,8 +274,9 @@ func (f *follower) probe(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(f.options.ProbeInterval):
+		case <-f.options.Probe:
 		}
-		seen := f.revision.Load()
+		seen, began := f.revision.Load(), time.Now()
 		header, err := currentHeader(ctx, f.store, f.options)
 		if err != nil {
 			return err
@@ -292,6 +301,7 @@ func (f *follower) probe(ctx context.Context) error {
 		}
 		select {
 		case <-f.reached:
+			f.options.Current(began)
 		case <-ctx.Done():
 			return nil
 		}

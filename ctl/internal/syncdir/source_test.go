@@ -1,0 +1,67 @@
+package syncdir
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/kvorum/kvorum/internal/coord/view"
+)
+
+func TestSource_WaitsUntilItIsCurrentAndSettled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := &job{prefixes: []string{"/"}}
+		s := newSource([]*job{j}, &options{settle: time.Second}, func(string, ...any) {})
+		v := s.views[0]
+		receive := func(revision int64, value string, reset bool) {
+			u := view.ResetTo([]*mvccpb.KeyValue{{Key: []byte("/k"), Value: []byte(value)}}, revision)
+			u.Reset = reset
+			s.apply(v, u)
+			s.confirm(v, time.Now())
+		}
+		want := func(when string, revision int64) {
+			t.Helper()
+			var got int64
+			if keys, _ := s.take(j); keys != nil {
+				got = keys.Revision
+			}
+			if got != revision {
+				t.Fatalf("%s: took revision %d, want %d", when, got, revision)
+			}
+		}
+		receive(1, "old", true)
+		want("at startup", 1)
+
+		receive(2, "first step", false)
+		time.Sleep(time.Minute)
+		want("while the watch is silent", 0)
+		if len(v.probe) == 0 {
+			t.Fatal("no probe was requested")
+		}
+		receive(3, "second step", true)
+		want("after a reconnect", 0)
+		receive(4, "last step", false)
+		time.Sleep(time.Second)
+		asked := time.Now()
+		time.Sleep(time.Second)
+		s.confirm(v, asked)
+		want("right after an election", 0)
+		time.Sleep(time.Second)
+		receive(4, "last step", true) // a reset without changes does not restart the wait
+		want("once the keys have settled", 4)
+
+		time.Sleep(time.Minute)
+		s.touch(j, 0)
+		want("for a repair during an outage", 4)
+
+		for revision := range int64(6) {
+			receive(5+revision, "busy", false)
+			want("while the keys keep changing", 0)
+			time.Sleep(time.Second)
+		}
+		receive(11, "busy", false)
+		want("after the longest delay", 11)
+	})
+}
