@@ -58,7 +58,7 @@ internal/certificate < api/internal/gate, listen, server..., cmd/kvorum...
 internal/certificate < api/internal/httpapi, proxy, ctl/internal/auth
 internal/pemfile < listen, ctl/internal/app, server..., api/internal/token, cmd/kvorum/internal/access
 internal/pemfile < internal/certificate, ctl/internal/auth
-internal/shell   < cmd/kvorum/internal/access, ctl/internal/exit
+internal/shell   < cmd/kvorum/internal/access, ctl/internal/exit, internal/folder/plan
 internal/durable < internal/certificate, internal/folder, archive, peer, member, server/bootstrap, ctl/internal/backups
 internal/folder/plan < ctl/internal/folders, api/internal/httpapi
 internal/folder/expiring < ctl/internal/folders, api/internal/v3

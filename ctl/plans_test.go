@@ -39,6 +39,13 @@ type planCase struct {
 var planCases = []planCase{
 	{name: "a shortened list loses its tail", before: "a/l/0=x a/l/1=y a/o=1", operation: "apply",
 		document: "l: [z]\ntls: {}", want: "a/l/0=z a/o=1 a/tls=", revisions: 1},
+	{name: "a value replaces a list", before: "a/l/0=x a/l/1=y a/s/0/u=x a/s/1/u=y", operation: "apply",
+		document: "l:\ns: v", want: "a/l= a/s=v", revisions: 1},
+	{name: "a list replaces a value", before: "a/l=v", operation: "apply",
+		document: "l: [x]", want: "a/l/0=x", revisions: 1},
+	{name: "copy skips equal keys", before: "a/k=1 b/k=1", operation: "cp", from: "a/", to: "b/", want: "a/k=1 b/k=1"},
+	{name: "move resumes", before: "a/1= a/2= a/3= a/4= a/5= b/1= b/2=", operation: "mv", from: "a/", to: "b/",
+		want: "b/1= b/2= b/3= b/4= b/5=", revisions: 1},
 	{name: "prune spares owned keys", before: "a/d/=@ttl a/d/in=1 a/l=1@lease a/o=1 a/t=1@ttl", operation: "apply",
 		document: "n: 1", prune: true, want: "a/d/=@ttl a/d/in=1 a/l=1@lease a/n=1 a/t=1@ttl", revisions: 1},
 	{name: "apply keeps leases and TTLs", before: "a/l=1@lease a/t=1@ttl", operation: "apply",
@@ -278,6 +285,14 @@ func TestPlans_AreTheSameInCLIAndConsole(t *testing.T) {
 			})
 		}
 	}
+
+	t.Run("a plan checks quotas", func(t *testing.T) {
+		runCommand("kvorum", "", "quota", "set", "/t/q/", "--keys=8", "--user=root:pw", "--endpoints="+p.member)
+		c := planCase{operation: "apply", from: "/t/q/", document: "l: [1, 2, 3, 4, 5, 6, 7, 8, 9]"}
+		if failure := byPlan(t, p.member, c, 0); !strings.Contains(failure, "the quota of /t/q/ is 8 keys") {
+			t.Errorf("the error is %q", failure)
+		}
+	})
 
 	t.Run("exports are equal", func(t *testing.T) {
 		large := strings.Repeat("x", 1<<20) // five of them need two pages

@@ -13,7 +13,7 @@ type Options struct {
 	Encoding    string // character encoding, such as "gbk"; a byte order mark takes precedence
 	Document    int    // which document of a YAML stream to read, counted from 1; 0: the only one
 	Nested      bool   // read the structure literally, even if it resembles an export or a dump
-	RejectLists bool   // for callers that do not delete the keys that Document.Replaces reports
+	RejectLists bool   // for callers that do not delete the keys that Document.Replacer reports
 }
 
 // A Document is a folder that was read from a file, with the facts that are needed to apply it.
@@ -24,7 +24,8 @@ type Document struct {
 	Dump     bool   // the names are complete keys of another store; see StripPrefix
 	UTF16    bool   // the file cannot be edited as ASCII text
 
-	lists map[string]bool // the names whose value is a list
+	lists    map[string]bool // the names whose value is a list
+	listable bool            // any value could have been a list
 }
 
 // exportTitle matches the first line of a YAML or .env export.
@@ -89,6 +90,7 @@ func Parse(text []byte, format Format, o Options) (Document, error) {
 	if root.kind != mapping {
 		return d, root.errorf("expected keys with values, such as \"colour: blue\"")
 	}
+	d.listable = format != INI
 	err = d.flatten(root, "", o)
 	return d, err
 }
@@ -168,20 +170,31 @@ func (d *Document) warnf(format string, args ...any) {
 	}
 }
 
-// Replaces reports whether a stored key belongs to a list of the document. A list is replaced as a whole, so the
-// caller must delete such a key if the document does not contain it.
-func (d *Document) Replaces(name string, value []byte) bool {
-	if d.lists[name] && len(value) == 0 { // the list was empty
-		return true
-	}
-	for i := range len(name) {
-		if name[i] == '/' && d.lists[name[:i]] {
-			if index, _, _ := strings.Cut(name[i+1:], "/"); isIndex(index) {
+// Replacer returns a function that reports whether the caller must delete a stored key that the document does not
+// contain. It must receive these keys in ascending order.
+//
+// A list of the document replaces the stored value and elements of its name. A value replaces a stored list, which is
+// told from other numbered keys by its element 0.
+func (d *Document) Replacer() func(name string) bool {
+	stored := map[string]bool{} // lists that a value replaces
+	return func(name string) bool {
+		for i := range len(name) {
+			if name[i] != '/' {
+				continue
+			}
+			list := name[:i]
+			index, _, _ := strings.Cut(name[i+1:], "/")
+			if index == "0" && d.listable {
+				if _, isValue := d.Keys[list]; isValue {
+					stored[list] = true
+				}
+			}
+			if isIndex(index) && (d.lists[list] || stored[list]) {
 				return true
 			}
 		}
+		return d.lists[name]
 	}
-	return false
 }
 
 // isIndex reports whether a name is a decimal number without leading zeros.

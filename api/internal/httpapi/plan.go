@@ -146,9 +146,10 @@ func (p *planner) apply() error {
 		return invalid("%v", err)
 	}
 	// Other keys are only counted, so their values need not be loaded.
+	replaced := doc.Replacer()
 	needed := func(key string) bool {
 		_, wanted := doc.Keys[key[len(prefix):]]
-		return wanted || p.Prune || doc.Replaces(key[len(prefix):], nil)
+		return wanted || p.Prune || replaced(key[len(prefix):])
 	}
 	return p.applyTo(doc, plan.Folder{Prefix: prefix, Keys: p.walk(p.keys, prefix, "", needed)})
 }
@@ -218,7 +219,11 @@ func (p *planner) copy() error {
 	if err != nil {
 		return err
 	}
-	p.review(&plan.Plan{Changes: planned.Changes[:planned.Keys], Owned: planned.Owned})
+	shown := planned.Copies
+	if mode == plan.Duplicate {
+		shown = planned.Changes
+	}
+	p.review(&plan.Plan{Changes: shown, Owned: planned.Owned})
 	return p.addChanges(planned.Changes)
 }
 
@@ -324,7 +329,31 @@ func (p *planner) addChanges(changes []plan.Change) error {
 	if p.response.Conflicts > 0 && !p.Force {
 		return nil
 	}
-	return p.addSteps(p.limits.Steps(changes))
+	if err := p.addSteps(p.limits.Steps(changes)); err != nil || len(p.response.Steps) < 2 {
+		return err
+	}
+	return p.checkQuotas(changes)
+}
+
+// checkQuotas fails if the changes exceed a quota that the user may see, which would leave them half done.
+func (p *planner) checkQuotas(changes []plan.Change) error {
+	access, err := p.gate.Access(p.ctx, p.view)
+	if err != nil {
+		return err
+	}
+	var quotas []plan.Quota
+	for _, q := range p.view.Quotas() {
+		if span, _ := (state.Span{End: []byte{0}}).Below(q.Prefix); access.Read(span.Key, span.End) == nil {
+			u := p.view.QuotaUsage(q.Prefix)
+			quotas = append(quotas,
+				plan.Quota{Prefix: q.Prefix, Keys: u.Keys, KeysMax: q.Keys, Bytes: u.Bytes, BytesMax: q.Bytes})
+		}
+	}
+	var exceeded *plan.QuotaError
+	if errors.As(plan.CheckQuotas(quotas, changes, false), &exceeded) {
+		return invalid("%v; an administrator can raise it: kvorum %s", exceeded, exceeded.Remedy)
+	}
+	return nil
 }
 
 // addSteps adds transactions. It fails unless the user may execute all of them, so that a missing permission cannot

@@ -89,6 +89,13 @@ func (a *App) CallAPI(cmd *cobra.Command, do func(ctx context.Context, c *client
 	if err != nil {
 		return err
 	}
+	return a.CallAPIOf(cmd, cfg, do)
+}
+
+// CallAPIOf is CallAPI for the cluster of cfg.
+func (a *App) CallAPIOf(
+	cmd *cobra.Command, cfg clientv3.Config, do func(ctx context.Context, c *clientv3.Client, get APIGetter) error,
+) error {
 	return a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
 		api := a.APIClient(cfg)
 		defer api.Close()

@@ -77,14 +77,14 @@ store since then, nothing is written without --force.`,
 			if err != nil {
 				return err
 			}
-			return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
+			return a.CallAPI(cmd, func(ctx context.Context, c *clientv3.Client, get app.APIGetter) error {
 				waits := flags.wait != 0 && !flags.dryRun
 				if waits {
 					if err := checkReports(ctx, a, c); err != nil {
 						return err
 					}
 				}
-				revision, err := apply(ctx, a, cmd, c, want, FolderPrefix(target), flags)
+				revision, err := apply(ctx, a, cmd, c, get, want, FolderPrefix(target), flags)
 				if err != nil || !waits {
 					return err
 				}
@@ -112,8 +112,8 @@ store since then, nothing is written without --force.`,
 
 // apply makes the keys with a prefix equal to a document, and returns the revision of its last write, if any.
 func apply(
-	ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, doc folder.Document, prefix string,
-	flags applyFlags,
+	ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, get app.APIGetter, doc folder.Document,
+	prefix string, flags applyFlags,
 ) (revision int64, err error) {
 	now := readFolder(a, cmd, c, prefix, 0)
 	if err := now.pin(ctx); err != nil {
@@ -143,6 +143,9 @@ func apply(
 	}
 	ask := !flags.y && tty.TerminalInput(cmd) != nil
 	if (flags.dryRun || ask) && !fits(ctx, a, c, planned.Changes) {
+		if err := checkQuotas(get, planned.Changes); err != nil {
+			return 0, err
+		}
 		p.Linef(severalSteps)
 	}
 	what := describeChanges(planned.Changes) + " " + below(prefix)
@@ -165,12 +168,13 @@ func apply(
 	if err != nil {
 		return 0, err
 	}
-	done, err := commit(ctx, a, cmd, c, planned.Changes, false)
+	done, err := commit(ctx, a, cmd, c, get, planned.Changes, false)
 	if done.changes() > 0 {
 		defer showUndo(a, p, prefix, done)
 	}
 	if err != nil {
-		return 0, unfinished(done, len(planned.Changes), err)
+		total := printer.Plural(len(planned.Changes), "key", "keys")
+		return 0, unfinished(done, fmt.Sprintf("%d of %s were changed", done.changes(), total), err)
 	}
 	done.report(p, fmt.Sprintf("Changed %s %s", printer.Plural(done.changes(), "key", "keys"), below(prefix)))
 	if planned.Newlines > 0 {

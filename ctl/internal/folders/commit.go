@@ -36,7 +36,13 @@ var errChanged = errors.New("a key was changed concurrently")
 
 // commit makes changes in one transaction, or in as few as the limits of the cluster permit. If a key has
 // changed since it was read, it is skipped, or commit ends. After an error, the first changes have been made.
-func commit(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, all []plan.Change, skip bool) (done committed, err error) {
+func commit(
+	ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, get app.APIGetter, all []plan.Change,
+	skip bool,
+) (done committed, err error) {
+	if err := checkQuotas(get, all); err != nil {
+		return done, err
+	}
 	if len(all) > 1 {
 		if err := checkSize(ctx, a, c, all); err != nil {
 			return done, err
@@ -57,6 +63,8 @@ func commit(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Cli
 			next, step = next+len(part), min(2*step, limit)
 		case len(part) > 1 && tooLarge(err):
 			limit, step = half, half
+		case errors.Is(err, rpctypes.ErrNoSpace):
+			return done, explainNoSpace(ctx, a, get, all[next:], err)
 		case !skip || !errors.Is(err, errChanged):
 			return done, err
 		case len(part) > 1: // one of them has changed
@@ -115,6 +123,10 @@ func tooLarge(err error) bool {
 
 // report prints what was done: "Changed 3 keys below /config/ at revision 57."
 func (d *committed) report(p *printer.Printer, what string) {
+	if d.steps == 0 {
+		p.Linef("%s.", what)
+		return
+	}
 	if d.steps == 1 {
 		p.Linef("%s at revision %d.", what, d.last)
 		return
@@ -122,13 +134,20 @@ func (d *committed) report(p *printer.Printer, what string) {
 	p.Linef("%s in %d steps, at the revisions %d to %d: a transaction cannot be that large.", what, d.steps, d.first, d.last)
 }
 
-// unfinished explains an error of commit.
-func unfinished(done committed, total int, err error) error {
+// resumeHint is the hint for an error of commit after some changes were made.
+func resumeHint(err error) string {
+	if f := (*exit.Failure)(nil); errors.As(err, &f) && f.Hint != "" {
+		return f.Hint + "\nThen run this command again: it resumes with the remaining keys."
+	}
+	return "Run the command again: it resumes with the remaining keys."
+}
+
+// unfinished explains an error of commit. progress says which changes were made, if there are any.
+func unfinished(done committed, progress string, err error) error {
 	f := &exit.Failure{Code: exit.Error, Err: err, Hint: "Nothing was changed. Run the command again."}
 	switch {
 	case done.changes() > 0:
-		f.Err = fmt.Errorf("%d of %s were changed: %w", done.changes(), printer.Plural(total, "key", "keys"), err)
-		f.Hint = "Run the command again: it resumes with the remaining keys."
+		f.Err, f.Hint = fmt.Errorf("%s: %w", progress, err), resumeHint(err)
 	case !errors.Is(err, errChanged):
 		return err // the usual explanation
 	}

@@ -2,6 +2,7 @@ package folders
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,15 +92,15 @@ func copyKeys(a *app.App, cmd *cobra.Command, from, to string, flags copyFlags, 
 			return err
 		}
 	}
-	return a.WithClient(cmd, func(ctx context.Context, source *clientv3.Client) error {
+	return a.CallAPI(cmd, func(ctx context.Context, source *clientv3.Client, get app.APIGetter) error {
 		if flags.dest == "" {
-			return copyBetween(ctx, a, cmd, source, source, from, to, flags, move)
+			return copyBetween(ctx, a, cmd, source, source, get, from, to, flags, move)
 		}
 		cfg, err := a.Destination(cmd, flags.to, flags.dest)
 		if err != nil {
 			return err
 		}
-		return a.WithClientOf(cmd, cfg, func(ctx context.Context, destination *clientv3.Client) error {
+		return a.CallAPIOf(cmd, cfg, func(ctx context.Context, destination *clientv3.Client, get app.APIGetter) error {
 			if move { // it deletes the original, which may be the copy
 				same, err := sameCluster(ctx, a, source, destination)
 				if err != nil {
@@ -112,7 +113,7 @@ func copyKeys(a *app.App, cmd *cobra.Command, from, to string, flags copyFlags, 
 					destination = source
 				}
 			}
-			return copyBetween(ctx, a, cmd, source, destination, from, to, flags, move)
+			return copyBetween(ctx, a, cmd, source, destination, get, from, to, flags, move)
 		})
 	})
 }
@@ -142,9 +143,10 @@ func sameCluster(ctx context.Context, a *app.App, one, other *clientv3.Client) (
 	return err == nil && r.TTL > 0, err
 }
 
+// copyBetween is copyKeys for two clients, which may be the same. get belongs to the destination.
 func copyBetween(
-	ctx context.Context, a *app.App, cmd *cobra.Command, source, destination *clientv3.Client, from, to string,
-	flags copyFlags, move bool,
+	ctx context.Context, a *app.App, cmd *cobra.Command, source, destination *clientv3.Client, get app.APIGetter,
+	from, to string, flags copyFlags, move bool,
 ) (err error) {
 	mode, verb := plan.Duplicate, "Copied"
 	if move {
@@ -158,18 +160,19 @@ func copyBetween(
 	if err != nil {
 		return err
 	}
-	if planned.Keys+planned.Owned == 0 {
+	keys, equal := len(planned.Copies), len(planned.Copies)-planned.Writes
+	if keys+planned.Owned == 0 {
 		return nothingToCopy(ctx, cmd, source, from, to)
 	}
 
 	p := &printer.Printer{Writer: bufio.NewWriter(cmd.OutOrStdout())}
 	defer p.Finish(&err)
 	if flags.dryRun {
-		for _, c := range planned.Changes[:planned.Keys] {
+		for _, c := range planned.Copies {
 			p.Linef("%s -> %s", folder.PrintableLine(from+c.Key[len(to):]), folder.PrintableLine(c.Key))
 		}
 	}
-	if showExpiring(p, planned.Expiring); planned.Keys == 0 {
+	if showExpiring(p, planned.Expiring); keys == 0 {
 		return &exit.Failure{Code: exit.Error, Err: errors.New("nothing was moved: a key would lose its TTL")}
 	}
 	if err := checkReplaced(planned); err != nil && !flags.force {
@@ -177,26 +180,37 @@ func copyBetween(
 	}
 	changes, deletions := planned.Changes, []plan.Change(nil)
 	if mode == plan.MoveAway {
-		changes, deletions = changes[:planned.Keys], changes[planned.Keys:]
+		changes, deletions = changes[:planned.Writes], changes[planned.Writes:]
 	}
 	if flags.dryRun {
 		if !fits(ctx, a, destination, changes) {
 			warnf(cmd, "%s", severalSteps)
 		}
-		return checkSize(ctx, a, destination, changes)
+		return cmp.Or(checkSize(ctx, a, destination, changes), checkQuotas(get, changes))
 	}
-	result, err := commit(ctx, a, cmd, destination, changes, false)
+	result, err := commit(ctx, a, cmd, destination, get, changes, false)
 	if err != nil {
-		return unfinished(result, len(changes), err)
+		progress := fmt.Sprintf("%d of %s were copied", equal+result.written, printer.Plural(keys, "key", "keys"))
+		if move {
+			progress += fmt.Sprintf(", and %s deleted", printer.Plural(result.deleted, "original", "originals"))
+		}
+		return unfinished(result, progress, err)
 	}
-	if removed, err := commit(ctx, a, cmd, source, deletions, false); err != nil {
+	// No quota applies to deletions, so it does not matter that get belongs to the other cluster.
+	if removed, err := commit(ctx, a, cmd, source, get, deletions, false); err != nil {
 		return &exit.Failure{
 			Code: exit.Error,
 			Err:  errors.Join(fmt.Errorf("all keys were copied, and %d of %d deleted", removed.changes(), len(deletions)), err),
 			Hint: "Check the copies, then delete the remaining keys manually.",
 		}
 	}
-	result.report(p, fmt.Sprintf("%s %s", verb, printer.Plural(planned.Keys, "key", "keys")))
+	if !move {
+		keys -= equal
+	}
+	result.report(p, fmt.Sprintf("%s %s", verb, printer.Plural(keys, "key", "keys")))
+	if equal > 0 {
+		p.Linef("%s already equal at the destination.", printer.Plural(equal, "key was", "keys were"))
+	}
 	return nil
 }
 

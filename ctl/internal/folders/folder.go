@@ -79,7 +79,14 @@ func showValues(p *printer.Printer, fromKey, toKey string, from, to []byte, hide
 		p.WriteString(folder.Printable(difference))
 		return
 	}
-	p.Linef("--- %s\n+++ %s\n(%d bytes change to %d other bytes)", fromKey, toKey, len(from), len(to))
+	switch p.Linef("--- %s\n+++ %s", fromKey, toKey); {
+	case len(from)+len(to) == 0:
+		p.Linef("(empty value)")
+	case string(from) == string(to): // only the lease changes
+		p.Linef("(same value)")
+	default:
+		p.Linef("(%d bytes change to %d other bytes)", len(from), len(to))
+	}
 }
 
 func finishLine(text string) string {

@@ -165,7 +165,7 @@ func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clien
 			return err
 		}
 	}
-	done, err := commit(ctx, a, cmd, c, all, true)
+	done, err := commit(ctx, a, cmd, c, get, all, true)
 	if err != nil && done.changes() == 0 {
 		return err
 	}
@@ -180,7 +180,7 @@ func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clien
 		return &exit.Failure{
 			Code: exit.Error,
 			Err:  fmt.Errorf("%d of %s were restored: %w", done.changes(), printer.Plural(len(all), "key", "keys"), err),
-			Hint: "Run the command again: it resumes with the remaining keys.",
+			Hint: resumeHint(err),
 		}
 	}
 	if len(done.skipped) > 0 {

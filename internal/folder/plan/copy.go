@@ -11,7 +11,8 @@ import (
 // Copied is the plan for a copy or move.
 type Copied struct {
 	Plan
-	Keys int // that are copied; their writes are the first changes
+	Copies []Change // of all keys, including those that the destination already has
+	Writes int      // copies that it does not have; they are the first changes
 }
 
 // Mode selects what Copy does with the originals.
@@ -27,7 +28,7 @@ const (
 )
 
 // Copy plans to copy or move the keys of one folder to another. A move skips keys with a v2 TTL, which it cannot
-// preserve.
+// preserve. Keys that are already equal are not written, so an interrupted copy resumes where it stopped.
 func Copy(from, to Folder, mode Mode) (*Copied, error) {
 	p := &Copied{}
 	var deletions []Change
@@ -49,15 +50,18 @@ func Copy(from, to Folder, mode Mode) (*Copied, error) {
 		case stored.Expires, stored.Lease != 0 && stored.Lease != c.Lease:
 			c.Conflict = Owned
 		}
-		p.Changes = append(p.Changes, c)
+		p.Copies = append(p.Copies, c)
+		if !stored.Exists() || c.Conflict != None || stored.Lease != c.Lease {
+			p.Changes = append(p.Changes, c)
+		}
 		if mode != Duplicate {
 			deletions = append(deletions, remove(source))
 		}
 	})
 	if err == nil && mode == Move {
-		err = checkDisjoint(p.Changes, deletions)
+		err = checkDisjoint(p.Copies, deletions)
 	}
-	p.Keys, p.Changes = len(p.Changes), append(p.Changes, deletions...)
+	p.Writes, p.Changes = len(p.Changes), append(p.Changes, deletions...)
 	return p, err
 }
 

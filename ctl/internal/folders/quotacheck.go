@@ -1,0 +1,67 @@
+package folders
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/folder/plan"
+)
+
+// readQuotas returns the quotas that the user may see. They only improve errors, so it returns none if the server does
+// not list them.
+func readQuotas(get app.APIGetter) (quotas []plan.Quota) {
+	var list struct {
+		Prefixes []struct {
+			Prefix       string
+			PrefixBase64 []byte `json:"prefix_base64"`
+			Keys, Bytes  int64
+			KeysMax      int64 `json:"keys_max"`
+			BytesMax     int64 `json:"bytes_max"`
+		}
+	}
+	if _, err := get("quotas", nil, &list); err != nil {
+		return nil
+	}
+	for _, q := range list.Prefixes {
+		quotas = append(quotas, plan.Quota{
+			Prefix: q.Prefix + string(q.PrefixBase64),
+			Keys:   q.Keys, KeysMax: q.KeysMax, Bytes: q.Bytes, BytesMax: q.BytesMax,
+		})
+	}
+	return quotas
+}
+
+// checkQuotas returns an error if changes that may need several transactions exceed the quota of a prefix.
+func checkQuotas(get app.APIGetter, all []plan.Change) error {
+	if assumedLimits.Fit(all) == len(all) {
+		return nil
+	}
+	if f := quotaFailure(plan.CheckQuotas(readQuotas(get), all, false)); f != nil {
+		f.Hint = "Nothing was changed. " + f.Hint
+		return f
+	}
+	return nil
+}
+
+// explainNoSpace adds the cause and a remedy to the error with which the store has rejected the remaining changes.
+func explainNoSpace(ctx context.Context, a *app.App, get app.APIGetter, remaining []plan.Change, err error) error {
+	if f := quotaFailure(plan.CheckQuotas(readQuotas(get), remaining, true)); f != nil {
+		f.Err = fmt.Errorf("%w (%w)", f.Err, err)
+		return f
+	}
+	return a.Explain(ctx, clientv3.Config{}, err)
+}
+
+func quotaFailure(err error) *exit.Failure {
+	var exceeded *plan.QuotaError
+	if !errors.As(err, &exceeded) {
+		return nil
+	}
+	hint := "An administrator can raise the quota: {{program}} " + exceeded.Remedy
+	return &exit.Failure{Code: exit.Error, Err: err, Hint: hint}
+}
