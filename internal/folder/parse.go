@@ -173,8 +173,8 @@ func (d *Document) warnf(format string, args ...any) {
 // Replacer returns a function that reports whether the caller must delete a stored key that the document does not
 // contain. It must receive these keys in ascending order.
 //
-// A list of the document replaces the stored value and elements of its name. A value replaces a stored list, which is
-// told from other numbered keys by its element 0.
+// A list of the document replaces the stored value and elements of its name. A value replaces a stored list. Numbered
+// keys count as a list only if they begin at 0.
 func (d *Document) Replacer() func(name string) bool {
 	stored := map[string]bool{} // lists that a value replaces
 	return func(name string) bool {
