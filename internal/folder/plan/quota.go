@@ -70,7 +70,7 @@ func CheckQuotas(quotas []Quota, changes []Change, rejected bool) error {
 			remedy += fmt.Sprintf(" --bytes %dMiB", enoughBytes>>20+1)
 		}
 		if limits != nil {
-			text := fmt.Sprintf("the quota of %s is %s", folder.PrintableLine(q.Prefix), strings.Join(limits, "; it is "))
+			text := "the quota of " + folder.PrintableLine(q.Prefix) + " is " + strings.Join(limits, "; it is ")
 			return &QuotaError{text, remedy}
 		}
 	}
