@@ -219,11 +219,7 @@ func (p *planner) copy() error {
 	if err != nil {
 		return err
 	}
-	shown := planned.Copies
-	if mode == plan.Duplicate {
-		shown = planned.Changes
-	}
-	p.review(&plan.Plan{Changes: shown, Owned: planned.Owned})
+	p.review(&plan.Plan{Changes: planned.Changes[:planned.Writes], Owned: planned.Owned})
 	return p.addChanges(planned.Changes)
 }
 

@@ -204,9 +204,6 @@ func copyBetween(
 			Hint: "Check the copies, then delete the remaining keys manually.",
 		}
 	}
-	if !move {
-		keys -= equal
-	}
 	result.report(p, fmt.Sprintf("%s %s", verb, printer.Plural(keys, "key", "keys")))
 	if equal > 0 {
 		p.Linef("%s already equal at the destination.", printer.Plural(equal, "key was", "keys were"))

@@ -28,7 +28,10 @@ const (
 )
 
 // Copy plans to copy or move the keys of one folder to another. A move skips keys with a v2 TTL, which it cannot
-// preserve. Keys that are already equal are not written, so an interrupted copy resumes where it stopped.
+// preserve.
+//
+// Duplicate does not write keys that are already equal, so an interrupted copy resumes where it stopped. A move does:
+// only that write (P1) keeps it from deleting an original whose copy another client has deleted meanwhile.
 func Copy(from, to Folder, mode Mode) (*Copied, error) {
 	p := &Copied{}
 	var deletions []Change
@@ -51,7 +54,7 @@ func Copy(from, to Folder, mode Mode) (*Copied, error) {
 			c.Conflict = Owned
 		}
 		p.Copies = append(p.Copies, c)
-		if !stored.Exists() || c.Conflict != None || stored.Lease != c.Lease {
+		if mode != Duplicate || !stored.Exists() || c.Conflict != None {
 			p.Changes = append(p.Changes, c)
 		}
 		if mode != Duplicate {
