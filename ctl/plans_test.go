@@ -39,8 +39,8 @@ type planCase struct {
 var planCases = []planCase{
 	{name: "a shortened list loses its tail", before: "a/l/0=x a/l/1=y a/o=1", operation: "apply",
 		document: "l: [z]\ntls: {}", want: "a/l/0=z a/o=1 a/tls=", revisions: 1},
-	{name: "a value replaces a list", before: "a/l/0=x a/l/1=y a/s/0/u=x a/s/1/u=y", operation: "apply",
-		document: "l:\ns: v", want: "a/l= a/s=v", revisions: 1},
+	{name: "an empty value replaces a list", before: "a/l/0=x a/l/1/u=y", operation: "apply",
+		document: "l:", want: "a/l=", revisions: 1},
 	{name: "a list replaces a value", before: "a/l=v", operation: "apply",
 		document: "l: [x]", want: "a/l/0=x", revisions: 1},
 	{name: "copy skips equal keys", before: "a/k=1 b/k=1", operation: "cp", from: "a/", to: "b/", want: "a/k=1 b/k=1"},

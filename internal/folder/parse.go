@@ -173,10 +173,10 @@ func (d *Document) warnf(format string, args ...any) {
 // Replacer returns a function that reports whether the caller must delete a stored key that the document does not
 // contain. It must receive these keys in ascending order.
 //
-// A list of the document replaces the stored value and elements of its name. A value replaces a stored list. Numbered
-// keys count as a list only if they begin at 0.
+// A list of the document replaces the stored value and elements of its name. An empty value, which is what remains of a
+// YAML list without items, replaces a stored list. Numbered keys count as a list only if they begin at 0.
 func (d *Document) Replacer() func(name string) bool {
-	stored := map[string]bool{} // lists that a value replaces
+	stored := map[string]bool{} // lists that an empty value replaces
 	return func(name string) bool {
 		for i := range len(name) {
 			if name[i] != '/' {
@@ -185,7 +185,7 @@ func (d *Document) Replacer() func(name string) bool {
 			list := name[:i]
 			index, _, _ := strings.Cut(name[i+1:], "/")
 			if index == "0" && d.listable {
-				if _, isValue := d.Keys[list]; isValue {
+				if e, ok := d.Keys[list]; ok && len(e.Value) == 0 {
 					stored[list] = true
 				}
 			}

@@ -190,17 +190,17 @@ func TestDocument_ReplacesListsAsAWhole(t *testing.T) {
 	}
 }
 
-func TestDocument_ReplacesAListWithAValue(t *testing.T) {
+func TestDocument_ReplacesAListWithAnEmptyValue(t *testing.T) {
 	for _, c := range []struct {
 		format             Format
 		text, stored, want string
 	}{
 		{YAML, "l:", "l/0 l/1/a l/name m/0", "l/0 l/1/a"},
 		{JSON, `{"l": null}`, "l/0/a l/1", "l/0/a l/1"},
-		{TOML, "l = 1", "l/0", "l/0"},
-		{YAML, "l:", "l/1 l/2", ""},       // numbered keys, but not a list
-		{YAML, "keys: {l: v}", "l/0", ""}, // an export
-		{INI, "l = 1", "l/0", ""},
+		{TOML, "l = 1", "l/0", ""},
+		{YAML, "l:", "l/1 l/2", ""},        // numbered keys, but not a list
+		{YAML, "keys: {l: ''}", "l/0", ""}, // an export
+		{INI, "l =", "l/0", ""},
 	} {
 		d, err := Parse([]byte(c.text), c.format, Options{})
 		replaced, got := d.Replacer(), []string{}
