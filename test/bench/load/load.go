@@ -284,7 +284,8 @@ func connect(addr string, trust *tls.Config) (net.Conn, error) {
 		nc.Close()
 		return nil, fmt.Errorf("load: %w", err)
 	}
-	if err := secure.Handshake(); err != nil {
+	// The deadline is for the handshake alone: a watch stream sets none, and would end with it.
+	if err := errors.Join(secure.Handshake(), secure.SetDeadline(time.Time{})); err != nil {
 		nc.Close()
 		return nil, fmt.Errorf("load: TLS with %s: %w", addr, err)
 	}
