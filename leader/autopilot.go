@@ -26,6 +26,7 @@ type Autopilot struct {
 		sync.Mutex
 		settings AutopilotSettings
 		plans    map[Action]Plan
+		chosen   time.Time // when an operator last chose this member as the leader
 	}
 	actions *metric.Family[metric.Counter]
 }
@@ -149,12 +150,28 @@ func (a *Autopilot) record(ctx context.Context, term state.Term, action Action, 
 const obeyTimeout = time.Second
 
 // Obey records that an operator moves leadership to a voter. For moveLeaderPause, no leader then moves it elsewhere.
+// The record needs working disks and a format with events, so the caller must also have the voter call Chosen.
 func (a *Autopilot) Obey(ctx context.Context, term state.Term, to state.MemberID) {
 	recording, cancel := context.WithTimeout(ctx, obeyTimeout)
 	defer cancel()
 	if err := a.record(recording, term, MoveLeader, nameOf(a.View(), to)+" takes over leadership", "An operator has moved it."); err != nil && ctx.Err() == nil {
-		a.Log.Warn("could not record that leadership was moved manually, so it may move again", "error", err)
+		a.Log.Warn("could not record that leadership was moved manually, so it may move again after the next election", "error", err)
 	}
+}
+
+// Chosen notes that an operator moves leadership to this member. It has the effect of Obey on this process only.
+func (a *Autopilot) Chosen() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.chosen = a.Clock.Now()
+}
+
+// movedRecently reports whether an operator or SlowDisk has moved leadership within moveLeaderPause.
+func (a *Autopilot) movedRecently() bool {
+	a.mu.Lock()
+	chosen := a.mu.chosen
+	a.mu.Unlock()
+	return a.Clock.Now().Sub(chosen) < moveLeaderPause || a.since(a.last(MoveLeader)) < moveLeaderPause
 }
 
 // did counts and logs an action, and records it unless the same was recorded not long ago.

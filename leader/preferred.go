@@ -69,7 +69,7 @@ func (p Preferred) Run(ctx context.Context, _ state.Term) error {
 		if to != candidate {
 			candidate, ready = to, 0
 		}
-		if ready++; to == 0 || ready < steadyIntervals(findVoter(now, to).Losses) || p.since(p.last(MoveLeader)) < moveLeaderPause {
+		if ready++; to == 0 || ready < steadyIntervals(findVoter(now, to).Losses) || p.movedRecently() {
 			continue // the operator has moved it elsewhere by hand, or SlowDisk knows better
 		}
 		ready = 0

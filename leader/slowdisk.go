@@ -58,7 +58,7 @@ func (d SlowDisk) Run(ctx context.Context, term state.Term) error {
 		}
 		before = now
 		to := fasterMember(all, d.Self)
-		if to == 0 || d.since(d.last(MoveLeader)) < moveLeaderPause {
+		if to == 0 || d.movedRecently() {
 			slow = 0
 			d.plan(MoveLeader, 0, "")
 			return

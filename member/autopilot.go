@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -56,6 +57,28 @@ func (m *Member) autopilotTasks() []leader.Task {
 	preferred := leader.Preferred{Autopilot: m.autopilot, Self: self, Voters: m.voters, Transfer: m.transferLeader}
 	preferred.Observe = func(all []successor.Candidate) { m.candidates.Store(&all) }
 	return []leader.Task{disk.Run, space.Run, replacement.Run, preferred.Run}
+}
+
+// callChosen tells a member that an operator moves leadership to it. Request and response: empty.
+const callChosen = "chosen"
+
+// chosenTimeout bounds that call. A member that needs longer is unlikely to take over.
+const chosenTimeout = 3 * time.Second
+
+// obey keeps the autopilot from undoing an operator's move of leadership.
+func (m *Member) obey(ctx context.Context, term state.Term, to state.MemberID) {
+	var record sync.WaitGroup
+	defer record.Wait()
+	record.Go(func() { m.autopilot.Obey(ctx, term, to) })
+
+	call, cancel := context.WithTimeout(ctx, chosenTimeout)
+	defer cancel()
+	_, _ = m.Call(call, to, callChosen, nil) // an earlier version relies on the record
+}
+
+func (m *Member) handleChosen(context.Context, []byte) ([]byte, error) {
+	m.autopilot.Chosen()
+	return nil, nil
 }
 
 // behindMax is how many entries a spare may be behind: what it receives in a moment.

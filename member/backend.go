@@ -139,7 +139,7 @@ func (m *Member) ReclaimDisk(ctx context.Context, threshold int64) error {
 // MoveLeader transfers leadership because an operator wants that. It stays there, whatever the priorities of the members are.
 func (m *Member) MoveLeader(ctx context.Context, to state.MemberID) error {
 	if s := m.replica.Status(); s.Leader == s.ID && uint64(to) != s.ID && slices.Contains(s.Voters, uint64(to)) && m.traits(uint64(to)).MayLead() {
-		m.autopilot.Obey(ctx, state.Term(s.Term), to)
+		m.obey(ctx, state.Term(s.Term), to)
 	}
 	return m.transferLeader(ctx, to)
 }

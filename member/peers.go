@@ -41,6 +41,7 @@ func (m *Member) openPeers() (err error) {
 		return err
 	}
 	m.Handle(callCaughtUp, m.handleCaughtUp)
+	m.Handle(callChosen, m.handleChosen)
 	m.Handle(callHasData, m.handleHasData)
 	m.Handle(callScrub, m.handleScrub)
 	m.Handle(health.CallFacts, m.handleFacts)
