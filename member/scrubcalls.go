@@ -87,7 +87,7 @@ func (m *Member) callScrub(ctx context.Context, id state.MemberID, request strin
 }
 
 func explainScrubCall(id state.MemberID, err error) string {
-	if strings.Contains(err.Error(), fmt.Sprintf("no method %q", callScrub)) { // as package peer reports it
+	if errors.Is(err, errors.ErrUnsupported) {
 		return "its version cannot scrub: upgrade it"
 	}
 	return fmt.Sprintf("it does not respond (%v): start it, or run 'kvorum member remove %x' if it is lost",

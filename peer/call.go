@@ -157,10 +157,21 @@ func (s *sender) handleResponse(payload []byte) error {
 	case responseRefused:
 		c.end(nil, refusal(fault.Code(code), string(rest)))
 	default:
-		c.end(nil, fmt.Errorf("peer: member %s: %s", hex(s.to.id), rest))
+		failure := errors.New(string(rest))
+		if unknown := unknownMethod(c.method); failure.Error() == unknown.Error() {
+			failure = unknown
+		}
+		c.end(nil, fmt.Errorf("peer: member %s: %w", hex(s.to.id), failure))
 	}
 	return nil
 }
+
+// unknownMethod reports that a member has no handler for a method, usually because it runs an earlier version.
+// It matches errors.ErrUnsupported. Its text is part of the protocol.
+type unknownMethod string
+
+func (m unknownMethod) Error() string { return fmt.Sprintf("no method %q", string(m)) }
+func (unknownMethod) Unwrap() error   { return errors.ErrUnsupported }
 
 // refusal returns the fault with this code and text. Faults are compared by
 // identity.
@@ -251,7 +262,7 @@ func (s *callServer) start(ctx context.Context, payload []byte) error {
 	handler := s.p.mu.handlers[method]
 	s.p.mu.Unlock()
 	if handler == nil {
-		return s.respond(id, nil, fmt.Errorf("no method %q", method))
+		return s.respond(id, nil, unknownMethod(method))
 	}
 	if m := (*s.p.members.Load())[s.conn.id]; m == nil || m.provisionalSince() > 0 {
 		return s.respond(id, nil, errProvisional)

@@ -291,8 +291,8 @@ func TestCalls(t *testing.T) {
 	if _, err = b.p.Call(ctx, 1, "fail", nil); err == nil || fault.Of(err) != nil || errors.Is(err, errUnreachable) {
 		t.Errorf("a failure: %v", err)
 	}
-	if _, err = b.p.Call(ctx, 1, "nonsense", nil); err == nil {
-		t.Error("a method that is not there answers")
+	if _, err = b.p.Call(ctx, 1, "nonsense", nil); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("an unknown method: %v", err)
 	}
 	if _, err = b.p.Call(ctx, 9, "echo", nil); !errors.Is(err, errUnreachable) {
 		t.Errorf("a call to an unknown member: %v", err)

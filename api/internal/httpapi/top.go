@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"maps"
 	"math"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
@@ -126,7 +126,7 @@ func (a *API) sumMembers(ctx context.Context, top *topReport) usage.Report {
 	for id, other := range responses {
 		var theirs usage.Report
 		switch {
-		case other.err != nil && strings.Contains(other.err.Error(), `no method "`+callUsage+`"`):
+		case errors.Is(other.err, errors.ErrUnsupported):
 			missing(id, "it runs an older version")
 		case other.err != nil || json.Unmarshal(other.body, &theirs) != nil:
 			missing(id, silent)
