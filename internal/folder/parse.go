@@ -13,7 +13,7 @@ type Options struct {
 	Encoding    string // character encoding, such as "gbk"; a byte order mark takes precedence
 	Document    int    // which document of a YAML stream to read, counted from 1; 0: the only one
 	Nested      bool   // read the structure literally, even if it resembles an export or a dump
-	RejectLists bool   // for callers that do not delete the keys that Document.Replacer reports
+	RejectLists bool   // for callers that do not delete the keys that Document.Replaces reports
 }
 
 // A Document is a folder that was read from a file, with the facts that are needed to apply it.
@@ -24,8 +24,7 @@ type Document struct {
 	Dump     bool   // the names are complete keys of another store; see StripPrefix
 	UTF16    bool   // the file cannot be edited as ASCII text
 
-	lists    map[string]bool // the names whose value is a list
-	listable bool            // any value could have been a list
+	lists map[string]bool // the names whose value is a list
 }
 
 // exportTitle matches the first line of a YAML or .env export.
@@ -90,7 +89,6 @@ func Parse(text []byte, format Format, o Options) (Document, error) {
 	if root.kind != mapping {
 		return d, root.errorf("expected keys with values, such as \"colour: blue\"")
 	}
-	d.listable = format != INI
 	err = d.flatten(root, "", o)
 	return d, err
 }
@@ -170,31 +168,18 @@ func (d *Document) warnf(format string, args ...any) {
 	}
 }
 
-// Replacer returns a function that reports whether the caller must delete a stored key that the document does not
-// contain. It must receive these keys in ascending order.
-//
-// A list of the document replaces the stored value and elements of its name. An empty value, which is what remains of a
-// YAML list without items, replaces a stored list. Numbered keys count as a list only if they begin at 0.
-func (d *Document) Replacer() func(name string) bool {
-	stored := map[string]bool{} // lists that an empty value replaces
-	return func(name string) bool {
-		for i := range len(name) {
-			if name[i] != '/' {
-				continue
-			}
-			list := name[:i]
-			index, _, _ := strings.Cut(name[i+1:], "/")
-			if index == "0" && d.listable {
-				if e, ok := d.Keys[list]; ok && len(e.Value) == 0 {
-					stored[list] = true
-				}
-			}
-			if isIndex(index) && (d.lists[list] || stored[list]) {
-				return true
-			}
+// Replaces reports whether the caller must delete a stored key that the document does not contain. A list of the
+// document replaces the stored value and elements of its name.
+func (d *Document) Replaces(name string) bool {
+	for i := range len(name) {
+		if name[i] != '/' || !d.lists[name[:i]] {
+			continue
 		}
-		return d.lists[name]
+		if index, _, _ := strings.Cut(name[i+1:], "/"); isIndex(index) {
+			return true
+		}
 	}
+	return d.lists[name]
 }
 
 // isIndex reports whether a name is a decimal number without leading zeros.

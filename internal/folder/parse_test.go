@@ -184,33 +184,17 @@ func TestDocument_ReplacesListsAsAWhole(t *testing.T) {
 		"list": true, "list/0/weight": true, "list/1": true, "list/10/url": true,
 		"list/name": false, "list/01": false, "list2/1": false, "map/1": false,
 	} {
-		if got := d.Replacer()(name); got != want {
+		if got := d.Replaces(name); got != want {
 			t.Errorf("%q is replaced: %v", name, got)
 		}
 	}
 }
 
-func TestDocument_ReplacesAListWithAnEmptyValue(t *testing.T) {
-	for _, c := range []struct {
-		format             Format
-		text, stored, want string
-	}{
-		{YAML, "l:", "l/0 l/1/a l/name m/0", "l/0 l/1/a"},
-		{JSON, `{"l": null}`, "l/0/a l/1", "l/0/a l/1"},
-		{TOML, "l = 1", "l/0", ""},
-		{YAML, "l:", "l/1 l/2", ""},        // numbered keys, but not a list
-		{YAML, "keys: {l: ''}", "l/0", ""}, // an export
-		{INI, "l =", "l/0", ""},
-	} {
-		d, err := Parse([]byte(c.text), c.format, Options{})
-		replaced, got := d.Replacer(), []string{}
-		for name := range strings.FieldsSeq(c.stored) {
-			if replaced(name) {
-				got = append(got, name)
-			}
-		}
-		if err != nil || strings.Join(got, " ") != c.want {
-			t.Errorf("%q replaces %q, want %q: %v", c.text, got, c.want, err)
+// Documents without lists delete nothing, as in 0.2.0.
+func TestDocument_ReplacesOnlyWithAList(t *testing.T) {
+	for text, want := range map[string]bool{"l: []": true, "l:": false, "l: ''": false, "l: 1": false} {
+		if d, err := Parse([]byte(text), YAML, Options{}); err != nil || d.Replaces("l/0") != want {
+			t.Errorf("%q replaces l/0: %v, %v", text, !want, err)
 		}
 	}
 }

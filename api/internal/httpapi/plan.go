@@ -146,10 +146,9 @@ func (p *planner) apply() error {
 		return invalid("%v", err)
 	}
 	// Other keys are only counted, so their values need not be loaded.
-	replaced := doc.Replacer()
 	needed := func(key string) bool {
 		_, wanted := doc.Keys[key[len(prefix):]]
-		return wanted || p.Prune || replaced(key[len(prefix):])
+		return wanted || p.Prune || doc.Replaces(key[len(prefix):])
 	}
 	return p.applyTo(doc, plan.Folder{Prefix: prefix, Keys: p.walk(p.keys, prefix, "", needed)})
 }

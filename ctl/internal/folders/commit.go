@@ -137,9 +137,9 @@ func (d *committed) report(p *printer.Printer, what string) {
 // resumeHint is the hint for an error of commit after some changes were made.
 func resumeHint(err error) string {
 	if f := (*exit.Failure)(nil); errors.As(err, &f) && f.Hint != "" {
-		return f.Hint + "\nThen run this command again: it resumes with the remaining keys."
+		return f.Hint + "\nThen run this command again: it completes the remaining changes."
 	}
-	return "Run the command again: it resumes with the remaining keys."
+	return "Run the command again: it completes the remaining changes."
 }
 
 // unfinished explains an error of commit. progress says which changes were made, if there are any.

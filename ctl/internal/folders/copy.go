@@ -160,7 +160,7 @@ func copyBetween(
 	if err != nil {
 		return err
 	}
-	keys, equal := len(planned.Copies), len(planned.Copies)-planned.Writes
+	keys := planned.Writes
 	if keys+planned.Owned == 0 {
 		return nothingToCopy(ctx, cmd, source, from, to)
 	}
@@ -168,7 +168,7 @@ func copyBetween(
 	p := &printer.Printer{Writer: bufio.NewWriter(cmd.OutOrStdout())}
 	defer p.Finish(&err)
 	if flags.dryRun {
-		for _, c := range planned.Copies {
+		for _, c := range planned.Changes[:keys] {
 			p.Linef("%s -> %s", folder.PrintableLine(from+c.Key[len(to):]), folder.PrintableLine(c.Key))
 		}
 	}
@@ -180,7 +180,7 @@ func copyBetween(
 	}
 	changes, deletions := planned.Changes, []plan.Change(nil)
 	if mode == plan.MoveAway {
-		changes, deletions = changes[:planned.Writes], changes[planned.Writes:]
+		changes, deletions = changes[:keys], changes[keys:]
 	}
 	if flags.dryRun {
 		if !fits(ctx, a, destination, changes) {
@@ -190,7 +190,7 @@ func copyBetween(
 	}
 	result, err := commit(ctx, a, cmd, destination, get, changes, false)
 	if err != nil {
-		progress := fmt.Sprintf("%d of %s were copied", equal+result.written, printer.Plural(keys, "key", "keys"))
+		progress := fmt.Sprintf("%d of %s were copied", result.written, printer.Plural(keys, "key", "keys"))
 		if move {
 			progress += fmt.Sprintf(", and %s deleted", printer.Plural(result.deleted, "original", "originals"))
 		}
@@ -205,9 +205,6 @@ func copyBetween(
 		}
 	}
 	result.report(p, fmt.Sprintf("%s %s", verb, printer.Plural(keys, "key", "keys")))
-	if equal > 0 {
-		p.Linef("%s already equal at the destination.", printer.Plural(equal, "key was", "keys were"))
-	}
 	return nil
 }
 

@@ -63,11 +63,11 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 	p := &Applied{Leases: map[int64]int64{}}
 	p.Base = p.base(doc, t)
 	var deletions []Change
-	unvisited, replaced := len(doc.Keys), doc.Replacer()
+	unvisited := len(doc.Keys)
 	err := Join(keysOf(doc), t.Folder, func(name string, inDoc, stored Key) {
 		if !inDoc.Exists() {
 			switch {
-			case !o.Prune && !replaced(name):
+			case !o.Prune && !doc.Replaces(name):
 				p.Kept++
 			case stored.Owned():
 				p.skipOwned(stored.Expires)

@@ -11,8 +11,7 @@ import (
 // Copied is the plan for a copy or move.
 type Copied struct {
 	Plan
-	Copies []Change // of all keys, including those that the destination already has
-	Writes int      // copies that it does not have; they are the first changes
+	Writes int // the number of copies; they are the first changes
 }
 
 // Mode selects what Copy does with the originals.
@@ -30,8 +29,8 @@ const (
 // Copy plans to copy or move the keys of one folder to another. A move skips keys with a v2 TTL, which it cannot
 // preserve.
 //
-// Duplicate does not write keys that are already equal, so an interrupted copy resumes where it stopped. A move does:
-// only that write (P1) keeps it from deleting an original whose copy another client has deleted meanwhile.
+// Keys that are already equal are written too. Watchers of the destination see every copy, and only that write (P1)
+// keeps a move from deleting an original whose copy another client has deleted meanwhile.
 func Copy(from, to Folder, mode Mode) (*Copied, error) {
 	p := &Copied{}
 	var deletions []Change
@@ -53,16 +52,13 @@ func Copy(from, to Folder, mode Mode) (*Copied, error) {
 		case stored.Expires, stored.Lease != 0 && stored.Lease != c.Lease:
 			c.Conflict = Owned
 		}
-		p.Copies = append(p.Copies, c)
-		if mode != Duplicate || !stored.Exists() || c.Conflict != None {
-			p.Changes = append(p.Changes, c)
-		}
+		p.Changes = append(p.Changes, c)
 		if mode != Duplicate {
 			deletions = append(deletions, remove(source))
 		}
 	})
 	if err == nil && mode == Move {
-		err = checkDisjoint(p.Copies, deletions)
+		err = checkDisjoint(p.Changes, deletions)
 	}
 	p.Writes, p.Changes = len(p.Changes), append(p.Changes, deletions...)
 	return p, err
