@@ -1,8 +1,11 @@
 package listen
 
 import (
+	"encoding/binary"
+	"encoding/hex"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,10 +13,10 @@ import (
 	"strings"
 )
 
-// holder returns the process that listens on a TCP port, as " by pid 7 (etcd)", or "" if
+// holder returns the process that occupies a TCP address, as " by pid 7 (etcd)", or "" if
 // it is unknown: on other systems, or if the process belongs to another user.
 func holder(address string) string {
-	_, port, err := net.SplitHostPort(address)
+	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return ""
 	}
@@ -21,7 +24,8 @@ func holder(address string) string {
 	if err != nil {
 		return ""
 	}
-	inodes := listening(uint16(number))
+	wanted, _ := netip.ParseAddr(host) // a host name may stand for any address
+	inodes := listening(wanted.Unmap(), uint16(number))
 	if len(inodes) == 0 {
 		return ""
 	}
@@ -41,9 +45,9 @@ func holder(address string) string {
 	return ""
 }
 
-// listening returns the sockets that listen on port, in the form of the links in
-// /proc/PID/fd: "socket:[12345]".
-func listening(port uint16) []string {
+// listening returns the listening sockets that conflict with an address and port, in the form of
+// the links in /proc/PID/fd: "socket:[12345]". An invalid address conflicts with all others.
+func listening(wanted netip.Addr, port uint16) []string {
 	const stateListen = "0A"
 	var all []string
 	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
@@ -54,10 +58,29 @@ func listening(port uint16) []string {
 		for line := range strings.Lines(string(data)) {
 			// sl local_address rem_address st queues timers retransmits uid timeout inode
 			f := strings.Fields(line)
-			if len(f) > 9 && f[3] == stateListen && strings.HasSuffix(f[1], fmt.Sprintf(":%04X", port)) {
+			if len(f) <= 9 || f[3] != stateListen {
+				continue
+			}
+			local, samePort := strings.CutSuffix(f[1], fmt.Sprintf(":%04X", port))
+			if samePort && overlap(procAddress(local), wanted) {
 				all = append(all, "socket:["+f[9]+"]")
 			}
 		}
 	}
 	return all
+}
+
+// overlap reports whether two addresses are equal, or one is a wildcard or unknown.
+func overlap(a, b netip.Addr) bool {
+	return a == b || !a.IsValid() || !b.IsValid() || a.IsUnspecified() || b.IsUnspecified()
+}
+
+// procAddress decodes an address of /proc/net/tcp: hexadecimal 32-bit words in the machine's byte order.
+func procAddress(text string) netip.Addr {
+	words, _ := hex.DecodeString(text) // a malformed address is returned as invalid
+	for i := 0; i+4 <= len(words); i += 4 {
+		binary.NativeEndian.PutUint32(words[i:], binary.BigEndian.Uint32(words[i:]))
+	}
+	address, _ := netip.AddrFromSlice(words)
+	return address.Unmap()
 }
