@@ -21,12 +21,8 @@ func isSuspended(ctx context.Context, a *app.App, cfg clientv3.Config, name stri
 	}
 	api := a.APIClient(cfg)
 	defer api.Close()
-	type user struct {
-		User      string
-		Suspended bool
-	}
-	list, err := apiclient.Call[struct{ Users []user }](ctx, api, apiclient.Request{Path: "quotas"})
-	return err == nil && slices.Contains(list.Users, user{name, true})
+	list, err := apiclient.Call[apiclient.Quotas](ctx, api, apiclient.Request{Path: "quotas"})
+	return err == nil && slices.ContainsFunc(list.Users, func(q apiclient.UserQuota) bool { return q.User == name && q.Suspended })
 }
 
 // noteSuspension follows the output of user get. With a format for programs, it writes to standard error.

@@ -9,28 +9,21 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/apiclient"
 	"github.com/kvorum/kvorum/internal/folder/plan"
 )
 
 // readQuotas returns the quotas that the user may see. They only improve errors, so it returns none if the server does
 // not list them.
 func readQuotas(get app.APIGetter) (quotas []plan.Quota) {
-	var list struct {
-		Prefixes []struct {
-			Prefix       string
-			PrefixBase64 []byte `json:"prefix_base64"`
-			Keys, Bytes  int64
-			KeysMax      int64 `json:"keys_max"`
-			BytesMax     int64 `json:"bytes_max"`
-		}
-	}
+	var list apiclient.Quotas
 	if _, err := get("quotas", nil, &list); err != nil {
 		return nil
 	}
 	for _, q := range list.Prefixes {
 		quotas = append(quotas, plan.Quota{
-			Prefix: q.Prefix + string(q.PrefixBase64),
-			Keys:   q.Keys, KeysMax: q.KeysMax, Bytes: q.Bytes, BytesMax: q.BytesMax,
+			Prefix: q.Name(),
+			Keys:   int64(q.Keys), KeysMax: int64(q.KeysMax), Bytes: int64(q.Bytes), BytesMax: int64(q.BytesMax),
 		})
 	}
 	return quotas

@@ -19,26 +19,8 @@ import (
 	"github.com/kvorum/kvorum/internal/apiclient"
 )
 
-// list is the response of all routes for quotas and suspensions.
-type list struct {
-	Prefixes []struct {
-		Prefix       string
-		PrefixBase64 []byte `json:"prefix_base64"`
-		Bytes, Keys  uint64
-		HistoryBytes uint64 `json:"history_bytes"`
-		BytesMax     uint64 `json:"bytes_max"`
-		KeysMax      uint64 `json:"keys_max"`
-	}
-	Users []struct {
-		User        string
-		Leases      uint64
-		LeasesMax   uint64 `json:"leases_max"`
-		WatchersMax uint64 `json:"watchers_max"`
-		Suspended   bool
-	}
-	Auth           bool
-	AutoCompaction bool `json:"auto_compaction"`
-}
+// list adds the output of the commands to a response.
+type list apiclient.Quotas
 
 // send sends a request, and prints the response with simple unless JSON is requested.
 func send(a *app.App, cmd *cobra.Command, method, path string, query url.Values, simple func(list, *printer.Printer)) error {
@@ -185,7 +167,7 @@ func (l list) print(p *printer.Printer) {
 		fmt.Fprintln(w, "PREFIX\tBYTES\tHISTORY\tMAX BYTES\tKEYS\tMAX KEYS")
 	}
 	for _, q := range l.Prefixes {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\n", cli.Cell(q.Prefix+string(q.PrefixBase64)), humanize.IBytes(q.Bytes),
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\n", cli.Cell(q.Name()), humanize.IBytes(q.Bytes),
 			humanize.IBytes(q.HistoryBytes), limit(q.BytesMax, humanize.IBytes), q.Keys, limit(q.KeysMax, count))
 	}
 	if len(l.Users) > 0 {
