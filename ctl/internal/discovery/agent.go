@@ -47,6 +47,7 @@ type agent struct {
 		failing  string
 		stopping bool
 		status   services.Status // according to the last heartbeat
+		offered  bool            // a heartbeat that may have given it traffic has had no response
 		routed   time.Time       // when it last got traffic
 		held     *lock.Held      // the leadership
 	}
@@ -117,7 +118,7 @@ func (a *agent) checked(err error) {
 // withdraw takes the instance out of traffic for good. The channel delivers when its clients have had time to notice.
 func (a *agent) withdraw(wait time.Duration) <-chan time.Time {
 	a.update(func() {
-		if a.mu.stopping = true; time.Since(a.mu.routed) > wait && a.mu.status != services.Passing {
+		if a.mu.stopping = true; time.Since(a.mu.routed) > wait && a.mu.status != services.Passing && !a.mu.offered {
 			wait = 0
 		}
 	})
@@ -145,6 +146,7 @@ func (a *agent) registration() (services.Registration, bool) {
 	if note != "" {
 		r.Note = note
 	}
+	a.mu.offered = a.mu.offered || r.Failing == "" && (!r.Leader || a.mu.held != nil)
 	return r, true
 }
 
@@ -209,10 +211,10 @@ func (a *agent) beat(ctx context.Context) {
 func (a *agent) setStatus(status services.Status) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.mu.status == services.Passing {
+	if a.mu.status == services.Passing || a.mu.offered && status == services.Failing {
 		a.mu.routed = time.Now()
 	}
-	a.mu.status = status
+	a.mu.status, a.mu.offered = status, false
 	notify(a.reelect)
 }
 
