@@ -3,6 +3,7 @@ package kvorumtest_test
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -11,6 +12,7 @@ import (
 	"sync"
 	"testing"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	collector "go.opentelemetry.io/proto/otlp/collector/trace/v1"
 	otlp "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/grpc"
@@ -120,10 +122,12 @@ func putJSON(t *testing.T, url string) {
 func TestTracing_OnePutIsOneTrace(t *testing.T) {
 	spans := startCollector(t)
 	c := kvorumtest.Start(t, 3, "--enable-distributed-tracing", "--distributed-tracing-address="+spans.address)
-	if _, err := c.Client().Put(t.Context(), "other", ""); err != nil { // not traced
-		t.Fatal(err)
-	}
 	follower := (c.Leader() + 1) % 3
+	// A new cluster has a format without traces until all members have responded. Roles need a later format too.
+	wait.For(t, "a write that is not traced", func() bool {
+		_, err := c.Server(follower).Client().RoleAdd(t.Context(), "other")
+		return err == nil || errors.Is(err, rpctypes.ErrRoleAlreadyExist)
+	})
 	putJSON(t, c.Endpoints()[follower])
 
 	const call = "etcdserverpb.KV/Put"
