@@ -148,7 +148,7 @@ func (m *Member) CompareWithPeers(ctx context.Context) error {
 		}
 		sums, err := m.memberChecksums(ctx, id, view.Revision)
 		if err != nil {
-			m.o.Log.Warn("could not compare the data with that of another member", "member-id", fmt.Sprintf("%x", uint64(id)), "error", err)
+			m.o.Log.Warn("could not compare data with another member", "member-id", fmt.Sprintf("%x", uint64(id)), "error", err)
 		}
 		return sums, err
 	})

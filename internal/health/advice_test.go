@@ -37,6 +37,10 @@ func TestWhatToDo_MachinesAndSettings(t *testing.T) {
 		{"settings", func(c *Cluster) {
 			c.Members[0].settings, c.Members[2].settings = map[string]string{"enable-v2": "true", "max-txn-ops": "128"}, map[string]string{"enable-v2": "false", "max-txn-ops": "128"}
 		}, []string{"soon The members have different values of --enable-v2"}},
+		{"a read replica without backups", func(c *Cluster) {
+			c.Members[0].settings, c.Members[2].settings = map[string]string{"backup-to": "/b"}, map[string]string{"backup-to": ""}
+			c.Members[2].Replica = true
+		}, nil},
 		{"no backups", func(c *Cluster) { c.Backup = nil }, []string{"hint There are no automatic backups"}},
 		{"four voters", func(c *Cluster) { c.Voters = 4 }, []string{"hint Four voting members survive no more failures than three"}},
 		{"no TLS", func(c *Cluster) { c.Members[0].ClientURLs = []string{"http://127.0.0.1:2379", "http://10.0.0.1:2379"} },

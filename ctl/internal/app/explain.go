@@ -70,7 +70,8 @@ func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit
 			f.Hint = noSpaceHint
 		}
 	case errors.Is(err, rpctypes.ErrCompacted):
-		f.Hint = "That revision was deleted by a compaction. Use a later one; older data is only in backups."
+		f.Hint = "That revision was deleted by a compaction. Use a later one; older data is only in backups.\n" +
+			"To resume a watch without missing changes, read the keys again, and watch from the revision after that read."
 	case errors.Is(err, rpctypes.ErrTooManyOps):
 		f.Hint = "Split the transaction, or restart the servers with a larger --max-txn-ops."
 	case errors.Is(err, rpctypes.ErrRequestTooLarge):
@@ -137,8 +138,7 @@ func (a *App) ExplainNoResponse(ctx context.Context, cfg clientv3.Config, f *exi
 	for _, endpoint := range cfg.Endpoints {
 		hint, open := Probe(ctx, endpoint, cfg.TLS, ProbeTimeout)
 		if hint == "" {
-			hint = fmt.Sprintf("%s accepts connections but did not respond within %v. It may be overloaded or without a leader: "+
-				"try {{program}} endpoint status, or a longer --command-timeout.", endpoint, a.CommandTimeout)
+			hint = a.silenceHint(endpoint, cfg.Username != "")
 		}
 		reached = reached || open
 		hints = append(hints, hint)
@@ -148,6 +148,18 @@ func (a *App) ExplainNoResponse(ctx context.Context, cfg clientv3.Config, f *exi
 	}
 	f.Hint = strings.Join(hints, "\n")
 	return f
+}
+
+// silenceHint explains an endpoint that accepts connections but has not responded. With a login, it is unknown which
+// timeout has expired.
+func (a *App) silenceHint(endpoint string, logsIn bool) string {
+	if logsIn {
+		return fmt.Sprintf("%s accepts connections but did not respond in time. Logging in with a password requires a quorum; "+
+			"a client certificate (kvorum cert client USER) does not. If the server is only slow, raise --dial-timeout (%v) "+
+			"and --command-timeout (%v).", endpoint, a.DialTimeout, a.CommandTimeout)
+	}
+	return fmt.Sprintf("%s accepts connections but did not respond within %v. It may be overloaded or without a leader: "+
+		"try {{program}} endpoint status, or a longer --command-timeout.", endpoint, a.CommandTimeout)
 }
 
 // ProbeTimeout bounds each step of a probe. It is short because the request has

@@ -191,7 +191,8 @@ func silence(ctx context.Context, a *app.App, cfg clientv3.Config) string {
 	if err != nil || session.Silent == 0 {
 		return "Without a quorum, users cannot log in: start the members that are down."
 	}
-	return fmt.Sprintf("%d of %d members do not respond to it either: start them. Without a quorum, users cannot log in.", session.Silent, session.Members)
+	return fmt.Sprintf("%d of %d members do not respond to it either: start them. Without a quorum, users cannot log in.\n"+
+		"If they are running, see this member's log. If they are permanently lost, see kvorum recover --help.", session.Silent, session.Members)
 }
 
 // askCluster sends GET cluster to the endpoints until one answers, and returns when it was asked
