@@ -37,7 +37,9 @@ export function useCurrent(load) {
 }
 
 export function Services({ route }) {
-  return route.key ? <Service key={route.key} name={route.key} /> : <AllServices />;
+  // Both #/services:web and #/services/web name a service. Names contain no slashes.
+  const name = route.key.replace(/^\/|\/$/g, '');
+  return name ? <Service key={name} name={name} /> : <AllServices />;
 }
 
 /** @param {{ list: { stale: boolean, age_seconds?: number } }} props */
