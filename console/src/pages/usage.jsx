@@ -13,35 +13,40 @@ const PERMISSION_DENIED = 7;
 /**
  * @typedef {{ user?: string, address?: string }} Client
  * @typedef {Client & Record<string, any>} Row a client or a prefix, with the fields of GET top
- * @typedef {{ field: string, title: string, help: string, format: (n: number) => string }} Column
+ * @typedef {{ field: string, title: string, unit: string, help: string, format: (n: number) => string }} Column
  */
 
-/** @type {(field: string, title: string, help: string, format: (n: number) => string) => Column} */
-const column = (field, title, help, format) => ({ field, title, help, format });
+/** @type {(field: string, title: string, unit: string, help: string, format: Column['format']) => Column} */
+const column = (field, title, unit, help, format) => ({ field, title, unit, help, format });
 /** @param {number} n */
 const size = n => bytes(Math.round(n));
+/** @param {number} n */
+const rate = n => `${size(n)}/s`;
 /** @param {number} n */
 const average = n => n.toFixed(2);
 
 const traffic = [
-  column('calls_per_second', 'Calls/s', 'Calls per second', rounded),
-  column('received_bytes_per_second', 'In/s', 'Bytes of requests', size),
-  column('sent_bytes_per_second', 'Out/s', 'Bytes of responses', size),
-  column('written_bytes_per_second', 'Written/s', 'Bytes of successful writes, which add to the history', size),
-  column('active', 'Active', 'Average number of calls in progress', average),
+  column('calls_per_second', 'Calls', 'per second', 'Calls per second', rounded),
+  column('received_bytes_per_second', 'Received', 'bytes/s', 'Bytes of requests', rate),
+  column('sent_bytes_per_second', 'Sent', 'bytes/s', 'Bytes of responses', rate),
+  column('written_bytes_per_second', 'Written', 'bytes/s', 'Bytes that successful writes add to the history', rate),
+  column('active', 'Active', 'avg. calls', 'Average number of calls in progress', average),
 ];
-const held = [column('watchers', 'Watchers', 'Open watchers', number), column('leases', 'Leases', 'Leases', number)];
+const held = [
+  column('watchers', 'Watchers', 'count', 'Open watchers', number),
+  column('leases', 'Leases', 'count', 'Leases', number),
+];
 const clientColumns = [
   ...traffic,
-  column('waiting', 'Waiting', 'Average number of calls that wait for their turn', average),
+  column('waiting', 'Waiting', 'avg. calls', 'Average number of calls that wait for their turn', average),
   ...held,
 ];
 const prefixColumns = [
   ...traffic,
   ...held,
-  column('keys', 'Keys', 'Existing keys', number),
-  column('bytes', 'Size', 'Bytes stored, including history', size),
-  column('history_bytes', 'History', 'Bytes that a compaction can free', size),
+  column('keys', 'Keys', 'count', 'Existing keys', number),
+  column('bytes', 'Size', 'bytes', 'Bytes stored, including history', size),
+  column('history_bytes', 'History', 'bytes', 'Bytes that a compaction can free', size),
 ];
 
 export function Usage() {
@@ -130,6 +135,7 @@ function Table({ title, first, rows, columns, Name }) {
                   <button type="button" title={c.help} onClick={() => setOrder(c.field)}>
                     {c.title}
                   </button>
+                  <small>{c.unit}</small>
                 </th>
               ))}
             </tr>
