@@ -2,11 +2,12 @@ import { kvorum, number } from '../format.js';
 import { Since, Text } from '../parts.jsx';
 import { Fragment, h } from '../preact.js';
 import { link } from '../route.js';
-import { isReadOnly } from '../server.js';
+import { isReadOnly, shared, useResult } from '../server.js';
+import { timeOf } from '../store.js';
 
 /**
  * @typedef {{ key: string, id?: string, value?: string, foreign?: boolean, owner?: string, host?: string,
- *   pid?: number, command?: string, since?: string }} Entry
+ *   pid?: number, command?: string, since?: string, token?: number }} Entry
  * @typedef {{ name: string, limit: number, holders: Entry[], waiting: number, waiters: Entry[] }} Lock
  */
 
@@ -77,13 +78,7 @@ export function Locks({ locks, complete, release }) {
                       <Client entry={holder} />
                     </td>
                     <td>
-                      {holder.since ? (
-                        <>
-                          <Since time={holder.since} /> ago
-                        </>
-                      ) : (
-                        '–'
-                      )}
+                      <Requested key={holder.token} holder={holder} />
                     </td>
                     <td class="wide">{i === 0 && <Waiters lock={lock} />}</td>
                     <td class="do">
@@ -105,6 +100,28 @@ export function Locks({ locks, complete, release }) {
         </p>
       )}
       {!complete && <p class="faint">There are too many leases to search all of them: locks may be missing.</p>}
+    </>
+  );
+}
+
+/**
+ * When a holder requested its lock. Clients of etcd do not record this time, but the fencing token is the revision
+ * that created their key, and the history has its time until it is compacted.
+ * @param {{ key?: number, holder: Entry }} props
+ */
+function Requested({ holder }) {
+  const { since, token } = holder;
+  const { compacted, history_since: historySince } = shared.cluster;
+  const isCompacted = token < compacted;
+  // A new revision gets its time about a second later, so each refresh retries until the time is known.
+  const { value } = useResult(async () => since ?? value ?? (token && !isCompacted ? timeOf(token) : null), [holder]);
+  const exact = since ?? value;
+  const time = exact ?? (isCompacted && historySince);
+  if (!time) return <span class="faint">unknown</span>;
+  return (
+    <>
+      {!exact && 'over '}
+      <Since time={time} /> ago
     </>
   );
 }
