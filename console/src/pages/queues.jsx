@@ -47,15 +47,15 @@ export function Queues() {
       )}
       {queues.length > 0 && (
         <div class="scroll" tabindex={0} role="region" aria-label="Queues">
-          <table>
+          <table class="counts">
             <thead>
               <tr>
                 <th>Name</th>
-                <th>Waiting</th>
-                <th>Oldest</th>
-                <th>Claimed</th>
-                <th>Delayed</th>
-                <th class="wide">Dead</th>
+                <th class="n">Waiting</th>
+                <th class="n">Claimed</th>
+                <th class="n">Delayed</th>
+                <th class="n">Dead</th>
+                <th class="n">Oldest job</th>
                 <th>
                   <span class="unseen">Actions</span>
                 </th>
@@ -65,21 +65,21 @@ export function Queues() {
               {queues.map(q => (
                 <tr key={q.name}>
                   <td class="mono">{q.name}</td>
-                  <td>{number(q.waiting)}</td>
-                  <td>{q.oldest ? <Since time={q.oldest} /> : '–'}</td>
-                  <td>{number(q.claimed)}</td>
-                  <td>{number(q.delayed)}</td>
-                  <td class={q.dead ? 'wide warn-text' : 'wide'}>{number(q.dead)}</td>
+                  <td class="n">{number(q.waiting)}</td>
+                  <td class="n">{number(q.claimed)}</td>
+                  <td class="n">{number(q.delayed)}</td>
+                  <td class={q.dead ? 'n warn-text' : 'n'}>{number(q.dead)}</td>
+                  <td class="n">{q.oldest ? <Since time={q.oldest} /> : '–'}</td>
                   <td class="do">
                     <button
                       type="button"
                       aria-expanded={q.name === chosen}
                       onClick={() => setChosen(q.name === chosen ? '' : q.name)}
                     >
-                      Jobs
+                      {q.name === chosen ? 'Hide jobs' : 'Show jobs'}
                     </button>{' '}
                     <button type="button" disabled={isReadOnly() || !q.dead} onClick={() => setRetrying(q)}>
-                      Retry dead …
+                      Retry dead jobs …
                     </button>
                   </td>
                 </tr>
@@ -118,7 +118,7 @@ function JobList({ title, page }) {
             <thead>
               <tr>
                 <th>Job</th>
-                <th>Size</th>
+                <th class="n">Size</th>
                 <th>Attempt</th>
                 <th>Since</th>
                 <th>Worker</th>
@@ -129,7 +129,7 @@ function JobList({ title, page }) {
               {page.jobs.map(j => (
                 <tr key={j.id}>
                   <td class="mono">{j.id}</td>
-                  <td>{bytes(j.size)}</td>
+                  <td class="n">{bytes(j.size)}</td>
                   <td>
                     {j.attempts} of {j.max_attempts}
                   </td>
@@ -162,7 +162,7 @@ function Retry({ queue, close, reload }) {
   };
   return (
     <Ask title={`Retry ${count(queue.dead, 'dead job')}?`} action="Retry" write={write} close={close}>
-      <p>They return to their places in {queue.name}, with all their attempts.</p>
+      <p>The jobs return to their original positions in {queue.name}, and their attempt counts are reset.</p>
       <Command command={kvorum(`queues retry ${queue.name}`)} />
     </Ask>
   );
