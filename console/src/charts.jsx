@@ -2,10 +2,11 @@
 // or use the arrow keys, and the figures become those of that moment.
 
 import { clock, duration, milliseconds, rounded } from './format.js';
-import { Fragment, h, useMemo, useRef, useState } from './preact.js';
+import { Fragment, h, useLayoutEffect, useMemo, useRef, useState } from './preact.js';
 
 const WIDTH = 900;
 const HEIGHT = 44;
+const LABEL_GAP = 8; // pixels
 const STEP = 3; // one point for three seconds, the highest of them, so that no peak is lost
 
 /** A round number above nearly all values, so that the scale rests while the curve moves. */
@@ -41,6 +42,16 @@ function curve(values, top, area) {
 
 const show = (value, unit) => (value === null ? '–' : unit === 'ms' ? milliseconds(value) : `${rounded(value)}/s`);
 
+/** Hides each label that would touch a visible one. Earlier labels take precedence. */
+function hideOverlapping(labels) {
+  const visible = [];
+  for (const [label, box] of Array.from(labels, label => [label, label.getBoundingClientRect()])) {
+    const fits = visible.every(other => box.left >= other.right + LABEL_GAP || other.left >= box.right + LABEL_GAP);
+    label.classList.toggle('covered', !fits);
+    if (fits) visible.push(box);
+  }
+}
+
 /**
  * data has a list of numbers for each name, one a second up to data.end. rows
  * are {name, lines: [names], unit, least}, marks {time, text, person}.
@@ -48,6 +59,16 @@ const show = (value, unit) => (value === null ? '–' : unit === 'ms' ? millisec
 export function Strips({ data, rows, marks }) {
   const [at, setAt] = useState(null);
   const area = useRef();
+  const root = useRef();
+  const arrange = () => {
+    for (const axis of root.current?.querySelectorAll('.axis') ?? []) hideOverlapping(axis.querySelectorAll('span, em'));
+  };
+  useLayoutEffect(arrange);
+  useLayoutEffect(() => {
+    const observer = new ResizeObserver(arrange);
+    observer.observe(root.current);
+    return () => observer.disconnect();
+  }, []);
   const n = data[rows[0].lines[0]].length;
   const length = (n - 1) * 1000;
   const i = at ?? n - 1;
@@ -70,12 +91,13 @@ export function Strips({ data, rows, marks }) {
   const lines = shown.filter(
     (m, k) => !shown.some((o, j) => j < k && o.person === m.person && Math.abs(o.part - m.part) < 0.003),
   );
-  const room = Math.max(0.09, 90 / (area.current?.clientWidth ?? 900));
-  const labels = shown.filter((m, k) => !shown.some((o, j) => j < k && Math.abs(o.part - m.part) < room));
   const left = part => ({ left: `${part * 100}%` });
+  // Shifting a label by the same fraction of its own width keeps it above its line and within the plot.
+  const above = part => ({ ...left(part), transform: `translateX(${-part * 100}%)` });
 
   return (
     <div
+      ref={root}
       class="strips"
       role="group"
       tabindex="0"
@@ -97,11 +119,8 @@ export function Strips({ data, rows, marks }) {
           )}
         </span>
         <div ref={area}>
-          {labels.map(m => (
-            <em
-              class={`${m.person ? 'person' : ''} ${m.part < 0.1 ? 'first' : m.part > 0.9 ? 'last' : ''}`}
-              style={left(m.part)}
-            >
+          {lines.map(m => (
+            <em class={m.person ? 'person' : ''} style={above(m.part)}>
               {m.text}
             </em>
           ))}
@@ -111,12 +130,11 @@ export function Strips({ data, rows, marks }) {
         <Strip {...row} data={data} i={i} pointed={at !== null} marks={lines} left={left} />
       ))}
       <div class="axis foot">
-        <span />
         <div>
-          <span>15 min ago</span>
-          <span>10</span>
-          <span>5</span>
-          <span>now</span>
+          <span style={above(0)}>15 min ago</span>
+          <span style={above(1 / 3)}>10</span>
+          <span style={above(2 / 3)}>5</span>
+          <span style={above(1)}>now</span>
         </div>
       </div>
     </div>
@@ -159,19 +177,19 @@ function Strip({ name, lines, unit, least, data, i, pointed, marks, left }) {
             <path class={k ? 'second' : 'main'} d={path} />
           ))}
         </svg>
-        {drawn.cut >= 0 && (
-          <small
-            class={`peak ${drawn.cut > n * 0.7 ? 'before' : ''}`}
-            style={left(Math.min(0.94, drawn.cut / (n - 1)))}
-          >
-            {show(drawn.peak, unit)}
-          </small>
-        )}
         {marks.map(m => (
           <i class={m.person ? 'change' : 'event'} style={left(m.part)} />
         ))}
         {pointed && <i class="cross" style={left(i / (n - 1))} />}
-        <small class="top-value">{unit === 'ms' ? `${drawn.top} ms` : rounded(drawn.top)}</small>
+        <div class="scale">
+          {drawn.cut >= 0 && (
+            <>
+              <span style={{ width: `${(drawn.cut / (n - 1)) * 100}%` }} />
+              <small class="peak">peak {show(drawn.peak, unit)}</small>
+            </>
+          )}
+          <small class="top-value">{unit === 'ms' ? `${drawn.top} ms` : `${rounded(drawn.top)}/s`}</small>
+        </div>
       </div>
     </div>
   );
