@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -140,7 +141,11 @@ func (a *API) deleted(r *request) (any, error) {
 	})
 }
 
-// rare lists the last changes that are probably made by people.
+// internalPrefix contains the keys in which locks, queues and services keep their state.
+const internalPrefix = "/kvorum/"
+
+// rare lists the last changes that are probably made by people. It omits internal keys unless the
+// prefix selects them.
 func (a *API) rare(r *request) (any, error) {
 	limit, err := r.query.number("limit", 20, 1, 100)
 	if err != nil {
@@ -151,9 +156,13 @@ func (a *API) rare(r *request) (any, error) {
 			Changes []item `json:"changes"`
 		}{[]item{}}
 		parts := r.below(r.query["prefix"])
+		wantsInternal := strings.HasPrefix(r.query["prefix"], internalPrefix)
 		for _, c := range a.backend.RareChanges() {
 			if len(response.Changes) == limit || r.full() {
 				break
+			}
+			if !wantsInternal && strings.HasPrefix(c.Key, internalPrefix) {
+				continue
 			}
 			visible := slices.ContainsFunc(parts, func(s state.Span) bool { return s.Contains([]byte(c.Key)) })
 			if !visible || c.Revision > r.view.Revision || c.Revision < r.view.Compacted {
@@ -164,6 +173,9 @@ func (a *API) rare(r *request) (any, error) {
 				if err != nil {
 					return nil, err
 				}
+				if deletesLeasedKey(i) {
+					break
+				}
 				if r.readsAll() { // others must not learn of changes that they may not see
 					i.More = c.More
 				}
@@ -173,6 +185,12 @@ func (a *API) rare(r *request) (any, error) {
 		}
 		return response, nil
 	})
+}
+
+// deletesLeasedKey reports whether a change deletes a key that had a lease, as releasing a lock does.
+// RareChanges includes such deletions because it does not read previous versions from disk.
+func deletesLeasedKey(change item) bool {
+	return change.Type == "expired" || change.Type == "deleted" && change.Previous != nil && change.Previous.Lease != "0"
 }
 
 // change returns a version with its key and the version before.

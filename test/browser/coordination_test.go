@@ -1,0 +1,93 @@
+package browser
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/kvorumtest"
+)
+
+// call sends a request to the HTTP API of the page's member, and decodes the response into result
+// unless that is nil.
+func (p *page) call(method, path string, result any) http.Header {
+	p.t.Helper()
+	request, err := http.NewRequestWithContext(p.t.Context(), method, p.url+"/api/v1/"+path, nil)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err != nil || response.StatusCode >= 300 {
+		p.t.Fatalf("%s %s: %s: %s: %v", method, path, response.Status, body, err)
+	}
+	if result != nil {
+		if err := json.Unmarshal(body, result); err != nil {
+			p.t.Fatalf("%s %s: %v", method, path, err)
+		}
+	}
+	return response.Header
+}
+
+func TestServices_OpensAServiceByItsAddress(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	p := open(t, cluster.Endpoints()[0], "#/services")
+	p.call("PUT", "services/web/n1?addr=10.0.0.1:80&ttl=600", nil)
+	for _, address := range []string{"#/services/web", "#/services/web/", "#/services:web"} {
+		p.address("#/services/")
+		p.sees("1 service")
+		p.address(address)
+		p.sees("10.0.0.1:80")
+	}
+}
+
+func TestLocks_ShowsWhenAnEtcdClientRequestedALock(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	c := cluster.Client()
+	p := open(t, cluster.Endpoints()[0], "#/leases")
+	p.await("the cluster to record times", fmt.Sprintf(
+		"fetch('/api/v1/revision?of=%d').then(r => r.json()).then(r => !!r.time)", put(t, c, "/a", "0")))
+	lease, err := c.Grant(t.Context(), 600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.Put(t.Context(), fmt.Sprintf("/locks/report/%x", lease.ID), "", clientv3.WithLease(lease.ID)); err != nil {
+		t.Fatal(err)
+	}
+	const requested = "document.querySelector('[aria-label^=Locks] td:nth-child(3)').innerText"
+	p.await("the time of the request", `/^\d+ \w+ ago$/.test(`+requested+")")
+
+	// After a compaction, only a lower bound is known.
+	if _, err := c.Compact(t.Context(), put(t, c, "/a", "1")); err != nil {
+		t.Fatal(err)
+	}
+	p.do(chromedp.Reload())
+	p.await("a lower bound", `/^over \d+ \w+ ago$/.test(`+requested+")")
+}
+
+func TestQueues_RetriesDeadJobs(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	p := open(t, cluster.Endpoints()[0], "#/queues")
+	p.call("POST", "queues/mail?attempts=1", nil)
+	receipt := p.call("POST", "queues/mail/take?ttl=600&wait=60s", nil).Get("Kvorum-Receipt")
+	p.call("POST", "queues/mail/claims/"+receipt+"/release", nil)
+	p.sees("Waiting Claimed Delayed Dead")
+	p.sees("mail 0 0 0 1")
+	p.await("counts that are aligned on the right", `[...document.querySelectorAll('[aria-label=Queues] tr')]
+		.every(row => [...row.cells].slice(1, 5).every(cell => getComputedStyle(cell).textAlign === 'right'))`)
+	p.click("Show jobs")
+	p.sees("Dead in mail")
+	p.click("Retry dead jobs …")
+	p.sees("Retry 1 dead job?")
+	p.click("Retry")
+	p.sees("mail 1 0 0 0")
+}

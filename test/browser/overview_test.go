@@ -1,0 +1,89 @@
+package browser
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/kvorum/kvorum/kvorumtest"
+)
+
+func TestOverview_ListsOnlyConfigurationChanges(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	c := cluster.Client()
+	put(t, c, "/config/old", "1")
+	if _, err := c.Delete(t.Context(), "/config/old"); err != nil {
+		t.Fatal(err)
+	}
+	p := open(t, cluster.Endpoints()[0], "#/overview")
+	p.sees("/config/old")
+
+	// More internal changes than the page requests.
+	for i := range 10 {
+		p.call("POST", fmt.Sprintf("queues/mail-%c", 'a'+i), nil)
+	}
+	p.call("PUT", "services/web/n1?addr=10.0.0.1:80&ttl=600", nil)
+	p.call("DELETE", "services/web/n1", nil)
+	var lock struct{ ID string }
+	p.call("POST", "locks/backup?ttl=600", &lock)
+	p.call("DELETE", "locks/backup/"+lock.ID, nil)
+	put(t, c, "/config/new", "1")
+
+	p.sees("/config/new")
+	got := eval[[]string](p, "[...document.querySelectorAll('.rare code')].map(e => e.textContent)")
+	if want := []string{"/config/new", "/config/old", "/config/old"}; !slices.Equal(got, want) {
+		t.Errorf("the page lists %q, want %q", got, want)
+	}
+	var internal struct{ Changes []any }
+	if p.call("GET", "rare?prefix=/kvorum/queues/", &internal); len(internal.Changes) == 0 {
+		t.Error("the API omits internal keys although the prefix selects them")
+	}
+}
+
+// crowdedCharts replaces the responses for the charts: every curve has a recent peak above its scale,
+// and the leader changes every minute.
+const crowdedCharts = `{
+	const fetch = window.fetch;
+	const curve = Array.from({ length: 900 }, (_, i) => (i === 860 ? 4000 : 200));
+	window.fetch = async (url, options) => {
+		if (url.includes('/samples')) return Response.json({
+			end: new Date(), writes: curve, reads: curve, events: curve, sync_ms: curve, write_p50_ms: curve, write_p99_ms: curve,
+		});
+		if (url.endsWith('/events')) return Response.json({ events: Array.from({ length: 15 }, (_, i) => (
+			{ time: new Date(Date.now() - i * 60000), kind: 'leader', title: 'frankfurt-' + i + ' is the leader', text: '' }
+		)) });
+		return fetch(url, options);
+	};
+}; void 0`
+
+// labelsAreApart is true if the visible labels of the charts are within the charts and do not overlap.
+const labelsAreApart = `(() => {
+	const chart = document.querySelector('.strips').getBoundingClientRect();
+	const boxes = [...document.querySelectorAll('.axis span, .axis em, .plot small')]
+		.filter(e => e.checkVisibility({ visibilityProperty: true }))
+		.map(e => { const text = new Range(); text.selectNodeContents(e); return text.getBoundingClientRect(); });
+	const overlap = (a, b) => a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom;
+	return boxes.every((a, i) => a.right <= chart.right + 1 && !boxes.slice(0, i).some(b => overlap(a, b)));
+})()`
+
+func TestOverview_ChartLabelsDoNotOverlap(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	p := open(t, cluster.Endpoints()[0], "#/queues")
+	p.sees("There are no queues.")
+	eval[any](p, crowdedCharts)
+	p.address("#/overview")
+	for _, width := range []int64{1440, 390, 320} {
+		p.do(chromedp.EmulateViewport(width, 900))
+		p.await("the new width", fmt.Sprintf("innerWidth === %d", width))
+		p.sees("is the leader")
+		p.sees("4000 ms")
+		p.await(fmt.Sprintf("separate labels at %d pixels", width), labelsAreApart)
+	}
+
+	// The selected time is wider than its column.
+	eval[bool](p, "document.querySelector('.strips').dispatchEvent(new KeyboardEvent('keydown', { key: 'ArrowLeft' }))")
+	p.sees("10 s ago")
+	p.await("separate labels beside the selected time", labelsAreApart)
+}
