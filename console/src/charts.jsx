@@ -61,7 +61,8 @@ export function Strips({ data, rows, marks }) {
   const area = useRef();
   const root = useRef();
   const arrange = () => {
-    for (const axis of root.current?.querySelectorAll('.axis') ?? []) hideOverlapping(axis.querySelectorAll('span, em'));
+    for (const axis of root.current?.querySelectorAll('.axis') ?? [])
+      hideOverlapping(axis.querySelectorAll('span, em'));
   };
   useLayoutEffect(arrange);
   useLayoutEffect(() => {

@@ -23,6 +23,8 @@ func TestUsage_ShowsClientsAndPrefixes(t *testing.T) {
 	for _, text := range []string{"3 members, last 10 seconds.", "127.0.0.1", "/<b>", "others"} {
 		p.sees(text)
 	}
+	p.sees("Calls per second Received bytes/s Sent bytes/s Written bytes/s Active avg. calls")
+	p.sees("Keys count Size bytes History bytes")
 	first := func(prefix string) {
 		t.Helper()
 		p.await(prefix+" in the first row", fmt.Sprintf(

@@ -110,9 +110,9 @@ export function Locks({ locks, complete, release }) {
  * @param {{ key?: number, holder: Entry }} props
  */
 function Requested({ holder }) {
-  const { since, token } = holder;
+  const { since, token = 0 } = holder;
   const { compacted, history_since: historySince } = shared.cluster;
-  const isCompacted = token < compacted;
+  const isCompacted = token > 0 && token < compacted;
   // A new revision gets its time about a second later, so each refresh retries until the time is known.
   const { value } = useResult(async () => since ?? value ?? (token && !isCompacted ? timeOf(token) : null), [holder]);
   const exact = since ?? value;

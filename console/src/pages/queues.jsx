@@ -55,7 +55,7 @@ export function Queues() {
                 <th class="n">Claimed</th>
                 <th class="n">Delayed</th>
                 <th class="n">Dead</th>
-                <th class="n">Oldest job</th>
+                <th class="n">Longest wait</th>
                 <th>
                   <span class="unseen">Actions</span>
                 </th>
