@@ -54,8 +54,7 @@ func TestLocks_ShowsWhenAnEtcdClientRequestedALock(t *testing.T) {
 	cluster := kvorumtest.Start(t, 1)
 	c := cluster.Client()
 	p := open(t, cluster.Endpoints()[0], "#/leases")
-	p.await("the cluster to record times", fmt.Sprintf(
-		"fetch('/api/v1/revision?of=%d').then(r => r.json()).then(r => !!r.time)", put(t, c, "/a", "0")))
+	p.await("the cluster to record times", "fetch('/api/v1/events').then(r => r.json()).then(r => r.events.length > 0)")
 	lease, err := c.Grant(t.Context(), 600)
 	if err != nil {
 		t.Fatal(err)
