@@ -32,6 +32,15 @@ func wantAccess(t *testing.T, name string, mode os.FileMode, uid int) {
 	}
 }
 
+// awaitReloaded waits until the reload command has ended. A file that is deleted earlier counts as moved by it.
+func awaitReloaded(t *testing.T, dir string) {
+	t.Helper()
+	wait.For(t, "the reload command to end", func() bool {
+		marks, _ := filepath.Glob(dir + "/*.kvorum-run")
+		return len(marks) == 0
+	})
+}
+
 // otherUser returns a user to whom this process may give files.
 func otherUser() int {
 	if os.Geteuid() == 0 {
@@ -80,6 +89,7 @@ reload_cmd = "cat %[1]s/lb.conf >>%[1]s/log; echo >>%[1]s/log"
 	awaitFile(t, out+"/lb.conf", "shop: a=1")
 	n.run("apply " + writeFile(t, dir, "c.yaml", "name: store\nup: {b: 2}") + " /prod/")
 	awaitFile(t, out+"/log", "shop: a=1\nstore: a=1 b=2\n")
+	awaitReloaded(t, out)
 	must(t, os.Remove(out+"/lb.conf"))
 	awaitFile(t, out+"/log", "shop: a=1\nstore: a=1 b=2\nstore: a=1 b=2\n")
 	wait.For(t, "temporary files to be removed", func() bool {
@@ -101,7 +111,8 @@ func TestSync_GuardsFiles(t *testing.T) {
 	n.run("put /c/a 1")
 	n.run("sync /c/ --once " + files + " " + template)
 	n.run(fmt.Sprintf("sync /c/ --once %s %s --mode=600 --owner=%d", files, template, otherUser()))
-	n.fails(7, "there are no keys", "sync", "/typo/", "--once", template, "--exec=touch "+dir+"/ran")
+	n.run("del /c/a")
+	n.fails(7, "there are no keys", "sync", "/c/", "--once", files, template, "--exec=touch "+dir+"/ran")
 	n.run("put /c/a 2")
 	n.fails(1, "the check of "+files, "sync", "/c/", files, "--once", "--check=grep 1 {{.src}}/a")
 	n.fails(1, "the check of "+conf, "sync", "/c/", files, template, "--once", "--check=test -d {{.src}}")
@@ -113,6 +124,7 @@ func TestSync_GuardsFiles(t *testing.T) {
 	awaitFile(t, dir+"/ran", "run\n") // although no file has changed since
 	wantAccess(t, files+"/a", 0o600, otherUser())
 	wantAccess(t, conf, 0o600, otherUser())
+	awaitReloaded(t, files)
 	must(t, os.Remove(files+"/a"))
 	awaitFile(t, files+"/a", "2")
 	n.run("del /c/a") // a deletion that sync sees is intended
@@ -120,6 +132,26 @@ func TestSync_GuardsFiles(t *testing.T) {
 	p.signal(syscall.SIGINT)
 	if code := p.exit(); code != 5 {
 		t.Errorf("exit code %d", code)
+	}
+}
+
+func TestSync_RendersEmptyFolder(t *testing.T) {
+	t.Parallel()
+	_, n := startMember(t)
+	dir := t.TempDir()
+	conf := writeFile(t, dir, "conf", "server dead;")
+	template := "--template=" + writeFile(t, dir, "t", `{{range keys ""}}server {{.Value}};{{end}}`) + ":" + conf
+	n.fails(0, `Warning: there are no keys below "/lb/"`, "sync", "/lb/", "--once", template)
+	awaitFile(t, conf, "")
+
+	// A template that is itself a key takes effect in the same run.
+	for _, text := range []string{"first", "second"} {
+		n.run("put /c/t " + text)
+		if text == "first" {
+			n.run("sync /c/ --once " + dir + "/files")
+		}
+		n.run(fmt.Sprintf("sync /c/ --once %s/files --template=%[1]s/files/t:%s", dir, conf))
+		awaitFile(t, conf, text)
 	}
 }
 
@@ -132,10 +164,12 @@ func TestSync_FollowsThroughFailures(t *testing.T) {
 	n.run("put e/1 first")
 	n.run("snapshot save " + dir + "/s.db")
 	p, listener := n.start("sync", "/c/", dir+"/files", "--report"), n.start("elect", "e", "--listen")
+	rendering := n.start("sync", "/c/", "--template="+writeFile(t, dir, "t", `{{keyOr "a" ""}}`)+":"+dir+"/conf")
 	holder := n.start("lock", "l", "--ttl=600")
 	follows := func(value string) {
 		t.Helper()
 		awaitFile(t, dir+"/files/a", value)
+		awaitFile(t, dir+"/conf", value)
 		wait.For(t, "the leader "+value, func() bool { return strings.HasSuffix(listener.text(), value+"\n") })
 		n.awaits("GET machines", `"status":"current"`)
 	}
@@ -182,6 +216,8 @@ func TestSync_FollowsThroughFailures(t *testing.T) {
 	p.prints("There are no keys")
 	n.awaits("GET machines", `"status":"failed"`)
 	awaitFile(t, dir+"/files/a", "restored")
+	rendering.prints("There are no keys")
+	awaitFile(t, dir+"/conf", "restored")
 	set("replaced")
 	follows("replaced")
 }

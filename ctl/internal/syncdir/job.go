@@ -36,7 +36,10 @@ type job struct {
 	// Owned by the loop.
 	attempted bool
 	hadKeys   bool      // at any time
+	orphaned  bool      // its keys have disappeared together with their store
 	current   bool      // it has written its files since the keys were last read in full
+	moved     bool      // the reload command has removed files, so they are not restored
+	restored  time.Time // when it last restored deleted files
 	err       error     // of the last update
 	again     time.Time // of a retry or refresh; zero: none
 	repair    time.Time // of the next search for deleted files
@@ -55,29 +58,38 @@ func (j *job) selects(key string) bool {
 }
 
 // needsUpdate reports whether a retry or refresh is due, or a file was deleted.
-func (j *job) needsUpdate() bool {
+func (j *job) needsUpdate(logf logFunc) bool {
 	now := time.Now()
 	if !j.again.IsZero() && !now.Before(j.again) {
 		j.again = time.Time{}
 		return true
 	}
-	if !j.attempted || j.err != nil || now.Before(j.repair) {
+	if !j.attempted || j.err != nil || j.moved || now.Before(j.repair) {
 		return false
 	}
-	missing := slices.ContainsFunc(j.outputs, output.missing)
+	missing := j.missing()
 	j.repair = now.Add(max(repairInterval, 100*time.Since(now))) // at most 1 % of the time
-	return missing
+	if !missing {
+		return false
+	}
+	// The command may remove files in the background. Restoring them would then run it endlessly.
+	if j.moved = j.reload != "" && now.Sub(j.restored) < retryInterval; j.moved {
+		logf("%s: a restored file was deleted again after the reload. It is written at the next change.", j.target())
+	}
+	j.restored = now
+	return !j.moved
 }
+
+func (j *job) missing() bool { return slices.ContainsFunc(j.outputs, output.missing) }
 
 // update writes the files, and runs the reload command if any has changed.
 func (j *job) update(ctx context.Context, s *syncer, keys *snapshot) error {
 	j.current = j.current && !keys.reset
 	j.hadKeys = j.hadKeys || len(keys.Keys) > 0
+	j.orphaned = (j.orphaned || keys.replaced) && j.hadKeys && len(keys.Keys) == 0
+	j.moved = false
 	u := update{
-		keys: keys.Folder, first: !j.attempted, reset: !j.current, logf: s.logf,
-		// Deletions that this process has seen are intended. An empty folder may also mean a wrong name or a new
-		// cluster. confd starts without keys, so its resources are protected only once they had some.
-		suspect: len(keys.Keys) == 0 && !j.current && (j.hadKeys || !j.confd),
+		keys: keys.Folder, first: !j.attempted, reset: !j.current, orphaned: j.orphaned, from: j.from(), logf: s.logf,
 		service: func(name string, tags ...string) ([]services.Instance, error) {
 			j.usesServices.Store(true)
 			return s.services.instances(name, tags...)
@@ -93,23 +105,16 @@ func (j *job) update(ctx context.Context, s *syncer, keys *snapshot) error {
 			return nil
 		}
 	}
-	var changes []change
-	var unprepared error
-	for _, o := range j.outputs {
-		c, err := o.prepare(u)
-		if unprepared = err; err != nil {
-			break
-		}
-		if c != nil {
-			defer c.discard()
-			changes = append(changes, c)
-		}
+	// With a check, all outputs are replaced or none. Otherwise each is written before the next one is made, whose
+	// template it may contain.
+	together := 1
+	if j.check != "" {
+		together = len(j.outputs)
 	}
-	if unprepared != nil && j.check != "" { // with a check, all files are replaced or none
-		return unprepared
-	}
-	if err := cmp.Or(j.commit(changes), unprepared); err != nil {
-		return err
+	for outputs := range slices.Chunk(j.outputs, together) {
+		if err := j.write(outputs, u); err != nil {
+			return err
+		}
 	}
 	j.current = true
 	if !j.marked() {
@@ -118,7 +123,24 @@ func (j *job) update(ctx context.Context, s *syncer, keys *snapshot) error {
 	if err := s.shell.run(ctx, j.reload, j.reload); err != nil {
 		return commandError{err.Error()}
 	}
+	j.moved = j.missing()
 	return j.unmark()
+}
+
+// write prepares outputs, and replaces them if that has succeeded for all.
+func (j *job) write(outputs []output, u update) error {
+	var changes []change
+	for _, o := range outputs {
+		c, err := o.prepare(u)
+		if err != nil {
+			return err
+		}
+		if c != nil {
+			defer c.discard()
+			changes = append(changes, c)
+		}
+	}
+	return j.commit(changes)
 }
 
 // commit replaces files. A mark on the disk precedes the first replacement, and remains until the reload command

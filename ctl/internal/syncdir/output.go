@@ -35,14 +35,19 @@ type change interface {
 
 // An update is what outputs are made from.
 type update struct {
-	keys    folder.Folder
-	first   bool // of this process
-	reset   bool // the keys were read again since the files were written
-	suspect bool // there are no keys, which must not change existing files
-	service func(name string, tags ...string) ([]services.Instance, error)
-	check   func(src, dest string) error // nil: none
-	logf    logFunc
+	keys     folder.Folder
+	first    bool   // of this process
+	reset    bool   // the keys were read again since the files were written
+	orphaned bool   // the keys have disappeared with their store, which must not change existing files
+	from     string // the prefixes of the keys, for messages
+	service  func(name string, tags ...string) ([]services.Instance, error)
+	check    func(src, dest string) error // nil: none
+	logf     logFunc
 }
+
+// unexpectedlyEmpty reports whether there are no keys, although this process has not seen their deletion. The name
+// of the folder or the cluster may then be wrong.
+func (u update) unexpectedlyEmpty() bool { return len(u.keys.Keys) == 0 && u.reset }
 
 // A directory has one file for each key.
 type directory struct {
@@ -63,7 +68,7 @@ func (d *directory) prepare(u update) (change, error) {
 	if d.next = u; u.reset {
 		d.written = nil
 	}
-	if u.check == nil || u.suspect || d.written != nil && d.written.Revision == u.keys.Revision {
+	if u.check == nil || u.unexpectedlyEmpty() || d.written != nil && d.written.Revision == u.keys.Revision {
 		return d, nil
 	}
 	temp, err := os.MkdirTemp("", "kvorum-check-")
@@ -132,10 +137,11 @@ func (f *file) prepare(u update) (change, error) {
 	if u.first {
 		folder.RemovePrepared(f.name)
 	}
+	suspect := u.unexpectedlyEmpty()
 	content, err := f.template.Execute(render.Input{
 		Keys: u.keys,
 		Service: func(name string, tags ...string) ([]services.Instance, error) {
-			u.suspect = false // such a template may need no keys
+			suspect = false // such a template may need no keys
 			return u.service(name, tags...)
 		},
 	})
@@ -143,7 +149,8 @@ func (f *file) prepare(u update) (change, error) {
 		return nil, err
 	}
 	old, err := os.Stat(f.name)
-	if u.suspect && err == nil && old.Size() > 0 && !(folder.Access{}).Holds(f.name, content) {
+	suspect = suspect && err == nil && old.Size() > 0 && !(folder.Access{}).Holds(f.name, content)
+	if suspect && u.orphaned {
 		return nil, folder.ErrNoKeys
 	}
 	if err := os.MkdirAll(filepath.Dir(f.name), 0o755); err != nil {
@@ -163,7 +170,12 @@ func (f *file) prepare(u update) (change, error) {
 			return nil, err
 		}
 	}
-	return fileChange{r, func() { u.logf("%s: written, revision %d", f.name, u.keys.Revision) }}, nil
+	return fileChange{r, func() {
+		u.logf("%s: written, revision %d", f.name, u.keys.Revision)
+		if suspect && u.from != "" {
+			u.logf("Warning: there are no keys below %s. Check the name of the folder and the cluster.", u.from)
+		}
+	}}, nil
 }
 
 type fileChange struct {

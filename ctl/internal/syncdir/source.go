@@ -19,6 +19,12 @@ import (
 	"github.com/kvorum/kvorum/internal/folder"
 )
 
+// gatherTime is how long a job waits for further changes if it does not wait for the keys to settle.
+const gatherTime = 100 * time.Millisecond
+
+// A transaction with this many keys or bytes may be one of several into which a client has split a large change.
+const largeKeys, largeBytes = 100, 256 << 10
+
 // delayMax limits how much longer than --settle a job waits for keys that keep changing.
 const delayMax = 5 * time.Second
 
@@ -35,8 +41,9 @@ const stallMin = 100 * time.Millisecond
 // Each prefix has its own view, and these advance independently. A job with several prefixes therefore waits until
 // all its views have reached the last change of any of them, so that it never sees half of a transaction.
 //
-// A silent watch does not prove that keys have settled: it may be broken or behind. So a job whose keys have changed
-// also waits until the store has confirmed that its views were current when the job became due.
+// After a large transaction, or after any if options.alwaysSettle is set, a job waits for its keys to settle. A
+// silent watch does not prove that they have: it may be broken or behind. So such a job also waits until the store
+// has confirmed that its views were current when the job became due.
 type source struct {
 	// Immutable after newSource.
 	options *options
@@ -53,6 +60,7 @@ type prefixView struct {
 	prefix   string
 	keys     map[string][]byte
 	revision int64 // 0: not read yet
+	cluster  uint64
 	failed   bool
 	current  time.Time     // keys has all changes that were made before it
 	probe    chan struct{} // capacity 1: requests a later time for current
@@ -62,7 +70,8 @@ type prefixView struct {
 type reader struct {
 	inputs     []input
 	reset      bool
-	unsettled  bool      // keys have changed
+	replaced   bool
+	unsettled  bool      // it waits for changed keys to settle
 	stalled    bool      // see stallMin
 	since, due time.Time // zero: nothing has changed
 }
@@ -76,8 +85,9 @@ type input struct {
 // A snapshot is the keys of a job.
 type snapshot struct {
 	folder.Folder
-	count int64 // of all keys with the job's prefixes
-	reset bool  // the keys were read again since the last snapshot, possibly from another cluster
+	count    int64 // of all keys with the job's prefixes
+	reset    bool  // the keys were read again since the last snapshot
+	replaced bool  // they were read from another cluster, or from a restored one
 }
 
 // outermost returns the prefixes that do not begin with another one.
@@ -156,6 +166,7 @@ func (s *source) apply(v *prefixView, u view.Update) {
 	defer s.mu.Unlock()
 	defer notify(s.wake)
 	startup := v.revision == 0 && !v.failed
+	replaced := u.Reset && v.revision != 0 && (u.Revision < v.revision || u.Header.GetClusterId() != v.cluster)
 	v.revision, v.failed = u.Revision, false
 	if s.outage != "" && !slices.ContainsFunc(s.views, func(v *prefixView) bool { return v.failed }) {
 		s.outage = ""
@@ -163,16 +174,16 @@ func (s *source) apply(v *prefixView, u view.Update) {
 	}
 	var old map[string][]byte // the keys before a reset that it has not yet repeated
 	if u.Reset {
-		old, v.keys = v.keys, map[string][]byte{}
+		old, v.keys, v.cluster = v.keys, map[string][]byte{}, u.Header.GetClusterId()
 	}
-	var changed []string
+	var changed []*mvccpb.KeyValue
 	for _, e := range u.Events {
 		key := string(e.Kv.Key)
 		if s.options.report && machines.IsReport(key) {
 			continue
 		}
 		if value, had := old[key]; !startup && (!had || !bytes.Equal(value, e.Kv.Value)) {
-			changed = append(changed, key)
+			changed = append(changed, e.Kv)
 		}
 		if delete(old, key); e.Type == mvccpb.DELETE {
 			delete(v.keys, key)
@@ -181,8 +192,9 @@ func (s *source) apply(v *prefixView, u view.Update) {
 		}
 	}
 	for key := range old {
-		changed = append(changed, key)
+		changed = append(changed, &mvccpb.KeyValue{Key: []byte(key)})
 	}
+	settle := s.options.alwaysSettle || hasLargeTransaction(changed)
 	for _, r := range s.readers {
 		for i := range r.inputs {
 			in := &r.inputs[i]
@@ -190,19 +202,41 @@ func (s *source) apply(v *prefixView, u view.Update) {
 				continue
 			}
 			if u.Reset {
-				in.changed, r.reset = u.Revision, true
+				in.changed, r.reset, r.replaced = u.Revision, true, r.replaced || replaced
 				if r.since.IsZero() {
 					r.touch(0)
 				} else if time.Since(v.current) > outageMin {
 					r.since = time.Now()
 				}
 			}
-			if slices.ContainsFunc(changed, func(key string) bool { return strings.HasPrefix(key, in.prefix) }) {
-				in.changed, r.unsettled = u.Revision, true
+			if !slices.ContainsFunc(changed, in.includes) {
+				continue
+			}
+			in.changed = u.Revision
+			if settle {
+				r.unsettled = true
 				r.touch(s.options.settle)
+			} else if r.since.IsZero() {
+				r.touch(gatherTime)
 			}
 		}
 	}
+}
+
+func (in *input) includes(kv *mvccpb.KeyValue) bool {
+	return bytes.HasPrefix(kv.Key, []byte(in.prefix))
+}
+
+func hasLargeTransaction(changed []*mvccpb.KeyValue) bool {
+	keys, size := map[int64]int{}, map[int64]int{} // by revision
+	for _, kv := range changed {
+		keys[kv.ModRevision]++
+		size[kv.ModRevision] += len(kv.Value)
+		if keys[kv.ModRevision] >= largeKeys || size[kv.ModRevision] >= largeBytes {
+			return true
+		}
+	}
+	return false
 }
 
 // touch makes a job due soon, for a reason other than its keys.
@@ -249,7 +283,7 @@ func (s *source) take(j *job) (*snapshot, time.Time) {
 		return nil, time.Time{}
 	}
 
-	taken := &snapshot{reset: r.reset}
+	taken := &snapshot{reset: r.reset, replaced: r.replaced}
 	taken.Folder = folder.Folder{Revision: revision, Prefix: j.root, Keys: map[string]folder.Entry{}}
 	for _, in := range r.inputs {
 		for key, value := range in.view.keys {
@@ -261,7 +295,8 @@ func (s *source) take(j *job) (*snapshot, time.Time) {
 			}
 		}
 	}
-	if r.reset, r.unsettled, r.stalled, r.since = false, false, false, (time.Time{}); revision < changed {
+	*r = reader{inputs: r.inputs}
+	if revision < changed {
 		r.touch(0) // again when the views agree
 	}
 	return taken, time.Time{}

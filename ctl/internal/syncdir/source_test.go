@@ -1,6 +1,8 @@
 package syncdir
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,7 +15,7 @@ import (
 func TestSource_WaitsUntilItIsCurrentAndSettled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{prefixes: []string{"/"}}
-		s := newSource([]*job{j}, &options{settle: time.Second}, func(string, ...any) {})
+		s := newSource([]*job{j}, &options{settle: time.Second, alwaysSettle: true}, func(string, ...any) {})
 		v := s.views[0]
 		receive := func(revision int64, value string, reset bool) {
 			u := view.ResetTo([]*mvccpb.KeyValue{{Key: []byte("/k"), Value: []byte(value)}}, revision)
@@ -63,5 +65,36 @@ func TestSource_WaitsUntilItIsCurrentAndSettled(t *testing.T) {
 		}
 		receive(11, "busy", false)
 		want("after the longest delay", 11)
+	})
+}
+
+func TestSource_SettlesByDefaultOnlyAfterLargeTransactions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := &job{prefixes: []string{"/"}}
+		s := newSource([]*job{j}, &options{settle: time.Second}, func(string, ...any) {})
+		v := s.views[0]
+		s.apply(v, view.ResetTo(nil, 1))
+		s.take(j)
+		// delay writes one transaction, then a key every 50 ms, and returns when the job was due.
+		delay := func(keys, valueBytes int) time.Duration {
+			for began := time.Now(); ; keys, valueBytes = 1, 1 {
+				u := view.Update{Revision: v.revision + 1}
+				for i := range keys {
+					u.Events = append(u.Events, &mvccpb.Event{Kv: &mvccpb.KeyValue{
+						Key: fmt.Append(nil, "/", i), Value: make([]byte, valueBytes), ModRevision: u.Revision,
+					}})
+				}
+				s.apply(v, u)
+				time.Sleep(50 * time.Millisecond)
+				s.confirm(v, time.Now())
+				if taken, _ := s.take(j); taken != nil {
+					return time.Since(began)
+				}
+			}
+		}
+		got := []time.Duration{delay(1, 1), delay(largeKeys, 1), delay(largeKeys-1, 1), delay(1, largeBytes)}
+		if want := []time.Duration{gatherTime, time.Second, gatherTime, time.Second}; !slices.Equal(got, want) {
+			t.Errorf("the delays are %v, want %v", got, want)
+		}
 	})
 }

@@ -20,8 +20,8 @@ import (
 
 const help = `Write each key of a folder to a file in a directory, then follow the changes until interrupted.
 The directory belongs to the folder: it must be empty the first time, and the file of a deleted key
-is deleted. Files stay unchanged while no member responds, and if the folder has no keys at startup,
-because its name may be wrong.
+is deleted. The files stay unchanged while no member responds, and if the folder has no keys at
+startup, because its name may be wrong.
 
 --template writes one file from many keys instead, in the format of Go's text/template:
 
@@ -50,6 +50,8 @@ type options struct {
 	machine         string
 	timeout         time.Duration // of a command; 0: none
 	settle, refresh time.Duration
+	alwaysSettle    bool // after every change, not only after large transactions
+	legacyTemplates bool
 }
 
 // Command returns the command sync.
@@ -72,6 +74,7 @@ func Command(a *app.App) *cobra.Command {
 			return app.Between(1, 2, "a folder, and a directory")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			o.alwaysSettle = cmd.Flags().Changed("settle") || o.confd != ""
 			s := &syncer{options: o, cmd: cmd}
 			if err := s.configure(args); err != nil {
 				return err
@@ -104,7 +107,10 @@ func Command(a *app.App) *cobra.Command {
 	fs.StringVar(&o.mode, "mode", "", "octal mode of the files, such as 0640 (default: unchanged, or 0644)")
 	fs.StringVar(&o.owner, "owner", "", "owner of the files, as USER, USER:GROUP or :GROUP (default: unchanged)")
 	fs.BoolVar(&o.once, "once", false, "exit once the files are in sync with the store")
-	fs.DurationVar(&o.settle, "settle", 250*time.Millisecond, "wait until the keys have not changed for this time")
+	fs.DurationVar(&o.settle, "settle", 250*time.Millisecond,
+		"wait until the keys have not changed for this time; without the flag, only after large transactions")
+	fs.BoolVar(&o.legacyTemplates, "legacy-templates", false,
+		"as in version 0.2: JSON numbers are floats, lists are sorted as text, and a leading / is part of a name")
 	fs.DurationVar(&o.refresh, "refresh", 0, "also render the templates at this interval, for DNS lookups")
 	fs.BoolVar(&o.report, "report", false, "report the revision and the result; see the command machines")
 	fs.StringVar(&o.machine, "machine", "", "name of this machine in reports (default: the host name)")
@@ -120,6 +126,8 @@ func (s *syncer) configure(args []string) (err error) {
 		return exit.BadArgsf("--report cannot be combined with --once, because a report ends with its process")
 	case s.machine != "" && !s.report:
 		return exit.BadArgsf("--machine requires --report")
+	case s.legacyTemplates && len(s.templates) == 0:
+		return exit.BadArgsf("--legacy-templates requires --template")
 	case s.confd == "":
 		s.jobs = make([]*job, 1)
 		s.jobs[0], err = s.jobOfFlags(args)
@@ -157,7 +165,7 @@ func (o *options) jobOfFlags(args []string) (*job, error) {
 		if source == "" || name == "" {
 			return nil, exit.BadArgsf("--template %q: expected TEMPLATE:FILE", text)
 		}
-		f := &file{name: name, access: access, template: render.Template{File: source}}
+		f := &file{name: name, access: access, template: render.Template{File: source, Legacy: o.legacyTemplates}}
 		if err := f.template.Check(); err != nil {
 			return nil, &exit.Failure{Code: exit.InvalidInput, Err: err}
 		}

@@ -84,7 +84,7 @@ func (s *syncer) round(ctx context.Context) (next time.Time, err error) {
 		if s.once && j.attempted {
 			continue
 		}
-		if j.needsUpdate() {
+		if j.needsUpdate(s.logf) {
 			s.source.touch(j, 0)
 		}
 		keys, due := s.source.take(j)

@@ -31,6 +31,9 @@ type Input struct {
 type Template struct {
 	File  string
 	Confd bool // the dialect, unless the functions that the template calls select the other one
+
+	// Legacy makes the native dialect return the results of version 0.2.
+	Legacy bool
 }
 
 // Check returns an error if the template cannot be parsed.
@@ -62,7 +65,7 @@ func (t Template) parse(in Input) (*template.Template, error) {
 		}
 		return parsed
 	}
-	native, confd := nativeFuncs(in.Keys), confdFuncs(in.Keys, t.Confd)
+	native, confd := nativeFuncs(in.Keys, t.Legacy), confdFuncs(in.Keys, t.Confd)
 	dialects := []*template.Template{with(native).Option("missingkey=error"), with(confd)}
 	if t.Confd {
 		slices.Reverse(dialects)
@@ -114,11 +117,11 @@ func (x *index) below(prefix string) []string {
 // isMarker reports whether a key marks a directory of the v2 API.
 func isMarker(name string) bool { return strings.HasSuffix(name, "/") }
 
-func nativeFuncs(f folder.Folder) template.FuncMap {
+func nativeFuncs(f folder.Folder, legacy bool) template.FuncMap {
 	x := &index{keys: f.Keys}
 	// relative accepts "/lb/a" and "/a" for the key a in the folder /lb/, unless real names begin with a slash.
 	relative := func(name string) string {
-		if f.Prefix == "" || !strings.HasPrefix(name, "/") || len(x.below("/")) > 0 {
+		if legacy || f.Prefix == "" || !strings.HasPrefix(name, "/") || len(x.below("/")) > 0 {
 			return name
 		}
 		if rest, ok := strings.CutPrefix(name, f.Prefix); ok {
@@ -133,7 +136,7 @@ func nativeFuncs(f folder.Folder) template.FuncMap {
 		}
 		return ranks
 	})
-	return template.FuncMap{
+	funcs := template.FuncMap{
 		"key": func(name string) (string, error) {
 			value, exists := x.value(relative(name))
 			if !exists {
@@ -157,12 +160,18 @@ func nativeFuncs(f folder.Folder) template.FuncMap {
 					all = append(all, x.pair(name))
 				}
 			}
-			slices.SortFunc(all, func(a, b Pair) int { return ranks()[a.Key] - ranks()[b.Key] })
+			if !legacy {
+				slices.SortFunc(all, func(a, b Pair) int { return ranks()[a.Key] - ranks()[b.Key] })
+			}
 			return all
 		},
 		"split": func(separator, text string) []string { return strings.Split(text, separator) },
 		"join":  func(separator string, parts []string) string { return strings.Join(parts, separator) },
 	}
+	if legacy {
+		funcs["json"] = parsePlainJSON
+	}
+	return funcs
 }
 
 // Command expands {{.src}} in a check command.
