@@ -38,6 +38,7 @@ internal/profiles < api/internal/ops, proxy
 internal/health < leader, member, api, api/internal/httpapi, internal/backend, ctl/internal/diagnose
 internal/consensus/successor < replica, leader, member
 internal/consensus/accident  < member
+internal/datamark < server..., cmd/kvorum/internal/recovery
 state            < internal/consensus/accident
 internal/lineage < internal/consensus/accident
 internal/commandpb < ctl/internal/backups, proxy/internal/upstream

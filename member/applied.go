@@ -31,6 +31,7 @@ type applied struct {
 	slow      time.Duration   // duration of an apply beyond which onSlow is called
 	onSlow    func(took time.Duration, entries int)
 
+	storeHistory func()
 	usersChanged func(*state.View) // may be nil; see ObserveUsers
 
 	// Each has the capacity 1.

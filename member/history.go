@@ -83,8 +83,11 @@ func (m *Member) awaitHistory() {
 	}
 }
 
-// observeHistory wakes awaitHistory.
+// observeHistory stores a new history ID with the log, and wakes awaitHistory.
 func (a *applied) observeHistory(before *state.View) {
+	if a.machine.View().Lineage.ID != before.Lineage.ID {
+		a.storeHistory()
+	}
 	if before.AwaitsHistory() {
 		a.history.broadcast()
 	}

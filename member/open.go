@@ -161,7 +161,7 @@ func open(o Options, failed tableFailure) (_ *Member, err error) {
 	m.openReadReplica()
 	m.applied = &applied{
 		machine: machine, self: state.MemberID(o.ID), witness: o.Witness, hub: m.hub, leases: m.leases, deadlines: m.deadlines, received: m.received,
-		history:        newNotifier(),
+		history: newNotifier(), storeHistory: m.storeHistory,
 		membersChanged: make(chan struct{}, 1),
 		metrics:        &m.metrics, latency: o.Latency, tracer: o.Tracer, slow: o.SlowApply, onSlow: m.slowApply,
 		compacted: make(chan struct{}, 1), flush: make(chan struct{}, 1),
@@ -170,6 +170,7 @@ func open(o Options, failed tableFailure) (_ *Member, err error) {
 	if err := m.openReplica(); err != nil {
 		return nil, err
 	}
+	m.storeHistory() // an earlier version has not
 	m.openAutopilot()
 	if err = m.received.drop(machine.View().Index); err == nil && o.Peers != nil {
 		if err = m.openPeers(); err == nil {

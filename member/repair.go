@@ -30,7 +30,8 @@ import (
 
 // A member promises nothing with its table: votes and acknowledged entries are in the log. So a
 // member with an intact log may replace its table by that of any other member which the log can
-// continue. It does so before it starts raft, and until then it is like a member that is down.
+// continue, provided that both are of the same history. It does so before it starts raft, and until
+// then it is like a member that is down.
 //
 // A repair keeps no state. After a crash at any step the table is still damaged, missing or behind
 // the log, and the next start repairs it again.
@@ -95,6 +96,7 @@ type repair struct {
 	damaged *damagedTable
 	failed  tableFailure
 	log     replica.LogSummary
+	history lineage.Lineage // of the log
 	peers   *peer.Peers
 	reasons map[uint64]error // why members could not help
 }
@@ -106,6 +108,12 @@ func (r *repair) run(ctx context.Context, founders []state.Member) (err error) {
 	}
 	if r.alone() {
 		return errOnlyMember
+	}
+	if r.history = historyFile(o.logOptions().WAL).read(); r.history.ID.IsZero() && r.damaged.view != nil {
+		r.history = r.damaged.view.Lineage
+	}
+	if r.history.ID.IsZero() {
+		return errors.New("its history ID is unknown, so it cannot verify that another member has the same data")
 	}
 	o.Log.Warn("the storage engine is damaged; looking for a member to copy the data from", "error", r.damaged.err)
 	stop, err := r.connect(ctx, founders)
@@ -149,9 +157,7 @@ func (r *repair) connect(ctx context.Context, founders []state.Member) (stop fun
 	o.Cluster, o.ID, o.Incarnation = r.o.Cluster, r.o.ID, r.log.Incarnation+1 // RebaseLog uses it up
 	o.Version, o.Logger, o.Dir = build.ServerVersion, r.o.Log, ""
 	o.Deliver = func(*raftpb.Message) {}
-	if v := r.damaged.view; v != nil {
-		o.Lineage = func() lineage.Lineage { return v.Lineage }
-	}
+	o.Lineage = func() lineage.Lineage { return r.history }
 	if r.peers, err = peer.New(o); err != nil {
 		return nil, err
 	}
@@ -197,6 +203,9 @@ func (r *repair) copyFrom(ctx context.Context, id uint64) (err error) {
 		return err
 	}
 	v := machine.View()
+	if relation := v.Lineage.Compare(r.history); relation != lineage.Same {
+		return fmt.Errorf("its data is not of the history %v (%v)", r.history.ID, relation)
+	}
 	return replica.RebaseLog(r.o.logOptions(), uint64(v.Index), uint64(v.Term), v.Configuration)
 }
 

@@ -47,6 +47,7 @@ func Salvage(o StoppedOptions, read func(*Salvaged) error) error {
 			return err
 		}
 		best.Cluster, best.ID, best.Damage = cmp.Or(s.o.Cluster, uint64(best.View().Cluster)), s.o.ID, s.damage
+		best.logHistory = historyFile(s.o.logOptions(vfs.Default).WAL).read()
 		return read(best)
 	})
 }
@@ -227,7 +228,7 @@ func (s *salvager) apply(m *state.Machine, log replica.SalvagedLog) (*Salvaged, 
 	if err != nil {
 		return nil, err
 	}
-	salvaged := &Salvaged{Stopped: Stopped{m, tail}}
+	salvaged := &Salvaged{Stopped: Stopped{Machine: m, Log: tail}}
 	revision := m.View().Revision
 	switch {
 	case log.Last > tail.Index:

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/kvorum/kvorum/internal/lineage"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/wal"
@@ -23,6 +24,19 @@ type StoppedOptions struct {
 type Stopped struct {
 	*state.Machine
 	Log replica.Tail
+
+	logHistory lineage.Lineage // see historyFile
+}
+
+// Copy describes the data for a comparison with other data. If the table has lost its history ID, that of the log
+// is used.
+func (s *Stopped) Copy() lineage.Copy {
+	v := s.View()
+	c := lineage.Copy{Lineage: v.Lineage, Revision: int64(v.Revision), Term: s.Log.Term, Index: s.Log.Index}
+	if c.ID.IsZero() && !s.logHistory.ID.IsZero() {
+		c.Lineage = s.logHistory
+	}
+	return c
 }
 
 // ReadStopped passes the state of a stopped member to read, and changes nothing on the disk. The
@@ -55,7 +69,7 @@ func openStopped(o StoppedOptions, failed tableFailure, verify bool) (*Stopped, 
 	if err != nil {
 		return nil, errors.Join(err, machine.Close())
 	}
-	return &Stopped{machine, tail}, nil
+	return &Stopped{machine, tail, historyFile(options.Log.WAL).read()}, nil
 }
 
 func openStoppedTable(o StoppedOptions, fs *overlayFS, failed tableFailure, verify bool) (*state.Machine, error) {

@@ -109,18 +109,6 @@ func (l Lineage) Parent() ID {
 	return l.Ancestors[0].ID
 }
 
-// Conflicts reports whether two members with these lineages certainly belong to different clusters.
-func (l Lineage) Conflicts(other Lineage) bool {
-	if l.ID.IsZero() {
-		l, other = other, l
-	}
-	if !l.ID.IsZero() && other.ID.IsZero() && other.Origin == Restored {
-		// The other one has not started since its restore. Its cluster has been restored from the same source.
-		return l.Origin != Restored || l.Parent() != other.Parent()
-	}
-	return l.ID.Differs(other.ID)
-}
-
 const (
 	idBytes       = len(ID{})
 	headBytes     = idBytes + 1

@@ -64,7 +64,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-func TestConflicts(t *testing.T) {
+func TestDifferent(t *testing.T) {
 	first, other := Lineage{ID: ID{1}}, Lineage{ID: ID{2}}
 	unstarted := first.Fork(7)
 	started := unstarted
@@ -77,7 +77,7 @@ func TestConflicts(t *testing.T) {
 		{first, other, true}, {first, unstarted, true}, {first, started, true}, {first, Lineage{}.Fork(7), true},
 		{started, started.Fork(9), true},
 	} {
-		if tt.a.Conflicts(tt.b) != tt.want || tt.b.Conflicts(tt.a) != tt.want {
+		if tt.a.Compare(tt.b).Different() != tt.want || tt.b.Compare(tt.a).Different() != tt.want {
 			t.Errorf("case %d: want %v", i, tt.want)
 		}
 	}

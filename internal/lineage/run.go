@@ -25,7 +25,7 @@ const (
 // that member that the cluster has recorded, or zero.
 func (l Lineage) Check(other Lineage, run, recorded Run) Rejection {
 	switch {
-	case l.Conflicts(other):
+	case l.Compare(other).Different():
 		return WrongHistory
 	case recorded != Run{} && run != recorded && run.Incarnation <= recorded.Incarnation:
 		return Outdated

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/kvorum/kvorum/internal/datamark"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -105,7 +106,7 @@ func (d *DataDir) content() (names []string, err error) {
 	}
 	for _, e := range entries {
 		switch name := e.Name(); {
-		case name == lockName, name == reserveName, name == identityName+newSuffix, isEarlierContent(name):
+		case name == lockName, name == reserveName, name == identityName+newSuffix, datamark.IsEarlierContent(name):
 		case name == "lost+found": // is in each new file system
 		default:
 			names = append(names, name)

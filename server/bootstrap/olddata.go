@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/kvorum/kvorum/internal/datamark"
 )
 
 // OldData returns the absolute paths of the data that a rejoin, restore, repair or import has left in the data
@@ -22,7 +24,7 @@ func (d *DataDir) OldData(logDir string) (paths []string, err error) {
 		for _, e := range entries {
 			name, path := e.Name(), filepath.Join(dir, e.Name())
 			ofEtcd := name == etcdDir && isDir(filepath.Join(path, "snap"))
-			if ofEtcd || isEarlierContent(name) || strings.HasPrefix(name, "table.") {
+			if ofEtcd || datamark.IsEarlierContent(name) || strings.HasPrefix(name, "table.") {
 				paths = append(paths, path)
 			}
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/datamark"
 	"github.com/kvorum/kvorum/internal/durable"
 	"github.com/kvorum/kvorum/internal/shell"
 )
@@ -23,8 +24,8 @@ import (
 // "kvorum rejoin" leaves a request in the data directory, which overrides the flags until the member has joined.
 
 const (
-	rejoinName  = "rejoin.json"
-	stoppedName = "STOPPED" // contains why no server may start on the directory
+	rejoinName  = datamark.Rejoin
+	stoppedName = datamark.Stopped
 )
 
 // rejoinRequest is the content of rejoinName.
@@ -182,7 +183,7 @@ func moveContent(dir, subdirectory string, stays func(name string) bool) error {
 		return nil
 	}
 	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool {
-		return stays(e.Name()) || isEarlierContent(e.Name()) || e.Name() == "lost+found"
+		return stays(e.Name()) || datamark.IsEarlierContent(e.Name()) || e.Name() == "lost+found"
 	})
 	if err != nil || len(entries) == 0 {
 		return err

@@ -10,19 +10,16 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/datamark"
 	"github.com/kvorum/kvorum/internal/durable"
 )
 
 // Directories within a data directory that contain its earlier content. The first prefix is
 // used until everything is there.
 const (
-	replacingPrefix = "replacing-"
-	replacedPrefix  = "replaced-"
+	replacingPrefix = datamark.Replacing
+	replacedPrefix  = datamark.Replaced
 )
-
-func isEarlierContent(name string) bool {
-	return strings.HasPrefix(name, replacingPrefix) || strings.HasPrefix(name, replacedPrefix)
-}
 
 // CheckStopped returns an error if a server uses a data directory, which must exist.
 func CheckStopped(path string) error {
