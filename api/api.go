@@ -240,7 +240,8 @@ type API struct {
 	gate    *gate.Gate
 	calls   *gate.Calls
 	logins  v3.Logins
-	console *httpapi.API // also answers other members if it is not served
+	signed  *token.Signed // nil with JWTs
+	console *httpapi.API  // also answers other members if it is not served
 	modules *modules.Set
 	metrics http.Handler
 
@@ -267,7 +268,8 @@ func New(o Options, backend Backend) *API {
 			return ahead
 		})
 		signed.UsePublicKeys(func() bool { return backend.View().SupportsPublicTokenKeys() }, a.publishTokenKey)
-		a.logins.Tokens, tokens = signed, signed
+		a.signed, a.logins.Tokens, tokens = signed, signed, signed
+		backend.Handle(callTokenUses, a.handleTokenUses)
 	}
 	a.gate = gate.New(gate.Options{
 		Limits:          o.limits(),
@@ -314,6 +316,7 @@ func (a *API) Run(ctx context.Context) {
 	wg.Go(func() { a.modules.Run(ctx) })
 	wg.Go(func() { a.gate.EndWithdrawnCalls(ctx) })
 	wg.Go(func() { a.endStaleCalls(ctx) })
+	wg.Go(func() { a.collectTokenUses(ctx) })
 	a.console.Run(ctx)
 	wg.Wait()
 }

@@ -33,14 +33,15 @@ type Claims struct {
 // ErrInvalid is the error for what is not a valid token.
 var ErrInvalid = errors.New("token: invalid")
 
-// Signed are tokens that are valid until they were not used on a member for a while.
+// Signed are tokens that are valid until they were not used on any member for a while.
 // All methods may be called from any goroutine.
 //
 // A token contains the time of the login by the clock of the member that issued it. Only the first
 // use on another member depends on that time, which is compared with the clock that is furthest
 // behind: any member may have issued the token. From then on, a session measures the time since
 // the last use by the monotonic clock, so that corrections of the clock neither end tokens nor
-// extend them. An ended session is kept, because its token may still look new.
+// extend them. An ended session is kept, because its token may still look new. Members exchange
+// the times of their last uses: see uses.go.
 type Signed struct {
 	// Immutable.
 	ttl         time.Duration
@@ -51,6 +52,8 @@ type Signed struct {
 
 	sessions sync.Map // of tokens that were issued or used here: text → *session
 	count    atomic.Int64
+
+	elsewhere uses
 }
 
 type session struct {
@@ -147,7 +150,7 @@ func (s *Signed) Read(text string, now time.Time) (Claims, error) {
 	if known, ok := s.sessions.Load(text); ok {
 		used := known.(*session)
 		idle := s.idle(used, now)
-		if idle > s.ttl || !s.valid(used.key) {
+		if idle > s.ttl && !s.usedElsewhere(text, now) || !s.valid(used.key) {
 			return Claims{}, ErrInvalid
 		}
 		// All processors read this place for each request, so few requests may write it.
@@ -163,7 +166,7 @@ func (s *Signed) Read(text string, now time.Time) (Claims, error) {
 	}
 	id, issued := binary.BigEndian.Uint64(b[1:]), time.Unix(0, int64(binary.BigEndian.Uint64(b[9:])))
 	key, ok := s.find(id)
-	if !ok || s.isOld(issued, now) {
+	if !ok || s.isOld(issued, now) && !s.usedElsewhere(text, now) {
 		return Claims{}, ErrInvalid
 	}
 	body, ok := verify(key, b)
