@@ -98,37 +98,28 @@ func (c *caller) Invoke(ctx context.Context, method string, in, out any, o ...gr
 			return err
 		}
 		err = c.conn.Invoke(c.outgoing(ctx, token), method, in, out, o...)
-		if !c.expired(err) || retried {
+		if c.logins == nil || !NeedsLogin(err) {
+			return err
+		}
+		c.logins.forget(c.digest, token)
+		if retried {
 			return err
 		}
 	}
 }
 
-// expired reports whether err rejects a cached token, and removes that from the cache.
-func (c *caller) expired(err error) bool {
-	if c.logins == nil || !NeedsLogin(err) {
-		return false
-	}
-	c.logins.forget(c.digest)
-	return true
-}
-
-// NewStream cannot retry, because a stream reports a rejected token only with its first response. A unary call
-// before it ensures that the token is valid.
+// NewStream returns a stream that is opened once more with a new token if the cached one is rejected.
 func (c *caller) NewStream(
 	ctx context.Context, desc *grpc.StreamDesc, method string, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	if c.logins != nil {
-		// This call requires a user, but no permission.
-		if _, err := pb.NewClusterClient(c).MemberList(ctx, &pb.MemberListRequest{}); err != nil {
-			return nil, err
-		}
+	if c.logins == nil {
+		return c.conn.NewStream(c.outgoing(ctx, c.token), desc, method, o...)
 	}
-	token, err := c.currentToken(ctx)
-	if err != nil {
+	s := &loginStream{caller: c, ctx: ctx, desc: desc, method: method, options: o}
+	if err := s.open(); err != nil {
 		return nil, err
 	}
-	return c.conn.NewStream(c.outgoing(ctx, token), desc, method, o...)
+	return s, nil
 }
 
 // logins caches the tokens of passwords, so that a client that sends its password with each heartbeat logs in
@@ -168,8 +159,11 @@ func (l *logins) set(digest, token string) {
 	l.tokens[digest] = token
 }
 
-func (l *logins) forget(digest string) {
+// forget removes a rejected token, unless another call has already replaced it.
+func (l *logins) forget(digest, token string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.tokens, digest)
+	if l.tokens[digest] == token {
+		delete(l.tokens, digest)
+	}
 }

@@ -1,0 +1,164 @@
+package coord
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+)
+
+// loginStream is a stream of a caller with a password.
+//
+// Only the member that serves a stream can tell whether it accepts the token, and it does so with its first response.
+// Until then, the stream keeps the requests. If that response is a rejection, none of them was executed: the stream
+// logs in, opens again and repeats them.
+type loginStream struct {
+	// Immutable.
+	caller  *caller
+	ctx     context.Context
+	desc    *grpc.StreamDesc
+	method  string
+	options []grpc.CallOption
+
+	// sending orders requests, including those that are repeated. RecvMsg locks it only to open the stream again,
+	// because a request may block until responses are received.
+	sending sync.Mutex
+	closed  bool // by CloseSend; under sending
+
+	mu struct {
+		sync.Mutex
+		attempt
+		settled  bool  // the stream is not opened again
+		requests []any // sent so far, unless settled
+	}
+}
+
+// attempt is a stream with one token.
+type attempt struct {
+	stream grpc.ClientStream
+	token  string
+	cancel context.CancelFunc
+}
+
+func (s *loginStream) open() error {
+	token, err := s.caller.currentToken(s.ctx)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(s.ctx)
+	stream, err := s.caller.conn.NewStream(s.caller.outgoing(ctx, token), s.desc, s.method, s.options...)
+	if err != nil {
+		cancel()
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.attempt = attempt{stream, token, cancel}
+	return nil
+}
+
+func (s *loginStream) current() attempt {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.attempt
+}
+
+func (s *loginStream) SendMsg(m any) error {
+	s.sending.Lock()
+	defer s.sending.Unlock()
+	s.mu.Lock()
+	stream, kept := s.mu.stream, !s.mu.settled
+	if kept {
+		s.mu.requests = append(s.mu.requests, proto.Clone(m.(proto.Message)))
+	}
+	s.mu.Unlock()
+	if err := stream.SendMsg(m); !kept {
+		return err
+	}
+	return nil // after an error, RecvMsg repeats the request or returns why the stream has ended
+}
+
+func (s *loginStream) CloseSend() error {
+	s.sending.Lock()
+	defer s.sending.Unlock()
+	s.closed = true
+	return s.current().stream.CloseSend()
+}
+
+func (s *loginStream) RecvMsg(m any) error {
+	a := s.current()
+	err := a.stream.RecvMsg(m)
+	if rejectsToken(m, err) {
+		s.caller.logins.forget(s.caller.digest, a.token)
+		if !s.isSettled() {
+			return s.reopen(a, m)
+		}
+	}
+	s.settle()
+	if err != nil {
+		a.cancel()
+	}
+	return err
+}
+
+// reopen replaces a rejected attempt, and receives the first response of the new one.
+func (s *loginStream) reopen(rejected attempt, m any) error {
+	if err := s.repeatRequests(rejected); err != nil {
+		return err
+	}
+	proto.Reset(m.(proto.Message))
+	return s.RecvMsg(m)
+}
+
+func (s *loginStream) repeatRequests(rejected attempt) error {
+	// A blocked request holds the lock until its stream ends.
+	rejected.cancel()
+	s.sending.Lock()
+	defer s.sending.Unlock()
+	requests := s.settle()
+	if err := s.open(); err != nil {
+		return err
+	}
+	stream := s.current().stream
+	for _, r := range requests {
+		_ = stream.SendMsg(r) // RecvMsg returns the cause of an error
+	}
+	if s.closed {
+		return stream.CloseSend()
+	}
+	return nil
+}
+
+func (s *loginStream) isSettled() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.settled
+}
+
+// settle stops keeping requests, and returns those that were kept.
+func (s *loginStream) settle() []any {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	requests := s.mu.requests
+	s.mu.settled, s.mu.requests = true, nil
+	return requests
+}
+
+func (s *loginStream) Header() (metadata.MD, error) { return s.current().stream.Header() }
+func (s *loginStream) Trailer() metadata.MD         { return s.current().stream.Trailer() }
+func (s *loginStream) Context() context.Context     { return s.ctx }
+
+// rejectsToken reports whether the result of RecvMsg asks for a login. A watch stream stays open in that case, and
+// cancels the watcher with the text of the error.
+func rejectsToken(response any, err error) bool {
+	if r, ok := response.(*pb.WatchResponse); ok && err == nil && r.Canceled {
+		_, text, _ := strings.Cut(r.CancelReason, "desc = ")
+		err = errors.New(text)
+	}
+	return NeedsLogin(err)
+}
