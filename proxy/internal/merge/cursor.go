@@ -170,7 +170,7 @@ func (w *Watches) handleCreated(c *cursor, revision int64) {
 	if c.next == 0 {
 		c.next = revision + 1
 	}
-	c.accepted = true
+	c.accepted, c.stream.group.accepted = true, true
 	for x := range c.watchers {
 		w.start(x)
 	}
@@ -198,9 +198,9 @@ var errTokenExpired = status.Error(codes.Unavailable, "kvorum: the token has exp
 
 // handleRefused processes a member's refusal to create c.
 func (w *Watches) handleRefused(c *cursor, m *pb.WatchResponse) {
-	// The token may have expired since another member accepted the cursor. A client gets a
-	// new one when it opens its stream again, as it does after a lost connection.
-	expired := c.accepted && strings.HasSuffix(m.CancelReason, fault.InvalidAuthToken.Text)
+	// A member would still serve the client's stream, whose token has expired since it was opened. The
+	// client logs in again when it reopens the stream, as it does after a lost connection.
+	expired := c.stream.group.accepted && strings.HasSuffix(m.CancelReason, fault.InvalidAuthToken.Text)
 	for x := range w.release(c) {
 		if expired {
 			x.client.out.end(errTokenExpired)

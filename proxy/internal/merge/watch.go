@@ -177,6 +177,7 @@ type group struct {
 	headers metadata.MD // pass the credentials to members
 
 	// All under Watches.mu.
+	accepted      bool // a member has accepted the credentials
 	clients       map[*clientStream]struct{}
 	cursors       map[spec][]*cursor
 	main          *memberStream // for synced cursors; nil if there are none
