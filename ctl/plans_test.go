@@ -30,10 +30,12 @@ type planCase struct {
 	from, to      string
 	document      string
 	prune, force  bool
+	skipTTL       bool // only the CLI has this option
 
 	want      string
 	revisions int64  // that the operation takes
 	fails     string // what the CLI says; the API reports it as an error or a conflict
+	warns     string
 }
 
 var planCases = []planCase{
@@ -47,10 +49,16 @@ var planCases = []planCase{
 		want: "a/k=1 b/k=1", revisions: 1},
 	{name: "move resumes", before: "a/1= a/2= b/1=", operation: "mv", from: "a/", to: "b/",
 		want: "b/1= b/2=", revisions: 1},
-	{name: "prune spares owned keys", before: "a/d/=@ttl a/d/in=1 a/l=1@lease a/o=1 a/t=1@ttl", operation: "apply",
-		document: "n: 1", prune: true, want: "a/d/=@ttl a/d/in=1 a/l=1@lease a/n=1 a/t=1@ttl", revisions: 1},
-	{name: "apply keeps leases and TTLs", before: "a/l=1@lease a/t=1@ttl", operation: "apply",
+	{name: "prune spares leased keys", before: "a/d/=@ttl a/d/in=1 a/l=1@lease a/o=1 a/t=1@ttl", operation: "apply",
+		document: "n: 1", prune: true, want: "a/l=1@lease a/n=1", revisions: 1, warns: "keys with a TTL are deleted"},
+	{name: "prune can spare TTLs", before: "a/d/=@ttl a/d/in=1 a/l=1@lease a/o=1 a/t=1@ttl", operation: "apply",
+		document: "n: 1", prune: true, skipTTL: true, want: "a/d/=@ttl a/d/in=1 a/l=1@lease a/n=1 a/t=1@ttl", revisions: 1},
+	{name: "apply keeps leases", before: "a/l=1@lease a/t=1@ttl", operation: "apply",
+		document: "l: 2\nt: 2", want: "a/l=2@lease a/t=2", revisions: 1, warns: "removes the TTL"},
+	{name: "apply can spare TTLs", before: "a/l=1@lease a/t=1@ttl", operation: "apply", skipTTL: true,
 		document: "l: 2\nt: 2", want: "a/l=2@lease a/t=1@ttl", revisions: 1},
+	{name: "an empty mapping overwrites nothing", before: "a/d/k=1 a/k=on", operation: "apply",
+		document: "d: {}\nk: {}", want: "a/d/k=1 a/k=on"},
 	{name: "a lease is granted", operation: "apply", document: "keys: {l: {value: x, lease: 7f, ttl: 600}}",
 		want: "a/l=x@lease", revisions: 1},
 	{name: "a stale export", before: "a/k=1", after: "a/k=2", operation: "apply",
@@ -74,10 +82,14 @@ var planCases = []planCase{
 		want: "a/k=1 a/l=1@lease b/k=1 b/l=1", revisions: 1},
 	{name: "copy onto another value", before: "a=1 b=2", operation: "cp", from: "a", to: "b", want: "a=1 b=2",
 		fails: "another value"},
-	{name: "copy onto an owned key", before: "a=1 b=1@ttl", operation: "cp", from: "a", to: "b", want: "a=1 b=1@ttl",
-		fails: "a lease or TTL"},
+	{name: "copy onto a TTL", before: "a=1 b=1@ttl", operation: "cp", from: "a", to: "b", want: "a=1 b=1",
+		revisions: 1, warns: "removes the TTL"},
+	{name: "copy onto a lease", before: "a=1 b=1@lease", operation: "cp", from: "a", to: "b", want: "a=1 b=1",
+		revisions: 1, warns: "the lease of its destination"},
 	{name: "move", before: "a/k=1 a/l=1@lease a/t=1@ttl b/k=2", operation: "mv", from: "a/", to: "b/", force: true,
-		want: "a/t=1@ttl b/k=1 b/l=1@lease", revisions: 1},
+		want: "b/k=1 b/l=1@lease b/t=1", revisions: 1, warns: "removes the TTL"},
+	{name: "move can spare TTLs", before: "a/k=1 a/t=1@ttl", operation: "mv", from: "a/", to: "b/", skipTTL: true,
+		want: "a/t=1@ttl b/k=1", revisions: 1},
 	{name: "move in steps", before: "a/1= a/2= a/3= a/4= a/5= a/6= a/7= a/8=", operation: "mv", from: "a/", to: "b/",
 		want: "b/1= b/2= b/3= b/4= b/5= b/6= b/7= b/8=", revisions: 2},
 	{name: "move into itself", before: "a/k=1", operation: "mv", from: "a/", to: "a/b/", want: "a/k=1",
@@ -86,7 +98,9 @@ var planCases = []planCase{
 		fails: "permission denied"},
 	{name: "delete", before: "a/k=1 a/l=1@lease a0=1", operation: "del", want: "a0=1", revisions: 1},
 	{name: "restore", before: "a/c=1 a/d=1 a/l=1@lease a/t=1@ttl", after: "a/c=2 -a/d a/l=2 -a/t a/n=1 a/u=1@ttl",
-		operation: "restore-prefix", want: "a/c=1 a/d=1 a/l=2 a/u=1@ttl", revisions: 1},
+		operation: "restore-prefix", want: "a/c=1 a/d=1 a/l=2 a/t=1", revisions: 1, warns: "removes the TTL"},
+	{name: "restore can spare TTLs", before: "a/c=1 a/t=1@ttl", after: "a/c=2 -a/t a/u=1@ttl", skipTTL: true,
+		operation: "restore-prefix", want: "a/c=1 a/u=1@ttl", revisions: 1},
 }
 
 // planCluster is a member with authentication and a proxy. The user ann may read and write /t/.
@@ -197,11 +211,21 @@ func byCommand(t *testing.T, endpoint string, c planCase, revision int64) string
 	if c.force {
 		args = append(args, "--force")
 	}
-	code, _, stderr := runCommand("kvorum", c.document, append(args, "--user=ann:pw", "--endpoints="+endpoint)...)
-	if code == 0 {
-		return ""
+	if c.skipTTL {
+		args = append(args, "--skip-ttl")
 	}
-	return stderr
+	code, _, stderr := runCommand("kvorum", c.document, append(args, "--user=ann:pw", "--endpoints="+endpoint)...)
+	if code != 0 {
+		return stderr
+	}
+	c.checkWarnings(t, stderr)
+	return ""
+}
+
+func (c planCase) checkWarnings(t *testing.T, warnings string) {
+	if !strings.Contains(warnings, c.warns) {
+		t.Errorf("the warnings are %q, want %q", warnings, c.warns)
+	}
 }
 
 func annAt(t *testing.T, endpoint string) *apiclient.Client {
@@ -230,12 +254,14 @@ func byPlan(t *testing.T, endpoint string, c planCase, revision int64) string {
 	api := annAt(t, endpoint)
 	planned, err := post[struct {
 		Conflicts int
+		Warnings  []string
 		Leases    []json.RawMessage
 		Steps     []struct{ Txn json.RawMessage }
 	}](t, api, "plan", request)
 	if err != nil {
 		return err.Error()
 	}
+	c.checkWarnings(t, strings.Join(planned.Warnings, "\n"))
 	for _, lease := range planned.Leases {
 		_, err := post[any](t, api, "/v3/lease/grant", lease)
 		succeed(t, 0, err)
@@ -261,6 +287,9 @@ func TestPlans_AreTheSameInCLIAndConsole(t *testing.T) {
 			{"CLI", p.member, byCommand}, {"CLI by proxy", p.proxy, byCommand},
 			{"console", p.member, byPlan}, {"console by proxy", p.proxy, byPlan},
 		} {
+			if c.skipTTL && strings.HasPrefix(route.name, "console") {
+				continue
+			}
 			t.Run(c.name+"/"+route.name, func(t *testing.T) {
 				runs++
 				base, c := fmt.Sprintf("/t/%d/", runs), c

@@ -76,7 +76,7 @@ export async function execute(plan, { progress, signal } = {}) {
 
 /**
  * Reverts the executed steps of a plan, the last one first. Returns the number of keys that were restored, and of
- * those that were skipped because they have changed since or have a lease or TTL.
+ * those that were skipped because they have changed since or have a lease.
  * @param {Plan} plan
  * @param {Outcome} outcome
  */

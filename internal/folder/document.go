@@ -123,8 +123,7 @@ func (f *Folder) add(name string, e Entry) error {
 	return nil
 }
 
-// flatten adds the keys of a mapping or list below a path. An empty mapping or list is a key with an empty value,
-// because its presence can carry meaning: "tls: {}" enables TLS in Traefik.
+// flatten adds the keys of a mapping or list below a path. An empty list is a key with an empty value.
 func (d *Document) flatten(n *node, path string, o Options) error {
 	for _, field := range n.fields {
 		name, value := path+field.name, field.value
@@ -133,20 +132,34 @@ func (d *Document) flatten(n *node, path string, o Options) error {
 				return value.errorf("the value of %.80q is a list: use 'kvorum apply', which also deletes the "+
 					"elements that were removed from a list", name)
 			}
-			if d.lists == nil {
-				d.lists = map[string]bool{}
-			}
 			d.lists[name] = true
 		}
-		if len(value.fields) > 0 {
+		switch {
+		case len(value.fields) > 0:
 			if err := d.flatten(value, name+"/", o); err != nil {
 				return err
 			}
-		} else if err := d.add(name, Entry{Value: []byte(value.text)}); err != nil {
-			return value.errorf("%w", err)
+		case value.kind != mapping:
+			if err := d.add(name, Entry{Value: []byte(value.text)}); err != nil {
+				return value.errorf("%w", err)
+			}
+		case !o.SkipEmpty:
+			d.empty[name] = true
 		}
 	}
 	return nil
+}
+
+// addEmptyMappings adds an empty key for each empty mapping whose name has no value. The presence of such a mapping can
+// carry meaning: "tls: {}" enables TLS in Traefik.
+func (d *Document) addEmptyMappings() {
+	for name := range d.empty {
+		if _, exists := d.Keys[name]; exists {
+			delete(d.empty, name)
+		} else {
+			d.Keys[name] = Entry{Value: []byte{}}
+		}
+	}
 }
 
 // entry returns a value in a mapping "keys".

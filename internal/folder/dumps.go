@@ -54,7 +54,7 @@ func (d *Document) readConsulDump(root *node) error {
 			continue
 		}
 		if flags := pair.get("flags").text; flags != "" && flags != "0" {
-			d.warnf("line %d: the Consul flags of %.80q are not stored", pair.line, key)
+			d.Warnings.addf("line %d: the Consul flags of %.80q are not stored", pair.line, key)
 		}
 		if err := d.add(key, Entry{Value: value}); err != nil {
 			return pair.errorf("%w", err)
@@ -90,7 +90,7 @@ func (d *Document) readEtcdDump(root *node) error {
 			return pair.errorf("expected the field key, as in the output of 'etcdctl get -w json'")
 		}
 		if lease := pair.get("lease").text; lease != "" && lease != "0" { // the dump does not contain its TTL
-			d.warnf("%.80q is skipped: it has a lease, so a running program owns it", key)
+			d.Warnings.addf("%.80q is skipped: it has a lease, so a running program owns it", key)
 			continue
 		}
 		if err := d.add(string(key), Entry{Value: value}); err != nil {
@@ -118,13 +118,15 @@ func (f Folder) CommonFolder() string {
 
 // StripPrefix removes a prefix from all names. If a name lacks it, the document is left unchanged.
 func (d *Document) StripPrefix(prefix string) error {
-	keys, lists := make(map[string]Entry, len(d.Keys)), map[string]bool{}
+	keys, lists, empty := make(map[string]Entry, len(d.Keys)), map[string]bool{}, map[string]bool{}
 	for _, name := range d.Names() {
 		rest, found := strings.CutPrefix(name, prefix)
 		if !found {
 			return fmt.Errorf("the key %.80q does not begin with %q", name, prefix)
 		}
-		keys[rest] = d.Keys[name]
+		if keys[rest] = d.Keys[name]; d.empty[name] {
+			empty[rest] = true
+		}
 	}
 	for name := range d.lists {
 		rest, found := strings.CutPrefix(name, prefix)
@@ -133,6 +135,6 @@ func (d *Document) StripPrefix(prefix string) error {
 		}
 		lists[rest] = true
 	}
-	d.Keys, d.lists = keys, lists
+	d.Keys, d.lists, d.empty = keys, lists, empty
 	return nil
 }

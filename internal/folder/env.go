@@ -102,7 +102,7 @@ func (d *Document) readEnv(text []byte) error {
 		}
 		_, typed, _ := strings.Cut(now, "=")
 		if expansion.MatchString(strings.ReplaceAll(strings.TrimSpace(typed), `\$`, "")) {
-			d.warnf("line %d: the value of %.80s is stored as typed; variables and commands are not expanded", line, name)
+			d.Warnings.addf("line %d: the value of %.80s is stored as typed; variables and commands are not expanded", line, name)
 		}
 		value, after, err := envValue(rest[strings.Index(rest, "=")+1:])
 		if err != nil {

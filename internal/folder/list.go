@@ -88,6 +88,14 @@ func (l *List) Document(form Form) (write func(io.Writer) error, err error) {
 	}, nil
 }
 
+// Warnings returns the places where other programs would not read the document as the keys are stored.
+func (l *List) Warnings(form Form) (w Warnings) {
+	if form.Format == Env {
+		l.warnOfVariables(form.EnvPrefix, &w)
+	}
+	return w
+}
+
 // Encode returns a folder as a document.
 func (form Form) Encode(f Folder) ([]byte, error) {
 	write, err := listOf(f).Document(form)

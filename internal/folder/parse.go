@@ -13,18 +13,20 @@ type Options struct {
 	Encoding    string // character encoding, such as "gbk"; a byte order mark takes precedence
 	Document    int    // which document of a YAML stream to read, counted from 1; 0: the only one
 	Nested      bool   // read the structure literally, even if it resembles an export or a dump
+	SkipEmpty   bool   // ignore empty mappings
 	RejectLists bool   // for callers that do not delete the keys that Document.Replaces reports
 }
 
 // A Document is a folder that was read from a file, with the facts that are needed to apply it.
 type Document struct {
 	Folder
-	Warnings []string
+	Warnings Warnings
 	Origin   string // the folder that was exported, as PrintableLine shows it; "": not known
 	Dump     bool   // the names are complete keys of another store; see StripPrefix
 	UTF16    bool   // the file cannot be edited as ASCII text
 
 	lists map[string]bool // the names whose value is a list
+	empty map[string]bool // the keys that stand for an empty mapping
 }
 
 // exportTitle matches the first line of a YAML or .env export.
@@ -89,8 +91,12 @@ func Parse(text []byte, format Format, o Options) (Document, error) {
 	if root.kind != mapping {
 		return d, root.errorf("expected keys with values, such as \"colour: blue\"")
 	}
-	err = d.flatten(root, "", o)
-	return d, err
+	d.lists, d.empty = map[string]bool{}, map[string]bool{}
+	if err := d.flatten(root, "", o); err != nil {
+		return d, err
+	}
+	d.addEmptyMappings()
+	return d, nil
 }
 
 // jsonStart matches the beginning of a JSON object or of an array of objects.
@@ -149,22 +155,25 @@ func ParseDirectory(dir string) (Document, error) {
 	for _, name := range f.Names() {
 		if original, found := strings.CutSuffix(name, "~"); found {
 			if _, exists := f.Keys[original]; exists {
-				d.warnf("%q looks like an editor's backup file, and is read as a key", name)
+				d.Warnings.addf("%q looks like an editor's backup file, and is read as a key", name)
 			}
 		}
 	}
 	return d, err
 }
 
+// Warnings are sentences without a final period about one document.
+type Warnings []string
+
 // warningsMax is the number of warnings that are kept for one document.
 const warningsMax = 20
 
-func (d *Document) warnf(format string, args ...any) {
+func (w *Warnings) addf(format string, args ...any) {
 	switch {
-	case len(d.Warnings) < warningsMax:
-		d.Warnings = append(d.Warnings, fmt.Sprintf(format, args...))
-	case len(d.Warnings) == warningsMax:
-		d.Warnings = append(d.Warnings, "further warnings are omitted")
+	case len(*w) < warningsMax:
+		*w = append(*w, fmt.Sprintf(format, args...))
+	case len(*w) == warningsMax:
+		*w = append(*w, "further warnings are omitted")
 	}
 }
 
@@ -181,6 +190,9 @@ func (d *Document) Replaces(name string) bool {
 	}
 	return d.lists[name]
 }
+
+// IsEmptyMapping reports whether a key stands for an empty mapping, as opposed to an empty value.
+func (d *Document) IsEmptyMapping(name string) bool { return d.empty[name] }
 
 // isIndex reports whether a name is a decimal number without leading zeros.
 func isIndex(name string) bool {

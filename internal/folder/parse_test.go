@@ -253,10 +253,18 @@ func TestEncode_TextStaysText(t *testing.T) {
 	if want := "# x\\ny\nkeys:\n  a: \"no\"\n  b: \"12:30\"\n"; err != nil || string(text) != want {
 		t.Errorf("%v\n%s", err, text)
 	}
-	for _, key := range []string{"random", "RANDOM", "path", "ld/preload"} {
-		keys := values{key: "x"}
+	for _, keys := range []values{{"random": "a[$(id)]"}, {"PS4": "`id`"}, {"random": "1+A", "a": "x[$(id)]"}} {
 		if text, err := Encode(folderOf(keys), Env, ""); err == nil {
-			t.Errorf("%s is written as %s", key, text)
+			t.Errorf("%s is written as %s", keys, text)
+		}
+	}
+	for _, key := range []string{"random", "RANDOM", "path", "ld/preload", "uid", "home"} {
+		keys := values{key: "x"}
+		if _, err := Encode(folderOf(keys), Env, ""); err != nil {
+			t.Error(err)
+		}
+		if warnings := listOf(folderOf(keys)).Warnings(Form{Format: Env}); len(warnings) != 1 {
+			t.Errorf("%s: warnings %q", key, warnings)
 		}
 		text, err := Form{Format: Env, EnvPrefix: "APP_"}.Encode(folderOf(keys))
 		if got, _ := Decode(text, Env); err != nil || !maps.Equal(keys, valuesOf(got)) {

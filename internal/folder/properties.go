@@ -37,7 +37,7 @@ func (d *Document) readProperties(text string) error {
 			return fmt.Errorf("line %d: %w", number, err)
 		}
 		if old, exists := d.Keys[name]; exists && string(old.Value) != value {
-			d.warnf("line %d: %.80q is given twice; as in Java, the last value is used", number, name)
+			d.Warnings.addf("line %d: %.80q is given twice; as in Java, the last value is used", number, name)
 		}
 		d.Keys[name] = Entry{Value: []byte(value)}
 	}

@@ -3,29 +3,62 @@ package folder
 import (
 	"fmt"
 	"hash/maphash"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
 )
 
 var (
-	// evaluatedVariables are those whose value a shell evaluates, which can run commands.
-	evaluatedVariables = strings.Fields(`BASH_ENV BASHPID HISTCMD LINENO MAILCHECK MAILPATH OPTIND PROMPT_COMMAND
+	// evaluatedVariables are those whose value a shell evaluates, as a number, a prompt or a command.
+	evaluatedVariables = strings.Fields(`BASH_ENV BASHPID ENV HISTCMD LINENO MAILCHECK MAILPATH OPTIND PROMPT_COMMAND
 		PS0 PS1 PS2 PS4 RANDOM SECONDS SRANDOM`)
 
-	// systemVariables are those that decide which programs and libraries are loaded.
-	systemVariables = strings.Fields(`CDPATH DYLD_INSERT_LIBRARIES DYLD_LIBRARY_PATH IFS LD_AUDIT LD_LIBRARY_PATH
-		LD_PRELOAD PATH`)
+	// shellVariables are those that a shell maintains itself. An assignment fails, or does not last.
+	shellVariables = strings.Fields(`_ BASHOPTS BASH_ALIASES BASH_ARGC BASH_ARGV BASH_CMDS BASH_COMMAND BASH_LINENO
+		BASH_SOURCE BASH_SUBSHELL BASH_VERSINFO DIRSTACK EPOCHREALTIME EPOCHSECONDS EUID FUNCNAME GROUPS OLDPWD PIPESTATUS
+		PPID PWD SHELLOPTS UID`)
+
+	// systemVariables are those that decide which programs, libraries and settings are loaded.
+	systemVariables = strings.Fields(`CDPATH DYLD_INSERT_LIBRARIES DYLD_LIBRARY_PATH HOME IFS LD_AUDIT LD_LIBRARY_PATH
+		LD_PRELOAD PATH SHELL`)
+
+	substitution = regexp.MustCompile("\\$[({]|`")
+	identifier   = regexp.MustCompile(`[A-Za-z_]\w*`)
 )
 
-// checkVariable rejects a variable that would not be plain data for a shell. A key with exactly the name of a system
+const prefixRemedy = "add a prefix to the names, as in --env-prefix APP_"
+
+// warnOfVariables warns of the variables that are not plain data for a shell. A key with exactly the name of a system
 // variable is assumed to be meant as one.
-func checkVariable(key, name string) error {
-	if slices.Contains(evaluatedVariables, name) || name != key && slices.Contains(systemVariables, name) {
-		return fmt.Errorf("the key %q would become the variable %s, which has a special meaning to shells: "+
-			"add a prefix to the names, as in --env-prefix APP_", key, name)
+func (l *List) warnOfVariables(prefix string, w *Warnings) {
+	for i := range l.keys {
+		key := l.name(i)
+		name := prefix + variableOf(key)
+		if slices.Contains(evaluatedVariables, name) || slices.Contains(shellVariables, name) ||
+			name != key && slices.Contains(systemVariables, name) {
+			w.addf("the key %q becomes the variable %s, which has a special meaning to shells: %s",
+				key, name, prefixRemedy)
+		}
 	}
-	return nil
+}
+
+// mayRunCommands reports whether a shell that evaluates a value could run a command. Arithmetic also evaluates the
+// variables that the value names.
+func (l *List) mayRunCommands(prefix, value string) bool {
+	if substitution.MatchString(value) {
+		return true
+	}
+	named := map[string]bool{}
+	for _, name := range identifier.FindAllString(value, -1) {
+		named[name] = true
+	}
+	for i := range l.keys {
+		if named[prefix+variableOf(l.name(i))] {
+			return true
+		}
+	}
+	return false
 }
 
 // checkVariables returns an error for the first key that cannot be a variable whose name begins with prefix.
@@ -49,9 +82,6 @@ func (l *List) checkVariables(prefix string) error {
 	for i := range l.keys {
 		key, value := l.name(i), l.value(i)
 		name := prefix + variableOf(key)
-		if err := checkVariable(key, name); err != nil {
-			return err
-		}
 		switch other, taken := keys[name]; {
 		case taken:
 			return fmt.Errorf("the keys %q and %q would both be the variable %s: %s", other, key, name, remedy)
@@ -60,6 +90,9 @@ func (l *List) checkVariables(prefix string) error {
 		case l.leases[i].Lease != 0:
 			return fmt.Errorf("the key %q has a lease, which a variable cannot have: %s, or omit such keys",
 				key, remedy)
+		case slices.Contains(evaluatedVariables, name) && l.mayRunCommands(prefix, value):
+			return fmt.Errorf("the key %q would become the variable %s, whose value a shell could run as a command: %s",
+				key, name, prefixRemedy)
 		case repeated[maphash.String(seed, name)]:
 			keys[name] = key
 		}

@@ -214,11 +214,11 @@ func (p *planner) copy() error {
 		mode = plan.Move
 	}
 	planned, err := plan.Copy(plan.Folder{Prefix: from, Keys: plan.List(originals)},
-		plan.Folder{Prefix: to, Keys: p.named(p.keys, destinations)}, mode)
+		plan.Folder{Prefix: to, Keys: p.named(p.keys, destinations)}, mode, plan.ChangeTTLs)
 	if err != nil {
 		return err
 	}
-	p.review(&plan.Plan{Changes: planned.Changes[:planned.Writes], Owned: planned.Owned})
+	p.review(&plan.Plan{Changes: planned.Changes[:planned.Writes], Warnings: planned.Warnings})
 	return p.addChanges(planned.Changes)
 }
 
@@ -275,7 +275,7 @@ func (p *planner) restore() error {
 	if until.Revision < p.keys.Revision {
 		later = p.changed(until, p.keys, p.selection)
 	}
-	planned, err := plan.Restore(p.changed(then, until, p.selection), later)
+	planned, err := plan.Restore(p.changed(then, until, p.selection), later, plan.ChangeTTLs)
 	if err != nil {
 		return err
 	}

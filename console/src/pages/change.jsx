@@ -179,7 +179,7 @@ export function Delete({ path, keys, close }) {
       <p>
         {leased > 0 &&
           `${count(leased, 'key has', 'keys have')} a lease or TTL: programs use ${leased > 1 ? 'them' : 'it'}. `}
-        Watchers receive the change at once. As long as history is kept, keys without a lease or TTL can be restored.
+        Watchers receive the change at once. As long as history is kept, keys without a lease can be restored.
       </p>
       {many && (
         <label>

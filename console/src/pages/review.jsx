@@ -9,11 +9,11 @@ import { explain, useResult } from '../server.js';
 import { Progress, useTask } from '../task.jsx';
 import { preview, summary } from '../value.js';
 
-const conflicts = { stale: 'Changed since the export', differs: 'Exists', owned: 'Loses its lease or TTL' };
+const conflicts = { stale: 'Changed since the export', differs: 'Exists' };
 
 /** The text that follows the result of an undo. */
 export const skippedByUndo = keys =>
-  keys ? `. ${count(keys, 'key was', 'keys were')} skipped: changed since, or with a lease or TTL` : '';
+  keys ? `. ${count(keys, 'key was', 'keys were')} skipped: changed since, or with a lease` : '';
 
 /**
  * Shows the server's plan for a request, and executes it. first is that plan if the caller has loaded it, said replaces
@@ -83,7 +83,7 @@ export function Review({ title, request, first, action, said, note = '', command
       <Progress task={task} />
       <div class="choices">
         <small>
-          {plan?.owned > 0 && `${count(plan.owned, 'key')} with a lease or TTL skipped: running programs own them. `}
+          {plan?.owned > 0 && `${count(plan.owned, 'key')} with a lease skipped: running programs own them. `}
           {plan?.steps.length > 1
             ? `This needs ${number(plan.steps.length)} transactions, so readers can see a partial change.`
             : 'Nothing is written if one of these keys changes meanwhile.'}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
@@ -32,7 +33,7 @@ type applyFlags struct {
 	source                            string
 	input                             sourceFlags
 	prune, force, dryRun, exitCode, y bool
-	trim, full, allKeys               bool
+	trim, full, allKeys, skipTTL      bool
 	wait                              time.Duration
 }
 
@@ -101,6 +102,7 @@ store since then, nothing is written without --force.`,
 	fs.BoolVar(&flags.exitCode, "exit-code", false, "with --dry-run: exit with 8 if there is a difference")
 	fs.BoolVarP(&flags.y, "yes", "y", false, "do not prompt for confirmation")
 	fs.BoolVar(&flags.trim, "trim", false, "remove a trailing newline from each value, unless the stored value has one")
+	registerSkipTTL(fs, &flags.skipTTL)
 	fs.BoolVar(&flags.full, "full", false, "show all differences, not only the first hundred")
 	fs.BoolVar(&flags.input.hideValues, "hide-values", false,
 		"show only the names of the keys that differ, as for a CI log")
@@ -124,7 +126,9 @@ func apply(
 		target.Lineage = app.LineageOf(ctx, c)
 	}
 	target.KeysAt = func(revision int64) plan.Keys { return now.namesAt(ctx, revision) }
-	planned, err := plan.Apply(doc, target, plan.ApplyOptions{Prune: flags.prune, Trim: flags.trim, Force: flags.force})
+	planned, err := plan.Apply(doc, target, plan.ApplyOptions{
+		Prune: flags.prune, Trim: flags.trim, Force: flags.force, TTLs: plan.TTLs(flags.skipTTL),
+	})
 	if err != nil {
 		return 0, err
 	}
@@ -211,9 +215,7 @@ func below(prefix string) string {
 
 // show prints the changes and warnings of a plan, and what it skips.
 func (f applyFlags) show(cmd *cobra.Command, p *printer.Printer, planned *plan.Applied, prefix string) {
-	for _, warning := range planned.Warnings {
-		warnf(cmd, "%s.", warning)
-	}
+	showWarnings(cmd, planned.Warnings)
 	for _, m := range planned.Malformed {
 		if f.input.hideValues {
 			m.Err = withoutValues(m.Err)
@@ -244,7 +246,12 @@ func (f applyFlags) show(cmd *cobra.Command, p *printer.Printer, planned *plan.A
 	}
 }
 
-// showExpiring reports the keys that a plan skips because of their v2 TTL.
+// registerSkipTTL adds the flag that selects plan.SkipTTLs.
+func registerSkipTTL(fs *pflag.FlagSet, skip *bool) {
+	fs.BoolVar(skip, "skip-ttl", false, "skip keys with a TTL of the v2 API, which running programs may own")
+}
+
+// showExpiring reports the keys that a plan skips because of --skip-ttl.
 func showExpiring(p *printer.Printer, keys int) {
 	if keys > 0 {
 		p.Linef("%s with a TTL: not changed, since running programs own them.", printer.Plural(keys, "key", "keys"))

@@ -25,6 +25,7 @@ import (
 // copyFlags are the flags of cp and mv.
 type copyFlags struct {
 	force, dryRun bool
+	skipTTL       bool // only mv
 	dest          string
 	to            app.Globals
 }
@@ -64,7 +65,8 @@ func MoveCommand(a *app.App) *cobra.Command {
 		GroupID: cli.GroupFolders,
 		Long: `Rename a key or, if the names end with a slash, all keys of a folder: at one revision, unless they
 exceed the limits of a transaction. Then all are copied before the first one is deleted. Keys keep
-their leases within a cluster. Keys that exist with different values are not replaced without --force.`,
+their leases within a cluster, but lose a TTL of the v2 API. Keys that exist with different values are
+not replaced without --force.`,
 		Example: `
 {{program}} mv /config/color /config/colour
 {{program}} mv /staging/ /production/ --dry-run`,
@@ -72,6 +74,7 @@ their leases within a cluster. Keys that exist with different values are not rep
 		RunE: func(cmd *cobra.Command, args []string) error { return copyKeys(a, cmd, args[0], args[1], flags, true) },
 	}
 	flags.register(cmd.Flags())
+	registerSkipTTL(cmd.Flags(), &flags.skipTTL)
 	return cmd
 }
 
@@ -156,7 +159,8 @@ func copyBetween(
 	}
 	stored := readNamed(a, cmd, destination, to)
 	stored.silent = true
-	planned, err := plan.Copy(readNamed(a, cmd, source, from).folder(ctx), stored.folder(ctx), mode)
+	originals := readNamed(a, cmd, source, from)
+	planned, err := plan.Copy(originals.folder(ctx), stored.folder(ctx), mode, plan.TTLs(flags.skipTTL))
 	if err != nil {
 		return err
 	}
@@ -178,6 +182,7 @@ func copyBetween(
 	if err := checkReplaced(planned); err != nil && !flags.force {
 		return err
 	}
+	showWarnings(cmd, planned.Warnings)
 	changes, deletions := planned.Changes, []plan.Change(nil)
 	if mode == plan.MoveAway {
 		changes, deletions = changes[:keys], changes[keys:]
@@ -220,17 +225,14 @@ func nothingToCopy(ctx context.Context, cmd *cobra.Command, source *clientv3.Cli
 
 // checkReplaced returns an error if a plan replaces keys that need --force.
 func checkReplaced(planned *plan.Copied) error {
-	keys, what := planned.Conflicts(plan.Differs), "another value"
-	if len(keys) == 0 {
-		keys, what = planned.Conflicts(plan.Owned), "a lease or TTL"
-	}
+	keys := planned.Conflicts(plan.Differs)
 	if len(keys) == 0 {
 		return nil
 	}
 	return &exit.Failure{
 		Code: exit.Error,
-		Err: fmt.Errorf("%s with %s, such as %s",
-			printer.Plural(len(keys), "key exists", "keys exist"), what, folder.PrintableLine(keys[0])),
+		Err: fmt.Errorf("%s with another value, such as %s",
+			printer.Plural(len(keys), "key exists", "keys exist"), folder.PrintableLine(keys[0])),
 		Hint: "To replace them, add --force.",
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -14,7 +15,9 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/history"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/coord/lock"
 	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/folder/plan"
 	"github.com/kvorum/kvorum/internal/shell"
 )
 
@@ -51,7 +54,7 @@ func ExportCommand(a *app.App) *cobra.Command {
 	var format string
 	var at history.RevisionFlag
 	var shape exportForm
-	var skipLeases, noRevision bool
+	var skipLeases, skipTTL, noRevision bool
 	cmd := &cobra.Command{
 		Use:     "export <folder> [directory|file|-]",
 		Short:   "Write a folder of keys to files, or to one document",
@@ -77,10 +80,14 @@ to one folder.`,
 			write := func(ctx context.Context, c *clientv3.Client, revision int64) error {
 				form, err := formatFor(a, target, format)
 				if err == nil {
-					err = shape.check(target, format, form)
+					err = shape.check(form)
 				}
 				if err != nil {
 					return err
+				}
+				_, looksLikeDocument := folder.InputFormatOf(target)
+				if looksLikeDocument && form == folder.Directory && format == "" && !isDirectory(target) {
+					warnf(cmd, "%s becomes a directory: export writes only .yaml, .json and .env documents.", target)
 				}
 				source := readFolder(a, cmd, c, prefix, revision)
 				if err := source.pin(ctx); err != nil {
@@ -91,7 +98,8 @@ to one folder.`,
 						Format: form, Title: folder.ExportTitle(prefix),
 						Nested: shape.nested, EnvPrefix: shape.envPrefix,
 					},
-					files: folder.Folder{Prefix: prefix, Keys: map[string]folder.Entry{}},
+					files:      folder.Folder{Prefix: prefix, Keys: map[string]folder.Entry{}},
+					skipLeases: skipLeases, skipTTL: skipTTL,
 				}
 				if !noRevision {
 					if e.list.Revision = source.revision; target != "" && target != "-" {
@@ -103,7 +111,7 @@ to one folder.`,
 				if source.count > largeExport {
 					h.compact()
 				}
-				if err := e.read(ctx, source, skipLeases); err != nil {
+				if err := e.read(ctx, source); err != nil {
 					return err
 				}
 				return e.write(cmd, target, source.revision)
@@ -123,8 +131,8 @@ to one folder.`,
 	at.Register(cmd.Flags(), "at", "export an earlier state")
 	shape.register(cmd.Flags())
 	cmd.Flags().StringVar(&format, "format", "", formatUsage)
-	cmd.Flags().BoolVar(&skipLeases, "skip-leases", false,
-		"omit keys with a lease or a TTL, which running programs own")
+	cmd.Flags().BoolVar(&skipLeases, "skip-leases", false, "omit keys with a lease, which running programs own")
+	registerSkipTTL(cmd.Flags(), &skipTTL)
 	cmd.Flags().BoolVar(&noRevision, "no-revision", false, "omit the revision, for files in Git: apply then also replaces keys that were changed in the store")
 	cli.CompleteValues(cmd, "format", "yaml", "json", "env", "dir")
 	return cmd
@@ -137,9 +145,19 @@ type exporter struct {
 	list  folder.List   // the revision, and the keys of a document
 	files folder.Folder // the keys of a directory
 	keys  int
+
+	skipLeases, skipTTL bool
 }
 
-func (e *exporter) read(ctx context.Context, r *reader, skipOwned bool) error {
+// omits reports whether a key is left out of the export of the folder with a prefix.
+func (e *exporter) omits(k plan.Key, prefix string) bool {
+	// A lock adds a record of its client, which is not the user's data. It must not fail an export under that lock.
+	isLockRecord := strings.HasPrefix(k.Name, lock.ClientPrefix) && !strings.HasPrefix(prefix, lock.ClientPrefix)
+	holdsLeases := e.form.Format != folder.Env && !e.form.Nested
+	return k.Expires && e.skipTTL || k.Lease != 0 && (e.skipLeases || isLockRecord && !holdsLeases)
+}
+
+func (e *exporter) read(ctx context.Context, r *reader) error {
 	add := func(name string, entry folder.Entry) { e.files.Keys[name] = entry }
 	if e.form.Format != folder.Directory {
 		add = e.list.Add
@@ -150,7 +168,7 @@ func (e *exporter) read(ctx context.Context, r *reader, skipOwned bool) error {
 		if err != nil {
 			return err
 		}
-		if skipOwned && k.Owned() {
+		if e.omits(k, r.prefix) {
 			continue
 		}
 		if _, known := ttls[k.Lease]; !known {
@@ -171,7 +189,7 @@ func (e *exporter) read(ctx context.Context, r *reader, skipOwned bool) error {
 		return &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("there are no keys below %q", r.prefix)}
 	}
 	if expiring > 0 {
-		warnf(r.cmd, "%s a TTL, which an export does not record: --skip-leases omits them.",
+		warnf(r.cmd, "%s a TTL, which an export does not record: --skip-ttl omits them.",
 			printer.Plural(expiring, "key has", "keys have"))
 	}
 	return nil
@@ -202,6 +220,7 @@ func (e *exporter) write(cmd *cobra.Command, target string, at int64) error {
 	if err != nil {
 		return &exit.Failure{Code: exit.Error, Err: err}
 	}
+	showWarnings(cmd, e.list.Warnings(e.form))
 	if target == "-" {
 		if err := write(cmd.OutOrStdout()); err != nil {
 			return &exit.Failure{Code: exit.IO, Err: fmt.Errorf("writing the output: %w", err)}

@@ -18,12 +18,9 @@ func (e *exportForm) register(fs *pflag.FlagSet) {
 	fs.StringVar(&e.envPrefix, "env-prefix", "", "begin the name of every variable with this prefix (.env)")
 }
 
-// check rejects flags that do not fit the format. given is the value of --format.
-func (e exportForm) check(target, given string, format folder.Format) error {
-	_, looksLikeDocument := folder.InputFormatOf(target)
+// check rejects flags that do not fit the format.
+func (e exportForm) check(format folder.Format) error {
 	switch {
-	case format == folder.Directory && given == "" && looksLikeDocument && !isDirectory(target):
-		return exit.BadArgsf("export writes .yaml, .json and .env files; to create the directory %s, add --format dir", target)
 	case e.nested && format != folder.YAML && format != folder.JSON:
 		return exit.BadArgsf("--nested requires the format yaml or json")
 	case e.envPrefix != "" && format != folder.Env:

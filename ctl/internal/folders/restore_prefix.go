@@ -22,8 +22,8 @@ import (
 )
 
 type restoreFlags struct {
-	at, until   history.RevisionFlag
-	dryRun, yes bool
+	at, until            history.RevisionFlag
+	dryRun, yes, skipTTL bool
 }
 
 func RestorePrefixCommand(a *app.App) *cobra.Command {
@@ -39,9 +39,9 @@ changes up to that state are undone: keys that were changed later stay as they a
 
 Prefixes match literally: /config also matches /config-old/, but /config/ does not.
 
-Keys with a lease or a TTL stay as they are, since running programs own them. So do keys that
-change concurrently. All keys are restored at one revision, unless they exceed the limits of a
-transaction.`,
+Keys with a lease stay as they are, since running programs own them. So do keys that change
+concurrently. A TTL of the v2 API is not restored. All keys are restored at one revision, unless
+they exceed the limits of a transaction.`,
 		Example: `
 {{program}} restore-prefix /config/ --at "10 minutes ago" --dry-run
 {{program}} restore-prefix /config/ --at 1200
@@ -60,6 +60,7 @@ transaction.`,
 	flags.until.Register(cmd.Flags(), "until", "skip keys that were changed after this state")
 	cmd.Flags().BoolVar(&flags.dryRun, "dry-run", false, "print what would change, and change nothing")
 	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not prompt for confirmation")
+	registerSkipTTL(cmd.Flags(), &flags.skipTTL)
 	return cmd
 }
 
@@ -120,7 +121,7 @@ func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clien
 		if flags.dryRun || ask {
 			details[d.Name()] = d
 		}
-	}), changedLater)
+	}), changedLater, plan.TTLs(flags.skipTTL))
 	if errors.Is(err, rpctypes.ErrCompacted) {
 		return explainCompacted(ctx, a, c, prefix, revision)
 	}
@@ -129,6 +130,7 @@ func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clien
 	}
 	p := &printer.Printer{Writer: bufio.NewWriter(cmd.OutOrStdout())}
 	defer p.Finish(&err)
+	showWarnings(cmd, planned.Warnings)
 	all, leased, later := planned.Changes, planned.Owned-planned.Expiring, planned.Later
 	for i, change := range all {
 		if d := details[change.Key]; flags.dryRun || ask && i < shownMax {

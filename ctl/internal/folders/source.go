@@ -37,6 +37,7 @@ func (f *sourceFlags) register(cmd *cobra.Command) {
 	fs.StringVar(&f.options.Encoding, "encoding", "", "character encoding, such as gbk (default: UTF-8 or UTF-16)")
 	fs.IntVar(&f.options.Document, "document", 0, "which document of a YAML file to read, counted from 1")
 	fs.BoolVar(&f.options.Nested, "nested", false, "read the structure literally, even if it resembles an export or dump")
+	fs.BoolVar(&f.options.SkipEmpty, "skip-empty", false, "ignore empty mappings, instead of creating an empty key for each")
 	fs.StringVar(&f.stripPrefix, "strip-prefix", "", "remove this prefix from every name in the file")
 	cli.CompleteValues(cmd, "format", sourceFormats...)
 }
@@ -71,7 +72,8 @@ func readSource(
 	case !isDirectory(source):
 		err = errors.New("unknown file extension: add --format yaml, json, env, toml, ini or properties")
 	case flags.options != folder.Options{}:
-		return d, exit.BadArgsf("--encoding, --document and --nested are for documents, and %s is a directory", source)
+		return d, exit.BadArgsf(
+			"--encoding, --document, --nested and --skip-empty are for documents, and %s is a directory", source)
 	default:
 		d, err = folder.ParseDirectory(source)
 	}
@@ -137,6 +139,12 @@ func withoutValues(err error) error {
 		place = found[1]
 	}
 	return fmt.Errorf("%s is not valid; omit --hide-values to see the cause", place)
+}
+
+func showWarnings(cmd *cobra.Command, warnings []string) {
+	for _, warning := range warnings {
+		warnf(cmd, "%s.", warning)
+	}
 }
 
 // warnf prints a warning on standard error.

@@ -26,6 +26,7 @@ type ApplyOptions struct {
 	Prune bool // delete the keys that the document does not have
 	Trim  bool // ignore the final newline of a value, unless the stored value has one
 	Force bool // the caller ignores conflicts, so keys that were deleted since the export need not be marked
+	TTLs  TTLs
 }
 
 // Applied is the plan for a document.
@@ -57,42 +58,57 @@ const malformedMax = 10
 
 // Apply plans the changes that make a folder equal to a document. With Trim, it modifies the values in doc.
 //
-// Keys with a lease are never deleted, and keep their lease when they are written. Keys with a v2 TTL are neither
-// deleted nor written, because a write through the v3 API would make them permanent.
+// Keys with a lease are never deleted, and keep their lease when they are written.
+//
+// An empty mapping says only that its name exists. It creates an empty key unless that name remains in use as a key or
+// as a folder, and it empties a stored value only with Prune.
 func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 	p := &Applied{Leases: map[int64]int64{}}
 	p.Base = p.base(doc, t)
 	var deletions []Change
+	var written, deleted tally    // keys with a TTL
+	occupied := map[string]bool{} // the keys of empty mappings that have other keys below them
 	unvisited := len(doc.Keys)
 	err := Join(keysOf(doc), t.Folder, func(name string, inDoc, stored Key) {
-		if !inDoc.Exists() {
-			switch {
-			case !o.Prune && !doc.Replaces(name):
-				p.Kept++
-			case stored.Owned():
-				p.skipOwned(stored.Expires)
-			default:
-				deletions = append(deletions, remove(stored))
-			}
-			return
-		}
+		spared := stored.Expires && o.TTLs == SkipTTLs
 		want := doc.Keys[name]
-		if o.Trim && !bytes.HasSuffix(stored.Value, []byte("\n")) {
+		if o.Trim && inDoc.Exists() && !bytes.HasSuffix(stored.Value, []byte("\n")) {
 			want.Value = trimNewline(want.Value)
 			doc.Keys[name] = want
 		}
+		// The document has no value for a stored key if it lacks the name, or has an empty mapping there.
+		surplus := !inDoc.Exists() || doc.IsEmptyMapping(name) && len(stored.Value) > 0
 		switch {
+		case surplus && !o.Prune && !doc.Replaces(name):
+			p.Kept++
+		case surplus && (spared || stored.Lease != 0):
+			p.skip(spared)
+		case !inDoc.Exists():
+			deleted.addIf(stored.Expires, stored.Name)
+			deletions = append(deletions, remove(stored))
+			return
 		case stored.Exists() && bytes.Equal(want.Value, stored.Value) && (want.Lease == 0 || stored.Lease != 0):
-		case stored.Expires:
-			p.skipOwned(stored.Expires)
+		case spared:
+			p.skip(true)
 		default:
 			if p.Changes == nil { // growing the slice would double the peak memory of a large folder
 				p.Changes = make([]Change, 0, unvisited)
 			}
+			written.addIf(stored.Expires, stored.Name)
 			p.write(t.Prefix+name, want, stored)
 		}
-		unvisited--
+		if inDoc.Exists() {
+			unvisited--
+		}
+		for i := range len(name) {
+			if name[i] == '/' && doc.IsEmptyMapping(name[:i]) {
+				occupied[t.Prefix+name[:i]] = true
+			}
+		}
 	})
+	p.Changes = slices.DeleteFunc(p.Changes, func(c Change) bool { return c.Revision == 0 && occupied[c.Key] })
+	p.warnAbout(written, losesTTL)
+	p.warnAbout(deleted, deletesTTL)
 	if err == nil && !o.Force {
 		err = p.markDeleted(t)
 	}
@@ -123,7 +139,7 @@ func (p *Applied) write(key string, want folder.Entry, stored Key) {
 	if want.Lease != 0 {
 		p.Leases[want.Lease] = max(want.TTL, 1)
 	}
-	if len(stored.Value) > 0 && bytes.Equal(bytes.TrimSuffix(want.Value, []byte("\n")), stored.Value) {
+	if line, ended := bytes.CutSuffix(want.Value, []byte("\n")); ended && len(line) > 0 && bytes.Equal(line, stored.Value) {
 		p.Newlines++
 	}
 	if format, known := folder.SyntaxOf(key); known && len(p.Malformed) < malformedMax {

@@ -26,37 +26,39 @@ const (
 	MoveAway
 )
 
-// Copy plans to copy or move the keys of one folder to another. A move skips keys with a v2 TTL, which it cannot
-// preserve.
+// Copy plans to copy or move the keys of one folder to another. ttls applies to the originals of a move.
 //
 // Keys that are already equal are written too. Watchers of the destination see every copy, and only that write (P1)
 // keeps a move from deleting an original whose copy another client has deleted meanwhile.
-func Copy(from, to Folder, mode Mode) (*Copied, error) {
+func Copy(from, to Folder, mode Mode, ttls TTLs) (*Copied, error) {
 	p := &Copied{}
 	var deletions []Change
+	var expiring, leased tally
 	err := Join(from, to, func(name string, source, stored Key) {
 		if !source.Exists() {
 			return
 		}
-		if mode != Duplicate && source.Expires {
-			p.skipOwned(true)
+		movesTTL := mode != Duplicate && source.Expires
+		if movesTTL && ttls == SkipTTLs {
+			p.skip(true)
 			return
 		}
 		c := put(to.Prefix+name, source.Value, stored)
 		if mode == Move {
 			c.Lease = source.Lease
 		}
-		switch {
-		case stored.Exists() && !bytes.Equal(stored.Value, source.Value):
+		if stored.Exists() && !bytes.Equal(stored.Value, source.Value) {
 			c.Conflict = Differs
-		case stored.Expires, stored.Lease != 0 && stored.Lease != c.Lease:
-			c.Conflict = Owned
 		}
+		expiring.addIf(movesTTL || stored.Expires, c.Key)
+		leased.addIf(stored.Lease != 0 && stored.Lease != c.Lease, c.Key)
 		p.Changes = append(p.Changes, c)
 		if mode != Duplicate {
 			deletions = append(deletions, remove(source))
 		}
 	})
+	p.warnAbout(expiring, losesTTL)
+	p.warnAbout(leased, losesLease)
 	if err == nil && mode == Move {
 		err = checkDisjoint(p.Changes, deletions)
 	}

@@ -11,6 +11,8 @@ import (
 	"fmt"
 	"iter"
 	"strings"
+
+	"github.com/kvorum/kvorum/internal/folder"
 )
 
 // Key is a stored key. The zero value stands for a key that does not exist.
@@ -53,10 +55,9 @@ const (
 	None    Conflict = iota
 	Stale            // the key was changed or deleted since the export
 	Differs          // the destination has another value
-	Owned            // the destination would lose its lease or TTL
 )
 
-func (c Conflict) String() string { return [...]string{"", "stale", "differs", "owned"}[c] }
+func (c Conflict) String() string { return [...]string{"", "stale", "differs"}[c] }
 
 // Change writes or deletes one key.
 type Change struct {
@@ -86,9 +87,52 @@ type Plan struct {
 	Warnings []string
 }
 
-func (p *Plan) skipOwned(expires bool) {
+// TTLs says what a plan does with keys that have a TTL of the v2 API. A transaction cannot preserve such a TTL.
+type TTLs bool
+
+const (
+	// ChangeTTLs writes and deletes these keys like any others, and warns.
+	ChangeTTLs TTLs = false
+	// SkipTTLs leaves them unchanged.
+	SkipTTLs TTLs = true
+)
+
+// skip counts a key that the plan leaves unchanged because of its lease or TTL.
+func (p *Plan) skip(expires bool) {
 	if p.Owned++; expires {
 		p.Expiring++
+	}
+}
+
+// A tally counts the keys that one warning is about.
+type tally struct {
+	keys  int
+	first string
+}
+
+func (t *tally) addIf(applies bool, key string) {
+	if !applies {
+		return
+	}
+	if t.keys++; t.keys == 1 {
+		t.first = key
+	}
+}
+
+// The warnings about keys that running programs own.
+const (
+	losesTTL   = "a write removes the TTL of a key, so it may no longer expire"
+	deletesTTL = "keys with a TTL are deleted, although running programs may own them"
+	losesLease = "a copy removes or replaces the lease of its destination"
+)
+
+// warnAbout adds a warning that names the keys of a tally, if there are any.
+func (p *Plan) warnAbout(t tally, warning string) {
+	switch first := folder.PrintableLine(t.first); {
+	case t.keys == 1:
+		p.warnf("%s: %s", warning, first)
+	case t.keys > 1:
+		p.warnf("%s: %s and %d more", warning, first, t.keys-1)
 	}
 }
 

@@ -21,9 +21,9 @@ type Restored struct {
 }
 
 // Restore plans to undo differences. later lists the keys that have changed since the second revision of undo, and is
-// nil if that is the current one. Keys that had a lease or a TTL at either revision are skipped: a restore would
-// revive an expired lock permanently, or delete a live one.
-func Restore(undo, later Differences) (*Restored, error) {
+// nil if that is the current one. Keys that had a lease at either revision are skipped: a restore would revive an
+// expired lock permanently, or delete a live one.
+func Restore(undo, later Differences, ttls TTLs) (*Restored, error) {
 	changedLater := map[string]bool{}
 	if later != nil {
 		for d, err := range later {
@@ -34,20 +34,28 @@ func Restore(undo, later Differences) (*Restored, error) {
 		}
 	}
 	p := &Restored{}
+	var written, deleted tally // keys with a TTL
 	for d, err := range undo {
+		expires := d.From.Expires || d.To.Expires
 		switch {
 		case err != nil:
 			return nil, err
-		case d.From.Owned() || d.To.Owned():
-			p.skipOwned(d.From.Expires || d.To.Expires)
+		case expires && ttls == SkipTTLs:
+			p.skip(true)
+		case d.From.Lease != 0 || d.To.Lease != 0:
+			p.skip(false)
 		case d.From.Exists() && d.To.Exists() && bytes.Equal(d.From.Value, d.To.Value):
 		case changedLater[d.Name]:
 			p.Later++
 		case d.From.Exists():
+			written.addIf(expires, d.Name)
 			p.Changes = append(p.Changes, put(d.Name, d.From.Value, d.To))
 		default:
+			deleted.addIf(expires, d.Name)
 			p.Changes = append(p.Changes, remove(d.To))
 		}
 	}
+	p.warnAbout(written, losesTTL)
+	p.warnAbout(deleted, deletesTTL)
 	return p, nil
 }
