@@ -35,7 +35,7 @@ import (
 
 var old = flag.String("old", "", "directory with the programs kvorum-COMMIT of earlier versions, which make the files in testdata/data")
 
-// versions are the first commits of each format, and 0b320a4.
+// versions are the first commits of each format, and releases.
 var versions = []struct {
 	commit  string
 	users   bool // has users and roles
@@ -51,6 +51,7 @@ var versions = []struct {
 	{"93d2708", true, true}, // format 7
 	{"1881f7d", true, true}, // format 8
 	{"8a61c0c", true, true}, // format 9
+	{"396267e", true, true},
 }
 
 func TestMain(m *testing.M) {

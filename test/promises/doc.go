@@ -1,20 +1,40 @@
 // Package promises tests that what worked with a release keeps working: Go programs, commands, scripts, requests and
-// stored data.
+// stored data. Most of its tests belong to the full tier (KVORUM_TIER=full).
 //
 // A probe describes a version as a set of lines: its flags and defaults, for example, or what the commands of a
 // script print, how they exit and which files they create. testdata/reference holds the lines of each release.
 //
 //   - TestReference runs the probes on this source. It fails if a line of a reference is missing. New lines are free.
-//   - TestReleases ("make promises") builds the releases from their commits and runs the same probes on them. It fails
-//     unless each reference is exactly what its release produces, so editing a reference never hides a break.
+//   - TestReleases builds the releases from their commits and runs the same probes on them. It fails unless each
+//     reference is exactly what its release produces, so editing a reference never hides a break.
 //
-// A line may be missing for two reasons only:
+// To check only some scripts, name them:
 //
-//   - The result was wrong. A script in testdata/exceptions shows the harm: it must fail with the release, and pass
-//     with this source.
-//   - The next release has changed it already, and both cannot hold: testdata/contradictions.txt.
+//	KVORUM_TIER=full go test ./test/promises -run TestReference/scripts -scripts 'queues|locks'
+//
+// # When a line is missing
+//
+// Restore it, unless one of these two cases applies. Neither requires a new recording.
+//
+// Releases disagree, and this source behaves like one of them. If one rejects, skips, delays or loops where an earlier
+// one did what was asked, the earlier one prevails; if both succeed, the later one. Add an entry to
+// testdata/contradictions.txt, with a regular expression for the missing lines:
+//
+//	copy-over-lease: 0.2.0 overrides 0.4.0: an equal value is not a conflict
+//	  : kvorum cp /a /leased => exit code 1$
+//
+// This works for a default, and for the result of a command that the prevailing release has run too.
+//
+// The release was wrong: it destroyed data or gave a wrong result. Add a script to testdata/exceptions that shows the
+// harm. It must call "wrong" with that release, and succeed with this source:
+//
+//	# What goes wrong.
+//	# wrong in: 0.4.0
+//	# excuses: REGULAR EXPRESSION
+//
+// # Recording
 //
 // After adding a probe, a script or a release (program.Releases), let the releases write their references:
 //
-//	make promises RECORD=1
+//	KVORUM_TIER=full go test ./test/promises -run TestReleases -record
 package promises

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/test/internal/program"
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // An excuse permits some lines of the references to be missing.
@@ -15,6 +15,8 @@ type excuse struct {
 	name     string
 	versions []string
 	patterns []*regexp.Regexp
+
+	prevailing string // for a contradiction: the release whose behavior this source has
 }
 
 type excuses []excuse
@@ -52,15 +54,18 @@ func readExceptions(t *testing.T) (all excuses) {
 	return all
 }
 
-// readContradictions reads lines "NAME VERSION: reason", each followed by indented patterns.
+var contradiction = regexp.MustCompile(`^([\w-]+): (\S+) overrides ([\d. ]+): \S`)
+
+// readContradictions reads lines "NAME: VERSION overrides VERSION...: reason", each followed by indented patterns.
 func readContradictions(t *testing.T) (all excuses) {
 	for _, line := range readLines(t, "testdata/contradictions.txt") {
 		if pattern, ok := strings.CutPrefix(line, "  "); ok {
 			last := &all[len(all)-1]
 			last.patterns = append(last.patterns, regexp.MustCompile(pattern))
-		} else if head, _, _ := strings.Cut(line, ":"); !strings.HasPrefix(line, "#") {
-			name, version, _ := strings.Cut(head, " ")
-			all = append(all, excuse{name: name, versions: []string{version}})
+		} else if m := contradiction.FindStringSubmatch(line); m != nil {
+			all = append(all, excuse{name: m[1], prevailing: m[2], versions: strings.Fields(m[3])})
+		} else if !strings.HasPrefix(line, "#") {
+			t.Fatalf("contradictions.txt: want NAME: VERSION overrides VERSION...: reason, got %q", line)
 		}
 	}
 	return all
@@ -73,7 +78,7 @@ const wrongResult = 3
 func runExceptions(t *testing.T, s subject) {
 	var scripts []string
 	for _, e := range readExceptions(t) {
-		if s.version == "" || slices.Contains(e.versions, s.version) {
+		if selected(e.name) && (s.version == "" || slices.Contains(e.versions, s.version)) {
 			scripts = append(scripts, e.name)
 		}
 	}
@@ -85,6 +90,7 @@ func runExceptions(t *testing.T, s subject) {
 }
 
 func TestExceptions_AreCorrected(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	runExceptions(t, current(t))
 }
@@ -117,25 +123,37 @@ func TestExceptions_AreNarrow(t *testing.T) {
 	}
 }
 
-// TestContradictions_AreBetweenReleases accepts only lines that the next release was probed for, and lacks. So this
-// source can add no contradiction.
+// TestContradictions_AreBetweenReleases accepts only lines that the prevailing release was probed for, and lacks. So
+// this source can add no contradiction.
 func TestContradictions_AreBetweenReleases(t *testing.T) {
 	for _, c := range readContradictions(t) {
-		version := c.versions[0]
-		next := 1 + slices.IndexFunc(program.Releases, func(r program.Release) bool { return r.Version == version })
-		if next == 0 || next == len(program.Releases) {
-			t.Fatalf("%s: no release follows version %q", c.name, version)
+		var prevailing []string
+		for probe := range probes {
+			prevailing = append(prevailing, readReference(t, c.prevailing, probe).sorted()...)
 		}
-		for _, pattern := range c.patterns {
-			lines := matching(t, version, pattern)
-			for probe := range probes {
-				later := readReference(t, program.Releases[next].Version, probe)
-				for _, line := range lines {
-					if later[line] || strings.HasPrefix(line, version+"/") {
-						t.Errorf("%s: the next release does not contradict: %s", c.name, line)
+		for _, version := range c.versions {
+			for _, pattern := range c.patterns {
+				for _, line := range matching(t, version, pattern) {
+					if !contradicts(prevailing, line) {
+						t.Errorf("%s: version %s does not contradict: %s", c.name, c.prevailing, line)
 					}
 				}
 			}
 		}
 	}
 }
+
+// contradicts reports whether the lines of a release have another result for the command of a line, or another
+// default. A name that a release lacks is not a contradiction: commands, flags, routes and metrics stay.
+func contradicts(release []string, line string) bool {
+	if slices.Contains(release, line) {
+		return false
+	}
+	command, _, isResult := strings.Cut(line, arrow)
+	if !isResult {
+		return isDefault.MatchString(line)
+	}
+	return slices.ContainsFunc(release, func(other string) bool { return strings.HasPrefix(other, command+arrow) })
+}
+
+var isDefault = regexp.MustCompile(`, default |^--\S+ is |^ETCD_\w+ sets `)

@@ -5,16 +5,37 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/internal/program"
 )
 
-var record = flag.Bool("record", false, "let the releases write their references, and the samples that are missing")
+var (
+	record = flag.Bool("record", false, "let the releases write their references, and the samples that are missing")
+	only   = flag.String("scripts", "", "run only the scripts whose names match this regular expression")
+)
+
+// selected reports whether -scripts selects a script, such as "all/keys".
+func selected(script string) bool { return regexp.MustCompile(*only).MatchString(script) }
+
+// split separates the lines of a probe's reference that this run produces from those of the scripts that it leaves out.
+func split(probe string, reference lineSet) (probed, left lineSet) {
+	probed, left = lineSet{}, lineSet{}
+	for line := range reference {
+		if probe == "scripts" && *only != "" && !selected(line[:strings.IndexAny(line, ",:")]) {
+			left[line] = true
+		} else {
+			probed[line] = true
+		}
+	}
+	return probed, left
+}
 
 // A subject is the version that a probe examines.
 type subject struct {
@@ -80,6 +101,7 @@ func concurrently(t *testing.T, names []string, test func(t *testing.T, name str
 
 // TestReference checks that this source still produces every line of every reference.
 func TestReference(t *testing.T) {
+	testenv.Full(t)
 	s, excuses := current(t), readExcuses(t)
 	concurrently(t, slices.Sorted(maps.Keys(probes)), func(t *testing.T, probe string) {
 		if probe == "go" {
@@ -91,7 +113,8 @@ func TestReference(t *testing.T) {
 			return
 		}
 		for _, r := range program.Releases {
-			for _, line := range readReference(t, r.Version, probe).without(now) {
+			probed, _ := split(probe, readReference(t, r.Version, probe))
+			for _, line := range probed.without(now) {
 				if !excuses.cover(r.Version, line) {
 					t.Errorf("version %s has, and this one lacks: %s%s", r.Version, line, instead(line, now))
 				}
@@ -115,9 +138,7 @@ func instead(line string, now lineSet) (text string) {
 // TestReleases checks that each reference is what its release produces, and that each exception is a result that the
 // release gets wrong.
 func TestReleases(t *testing.T) {
-	if os.Getenv("KVORUM_RELEASES") == "" {
-		t.Skip("builds all releases: run make promises")
-	}
+	testenv.Full(t)
 	for _, r := range program.Releases {
 		t.Run(r.Version, func(t *testing.T) {
 			s := subject{r.Version, program.Build(t, r.Commit), program.Source(t, r.Commit)}
@@ -129,14 +150,19 @@ func TestReleases(t *testing.T) {
 				if name == "exceptions" {
 					runExceptions(t, s)
 				} else if produced := setOf(probes[name](t, s)); !t.Failed() {
-					wantUnedited(t, referenceFile(r.Version, name), produced)
+					wantUnedited(t, r.Version, name, produced)
 				}
 			})
 		})
 	}
 }
 
-func wantUnedited(t *testing.T, file string, produced lineSet) {
+func wantUnedited(t *testing.T, version, probe string, produced lineSet) {
+	file := referenceFile(version, probe)
+	if *only != "" {
+		_, left := split(probe, readReference(t, version, probe))
+		maps.Copy(produced, left)
+	}
 	if *record {
 		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 			t.Fatal(err)

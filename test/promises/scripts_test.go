@@ -26,15 +26,29 @@ import (
 // arrow separates a command from one of its results.
 const arrow = " => "
 
-// probeScripts runs the scripts that are written for all releases, and those for the subject. This source has to run
-// the scripts of every release.
+// runs reports whether a subject runs the scripts that were written for a release: its own and those of earlier
+// releases. Version 0.2.0 broke the scripts for 0.1.0.
+func (s subject) runs(release string) bool {
+	if s.version == "0.2.0" {
+		return release == s.version
+	}
+	return s.version == "" || position(release) <= position(s.version)
+}
+
+// position returns the index of a release among all releases.
+func position(version string) int {
+	return slices.IndexFunc(program.Releases, func(r program.Release) bool { return r.Version == version })
+}
+
+// probeScripts runs the scripts that every release can run, and those of the releases up to the subject.
 func probeScripts(t *testing.T, s subject) (lines []string) {
 	scripts := scriptsIn(t, "scripts/all")
 	for _, r := range program.Releases {
-		if s.version == "" || s.version == r.Version {
+		if s.runs(r.Version) {
 			scripts = append(scripts, scriptsIn(t, "scripts/"+r.Version)...)
 		}
 	}
+	scripts = slices.DeleteFunc(scripts, func(script string) bool { return !selected(strings.TrimPrefix(script, "scripts/")) })
 	var mu sync.Mutex
 	concurrently(t, scripts, func(t *testing.T, script string) {
 		observed := runScript(t, s, script, 0)

@@ -17,6 +17,7 @@ type Release struct{ Version, Commit string }
 var Releases = []Release{
 	{"0.1.0", "0b320a4eab262dc26cd5271a9eb1007a38841511"},
 	{"0.2.0", "c5150a4613e5f1f8dbebf020496347afb95d2027"},
+	{"0.4.0", "396267ef90d31b3959fc5a65d24471cc4773ef73"},
 }
 
 // Go returns a go command that runs in dir, with the build configuration of the packages: without cgo.

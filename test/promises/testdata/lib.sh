@@ -22,6 +22,22 @@ formats() {
 	done
 }
 
+# request METHOD PATH [ARGUMENT...] sends a request to the first server, and observes the status and the shape of the
+# response. PATH and the arguments for curl are expanded later, so that IDs stay out of the observation.
+request() {
+	status "$@"
+	shape ": $* returns; cat \$PRIVATE/body"
+}
+
+# post PATH JSON is request with a body.
+post() { request POST "$1" "--data-binary '$2'"; }
+
+# status is request for a response whose fields vary.
+status() { exact "curl -s -D \$PRIVATE/headers -o \$PRIVATE/body -w %{http_code} -X $1 \"\$ETCDCTL_ENDPOINTS$2\" ${*:3}"; }
+
+# metrics PATTERN observes the names and labels of the metrics that match.
+metrics() { shape "curl -s \$ETCDCTL_ENDPOINTS/metrics | grep -E '^$1' | sed -E 's/=\"[^\"]*\"//g; s/ .*//'"; }
+
 # section distinguishes the following observations from earlier ones of the same commands.
 section() { heading=", $1"; }
 
