@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -30,19 +31,22 @@ type Upgrade struct {
 	Log       *slog.Logger
 }
 
-// quietAttempts is how many attempts may fail before the log says why the format
+// quietIntervals is for how many intervals attempts may fail before the log says why the format
 // is not raised: while a cluster starts, members become reachable one by one.
-const quietAttempts = 10
+const quietIntervals = 8
+
+// firstRetry is the pause after the first failed attempt. It grows to the interval. The clients of a
+// new cluster wait for the format, and its last member is often only a moment late.
+const firstRetry = 10 * time.Millisecond
 
 // Run is the task that raises the format, one step at a time, up to the newest
 // one that this version supports.
 func (u Upgrade) Run(ctx context.Context, term state.Term) error {
 	u.Interval = cmp.Or(u.Interval, time.Second)
-	ticker := time.NewTicker(u.Interval)
-	defer ticker.Stop()
 	defer u.announce("")
 	known := u.View().Format
-	for attempt := 1; ; attempt++ {
+	began, warned := time.Now(), false
+	for {
 		// On a slow machine, a format may be raised after the proposal has timed out.
 		if now := u.View().Format; now > known {
 			u.Log.Info("raised the format of the state", "format", now)
@@ -56,16 +60,16 @@ func (u Upgrade) Run(ctx context.Context, term state.Term) error {
 		if err == nil {
 			continue
 		}
-		if attempt >= quietAttempts && ctx.Err() == nil {
+		waited := time.Since(began)
+		if waited >= quietIntervals*u.Interval && ctx.Err() == nil {
 			u.announce(fmt.Sprintf("The data stays in format %d, which earlier versions can read, although this version has format %d: %s", u.View().Format, state.Format, strings.ReplaceAll(err.Error(), "\n", "; ")))
+			if !warned {
+				u.Log.Warn("the data format is not upgraded until all members run a version that supports the next one", "format", u.View().Format, "error", err)
+			}
+			warned = true
 		}
-		if attempt == quietAttempts {
-			u.Log.Warn("the data format is not upgraded until all members run a version that supports the next one", "format", u.View().Format, "error", err)
-		}
-		select {
-		case <-ctx.Done():
+		if !pause.For(ctx, min(firstRetry+waited/4, u.Interval)) {
 			return ctx.Err()
-		case <-ticker.C:
 		}
 	}
 }

@@ -76,6 +76,8 @@ func (m *Member) Status() backend.Status {
 	}
 	if s.Recovery != replica.Recovered {
 		status.Recovery, status.Isolated = s.RecoveryChanged(), s.Recovery == replica.Isolated
+	} else if m.awaitsFirstRaise() {
+		status.Recovery = m.firstRaise
 	}
 	return status
 }

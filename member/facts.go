@@ -22,7 +22,7 @@ func (m *Member) BriefFacts() health.Facts {
 		Term: uint64(s.Term), Committed: uint64(s.Committed), Total: total, Used: used,
 		Watchers: m.hub.Watchers(), Events: m.hub.Events(), Writes: m.metrics.puts.Value() + m.metrics.deletes.Value(),
 		Syncs: &health.Syncs{Count: syncs, Seconds: seconds}, Spare: m.o.Spare, HoldsFormat: m.holdsFormat(), Priority: m.o.Priority, Quota: m.autopilot.Settings().QuotaBytes,
-		DiskFull: m.diskFull.Load(), Progress: m.progress(), History: m.View().Lineage.ID,
+		InheritsHold: inheritsHold(m.View()), DiskFull: m.diskFull.Load(), Progress: m.progress(), History: m.View().Lineage.ID,
 	}
 	if m.o.Witness {
 		f.LogFrom = m.replica.FirstIndex()

@@ -4,8 +4,10 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -37,10 +39,12 @@ func (m *Member) supportedFormat(ctx context.Context, id state.MemberID) (uint32
 	}
 	newest := binary.BigEndian.Uint32(response)
 	if newest <= m.View().Format {
-		if f, err := m.askBriefly(ctx, id); err == nil && f.HoldsFormat {
+		f, err := m.askBriefly(ctx, id)
+		if err == nil && f.HoldsFormat {
 			return newest, errors.New("was started with --hold-format")
 		}
-		if inheritsHold(m.View()) {
+		// A leader that ran an earlier version when the hold was published has no record of it.
+		if err == nil && f.InheritsHold || inheritsHold(m.View()) {
 			return newest, errors.New("keeps the --hold-format of a removed member (to release it, start any member " +
 				"with that flag, and then without it)")
 		}
@@ -65,7 +69,39 @@ func (m *Member) SetHoldFormat(hold bool) {
 
 // holdsFormat reports whether this member holds the format. A new cluster has nothing to go back
 // to, and begins with the first format.
-func (m *Member) holdsFormat() bool {
-	founded := m.o.Fresh && len(m.o.Genesis.Members) > 0
-	return m.holdFormat.Load() && !founded
+func (m *Member) holdsFormat() bool { return m.holdFormat.Load() && !m.bootstraps() }
+
+// bootstraps reports whether this member is one of a new cluster's initial members, at its first start.
+func (m *Member) bootstraps() bool { return m.o.Fresh && len(m.o.Genesis.Members) > 0 }
+
+const (
+	// raiseTimeout is how long a new cluster waits for the next step of its format. After that, it assumes that an
+	// initial member is missing or runs an earlier version, and serves clients in the format that it has.
+	raiseTimeout = 2 * time.Second
+
+	raiseInterval = time.Millisecond // between looks at the format
+)
+
+// awaitFirstRaise waits until a new cluster has raised its format from the first to the newest. Clients wait
+// meanwhile, so that the result of a request does not depend on how soon after the bootstrap it arrives.
+func (m *Member) awaitFirstRaise(ctx context.Context) {
+	if m.firstRaise == nil || m.awaitReplay(ctx) != nil {
+		return
+	}
+	for format := m.View().Format; format < state.Format; format = m.View().Format {
+		if !pause.Until(ctx, raiseInterval, raiseTimeout, func() bool { return m.View().Format > format }) {
+			break
+		}
+	}
+	close(m.firstRaise)
+}
+
+// awaitsFirstRaise reports whether clients still wait for awaitFirstRaise.
+func (m *Member) awaitsFirstRaise() bool {
+	select {
+	case <-m.firstRaise:
+		return false
+	default:
+		return m.firstRaise != nil
+	}
 }

@@ -46,6 +46,7 @@ type Member struct {
 	describe             func(*health.Facts) // see Describe; nil: nothing to add
 	tasks                []leader.Task       // in addition to those of this package
 	holdFormat           atomic.Bool         // see SetHoldFormat
+	firstRaise           chan struct{}       // closed when awaitFirstRaise has returned; nil if there is no raise to wait for
 	identity             identity            // see history.go
 	diskFull             atomic.Bool         // almost: see watchDisks
 
@@ -75,11 +76,12 @@ func (m *Member) run(ctx context.Context) error {
 	g.Go(func() error { return m.awaitRemoval(ctx) })
 	go m.watchDisks(ctx) // which may hang with its file system
 	g.Go(func() error {
-		if m.AwaitRecovery(ctx) != nil { // the tasks decide by the state
+		if m.awaitReplay(ctx) != nil { // the tasks decide by the state
 			return nil
 		}
 		return m.leadership.Run(ctx, m.leaderTasks()...)
 	})
+	g.Go(func() error { m.awaitFirstRaise(ctx); return nil })
 	g.Go(func() error { m.trackProgress(ctx); return nil })
 	g.Go(func() error { m.confirmFreshness(ctx); return nil })
 	g.Go(func() error { m.renewals.run(ctx); return nil })

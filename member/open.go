@@ -148,6 +148,9 @@ func open(o Options, failed tableFailure) (_ *Member, err error) {
 
 	m := &Member{o: o, metrics: newMetrics(o.Metrics), syncSeconds: wal.SyncSeconds(o.Metrics), machine: machine, removalReported: make(chan struct{}, 1), received: receivedSnapshots{fs: o.FS}, swept: newNotifier(), tableFailed: failed}
 	m.storage, m.scrubber = storage, newScrubber()
+	if m.bootstraps() && machine.View().Format < state.Format {
+		m.firstRaise = make(chan struct{})
+	}
 	if o.Peers != nil {
 		m.received.dir = o.Peers.Dir
 	}

@@ -379,7 +379,7 @@ func (s *Server) serve(ctx context.Context) error {
 				Timeout: requestTimeout(s.Settings), Logger: s.log,
 			})
 		}
-		if memberCtx.Err() == nil {
+		if s.member.AwaitRecovery(memberCtx) == nil && memberCtx.Err() == nil {
 			s.logReady()
 			s.ready()
 			s.reload(memberCtx)

@@ -28,8 +28,9 @@ type Facts struct {
 	Quota    int64 `json:"quota,omitempty"`     // of the state on disk, in bytes; below 0: none; 0: unknown
 	DiskFull bool  `json:"disk_full,omitempty"` // almost
 
-	HoldsFormat bool `json:"holds_format,omitempty"` // it does not let the format of the state rise
-	Priority    int  `json:"priority,omitempty"`     // to lead
+	HoldsFormat  bool `json:"holds_format,omitempty"`  // it does not let the format of the state rise
+	InheritsHold bool `json:"inherits_hold,omitempty"` // the member keeps the format for a removed member
+	Priority     int  `json:"priority,omitempty"`      // to lead
 
 	Leaderless time.Duration `json:"leaderless,omitempty"` // for how long there was no leader before the current one; 0: unknown
 
