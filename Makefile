@@ -4,15 +4,15 @@
 export CGO_ENABLED := 0
 
 GO       ?= go
-FUZZTIME ?= 10s
+CAMPAIGN  = KVORUM_TIER=campaign $(GO) test -count=1 -timeout 0
 CRASH    ?= 300
+FUZZTIME ?= 10s
 SEED     ?= 1
 RUNS     ?= 2000
 MUTANTS  ?= .
 KUBE     ?= bin/kube/bin
-EARLIER  ?= cb55ea2 80d01cb d013f3d bf7736a 80faf93 0b320a4 fd4b352 93d2708 c5150a4 1881f7d 8a61c0c
 
-.PHONY: build check test race fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim mutants bench run cluster packages packages-test
+.PHONY: build check test full campaign race fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim mutants bench run cluster packages packages-test
 
 build: ## the binary, with links named etcd, etcdctl and etcdutl
 	$(GO) build -o bin/kvorum ./cmd/kvorum
@@ -24,21 +24,27 @@ check: bin/staticcheck ## required for every commit: format, vet, staticcheck, i
 	$(GO) vet -tags invariants ./...
 	GOOS=darwin GOARCH=arm64 $(GO) vet $$($(GO) list ./... | grep -v /test/) # another system and another processor at once
 	bin/staticcheck ./...
-	$(GO) test -count=1 .
-	$(GO) test -C tools -count=1 ./bundle ./release
+	$(GO) test .
+	$(GO) test -C tools -count=1 ./bundle ./fulltier ./release
 
 bin/staticcheck: tools/go.mod
 	$(GO) build -C tools -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
 
 h2spec: ## the conformance tests of HTTP/2 for package rpc
 	$(GO) build -C tools -o ../bin/h2spec github.com/summerwind/h2spec/cmd/h2spec
-	KVORUM_H2SPEC=$(CURDIR)/bin/h2spec $(GO) test -count=1 ./rpc -run TestH2spec
+	$(GO) test -count=1 ./rpc -run TestH2spec -h2spec $(CURDIR)/bin/h2spec
 
-test:
+test: ## the quick tier, which needs only Go
 	$(GO) test ./...
 
+full: ## what the full tier adds to the quick one; needs root, curl, iproute2, nftables and the Git history
+	@arguments=$$($(GO) run -C tools ./fulltier ..) && KVORUM_TIER=full $(GO) test -timeout 30m $$arguments
+
+campaign: ## all tests at their full length, which takes hours; the targets below run parts of it
+	$(CAMPAIGN) -p 1 ./...
+
 race: ## the race detector, for the packages with concurrency. It needs cgo; pebblegozstd leaves out the C library that would come with it
-	CGO_ENABLED=1 $(GO) test -race -short -vet=off -timeout 1h -tags invariants,pebblegozstd ./state/... ./replica/... ./wal ./listen ./rpc ./web ./watch ./leader ./api/... ./member ./server/... ./proxy/...
+	CGO_ENABLED=1 KVORUM_TIER=full $(GO) test -race -short -vet=off -timeout 1h -tags invariants,pebblegozstd ./state/... ./replica/... ./wal ./listen ./rpc ./web ./watch ./leader ./api/... ./member ./server/... ./proxy/...
 
 fuzz: ## each fuzz target for FUZZTIME: a duration, or a number of inputs such as 1000x
 	@mkdir -p bin; cache=$$($(GO) env GOCACHE)/fuzz/$$($(GO) list -m); \
@@ -99,40 +105,40 @@ compat: ## tests with unmodified clients of several versions, and comparison wit
 	@/usr/bin/python3 -c 'import etcd3' 2>/dev/null || echo "not tested: python-etcd3: apt-get install python3-etcd3"
 	@/usr/bin/python3 -c 'import etcd3gw' 2>/dev/null || echo "not tested: python-etcd3gw: apt-get install python3-etcd3gw"
 	@command -v patroni >/dev/null || echo "not tested: Patroni: apt-get install patroni postgresql"
-	KVORUM_COMPAT=1 $(GO) test -count=1 ./test/compat ./ctl
+	$(CAMPAIGN) ./test/compat ./ctl
 
 kubernetes: ## a real kube-apiserver, whose members restart and are killed; KUBE=DIR names the directory of its programs
 	@PATH="$(abspath $(KUBE)):$$PATH"; command -v kube-apiserver >/dev/null && command -v kubectl >/dev/null || { \
 		echo "kube-apiserver and kubectl are not installed. With conda-forge:"; \
 		echo "  micromamba create -y -p bin/kube -c conda-forge kubernetes-server kubernetes-client"; exit 1; }
-	PATH="$(abspath $(KUBE)):$$PATH" KVORUM_KUBERNETES=1 $(GO) test -count=1 -v ./test/kubernetes -run 'TestKubeAPIServer|TestManifests'
+	PATH="$(abspath $(KUBE)):$$PATH" $(CAMPAIGN) -v ./test/kubernetes -run 'TestKubeAPIServer|TestManifests'
 
 helm: ## the chart: rendered by helm, checked by a real kube-apiserver, and its pods run as processes; KUBE as above
 	@PATH="$(abspath $(KUBE)):$$PATH"; command -v helm >/dev/null && command -v kube-apiserver >/dev/null || { \
 		echo "helm and kube-apiserver are not installed. With conda-forge:"; \
 		echo "  micromamba create -y -p bin/kube -c conda-forge kubernetes-helm kubernetes-server kubernetes-client"; exit 1; }
-	PATH="$(abspath $(KUBE)):$$PATH" KVORUM_KUBERNETES=1 $(GO) test -count=1 ./test/kubernetes -run TestChart
+	PATH="$(abspath $(KUBE)):$$PATH" $(CAMPAIGN) ./test/kubernetes -run TestChart
 
 promises: ## checks that the references of test/promises are what the releases produce; RECORD=1 writes them
-	KVORUM_RELEASES=1 $(GO) test ./test/promises -count=1 -timeout 0 -run TestReleases $(if $(RECORD),-record)
+	KVORUM_TIER=full $(GO) test ./test/promises -count=1 -timeout 0 -run TestReleases $(if $(RECORD),-record)
 
 crash: ## real processes that are killed, for CRASH seconds
-	KVORUM_CRASH_SECONDS=$(CRASH) $(GO) test ./test/crash -count=1 -timeout 0 -v
+	KVORUM_TIER=full $(GO) test ./test/crash -count=1 -timeout 0 -v -duration $(CRASH)s
 
 upgrade: ## rolling upgrades from all earlier versions to this one
-	KVORUM_UPGRADE=1 $(GO) test ./test/crash -count=1 -run TestUpgrade -v
+	$(CAMPAIGN) ./test/crash -run TestUpgrade -v
 
 earlier: ## the tests of earlier versions with unmodified clients, against this one: make earlier EARLIER=0b320a4
-	KVORUM_EARLIER_TESTS="$(EARLIER)" $(GO) test ./test/promises -count=1 -timeout 0 -run 'TestEarlier$$' -v
+	$(CAMPAIGN) ./test/promises -run 'TestEarlier$$' -v $(if $(EARLIER),-earlier "$(EARLIER)")
 
 hostile: ## attacks on real servers, including long ones, with strict limits
-	KVORUM_HOSTILE=1 $(GO) test ./test/hostile -count=1 -timeout 0 -v
+	$(CAMPAIGN) ./test/hostile -v
 
 sim: ## simulated clusters with injected faults, one per seed: make sim SEED=1 RUNS=2000
 	$(GO) test ./test/sim -count=1 -timeout 0 -run TestSeeds -v -seed $(SEED) -runs $(RUNS)
 
 mutants: ## deliberate bugs, which the general tests must find: make mutants MUTANTS=lease
-	KVORUM_MUTANTS=1 $(GO) test ./test/mutants -count=1 -timeout 0 -run '^TestMutants$$/($(MUTANTS))' -v
+	$(CAMPAIGN) ./test/mutants -run '^TestMutants$$/($(MUTANTS))' -v
 
 bench: ## comparison with etcd: make bench BENCH='-only put,get'
 	$(GO) run ./test/bench $(BENCH)

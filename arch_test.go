@@ -11,7 +11,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 const module = "github.com/kvorum/kvorum"
@@ -31,7 +34,7 @@ internal/exposition < api/internal/ops, proxy
 internal/build < api, api/internal/ops, member, ctl, ctl/internal/diagnose, cmd/kvorum/internal/man, cmd/kvorum/internal/serve
 internal/backend < api..., member, server/archiver
 internal/pending < listen, peer
-internal/pause < member, peer, follow, internal/coord..., ctl...
+internal/pause < leader, member, peer, follow, internal/coord..., ctl...
 internal/pause < api/internal/gate, server/bootstrap, cmd/kvorum/internal/access
 internal/socket  < listen, peer, server
 internal/profiles < api/internal/ops, proxy
@@ -213,6 +216,9 @@ type pkg struct {
 	Doc        string
 	GoFiles    []string
 	Imports    []string
+	Deps       []string
+
+	TestImports, XTestImports []string
 }
 
 // name is the path below the module, or "kvorum" for the module's own package.
@@ -225,9 +231,15 @@ func nameOf(path string) string {
 	return strings.TrimPrefix(path, module+"/")
 }
 
+var listPackages = sync.OnceValues(func() ([]byte, error) {
+	list := exec.Command("go", "list", "-buildvcs=false", "-json=ImportPath,Dir,Doc,GoFiles,Imports,Deps,TestImports,XTestImports", "./...")
+	list.Env = testenv.CallerEnviron()
+	return list.Output()
+})
+
 func packages(t *testing.T) []pkg {
 	t.Helper()
-	out, err := exec.Command("go", "list", "-json=ImportPath,Dir,Doc,GoFiles,Imports", "./...").Output()
+	out, err := listPackages()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
@@ -280,7 +292,7 @@ func importers(t *testing.T) map[string][]string {
 func TestImports_Allowed(t *testing.T) {
 	rules := importers(t)
 	for _, p := range packages(t) {
-		if matchesAny([]string{"test...", "examples..."}, p.name()) {
+		if matchesAny([]string{"test...", "examples...", "internal/testenv..."}, p.name()) {
 			continue // may import everything
 		}
 		for _, imported := range p.Imports {
@@ -374,6 +386,31 @@ func TestMember_KnowsNoClients(t *testing.T) {
 	visit(module+"/member", "")
 	if !seen[module+"/replica"] {
 		t.Error("member does not import replica: does it still exist?")
+	}
+}
+
+// TestTests_AreIsolated checks that tests import package testenv, directly or not, if they start programs or test code
+// that reads variables.
+func TestTests_AreIsolated(t *testing.T) {
+	all := packages(t)
+	deps := map[string][]string{}
+	for _, p := range all {
+		deps[p.ImportPath] = p.Deps
+	}
+	readVariables := []string{module + "/config", module + "/archive", module + "/tracing", module + "/ctl/internal/app"}
+	for _, p := range all {
+		direct := slices.Concat(p.TestImports, p.XTestImports)
+		if len(direct) == 0 {
+			continue
+		}
+		linked := slices.Concat(direct, p.Deps, []string{p.ImportPath})
+		for _, imported := range direct {
+			linked = append(linked, deps[imported]...)
+		}
+		exposed := slices.Contains(direct, "os/exec") || slices.ContainsFunc(linked, func(path string) bool { return slices.Contains(readVariables, path) })
+		if exposed && !slices.Contains(linked, module+"/internal/testenv") {
+			t.Errorf("the tests of %s depend on their caller's environment: import _ %q", p.name(), module+"/internal/testenv")
+		}
 	}
 }
 

@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // systems are those on which the program is used besides the ones that have packages: clusters are administered from
@@ -21,6 +23,7 @@ var systems = []string{"windows/amd64", "freebsd/amd64", "linux/arm"}
 
 // TestSystems checks the types of the program for other systems. That takes a tenth of the time of a build.
 func TestSystems(t *testing.T) {
+	testenv.Full(t)
 	files := parsedFiles{token.NewFileSet(), map[string]*ast.File{}}
 	for _, system := range systems {
 		os, processor, _ := strings.Cut(system, "/")
@@ -43,8 +46,8 @@ type listed struct {
 }
 
 func listFor(system, processor string) (all []listed, err error) {
-	list := exec.Command("go", "list", "-deps", "-json=Dir,ImportPath,GoFiles,ImportMap,Module", "./cmd/kvorum")
-	list.Env = append(os.Environ(), "GOOS="+system, "GOARCH="+processor, "CGO_ENABLED=0")
+	list := exec.Command("go", "list", "-buildvcs=false", "-deps", "-json=Dir,ImportPath,GoFiles,ImportMap,Module", "./cmd/kvorum")
+	list.Env = append(testenv.CallerEnviron(), "GOOS="+system, "GOARCH="+processor, "CGO_ENABLED=0")
 	list.Stderr = os.Stderr
 	out, err := list.Output()
 	for d := json.NewDecoder(strings.NewReader(string(out))); err == nil; {

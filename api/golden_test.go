@@ -9,13 +9,10 @@ import (
 	"io"
 	"math"
 	"net/http"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/datadriven"
 	"google.golang.org/grpc"
@@ -27,13 +24,13 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 // TestGolden repeats recorded requests and compares the responses with etcd's. Each file
 // begins with an empty store. To record the responses of etcd again:
 //
-//	KVORUM_RECORD=/path/to/etcd go test ./api -run Golden -rewrite
+//	go test ./api -run Golden -server /path/to/etcd -rewrite
 func TestGolden(t *testing.T) {
 	files, err := filepath.Glob("testdata/golden/*.txt")
 	if err != nil || len(files) == 0 {
@@ -42,8 +39,9 @@ func TestGolden(t *testing.T) {
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
 			var to target
-			if etcd := os.Getenv("KVORUM_RECORD"); etcd != "" {
-				to = startEtcd(t, etcd)
+			if process.Reference() {
+				etcd := process.Start(t, process.Options{})
+				to = target{url: etcd.ClientURL(), conn: etcd.Dial(t)}
 			} else {
 				to = newMember(t, Options{}).target
 			}
@@ -207,54 +205,6 @@ func normal(body []byte) string {
 		return "(nothing)\n"
 	}
 	return strings.Join(lines, "\n") + "\n"
-}
-
-// startEtcd runs a real etcd with an empty store.
-func startEtcd(t *testing.T, binary string) target {
-	t.Helper()
-	client, peer := port.Free(t), port.Free(t)
-	cmd := exec.Command(binary, "--name=m", "--data-dir="+t.TempDir(),
-		"--listen-client-urls=http://"+client, "--advertise-client-urls=http://"+client,
-		"--listen-peer-urls=http://"+peer, "--initial-advertise-peer-urls=http://"+peer, "--initial-cluster=m=http://"+peer)
-	log, err := cmd.StderrPipe()
-	if err == nil {
-		err = cmd.Start()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	ready := make(chan struct{})
-	drained := make(chan struct{})
-	go func() {
-		defer close(drained)
-		var seen bytes.Buffer
-		buf := make([]byte, 4096)
-		for found := false; ; {
-			n, err := log.Read(buf)
-			if err != nil {
-				return
-			}
-			// The version of the cluster is decided after the port is served.
-			if seen.Write(buf[:n]); !found && bytes.Contains(seen.Bytes(), []byte("ready to serve client requests")) &&
-				bytes.Contains(seen.Bytes(), []byte("cluster version is updated")) {
-				found = true
-				close(ready)
-			}
-		}
-	}()
-	t.Cleanup(func() {
-		if err := cmd.Process.Kill(); err != nil {
-			t.Error(err)
-		}
-		<-drained
-		_ = cmd.Wait() // killed
-	})
-	select {
-	case <-ready:
-	case <-time.After(patience):
-		t.Fatal("etcd is not ready")
-	}
-	return target{url: "http://" + client, conn: dial(t, client)}
 }
 
 func dial(t testing.TB, address string) *grpc.ClientConn {

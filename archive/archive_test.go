@@ -19,6 +19,7 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/s3server"
 )
 
@@ -129,6 +130,7 @@ func testReturnsWhatWasSaved(t *testing.T, o Options, content []byte) {
 
 // Servers have a user of their own, and must read the backups that root makes.
 func TestDirectory_GivesFilesToItsOwner(t *testing.T) {
+	testenv.Full(t)
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give files to others")
 	}

@@ -23,6 +23,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/kvorum/kvorum/internal/etcdfile"
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 const (
@@ -99,6 +100,7 @@ func (s *observedStore) put(ctx context.Context, name string, from io.Reader) er
 }
 
 func TestSavePieces_TheNextBackupAddsOnlyWhatHasChanged(t *testing.T) {
+	testenv.Full(t)
 	plainAndEncrypted(t, testAddsOnlyWhatHasChanged)
 }
 
@@ -169,6 +171,7 @@ func TestSavePieces_NamesDependOnThePublicKeys(t *testing.T) {
 }
 
 func TestSavePieces_ContinuesAfterAFailure(t *testing.T) {
+	testenv.Full(t)
 	inEachStore(t, func(t *testing.T, location string) {
 		a := open(t, Options{Location: location})
 		store := observe(a)
@@ -259,6 +262,7 @@ func TestRead_NamesTheDamagedPiece(t *testing.T) {
 
 // Damage must not pass from backup to backup.
 func TestSavePieces_ReplacesDamagedPiecesOfEarlierBackups(t *testing.T) {
+	testenv.Full(t)
 	const rows = 3000
 	save := func(a *Archive, n int) Backup {
 		t.Helper()
@@ -351,6 +355,7 @@ func TestRead_ContinuesAtTheSamePiece(t *testing.T) {
 }
 
 func TestArchive_PruneKeepsPiecesThatAreNeeded(t *testing.T) {
+	testenv.Full(t)
 	inEachStore(t, func(t *testing.T, location string) {
 		a := open(t, Options{Location: location})
 		savePieces(t, a, noon, 1, database(t, 0, someRows))
@@ -392,6 +397,7 @@ func (s slowStore) remove(ctx context.Context, name string) error {
 }
 
 func TestArchive_PruneDeletesPiecesAlthoughDeletingIsSlow(t *testing.T) {
+	testenv.Full(t)
 	a := open(t, Options{Location: t.TempDir()})
 	a.store = slowStore{a.store}
 	later := time.Now().Add(unneededAge + time.Hour)

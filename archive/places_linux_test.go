@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // A pipe that nothing reads blocks whatever opens it, as a share does whose server is gone.
@@ -31,12 +33,13 @@ func TestDirectory_ThatHangs(t *testing.T) {
 }
 
 const (
-	squashedVariable = "KVORUM_SQUASHED"
-	userVariable     = "KVORUM_SQUASHED_USER"
+	squashedVariable = "TEST_SQUASHED"
+	userVariable     = "TEST_SQUASHED_USER"
 )
 
 // TestDirectory_ThatRefusesRoot runs as a root without its special rights on files, as on a share of NFS.
 func TestDirectory_ThatRefusesRoot(t *testing.T) {
+	testenv.Full(t)
 	const server, other = 12345, 12346
 	if dir := os.Getenv(squashedVariable); dir != "" {
 		if os.Getenv(userVariable) != "" {

@@ -29,14 +29,13 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(Run(ctx, New(called)))
 	}
-	testscript.Main(testsWithCleanup{m}, map[string]func(){"kvorum": main, Etcdctl: main, Etcdutl: main})
+	testscript.Main(patientTests{m}, map[string]func(){"kvorum": main, Etcdctl: main, Etcdutl: main})
 }
 
-// testsWithCleanup removes the server binary after the tests.
-type testsWithCleanup struct{ *testing.M }
+// patientTests sets the timeout for the tests, but not for the commands that this binary plays.
+type patientTests struct{ *testing.M }
 
-func (c testsWithCleanup) Run() int {
-	defer process.Cleanup()
+func (c patientTests) Run() int {
 	os.Setenv(timeoutVariable, "1m")
 	return c.M.Run()
 }

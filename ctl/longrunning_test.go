@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
@@ -167,6 +168,7 @@ func TestLock_PassesToNextWaiter(t *testing.T) {
 
 // A command must not go on as if it were alone when others can get its lock.
 func TestLock_LostWhileCommandRuns(t *testing.T) {
+	testenv.Full(t)
 	server := process.Start(t, process.Options{})
 	locked := func(called, name, script string) *runningCommand {
 		c := start(t, server, called, "lock", name, "--ttl=2", "--", "sh", "-c", script)

@@ -18,15 +18,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
 )
-
-func TestMain(m *testing.M) {
-	code := m.Run()
-	process.Cleanup()
-	os.Exit(code)
-}
 
 // patience bounds what takes no time on an idle machine.
 const patience = 2 * time.Minute
@@ -367,10 +362,7 @@ func TestProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer cmd.Process.Kill()
+	child := launch.Start(t, cmd)
 	s := &session{t: t, screen: out}
 	s.expect(`3 members are ready`)
 	if _, err := io.WriteString(in, "stop 2\n"); err != nil {
@@ -378,11 +370,9 @@ func TestProcess(t *testing.T) {
 	}
 	s.expect(`infra2 was stopped`)
 	in.Close() // the cluster keeps running
-	if err := cmd.Process.Signal(os.Interrupt); err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Wait(); err != nil {
-		t.Fatalf("interrupted: %v\n%s", err, out)
+	child.Signal(os.Interrupt)
+	if code := child.ExitCode(t); code != 0 {
+		t.Fatalf("interrupted: exit code %d\n%s", code, out)
 	}
 }
 

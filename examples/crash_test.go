@@ -5,9 +5,12 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 func TestQueue_ItemOfKilledConsumerIsDeliveredAgain(t *testing.T) {
+	testenv.Full(t)
 	s := start(t)
 	run(t, s, "queue", "one", "two").ends()
 	dies := run(t, s, "queue", "-pace", "1h", "-ttl", mortal)

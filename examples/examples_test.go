@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
@@ -29,26 +32,24 @@ const (
 var programs string // directory of the built examples
 
 func TestMain(m *testing.M) {
-	os.Exit(func() int {
-		defer process.Cleanup()
-		var err error
-		if programs, err = os.MkdirTemp("", "kvorum-examples"); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(programs)
-		if out, err := exec.Command("go", "build", "-o", programs+"/", "./...").CombinedOutput(); err != nil {
-			fmt.Fprintf(os.Stderr, "build the examples: %v\n%s", err, out)
-			return 1
-		}
-		return m.Run()
-	}())
+	var err error
+	if programs, err = os.MkdirTemp("", "kvorum-examples"); err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(programs)
+	// Without debug information, the programs are linked faster.
+	build := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", programs+"/", "./...")
+	build.Env = testenv.CallerEnviron()
+	if out, err := build.CombinedOutput(); err != nil {
+		log.Panicf("build the examples: %v\n%s", err, out)
+	}
+	m.Run()
 }
 
 // A program is a running example.
 type program struct {
 	t     *testing.T
-	cmd   *exec.Cmd
+	cmd   *launch.Child
 	in    io.WriteCloser
 	lines chan string
 }
@@ -61,29 +62,15 @@ func run(t *testing.T, server *process.Server, name string, args ...string) *pro
 	if err != nil {
 		t.Fatal(err)
 	}
-	printed, out, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	cmd.Stdout, cmd.Stderr = out, os.Stderr
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	out.Close()
-	p := &program{t: t, cmd: cmd, in: in, lines: make(chan string, 1000)}
+	cmd.Stderr = os.Stderr
+	child, printed := launch.StartReading(t, cmd)
+	p := &program{t: t, cmd: child, in: in, lines: make(chan string, 1000)}
 	go func() {
-		defer printed.Close()
 		defer close(p.lines)
 		for scan := bufio.NewScanner(printed); scan.Scan(); {
 			p.lines <- scan.Text()
 		}
 	}()
-	t.Cleanup(func() {
-		if cmd.ProcessState == nil {
-			cmd.Process.Kill()
-			cmd.Wait()
-		}
-	})
 	return p
 }
 
@@ -119,8 +106,8 @@ func (p *program) ends() (rest []string) {
 	for line := range p.lines {
 		rest = append(rest, line)
 	}
-	if err := p.cmd.Wait(); err != nil {
-		p.t.Fatalf("%s: %v", filepath.Base(p.cmd.Path), err)
+	if code := p.cmd.ExitCode(p.t); code != 0 {
+		p.t.Fatalf("%s: exit code %d", filepath.Base(p.cmd.Path), code)
 	}
 	return rest
 }
@@ -133,10 +120,7 @@ func (p *program) interrupt() {
 	p.ends()
 }
 
-func (p *program) kill() {
-	p.cmd.Process.Kill()
-	p.cmd.Wait()
-}
+func (p *program) kill() { p.cmd.Kill() }
 
 func start(t *testing.T) *process.Server {
 	t.Parallel()
@@ -144,6 +128,7 @@ func start(t *testing.T) *process.Server {
 }
 
 func TestDiscovery(t *testing.T) {
+	testenv.Full(t)
 	s := start(t)
 	one := run(t, s, "discovery", "-register", "web-1=10.0.0.1:80", "-ttl", living)
 	one.prints("web-1 is registered")
@@ -195,6 +180,7 @@ func TestBalancer(t *testing.T) {
 }
 
 func TestProgress(t *testing.T) {
+	testenv.Full(t)
 	s := start(t)
 	run(t, s, "progress", "-work", "plan", "-steps", "0").ends()
 	seen := run(t, s, "progress")
@@ -284,6 +270,7 @@ func TestQueue(t *testing.T) {
 }
 
 func TestLeader(t *testing.T) {
+	testenv.Full(t)
 	s := start(t)
 	leads := func(p *program, name string) {
 		t.Helper()

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/kvorum/kvorum/internal/followpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -238,6 +239,7 @@ func TestFollow_Users(t *testing.T) {
 }
 
 func TestFollow_PromotionByForce(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	source := kvorumtest.Start(t, 1)
 	follower := start(t, 1, source)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -20,6 +21,7 @@ import (
 // A spare takes the place of a leader that is lost for good. Then the cluster survives the loss of
 // another member.
 func TestSpare_TakesThePlaceOfALostMember(t *testing.T) {
+	testenv.Full(t)
 	c := kvorumtest.Start(t, 3)
 	put(t, c.Client(), "1")
 	spare, err := kvorum.Start(context.Background(), kvorum.Config{

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -41,6 +42,7 @@ func askCluster(t *testing.T, url string) (c clusterResponse) {
 
 // Any member knows how all of them are, also without a quorum.
 func TestConsole_Verdict(t *testing.T) {
+	testenv.Full(t)
 	c := kvorumtest.Start(t, 3)
 	leader := c.Leader()
 	asked := (leader + 1) % 3

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -12,7 +13,9 @@ import (
 )
 
 // A v2 key must also expire if its TTL has passed while the member was down.
-func TestV2Keys_ExpireOnTime(t *testing.T) {
+func TestV2Keys_ExpireOnTime(t *testing.T) { synctest.Test(t, testV2KeysExpireOnTime) }
+
+func testV2KeysExpireOnTime(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	fs := vfs.NewMem()

@@ -13,6 +13,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // diskFault fails one change to the disk, or that one and all later ones.
@@ -44,7 +46,8 @@ func (b *diskFault) MaybeError(op errorfs.Op) error {
 // have everything that was acknowledged: after a failed sync, earlier writes may
 // be lost, so it must not be repeated.
 func TestDiskFailure_EndsTheMember(t *testing.T) {
-	seed := setting(t, "KVORUM_POWER_SEED", rand.Uint64N(1<<32))
+	testenv.Full(t)
+	seed := testenv.Seed(t)
 	failures, starts := 0, 0
 	for _, mode := range []struct {
 		err     error
@@ -55,7 +58,7 @@ func TestDiskFailure_EndsTheMember(t *testing.T) {
 			started, err := failOnce(t, b, rand.New(rand.NewPCG(seed, uint64(at))))
 			if err != nil {
 				op := b.failed.Load()
-				t.Fatalf("KVORUM_POWER_SEED=%d, change %d of the disk (%+v) fails with %v, forever %v: %v", seed, at, op, mode.err, mode.forever, err)
+				t.Fatalf("-seed %d, change %d of the disk (%+v) fails with %v, forever %v: %v", seed, at, op, mode.err, mode.forever, err)
 			}
 			starts += started
 			if b.failed.Load() == nil {

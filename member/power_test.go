@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -21,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/wal"
@@ -39,8 +38,7 @@ import (
 //
 // In some recoveries there is a second power loss, after which the same must be true.
 //
-//	KVORUM_POWER_SEED=n      repeats a run
-//	KVORUM_POWER_SECONDS=n   duration of the test; default 5
+// The test flag -seed repeats a run, and -duration sets its length.
 
 const (
 	logDir   = "/data/wal"
@@ -598,25 +596,13 @@ func (o *powerTest) replay(mem *vfs.MemFS, f *history) error {
 	return errors.Join(err, r.shutdown())
 }
 
-func setting(t testing.TB, name string, otherwise uint64) uint64 {
-	text := os.Getenv(name)
-	if text == "" {
-		return otherwise
-	}
-	n, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatalf("%s: %v", name, err)
-	}
-	return n
-}
-
 // The first round is short and has a crash before every change to the disk, with
 // all shares of unsynced data. The others are longer and have random crashes.
 func TestPowerLoss_KeepsAcknowledgedCommands(t *testing.T) {
-	seed := setting(t, "KVORUM_POWER_SEED", rand.Uint64N(1<<32))
-	until := time.Now().Add(time.Duration(setting(t, "KVORUM_POWER_SECONDS", 5)) * time.Second)
+	seed := testenv.Seed(t)
+	until := time.Now().Add(testenv.Duration(0, 5*time.Second, 75*time.Second))
 	first, second, rounds := 0, 0, 0
-	for round := uint64(0); round < 3 || time.Now().Before(until); round++ {
+	for round := uint64(0); round < testenv.ByTier[uint64](1, 3, 3) || time.Now().Before(until); round++ {
 		o := &powerTest{t: t, seed: seed + round*100, keep: keepFew, flush: 3, each: 1, all: true, again: 16}
 		o.load = load{seed: o.seed, proposers: 1, commands: 2, large: 10}
 		if round > 0 {
@@ -630,7 +616,7 @@ func TestPowerLoss_KeepsAcknowledgedCommands(t *testing.T) {
 			o.keep = keepAll
 		}
 		if err := o.run(); err != nil {
-			t.Fatalf("KVORUM_POWER_SEED=%d, round %d: %v", seed, round, err)
+			t.Fatalf("-seed %d, round %d: %v", seed, round, err)
 		}
 		first, second, rounds = first+o.mu.first, second+o.mu.second, rounds+1
 	}

@@ -3,7 +3,6 @@ package member
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -13,19 +12,21 @@ import (
 
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestScrub_SurvivesPowerLoss(t *testing.T) {
-	seed := setting(t, "KVORUM_POWER_SEED", rand.Uint64N(1<<32))
+	testenv.Full(t)
+	seed := testenv.Seed(t)
 	o := &powerTest{t: t, seed: seed, keep: 1000, flush: 1000, each: 1, again: 16, scrub: true}
 	o.load = load{seed: seed, proposers: 2, commands: 5, large: 4}
 	if testing.Short() {
 		o.each = 7
 	}
 	if err := o.run(); err != nil {
-		t.Fatalf("KVORUM_POWER_SEED=%d: %v", seed, err)
+		t.Fatalf("-seed %d: %v", seed, err)
 	}
 	t.Logf("seed %d: %d power losses, %d during recovery", seed, o.mu.first, o.mu.second)
 }

@@ -18,6 +18,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -672,6 +673,7 @@ func TestMessage_MustMatchItsConnection(t *testing.T) {
 
 // A snapshot ends with its connection if one of the members has an earlier version.
 func TestSnapshot_ArrivesWholeOrNotAtAll(t *testing.T) {
+	testenv.Full(t)
 	earlier, current := func(o *Options) { o.SnapshotPause = -1 }, func(*Options) {}
 	test := func(t *testing.T, sender, receiver func(*Options)) {
 		const size = 3*chunkBytes + 100

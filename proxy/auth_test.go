@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/electionpb"
 	"github.com/kvorum/kvorum/internal/lockpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/wait"
@@ -99,6 +100,7 @@ func postJSON(c *clientv3.Client, path string, body any) error {
 // Through a proxy, a user has the rights that it has at a member. With a namespace, they are
 // those for the keys with the prefix.
 func TestAuth_RightsOfUser(t *testing.T) {
+	testenv.Full(t)
 	s, root := secured(t)
 	for _, key := range []string{"a/held/1", "team/a/held/1"} {
 		if _, err := root.Put(t.Context(), key, "v"); err != nil {

@@ -27,6 +27,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/electionpb"
 	"github.com/kvorum/kvorum/internal/lockpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/compat/process"
@@ -34,7 +35,7 @@ import (
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-func TestMain(m *testing.M) { leak.Main(m, process.Cleanup) }
+func TestMain(m *testing.M) { leak.Main(m) }
 
 // run runs a proxy until the test ends, and returns its address.
 func run(t testing.TB, o proxy.Options) string {
@@ -511,6 +512,7 @@ func TestRunTCP_SkipsUnreachableEndpoints(t *testing.T) {
 }
 
 func TestRun_WithoutMembers(t *testing.T) {
+	testenv.Full(t)
 	addr := run(t, proxy.Options{Endpoints: []string{"127.0.0.1:1"}}) // nothing listens there
 	wait.For(t, "a reason", func() bool {
 		code, text := get(t, "http://"+addr+"/health")

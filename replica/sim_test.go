@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -12,11 +13,12 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 var (
 	simSeed = flag.Uint64("sim.seed", 0, "run only this seed")
-	simRuns = flag.Uint64("sim.runs", 40, "number of seeds")
+	simRuns = flag.Uint64("sim.runs", 0, "number of seeds; default: depends on the tier")
 )
 
 // sim is a cluster with clients and random faults.
@@ -49,7 +51,7 @@ type op struct {
 // everything that was acknowledged before it, and a refused command must never be
 // executed.
 func TestRandomFaults(t *testing.T) {
-	first, n := uint64(1), *simRuns
+	first, n := uint64(1), cmp.Or(*simRuns, testenv.ByTier[uint64](8, 40, 400))
 	if *simSeed != 0 {
 		first, n = *simSeed, 1
 	}
@@ -82,7 +84,7 @@ func TestRandomFaults(t *testing.T) {
 	}
 	t.Logf("%d commands and %d barriers answered; %v", acked, barriers, seen)
 	for _, mark := range []string{"crash", "crash in a sync", "snapshot", "joint", "change", "change refused", "voter joined", "canceled"} {
-		if *simSeed == 0 && *simRuns >= 40 && seen[mark] == 0 {
+		if *simSeed == 0 && n >= 40 && seen[mark] == 0 {
 			t.Errorf("never happened: %s", mark)
 		}
 	}

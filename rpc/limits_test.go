@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/rpc"
 )
@@ -158,6 +159,7 @@ func TestPendingBytes_CallsThatBeganTogether(t *testing.T) {
 
 // TestOutput_BoundedWithoutReading sends requests that need responses and reads none.
 func TestOutput_BoundedWithoutReading(t *testing.T) {
+	testenv.Full(t)
 	for name, ask := range map[string]func(w *frameClient, i uint32) error{
 		"pings": func(w *frameClient, _ uint32) error { return w.WritePing(false, [8]byte{}) },
 		"settings": func(w *frameClient, i uint32) error {

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -136,6 +137,7 @@ func addUsers(t testing.TB, c *clientv3.Client, users map[string]string, granted
 // Tokens of a server that only verifies them come from elsewhere. The server's own tasks need
 // none.
 func TestAuth_ForeignTokens(t *testing.T) {
+	testenv.Full(t)
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/member"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
@@ -74,6 +75,7 @@ func TestRestart_MovesTheOnlyMemberFromLocalhost(t *testing.T) {
 
 // What supervises a process often starts it again only after an error.
 func TestRun_RemovedMemberJoinsAgain(t *testing.T) {
+	testenv.Full(t)
 	peers := []string{port.Free(t), port.Free(t)}
 	type running struct {
 		serves chan struct{}

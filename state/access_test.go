@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -142,7 +143,7 @@ func (r generator) permissions(m *accessModel, users []string) (changes []*comma
 // it does without users: the second machine applies only the permitted commands, as the
 // cluster's. Reads, and the early check of commands, decide alike.
 func TestRandomAccess_MatchesModel(t *testing.T) {
-	runs := 100
+	runs := testenv.ByTier(10, 100, 1000)
 	if testing.Short() {
 		runs = 10
 	}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -150,7 +151,7 @@ func checkEntries(t testing.TB, r generator, entries [][][]byte) {
 }
 
 func TestApply_SurvivesRandomEntries(t *testing.T) {
-	runs := 150
+	runs := testenv.ByTier(15, 150, 1500)
 	if testing.Short() {
 		runs = 15
 	}

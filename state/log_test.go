@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -99,7 +100,7 @@ func (r generator) principal() state.Principal {
 // was not flushed, are restored from each other, and cache different amounts. All of them have the same
 // state in the end, and the same checksums on the way.
 func TestApply_OneLogGivesOneState(t *testing.T) {
-	runs := 12
+	runs := testenv.ByTier(2, 12, 120)
 	if testing.Short() {
 		runs = 2
 	}

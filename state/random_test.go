@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -273,7 +274,7 @@ func diff(want, got proto.Message) string {
 
 // The machine is swept, restarted and restored meanwhile, and its cache is emptied.
 func TestRandomCommands_MatchModel(t *testing.T) {
-	runs := 60
+	runs := testenv.ByTier(5, 60, 600)
 	if testing.Short() {
 		runs = 5
 	}

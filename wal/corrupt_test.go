@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // specimen is a log on disk and what is known about it.
@@ -185,6 +187,7 @@ func places(data []byte) (bits [][2]int) {
 // every flip must be detected, and flips in unsynced batches must not count as
 // corruption.
 func TestBitFlips(t *testing.T) {
+	testenv.Full(t)
 	sp := newSpecimen(t, true, 3)
 	got := map[string]int{}
 	for _, name := range sp.segments() {

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // disk is a file system that knows what a power loss may leave of it, down to
@@ -424,20 +426,13 @@ func (c crash) disk() *disk {
 // TestPowerLoss cuts the power at every change to the disk, recovers, cuts it
 // again during the recovery, continues, and verifies the log again.
 func TestPowerLoss(t *testing.T) {
-	rounds := 3
-	if v := os.Getenv("KVORUM_WAL_ROUNDS"); v != "" {
-		rounds, _ = strconv.Atoi(v)
-	}
-	seed := rand.Uint64()
-	if v := os.Getenv("KVORUM_WAL_SEED"); v != "" {
-		seed, _ = strconv.ParseUint(v, 10, 64)
-	}
+	rounds, seed := testenv.ByTier(1, 3, 100), testenv.Seed(t)
 	states := 0
 	for round := range rounds {
 		rng := rand.New(rand.NewPCG(seed, uint64(round)))
 		fail := func(what string, err error) {
 			t.Helper()
-			t.Fatalf("KVORUM_WAL_SEED=%d round %d: %s: %v", seed, round, what, err)
+			t.Fatalf("round %d: %s: %v", round, what, err)
 		}
 
 		second := func(c crash) {

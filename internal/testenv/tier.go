@@ -6,17 +6,21 @@
 //   - full is what CI requires before a merge.
 //   - campaign adds the long runs.
 //
-// Call Full, Campaign and ByTier directly in a test's top-level function. "make full" looks for these calls, so that
-// it repeats no test of the quick tier.
+// "make full" repeats no test of the quick tier: it runs the Test functions that call Full, ByTier or Duration. If any
+// other code of a package calls them, it runs the whole package.
+//
+// Importing this package isolates a test binary from its caller: see isolate.
 package testenv
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"testing"
 )
 
-const tierVariable = "KVORUM_TIER"
+// TierVariable is the environment variable that selects the tier.
+const TierVariable = "KVORUM_TIER"
 
 type tier int
 
@@ -26,10 +30,12 @@ const (
 	campaign
 )
 
-var selected = parseTier(os.Getenv(tierVariable))
-
-// parseTier panics on an unknown name, so that a misspelled tier does not pass as the quick one.
-func parseTier(name string) tier {
+// selected returns the tier. It panics on an unknown name, so that a misspelled tier does not pass as the quick one.
+//
+// It reads the variable on each call, although isolate has removed it: the go command caches a result only for the
+// values of those variables that a running test has read.
+func selected() tier {
+	name := cmp.Or(os.Getenv(TierVariable), os.Getenv(isolatedVariable))
 	switch name {
 	case "", "quick":
 		return quick
@@ -38,26 +44,29 @@ func parseTier(name string) tier {
 	case "campaign":
 		return campaign
 	}
-	panic(fmt.Sprintf("%s=%s is not a valid tier: use quick, full or campaign", tierVariable, name))
+	panic(fmt.Sprintf("%s=%s is not a valid tier: use quick, full or campaign", TierVariable, name))
 }
 
 // Full skips the test in the quick tier.
 func Full(t testing.TB) {
 	t.Helper()
-	if selected < full {
-		t.Skipf("runs with %s=full", tierVariable)
+	if selected() < full {
+		t.Skipf("runs with %s=full", TierVariable)
 	}
 }
 
 // Campaign skips the test in the quick and the full tier.
 func Campaign(t testing.TB) {
 	t.Helper()
-	if selected < campaign {
-		t.Skipf("runs with %s=campaign", tierVariable)
+	if selected() < campaign {
+		t.Skipf("runs with %s=campaign", TierVariable)
 	}
 }
 
 // ByTier returns the argument for the selected tier, such as a number of rounds or a duration.
 func ByTier[T any](ofQuick, ofFull, ofCampaign T) T {
-	return [...]T{ofQuick, ofFull, ofCampaign}[selected]
+	return [...]T{ofQuick, ofFull, ofCampaign}[selected()]
 }
+
+// InCampaign reports whether the campaign tier is selected. Campaigns may check times, since they run alone.
+func InCampaign() bool { return selected() == campaign }

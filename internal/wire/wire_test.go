@@ -10,6 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // decoders are told apart by the first byte of an input.
@@ -77,6 +79,7 @@ func TestDecode_MatchesPackageProto(t *testing.T) {
 }
 
 func TestTxn_LimitsNesting(t *testing.T) {
+	testenv.Full(t)
 	nest := func(inner []byte, levels int) []byte {
 		for range levels {
 			op := protowire.AppendBytes([]byte{4<<3 | 2}, inner)

@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/archive"
 	"github.com/kvorum/kvorum/internal/etcdfile"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/server/archiver"
 	"github.com/kvorum/kvorum/test/s3server"
@@ -56,6 +57,7 @@ func awaitBackup(t *testing.T, a *archive.Archive, revision int64) (newest archi
 }
 
 func TestArchiver_AnotherMemberTakesOver(t *testing.T) {
+	testenv.Full(t)
 	for _, pieces := range []string{"false", "true"} {
 		t.Run("pieces "+pieces, func(t *testing.T) { testAnotherMemberTakesOver(t, "--backup-pieces="+pieces) })
 	}
@@ -90,6 +92,7 @@ func testAnotherMemberTakesOver(t *testing.T, flag string) {
 }
 
 func TestArchiver_LeaderEndsDuringUpload(t *testing.T) {
+	testenv.Full(t)
 	for name, end := range map[string]func(*kvorumtest.Cluster, int){"killed": (*kvorumtest.Cluster).Kill, "stopped": (*kvorumtest.Cluster).Stop} {
 		t.Run(name, func(t *testing.T) {
 			bucket := s3server.New(t)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/archive"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/server/restore"
 	"github.com/kvorum/kvorum/test/s3server"
@@ -47,6 +48,7 @@ func restored(t *testing.T, o restore.ArchiveOptions) (keys string, r restore.Re
 }
 
 func TestFromArchive_RestoresAnyStateBetweenBackups(t *testing.T) {
+	testenv.Full(t)
 	bucket := s3server.New(t)
 	s := start(t, kvorum.Config{Flags: []string{"--backup-to=" + bucket.Location, "--backup-changes-interval=1s"}})
 	a := archiveIn(t, bucket.Location)
@@ -102,6 +104,7 @@ func TestFromArchive_RestoresAnyStateBetweenBackups(t *testing.T) {
 }
 
 func TestFromArchive_ChangesOfSeveralLeaders(t *testing.T) {
+	testenv.Full(t)
 	backups := t.TempDir()
 	c := kvorumtest.Start(t, 3, "--backup-to="+backups, "--backup-changes-interval=1s")
 	a := archiveIn(t, backups)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/archive"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/server/restore"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -75,6 +76,7 @@ func TestFromArchive_IgnoresAnEmptyServer(t *testing.T) {
 }
 
 func TestFromArchive_AsksWhichHistory(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	backups, dir := t.TempDir(), t.TempDir()
 	a := archiveIn(t, backups)
@@ -132,6 +134,7 @@ func TestRun_ContinuesTheDestinationOfTheSnapshot(t *testing.T) {
 
 // Compactions and leases without keys do not change the revision.
 func TestFromArchive_KeepsCompactionsAndEndedLeases(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	backups, ctx := t.TempDir(), t.Context()
 	a := archiveIn(t, backups)

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/server/restore"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/test/wait"
@@ -32,6 +33,7 @@ func restoredUsers(t *testing.T, o restore.ArchiveOptions) (users, warning strin
 }
 
 func TestFromArchive_NeverReopensAccessSilently(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	backups, ctx := t.TempDir(), t.Context()
 	s := start(t, kvorum.Config{ListenClientURLs: []string{"http://127.0.0.1:0"},

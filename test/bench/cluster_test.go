@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -12,15 +11,10 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/bench/internal/kube"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
-
-func TestMain(m *testing.M) {
-	code := m.Run()
-	process.Cleanup()
-	os.Exit(code)
-}
 
 // startSecure starts members of kvorum with mTLS.
 func startSecure(t *testing.T, members int) *server {
@@ -39,6 +33,7 @@ func startSecure(t *testing.T, members int) *server {
 }
 
 func TestSteady_CountsTheWorkOfThreeMembers(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	h := newTarget(options{rate: 100, seconds: 1, value: 1000, big: 100}, startSecure(t, 3))
 	r, err := h.runSteadily(t.Context(), putRequest)
@@ -80,6 +75,7 @@ func TestSchedule_HasTheRate(t *testing.T) {
 }
 
 func TestKubernetes_RunsAfterAnAbortedStep(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	ctx, s := t.Context(), startSecure(t, 1)
 	c, err := kube.Connect([]string{s.client}, s.trust())

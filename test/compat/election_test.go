@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
@@ -21,11 +22,13 @@ import (
 // library, with a cluster that requires users to log in. It kills the leader of
 // the cluster together with the elected candidate.
 func TestElectionWithPassword(t *testing.T) {
-	needClients(t)
+	testenv.Campaign(t)
 	servers := process.StartCluster(t, 3, process.Options{Flags: []string{"--bcrypt-cost=4"}})
 	requireUsers(t, servers[0], "election/")
 	path := filepath.Join(t.TempDir(), "leader")
-	if out, err := exec.Command("go", "build", "-o", path, "../../examples/leader").CombinedOutput(); err != nil {
+	build := exec.Command("go", "build", "-o", path, "../../examples/leader")
+	build.Env = testenv.CallerEnviron()
+	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v\n%s", err, out)
 	}
 

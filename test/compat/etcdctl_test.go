@@ -4,31 +4,27 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/cockroachdb/datadriven"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 )
 
-// envClients enables the tests with external binaries: etcdctl 3.7, built from
-// the module in test/bench/etcd (which downloads its dependencies), and etcdctl
-// 3.4 from Debian's package etcd-client.
-const envClients = "KVORUM_COMPAT"
-
-// envEtcdctl is the path of an etcdctl 3.7 to use instead of building one.
-const envEtcdctl = "KVORUM_COMPAT_ETCDCTL"
+var etcdctlFlag = flag.String("etcdctl", "", "an etcdctl 3.7 to use instead of building one from the module in test/bench/etcd")
 
 // scripts37 are the scripts for etcdctl 3.7, each for a new server.
 var scripts37 = []string{"testdata/etcdctl/3.7", "testdata/etcdctl/3.7-auth"}
@@ -43,9 +39,7 @@ func TestEtcdctl37(t *testing.T) {
 
 // TestEtcdctl34 does the same with the older version in Debian.
 func TestEtcdctl34(t *testing.T) {
-	if os.Getenv(envClients) == "" {
-		t.Skipf("needs Debian's etcd-client: run make compat, or set %s=1", envClients)
-	}
+	testenv.Campaign(t)
 	path := "/usr/bin/etcdctl"
 	if _, err := os.Stat(path); err != nil {
 		t.Skip("etcdctl 3.4 is not installed: apt-get install etcd-client")
@@ -58,6 +52,7 @@ func TestEtcdctl34(t *testing.T) {
 // TestOwnEtcdctl checks that package ctl, called as etcdctl, prints the same as
 // etcdctl 3.7.
 func TestOwnEtcdctl(t *testing.T) {
+	testenv.Full(t)
 	if rewriting() {
 		t.Skip("what etcdctl prints is recorded from etcdctl")
 	}
@@ -73,6 +68,7 @@ func TestOwnEtcdctl(t *testing.T) {
 
 // TestEtcdctlThroughAProxy checks that the output is the same through a proxy.
 func TestEtcdctlThroughAProxy(t *testing.T) {
+	testenv.Full(t)
 	if rewriting() {
 		t.Skip("what etcdctl prints is recorded from etcdctl")
 	}
@@ -112,24 +108,15 @@ var ownDifferences = map[string]*regexp.Regexp{
 }
 
 // envSelf makes this test binary run package ctl as etcdctl.
-const envSelf = "KVORUM_COMPAT_SELF"
+const envSelf = "TEST_PLAYS_ETCDCTL"
 
 func beEtcdctl() int { return ctl.Run(context.Background(), ctl.New(ctl.Etcdctl)) }
 
 func etcdctl37(t *testing.T) string {
-	if path := os.Getenv(envEtcdctl); path != "" {
-		return path
+	if *etcdctlFlag != "" {
+		return *etcdctlFlag
 	}
-	if os.Getenv(envClients) == "" {
-		t.Skipf("builds etcdctl from modules to be downloaded: run make compat, or set %s=1", envClients)
-	}
-	path := filepath.Join(t.TempDir(), "etcdctl")
-	build := exec.Command("go", "build", "-o", path, "go.etcd.io/etcd/etcdctl/v3")
-	build.Dir = filepath.Join("..", "bench", "etcd")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("go build etcdctl: %v\n%s", err, out)
-	}
-	return path
+	return buildEtcd(t, "etcdctl")
 }
 
 // runEtcdctl runs a script of command lines. The only command is "run": its
@@ -143,7 +130,7 @@ func runEtcdctl(t *testing.T, script, version, path string) {
 // runEtcdctlAt does the same with the address that at returns for the server.
 func runEtcdctlAt(t *testing.T, script, version, path string, at func(*process.Server) string) {
 	if rewriting() && !process.Reference() {
-		t.Fatalf("answers are recorded from a real etcd: set %s", process.Env)
+		t.Fatal("responses are recorded from a real etcd: set -server")
 	}
 	out, err := etcdctl(path, "version").CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "API version: "+version) {

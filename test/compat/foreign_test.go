@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
@@ -22,7 +23,7 @@ import (
 // code with Go's.
 
 func TestNodeClient(t *testing.T) {
-	needClients(t)
+	testenv.Campaign(t)
 	runForeign(t, program(t, "node"), installForNode(t, "client.js"))
 }
 
@@ -48,18 +49,11 @@ func installForNode(t *testing.T, script string) string {
 const python = "/usr/bin/python3" // Debian's, which has Debian's packages
 
 func TestPythonClient(t *testing.T) {
-	needClients(t)
+	testenv.Campaign(t)
 	if err := exec.Command(python, "-c", "import grpc, google.protobuf").Run(); err != nil {
 		t.Skip("grpcio is not installed: apt-get install python3-grpcio")
 	}
 	runForeign(t, python, filepath.Join("testdata", "foreign", "client.py"))
-}
-
-func needClients(t *testing.T) {
-	t.Helper()
-	if os.Getenv(envClients) == "" {
-		t.Skipf("needs clients from elsewhere: run make compat, or set %s=1", envClients)
-	}
 }
 
 func program(t *testing.T, name string) string {

@@ -3,10 +3,10 @@ package compat
 import (
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -20,16 +20,16 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
-// envEtcds names further servers for TestImport, separated by colons.
-const envEtcds = "KVORUM_COMPAT_ETCDS"
+var etcdsFlag = flag.String("etcds", "", "further servers for TestImport, separated by colons")
 
 // TestImport kills a real etcd while clients write to it, and imports its data
 // directory. The result must be what the same etcd has after its own restart.
 func TestImport(t *testing.T) {
-	for _, binary := range append(filepath.SplitList(os.Getenv(envEtcds)), "3.4", "3.7") {
+	for _, binary := range append(filepath.SplitList(*etcdsFlag), "3.4", "3.7") {
 		t.Run(filepath.Base(binary), func(t *testing.T) {
 			switch binary {
 			case "3.4":
@@ -47,10 +47,10 @@ func etcd37(t *testing.T) string { return buildEtcd(t, "server") }
 // buildEtcd builds one of etcd's programs, of the version in test/bench/etcd.
 func buildEtcd(t *testing.T, name string) string {
 	t.Helper()
-	needClients(t)
+	testenv.Campaign(t)
 	path := filepath.Join(t.TempDir(), name)
 	build := exec.Command("go", "build", "-o", path, "go.etcd.io/etcd/"+name+"/v3")
-	build.Dir = filepath.Join("..", "bench", "etcd")
+	build.Dir, build.Env = filepath.Join("..", "bench", "etcd"), testenv.CallerEnviron()
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("go build %s: %v\n%s", name, err, out)
 	}
@@ -58,8 +58,7 @@ func buildEtcd(t *testing.T, name string) string {
 }
 
 func testImport(t *testing.T, binary string) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	// Snapshots make etcd remove parts of its log.
 	etcd := process.Start(t, process.Options{Binary: binary, Flags: []string{"--snapshot-count=300", "--bcrypt-cost=4"}})
 	churn(t, etcd, seed)
@@ -80,8 +79,7 @@ func TestImport_V2(t *testing.T) {
 	if rewriting() {
 		t.Skip("records nothing")
 	}
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	etcd := process.Start(t, process.Options{Binary: etcd34(t), Flags: []string{"--enable-v2", "--snapshot-count=300"}})
 	requests := &v2Script{server: etcd}
 	requests.awaitVersion(t)

@@ -13,6 +13,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
@@ -49,14 +50,14 @@ func requireUsers(t testing.TB, s *process.Server, prefixes ...string) {
 }
 
 func TestNodeLogin(t *testing.T) {
-	needClients(t)
+	testenv.Campaign(t)
 	s := process.Start(t, process.Options{Flags: []string{"--bcrypt-cost=4"}})
 	requireUsers(t, s, "/app/")
 	runLogin(t, program(t, "node"), installForNode(t, "etcd3_login.js"), s)
 }
 
 func TestPythonLogin(t *testing.T) {
-	needClients(t)
+	testenv.Campaign(t)
 	ca := authority.New(t, "compat")
 	pair := ca.Issue("server")
 	dir := t.TempDir()
@@ -101,7 +102,7 @@ example.org {
 
 // TestCoreDNS lets CoreDNS answer from records in the store.
 func TestCoreDNS(t *testing.T) {
-	needClients(t)
+	testenv.Campaign(t)
 	dir := t.TempDir()
 	build := exec.Command("go", "build", "-o", dir, ".")
 	build.Dir = "coredns"

@@ -40,7 +40,7 @@ func TestMetrics(t *testing.T) {
 	slices.Sort(have)
 	if rewriting() {
 		if !process.Reference() {
-			t.Fatalf("names are recorded from a real etcd: set %s", process.Env)
+			t.Fatal("names are recorded from a real etcd: set -server")
 		}
 		want(t, os.WriteFile(metricNames, []byte(strings.Join(have, "\n")+"\n"), 0o644))
 		return

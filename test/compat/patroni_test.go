@@ -16,13 +16,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
 )
 
 // TestKeysFromPython runs python3-etcd, a client of the v2 API.
 func TestKeysFromPython(t *testing.T) {
-	needClients(t)
+	testenv.Campaign(t)
 	if err := exec.Command(python, "-c", "import etcd").Run(); err != nil {
 		t.Skip("python-etcd is not installed: apt-get install python3-etcd")
 	}
@@ -38,7 +39,7 @@ func TestKeysFromPython(t *testing.T) {
 // Patroni can use the v2 API, and v3 over JSON. It logs in with a user and
 // password.
 func TestPatroni(t *testing.T) {
-	needClients(t)
+	testenv.Campaign(t)
 	patroni := program(t, "patroni")
 	found, err := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if err != nil || len(found) == 0 {

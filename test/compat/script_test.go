@@ -20,7 +20,6 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 	"github.com/google/go-cmp/cmp"
-	"github.com/kvorum/kvorum/test/compat/process"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
@@ -29,6 +28,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 // TestScripts runs each script in testdata with a new server. The commands are:
@@ -52,7 +53,7 @@ import (
 // hundred times the text, and {{member}} by the ID of the server's member.
 func TestScripts(t *testing.T) {
 	if rewriting() && !process.Reference() {
-		t.Fatalf("answers are recorded from a real etcd: set %s", process.Env)
+		t.Fatal("responses are recorded from a real etcd: set -server")
 	}
 	scripts, err := filepath.Glob("testdata/*.script")
 	if err != nil || len(scripts) == 0 {

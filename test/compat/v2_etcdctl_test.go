@@ -13,15 +13,15 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 // TestV2Etcdctl checks that etcdctl 3.4, with the v2 API, prints the same with
 // kvorum as with etcd 3.4.
 func TestV2Etcdctl(t *testing.T) {
-	if os.Getenv(envClients) == "" {
-		t.Skipf("needs Debian's etcd-client: run make compat, or set %s=1", envClients)
-	}
+	testenv.Campaign(t)
 	path, err := exec.LookPath("etcdctl")
 	if err != nil {
 		t.Skip("etcdctl 3.4 is not installed: apt-get install etcd-client")

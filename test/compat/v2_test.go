@@ -5,11 +5,11 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -22,16 +22,17 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
-// envEtcd34 is the path of an etcd 3.4, the last version with the v2 API that
-// is widely used.
-const envEtcd34 = "KVORUM_COMPAT_ETCD34"
+var etcd34Flag = flag.String("etcd34", "", "an etcd 3.4, the last version with the v2 API; default: etcd in PATH")
 
 // TestV2 sends the requests in testdata/v2 to kvorum and compares the responses
 // with those of etcd 3.4.23.
 func TestV2(t *testing.T) {
+	testenv.Full(t)
 	if rewriting() {
 		t.Skip("the answers are recorded by TestV2Etcd34")
 	}
@@ -66,11 +67,9 @@ func TestV2Etcd34(t *testing.T) {
 }
 
 func etcd34(t *testing.T) string {
-	path := os.Getenv(envEtcd34)
-	if path == "" && os.Getenv(envClients) == "" {
-		t.Skipf("needs etcd 3.4: run make compat, or name one in %s", envEtcd34)
-	}
+	path := *etcd34Flag
 	if path == "" {
+		testenv.Campaign(t)
 		found, err := exec.LookPath("etcd")
 		if err != nil {
 			t.Skip("etcd 3.4 is not installed: apt-get install etcd-server")

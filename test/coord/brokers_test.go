@@ -115,7 +115,7 @@ type beanstalkdBroker struct{ *wire }
 func startBeanstalkd(b *testing.B) func() broker {
 	addr := port.Free(b)
 	host, number, _ := net.SplitHostPort(addr)
-	launch(b, exec.Command(installed(b, "beanstalkd"), "-l", host, "-p", number, "-b", b.TempDir(), "-f0"))
+	startProgram(b, exec.Command(installed(b, "beanstalkd"), "-l", host, "-p", number, "-b", b.TempDir(), "-f0"))
 	return func() broker { return beanstalkdBroker{dial(b, addr)} }
 }
 
@@ -148,7 +148,7 @@ func startNATS(b *testing.B) func() broker {
 	if err := os.WriteFile(filepath.Join(dir, "config"), config, 0o600); err != nil {
 		b.Fatal(err)
 	}
-	launch(b, exec.Command(installed(b, "nats-server"), "-c", filepath.Join(dir, "config")))
+	startProgram(b, exec.Command(installed(b, "nats-server"), "-c", filepath.Join(dir, "config")))
 	clients := 0
 	connect := func() natsBroker {
 		clients++

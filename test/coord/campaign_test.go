@@ -18,6 +18,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -64,12 +65,13 @@ func (l *link) listen(t *testing.T, target string) string {
 // The holder's processes ignore SIGTERM, and hold a lock of the kernel on a file. The next holder finds that
 // file locked if any of them still exists.
 func TestCampaign_HoldersNeverOverlap(t *testing.T) {
+	testenv.Full(t)
 	if _, err := exec.LookPath("flock"); err != nil {
 		t.Skip(err)
 	}
 	member, _ := start(t)
 	rounds, ttl := 3, 5*time.Second
-	if full {
+	if testenv.InCampaign() {
 		rounds = 200
 	}
 	var slowest atomic.Int64
@@ -105,7 +107,7 @@ func TestCampaign_HoldersNeverOverlap(t *testing.T) {
 				for old := slowest.Load(); int64(took) > old && !slowest.CompareAndSwap(old, int64(took)); {
 					old = slowest.Load()
 				}
-				if full && took > ttl+time.Second {
+				if testenv.InCampaign() && took > ttl+time.Second {
 					t.Errorf("the next holder started after %v", took)
 				}
 			})
@@ -118,9 +120,10 @@ func TestCampaign_HoldersNeverOverlap(t *testing.T) {
 
 // Workers and producers vanish in the middle of requests and jobs, and the leader is killed again and again.
 func TestCampaign_NoJobIsLost(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	jobs, kills := 600, 1
-	if full {
+	if testenv.InCampaign() {
 		jobs, kills = 100_000, 10
 	}
 	servers := process.StartCluster(t, 3, process.Options{})

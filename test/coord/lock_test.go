@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"go.etcd.io/etcd/client/v3/concurrency"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 func TestLock_AllClientsExcludeEachOther(t *testing.T) {
@@ -57,6 +59,7 @@ func TestLock_AllClientsExcludeEachOther(t *testing.T) {
 }
 
 func TestLock_WaitOutlastsTTL(t *testing.T) {
+	testenv.Full(t)
 	s, _ := start(t)
 	s.expect("POST locks/a?ttl=8", 200, "") // never renewed
 	waited, _ := strconv.Atoi(s.expect("POST locks/a?ttl=5&wait=2m", 200, "").field("waited_ms"))
@@ -129,6 +132,7 @@ func TestFence_RejectsFormerHolder(t *testing.T) {
 }
 
 func TestLock_StopsWholeGroup(t *testing.T) {
+	testenv.Full(t)
 	s, _ := start(t)
 	holder := func(name string, flags ...string) program {
 		script := `trap 'echo terminated; exit 3' TERM; sleep 600 & echo runs; wait`

@@ -1,6 +1,4 @@
 // Package coord tests locks, elections and queues with real servers, commands and clients.
-//
-// With KVORUM_COORD_FULL=1, the campaigns have their full size and also check times.
 package coord
 
 import (
@@ -19,19 +17,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 // patience bounds what takes no time on an idle machine.
 const patience = 2 * time.Minute
-
-var full = os.Getenv("KVORUM_COORD_FULL") != ""
-
-func TestMain(m *testing.M) {
-	code := m.Run()
-	process.Cleanup()
-	os.Exit(code)
-}
 
 // site is a member or proxy, as one user sees it.
 type site struct {
@@ -139,24 +130,14 @@ func (s site) until(path, pattern string) {
 // program is a running process, whose standard output and error are read together.
 type program struct {
 	t testing.TB
-	*exec.Cmd
+	*launch.Child
 	out *bufio.Reader
 }
 
-func launch(t testing.TB, cmd *exec.Cmd) program {
+func startProgram(t testing.TB, cmd *exec.Cmd) program {
 	t.Helper()
-	r, w, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer w.Close()
-	cmd.Stdout, cmd.Stderr = w, w
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	_ = r.SetReadDeadline(time.Now().Add(patience))
-	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait(); r.Close() })
-	return program{t, cmd, bufio.NewReader(r)}
+	child, output := launch.StartReading(t, cmd)
+	return program{t, child, bufio.NewReader(output)}
 }
 
 // command returns the command for a line such as "kvorum lock a" or "etcdctl get a", and further arguments. Commands
@@ -174,7 +155,7 @@ func (s site) command(line string, args ...string) *exec.Cmd {
 
 func (s site) start(line string, args ...string) program {
 	s.t.Helper()
-	return launch(s.t, s.command(line, args...))
+	return startProgram(s.t, s.command(line, args...))
 }
 
 // run requires that a command succeeds, and returns its output.
@@ -200,8 +181,7 @@ func (p program) ends(code int, pattern string) string {
 	if err != nil {
 		p.t.Fatalf("%v or one of its children still runs, after %q", p.Args, rest)
 	}
-	_ = p.Wait()
-	if got := p.ProcessState.ExitCode(); got != code || !regexp.MustCompile(pattern).Match(rest) {
+	if got := p.ExitCode(p.t); got != code || !regexp.MustCompile(pattern).Match(rest) {
 		p.t.Fatalf("%v ended with %d and %q, want %d and %s", p.Args, got, rest, code, pattern)
 	}
 	return string(rest)

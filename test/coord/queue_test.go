@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/queue"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -46,6 +47,7 @@ func TestQueue_DeliversAnyBytesInOrder(t *testing.T) {
 }
 
 func TestQueue_RedeliversAndRejectsLateReceipt(t *testing.T) {
+	testenv.Full(t)
 	s, _ := start(t)
 	s.send("POST queues/q?attempts=2", "job", 201, "")
 	late := s.expect("POST queues/q/take?ttl=1", 200, "")
@@ -67,6 +69,7 @@ func TestQueue_RedeliversAndRejectsLateReceipt(t *testing.T) {
 }
 
 func TestQueue_DelaysAndBackOff(t *testing.T) {
+	testenv.Full(t)
 	s, _ := start(t)
 	s.send("POST queues/q?delay=1h", "much later", 201, "")
 	s.send("POST queues/q?attempts=3", "fails", 201, "")
@@ -93,6 +96,7 @@ func TestQueue_DelaysAndBackOff(t *testing.T) {
 }
 
 func TestQueue_StopsBeforeStoreIsFull(t *testing.T) {
+	testenv.Full(t)
 	s, _ := start(t, "--quota-backend-bytes=33554432")
 	job, random := make([]byte, 200<<10), rand.NewChaCha8([32]byte{})
 	r := response{status: 201}
@@ -137,6 +141,7 @@ func parallel(t testing.TB, goroutines, n int, do func(int) error) {
 
 // Whatever is claimed, and wherever the cursor of a host is, a take returns the oldest free job.
 func TestQueue_TakesOldestFreeJob(t *testing.T) {
+	testenv.Full(t)
 	_, server := start(t)
 	ctx, c := t.Context(), queue.Caller{Store: coord.NewStore(server.Dial(t))}
 	hosts := []*queue.Module{host(t), host(t)}
@@ -176,10 +181,11 @@ func TestQueue_TakesOldestFreeJob(t *testing.T) {
 }
 
 func TestWork_AcknowledgesRetriesAndSurvivesKill(t *testing.T) {
+	testenv.Full(t)
 	s, _ := start(t)
 	stdin := s.command("kvorum enqueue q")
 	stdin.Stdin = strings.NewReader("one\n")
-	launch(t, stdin).ends(0, "^1\n$")
+	startProgram(t, stdin).ends(0, "^1\n$")
 	s.start("kvorum enqueue q").ends(128, "standard input is empty")
 	s.start("kvorum work q -- /no/such/program").ends(1, "no such file")
 
@@ -206,6 +212,7 @@ func TestWork_AcknowledgesRetriesAndSurvivesKill(t *testing.T) {
 }
 
 func TestWork_RenewsClaimOfLongJob(t *testing.T) {
+	testenv.Full(t)
 	s, _ := start(t)
 	s.run("kvorum enqueue q long")
 	s.start("kvorum work q --ttl 6 --drain sleep 8").ends(0, "^$")

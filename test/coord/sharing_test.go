@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/internal/apiclient"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
@@ -184,6 +185,7 @@ func TestQuota_LetsWorkersEmptyAFullQueue(t *testing.T) {
 }
 
 func TestQuota_HoldsAfterRestoreAndPromotion(t *testing.T) {
+	testenv.Full(t)
 	backups, dir := t.TempDir(), t.TempDir()
 	root, source := shared(t, "--backup-to="+backups)
 	for _, line := range []string{
@@ -238,6 +240,7 @@ func (s site) top(done func(apiclient.Top) bool) (top apiclient.Top) {
 }
 
 func TestTop_CountsAllAPIsBehindAProxy(t *testing.T) {
+	testenv.Full(t)
 	root, server := shared(t, "--warning-unary-request-duration=1ns")
 	ann, monitor, ctx := root.as("ann").proxy(), root.as("m\x1b[2Jon"), t.Context()
 	root.run("kvorum quota set /v3/nested/ --keys 1")
@@ -320,7 +323,7 @@ func TestTop_CountsAllAPIsBehindAProxy(t *testing.T) {
 	})
 	shell := exec.Command("sh", "-c", `"$KV" `+string(remedy[1]))
 	shell.Env = root.command("kvorum").Env
-	launch(t, shell).ends(0, "/v3/nested/")
+	startProgram(t, shell).ends(0, "/v3/nested/")
 	if _, err := c.Put(ctx, "/v3/nested/b", ""); err != nil {
 		t.Errorf("after the remedy: %v", err)
 	}

@@ -7,11 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestUsers_ThroughProxy(t *testing.T) {
+	testenv.Full(t)
 	root, _ := start(t, "--bcrypt-cost=4")
 	for _, line := range []string{
 		"user add root:r", "user grant-role root root", "user add ann:a", "user add eve:e", "role add team",
@@ -59,6 +61,7 @@ func TestUsers_ThroughProxy(t *testing.T) {
 }
 
 func TestMetrics_ShowLocksAndQueues(t *testing.T) {
+	testenv.Full(t)
 	s, server := start(t)
 	s.start("kvorum lock backup --ttl 600 sleep 600")
 	s.send("POST queues/mail", "job", 201, "")
@@ -82,6 +85,7 @@ func TestMetrics_ShowLocksAndQueues(t *testing.T) {
 }
 
 func TestRestart_EndsWaitsAndKeepsHolders(t *testing.T) {
+	testenv.Full(t)
 	s, server := start(t)
 	holder := s.start("kvorum lock a --ttl 600 -- sh -c", "echo runs; exec sleep 600")
 	holder.prints("^runs$")
@@ -104,6 +108,7 @@ func TestRestart_EndsWaitsAndKeepsHolders(t *testing.T) {
 }
 
 func TestExamples_InOtherLanguages(t *testing.T) {
+	testenv.Full(t)
 	for extension, interpreter := range map[string]string{"sh": "sh", "py": "python3", "mjs": "node"} {
 		t.Run(interpreter, func(t *testing.T) {
 			for _, program := range []string{interpreter, "curl"} {
@@ -113,7 +118,7 @@ func TestExamples_InOtherLanguages(t *testing.T) {
 			}
 			s, server := start(t)
 			script := func(name, argument string) program {
-				return launch(t, exec.Command(interpreter, "../../examples/http/"+name+"."+extension, server.ClientURL(), argument))
+				return startProgram(t, exec.Command(interpreter, "../../examples/http/"+name+"."+extension, server.ClientURL(), argument))
 			}
 			held := s.expect("POST locks/report?ttl=600", 200, "")
 			locked := script("lock", "a&b c")

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -335,6 +336,7 @@ func TestKilledMember_LosesNothing(t *testing.T) {
 }
 
 func TestMember_CanBeReplaced(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, steadyFlags)
 	ctx := t.Context()

@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -45,6 +46,7 @@ func forge(t *testing.T, m *clusterMember) {
 // member is detected, named by an alarm, and stops serving; the others
 // continue, and it can be replaced.
 func TestDivergedMember_IsFenced(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	// The table of a member that is killed is behind its log, far enough to be
 	// forged.

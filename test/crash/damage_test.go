@@ -16,6 +16,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -185,6 +186,7 @@ func (s site) wantRefused(t *testing.T, p *process, before []string, all []writt
 // all acknowledged writes, or be refused without a change. Then recover must save the data: all of
 // them, unless they were only in the damaged segment of the log.
 func TestDamageMatrix(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	damages := map[string]func([]byte) []byte{
 		"deleted": nil,
@@ -239,6 +241,7 @@ func TestDamageMatrix(t *testing.T) {
 
 // The log does not reach back to the first keys, so recover has only the rows of the table.
 func TestRecover_SalvagesRowsWithoutTheLog(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	original := newSite(t)
 	all := original.session(t, nil, 60, 30_000, syscall.SIGTERM)
@@ -258,6 +261,11 @@ func TestRecover_SalvagesRowsWithoutTheLog(t *testing.T) {
 			}
 		}
 	}
+	// The kill may interrupt the writing of a file of rows. Without the manifests, recover cannot tell that the file
+	// was never in use, and would rightly warn about it.
+	const footerMagic = "\xf0\x9f\xaa\xb3\xf0\x9f\xaa\xb3"
+	remove(t, table(restored, "*.sst"), func(b []byte) bool { return !bytes.HasSuffix(b, []byte(footerMagic)) })
+
 	every := func([]byte) bool { return true }
 	for name, c := range map[string]struct {
 		damage   func(*testing.T, site)
@@ -313,6 +321,7 @@ func TestRecover_SalvagesRowsWithoutTheLog(t *testing.T) {
 
 // Without evidence outside the log, these losses would look like writes that were never synced.
 func TestStart_RefusesALogThatLostItsEnd(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	original := newSite(t)
 	p, c := original.start(t), original.client(t)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -68,6 +69,7 @@ func writes(t *testing.T, what string, m *resident) {
 
 // Each member that others cannot dial takes part fully, whatever the reason.
 func TestOneDirection_Suffices(t *testing.T) {
+	testenv.Full(t)
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
 	members := foundAt(t, machines, []string{machines[0].url(), machines[1].url(), machines[2].url()})
@@ -93,6 +95,7 @@ func TestOneDirection_Suffices(t *testing.T) {
 
 // A member that others cannot dial receives its first data, too.
 func TestOneDirection_SufficesToJoin(t *testing.T) {
+	testenv.Full(t)
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2)}
 	members := foundAt(t, machines[:1], []string{machines[0].url()})
@@ -111,6 +114,7 @@ func TestOneDirection_SufficesToJoin(t *testing.T) {
 }
 
 func TestMovedMember_IsRecordedAtItsNewAddress(t *testing.T) {
+	testenv.Full(t)
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
 	members := foundAt(t, machines, []string{machines[0].url(), machines[1].url(), machines[2].url()})
@@ -178,6 +182,7 @@ func TestMovedMember_IsRecordedAtItsNewAddress(t *testing.T) {
 }
 
 func TestName_MayResolveLateAndDisappear(t *testing.T) {
+	testenv.Full(t)
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
 	members := foundAt(t, machines, []string{machines[0].url(), machines[1].url(), "http://m3.test:2380"})
@@ -192,6 +197,7 @@ func TestName_MayResolveLateAndDisappear(t *testing.T) {
 }
 
 func TestMemberBehindNAT_TakesPart(t *testing.T) {
+	testenv.Full(t)
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.behindNAT(3)}
 	members := foundAt(t, machines, []string{machines[0].url(), machines[1].url(), machines[2].url()})
@@ -201,6 +207,7 @@ func TestMemberBehindNAT_TakesPart(t *testing.T) {
 
 // A cluster of one member can grow after that has moved. Its members have certificates for their addresses.
 func TestMovedOnlyMember_CanBeJoined(t *testing.T) {
+	testenv.Full(t)
 	l := newLAN(t)
 	dir := t.TempDir()
 	serve := func(m *machine, name string, flags ...string) *process {

@@ -3,9 +3,12 @@ package crash
 import (
 	"strings"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 func TestDiscovery_FoundsCluster(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	registry := newSite(t)
 	process := registry.start(t)

@@ -18,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -77,6 +78,7 @@ func startOnDisk(t *testing.T, size, script string, flags ...string) (*process, 
 // TestFullDisk_StopsServer fills a small disk. The server ends with the reason,
 // and has every acknowledged write once there is space.
 func TestFullDisk_StopsServer(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	p, c := startOnDisk(t, "24m", `
 		"$@"; echo "ended with code $?"
@@ -95,6 +97,7 @@ func TestFullDisk_StopsServer(t *testing.T) {
 // TestFullDisk_RefusesWrites fills a small disk slowly. Before it is full, writes are refused, and they are accepted again after
 // keys were deleted.
 func TestFullDisk_RefusesWrites(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	p, c := startOnDisk(t, "300m", `
 		fallocate -l 180m "$disk/other"
@@ -132,6 +135,7 @@ func TestFullDisk_RefusesWrites(t *testing.T) {
 // TestFullDisk_LeavesNoHalfFile saves and restores on a small disk. Each command ends with the reason and a remedy, and
 // the disk is as empty as before.
 func TestFullDisk_LeavesNoHalfFile(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	from := newSite(t)
 	p, c := from.start(t), from.client(t)
@@ -204,6 +208,7 @@ func serving(t *testing.T, c *clientv3.Client) <-chan struct{} {
 // end: the data of the failed sync may be lost, and the next sync would
 // succeed.
 func TestFailedSync_StopsServer(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	if err := exec.Command("strace", "-f", "-o", os.DevNull, "true").Run(); err != nil {
 		t.Skipf("strace cannot be run here: %v", err)
@@ -237,6 +242,7 @@ func TestFailedSync_StopsServer(t *testing.T) {
 // TestStart_RefusesForeignDirectory starts a server as a user without write
 // permission.
 func TestStart_RefusesForeignDirectory(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	if os.Getuid() != 0 {
 		t.Skip("only root can become another user")
@@ -247,8 +253,10 @@ func TestStart_RefusesForeignDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	readable := filepath.Join(filepath.Dir(s.dir), "kvorum") // unlike root's cache
+	run(t, "cp", kvorum, readable)
 	before := contents(t, s.dir)
-	p := start(t, append([]string{"setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", kvorum}, s.flags()...)...)
+	p := start(t, append([]string{"setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", readable}, s.flags()...)...)
 	if code := p.code(t); code != 1 {
 		t.Errorf("exit code %d:\n%s", code, p.output)
 	}
@@ -280,6 +288,7 @@ func throw(t *testing.T, addr, begin string, rng *rand.Rand) {
 
 // TestClientPort_SurvivesGarbage sends invalid input to the client port.
 func TestClientPort_SurvivesGarbage(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	s := newSite(t)
 	p := s.start(t)

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // delayedAddress returns an address that forwards to another one, with a delay in each direction. Unlike
@@ -57,6 +59,7 @@ func delayedAddress(t *testing.T, behind string, delay time.Duration) string {
 
 // With five members, a read at a follower takes two round trips. That is longer than the interval between its retries.
 func TestReadsAndRenewals_SucceedAt300msRoundTrip(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, flags: []string{"--logger=zap"}}
 	for range 5 {

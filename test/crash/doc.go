@@ -5,8 +5,8 @@
 // slow. No acknowledged write may be lost, every fault must be reported in one
 // clear line, and a refused start must change nothing.
 //
-//	KVORUM_CRASH_SECONDS   duration of the random failures; default 4
-//	KVORUM_CRASH_SEED      repeats the random choices of a run, as far as processes allow
+// The test flag -duration sets how long the random failures last, and -seed repeats
+// the random choices of a run, as far as processes allow.
 //
 // An impossible history is written to a file, which package linear can check
 // again.

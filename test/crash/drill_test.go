@@ -1,18 +1,18 @@
 package crash
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 // Each drill causes an accident, and then runs only commands that kvorum prints. An accident of one member happens
-// to one role. With KVORUM_DRILLS=1 it happens to each member in turn, also with etcd's flags and with the
+// to one role. In a campaign it happens to each member in turn, also with etcd's flags and with the
 // packages, and changes of the members take their usual time.
-var allDrills = os.Getenv("KVORUM_DRILLS") != ""
+var allDrills = testenv.InCampaign()
 
 // The roles in the cluster of the README.
 const (
@@ -51,6 +51,7 @@ func (h *drillHost) rejoin(output string) {
 }
 
 func TestDrill_LostDisk(t *testing.T) {
+	testenv.Full(t)
 	forEachMember(t, firstMember, func(d *drill, h *drillHost) {
 		h.kill()
 		h.sh("rm -r " + h.dir())
@@ -77,6 +78,7 @@ func (h *drillHost) doctor(text string) (out string) {
 
 // The others call too late to prevent the bootstrap. They cannot be authenticated, so they are only reported.
 func TestDrill_FirstMemberMakesAnotherCA(t *testing.T) {
+	testenv.Full(t)
 	d := readmeDrill(t, "")
 	m1, others := d.hosts[0], d.hosts[1:]
 	m1.kill()
@@ -97,6 +99,7 @@ func TestDrill_FirstMemberMakesAnotherCA(t *testing.T) {
 
 // The disk is from before a restart, so the others know a later run of the member.
 func TestDrill_RollbackAcrossRestart(t *testing.T) {
+	testenv.Full(t)
 	forEachMember(t, joinedMember, func(d *drill, h *drillHost) {
 		h.kill()
 		h.sh("cp -a " + h.dir() + " old")
@@ -119,6 +122,7 @@ func TestDrill_RollbackAcrossRestart(t *testing.T) {
 
 // The disk is a snapshot of the running machine, so only the leader knows that the member had more.
 func TestDrill_RollbackWithinRun(t *testing.T) {
+	testenv.Full(t)
 	d := readmeDrill(t, "")
 	m1, m2, witness := d.hosts[0], d.hosts[1], d.hosts[2]
 	for _, h := range []*drillHost{witness, m2} {
@@ -159,6 +163,7 @@ func lineWith(t *testing.T, output, text string) string {
 
 // A copy of the machine starts at another address.
 func TestDrill_Clone(t *testing.T) {
+	testenv.Full(t)
 	forEachMember(t, witnessMember, func(d *drill, h *drillHost) {
 		clone := d.host(h.name, 10+len(d.written))
 		h.pause(d.t)
@@ -181,6 +186,7 @@ func TestDrill_Clone(t *testing.T) {
 }
 
 func TestDrill_LostQuorum(t *testing.T) {
+	testenv.Full(t)
 	d := readmeDrill(t, "")
 	m1, m2, witness := d.hosts[0], d.hosts[1], d.hosts[2]
 	d.write(m2)
@@ -201,6 +207,7 @@ func TestDrill_LostQuorum(t *testing.T) {
 
 // The first member loses its disk, and has the CA in a file. It gets the same IDs and a trusted certificate again.
 func TestDrill_FirstMemberBootstrapsAgain(t *testing.T) {
+	testenv.Full(t)
 	ca := t.TempDir()
 	run(t, kvorum, "cert", "authority", "--dir", ca)
 	d := readmeDrill(t, "--authority-file "+filepath.Join(ca, "authority.pem"))
@@ -215,6 +222,7 @@ func TestDrill_FirstMemberBootstrapsAgain(t *testing.T) {
 
 // Two of three members start empty while the third is down.
 func TestDrill_BootstrapTwice(t *testing.T) {
+	testenv.Full(t)
 	d := etcdDrill(t)
 	m1, m2, m3 := d.hosts[0], d.hosts[1], d.hosts[2]
 	d.write(m3)
@@ -249,6 +257,7 @@ func TestDrill_BootstrapTwice(t *testing.T) {
 
 // The machines are restored one after the other with the token of the running cluster, so they keep their IDs.
 func TestDrill_RestoreOnAllMachines(t *testing.T) {
+	testenv.Full(t)
 	d := etcdDrill(t)
 	m1, m2, m3 := d.hosts[0], d.hosts[1], d.hosts[2]
 	file := filepath.Join(d.client.home, "snapshot.db")
@@ -272,6 +281,7 @@ func TestDrill_RestoreOnAllMachines(t *testing.T) {
 }
 
 func TestDrill_PointInTimeRestore(t *testing.T) {
+	testenv.Full(t)
 	backups := t.TempDir()
 	d := readmeDrill(t, "--backup-to "+backups)
 	m1, m2, witness := d.hosts[0], d.hosts[1], d.hosts[2]

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/shell"
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // A machine with the packages has their units and paths, in a mount namespace of its own. There is no systemd: the
@@ -69,9 +70,7 @@ func packagedDrill(t *testing.T, variable string) *drill {
 }
 
 func TestDrill_LostQuorumWithPackages(t *testing.T) {
-	if !allDrills {
-		t.Skip("set KVORUM_DRILLS=1")
-	}
+	testenv.Campaign(t)
 	backups := t.TempDir()
 	d := packagedDrill(t, "KVORUM_BACKUP_TO="+backups)
 	m1, m2, witness := d.hosts[0], d.hosts[1], d.hosts[2]

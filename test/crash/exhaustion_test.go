@@ -9,11 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/port"
 )
 
 // A client that leaks connections is named, and does not lock out probes.
 func TestLeakedConnections_AreReported(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, flags: steadyFlags}
 	full, other, probes := c.newMember(), c.newMember(), "http://"+port.Free(t)

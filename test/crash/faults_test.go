@@ -17,6 +17,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/port"
 )
 
@@ -161,6 +162,7 @@ func largest(t *testing.T, pattern string) string {
 // The server must refuse to start, name the fault and the remedy in one line,
 // and leave all files as they were.
 func TestStart_ReportsFaultsAndChangesNothing(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	var damaged []string
 	type fault struct {

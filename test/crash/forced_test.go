@@ -9,10 +9,12 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestForceNewCluster_KeepsData(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, clusterFlags)
 	ctx := t.Context()
@@ -89,6 +91,7 @@ func TestForceNewCluster_KeepsData(t *testing.T) {
 // The dropped members still are a majority of the members they know, so they could be a second cluster. They do
 // not start while the other one runs. If they run already, the doctor says what to do.
 func TestForceNewCluster_DroppedMembersFormNoOtherOne(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, slices.Concat(clusterFlags, []string{"--election-timeout=4000"}))
 	last, dropped := c.members[0], c.members[1:]

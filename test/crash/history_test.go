@@ -142,7 +142,7 @@ func (a *workload) keep(history []linear.Operation) {
 	if err := os.WriteFile(file, text, 0o600); err != nil {
 		a.t.Fatal(err)
 	}
-	a.t.Logf("verify it again: KVORUM_HISTORY=%s go test ./test/linear -run Histories -v", file)
+	a.t.Logf("verify it again: go test ./test/linear -run Histories -v -history %s", file)
 }
 
 // A observer writes down what one client does and sees.

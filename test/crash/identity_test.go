@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // refused waits until a started member ends, and verifies its single error
@@ -27,6 +28,7 @@ func (m *clusterMember) refused(t *testing.T, says ...string) {
 // TestStart_WithWrongIdentityIsRefused replaces a member by servers with
 // another identity, while its cluster continues.
 func TestStart_WithWrongIdentityIsRefused(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, steadyFlags)
 	c.put(10, 10)

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // join starts a member with --join.
@@ -22,6 +23,7 @@ func (c *cluster) join(m *clusterMember, flags ...string) {
 }
 
 func TestJoin_AddsMembers(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	ctx := t.Context()
@@ -92,6 +94,7 @@ func TestJoin_AddsMembers(t *testing.T) {
 }
 
 func TestJoin_AddsMemberOnce(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	ctx := t.Context()
@@ -147,6 +150,7 @@ func TestJoin_AddsMemberOnce(t *testing.T) {
 }
 
 func TestJoin_WithTLS(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
@@ -182,6 +186,7 @@ func TestJoin_WithTLS(t *testing.T) {
 
 // A learner that reports readiness can be promoted at the first attempt.
 func TestPromote_SucceedsAtFirstAttempt(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 1, append([]string{"--strict-reconfig-check=false"}, steadyFlags...))
 	first := c.members[0]

@@ -2,35 +2,22 @@ package crash
 
 import (
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"syscall"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-)
 
-// setting returns a number from the environment, or a default.
-func setting(t testing.TB, name string, otherwise uint64) uint64 {
-	t.Helper()
-	text := os.Getenv(name)
-	if text == "" {
-		return otherwise
-	}
-	n, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatalf("%s: %v", name, err)
-	}
-	return n
-}
+	"github.com/kvorum/kvorum/internal/testenv"
+)
 
 // TestKilledServer_LosesNothing repeatedly kills, pauses and stops a server
 // while clients use it, and checks the history that they observed.
 func TestKilledServer_LosesNothing(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
-	seed := setting(t, "KVORUM_CRASH_SEED", rand.Uint64N(1<<32))
-	until := time.Now().Add(time.Duration(setting(t, "KVORUM_CRASH_SECONDS", 4)) * time.Second)
+	seed := testenv.Seed(t)
+	until := time.Now().Add(testenv.Duration(2*time.Second, 4*time.Second, 2*time.Minute))
 	rng := rand.New(rand.NewPCG(seed, 0))
 	s := newSite(t)
 	// A small count of entries between flushes, so that there is more to a

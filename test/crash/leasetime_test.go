@@ -8,9 +8,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 func TestAbandonedLease_ExpiresWhileLeadersChange(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, []string{"--logger=zap"})
 	const ttl, term = 6, 3 * time.Second
@@ -38,6 +41,7 @@ func TestAbandonedLease_ExpiresWhileLeadersChange(t *testing.T) {
 
 // The only member stays leader while it is suspended, so no election restarts the timers.
 func TestLease_SurvivesASuspendedServer(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 1, []string{"--logger=zap"})
 	const ttl = 5
@@ -63,6 +67,7 @@ func TestLease_SurvivesASuspendedServer(t *testing.T) {
 
 // The client then has time to use another member. The error is not "no leader", on which Go's client gives up leases.
 func TestKeepAlive_EndsEarlyAtMemberThatIsCutOff(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	// Requests time out after 5 s and two election timeouts.
 	c := &cluster{t: t, network: newNetwork(), flags: clusterFlags}

@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -35,6 +36,7 @@ func (c *cluster) removeAt(at, m *clusterMember) {
 }
 
 func TestHistory_IsRenewedByForceNewCluster(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 2, clusterFlags)
 	m := c.members[0]
@@ -64,6 +66,7 @@ func (c *cluster) awaitFormat() {
 
 // The holder is upgraded first, so the others run the earlier version when it publishes its hold.
 func TestHoldFormat_OutlivesItsMember(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	old := release{"c5150a4613e5", 7, true}.program(t)
 	c := &cluster{t: t, program: old, flags: clusterFlags}
@@ -103,6 +106,7 @@ func TestHoldFormat_OutlivesItsMember(t *testing.T) {
 
 // The manual of etcd replaces a member like this: remove it, add it, delete member/ and start it as an existing one.
 func TestEtcdScript_ReplacesAMember(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, clusterFlags)
 	c.put(10, 10)
@@ -129,6 +133,7 @@ func TestEtcdScript_ReplacesAMember(t *testing.T) {
 
 // Servers with the same settings have the same cluster ID.
 func TestHistory_TellsClustersWithTheSameIDApart(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	source, mirror, follower, dir := newSite(t), newSite(t), newSite(t), t.TempDir()
 	const same = "--initial-advertise-peer-urls=http://localhost:2380"

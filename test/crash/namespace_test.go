@@ -2,13 +2,14 @@ package crash
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"net"
 	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -22,8 +23,6 @@ type lan struct {
 	hosts  string // of all machines: what /etc/hosts contains there
 }
 
-var lans atomic.Int32
-
 // newLAN skips the test where it cannot make namespaces.
 func newLAN(t testing.TB) *lan {
 	t.Helper()
@@ -35,9 +34,8 @@ func newLAN(t testing.TB) *lan {
 			t.Skipf("%s is not installed: install the packages iproute2 and nftables", program)
 		}
 	}
-	id := os.Getpid() % 250
-	// The kernel removes namespaces late, so no name is used twice.
-	l := &lan{t: t, name: fmt.Sprintf("kv%d%c", os.Getpid(), 'a'+lans.Add(1)), subnet: fmt.Sprintf("198.18.%d.", id), hosts: filepath.Join(t.TempDir(), "hosts")}
+	// No name is used twice: the kernel removes namespaces late, and a killed test leaves them behind.
+	l := &lan{t: t, name: fmt.Sprintf("kv%08x", rand.Uint32()), subnet: reserveSubnet(t), hosts: filepath.Join(t.TempDir(), "hosts")}
 	l.resolve(nil)
 	if out, err := exec.Command("ip", "link", "add", l.name, "type", "bridge").CombinedOutput(); err != nil {
 		t.Skipf("this machine permits no bridges: %v: %s", err, out)
@@ -46,6 +44,29 @@ func newLAN(t testing.TB) *lan {
 	run(t, "ip", "address", "add", l.subnet+"254/24", "dev", l.name)
 	run(t, "ip", "link", "set", l.name, "up")
 	return l
+}
+
+// reserveSubnet returns the first three numbers of a subnet that no other test uses, and in which this machine has no
+// address, not even one that a killed test has left behind. The reservation ends with the test or its process.
+func reserveSubnet(t testing.TB) string {
+	t.Helper()
+	for _, number := range rand.Perm(250) {
+		subnet := fmt.Sprintf("198.18.%d.", number)
+		reservation, err := net.Listen("unix", "@kvorum-test-"+subnet)
+		if err != nil {
+			continue
+		}
+		t.Cleanup(func() { reservation.Close() })
+		addresses, err := net.InterfaceAddrs()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !slices.ContainsFunc(addresses, func(a net.Addr) bool { return strings.HasPrefix(a.String(), subnet) }) {
+			return subnet
+		}
+	}
+	t.Fatal("all subnets of 198.18.0.0/16 are in use: delete the bridges that 'ip link' lists as kv…")
+	return ""
 }
 
 func run(t testing.TB, argv ...string) {

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // others returns all members but one.
@@ -46,6 +47,7 @@ func (c *cluster) put(n, bytes int) {
 // with etcd's error, others succeed, and everything works again when the
 // majority is back.
 func TestQuorumLoss_IsTemporary(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, clusterFlags)
 	c.put(1, 10)
@@ -112,6 +114,7 @@ func TestQuorumLoss_IsTemporary(t *testing.T) {
 // TestRollingRestart_ServesClients restarts one member after the other. A
 // client that retries is served within a short time.
 func TestRollingRestart_ServesClients(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, clusterFlags)
 	ctx, stop := context.WithCancel(t.Context())
@@ -197,6 +200,7 @@ func (c *cluster) interruptSnapshots(away *clusterMember, cut int) {
 }
 
 func TestSnapshot_ContinuesAfterFailure(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, flags: steadyFlags, network: newNetwork()}
 	c.found(3)
@@ -212,6 +216,7 @@ func receivedDir(m *clusterMember) string { return filepath.Join(m.dir, "receive
 
 // TestPeerPort_SurvivesGarbage sends invalid input to the peer ports.
 func TestPeerPort_SurvivesGarbage(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, steadyFlags)
 	term := c.status(c.leader()).RaftTerm

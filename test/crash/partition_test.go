@@ -10,6 +10,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // ways returns the ways from some members to others.
@@ -152,9 +154,10 @@ var nemeses = []nemesis{
 // the history that the clients observed. Then all members must hold the same
 // data.
 func TestFaultyCluster_LosesNothing(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
-	seed := setting(t, "KVORUM_CRASH_SEED", rand.Uint64N(1<<32))
-	until := time.Now().Add(time.Duration(setting(t, "KVORUM_CRASH_SECONDS", 4)) * time.Second)
+	seed := testenv.Seed(t)
+	until := time.Now().Add(testenv.Duration(2*time.Second, 4*time.Second, 2*time.Minute))
 	rng := rand.New(rand.NewPCG(seed, 0))
 	c := &cluster{t: t, flags: clusterFlags, network: newNetwork()}
 	c.found(3)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -30,6 +31,7 @@ func preferring(t *testing.T, flags []string, prepare func(*clusterMember)) (*cl
 
 // TestMoveLeader_OutranksPriority moves leadership away by hand. Without that order it would be back after four seconds.
 func TestMoveLeader_OutranksPriority(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	move := func(t *testing.T, c *cluster, first *clusterMember) {
 		second := c.members[1]
@@ -67,6 +69,7 @@ func TestMoveLeader_OutranksPriority(t *testing.T) {
 // TestHangingDisk_MovesLeadershipOnce freezes the file system of the leader. Another member takes over, and leadership
 // does not return before the disk works.
 func TestHangingDisk_MovesLeadershipOnce(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	disk := newDisk(t)
 	c, first := preferring(t, nil, func(m *clusterMember) { m.dir = filepath.Join(disk, "data") })

@@ -1,19 +1,14 @@
 package crash
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"flag"
-	"fmt"
-	"io/fs"
-	"os"
+	"log"
 	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strconv"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -22,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/port"
 )
@@ -29,51 +25,19 @@ import (
 // timeout is for what should take no time, on a machine that has other work.
 const timeout = time.Minute
 
+// kvorum is the program of this source.
 var kvorum string
 
 func TestMain(m *testing.M) {
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "kvorum-crash")
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(dir)
-		if err := os.Chmod(dir, 0o755); err != nil { // other users run it, too
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		kvorum = filepath.Join(dir, "kvorum")
-		build := program.Go(context.Background(), "../..", "build", "-o", kvorum, "./cmd/kvorum")
-		build.Stdout, build.Stderr = os.Stderr, os.Stderr
-		if err := build.Run(); err != nil {
-			fmt.Fprintln(os.Stderr, "build the server:", err)
-			return 1
-		}
-		if err := noticeSources(); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		// Those that run together mostly wait.
-		flag.Parse()
-		if err := flag.Set("test.parallel", strconv.Itoa(max(6, runtime.GOMAXPROCS(0)))); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		return m.Run()
-	}())
-}
-
-// noticeSources reads the server's sources. The go command caches test results
-// until a file changes that the test has read, and does not know about the
-// binary built here.
-func noticeSources() error {
-	return filepath.WalkDir(filepath.Join("..", ".."), func(path string, e fs.DirEntry, err error) error {
-		if err == nil && filepath.Ext(path) == ".go" {
-			_, err = os.Stat(path)
-		}
-		return err
-	})
+	var err error
+	if kvorum, err = program.BuildCurrent(); err != nil {
+		log.Fatal(err)
+	}
+	// The tests mostly wait, so more of them run together than there are processors.
+	if err := flag.Set("test.parallel", strconv.Itoa(max(6, runtime.GOMAXPROCS(0)))); err != nil {
+		log.Fatal(err)
+	}
+	m.Run()
 }
 
 // site is the directory and the addresses of a server.
@@ -100,30 +64,18 @@ func (s site) flags(more ...string) []string {
 
 // process is a running server.
 type process struct {
-	*exec.Cmd
-	output *output
-	ended  chan struct{}
+	*launch.Child
+	output *launch.Log
+	ended  <-chan struct{}
 }
 
 // start starts a server by its command line, which may start with another
 // program that runs it.
 func start(t testing.TB, argv ...string) *process {
 	t.Helper()
-	p := &process{Cmd: exec.Command(argv[0], argv[1:]...), output: &output{}, ended: make(chan struct{})}
-	p.Stdout, p.Stderr = p.output, p.output
-	p.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // a test that panics cleans nothing up
-	if err := p.Start(); err != nil {
-		t.Fatalf("start %q: %v", argv, err)
-	}
-	go func() {
-		defer close(p.ended)
-		_ = p.Wait() // how it ended is read from ProcessState
-	}()
-	t.Cleanup(func() {
-		_ = p.Process.Kill() // or it has ended
-		<-p.ended
-	})
-	return p
+	program.Current(t) // a cached result must depend on the source
+	p := launch.Start(t, exec.Command(argv[0], argv[1:]...))
+	return &process{p, p.Log, p.Exited()}
 }
 
 func (s site) start(t testing.TB, more ...string) *process {
@@ -131,40 +83,11 @@ func (s site) start(t testing.TB, more ...string) *process {
 	return start(t, append([]string{kvorum}, s.flags(more...)...)...)
 }
 
-// pause stops the process, and returns when it no longer runs.
-func (p *process) pause(t testing.TB) {
-	t.Helper()
-	if err := p.Process.Signal(syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
-	var status syscall.WaitStatus
-	for !status.Stopped() {
-		if _, err := syscall.Wait4(p.Process.Pid, &status, syscall.WUNTRACED, nil); err != nil {
-			t.Fatalf("wait for a process to stop: %v", err)
-		}
-	}
-}
+func (p *process) pause(t testing.TB) { t.Helper(); p.Pause(t) }
 
-func (p *process) running() bool {
-	select {
-	case <-p.ended:
-		return false
-	default:
-		return true
-	}
-}
+func (p *process) running() bool { return p.Running() }
 
-// code waits for the end and returns the exit code, or -1 after a signal.
-func (p *process) code(t testing.TB) int {
-	t.Helper()
-	select {
-	case <-p.ended:
-		return p.ProcessState.ExitCode()
-	case <-time.After(timeout):
-		t.Fatalf("the server does not end:\n%s", p.output)
-		return 0
-	}
-}
+func (p *process) code(t testing.TB) int { t.Helper(); return p.ExitCode(t) }
 
 // ready waits until the server answers a linearizable read.
 func (p *process) ready(t testing.TB, c *clientv3.Client) {
@@ -210,24 +133,6 @@ func client(t testing.TB, endpoints ...string) *clientv3.Client {
 		}
 	})
 	return c
-}
-
-// output collects the output of a process.
-type output struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (o *output) Write(b []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.b.Write(b)
-}
-
-func (o *output) String() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.b.String()
 }
 
 // rawMessage is sent as it is.

@@ -14,6 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/port"
 )
 
@@ -41,6 +42,7 @@ func page(t testing.TB, url string) (code int, text string) {
 // The proxy starts before the cluster. Then members are killed, paused and
 // replaced, and watchers must receive every event once.
 func TestProxy_SurvivesMemberFailures(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, flags: clusterFlags}
 	for range 3 {

@@ -6,11 +6,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // Two of three members are destroyed or far behind. All that was acknowledged is in the best
 // directory that is left, and a new cluster continues with it.
 func TestRecover_LosesNothing(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, steadyFlags)
 	var keys []string

@@ -12,6 +12,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // unflushedFlags keep all writes of a test out of the table, so that a restart replays them.
@@ -84,6 +86,7 @@ func restartAlone(t *testing.T, c *cluster, check func(path, response string)) {
 }
 
 func TestRestart_NeverServesThePast(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	for _, size := range []int{1, 3} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
@@ -114,6 +117,7 @@ func TestRestart_NeverServesThePast(t *testing.T) {
 }
 
 func TestRestart_KeepsAuthenticationOn(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, unflushedFlags)
 	admin, ctx := c.members[0].client, t.Context()
@@ -138,6 +142,7 @@ func TestRestart_KeepsAuthenticationOn(t *testing.T) {
 }
 
 func TestLateFounder_ServesNothingBeforeItHasCaughtUp(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, flags: unflushedFlags}
 	for range 3 {

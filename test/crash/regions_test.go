@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sys/unix"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -105,6 +106,7 @@ func (o *ocean) carry(from int) {
 // direction. Two of a hundred packets are lost, and no member suspects its leader for that. "go test -regions=1h"
 // looks longer.
 func TestDistantRegions_KeepTheirLeader(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	l := newLAN(t)
 	far := &ocean{subnet: "198.19.0.", shores: map[int]*os.File{}, between: func(from, to int) distance {

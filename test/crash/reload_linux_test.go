@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/terminal"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -38,14 +40,12 @@ func TestHangup_ReloadsConfiguration(t *testing.T) {
 
 // The signal is the same if the terminal of a server is closed.
 func TestHangup_OfTheTerminalStopsServer(t *testing.T) {
+	testenv.Full(t)
 	user, program := terminal.Open(t)
 	cmd := exec.Command(kvorum, newSite(t).flags()...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = program, program, program
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer cmd.Process.Kill() // has no effect if it has ended
+	server := launch.Start(t, cmd)
 	program.Close()
 	for lines := bufio.NewScanner(user); !strings.Contains(lines.Text(), "ready to serve"); {
 		if !lines.Scan() {
@@ -53,7 +53,7 @@ func TestHangup_OfTheTerminalStopsServer(t *testing.T) {
 		}
 	}
 	user.Close()
-	if err := cmd.Wait(); err != nil {
-		t.Error(err)
+	if code := server.ExitCode(t); code != 0 {
+		t.Errorf("exit code %d", code)
 	}
 }

@@ -10,12 +10,14 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/peer"
 )
 
 // A new member claims that an existing one was removed. The existing member
 // must not stop because of a single report.
 func TestRemoval_NeedsConfirmation(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 1, steadyFlags)
 	victim := c.members[0]
@@ -51,6 +53,7 @@ func TestRemoval_NeedsConfirmation(t *testing.T) {
 
 // While a member is away, it is removed, and all others that it knows are replaced at their addresses. It joins again.
 func TestRemoval_AfterTheOthersWereReplaced(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	first, second, away, fourth := c.newMember(), c.newMember(), c.newMember(), c.newMember()

@@ -13,6 +13,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -23,6 +24,7 @@ func (s site) largeRows(t *testing.T) string {
 
 // The damage is in a large value, which a start does not read. No client reads it either.
 func TestDamagedBlock_StopsASingleMember(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	s := newSite(t)
 	all := s.session(t, nil, 50, 100_000, syscall.SIGTERM)
@@ -76,6 +78,7 @@ func (c *cluster) wantRepaired(t *testing.T, m *clusterMember, all []written) {
 }
 
 func TestDamagedTable_IsRepairedFromAnotherMember(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, repairFlags)
 	all := writeRandom(t, c.c, nil, 50, 100_000)
@@ -112,6 +115,7 @@ func TestDamagedTable_IsRepairedFromAnotherMember(t *testing.T) {
 // The last writes are only in the logs of the damaged member and of one that is lost. So the repair
 // must keep the log, and must work without a quorum, from a member that is behind.
 func TestDamagedTable_RepairKeepsTheLog(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, repairFlags)
 	damaged, behind, lost := c.members[0], c.members[1], c.members[2]
@@ -141,6 +145,7 @@ func TestDamagedTable_RepairKeepsTheLog(t *testing.T) {
 }
 
 func TestDamagedTable_IsRepairedBesideAWitness(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c, witness := newWitnessCluster(t)
 	first, second := c.members[0], c.members[1]
@@ -191,6 +196,7 @@ func (p *process) awaitOpenTable(t *testing.T, s site) {
 }
 
 func TestLostDirectory_StopsWritesButNotSnapshots(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	remove := func(pattern string) func(*testing.T, site) {
 		return func(t *testing.T, s site) {
@@ -248,6 +254,7 @@ func TestLostDirectory_StopsWritesButNotSnapshots(t *testing.T) {
 }
 
 func TestLostDirectory_OtherMembersContinue(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, clusterFlags)
 	m := c.leader()
@@ -258,6 +265,7 @@ func TestLostDirectory_OtherMembersContinue(t *testing.T) {
 }
 
 func TestLostDirectory_AllowsALoginForTheSnapshot(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	s := newSite(t)
 	p, c := s.start(t, "--bcrypt-cost=4"), s.client(t)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 const servesClients = "ready to serve client requests"
@@ -110,6 +111,7 @@ func wantFresh(t *testing.T, voter, replica *clientv3.Client, events clientv3.Wa
 }
 
 func TestReplica_ServesEverythingWithoutAVote(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, slices.Concat(clusterFlags, []string{"--enable-v2=true"}))
 	ctx, voters := t.Context(), slices.Clone(c.members)
@@ -185,6 +187,7 @@ func TestReplica_ServesEverythingWithoutAVote(t *testing.T) {
 
 // A replica that is cut off stops serving, also after a restart, because it does not learn of revoked rights.
 func TestReplica_StopsServingWhileCutOff(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, network: newNetwork(), flags: slices.Concat(clusterFlags, []string{"--enable-v2=true"})}
 	c.found(1)
@@ -280,6 +283,7 @@ func TestReplica_StopsServingWhileCutOff(t *testing.T) {
 }
 
 func TestReplica_ChangesItsRoleOnlyByRejoining(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 1, clusterFlags)
 	voter, r := c.members[0], c.addReplica()
@@ -318,6 +322,7 @@ func TestReplica_ChangesItsRoleOnlyByRejoining(t *testing.T) {
 
 // An earlier version would promote a replica, so none is added before all members are upgraded.
 func TestReplica_WaitsForTheUpgrade(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, flags: clusterFlags}
 	old, upgraded := c.newMember(), c.newMember()

@@ -11,11 +11,14 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // A restore that is killed leaves either a complete directory, or one on which no server
 // starts and with which the next restore begins again.
 func TestRestore_Killed(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	const keys = 200
 	from := newSite(t)
@@ -68,6 +71,7 @@ func TestRestore_Killed(t *testing.T) {
 // A restore is killed at many of its changes to the disk, in turn. The next one begins again, unless the first one
 // was complete.
 func TestRestore_KilledAtEachStep(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	if err := exec.Command("strace", "-f", "-o", os.DevNull, "true").Run(); err != nil {
 		t.Skipf("strace cannot be run here: %v", err)

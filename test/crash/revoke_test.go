@@ -21,6 +21,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -276,6 +277,7 @@ func steadyLoad(t *testing.T, hosts []*trustHost, config clientv3.Config) (stop 
 }
 
 func TestRevocation_AppliesToMembersAndProxies(t *testing.T) {
+	testenv.Full(t)
 	hosts := trustCluster(t, "", "m1", "m2", "m3")
 	m1, m3, ca := hosts[0], hosts[2], hosts[0].file("ca.crt")
 	m1.sh("kvorum cert client root --dir lost")
@@ -329,6 +331,7 @@ func TestRevocation_AppliesToMembersAndProxies(t *testing.T) {
 }
 
 func TestRotation_FailsNoRequest(t *testing.T) {
+	testenv.Full(t)
 	hosts := trustCluster(t, "", "m1", "m2", "m3")
 	m1, m2, m3 := hosts[0], hosts[1], hosts[2]
 	m1.sh("kvorum cert client root --dir old")
@@ -404,6 +407,7 @@ func TestRotation_FailsNoRequest(t *testing.T) {
 }
 
 func TestWitness_HasNoKeyThatGrantsAccess(t *testing.T) {
+	testenv.Full(t)
 	hosts := trustCluster(t, "", "m1", "m2", "witness")
 	m1, m2, witness := hosts[0], hosts[1], hosts[2]
 	witness.fails("kvorum cert client root", "does not have the key of the CA")
@@ -457,6 +461,7 @@ func TestWitness_HasNoKeyThatGrantsAccess(t *testing.T) {
 
 // A witness of an earlier version has the key of the CA, as has one that is started with --authority-file.
 func TestWitness_DeletesKeyOfCA(t *testing.T) {
+	testenv.Full(t)
 	hosts := trustCluster(t, "", "m1")
 	m1, witness := hosts[0], newTrustHost(t, "witness")
 	witness.sh("cp " + m1.file("authority.pem") + " .")
@@ -472,6 +477,7 @@ func TestWitness_DeletesKeyOfCA(t *testing.T) {
 }
 
 func TestRotation_FollowsAuthorityFile(t *testing.T) {
+	testenv.Full(t)
 	dir := t.TempDir()
 	run(t, kvorum, "cert", "authority", "--dir", dir)
 	file := filepath.Join(dir, "authority.pem")

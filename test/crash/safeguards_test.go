@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/server/bootstrap"
@@ -41,6 +42,7 @@ func (p *process) wantFailure(t *testing.T, says string) {
 }
 
 func TestLog_RefusesSegmentsThatDoNotFit(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	original, other := newSite(t), newSite(t)
 	all := original.session(t, nil, 1, 1, syscall.SIGTERM)
@@ -77,6 +79,7 @@ func TestLog_RefusesSegmentsThatDoNotFit(t *testing.T) {
 
 // The log is released as the table is flushed, and a watcher that does not read delays no write.
 func TestHeavyWrites_BoundTheLogAndTheWatchQueue(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	s := newSite(t)
 	p, c := s.start(t), s.client(t)
@@ -109,6 +112,7 @@ func TestHeavyWrites_BoundTheLogAndTheWatchQueue(t *testing.T) {
 
 // The directory is that of a member which crashed after its log had recorded a received snapshot.
 func TestStart_RestoresAnInterruptedSnapshot(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	ahead := newSite(t)
 	all := ahead.session(t, nil, 1, 1, syscall.SIGTERM)
@@ -142,6 +146,7 @@ func TestStart_RestoresAnInterruptedSnapshot(t *testing.T) {
 
 // No election timeout passes in this test, and no member is idle for one.
 func TestCluster_NoticesFailuresWithoutTimeouts(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, []string{"--election-timeout=50000", "--max-waiting-requests=2", "--logger=zap"})
 	first := c.leader()

@@ -18,6 +18,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -78,6 +79,7 @@ func scrubWhenReady(t *testing.T, try func() (string, error)) (out string) {
 }
 
 func TestScrub_RemovesASecretFromAllMembers(t *testing.T) {
+	testenv.Full(t)
 	hosts := trustCluster(t, "--audit-log writes", "m1", "m2", "witness")
 	m1, m2, ca := hosts[0], hosts[1], hosts[0].file("ca.crt")
 	spare, follower := newTrustHost(t, "spare"), newTrustHost(t, "follower")
@@ -156,6 +158,7 @@ func TestScrub_RemovesASecretFromAllMembers(t *testing.T) {
 
 // Members are killed during scrubs, while clients write. Afterwards, repair and recovery work on the scrubbed files.
 func TestScrub_SurvivesKills(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c, witness := newWitnessCluster(t)
 	first, second := c.members[0], c.members[1]
@@ -171,7 +174,7 @@ func TestScrub_SurvivesKills(t *testing.T) {
 	}
 	const began = "scrubbing the files"
 
-	for round := range int(setting(t, "KVORUM_CRASH_ROUNDS", 3)) {
+	for round := range testenv.ByTier(1, 3, 100) {
 		secret, victim := newSecret(), all[round%len(all)]
 		must(t, insist(t, func() error { _, err := c.c.Put(ctx, "secret", secret); return err }))
 		for _, m := range all {

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // stop stops a member and returns how long that takes.
@@ -38,6 +40,7 @@ func (m *clusterMember) hurried() bool {
 // and busy, leader and follower, beside a member that does not respond, and all
 // together. BenchmarkEnd measures how long that takes.
 func TestStop_IsFast(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	c.found(3)
@@ -85,6 +88,7 @@ func TestStop_IsFast(t *testing.T) {
 //
 // A member that exceeded its time must report it. Its restart is then repeated.
 func TestStop_FailsNoCalls(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, flags: []string{"--election-timeout=10000"}} // none is missed meanwhile
 	c.found(3)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/authority"
 )
 
@@ -69,6 +70,7 @@ func (c *cluster) serveWithout(m *clusterMember) {
 // TestPeerTLS_RequiresValidCertificates restarts a member with invalid
 // certificates of each kind. The others report what is wrong, and continue.
 func TestPeerTLS_RequiresValidCertificates(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	p := newPapers(t)
 	revoked := p.Issue("member")
@@ -145,6 +147,7 @@ func TestPeerTLS_RequiresValidCertificates(t *testing.T) {
 // TestPeerTLS_RequiresAllowedName sets the names that members' certificates
 // must have.
 func TestPeerTLS_RequiresAllowedName(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	p := newPapers(t)
 	named := func(cert *x509.Certificate) {
@@ -165,6 +168,7 @@ func TestPeerTLS_RequiresAllowedName(t *testing.T) {
 }
 
 func TestPeerTLS_SelfSigned(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, flags: clusterFlags, secure: func(*clusterMember) []string { return []string{"--peer-auto-tls"} }}
 	c.found(3)

@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // remove removes a member through another one.
@@ -39,6 +40,7 @@ func (c *cluster) left(gone, stays *clusterMember) {
 }
 
 func TestTwoMembers_OneIsRemoved(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		story                string
@@ -73,6 +75,7 @@ func TestTwoMembers_OneIsRemoved(t *testing.T) {
 // Both of two members are needed for a quorum, so a dead one is removed only
 // when it is back. The cluster reports that, and keeps the request.
 func TestTwoMembers_DeadOneIsRemovedWhenItReturns(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 2, steadyFlags)
 	stays := c.leader()
@@ -97,6 +100,7 @@ func TestTwoMembers_DeadOneIsRemovedWhenItReturns(t *testing.T) {
 }
 
 func TestRemove_KeepsQuorum(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	first, second := c.newMember(), c.newMember()

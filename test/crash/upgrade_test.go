@@ -3,8 +3,6 @@ package crash
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -17,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/test/internal/program"
 )
@@ -25,7 +24,7 @@ import (
 type release struct {
 	commit string
 	format uint32 // the newest format that it supports
-	always bool   // also without "make upgrade", which builds all of them
+	always bool   // also in the full tier; a campaign builds all of them
 }
 
 var releases = []release{
@@ -42,19 +41,11 @@ var releases = []release{
 	{"8a61c0c97aba7c60c48f52c926d820fa3f0d4389", 9, false},
 }
 
-const (
-	allEnv     = "KVORUM_UPGRADE" // if set, clusters are upgraded from all releases
-	earlierEnv = "KVORUM_EARLIER" // a directory with the programs kvorum-COMMIT, which are built otherwise
-)
-
 // program returns the server of the release.
 func (r release) program(t *testing.T) string {
 	t.Helper()
-	if built := os.Getenv(earlierEnv); built != "" {
-		return filepath.Join(built, "kvorum-"+r.commit[:7])
-	}
-	if !r.always && os.Getenv(allEnv) == "" {
-		t.Skip("built only by make upgrade")
+	if !r.always {
+		testenv.Campaign(t)
 	}
 	return program.Build(t, r.commit)
 }
@@ -67,6 +58,7 @@ func (r release) program(t *testing.T) string {
 //
 // Some of the writes are traced, which only the new servers support.
 func TestUpgrade_ServesClients(t *testing.T) {
+	testenv.Full(t)
 	for _, r := range releases {
 		t.Run(r.commit[:7], func(t *testing.T) {
 			old := r.program(t) // one after the other: most packages are the same

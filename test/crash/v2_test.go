@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // v2 sends one request to a member's v2 API, as curl would.
@@ -66,6 +68,7 @@ func wantLine(t *testing.T, poll *bufio.Reader, parts ...string) {
 // TestV2_SurvivesLeaderChanges follows long polls at a member that dies, at one
 // that stays while a leader is elected, and while there is no quorum.
 func TestV2_SurvivesLeaderChanges(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, clusterFlags)
 	lead := c.leader()

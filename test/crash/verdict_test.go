@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -16,21 +15,9 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-)
 
-// verdictCampaign is KVORUM_VERDICT, the duration of the load test. If it is set, all faults are injected and
-// the time to name their cause is checked, which needs a machine without other work.
-func verdictCampaign(t *testing.T) time.Duration {
-	text := os.Getenv("KVORUM_VERDICT")
-	if text == "" {
-		return 0
-	}
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		t.Fatalf("KVORUM_VERDICT: %v", err)
-	}
-	return d
-}
+	"github.com/kvorum/kvorum/internal/testenv"
+)
 
 // verdictDelay is how long the verdict may lag behind a fault.
 const verdictDelay = 10 * time.Second
@@ -284,8 +271,9 @@ var verdictFaults = []struct {
 
 // TestVerdict_MatchesReality records what the doctor claims after a fault, and then tries it out.
 func TestVerdict_MatchesReality(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
-	campaign := verdictCampaign(t) > 0
+	campaign := testenv.InCampaign() // injects all faults, and checks how soon the doctor names them
 	for _, f := range verdictFaults {
 		if !f.always && !campaign {
 			continue
@@ -371,10 +359,8 @@ func (s *verdictScene) check(t *testing.T, claimed claim) {
 }
 
 func TestVerdict_NoFalseAlarmUnderLoad(t *testing.T) {
-	duration := verdictCampaign(t)
-	if duration == 0 {
-		t.Skip("set KVORUM_VERDICT to the duration of the load")
-	}
+	testenv.Campaign(t)
+	duration := testenv.Duration(0, 0, 30*time.Minute)
 	c := newCluster(t, 3, []string{"--logger=zap", "--auto-compaction-retention=10s"})
 	c.await("a healthy cluster", func() bool { return statusCode(c.members[0]) == 0 })
 	for _, m := range c.members {
@@ -392,6 +378,7 @@ func TestVerdict_NoFalseAlarmUnderLoad(t *testing.T) {
 
 // The members' verdict does not overrule what the command sees.
 func TestStatus_FailsWhileAMemberIsUnreachable(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := newCluster(t, 3, steadyFlags)
 	first, last := c.members[0], c.members[2]

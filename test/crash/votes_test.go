@@ -5,11 +5,14 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // TestCandidate_RequestsNoVotesBeforeItsTermIsDurable hands leadership to a member whose file system is frozen.
 // If the others elected it, a crash would let it win the same term again.
 func TestCandidate_RequestsNoVotesBeforeItsTermIsDurable(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	disk := newDisk(t)
 	c := &cluster{t: t, flags: steadyFlags}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/certificate"
 	"github.com/kvorum/kvorum/internal/pause"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -56,6 +57,7 @@ func (c credential) accepted(url string) (paths []string) {
 
 // A suspension, a deletion, a revocation and a rotation apply on all paths, and survive a restart and a restore.
 func TestWithdrawal_AppliesEverywhere(t *testing.T) {
+	testenv.Full(t)
 	backups := t.TempDir()
 	hosts := trustCluster(t, "--enable-v2=true --backup-to "+backups, "m1", "witness")
 	m1, witness := hosts[0], hosts[1]
@@ -147,6 +149,7 @@ func TestWithdrawal_AppliesEverywhere(t *testing.T) {
 
 // A member that catches up applies the deletion of a user and the creation of another of that name at once.
 func TestWithdrawal_EndsStreamsOnAMemberThatWasBehind(t *testing.T) {
+	testenv.Full(t)
 	hosts := trustCluster(t, "", "m1", "m2", "m3")
 	m1, m3 := hosts[0], hosts[2]
 	add := func() {
@@ -165,6 +168,7 @@ func TestWithdrawal_EndsStreamsOnAMemberThatWasBehind(t *testing.T) {
 }
 
 func TestWitness_RenewsItsCertificate(t *testing.T) {
+	testenv.Full(t)
 	hosts := trustCluster(t, "", "m1", "witness")
 	m1, witness := hosts[0], hosts[1]
 	dir := filepath.Dir(witness.file("ca.crt"))

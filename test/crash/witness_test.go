@@ -19,6 +19,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/health"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -122,16 +123,17 @@ func (c *cluster) roleOf(m *clusterMember) string {
 
 // Any one of two members and a witness can be killed at any time: writes go on, and none is lost.
 func TestWitness_AnyOneIsKilled(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c, witness := newWitnessCluster(t)
-	rng := rand.New(rand.NewPCG(setting(t, "KVORUM_CRASH_SEED", rand.Uint64N(1<<32)), 0))
+	rng := rand.New(rand.NewPCG(testenv.Seed(t), 0))
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	w := &steadyWrites{t: t, pauses: map[string][]time.Duration{}}
 	for i := range 4 {
 		w.start(ctx, fmt.Sprint(i), c.c)
 	}
-	for range setting(t, "KVORUM_CRASH_ROUNDS", 4) {
+	for range testenv.ByTier(1, 4, 100) {
 		victim := slices.Concat(c.members, []*clusterMember{witness})[rng.IntN(3)]
 		w.measure(c.roleOf(victim)+" was killed", func() { c.kill(victim) })
 		if victim == witness {
@@ -148,6 +150,7 @@ func TestWitness_AnyOneIsKilled(t *testing.T) {
 
 // Any one of three machines can lose its network, with the default timeouts.
 func TestWitness_AnyOneIsCutOff(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
@@ -174,7 +177,7 @@ func TestWitness_AnyOneIsCutOff(t *testing.T) {
 		w.start(ctx, fmt.Sprint(i, "b"), m.client)
 	}
 
-	for range setting(t, "KVORUM_CRASH_ROUNDS", 3) {
+	for range testenv.ByTier(1, 3, 100) {
 		i := rand.IntN(3)
 		victim := machines[i]
 		w.measure(c.roleOf(slices.Concat(c.members, []*clusterMember{third})[i])+" was cut off", func() { victim.plug(false) })
@@ -196,6 +199,7 @@ func TestWitness_AnyOneIsCutOff(t *testing.T) {
 
 // A member returns when the other one has failed. The witness has what was written in the meantime, and hands it over.
 func TestWitness_HandsOver(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c, witness := newWitnessCluster(t)
 	away := c.others(c.leader())[0]
@@ -262,6 +266,7 @@ func ownMemory(t *testing.T, pid int) (bytes int) {
 
 // A witness joins with a token, like any member. There is one at most, and it never stays alone.
 func TestWitness_JoinsAndIsReplaced(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t}
 	ctx := t.Context()

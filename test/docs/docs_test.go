@@ -12,14 +12,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
-
-func TestMain(m *testing.M) {
-	code := m.Run()
-	process.Cleanup()
-	os.Exit(code)
-}
 
 // A script is a block of shell and what it prints.
 type script struct{ title, shell, prints string }
@@ -53,6 +48,7 @@ func scripts(t *testing.T, path string) (all []script) {
 var varying = regexp.MustCompile(`(Index"|index"|ttl"|expiration"|clientURLs"):("[^"]*"|\d+|\[[^]]*\])`)
 
 func TestCurl(t *testing.T) {
+	testenv.Full(t)
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed")
 	}

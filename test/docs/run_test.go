@@ -11,13 +11,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
 )
 
-// notRun are the commands that TestCommands_Run does not run, by how they begin, with the reason. Of kvorum's own
+// An omission names commands by how they begin, and says why no test runs them.
+type omission struct{ begin, reason string }
+
+// notRun are the commands that TestCommands_Run does not run. Of kvorum's own
 // ones, it checks the subcommand and the flags.
-var notRun = []struct{ begin, reason string }{
+var notRun = []omission{
 	{"kvorum server", "checked by config check; other tests start servers in every way"},
 	{"kvorum dev", "runs until it is interrupted"},
 	{"kvorum proxy", "runs until it is interrupted"},
@@ -106,11 +110,12 @@ func commands(t *testing.T, document string) (all []string) {
 
 // TestCommands_Run runs the commands in README.md and docs/*.md, those of each document in their order, on one server.
 func TestCommands_Run(t *testing.T) {
+	testenv.Full(t)
 	documents, err := filepath.Glob("../../docs/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := newReader(t)
+	r := newReader(t, "bash")
 	used := make([]bool, len(notRun))
 	for _, document := range append(documents, "../../README.md") {
 		if name := filepath.Base(document); name == "curl.md" || name == "concepts.md" {
@@ -149,14 +154,15 @@ func TestCommands_Run(t *testing.T) {
 
 // A reader types commands on a machine with a server, whose files are all in one directory.
 type reader struct {
+	shell     string
 	dir, work string
 	env       []string
 	here      *strings.Replacer // from the places and numbers in the documents to those of the test
 }
 
-func newReader(t *testing.T) *reader {
+func newReader(t *testing.T, shell string) *reader {
 	t.Helper()
-	r := &reader{dir: t.TempDir()}
+	r := &reader{shell: shell, dir: t.TempDir()}
 	peer := "https://" + port.Free(t) // https: it makes its own certificates
 	data := filepath.Join(r.dir, "var/lib/kvorum/m1")
 	server := process.Start(t, process.Options{DataDir: data, Flags: []string{
@@ -210,7 +216,7 @@ func (r *reader) run(t *testing.T, text string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", "-c", r.here.Replace(text))
+	cmd := exec.CommandContext(ctx, r.shell, "-c", r.here.Replace(text))
 	cmd.Dir, cmd.Env, cmd.Stdin = r.work, r.env, strings.NewReader("secret\nsecret\n")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%s\n%v: %s", text, err, out)
@@ -224,7 +230,7 @@ func (r *reader) check(t *testing.T, program, arguments string) {
 	if settings, ok := strings.CutPrefix(arguments, " server"); ok && !strings.Contains(settings, "--version") {
 		text = "kvorum config check" + settings
 	}
-	cmd := exec.CommandContext(t.Context(), "bash", "-c", text)
+	cmd := exec.CommandContext(t.Context(), r.shell, "-c", text)
 	cmd.Dir, cmd.Env = r.dir, r.env
 	if out, err := cmd.CombinedOutput(); err != nil || bytes.HasPrefix(out, []byte("Error")) {
 		t.Errorf("%s%s\n%v: %s", program, arguments, err, out)

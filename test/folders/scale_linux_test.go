@@ -1,6 +1,6 @@
 // Package folders measures the time and memory of large folders and hostile documents:
 //
-//	KVORUM_FOLDERS=$PWD/bin/kvorum go test -v ./test/folders
+//	KVORUM_TIER=campaign go test -v ./test/folders
 package folders
 
 import (
@@ -9,7 +9,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -19,42 +18,31 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/launch"
+	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 // command returns a kvorum command whose data segment is limited, as by "ulimit -d".
 func command(t *testing.T, limit string, args ...string) *exec.Cmd {
-	program := os.Getenv("KVORUM_FOLDERS")
-	if program == "" {
-		t.Skip("set KVORUM_FOLDERS to the path of kvorum")
-	}
-	cmd := exec.Command("sh", append([]string{"-c", "ulimit -d " + limit + ` && exec "$@"`, "sh", program}, args...)...)
+	cmd := exec.Command("sh", append([]string{"-c", "ulimit -d " + limit + ` && exec "$@"`, "sh", process.Binary(t)}, args...)...)
 	cmd.Env = []string{}
 	return cmd
 }
 
-func freeAddress(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
-}
-
 func serve(t *testing.T, limit string) (url string) {
-	url = "http://" + freeAddress(t)
+	url = "http://" + port.Free(t)
 	server := command(t, limit, "server", "--data-dir="+t.TempDir(), "--listen-client-urls="+url,
-		"--advertise-client-urls="+url, "--listen-peer-urls=http://"+freeAddress(t))
-	if err := server.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = server.Process.Kill(); _ = server.Wait() })
+		"--advertise-client-urls="+url, "--listen-peer-urls=http://"+port.Free(t))
+	launch.Start(t, server)
 	wait.For(t, "the server", func() bool { return command(t, limit, "get", "x", "--endpoints="+url).Run() == nil })
 	return url
 }
 
 func TestLargeFolders(t *testing.T) {
+	testenv.Campaign(t)
 	url, dir := serve(t, "unlimited"), t.TempDir()
 	measure := func(keys int, what string, megabytesMax int64, args ...string) {
 		cmd, began := command(t, "unlimited", append(args, "--endpoints="+url)...), time.Now()
@@ -93,6 +81,7 @@ func TestLargeFolders(t *testing.T) {
 }
 
 func TestDocumentsPastALimit(t *testing.T) {
+	testenv.Campaign(t)
 	const limit = "524288" // KiB
 	url, long, aliases := serve(t, limit), strings.Repeat("n", 50), "a0: &a0 x\n"
 	for i := range 60 {

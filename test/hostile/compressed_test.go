@@ -11,6 +11,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 func init() { encoding.RegisterCompressor(compressed{}) }
@@ -48,11 +50,12 @@ func zeros(t *testing.T, megabytes int) []byte {
 // TestGRPC_Compressed sends small messages that decompress to large ones: one
 // far above the limit, and many just below it.
 func TestGRPC_Compressed(t *testing.T) {
+	testenv.Full(t)
 	large, small := zeros(t, 1200), zeros(t, 1)
 	for _, method := range []string{watchMethod, keepAliveMethod, putMethod} {
 		t.Run(method, func(t *testing.T) {
 			if method != keepAliveMethod {
-				long(t)
+				testenv.Campaign(t)
 			}
 			v := start(t, options{})
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

@@ -20,6 +20,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
@@ -29,9 +31,10 @@ import (
 // TestConnections_Idle opens more connections than a member may have files
 // while the member needs new files for its data.
 func TestConnections_Idle(t *testing.T) {
+	testenv.Full(t)
 	const files = 400
 	script := filepath.Join(t.TempDir(), "kvorum")
-	text := fmt.Sprintf("#!/bin/sh\nulimit -n %d\nexec %s server \"$@\"\n", files, serverBinary(t))
+	text := fmt.Sprintf("#!/bin/sh\nulimit -n %d\nexec %s server \"$@\"\n", files, process.Binary(t))
 	if err := os.WriteFile(script, []byte(text), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -77,6 +80,7 @@ func TestConnections_Idle(t *testing.T) {
 // TestTLS_SilentHandshakes starts thousands of handshakes from two addresses,
 // and measures a handshake from a third one.
 func TestTLS_SilentHandshakes(t *testing.T) {
+	testenv.Full(t)
 	ca := authority.New(t, "clients")
 	cert, key := ca.Issue("server").Files(t)
 	v := start(t, options{cert: cert, key: key})
@@ -114,6 +118,7 @@ func TestTLS_SilentHandshakes(t *testing.T) {
 // TestPeerPort_ClientCertificate connects to the peer port with a client
 // certificate of the same authority.
 func TestPeerPort_ClientCertificate(t *testing.T) {
+	testenv.Full(t)
 	ca := authority.New(t, "cluster")
 	cert, key := ca.Issue("member").Files(t)
 	addr := port.Free(t)
@@ -169,7 +174,7 @@ func TestPeerPort_ClientCertificate(t *testing.T) {
 func TestStart_RefusesUnsafeSettings(t *testing.T) {
 	ca := authority.New(t, "clients")
 	cert, key := ca.Issue("server").Files(t)
-	binary := serverBinary(t) // may have to be built first
+	binary := process.Binary(t) // may have to be built first
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	client, peer := port.Free(t), port.Free(t)
@@ -224,6 +229,7 @@ func TestLog_IsPrivateAndEscaped(t *testing.T) {
 // TestProxy_KeepsNamespacesApart revokes a lease with keys of another
 // namespace.
 func TestProxy_KeepsNamespacesApart(t *testing.T) {
+	testenv.Full(t)
 	v := start(t, options{})
 	lease, err := v.client.c.Grant(t.Context(), 3600)
 	if err != nil {
@@ -233,12 +239,7 @@ func TestProxy_KeepsNamespacesApart(t *testing.T) {
 		t.Fatal(err)
 	}
 	addr := port.Free(t)
-	proxy := exec.CommandContext(t.Context(), serverBinary(t), "proxy", "--endpoints="+v.servers[0].ClientAddr, "--listen-addr="+addr, "--namespace=own/")
-	if err := proxy.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer proxy.Wait()
-	defer proxy.Process.Kill()
+	launch.Start(t, exec.Command(process.Binary(t), "proxy", "--endpoints="+v.servers[0].ClientAddr, "--listen-addr="+addr, "--namespace=own/"))
 	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)

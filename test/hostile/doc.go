@@ -8,10 +8,6 @@
 //   - the servers' memory has not grown beyond a bound,
 //   - all data is there, also after the processes were killed and started again.
 //
-// These variables change a run:
-//
-//	KVORUM_BINARY          the server to attack, instead of one built from this tree
-//	KVORUM_HOSTILE         set to 1: also run the attacks that take long, and judge latency strictly
-//	KVORUM_HOSTILE_SEED    repeats the choices of the random client
-//	KVORUM_HOSTILE_SECONDS how long the random client attacks
+// The campaign tier also runs the long attacks, and judges latency strictly. The test flag -server attacks
+// another build.
 package hostile

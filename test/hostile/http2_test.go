@@ -13,6 +13,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
@@ -86,6 +87,7 @@ const (
 
 // TestHTTP2_Settings changes the window of many idle streams again and again.
 func TestHTTP2_Settings(t *testing.T) {
+	testenv.Full(t)
 	v := start(t, options{})
 	c := dialHTTP2(t, v.servers[0])
 	c.drain()
@@ -117,7 +119,7 @@ func TestHTTP2_Settings(t *testing.T) {
 
 // TestHTTP2_IdleStreams opens streams and sends nothing on them.
 func TestHTTP2_IdleStreams(t *testing.T) {
-	long(t)
+	testenv.Campaign(t)
 	v := start(t, options{})
 	v.memoryMax = heldBytesMax(t)
 	for range 4 {
@@ -136,6 +138,7 @@ func TestHTTP2_IdleStreams(t *testing.T) {
 
 // TestHTTP2_Resets requests all keys and cancels at once.
 func TestHTTP2_Resets(t *testing.T) {
+	testenv.Full(t)
 	v := start(t, options{})
 	v.fill(20_000)
 	v.mark()

@@ -25,6 +25,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
@@ -64,7 +66,7 @@ func limitedBinary(t *testing.T) string {
 	text := fmt.Sprintf(`#!/bin/sh
 case $1 in -*) set -- server "$@";; esac
 exec unshare -rm sh -c 'mount --bind "$0" /proc/meminfo && exec "$@"' "$0.meminfo" '%s' "$@"
-`, serverBinary(t))
+`, process.Binary(t))
 	if err := errors.Join(os.WriteFile(script, []byte(text), 0o700),
 		os.WriteFile(script+".meminfo", fmt.Appendf(nil, "MemTotal: %d kB\n", memoryLimit>>10), 0o600)); err != nil {
 		t.Fatal(err)
@@ -73,14 +75,10 @@ exec unshare -rm sh -c 'mount --bind "$0" /proc/meminfo && exec "$@"' "$0.meminf
 }
 
 func startLimited(t *testing.T) *limited {
-	long(t)
+	testenv.Campaign(t)
 	binary, address := limitedBinary(t), port.Free(t)
 	s := process.Start(t, process.Options{Binary: binary, Flags: []string{"--enable-v2=true"}})
-	proxy := exec.CommandContext(t.Context(), binary, "proxy", "--endpoints="+s.ClientAddr, "--listen-addr="+address)
-	if err := proxy.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = proxy.Wait() })
+	proxy := launch.Start(t, exec.Command(binary, "proxy", "--endpoints="+s.ClientAddr, "--listen-addr="+address))
 	connect := func(name, address string, pid int) endpoint {
 		conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.WaitForReady(true)))
@@ -301,6 +299,7 @@ func (l *limited) revoke(id int64) func() error {
 
 // Control characters take six times their size in JSON. The sizes lie just below and far above the limits.
 func TestLimited_LargeValues(t *testing.T) {
+	testenv.Full(t)
 	for _, keys := range []int{16, 28, 55, 300} {
 		t.Run(fmt.Sprint(keys, "MB"), func(t *testing.T) {
 			l := startLimited(t)
@@ -323,6 +322,7 @@ func TestLimited_LargeValues(t *testing.T) {
 }
 
 func TestLimited_LargestLease(t *testing.T) {
+	testenv.Full(t)
 	for name, format := range map[string]string{"short keys": "/a/%07d", "long keys": "/a/%0100000d"} {
 		t.Run(name, func(t *testing.T) {
 			l := startLimited(t)
@@ -344,6 +344,7 @@ func TestLimited_LargestLease(t *testing.T) {
 }
 
 func TestLimited_LeasesExpireTogether(t *testing.T) {
+	testenv.Full(t)
 	l := startLimited(t)
 	const leases, keys, seconds = 8, 100_000, 60
 	var ids []int64

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/net/http2"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -35,7 +36,7 @@ func (v *target) storeLarge() {
 
 // TestUnreadResponses requests much data on many connections and reads none.
 func TestUnreadResponses(t *testing.T) {
-	long(t)
+	testenv.Campaign(t)
 	key, end := []byte("large/"), []byte("large0")
 	watch := &pb.WatchCreateRequest{Key: key, RangeEnd: end, StartRevision: 1}
 	watchJSON := `{"create_request":{"key":"` + encode64("large/") + `","range_end":"` + encode64("large0") + `","start_revision":"1"}}`
@@ -91,7 +92,7 @@ func TestUnreadResponses(t *testing.T) {
 
 // TestGRPC_HalfMessages sends incomplete large requests on many connections.
 func TestGRPC_HalfMessages(t *testing.T) {
-	long(t)
+	testenv.Campaign(t)
 	v := start(t, options{})
 	v.memoryMax = heldBytesMax(t)
 	const size = 1 << 20
@@ -121,7 +122,7 @@ func TestGRPC_HalfMessages(t *testing.T) {
 // TestWatch_Many creates many watchers on one stream, each with a history to
 // read, and cancels none.
 func TestWatch_Many(t *testing.T) {
-	long(t)
+	testenv.Campaign(t)
 	v := start(t, options{})
 	v.fill(20_000)
 	v.mark()
@@ -146,7 +147,7 @@ func TestWatch_Many(t *testing.T) {
 // TestLeases_ExpireTogether lets many leases with one key each expire at the
 // same time.
 func TestLeases_ExpireTogether(t *testing.T) {
-	long(t)
+	testenv.Campaign(t)
 	v := start(t, options{})
 	const n = 50_000
 	ctx, cancel := context.WithTimeout(t.Context(), patience)

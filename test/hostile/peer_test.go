@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
 )
@@ -152,6 +153,7 @@ func memberChange(context []byte) []byte {
 // TestPeerPort_ForgedMessages sends each message to a single member as an
 // unknown member, and to the leader of three as one of the others.
 func TestPeerPort_ForgedMessages(t *testing.T) {
+	testenv.Full(t)
 	for _, one := range []struct {
 		name    string
 		members int
@@ -162,7 +164,7 @@ func TestPeerPort_ForgedMessages(t *testing.T) {
 	} {
 		t.Run(one.name, func(t *testing.T) {
 			if one.members > 1 {
-				long(t)
+				testenv.Campaign(t)
 			}
 			var v *target
 			for _, attack := range forgedMessages {
@@ -215,6 +217,7 @@ func (v *target) survivesAttack(t *testing.T, name string, attack func()) bool {
 
 // TestPeerPort_ForgedSnapshot sends a snapshot of random bytes as the leader.
 func TestPeerPort_ForgedSnapshot(t *testing.T) {
+	testenv.Full(t)
 	v := start(t, options{})
 	p := connectAs(t, v.servers[0], v.asUnknownMember(v.servers[0], channelSnapshot))
 	if p != nil {
@@ -247,6 +250,7 @@ func TestPeerPort_ForgedSnapshot(t *testing.T) {
 // TestRemoval_NeedsConfirmation adds a member whose address reports to every
 // caller that it was removed.
 func TestRemoval_NeedsConfirmation(t *testing.T) {
+	testenv.Full(t)
 	for _, members := range []int{1, 3} {
 		t.Run(fmt.Sprint(members, " members"), func(t *testing.T) {
 			v := start(t, options{members: members, flags: []string{"--strict-reconfig-check=false"}})
@@ -292,7 +296,7 @@ func TestRemoval_NeedsConfirmation(t *testing.T) {
 // TestPeerPort_ForgedIncarnationDoesNotLockMembersOut connects to each member
 // with the ID of every other one and a later incarnation.
 func TestPeerPort_ForgedIncarnationDoesNotLockMembersOut(t *testing.T) {
-	long(t)
+	testenv.Campaign(t)
 	v := start(t, options{members: 3, flags: []string{"--heartbeat-interval=50", "--election-timeout=500"}})
 	v.delayMax = usualDelayMax // the members reconnect after a while
 	for _, at := range v.servers {

@@ -9,9 +9,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"net"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -25,6 +23,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/authority"
 )
 
@@ -56,29 +55,13 @@ var meanActions = []struct {
 // TestRandomClient compares the latency of the well-behaved client with and
 // without random clients.
 func TestRandomClient(t *testing.T) {
-	seed, seconds := rand.Uint64(), 4
-	if thorough {
-		seconds = 60
-	}
-	for name, number := range map[string]func(uint64){
-		"KVORUM_HOSTILE_SEED":    func(n uint64) { seed = n },
-		"KVORUM_HOSTILE_SECONDS": func(n uint64) { seconds = int(n) },
-	} {
-		if text := os.Getenv(name); text != "" {
-			n, err := strconv.ParseUint(text, 10, 64)
-			if err != nil {
-				t.Fatalf("%s: %v", name, err)
-			}
-			number(n)
-		}
-	}
-	t.Logf("KVORUM_HOSTILE_SEED=%d", seed)
-
+	testenv.Full(t)
+	seed, duration := testenv.Seed(t), testenv.Duration(0, 4*time.Second, time.Minute)
 	cert, key := authority.New(t, "clients").Issue("server").Files(t)
 	v := start(t, options{cert: cert, key: key, flags: []string{"--enable-v2=true"}})
-	v.during(time.Duration(seconds) * time.Second / 4)
+	v.during(duration / 4)
 	v.mark()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(seconds)*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), duration)
 	defer cancel()
 	claim := v.asUnknownMember(v.servers[0], 0)
 	var counts [16]atomic.Int64

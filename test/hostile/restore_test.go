@@ -11,13 +11,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 // TestReads_DuringRestore reads all keys of a follower while it receives a
 // snapshot, which replaces its table.
 func TestReads_DuringRestore(t *testing.T) {
-	long(t)
+	testenv.Campaign(t)
 	v := start(t, options{members: 3, flags: []string{"--snapshot-count=10", "--snapshot-catchup-entries=10"}})
 	v.delayMax = usualDelayMax // the follower does not answer for a while
 	v.fill(50_000)

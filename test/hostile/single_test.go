@@ -13,14 +13,15 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 // TestSingleRequests_StayWithinMemory sends small requests whose results are most of a member's memory.
 func TestSingleRequests_StayWithinMemory(t *testing.T) {
-	long(t)
+	testenv.Campaign(t)
 	const keys, limit = 300, 512 << 20
-	binary := serverBinary(t)
+	binary := process.Binary(t)
 	t.Setenv("GOMEMLIMIT", fmt.Sprint(limit))
 	s := process.StartCluster(t, 1, process.Options{Binary: binary, Flags: []string{"--enable-v2=true"}})[0]
 	ctx, conn, anySize := t.Context(), s.Dial(t), grpc.MaxCallRecvMsgSize(math.MaxInt32)

@@ -14,14 +14,15 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/cputime"
 )
 
-// thorough enables the long attacks and strict limits. Without it, the tests
+// thorough enables the strict limits of a campaign. Without it, the tests
 // share a small machine with all others, so the limits only distinguish delays
 // caused by an attack from others.
-var thorough = os.Getenv("KVORUM_HOSTILE") == "1"
+var thorough = testenv.InCampaign()
 
 const (
 	// An attack may add memoryBytesMax. A busy server may also have
@@ -54,20 +55,6 @@ func heldBytesMax(t *testing.T) int {
 	return min(max(kilobytes<<10/8, 256<<20), 1<<30)
 }
 
-func TestMain(m *testing.M) {
-	code := m.Run()
-	process.Cleanup()
-	os.Exit(code)
-}
-
-// long skips a test that takes more than a few seconds, unless thorough is set.
-func long(t *testing.T) {
-	t.Helper()
-	if !thorough {
-		t.Skip("takes long: make hostile runs it")
-	}
-}
-
 // target is a cluster under attack, with its well-behaved client.
 type target struct {
 	t       *testing.T
@@ -83,26 +70,14 @@ type target struct {
 type options struct {
 	members int // default 1
 	flags   []string
-	binary  string // default: serverBinary
+	binary  string // default: process.Binary
 
 	cert, key string // files; if set, the client port also accepts TLS
-}
-
-// serverBinary returns the server to attack.
-func serverBinary(t *testing.T) string {
-	t.Helper()
-	if path := os.Getenv("KVORUM_BINARY"); path != "" {
-		return path
-	}
-	return process.Binary(t)
 }
 
 // start runs a cluster and its well-behaved client.
 func start(t *testing.T, o options) *target {
 	t.Helper()
-	if o.binary == "" {
-		o.binary = serverBinary(t)
-	}
 	v := &target{t: t, memoryMax: memoryBytesMax, delayMax: delayMax(), servers: process.StartCluster(t, max(o.members, 1), process.Options{
 		Flags: o.flags, Binary: o.binary, Cert: o.cert, Key: o.key,
 	})}

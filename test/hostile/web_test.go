@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/coder/websocket"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 func encode64(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
@@ -83,6 +85,7 @@ func TestWebPage_CannotWrite(t *testing.T) {
 
 // TestV2_DeepPath writes keys below thousands of directories.
 func TestV2_DeepPath(t *testing.T) {
+	testenv.Full(t)
 	v := start(t, options{flags: []string{"--enable-v2=true"}})
 	for i := range 150 {
 		path := fmt.Sprintf("/v2/keys/%d%s", i, strings.Repeat("/a", 2000))
@@ -107,6 +110,7 @@ func TestV2_DeepPath(t *testing.T) {
 
 // TestHTTP_UnreadResponses requests much data and reads none.
 func TestHTTP_UnreadResponses(t *testing.T) {
+	testenv.Full(t)
 	v := start(t, options{flags: []string{"--enable-v2=true"}})
 	v.storeLarge()
 	all := `{"key":"` + encode64("large/") + `","range_end":"` + encode64("large0") + `"}`
@@ -125,7 +129,7 @@ func TestHTTP_UnreadResponses(t *testing.T) {
 
 // TestHTTP_SlowForms sends large forms except for their last bytes.
 func TestHTTP_SlowForms(t *testing.T) {
-	long(t)
+	testenv.Campaign(t)
 	v := start(t, options{flags: []string{"--enable-v2=true"}})
 	body := strings.Repeat("v", 9<<20)
 	for i := range 60 {
@@ -147,7 +151,7 @@ func TestHTTP_SlowForms(t *testing.T) {
 // TestHTTP_SlowHeaders sends a header byte by byte: the timeout must apply to
 // the request, not to each byte.
 func TestHTTP_SlowHeaders(t *testing.T) {
-	long(t)
+	testenv.Campaign(t)
 	v := start(t, options{flags: []string{"--enable-v2=true"}})
 	conn, err := net.Dial("tcp", v.servers[0].ClientAddr)
 	if err != nil {

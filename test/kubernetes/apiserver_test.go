@@ -25,6 +25,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -287,9 +288,7 @@ func (w *watcher) run(ctx context.Context, a *apiserver, from string) {
 // TestKubeAPIServer restarts all members below a kube-apiserver one after the other, and kills
 // the leader. Its clients must not notice.
 func TestKubeAPIServer(t *testing.T) {
-	if os.Getenv("KVORUM_KUBERNETES") == "" {
-		t.Skip("runs with make kubernetes")
-	}
+	testenv.Campaign(t)
 	s := newStatefulSet(t)
 	for _, p := range s.pods {
 		p.container.Command = append(p.container.Command, "--watch-progress-notify-interval=5s")
@@ -401,9 +400,7 @@ func lastLines(text string, n int) string {
 
 // TestManifests creates the objects in deploy/kubernetes.
 func TestManifests(t *testing.T) {
-	if os.Getenv("KVORUM_KUBERNETES") == "" {
-		t.Skip("runs with make kubernetes")
-	}
+	testenv.Campaign(t)
 	s := newStatefulSet(t)
 	s.start(0, 1, 2)
 	api := startAPIServer(t, s.client.Endpoints())

@@ -21,6 +21,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/kvorum/kvorum/internal/build"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -51,9 +52,7 @@ type tools struct {
 }
 
 func newTools(t *testing.T) tools {
-	if os.Getenv("KVORUM_KUBERNETES") == "" {
-		t.Skip("runs with make helm")
-	}
+	testenv.Campaign(t)
 	api, home := startAPIServer(t, []string{process.Start(t, process.Options{}).ClientAddr}), t.TempDir()
 	config := fmt.Sprintf(`{"apiVersion": "v1", "kind": "Config", "current-context": "test",
 		"clusters": [{"name": "test", "cluster": {"server": %q, "insecure-skip-tls-verify": true}}],

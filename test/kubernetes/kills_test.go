@@ -3,11 +3,12 @@ package kubernetes
 import (
 	"context"
 	"flag"
-	"os"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 var kills = flag.Int("kills", 5, "how often TestKubeAPIServer_LeaderKills kills the leader")
@@ -15,9 +16,7 @@ var kills = flag.Int("kills", 5, "how often TestKubeAPIServer_LeaderKills kills 
 // TestKubeAPIServer_LeaderKills kills the leader below a kube-apiserver again and again. Only what that very process was
 // executing may be without an answer.
 func TestKubeAPIServer_LeaderKills(t *testing.T) {
-	if os.Getenv("KVORUM_KUBERNETES") == "" {
-		t.Skip("runs with make kubernetes")
-	}
+	testenv.Campaign(t)
 	s := newStatefulSet(t)
 	s.start(0, 1, 2)
 	l := &load{api: startAPIServer(t, s.client.Endpoints()), counts: map[string]*counts{}, changes: map[string]bool{}}

@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -74,6 +75,7 @@ func newNode(t *testing.T, manifest string, ca *authority.Authority, n network, 
 
 // TestKubeadm starts the first control plane, then adds another one as "kubeadm join" does.
 func TestKubeadm(t *testing.T) {
+	testenv.Full(t)
 	manifests, err := filepath.Glob("testdata/kubeadm-*.yaml")
 	if err != nil || len(manifests) != 2 {
 		t.Fatal(manifests, err)

@@ -22,12 +22,6 @@ import (
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-func TestMain(m *testing.M) {
-	code := m.Run()
-	process.Cleanup()
-	os.Exit(code)
-}
-
 // object is what the tests need of an object in a manifest.
 type object struct {
 	Kind     string

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
@@ -15,9 +16,7 @@ import (
 
 // TestKubeAPIServer_CompactsWithTheDocumentedRole runs the commands in docs/users.md.
 func TestKubeAPIServer_CompactsWithTheDocumentedRole(t *testing.T) {
-	if os.Getenv("KVORUM_KUBERNETES") == "" {
-		t.Skip("runs with make kubernetes")
-	}
+	testenv.Campaign(t)
 	ca, url := authority.New(t, "etcd"), "https://"+port.Free(t)
 	cert, key := ca.Issue("server").Files(t)
 	server := exec.CommandContext(t.Context(), process.Binary(t), "server", "--data-dir="+t.TempDir(),

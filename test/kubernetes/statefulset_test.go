@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -120,6 +121,7 @@ func (s *statefulSet) members() (names []string, cluster uint64) {
 }
 
 func TestStatefulSet(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	s := newStatefulSet(t)
 	s.start(0, 1, 2)
@@ -186,6 +188,7 @@ func TestStatefulSet(t *testing.T) {
 // TestStatefulSet_OneMemberIsLeft repairs a cluster that has lost most of its disks, as
 // docs/kubernetes.md says.
 func TestStatefulSet_OneMemberIsLeft(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	s := newStatefulSet(t)
 	s.start(0, 1, 2)
@@ -215,6 +218,7 @@ func TestStatefulSet_OneMemberIsLeft(t *testing.T) {
 // TestStatefulSet_FoundsOnlyOneCluster starts the first pod with an empty volume while all
 // others are down: it must wait for them.
 func TestStatefulSet_FoundsOnlyOneCluster(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	s := newStatefulSet(t)
 	s.start(0, 1, 2)
@@ -243,6 +247,7 @@ func TestStatefulSet_FoundsOnlyOneCluster(t *testing.T) {
 // TestStatefulSet_ForcesOnlyOneMember does the same although two members have their disks. Each of them would
 // continue alone, and clients would reach two clusters.
 func TestStatefulSet_ForcesOnlyOneMember(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	s := newStatefulSet(t)
 	s.start(0, 1, 2)

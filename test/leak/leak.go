@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	_ "github.com/kvorum/kvorum/internal/testenv" // isolates the tests that use this package
 )
 
 // timeout is how long goroutines may take to end on a busy machine.

@@ -2,6 +2,7 @@ package linear
 
 import (
 	"encoding/json"
+	"flag"
 	"os"
 	"slices"
 	"testing"
@@ -20,11 +21,12 @@ func read(t *testing.T, file string) (history []Operation) {
 	return history
 }
 
+var historyFlag = flag.String("history", "", "a file for TestHistories to check instead")
+
 // The history in testdata is from a cluster whose leader was paused and was then
 // made to answer one read with old data. That read is its last operation.
-// KVORUM_HISTORY=file checks another history.
 func TestHistories(t *testing.T) {
-	if file := os.Getenv("KVORUM_HISTORY"); file != "" {
+	if file := *historyFlag; file != "" {
 		history := read(t, file)
 		t.Logf("%d operations", len(history))
 		for _, err := range []error{Order(history), Check(history, time.Minute)} {

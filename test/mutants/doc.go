@@ -9,6 +9,6 @@
 // because compaction never deletes that row, and not to load a deletion that is the only version of its key
 // (etcd 19179), because history is read from the table.
 //
-//	go test ./test/mutants    checks that every mutant still applies and compiles
-//	make mutants              runs the tests that have to find them
+// The full tier checks that every mutant still applies and compiles. "make mutants" runs the tests that have to find
+// them, at the size of the full tier.
 package mutants

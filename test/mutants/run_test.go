@@ -2,8 +2,8 @@ package mutants
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,12 +13,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // TestMutants_Compile keeps a refactoring from disarming a mutant: each must
 // apply to its file, and the result must compile. As many as possible share a
 // build.
 func TestMutants_Compile(t *testing.T) {
+	testenv.Full(t)
 	root := repository(t)
 	for pending := mutants; len(pending) > 0; {
 		var later []mutant
@@ -43,11 +46,11 @@ func TestMutants_Compile(t *testing.T) {
 	}
 }
 
+var seeds = flag.String("runs", "500", "within how many seeds the simulator must find a mutant")
+
 // TestMutants runs the tests that have to find each mutant.
 func TestMutants(t *testing.T) {
-	if os.Getenv("KVORUM_MUTANTS") == "" {
-		t.Skip("takes long: make mutants")
-	}
+	testenv.Campaign(t)
 	root := repository(t)
 	for _, m := range mutants {
 		for _, s := range m.foundBy {
@@ -64,7 +67,7 @@ func TestMutants(t *testing.T) {
 
 				args := []string{"-test.run", s.tests, "-test.failfast"}
 				if s.dir == simulation.dir {
-					args = append(args, "-runs", cmp.Or(os.Getenv("KVORUM_MUTANT_SEEDS"), "500"), "-failures", "1")
+					args = append(args, "-runs", *seeds, "-failures", "1")
 				}
 				began := time.Now()
 				out, err := command(t, filepath.Join(root, s.dir), binary, args...).CombinedOutput()
@@ -129,7 +132,7 @@ func (o overlay) write(t *testing.T) string {
 
 func command(t *testing.T, dir, name string, args ...string) *exec.Cmd {
 	c := exec.CommandContext(t.Context(), name, args...)
-	c.Dir = dir
+	c.Dir, c.Env = dir, append(testenv.CallerEnviron(), testenv.TierVariable+"=full")
 	return c
 }
 

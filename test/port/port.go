@@ -8,6 +8,8 @@ import (
 	"net"
 	"sync"
 	"testing"
+
+	_ "github.com/kvorum/kvorum/internal/testenv" // isolates the tests that use this package
 )
 
 // reserved are UDP sockets on the port numbers that Free returned. They keep

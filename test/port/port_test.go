@@ -10,7 +10,7 @@ import (
 // TestFree_NeverReturnsAnAddressTwice requests addresses in several processes.
 func TestFree_NeverReturnsAnAddressTwice(t *testing.T) {
 	const processes, each = 4, 200
-	if os.Getenv("KVORUM_TEST_FREE_PORTS") != "" {
+	if os.Getenv("TEST_FREE_PORTS") != "" {
 		for range each {
 			os.Stdout.WriteString(Free(t) + "\n")
 		}
@@ -21,7 +21,7 @@ func TestFree_NeverReturnsAnAddressTwice(t *testing.T) {
 	given := map[string]bool{}
 	for range processes {
 		one := exec.Command(os.Args[0], "-test.run=^TestFree_NeverReturnsAnAddressTwice$")
-		one.Env = append(os.Environ(), "KVORUM_TEST_FREE_PORTS=yes")
+		one.Env = append(os.Environ(), "TEST_FREE_PORTS=yes")
 		leave, err := one.StdinPipe()
 		if err != nil {
 			t.Fatal(err)

@@ -28,6 +28,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
@@ -64,6 +65,7 @@ func TestMain(m *testing.M) {
 //
 //	go test ./test/promises -run TestData -old DIRECTORY
 func TestData(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	for _, v := range versions {
 		t.Run(v.commit, func(t *testing.T) {

@@ -1,6 +1,7 @@
 package promises
 
 import (
+	"flag"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,21 +10,22 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/internal/program"
 )
 
+var earlier = flag.String("earlier", "cb55ea2 80d01cb d013f3d bf7736a 80faf93 0b320a4 fd4b352 93d2708 c5150a4 1881f7d 8a61c0c 396267e",
+	"the commits whose tests TestEarlier runs")
+
 // TestEarlier runs the tests of earlier versions with unmodified clients against the server of this tree. It takes minutes
-// for each commit in KVORUM_EARLIER_TESTS, which "make earlier" sets.
+// for each commit.
 //
 // A difference is a broken promise, unless testdata/corrected.txt lists it: what earlier versions answered wrongly.
 func TestEarlier(t *testing.T) {
-	commits := strings.Fields(os.Getenv("KVORUM_EARLIER_TESTS"))
-	if len(commits) == 0 {
-		t.Skip("takes minutes: run make earlier")
-	}
+	testenv.Campaign(t)
 	corrected := readCorrected(t)
-	for _, commit := range commits {
+	for _, commit := range strings.Fields(*earlier) {
 		t.Run(commit, func(t *testing.T) {
 			dir := t.TempDir()
 			source := filepath.Join(dir, "source.tar")

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/program"
 )
 
@@ -85,6 +86,7 @@ func runExceptions(t *testing.T, s subject) {
 }
 
 func TestExceptions_AreCorrected(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	runExceptions(t, current(t))
 }

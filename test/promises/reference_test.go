@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/internal/program"
 )
@@ -80,6 +81,7 @@ func concurrently(t *testing.T, names []string, test func(t *testing.T, name str
 
 // TestReference checks that this source still produces every line of every reference.
 func TestReference(t *testing.T) {
+	testenv.Full(t)
 	s, excuses := current(t), readExcuses(t)
 	concurrently(t, slices.Sorted(maps.Keys(probes)), func(t *testing.T, probe string) {
 		if probe == "go" {
@@ -115,9 +117,7 @@ func instead(line string, now lineSet) (text string) {
 // TestReleases checks that each reference is what its release produces, and that each exception is a result that the
 // release gets wrong.
 func TestReleases(t *testing.T) {
-	if os.Getenv("KVORUM_RELEASES") == "" {
-		t.Skip("builds all releases: run make promises")
-	}
+	testenv.Full(t)
 	for _, r := range program.Releases {
 		t.Run(r.Version, func(t *testing.T) {
 			s := subject{r.Version, program.Build(t, r.Commit), program.Source(t, r.Commit)}

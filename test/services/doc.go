@@ -1,3 +1,3 @@
-// Package services tests service discovery with real processes. With KVORUM_SERVICES=1, it also tries other
+// Package services tests service discovery with real processes. In the campaign tier, it also tries other
 // programs as clients, and measures the goals.
 package services

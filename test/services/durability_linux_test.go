@@ -8,12 +8,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 // A power loss keeps any subset of the changes since the last sync, so the order of the system calls decides whether
 // a file can be left empty, or a reload can be lost.
 func TestSync_SyncsBeforeItRenames(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	if err := exec.Command("strace", "-f", "-o", os.DevNull, "true").Run(); err != nil {
 		t.Skipf("strace cannot be run here: %v", err)

@@ -1,14 +1,13 @@
 package services
 
 import (
-	"cmp"
+	"flag"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -98,11 +97,12 @@ func TestGoals_Propagation(t *testing.T) {
 	}
 }
 
-// TestGoals_Heartbeats sends heartbeats by HTTP for 50,000 instances, or for KVORUM_SERVICES_INSTANCES.
+var instances = flag.Int("instances", 50_000, "for how many instances TestGoals_Heartbeats sends heartbeats")
+
+// TestGoals_Heartbeats sends heartbeats by HTTP for many instances.
 func TestGoals_Heartbeats(t *testing.T) {
 	need(t)
-	count, err := strconv.Atoi(cmp.Or(os.Getenv("KVORUM_SERVICES_INSTANCES"), "50000"))
-	must(t, err)
+	count := *instances
 	server, n := startMember(t)
 	round := func(length time.Duration) {
 		var next atomic.Int64

@@ -10,6 +10,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/naming/endpoints"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 func TestHTTP_InstanceLifecycle(t *testing.T) {
@@ -68,6 +70,7 @@ func TestHTTP_InstanceLifecycle(t *testing.T) {
 }
 
 func TestHTTP_SilentInstancesAreTheLastResort(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	_, n := startMember(t)
 	n.want("PUT services/web/n1", "addr=10.0.0.1:80&ttl=2", 200, "")

@@ -8,11 +8,13 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestMirror_FollowsThroughFailures(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	server, n := startMember(t)
 	_, destination := startMember(t)

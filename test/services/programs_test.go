@@ -5,7 +5,6 @@ package services
 import (
 	"fmt"
 	"net"
-	"os"
 	"os/exec"
 	"strings"
 	"sync"
@@ -14,15 +13,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-// need skips the test unless it was asked for and the programs are installed.
+// need skips the test outside a campaign, or unless the programs are installed.
 func need(t *testing.T, programs ...string) {
-	if os.Getenv("KVORUM_SERVICES") == "" {
-		t.Skip("set KVORUM_SERVICES=1")
-	}
+	testenv.Campaign(t)
 	for _, name := range programs {
 		if _, err := exec.LookPath(name); err != nil {
 			t.Skip(err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -26,6 +27,7 @@ func backendAt(t *testing.T, addr string) *os.Process {
 }
 
 func TestRegister_FollowsChecksAndDrains(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	_, n := startMember(t)
 	dir := t.TempDir()
@@ -67,6 +69,7 @@ func TestRegister_FollowsChecksAndDrains(t *testing.T) {
 }
 
 func TestRegister_LeavesTrafficBeforeItStops(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	_, n := startMember(t)
 	p, addr := n.register("n1", quickChecks, "--drain-wait=10m")
@@ -92,6 +95,7 @@ func TestRegister_LeavesOtherKeysAlone(t *testing.T) {
 }
 
 func TestRegister_RoutesToOneLeader(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	_, n := startMember(t)
 	first, _ := n.register("n1", quickChecks, "--leader")
@@ -110,6 +114,7 @@ func TestRegister_RoutesToOneLeader(t *testing.T) {
 }
 
 func TestOutage_ProxyServesAndInstancesStay(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	server, member := startMember(t)
 	proxy := member.startProxy()
@@ -142,6 +147,7 @@ func TestOutage_ProxyServesAndInstancesStay(t *testing.T) {
 
 // TestSync_FollowsARestore restores a snapshot, after which the store uses the same revisions again.
 func TestSync_FollowsARestore(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	server, member := startMember(t)
 	proxy, dir := member.startProxy(), t.TempDir()

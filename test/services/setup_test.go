@@ -11,13 +11,13 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/miekg/dns"
 
 	"github.com/kvorum/kvorum/internal/coord/services"
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
@@ -25,7 +25,7 @@ import (
 
 // backendEnv makes the test binary an HTTP server on the address that it contains. The server exits at once on
 // SIGTERM, without finishing its requests.
-const backendEnv = "KVORUM_TEST_BACKEND"
+const backendEnv = "TEST_BACKEND"
 
 func TestMain(m *testing.M) {
 	if addr := os.Getenv(backendEnv); addr != "" {
@@ -33,9 +33,7 @@ func TestMain(m *testing.M) {
 			fmt.Fprint(w, os.Getpid())
 		})))
 	}
-	code := m.Run()
-	process.Cleanup()
-	os.Exit(code)
+	m.Run()
 }
 
 func must(t testing.TB, err error) {
@@ -47,55 +45,22 @@ func must(t testing.TB, err error) {
 
 // program is a process that ends with the test.
 type program struct {
-	*exec.Cmd
-	t      *testing.T
-	output string // the name of a file
-	exited chan struct{}
+	*launch.Child
+	t *testing.T
 }
 
 func start(t *testing.T, cmd *exec.Cmd) *program {
 	t.Helper()
-	out, err := os.CreateTemp(t.TempDir(), "output")
-	must(t, err)
-	defer out.Close()
-	cmd.Stdout, cmd.Stderr = out, out
-	must(t, cmd.Start())
-	p := &program{Cmd: cmd, t: t, output: out.Name(), exited: make(chan struct{})}
-	go func() {
-		defer close(p.exited)
-		_ = cmd.Wait() // exit reads the result
-	}()
-	t.Cleanup(func() {
-		p.signal(syscall.SIGKILL)
-		<-p.exited
-		if text := p.text(); t.Failed() && text != "" {
-			t.Logf("%v:\n%s", cmd.Args, text[max(0, len(text)-2000):])
-		}
-	})
-	return p
+	return &program{launch.Start(t, cmd), t}
 }
 
-func (p *program) signal(s os.Signal) { _ = p.Process.Signal(s) } // it may have exited
+func (p *program) signal(s os.Signal) { p.Signal(s) }
 
-func (p *program) text() string {
-	text, _ := os.ReadFile(p.output)
-	return string(text)
-}
+func (p *program) text() string { return p.Log.String() }
 
-func (p *program) prints(text string) {
-	p.t.Helper()
-	wait.For(p.t, "the output "+text, func() bool { return strings.Contains(p.text(), text) })
-}
+func (p *program) prints(text string) { p.t.Helper(); p.AwaitOutput(p.t, text) }
 
-func (p *program) exit() int {
-	p.t.Helper()
-	select {
-	case <-p.exited:
-	case <-time.After(time.Minute):
-		p.t.Fatalf("%v does not exit", p.Args)
-	}
-	return p.ProcessState.ExitCode()
-}
+func (p *program) exit() int { p.t.Helper(); return p.ExitCode(p.t) }
 
 // node is a member or a proxy, as seen by one client.
 type node struct {

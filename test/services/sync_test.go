@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -125,6 +126,7 @@ func TestSync_GuardsFiles(t *testing.T) {
 
 // TestSync_FollowsThroughFailures also covers lock and elect, which use the same view.
 func TestSync_FollowsThroughFailures(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	server, n := startMember(t)
 	dir := t.TempDir()

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
@@ -11,18 +12,22 @@ import (
 	"testing"
 	"testing/cryptotest"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 var (
-	seedFlag = flag.Uint64("seed", 1, "first seed")
-	runsFlag = flag.Uint64("runs", runsDefault, "number of seeds")
+	seedFlag = testenv.SeedFlag // the first seed; default 1
+	runsFlag = flag.Uint64("runs", testenv.ByTier[uint64](3, runsDefault, 2000), "number of seeds")
 	failFlag = flag.Int("failures", 5, "how many seeds may fail before the test stops")
 )
 
+// runsDefault is the number of seeds in the full tier. Among that many, each kind of fault must occur.
 const runsDefault = 100
 
 func TestMain(m *testing.M) {
 	flag.Parse()
+	*seedFlag = cmp.Or(*seedFlag, 1)
 	// A run produces much garbage and keeps little, so the collector runs between
 	// runs, and during a run only beyond the memory limit: on a single processor
 	// it would compete with a goroutine that never blocks.

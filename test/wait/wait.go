@@ -4,6 +4,8 @@ package wait
 import (
 	"testing"
 	"time"
+
+	_ "github.com/kvorum/kvorum/internal/testenv" // isolates the tests that use this package
 )
 
 // timeout is for conditions that hold at once on an idle machine.

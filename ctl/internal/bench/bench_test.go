@@ -12,10 +12,12 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/load"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 func TestBench(t *testing.T) {
+	testenv.Full(t)
 	server := process.Start(t, process.Options{})
 	run := func(args ...string) (int, string, string) {
 		return runCommand(append([]string{"--endpoints=" + server.ClientAddr}, args...)...)

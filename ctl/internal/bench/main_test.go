@@ -12,11 +12,9 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/kv"
 	"github.com/kvorum/kvorum/ctl/internal/lease"
-	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 func TestMain(m *testing.M) {
-	defer process.Cleanup()
 	os.Setenv("KVORUM_COMMAND_TIMEOUT", "1m") // for a busy machine
 	m.Run()
 }

@@ -4,9 +4,12 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 func TestShellWord_SurvivesPasting(t *testing.T) {
+	testenv.Full(t)
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip(err)
 	}

@@ -2,7 +2,6 @@ package merge
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"runtime"
@@ -16,14 +15,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/test/leak"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestMain(m *testing.M) { leak.Main(m) }
-
-var seed = flag.Uint64("seed", 0, "of the random test; 0: a new one")
 
 // front is Watches in front of a store.
 type front struct {
@@ -366,18 +364,15 @@ func TestFragments(t *testing.T) {
 // event of its keys once and in order (M1), and progress only after the events
 // (M2).
 func TestWatch_RandomFailures(t *testing.T) {
-	if *seed == 0 {
-		*seed = rand.Uint64()
-	}
-	t.Logf("-seed %d", *seed)
-	rnd := rand.New(rand.NewPCG(*seed, 0))
+	seed := testenv.Seed(t)
+	rnd := rand.New(rand.NewPCG(seed, 0))
 	f := newFront(t, WatchOptions{QueueBytesMax: 16 << 10})
 	keys := []string{"a", "b", "c", "d"}
 	const revisions = 3000
 	var clients sync.WaitGroup
 	begin := func(n uint64) {
 		clients.Go(func() {
-			rnd := rand.New(rand.NewPCG(*seed, n))
+			rnd := rand.New(rand.NewPCG(seed, n))
 			c := f.open("token", fmt.Sprint(n%2))
 			defer c.cancel()
 			r := &pb.WatchCreateRequest{Key: []byte(keys[rnd.IntN(4)]), ProgressNotify: rnd.IntN(2) == 0, PrevKv: rnd.IntN(4) == 0}

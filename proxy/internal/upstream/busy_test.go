@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -28,6 +29,7 @@ func (a *applying) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 }
 
 func TestLastMember_StaysHealthyWhileItIsReady(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	member, calls := &applying{fake: fake{cluster: 1, id: 1}}, grpc.NewServer()
 	pb.RegisterKVServer(calls, member)

@@ -1,19 +1,16 @@
 // Package process runs servers for tests: kvorum built from this module, or the
-// binary in KVORUM_COMPAT_ETCD. Both are started like etcd, with its flags and
-// its name.
+// binary that the test flag -server names. Both are started like etcd, with its
+// flags and its name.
 package process
 
 import (
-	"bytes"
 	"context"
+	"flag"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -22,16 +19,26 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/port"
 )
 
-// Env is the environment variable with the path of a server to test instead of
-// kvorum.
+// Env is the environment variable with the default of -server.
 const Env = "KVORUM_COMPAT_ETCD"
 
+// server is the path of a server to test instead of kvorum, or "".
+var server = testenv.CallerGetenv(Env)
+
+func init() {
+	if testing.Testing() {
+		flag.StringVar(&server, "server", server, "test this server, a real etcd, instead of kvorum")
+	}
+}
+
 // Reference reports whether the server under test is a real etcd.
-func Reference() bool { return os.Getenv(Env) != "" }
+func Reference() bool { return server != "" }
 
 // readyTime is generous, for a busy machine.
 const readyTime = 2 * time.Minute
@@ -58,9 +65,8 @@ type Server struct {
 	members string // value of --initial-cluster
 	binary  string
 	flags   []string
-	log     *logBuffer
-	cmd     *exec.Cmd
-	exited  chan struct{}
+	runs    []*launch.Child // the last one is the current one
+	owner   testing.TB      // the test that has created the server, and with which its processes end
 }
 
 // ClientURL returns the URL for clients.
@@ -70,7 +76,7 @@ func (s *Server) ClientURL() string { return "http://" + s.ClientAddr }
 func (s *Server) PeerURL() string { return "http://" + s.PeerAddr }
 
 // Start starts a new server, waits until it is ready, and stops it after the
-// test. It skips the test if no server can be built.
+// test.
 func Start(t testing.TB, o Options) *Server {
 	t.Helper()
 	return StartCluster(t, 1, o)[0]
@@ -97,7 +103,7 @@ func StartCluster(t testing.TB, size int, o Options) []*Server {
 func RunAll(t testing.TB, servers []*Server) {
 	t.Helper()
 	for _, s := range servers {
-		s.launch(t)
+		s.launch()
 	}
 	for _, s := range servers {
 		s.mustServe(t)
@@ -112,7 +118,7 @@ func newServer(t testing.TB, name string, o Options) *Server {
 		DataDir: filepath.Join(t.TempDir(), "data"),
 		binary:  o.Binary,
 		flags:   o.Flags,
-		log:     &logBuffer{},
+		owner:   t,
 	}
 	if s.binary == "" {
 		s.binary = Binary(t)
@@ -124,24 +130,18 @@ func newServer(t testing.TB, name string, o Options) *Server {
 		s.flags = append(slices.Clone(s.flags), "--cert-file="+o.Cert, "--key-file="+o.Key,
 			"--listen-client-urls="+s.ClientURL()+",https://"+s.ClientAddr)
 	}
-	t.Cleanup(func() {
-		s.Kill()
-		if t.Failed() {
-			t.Logf("the end of the log of %s:\n%s", s.Name, s.log.tail())
-		}
-	})
 	return s
 }
 
 // Run starts the process again, with the same data and addresses.
 func (s *Server) Run(t testing.TB) {
 	t.Helper()
-	s.launch(t)
+	s.launch()
 	s.mustServe(t)
 }
 
-func (s *Server) launch(t testing.TB) {
-	t.Helper()
+func (s *Server) launch() {
+	s.owner.Helper()
 	args := append([]string{
 		"etcd",
 		"--name=" + s.Name,
@@ -154,22 +154,15 @@ func (s *Server) launch(t testing.TB) {
 		"--initial-cluster-token=" + s.Token,
 		"--initial-cluster-state=new",
 	}, s.flags...)
-	s.cmd = &exec.Cmd{Path: s.binary, Args: args, Stdout: s.log, Stderr: s.log}
-	if err := s.cmd.Start(); err != nil {
-		t.Fatalf("start %s: %v", s.binary, err)
-	}
-	cmd, exited := s.cmd, make(chan struct{})
-	s.exited = exited
-	go func() {
-		defer close(exited)
-		_ = cmd.Wait() // callers read the result from ProcessState
-	}()
+	s.runs = append(s.runs, launch.Start(s.owner, &exec.Cmd{Path: s.binary, Args: args}))
 }
+
+func (s *Server) process() *launch.Child { return s.runs[len(s.runs)-1] }
 
 func (s *Server) mustServe(t testing.TB) {
 	t.Helper()
 	if err := s.awaitReady(); err != nil {
-		t.Fatalf("%s does not serve: %v\n%s", s.binary, err, s.log.tail())
+		t.Fatalf("%s does not serve: %v", s.binary, err)
 	}
 }
 
@@ -179,9 +172,10 @@ func (s *Server) mustServe(t testing.TB) {
 func (s *Server) awaitReady() error {
 	ctx, cancel := context.WithTimeout(context.Background(), readyTime)
 	defer cancel()
+	exited := s.process().Exited()
 	go func() {
 		select {
-		case <-s.exited:
+		case <-exited:
 			cancel() // the process has exited
 		case <-ctx.Done():
 		}
@@ -249,134 +243,34 @@ func (s *Server) Dial(t testing.TB) *grpc.ClientConn {
 }
 
 // Kill kills the process with SIGKILL.
-func (s *Server) Kill() { s.end(syscall.SIGKILL) }
+func (s *Server) Kill() { s.process().Kill() }
 
 // Stop sends SIGTERM and waits for the exit.
-func (s *Server) Stop() { s.end(syscall.SIGTERM) }
+func (s *Server) Stop() { s.process().Stop() }
 
 // PID returns the ID of the last process.
-func (s *Server) PID() int { return s.cmd.Process.Pid }
+func (s *Server) PID() int { return s.process().Process.Pid }
 
 // Running reports whether that process is still running.
-func (s *Server) Running() bool {
-	select {
-	case <-s.exited:
-		return false
-	default:
-		return true
+func (s *Server) Running() bool { return s.process().Running() }
+
+// Log returns the output of all processes of the server.
+func (s *Server) Log() string {
+	var all strings.Builder
+	for _, p := range s.runs {
+		all.WriteString(p.Log.String())
 	}
+	return all.String()
 }
 
-// Log returns the end of the server's log, at most logBytesMax bytes.
-func (s *Server) Log() string { return s.log.text() }
-
-func (s *Server) end(sig syscall.Signal) {
-	if s.cmd == nil {
-		return // the test failed before it started the process
-	}
-	_ = s.cmd.Process.Signal(sig) // it may have exited already
-	select {
-	case <-s.exited:
-	case <-time.After(readyTime):
-		_ = s.cmd.Process.Kill()
-		<-s.exited
-	}
-}
-
-var build struct {
-	once   sync.Once
-	binary string
-	reason string // why no server could be built
-	err    error
-}
-
-// Binary returns the path of the server: the one in the environment, or kvorum,
-// which is built once per test process.
+// Binary returns the path of the server: the one of -server, or kvorum.
 func Binary(t testing.TB) string {
 	t.Helper()
-	if path := os.Getenv(Env); path != "" {
-		return path
+	if server != "" {
+		return server
 	}
-	build.once.Do(buildKvorum)
-	switch {
-	case build.err != nil:
-		t.Fatal(build.err)
-	case build.reason != "":
-		t.Skip(build.reason)
-	}
-	return build.binary
+	return program.Current(t)
 }
 
-func buildKvorum() {
-	root, err := moduleRoot()
-	if err != nil {
-		build.err = err
-		return
-	}
-	sources, err := filepath.Glob(filepath.Join(root, "cmd", "kvorum", "*.go"))
-	if err != nil || len(sources) == 0 {
-		build.reason = "cmd/kvorum has no main package; " + Env + " can name another server"
-		return
-	}
-	dir, err := os.MkdirTemp("", "kvorum-compat")
-	if err != nil {
-		build.err = err
-		return
-	}
-	build.binary = filepath.Join(dir, "kvorum")
-	// Without debug information, it is linked faster.
-	cmd := program.Go(context.Background(), root, "build", "-ldflags=-s -w", "-o", build.binary, "./cmd/kvorum")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		build.err = fmt.Errorf("go build ./cmd/kvorum: %w\n%s", err, out)
-	}
-}
-
-// Cleanup removes the binary that Binary has built. TestMain must call it after
-// the tests.
-func Cleanup() {
-	if build.binary != "" {
-		os.RemoveAll(filepath.Dir(build.binary))
-	}
-}
-
-func moduleRoot() (string, error) {
-	out, err := exec.Command("go", "env", "GOMOD").Output()
-	if err != nil {
-		return "", fmt.Errorf("go env GOMOD: %w", err)
-	}
-	return filepath.Dir(strings.TrimSpace(string(out))), nil
-}
-
-// logBuffer keeps the end of the output of a process.
-type logBuffer struct {
-	mu struct {
-		sync.Mutex
-		bytes.Buffer
-	}
-}
-
-const logBytesMax = 64 << 10
-
-func (b *logBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.mu.Len() > logBytesMax {
-		b.mu.Next(b.mu.Len() / 2)
-	}
-	return b.mu.Buffer.Write(p)
-}
-
-func (b *logBuffer) text() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.mu.String()
-}
-
-func (b *logBuffer) tail() string {
-	text := b.text()
-	text = text[max(0, len(text)-2048):]
-	if _, whole, ok := strings.Cut(text, "\n"); ok {
-		return whole
-	}
-	return text
-}
+// Cleanup does nothing: all packages share one binary, which stays in the user's cache.
+func Cleanup() {}

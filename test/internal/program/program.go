@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // A Release is a version that users may run and write scripts for.
@@ -22,20 +24,18 @@ var Releases = []Release{
 // Go returns a go command that runs in dir, with the build configuration of the packages: without cgo.
 func Go(ctx context.Context, dir string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "go", args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
+	cmd.Dir, cmd.Env = dir, append(testenv.CallerEnviron(), "CGO_ENABLED=0")
 	return cmd
 }
 
-// Source returns a directory with the source of a commit. It skips the test in a shallow clone. The directory is in
-// the user's cache and outlives the test, so that Go's build cache applies to the next run.
+// Source returns a directory with the source of a commit. It skips the test in a shallow clone.
 func Source(t testing.TB, commit string) string {
 	t.Helper()
-	root := filepath.Dir(run(t, exec.Command("go", "env", "GOMOD")))
-	cache, err := os.UserCacheDir()
+	root, err := root()
 	if err != nil {
-		cache = t.TempDir()
+		t.Fatal(err)
 	}
-	dir := filepath.Join(cache, "kvorum-tests", commit)
+	dir := cacheDir(commit)
 	if _, err := os.Stat(dir); err == nil {
 		return dir
 	}
@@ -64,11 +64,13 @@ func Source(t testing.TB, commit string) string {
 	return dir
 }
 
-// Build builds the program of a commit in a temporary directory of the test.
+// Build returns the program of a commit, which it builds only once. The test must not change the file.
 func Build(t testing.TB, commit string) string {
 	t.Helper()
-	binary := filepath.Join(t.TempDir(), "kvorum")
-	run(t, Go(t.Context(), Source(t, commit), "build", "-buildvcs=false", "-ldflags=-s -w", "-o", binary, "./cmd/kvorum"))
+	binary, err := build(Source(t, commit), commit)
+	if err != nil {
+		t.Fatal(err)
+	}
 	return binary
 }
 

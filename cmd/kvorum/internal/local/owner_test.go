@@ -4,10 +4,13 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // The service of the packages has a user of its own, and restores are typed by root.
 func TestKeepOwner(t *testing.T) {
+	testenv.Full(t)
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give files to others")
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-const burstVariable = "KVORUM_HEAP_BURST"
+const burstVariable = "TEST_HEAP_BURST"
 
 // TestTuneHeap_NeedsLittleMoreMemoryInBurst runs a burst of allocations in a
 // process of its own, with GOGC=100 and tuned.
@@ -84,7 +84,7 @@ func TestPacer_FollowsTheLiveHeap(t *testing.T) {
 	}
 }
 
-const pacedVariable = "KVORUM_HEAP_PACED"
+const pacedVariable = "TEST_HEAP_PACED"
 
 // TestTuneHeap_AdjustsAfterEachCollection runs in a process of its own, whose settings it changes.
 func TestTuneHeap_AdjustsAfterEachCollection(t *testing.T) {

@@ -1,0 +1,71 @@
+package testenv
+
+import (
+	"cmp"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// isolatedVariable marks the descendants of an isolated test binary, and holds its tier. A test that runs its own
+// binary sets that process's environment on purpose.
+const isolatedVariable = "TESTENV_ISOLATED"
+
+// foreignPrefixes start the names of variables that configure kvorum, its libraries, or programs that tests run.
+var foreignPrefixes = []string{
+	"KVORUM_", "ETCD_", "ETCDCTL_", "ETCDUTL_", "AWS_", "CONSUL_", "OTEL_", "GRPC_", "GIT_", "XDG_STATE_HOME", "XDG_CONFIG_HOME",
+	"HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY", "NOTIFY_SOCKET", "GOGC", "GOMEMLIMIT",
+	"NO_COLOR", "COLUMNS", "EDITOR", "VISUAL", "PAGER", "LC_", "LANGUAGE",
+}
+
+// caller is the environment before isolate has changed it.
+var caller = os.Environ()
+
+func init() {
+	if !testing.Testing() {
+		return
+	}
+	registerFlags()
+	// Without a test flag, the binary plays another program, as in a script of testscript.
+	runsTests := slices.ContainsFunc(os.Args, func(arg string) bool { return strings.HasPrefix(arg, "-test.") })
+	if runsTests && (os.Getenv(isolatedVariable) == "" || os.Getenv(TierVariable) != "") {
+		isolate()
+	}
+}
+
+// isolate makes this process and its children independent of the caller's variables, time zone, umask, ignored signals
+// and terminal.
+func isolate() {
+	setenv(isolatedVariable, cmp.Or(os.Getenv(TierVariable), "quick"))
+	for _, variable := range caller {
+		name, _, _ := strings.Cut(variable, "=")
+		if slices.ContainsFunc(foreignPrefixes, func(prefix string) bool { return strings.HasPrefix(strings.ToUpper(name), prefix) }) {
+			os.Unsetenv(name)
+		}
+	}
+	setenv("TZ", "UTC")
+	time.Local = time.UTC
+	isolateProcess()
+}
+
+func setenv(name, value string) {
+	if err := os.Setenv(name, value); err != nil {
+		panic(err)
+	}
+}
+
+// CallerEnviron returns the environment with which the tests were started. The go command needs it, for example to
+// download modules through a proxy.
+func CallerEnviron() []string { return slices.Clone(caller) }
+
+// CallerGetenv returns a variable of that environment.
+func CallerGetenv(name string) string {
+	for _, variable := range caller {
+		if value, found := strings.CutPrefix(variable, name+"="); found {
+			return value
+		}
+	}
+	return ""
+}

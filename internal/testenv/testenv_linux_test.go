@@ -1,0 +1,55 @@
+package testenv
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+)
+
+const reportVariable = "TESTENV_REPORT"
+
+// report runs the calling test again in a hostile environment, and returns its output.
+func report(t *testing.T, env ...string) (string, error) {
+	cmd := exec.Command("sh", "-c", `umask 077; trap "" HUP INT; exec "$@"`, "sh", os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$")
+	cmd.Env = append(env, reportVariable+"=1", "PATH="+os.Getenv("PATH"))
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+func TestIsolate_ChildrenInheritNothing(t *testing.T) {
+	if os.Getenv(reportVariable) != "" {
+		out, err := exec.Command("sh", "-c", `umask; grep SigIgn /proc/self/status; echo "[$ETCD_NAME$https_proxy$KVORUM_TIER] $TZ"`).Output()
+		fmt.Printf("%s%v %s %s\n", out, err, time.Now().Format("MST"), CallerGetenv("https_proxy"))
+		return
+	}
+	out, err := report(t, "ETCD_NAME=a", "https_proxy=b", "TZ=Asia/Tokyo", TierVariable+"=full")
+	if want := "0022\nSigIgn:\t0000000000000000\n[] UTC\n<nil> UTC b\n"; err != nil || !strings.Contains(out, want) {
+		t.Errorf("got %s(%v), want %s", out, err, want)
+	}
+}
+
+func TestTiers(t *testing.T) {
+	if os.Getenv(reportVariable) != "" {
+		for name, need := range map[string]func(testing.TB){"full": Full, "campaign": Campaign} {
+			t.Run(name, func(t *testing.T) { need(t) })
+		}
+		fmt.Println("size", ByTier(1, 2, 3), InCampaign())
+		return
+	}
+	for name, want := range map[string][]string{
+		"":         {"size 1 false", "SKIP: TestTiers/full", "SKIP: TestTiers/campaign"},
+		"full":     {"size 2 false", "PASS: TestTiers/full", "SKIP: TestTiers/campaign"},
+		"campaign": {"size 3 true", "PASS: TestTiers/full", "PASS: TestTiers/campaign"},
+		"ful":      {"KVORUM_TIER=ful is not a valid tier"},
+	} {
+		out, _ := report(t, TierVariable+"="+name)
+		for _, text := range want {
+			if !strings.Contains(out, text) {
+				t.Errorf("tier %q: the output lacks %q:\n%s", name, text, out)
+			}
+		}
+	}
+}

@@ -1,0 +1,62 @@
+package docs
+
+import (
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestReadme_ExamplesRun runs the README's examples with no other program than a shell. TestCommands_Run repeats them
+// with the real curl.
+func TestReadme_ExamplesRun(t *testing.T) {
+	r := newReader(t, "sh")
+	ran := 0
+	for _, c := range commands(t, "../../README.md") {
+		switch {
+		case slices.ContainsFunc(notRun, func(n omission) bool { return strings.HasPrefix(c, n.begin) }):
+			continue
+		case strings.HasPrefix(c, "curl "):
+			sendLikeCurl(t, r.here.Replace(c))
+		default:
+			r.run(t, c)
+		}
+		ran++
+	}
+	if ran < 10 {
+		t.Errorf("ran only %d commands", ran)
+	}
+}
+
+// sendLikeCurl sends the request of a curl command with the options -X and -d, which must succeed.
+func sendLikeCurl(t *testing.T, command string) {
+	t.Helper()
+	method, address, form := http.MethodGet, "", []string{}
+	for words := strings.Fields(command)[1:]; len(words) > 0; words = words[1:] {
+		switch word := strings.Trim(words[0], `"`); {
+		case strings.HasPrefix(word, "-X"):
+			method = word[2:]
+		case word == "-d":
+			words = words[1:]
+			form = append(form, words[0])
+		case strings.HasPrefix(word, "-"):
+			t.Fatalf("%s: this test does not support the option %s", command, word)
+		default:
+			address = word
+		}
+	}
+	request, err := http.NewRequestWithContext(t.Context(), method, "http://"+address, strings.NewReader(strings.Join(form, "&")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	if body, err := io.ReadAll(response.Body); err != nil || response.StatusCode != http.StatusOK || len(body) == 0 {
+		t.Errorf("%s: %s %q (%v)", command, response.Status, body, err)
+	}
+}

@@ -1,0 +1,112 @@
+package program
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/filelock"
+)
+
+// cacheDir returns a directory for the source or the program of one version. It outlives the tests, so that all
+// packages and later runs share it.
+func cacheDir(name string) string {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		cache = os.TempDir()
+	}
+	return filepath.Join(cache, "kvorum-tests", name)
+}
+
+// root returns the directory of the module that contains cmd/kvorum.
+var root = sync.OnceValues(func() (string, error) {
+	dir, err := os.Getwd()
+	for err == nil {
+		if _, missing := os.Stat(filepath.Join(dir, "cmd", "kvorum", "main.go")); missing == nil {
+			return dir, nil
+		}
+		if dir == filepath.Dir(dir) {
+			err = errors.New("the tests must run within the source of kvorum")
+		}
+		dir = filepath.Dir(dir)
+	}
+	return "", err
+})
+
+// BuildCurrent returns the program of this source. The first package of a run builds it, and the others find it up to
+// date. It is for TestMain; tests call Current.
+var BuildCurrent = sync.OnceValues(func() (string, error) {
+	source, err := root()
+	if err != nil {
+		return "", err
+	}
+	return build(source, fmt.Sprintf("checkout-%.6x", sha256.Sum256([]byte(source))))
+})
+
+// Current returns the program of this source.
+func Current(t testing.TB) string {
+	t.Helper()
+	binary, err := BuildCurrent()
+	if err == nil {
+		err = statSources()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return binary
+}
+
+// statSources makes a test's cached result depend on the program's source. The go command knows only the files that
+// a running test has accessed, not those of a program that it has built.
+var statSources = sync.OnceValue(func() error {
+	source, err := root()
+	if err != nil {
+		return err
+	}
+	return filepath.WalkDir(source, func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && path != source && (entry.Name() == "bin" || entry.Name() == "testdata" || entry.Name()[0] == '.'):
+			return fs.SkipDir
+		case !entry.IsDir() && !strings.HasSuffix(path, "_test.go"):
+			_, err = os.Stat(path)
+		}
+		return err
+	})
+})
+
+// build builds the program of a source directory into the cache, unless it is up to date there.
+func build(source, name string) (string, error) {
+	dir := cacheDir(filepath.Join("bin", name))
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return "", err
+	}
+	lock, err := os.Create(filepath.Join(dir, "lock"))
+	if err != nil {
+		return "", err
+	}
+	defer lock.Close()
+	for err = filelock.Own(lock); errors.Is(err, filelock.ErrLocked); err = filelock.Own(lock) {
+		time.Sleep(50 * time.Millisecond) // another package is building it
+	}
+	if err != nil {
+		return "", err
+	}
+
+	// Without debug information, the program is linked faster.
+	binary := filepath.Join(dir, "kvorum")
+	cmd := Go(context.Background(), source, "build", "-buildvcs=false", "-ldflags=-s -w", "-o", binary, "./cmd/kvorum")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("%v: %w\n%s", cmd, err, out)
+	}
+	return binary, nil
+}
