@@ -1,0 +1,127 @@
+package memstore
+
+import (
+	"context"
+	"path"
+	"slices"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/state"
+)
+
+func (c conn) NewStream(
+	ctx context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	if path.Base(method) == "Watch" {
+		return &watchStream{conn: c, ctx: ctx, requested: make(chan struct{}, 1)}, nil
+	}
+	return &renewalStream{conn: c, ctx: ctx}, nil
+}
+
+// renewalStream executes a renewal when the client asks for its response.
+type renewalStream struct {
+	grpc.ClientStream
+	conn    conn
+	ctx     context.Context
+	request any
+}
+
+func (r *renewalStream) SendMsg(m any) error {
+	r.request = m
+	return nil
+}
+
+func (r *renewalStream) RecvMsg(m any) error {
+	return r.conn.Invoke(r.ctx, "LeaseKeepAlive", r.request, m)
+}
+
+// watchStream reads the events of its watchers from the history.
+type watchStream struct {
+	grpc.ClientStream
+	conn      conn
+	ctx       context.Context
+	requested chan struct{}
+
+	mu struct {
+		sync.Mutex
+		watchers []*pb.WatchCreateRequest // StartRevision advances
+		created  int                      // watchers whose creation was reported
+		progress bool                     // was requested
+	}
+}
+
+func (w *watchStream) SendMsg(m any) error {
+	create := proto.CloneOf(m.(*pb.WatchRequest).GetCreateRequest())
+	return w.conn.intercept(Call{Context: w.ctx, Method: "Watch", Request: m, Execute: func() error {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if create == nil {
+			w.mu.progress = true
+		} else {
+			w.mu.watchers = append(w.mu.watchers, create)
+		}
+		select {
+		case w.requested <- struct{}{}:
+		default:
+		}
+		return nil
+	}})
+}
+
+func (w *watchStream) RecvMsg(m any) error {
+	for s := w.conn.store; w.ctx.Err() == nil; {
+		s.mu.Lock()
+		response, changed := w.next(s.machine.View()), s.mu.changed
+		s.mu.Unlock()
+		if response != nil {
+			proto.Merge(m.(proto.Message), response)
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-w.requested:
+		case <-w.ctx.Done():
+		}
+	}
+	return status.FromContextError(w.ctx.Err()).Err()
+}
+
+// next returns the next response, or nil if there is none yet.
+func (w *watchStream) next(view *state.View) *pb.WatchResponse {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	r := &pb.WatchResponse{Header: headerOf(view)}
+	if r.Created = w.mu.created < len(w.mu.watchers); r.Created {
+		w.mu.created++
+		return r
+	}
+	for _, q := range w.mu.watchers {
+		span := state.Span{Key: q.Key, End: q.RangeEnd}
+		for e, err := range view.History(span, state.Revision(q.StartRevision), view.Revision) {
+			if err != nil {
+				return &pb.WatchResponse{Canceled: true, CompactRevision: q.StartRevision}
+			}
+			kind, filter := mvccpb.PUT, pb.WatchCreateRequest_NOPUT
+			if e.Deleted {
+				kind, filter = mvccpb.DELETE, pb.WatchCreateRequest_NODELETE
+			}
+			if !slices.Contains(q.Filters, filter) {
+				r.Events = append(r.Events, &mvccpb.Event{Type: kind, Kv: state.DecodePair(e.Pair)})
+			}
+		}
+		if q.StartRevision = int64(view.Revision) + 1; len(r.Events) > 0 {
+			return r
+		}
+	}
+	if !w.mu.progress {
+		return nil
+	}
+	w.mu.progress = false
+	return r
+}
