@@ -136,6 +136,8 @@ func TestChart(t *testing.T) {
 	k.wantRejected("set auth.existingSecret", "auth.existingSecret=")
 	k.wantRejected("replicas", "replicas=1")
 	k.wantRejected("enabld", "auth.enabld=false")
+	k.wantRejected("must be a number of revisions", "compaction.mode=revision")
+	k.render("compaction.mode=revision", "compaction.retention=10000")
 	k.wantRejected("set only one of", "backup.to=s3://a/b", "backup.existingClaim=backups")
 	k.render("tls.clients=false", "auth.enabled=false", "networkPolicy.enabled=false", "disruptionBudget.enabled=false",
 		"backup.to=s3://a/b", "backup.existingSecret=aws", "persistence.storageClass=fast", "extraArgs={--console=off}")
@@ -171,7 +173,10 @@ func TestChart(t *testing.T) {
 	s.start(3, 4)
 	k.reportReady(4)
 	k.wantRejected("only 4 of 5 members are ready", backups, "replicas=4")
+	k.wantRejected("would stop another one", backups, "replicas=5", "image.tag=next")
+	k.render(backups, "replicas=5", "image.tag=next", "restartWhileUnready=true")
 	k.reportReady(5)
+	k.render(backups, "replicas=5", "image.tag=next")
 	k.wantRejected("set replicas=4 first", backups, "replicas=3")
 	k.wantRejected("an upgrade of its own", backups, "replicas=4", "quota=4GiB")
 	if _, has := k.render(backups, "replicas=5")["Job"]; has {

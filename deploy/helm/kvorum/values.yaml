@@ -6,6 +6,9 @@ image:
 # At least 3. Lower it by one per upgrade, without other changes: the chart then removes the member from the cluster.
 replicas: 3
 
+# An upgrade that restarts the members is rejected while one is not ready. Set this only for an upgrade that repairs it.
+restartWhileUnready: false
+
 tls:
   # An existing secret with the key authority.pem, from "kvorum cert authority". Members issue their certificates from
   # it. The chart does not generate one, because it would change with each rendering.
@@ -34,7 +37,7 @@ backup:
   recipients: [] # age public keys, for encryption
 
 persistence:
-  size: 20Gi
+  size: 20Gi # Kubernetes rejects later changes: expand the claims themselves
   storageClass: ""
 
 disruptionBudget:
