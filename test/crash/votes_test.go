@@ -33,9 +33,11 @@ func TestCandidate_RequestsNoVotesBeforeItsTermIsDurable(t *testing.T) {
 	// The voter falls behind, so that the leader chooses the candidate when it stops. That needs the
 	// whole log, so it must not be frozen during a write.
 	resume := paused(voter)
+	stamped := c.status(leader).RaftIndex + 2 // the put, and its timestamp, which a paused member delays
 	if _, err := leader.client.Put(t.Context(), "key", "value"); err != nil {
 		t.Fatal(err)
 	}
+	c.await("the timestamp", func() bool { return c.status(leader).RaftIndex >= stamped })
 	c.await("the log to be idle", func() bool {
 		before := c.status(leader).RaftIndex
 		time.Sleep(1500 * time.Millisecond)
