@@ -164,7 +164,7 @@ internal/coord/folderpoll < internal/coord/modules
 internal/coord/services   < internal/coord/machines, ctl/internal/syncdir/internal/render, api
 internal/coord/machines   < internal/coord/modules, ctl...
 internal/folder  < ctl/internal/syncdir/internal/render
-internal/durable < ctl/internal/syncdir
+internal/durable < ctl/internal/syncdir, ctl/internal/folders, cmd/kvorum/internal/access
 ctl/internal/syncdir/internal/render < ctl/internal/syncdir
 internal/coord/dnsserver  < api, server, proxy, cmd/kvorum/internal/proxies
 ctl/internal/discovery < ctl

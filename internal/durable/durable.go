@@ -1,8 +1,9 @@
 // Package durable replaces files so that a crash of the machine leaves the old content or the
 // new one, never a part and never nothing.
 //
-// The caller writes the new content to a temporary file in the same directory, since it knows
-// who else may write there, and who removes what a crash leaves.
+// For the program's own files, the caller of Replace writes the new content to a temporary file
+// in the same directory, since it knows who else may write there, and who removes what a crash
+// leaves. A Replacer is for files that belong to users, of which only the content may change.
 package durable
 
 import (

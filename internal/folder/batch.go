@@ -3,7 +3,6 @@ package folder
 import (
 	"bytes"
 	"crypto/rand"
-	"errors"
 	"io/fs"
 	"os"
 	"path"
@@ -19,21 +18,17 @@ const stagedPrefix = ".kvorum-staged-"
 // A batch replaces files in a locked directory. It writes temporary files, syncs them, and only then renames them:
 // a file system may persist a rename before the content, which leaves an empty file after a power loss.
 type batch struct {
-	root   *os.Root
-	access Access
-	each   bool // sync each file when it is written, instead of the whole file system
-	staged []stagedFile
+	root     *os.Root
+	replacer durable.Replacer
+	each     bool // sync each file when it is written, instead of the whole file system
+	staged   []*durable.Staged
 }
-
-type stagedFile struct{ temp, name string }
 
 // stage prepares the replacement of a file unless it already has the content, and creates the directories above it.
 // begin, if not nil, is called before the first write.
 func (b *batch) stage(file string, content []byte, begin func() error) error {
 	old, err := b.root.Lstat(file)
-	if err != nil || !old.Mode().IsRegular() {
-		old = nil
-	} else if old.Size() == int64(len(content)) && b.access.has(old) {
+	if err == nil && old.Mode().IsRegular() && old.Size() == int64(len(content)) && b.replacer.Matches(old) {
 		if now, err := b.root.ReadFile(file); err == nil && bytes.Equal(now, content) {
 			return nil
 		}
@@ -47,15 +42,12 @@ func (b *batch) stage(file string, content []byte, begin func() error) error {
 		return err
 	}
 	temp := path.Join(path.Dir(file), stagedPrefix+rand.Text())
-	f, err := b.root.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, b.access.createMode(old))
+	s, err := b.replacer.Stage(b.root, file, temp, durable.Bytes(content))
 	if err != nil {
 		return err
 	}
-	b.staged = append(b.staged, stagedFile{temp, file})
-	if err = b.access.fill(f, writing(content), old); err == nil && b.each {
-		err = f.Sync()
-	}
-	return errors.Join(err, f.Close())
+	b.staged = append(b.staged, s)
+	return s.Close(b.each)
 }
 
 // commit renames the staged files, and returns how many it has renamed. The caller syncs the new names.
@@ -66,7 +58,7 @@ func (b *batch) commit() (n int, err error) {
 		}
 	}
 	for ; len(b.staged) > 0; b.staged = b.staged[1:] {
-		if err := b.root.Rename(b.staged[0].temp, b.staged[0].name); err != nil {
+		if err := b.staged[0].Rename(); err != nil {
 			return n, err
 		}
 		n++
@@ -76,8 +68,8 @@ func (b *batch) commit() (n int, err error) {
 
 // discard removes the staged files that were not renamed. removeStaged finds those that it cannot remove.
 func (b *batch) discard() {
-	for _, f := range b.staged {
-		_ = b.root.Remove(f.temp)
+	for _, s := range b.staged {
+		s.Discard()
 	}
 }
 

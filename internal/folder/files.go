@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/durable"
 )
 
 // ErrForeign is returned if a directory has files that Write has not made, or is the copy of another folder.
@@ -36,10 +38,12 @@ type Changes struct{ Written, Deleted int }
 // they are, others are replaced at once, and those that an earlier Write has made are deleted if they have no key.
 // last, if not nil, is what the last call has written: a file is read only if it or its key has changed since. If keys
 // cannot be files, nothing is changed, and the error is a *LongNames.
-func Write(dir string, f Folder, last *Folder) (Changes, error) { return Access{}.Write(dir, f, last) }
+func Write(dir string, f Folder, last *Folder) (Changes, error) {
+	return WriteWith(durable.Replacer{}, dir, f, last)
+}
 
-// Write is the function Write for files with this access.
-func (a Access) Write(dir string, f Folder, last *Folder) (c Changes, err error) {
+// WriteWith is Write with the mode, owner and warnings of a Replacer.
+func WriteWith(r durable.Replacer, dir string, f Folder, last *Folder) (c Changes, err error) {
 	files, err := f.files()
 	if err != nil {
 		return c, err
@@ -119,7 +123,7 @@ func (a Access) Write(dir string, f Folder, last *Folder) (c Changes, err error)
 		directories[path.Dir(file)] = true
 	}
 	removeEmpty(root, directories)
-	b := batch{root: root, access: a, each: !canSyncFiles}
+	b := batch{root: root, replacer: r, each: !canSyncFiles}
 	defer b.discard()
 	for _, key := range f.Names() {
 		file, value := files[key], f.Keys[key].Value

@@ -15,6 +15,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+
+	"github.com/kvorum/kvorum/internal/durable"
 )
 
 // odd are names and values that files, YAML, JSON or shells treat specially.
@@ -251,7 +253,7 @@ func TestWrite_TwoAtOnce(t *testing.T) {
 				if _, err := Write(dir, f, nil); err != nil {
 					t.Error(err)
 				}
-				if err := ReplaceFile(filepath.Join(dir, ".document"), value); err != nil {
+				if err := (durable.Replacer{}).WriteFile(filepath.Join(dir, ".document"), durable.Bytes(value)); err != nil {
 					t.Error(err)
 				}
 			})

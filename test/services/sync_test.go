@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -222,4 +223,51 @@ func TestSync_FollowsThroughFailures(t *testing.T) {
 	awaitFile(t, dir+"/conf", "restored")
 	set("replaced")
 	follows("replaced")
+}
+
+func TestSync_WarnsOfWhatFilesLose(t *testing.T) {
+	t.Parallel()
+	_, n := startMember(t)
+	dir := t.TempDir()
+	template := writeFile(t, dir, "t", `{{key "a"}}{{service "web" "any"}}`)
+	n.run("put /c/a 1")
+	n.run("export /c/ " + dir + "/exported")
+	n.run("sync /c/ --once " + dir + "/synced")
+	n.run("put /c/a 2")
+	for file, command := range map[string]string{
+		"conf":       "sync /c/ --once --template=" + template + ":" + dir + "/conf",
+		"synced/a":   "sync /c/ --once " + dir + "/synced",
+		"exported/a": "export /c/ " + dir + "/exported",
+		"c.yaml":     "export /c/ " + dir + "/c.yaml",
+		"s.db":       "snapshot save " + dir + "/s.db",
+	} {
+		must(t, os.Link(writeFile(t, dir, file, "old"), t.TempDir()+"/link"))
+		output := n.run(command)
+		if !strings.Contains(output, "its other hard links keep the old content") ||
+			file == "conf" && !strings.Contains(output, `no instance of web has the tag "any"`) {
+			t.Errorf("%s prints %q", command, output)
+		}
+	}
+}
+
+func TestSync_PrintsGrantsThatWork(t *testing.T) {
+	t.Parallel()
+	_, n := startMember(t)
+	n.run("put /c/a 1")
+	n.enableUsers(map[string][]string{"web": {"read /other/"}})
+	dir := t.TempDir()
+	args := []string{
+		"sync", "/c/", "--once", "--user=web:pw", "--command-timeout=1m", "--dial-timeout=1m",
+		"--template=" + writeFile(t, dir, "t", `{{key "a"}}{{service "db"}}`) + ":" + dir + "/conf",
+	}
+	for _, subject := range []string{"the prefix /c/", "the service db"} {
+		p := n.start(args...)
+		code := p.exit()
+		grant := regexp.MustCompile(`role grant-permission ROLE ([^"\n]*)`).FindStringSubmatch(p.text())
+		if code == 0 || grant == nil || !strings.Contains(p.text(), subject) || strings.Contains(p.text(), "rpc") {
+			t.Fatalf("without access to %s: exit code %d and %q", subject, code, p.text())
+		}
+		n.run("role grant-permission web " + grant[1] + " --user=root:pw")
+	}
+	n.fails(0, "written", args...)
 }

@@ -63,7 +63,7 @@ can restore it. It does not contain the changes since the backup.`,
 }
 
 func download(cmd *cobra.Command, from *archive.Archive, b archive.Backup, name string) error {
-	return writeWhole(name, func(file *os.File) error {
+	return writeWhole(cmd, name, func(file *os.File) error {
 		hash := etcdfile.NewStreamHash()
 		if err := from.Read(cmd.Context(), b, io.MultiWriter(file, hash)); err != nil {
 			return err

@@ -111,14 +111,19 @@ func withFile(name string, do func(*etcdfile.File) error) error {
 	return err
 }
 
-// writeWhole writes a file that gets its name only once it is complete and on disk.
-func writeWhole(name string, write func(*os.File) error) error {
+// writeWhole writes a file that gets its name only once it is complete and on disk. It holds all secrets of the
+// cluster, so it is always private, and inherits nothing from a file that another user may have put there.
+func writeWhole(cmd *cobra.Command, name string, write func(*os.File) error) error {
 	// Each command writes its own file: two may save to the same name at once.
 	file, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part")
 	if err != nil {
 		return &exit.Failure{Code: exit.IO, Err: err}
 	}
-	return durable.Replace(file, name, write(file))
+	warning := durable.Losses(name, file)
+	if err = durable.Replace(file, name, write(file)); err == nil && warning != "" {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", warning)
+	}
+	return err
 }
 
 func saveSnapshot(a *app.App, cmd *cobra.Command, name string) error {
@@ -137,7 +142,7 @@ func saveSnapshot(a *app.App, cmd *cobra.Command, name string) error {
 		if err != nil {
 			return err
 		}
-		return writeWhole(name, func(file *os.File) error {
+		return writeWhole(cmd, name, func(file *os.File) error {
 			version, err = receiveSnapshot(a, cmd, stream, file)
 			return err
 		})

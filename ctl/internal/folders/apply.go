@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/durable"
 	"github.com/kvorum/kvorum/internal/folder"
 	"github.com/kvorum/kvorum/internal/folder/plan"
 )
@@ -199,7 +200,7 @@ func apply(
 			printer.Plural(others, "key", "keys"), below(prefix))
 		return done.last, nil
 	}
-	if err := flags.noteRevision(done.last, target.Lineage.ID.String()); err != nil {
+	if err := flags.noteRevision(cmd, done.last, target.Lineage.ID.String()); err != nil {
 		return done.last, err
 	}
 	p.Linef("The revision in %s is %d now.", flags.source, done.last)
@@ -263,7 +264,7 @@ var revisionLine = regexp.MustCompile(`(?m)^(revision: |# revision: |\s*\{?\s*"r
 
 // noteRevision writes into an export that the store is equal to it as of a revision. Otherwise, the next apply
 // would take these changes for those of another client.
-func (f applyFlags) noteRevision(revision int64, history string) error {
+func (f applyFlags) noteRevision(cmd *cobra.Command, revision int64, history string) error {
 	file := f.source
 	if isDirectory(file) {
 		file = filepath.Join(file, folder.StateFile)
@@ -273,7 +274,8 @@ func (f applyFlags) noteRevision(revision int64, history string) error {
 	if at := revisionLine.FindSubmatchIndex(text); err == nil && at == nil {
 		err = errors.New("its revision is not at the beginning of a line, as export writes it")
 	} else if err == nil {
-		err = folder.ReplaceFile(file, slices.Concat(text[:at[3]], fmt.Append(nil, revision), text[at[1]:]))
+		err = replacer(cmd).WriteFile(file,
+			durable.Bytes(slices.Concat(text[:at[3]], fmt.Append(nil, revision), text[at[1]:])))
 	}
 	if err != nil {
 		return &exit.Failure{Code: exit.IO, Err: fmt.Errorf("all keys were written, but not the revision %d into %s: %w", revision, file, err), Hint: "The next apply needs --force, or a new export."}

@@ -206,7 +206,7 @@ func (e *exporter) write(cmd *cobra.Command, target string, at int64) error {
 	}
 	if e.form.Format == folder.Directory {
 		e.files.Revision, e.files.History = e.list.Revision, e.list.History
-		c, err := folder.Write(target, e.files, nil)
+		c, err := folder.WriteWith(replacer(cmd), target, e.files, nil)
 		if long := (*folder.LongNames)(nil); errors.As(err, &long) {
 			return &exit.Failure{Code: exit.IO, Err: err, Hint: "Nothing was written. A document can contain it: {{program}} export " + shell.Quote(e.files.Prefix) + " config.yaml"}
 		}
@@ -227,5 +227,5 @@ func (e *exporter) write(cmd *cobra.Command, target string, at int64) error {
 		}
 		return nil
 	}
-	return failed(folder.ReplaceFileWith(target, write))
+	return failed(replacer(cmd).WriteFile(target, write))
 }

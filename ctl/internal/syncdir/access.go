@@ -7,11 +7,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/durable"
 )
 
 // parseAccess parses an octal mode, and the names or numbers of a user and a group. Each may be empty.
-func parseAccess(mode, owner, group string) (a folder.Access, err error) {
+func parseAccess(mode, owner, group string) (a durable.Replacer, err error) {
 	if mode != "" {
 		n, err := strconv.ParseUint(strings.TrimPrefix(mode, "0o"), 8, 32)
 		if err != nil || n == 0 || n > uint64(fs.ModePerm) {

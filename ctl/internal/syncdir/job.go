@@ -27,6 +27,7 @@ type job struct {
 	root          string   // is removed from the keys to form their names
 	prefixes      []string // that it follows; they begin with root, and do not overlap
 	confd         bool
+	invalid       bool     // its template could not be parsed at the start
 	selected      []string // for confd: the paths at or below which its keys are
 	outputs       []output
 	check, reload string // commands; "": none
@@ -199,6 +200,8 @@ func (j *job) failure() error {
 		}
 	case errors.As(j.err, new(commandError)):
 		return &exit.Failure{Code: exit.Error, Err: j.err}
+	case j.err != nil && j.invalid:
+		return &exit.Failure{Code: exit.InvalidInput, Err: j.err}
 	case j.err != nil:
 		return &exit.Failure{Code: exit.IO, Err: j.err}
 	case d != nil && len(d.left) > 0:

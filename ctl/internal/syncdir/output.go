@@ -13,6 +13,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
 	"github.com/kvorum/kvorum/internal/coord/services"
+	"github.com/kvorum/kvorum/internal/durable"
 	"github.com/kvorum/kvorum/internal/folder"
 )
 
@@ -49,10 +50,16 @@ type update struct {
 // of the folder or the cluster may then be wrong.
 func (u update) unexpectedlyEmpty() bool { return len(u.keys.Keys) == 0 && u.reset }
 
+// warning returns a Replacer that logs what files lose.
+func (u update) warning(r durable.Replacer) durable.Replacer {
+	r.Warn = func(text string) { u.logf("Warning: %s", folder.PrintableLine(text)) }
+	return r
+}
+
 // A directory has one file for each key.
 type directory struct {
 	name   string
-	access folder.Access
+	access durable.Replacer
 
 	next    update
 	written *folder.Folder // by this process; nil: the next write compares all files
@@ -98,8 +105,8 @@ func (d *directory) commit() (bool, error) {
 
 // write writes the keys whose names are valid for files, and returns them.
 func (d *directory) write(dir string, last *folder.Folder) (folder.Folder, folder.Changes, error) {
-	keys := d.next.keys
-	c, err := d.access.Write(dir, keys, last)
+	keys, replacer := d.next.keys, d.next.warning(d.access)
+	c, err := folder.WriteWith(replacer, dir, keys, last)
 	long, ok := errors.AsType[*folder.LongNames](err)
 	if !ok {
 		return keys, c, err
@@ -111,15 +118,16 @@ func (d *directory) write(dir string, last *folder.Folder) (folder.Folder, folde
 	for _, key := range long.Keys {
 		delete(keys.Keys, key)
 	}
-	c, err = d.access.Write(dir, keys, last)
+	c, err = folder.WriteWith(replacer, dir, keys, last)
 	return keys, c, err
 }
 
 // A file is made from a template.
 type file struct {
 	name     string
-	access   folder.Access
+	access   durable.Replacer
 	template render.Template
+	noop     bool // changes are only logged
 }
 
 func (f *file) path() string { return f.name }
@@ -130,12 +138,12 @@ func (f *file) mark() string {
 
 func (f *file) missing() bool {
 	_, err := os.Stat(f.name)
-	return errors.Is(err, fs.ErrNotExist)
+	return errors.Is(err, fs.ErrNotExist) && !f.noop
 }
 
 func (f *file) prepare(u update) (change, error) {
-	if u.first {
-		folder.RemovePrepared(f.name)
+	if u.first && !f.noop {
+		durable.RemovePrepared(f.name)
 	}
 	suspect := u.unexpectedlyEmpty()
 	content, err := f.template.Execute(render.Input{
@@ -145,18 +153,25 @@ func (f *file) prepare(u update) (change, error) {
 			return u.service(name, tags...)
 		},
 	})
+	if denied, ok := errors.AsType[serviceDenied](err); ok {
+		return nil, fmt.Errorf("%s: %w", f.template.File, denied)
+	}
 	if err != nil || f.access.Holds(f.name, content) {
 		return nil, err
 	}
+	if f.noop {
+		u.logf("%s: differs from revision %d, and is not written because of noop", f.name, u.keys.Revision)
+		return nil, nil
+	}
 	old, err := os.Stat(f.name)
-	suspect = suspect && err == nil && old.Size() > 0 && !(folder.Access{}).Holds(f.name, content)
+	suspect = suspect && err == nil && old.Size() > 0 && !(durable.Replacer{}).Holds(f.name, content)
 	if suspect && u.orphaned {
 		return nil, folder.ErrNoKeys
 	}
 	if err := os.MkdirAll(filepath.Dir(f.name), 0o755); err != nil {
 		return nil, err
 	}
-	r, err := f.access.Prepare(f.name, content)
+	r, err := u.warning(f.access).Prepare(f.name, durable.Bytes(content))
 	if err != nil {
 		return nil, fmt.Errorf("writing %s: %w", f.name, err)
 	}
@@ -179,7 +194,7 @@ func (f *file) prepare(u update) (change, error) {
 }
 
 type fileChange struct {
-	replacement *folder.Replacement
+	replacement *durable.Prepared
 	log         func()
 }
 

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/machines"
 	"github.com/kvorum/kvorum/internal/coord/view"
@@ -134,7 +135,7 @@ func (s *source) follow(ctx context.Context, session *cli.Session, v *prefixView
 	o.Probe, o.Current = v.probe, func(asOf time.Time) { s.confirm(v, asOf) }
 	o.Failed = func(err error) error {
 		if s.options.once || coord.Is(err, rpctypes.ErrPermissionDenied) {
-			return err
+			return exit.NeedsPermission(err, "read", v.prefix)
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -37,8 +37,8 @@ Host, Port, Weight, Tags and Meta. Templates written for confd work too.
 If it fails, the old files stay. --exec runs after files have changed, once for each batch of
 changes. Both are retried if they fail or are interrupted.
 
---confd reads conf.d/*.toml and templates/ of a confd directory, which replace these flags. The
-folder is then optional, and acts as confd's -prefix.`
+--confd reads confd.toml, conf.d/*.toml and templates/ of a confd directory, which replace these
+flags. The folder is then optional, and acts as confd's -prefix.`
 
 // options are the flags of sync.
 type options struct {
@@ -135,7 +135,7 @@ func (s *syncer) configure(args []string) (err error) {
 		return exit.BadArgsf("--confd cannot be combined with --template, --check, --exec, --mode or --owner: " +
 			"set these in the resource files")
 	default:
-		if s.jobs, err = readConfd(s.confd, cmp.Or(args...), s.logf); err != nil {
+		if err = s.configureConfd(cmp.Or(args...)); err != nil {
 			err = &exit.Failure{Code: exit.InvalidInput, Err: err}
 		}
 	}

@@ -3,8 +3,12 @@ package syncdir
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"sync"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/services"
@@ -22,6 +26,7 @@ type templateServices struct {
 	running *sync.WaitGroup
 
 	catalogs map[string]*services.Catalog // by name
+	warned   map[string]bool              // tags
 }
 
 // instances returns the instances of a service that have an address and all the tags, and should get traffic.
@@ -31,7 +36,11 @@ func (t *templateServices) instances(name string, tags ...string) (found []servi
 	}
 	catalog := t.catalogs[name]
 	if catalog == nil {
-		if catalog, err = services.Read(t.ctx, t.store, name, t.timeout); err != nil {
+		catalog, err = services.Read(t.ctx, t.store, name, t.timeout)
+		if coord.Is(err, rpctypes.ErrPermissionDenied) {
+			return nil, serviceDenied(name)
+		}
+		if err != nil {
 			return nil, fmt.Errorf("reading the service %s: %w", name, err)
 		}
 		t.catalogs[name] = catalog
@@ -42,8 +51,27 @@ func (t *templateServices) instances(name string, tags ...string) (found []servi
 			found = append(found, in)
 		}
 	}
+	for _, tag := range tags {
+		if len(found) == 0 && healthFilter.MatchString(tag) && !t.warned[tag] {
+			t.warned[tag] = true
+			t.logf("Warning: no instance of %s has the tag %q. Unlike in consul-template, the arguments of service "+
+				"are tags, and it lists only instances that should get traffic.", name, tag)
+		}
+	}
 	return found, nil
 }
+
+// serviceDenied is the error for a service that the user may not read. It includes the remedy, because it is logged.
+type serviceDenied string
+
+func (name serviceDenied) Error() string {
+	key, end := services.Range(string(name))
+	return fmt.Sprintf("the user may not read the service %s; to allow it, run "+
+		`"kvorum --user root role grant-permission ROLE read %s %s"`, string(name), key, end)
+}
+
+// healthFilter matches the second argument of consul-template's function service.
+var healthFilter = regexp.MustCompile(`^((any|passing|warning|critical|maintenance)(, *|$))+$`)
 
 func (t *templateServices) follow(name string, catalog *services.Catalog) {
 	key, end := services.Range(name)
@@ -53,7 +81,8 @@ func (t *templateServices) follow(name string, catalog *services.Catalog) {
 		Failed: func(err error) error {
 			if coord.Denied(err) && !failed { // sync reports outages itself
 				failed = true
-				t.logf("The service %s cannot be read: %v. Its last known instances stay.", name, err)
+				t.logf("The service %s cannot be read: %s. Its last known instances stay.",
+					name, status.Convert(err).Message())
 			}
 			return nil
 		},

@@ -24,9 +24,10 @@ type logFunc = func(format string, args ...any)
 // A syncer runs the jobs of one sync command, one at a time.
 type syncer struct {
 	options
-	cmd      *cobra.Command
-	jobs     []*job
-	reporter *reporter // nil without --report
+	cmd       *cobra.Command
+	jobs      []*job
+	reporter  *reporter         // nil without --report
+	resources map[string]string // with --confd: the files from which the jobs were made
 
 	source   *source
 	services *templateServices
@@ -49,9 +50,12 @@ func (s *syncer) follow(ctx context.Context, session *cli.Session) error {
 	for _, v := range s.source.views {
 		wg.Go(func() { cancel(s.source.follow(following, session, v)) })
 	}
+	if s.confd != "" {
+		wg.Go(func() { s.watchResources(following) })
+	}
 	s.services = &templateServices{
 		ctx: following, store: session.Store, timeout: session.Timeout, logf: s.logf, running: &wg,
-		catalogs: map[string]*services.Catalog{},
+		catalogs: map[string]*services.Catalog{}, warned: map[string]bool{},
 		changed: func() {
 			for _, j := range s.jobs {
 				if j.usesServices.Load() {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/durable"
 	"github.com/kvorum/kvorum/internal/pause"
 	"github.com/kvorum/kvorum/internal/shell"
 	"github.com/kvorum/kvorum/server/bootstrap"
@@ -230,7 +231,8 @@ func (r *rotation) rotateFile() error {
 	if err := createFile(former, a.Text(), 0o600); err != nil {
 		return fmt.Errorf("%w: if the last rotation is finished, delete that file", err)
 	}
-	if err := certificate.WriteFile(r.file, next.Text()); err != nil {
+	replacer := durable.Replacer{Warn: func(text string) { fmt.Fprintln(r.out, "Warning:", text) }}
+	if err := replacer.WriteFile(r.file, durable.Bytes(next.Text())); err != nil {
 		return err
 	}
 	fmt.Fprintf(r.out, "%s contains the new CA; delete %s after the rotation.\nReplace the members' copies of the "+

@@ -1,0 +1,63 @@
+//go:build unix
+
+package services
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/kvorum/kvorum/test/compat/process"
+)
+
+func TestSync_HonorsOrRejectsSettingsOfConfd(t *testing.T) {
+	t.Parallel()
+	_, n := startMember(t)
+	for _, command := range []string{"put /lb/a new", "user add root:pw", "user grant-role root root", "auth enable"} {
+		n.run(command)
+	}
+	dir := t.TempDir()
+	must(t, os.Mkdir(dir+"/conf.d", 0o755))
+	must(t, os.Mkdir(dir+"/templates", 0o755))
+	resource := func(name, template string) {
+		writeFile(t, dir, "templates/"+name, template)
+		writeFile(t, dir, "conf.d/"+name+".toml", fmt.Sprintf("[template]\nsrc=%q\ndest='%s/%[1]s'\nkeys=['/lb']\n"+
+			"check_cmd='printf checked,'\nreload_cmd='printf reloaded'", name, dir))
+	}
+	resource("conf", `{{getv "/lb/a"}}`)
+	connection := fmt.Sprintf("nodes=['http://%s']\nbasic_auth=true\nusername='root'\npassword='pw'\n", n.addr)
+
+	// run returns the output of a sync that must exit with a code, print a text, and leave a content in the file.
+	run := func(confd, settings string, code int, text, content string, flags ...string) string {
+		t.Helper()
+		writeFile(t, dir, "conf", "old")
+		writeFile(t, confd, "confd.toml", "onetime=true\n"+connection+settings)
+		cmd := exec.Command(process.Binary(t),
+			append([]string{"sync", "--confd", confd, "--command-timeout=1m", "--dial-timeout=1m"}, flags...)...)
+		cmd.Args[0], cmd.Env = "kvorum", []string{"PATH=" + os.Getenv("PATH")}
+		p := start(t, cmd)
+		if got := p.exit(); got != code || !strings.Contains(p.text(), text) {
+			t.Fatalf("%s: exit code %d and %q; want %d and %q", settings, got, p.text(), code, text)
+		}
+		awaitFile(t, dir+"/conf", content)
+		return p.text()
+	}
+	quiet := run(dir, "noop=true", 0, "not written because of noop", "old") +
+		run(dir, "sync-only=true\nbackend='etcdv3'\nlog-level='debug'\nconfdir='"+dir+"/'", 0, "written", "new")
+	for _, unwanted := range []string{"checked", "reloaded", "Warning"} {
+		if strings.Contains(quiet, unwanted) {
+			t.Errorf("with noop and sync-only, the output is %q", quiet)
+		}
+	}
+	run(t.TempDir(), "confdir='"+dir+"'", 0, "reloaded", "new")
+	run(dir, "colour='blue'", 0, "ignoring colour", "new")
+	run(dir, "backend='consul'", 3, `backend = "consul" is not supported`, "old")
+	run(dir, "srv_domain='example.com'", 3, "srv_domain", "old")
+	run(dir, "client_cakeys='"+dir+"/missing.crt'", 128, "missing.crt", "old")
+	run(dir, "backend='consul'", 0, "ignoring nodes, backend", "new", "--endpoints="+n.addr, "--user=root:pw")
+
+	resource("broken", `{{cgetv "/lb/a"}}`)
+	run(dir, "", 3, `"cgetv" not defined`, "new")
+}
