@@ -97,7 +97,7 @@ export async function undo(plan, { revisions }) {
 const EXPORT_BYTES = 256 << 20; // that a page can hold
 
 /**
- * Returns an export in parts, and its number of keys.
+ * Returns an export in parts, its number of keys, and its warnings.
  * @param {Record<string, any>} request
  * @param {number} total the expected number of keys
  * @param {Options} options
@@ -113,7 +113,7 @@ export async function exportFolder(request, total, { progress, signal }) {
     parts.push(page.text);
     keys += page.keys;
     size += page.text.length;
-    if (!page.next) return { parts, keys };
+    if (!page.next) return { parts, keys, warnings: page.warnings ?? [] };
     if (size > EXPORT_BYTES) throw new Error('The folder is too large for a browser: use kvorum export.');
     progress?.(keys, total);
     Object.assign(body, { revision: page.revision, after: page.next });

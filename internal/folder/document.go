@@ -15,6 +15,7 @@ type node struct {
 	text   string  // of a scalar, as it was typed
 	fields []field // of a list, named by their index
 	kind   kind
+	doubt  doubt // about this node or its name
 }
 
 type field struct {
@@ -84,7 +85,7 @@ func isMisplaced(f field) bool {
 	return f.name != "keys" && (f.name != "revision" || f.value.kind != scalar)
 }
 
-func (f *Folder) readExport(root *node) error {
+func (f *Folder) readExport(root *node, doubts *doubts) error {
 	for _, field := range root.fields {
 		if isMisplaced(field) {
 			return field.value.errorf("%.80q is outside \"keys\", where an export has its keys: indent it, or add "+
@@ -104,6 +105,7 @@ func (f *Folder) readExport(root *node) error {
 		if err != nil {
 			return field.value.errorf("%w", err)
 		}
+		doubts.addIf(true, field.value.doubt, field.value.line)
 		e, err := field.value.entry()
 		if err != nil {
 			return err
@@ -124,9 +126,14 @@ func (f *Folder) add(name string, e Entry) error {
 }
 
 // flatten adds the keys of a mapping or list below a path. An empty list is a key with an empty value.
-func (d *Document) flatten(n *node, path string, o Options) error {
+func (d *Document) flatten(n *node, path string, o Options, doubts *doubts) error {
+	// In a document without nesting, names are meant as the paths of keys.
+	nested := path != "" || slices.ContainsFunc(n.fields, func(f field) bool { return f.value.kind != scalar })
 	for _, field := range n.fields {
 		name, value := path+field.name, field.value
+		doubts.addIf(true, value.doubt, value.line)
+		doubts.addIf(nested && strings.Contains(field.name, "/"), nameSplit, value.line)
+		doubts.addIf(value.resemblesList(), namesIndexes, value.line)
 		if value.kind == list {
 			if o.RejectLists {
 				return value.errorf("the value of %.80q is a list: use 'kvorum apply', which also deletes the "+
@@ -136,7 +143,7 @@ func (d *Document) flatten(n *node, path string, o Options) error {
 		}
 		switch {
 		case len(value.fields) > 0:
-			if err := d.flatten(value, name+"/", o); err != nil {
+			if err := d.flatten(value, name+"/", o, doubts); err != nil {
 				return err
 			}
 		case value.kind != mapping:
@@ -148,6 +155,17 @@ func (d *Document) flatten(n *node, path string, o Options) error {
 		}
 	}
 	return nil
+}
+
+// resemblesList reports whether n is a mapping whose names are 0, 1, 2 and so on, in any order.
+func (n *node) resemblesList() bool {
+	return n.kind == mapping && len(n.fields) > 0 && !slices.ContainsFunc(n.fields, func(f field) bool {
+		if !isIndex(f.name) {
+			return true
+		}
+		index, err := strconv.Atoi(f.name)
+		return err != nil || index >= len(n.fields)
+	})
 }
 
 // addEmptyMappings adds an empty key for each empty mapping whose name has no value. The presence of such a mapping can
@@ -218,7 +236,7 @@ func (n *node) errorf(format string, args ...any) error {
 	return fmt.Errorf("line %d: %w", n.line, fmt.Errorf(format, args...))
 }
 
-// check refuses names that a mapping has twice.
+// check rejects names that a mapping has twice.
 func (n *node) check() error {
 	seen := make(map[string]bool, len(n.fields))
 	for _, f := range n.fields {

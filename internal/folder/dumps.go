@@ -124,7 +124,8 @@ func (d *Document) StripPrefix(prefix string) error {
 		if !found {
 			return fmt.Errorf("the key %.80q does not begin with %q", name, prefix)
 		}
-		if keys[rest] = d.Keys[name]; d.empty[name] {
+		keys[rest] = d.Keys[name]
+		if d.empty[name] {
 			empty[rest] = true
 		}
 	}

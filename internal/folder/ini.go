@@ -7,77 +7,107 @@ import (
 )
 
 var (
-	iniSection = regexp.MustCompile(`^\[([^\]]+)\]\s*(?:[;#].*)?$`)
-	iniQuoted  = regexp.MustCompile(`^(?:"([^"]*)"|'([^']*)')\s*(?:[;#].*)?$`)
-	iniComment = regexp.MustCompile(`\s[;#]`)
+	iniSection   = regexp.MustCompile(`^\[([^\]]+)\]\s*(?:[;#].*)?$`)
+	iniQuoted    = regexp.MustCompile(`^(?:"([^"]*)"|'([^']*)')\s*(?:[;#].*)?$`)
+	iniComment   = regexp.MustCompile(`\s[;#]`)
+	iniBackslash = regexp.MustCompile(`\\(?:[bnrst"\\]|$)`)
+	iniReference = regexp.MustCompile(`%[%(]|\$\{`)
 )
 
-// parseINI reads what the INI dialects of Python, PHP, MySQL and Git have in common, and rejects the lines on which
-// they disagree. A section is a folder.
-func parseINI(text string) (*node, error) {
+// An iniReader reads what the INI dialects of Python, PHP, MySQL and Git have in common. It rejects or reports the
+// lines on which they disagree.
+type iniReader struct {
+	lines  []string
+	doubts *doubts
+}
+
+// parseINI returns a tree in which each section is a mapping.
+func parseINI(text string, doubts *doubts) (*node, error) {
+	r := iniReader{splitLines(text), doubts}
 	root := &node{kind: mapping}
 	section, sections := root, map[string]*node{}
-	lines := splitLines(text)
-	for i := 0; i < len(lines); i++ {
-		line, n := strings.TrimSpace(lines[i]), &node{line: i + 1}
+	title, seen := "", map[[2]string]bool{} // sections and names in lower case
+	for i := 0; i < len(r.lines); i++ {
+		line := strings.TrimSpace(r.lines[i])
 		if isINIComment(line) {
 			continue
 		}
 		if header := iniSection.FindStringSubmatch(line); header != nil {
-			name := strings.TrimSpace(header[1])
-			if section = sections[name]; section == nil {
-				section, n.kind = n, mapping
-				sections[name], root.fields = n, append(root.fields, field{name, n})
+			title = strings.TrimSpace(header[1])
+			if section = sections[title]; section == nil {
+				section = &node{line: i + 1, kind: mapping}
+				sections[title], root.fields = section, append(root.fields, field{title, section})
 			}
 			continue
 		}
-		name, value := line, ""
-		at := strings.IndexByte(line, '=')
-		if colon := strings.IndexByte(line, ':'); at < 0 || 0 <= colon && colon < at && isBlankByte(line[colon+1]) {
-			at = colon
+		setting, last, err := r.setting(i)
+		if err != nil {
+			return nil, err
 		}
-		if at >= 0 {
-			name, value = strings.TrimSpace(line[:at]), line[at+1:]
-		}
-		if name == "" || name[0] == '[' || at < 0 && strings.ContainsAny(name, " \t") {
-			return nil, n.errorf("expected [section] or name = value")
-		}
-		var err error
-		if n.text, err = iniValue(value); err != nil {
-			return nil, n.errorf("%w", err)
-		}
-
-		// Lines that are indented further continue the value.
-		parts, indent := []string{n.text}, indentOf(lines[i])
-		for j := i + 1; j < len(lines); j++ {
-			more := strings.TrimSpace(lines[j])
-			if isINIComment(more) {
-				continue
-			}
-			if indentOf(lines[j]) <= indent {
-				break
-			}
-			if at < 0 || iniSection.MatchString(more) || n.text != "" && strings.Contains(more, "=") {
-				return nil, (&node{line: j + 1}).errorf("this line may be a setting or continue the previous value: " +
-					"indent all settings of a section equally")
-			}
-			parts, i = append(parts, more), j
-		}
-		n.text = strings.TrimPrefix(strings.Join(parts, "\n"), "\n")
-		section.fields = append(section.fields, field{name, n})
+		folded := [2]string{strings.ToLower(title), strings.ToLower(setting.name)}
+		doubts.addIf(seen[folded], iniCase, i+1)
+		seen[folded], section.fields, i = true, append(section.fields, setting), last
+	}
+	if defaults := sections["DEFAULT"]; defaults != nil {
+		doubts.addIf(len(sections) > 1 && len(defaults.fields) > 0, iniDefaults, defaults.line)
 	}
 	return root, nil
 }
 
-func isINIComment(line string) bool { return line == "" || line[0] == ';' || line[0] == '#' }
+// setting reads the setting that begins at an index of r.lines, and returns the index of its last line.
+func (r iniReader) setting(first int) (_ field, last int, err error) {
+	line, n := strings.TrimSpace(r.lines[first]), &node{line: first + 1}
+	name, value := line, ""
+	at := strings.IndexByte(line, '=')
+	if colon := strings.IndexByte(line, ':'); at < 0 || 0 <= colon && colon < at && isBlankByte(line[colon+1]) {
+		at = colon
+	}
+	if at >= 0 {
+		name, value = line[:at], line[at+1:]
+	}
+	r.doubts.addIf(trimsUnicodeSpace(r.lines[first], name, value), unicodeSpace, n.line)
+	switch name = strings.TrimSpace(name); {
+	case strings.HasPrefix(line, "!include"):
+		return field{}, 0, n.errorf("!include and !includedir are not supported: remove the line, and apply the " +
+			"included files separately")
+	case name == "" || name[0] == '[' || at < 0 && strings.ContainsAny(name, " \t"):
+		return field{}, 0, n.errorf("expected [section] or name = value")
+	}
+	r.doubts.addIf(at < 0, iniFlag, n.line)
+	r.doubts.addIf(strings.Contains(name, ":"), iniColon, n.line)
+	r.doubts.addIf(strings.ContainsAny(name, ";#"), iniCommentKept, n.line)
+	if n.text, err = r.value(value, n.line); err != nil {
+		return field{}, 0, n.errorf("%w", err)
+	}
 
-func isBlankByte(c byte) bool { return c == ' ' || c == '\t' || c == '\f' }
+	// Lines that are indented further continue the value.
+	parts, indent, last := []string{n.text}, indentOf(r.lines[first]), first
+	for i := first + 1; i < len(r.lines); i++ {
+		more := strings.TrimSpace(r.lines[i])
+		if isINIComment(more) {
+			continue
+		}
+		if indentOf(r.lines[i]) <= indent {
+			break
+		}
+		if at < 0 || iniSection.MatchString(more) || n.text != "" && strings.Contains(more, "=") {
+			return field{}, 0, (&node{line: i + 1}).errorf("this line may be a setting or continue the previous " +
+				"value: indent all settings of a section equally")
+		}
+		r.doubts.addIf(true, iniContinued, i+1)
+		parts, last = append(parts, more), i
+	}
+	n.text = strings.TrimPrefix(strings.Join(parts, "\n"), "\n")
+	return field{name, n}, last, nil
+}
 
-func indentOf(line string) int { return len(line) - len(strings.TrimLeft(line, " \t")) }
-
-func iniValue(raw string) (string, error) {
+// value reads the text after the name on one line.
+func (r iniReader) value(raw string, line int) (string, error) {
 	value := strings.TrimSpace(raw)
+	r.doubts.addIf(iniBackslash.MatchString(value), iniEscape, line)
+	r.doubts.addIf(iniReference.MatchString(value), notExpanded, line)
 	if quoted := iniQuoted.FindStringSubmatch(value); quoted != nil {
+		r.doubts.addIf(true, iniUnquoted, line)
 		return quoted[1] + quoted[2], nil
 	}
 	if iniComment.MatchString(raw) {
@@ -85,7 +115,16 @@ func iniValue(raw string) (string, error) {
 			"put the value in quotes, or move the comment to its own line")
 	}
 	if strings.HasSuffix(value, ` \`) {
-		return "", errors.New(`the final \ may continue the line or be part of the value: join the lines, or use quotes`)
+		return "", errors.New(`the final \ may continue the line or be part of the value: ` +
+			"join the lines, or use quotes")
 	}
+	r.doubts.addIf(strings.Contains(value, `"`), iniQuoteKept, line)
+	r.doubts.addIf(strings.ContainsAny(value, ";#"), iniCommentKept, line)
 	return value, nil
 }
+
+func isINIComment(line string) bool { return line == "" || line[0] == ';' || line[0] == '#' }
+
+func isBlankByte(c byte) bool { return c == ' ' || c == '\t' || c == '\f' }
+
+func indentOf(line string) int { return len(line) - len(strings.TrimLeft(line, " \t")) }

@@ -2,11 +2,14 @@ package folder
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strconv"
+	"strings"
 )
 
 // jsonEntry is an Entry that is not only text.
@@ -64,6 +67,10 @@ func parseJSON(text []byte) (*node, error) {
 	}
 	if syntax := (*json.SyntaxError)(nil); errors.As(err, &syntax) {
 		err = fmt.Errorf("line %d: not JSON: %w", r.line(), err)
+		if rest := bytes.TrimLeft(text[d.InputOffset():], ", \t\r\n"); bytes.IndexAny(rest, "}]") == 0 &&
+			bytes.HasSuffix(bytes.TrimSpace(text[:len(text)-len(rest)]), []byte(",")) {
+			err = fmt.Errorf("%w: remove the comma after the last element", err)
+		}
 	}
 	return n, err
 }
@@ -108,12 +115,27 @@ type jsonReader struct {
 
 func (r *jsonReader) line() int { return r.lines.at(int(r.InputOffset())) }
 
-func (r *jsonReader) value(nameBytes, depth int) (*node, error) {
+// jsonReplacement matches U+FFFD as it can be typed in a string.
+var jsonReplacement = regexp.MustCompile(`(?i)\\ufffd|\x{fffd}`)
+
+// token returns the next token, and a doubt if the decoder has replaced an invalid escape in it with U+FFFD.
+func (r *jsonReader) token() (json.Token, doubt, error) {
+	start := r.InputOffset()
 	token, err := r.Token()
+	text, _ := token.(string)
+	if count := strings.Count(text, "\ufffd"); count > 0 &&
+		count > len(jsonReplacement.FindAll(r.lines.text[start:r.InputOffset()], -1)) {
+		return token, jsonSurrogate, err
+	}
+	return token, noDoubt, err
+}
+
+func (r *jsonReader) value(nameBytes, depth int) (*node, error) {
+	token, doubt, err := r.token()
 	if err != nil {
 		return nil, err
 	}
-	n := &node{line: r.line()}
+	n := &node{line: r.line(), doubt: doubt}
 	if err := r.budget.spend(n, nodeBytes+nameBytes); err != nil {
 		return nil, err
 	}
@@ -129,10 +151,10 @@ func (r *jsonReader) value(nameBytes, depth int) (*node, error) {
 			n.kind = list
 		}
 		for r.More() {
-			name := strconv.Itoa(len(n.fields))
+			name, nameDoubt := strconv.Itoa(len(n.fields)), noDoubt
 			if n.kind == mapping {
-				token, err := r.Token()
-				if err != nil {
+				var token json.Token
+				if token, nameDoubt, err = r.token(); err != nil {
 					return nil, err
 				}
 				name = token.(string)
@@ -141,6 +163,7 @@ func (r *jsonReader) value(nameBytes, depth int) (*node, error) {
 			if err != nil {
 				return nil, err
 			}
+			v.doubt = cmp.Or(v.doubt, nameDoubt)
 			n.fields = append(n.fields, field{name, v})
 		}
 		if _, err := r.Token(); err != nil { // the end

@@ -66,7 +66,7 @@ func TestEncodeNested_JoinsBatches(t *testing.T) {
 		want[fmt.Sprintf("%s/k%d", strings.Repeat("long", 50), i)] = " x\ny"
 	}
 	for _, format := range []Format{YAML, JSON} {
-		text, err := EncodeNested(folderOf(want), format)
+		text, _, err := EncodeNested(folderOf(want), format)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,8 +87,11 @@ func TestRejectDenseYAML_SparesStrings(t *testing.T) {
 		"a: 1\nb: @\n": true, "a: {b: [0, @]}": true,
 		"a: '@'": false, "a: |\n  @\n": false, "a: x @": false, "a: 1 # @": false, "a: x\n  @": false,
 		"a: 1\n<<: {a: @}": false, "a: 1\n---\nb: @": false,
+		`a: ["@", b]`: false, `a: {"b":''}`: false, "a: [b: !!str '@']": false, "a: [b # @\n]": false,
+		`a: ["", %`: true, "a: ['it''s\n]', it's, %": true, "a: [!!str <<, # ]\n%": true, `a: [{"b":"\""}, %`: true,
 	} {
-		if err := rejectDenseYAML([]byte(strings.Replace(text, "@", dense, 1)), 1); (err != nil) != want {
+		expanded := strings.NewReplacer("@", dense, "%", dense[1:]).Replace(text)
+		if err := rejectDenseYAML([]byte(expanded), 1); (err != nil) != want {
 			t.Errorf("%q: %v", text, err)
 		}
 	}

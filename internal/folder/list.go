@@ -88,9 +88,12 @@ func (l *List) Document(form Form) (write func(io.Writer) error, err error) {
 	}, nil
 }
 
-// Warnings returns the places where other programs would not read the document as the keys are stored.
+// Warnings returns the places where other programs may misread a document that Document has accepted.
 func (l *List) Warnings(form Form) (w Warnings) {
-	if form.Format == Env {
+	switch {
+	case form.Nested:
+		return l.nestedWarnings()
+	case form.Format == Env:
 		l.warnOfVariables(form.EnvPrefix, &w)
 	}
 	return w

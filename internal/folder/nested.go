@@ -13,8 +13,56 @@ import (
 
 // EncodeNested returns a folder as a YAML or JSON document in which folders are mappings, or lists if their names are
 // 0, 1, 2 and so on. The document has no revision. It is an error if Parse would not return the same keys for it.
-func EncodeNested(f Folder, format Format) ([]byte, error) {
-	return Form{Format: format, Nested: true}.Encode(f)
+func EncodeNested(f Folder, format Format) ([]byte, Warnings, error) {
+	form := Form{Format: format, Nested: true}
+	text, err := form.Encode(f)
+	if err != nil {
+		return nil, nil, err
+	}
+	return text, listOf(f).Warnings(form), nil
+}
+
+// nestedWarnings names the keys whose type a nested document has to guess, because the store has only their text.
+func (l *List) nestedWarnings() (w Warnings) {
+	var altered, literal, typed, empty, names places
+	var visit func(b branch)
+	visit = func(b branch) {
+		k := b.kind()
+		for name, child := range b.children(k) {
+			path := func() string { return fmt.Sprintf("%.200q", l.name(child.from)[:b.skip+len(name)]) }
+			if k == mapping && name != "" && isTyped(name) {
+				names.add(path)
+			}
+			switch value := l.value(child.from); {
+			case !child.leaf:
+				visit(child)
+			case value == "":
+				empty.add(path)
+			case isLiteral(value) && strings.Contains(value, ".") && strings.HasSuffix(value, "0"):
+				altered.add(path)
+			case isLiteral(value):
+				literal.add(path)
+			case isTyped(value):
+				typed.add(path)
+			}
+		}
+	}
+	visit(l.root())
+	for _, guess := range []struct {
+		places places
+		text   string
+	}{
+		{altered, "these values are written as numbers, whose final zeros parsers drop, but may have been text"},
+		{literal, "these values are written as numbers or booleans, but may have been text"},
+		{typed, "these values are written as text, but may have been numbers, booleans or times"},
+		{empty, `these values are written as "", but may have been null, {} or []`},
+		{names, "these names are written as text, but may have been numbers, booleans or times"},
+	} {
+		if guess.places.count > 0 {
+			w.addf("%s: %s", guess.text, guess.places)
+		}
+	}
+	return w
 }
 
 // checkNested returns an error if Parse would not return the same keys for the nested document.

@@ -11,7 +11,7 @@ import (
 // Options control how a document is read. The zero value reads a single UTF-8 or UTF-16 document.
 type Options struct {
 	Encoding    string // character encoding, such as "gbk"; a byte order mark takes precedence
-	Document    int    // which document of a YAML stream to read, counted from 1; 0: the only one
+	Document    int    // which document of a YAML or .properties file to read, counted from 1
 	Nested      bool   // read the structure literally, even if it resembles an export or a dump
 	SkipEmpty   bool   // ignore empty mappings
 	RejectLists bool   // for callers that do not delete the keys that Document.Replaces reports
@@ -34,9 +34,18 @@ var exportTitle = regexp.MustCompile(`\A# kvorum export (\S.*/|/|) ?\r?\n`)
 
 // Parse reads a document. Its time and memory are linear in the size of text.
 func Parse(text []byte, format Format, o Options) (Document, error) {
+	var found doubts
+	d, err := parse(text, format, o, &found)
+	if err == nil {
+		d.Warnings = append(d.Warnings, found.warnings()...)
+	}
+	return d, err
+}
+
+func parse(text []byte, format Format, o Options, doubts *doubts) (Document, error) {
 	d := Document{Folder: Folder{Keys: map[string]Entry{}}}
-	if o.Document != 0 && format != YAML {
-		return d, fmt.Errorf("only YAML has multiple documents, and the format is %s", format)
+	if o.Document != 0 && format != YAML && format != Properties {
+		return d, fmt.Errorf("only YAML and .properties files have multiple documents, and the format is %s", format)
 	}
 	text, wide, err := toUTF8(text, o.Encoding)
 	if err != nil {
@@ -59,11 +68,11 @@ func Parse(text []byte, format Format, o Options) (Document, error) {
 	case TOML:
 		root, err = parseTOML(text)
 	case INI:
-		root, err = parseINI(string(text))
+		root, err = parseINI(string(text), doubts)
 	case Properties:
-		err = d.readProperties(string(text))
+		err = d.readProperties(string(text), o.Document, doubts)
 	case Env:
-		err = d.readEnv(text)
+		err = d.readEnv(string(text), title != nil, doubts)
 	default:
 		err = fmt.Errorf("unknown format %q: must be yaml, json, env, toml, ini or properties", format)
 	}
@@ -85,14 +94,16 @@ func Parse(text []byte, format Format, o Options) (Document, error) {
 		err = d.readEtcdDump(root)
 		return d, err
 	case root.isExport(title != nil):
-		err = d.readExport(root)
+		// In JSON, which has no title, that is the form of every export without a revision.
+		doubts.addIf(format == YAML && title == nil && !root.has("revision"), yamlTakenForExport, root.line)
+		err = d.readExport(root, doubts)
 		return d, err
 	}
 	if root.kind != mapping {
 		return d, root.errorf("expected keys with values, such as \"colour: blue\"")
 	}
 	d.lists, d.empty = map[string]bool{}, map[string]bool{}
-	if err := d.flatten(root, "", o); err != nil {
+	if err := d.flatten(root, "", o, doubts); err != nil {
 		return d, err
 	}
 	d.addEmptyMappings()

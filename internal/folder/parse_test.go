@@ -63,13 +63,19 @@ var samples = []struct {
 	{format: INI, text: "top=1\n; note\n[db]\n  url = http://h/#a;b\n  flag\n  name: \"x ; y\" ; note\n" +
 		"[l]\nv =\n  a>=1\n  # note\n  b\n[db]\nx:y = 2\n",
 		want: values{"top": "1", "db/url": "http://h/#a;b", "db/flag": "", "db/name": "x ; y", "l/v": "a>=1\nb",
-			"db/x:y": "2"}},
+			"db/x:y": "2"}, warning: "line 5: a name without a value"},
 	{format: Properties, text: "# c\\\n! c\na.b = ${x} # y \nc\\ d:\\u00e9\\uD83D\\uDE00\\n\\\\\ne 1,\\\r\n   #2\nf\n",
 		want: values{"a.b": "${x} # y ", "c d": "é😀\n\\", "e": "1,#2", "f": ""}},
+	{format: YAML, text: "%YAML 1.2\n# c\n---\n\"a\\/\\\\/\": ['\\/', \\\\\\/]\n", warning: "contains /",
+		want: values{`a/\//0`: `\/`, `a/\//1`: `\\\/`}},
+	{format: Env, text: "# revision: 3f2a9c\n# key: \"x\nexport\tdiscovery.type=a\nb-c = d\n",
+		want: values{"discovery.type": "a", "b-c": "d"}},
+	{format: Properties, options: Options{Document: 2}, text: "#---\na=1\n#---\n!---\nb=2\n #---\nc=3\n#---\nd=4",
+		want: values{"b": "2", "c": "3"}},
 	{format: Properties, text: "a=1\na=2", want: values{"a": "2"}, warning: `line 2: "a" is given twice`},
 	{format: Env, text: "# key: ask the team\nA= # note\nB=5\t# note\nC=#fff\nD='${x}'\nE=\"\\${x}\"\n",
-		want: values{"A": "", "B": "5", "C": "#fff", "D": "${x}", "E": "${x}"}},
-	{format: Env, text: "A=1\rB=${A}/x\r", want: values{"A": "1", "B": "${A}/x"}, warning: "line 2: the value of B"},
+		want: values{"A": "", "B": "5", "C": "#fff", "D": "${x}", "E": "${x}"}, warning: "line 4: a shell"},
+	{format: Env, text: "A=1\rB=${A}/x\r", want: values{"A": "1", "B": "${A}/x"}, warning: "line 2: the value is stored as typed"},
 	{format: JSON, text: `[{"key":"a/","flags":0,"value":""},{"key":"a/b","flags":7,"value":"/w=="}]`,
 		want: values{"a/b": "\xff"}, warning: "Consul flags"},
 	{format: JSON, text: etcdHeader + `,"kvs":[{"key":"L2E=","value":"MQ=="},{"key":"L2I="},{"key":"L2M=","lease":5}]}`,
@@ -104,6 +110,11 @@ func TestParse_RejectsAmbiguousFiles(t *testing.T) {
 		{YAML, Options{}, "a: 1\nb: !Winter2026\n", "line 2: YAML reads text that begins with !"},
 		{YAML, Options{}, "a: !include other.yaml\n", "line 1: YAML reads text that begins with !"},
 		{YAML, Options{}, "a: 1\nb: &x9Tq\n", "line 2: YAML reads text that begins with &"},
+		{YAML, Options{}, "a: 1\nb: *x9Tq\n", "line 2: unknown anchor"},
+		{YAML, Options{}, "a: 1\nb: \x01\n", "line 2: control characters"},
+		{YAML, Options{}, `a: "\q"`, "line 1: found unknown escape"},
+		{Env, Options{}, "# kvorum export /a/\n# revision: 3f\n", `line 2: revision "3f"`},
+		{Properties, Options{Document: 2}, "#---\na=1\n#---\n", "there is no document 2"},
 		{YAML, Options{}, "a: &a\n  b: *a\n", "line 2: the alias *a is inside"},
 		{YAML, Options{}, "a:\n  <<: 1\n", "line 2: the value of <<"},
 		{YAML, Options{}, "a:\n  <<: {b: 1}\n  <<: {b: 2}\n", "line 3: << is given twice"},
@@ -118,6 +129,8 @@ func TestParse_RejectsAmbiguousFiles(t *testing.T) {
 		{JSON, Options{}, etcdHeader + `,"kvs":[{"key":"YQ==","value":"MQ=="}],"more":true}`, "incomplete"},
 		{JSON, Options{}, etcdHeader + `,"kvs":[{"key":"YQ=="}]}`, "--keys-only"},
 		{JSON, Options{}, `[{"key":"a","flags":0,"value":"?"}]`, "line 1: the field \"value\" is not base64"},
+		{JSON, Options{}, "{\"a\": 1,\n}", "remove the comma after the last element"},
+		{JSON, Options{}, `{"a": [1, ]}`, "remove the comma after the last element"},
 		{TOML, Options{}, "a = 1\na = 2\n", `line 2: "a" is given twice`},
 		{TOML, Options{}, "[a]\n[b]\n[a]\n", `line 3: "a" is given twice`},
 		{TOML, Options{}, "a = []\n[a.b]\n", `line 2: "a" is given twice`},
@@ -125,7 +138,7 @@ func TestParse_RejectsAmbiguousFiles(t *testing.T) {
 		{INI, Options{}, "[a]\nb = 1 ; note\n", "line 2: the text after ; or #"},
 		{INI, Options{}, "[a]\nb = 1\n  c = 2\n", "line 3: this line may be"},
 		{INI, Options{}, "[a]\nb = 1\nb = 2\n", `line 3: the key "a/b" is given twice`},
-		{INI, Options{}, "!includedir /etc/mysql\n", "line 1: expected"},
+		{INI, Options{}, "!includedir /etc/mysql\n", "line 1: !include and !includedir"},
 		{Properties, Options{}, "a=1\nb=C:\\users", `line 2: invalid \u escape`},
 		{Properties, Options{}, `a=\uD83D`, `line 1: invalid \u escape`},
 	} {
@@ -200,13 +213,13 @@ func TestDocument_ReplacesOnlyWithAList(t *testing.T) {
 }
 
 func TestEncodeNested_RoundTrip(t *testing.T) {
-	text, err := EncodeNested(folderOf(router), YAML)
+	text, _, err := EncodeNested(folderOf(router), YAML)
 	want := "r:\n  ports:\n    - 1.10\n  servers:\n    - url: a\n    - url: b\n  tls: \"\"\n  use: \"\"\n"
 	if err != nil || string(text) != want {
 		t.Errorf("%v\n%s", err, text)
 	}
 	for _, keys := range []values{{"a": "", "a.b": "", "a/b": ""}, {"a": "\xff"}, {"keys/a": ""}} {
-		if text, err := EncodeNested(folderOf(keys), YAML); err == nil {
+		if text, _, err := EncodeNested(folderOf(keys), YAML); err == nil {
 			t.Errorf("%q is written as %s", keys, text)
 		}
 	}
@@ -218,7 +231,7 @@ func TestEncodeNested_RoundTrip(t *testing.T) {
 			keys[fmt.Sprint("list/", r.IntN(2))], keys["deep/0/0/"+i] = value, value
 		}
 		for _, format := range []Format{YAML, JSON} {
-			text, err := EncodeNested(folderOf(keys), format)
+			text, _, err := EncodeNested(folderOf(keys), format)
 			if err != nil {
 				continue
 			}

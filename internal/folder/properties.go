@@ -12,13 +12,21 @@ import (
 const propertyBlanks = " \t\f"
 
 // readProperties reads the format of java.util.Properties. Names keep their dots.
-func (d *Document) readProperties(text string) error {
+//
+// Spring splits such a file into documents at the comments #--- and !---. chosen selects one of those that are not
+// empty, counted from 1. With 0, all are merged.
+func (d *Document) readProperties(text string, chosen int, doubts *doubts) error {
 	lines := splitLines(text)
+	documents, separator := 0, 0 // the line of a separator since the last property
 	for i := 0; i < len(lines); i++ {
 		number, line := i+1, strings.TrimLeft(lines[i], propertyBlanks)
+		if comment := strings.TrimRight(lines[i], propertyBlanks); comment == "#---" || comment == "!---" {
+			separator = number
+		}
 		if line == "" || line[0] == '#' || line[0] == '!' {
 			continue
 		}
+		doubts.addIf(line == `\`, propertiesBackslash, number)
 		var joined strings.Builder
 		for (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1 { // an unescaped backslash continues the line
 			joined.WriteString(line[:len(line)-1])
@@ -28,6 +36,13 @@ func (d *Document) readProperties(text string) error {
 			}
 		}
 		if line = joined.String() + line; line == "" {
+			continue
+		}
+		if documents == 0 || separator != 0 {
+			doubts.addIf(documents > 0 && chosen == 0, propertiesMerged, separator)
+			documents, separator = documents+1, 0
+		}
+		if chosen != 0 && chosen != documents {
 			continue
 		}
 		rawName, rawValue := splitProperty(line)
@@ -40,6 +55,9 @@ func (d *Document) readProperties(text string) error {
 			d.Warnings.addf("line %d: %.80q is given twice; as in Java, the last value is used", number, name)
 		}
 		d.Keys[name] = Entry{Value: []byte(value)}
+	}
+	if chosen < 0 || chosen > documents {
+		return noDocument(chosen, documents)
 	}
 	return nil
 }

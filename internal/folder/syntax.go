@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
@@ -48,17 +47,15 @@ func CheckSyntax(value []byte, format Format) error {
 }
 
 func checkYAML(text []byte) error {
-	for d := yaml.NewDecoder(bytes.NewReader(text)); ; {
-		var document yaml.Node
-		if err := d.Decode(&document); errors.Is(err, io.EOF) {
-			return nil
-		} else if err != nil {
-			return yamlError(text, err)
+	for document, err := range yamlDocuments(text) {
+		if err != nil {
+			return err
 		}
-		if err := checkUnique(&document); err != nil {
+		if err := checkUnique(document); err != nil {
 			return err
 		}
 	}
+	return nil
 }
 
 // checkUnique returns an error if a mapping has a name twice. It does not follow aliases.

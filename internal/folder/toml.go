@@ -1,8 +1,10 @@
 package folder
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/pelletier/go-toml/v2/unstable"
 )
@@ -146,6 +148,10 @@ func (r *tomlReader) value(v *unstable.Node) (*node, error) {
 		}
 	default:
 		n.text = string(v.Data)
+		typed := r.lines.text[v.Raw.Offset:][:v.Raw.Length]
+		if strings.Contains(n.text, "\r\n") && bytes.Contains(typed, []byte("\r\n")) {
+			n.doubt = tomlLineEnds
+		}
 	}
 	return n, nil
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/base64"
 	"fmt"
 	"slices"
-	"strings"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -46,14 +45,4 @@ func yamlKeys(f Folder, names []string) *yaml.Node {
 		keys.Content = append(keys.Content, name(writtenName(key)), value)
 	}
 	return &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{plain("keys"), keys}}
-}
-
-// yamlError adds the usual cause of an error.
-func yamlError(text []byte, err error) error {
-	for i, line := range strings.Split(string(text), "\n") {
-		if strings.HasPrefix(strings.TrimLeft(line, " "), "\t") && strings.Contains(err.Error(), "cannot start any token") {
-			return fmt.Errorf("line %d begins with a tab: YAML is indented with spaces", i+1)
-		}
-	}
-	return fmt.Errorf("not YAML: %s", strings.TrimPrefix(err.Error(), "yaml: "))
 }

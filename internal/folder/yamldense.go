@@ -2,7 +2,10 @@ package folder
 
 import (
 	"bytes"
+	"crypto/rand"
+	"regexp"
 	"slices"
+	"strings"
 )
 
 // rejectDenseYAML returns the error of the limit for a document with a flow collection that exceeds it alone, such as
@@ -12,12 +15,16 @@ import (
 // The collection is found by its brackets, so it may be a part of a string. To know, the document is parsed with a
 // marker in its place.
 func rejectDenseYAML(text []byte, number int) error {
-	const marker = "kvorum-dense-collection"
 	b := newBudget(text)
-	from, to, commas := densestBrackets(text)
-	if int64(commas)*nodeBytes <= b.total || bytes.Contains(text, []byte(marker)) {
+	fits := func(commas int) bool { return int64(commas)*nodeBytes <= b.total }
+	if fits(bytes.Count(text, []byte(","))) {
 		return nil
 	}
+	from, to, commas := densestBrackets(text)
+	if fits(commas) {
+		return nil
+	}
+	marker := rand.Text()
 	root, err := parseYAML(slices.Concat(text[:from], []byte("["+marker+"]"), text[to:]), number)
 	if err != nil {
 		return nil
@@ -31,29 +38,38 @@ func rejectDenseYAML(text []byte, number int) error {
 	return nil
 }
 
-// densestBrackets returns the pair of brackets with the most commas. It considers only those without quotes, comments,
-// tags and merge keys, in which each comma ends an element.
+// yamlOpaque matches a quoted scalar, a tag, an anchor or a comment. Commas and brackets in it have no meaning.
+var yamlOpaque = regexp.MustCompile(`\A(?:"(?:[^"\\]|\\[\s\S])*"|'[^']*'|[!&][^\s,\[\]{}]*|#[^\r\n]*)`)
+
+// densestBrackets returns the pair of brackets with the most commas that end an element of a flow collection.
 func densestBrackets(text []byte) (from, to, commas int) {
 	type bracket struct{ offset, commasBefore int }
 	var open []bracket
 	seen := 0
-	for i, c := range text {
-		switch c {
-		case ',':
-			seen++
-		case '"', '\'', '#', '!', '<':
-			open = open[:0]
-		case '[', '{':
-			if open = append(open, bracket{i, seen}); len(open) > depthMax {
-				return from, to, commas
+	plain := false // in an unquoted scalar, where quotes are ordinary characters
+	for i := 0; i < len(text) && len(open) <= depthMax; i++ {
+		switch c := text[i]; {
+		case c == '[' || c == '{':
+			open, plain = append(open, bracket{i, seen}), false
+		case len(open) == 0 || c <= ' ':
+		case c == ']' || c == '}':
+			last := len(open) - 1
+			if inside := seen - open[last].commasBefore; inside > commas {
+				from, to, commas = open[last].offset, i+1, inside
 			}
-		case ']', '}':
-			if last := len(open) - 1; last >= 0 {
-				if inside := seen - open[last].commasBefore; inside > commas {
-					from, to, commas = open[last].offset, i+1, inside
-				}
-				open = open[:last]
+			open, plain = open[:last], false
+		case c == ',':
+			seen, plain = seen+1, false
+		case c == '?', c == ':' && (!plain || i+1 < len(text) && text[i+1] <= ' '):
+			plain = false
+		case strings.IndexByte(`"'!&#`, c) >= 0 && (!plain || c == '#' && text[i-1] <= ' '):
+			if length := len(yamlOpaque.Find(text[i:])); length > 0 {
+				i += length - 1
+			} else { // the quote does not end, so these brackets are part of some text
+				open = open[:0]
 			}
+		default:
+			plain = true
 		}
 	}
 	return from, to, commas

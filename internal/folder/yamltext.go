@@ -9,9 +9,19 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// yaml11Literal matches the text that only parsers of YAML 1.1, such as PyYAML, read as a boolean or a number.
+// yaml11Literal matches the text that only parsers of YAML 1.1, such as PyYAML, read as a boolean, a number or a
+// time, or cannot read as a value.
 var yaml11Literal = regexp.MustCompile(
-	`^(?:[Yy]es|YES|[Nn]o|NO|[Oo]n|ON|[Oo]ff|OFF|[-+]?\d[\d_]*(?::[0-5]?\d)+(?:\.[\d_]*)?)$`)
+	`^(?:[Yy]es|YES|[Nn]o|NO|[Oo]n|ON|[Oo]ff|OFF|=|<<|[-+]?\d[\d_]*(?::[0-5]?\d)+(?:\.[\d_]*)?|` +
+		`[-+]?0(?:x[\da-fA-F_]+|b[01_]+)|[-+]?(?:\d[\d_]*\.|\.\d)[\d_]*(?:[eE][-+]\d+)?|` +
+		`\d{4}-\d\d-\d\d|\d{4}-\d\d?-\d\d?(?:[Tt]|[ \t]+)\d\d?:\d\d:\d\d(?:\.\d*)?` +
+		`(?:[ \t]*(?:Z|[-+]\d\d?(?::\d\d)?))?)$`)
+
+// isTyped reports whether a YAML parser reads unquoted text as something other than a string.
+func isTyped(text string) bool {
+	plain := yaml.Node{Kind: yaml.ScalarNode, Value: text}
+	return plain.ShortTag() != "!!str" || yaml11Literal.MatchString(text)
+}
 
 // yamlText returns a node that YAML parsers read back as the same string.
 func yamlText(text string) *yaml.Node {
@@ -27,7 +37,7 @@ func yamlText(text string) *yaml.Node {
 
 func yamlName(name string) *yaml.Node {
 	n := yamlText(name)
-	if name == "<<" || strings.Contains(name, "\n") {
+	if strings.Contains(name, "\n") {
 		n.Style = yaml.DoubleQuotedStyle
 	}
 	return n

@@ -1,11 +1,9 @@
 package folder
 
 import (
-	"bytes"
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,12 +30,9 @@ func parseYAML(text []byte, number int) (*node, error) {
 func chooseYAML(text []byte, number int) (*yaml.Node, error) {
 	var chosen *yaml.Node
 	count, secondLine := 0, 0
-	for d := yaml.NewDecoder(bytes.NewReader(text)); ; {
-		var document yaml.Node
-		if err := d.Decode(&document); errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			return nil, yamlError(text, err)
+	for document, err := range yamlDocuments(text) {
+		if err != nil {
+			return nil, err
 		}
 		root := document.Content[0]
 		if isBlank(root) {
@@ -57,9 +52,13 @@ func chooseYAML(text []byte, number int) (*yaml.Node, error) {
 		return nil, fmt.Errorf("line %d: a second document begins here: choose one with --document (1 to %d)",
 			secondLine, count)
 	case number < 0 || number > count:
-		return nil, fmt.Errorf("there is no document %d: the file contains %d", number, count)
+		return nil, noDocument(number, count)
 	}
 	return chosen, nil
+}
+
+func noDocument(number, count int) error {
+	return fmt.Errorf("there is no document %d: the file contains %d", number, count)
 }
 
 func convertYAML(chosen *yaml.Node, merges *budget) (*node, error) {
@@ -115,6 +114,10 @@ func (c *yamlConverter) convert(y *yaml.Node) (*node, error) {
 	c.anchors[y] = nil
 	n, err := c.content(y)
 	c.anchors[y] = n
+	// In "&a:b", the library ends the anchor at the colon, and YAML 1.2 at the next space.
+	if err == nil && y.Style == 0 && strings.IndexAny(y.Value, ":?") == 0 {
+		n.doubt = yamlAnchor
+	}
 	return n, err
 }
 

@@ -36,6 +36,8 @@ func (a *API) export(r *request) (any, error) {
 			Keys     int    `json:"keys"`
 			Text     string `json:"text"`
 			Next     []byte `json:"next,omitempty"`
+
+			Warnings []string `json:"warnings,omitempty"`
 		}{Revision: int64(s.keys.Revision)}
 		f := folder.Folder{Revision: response.Revision, Keys: map[string]folder.Entry{}}
 		f.History = s.view.Lineage.ID.String()
@@ -64,7 +66,7 @@ func (a *API) export(r *request) (any, error) {
 		}
 		text, err := []byte(nil), error(nil)
 		if asked.Nested {
-			text, err = folder.EncodeNested(f, format)
+			text, response.Warnings, err = folder.EncodeNested(f, format)
 		} else {
 			e := folder.Encoder{Format: format, Title: folder.ExportTitle(prefix), Begun: paged && asked.After != nil}
 			if text, err = e.Page(f); response.Next == nil {

@@ -27,7 +27,8 @@ export function Export({ folder, keys, revision, close }) {
       const request = { prefix: folder, keys: keys ?? undefined, revision: revision || 0, format, nested };
       const exported = await exportFolder(request, total, options);
       download(file, exported.parts);
-      return `Exported ${count(exported.keys, 'key')}`;
+      const warnings = exported.warnings.map(text => `Warning: ${text.replace(/^(.{200}).+/, '$1…')}`);
+      return [`Exported ${count(exported.keys, 'key')}`, ...warnings].join('. ');
     });
   const title = `Export ${keys ? count(keys.length, 'key') : folder || 'all keys'}`;
   return (

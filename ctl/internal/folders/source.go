@@ -35,9 +35,9 @@ func (f *sourceFlags) register(cmd *cobra.Command) {
 	fs := cmd.Flags()
 	fs.StringVar(&f.format, "format", "", sourceFormatList+" (default: by the file name)")
 	fs.StringVar(&f.options.Encoding, "encoding", "", "character encoding, such as gbk (default: UTF-8 or UTF-16)")
-	fs.IntVar(&f.options.Document, "document", 0, "which document of a YAML file to read, counted from 1")
+	fs.IntVar(&f.options.Document, "document", 0, "document of a YAML or .properties file to read, counted from 1")
 	fs.BoolVar(&f.options.Nested, "nested", false, "read the structure literally, even if it resembles an export or dump")
-	fs.BoolVar(&f.options.SkipEmpty, "skip-empty", false, "ignore empty mappings, instead of creating an empty key for each")
+	fs.BoolVar(&f.options.SkipEmpty, "skip-empty", false, "ignore empty mappings, instead of creating empty keys")
 	fs.StringVar(&f.stripPrefix, "strip-prefix", "", "remove this prefix from every name in the file")
 	cli.CompleteValues(cmd, "format", sourceFormats...)
 }

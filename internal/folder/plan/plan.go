@@ -99,7 +99,8 @@ const (
 
 // skip counts a key that the plan leaves unchanged because of its lease or TTL.
 func (p *Plan) skip(expires bool) {
-	if p.Owned++; expires {
+	p.Owned++
+	if expires {
 		p.Expiring++
 	}
 }
@@ -114,9 +115,10 @@ func (t *tally) addIf(applies bool, key string) {
 	if !applies {
 		return
 	}
-	if t.keys++; t.keys == 1 {
+	if t.keys == 0 {
 		t.first = key
 	}
+	t.keys++
 }
 
 // The warnings about keys that running programs own.

@@ -46,7 +46,8 @@ func TestRestore(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if test.want.check(t, &p.Plan); p.Later != test.later {
+			test.want.check(t, &p.Plan)
+			if p.Later != test.later {
 				t.Errorf("%d keys were changed later, want %d", p.Later, test.later)
 			}
 		})

@@ -1,0 +1,87 @@
+package folder
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+func TestParse_ReportsDisputedLines(t *testing.T) {
+	covered := map[doubt]bool{}
+	for _, test := range []struct {
+		format Format
+		text   string // in which line 2 is disputed
+		want   doubt
+	}{
+		{INI, "[s]\nurl:h?a=b", iniColon},
+		{INI, "[s]\nlimit=128M;was 64M", iniCommentKept},
+		{INI, "[s]\npassword=abc#def", iniCommentKept},
+		{INI, "[s]\nx = say \"hi\" now", iniQuoteKept},
+		{INI, "[s]\nx = 'y'", iniUnquoted},
+		{INI, "[s]\nx = C:\\temp", iniEscape},
+		{INI, "[s]\nx = %(home)s/y", notExpanded},
+		{INI, "[s]\nx =\u00a0y", unicodeSpace},
+		{INI, "[s]\nskip-networking", iniFlag},
+		{INI, "x = a\n  b", iniContinued},
+		{INI, "x = a\nX = b", iniCase},
+		{INI, "[s]\n[DEFAULT]\nx = a", iniDefaults},
+		{INI, "[a.b]\nurl = http://h/?a=b&c=%20\npath: C:\\dir\nempty =", noDoubt},
+		{Env, "A=1\nB=$A/x", notExpanded},
+		{Env, "A=1\nB=\"x\n`id`\"", notExpanded},
+		{Env, "A=1\nB=a&b", envUnquoted},
+		{Env, "A=1\nB=~/x", envUnquoted},
+		{Env, "A=1\nB=\"a\\nb\"", envEscape},
+		{Env, "A='$x \\n'\nB=\"\\$x \\\\n 5$\" # c\nC = h:1/a,b=c\nD=", noDoubt},
+		{Properties, "a=1\n#---\nb=2", propertiesMerged},
+		{Properties, "a=1\n\\\n#b", propertiesBackslash},
+		{Properties, "#---\na=1\n#----\nb=2\n#---\n", noDoubt},
+		{YAML, "a: 1\nb: &x9:Tq", yamlAnchor},
+		{YAML, "# mine\nkeys:\n  signing: abc", yamlTakenForExport},
+		{YAML, "# kvorum export /a/\nkeys:\n  a/b: c", noDoubt},
+		{YAML, "labels:\n  app.example/name: shop", nameSplit},
+		{YAML, "db/host: a\ndb/port: 1", noDoubt},
+		{YAML, "a: {0: x, 2: y}\nb: {1: x, 0: y}", namesIndexes},
+		{JSON, "{\"a\": \"\\ufffd\",\n\"\\ud83d\": 1}", jsonSurrogate},
+		{TOML, "a = \"\\r\\n\"\r\nb = '''x\r\ny'''", tomlLineEnds},
+	} {
+		want := Warnings{"line 2: " + doubtTexts[test.want]}
+		covered[test.want] = true
+		if test.want == noDoubt {
+			want = nil
+		}
+		if d, err := Parse([]byte(test.text), test.format, Options{}); err != nil || !slices.Equal(d.Warnings, want) {
+			t.Errorf("%s %q: %q, %v; want %q", test.format, test.text, d.Warnings, err, want)
+		}
+	}
+	if len(covered) != int(doubtCount) {
+		t.Errorf("%d of %d doubts have a case", len(covered), doubtCount)
+	}
+}
+
+func TestParse_WarnsOnceForEachDoubt(t *testing.T) {
+	text := ""
+	for i := range placesMax + 2 {
+		text += strings.Repeat("A", i+1) + "=$x\n"
+	}
+	d, err := Parse([]byte(text), Env, Options{})
+	if err != nil || len(d.Warnings) != 1 || !strings.HasPrefix(d.Warnings[0], "lines 1, 2, 3, ") ||
+		!strings.Contains(d.Warnings[0], " 100 and 2 more: ") {
+		t.Errorf("%q, %v", d.Warnings, err)
+	}
+}
+
+func TestEncodeNested_NamesEachGuessedType(t *testing.T) {
+	text, warnings, err := EncodeNested(folderOf(values{
+		"python": "3.10", "l/0": "80", "l/1": "text", "tls": "", "debug": "no", "op": "=", "ports/80/on": "true",
+	}), YAML)
+	var got []string
+	for _, warning := range warnings {
+		got = append(got, warning[strings.Index(warning, `: "`)+2:])
+	}
+	want := []string{`"python"`, `"l/0", "ports/80/on"`, `"debug", "op"`, `"tls"`, `"ports/80", "ports/80/on"`}
+	if diff := cmp.Diff(want, got); err != nil || diff != "" || !strings.Contains(string(text), `op: "="`) {
+		t.Errorf("%v\n%s\n%s", err, diff, text)
+	}
+}
