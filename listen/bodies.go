@@ -15,7 +15,7 @@ import (
 // connection is closed; under HTTP/2, the stream is reset.
 //
 // Bodies that fit into one step are not counted. Their number is limited by that of the
-// connections and streams.
+// connections and streams. Responses that share their bytes are counted once.
 //
 // Package rpc has limits of its own for what it holds. These are for what handlers hold:
 // a response is complete in memory before its first byte is written.
@@ -33,19 +33,27 @@ type bodies struct {
 	sync.Mutex
 	held     int // in memory
 	all      map[*body]struct{}
-	hurrying bool // hurry is scheduled
+	writers  map[buffer]int // how many responses share the bytes
+	hurrying bool           // hurry is scheduled
+}
+
+// A buffer identifies the bytes of a response.
+type buffer struct {
+	first *byte
+	size  int
 }
 
 type body struct {
 	cut func() // makes current and later reads and writes fail
+	out buffer // of a response
 
 	// Guarded by bodies.
-	held  int
+	held  int       // of a request
 	moved time.Time // when the current step began
 	ended bool
 }
 
-// hold begins the next step of b, which now holds so many bytes.
+// hold begins the next step of b. A request now holds so many bytes.
 func (h *HTTP) hold(b *body, bytes int) error {
 	s := &h.bodies
 	s.Lock()
@@ -54,7 +62,12 @@ func (h *HTTP) hold(b *body, bytes int) error {
 		return errSlow
 	}
 	if s.all == nil {
-		s.all = map[*body]struct{}{}
+		s.all, s.writers = map[*body]struct{}{}, map[buffer]int{}
+	}
+	if _, begun := s.all[b]; !begun {
+		if s.writers[b.out]++; s.writers[b.out] == 1 {
+			s.held += b.out.size
+		}
 	}
 	s.all[b] = struct{}{}
 	s.held += bytes - b.held
@@ -91,19 +104,25 @@ func (h *HTTP) release(b *body) {
 
 // end removes b. The caller has locked bodies.
 func (h *HTTP) end(b *body) {
-	if !b.ended {
-		b.ended = true
-		h.bodies.held -= b.held
-		delete(h.bodies.all, b)
+	s := &h.bodies
+	b.ended = true
+	if _, begun := s.all[b]; !begun {
+		return
+	}
+	delete(s.all, b)
+	s.held -= b.held
+	if s.writers[b.out]--; s.writers[b.out] == 0 {
+		delete(s.writers, b.out)
+		s.held -= b.out.size
 	}
 }
 
-// write writes p in steps.
+// write writes p, which is not empty, in steps.
 func (h *HTTP) write(p []byte, step func([]byte) (int, error), cut func()) (n int, err error) {
-	b := &body{cut: cut}
+	b := &body{cut: cut, out: buffer{&p[0], len(p)}}
 	defer h.release(b)
 	for n < len(p) && err == nil {
-		if err = h.hold(b, len(p)); err == nil {
+		if err = h.hold(b, 0); err == nil {
 			var moved int
 			moved, err = step(p[n:min(n+bodyStep, len(p))])
 			n += moved

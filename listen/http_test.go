@@ -248,3 +248,25 @@ func TestHTTP_BoundsMemoryOfSlowClients(t *testing.T) {
 		}
 	})
 }
+
+func TestHTTP_CountsSharedResponseOnce(t *testing.T) {
+	const size, clients = 1 << 20, 2 * bodyBytesMax >> 20
+	body := make([]byte, size)
+	respond := func(w http.ResponseWriter, _ *http.Request) error {
+		_, err := w.Write(body)
+		return err
+	}
+	serveHTTP(t, respond, func(t *testing.T, shared *HTTP, dial func() net.Conn, _ <-chan error) {
+		for range clients {
+			c := dial()
+			defer c.Close()
+			send(t, c, getRoot)
+		}
+		time.Sleep(10 * bodyTimeoutFull)
+		shared.bodies.Lock()
+		defer shared.bodies.Unlock()
+		if cut := shared.metrics.slowBodies.Value(); cut > 0 || shared.bodies.held != size {
+			t.Errorf("%d bytes are held, and %d clients were cut off", shared.bodies.held, cut)
+		}
+	})
+}
