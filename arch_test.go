@@ -63,7 +63,7 @@ internal/certificate < api/internal/gate, listen, server..., cmd/kvorum...
 internal/certificate < api/internal/httpapi, proxy, ctl/internal/auth
 internal/pemfile < listen, ctl/internal/app, server..., api/internal/token, cmd/kvorum/internal/access
 internal/pemfile < internal/certificate, ctl/internal/auth
-internal/shell   < cmd/kvorum/internal/access, ctl/internal/exit, internal/folder/plan
+internal/shell   < cmd/kvorum/internal/access, ctl/internal/exit, ctl/internal/discovery, internal/folder/plan
 internal/durable < internal/certificate, internal/folder, archive, peer, member, server/bootstrap, ctl/internal/backups
 internal/folder/plan < ctl/internal/folders, api/internal/httpapi
 internal/folder/expiring < ctl/internal/folders, api/internal/v3
@@ -161,7 +161,7 @@ internal/coord/view    < internal/coord..., ctl...
 internal/coord/modules < api, proxy
 internal/coord/services   < internal/coord/modules, internal/coord/dnsserver, ctl/internal/syncdir, ctl/internal/discovery, ctl/internal/folders
 internal/coord/folderpoll < internal/coord/modules
-internal/coord/services   < internal/coord/machines, ctl/internal/syncdir/internal/render, api
+internal/coord/services   < internal/coord/machines, ctl/internal/syncdir/internal/render, api, ctl/internal/auth
 internal/coord/machines   < internal/coord/modules, ctl...
 internal/folder  < ctl/internal/syncdir/internal/render
 internal/durable < ctl/internal/syncdir, ctl/internal/folders, cmd/kvorum/internal/access
@@ -176,7 +176,7 @@ internal/coord/kv     < internal/coord..., ctl...
 internal/coord/reserve < internal/coord/queue, api/internal/gate
 internal/coord/tenure < internal/coord..., ctl...
 internal/coord/lock   < internal/coord..., ctl...
-internal/coord/queue  < internal/coord/modules, ctl/internal/queues
+internal/coord/queue  < internal/coord/modules, ctl/internal/queues, ctl/internal/auth
 ctl/internal/check     < ctl/internal/discovery
 internal/lineage < internal/coord/view
 rpc    < internal/coord

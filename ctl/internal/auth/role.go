@@ -114,22 +114,34 @@ func roleListCommand(a *app.App) *cobra.Command {
 
 func roleGrantCommand(a *app.App) *cobra.Command {
 	var keys keyArgs
+	var named subjects
 	cmd := &cobra.Command{
 		Use:   "grant-permission <role> read|write|readwrite <key> [range_end]",
 		Short: "Permit reading or writing keys",
 		Long: `Permit reading or writing a key, or the keys from <key> up to, but not including,
-<range_end>. A permission for the same keys is replaced.`,
+<range_end>. A permission for the same keys is replaced.
+
+--service, --queue and --lock take the place of <key>. To use one, a role needs readwrite;
+to look at it, read.`,
 		Example: `
 {{program}} role grant-permission app readwrite /app/ --prefix
 {{program}} role grant-permission app read /config
+{{program}} role grant-permission app readwrite --service web --queue mail --lock cron
 {{program}} role grant-permission auditor read "" --prefix    # all keys`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) < 3 || len(args) > 4 {
+			if len(args) < 2 || len(args) > 4 || len(args) == 2 && !named.given() {
 				return exit.BadArgsf("role grant command requires role name, permission type, and key [endkey] as its argument")
 			}
 			right, ok := authpb.Permission_Type_value[strings.ToUpper(args[1])]
 			if !ok {
 				return exit.BadArgsf("invalid permission type: %s", args[1])
+			}
+			if named.given() {
+				all, err := named.parse(args[2:], keys)
+				if err != nil {
+					return err
+				}
+				return grantSubjects(a, cmd, args[0], authpb.Permission_Type(right), all)
 			}
 			key, end, err := keys.parse(args[2:])
 			if err != nil {
@@ -141,18 +153,29 @@ func roleGrantCommand(a *app.App) *cobra.Command {
 		},
 	}
 	keys.register(cmd.Flags())
+	named.register(cmd.Flags())
 	return cmd
 }
 
 func roleRevokeCommand(a *app.App) *cobra.Command {
 	var keys keyArgs
+	var named subjects
 	cmd := &cobra.Command{
 		Use:   "revoke-permission <role> <key> [range_end]",
 		Short: "Revoke a permission",
 		Long: `Revoke a permission. It must have been granted for exactly these keys: a part of it
 cannot be revoked.`,
-		Example: "{{program}} role revoke-permission app /app/ --prefix",
+		Example: `
+{{program}} role revoke-permission app /app/ --prefix
+{{program}} role revoke-permission app --service web`,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if named.given() && len(args) > 0 {
+				all, err := named.parse(args[1:], keys)
+				if err != nil {
+					return err
+				}
+				return revokeSubjects(a, cmd, args[0], all)
+			}
 			if len(args) < 2 || len(args) > 3 {
 				return exit.BadArgsf("role revoke-permission command requires role name and key [endkey] as its argument")
 			}
@@ -169,6 +192,7 @@ cannot be revoked.`,
 		},
 	}
 	keys.register(cmd.Flags())
+	named.register(cmd.Flags())
 	return cmd
 }
 

@@ -13,11 +13,17 @@ import (
 // NeedsPermission adds a hint to a denied request of a command whose keys the user has not named: which permission,
 // "read" or "readwrite", it needs on which prefix. Other errors are returned unchanged.
 func NeedsPermission(err error, permission, prefix string) error {
+	return NeedsGrants(err, permission, "the prefix "+prefix, shell.Quote(prefix)+" --prefix")
+}
+
+// NeedsGrants is NeedsPermission for any subject. Each grant is the last arguments of a "role grant-permission".
+func NeedsGrants(err error, permission, subject string, grants ...string) error {
 	if !coord.Is(err, rpctypes.ErrPermissionDenied) {
 		return err
 	}
-	hint := fmt.Sprintf("The user needs %s permission on the prefix %s. To grant it to one of its roles:\n"+
-		"  %s --user root role grant-permission ROLE %[1]s %[4]s --prefix",
-		permission, prefix, cli.Program, shell.Quote(prefix))
+	hint := fmt.Sprintf("The user needs %s permission on %s. To grant it to one of its roles:", permission, subject)
+	for _, grant := range grants {
+		hint += fmt.Sprintf("\n  %s --user root role grant-permission ROLE %s %s", cli.Program, permission, grant)
+	}
 	return &Failure{Code: Permission, Err: rpctypes.ErrPermissionDenied, Hint: hint}
 }

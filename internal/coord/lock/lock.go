@@ -73,6 +73,9 @@ func (e Entry) String() string {
 	return strings.Join(parts, " ")
 }
 
+// Prefixes returns the prefixes of the entries of a lock, and of the descriptions of their clients.
+func Prefixes(name string) (entries, clients string) { return name + "/", ClientPrefix + name + "/" }
+
 func keyOf(name string, lease int64) string { return fmt.Sprintf("%s/%x", name, lease) }
 
 func isForeign(name string, pair *mvccpb.KeyValue) bool {

@@ -100,7 +100,10 @@ const (
 // keys is the prefix of one queue.
 type keys string
 
-func keysOf(name string) keys { return keys(Prefix + name + "/") }
+func keysOf(name string) keys { return keys(PrefixOf(name)) }
+
+// PrefixOf returns the prefix of all keys of a queue.
+func PrefixOf(name string) string { return Prefix + name + "/" }
 
 func (k keys) folder(folder string) string { return string(k) + folder }
 
