@@ -1,6 +1,7 @@
 package dnsserver
 
 import (
+	"encoding/binary"
 	"fmt"
 	"hash/fnv"
 	"math/rand/v2"
@@ -30,7 +31,7 @@ const (
 // handler answers for these names below the zone:
 //
 //	NAME.service       A, AAAA and SRV of the instances that should get traffic
-//	TAG.NAME.service   the same, of those with a tag
+//	TAG.NAME.service   the same, of those with a tag, which may contain dots
 //	_NAME._tcp.service SRV (RFC 2782); also _udp
 //	ID.NAME.instance   A or AAAA of one instance, whatever its status; the target of SRV records
 type handler struct {
@@ -52,11 +53,24 @@ func newHandler(zone string, source Source, metrics *metric.Registry) *handler {
 	return h
 }
 
-// ServeDNS responds to a query that came by TCP.
-func (h *handler) ServeDNS(w dns.ResponseWriter, query *dns.Msg) {
-	m := h.respond(query, false)
+// respondPacked returns the response to a message, in out if it fits. It returns nil for one that is not a query:
+// a response could start a loop between two servers.
+func (h *handler) respondPacked(message, out []byte, udp bool) []byte {
+	const headerBytes, responseBit = 12, 0x80
+	if len(message) < headerBytes || message[2]&responseBit != 0 {
+		return nil
+	}
+	query := new(dns.Msg)
+	if err := query.Unpack(message); err != nil {
+		query = &dns.Msg{MsgHdr: dns.MsgHdr{Id: binary.BigEndian.Uint16(message)}} // no question: FORMERR
+	}
+	m := h.respond(query, udp)
 	h.queries[m.Rcode].Inc()
-	_ = w.WriteMsg(m) // the client may have disconnected
+	packed, err := m.PackBuffer(out)
+	if err != nil {
+		return nil
+	}
+	return packed
 }
 
 // response is a response under construction.
@@ -124,20 +138,21 @@ func (h *handler) resolve(r *response) int {
 	case n == 0:
 		h.apex(r)
 		return dns.RcodeSuccess
-	case n > 3 || labels[0] != "service" && labels[0] != "instance":
+	case labels[0] != "service" && labels[0] != "instance":
 		return dns.RcodeNameError
 	case n == 1:
 		return dns.RcodeSuccess
 	}
 
 	service, below := labels[1], labels[2:]
+	slices.Reverse(below)
 	srvOnly := labels[0] == "service" && (service == "_tcp" || service == "_udp")
 	if srvOnly {
 		if len(below) == 0 {
 			return dns.RcodeSuccess
 		}
 		var ok bool
-		if service, ok = strings.CutPrefix(below[0], "_"); !ok {
+		if service, ok = strings.CutPrefix(below[0], "_"); !ok || len(below) > 1 {
 			return dns.RcodeNameError
 		}
 		below = nil
@@ -152,40 +167,32 @@ func (h *handler) resolve(r *response) int {
 	if r.stale = stale; len(s.Instances) == 0 {
 		return dns.RcodeNameError
 	}
-	switch {
-	case srvOnly:
-		if q.Qtype == dns.TypeSRV || q.Qtype == dns.TypeANY {
-			h.addSRV(r, s.Name, s.Routed)
-		}
-	case labels[0] == "instance" && len(below) == 0:
-	case labels[0] == "instance":
-		in := findInstance(s, below[0])
-		if in == nil {
-			return dns.RcodeNameError
-		}
-		r.addAddresses(services.AddressesOf([]services.Instance{*in}))
-	case len(below) == 0 && q.Qtype == dns.TypeSRV:
-		h.addSRV(r, s.Name, s.Routed)
-	case len(below) == 0:
-		r.addAddresses(s.Addresses())
-	case len(tagged(s.Instances, below[0])) == 0:
+	label := strings.Join(below, ".")
+	if labels[0] == "instance" {
+		return resolveInstance(r, s, label)
+	}
+	switch targets := s.Targets(label); {
+	case targets == nil:
 		return dns.RcodeNameError
-	case q.Qtype == dns.TypeSRV:
-		h.addSRV(r, s.Name, tagged(s.Routed, below[0]))
-	default:
-		r.addAddresses(services.AddressesOf(tagged(s.Routed, below[0])))
+	case q.Qtype == dns.TypeSRV, srvOnly && q.Qtype == dns.TypeANY:
+		h.addSRV(r, s.Name, targets)
+	case !srvOnly:
+		r.addAddresses(targets.V4, targets.V6)
 	}
 	return dns.RcodeSuccess
 }
 
-// tagged ignores case, as DNS does.
-func tagged(instances []services.Instance, tag string) (found []services.Instance) {
-	for _, in := range instances {
-		if slices.ContainsFunc(in.Tags, func(t string) bool { return strings.EqualFold(t, tag) }) {
-			found = append(found, in)
-		}
+// resolveInstance is resolve for LABEL.NAME.instance. The label is empty for NAME.instance.
+func resolveInstance(r *response, s *services.Service, label string) int {
+	if label == "" {
+		return dns.RcodeSuccess
 	}
-	return found
+	in := findInstance(s, label)
+	if in == nil {
+		return dns.RcodeNameError
+	}
+	r.addAddresses(services.AddressesOf(in))
+	return dns.RcodeSuccess
 }
 
 func (h *handler) apex(r *response) {
@@ -231,15 +238,13 @@ func (r *response) addAddresses(v4, v6 []netip.Addr) {
 	}
 }
 
-func (h *handler) addSRV(r *response, service string, instances []services.Instance) {
-	if slices.ContainsFunc(instances, func(in services.Instance) bool { return in.Addr == "" }) {
-		instances = slices.DeleteFunc(slices.Clone(instances), func(in services.Instance) bool { return in.Addr == "" })
-	}
+func (h *handler) addSRV(r *response, service string, targets *services.Targets) {
 	named := map[string]bool{} // instances with the same host name and port have the same record
-	for _, i := range sample(len(instances), r.size/srvBytesMin) {
-		in := &instances[i]
+	for _, i := range sample(len(targets.Instances), r.size/srvBytesMin) {
+		in := targets.Instances[i]
 		srv := &dns.SRV{
-			Hdr: header(r.question.Name, dns.TypeSRV), Priority: 1, Weight: uint16(in.Weight), Port: in.Port,
+			Hdr:      header(r.question.Name, dns.TypeSRV),
+			Priority: 1, Weight: uint16(in.Weight * targets.WeightFactor), Port: in.Port,
 		}
 		if ip := in.IP(); ip.IsValid() {
 			srv.Target = instanceLabel(in.ID) + "." + service + ".instance." + h.zone

@@ -32,7 +32,7 @@ func testHandler() *handler {
 		return services.Instance{ID: id, Addr: "set", Host: host, Port: port, Weight: 100, Tags: tags}
 	}
 	web := []services.Instance{
-		instance("a", "10.0.0.1", 80, "EU"), instance("b", "10.0.0.1", 81), instance("c", "fd00::1", 80),
+		instance("a", "10.0.0.1", 80, "EU", "eu"), instance("b", "10.0.0.1", 81, "v1.2.X"), instance("c", "fd00::1", 80),
 		instance("d", "web.example", 80), instance("e", "web.example", 80), {ID: "machine"},
 		instance("x:80", "10.0.0.2", 80), instance("z", "10.0.0.9", 80, "old"),
 	}
@@ -72,6 +72,11 @@ func TestRespond_Names(t *testing.T) {
 		"web.service.z. SRV":           srv,
 		"_web._tcp.service.z. SRV":     srv,
 		"eu.web.service.z. A":          "NOERROR 10.0.0.1",
+		"v1.2.x.web.service.z. SRV":    "NOERROR 1 100 81 b.web.instance.z.",
+		"2.x.web.service.z. A":         "NOERROR",
+		"v1.2.web.service.z. A":        "NXDOMAIN",
+		"a.z.web.instance.z. A":        "NXDOMAIN",
+		"_web.a._tcp.service.z. SRV":   "NXDOMAIN",
 		"z.web.instance.z. A":          "NOERROR 10.0.0.9",
 		foreign + ".web.instance.z. A": "NOERROR 10.0.0.2",
 		"z. NS":                        "NOERROR z.",
@@ -157,7 +162,7 @@ func FuzzRespond(f *testing.F) {
 	}
 	h := testHandler()
 	f.Fuzz(func(t *testing.T, packed []byte) {
-		response, r := h.respondPacked(packed, nil), new(dns.Msg)
+		response, r := h.respondPacked(packed, nil, true), new(dns.Msg)
 		if isQuery := len(packed) >= 12 && packed[2]&0x80 == 0; isQuery != (response != nil) {
 			t.Fatalf("the response to %x is %x", packed, response)
 		} else if isQuery && (r.Unpack(response) != nil || len(response) > udpBytesMax || !slices.Equal(response[:2], packed[:2])) {

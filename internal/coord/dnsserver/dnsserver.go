@@ -4,15 +4,11 @@ package dnsserver
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"runtime"
 	"strings"
-	"time"
 
-	"github.com/miekg/dns"
-	"golang.org/x/net/netutil"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/internal/coord/services"
@@ -25,11 +21,8 @@ const (
 	DefaultRole   = "dns"
 )
 
-const (
-	connectionsMax = 100 // by TCP; further ones wait
-	readersMax     = 4   // of the UDP socket, whose lock limits what more could do
-	idleTimeout    = 5 * time.Second
-)
+// readersMax limits the readers of the UDP socket, whose lock limits what more could do.
+const readersMax = 4
 
 // Options of a Server. Address is required.
 type Options struct {
@@ -93,54 +86,14 @@ func (s *Server) Serve(ctx context.Context, source Source, metrics *metric.Regis
 	for range min(runtime.GOMAXPROCS(0), readersMax) {
 		g.Go(func() error { return s.udp.serve(h) })
 	}
-	// Shutdown fails for a server that has not started yet.
-	started, ended := make(chan struct{}), make(chan struct{})
-	server := &dns.Server{
-		Listener:          netutil.LimitListener(writeLimited{s.tcp}, connectionsMax),
-		IdleTimeout:       func() time.Duration { return idleTimeout },
-		Handler:           h,
-		NotifyStartedFunc: func() { close(started) },
-	}
 	g.Go(func() error {
-		defer close(ended)
-		if err := server.ActivateAndServe(); err != nil && !errors.Is(err, net.ErrClosed) {
-			return fmt.Errorf("serve DNS: %w", err)
-		}
+		(&streams{limit: connectionsMax}).serve(ctx, s.tcp, h)
 		return nil
 	})
 	g.Go(func() error {
 		<-ctx.Done()
-		s.udp.Close()
-		select {
-		case <-started:
-			_ = server.Shutdown() // ActivateAndServe returns any error
-		case <-ended:
-		}
+		s.Close()
 		return nil
 	})
 	return g.Wait()
-}
-
-// writeLimited gives each write to a connection a deadline. The library sets none, so a client that does not read
-// would keep its connection, and block the shutdown.
-type writeLimited struct{ net.Listener }
-
-func (l writeLimited) Accept() (net.Conn, error) {
-	c, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return limitedConn{c}, nil
-}
-
-type limitedConn struct{ net.Conn }
-
-func (c limitedConn) Write(p []byte) (n int, err error) {
-	if err = c.SetWriteDeadline(time.Now().Add(time.Second)); err == nil {
-		n, err = c.Conn.Write(p)
-	}
-	if err != nil {
-		c.Close() // the rest of the stream would be out of step
-	}
-	return n, err
 }

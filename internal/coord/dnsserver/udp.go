@@ -1,7 +1,6 @@
 package dnsserver
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -47,34 +46,14 @@ func (d datagrams) serve(h *handler) error {
 func (d datagrams) exchange(h *handler, in, out []byte) error {
 	if d.wildcard {
 		n, session, err := dns.ReadFromSessionUDP(d.UDPConn, in)
-		if response := h.respondPacked(in[:max(n, 0)], out); err == nil && response != nil {
+		if response := h.respondPacked(in[:max(n, 0)], out, true); err == nil && response != nil {
 			_, _ = dns.WriteToSessionUDP(d.UDPConn, response, session)
 		}
 		return err
 	}
 	n, client, err := d.ReadFromUDPAddrPort(in)
-	if response := h.respondPacked(in[:max(n, 0)], out); err == nil && response != nil {
+	if response := h.respondPacked(in[:max(n, 0)], out, true); err == nil && response != nil {
 		_, _ = d.WriteToUDPAddrPort(response, client)
 	}
 	return err
-}
-
-// respondPacked returns the response to a datagram, in out if it fits. It returns nil for one that is not a query:
-// a response could start a loop between two servers.
-func (h *handler) respondPacked(datagram, out []byte) []byte {
-	const headerBytes, responseBit = 12, 0x80
-	if len(datagram) < headerBytes || datagram[2]&responseBit != 0 {
-		return nil
-	}
-	query := new(dns.Msg)
-	if err := query.Unpack(datagram); err != nil {
-		query = &dns.Msg{MsgHdr: dns.MsgHdr{Id: binary.BigEndian.Uint16(datagram)}} // no question: FORMERR
-	}
-	m := h.respond(query, true)
-	h.queries[m.Rcode].Inc()
-	packed, err := m.PackBuffer(out)
-	if err != nil {
-		return nil
-	}
-	return packed
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -27,31 +26,10 @@ type Service struct {
 	// heartbeats stop at once, the network between the instances and the store is the more likely cause.
 	Routed []Instance
 
-	addresses struct {
+	targets struct {
 		sync.Once
-		v4, v6 []netip.Addr
+		byTag map[string]*Targets
 	}
-}
-
-// Addresses returns the distinct IP addresses of the routed instances.
-func (s *Service) Addresses() (v4, v6 []netip.Addr) {
-	a := &s.addresses
-	a.Do(func() { a.v4, a.v6 = AddressesOf(s.Routed) })
-	return a.v4, a.v6
-}
-
-// AddressesOf returns the distinct IP addresses of instances.
-func AddressesOf(instances []Instance) (v4, v6 []netip.Addr) {
-	for i := range instances {
-		if ip := instances[i].IP(); ip.Is4() {
-			v4 = append(v4, ip)
-		} else if ip.Is6() {
-			v6 = append(v6, ip)
-		}
-	}
-	slices.SortFunc(v4, netip.Addr.Compare)
-	slices.SortFunc(v6, netip.Addr.Compare)
-	return slices.Compact(v4), slices.Compact(v6)
 }
 
 // Tagged returns the instances that have all the tags.
@@ -93,6 +71,7 @@ type Catalog struct {
 	revision int64
 	changed  int64               // the revision of the last change of any service
 	removed  int64               // the revision of a service without keys: it has had none since
+	asOf     time.Time           // it contains all changes that were made before
 	waiting  map[string]*waiters // by the name of a service; "": for all
 }
 
@@ -305,6 +284,19 @@ func (c *Catalog) awaitRevision(ctx context.Context, revision int64) bool {
 	ctx, cancel := context.WithTimeout(ctx, lagMax)
 	defer cancel()
 	return c.await(ctx, "", func() bool { return c.revision >= revision })
+}
+
+// confirm records that the catalog contains all changes that were made before a time.
+func (c *Catalog) confirm(asOf time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.asOf = asOf
+	c.notify("")
+}
+
+// awaitConfirmation reports whether confirm is called with a time that is not before t, before ctx ends.
+func (c *Catalog) awaitConfirmation(ctx context.Context, t time.Time) bool {
+	return c.await(ctx, "", func() bool { return !c.asOf.Before(t) })
 }
 
 // await calls done, with the lock held, after each change of a service, until it returns true or ctx ends.
