@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -41,6 +42,9 @@ func callerOf(r *http.Request, conn grpc.ClientConnInterface, logins *logins) *c
 	c.token = r.Header.Get("Authorization")
 	if c.token == "" {
 		c.token = r.Header.Get("X-Consul-Token") // clients of Consul's routes know no other header
+	}
+	if c.token == "" && !strings.HasPrefix(r.URL.Path, Prefix) {
+		c.token = r.URL.Query().Get("token") // older ones use this parameter
 	}
 	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
 		c.certificate = r.TLS.VerifiedChains[0][0].Subject.CommonName

@@ -43,6 +43,9 @@ type Host struct {
 	Logger  *slog.Logger
 }
 
+// AnyParameters is Route.Parameters for a route that reads no parameters, and rejects none.
+const AnyParameters = "*"
+
 // Route is one request that a Module serves.
 type Route struct {
 	Pattern    string // of http.ServeMux, with a method: "PUT /api/v1/services/{name}/{id}"

@@ -39,6 +39,9 @@ func Handler(conn grpc.ClientConnInterface, modules []Module, rest http.Handler)
 func serveRoute(route Route, conn grpc.ClientConnInterface, logins *logins) http.HandlerFunc {
 	known := strings.Fields(route.Parameters)
 	serve := func(r *Request) (_ any, err error) {
+		if route.Parameters == AnyParameters {
+			return route.Serve(r)
+		}
 		var body []byte
 		if !route.RawBody && r.Body != http.NoBody {
 			if body, err = r.ReadBody(formBytesMax); err != nil {

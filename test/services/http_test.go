@@ -2,6 +2,7 @@ package services
 
 import (
 	"net/http"
+	"net/url"
 	"os"
 	"strings"
 	"testing"
@@ -154,7 +155,7 @@ func TestHTTP_AppliesPermissions(t *testing.T) {
 	member.want("PUT services/db/n1", "addr=10.0.0.5:5432&ttl=600", 200, "")
 	for _, args := range []string{
 		"user add root:pw", "user add ann:pw", "user add proxy:pw", "role add web", "role add dns", "role add all",
-		"role grant-permission web readwrite /kvorum/services/web. /kvorum/services/web0",
+		"role grant-permission web readwrite --service web",
 		"role grant-permission dns read --prefix /kvorum/services/web",
 		"role grant-permission all read --prefix /kvorum/services/",
 		"user grant-role ann web", "user grant-role proxy dns", "user grant-role proxy all", "auth enable",
@@ -177,6 +178,7 @@ func TestHTTP_AppliesPermissions(t *testing.T) {
 		}
 		ann.lists("web", "n1:passing")
 		n.with("Authorization", cookie.Value).lists("web", "n1:passing")
+		n.want("GET /v1/health/service/web?token="+url.QueryEscape(cookie.Value), "", 200, `"web-n1"`)
 		browser := n.with("Cookie", cookie.Name+"="+cookie.Value)
 		browser.with("Kvorum-Console", "1").lists("web", "n1:passing")
 		for _, unknown := range []node{n, browser, n.as("eve"), n.with("Authorization", "wrong")} {

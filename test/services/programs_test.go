@@ -5,6 +5,8 @@ package services
 import (
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os/exec"
 	"strings"
 	"sync"
@@ -122,25 +124,10 @@ scrape_configs:
 	}
 }
 
-func TestPrograms_RollingRestartLosesNoRequest(t *testing.T) {
-	need(t, "nginx", "haproxy")
-	_, n := startMember(t)
-	dir := t.TempDir()
-	nginx, haproxy := node{t: t, addr: port.Free(t)}, node{t: t, addr: port.Free(t)}
-	first, _ := n.register("n1")
-	second, _ := n.register("n2")
-	n.lists("web", "n1:passing n2:passing")
-
-	// Neither balancer retries, which would hide failures.
-	template := writeFile(t, dir, "nginx.tmpl", fmt.Sprintf(`daemon off; pid %s/pid; error_log stderr; events {}
-http { access_log off;
-  upstream web { {{range service "web"}}server {{.Addr}} weight={{.Weight}}; {{else}}server 127.0.0.1:1 down;{{end}} }
-  server { listen %s; location / { proxy_pass http://web; proxy_next_upstream off; } } }`, dir, nginx.addr))
-	n.run(fmt.Sprintf("sync /lb/ --once --template=%s:%s/nginx.conf", template, dir))
-	daemon(t, "nginx", "-c", dir+"/nginx.conf")
-	n.start("sync", "/lb/", "--template="+template+":"+dir+"/nginx.conf",
-		"--exec=nginx -s reload -c "+dir+"/nginx.conf")
-	daemon(t, "haproxy", "-f", writeFile(t, dir, "haproxy.cfg", fmt.Sprintf(`resolvers kvorum
+// startHAProxy starts HAProxy with the configuration of the manual. It does not retry, which would hide failures.
+func startHAProxy(t *testing.T, n node) node {
+	haproxy := node{t: t, addr: port.Free(t)}
+	daemon(t, "haproxy", "-f", writeFile(t, t.TempDir(), "haproxy.cfg", fmt.Sprintf(`resolvers kvorum
   nameserver k tcp@%s
   accepted_payload_size 65535
 listen web
@@ -152,6 +139,94 @@ listen web
   bind %s
   server-template web 20 _web._tcp.service.kvorum.internal resolvers kvorum init-addr none resolve-opts allow-dup-ip
 `, n.dns, haproxy.addr)))
+	return haproxy
+}
+
+func TestPrograms_HAProxyAppliesWeights(t *testing.T) {
+	need(t, "haproxy")
+	_, n := startMember(t)
+	register := func(id string, weight int) {
+		backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, id) }))
+		t.Cleanup(backend.Close)
+		n.want("PUT services/web/"+id, fmt.Sprintf("addr=%s&ttl=600&weight=%d", backend.Listener.Addr(), weight), 200, "")
+	}
+	register("stable", 100)
+	haproxy := startHAProxy(t, n)
+	haproxy.awaits("GET /", "stable")
+	register("canary", 5)
+	haproxy.awaits("GET /", "canary")
+	wait.For(t, "the canary to get 5 of 105 requests", func() bool {
+		counts := map[string]int{}
+		for range 210 {
+			counts[haproxy.send("GET /", "").body]++
+		}
+		t.Log(counts)
+		return counts["canary"] >= 8 && counts["canary"] <= 12 && len(counts) == 2
+	})
+}
+
+func TestPrograms_ConsulCLI(t *testing.T) {
+	need(t, "consul")
+	_, n := startMember(t)
+	consul := func(args ...string) *program {
+		return daemon(t, append([]string{"env", "CONSUL_HTTP_ADDR=" + n.addr, "CHECKPOINT_DISABLE=1", "consul"}, args...)...)
+	}
+	n.want("PUT services/web/n1", "addr=10.0.0.1:80&ttl=600&tag=Prod", 200, "")
+	watch := consul("watch", "-type=service", "-service=Web", "-tag=prod", "cat")
+	watch.prints(`"web-n1"`)
+	n.want("PUT services/web/n2", "addr=10.0.0.2:80&ttl=600&tag=prod&failing=full", 200, "")
+	watch.prints(`"web-n2"`)
+	for args, want := range map[string]string{
+		"watch -type=services": `"web"`, "watch -type=nodes": "10.0.0.2", "watch -type=checks -state=critical": "full",
+		"watch -type=checks -service=web": "service:web-n1", "catalog datacenters": "dc1", "catalog nodes": "10.0.0.1",
+		"catalog services -tags": "Prod,prod", "catalog nodes -service=web": "10.0.0.2",
+		"kv get a": "response code: 501", "catalog services -datacenter=dc2": "response code: 400",
+	} {
+		p := consul(strings.Fields(args)...)
+		if code := p.exit(); !strings.Contains(p.text(), want) || (code != 0) != strings.HasPrefix(want, "response") {
+			t.Errorf("consul %s: exit code %d, want the output %s", args, code, want)
+		}
+	}
+}
+
+func TestPrograms_ConsulTemplate(t *testing.T) {
+	need(t, "consul-template")
+	_, member := startMember(t)
+	n, dir := member.startProxy(), t.TempDir()
+	render := func(name, text string) *program {
+		return daemon(t, "consul-template", "-consul-addr="+n.addr,
+			"-template="+writeFile(t, dir, name+".tmpl", text)+":"+dir+"/"+name)
+	}
+	n.want("PUT services/web/n1", "addr=10.0.0.1:80&ttl=600&tag=v1.2&weight=7", 200, "")
+	render("web", `{{datacenters}} {{len nodes}} {{range services}}{{.Name}}{{end}}`+
+		`{{range service "v1.2.web"}} {{.Address}}:{{.Port}}/{{.Weights.Passing}}{{end}}`+
+		`{{range service "web" "any"}} {{.Status}}{{end}}`)
+	awaitFile(t, dir+"/web", "[dc1] 1 web 10.0.0.1:80/7 passing")
+	n.want("PUT services/web/n2", "addr=10.0.0.2:80&ttl=600&tag=v1.2", 200, "")
+	n.run("drain web/n1")
+	awaitFile(t, dir+"/web", "[dc1] 2 web 10.0.0.2:80/100 critical passing")
+	render("key", `{{keyOrDefault "a" "b"}}`).prints("/v1/kv/a is not supported")
+}
+
+func TestPrograms_RollingRestartLosesNoRequest(t *testing.T) {
+	need(t, "nginx", "haproxy")
+	_, n := startMember(t)
+	dir := t.TempDir()
+	nginx := node{t: t, addr: port.Free(t)}
+	first, _ := n.register("n1")
+	second, _ := n.register("n2")
+	n.lists("web", "n1:passing n2:passing")
+
+	// nginx does not retry, which would hide failures.
+	template := writeFile(t, dir, "nginx.tmpl", fmt.Sprintf(`daemon off; pid %s/pid; error_log stderr; events {}
+http { access_log off;
+  upstream web { {{range service "web"}}server {{.Addr}} weight={{.Weight}}; {{else}}server 127.0.0.1:1 down;{{end}} }
+  server { listen %s; location / { proxy_pass http://web; proxy_next_upstream off; } } }`, dir, nginx.addr))
+	n.run(fmt.Sprintf("sync /lb/ --once --template=%s:%s/nginx.conf", template, dir))
+	daemon(t, "nginx", "-c", dir+"/nginx.conf")
+	n.start("sync", "/lb/", "--template="+template+":"+dir+"/nginx.conf",
+		"--exec=nginx -s reload -c "+dir+"/nginx.conf")
+	haproxy := startHAProxy(t, n)
 
 	var stop atomic.Bool
 	var load sync.WaitGroup

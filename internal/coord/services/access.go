@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sync/singleflight"
 
 	"github.com/kvorum/kvorum/internal/coord"
 )
@@ -78,6 +79,8 @@ func (p *policy) covers(key, end string) bool {
 type permits struct {
 	mu    sync.Mutex
 	known map[permitKey]permit
+
+	checks singleflight.Group // one change wakes many watchers with the same credentials
 }
 
 type permitKey struct{ caller, service string }
@@ -124,11 +127,13 @@ func (m *Module) mayRead(r *coord.Request, name string) error {
 		if known {
 			timeout = time.Second // an outage may have begun
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), timeout)
-		defer cancel()
-		from, end := Range(name)
-		_, err := r.Store.KV.Range(ctx,
-			&pb.RangeRequest{Key: []byte(from), RangeEnd: []byte(end), CountOnly: true, Serializable: true})
+		_, err, _ := m.permits.checks.Do(name+" "+r.Caller, func() (any, error) {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), timeout)
+			defer cancel()
+			from, end := Range(name)
+			return r.Store.KV.Range(ctx,
+				&pb.RangeRequest{Key: []byte(from), RangeEnd: []byte(end), CountOnly: true, Serializable: true})
+		})
 		switch {
 		case coord.NeedsLogin(err):
 			m.permits.forget(key)

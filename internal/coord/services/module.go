@@ -2,6 +2,7 @@ package services
 
 import (
 	"context"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,8 +17,11 @@ import (
 // that may not read all services, each request reads the store itself.
 type Module struct {
 	// Immutable after New.
-	host coord.Host
-	used chan struct{} // capacity 1: Run should start
+	host      coord.Host
+	used      chan struct{} // capacity 1: Run should start
+	probe     chan struct{} // capacity 1: a request waits for a confirmation of the catalog
+	tried     chan struct{} // closed when the first attempt to load the catalog has ended
+	markTried func()
 
 	catalog Catalog
 	loaded  atomic.Bool
@@ -29,21 +33,50 @@ type Module struct {
 	permits permits
 	streams streams
 	batches batches
+
+	responses responses
 }
 
 // New returns the module of a host.
 func New(host coord.Host) *Module {
-	m := &Module{host: host, used: make(chan struct{}, 1)}
+	m := &Module{host: host, used: make(chan struct{}, 1), probe: make(chan struct{}, 1), tried: make(chan struct{})}
+	m.markTried = sync.OnceFunc(func() { close(m.tried) })
 	m.registerMetrics()
 	return m
 }
 
 // use starts the watch. Until then the module makes no requests.
-func (m *Module) use() {
+func (m *Module) use() { signal(m.used) }
+
+func signal(c chan struct{}) {
 	select {
-	case m.used <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
+}
+
+// awaitLoad starts the watch, and reports whether the catalog is loaded. It waits briefly for the first attempt, so
+// that the watchers that reconnect after a restart do not each read the store.
+func (m *Module) awaitLoad(ctx context.Context) bool {
+	m.use()
+	select {
+	case <-m.tried:
+	case <-ctx.Done():
+	case <-time.After(lagMax):
+	}
+	return m.loaded.Load()
+}
+
+// awaitCurrent waits until the catalog contains all changes that were made before the call.
+func (m *Module) awaitCurrent(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	began := time.Now()
+	signal(m.probe)
+	if !m.catalog.awaitConfirmation(ctx, began) {
+		return coord.Errorf(http.StatusServiceUnavailable, "the cluster does not respond to a consistent read")
+	}
+	return nil
 }
 
 // Run follows the services, from their first use until ctx ends.
@@ -65,11 +98,14 @@ func (m *Module) Run(ctx context.Context) {
 		for ; ctx.Err() == nil; pause.For(ctx, policyInterval) {
 			m.updatePolicy(ctx)
 			m.streams.closeOld()
+			m.responses.clear()
 		}
 	})
 	key, end := Range("")
 	// The callbacks never return an error.
-	_ = view.Follow(ctx, m.host.Store, view.Options{Key: key, End: end, Apply: m.apply, Failed: m.failed(ctx)})
+	_ = view.Follow(ctx, m.host.Store, view.Options{
+		Key: key, End: end, Apply: m.apply, Failed: m.failed(ctx), Current: m.catalog.confirm, Probe: m.probe,
+	})
 }
 
 func (m *Module) apply(u view.Update) error {
@@ -79,6 +115,7 @@ func (m *Module) apply(u view.Update) error {
 		m.host.Logger.Info("the list of services is current again")
 	}
 	m.loaded.Store(true)
+	m.markTried()
 	return nil
 }
 
@@ -88,6 +125,7 @@ const deniedInterval = 10 * time.Second
 func (m *Module) failed(ctx context.Context) func(error) error {
 	warned := false
 	return func(err error) error {
+		m.markTried()
 		if !coord.Denied(err) {
 			if m.loaded.Load() && !m.stale.Swap(true) {
 				m.host.Logger.Warn("serving the last known list of services until the cluster responds", "error", err)

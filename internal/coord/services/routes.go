@@ -3,6 +3,7 @@ package services
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -22,9 +23,9 @@ func (m *Module) Routes() []coord.Route {
 		{Pattern: "GET /api/v1/services", Parameters: "since wait format tag...", Serve: m.getServices},
 		{Pattern: "GET /api/v1/services/{name}", Parameters: "since wait format tag... all", Serve: m.getService},
 		{Pattern: "PUT " + instance, Parameters: "addr ttl weight tag... meta... note owner failing", Serve: m.put},
-		{Pattern: "DELETE " + instance, Serve: m.change(Deregister)},
+		{Pattern: "DELETE " + instance, Serve: m.deregister},
 		{Pattern: "PUT " + instance + "/drain", Parameters: "reason", Serve: m.drain},
-		{Pattern: "DELETE " + instance + "/drain", Serve: m.change(Undrain)},
+		{Pattern: "DELETE " + instance + "/drain", Serve: m.undrain},
 	}, m.consulRoutes()...)
 }
 
@@ -61,14 +62,16 @@ func (m *Module) drain(r *coord.Request) (any, error) {
 	})
 }
 
-func (m *Module) change(
-	do func(ctx context.Context, store coord.Store, service, id string) (Result, error),
-) func(*coord.Request) (any, error) {
-	return func(r *coord.Request) (any, error) {
-		return m.write(r, func(ctx context.Context) (Result, error) {
-			return do(ctx, r.Store, r.PathValue("name"), r.PathValue("id"))
-		})
-	}
+func (m *Module) undrain(r *coord.Request) (any, error) {
+	return m.write(r, func(ctx context.Context) (Result, error) {
+		return Undrain(ctx, r.Store, r.PathValue("name"), r.PathValue("id"))
+	})
+}
+
+func (m *Module) deregister(r *coord.Request) (any, error) {
+	return m.write(r, func(ctx context.Context) (Result, error) {
+		return Deregister(ctx, r.Store, r.PathValue("name"), r.PathValue("id"))
+	})
 }
 
 // write runs a change, and waits until the catalog shows it, so that the client's next request sees it.
@@ -89,47 +92,69 @@ func (m *Module) write(r *coord.Request, do func(context.Context) (Result, error
 	return result, nil
 }
 
+// query is a request for a listing.
+type query struct {
+	name       string        // of a service; empty: all
+	since      int64         // if not 0, wait for a change after this revision
+	wait       time.Duration // for that change
+	consistent bool          // fail rather than omit a change that was made before the request
+}
+
 // listing is the services that a caller has asked for and may read.
 type listing struct {
 	services []*Service
 	revision int64
+	shared   bool // it comes from the module's catalog
 	Freshness
 }
 
-// list returns one service, or all if name is empty. With since, it first waits for a change.
-func (m *Module) list(r *coord.Request, name string, since int64, wait time.Duration) (l listing, err error) {
-	m.use()
-	catalog, shared := &m.catalog, m.loaded.Load()
-	if shared && since != 0 {
-		if err := m.mayRead(r, name); err != nil && (name != "" || !coord.Is(err, rpctypes.ErrPermissionDenied)) {
+// list returns the listing for a query.
+func (m *Module) list(r *coord.Request, q query) (l listing, err error) {
+	l.shared = m.awaitLoad(r.Context())
+	if l.shared && (q.since != 0 || q.consistent) {
+		if err := m.await(r, q); err != nil {
 			return l, err
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), wait)
-		catalog.awaitChange(ctx, name, since)
-		cancel()
-		shared, since = m.loaded.Load(), 0
+		l.shared, q.since = m.loaded.Load(), 0
 	}
-	if shared {
+	catalog := &m.catalog
+	if l.shared {
 		l.Freshness = m.freshness()
 	} else {
-		key, end := Range(name)
-		kvs, revision, err := view.Poll{Key: key, End: end, Since: since, Wait: wait}.Do(r.Context(), r.Store)
+		key, end := Range(q.name)
+		kvs, revision, err := view.Poll{Key: key, End: end, Since: q.since, Wait: q.wait}.Do(r.Context(), r.Store)
 		if err != nil {
 			return l, err
 		}
 		catalog = new(Catalog)
 		catalog.Apply(view.ResetTo(kvs, revision))
 	}
-	if name == "" {
+	if q.name == "" {
 		l.services, l.revision = catalog.Services()
 	} else {
-		s := catalog.Service(name)
+		s := catalog.Service(q.name)
 		l.services, l.revision = []*Service{s}, s.Revision
 	}
-	if shared {
-		l.services, err = m.readable(r, name, l.services)
+	if l.shared {
+		l.services, err = m.readable(r, q.name, l.services)
 	}
 	return l, err
+}
+
+// await waits until the module's catalog can answer a query. A caller without permission does not get to wait.
+func (m *Module) await(r *coord.Request, q query) error {
+	if err := m.mayRead(r, q.name); err != nil && (q.name != "" || !coord.Is(err, rpctypes.ErrPermissionDenied)) {
+		return err
+	}
+	if q.since != 0 {
+		ctx, cancel := context.WithTimeout(r.Context(), q.wait)
+		defer cancel()
+		m.catalog.awaitChange(ctx, q.name, q.since)
+	}
+	if q.consistent {
+		return m.awaitCurrent(r.Context())
+	}
+	return nil
 }
 
 // readable returns an error if the caller may not read the named service. Of a list of all services, it returns
@@ -157,7 +182,7 @@ func (m *Module) poll(r *coord.Request, name string, formats ...string) (l listi
 	if err != nil {
 		return l, err
 	}
-	if l, err = m.list(r, name, since, wait); err != nil {
+	if l, err = m.list(r, query{name: name, since: since, wait: wait}); err != nil {
 		return l, err
 	}
 	r.Writer.Header().Set(coord.RevisionHeader, strconv.FormatInt(l.revision, 10))
@@ -188,17 +213,20 @@ func (m *Module) getServices(r *coord.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.Params.Get("format") == "prometheus" {
-		return prometheusTargets(l.services, r.Params["tag"]), nil
+	format, tags := r.Params.Get("format"), r.Params["tag"]
+	return m.responses.get(l, func() any { return formatServices(l, format, tags) }, r.Pattern, format, tags), nil
+}
+
+func formatServices(l listing, format string, tags []string) any {
+	if format == "prometheus" {
+		return prometheusTargets(l.services, tags)
 	}
-	l.services = slices.DeleteFunc(l.services, func(s *Service) bool {
-		return len(Tagged(s.Instances, r.Params["tag"]...)) == 0
-	})
+	untagged := func(s *Service) bool { return len(Tagged(s.Instances, tags...)) == 0 }
 	return struct {
 		Revision int64 `json:"revision"`
 		Freshness
 		Services []Summary `json:"services"`
-	}{l.revision, l.Freshness, Summarize(l.services)}, nil
+	}{l.revision, l.Freshness, Summarize(slices.DeleteFunc(slices.Clone(l.services), untagged))}
 }
 
 func (m *Module) getService(r *coord.Request) (any, error) {
@@ -214,14 +242,20 @@ func (m *Module) getService(r *coord.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	format, tags := r.Params.Get("format"), r.Params["tag"]
+	build := func() any { return formatService(l, format, tags, all) }
+	return m.responses.get(l, build, r.Pattern, format, tags, all), nil
+}
+
+func formatService(l listing, format string, tags []string, all bool) any {
 	instances := l.services[0].Routed
 	if all {
 		instances = l.services[0].Instances
 	}
-	instances = Tagged(instances, r.Params["tag"]...)
-	switch r.Params.Get("format") {
+	instances = Tagged(instances, tags...)
+	switch format {
 	case "prometheus":
-		return prometheusTargets(l.services, r.Params["tag"]), nil
+		return prometheusTargets(l.services, tags)
 	case "text":
 		var text []byte
 		for _, in := range instances {
@@ -229,14 +263,14 @@ func (m *Module) getService(r *coord.Request) (any, error) {
 				text = fmt.Appendln(text, in.Addr)
 			}
 		}
-		return coord.Response{Body: text, ContentType: "text/plain; charset=utf-8"}, nil
+		return coord.Response{Body: text, ContentType: "text/plain; charset=utf-8"}
 	}
 	return struct {
 		Name     string `json:"name"`
 		Revision int64  `json:"revision"`
 		Freshness
 		Instances []Instance `json:"instances"`
-	}{name, l.revision, l.Freshness, instances}, nil
+	}{l.services[0].Name, l.revision, l.Freshness, instances}
 }
 
 type targetGroup struct {
@@ -257,8 +291,8 @@ func prometheusTargets(all []*Service, tags []string) []targetGroup {
 				"__meta_kvorum_service": s.Name, "__meta_kvorum_id": in.ID, "__meta_kvorum_status": string(in.Status),
 				"__meta_kvorum_tags": "," + strings.Join(in.Tags, ",") + ",",
 			}
-			for key, value := range in.Meta {
-				labels["__meta_kvorum_meta_"+strings.Map(labelRune, key)] = value
+			for _, key := range slices.Sorted(maps.Keys(in.Meta)) { // of keys with the same label, the last one wins
+				labels["__meta_kvorum_meta_"+strings.Map(labelRune, key)] = in.Meta[key]
 			}
 			groups = append(groups, targetGroup{Targets: []string{in.Addr}, Labels: labels})
 		}

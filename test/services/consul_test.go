@@ -1,0 +1,56 @@
+package services
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/kvorum/kvorum/internal/testenv"
+)
+
+func TestConsul_HonorsOrRejectsEachRequest(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	server, member := startMember(t)
+	proxy := member.startProxy()
+	member.want("PUT services/web/n1", "addr=10.0.0.1:80&ttl=600&tag=Prod&meta=secure=true", 200, "")
+	for i, n := range []node{member, proxy} {
+		// A consistent read sees a change that was made elsewhere.
+		reason := "reason" + strings.Repeat("!", i)
+		[]node{proxy, member}[i].want("PUT services/web/n2", "addr=10.0.0.2:80&ttl=600&failing="+reason, 200, "")
+		n.want("GET /v1/health/state/critical?consistent", "", 200, `[{"Node":"10.0.0.2","CheckID":"service:web-n2",`+
+			`"Name":"kvorum","Status":"critical","Output":"`+reason+`"`)
+
+		for path, want := range map[string]string{
+			// Spring Cloud Consul sends these.
+			"status/leader": `"` + n.addr + `"`, "catalog/services?wait=2s&token=": `{"web":["Prod"]}`,
+			"health/service/Web?passing=true&token=&tag=prod": `"Meta":{"secure":"true"},"Port":80`,
+			"health/service/my_svc?token=":                    "[]",
+			"catalog/service/web?tag=PROD":                    `"ServiceAddress":"10.0.0.1","ServicePort":80`,
+
+			"agent/self": `"NodeName":"kvorum"`, "status/peers": n.addr, "catalog/datacenters": `["dc1"]`,
+			"catalog/nodes?index=&wait=": `"Node":"10.0.0.2"}]`, "health/state/warning": "[]",
+			"health/checks/web?dc=dc1&ns=default&filter=&stale&cached&near=_agent&max_stale=1s": "service:web-n1",
+		} {
+			n.want("GET /v1/"+path, "", 200, want)
+		}
+		if r := n.want("GET /v1/health/service/web?passing", "", 200, "n1"); strings.Contains(r.body, "n2") {
+			t.Errorf("a failing instance is passing: %s", r.body)
+		}
+		for _, name := range strings.Fields("dc ns partition peer sameness-group filter node-meta hash index max_stale") {
+			n.want("GET /v1/health/service/web?"+name+"=x", "", 400, name)
+		}
+		n.with("X-Consul-Namespace", "team").want("GET /v1/catalog/services", "", 400, "team")
+		n.want("GET /v1/health/state/sick", "", 400, "state")
+		for _, request := range []string{
+			"GET /v1/kv/a", "PUT /v1/kv/a", "DELETE /v1/kv/a", "PUT /v1/agent/service/register", "POST /v1/query",
+			"GET /v1/health/connect/web", "GET /v1/catalog/node/n1",
+		} {
+			n.want(request+"?recurse", "{", 501, request+" is not supported")
+		}
+	}
+
+	server.Kill()
+	proxy.awaits("GET /v1/health/service/web?max_stale=1ms", "max_stale")
+	proxy.want("GET /v1/health/service/web?stale", "", 200, "web-n1")
+	proxy.want("GET /v1/status/leader", "", 200, `""`)
+}
