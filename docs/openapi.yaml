@@ -1147,6 +1147,7 @@ components:
       type: object
       properties:
         status: {type: string}
+        replaced: {type: string, description: The live registration with another address or owner that it replaced.}
     Folder:
       type: object
       properties:

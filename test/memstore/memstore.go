@@ -35,6 +35,7 @@ type Store struct {
 	mu struct {
 		sync.Mutex
 		expiry    map[int64]*time.Timer // by lease
+		renewed   map[int64]time.Time   // by lease
 		lastLease int64
 		changed   chan struct{} // closed by the next command
 	}
@@ -49,6 +50,7 @@ func New(t testing.TB) *Store {
 	}
 	s := &Store{t: t, machine: machine}
 	s.Store, s.mu.expiry, s.mu.changed = s.Client(nil), map[int64]*time.Timer{}, make(chan struct{})
+	s.mu.renewed = map[int64]time.Time{}
 	t.Cleanup(func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -171,7 +173,10 @@ func (s *Store) serve(request any) (proto.Message, error) {
 		}
 		return &pb.LeaseKeepAliveResponse{ID: q.ID, TTL: lease.Granted}, nil
 	case *pb.LeaseTimeToLiveRequest:
-		r := &pb.LeaseTimeToLiveResponse{ID: q.ID}
+		r := &pb.LeaseTimeToLiveResponse{ID: q.ID, TTL: -1}
+		if lease, exists := view.Lease(state.LeaseID(q.ID)); exists {
+			r.TTL = int64(time.Until(s.mu.renewed[q.ID]).Seconds() + float64(lease.Granted))
+		}
 		for key := range view.LeaseKeys(state.LeaseID(q.ID)) {
 			r.Keys = append(r.Keys, []byte(key))
 		}
@@ -236,5 +241,5 @@ func (s *Store) startTTL(lease state.Lease) {
 			s.t.Errorf("memstore: expire lease %x: %v", id, err)
 		}
 	})
-	s.mu.expiry[id] = timer
+	s.mu.expiry[id], s.mu.renewed[id] = timer, time.Now()
 }

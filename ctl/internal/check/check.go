@@ -7,7 +7,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -19,6 +18,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
@@ -30,27 +30,42 @@ type Check struct {
 	Run  func(context.Context) error
 }
 
+// Options apply to the checks of URLs.
+type Options struct {
+	Header    http.Header  // of HTTP requests, and the metadata of gRPC calls
+	Insecure  bool         // do not verify certificates
+	Redirects bool         // follow those on the same host
+	Warn      func(string) // required with Redirects
+}
+
+// tlsConfig returns a configuration that expects the name in the Host header, if there is one.
+func (o Options) tlsConfig() *tls.Config {
+	return &tls.Config{InsecureSkipVerify: o.Insecure, ServerName: (&url.URL{Host: o.Header.Get("Host")}).Hostname()}
+}
+
+func nameOf(u *url.URL) string { return u.Scheme + "://" + u.Host + u.Path }
+
 // Parse returns the check for a URL with the scheme http, https, tcp, grpc or grpcs. The path of a gRPC URL is the
 // service for grpc.health.v1.
-func Parse(text string, config *tls.Config) (Check, error) {
+func Parse(text string, o Options) (Check, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" {
 		return Check{}, errors.New("expected a URL such as http://127.0.0.1:8000/health or tcp://127.0.0.1:5432")
 	}
-	c := Check{Name: u.Scheme + "://" + u.Host + u.Path}
+	c := Check{Name: nameOf(u)}
 	switch u.Scheme {
 	case "http", "https":
-		c.Run = func(ctx context.Context) error { return get(ctx, text, config) }
+		c.Run = (&httpCheck{Options: o, url: u}).run
 		return c, nil
 	case "tcp":
 		c = TCP(u.Host)
 	case "grpc", "grpcs":
 		transport := insecure.NewCredentials()
 		if u.Scheme == "grpcs" {
-			transport = credentials.NewTLS(config)
+			transport = credentials.NewTLS(&tls.Config{InsecureSkipVerify: o.Insecure})
 		}
 		c.Run = func(ctx context.Context) error {
-			return callHealth(ctx, u.Host, strings.TrimPrefix(u.Path, "/"), transport)
+			return callHealth(ctx, u.Host, strings.TrimPrefix(u.Path, "/"), o.Header, transport)
 		}
 	default:
 		return Check{}, errors.New("the scheme must be http, https, tcp, grpc or grpcs")
@@ -59,30 +74,6 @@ func Parse(text string, config *tls.Config) (Check, error) {
 		return Check{}, errors.New("the URL needs a port")
 	}
 	return c, nil
-}
-
-// get passes for a status below 400. It does not follow redirects, which would test another server.
-func get(ctx context.Context, address string, config *tls.Config) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
-	if err != nil {
-		return err
-	}
-	request.Header.Set("User-Agent", "kvorum-check")
-	client := http.Client{
-		Transport:     &http.Transport{TLSClientConfig: config, DisableKeepAlives: true},
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
-	response, err := client.Do(request)
-	if err != nil {
-		return cause(err)
-	}
-	defer response.Body.Close()
-	if response.StatusCode >= http.StatusBadRequest {
-		return fmt.Errorf("status %d", response.StatusCode)
-	}
-	// Some servers log an error if a client disconnects without reading.
-	_, _ = io.CopyN(io.Discard, response.Body, 1<<20)
-	return nil
 }
 
 // cause removes the URL and the addresses from an error of a connection.
@@ -107,8 +98,17 @@ func TCP(address string) Check {
 	}}
 }
 
-func callHealth(ctx context.Context, address, service string, transport credentials.TransportCredentials) error {
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(transport), grpc.WithNoProxy())
+func callHealth(
+	ctx context.Context, address, service string, header http.Header, transport credentials.TransportCredentials,
+) error {
+	pairs := metadata.MD{}
+	for name, values := range header {
+		pairs.Set(name, values...)
+	}
+	pairs.Delete("Host")
+	ctx = metadata.NewOutgoingContext(ctx, pairs)
+	conn, err := grpc.NewClient("passthrough:///"+address,
+		grpc.WithTransportCredentials(transport), grpc.WithAuthority(header.Get("Host")), grpc.WithNoProxy())
 	if err != nil {
 		return err
 	}
@@ -161,10 +161,15 @@ type Monitor struct {
 	FailAfter, PassAfter int // consecutive results that change the verdict
 }
 
-// Run calls report with nil when the checks begin to pass, and with the first error of each period in which they
-// fail, until ctx ends. At the start, they count as failing.
+// causeInterval is the least time between two reports of a failure, each of which creates a revision.
+const causeInterval = 5 * time.Second
+
+// Run calls report with nil when the checks begin to pass, and with an error when they begin to fail or the cause
+// has changed, until ctx ends. At the start, they count as failing.
 func (m Monitor) Run(ctx context.Context, report func(error)) {
-	passing, explained, contrary := false, false, 0
+	passing, contrary := false, 0
+	var reason string
+	var reported time.Time
 	ticker := time.NewTicker(m.Interval)
 	defer ticker.Stop()
 	for {
@@ -179,8 +184,9 @@ func (m Monitor) Run(ctx context.Context, report func(error)) {
 		case !passing && contrary >= m.PassAfter:
 			passing, contrary = true, 0
 			report(nil)
-		case passing && contrary >= m.FailAfter, !passing && err != nil && !explained:
-			passing, explained, contrary = false, true, 0
+		case passing && contrary >= m.FailAfter,
+			!passing && err != nil && err.Error() != reason && time.Since(reported) >= causeInterval:
+			passing, contrary, reason, reported = false, 0, err.Error(), time.Now()
 			report(err)
 		}
 		select {

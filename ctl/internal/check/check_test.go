@@ -3,6 +3,7 @@ package check
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -41,7 +42,7 @@ func TestParse_ChecksRealServers(t *testing.T) {
 		"tcp://" + addr: "", "grpc://" + addr: "", "grpc://" + addr + "/db": "NOT_SERVING",
 		"tcp://localhost": "port", "ftp://localhost:21": "scheme", "localhost:80": "expected a URL",
 	} {
-		c, err := Parse(text, nil)
+		c, err := Parse(text, Options{Header: http.Header{"Host": {"shop.example"}, "X-Key": {"1"}}})
 		if err == nil {
 			err = c.Run(t.Context())
 		}
@@ -50,6 +51,22 @@ func TestParse_ChecksRealServers(t *testing.T) {
 			t.Errorf("%s: %s: %v, want %q", text, c.Name, err, want)
 		}
 	}
+}
+
+func TestMonitor_ReportsTheLatestCauseAtALimitedRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const causes = "abcddddddddde" // one in each second
+		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(len(causes))*time.Second-1)
+		defer cancel()
+		began, got := time.Now(), ""
+		second := func() int { return int(time.Since(began) / time.Second) }
+		probe := Check{Run: func(context.Context) error { return errors.New(causes[second():][:1]) }}
+		m := Monitor{Checks: []Check{probe}, Interval: time.Second, Timeout: time.Second, FailAfter: 2, PassAfter: 2}
+		m.Run(ctx, func(err error) { got += fmt.Sprintf("%d%v, ", second(), err) })
+		if want := "0: a, 5: d, 12: e, "; got != want {
+			t.Errorf("reported %q, want %q", got, want)
+		}
+	})
 }
 
 func TestMonitor_NeedsConsecutiveResults(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"net"
 	"net/netip"
 	"net/url"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/ctl/internal/check"
@@ -29,7 +31,7 @@ import (
 // retryInterval is the time between attempts while the store is unavailable.
 const retryInterval = 500 * time.Millisecond
 
-// An agent keeps the store informed about one instance. Checks, the election and the drain mark each have a
+// An agent keeps the store informed about one instance. Checks, the election and two watches each have a
 // goroutine that updates the agent and wakes the heartbeat, which alone writes the keys.
 type agent struct {
 	// Immutable after startAgent.
@@ -65,6 +67,9 @@ func startAgent(cmd *cobra.Command, s *cli.Session, f *registerFlags) *agent {
 		if !ok {
 			return
 		}
+		if _, err := netip.ParseAddrPort(r.Addr); err != nil && r.Addr != "" {
+			a.logf("the address is a host name, so DNS has only SRV records for this instance")
+		}
 		monitor := f.monitor
 		if len(monitor.Checks) == 0 && r.Addr != "" && !f.noCheck {
 			monitor.Checks = []check.Check{check.TCP(r.Addr)}
@@ -80,7 +85,8 @@ func startAgent(cmd *cobra.Command, s *cli.Session, f *registerFlags) *agent {
 		if r.Leader {
 			wg.Go(func() { a.campaign(ctx, r) })
 		}
-		wg.Go(func() { a.followMark(ctx, r) })
+		wg.Go(func() { a.follow(ctx, r, services.MarkKey(r.Service, r.ID)) })
+		wg.Go(func() { a.follow(ctx, r, services.RecordKey(r.Service, r.ID)) })
 		a.beat(ctx)
 	})
 	return a
@@ -138,7 +144,7 @@ func (a *agent) registration() (services.Registration, bool) {
 	}
 	r := *a.mu.base
 	if r.Failing = a.mu.failing; a.mu.stopping {
-		r.Failing = "stopping"
+		r.Failing = services.Stopping
 	}
 	if a.mu.held != nil {
 		r.LeaderLease = a.mu.held.Lease
@@ -181,16 +187,26 @@ func (a *agent) beat(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if err != nil && !registered && permanent(err) {
-			a.rejected <- err
-			return
-		}
 		var line string
-		if err == nil {
+		switch {
+		case err == nil:
 			registered, line = true, describe(r, result.Status)
 			a.setStatus(result.Status)
-		} else if interval, line = retryInterval, "the cluster is unavailable; retrying"; permanent(err) {
-			interval, line = r.TTL/3, "the heartbeat was rejected; retrying: "+err.Error()
+		case services.InUse(err):
+			registered, line = true, "not registered until the ID is free: "+err.Error()
+			a.setStatus("")
+		case !permanent(err):
+			interval, line = retryInterval, "the cluster is unavailable; retrying"
+		case registered:
+			line = "the heartbeat was rejected; retrying: " + err.Error()
+		default:
+			a.rejected <- needsPermission(err, "readwrite", r.Service, slices.Sorted(maps.Keys(r.Also))...)
+			return
+		}
+		if result.Replaced != "" {
+			logged = ""
+			a.logf("replaced the registration of another process with this ID (%s); "+
+				"if that process still runs, give each its own --id", result.Replaced)
 		}
 		if line != logged {
 			logged = line
@@ -231,13 +247,14 @@ func describe(r services.Registration, status services.Status) string {
 	return string(status)
 }
 
-// followMark causes a heartbeat when the instance is drained or returned, and after each outage.
-func (a *agent) followMark(ctx context.Context, r services.Registration) {
-	// Heartbeats see the mark too, and report the errors.
+// follow causes a heartbeat when another process changes a key of the instance, and after each outage.
+func (a *agent) follow(ctx context.Context, r services.Registration, key string) {
+	byOther := func(e *mvccpb.Event) bool { return !r.Claim.Granted(e.Kv.Lease) }
+	// Heartbeats read the key too, and report the errors.
 	_ = view.Follow(ctx, a.session.Store, view.Options{
-		Key: services.MarkKey(r.Service, r.ID), ProbeInterval: r.TTL,
+		Key: key, ProbeInterval: r.TTL,
 		Apply: func(u view.Update) error {
-			if u.Reset || len(u.Events) > 0 {
+			if u.Reset || slices.ContainsFunc(u.Events, byOther) {
 				notify(a.wake)
 			}
 			return nil

@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/services"
+	"github.com/kvorum/kvorum/internal/shell"
 )
 
 // Group is the group of the commands in the help.
@@ -58,7 +59,7 @@ func servicesCommand(env cli.Env) *cobra.Command {
 							"To list one: {{program}} services NAME",
 					}
 				} else if err != nil {
-					return exit.NeedsPermission(err, "read", services.Prefix+name+"/")
+					return needsPermission(err, "read", name)
 				}
 				if name == "" {
 					all, _ := catalog.Services()
@@ -75,6 +76,18 @@ func servicesCommand(env cli.Env) *cobra.Command {
 			})
 		},
 	}
+}
+
+// needsPermission adds the grants for a service, and for further keys, to a denied request.
+func needsPermission(err error, permission, service string, keys ...string) error {
+	subject, grants := "the service "+service, []string{"--service " + service}
+	if len(keys) > 0 {
+		subject += " and the keys of --also"
+	}
+	for _, key := range keys {
+		grants = append(grants, shell.Quote(key))
+	}
+	return exit.NeedsGrants(err, permission, subject, grants...)
 }
 
 func summaries(all []*services.Service) cli.Result {
@@ -145,7 +158,7 @@ DNS clients may use its address for another five seconds.`,
 					_, err = services.Drain(ctx, s.Store, name, id, reason)
 				}
 				if err != nil {
-					return exit.NeedsPermission(err, "readwrite", services.Prefix+name+"/")
+					return needsPermission(err, "readwrite", name)
 				}
 				result.Text = func(w io.Writer) { fmt.Fprintln(w, text) }
 				return env.Print(cmd, result)

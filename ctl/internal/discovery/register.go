@@ -3,7 +3,6 @@ package discovery
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -33,7 +32,9 @@ type registerFlags struct {
 
 	monitor                check.Monitor
 	checks, checkCommands  []string
-	noCheck, checkInsecure bool
+	checkHeaders           []string
+	checkOptions           check.Options
+	noCheck                bool
 	drainWait, stopTimeout time.Duration
 }
 
@@ -50,6 +51,9 @@ host, the address is the one from which this machine reaches the members.
 With a command, run it, and exit with its exit code. On SIGTERM, take the instance out of traffic,
 wait for --drain-wait, and only then pass the signal on; a second signal ends the wait. Other signals
 are passed on at once. An outage of the cluster never stops the command.
+
+If another running process uses the same ID, both log that. The first keeps the instance, and the
+second waits until the first stops.
 
 An instance without an address reports that a machine or a job is alive, and its progress.`,
 		Example: `
@@ -88,7 +92,12 @@ An instance without an address reports that a machine or a job is alive, and its
 		"URL to check: http://, https://, tcp://, grpc://HOST:PORT/SERVICE or grpcs://; can be repeated")
 	flags.StringArrayVar(&f.checkCommands, "check-command", nil, "shell command that must exit with 0; can be repeated")
 	flags.BoolVar(&f.noCheck, "no-check", false, "do not check the address, for example that of a UDP service")
-	flags.BoolVar(&f.checkInsecure, "check-insecure", false, "do not verify the certificate of the checked service")
+	flags.BoolVar(&f.checkOptions.Insecure, "check-insecure", false,
+		"do not verify the certificate of the checked service")
+	flags.StringArrayVar(&f.checkHeaders, "check-header", nil,
+		"header of HTTP and gRPC checks, such as 'Host: shop.example'; can be repeated")
+	flags.BoolVar(&f.checkOptions.Redirects, "check-redirects", true,
+		"follow redirects on the same host; with false, any redirect passes")
 	flags.DurationVar(&f.monitor.Interval, "check-interval", time.Second, "time between checks")
 	flags.DurationVar(&f.monitor.Timeout, "check-timeout", 1500*time.Millisecond, "timeout of a check")
 	flags.IntVar(&f.monitor.FailAfter, "fail-after", 2, "consecutive failures that take the instance out of traffic")
@@ -130,7 +139,7 @@ func (f *registerFlags) parse(cmd *cobra.Command, args []string) (err error) {
 	host, _ := os.Hostname()
 	_, port, _ := net.SplitHostPort(r.Addr)
 	r.ID = cmp.Or(r.ID, defaultID(host, port))
-	r.Owner = services.Line(host)
+	r.Owner, r.Claim = services.Line(host), services.NewClaim()
 	if r.Meta, err = services.ParsePairs("--meta", f.meta); err != nil {
 		return err
 	}
@@ -152,12 +161,26 @@ func (f *registerFlags) parse(cmd *cobra.Command, args []string) (err error) {
 	case slices.ContainsFunc(f.checkCommands, func(c string) bool { return strings.TrimSpace(c) == "" }):
 		return exit.BadArgsf("--check-command is empty")
 	}
+	return f.parseChecks(cmd)
+}
+
+// parseChecks adds the checks of URLs to the monitor.
+func (f *registerFlags) parseChecks(cmd *cobra.Command) (err error) {
+	o := f.checkOptions
+	o.Warn = func(text string) { cli.Logf(cmd, "%s", text) }
+	if o.Header, err = check.ParseHeaders(f.checkHeaders); err != nil {
+		return exit.BadArgsf("--check-header: %w", err)
+	}
+	sendsHeaders := func(text string) bool { return !strings.HasPrefix(text, "tcp:") }
+	if len(o.Header) > 0 && !slices.ContainsFunc(f.checks, sendsHeaders) {
+		return exit.BadArgsf("--check-header needs a --check with an HTTP or gRPC URL")
+	}
 	for _, text := range f.checks {
-		c, err := check.Parse(text, &tls.Config{InsecureSkipVerify: f.checkInsecure})
+		c, err := check.Parse(text, o)
 		if err != nil {
 			return exit.BadArgsf("--check %q: %w", text, err)
 		}
-		m.Checks = append(m.Checks, c)
+		f.monitor.Checks = append(f.monitor.Checks, c)
 	}
 	return nil
 }
@@ -276,9 +299,9 @@ func (a *agent) finish(result error, requested bool) error {
 	defer cancel()
 	var err error
 	if r, ok := a.registration(); ok && (result == nil || requested) {
-		_, err = services.Deregister(ctx, a.session.Store, r.Service, r.ID)
+		_, err = services.Deregister(ctx, a.session.Store, &r)
 	} else if ok {
-		r.Failing = services.Line(fmt.Sprintf("the command has exited: %v", result))
+		r.Failing = services.Line(fmt.Sprintf("%s: %v", services.Exited, result))
 		_, err = services.Heartbeat(ctx, a.session.Store, &r)
 	}
 	if err != nil {

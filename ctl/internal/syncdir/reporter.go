@@ -12,6 +12,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/internal/coord/kv"
 	"github.com/kvorum/kvorum/internal/coord/machines"
+	"github.com/kvorum/kvorum/internal/coord/services"
 )
 
 // A reporter keeps one report for each job in the store. A failure to report never delays the files.
@@ -30,7 +31,7 @@ func newReporter(machine string, jobs []*job, logf logFunc) (*reporter, error) {
 		if err != nil {
 			return nil, err
 		}
-		report := machines.Report{Machine: machine, Target: target, Prefixes: j.prefixes}
+		report := machines.Report{Machine: machine, Target: target, Prefixes: j.prefixes, Claim: services.NewClaim()}
 		if err := report.Check(); err != nil {
 			return nil, err
 		}
@@ -83,10 +84,13 @@ func (r *reporter) start(ctx context.Context, session *cli.Session) (stop func()
 func (r *reporter) run(ctx context.Context, session *cli.Session) {
 	for logged := ""; ; {
 		var err error
+		var conflict string
 		for _, report := range r.current() {
 			limited, cancel := context.WithTimeout(ctx, session.Timeout)
 			err = report.Send(limited, session.Store)
-			if cancel(); err != nil {
+			if cancel(); services.InUse(err) {
+				conflict, err = report.Target, nil
+			} else if err != nil {
 				break
 			}
 		}
@@ -94,10 +98,14 @@ func (r *reporter) run(ctx context.Context, session *cli.Session) {
 		switch text := status.Convert(err).Message(); {
 		case kv.Transient(err) || ctx.Err() != nil: // the views log outages
 			pause = time.Second / 2
-		case text != logged:
-			if logged = text; err != nil {
-				r.logf("Cannot report: %s. The user must read and write the keys of the service %s.",
-					text, machines.Service)
+		case text+conflict == logged:
+		case err != nil:
+			logged = text + conflict
+			r.logf("Cannot report: %s. The user needs: kvorum role grant-permission ROLE readwrite --service %s",
+				text, machines.Service)
+		default:
+			if logged = conflict; conflict != "" {
+				r.logf("Cannot report %s: another process reports it with the same machine name.", conflict)
 			}
 		}
 		select {

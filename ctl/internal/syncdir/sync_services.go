@@ -65,9 +65,8 @@ func (t *templateServices) instances(name string, tags ...string) (found []servi
 type serviceDenied string
 
 func (name serviceDenied) Error() string {
-	key, end := services.Range(string(name))
 	return fmt.Sprintf("the user may not read the service %s; to allow it, run "+
-		`"kvorum --user root role grant-permission ROLE read %s %s"`, string(name), key, end)
+		`"kvorum --user root role grant-permission ROLE read --service %[1]s"`, string(name))
 }
 
 // healthFilter matches the second argument of consul-template's function service.

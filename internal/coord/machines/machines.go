@@ -33,6 +33,8 @@ type Report struct {
 	Seen     int64  `json:"seen"`     // the last revision that was attempted
 	Keys     int64  `json:"keys"`     // the number of keys at Seen
 	Error    string `json:"error,omitempty"`
+
+	Claim *services.Claim `json:"-"` // of the process that sends it
 }
 
 // IsReport reports whether a key belongs to a report. A machine that reports must ignore these keys, or else each
@@ -66,7 +68,7 @@ func (r Report) registration() *services.Registration {
 	}
 	return &services.Registration{
 		Service: Service, ID: r.ID(), Weight: services.DefaultWeight, TTL: services.DefaultTTL,
-		Meta: meta, Failing: services.Line(r.Error),
+		Meta: meta, Failing: services.Line(r.Error), Claim: r.Claim,
 	}
 }
 
@@ -111,6 +113,6 @@ func (r Report) Send(ctx context.Context, store coord.Store) error {
 
 // Withdraw deletes the report.
 func (r Report) Withdraw(ctx context.Context, store coord.Store) error {
-	_, err := services.Deregister(ctx, store, Service, r.ID())
+	_, err := services.Deregister(ctx, store, r.registration())
 	return err
 }

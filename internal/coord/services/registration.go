@@ -27,6 +27,7 @@ const (
 // Registration is what an instance reports with each heartbeat.
 type Registration struct {
 	Service, ID string
+	Claim       *Claim // of the process; nil for a client without state, whose heartbeats always take effect
 
 	Addr    string // HOST:PORT, or empty
 	Weight  int

@@ -23,7 +23,8 @@ const recordTTL = 5 * 60
 // Result is the outcome of a change of an instance.
 type Result struct {
 	Status   Status `json:"status,omitempty"`
-	Revision int64  `json:"-"` // of the write; 0: nothing has changed
+	Replaced string `json:"replaced,omitempty"` // describes a live registration of another process with the same ID
+	Revision int64  `json:"-"`                  // of the write; 0: nothing has changed
 }
 
 // Heartbeat registers an instance, or renews its registration (S1).
@@ -31,16 +32,32 @@ func Heartbeat(ctx context.Context, store coord.Store, r *Registration) (Result,
 	if err := r.Check(); err != nil {
 		return Result{}, err
 	}
-	return update(ctx, store, r.Service, r.ID, slices.Sorted(maps.Keys(r.Also)), func(c *change) (Status, error) {
+	var last *change
+	also := slices.Sorted(maps.Keys(r.Also))
+	result, err := update(ctx, store, r.Service, r.ID, also, func(c *change) (Status, error) {
+		last = c
 		return c.heartbeat(r)
 	})
+	if err != nil {
+		return Result{}, err
+	}
+	if last.rival != nil {
+		result.Replaced = last.rival.describe()
+	}
+	if r.Claim != nil {
+		r.Claim.settle(last.rival)
+	}
+	return result, nil
 }
 
-// Deregister removes an instance. A drain mark stays.
-func Deregister(ctx context.Context, store coord.Store, service, id string) (Result, error) {
-	return update(ctx, store, service, id, nil, func(c *change) (Status, error) {
-		if err := c.checkOwned(endpointKey, recordKey); err != nil || c.record == nil {
+// Deregister removes an instance. A drain mark stays. With a claim, so does another process's registration (S4).
+func Deregister(ctx context.Context, store coord.Store, r *Registration) (Result, error) {
+	return update(ctx, store, r.Service, r.ID, nil, func(c *change) (Status, error) {
+		if err := c.checkOwned(endpointKey, recordKey); err != nil {
 			return "", err
+		}
+		if c.record == nil || r.Claim != nil && !c.registeredBy(r) {
+			return "", nil
 		}
 		c.delete(c.keys[endpointKey])
 		c.delete(c.keys[recordKey])
@@ -87,7 +104,8 @@ type change struct {
 	service, id string
 
 	stored
-	also map[string]*mvccpb.KeyValue // nil values: missing
+	also  map[string]*mvccpb.KeyValue // nil values: missing
+	rival *record                     // the live registration of another process that it replaces, or nil
 
 	txn      pb.TxnRequest
 	granted  []int64 // leases to revoke if the transaction is rejected
@@ -211,8 +229,9 @@ func (c *change) revoke(leases []int64) {
 	}
 }
 
-func (c *change) grant(seconds int64) (int64, error) {
-	r, err := c.store.Lease.LeaseGrant(c.ctx, &pb.LeaseGrantRequest{TTL: seconds})
+// grant grants a lease. If id is 0, the store chooses one.
+func (c *change) grant(id, seconds int64) (int64, error) {
+	r, err := c.store.Lease.LeaseGrant(c.ctx, &pb.LeaseGrantRequest{ID: id, TTL: seconds})
 	if err != nil {
 		return 0, err
 	}
@@ -223,6 +242,9 @@ func (c *change) grant(seconds int64) (int64, error) {
 // heartbeat plans the writes that make the keys match r, and renews or grants their leases.
 func (c *change) heartbeat(r *Registration) (_ Status, err error) {
 	if err := c.checkOwned(endpointKey, recordKey); err != nil {
+		return "", err
+	}
+	if err := c.contest(r); err != nil {
 		return "", err
 	}
 	next, status := r.record(), r.status(c.mark != nil)
@@ -276,11 +298,11 @@ func (c *change) leases(r *Registration, next record, status Status) (recordLeas
 	if recordLease, endpointLease = kept[0], kept[1]; endpointLease == 0 {
 		c.releaseEndpointLease()
 	}
-	if recordLease == 0 {
+	if recordLease == 0 || r.Claim != nil && !r.Claim.Granted(recordLease) {
 		if c.record != nil {
 			c.obsolete = append(c.obsolete, c.keys[recordKey].Lease)
 		}
-		if recordLease, err = c.grant(next.TTL + recordTTL); err != nil {
+		if recordLease, err = c.grant(r.Claim.nextLease(), next.TTL+recordTTL); err != nil {
 			return 0, 0, err
 		}
 	}
@@ -288,7 +310,7 @@ func (c *change) leases(r *Registration, next record, status Status) (recordLeas
 	case status == Passing && r.Leader:
 		endpointLease = r.LeaderLease
 	case status == Passing && endpointLease == 0:
-		endpointLease, err = c.grant(next.TTL)
+		endpointLease, err = c.grant(0, next.TTL)
 	}
 	return recordLease, endpointLease, err
 }

@@ -70,7 +70,7 @@ func (m *Module) undrain(r *coord.Request) (any, error) {
 
 func (m *Module) deregister(r *coord.Request) (any, error) {
 	return m.write(r, func(ctx context.Context) (Result, error) {
-		return Deregister(ctx, r.Store, r.PathValue("name"), r.PathValue("id"))
+		return Deregister(ctx, r.Store, &Registration{Service: r.PathValue("name"), ID: r.PathValue("id")})
 	})
 }
 

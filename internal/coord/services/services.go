@@ -10,6 +10,7 @@
 //	S1: a heartbeat that changes nothing creates no revision.
 //	S2: a key that this package has not written is never changed or deleted.
 //	S3: no stored value is dialed or executed.
+//	S4: of two live processes with the same ID and a Claim, one keeps the instance, and the other leaves it alone.
 package services
 
 import (
@@ -136,6 +137,9 @@ func Range(name string) (key, end string) {
 
 // MarkKey returns the key that exists while an instance is drained.
 func MarkKey(service, id string) string { return keyOf(markKey, service, id) }
+
+// RecordKey returns the key with the last heartbeat of an instance.
+func RecordKey(service, id string) string { return keyOf(recordKey, service, id) }
 
 // ElectionName returns the name of the election among the instances of a service. Its keys lie in the range of the
 // service.
