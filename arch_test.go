@@ -83,6 +83,7 @@ state/internal/timeline < state
 state                < watch, leader, follow, api..., member, server..., backup, internal/backend
 internal/etcdfile    < backup, archive, follow, internal/etcdwal, ctl/internal/backups, server...
 backup               < api/internal/v3, follow, server...
+internal/backupurl   < config, archive
 archive              < ctl/internal/backups, server..., cmd/kvorum/internal/recovery
 server/archiver      < server
 

@@ -31,6 +31,8 @@ import (
 
 	"filippo.io/age"
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/kvorum/kvorum/internal/backupurl"
 )
 
 // Archive is a directory or a bucket with backups.
@@ -100,7 +102,10 @@ func Open(o Options) (*Archive, error) {
 	if o.CheckOnce {
 		a.checked = map[string]bool{}
 	}
-	if strings.HasPrefix(o.Location, s3Scheme) {
+	if err := backupurl.Check(o.Location); err != nil {
+		a.store = newUnsupported(o.Location, err)
+		a.pieces = a.store
+	} else if strings.HasPrefix(o.Location, backupurl.S3) {
 		b, err := openBucket(o.Location)
 		if err != nil {
 			return nil, err

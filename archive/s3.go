@@ -15,8 +15,6 @@ import (
 	"time"
 )
 
-const s3Scheme = "s3://"
-
 // bucket is a store in an S3-compatible bucket.
 type bucket struct {
 	*s3Client

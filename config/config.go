@@ -10,7 +10,8 @@
 // the default. A setting given twice is never an error; a note names the source
 // that won.
 // G2: every command line of etcd 3.4 to 3.7 is accepted. Removed flags set their
-// replacement or are ignored with a note.
+// replacement or are ignored with a note. The exception is a new member that
+// would store data in the wrong place without them: see checkUnmet.
 package config
 
 import (
@@ -305,6 +306,7 @@ func newParser(s *Server, env []string, called string) *parser {
 		table:   settings(s),
 		given:   make(map[string]given),
 		gates:   make(map[Gate]bool),
+		removed: make(map[string]given),
 		home:    homeOf(env, called),
 		address: routeAddress,
 	}
@@ -368,6 +370,7 @@ type parser struct {
 	table   []group
 	given   map[string]given // by the name of the setting
 	gates   map[Gate]bool    // set by flags that --feature-gates has replaced
+	removed map[string]given // flags without a replacement that a new member cannot ignore
 	notes   []Note
 	home    func(name string) (string, error)  // default data directory of a member
 	address func(to ...string) (string, error) // address of this machine, as seen from the given ones
@@ -394,6 +397,8 @@ func (p *parser) give(g given) {
 	case !ok:
 	case before.rank != g.rank:
 		p.note(slog.LevelInfo, "%s overrides %s", g.from, before.from)
+	case g.rank == rankFlag && name == "feature-gates": // etcd merges them
+		g.text = before.text + "," + g.text
 	case g.rank != rankFlag: // scripts append flags to replace earlier ones
 		p.note(slog.LevelWarn, "%s overrides %s", g.from, before.from)
 	}

@@ -53,6 +53,7 @@ func (p *parser) derive(s *Server) error {
 		p.checkListeners(s),
 		s.checkTLS(),
 		s.FeatureGates.check(),
+		p.checkUnmet(s),
 	)
 }
 

@@ -12,11 +12,15 @@ type legacy struct {
 	flag   string
 	gate   Gate
 	why    string // there is no replacement: the reason or a remedy
+
+	// matters reports whether a new member would store data in another place if g were ignored. It may be nil.
+	matters func(s *Server, g given) bool
 }
 
 const (
 	noProxy     = "the proxy mode was removed: use kvorum proxy"
 	noDiscovery = "the v2 discovery service was removed: use --discovery-endpoints with --discovery-token, or --discovery-srv"
+	noPeers     = "use --join or --initial-cluster"
 	ignoredEver = "it has been unused since etcd 2"
 )
 
@@ -52,21 +56,21 @@ var legacies = map[string]legacy{
 	"log-output":              {flag: "log-outputs"},
 	"debug":                   {isBool: true, why: "use --log-level=debug"},
 	"log-package-levels":      {why: "use --log-level"},
-	"discovery":               {why: noDiscovery},
+	"discovery":               {why: noDiscovery, matters: asksForMembers},
 	"discovery-proxy":         {why: noDiscovery},
 	"discovery-fallback":      {why: noDiscovery},
-	"proxy":                   {why: noProxy},
+	"proxy":                   {why: noProxy, matters: asksForProxy},
 	"proxy-failure-wait":      {why: noProxy},
 	"proxy-refresh-interval":  {why: noProxy},
 	"proxy-dial-timeout":      {why: noProxy},
 	"proxy-write-timeout":     {why: noProxy},
 	"proxy-read-timeout":      {why: noProxy},
-	"peers":                   {why: ignoredEver},
-	"peers-file":              {why: ignoredEver},
+	"peers":                   {why: noPeers, matters: asksForPeers},
+	"peers-file":              {why: noPeers, matters: asksForPeers},
 	"cluster-active-size":     {isBool: true, why: ignoredEver},
 	"cluster-remove-delay":    {isBool: true, why: ignoredEver},
 	"cluster-sync-interval":   {isBool: true, why: ignoredEver},
-	"config":                  {isBool: true, why: "use --config-file"},
+	"config":                  {isBool: true, why: "use --config-file", matters: asksForFile},
 	"force":                   {isBool: true, why: ignoredEver},
 	"max-result-buffer":       {isBool: true, why: ignoredEver},
 	"max-retry-attempts":      {isBool: true, why: ignoredEver},
@@ -91,7 +95,12 @@ func (p *parser) translate(g given) (string, given, bool) {
 	}
 	if old.gate == "" {
 		// Sample files set removed flags to their defaults, which needs no note.
-		if off, err := strconv.ParseBool(g.text); g.text != "off" && (err != nil || off) {
+		switch on, err := strconv.ParseBool(g.text); {
+		case g.text == "off" || err == nil && !on || g.text == "" && old.matters != nil && g.items == nil:
+			delete(p.removed, g.name)
+		case old.matters != nil:
+			p.removed[g.name] = g // see checkUnmet
+		default:
 			p.note(slog.LevelWarn, "%s has no effect: %s", g.from, old.why)
 		}
 		return "", g, false

@@ -1,0 +1,34 @@
+package backupurl
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestCheck(t *testing.T) {
+	for location, valid := range map[string]bool{
+		"/mnt/backups":                true,
+		"backups:2026":                true,
+		"./gs://bucket":               true,
+		"gs:/bucket":                  true,
+		"s3://b/p?endpoint=http://s3": true,
+		"gs://bucket/prod":            false,
+		"file:///mnt/backups":         false,
+		"S3://bucket":                 false,
+		`"s3://bucket"`:               false,
+		"sftp://me:secret@host/dir":   false,
+	} {
+		if err := Check(location); (err == nil) != valid || err != nil && strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: %v", location, err)
+		}
+	}
+}
+
+func FuzzCheck(f *testing.F) {
+	f.Add("gs://bucket/prod")
+	f.Fuzz(func(t *testing.T, location string) {
+		if err := Check("./" + location); err != nil {
+			t.Errorf("a relative path is rejected: %v", err)
+		}
+	})
+}
