@@ -26,9 +26,9 @@ func versionCommand(a *app.App) *cobra.Command {
 }
 
 func printVersions(a *app.App, cmd *cobra.Command) error {
-	// Scripts choose flags by the version of etcdctl.
+	// Scripts choose flags by the version of etcd's programs.
 	release := version.Version
-	if a.Called != Etcdctl {
+	if a.Called != Etcdctl && a.Called != Etcdutl {
 		release = build.Version()
 	}
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s version: %s\nAPI version: %s\n", a.Called, release, version.APIVersion)

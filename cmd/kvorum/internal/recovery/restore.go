@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/ctl"
 	"github.com/kvorum/kvorum/internal/shell"
+	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/restore"
 )
 
@@ -71,7 +72,12 @@ func RestoreForServer(root *cobra.Command) {
 			if err != nil {
 				return err
 			}
-			dataDir = settings.DataDir
+			if dataDir = settings.DataDir; hasMember(dataDir) && isAbsent(link) {
+				// As in etcd and kvorum 0.1.0, a script may restore, delete NAME.etcd and restore again.
+				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s already contains data, which a server without --data-dir "+
+					"still uses. Restoring to %s instead.\n", dataDir, link)
+				given, dataDir, link = link, link, ""
+			}
 		}
 		if start = local.StartCommand(given, dataDir); flags.Changed("name") && strings.HasPrefix(start, "kvorum server") {
 			start += " --name " + shell.Quote(name)
@@ -85,6 +91,17 @@ func RestoreForServer(root *cobra.Command) {
 		}
 		fmt.Fprintf(cmd.ErrOrStderr(), "Start the server, with its other flags:\n\n  %s\n", start)
 	}
+}
+
+// hasMember reports whether a directory contains the data of a member.
+func hasMember(dataDir string) bool {
+	id, err := bootstrap.ReadIdentity(dataDir)
+	return err == nil && id != bootstrap.Identity{}
+}
+
+func isAbsent(path string) bool {
+	_, err := os.Lstat(path)
+	return errors.Is(err, os.ErrNotExist)
 }
 
 // warnWithoutAuth warns if authentication is disabled in a snapshot. The cluster may have enabled it since, and the
