@@ -7,7 +7,7 @@
 //	20261222T151626.123Z-r4711.db.zst.sha256   as sha256sum writes it
 //
 // Or the file is a list of pieces, which several backups share: see SavePieces. A tag names the
-// history that it belongs to: see history.go.
+// history that it belongs to (history.go), and a link its writer and what that continues (writers.go).
 //
 // R1: the checksum is written after the file was read back and found to be correct. A file
 // without one does not count, whatever interrupted its upload.
@@ -143,7 +143,7 @@ func roundUp(t time.Time) time.Time {
 	return t.Add(time.Millisecond - 1).UTC().Truncate(time.Millisecond)
 }
 
-// saveFile stores the tag and the file of a backup, reads the file back, compares it, and stores its checksum. It
+// saveFile stores the labels and the file of a backup, reads the file back, compares it, and stores its checksum. It
 // returns its size.
 func (a *Archive) saveFile(ctx context.Context, b Backup, write func(io.Writer) error) (size int64, err error) {
 	name := b.name()
@@ -153,8 +153,8 @@ func (a *Archive) saveFile(ctx context.Context, b Backup, write func(io.Writer) 
 			a.discard(ctx, b)
 		}
 	}()
-	if !b.History.IsZero() {
-		if err := a.store.put(ctx, b.tagName(), strings.NewReader("")); err != nil {
+	for _, label := range b.labels() {
+		if err := a.store.put(ctx, label, strings.NewReader("")); err != nil {
 			return 0, err
 		}
 	}

@@ -16,6 +16,17 @@ type Cluster struct {
 
 	// Compare reports whether the cluster has made some saved changes, if it can tell. It may be nil.
 	Compare func(changes Backup) (same, known bool)
+
+	// Writer is the same on all members of the cluster, and changes whenever one of them starts, to a value that no copy
+	// of the cluster gets. If it is zero, the files get no link.
+	Writer lineage.ID
+}
+
+func (cluster Cluster) compare(x Backup) (same, known bool) {
+	if cluster.Compare == nil {
+		return false, false
+	}
+	return cluster.Compare(x)
 }
 
 // Claim is the permission of a cluster to write to an archive.
@@ -24,13 +35,36 @@ type Claim struct {
 
 	history  lineage.ID // that its files belong to; differs from id if that is zero
 	restored bool       // files without an ID are an ancestor's, not its own
+
+	link    link
+	adopted bool // see Relinks
 }
 
 // ErrForeign is returned for a cluster that must not write to an archive.
 var ErrForeign = errors.New("the backup destination belongs to another cluster")
 
+// ErrBehind is returned for a cluster whose changes were continued elsewhere, and that has none of its own yet.
+var ErrBehind = errors.New("the backup destination has later changes of this cluster than the cluster itself")
+
 // Claim permits a cluster to write to an archive that is empty, or contains its history or a related one.
 func (c Content) Claim(cluster Cluster) (Claim, error) {
+	claim, err := c.claimHistory(cluster)
+	if err != nil || claim.id.IsZero() || cluster.Writer.IsZero() {
+		return claim, err
+	}
+	w := c.writers(claim.id)
+	claim.link, claim.adopted = w.linkFor(cluster)
+	w.add(claim.link)
+	// Its backups would be the newest ones, and would displace those that have these changes.
+	if x, behind := w.ahead(cluster); behind {
+		return Claim{}, fmt.Errorf("%w: revision %d, saved at %s. If this server is a clone, give it its own "+
+			"destination. If its disk was reverted, \"kvorum restore\" brings the changes back",
+			ErrBehind, x.Revision, x.Time.Local().Format(time.DateTime))
+	}
+	return claim, nil
+}
+
+func (c Content) claimHistory(cluster Cluster) (Claim, error) {
 	l, all := cluster.Lineage, c.spans()
 	claim := Claim{id: l.ID, parent: l.Parent(), history: l.ID, restored: l.Origin == lineage.Restored}
 	// The parent may have saved nothing here.
@@ -41,8 +75,11 @@ func (c Content) Claim(cluster Cluster) (Claim, error) {
 		return claim, nil
 	}
 	for id, parent := range c.tags {
-		_, same := l.Shares(id)
-		if _, sibling := l.Shares(parent); (same || sibling) && !l.ID.IsZero() {
+		tagged := lineage.Lineage{ID: id}
+		if !parent.IsZero() {
+			tagged.Ancestors = []lineage.Ancestor{{ID: parent}}
+		}
+		if r := l.Compare(tagged); r != lineage.Unknown && r != lineage.Foreign && !l.ID.IsZero() {
 			return claim, nil
 		}
 	}
@@ -70,8 +107,8 @@ func (cluster Cluster) hasMade(c Content, newest Backup) bool {
 	if cluster.Revision < newest.Revision {
 		return false
 	}
-	if n := len(c.Changes); n > 0 && cluster.Compare != nil && c.Changes[n-1].History == newest.History {
-		if same, known := cluster.Compare(c.Changes[n-1]); known {
+	if n := len(c.Changes); n > 0 && c.Changes[n-1].History == newest.History {
+		if same, known := cluster.compare(c.Changes[n-1]); known {
 			return same
 		}
 	}
@@ -92,7 +129,7 @@ func (c Content) newestFile() Backup {
 // Tag returns a backup that Save and SavePieces store as one of the cluster's history.
 func (claim Claim) Tag(b Backup) Backup {
 	if !claim.id.IsZero() {
-		b.History, b.parent = claim.id, claim.parent
+		b.History, b.parent, b.link, b.inferred = claim.id, claim.parent, claim.link, false
 	}
 	return b
 }
@@ -104,11 +141,35 @@ func (claim Claim) Owns(b Backup) bool {
 
 // Select returns the files of the cluster, and those of its ancestors that precede them.
 func (claim Claim) Select(c Content) Content {
+	if w, _, forked := claim.rival(c); forked {
+		c = w.of(claim.link.writer, c)
+	}
 	all := c.spans()
 	if _, ok := all[claim.history]; !ok && !claim.history.IsZero() {
 		return c.within(all, append([]lineage.ID{claim.history}, all.line(claim.parent)...))
 	}
 	return c.within(all, all.line(claim.history))
+}
+
+// Relinks reports whether the cluster has found changes of its own that its saved changes do not continue yet. The
+// history seems to have forked until it saves changes with this claim.
+func (claim Claim) Relinks() bool { return claim.adopted }
+
+// Rival returns the newest changes that a second writer has saved in the history of the cluster, if that was recently
+// enough for it to be still running.
+func (claim Claim) Rival(c Content, now time.Time) (Backup, bool) {
+	_, x, found := claim.rival(c)
+	return x, found && now.Sub(x.Time) <= otherHistoryAge
+}
+
+func (claim Claim) rival(c Content) (w *writers, newest Backup, found bool) {
+	if claim.link.writer.IsZero() {
+		return nil, Backup{}, false
+	}
+	w = c.writers(claim.id)
+	w.add(claim.link)
+	newest, found = w.rival(claim.link.writer)
+	return w, newest, found
 }
 
 // Superseded reports whether a restored copy of the cluster has used the archive, and the cluster has saved nothing
@@ -127,9 +188,19 @@ const otherHistoryAge = 24 * time.Hour
 func (claim Claim) expired(c Content, keep Retention, now time.Time) []Backup {
 	own, all := claim.Select(c), c.spans()
 	old, oldest := own.expired(keep, now)
-	ended := func(b Backup) bool { return now.Sub(all[b.History].last.Time) > otherHistoryAge }
+	w, rival, forked := claim.rival(c)
+	last := func(b Backup) Backup { // of the other branch that b belongs to
+		if forked && b.History == claim.id {
+			return rival
+		}
+		return all[b.History].last
+	}
+	ended := func(b Backup) bool { return now.Sub(last(b).Time) > otherHistoryAge }
 	deleting := len(own.Backups) > 0 && oldest != own.Backups[0]
-	old = slices.DeleteFunc(old, func(b Backup) bool { return !claim.Owns(b) && !ended(b) })
+	old = slices.DeleteFunc(old, func(b Backup) bool {
+		shared := !claim.Owns(b) || forked && w.contains(rival.link.writer, b)
+		return shared && !ended(b)
+	})
 	if !deleting {
 		return old
 	}
@@ -145,7 +216,7 @@ func (claim Claim) expired(c Content, keep Retention, now time.Time) []Backup {
 			_, present := all[id]
 			return slices.Contains(line, id) && (present || !id.IsZero())
 		})
-		if !selected[b] && related && ended(b) && byAge(all[b.History].last, oldest) < 0 {
+		if !selected[b] && related && ended(b) && byAge(last(b), oldest) < 0 {
 			old = append(old, b)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 // The other names stay as they are, so versions without history IDs can use the same archive. Their files have no
 // tags. They form the history with the zero ID, which is the oldest ancestor of all others.
 //
-// H1: a tag is stored before its file, and deleted after it.
+// H1: a tag and a link are stored before their file, and deleted after it.
 // H2: a cluster writes and deletes only with a Claim, which a foreign cluster does not get.
 // H3: changes are never applied to a backup of another known history.
 
@@ -29,6 +29,17 @@ func (b Backup) tagName() string {
 		return b.name() + "." + b.History.String() + tagSuffix
 	}
 	return b.name() + "." + b.History.String() + "-" + b.parent.String() + tagSuffix
+}
+
+// labels returns the names of the tag and the link of a file, as far as it has them.
+func (b Backup) labels() (names []string) {
+	if !b.History.IsZero() && !b.inferred {
+		names = append(names, b.tagName())
+	}
+	if !b.link.writer.IsZero() {
+		names = append(names, b.linkName())
+	}
+	return names
 }
 
 // parseTag returns the backup that a tag belongs to, and false for other files.
@@ -45,23 +56,31 @@ func parseTag(name string) (Backup, bool) {
 	return b, ok && !b.History.IsZero() && b.tagName() == name
 }
 
-// inferHistories assigns files without a tag to the history of the preceding tagged file, unless their revision is
-// lower. Then they come from another cluster, such as a server that was started on an empty disk. Otherwise they come
-// from a member or client of the same cluster that does not know the history ID. The files are in order of age.
+// inferHistories assigns files without a tag to the history of the preceding tagged file: they come from a member or
+// client that does not know the history ID. But a backup or beginning with a lower revision comes from another cluster,
+// such as one that was rolled back to an earlier version or started on an empty disk. So do the files that follow it,
+// however far their revisions rise. The files are in order of age.
 func inferHistories(all []Backup) {
 	var tagged Backup
-	foreign := false // the last beginning without a tag; changes belong to it
+	foreignChanges := false // the last beginning without a tag; changes belong to it
+	foreignBackups := false // a foreign file follows the last tagged one
 	for i := range all {
 		b := &all[i]
 		if !b.History.IsZero() {
-			tagged = *b
+			tagged, foreignBackups = *b, false
 			continue
 		}
 		lower := b.Revision < tagged.Revision
 		if b.Begins {
-			foreign = lower
+			foreignChanges = lower
 		}
-		if b.IsChanges() && !foreign || !b.IsChanges() && !lower {
+		foreign := foreignChanges
+		if !b.IsChanges() {
+			foreign = foreignBackups || lower
+		}
+		if foreign {
+			foreignBackups = true
+		} else {
 			b.History, b.parent, b.inferred = tagged.History, tagged.parent, !tagged.History.IsZero()
 		}
 	}
@@ -122,21 +141,20 @@ func (c Content) within(all spans, line []lineage.ID) Content {
 			end = s.first
 		}
 	}
-	outside := func(b Backup) bool {
+	return c.without(func(b Backup) bool {
 		end, ok := ends[b.History]
 		if ok && b.IsChanges() && !b.History.IsZero() {
 			return false // a later file may have replaced one from before the end
 		}
 		return !ok || !end.Time.IsZero() && byAge(b, end) > 0
-	}
-	c.Backups = slices.DeleteFunc(slices.Clone(c.Backups), outside)
-	c.Changes = slices.DeleteFunc(slices.Clone(c.Changes), outside)
-	return c
+	})
 }
 
-// Branch is a history that no other one has replaced, with the files of its ancestors that precede it.
+// Branch is a history that no other one has replaced, with the files of its ancestors that precede it. If several
+// writers have saved different changes in a history, each side of that fork is a branch.
 type Branch struct {
-	Name    string `json:"history"` // its ID, or "none" for files without one
+	Name    string `json:"history"`          // its ID, or "none" for files without one
+	ForkOf  string `json:"forkOf,omitempty"` // the ID of the history that has forked; Name is then that of a writer
 	Parent  string `json:"restoredFrom,omitempty"`
 	State   Backup `json:"latest"` // the newest that can be restored
 	Content `json:"-"`
@@ -145,6 +163,9 @@ type Branch struct {
 func (b Branch) String() string {
 	at := b.State.Time.Local().Format(time.DateTime)
 	text := fmt.Sprintf("%-32s  up to %s, revision %d", b.Name, at, b.State.Revision)
+	if b.ForkOf != "" {
+		text += ", a fork of " + b.ForkOf[:8]
+	}
 	if b.Parent != "" {
 		text += ", restored from " + b.Parent[:8]
 	}
@@ -165,8 +186,11 @@ func (c Content) branches(keep func(spans, lineage.ID) bool) (found []Branch) {
 		if !keep(all, id) {
 			continue
 		}
-		if own := c.within(all, all.line(id)); len(own.Backups) > 0 {
-			found = append(found, Branch{historyName(id), all[id].parent.String(), own.Latest(), own})
+		whole := Branch{Name: historyName(id), Parent: all[id].parent.String(), Content: c.within(all, all.line(id))}
+		for _, b := range whole.split(c.writers(id)) {
+			if b.State = b.Latest(); len(b.Backups) > 0 {
+				found = append(found, b)
+			}
 		}
 	}
 	slices.SortFunc(found, func(a, b Branch) int {
@@ -178,10 +202,27 @@ func (c Content) branches(keep func(spans, lineage.ID) bool) (found []Branch) {
 	return found
 }
 
+// split returns each side of a fork in a history, or else the whole history.
+func (b Branch) split(w *writers) (sides []Branch) {
+	ends := w.ends()
+	if len(ends) < 2 || w.history.IsZero() {
+		return []Branch{b}
+	}
+	for _, end := range ends {
+		name := w.branchName(end, ends).String()
+		sides = append(sides, Branch{Name: name, ForkOf: b.Name, Parent: b.Parent, Content: w.of(end, b.Content)})
+	}
+	return sides
+}
+
 // Branches returns the histories that may be the current one, the one with the newest state last. There are several if
-// a cluster has kept running after it was restored, or was restored twice.
+// a cluster has kept running after it was restored, or was restored twice, cloned or reverted to a copy.
 func (c Content) Branches() []Branch {
 	return c.branches(func(all spans, id lineage.ID) bool { return !all.superseded(id) })
+}
+
+func (c Content) allBranches() []Branch {
+	return c.branches(func(spans, lineage.ID) bool { return true })
 }
 
 // Select returns the files of the history whose name begins with prefix, and those of its ancestors that precede it. If
@@ -190,9 +231,8 @@ func (c Content) Select(prefix string) (Content, error) {
 	found := c.Branches()
 	problem := fmt.Sprintf("the backups belong to %d histories", len(found))
 	if prefix != "" {
-		found = c.branches(func(_ spans, id lineage.ID) bool {
-			return strings.HasPrefix(historyName(id), strings.ToLower(prefix))
-		})
+		matches := func(name string) bool { return strings.HasPrefix(name, strings.ToLower(prefix)) }
+		found = slices.DeleteFunc(c.allBranches(), func(b Branch) bool { return !matches(b.Name) && !matches(b.ForkOf) })
 		problem = fmt.Sprintf("%.40q matches %d histories", prefix, len(found))
 	}
 	switch {
@@ -201,7 +241,7 @@ func (c Content) Select(prefix string) (Content, error) {
 	case len(c.Backups) == 0:
 		return c, nil
 	case len(found) == 0:
-		found = c.branches(func(spans, lineage.ID) bool { return true })
+		found = c.allBranches()
 	}
 	var choices strings.Builder
 	for _, b := range found {

@@ -57,6 +57,7 @@ func TestContent_Branches(t *testing.T) {
 		"a member without the ID":      {"a:1 a:1+5 -:5+7 -:7 -:7+8 a:8+9", "a9"},
 		"an empty server without one":  {"a:1 a:1+5 -:1! -:1 -:1+7 a:5+6", "n7 a6"},
 		"the same after an upgrade":    {"-:2 a:2+5 -:1! -:1 a:5+6", "n1 a6"},
+		"rolled back past its end":     {"-:1 a:1+21 a:21 -:1! -:1 -:1+41 -:41 -:41+51", "a21 n51"},
 		"restored by an older version": {"a:1 a:1+5 -:100! -:100 -:100+101", "a101"},
 	} {
 		all, _ := contentOf(c.files)
@@ -108,9 +109,10 @@ func TestContent_Claim(t *testing.T) {
 		"an empty server without one":  {"a:9", "-", bootstrapped, 1, "", false},
 	} {
 		all, _ := contentOf(c.files)
-		_, err := all.Claim(Cluster{lineageOf(c.cluster, c.origin), c.revision, func(Backup) (same, known bool) {
-			return c.compared == "same", c.compared != ""
-		}})
+		_, err := all.Claim(Cluster{
+			Lineage: lineageOf(c.cluster, c.origin), Revision: c.revision,
+			Compare: func(Backup) (same, known bool) { return c.compared == "same", c.compared != "" },
+		})
 		if (err == nil) != c.want || err != nil && !errors.Is(err, ErrForeign) {
 			t.Errorf("%s: %v", name, err)
 		}

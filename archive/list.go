@@ -23,6 +23,7 @@ type Backup struct {
 	History  lineage.ID `json:"history,omitzero"`
 	parent   lineage.ID
 	inferred bool // it has no tag
+	link     link // see writers.go
 
 	// Pieces is set if it consists of pieces, which it may share with other backups. Size is that of all of them.
 	Pieces bool `json:"pieces,omitempty"`
@@ -174,17 +175,19 @@ func (a *Archive) ListSince(ctx context.Context, since time.Time) (Content, erro
 
 func complete(files map[string]int64, now time.Time) (c Content) {
 	c.tags = map[lineage.ID]lineage.ID{}
-	tagged := map[string]Backup{}
+	tagged, links := map[string]Backup{}, map[string]link{}
 	for name := range files {
 		if b, ok := parseTag(name); ok {
 			tagged[b.name()], c.tags[b.History] = b, cmp.Or(c.tags[b.History], b.parent)
+		} else if b, ok := parseLink(name); ok {
+			links[b.name()] = b.link
 		}
 	}
 	var all []Backup
 	for name, size := range files {
 		b, ok := parseName(name)
 		if _, finished := files[name+sumSuffix]; ok && finished {
-			b.History, b.parent = tagged[name].History, tagged[name].parent
+			b.History, b.parent, b.link = tagged[name].History, tagged[name].parent, links[name]
 			if !b.Pieces {
 				b.Size = size
 			}
@@ -201,6 +204,13 @@ func complete(files map[string]int64, now time.Time) (c Content) {
 			c.Backups = append(c.Backups, b)
 		}
 	}
+	return c
+}
+
+// without returns the files for which drop returns false.
+func (c Content) without(drop func(Backup) bool) Content {
+	c.Backups = slices.DeleteFunc(slices.Clone(c.Backups), drop)
+	c.Changes = slices.DeleteFunc(slices.Clone(c.Changes), drop)
 	return c
 }
 
@@ -331,6 +341,9 @@ func (a *Archive) prune(ctx context.Context, now time.Time, expired func(Content
 			b, ok = parseTag(name)
 		}
 		if !ok {
+			b, ok = parseLink(name)
+		}
+		if !ok {
 			continue
 		}
 		_, finished := files[b.name()+sumSuffix]
@@ -360,8 +373,10 @@ func (a *Archive) Delete(ctx context.Context, b Backup) error {
 	if err == nil {
 		err = a.store.remove(ctx, b.name())
 	}
-	if err == nil && !b.History.IsZero() && !b.inferred {
-		err = a.store.remove(ctx, b.tagName())
+	for _, name := range b.labels() {
+		if err == nil {
+			err = a.store.remove(ctx, name)
+		}
 	}
 	return err
 }

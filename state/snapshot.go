@@ -101,6 +101,15 @@ func (s *Snapshot) read() error {
 	return err
 }
 
+// Runs is View.Runs at the position of the snapshot.
+func (s *Snapshot) Runs() ([]Run, error) {
+	encoded, _, err := s.rows.Get(runsKey)
+	if err != nil {
+		return nil, err
+	}
+	return parseRuns(encoded)
+}
+
 // Records calls visit for the history of all keys, in order, until it returns false. It
 // includes changes above Swept that are compacted. A record is valid until visit returns.
 func (s *Snapshot) Records(visit func(*Record) bool) error { return s.Changes(0, visit) }

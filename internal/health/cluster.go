@@ -78,6 +78,7 @@ type Backup struct {
 	Next         Time    `json:"next"`
 	Verified     bool    `json:"verified"`
 	Error        string  `json:"error"`
+	Fork         string  `json:"fork,omitempty"` // see LastBackup
 }
 
 // Following says how this cluster follows another one.
@@ -168,7 +169,7 @@ func (c *Cluster) SetMembers(records []Record) {
 	}
 	if leader != nil {
 		if leader.Backup != nil { // it makes the automatic ones
-			lastBackup.Error = leader.Backup.Error
+			lastBackup.Error, lastBackup.Fork = leader.Backup.Error, leader.Backup.Fork
 		}
 		for _, p := range leader.Plans {
 			c.Autopilot = append(c.Autopilot, Plan[ID]{p.Action, ID(p.Member), p.Text})
@@ -210,7 +211,7 @@ func (c *Cluster) SetMembers(records []Record) {
 		c.Tolerance = min(c.Tolerance, 0)
 	}
 	if b := c.Backup; b != nil {
-		b.Last, b.Error = Time{lastBackup.Time}, lastBackup.Error
+		b.Last, b.Error, b.Fork = Time{lastBackup.Time}, lastBackup.Error, lastBackup.Fork
 		if !b.Last.IsZero() {
 			b.Verified, b.Next = true, Time{b.Last.Add(time.Duration(b.EverySeconds * float64(time.Second)))}
 		}

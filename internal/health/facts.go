@@ -80,4 +80,7 @@ type Plan[M ~uint64] struct {
 type LastBackup struct {
 	Time  time.Time `json:"time"`  // of the newest one; zero: none
 	Error string    `json:"error"` // of the last attempt
+
+	// Fork describes a second writer at the destination, if there is one.
+	Fork string `json:"fork,omitempty"`
 }

@@ -167,6 +167,12 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 	for _, raised := range c.Alarms {
 		add(c.endAlarm(raised))
 	}
+	if c.Backup != nil && c.Backup.Fork != "" {
+		add(Todo{
+			ID: "backup-fork", Level: Warn, Title: "The backup destination has a second writer", Text: c.Backup.Fork,
+			Commands: []string{"kvorum backup list"}, Page: "backups", PageTitle: "Show the backups",
+		})
+	}
 	if c.Backup != nil {
 		every := time.Duration(c.Backup.EverySeconds * float64(time.Second))
 		switch last := c.Backup.Last; {

@@ -16,7 +16,6 @@ import (
 	"github.com/kvorum/kvorum/archive"
 	"github.com/kvorum/kvorum/backup"
 	"github.com/kvorum/kvorum/internal/backend"
-	"github.com/kvorum/kvorum/internal/lineage"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
 )
@@ -52,12 +51,14 @@ type Archiver struct {
 	triedChanges atomic.Bool            // since this member leads
 	failure      atomic.Pointer[string] // of the last backup; nil: it succeeded
 	unsaved      atomic.Pointer[string] // the same, of saving changes
+	rival        atomic.Pointer[string] // describes a second writer; nil: there is none
+	relink       atomic.Bool            // the next changes need a new claim: see Claim.Relinks
 	requests     chan chan<- result     // for backups
 	verifying    sync.Mutex             // held while a client verifies a backup
 	due          chan struct{}          // capacity 1: see checkNow
 	known        archive.Backup         // the newest backup since this member leads; used only by Run
 	claim        archive.Claim          // with which known was found; used only by Run
-	knownID      lineage.ID             // of the cluster at that time; used only by Run
+	writer       writer                 // that the cluster was at that time; used only by Run
 	newest       *metric.Gauge          // Unix time
 	changesSaved *metric.Gauge          // Unix time
 	failures     *metric.Counter
@@ -95,6 +96,7 @@ func (a *Archiver) Run(ctx context.Context, m Member) {
 	for {
 		if !leads(m) {
 			a.known = archive.Backup{}
+			a.rival.Store(nil)
 		} else {
 			if !compared && a.o.Archive.SharesDisk(ctx, a.o.DataDir) {
 				a.o.Log.Warn("the backups are on the same disk as the data, and would be lost with it; if their directory should be a share, check that it is mounted", "directory", a.o.Location)
@@ -155,11 +157,15 @@ func (a *Archiver) warn(err error) {
 // saveIfDue makes a backup if there is none of the last interval, and deletes old ones.
 func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 	// Buckets charge for each thousand names. So only what is newer than the backup that is known is listed, unless that has
-	// been deleted or another backup is due.
-	if id := m.View().Lineage.ID; a.known.Revision > 0 && a.knownID == id {
+	// been deleted, another backup is due, or there may be a second writer.
+	view := m.View()
+	if a.known.Revision > 0 && a.writer == newWriter(view.Lineage.ID, view.Runs()) && a.rival.Load() == nil {
 		recent, err := a.o.Archive.ListSince(ctx, a.known.Time)
-		if err != nil || !a.isDue(recent) {
+		if err != nil {
 			return err
+		}
+		if _, forked := a.claim.Rival(recent, time.Now()); !forked && !a.isDue(recent) {
+			return nil
 		}
 	}
 	all, err := a.o.Archive.List(ctx)
@@ -168,8 +174,9 @@ func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 	}
 	var due bool
 	now := time.Now()
-	err = withClaim(m, all, func(s *state.Snapshot, claim archive.Claim) error {
-		a.claim, a.knownID = claim, s.Lineage.ID
+	err = withClaim(m, all, archive.Backup{}, func(c claimant) error {
+		a.claim, a.writer = c.claim, c.writer
+		a.checkRival(all, now)
 		// A new beginning comes before its backup.
 		if due = a.isDue(all) && (a.o.Changes == 0 || a.triedChanges.Load()); !due {
 			return nil
@@ -177,7 +184,7 @@ func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 		if a.o.Archive.CheckEncryption(all) != nil {
 			a.o.Log.Warn("earlier backups are encrypted, but this member has no --backup-recipients")
 		}
-		b, err := a.save(ctx, s, claim)
+		b, err := a.save(ctx, c)
 		if err != nil {
 			return err
 		}
@@ -197,6 +204,26 @@ func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 	return errors.Join(err, a.o.Archive.PruneFor(ctx, a.claim, a.o.Keep, now))
 }
 
+// checkRival reports a second writer in the history of the cluster.
+func (a *Archiver) checkRival(all archive.Content, now time.Time) {
+	if a.claim.Relinks() {
+		a.relink.Store(true)
+	}
+	x, found := a.claim.Rival(all, now)
+	if !found {
+		a.rival.Store(nil)
+		return
+	}
+	text := fmt.Sprintf("A copy of this cluster has saved changes that this one does not have, last at %s "+
+		"(revision %d). If it is a clone, stop it or give it its own --backup-to. If the disks of this cluster were "+
+		"reverted, these are the lost changes. A restore asks which branch to use.",
+		x.Time.Local().Format(time.DateTime), x.Revision)
+	a.failures.Inc()
+	if a.rival.Swap(&text) == nil {
+		a.o.Log.Error("the backup destination has a second writer", "detail", text)
+	}
+}
+
 // isDue reports whether the content of the archive calls for a backup. It updates the newest one that is known.
 func (a *Archiver) isDue(all archive.Content) bool {
 	now, own := time.Now(), a.claim.Select(all)
@@ -212,6 +239,10 @@ func (a *Archiver) isDue(all archive.Content) bool {
 	}
 	a.known = newest
 	a.newest.Set(newest.Time.Unix())
+	// A second writer may have replaced or deleted the files that the last changes continue.
+	if n := len(own.Changes); a.rival.Load() != nil && n > 0 && own.Changes[n-1].Revision > own.Latest().Revision {
+		return true
+	}
 	return now.Sub(newest.Time) >= a.o.Interval || a.o.Changes > 0 && !own.Continuous() || a.claim.Superseded(all)
 }
 
@@ -224,16 +255,16 @@ func (a *Archiver) saveOnRequest(ctx context.Context, m Member) (b archive.Backu
 	if err := a.o.Archive.CheckEncryption(all); err != nil {
 		return b, fmt.Errorf("%w: this member has no --backup-recipients", err)
 	}
-	err = withClaim(m, all, func(s *state.Snapshot, claim archive.Claim) (err error) {
-		b, err = a.save(ctx, s, claim)
+	err = withClaim(m, all, archive.Backup{}, func(c claimant) (err error) {
+		b, err = a.save(ctx, c)
 		return err
 	})
 	return b, err
 }
 
-func (a *Archiver) save(ctx context.Context, snapshot *state.Snapshot, claim archive.Claim) (archive.Backup, error) {
-	b := claim.Tag(archive.Backup{Time: time.Now(), Revision: int64(snapshot.Revision)})
-	file, err := backup.NewWriter(ctx, snapshot)
+func (a *Archiver) save(ctx context.Context, c claimant) (archive.Backup, error) {
+	b := c.claim.Tag(archive.Backup{Time: time.Now(), Revision: int64(c.Revision)})
+	file, err := backup.NewWriter(ctx, c.Snapshot)
 	if err != nil {
 		return b, err
 	}

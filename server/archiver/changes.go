@@ -9,7 +9,6 @@ import (
 
 	"github.com/kvorum/kvorum/archive"
 	"github.com/kvorum/kvorum/backup"
-	"github.com/kvorum/kvorum/internal/lineage"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -37,7 +36,7 @@ type changes struct {
 	last  archive.Backup // the newest changes in the archive; zero if that is not known
 	seen  bool           // whether the archive was listed since this member leads
 	claim archive.Claim  // found then
-	id    lineage.ID     // of the cluster then
+	by    writer         // that the cluster was then
 	since time.Time      // when the first changes in last were saved
 	saved summary        // of last; zero if that is not known
 	index state.Index    // at which the state was last equal to saved; 0 if that is not known
@@ -112,6 +111,7 @@ func (c *changes) report(ctx context.Context, began time.Time, err error) {
 		}
 	}
 	if err == nil && c.failing {
+		a.checkNow()
 		a.o.Log.Info("saving changes again")
 	}
 	c.failing = err != nil
@@ -134,6 +134,9 @@ func (c *changes) mark(now time.Time) {
 
 // save saves the changes since the last ones, if there are any.
 func (c *changes) save(ctx context.Context) (err error) {
+	if c.archiver.relink.Swap(false) {
+		c.seen = false
+	}
 	if !c.seen {
 		if err := c.resume(ctx); err != nil {
 			return err
@@ -147,7 +150,11 @@ func (c *changes) save(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, snapshot.Close()) }()
-	if snapshot.Lineage.ID != c.id { // after an upgrade or --force-new-cluster
+	by, err := writerOf(snapshot)
+	if err != nil {
+		return err
+	}
+	if by != c.by { // a member has started, or the history ID has changed
 		c.seen = false
 		defer c.archiver.checkNow()
 		return c.save(ctx)
@@ -215,11 +222,14 @@ func (c *changes) resume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return withClaim(c.member, all, func(s *state.Snapshot, claim archive.Claim) error {
+	return withClaim(c.member, all, c.last, func(cl claimant) error {
+		// Versions that ignore links need a new beginning to separate these changes from those of a second writer.
+		_, forked := cl.claim.Rival(all, time.Now())
+		begins := forked && !c.last.IsChanges()
 		c.last, c.saved, c.index = archive.Backup{}, summary{}, 0
-		own := slices.DeleteFunc(claim.Select(all).Changes, func(x archive.Backup) bool { return !claim.Owns(x) })
-		if len(own) > 0 {
-			same, _, err := compare(s, own[len(own)-1])
+		own := slices.DeleteFunc(cl.claim.Select(all).Changes, func(x archive.Backup) bool { return !cl.claim.Owns(x) })
+		if len(own) > 0 && !begins {
+			same, _, err := cl.compare(own[len(own)-1])
 			if err != nil {
 				return err
 			}
@@ -227,7 +237,7 @@ func (c *changes) resume(ctx context.Context) error {
 				c.last = own[len(own)-1]
 			}
 		}
-		c.seen, c.claim, c.id = true, claim, s.Lineage.ID
+		c.seen, c.claim, c.by = true, cl.claim, cl.writer
 		return nil
 	})
 }

@@ -35,6 +35,9 @@ func (b Backups) Last() api.LastBackup {
 	if failure := cmp.Or(b.failure.Load(), b.unsaved.Load()); failure != nil {
 		last.Error = *failure
 	}
+	if rival := b.rival.Load(); rival != nil {
+		last.Fork = *rival
+	}
 	return last
 }
 

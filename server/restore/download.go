@@ -123,6 +123,12 @@ func (d *download) choose(ctx context.Context) (archive.Content, *plan, error) {
 	if err != nil {
 		return all, nil, err
 	}
+	if !base.History.IsZero() && base.History != own.Latest().History {
+		// The state precedes a restore. That history may have forked.
+		if _, err := all.Select(base.History.String()); err != nil {
+			return all, nil, err
+		}
+	}
 	changes := own.Continue(base)
 	p, err := d.fetch(base, changes)
 	if err != nil {
@@ -193,6 +199,13 @@ func (p *plan) loadChanges(ctx context.Context, m *state.Machine, l *state.Loade
 		if err := backup.LoadChanges(ctx, s.from, l, state.Revision(s.after), state.Revision(s.to)); err != nil {
 			return err
 		}
+	}
+	if err := l.Commit(); err != nil {
+		return err
+	}
+	// Not all files have a link. Those of a clone may then seem to continue those of the original.
+	if _, err := p.compareChanges(m); err != nil {
+		return err
 	}
 	last := cmp.Or(p.partial, p.whole)
 	if err := backup.LoadRemovals(m, l, p.whole, last); err != nil {

@@ -148,8 +148,10 @@ func (p *plan) compareChanges(m *state.Machine) (compared int, err error) {
 			return 0, err
 		}
 		if hash != x.Hash {
-			return 0, fmt.Errorf("revisions %d to %d were restored with the hash %08x, but saved with %08x",
-				x.After, x.Revision, hash, x.Hash)
+			return 0, fmt.Errorf("revisions %d to %d were restored with the hash %08x, but saved with %08x, so "+
+				"the changes in %s* do not continue the files before them. If a copy of the cluster has written to the "+
+				"destination, move its files away, or restore an earlier state with --revision or --at",
+				x.After, x.Revision, hash, x.Hash, x.ID())
 		}
 		compared++
 	}

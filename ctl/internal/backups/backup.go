@@ -60,7 +60,8 @@ func Command(a *app.App) *cobra.Command {
 		Short: "Read the newest backup and check that it is complete and undamaged",
 		Long: `Read the newest backup and the later changes (or all files), and check that they are
 complete and undamaged. Without a private key, encrypted files are only compared with their
-checksums.`,
+checksums. The command also fails if a copy of the cluster has saved different changes there,
+unless --history chooses one branch.`,
 		Example: "{{program}} backup verify /mnt/backups --all",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			location, err := locationOf(args)
@@ -236,7 +237,25 @@ func verifyArchive(cmd *cobra.Command, o archive.Options, history string) error 
 	if o.CheckOnce {
 		wanted = slices.Concat(all.Backups, all.Changes)
 	}
-	return verifyBackups(cmd, from, wanted, newest)
+	if err := verifyBackups(cmd, from, wanted, newest); err != nil {
+		return err
+	}
+	return checkForks(branches)
+}
+
+// checkForks returns an error if several writers have saved different changes in one history.
+func checkForks(branches []archive.Branch) error {
+	var forks []string
+	for _, b := range branches {
+		if b.ForkOf != "" {
+			forks = append(forks, "  --history "+b.String()+"\n")
+		}
+	}
+	if len(forks) < 2 {
+		return nil
+	}
+	return fmt.Errorf("the backups have forked, because a clone or a reverted copy of the cluster has written "+
+		"here:\n%sChoose one with --history", strings.Join(forks, ""))
 }
 
 // verifyBackups prints a line for each backup, and returns an error if something is damaged or could not be read.
