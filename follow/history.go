@@ -31,12 +31,14 @@ func (f *Follower) checkHistory(ctx context.Context, src *source) error {
 	if now.ID.IsZero() || now.ID == followed || !view.Supports(state.FollowHistory) {
 		return nil
 	}
-	switch shared, related := now.Shares(followed); {
+	copied := lineage.Copy{Lineage: lineage.Lineage{ID: followed}, Revision: int64(view.Revision)}
+	switch relation, _ := copied.Compare(lineage.Copy{Lineage: now}); {
 	case followed.IsZero() || view.Follow().Source == "": // nothing is known, or nothing was copied
-	case !related:
+	case relation == lineage.Foreign:
 		return fmt.Errorf("its address now belongs to another cluster, with the history ID %v instead of %v",
 			now.ID, followed)
-	case state.Revision(shared) < view.Revision:
+	case relation == lineage.Diverged:
+		shared, _ := now.Shares(followed)
 		return fmt.Errorf("it has lost changes: it was restored to revision %d, and this cluster has revision %d",
 			shared, view.Revision)
 	}

@@ -32,8 +32,9 @@ type Log struct {
 	Incomplete bool
 
 	files     []file
-	snapshots []uint64 // indexes of snapshot records
-	first     uint64   // index of entries[0]
+	snapshots map[uint64]uint64 // the terms of snapshot records, by index
+	lastTerm  uint64            // of the last of entries
+	first     uint64            // index of entries[0]
 	entries   []place
 }
 
@@ -133,6 +134,14 @@ func (l *Log) First() uint64 { return l.first }
 // later snapshot.
 func (l *Log) Last() uint64 { return max(l.lastEntry(), l.Snapshot()) }
 
+// LastTerm returns the term of the entry that Last returns.
+func (l *Log) LastTerm() uint64 {
+	if index := l.Snapshot(); index > l.lastEntry() {
+		return l.snapshots[index]
+	}
+	return l.lastTerm
+}
+
 func (l *Log) lastEntry() uint64 {
 	if len(l.entries) == 0 {
 		return 0
@@ -145,7 +154,7 @@ func (l *Log) lastEntry() uint64 {
 // has.
 func (l *Log) Snapshot() uint64 {
 	var newest uint64
-	for _, index := range l.snapshots {
+	for index := range l.snapshots {
 		if index <= l.Commit {
 			newest = max(newest, index)
 		}

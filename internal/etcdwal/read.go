@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"slices"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
@@ -59,6 +58,7 @@ func (l *Log) read(progress func(read, total int64) error) error {
 	if len(l.files) == 0 {
 		return errors.New("the log has no files")
 	}
+	l.snapshots = map[uint64]uint64{}
 	var done, total int64
 	for _, f := range l.files {
 		total += f.size
@@ -194,9 +194,9 @@ func (s *scan) record(b []byte, number int, offset int64) error {
 	case typeState:
 		return numbers(data, map[protowire.Number]*uint64{3: &s.log.Commit})
 	case typeSnapshot:
-		var index uint64
-		err := numbers(data, map[protowire.Number]*uint64{1: &index})
-		s.log.snapshots = append(s.log.snapshots, index)
+		var index, term uint64
+		err := numbers(data, map[protowire.Number]*uint64{1: &index, 2: &term})
+		s.log.snapshots[index] = term
 		return err
 	}
 	return fmt.Errorf("a record of the unknown type %d", kind)
@@ -218,17 +218,18 @@ func (s *scan) entry(data []byte, at place) error {
 	if !ok {
 		return errors.New("an entry that cannot be read")
 	}
+	_, followsSnapshot := l.snapshots[e.Index-1]
 	switch next := l.lastEntry() + 1; {
 	case len(l.entries) == 0 || e.Index < l.first:
 		l.first, l.entries = e.Index, l.entries[:0]
 	case e.Index <= next:
 		l.entries = l.entries[:e.Index-l.first]
-	case slices.Contains(l.snapshots, e.Index-1):
+	case followsSnapshot:
 		l.first, l.entries = e.Index, l.entries[:0] // a snapshot has replaced the entries in between
 	default:
 		return fmt.Errorf("entry %d follows entry %d", e.Index, next-1)
 	}
-	l.entries = append(l.entries, at)
+	l.entries, l.lastTerm = append(l.entries, at), e.Term
 	return nil
 }
 

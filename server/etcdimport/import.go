@@ -53,6 +53,7 @@ type Summary struct {
 
 	Requests    int    // in the log, applied after the database was loaded
 	LastEntry   uint64 // of the log
+	LastTerm    uint64 // of that entry
 	Incomplete  bool   // a crash has interrupted the last write to the log
 	LogTooShort bool   // the log ends before the database, so its end is lost
 
@@ -82,6 +83,7 @@ type etcdMember struct {
 	Name       string
 	PeerURLs   []string
 	ClientURLs []string
+	IsLearner  bool
 }
 
 // Run imports a directory. The result is a cluster of one member.
@@ -250,7 +252,8 @@ func (s *source) load(ctx context.Context, o Options, id bootstrap.Identity, mac
 		Version: strings.TrimSuffix(s.facts.version, ".0"), Member: own.Name, Members: len(s.facts.members),
 		Revision: view.Revision, Keys: int(keys.Count),
 		Users: len(view.Users().Users()), Authentication: view.Users().Enabled(),
-		Requests: r.changes, LastEntry: s.log.Last(), Incomplete: s.log.Incomplete, LogTooShort: s.log.Last() < s.facts.applied,
+		Requests: r.changes, LastEntry: s.log.Last(), LastTerm: s.log.LastTerm(),
+		Incomplete: s.log.Incomplete, LogTooShort: s.log.Last() < s.facts.applied,
 		V2Nodes: nodes, V2Conflicts: conflicts,
 	}
 	for range view.Leases() {

@@ -5,10 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/datamark"
+	"github.com/kvorum/kvorum/internal/lineage"
 	"github.com/kvorum/kvorum/member"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"
@@ -36,20 +40,65 @@ type Remains struct {
 	Damage  []error
 	Missing []string
 	Holes   bool
+
+	// Doubt says why the directory may lack changes that its member has acknowledged, or is "". It is a clause.
+	Doubt string
+
+	History lineage.Lineage // zero for etcd, and for versions up to 0.2.0
+	Sample  Sample
+	runs    map[uint64]lineage.Run // the latest of each member
 }
 
 // ErrWitness is the Err of the directory of a witness. Nothing is missing without it.
 var ErrWitness = errors.New("it belongs to a witness, which stores no keys")
 
-// Examine reads the data directories of stopped members, and changes nothing in them.
+// Examine reads the data directories of stopped members, and changes nothing in them. If a directory has only data
+// that was set aside, Dir of the result is the subdirectory with that data.
 func Examine(dirs []string) []Remains {
 	var all []Remains
 	for _, dir := range dirs {
-		r := Remains{Dir: dir}
-		r.Err = r.read(func(*state.Machine) error { return nil })
+		r := Remains{Dir: newestData(dir)}
+		r.Err = r.read(r.takeSample)
+		if kept := datamark.SetAside(r.Dir); r.Err != nil && !errors.Is(r.Err, ErrWitness) && len(kept) > 0 {
+			r.Err = fmt.Errorf("%w; its earlier data is in %s", r.Err, kept[len(kept)-1])
+		}
 		all = append(all, r)
 	}
 	return all
+}
+
+// newestData returns dir, unless it has no data and a subdirectory has the data that was set aside.
+func newestData(dir string) string {
+	for _, candidate := range slices.Backward(append(datamark.SetAside(dir), dir)) {
+		for _, name := range []string{"table", "wal"} {
+			entries, _ := os.ReadDir(filepath.Join(candidate, name)) // an error is reported when dir is read
+			if slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Type().IsRegular() }) {
+				return candidate
+			}
+		}
+	}
+	return dir
+}
+
+// takeSample sets Sample, unless the data is damaged.
+func (r *Remains) takeSample(m *state.Machine) error {
+	if len(r.Missing) > 0 {
+		return nil
+	}
+	s, err := m.Snapshot()
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	r.Sample = Sample{Sums: map[int64]uint32{}}
+	if r.Commit >= r.Index {
+		r.Sample.Committed = r.Revision
+	}
+	return s.Changes(max(s.Compacted, s.Revision-SampleMax, 0), func(x *state.Record) bool {
+		sum := crc32.Update(r.Sample.Sums[int64(x.Revision)], crc32.IEEETable, x.Key)
+		r.Sample.Sums[int64(x.Revision)] = crc32.Update(sum, crc32.IEEETable, x.Value)
+		return true
+	})
 }
 
 // read sets all fields and passes the state after the last entry to use.
@@ -62,6 +111,10 @@ func (r *Remains) read(use func(*state.Machine) error) (err error) {
 		own, _ := view.Member(state.MemberID(r.ID))
 		r.Name, r.PeerURLs, r.Revision = own.Name, own.PeerURLs, int64(view.Revision)
 		r.Index, r.Term, r.Commit = s.Log.Index, s.Log.Term, s.Log.Commit
+		r.History, r.Doubt, r.runs = s.Copy().Lineage, datamark.Doubt(r.Dir), map[uint64]lineage.Run{}
+		for _, run := range view.Runs() {
+			r.runs[uint64(run.Member)] = lineage.Run{Incarnation: run.Incarnation, Token: run.Token}
+		}
 		r.Voters = nil
 		for _, m := range s.Log.Memberships {
 			r.Voters = append(r.Voters, m.GetVoters())
@@ -88,44 +141,6 @@ func lastWrite(dir string) (last time.Time, err error) {
 	return last, err
 }
 
-// Best returns the remains with the newest data. They contain everything that the others know
-// to be committed, by the same rule by which members elect a leader. Remains with holes are
-// chosen only if there are no others.
-func Best(all []Remains) (best Remains, err error) {
-	for _, r := range all {
-		switch {
-		case r.Err != nil:
-		case best.Dir == "":
-			best = r
-		case r.Cluster != best.Cluster:
-			return best, fmt.Errorf("%s and %s belong to different clusters: name the directories of one", best.Dir, r.Dir)
-		case r.Holes != best.Holes:
-			if best.Holes {
-				best = r
-			}
-		case cmp.Or(cmp.Compare(r.Term, best.Term), cmp.Compare(r.Index, best.Index)) > 0:
-			best = r
-		}
-	}
-	if best.Dir == "" {
-		return best, errors.New("no directory can be used")
-	}
-	return best, nil
-}
-
-// Complete reports whether best, the newest of all, contains every change that was
-// acknowledged. That is certain if no quorum consists of other members only.
-func Complete(best Remains, all []Remains) bool {
-	return !best.Holes && !slices.ContainsFunc(best.Voters, func(voters []uint64) bool {
-		missing := slices.DeleteFunc(slices.Clone(voters), func(id uint64) bool {
-			return slices.ContainsFunc(all, func(r Remains) bool {
-				return r.Err == nil && r.ID == id && len(r.Missing) == 0
-			})
-		})
-		return len(missing) > len(voters)/2
-	})
-}
-
 // RecoverOptions have no defaults.
 type RecoverOptions struct {
 	From    string // data directory of a stopped member
@@ -141,11 +156,11 @@ type RecoverOptions struct {
 // Recover makes the data directory of a cluster of one from that of a stopped member, in which
 // it changes nothing.
 func Recover(ctx context.Context, o RecoverOptions) error {
-	from := Remains{Dir: o.From}
+	from := Remains{Dir: newestData(o.From)}
 	return from.read(func(m *state.Machine) error {
 		id := bootstrap.NewIdentity()
 		return bootstrap.Fill(o.DataDir, id, func(_ *state.Machine, l *state.Loader) error {
-			if err := o.copy(ctx, m, l, from.Written); err != nil {
+			if err := o.copy(ctx, m, l, from); err != nil {
 				return err
 			}
 			if o.BumpRevision > 0 {
@@ -159,7 +174,7 @@ func Recover(ctx context.Context, o RecoverOptions) error {
 }
 
 // copy copies keys with their history, leases, users, roles and administrative records.
-func (o *RecoverOptions) copy(ctx context.Context, from *state.Machine, to *state.Loader, written time.Time) error {
+func (o *RecoverOptions) copy(ctx context.Context, from *state.Machine, to *state.Loader, r Remains) error {
 	s, err := from.Snapshot()
 	if err != nil {
 		return err
@@ -196,13 +211,13 @@ func (o *RecoverOptions) copy(ctx context.Context, from *state.Machine, to *stat
 	if err = cmp.Or(failed, err); err != nil {
 		return err
 	}
-	if err := copyHistory(s, to, written); err != nil {
+	if err := copyHistory(s, to, r.Written); err != nil {
 		return err
 	}
 	if err := to.Skip(s.Revision); err != nil {
 		return err
 	}
-	if err := to.Continue(s.Lineage); err != nil || s.Compacted < 0 {
+	if err := to.Continue(r.History); err != nil || s.Compacted < 0 {
 		return err
 	}
 	return to.Compact(s.Compacted)

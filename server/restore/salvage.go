@@ -3,8 +3,10 @@ package restore
 import (
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 
+	"github.com/kvorum/kvorum/internal/datamark"
 	"github.com/kvorum/kvorum/member"
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
@@ -27,7 +29,7 @@ func (r *Remains) salvage(use func(*member.Stopped) error) error {
 		return errors.New("no server has run with this data directory yet")
 	}
 	r.Cluster, r.ID = d.Identity.Cluster, d.Identity.Member
-	logDir := filepath.Join(r.Dir, "wal")
+	logDir := logDirOf(r.Dir)
 	if r.Written, err = lastWrite(logDir); err != nil {
 		r.Damage = append(r.Damage, fmt.Errorf("%w: if the server had a --wal-dir, make %s a link to it", err, logDir))
 		r.Written, _ = lastWrite(r.Dir) // Salvage fails if that cannot be read either
@@ -40,4 +42,17 @@ func (r *Remains) salvage(use func(*member.Stopped) error) error {
 		r.Damage = append(r.Damage, s.Damage...)
 		return use(&s.Stopped)
 	})
+}
+
+// logDirOf returns the directory with the log of a data directory. A log on another disk is set aside there, in a
+// subdirectory with the same name as that of the other data.
+func logDirOf(dir string) string {
+	if name := filepath.Base(dir); datamark.IsEarlierContent(name) {
+		for _, moved := range []string{filepath.Join(dir, "wal", name), filepath.Join(dir, "..", "wal", name)} {
+			if _, err := os.Stat(moved); err == nil {
+				return moved
+			}
+		}
+	}
+	return filepath.Join(dir, "wal")
 }

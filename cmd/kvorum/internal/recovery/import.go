@@ -14,12 +14,13 @@ import (
 	"github.com/kvorum/kvorum/ctl"
 	"github.com/kvorum/kvorum/internal/etcdwal"
 	"github.com/kvorum/kvorum/server/etcdimport"
+	"github.com/kvorum/kvorum/server/restore"
 )
 
 func ImportCommand() *cobra.Command {
 	var o etcdimport.Options
 	cmd := &cobra.Command{
-		Use:     "import <etcd's data directory>",
+		Use:     "import <etcd's data directory>...",
 		Short:   "Import the data of a stopped etcd server",
 		GroupID: "server",
 		Long: `Write the data of a stopped etcd server of version 3.4 to 3.7 into a new data
@@ -29,13 +30,17 @@ The new directory has all keys with their revisions and history, leases, users a
 roles, including changes that etcd had not yet written to its database. Keys of the
 v2 API are merged with the v3 keys.
 
-The result is a single-member cluster. If etcd had several members, import only the
-directory with the highest last log entry, which the command prints.`,
+The result is a single-member cluster. If etcd had several members, stop them all and
+name all their directories, or copies of them: the most up-to-date one is imported.`,
 		Example: `  kvorum import /var/lib/etcd
-  kvorum import /var/lib/etcd --data-dir /var/lib/kvorum`,
+  kvorum import /var/lib/etcd --data-dir /var/lib/kvorum
+  kvorum import /mnt/m1 /mnt/m2 /mnt/m3 --data-dir /var/lib/kvorum`,
 		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 1 {
-				return errors.New("import takes one argument, the data directory of etcd, such as /var/lib/etcd")
+			if len(args) == 0 {
+				return errors.New("import needs the data directory of etcd, such as /var/lib/etcd")
+			}
+			if len(args) > 1 && o.WAL != "" {
+				return errors.New("--wal-dir applies to one directory: make member/wal in each a link to its log")
 			}
 			return nil
 		},
@@ -51,6 +56,19 @@ directory with the highest last log entry, which the command prints.`,
 			}
 			progress := ctl.NewProgress(cmd)
 			o.Progress = progress.Set
+			if len(args) > 1 {
+				var all []restore.Remains
+				for _, o.From = range args {
+					all = append(all, etcdimport.Examine(cmd.Context(), o))
+				}
+				progress.Finish()
+				best, err := chooseImport(cmd.OutOrStdout(), all, flag)
+				if err != nil {
+					return err
+				}
+				progress = ctl.NewProgress(cmd)
+				o.From, o.Progress = best, progress.Set
+			}
 			var summary etcdimport.Summary
 			err := local.KeepOwner(o.To, func() (err error) {
 				summary, err = etcdimport.Run(cmd.Context(), o)
@@ -63,7 +81,7 @@ directory with the highest last log entry, which the command prints.`,
 			if err != nil {
 				return fmt.Errorf("%w; nothing was imported, and %s is unchanged", err, o.From)
 			}
-			printSummary(cmd.OutOrStdout(), o, summary, local.StartCommand(flag, o.To))
+			printSummary(cmd.OutOrStdout(), o, summary, len(args) > 1, local.StartCommand(flag, o.To))
 			return nil
 		},
 	}
@@ -72,7 +90,19 @@ directory with the highest last log entry, which the command prints.`,
 	return cmd
 }
 
-func printSummary(w io.Writer, o etcdimport.Options, s etcdimport.Summary, start string) {
+// chooseImport prints the directories of several members, and returns the one to import.
+func chooseImport(w io.Writer, all []restore.Remains, dataDir string) (string, error) {
+	printRemains(w, all)
+	if err := checkUsable(all, "imported"); err != nil {
+		return "", err
+	}
+	best, err := choose(w, all, "import", dataDir)
+	fmt.Fprintln(w)
+	return best.Dir, err
+}
+
+// printSummary prints the result. compared is set if the directory was chosen among several.
+func printSummary(w io.Writer, o etcdimport.Options, s etcdimport.Summary, compared bool, start string) {
 	row := func(name, format string, args ...any) {
 		fmt.Fprintf(w, "  %-10s %s\n", name, fmt.Sprintf(format, args...))
 	}
@@ -86,7 +116,8 @@ func printSummary(w io.Writer, o etcdimport.Options, s etcdimport.Summary, start
 		authentication = "enabled"
 	}
 	row("users", "%d, authentication is %s", s.Users, authentication)
-	row("log", "up to entry %d; %d changes were newer than the database", s.LastEntry, s.Requests)
+	row("log", "up to entry %d; %d changes were newer than the database; last term %d",
+		s.LastEntry, s.Requests, s.LastTerm)
 	if s.V2Nodes+len(s.V2Conflicts) > 0 {
 		row("v2 keys", "%d, now also visible in the v3 API", s.V2Nodes)
 	}
@@ -98,8 +129,13 @@ func printSummary(w io.Writer, o etcdimport.Options, s etcdimport.Summary, start
 	if s.LogTooShort {
 		fmt.Fprintln(w, "Warning: the log ends before the database. Its files are damaged or incomplete, and\nthe last changes may be missing.")
 	}
+	if s.Members > 1 && !compared {
+		fmt.Fprintf(w, "This was one of %d members, and another may have changes that it lacks. Name all their\n"+
+			"directories in one command. If you import them separately, keep the result with the highest\n"+
+			"last term, and among those the one with the highest entry.\n", s.Members)
+	}
 	if s.Members > 1 {
-		fmt.Fprintf(w, "This was one of %d members. If the log of another one goes beyond entry %d, import that\none instead. The new cluster has one member; others join it\nwith the command that \"kvorum join-token\" prints.\n", s.Members, s.LastEntry)
+		fmt.Fprintln(w, "The new cluster has one member; others join it with the command that \"kvorum join-token\" prints.")
 	}
 	if len(s.V2Conflicts) > 0 {
 		fmt.Fprintf(w, "Not imported, because v3 keys have the same names: %s\n", strings.Join(s.V2Conflicts, " "))

@@ -1,19 +1,16 @@
 package recovery
 
 import (
-	"errors"
 	"fmt"
 	"io"
-	"slices"
-	"strings"
-	"text/tabwriter"
-	"time"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
 	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/datamark"
 	"github.com/kvorum/kvorum/server/restore"
 )
 
@@ -25,7 +22,8 @@ func RecoverCommand() *cobra.Command {
 		GroupID: "server",
 		Long: `When a majority of the members is permanently lost, the others cannot continue. This command
 compares the remaining data directories, and reports which one is the most up to date.
-With --data-dir, it creates a new single-member cluster from that directory.
+With --data-dir, it creates a new single-member cluster from that directory. Directories with
+different histories are listed, and none is chosen.
 
 It also salvages what can be read from a damaged directory that a server rejects, and lists what
 is missing.
@@ -44,32 +42,21 @@ To restore a backup, use "kvorum restore".`,
 			all := restore.Examine(args)
 			printRemains(out, all)
 			printDamage(out, all)
-			for _, r := range all {
-				if r.Err != nil && !errors.Is(r.Err, restore.ErrWitness) && dataDir != "" {
-					return fmt.Errorf("nothing was recovered, because %s may hold newer entries: repair it or leave it out", r.Dir)
-				}
+			if err := checkUsable(all, "recovered"); err != nil && dataDir != "" {
+				return err
 			}
-			best, err := restore.Best(all)
+			best, err := choose(out, all, "recover", dataDir)
 			if err != nil {
 				return err
 			}
-			complete := restore.Complete(best, all)
-			fmt.Fprintf(out, "\n%s is the best. ", best.Dir)
-			if complete {
-				fmt.Fprintln(out, "Every change that was acknowledged is in it.")
-			} else if len(best.Missing) > 0 {
-				fmt.Fprintln(out, "It lacks what is listed above. A backup or another member may have more.")
-			} else {
-				fmt.Fprintf(out, "Changes after entry %d may be missing: those that only\nother members have stored. If there is a data directory of another member, name it, too.\n", best.Index)
-			}
 			if dataDir == "" {
-				fmt.Fprintf(out, "To continue with it as a new cluster:\n\n  kvorum recover %s --data-dir NEW-DIRECTORY\n", strings.Join(args, " "))
+				fmt.Fprintf(out, "To continue with it as a new cluster:\n\n  %s\n", commandFor("recover", all, "NEW-DIRECTORY"))
 				return nil
 			}
 
 			progress := ctl.NewProgress(cmd)
 			o := restore.RecoverOptions{From: best.Dir, DataDir: dataDir, Progress: progress.Set}
-			if !complete {
+			if !best.complete {
 				o.BumpRevision = bumpDefault
 			}
 			err = local.KeepOwner(dataDir, func() error { return restore.Recover(cmd.Context(), o) })
@@ -77,34 +64,17 @@ To restore a backup, use "kvorum restore".`,
 			if err != nil {
 				return fmt.Errorf("%w; nothing was recovered, and %s is unchanged", err, best.Dir)
 			}
-			printRecovered(out, best, o)
+			printRecovered(out, best.Remains, o)
 			kept, err := keepAuthority(best.Dir, dataDir)
+			if !kept && datamark.IsEarlierContent(filepath.Base(best.Dir)) { // a rejoin leaves the CA in place
+				kept, err = keepAuthority(filepath.Dir(filepath.Clean(best.Dir)), dataDir)
+			}
 			printAfterRestore(out, dataDir, kept, best.PeerURLs)
 			return err
 		},
 	}
 	cmd.Flags().StringVar(&dataDir, "data-dir", "", "create this data directory, which must be empty or not exist, from the best one")
 	return cmd
-}
-
-// printRemains prints a row for each directory.
-func printRemains(w io.Writer, all []restore.Remains) {
-	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	usable := slices.ContainsFunc(all, func(r restore.Remains) bool { return r.Err == nil })
-	if usable {
-		fmt.Fprintln(columns, "DIRECTORY\tMEMBER\tCLUSTER\tTERM\tLAST ENTRY\tCOMMITTED\tREVISION\tLAST WRITE")
-	}
-	for _, r := range all {
-		if r.Err == nil {
-			fmt.Fprintf(columns, "%s\t%s\t%x\t%d\t%d\t%d\t%d\t%s\n", r.Dir, r.Name, r.Cluster, r.Term, r.Index, r.Commit, r.Revision, r.Written.Local().Format(time.DateTime))
-		}
-	}
-	columns.Flush()
-	for _, r := range all {
-		if r.Err != nil {
-			fmt.Fprintf(w, "%s cannot be used: %v\n", r.Dir, r.Err)
-		}
-	}
 }
 
 func printRecovered(w io.Writer, from restore.Remains, o restore.RecoverOptions) {

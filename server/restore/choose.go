@@ -1,0 +1,168 @@
+package restore
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/kvorum/kvorum/internal/lineage"
+)
+
+// This file chooses among the data directories of stopped members, those of kvorum and those of etcd.
+
+// SampleMax is how many positions a Sample covers.
+const SampleMax = 10_000
+
+// Sample has checksums of the last changes in a directory. It can show that two directories without a history ID
+// belong together, and that two with the same ID have diverged, as a cluster and its clone do.
+type Sample struct {
+	Sums      map[int64]uint32 // by revision, or by index in the log of etcd
+	Committed int64            // the changes up to this position are known to be committed
+}
+
+// compare compares s with the sample of a directory that is not ahead of it.
+func (s Sample) compare(behind Sample) lineage.Relation {
+	relation := lineage.Unknown
+	for at, sum := range behind.Sums {
+		switch own, ok := s.Sums[at]; {
+		case ok && own == sum:
+			relation = lineage.Same
+		case ok && at <= behind.Committed:
+			return lineage.Diverged
+		}
+	}
+	return relation
+}
+
+func (r Remains) copy() lineage.Copy {
+	return lineage.Copy{Lineage: r.History, Revision: r.Revision, Term: r.Term, Index: r.Index}
+}
+
+// compare is lineage.Copy.Compare, with what the content of two directories adds to their history IDs. If the
+// relation is unknown, ahead is what it would be within one history.
+func (r Remains) compare(other Remains) (relation lineage.Relation, ahead int) {
+	if r.Cluster != other.Cluster {
+		return lineage.Foreign, 0
+	}
+	a, b := r.copy(), other.copy()
+	if relation, ahead = a.Compare(b); relation.Different() {
+		return relation, ahead
+	}
+	a.Lineage = lineage.Lineage{ID: lineage.ID{1}}
+	b.Lineage = a.Lineage
+	if _, ahead = a.Compare(b); ahead < 0 {
+		r, other = other, r
+	}
+
+	// In one history, the log that is ahead contains everything that the other one knows to be committed.
+	content := r.Sample.compare(other.Sample)
+	tooShort := r.Index > 0 && r.Index < min(other.Commit, other.Index) // 0: the log is lost
+	if content == lineage.Diverged || tooShort || r.startedApart(other) {
+		return lineage.Diverged, 0
+	}
+	return cmp.Or(relation, content), ahead
+}
+
+// startedApart reports whether two copies of one member's directory have each been started.
+func (r Remains) startedApart(other Remains) bool {
+	for id, run := range r.runs {
+		if o, ok := other.runs[id]; ok && o.Incarnation == run.Incarnation && o.Token != run.Token {
+			return true
+		}
+	}
+	return false
+}
+
+// conflicts reports whether neither directory contains everything that the other one knows to be committed.
+func (r Remains) conflicts(other Remains) bool {
+	relation, _ := r.compare(other)
+	return relation == lineage.Diverged || relation == lineage.Foreign
+}
+
+// ConflictError is returned by Best for directories that do not have one history.
+type ConflictError struct {
+	Groups [][]Remains // at least two, without a conflict within each
+
+	text string
+}
+
+func (e *ConflictError) Error() string { return e.text }
+
+// checkConflicts returns a *ConflictError unless all directories may have one history.
+func checkConflicts(usable []Remains) error {
+	e := new(ConflictError)
+	for _, r := range usable {
+		fits := func(group []Remains) bool { return !slices.ContainsFunc(group, r.conflicts) }
+		if i := slices.IndexFunc(e.Groups, fits); i >= 0 {
+			e.Groups[i] = append(e.Groups[i], r)
+		} else {
+			e.Groups = append(e.Groups, []Remains{r})
+		}
+	}
+	if len(e.Groups) < 2 {
+		return nil
+	}
+	second := e.Groups[1][0]
+	first := e.Groups[0][slices.IndexFunc(e.Groups[0], second.conflicts)]
+	what := "clusters"
+	if first.Cluster == second.Cluster {
+		what = "histories"
+	}
+	e.text = fmt.Sprintf("%s and %s belong to different %s: name the directories of one", first.Dir, second.Dir, what)
+	return e
+}
+
+// Best returns the remains with the newest data. They contain everything that the others know
+// to be committed, by the same rule by which members elect a leader. Remains with holes are
+// chosen only if there are no others. If the remains have several histories, it returns a *ConflictError.
+func Best(all []Remains) (Remains, error) {
+	usable := slices.DeleteFunc(slices.Clone(all), func(r Remains) bool { return r.Err != nil })
+	if len(usable) == 0 {
+		return Remains{}, errors.New("no directory can be used")
+	}
+	if err := checkConflicts(usable); err != nil {
+		return Remains{}, err
+	}
+	best := usable[0]
+	for _, r := range usable[1:] {
+		if _, ahead := r.compare(best); r.Holes == best.Holes && ahead > 0 || best.Holes && !r.Holes {
+			best = r
+		}
+	}
+	return best, nil
+}
+
+// Unproven returns why a usable directory does not show what its member has acknowledged in the history of best, or
+// "" if it does. The result is a clause.
+func (r Remains) Unproven(best Remains, all []Remains) string {
+	for _, other := range all {
+		if other.Err == nil && other.runs[r.ID].Incarnation > r.runs[r.ID].Incarnation {
+			return "its member has run again since, as " + other.Dir + " shows"
+		}
+	}
+	switch relation, _ := r.compare(best); {
+	case r.Doubt != "":
+		return r.Doubt
+	case r.Dir == best.Dir || relation == lineage.Same:
+		return ""
+	case relation == lineage.Unknown:
+		return "nothing shows that it has the same history as " + best.Dir
+	}
+	return "it has another history than " + best.Dir
+}
+
+// Complete reports whether best, the newest of all, contains every change that was
+// acknowledged. That is certain if every quorum includes a member whose directory proves what it has stored.
+func Complete(best Remains, all []Remains) bool {
+	proven := map[uint64]bool{}
+	for _, r := range all {
+		if r.Err == nil && len(r.Missing) == 0 && r.Unproven(best, all) == "" {
+			proven[r.ID] = true
+		}
+	}
+	return !best.Holes && !slices.ContainsFunc(best.Voters, func(voters []uint64) bool {
+		missing := slices.DeleteFunc(slices.Clone(voters), func(id uint64) bool { return proven[id] })
+		return len(missing) > len(voters)/2
+	})
+}
