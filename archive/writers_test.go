@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // destination is a model of an archive, to which copies of one cluster write. A file is saved each second.
@@ -205,7 +206,7 @@ func TestClaim_ExpiresAForkOnlyAfterItHasEnded(t *testing.T) {
 
 // However copies of a cluster start and save, the branches are exactly their newest states.
 func TestBranches_NeverMixCopies(t *testing.T) {
-	for seed := range uint64(100) {
+	for seed := range uint64(testenv.ByTier(10, 100, 10_000)) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		copies := []*copyOfCluster{newCluster(t)}
 		for step := range 20 {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/restore"
 )
@@ -20,6 +21,7 @@ func runOnce(t *testing.T, dir, key string) {
 }
 
 func TestExamine_FindsCopiesAndDataThatWasSetAside(t *testing.T) {
+	testenv.Full(t)
 	t.Parallel()
 	dir, older, clone := t.TempDir(), t.TempDir(), t.TempDir()
 	runOnce(t, dir, "a")

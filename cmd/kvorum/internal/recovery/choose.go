@@ -27,6 +27,9 @@ func choose(w io.Writer, all []restore.Remains, command, dataDir string) (choice
 		var choices strings.Builder
 		for _, group := range conflict.Groups {
 			fmt.Fprintf(&choices, "\n  %s", commandFor(command, group, dataDir))
+			if newest, _ := restore.Best(group); newest.Revision > 0 {
+				fmt.Fprintf(&choices, "    # revision %d", newest.Revision)
+			}
 		}
 		return choice{}, fmt.Errorf("%w:%s", err, &choices)
 	}
