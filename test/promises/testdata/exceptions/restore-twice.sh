@@ -1,0 +1,10 @@
+# Deleting NAME.etcd leaves the restored data elsewhere, so the next restore fails.
+# wrong in: 0.4.0
+serve m1
+kvorum snapshot save "$PRIVATE/s.db"
+finish m1
+for round in 1 2 3; do
+	kvorum snapshot restore "$PRIVATE/s.db" || wrong "restore $round has failed"
+	[ -e default.etcd/identity.json ]
+	rm -rf default.etcd
+done
