@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/internal/testenv"
@@ -60,7 +61,12 @@ func TestFromArchive_RejectsSplicedFilesWithoutLinks(t *testing.T) {
 	t.Parallel()
 	backups, other, originalDir, cloneDir := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
 	s := start(t, kvorum.Config{DataDir: originalDir, Flags: backupFlags(backups)})
-	awaitBranches(t, archiveIn(t, backups), 1)
+	wait.For(t, "a backup that later changes continue", func() bool {
+		all, err := archiveIn(t, backups).List(t.Context())
+		must(t, err)
+		newest, _ := all.Newest(time.Time{})
+		return !newest.History.IsZero() && len(all.Changes) > 0 && all.Continuous()
+	})
 	must(t, s.Close())
 	must(t, os.CopyFS(cloneDir, os.DirFS(originalDir)))
 	must(t, os.CopyFS(other, os.DirFS(backups)))
