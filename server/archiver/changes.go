@@ -228,7 +228,9 @@ func (c *changes) resume(ctx context.Context) error {
 		begins := forked && !c.last.IsChanges()
 		c.last, c.saved, c.index = archive.Backup{}, summary{}, 0
 		own := slices.DeleteFunc(cl.claim.Select(all).Changes, func(x archive.Backup) bool { return !cl.claim.Owns(x) })
-		if len(own) > 0 && !begins {
+		if len(own) == 0 && cl.writer.history == c.by.history {
+			c.last = cl.own // it has expired, because nothing has changed since the oldest backup
+		} else if len(own) > 0 && !begins {
 			same, _, err := cl.compare(own[len(own)-1])
 			if err != nil {
 				return err

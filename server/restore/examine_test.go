@@ -36,7 +36,7 @@ func TestExamine_FindsCopiesAndDataThatWasSetAside(t *testing.T) {
 	all := restore.Examine([]string{older, dir})
 	best, err := restore.Best(all)
 	if err != nil || best.Dir != dir || !restore.Complete(best, all) || all[0].Unproven(best, all) == "" {
-		t.Errorf("with an older copy: %s, %v", best.Dir, err)
+		t.Errorf("with an older copy: %s, %v, of %+v", best.Dir, err, all)
 	}
 
 	kept, _, err := bootstrap.SetAside(dir)

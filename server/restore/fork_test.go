@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum"
+	"github.com/kvorum/kvorum/archive"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/server/restore"
 	"github.com/kvorum/kvorum/test/wait"
@@ -55,17 +56,29 @@ func TestFromArchive_NeverSplicesAClone(t *testing.T) {
 	}
 }
 
+// awaitChanges waits until changes up to a revision are saved.
+func awaitChanges(t *testing.T, location string, revision int64) {
+	t.Helper()
+	wait.For(t, "the changes to be saved", func() bool {
+		all, err := archiveIn(t, location).List(t.Context())
+		must(t, err)
+		return slices.ContainsFunc(all.Changes, func(x archive.Backup) bool { return x.Revision == revision })
+	})
+}
+
 // The files of earlier versions have no links, so only their content shows that they do not belong together.
 func TestFromArchive_RejectsSplicedFilesWithoutLinks(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	backups, other, originalDir, cloneDir := t.TempDir(), t.TempDir(), t.TempDir(), t.TempDir()
 	s := start(t, kvorum.Config{DataDir: originalDir, Flags: backupFlags(backups)})
-	wait.For(t, "a backup that later changes continue", func() bool {
+	awaitBranches(t, archiveIn(t, backups), 1)
+	awaitChanges(t, backups, put(t, s.Client(), "k"))
+	wait.For(t, "a backup that makes no other one due", func() bool {
 		all, err := archiveIn(t, backups).List(t.Context())
 		must(t, err)
 		newest, _ := all.Newest(time.Time{})
-		return !newest.History.IsZero() && len(all.Changes) > 0 && all.Continuous()
+		return !newest.History.IsZero() && all.Continuous()
 	})
 	must(t, s.Close())
 	must(t, os.CopyFS(cloneDir, os.DirFS(originalDir)))
@@ -79,7 +92,7 @@ func TestFromArchive_RejectsSplicedFilesWithoutLinks(t *testing.T) {
 		}
 		must(t, s.Close())
 		s = start(t, kvorum.Config{DataDir: dataDir, Flags: backupFlags(to)})
-		awaitBranches(t, archiveIn(t, to), revision)
+		awaitChanges(t, to, revision)
 		must(t, s.Close())
 	}
 	write(cloneDir, other, "x")

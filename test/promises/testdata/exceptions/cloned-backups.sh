@@ -4,6 +4,7 @@ backups=(--backup-to "$PRIVATE/backups" --backup-changes-interval 1s)
 saved() { await "ls $PRIVATE/backups/*-r$(revision)-*.changes.zst.sha256"; }
 serve m1 "${backups[@]}"
 await "ls $PRIVATE/backups/*.db.zst.sha256"
+kvorum put both 1
 saved
 finish m1
 cp -a "$PRIVATE/m1" "$PRIVATE/clone"
