@@ -355,7 +355,9 @@ func (s *Server) serve(ctx context.Context) error {
 	g.Go(func() error { s.api.Run(apiCtx); return nil })
 	g.Go(func() error { s.maintainCertificates(apiCtx); return nil })
 	s.serveDNS(apiCtx, g)
+	published := func() {}
 	if s.archiver != nil {
+		published = s.archiver.Hold()
 		g.Go(func() error {
 			if s.member.AwaitRecovery(memberCtx) == nil {
 				s.archiver.Run(memberCtx, s.member)
@@ -368,6 +370,7 @@ func (s *Server) serve(ctx context.Context) error {
 		if err := s.publish(memberCtx); err != nil {
 			return err
 		}
+		published()
 		g.Go(func() error { s.followAddress(memberCtx); return nil })
 		g.Go(func() error { s.resetRootPassword(memberCtx); return nil })
 		if s.Settings.Replica {

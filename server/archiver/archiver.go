@@ -53,6 +53,7 @@ type Archiver struct {
 	unsaved      atomic.Pointer[string] // the same, of saving changes
 	rival        atomic.Pointer[string] // describes a second writer; nil: there is none
 	relink       atomic.Bool            // the next changes need a new claim: see Claim.Relinks
+	held         chan struct{}          // closed when Hold is released; nil without Hold
 	requests     chan chan<- result     // for backups
 	verifying    sync.Mutex             // held while a client verifies a backup
 	due          chan struct{}          // capacity 1: see checkNow
@@ -94,7 +95,7 @@ func (a *Archiver) Run(ctx context.Context, m Member) {
 	defer tick.Stop()
 	compared := a.o.DataDir == ""
 	for {
-		if !leads(m) {
+		if !a.writes(m) {
 			a.known = archive.Backup{}
 			a.rival.Store(nil)
 		} else {
@@ -123,6 +124,26 @@ func (a *Archiver) Run(ctx context.Context, m Member) {
 			}
 			r <- result{b, err}
 		}
+	}
+}
+
+// Hold suspends automatic backups until release is called, and must precede Run. A server holds them until its start
+// is committed: before that, it is the same writer as any copy of its disk.
+func (a *Archiver) Hold() (release func()) {
+	a.held = make(chan struct{})
+	return func() {
+		close(a.held)
+		a.checkNow()
+	}
+}
+
+// writes reports whether it is the turn of a member to make backups.
+func (a *Archiver) writes(m Member) bool {
+	select {
+	case <-a.held:
+		return leads(m)
+	default:
+		return a.held == nil && leads(m)
 	}
 }
 

@@ -72,8 +72,9 @@ func (c *changes) run(ctx context.Context) {
 	tick := time.NewTicker(min(c.archiver.o.Changes, marksInterval))
 	defer tick.Stop()
 	var next time.Time
+	released := c.archiver.held
 	for {
-		if !leads(c.member) {
+		if !c.archiver.writes(c.member) {
 			c.last, c.seen = archive.Backup{}, false // another member may save changes now
 			c.archiver.triedChanges.Store(false)
 		} else if c.mark(time.Now()); !time.Now().Before(next) {
@@ -89,6 +90,8 @@ func (c *changes) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
+		case <-released:
+			released = nil
 		}
 	}
 }

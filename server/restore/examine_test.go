@@ -10,12 +10,17 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/restore"
+	"github.com/kvorum/kvorum/test/wait"
 )
 
 // runOnce starts a single member on a directory, puts a key and stops it.
 func runOnce(t *testing.T, dir, key string) {
 	t.Helper()
-	s := start(t, kvorum.Config{DataDir: dir})
+	s := start(t, kvorum.Config{DataDir: dir, Flags: []string{"--name=" + key}})
+	wait.For(t, "the start to be committed", func() bool {
+		list, err := s.Client().MemberList(t.Context())
+		return err == nil && list.Members[0].Name == key
+	})
 	put(t, s.Client(), key)
 	must(t, s.Close())
 }

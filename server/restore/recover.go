@@ -91,7 +91,8 @@ func (r *Remains) takeSample(m *state.Machine) error {
 	}
 	defer s.Close()
 	r.Sample = Sample{Sums: map[int64]uint32{}}
-	if r.Commit >= r.Index {
+	alone := !slices.ContainsFunc(r.Voters, func(v []uint64) bool { return !slices.Equal(v, []uint64{r.ID}) })
+	if r.Commit >= r.Index || alone {
 		r.Sample.Committed = r.Revision
 	}
 	return s.Changes(max(s.Compacted, s.Revision-SampleMax, 0), func(x *state.Record) bool {
