@@ -285,6 +285,8 @@ paths:
            schema: {$ref: "#/components/schemas/Duration"},
            description: Time before the retry; the default doubles with each attempt.}
         - {name: error, in: query, schema: {type: string}, description: Why the attempt has failed.}
+        - {name: interrupted, in: query, schema: {type: boolean},
+           description: "The job is not at fault: the attempt does not count, and the default delay is 0."}
       responses:
         "200":
           description: Success.

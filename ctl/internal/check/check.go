@@ -137,7 +137,9 @@ func Command(guard *child.Guard, command string) Check {
 		case <-p.Done():
 		case <-ctx.Done():
 		}
-		p.Stop(0)
+		if err := p.Stop(0); err != nil && ctx.Err() != nil {
+			return err
+		}
 		err = p.Wait()
 		if line, _, _ := strings.Cut(strings.TrimSpace(string(output)), "\n"); err != nil && line != "" {
 			return fmt.Errorf("%w: %s", err, line)
@@ -207,7 +209,10 @@ func (m Monitor) runAll(ctx context.Context) error {
 		wg.Go(func() {
 			err := c.Run(ctx)
 			if deadline, _ := ctx.Deadline(); err != nil && !time.Now().Before(deadline) {
-				err = fmt.Errorf("timeout after %v", m.Timeout)
+				stuck, ok := errors.AsType[*child.StopError](err)
+				if err = fmt.Errorf("timeout after %v", m.Timeout); ok {
+					err = fmt.Errorf("%w, and %w", err, stuck)
+				}
 			}
 			if err != nil {
 				errs[i] = fmt.Errorf("%s: %w", c.Name, err)

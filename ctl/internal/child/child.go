@@ -1,11 +1,13 @@
-// Package child runs commands that must not outlive a lock, a claim or a registration.
+// Package child starts and supervises every command that the command-line client runs.
 //
-// A command runs in a process group of its own (on Windows, in a job object), so that signals reach
-// every process that it starts. A process that leaves the group, as daemons do, is out of reach.
+// The tree of a command is the command and the processes that it starts. On Linux, that is all its descendants,
+// whatever their process groups, sessions and parents. On other Unix systems it is the command's process group, and on
+// Windows its job object.
 //
-// P1: after Stop, no process of the group runs.
-// P2: until Close, the group is killed if this program dies, even by SIGKILL.
-// P3: on Unix, the group is killed at the time given to KillAt, even if this program is suspended.
+//	P1: after Stop, no process of the tree runs, or the error says which do.
+//	P2: until Close, the tree is killed if this program dies, even by SIGKILL.
+//	P3: on Unix, the tree is killed at the time given to KillAt, even if this program is suspended.
+//	P4: on Linux, only descendants receive signals, even if PIDs are reused, and none remains a zombie.
 package child
 
 import (
@@ -13,8 +15,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"os/signal"
-	"syscall"
+	"strings"
 	"time"
 )
 
@@ -24,6 +25,13 @@ type Command struct {
 	Env            []string // added to the environment of this program
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
+
+	// KeepDaemons excludes processes from the tree that have started their own session, as daemons do.
+	KeepDaemons bool
+
+	// Attached leaves the command in the process group of this program, and lets it run on if this program dies.
+	// The caller may only wait for it.
+	Attached bool
 }
 
 // pipeTimeout is how long pipes are served after the command has exited. Processes that it has left
@@ -51,14 +59,28 @@ func (e *ExitError) Error() string {
 	return fmt.Sprintf("exit status %d", e.Code)
 }
 
-// Process is a running command. Its methods may be called concurrently.
+// StopError reports that a tree has not ended.
+type StopError struct {
+	Remaining []string // descriptions of processes, each with the cause
+}
+
+func (e *StopError) Error() string {
+	const shown = 5
+	text := "could not stop " + strings.Join(e.Remaining[:min(len(e.Remaining), shown)], ", ")
+	if more := len(e.Remaining) - shown; more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}
+
+// Process is a running command. Its methods may be called concurrently, but not after Close.
 type Process struct {
-	group
+	system
 	done chan struct{}
 	err  error // set before done is closed
 }
 
-// Done is closed when the command has exited. Other processes of its group may still run.
+// Done is closed when the command has exited. Other processes of its tree may still run.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
 // Wait waits for the command to exit. An unsuccessful exit is an *ExitError.
@@ -68,46 +90,8 @@ func (p *Process) Wait() error {
 }
 
 const (
-	pollInterval = 5 * time.Millisecond
+	pollInterval = 10 * time.Millisecond
 
-	// reapTimeout limits the wait for killed processes. They execute no more code, but count as
-	// members of their group until they are reaped, which never happens in a container without init.
-	reapTimeout = 100 * time.Millisecond
+	// killTimeout limits the wait for killed processes, which may be blocked in the kernel.
+	killTimeout = 5 * time.Second
 )
-
-// Stop sends SIGTERM to the group, and SIGKILL to what remains of it after grace. It returns when the
-// group has ended. It may be called after the command has exited, to stop what that left behind.
-func (p *Process) Stop(grace time.Duration) {
-	if grace > 0 {
-		p.terminate()
-	}
-	if !p.endsWithin(grace) {
-		p.kill()
-		p.endsWithin(reapTimeout)
-	}
-	<-p.done
-}
-
-func (p *Process) endsWithin(limit time.Duration) bool {
-	for deadline := time.Now().Add(limit); p.exists(); time.Sleep(pollInterval) {
-		if !time.Now().Before(deadline) {
-			return false
-		}
-	}
-	return true
-}
-
-// Signals returns the signals that this program should pass to Process.Signal, and a function that
-// ends the subscription. Signals that the program ignores, as under nohup, stay ignored.
-func Signals() (<-chan os.Signal, func()) {
-	received := make(chan os.Signal, 2*len(forwarded))
-	for _, s := range forwarded {
-		if !signal.Ignored(s) {
-			signal.Notify(received, s)
-		}
-	}
-	return received, func() { signal.Stop(received) }
-}
-
-// Terminates reports whether s is one of the signals that ask a program to exit: SIGINT or SIGTERM.
-func Terminates(s os.Signal) bool { return s == os.Interrupt || s == syscall.SIGTERM }

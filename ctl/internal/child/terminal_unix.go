@@ -21,10 +21,10 @@ type jobControl struct {
 	lent  bool // the group was moved to the foreground
 }
 
-// stopped handles the suspension of the command by a signal.
-func (t *jobControl) stopped(by syscall.Signal) {
+// stopped handles the suspension of the command by a signal, and reports whether the command should continue.
+func (t *jobControl) stopped(by syscall.Signal) bool {
 	if by == syscall.SIGSTOP {
-		return // not job control: its sender decides when the command continues
+		return false // not job control: its sender decides when the command continues
 	}
 	if by != syscall.SIGTSTP && moveForeground(syscall.Getpgrp(), t.group) {
 		t.lent = true
@@ -32,7 +32,7 @@ func (t *jobControl) stopped(by syscall.Signal) {
 		t.reclaim()
 		suspend()
 	}
-	_ = syscall.Kill(-t.group, syscall.SIGCONT)
+	return true
 }
 
 func (t *jobControl) reclaim() {

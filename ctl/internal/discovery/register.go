@@ -216,7 +216,7 @@ func withHost(r services.Registration, local string) services.Registration {
 }
 
 // run starts the command and the agent, and stops both in order.
-func (f *registerFlags) run(cmd *cobra.Command, s *cli.Session) error {
+func (f *registerFlags) run(cmd *cobra.Command, s *cli.Session) (result error) {
 	signals, unsubscribe := child.Signals()
 	defer unsubscribe()
 	var p *child.Process
@@ -238,7 +238,12 @@ func (f *registerFlags) run(cmd *cobra.Command, s *cli.Session) error {
 				return err
 			}
 			defer p.Close()
-			defer p.Stop(f.stopTimeout) // also ends what the command has left behind
+			defer func() { // also ends what the command has left behind
+				if err := p.Stop(f.stopTimeout); err != nil {
+					cli.Logf(cmd, "%v", err)
+					result = cmp.Or[error](result, &exit.Failure{Code: exit.Error})
+				}
+			}()
 			exited = p.Done()
 		}
 	}
@@ -260,7 +265,9 @@ func (f *registerFlags) run(cmd *cobra.Command, s *cli.Session) error {
 			p.Signal(stopSignal)
 		case <-late:
 			a.logf("the command has not exited within %v; killing it", f.stopTimeout)
-			p.Stop(0)
+			if err := p.Stop(0); err != nil {
+				a.logf("%v; waiting for the command to exit", err)
+			}
 		case received = <-signals:
 		case <-interrupted:
 			// The program's own handler has ended the context, so the signal is about to arrive here too.

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"os"
-	"os/exec"
 	"strings"
 	"sync"
 
@@ -17,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 )
@@ -131,6 +130,7 @@ its arguments, or "progress" to request a progress notification.`,
 			}
 			return a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
 				w := watcher{app: a, cmd: cmd}
+				defer w.guard.Close()
 				var refused error
 				err := inOneCluster(ctx, a, c, func(ctx context.Context) (err error) {
 					events := c.Watch(clientv3.WithRequireLeader(ctx), request.key, request.opts...)
@@ -175,9 +175,10 @@ func inOneCluster(ctx context.Context, a *app.App, c *clientv3.Client, watch fun
 
 // A watcher prints the events of its watches.
 type watcher struct {
-	app *app.App
-	cmd *cobra.Command
-	mu  sync.Mutex // held while printing, and while a command runs
+	app   *app.App
+	cmd   *cobra.Command
+	guard child.Guard
+	mu    sync.Mutex // held while printing, and while a command runs
 }
 
 // follow prints the events of a watch until it ends. refused is the reason if
@@ -207,15 +208,17 @@ func (w *watcher) show(ctx context.Context, r clientv3.WatchResponse, command []
 		return err
 	}
 	for _, e := range r.Events {
-		run := exec.CommandContext(ctx, command[0], command[1:]...)
-		run.Env = append(os.Environ(),
-			fmt.Sprintf("ETCD_WATCH_REVISION=%d", r.Header.Revision),
-			fmt.Sprintf("ETCD_WATCH_EVENT_TYPE=%q", e.Type),
-			fmt.Sprintf("ETCD_WATCH_KEY=%q", e.Kv.Key),
-			fmt.Sprintf("ETCD_WATCH_VALUE=%q", e.Kv.Value),
-		)
-		run.Stdout, run.Stderr = w.cmd.OutOrStdout(), w.cmd.ErrOrStderr()
-		if err := run.Run(); err != nil && ctx.Err() == nil {
+		err := w.guard.Run(ctx, child.Command{
+			Args: command,
+			Env: []string{
+				fmt.Sprintf("ETCD_WATCH_REVISION=%d", r.Header.Revision),
+				fmt.Sprintf("ETCD_WATCH_EVENT_TYPE=%q", e.Type),
+				fmt.Sprintf("ETCD_WATCH_KEY=%q", e.Kv.Key),
+				fmt.Sprintf("ETCD_WATCH_VALUE=%q", e.Kv.Value),
+			},
+			Stdout: w.cmd.OutOrStdout(), Stderr: w.cmd.ErrOrStderr(), KeepDaemons: true,
+		})
+		if err != nil && err != context.Cause(ctx) {
 			fmt.Fprintf(w.cmd.ErrOrStderr(), "command %q error (%v)\n", command, err)
 			return &exit.Failure{Code: exit.Error} // already printed
 		}
@@ -226,6 +229,7 @@ func (w *watcher) show(ctx context.Context, r clientv3.WatchResponse, command []
 // watchLines executes the lines of standard input until it ends.
 func watchLines(a *app.App, cmd *cobra.Command, ctx context.Context, c *clientv3.Client) (err error) {
 	w := &watcher{app: a, cmd: cmd}
+	defer w.guard.Close()
 	ctx, cancel := context.WithCancelCause(ctx)
 	var following sync.WaitGroup
 	defer following.Wait()

@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
+	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/lock"
@@ -26,10 +27,10 @@ import (
 const exitBusy = 75
 
 // Help describes what lock and elect have in common.
-const Help = `The command runs in its own process group, and receives the signals that
-{{program}} receives. If {{program}} cannot renew its lease, the group gets SIGTERM
-and then SIGKILL before --ttl expires. It is also stopped when the key is deleted,
-and killed when {{program}} is killed.
+const Help = `The command receives the signals that {{program}} receives; --finish-wait delays
+SIGTERM. If {{program}} cannot renew its lease, the command and all processes that it
+has started get SIGTERM, and then SIGKILL before --ttl expires. They are also stopped
+when the key is deleted, and killed when {{program}} is killed.
 
 Only fencing protects against a machine that is paused and then resumes. For the
 command, KVORUM_LOCK_TOKEN is a fencing token that increases with each holder, and
@@ -52,6 +53,8 @@ type Holder struct {
 	wait        waitFlag
 	owner       string
 	keepRunning bool
+	finishWait  cli.Wait
+	minHold     cli.Wait // counted from the start of the command
 }
 
 // waitFlag is a duration that is unlimited by default.
@@ -80,11 +83,15 @@ func (h *Holder) Register(fs *pflag.FlagSet) {
 	fs.Var(&h.wait, "wait", "give up after this time; 0 tries once (default: wait forever)")
 	fs.StringVar(&h.owner, "owner", "", "text that describes this client to others, besides its host and command")
 	fs.BoolVar(&h.keepRunning, "keep-running", false, "let the command finish even if another client takes over")
+	fs.Var(&h.finishWait, "finish-wait", "after SIGTERM, let the command run for this long, or forever, before it gets the signal")
 }
 
 // Run acquires the lock, and holds it while the command runs, or until ctx ends.
 func (h *Holder) Run(ctx context.Context, cmd *cobra.Command, s coord.Store) error {
 	if len(h.Command) == 0 {
+		if h.minHold > 0 || h.finishWait > 0 {
+			return exit.BadArgsf("--min-hold and --finish-wait require a command")
+		}
 		held, err := h.acquire(ctx, cmd, s)
 		if err != nil {
 			return err
@@ -167,6 +174,7 @@ func (h *Holder) runCommand(ctx context.Context, cmd *cobra.Command, guard *chil
 	if cause := held.Err(); cause != nil && !h.keepRunning {
 		return &exit.Failure{Code: exit.Error, Err: fmt.Errorf("%w: the command was not started", lostError(cmd, cause))}
 	}
+	began := time.Now()
 	p, err := guard.Start(child.Command{
 		Args: h.Command,
 		Env: []string{
@@ -180,24 +188,67 @@ func (h *Holder) runCommand(ctx context.Context, cmd *cobra.Command, guard *chil
 	if err != nil {
 		return &exit.Failure{Code: exit.Error, Err: err}
 	}
-	defer p.Close()
-
-	var lost error
-	if h.keepRunning {
-		err = p.Run(signals)
-	} else {
-		lost, err = p.RunDuring(held.Tenure, signals)
+	policy := child.Policy{
+		Signals: signals, FinishWait: time.Duration(h.finishWait),
+		Stuck: func(err error) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %v. Waiting for the command to exit.\n", err)
+		},
 	}
-	if lost != nil {
+	if !h.keepRunning {
+		policy.Tenure = held.Tenure
+	}
+	outcome := p.Supervise(policy)
+	p.Close()
+	if outcome.Lost != nil {
+		return failureOf(cmd, outcome)
+	}
+	return cmp.Or(failureOf(cmd, outcome), holdFor(ctx, cmd, held, time.Duration(h.minHold)-time.Since(began)))
+}
+
+// holdFor keeps the lock after the command has ended. An interrupt ends the wait.
+func holdFor(ctx context.Context, cmd *cobra.Command, held *lock.Held, rest time.Duration) error {
+	if rest <= 0 {
+		return nil
+	}
+	select {
+	case <-ctx.Done():
+	case <-time.After(rest):
+	case <-held.Lost():
+		err := fmt.Errorf("%w: the command had finished, but --min-hold had not passed", lostError(cmd, held.Err()))
+		return &exit.Failure{Code: exit.Error, Err: err}
+	}
+	return nil
+}
+
+// failureOf returns nil if the command has succeeded under the lock.
+func failureOf(cmd *cobra.Command, o child.Outcome) error {
+	const overlap = "Processes that were not stopped can run alongside the next holder."
+	switch {
+	case o.Lost != nil && o.Remaining != nil:
+		err := fmt.Errorf("%w: %w", lostError(cmd, o.Lost), o.Remaining)
+		return &exit.Failure{Code: exit.Error, Err: err, Hint: overlap}
+	case o.Lost != nil:
 		hint := "With --keep-running, the command would continue alongside the next holder."
-		if lost == tenure.ErrExpiring {
+		if o.Lost == tenure.ErrExpiring {
 			hint = "The cluster did not confirm a renewal in time. A longer --ttl survives longer outages.\n" + hint
 		}
-		err := fmt.Errorf("%w: the command was ended", lostError(cmd, lost))
+		err := fmt.Errorf("%w: the command was ended", lostError(cmd, o.Lost))
 		return &exit.Failure{Code: exit.Error, Err: err, Hint: hint}
+	case o.Remaining != nil:
+		return &exit.Failure{Code: cmp.Or(exitCode(o.Err), exit.Error), Err: o.Remaining, Hint: overlap}
+	case o.Err != nil:
+		return &exit.Failure{Code: exitCode(o.Err), Err: o.Err}
 	}
-	if exited, ok := errors.AsType[*child.ExitError](err); ok {
-		return &exit.Failure{Code: exit.Code(exited.Code & 0xff), Err: err}
+	return nil
+}
+
+// exitCode returns the exit code for the result of a command.
+func exitCode(result error) exit.Code {
+	if exited, ok := errors.AsType[*child.ExitError](result); ok {
+		return exit.Code(exited.Code & 0xff)
 	}
-	return err
+	if result != nil {
+		return exit.Error
+	}
+	return 0
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -13,6 +11,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/kv"
@@ -74,7 +73,9 @@ lock in ETCD_LOCK_KEY, and in ETCD_LOCK_REV a revision that increases with each 
 	cmd.Long += Help
 	cmd.Example += `
 {{program}} lock backup --wait 0 ./backup.sh  # unless it is running already
-{{program}} lock builds --limit 3 make        # on three machines at a time`
+{{program}} lock builds --limit 3 make        # on three machines at a time
+{{program}} lock report --wait 0 --min-hold 30s ./report.sh  # from cron, once for all machines`
+	cmd.Flags().Var(&h.minHold, "min-hold", "keep the lock for at least this long, even if the command ends earlier")
 	cmd.Flags().IntVar(&h.Limit, "limit", 1, "number of clients that may hold the lock at the same time")
 	h.Register(cmd.Flags())
 	return cmd
@@ -103,16 +104,16 @@ func runHolder(a *app.App, cmd *cobra.Command, h *Holder) error {
 // runLocked runs a command until it ends. An interrupt must not release the
 // lock while the command is still running.
 func runLocked(cmd *cobra.Command, m *concurrency.Mutex, command []string) error {
-	run := exec.Command(command[0], command[1:]...)
-	run.Env = append(os.Environ(),
-		"ETCD_LOCK_KEY="+m.Key(),
-		fmt.Sprintf("ETCD_LOCK_REV=%d", m.Header().GetRevision()))
-	run.Stdin, run.Stdout, run.Stderr = cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr()
-	err := run.Run()
-	var ended *exec.ExitError
-	if errors.As(err, &ended) {
-		code := exit.Code(ended.ExitCode() & 0xff) // 255 when a signal ended it
-		return &exit.Failure{Code: code, Etcdctl: code, Err: err}
+	var guard child.Guard
+	defer guard.Close()
+	err := guard.Run(context.Background(), child.Command{
+		Args:  command,
+		Env:   []string{"ETCD_LOCK_KEY=" + m.Key(), fmt.Sprintf("ETCD_LOCK_REV=%d", m.Header().GetRevision())},
+		Stdin: cmd.InOrStdin(), Stdout: cmd.OutOrStdout(), Stderr: cmd.ErrOrStderr(),
+		Attached: true, // as with etcd's etcdctl
+	})
+	if errors.As(err, new(*child.ExitError)) {
+		return &exit.Failure{Code: exitCode(err), Etcdctl: exitCode(err), Err: err}
 	}
 	if err != nil {
 		return &exit.Failure{Code: exit.Error, Err: err}

@@ -43,6 +43,7 @@ type worker struct {
 	timeout     time.Duration
 	concurrency int
 	drain       bool
+	finishWait  cli.Wait
 
 	cmd     *cobra.Command
 	session *cli.Session
@@ -62,10 +63,12 @@ retried with exponential backoff, and is dead after its last attempt.
 
 A job is delivered at least once: if a worker dies, another one gets the job after
 --ttl. KVORUM_QUEUE, KVORUM_JOB and KVORUM_JOB_ATTEMPT tell the command which it is.
-The command's process group is stopped before the claim can expire.
+The command and the processes that it has started are stopped before the claim can
+expire.
 
 Signals are passed on to the running commands. After SIGINT or SIGTERM, work takes no
-more jobs, and exits when they have ended.`,
+more jobs, and exits when they have ended. --finish-wait delays SIGTERM, so that they
+can finish. A job that is interrupted in this way does not use up an attempt.`,
 		Example: `
 {{program}} work mail -- ./send.sh
 {{program}} work thumbnails --concurrency 8 --timeout 1m -- python3 resize.py
@@ -90,6 +93,8 @@ more jobs, and exits when they have ended.`,
 		"stop a command after this time, which fails the attempt (default: never)")
 	cmd.Flags().IntVar(&w.concurrency, "concurrency", 1, "number of jobs to run at the same time")
 	cmd.Flags().BoolVar(&w.drain, "drain", false, "exit when no job is waiting")
+	cmd.Flags().Var(&w.finishWait, "finish-wait",
+		"after SIGTERM, let running jobs continue for this long, or forever, before they get the signal")
 	return cmd
 }
 
@@ -208,44 +213,64 @@ func (w *worker) process(ctx context.Context, j *job) error {
 		_, err := w.onClaim(ctx, j, http.MethodPut, "", nil)
 		return err
 	}, nil)
-	failure, fatal := w.execute(ctx, j, claim)
+	result := w.execute(ctx, j, claim)
 	claim.Close()
 
 	method, suffix, query := http.MethodDelete, "", url.Values{}
-	if failure != nil {
-		cli.Logf(w.cmd, "job %s, attempt %s: %v", j.id, j.attempt, failure)
+	if result.failure != nil {
+		cli.Logf(w.cmd, "job %s, attempt %s: %v", j.id, j.attempt, result.failure)
 		method, suffix = http.MethodPost, "/release"
-		if query.Set("error", failure.Error()); ctx.Err() != nil {
+		if query.Set("error", result.failure.Error()); ctx.Err() != nil {
 			query.Set("delay", "0") // the job is probably not at fault
+		}
+		if result.interrupted {
+			query.Set("interrupted", "true")
 		}
 	}
 	// After the TTL, the claim has usually expired, which has the same effect as a release.
 	reporting, cancel := context.WithTimeout(context.WithoutCancel(ctx), ttl)
 	defer cancel()
-	r, err := w.onClaim(reporting, j, method, suffix, query)
-	for !errors.Is(err, tenure.ErrGone) && transient(err) && reporting.Err() == nil {
-		pause.For(reporting, kv.RetryPause)
-		r, err = w.onClaim(reporting, j, method, suffix, query)
+	r, err := w.report(reporting, j, method, suffix, query)
+	if statusOf(err) == http.StatusBadRequest && result.interrupted {
+		cli.Logf(w.cmd, "job %s uses up an attempt, because the server has an earlier version", j.id)
+		query.Del("interrupted")
+		r, err = w.report(reporting, j, method, suffix, query)
 	}
 	var released queue.Released
 	switch {
-	case err != nil && failure == nil:
+	case err != nil && result.failure == nil:
 		cli.Logf(w.cmd, "job %s is done, but may be delivered again: its acknowledgement was not confirmed: %v", j.id, err)
 	case json.Unmarshal(r.Body, &released) == nil && released.Dead:
 		cli.Logf(w.cmd, "job %s is dead; to retry it: %s queues retry %s %s", j.id, w.cmd.Root().Name(), w.queue, j.id)
 	}
-	return fatal
+	return result.fatal
 }
 
-// execute returns why the attempt has failed, and the same as fatal if the command cannot be started.
-func (w *worker) execute(ctx context.Context, j *job, claim *tenure.Tenure) (failure, fatal error) {
+// report repeats a request that ends a claim until the server responds, or until ctx ends.
+func (w *worker) report(ctx context.Context, j *job, method, suffix string, query url.Values) (apiclient.Response, error) {
+	for {
+		r, err := w.onClaim(ctx, j, method, suffix, query)
+		if errors.Is(err, tenure.ErrGone) || !transient(err) || !pause.For(ctx, kv.RetryPause) {
+			return r, err
+		}
+	}
+}
+
+// result is the end of an attempt.
+type result struct {
+	failure     error // nil if the job is done
+	interrupted bool  // the attempt has failed because the worker is stopping
+	fatal       error // the worker cannot go on
+}
+
+func (w *worker) execute(ctx context.Context, j *job, claim *tenure.Tenure) result {
 	signals, stop := child.Signals()
 	defer stop()
 	if ctx.Err() != nil {
-		return errors.New("the worker was stopped"), nil
+		return result{failure: errors.New("the worker was stopped"), interrupted: true}
 	}
 	if cause := claim.Err(); cause != nil {
-		return fmt.Errorf("the claim was lost, because %w", cause), nil
+		return result{failure: fmt.Errorf("the claim was lost, because %w", cause)}
 	}
 	p, err := w.guard.Start(child.Command{
 		Args:  w.command,
@@ -253,22 +278,39 @@ func (w *worker) execute(ctx context.Context, j *job, claim *tenure.Tenure) (fai
 		Stdin: bytes.NewReader(j.body), Stdout: w.cmd.OutOrStdout(), Stderr: w.cmd.ErrOrStderr(),
 	})
 	if err != nil {
-		return err, &exit.Failure{Code: exit.Error, Err: err}
+		return result{failure: err, fatal: &exit.Failure{Code: exit.Error, Err: err}}
 	}
 	defer p.Close()
 	if w.timeout > 0 {
 		defer time.AfterFunc(w.timeout, func() { claim.End(errTimeout) }).Stop()
 	}
-	lost, err := p.RunDuring(claim, signals)
-	switch {
-	case lost == errTimeout:
-		return fmt.Errorf("timed out after %v", w.timeout), nil
-	case lost != nil:
-		return fmt.Errorf("stopped: the claim was lost, because %w", lost), nil
-	case err != nil:
-		p.Stop(claim.Grace()) // what it has left behind must not run beside the next attempt
+	o := p.Supervise(child.Policy{
+		Tenure: claim, Signals: signals, FinishWait: time.Duration(w.finishWait),
+		Stuck: func(err error) { cli.Logf(w.cmd, "job %s: %v; waiting for the command to exit", j.id, err) },
+	})
+	if o.Err != nil && o.Remaining == nil {
+		o.Remaining = p.Stop(claim.Grace()) // what it has left behind must not run beside the next attempt
 	}
-	return err, nil
+	r := result{failure: o.Err}
+	switch {
+	case o.Lost == errTimeout:
+		r.failure = fmt.Errorf("timed out after %v", w.timeout)
+	case o.Lost != nil && o.Remaining != nil:
+		r.failure = fmt.Errorf("the claim was lost, because %w", o.Lost)
+	case o.Lost != nil:
+		r.failure = fmt.Errorf("stopped: the claim was lost, because %w", o.Lost)
+	case o.Err != nil:
+		// A service manager may have signaled the command directly.
+		r.interrupted = o.Interrupted || ctx.Err() != nil && (o.Signaled() || w.finishWait == 0)
+	}
+	switch {
+	case o.Remaining == nil, errors.Is(r.failure, o.Remaining):
+	case r.failure == nil:
+		cli.Logf(w.cmd, "job %s: %v", j.id, o.Remaining)
+	default:
+		r.failure = fmt.Errorf("%w, and %w", r.failure, o.Remaining)
+	}
+	return r
 }
 
 var errTimeout = errors.New("timeout")

@@ -2,6 +2,7 @@ package syncdir
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -14,7 +15,6 @@ import (
 
 const (
 	slowCommand = 10 * time.Second // is logged
-	stopGrace   = 2 * time.Second  // between SIGTERM and SIGKILL
 	tailBytes   = 600              // of the output, in an error
 )
 
@@ -25,14 +25,14 @@ type shell struct {
 	timeout time.Duration // 0: none
 	capture bool          // errors include the end of the output
 
-	guard   *child.Guard // started for the first command
-	closed  context.Context
+	guard   child.Guard
+	closed  context.Context // nil before the first command
 	cancel  context.CancelFunc
 	copying sync.WaitGroup
 }
 
 func (s *shell) close() {
-	if s.guard != nil {
+	if s.closed != nil {
 		s.cancel()
 		s.copying.Wait()
 		s.guard.Close()
@@ -40,12 +40,9 @@ func (s *shell) close() {
 }
 
 // run runs a command, which errors call by the given name. After the timeout, or when ctx ends, it stops all
-// processes of the command. Otherwise those that the command leaves behind keep running.
+// processes of the command except daemons. Otherwise those that the command leaves behind keep running.
 func (s *shell) run(ctx context.Context, command, name string) (err error) {
-	if s.guard == nil {
-		if s.guard, err = child.NewGuard(); err != nil {
-			return err
-		}
+	if s.closed == nil {
 		s.closed, s.cancel = context.WithCancel(context.Background())
 	}
 	output, finish := s.output, func() string { return "" }
@@ -54,9 +51,20 @@ func (s *shell) run(ctx context.Context, command, name string) (err error) {
 			return err
 		}
 	}
-	p, err := s.guard.Start(child.Command{Args: []string{"sh", "-c", command}, Stdout: output, Stderr: output})
-	if err == nil {
-		err = s.wait(ctx, p, name)
+	if s.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, s.timeout, fmt.Errorf("timed out after %v", s.timeout))
+		defer cancel()
+	}
+	slow := time.AfterFunc(slowCommand, func() {
+		s.logf("%s: still running after %v. Changes wait for it; --exec-timeout sets a limit.", name, slowCommand)
+	})
+	err = s.guard.Run(ctx, child.Command{
+		Args: []string{"sh", "-c", command}, Stdout: output, Stderr: output, KeepDaemons: true,
+	})
+	slow.Stop()
+	if ctx.Err() != nil && errors.As(err, new(*child.StopError)) {
+		s.logf("%.200s: %v", name, err) // the caller reports no errors while it shuts down
 	}
 	switch tail := finish(); {
 	case err == nil:
@@ -65,26 +73,6 @@ func (s *shell) run(ctx context.Context, command, name string) (err error) {
 		return fmt.Errorf("%.200s: %w", name, err)
 	default:
 		return fmt.Errorf("%.200s: %w: %s", name, err, tail)
-	}
-}
-
-func (s *shell) wait(ctx context.Context, p *child.Process, name string) error {
-	defer p.Close()
-	if s.timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, s.timeout, fmt.Errorf("timed out after %v", s.timeout))
-		defer cancel()
-	}
-	for slow := time.After(slowCommand); ; {
-		select {
-		case <-p.Done():
-			return p.Wait()
-		case <-ctx.Done():
-			p.Stop(stopGrace)
-			return context.Cause(ctx)
-		case <-slow:
-			s.logf("%s: still running after %v. Changes wait for it; --exec-timeout sets a limit.", name, slowCommand)
-		}
 	}
 }
 

@@ -1,12 +1,11 @@
 package v2
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
-	"os"
-	"os/exec"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -14,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/ctl/internal/dirs"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 )
@@ -104,6 +104,8 @@ func (c *v2) execWatchCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			var guard child.Guard
+			defer guard.Close()
 			for {
 				r, err := w.next(cmd, cfg, args[0])
 				if err != nil {
@@ -113,11 +115,15 @@ func (c *v2) execWatchCommand() *cobra.Command {
 					fmt.Fprintf(cmd.ErrOrStderr(), "Ignored dir %s change\n", r.Node.Key)
 					continue
 				}
-				command := exec.CommandContext(cmd.Context(), args[1], args[2:]...)
-				command.Env = append(os.Environ(), "ETCD_WATCH_ACTION="+r.Action, "ETCD_WATCH_KEY="+r.Node.Key, "ETCD_WATCH_VALUE="+r.Node.Value,
-					fmt.Sprintf("ETCD_WATCH_MODIFIED_INDEX=%d", r.Node.ModifiedIndex))
-				command.Stdout, command.Stderr = cmd.OutOrStdout(), cmd.ErrOrStderr()
-				if err := command.Run(); err != nil && cmd.Context().Err() == nil {
+				err = guard.Run(cmd.Context(), child.Command{
+					Args: args[1:],
+					Env: []string{
+						"ETCD_WATCH_ACTION=" + r.Action, "ETCD_WATCH_KEY=" + r.Node.Key, "ETCD_WATCH_VALUE=" + r.Node.Value,
+						fmt.Sprintf("ETCD_WATCH_MODIFIED_INDEX=%d", r.Node.ModifiedIndex),
+					},
+					Stdout: cmd.OutOrStdout(), Stderr: cmd.ErrOrStderr(), KeepDaemons: true,
+				})
+				if err != nil && err != context.Cause(cmd.Context()) {
 					fmt.Fprintln(cmd.ErrOrStderr(), err)
 				}
 			}

@@ -113,10 +113,14 @@ func backOff(attempts int) time.Duration {
 	return min(time.Second<<min(max(attempts-1, 0), 20), 10*time.Minute)
 }
 
-// Release ends an attempt that has failed.
+// Release ends an attempt that has not finished its job.
 type Release struct {
 	Delay time.Duration // until the next attempt, or BackOff
 	Error string
+
+	// Interrupted says that the job is not at fault, for example because its worker restarts. The attempt does not
+	// count, and BackOff is no delay.
+	Interrupted bool
 }
 
 // Released is the fate of a released job.
@@ -137,6 +141,9 @@ func (m *Module) Release(ctx context.Context, c Caller, name string, r Receipt, 
 	}
 	job := jobOf(kv.First(read[0]))
 	job.Error = how.Error
+	if how.Interrupted {
+		job.Attempts, how.Delay = max(0, job.Attempts-1), max(0, how.Delay)
+	}
 	if how.Delay == BackOff {
 		how.Delay = backOff(job.Attempts)
 	}

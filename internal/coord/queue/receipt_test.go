@@ -57,6 +57,21 @@ func TestRelease_BacksOffAndThenBuries(t *testing.T) {
 	})
 }
 
+func TestRelease_InterruptedAttemptDoesNotCount(t *testing.T) {
+	withQueue(t, func(t *testing.T, c client) {
+		c.put(Put{Attempts: 1})
+		for range 3 {
+			claim := c.take(Take{}, 1)
+			if got := c.release(claim, Release{Delay: BackOff, Interrupted: true}); got != (Released{}) || claim.Attempts != 1 {
+				t.Fatalf("attempt %d: %+v", claim.Attempts, got)
+			}
+		}
+		if !c.release(c.take(Take{}, 1), Release{}).Dead {
+			t.Error("the job has gained attempts")
+		}
+	})
+}
+
 func TestReserve_IsOnlyForWorkers(t *testing.T) {
 	withQueue(t, func(t *testing.T, c client) {
 		expecting := func(want bool) client {

@@ -52,7 +52,7 @@ func (m *Module) Routes() []coord.Route {
 		route("GET", "/claims", "after", servePage(Claimed)),
 		route("PUT", "/claims/{receipt}", "ttl", m.serveRenew),
 		route("DELETE", "/claims/{receipt}", "", m.serveAcknowledge),
-		route("POST", "/claims/{receipt}/release", "delay error", m.serveRelease),
+		route("POST", "/claims/{receipt}/release", "delay error interrupted", m.serveRelease),
 		route("GET", "/jobs/{id}", "", serveBody),
 		route("GET", "/dead", "after", servePage(Dead)),
 		route("DELETE", "/dead", "", serveDead(Discard)),
@@ -146,10 +146,12 @@ func (m *Module) serveAcknowledge(r *coord.Request, name string) (any, error) {
 func (m *Module) serveRelease(r *coord.Request, name string) (any, error) {
 	receipt, errReceipt := ParseReceipt(r.PathValue("receipt"))
 	delay, errDelay := r.Duration("delay", BackOff, 0, DelayMax)
-	if err := cmp.Or(errReceipt, errDelay); err != nil {
+	interrupted, errInterrupted := r.Bool("interrupted")
+	if err := cmp.Or(errReceipt, errDelay, errInterrupted); err != nil {
 		return nil, err
 	}
-	return m.Release(r.Context(), callerOf(r), name, receipt, Release{delay, clip(r.Params.Get("error"))})
+	how := Release{Delay: delay, Error: clip(r.Params.Get("error")), Interrupted: interrupted}
+	return m.Release(r.Context(), callerOf(r), name, receipt, how)
 }
 
 // ParseID parses the ID of a job.

@@ -15,7 +15,7 @@ import (
 var forwarded = []os.Signal{os.Interrupt, syscall.SIGTERM}
 
 // Guard starts commands. It needs no process of its own: Windows kills a job object when its last
-// handle is closed.
+// handle is closed. The zero value is ready for use.
 type Guard struct{}
 
 // NewGuard returns a guard, which serves any number of commands. The caller must call Close.
@@ -24,8 +24,8 @@ func NewGuard() (*Guard, error) { return &Guard{}, nil }
 // Close ends the guard. All its processes must have been closed.
 func (*Guard) Close() {}
 
-// group is the job object of a command.
-type group struct{ job windows.Handle }
+// system is the job object of a command.
+type system struct{ job windows.Handle }
 
 // Start starts a command. The caller must call Close on the result.
 func (*Guard) Start(c Command) (*Process, error) {
@@ -33,13 +33,17 @@ func (*Guard) Start(c Command) (*Process, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create a job object: %w", err)
 	}
-	p := &Process{group: group{job}, done: make(chan struct{})}
+	p := &Process{system: system{job}, done: make(chan struct{})}
 	cmd := c.build()
 	if err := cmd.Start(); err != nil {
 		p.Close()
 		return nil, err
 	}
-	if err := errors.Join(p.limit(windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE), p.add(cmd.Process.Pid)); err != nil {
+	var limits uint32
+	if !c.Attached {
+		limits = windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE
+	}
+	if err := errors.Join(p.limit(limits), p.add(cmd.Process.Pid)); err != nil {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 		p.Close()
@@ -54,7 +58,7 @@ func (*Guard) Start(c Command) (*Process, error) {
 	return p, nil
 }
 
-func (g group) add(pid int) error {
+func (g system) add(pid int) error {
 	process, err := windows.OpenProcess(windows.PROCESS_SET_QUOTA|windows.PROCESS_TERMINATE, false, uint32(pid))
 	if err != nil {
 		return err
@@ -63,7 +67,7 @@ func (g group) add(pid int) error {
 	return windows.AssignProcessToJobObject(g.job, process)
 }
 
-func (g group) limit(flags uint32) error {
+func (g system) limit(flags uint32) error {
 	var info windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
 	info.BasicLimitInformation.LimitFlags = flags
 	_, err := windows.SetInformationJobObject(g.job, windows.JobObjectExtendedLimitInformation,
@@ -72,23 +76,30 @@ func (g group) limit(flags uint32) error {
 }
 
 // Signal does nothing: the console sends its events to all attached processes.
-func (group) Signal(os.Signal) {}
+func (system) Signal(os.Signal) {}
 
 // KillAt does nothing: there is no guard process that could act for a suspended program.
-func (group) KillAt(time.Time) {}
+func (system) KillAt(time.Time) {}
 
-// Close ends the supervision. Processes that remain in the group keep running.
-func (g group) Close() {
+// Close ends the supervision. Processes that remain in the tree keep running.
+func (g system) Close() {
 	_ = g.limit(0)
 	_ = windows.CloseHandle(g.job)
 }
 
-// terminate kills the job, because Windows has no signal that asks a process to exit.
-func (g group) terminate() { g.kill() }
+// Stop kills the job at once, because Windows has no signal that asks a process to exit.
+func (p *Process) Stop(time.Duration) error {
+	_ = windows.TerminateJobObject(p.job, 1)
+	for began := time.Now(); p.exists(); time.Sleep(pollInterval) {
+		if time.Since(began) > killTimeout {
+			return &StopError{[]string{"the processes of the command"}}
+		}
+	}
+	<-p.done
+	return nil
+}
 
-func (g group) kill() { _ = windows.TerminateJobObject(g.job, 1) }
-
-func (g group) exists() bool {
+func (g system) exists() bool {
 	var info struct { // JOBOBJECT_BASIC_ACCOUNTING_INFORMATION
 		_      [4]int64
 		_      [2]uint32
