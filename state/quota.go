@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/queuelease"
 	"github.com/kvorum/kvorum/state/internal/auth"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
 	"github.com/kvorum/kvorum/state/internal/tree"
@@ -150,8 +151,8 @@ func (v *View) UserQuotas() (all []UserQuota) {
 // CheckQuota decides.
 func (v *View) WithinQuota(c Command) bool {
 	if c.Kind == LeaseGrant {
-		limit := v.UserQuota(c.Principal.User).Leases
-		return limit <= 0 || int64(v.leases.OwnedBy(c.Principal.User)) < limit
+		grant, _ := c.Request.(*pb.LeaseGrantRequest)
+		return v.mayGrant(c.Principal.User, queuelease.ClassOf(grant.GetID()))
 	}
 	if v.quotas == nil {
 		return true
@@ -159,6 +160,38 @@ func (v *View) WithinQuota(c Command) bool {
 	g := growth{view: v}
 	g.command(c)
 	return g.fits(false)
+}
+
+// queueLeasesSpare is the allowance for leases of queues whose keys are gone: they remain until they expire.
+const queueLeasesSpare = 1000
+
+// mayGrant reports whether a user's quota permits another lease. A queue needs at most one lease for each of its keys,
+// which the quota of its prefix limits, so its leases are limited by its keys.
+func (v *View) mayGrant(user string, class queuelease.Class) bool {
+	limit := v.UserQuota(user).Leases
+	if limit <= 0 || int64(v.leases.OwnedBy(user)) < limit {
+		return true
+	}
+	queues := v.queuesOf(user)
+	if class == queuelease.Other || len(queues) == 0 {
+		return int64(v.LeasesOf(user)) < limit
+	}
+	excess := v.leases.OwnedIn(user, class) - queueLeasesSpare
+	for _, keys := range queues {
+		excess -= v.KeyCount(keys)
+	}
+	return int64(excess) < limit
+}
+
+// queuesOf returns the keys of queues that a user may write.
+func (v *View) queuesOf(user string) (queues []Span) {
+	for _, r := range v.auth.Rights(user).Writable() {
+		key, end := r.Bounds()
+		if part, some := (Span{Key: key, End: end}).Below(queuelease.KeyPrefix); some {
+			queues = append(queues, part)
+		}
+	}
+	return queues
 }
 
 // CheckQuota returns the refusal of a command that would exceed a quota. Deletions never do. The first call for a

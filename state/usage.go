@@ -7,6 +7,7 @@ import (
 	"sort"
 	"strings"
 
+	"github.com/kvorum/kvorum/internal/queuelease"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
 )
 
@@ -106,8 +107,14 @@ func (p *PrefixUsage) add(u Usage) {
 	p.Keys, p.Bytes, p.HistoryBytes = p.Keys+u.Keys, p.Bytes+u.Bytes, p.HistoryBytes+u.HistoryBytes
 }
 
-// LeasesOf returns how many of the existing leases a user has granted.
-func (v *View) LeasesOf(user string) int { return v.leases.OwnedBy(user) }
+// LeasesOf returns how many leases count towards a user's quota: those that it has granted, except for those of its
+// queues.
+func (v *View) LeasesOf(user string) int {
+	if len(v.queuesOf(user)) == 0 {
+		return v.leases.OwnedBy(user)
+	}
+	return v.leases.OwnedIn(user, queuelease.Other)
+}
 
 // LeasesByUser yields the users that have leases, sorted by name, and how many each has. Leases that were granted
 // without authentication, before format 9 or in another cluster belong to no user.

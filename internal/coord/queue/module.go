@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/kv"
+	"github.com/kvorum/kvorum/internal/queuelease"
 )
 
 const (
@@ -41,8 +42,9 @@ type queue struct {
 	keys
 	name   string
 	module *Module
-	leases leases
 	reader atomic.Pointer[string] // the last caller whose permission was checked
+
+	producerLeases, workerLeases *leases
 
 	puts  line[*putCall]
 	takes line[*takeCall]
@@ -118,7 +120,7 @@ func (m *Module) queue(name string) *queue {
 			clear(m.mu.queues)
 		}
 		q = &queue{keys: keysOf(name), name: name, module: m}
-		q.leases.byTTL = map[int64]*sharedLease{}
+		q.producerLeases, q.workerLeases = newLeases(queuelease.Producer), newLeases(queuelease.Worker)
 		q.puts.round, q.takes.round, q.acks.round = q.putRound, q.takeRound, q.ackRound
 		m.mu.queues[name] = q
 	}

@@ -122,7 +122,7 @@ func (q *queue) tryPut(ctx context.Context, s coord.Store, batch []*putCall) (bo
 		return true, nil
 	}
 
-	written, err := q.leases.commit(ctx, s, func(lease func(time.Duration) int64) *pb.TxnRequest {
+	written, err := q.producerLeases.commit(ctx, s, func(lease func(time.Duration) int64) *pb.TxnRequest {
 		txn := kv.If(kv.Modified(q.last(), counter.GetModRevision()), kv.Put(q.last(), strconv.AppendInt(nil, last, 10), 0))
 		for _, r := range accepted {
 			txn.Success = append(txn.Success, q.writesOf(r.Put, r.added.ID, lease)...)

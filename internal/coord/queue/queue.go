@@ -29,10 +29,11 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/coord"
+	"github.com/kvorum/kvorum/internal/queuelease"
 )
 
 // Prefix is the beginning of the keys of all queues.
-const Prefix = "/kvorum/queues/"
+const Prefix = queuelease.KeyPrefix
 
 // Limits and defaults.
 const (

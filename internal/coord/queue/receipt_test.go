@@ -93,7 +93,7 @@ func TestReserve_IsOnlyForWorkers(t *testing.T) {
 
 func TestLeases_AreSharedForASecondAndALimitedNumberOfKeys(t *testing.T) {
 	withQueue(t, func(t *testing.T, c client) {
-		l := &c.module.queue(name).leases
+		l := c.module.queue(name).workerLeases
 		want := func(leases, keys int, ttl time.Duration) {
 			t.Helper()
 			for range keys {
@@ -118,7 +118,9 @@ func TestLeases_AreReplacedAfterARevocation(t *testing.T) {
 	withQueue(t, func(t *testing.T, c client) {
 		c.put(Put{})
 		c.take(Take{}, 1)
-		_, err := c.store.Lease.LeaseRevoke(t.Context(), &pb.LeaseRevokeRequest{ID: 1})
+		all, err := c.store.Lease.LeaseLeases(t.Context(), &pb.LeaseLeasesRequest{})
+		c.check(err)
+		_, err = c.store.Lease.LeaseRevoke(t.Context(), &pb.LeaseRevokeRequest{ID: all.Leases[0].ID})
 		c.check(err)
 		c.take(Take{}, 1)
 		c.wantCounts(Info{Claimed: 1, Total: 1})

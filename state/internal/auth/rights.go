@@ -98,3 +98,11 @@ func (r *Rights) Readable() []Range {
 	}
 	return r.read.ranges
 }
+
+// Writable returns the ranges that the rights permit to write, in order.
+func (r *Rights) Writable() []Range {
+	if r == nil || r.Root {
+		return r.Readable()
+	}
+	return r.write.ranges
+}

@@ -128,7 +128,7 @@ func (s *Set) Put(rows Rows, l Lease) *Set {
 	rows.Set(rowKey(l.ID), rowValue(l))
 	next := s.parts()
 	next.disown(l.ID)
-	next.count(l.Owner, 1)
+	next.count(l, 1)
 	next.leases = next.leases.With(l)
 	return &next
 }
@@ -248,7 +248,7 @@ func Load(r table.Reader, attachments []Attachment) (*Set, error) {
 	}
 	s := &Set{leases: ordered.Build(leases)}
 	for _, l := range leases {
-		s.count(l.Owner, 1)
+		s.count(l, 1)
 	}
 	slices.SortFunc(attachments, Attachment.Compare)
 	for i, a := range attachments {

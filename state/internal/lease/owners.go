@@ -3,12 +3,21 @@ package lease
 import (
 	"iter"
 	"strings"
+
+	"github.com/kvorum/kvorum/internal/queuelease"
 )
 
-// owner is a user and the number of its leases.
+// owner is a user and the number of its leases in each class.
 type owner struct {
 	name   string
-	leases int
+	leases [queuelease.Classes]int
+}
+
+func (o owner) total() (n int) {
+	for _, leases := range o.leases {
+		n += leases
+	}
+	return n
 }
 
 // Compare orders owners by name.
@@ -17,22 +26,31 @@ func (o owner) Compare(p owner) int { return strings.Compare(o.name, p.name) }
 // OwnedBy returns the number of leases whose owner is a user.
 func (s *Set) OwnedBy(user string) int {
 	o, _ := s.parts().owners.Find(owner{name: user})
-	return o.leases
+	return o.total()
+}
+
+// OwnedIn returns the number of a user's leases in one class.
+func (s *Set) OwnedIn(user string, class queuelease.Class) int {
+	o, _ := s.parts().owners.Find(owner{name: user})
+	return o.leases[class]
 }
 
 // Owners yields the users that own leases, sorted by name, and how many each owns.
 func (s *Set) Owners() iter.Seq2[string, int] {
 	return func(yield func(string, int) bool) {
-		s.parts().owners.Each(func(o owner) bool { return yield(o.name, o.leases) })
+		s.parts().owners.Each(func(o owner) bool { return yield(o.name, o.total()) })
 	}
 }
 
-// count changes the number of a user's leases in a set that is not shared yet.
-func (s *Set) count(user string, change int) {
-	if user == "" {
+// count changes the number of leases of a lease's owner, in a set that is not shared yet.
+func (s *Set) count(l Lease, change int) {
+	if l.Owner == "" {
 		return
 	}
-	if o := (owner{user, s.OwnedBy(user) + change}); o.leases > 0 {
+	o, _ := s.parts().owners.Find(owner{name: l.Owner})
+	o.name = l.Owner
+	o.leases[queuelease.ClassOf(int64(l.ID))] += change
+	if o.total() > 0 {
 		s.owners = s.owners.With(o)
 	} else {
 		s.owners = s.owners.Without(o)
@@ -43,6 +61,6 @@ func (s *Set) count(user string, change int) {
 func (s *Set) disown(id ID) {
 	if s.owners != nil {
 		l, _ := s.Find(id)
-		s.count(l.Owner, -1)
+		s.count(l, -1)
 	}
 }
