@@ -123,6 +123,7 @@ func New(called string, trusted ...string) *cobra.Command {
 		root.AddCommand(quotas.Command(a))
 		user.AddCommand(quotas.UserCommands(a)...)
 		addFamilies(a, root)
+		addQuestions(root)
 		// Cobra's own version flag uses a template, which makes the linker keep
 		// every exported method of the program.
 		root.Flags().BoolVarP(&version, "version", "v", false, "version for "+called)

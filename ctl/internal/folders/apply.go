@@ -164,7 +164,7 @@ func apply(
 		return 0, &exit.Failure{Code: exit.IO, Err: err}
 	}
 	if ask {
-		if err := agree(cmd, strings.ToUpper(what[:1])+what[1:]+"?"); err != nil {
+		if err := tty.Confirm(cmd, strings.ToUpper(what[:1])+what[1:]+"?"); err != nil {
 			return 0, err
 		}
 	}

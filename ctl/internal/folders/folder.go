@@ -3,24 +3,19 @@
 package folders
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"runtime/debug"
 	"strings"
 
 	"github.com/aymanbagabas/go-udiff"
-	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
 	"github.com/kvorum/kvorum/internal/folder"
 	"github.com/kvorum/kvorum/internal/folder/plan"
 )
@@ -94,25 +89,6 @@ func finishLine(text string) string {
 		return text
 	}
 	return text + "\n"
-}
-
-// agree asks a question on a terminal, and returns an error unless the answer is yes. Where there is no terminal, it is
-// yes: a script has no other way to give it.
-func agree(cmd *cobra.Command, question string) error {
-	in := tty.TerminalInput(cmd)
-	if in == nil {
-		return nil
-	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "%s [y/N] ", question)
-	line, err := tty.UntilInterrupted(cmd, func() (string, error) { return bufio.NewReader(in).ReadString('\n') })
-	if err != nil && !errors.Is(err, io.EOF) {
-		return tty.Unread("the answer", err)
-	}
-	line = strings.ToLower(strings.TrimSpace(line))
-	if line != "y" && line != "yes" {
-		return &exit.Failure{Code: exit.Error, Err: errors.New("nothing was changed")}
-	}
-	return nil
 }
 
 // resolveLease returns a lease if it still exists, and otherwise a new one with a TTL.

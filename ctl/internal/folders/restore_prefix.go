@@ -163,7 +163,7 @@ func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clien
 		if err := p.Flush(); err != nil {
 			return &exit.Failure{Code: exit.IO, Err: err}
 		}
-		if err := agree(cmd, fmt.Sprintf("Restore %s with %q?", printer.Plural(len(all), "key that begins", "keys that begin"), prefix)); err != nil {
+		if err := tty.Confirm(cmd, fmt.Sprintf("Restore %s with %q?", printer.Plural(len(all), "key that begins", "keys that begin"), prefix)); err != nil {
 			return err
 		}
 	}
