@@ -12,16 +12,19 @@ import (
 	"github.com/kvorum/kvorum/internal/machine"
 )
 
-// The garbage collector runs when the garbage has grown to a percentage (GOGC) of the live heap. With Go's default
-// of 100 a busy server with few keys would collect all the time, and one with many keys would waste memory, since most
-// of its heap lives long. So the percentage follows the live heap: after each collection it is set to what
-// lets garbagePercent of it pile up, and garbageMin at least. Where there is much memory, as much garbage as there is
-// live memory may pile up, but no more than a part of all: marking a million keys takes the time of many requests.
+// The garbage collector runs when the garbage has grown to a percentage (GOGC) of the live heap. No fixed percentage
+// suits a server: with Go's default of 100, a busy one with few keys would collect all the time, and a quiet one would
+// waste memory, since most of its heap lives long. So garbagePercent of the live heap may always pile up, and more
+// only while the load needs it (see demand): up to burstBytes or, where there is much memory, as much as is live but
+// no more than a part of all. Marking a million keys takes the time of many requests.
 const (
 	garbagePercent = 40
-	garbageMin     = 160 << 20
+	burstBytes     = 160 << 20
 	plentyPart     = 8
 )
+
+// liveMin is the smallest live heap that Go's collector assumes.
+const liveMin = 4 << 20
 
 // memoryPercent of the memory that the process may use, less what the libraries in C have taken, is the limit for Go's runtime,
 // which collects earlier when it is near. The rest is for the program itself and for what the kernel counts, such as
@@ -36,7 +39,7 @@ const garbagePart = 5
 const (
 	quietBytes   = 4 << 20
 	quietSeconds = 3
-	idleBytes    = 32 << 20 // the minimum to return
+	idleBytes    = 16 << 20 // the minimum to return
 )
 
 // With fewer than four threads, Go reserves none for the garbage collector. Its work then
@@ -65,7 +68,7 @@ func tuneHeap(ctx context.Context) {
 	}
 	p := &pacer{limit: limit()}
 	if os.Getenv("GOGC") == "" {
-		p.garbageMin = garbageMin
+		p.burst = burstBytes
 		runtime.SetFinalizer(&collection{pacer: p}, (*collection).finished)
 	}
 	p.setMemory(memory, limit())
@@ -91,18 +94,22 @@ func foreignMemory() int64 {
 // during a burst of requests finds much more live than the one before, and a busy machine may run adjust a good while
 // later. Until then the percentage would allow many times as much garbage as it was meant to. So the limit is near, too.
 type pacer struct {
-	mu         sync.Mutex
-	garbageMin uint64 // 0: the user has set the percentage
-	plenty     uint64 // garbage that may pile up if as much is live
-	limit      int64  // of the memory of Go's runtime
-	percent    int
-	near       int64 // the limit that is set
+	mu      sync.Mutex
+	burst   uint64 // garbage that may pile up under load; 0: the user has set the percentage
+	plenty  uint64 // garbage that may pile up if as much is live
+	limit   int64  // of the memory of Go's runtime
+	demand  demand
+	percent int
+	near    int64 // the limit that is set
 }
 
 // collection is garbage. Its finalizer runs after each collection, and adjusts the pacer for the next one.
 type collection struct{ pacer *pacer }
 
 func (c *collection) finished() {
+	c.pacer.mu.Lock()
+	c.pacer.demand.scanned = readHeap().scannable // later, it includes garbage
+	c.pacer.mu.Unlock()
 	c.pacer.adjust()
 	runtime.SetFinalizer(c, (*collection).finished)
 }
@@ -111,8 +118,8 @@ func (c *collection) finished() {
 func (p *pacer) setMemory(memory, limit int64) {
 	p.mu.Lock()
 	p.limit = limit
-	if p.garbageMin > 0 {
-		p.garbageMin, p.plenty = min(garbageMin, uint64(memory)/garbagePart), uint64(memory)/plentyPart
+	if p.burst > 0 {
+		p.burst, p.plenty = min(burstBytes, uint64(memory)/garbagePart), uint64(memory)/plentyPart
 	}
 	p.mu.Unlock()
 	p.adjust()
@@ -122,8 +129,9 @@ func (p *pacer) adjust() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	near := p.limit
-	if p.garbageMin > 0 {
+	if p.burst > 0 {
 		h := readHeap()
+		p.demand.observe(usage{time.Now(), processTime(), h.allocated}, p.garbageMax(h.live))
 		if percent := p.percentOf(h.live); percent != p.percent {
 			p.percent = percent
 			debug.SetGCPercent(percent)
@@ -136,23 +144,27 @@ func (p *pacer) adjust() {
 	}
 }
 
-// nearOf returns a limit that lets twice the garbage pile up that the percentage does. It is a multiple of limitStep, as
+// nearOf returns a limit that lets twice the garbage pile up that the percentage can. It is a multiple of limitStep, as
 // each change stops the program for a moment.
 func (p *pacer) nearOf(h heap) int64 {
 	const limitStep = 32 << 20
-	return int64((h.other+h.live+2*p.garbageOf(h.live))/limitStep+1) * limitStep
+	return int64((h.other+h.live+2*p.garbageMax(h.live))/limitStep+1) * limitStep
 }
 
 // percentOf returns the percentage for a number of live bytes.
 func (p *pacer) percentOf(live uint64) int {
-	const liveMin = 4 << 20 // what Go assumes at least
 	live = max(live, liveMin)
 	return int((p.garbageOf(live)*100 + live/2) / live)
 }
 
 // garbageOf returns how much garbage may pile up beside a number of live bytes.
 func (p *pacer) garbageOf(live uint64) uint64 {
-	return max(p.garbageMin, live*garbagePercent/100, min(live, p.plenty))
+	return min(max(liveMin, live*garbagePercent/100, p.demand.bytes), p.garbageMax(live))
+}
+
+// garbageMax returns the result of garbageOf under the highest load.
+func (p *pacer) garbageMax(live uint64) uint64 {
+	return max(p.burst, live*garbagePercent/100, min(live, p.plenty))
 }
 
 // returnMemory returns memory after a burst of requests, until ctx ends, and calls limit once a second.
@@ -182,6 +194,7 @@ type heap struct {
 	objects   uint64 // live objects and garbage
 	idle      uint64 // free, but not returned to the operating system
 	allocated uint64 // since the start
+	scannable uint64 // what may contain pointers, including stacks and globals
 	other     uint64 // what the runtime uses besides objects and free memory
 }
 
@@ -193,8 +206,9 @@ func readHeap() heap {
 		{Name: "/gc/heap/allocs:bytes"},
 		{Name: "/memory/classes/total:bytes"},
 		{Name: "/memory/classes/heap/released:bytes"},
+		{Name: "/gc/scan/total:bytes"},
 	}
 	metrics.Read(s)
 	v := func(i int) uint64 { return s[i].Value.Uint64() }
-	return heap{live: v(0), objects: v(1), idle: v(2), allocated: v(3), other: v(4) - v(5) - v(2) - v(1)}
+	return heap{live: v(0), objects: v(1), idle: v(2), allocated: v(3), scannable: v(6), other: v(4) - v(5) - v(2) - v(1)}
 }

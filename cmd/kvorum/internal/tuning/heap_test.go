@@ -9,7 +9,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/machine"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -76,10 +75,16 @@ var garbage []byte
 
 func TestPacer_FollowsTheLiveHeap(t *testing.T) {
 	const mib = 1 << 20
-	p := pacer{garbageMin: 160 * mib, plenty: 512 * mib}
+	p := pacer{burst: 160 * mib, plenty: 512 * mib, demand: demand{bytes: 1 << 40}}
 	for live, want := range map[uint64]int{0: 4000, 20 * mib: 800, 160 * mib: 100, 400 * mib: 100, 1024 * mib: 50, 4096 * mib: 40} {
 		if got := p.percentOf(live); got != want {
 			t.Errorf("with %d MiB, %d %% of garbage may pile up, want %d", live/mib, got, want)
+		}
+	}
+	p.demand.bytes = 10 * mib
+	for live, want := range map[uint64]int{0: 250, 20 * mib: 50, 400 * mib: 40} {
+		if got := p.percentOf(live); got != want {
+			t.Errorf("with %d MiB and little load, %d %% of garbage may pile up, want %d", live/mib, got, want)
 		}
 	}
 }
@@ -102,11 +107,17 @@ func TestTuneHeap_AdjustsAfterEachCollection(t *testing.T) {
 		metrics.Read(s)
 		return s[0].Value.Uint64()
 	}
-	wait.For(t, "a percentage for an empty heap", func() bool { return percent() > 1000 })
+	pointers := make([]*byte, 1<<20)
+	wait.For(t, "a percentage for a small heap under load", func() bool {
+		for range 4096 {
+			garbage = make([]byte, 4096)
+		}
+		return percent() > 300
+	})
+	runtime.KeepAlive(pointers)
 	live := make([]byte, 512<<20)
-	p := pacer{plenty: uint64(machine.Memory()) / plentyPart}
-	wait.For(t, "one for a large heap", func() bool { runtime.GC(); return percent() == uint64(p.percentOf(readHeap().live)) })
+	wait.For(t, "one for a large heap", func() bool { runtime.GC(); return percent() == garbagePercent })
 	runtime.KeepAlive(live)
 	live = nil
-	wait.For(t, "one for an empty heap again", func() bool { runtime.GC(); return percent() > 1000 })
+	wait.For(t, "one for an empty heap", func() bool { runtime.GC(); return percent() >= 100 })
 }

@@ -9,13 +9,13 @@ func TestPacer_FollowsAChangedMemoryLimit(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
 	const mib = 1 << 20
-	p := &pacer{garbageMin: garbageMin}
+	p := &pacer{burst: burstBytes}
 	for _, tt := range []struct{ memory, garbage uint64 }{
 		{500 * mib, 100 * mib}, {4096 * mib, 160 * mib}, {250 * mib, 50 * mib},
 	} {
 		limit := int64(tt.memory / 2)
 		p.setMemory(int64(tt.memory), limit)
-		if got := p.garbageOf(0); got != tt.garbage || debug.SetMemoryLimit(-1) > limit {
+		if got := p.garbageMax(0); got != tt.garbage || debug.SetMemoryLimit(-1) > limit {
 			t.Errorf("with %d MiB: %d MiB of garbage, limit %d", tt.memory/mib, got/mib, debug.SetMemoryLimit(-1))
 		}
 	}

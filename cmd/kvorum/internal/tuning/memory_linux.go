@@ -6,6 +6,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -29,6 +30,13 @@ func residentMemory() int64 {
 	all, _ := strconv.ParseInt(fields[1], 10, 64)
 	ofFiles, _ := strconv.ParseInt(fields[2], 10, 64)
 	return (all - ofFiles) * int64(os.Getpagesize())
+}
+
+// processTime returns the CPU time that this process has used.
+func processTime() time.Duration {
+	var t unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &t) // zero counts as idle
+	return time.Duration(t.Nano())
 }
 
 // ReleaseProgram gives back the memory that contains the program file. The kernel reads again what the process still uses:

@@ -2,10 +2,15 @@
 
 package tuning
 
-import "errors"
+import (
+	"errors"
+	"time"
+)
 
 func LockMemory() error { return errors.ErrUnsupported }
 
 func residentMemory() int64 { return 0 }
+
+func processTime() time.Duration { return 0 }
 
 func ReleaseProgram() {}
