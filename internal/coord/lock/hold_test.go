@@ -15,7 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/kv"
 	"github.com/kvorum/kvorum/internal/coord/tenure"
-	"github.com/kvorum/kvorum/test/memstore"
+	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
 // partitionable returns a client whose calls fail while cut is true.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/kv"
+	"github.com/kvorum/kvorum/internal/testenv/memstore"
 	"github.com/kvorum/kvorum/metric"
-	"github.com/kvorum/kvorum/test/memstore"
 )
 
 func TestGet_ListsAllHoldersAndTheFirstWaiters(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/test/memstore"
+	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
 func TestRoutes_AcquireRenewFenceAndRelease(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/test/memstore"
+	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
 const ttl = 10 * time.Second

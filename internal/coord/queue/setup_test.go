@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/test/memstore"
+	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
 // name is the queue that a client uses.
