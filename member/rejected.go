@@ -29,6 +29,9 @@ const (
 
 	// Dropped means that another member has removed this one, but the voters that this one knows have not confirmed it.
 	Dropped = Accident(accident.Dropped)
+
+	// Ahead means that most voters were rolled back and have continued, while this member has kept the later entries.
+	Ahead = Accident(accident.Ahead)
 )
 
 // AccidentError is returned by Run when the member has stopped because of its data directory.
@@ -45,6 +48,8 @@ func (e *AccidentError) Error() string {
 		Cloned: "the data directory was copied from a member that is still running",
 		SecondCluster: "this member started without data and bootstrapped a second cluster, but its original cluster " +
 			"still exists",
+		Ahead: "this member is ahead of its cluster: the data of most voters was rolled back, and it has changes " +
+			"that they have lost",
 		Dropped: "this member was removed from the cluster or dropped by --force-new-cluster",
 		Outvoted: "most members of the cluster have different data than this one, because they were bootstrapped or " +
 			"restored without it",
@@ -86,7 +91,8 @@ func (m *Member) watchIdentity(ctx context.Context) error {
 			m.peers.CheckIdentities()
 			notify(m.identity.get().announce)
 		}
-		e := accident.Evidence{View: view, Own: m.ownRun(), LostLog: m.replica.Status().LostLog,
+		status := m.replica.Status()
+		e := accident.Evidence{View: view, Own: m.ownRun(), LostLog: status.LostLog, Ahead: status.Ahead,
 			Rejections: m.rejections(), Foreigner: m.identity.foreigner.Swap(nil)}
 		if v := e.Judge(); v != nil {
 			return &AccidentError{Accident(v.Kind), v.Evidence, v.PeerURLs}
@@ -100,12 +106,12 @@ func (m *Member) rejections() map[uint64]accident.Rejection {
 	for id, r := range m.peers.Rejections() {
 		reason := lineage.WrongHistory
 		switch r.Reason {
-		case peer.Outdated:
+		case peer.Outdated, peer.OutdatedMember:
 			reason = lineage.Outdated
 		case peer.Duplicate:
 			reason = lineage.Duplicate
 		}
-		all[id] = accident.Rejection{Reason: reason, Text: r.Text}
+		all[id] = accident.Rejection{Reason: reason, Text: r.Text, Reversed: r.Reason == peer.OutdatedMember}
 	}
 	return all
 }

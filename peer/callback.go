@@ -97,7 +97,7 @@ func (m *member) recordResponse(conn *connection, err error) {
 	m.mu.Lock()
 	m.mu.rejection = nil
 	switch {
-	case r == WrongHistory, r == Outdated, r == Duplicate:
+	case r == WrongHistory, r == Outdated, r == Duplicate, errors.As(err, new(outdatedCluster)):
 		errors.As(err, &m.mu.rejection)
 	case conn != nil:
 		m.mu.version, m.mu.reportsRemoval = conn.server, false

@@ -50,13 +50,23 @@ func describe(l lineage.Lineage) string {
 }
 
 // checkResponder is checkIdentity for a member that this one has dialed.
-func (p *Peers) checkResponder(response *hello) *Refused {
+func (p *Peers) checkResponder(response *hello) error {
 	r := p.checkIdentity(response)
-	if r != nil && r.Reason == Outdated {
-		r.Reason = OutdatedMember
+	if r == nil {
+		return nil
+	}
+	if r.Reason == Outdated {
+		if r.Reason = OutdatedMember; response.hasLeader {
+			return outdatedCluster{r}
+		}
 	}
 	return r
 }
+
+// outdatedCluster is the rejection of an outdated member that has a leader nevertheless.
+type outdatedCluster struct{ *Refused }
+
+func (e outdatedCluster) Unwrap() error { return e.Refused }
 
 // checkCaller is checkIdentity for a member that has dialed this one.
 func (p *Peers) checkCaller(raw net.Conn, h *hello) *Refused {
@@ -127,7 +137,8 @@ func (p *Peers) CheckIdentities() {
 	}
 }
 
-// Rejections returns the members that reject this one as WrongHistory, Outdated or Duplicate, by their IDs.
+// Rejections returns the members that reject this one as WrongHistory, Outdated or Duplicate, by their IDs. It
+// includes those that this one rejects as OutdatedMember although they have a leader.
 func (p *Peers) Rejections() (all map[uint64]*Refused) {
 	for id, m := range *p.members.Load() {
 		m.mu.Lock()

@@ -23,7 +23,7 @@ const termsAhead = 1 << 32
 
 // acceptable reports whether a correct member may have sent m.
 func (c *Core) acceptable(m *pb.Message) bool {
-	if c.lostLog.proven() || m.GetFrom() == raft.None || m.GetFrom() == c.o.ID || m.GetTo() != c.o.ID {
+	if c.mismatch.proven || m.GetFrom() == raft.None || m.GetFrom() == c.o.ID || m.GetTo() != c.o.ID {
 		return false
 	}
 	if m.GetType() == pb.MsgProp || m.GetType() == pb.MsgReadIndex {
@@ -34,23 +34,25 @@ func (c *Core) acceptable(m *pb.Message) bool {
 	}
 	switch m.GetType() {
 	case pb.MsgApp:
-		return c.mayLead(m) && consecutive(m) && c.canAppend(m.Entries)
+		return c.mayLead(m) && consecutive(m) && c.canAppend(m.Entries) && c.checkLog(m)
 	case pb.MsgHeartbeat:
 		if m.GetCommit() > c.commit {
 			c.drain() // an append just before may have shortened the log
 		}
-		return c.mayLead(m) && c.checkHeartbeat(m)
+		return c.mayLead(m) && c.checkLog(m)
 	case pb.MsgSnap:
-		return c.mayLead(m) && restorable(m)
+		return c.mayLead(m) && restorable(m) && c.checkLog(m)
 	case pb.MsgVote, pb.MsgPreVote:
 		return !c.doubtsLog() && (c.isMember(m.GetFrom()) || !c.leaderActive())
 	case pb.MsgAppResp:
-		return m.GetReject() || m.GetIndex() <= c.lastIndex
+		return c.checkAcknowledgement(m)
 	case pb.MsgHeartbeatResp:
 		return m.GetTerm() != c.term || len(m.Context) == 0 ||
 			len(m.Context) == 8 && binary.LittleEndian.Uint64(m.Context) <= c.heartbeatRead
-	case pb.MsgTimeoutNow, pb.MsgReadIndexResp:
+	case pb.MsgTimeoutNow:
 		return m.GetFrom() == c.node.BasicStatus().Lead
+	case pb.MsgReadIndexResp:
+		return m.GetFrom() == c.node.BasicStatus().Lead && c.checkLog(m) && !c.doubtsLog()
 	case pb.MsgVoteResp, pb.MsgPreVoteResp:
 		return !c.doubtsLog()
 	}
@@ -60,8 +62,11 @@ func (c *Core) acceptable(m *pb.Message) bool {
 // mayLead reports whether the sender of m can be the leader of m's term, of which
 // there is only one. A sender that is not a member here may have joined while this
 // member was down; it is accepted unless this member has an active leader.
+//
+// Voters that were rolled back may elect a second leader in a term. A voter forgets a
+// silent leader, and checkLog then examines the new one. A learner never forgets it.
 func (c *Core) mayLead(m *pb.Message) bool {
-	if m.GetTerm() == c.term && c.lead != raft.None && c.lead != m.GetFrom() {
+	if m.GetTerm() == c.term && c.lead != raft.None && c.lead != m.GetFrom() && (c.isVoter() || c.leaderActive()) {
 		return false
 	}
 	return c.isMember(m.GetFrom()) || c.lead == m.GetFrom() || !c.leaderActive()

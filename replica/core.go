@@ -115,12 +115,13 @@ type Core struct {
 	diskTick          uint64      // When the disk began to work on the oldest append in flight.
 	heartbeatRead     uint64      // The number of the newest read request that a heartbeat of this term carried.
 	dropped           uint64      // How many messages were not acceptable.
+	aheadLogged       uint64      // The last term in which checkAcknowledgement has named a follower.
 	unsupportedLogged bool        // canAppend has logged an entry that this version cannot apply.
 
 	election election
 	reads    reads
 	notices  commitNotices
-	lostLog  lostLog
+	mismatch mismatch
 
 	commands [][]byte // Reused to decode the entries of other members.
 	frame    []byte   // Reused to encode batches while leading, because raft copies them then.

@@ -29,6 +29,12 @@ type round struct {
 	tick    uint64 // when it was opened
 	attempt uint64 // the first request to the current leader since then; 0: none yet
 	term    uint64 // of that request
+	commit  uint64 // this member's commit index when it was opened
+}
+
+// answeredBy reports whether the response to a request in a term ends the round.
+func (r round) answeredBy(attempt, term uint64) bool {
+	return r.attempt != 0 && r.term == term && attempt >= r.attempt
 }
 
 // ReadDone answers a read round: once Index is applied, the state contains
@@ -62,7 +68,7 @@ func (c *Core) ReadIndex() uint64 {
 
 func (c *Core) startRound() {
 	if r := &c.reads; r.next != 0 && len(r.open) < r.window() {
-		r.open, r.next = append(r.open, round{number: r.next, tick: c.tick}), 0
+		r.open, r.next = append(r.open, round{number: r.next, tick: c.tick, commit: c.commit}), 0
 		c.requestIndex()
 	}
 }
@@ -114,7 +120,7 @@ func (c *Core) attemptOf(id []byte) uint64 {
 func (c *Core) finishRounds(s raft.ReadState) {
 	reads, attempt, n := &c.reads, c.attemptOf(s.RequestCtx), 0
 	for _, r := range reads.open {
-		if r.attempt == 0 || r.term != c.term || attempt < r.attempt {
+		if !r.answeredBy(attempt, c.term) {
 			break
 		}
 		c.work.Reads = append(c.work.Reads, ReadDone{r.number, s.Index})

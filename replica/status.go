@@ -39,7 +39,8 @@ type Status struct {
 	Outgoing       []uint64 // in a joint configuration, the outgoing voters
 	Learners       []uint64
 	RemovalPending bool // this member's removal is in its log, but not applied
-	LostLog        bool // this member has lost entries that it had acknowledged: see lostlog.go
+	LostLog        bool // this member has lost entries that it had acknowledged: see mismatch.go
+	Ahead          bool // this member has committed entries that its leader lacks: see mismatch.go
 
 	Progress []Progress // of the other members, by id; only while leading
 
@@ -123,7 +124,8 @@ func (c *Core) Status(all bool) Status {
 		Outgoing:       c.members.GetVotersOutgoing(),
 		Learners:       c.members.GetLearners(),
 		RemovalPending: c.removalIndex > c.applied,
-		LostLog:        c.lostLog.proven(),
+		LostLog:        c.mismatch.proven && c.mismatch.side == behind,
+		Ahead:          c.mismatch.proven && c.mismatch.side == ahead,
 		SlowReads:      c.reads.retries,
 		Dropped:        c.dropped,
 	}

@@ -188,8 +188,8 @@ var mutants = []mutant{
 		like: "20418: a late answer to an earlier read",
 		file: "replica/readindex.go",
 		edits: []string{
-			`|| attempt < r.attempt {`,
-			`|| attempt == 0 {`,
+			`&& attempt >= r.attempt`,
+			`&& attempt != 0`,
 		},
 		foundBy: []suite{simulation},
 	},

@@ -101,7 +101,10 @@ func (s *site) connected(m *member, id uint64) bool {
 		from.rejections[id] = accident.Rejection{Reason: rejection}
 		return false
 	}
-	if from.check(to) != 0 {
+	if rejection := from.check(to); rejection != 0 {
+		if rejection == lineage.Outdated && to.m.r.Status().Leader != 0 {
+			from.rejections[id] = accident.Rejection{Reason: rejection, Reversed: true}
+		}
 		return false
 	}
 	if m.w != to.m.w || s.excluded[m] || s.excluded[to.m] {
@@ -178,7 +181,7 @@ func (p *process) publish() {
 func (s *site) judge(p *process) {
 	m := p.m
 	verdict := accident.Evidence{
-		View: m.state.View(), Own: p.ownRun(), LostLog: m.r.Status().LostLog,
+		View: m.state.View(), Own: p.ownRun(), LostLog: m.r.Status().LostLog, Ahead: m.r.Status().Ahead,
 		Rejections: p.rejections, Foreigner: p.foreigner,
 	}.Judge()
 	if p.foreigner = nil; verdict == nil {

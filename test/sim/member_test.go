@@ -390,6 +390,9 @@ func (m *member) observeStatus() {
 	w := m.w
 	s := m.r.Status()
 	w.oracle.checkVoters(m, s)
+	if s.Ahead {
+		w.fail("%v is ahead of its leader, although no quorum has lost its data", m)
+	}
 	m.observeRecovery()
 	if s.Role == replica.Leader {
 		if s.Term == m.ledTerm && m.run != m.ledRun {

@@ -19,12 +19,16 @@ const (
 	SecondCluster
 	Outvoted
 	Dropped // not a result of Judge
+	Ahead
 )
 
 // Rejection is the response of a member that rejects this one.
 type Rejection struct {
 	Reason lineage.Rejection
 	Text   string
+
+	// Reversed means that this member rejects the other one as Outdated, although that has a leader.
+	Reversed bool
 }
 
 // Foreigner is an authenticated caller of another history that takes this member for one of its own cluster.
@@ -38,6 +42,7 @@ type Evidence struct {
 	View       *state.View
 	Own        state.Run
 	LostLog    bool                 // see replica.Status
+	Ahead      bool                 // see replica.Status
 	Rejections map[uint64]Rejection // by the member that rejects this one
 	Foreigner  *Foreigner           // nil: none has called
 }
@@ -53,7 +58,7 @@ type Verdict struct {
 // working cluster, and no minority can stop it.
 func (e Evidence) Judge() *Verdict {
 	v := e.View
-	if !e.LostLog && e.Foreigner == nil && len(e.Rejections) == 0 {
+	if !e.LostLog && !e.Ahead && e.Foreigner == nil && len(e.Rejections) == 0 {
 		return nil
 	}
 	if v.Lineage.Origin == lineage.Restored && !v.Published() {
@@ -61,7 +66,7 @@ func (e Evidence) Judge() *Verdict {
 	}
 	var urls, rejecting []string
 	var outdated, duplicate string
-	voters := 0
+	voters, rolledBack := 0, 0
 	for _, m := range v.Members() {
 		if m.ID != e.Own.Member && !m.Witness {
 			urls = append(urls, m.PeerURLs...)
@@ -70,7 +75,10 @@ func (e Evidence) Judge() *Verdict {
 			voters++
 		}
 		r, rejects := e.Rejections[uint64(m.ID)]
-		if !rejects {
+		if r.Reversed && !m.Learner {
+			rolledBack++
+		}
+		if !rejects || r.Reversed {
 			continue
 		}
 		says := fmt.Sprintf("%s says: %s", strings.Join(m.PeerURLs, ","), r.Text)
@@ -92,6 +100,10 @@ func (e Evidence) Judge() *Verdict {
 		return &Verdict{LostData, "it has acknowledged entries that are not in its log", urls}
 	case outdated != "" && !published:
 		return &Verdict{LostData, outdated, urls}
+	case e.Ahead:
+		return &Verdict{Ahead, "its leader lacks entries that it has applied", urls}
+	case rolledBack > voters/2:
+		return &Verdict{Ahead, "it has recorded later starts of most voters", urls}
 	case len(rejecting) > voters/2:
 		return &Verdict{Outvoted, rejecting[0], urls}
 	case f != nil && len(v.Members()) == 1 && v.Lineage.Origin == lineage.Bootstrapped &&

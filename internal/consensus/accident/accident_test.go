@@ -44,12 +44,23 @@ func TestJudge(t *testing.T) {
 		}
 		return all
 	}
+	reversed := func(ids ...uint64) map[uint64]Rejection {
+		all := map[uint64]Rejection{}
+		for _, id := range ids {
+			all[id] = Rejection{Reason: lineage.Outdated, Reversed: true}
+		}
+		return all
+	}
 	for name, tt := range map[string]struct {
 		Evidence
 		want Kind
 	}{
 		"clone":                       {Evidence{View: view(3), Rejections: by(lineage.Duplicate, 2)}, Cloned},
 		"short log":                   {Evidence{View: view(3, published), LostLog: true}, LostData},
+		"ahead of the leader":         {Evidence{View: view(3, published), Ahead: true}, Ahead},
+		"most voters are outdated":    {Evidence{View: view(3), Rejections: reversed(2, 3)}, Ahead},
+		"one voter is outdated":       {Evidence{View: view(3), Rejections: reversed(2)}, 0},
+		"one of two is outdated":      {Evidence{View: view(2), Rejections: reversed(2)}, 0},
 		"outdated at the start":       {Evidence{View: view(3), Rejections: by(lineage.Outdated, 2)}, LostData},
 		"outdated, says a minority":   {Evidence{View: view(3, published), Rejections: by(lineage.Outdated, 2)}, 0},
 		"outdated, says a non-member": {Evidence{View: view(3), Rejections: by(lineage.Outdated, 9)}, 0},
