@@ -119,7 +119,7 @@ func (m *Member) confirmHistory(ctx context.Context, term state.Term) error {
 			q = state.HistoryRequest{ID: first.ID, Origin: first.Origin}
 		case !m.o.ForceNew || view.Lineage.ID == renewed:
 			return nil
-		case len(view.Members()) == 1: // the others are removed
+		case m.renewsHistory(view):
 			q = state.HistoryRequest{ID: renewed, Replaces: view.Lineage.ID, Origin: lineage.Restored}
 		}
 		command := state.Command{Kind: state.SetHistory, Term: term, Encoded: q.Append(nil)}
@@ -133,6 +133,12 @@ func (m *Member) confirmHistory(ctx context.Context, term state.Term) error {
 		case <-ticker.C:
 		}
 	}
+}
+
+// renewsHistory reports whether --force-new-cluster has removed the other members, and the new history ID is due.
+func (m *Member) renewsHistory(v *state.View) bool {
+	return m.o.ForceNew && v.Supports(state.SetHistory) && v.Lineage.ID != m.identity.get().renewed &&
+		len(v.Members()) == 1
 }
 
 // firstHistory returns the lineage to confirm. Its ID is zero if that cannot be decided yet. If this member ran an

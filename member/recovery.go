@@ -7,11 +7,14 @@ import (
 )
 
 // Recovered reports whether this member has applied everything that it may have served
-// before it started, or has caught up if it is new.
-func (m *Member) Recovered() bool { return m.replica.Status().Recovery == replica.Recovered }
+// before it started, or has caught up if it is new. After --force-new-cluster it also needs its new
+// history ID, which it can no longer get once another member has joined.
+func (m *Member) Recovered() bool {
+	return m.replica.Status().Recovery == replica.Recovered && !m.renewsHistory(m.View())
+}
 
-// AwaitRecovery returns once this member serves clients, or with the error of ctx. That is when Recovered is true,
-// and a new cluster has raised its format.
+// AwaitRecovery returns once this member serves clients, or with the error of ctx. That is when it has applied those
+// entries, and a new cluster has raised its format.
 func (m *Member) AwaitRecovery(ctx context.Context) error {
 	if err := m.awaitReplay(ctx); err != nil || m.firstRaise == nil {
 		return err
@@ -24,7 +27,7 @@ func (m *Member) AwaitRecovery(ctx context.Context) error {
 	}
 }
 
-// awaitReplay returns once Recovered is true, or with the error of ctx.
+// awaitReplay returns once the replica has recovered, or with the error of ctx.
 func (m *Member) awaitReplay(ctx context.Context) error {
 	for s := m.replica.Status(); s.Recovery != replica.Recovered; s = m.replica.Status() {
 		select {

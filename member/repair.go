@@ -133,6 +133,9 @@ func (r *repair) run(ctx context.Context, founders []state.Member) (err error) {
 			}
 		}
 	}
+	for id, rejection := range r.peers.Rejections() {
+		r.reasons[id] = rejection
+	}
 	var reasons strings.Builder
 	for _, id := range slices.Sorted(maps.Keys(r.reasons)) {
 		fmt.Fprintf(&reasons, " (%x: %v)", id, r.reasons[id])

@@ -119,7 +119,8 @@ func (r Reason) remedy() string {
 	switch r {
 	case WrongCluster:
 		return "one of the two members was started with another cluster token or member list, or has the data of " +
-			"another cluster: determine which one, and rejoin it with an empty data directory ('kvorum rejoin')"
+			"another cluster: determine which one, and rejoin it with an empty data directory ('kvorum rejoin'). " +
+			"If most voters have lost their data, use 'kvorum recover' instead"
 	case WrongMember:
 		return "two members share an address or a data directory: give each its own"
 	case Removed:

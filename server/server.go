@@ -33,7 +33,6 @@ import (
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/tracing"
-	"github.com/kvorum/kvorum/wal"
 )
 
 // A server should stop within 1.5 s. These phases may take the time below; the
@@ -247,31 +246,22 @@ func (s *Server) run(ctx context.Context) error {
 // openMember opens the member that the data directory belongs to. If the directory
 // is new, it first founds or joins a cluster.
 func (s *Server) openMember(ctx context.Context, joining *bootstrap.Handler) (*member.Member, error) {
-	switch {
-	case !s.dir.Identity.Removed:
-	case s.Settings.InitialClusterState == "auto" || bootstrap.AddedAgain(ctx, bootstrapOptions(s.Settings, s.listeners, joining, s.log), s.dir.Identity):
-		s.log.Info("this member was removed from the cluster; it deletes its data and joins again as a new one", "data-dir", s.dir.Path)
-		if err := wal.Delete(wal.Options{Dir: logDir(s.Settings, s.dir)}); err != nil {
-			return nil, err
-		}
-		if err := s.dir.Forget(); err != nil {
-			return nil, err
-		}
-	default:
+	o, removed := bootstrapOptions(s.Settings, s.listeners, joining, s.log), s.dir.Identity.Removed
+	if removed && !bootstrap.AddedAgain(ctx, o, s.dir.Identity) {
 		return nil, fmt.Errorf("%w and cannot return: replace it with a new one, as 'kvorum rejoin --help' describes", member.ErrRemoved)
 	}
 	var genesis state.Genesis
-	if !s.dir.Identity.Started && !s.dir.Identity.Restored {
+	if removed || !s.dir.Identity.Started && !s.dir.Identity.Restored {
 		if err := s.checkBootstrap(ctx); err != nil {
 			return nil, err
 		}
 		// Until the first log and table are on disk, the member has promised nothing
 		// and can be founded again.
-		id, first, err := bootstrap.Begin(ctx, bootstrapOptions(s.Settings, s.listeners, joining, s.log))
+		id, first, err := bootstrap.Begin(ctx, o)
 		if err != nil {
 			return nil, err
 		}
-		if err := s.dir.SaveIdentity(id); err != nil {
+		if err := s.dir.Adopt(o, id); err != nil {
 			return nil, err
 		}
 		genesis = first
@@ -285,25 +275,28 @@ func (s *Server) openMember(ctx context.Context, joining *bootstrap.Handler) (*m
 	s.listeners.identify(s.Settings, s.dir.Identity.Member)
 	options := memberOptions(s.Settings, s.dir, genesis, s.listeners, s.metrics, s.log)
 	options.Latency, options.Tracer = s.latency, s.tracer
-	refused := false
-	if options.ForceNew {
-		options.MayForce = func(members []state.Member) bool {
-			err := bootstrap.MayContinueAlone(ctx, bootstrapOptions(s.Settings, s.listeners, joining, s.log), s.dir.Identity, members)
-			if refused = err != nil; refused && ctx.Err() == nil {
-				s.log.Error("--force-new-cluster has no effect, because there could be two clusters. If the remaining members do not form a quorum, 'kvorum recover' finds the best data directory", "reason", err, "data-dir", s.dir.Path)
-			}
-			return !refused
+	forced := s.Settings.ForceNewCluster // now, earlier, or needlessly
+	if forced && s.dir.Identity.Started {
+		options.Check = func(v *state.View) error {
+			now, err := s.mayForce(ctx, o, v)
+			forced = now || s.dir.Identity.Forced
+			return err
 		}
-	} else if s.Settings.ForceNewCluster {
-		s.log.Warn("--force-new-cluster has no effect: it was applied already, or there was no data. Remove the flag. It takes effect again only after one start without it", "data-dir", s.dir.Path)
+		options.MayForce = func([]state.Member) bool { return forced }
 	}
 	m, err := s.openStorage(ctx, options)
 	if err != nil {
 		return nil, err
 	}
+	if forced && !options.ForceNew {
+		s.log.Warn("--force-new-cluster has no effect: it was applied already, or there was no data. Remove the flag. It takes effect again only after one start without it", "data-dir", s.dir.Path)
+	}
 	// Recorded afterwards: after a crash in between, opening again does no harm.
 	id := s.dir.Identity
-	id.Started, id.Forced, id.Certified = true, s.Settings.ForceNewCluster && !refused, s.Settings.PeerTLS.Cluster
+	id.Started, id.Forced, id.ForcedAt, id.Certified = true, forced, "", s.Settings.PeerTLS.Cluster
+	if forced {
+		id.ForcedAt = addressList(s.Settings.InitialAdvertisePeerURLs.Strings())
+	}
 	if id != s.dir.Identity {
 		if err := s.dir.SaveIdentity(id); err != nil {
 			return nil, errors.Join(err, m.Close())
@@ -462,7 +455,8 @@ func (s *Server) propose(ctx context.Context, kind state.Kind, request proto.Mes
 		cancel()
 		switch {
 		case errors.Is(err, fault.Stopped):
-			return nil // Run returns the reason
+			<-ctx.Done() // Run returns the reason; until then, the server must not report that it is ready
+			return nil
 		case err != nil:
 			s.log.Warn("still waiting to publish this member to the cluster", "error", err)
 		case out.Refusal == nil, out.Refusal == fault.MemberNotFound: // removed: the member is about to stop

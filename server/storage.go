@@ -22,7 +22,13 @@ func (s *Server) openStorage(ctx context.Context, o member.Options) (*member.Mem
 	o.Dir, o.Replica.Log.WAL.FloorFile = s.dir.Path, bootstrap.FloorFile(s.dir.Path)
 	o.OldData = func() ([]string, error) { return s.dir.OldData(logDir(s.Settings, s.dir)) }
 	if o.Restored = s.dir.Identity.Restored; o.Restored {
-		o.Check = func(v *state.View) error { return bootstrap.CheckRestored(s.Settings, len(v.Members())) }
+		next := o.Check
+		o.Check = func(v *state.View) error {
+			if err := bootstrap.CheckRestored(s.Settings, len(v.Members())); err != nil || next == nil {
+				return err
+			}
+			return next(v)
+		}
 	}
 	var founders []state.Member
 	for _, seed := range s.Settings.InitialCluster {

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/shell"
 	"github.com/kvorum/kvorum/member"
 )
 
@@ -22,26 +21,33 @@ func (d *DataDir) Remedy(s *config.Server, stopped error) error {
 	if !errors.As(stopped, &a) {
 		return stopped
 	}
-	advice := rejoinAdvice(d.Path, a.PeerURLs)
+	rejoin := rejoinAdvice(d.Path, a.PeerURLs)
+	keep := fmt.Sprintf(". To continue with the data of this member instead, stop the others and run `%s`",
+		d.RecoverCommand())
+	if s.Witness {
+		keep = ""
+	}
 	switch a.Accident {
-	case member.LostData:
-		if s.InitialClusterState == "auto" {
-			_, err := d.requestRejoin(s.Join, "")
-			return errors.Join(fmt.Errorf("%w: when it is started again, it joins as a new member", a), err)
-		}
-		advice = "to rejoin it as a new member, " + advice
 	case member.Cloned:
-		advice = "to make it an additional member, give it its own name and addresses, " + advice
+		return d.recordStop(fmt.Errorf("%w: to make it an additional member, give it its own name and addresses, %s",
+			a, rejoin))
 	case member.SecondCluster:
-		advice = "to return to the original cluster, " + advice
+		return d.recordStop(fmt.Errorf("%w: to return to the original cluster, %s", a, rejoin))
 	case member.Dropped:
 		return fmt.Errorf("%w: to join that cluster, %s. To keep the data of this member instead, stop that "+
-			"one first", a, advice)
+			"one first", a, rejoin)
 	case member.Outvoted:
-		return fmt.Errorf("%w: if their data is correct, %s. To continue with the data of this member "+
-			"instead, stop the others and run `kvorum recover %s`", a, advice, shell.Quote(d.Path))
+		return fmt.Errorf("%w: if their data is correct, %s%s", a, rejoin, keep)
+	case member.Ahead: // never automatic: this member may have the only copy of acknowledged writes
+		return d.recordStop(fmt.Errorf("%w: to discard those changes, %s%s", a, rejoin, keep))
 	}
-	return d.recordStop(fmt.Errorf("%w: %s", a, advice))
+	var requestErr error
+	rejoin = "to rejoin it as a new member, " + rejoin
+	if s.InitialClusterState == "auto" {
+		_, requestErr = d.requestRejoin(s.Join, "")
+		rejoin = "when it is started again, it joins as a new member"
+	}
+	return errors.Join(d.recordStop(fmt.Errorf("%w: %s. If %s", a, rejoin, quorumAdvice(d.Path))), requestErr)
 }
 
 // RefuseBootstrap returns and records the error of a server without data that members on these hosts are calling.

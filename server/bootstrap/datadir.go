@@ -83,6 +83,9 @@ type Identity struct {
 	// members that have joined since.
 	Forced bool `json:"forced,omitempty"`
 
+	// ForcedAt are the peer URLs of the last start while Forced is set. They tell the member from a copy of it.
+	ForcedAt string `json:"forced_at,omitempty"`
+
 	// Certified is set while the member uses certificates that its cluster makes itself.
 	// If they are lost, it must not go on without TLS.
 	Certified bool `json:"certified,omitempty"`
@@ -106,7 +109,7 @@ func NewIdentity() Identity {
 }
 
 // ReadIdentity returns the identity in a directory that may be open already, or zero if it is
-// new. It returns an error if no server of this version can run on the directory.
+// new or its member is to be replaced. It returns an error if no server of this version can run on the directory.
 func ReadIdentity(path string) (Identity, error) {
 	if _, err := os.Stat(filepath.Join(path, "member", "snap", "db")); err == nil {
 		return Identity{}, fmt.Errorf("data directory %s contains the data of an etcd server: to import it, stop etcd, run \"kvorum import %[1]s --data-dir NEW\" and start with --data-dir NEW; otherwise choose another --data-dir", path)
@@ -124,7 +127,7 @@ func ReadIdentity(path string) (Identity, error) {
 		return Identity{}, fmt.Errorf("data directory %s is not writable (%w): %s, or choose another --data-dir", path, err, takeOver(path))
 	}
 	d := DataDir{Path: path}
-	err := d.read()
+	err := d.readUnlessReplaced()
 	return d.Identity, err
 }
 
@@ -150,7 +153,7 @@ func OpenDataDir(path string) (*DataDir, error) {
 	if err := d.acquire(); err != nil {
 		return nil, err
 	}
-	if err := d.read(); err != nil {
+	if err := d.readUnlessReplaced(); err != nil {
 		d.Close()
 		return nil, err
 	}
@@ -248,20 +251,35 @@ func (d *DataDir) lockFile(f *os.File, lock func(*os.File) error) error {
 	holder, _ := os.ReadFile(f.Name())
 	f.Close()
 	if errors.Is(err, filelock.ErrLocked) {
-		return fmt.Errorf("data directory %s is in use by process %s: stop it, or choose another directory", d.Path, describeProcess(string(holder)))
+		return fmt.Errorf("data directory %s is in use by process %s: stop it, or choose another directory", d.Path, describeProcess(string(holder), f.Name()))
 	}
 	return fmt.Errorf("lock %s: %w", f.Name(), err)
 }
 
-func describeProcess(holder string) string {
+// describeProcess describes the holder of a lock. Its ID is that of another process, or of none, if the holder runs in
+// another PID namespace. So the process is named only if it has the lock file open.
+func describeProcess(holder, lock string) string {
 	pid := strings.TrimSpace(holder)
 	if pid == "" {
 		return "(unknown)"
 	}
-	if command, err := os.ReadFile(filepath.Join("/proc", pid, "comm")); err == nil {
-		return pid + " (" + strings.TrimSpace(string(command)) + ")"
+	_, noProc := os.Stat("/proc/self/fd")
+	files, err := os.ReadDir(filepath.Join("/proc", pid, "fd"))
+	if noProc != nil || errors.Is(err, fs.ErrPermission) {
+		return pid
 	}
-	return pid
+	locked, _ := os.Stat(lock)
+	for _, f := range files {
+		open, err := os.Stat(filepath.Join("/proc", pid, "fd", f.Name()))
+		if errors.Is(err, fs.ErrPermission) {
+			return pid
+		}
+		if err == nil && os.SameFile(open, locked) {
+			command, _ := os.ReadFile(filepath.Join("/proc", pid, "comm"))
+			return pid + " (" + strings.TrimSpace(string(command)) + ")"
+		}
+	}
+	return pid + " of another container or machine"
 }
 
 func (d *DataDir) identityFile() string { return filepath.Join(d.Path, identityName) }
@@ -333,20 +351,6 @@ func (d *DataDir) SaveIdentity(id Identity) error {
 	}
 	d.Identity = id
 	return nil
-}
-
-// Forget deletes the data of a removed member except its log, which has to be deleted before. Then the
-// directory is that of a new one. The identity comes last: until then, the next start continues.
-func (d *DataDir) Forget() error {
-	for _, path := range []string{
-		filepath.Join(d.Path, "table"), filepath.Join(d.Path, "received"), FloorFile(d.Path), d.identityFile(),
-	} {
-		if err := os.RemoveAll(path); err != nil {
-			return fmt.Errorf("delete the data of the removed member: %w", err)
-		}
-	}
-	d.Identity = Identity{}
-	return durable.SyncDir(d.Path)
 }
 
 // writeDurably replaces a file. What a crash leaves of it is overwritten by the next call.

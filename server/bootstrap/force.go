@@ -88,7 +88,7 @@ func (j *joiner) mayForce(ctx context.Context) error {
 			cancel()
 			response := (*statusError)(nil)
 			switch answered := errors.As(err, &response); {
-			case header.Get(founderHeader) != "": // it has no data
+			case header.Get(founderHeader) != "", header.Get(rejoinHeader) != "": // it has no data that it may use
 			case err != nil && !answered:
 				unknown = true
 			case answered && response.code == http.StatusServiceUnavailable && header.Get(nameHeader) == "":

@@ -74,12 +74,15 @@ func TestMayForce_Auto(t *testing.T) {
 	without, with, starting := new(Handler), new(Handler), new(Handler)
 	without.waiting.Store(&waiting{"a:2380", "b"})
 	with.waiting.Store(&waiting{name: "b"})
+	rejoining := new(Handler)
+	rejoining.waiting.Store(&waiting{})
 	for _, tt := range []struct {
 		other *Handler // nil: it cannot be reached
 		want  string   // in the reason; empty: it may
 	}{
 		{nil, ""},
 		{without, ""},
+		{rejoining, ""},
 		{with, "http://b:2380 has data, too"},
 		{starting, "http://b:2380 is starting"},
 	} {

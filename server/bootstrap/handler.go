@@ -26,12 +26,13 @@ type Handler struct {
 // joiner.mayForce.
 type waiting struct {
 	founder string // address of the member that founds the cluster; "": this one has data
-	name    string // of this member
+	name    string // of this member; "": it rejoins, so its data do not count
 }
 
 const (
 	founderHeader = "Kvorum-Founder"
 	nameHeader    = "Kvorum-Name"
+	rejoinHeader  = "Kvorum-Rejoins"
 
 	// tokenHeader contains the --initial-cluster-token of a member, escaped.
 	tokenHeader = "Kvorum-Cluster-Token"
@@ -42,7 +43,9 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		mux.ServeHTTP(w, r)
 		return
 	}
-	if own := h.waiting.Load(); own != nil {
+	if own := h.waiting.Load(); own != nil && own.name == "" {
+		w.Header().Set(rejoinHeader, "true")
+	} else if own != nil {
 		w.Header().Set(nameHeader, own.name)
 		if own.founder != "" {
 			w.Header().Set(founderHeader, own.founder)

@@ -59,8 +59,11 @@ func explicit(token string) string {
 func (j *joiner) run(ctx context.Context) (Identity, error) {
 	if j.auto() {
 		j.Handler.waiting.Store(&waiting{j.Settings.Join[0], j.request.Name})
-		defer j.Handler.waiting.Store(nil)
 	}
+	if j.request.Rejoin {
+		j.Handler.waiting.Store(&waiting{})
+	}
+	defer j.Handler.waiting.Store(nil)
 	j.Logger.Info("looking for the cluster to join", "join", j.Settings.Join, "name", j.request.Name, "peer-urls", j.request.PeerURLs)
 	reached := time.Now()
 	logged, loggedAt := "", time.Time{}
@@ -95,7 +98,8 @@ func (j *joiner) run(ctx context.Context) (Identity, error) {
 		case j.request.Rejoin && time.Since(reached) > j.reachTimeout:
 			return Identity{}, fmt.Errorf("rejoin: no member can be reached: check that one runs at %s. If the "+
 				"certificates of this member are not those of the cluster, run the command that 'kvorum join-token "+
-				"--rejoin' prints on a member: %w", strings.Join(j.Settings.Join, ","), err)
+				"--rejoin' prints on a member. If %s: %w", strings.Join(j.Settings.Join, ","),
+				quorumAdvice(j.Settings.DataDir), err)
 		case !j.auto() && time.Since(reached) > j.reachTimeout:
 			return Identity{}, fmt.Errorf("join: no member can be reached: check that one runs at an address of --join, that it listens on more than localhost if it is on another machine, and that either both use TLS or neither does: %w", err)
 		}
@@ -105,7 +109,11 @@ func (j *joiner) run(ctx context.Context) (Identity, error) {
 		}
 		if reason != logged || time.Since(loggedAt) > logInterval {
 			logged, loggedAt = reason, time.Now()
-			j.Logger.Warn("waiting to be added to the cluster", "reason", reason)
+			attrs := []any{"reason", reason}
+			if j.request.Rejoin || j.request.Replace && response != nil {
+				attrs = append(attrs, "remedy", "if "+quorumAdvice(j.Settings.DataDir))
+			}
+			j.Logger.Warn("waiting to be added to the cluster", attrs...)
 		}
 		select {
 		case <-ctx.Done():

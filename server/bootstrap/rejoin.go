@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -21,7 +20,11 @@ import (
 
 // A member whose data are lost or wrong returns as a new member, because it may have forgotten votes. How it has to
 // be started for that would depend on its flags, and those of the first member would bootstrap a second cluster. So
-// "kvorum rejoin" leaves a request in the data directory, which overrides the flags until the member has joined.
+// "kvorum rejoin" leaves a request in the data directory, which overrides the flags until the member has joined. With
+// --initial-cluster-state=auto, a member that was rolled back or removed leaves the same request.
+//
+// The request gives up no data. The server first asks the cluster to replace the member, which a quorum has to commit.
+// Only then does Adopt set the data aside. Without a quorum the data stay in place, for "kvorum recover".
 
 const (
 	rejoinName  = datamark.Rejoin
@@ -51,14 +54,34 @@ func rejoinAdvice(dataDir string, peerURLs []string) string {
 	return fmt.Sprintf("run `%s`, and start the server as before", RejoinCommand(dataDir, peerURLs))
 }
 
+// RecoverCommand returns the command that creates a new cluster from the data in the directory.
+func (d *DataDir) RecoverCommand() string {
+	path, err := filepath.Abs(d.Path)
+	if err != nil {
+		path = d.Path
+	}
+	return "kvorum recover " + shell.Quote(path)
+}
+
+// quorumAdvice says how to continue if no quorum can replace the member of a data directory.
+func quorumAdvice(dataDir string) string {
+	const advice = "the other members cannot form a quorum, stop all members and run "
+	for _, dir := range append([]string{dataDir}, datamark.SetAside(dataDir)...) {
+		if d := (DataDir{Path: dir}); isDir(filepath.Join(dir, "table")) && (d.read() != nil || !d.Identity.Witness) {
+			return advice + "`" + d.RecoverCommand() + "`, adding the data directories of the others"
+		}
+	}
+	return advice + "'kvorum recover' with their data directories"
+}
+
 // lostAdvice is rejoinAdvice for an empty data directory.
 func lostAdvice(dataDir string, peerURLs []string) string {
 	return "mount its disk if that is missing, but do not put back an older copy; otherwise " +
 		rejoinAdvice(dataDir, peerURLs)
 }
 
-// RequestRejoin makes the next server on a data directory set its data aside and join a cluster, in place of the
-// member with the same peer URLs. token may be empty. It returns where the old data will be.
+// RequestRejoin makes the next server on a data directory join a cluster in place of the member with the same peer
+// URLs, and then set its data aside. token may be empty. It returns where the old data will be.
 func RequestRejoin(path string, join []string, token string) (kept string, err error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return "", fmt.Errorf("create data directory: %w", err)
@@ -73,7 +96,7 @@ func RequestRejoin(path string, join []string, token string) (kept string, err e
 }
 
 func (d *DataDir) requestRejoin(join []string, token string) (rejoinRequest, error) {
-	r := rejoinRequest{Join: join, Token: token, Kept: replacedPrefix + time.Now().UTC().Format("20060102T150405.000Z")}
+	r := rejoinRequest{Join: join, Token: token, Kept: newName(replacedPrefix)}
 	if earlier, err := readRejoin(d.Path); err == nil && earlier != nil && !earlier.Emptied {
 		r.Kept = earlier.Kept // it may contain a part of the data already
 	}
@@ -109,8 +132,16 @@ func rejoins(dataDir string) bool {
 	return r != nil
 }
 
+// readUnlessReplaced reads the identity, unless it belongs to data that are to be set aside.
+func (d *DataDir) readUnlessReplaced() error {
+	if r, _ := readRejoin(d.Path); r != nil && !r.Emptied {
+		return nil
+	}
+	return d.read()
+}
+
 // Prepare comes before any other use of the data directory. It returns an error if the server must not start. If
-// a rejoin was requested, it sets the old data aside and changes the settings so that the server joins.
+// a rejoin was requested, it changes the settings so that the server joins.
 func Prepare(s *config.Server, log *slog.Logger) error {
 	if err := checkEtcdLayout(s.DataDir, log); err != nil {
 		return err
@@ -119,27 +150,39 @@ func Prepare(s *config.Server, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	if r == nil {
-		if id, _ := ReadIdentity(s.DataDir); id.Restored && len(s.InitialCluster) <= 1 && !s.PeerTLS.Cluster {
+	d := &DataDir{Path: s.DataDir}
+	if d.read() != nil {
+		d.Identity = Identity{} // what is wrong with the directory is reported when it is opened
+	}
+	id, auto := d.Identity, s.InitialClusterState == "auto"
+	if r == nil && !(id.Removed && auto) {
+		if id.Restored && len(s.InitialCluster) <= 1 && !s.PeerTLS.Cluster {
 			log.Info("this member bootstraps a restored cluster; run this command on each former member",
 				"command", "kvorum rejoin --join "+shell.Quote(strings.Join(s.InitialAdvertisePeerURLs.Strings(), ",")))
 		}
 		return checkStopped(s.DataDir)
 	}
-	d := &DataDir{Path: s.DataDir}
 	if err := d.acquire(); err != nil {
 		return err
 	}
 	defer d.Close()
-	if !r.Emptied {
-		if err := d.empty(r, s.WALDir); err != nil {
-			return fmt.Errorf("set the old data aside: %w", err)
+	switch {
+	case r == nil:
+		log.Info("this member was removed from the cluster; it joins again as a new one", "data-dir", d.Path)
+		request, err := d.requestRejoin(s.Join, "")
+		if r = &request; err != nil {
+			return err
 		}
-		if kept := filepath.Join(d.Path, r.Kept); isDir(kept) {
-			log.Info("set the old data aside; delete it when this member has joined", "directory", kept)
-		}
-	} else if d.read() == nil && d.Identity.Started { // the last start ended just before Joined
+	case r.Emptied && id.Started: // the last start ended just before Joined
 		return d.Joined()
+	case r.Emptied:
+	case isDir(filepath.Join(d.Path, r.Kept)) || s.WALDir != "" && isDir(filepath.Join(s.WALDir, r.Kept)):
+		if err := d.empty(r, s.WALDir, log); err != nil { // the last start ended within Adopt
+			return err
+		}
+	case s.ForceNewCluster && id.Started && !id.Forced && !auto:
+		return fmt.Errorf("--force-new-cluster continues with the data in %s, but 'kvorum rejoin' has requested to "+
+			"replace it: remove the flag, or delete %s", d.Path, filepath.Join(d.Path, rejoinName))
 	}
 	s.Join = r.Join
 	if r.Token != "" {
@@ -150,60 +193,30 @@ func Prepare(s *config.Server, log *slog.Logger) error {
 	return nil
 }
 
-// empty moves everything but the certificates and the audit log to r.Kept. It can be repeated after a crash.
-func (d *DataDir) empty(r *rejoinRequest, walDir string) error {
-	if walDir != "" && !within(d.Path, walDir) {
-		if err := moveContent(walDir, r.Kept, func(string) bool { return false }); err != nil {
-			return err
-		}
+// Adopt gives the directory the identity that Begin has returned. If the directory has the data of a former member,
+// the cluster has replaced that one by now, so Adopt sets the data aside.
+func (d *DataDir) Adopt(o Options, id Identity) error {
+	r, err := readRejoin(d.Path)
+	switch {
+	case err != nil:
+	case r != nil && !r.Emptied:
+		err = d.empty(r, o.Settings.WALDir, o.Logger)
+	case d.Identity.Removed:
+		err = d.giveUp(newName(replacedPrefix), o.Settings.WALDir, o.Logger)
 	}
-	err := moveContent(d.Path, r.Kept, func(name string) bool {
-		return slices.Contains([]string{lockName, reserveName, rejoinName, "tls", etcdDir}, name) ||
-			strings.HasPrefix(name, "audit")
-	})
 	if err != nil {
+		return err
+	}
+	return d.SaveIdentity(id)
+}
+
+// empty gives up the data for a request, and records that.
+func (d *DataDir) empty(r *rejoinRequest, walDir string, log *slog.Logger) error {
+	if err := d.giveUp(r.Kept, walDir, log); err != nil {
 		return err
 	}
 	r.Emptied = true
 	return r.save(d.Path)
-}
-
-// within reports whether path is dir or is below it.
-func within(dir, path string) bool {
-	dir, _ = filepath.Abs(dir)
-	path, _ = filepath.Abs(path)
-	relative, err := filepath.Rel(dir, path)
-	return err == nil && filepath.IsLocal(relative)
-}
-
-// moveContent moves the entries of a directory into a subdirectory, except those that stay.
-func moveContent(dir, subdirectory string, stays func(name string) bool) error {
-	entries, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool {
-		return stays(e.Name()) || datamark.IsEarlierContent(e.Name()) || e.Name() == "lost+found"
-	})
-	if err != nil || len(entries) == 0 {
-		return err
-	}
-	to := filepath.Join(dir, subdirectory)
-	if err := os.MkdirAll(to, 0o700); err != nil {
-		return err
-	}
-	for _, e := range entries {
-		from := filepath.Join(dir, e.Name())
-		if separateVolume(from) { // such as a disk for the log: it has to stay in use
-			err = moveContent(from, subdirectory, func(string) bool { return false })
-		} else {
-			err = os.Rename(from, filepath.Join(to, e.Name()))
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return errors.Join(durable.SyncDir(to), durable.SyncDir(dir))
 }
 
 // Joined deletes the request to rejoin, if there is one. The member has started with its new identity.

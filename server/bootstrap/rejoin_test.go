@@ -1,10 +1,12 @@
 package bootstrap
 
 import (
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -34,10 +36,23 @@ func TestRejoin_SetsDataAsideOnceAndDeletesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 {
+	for start := range 3 {
 		s := &config.Server{DataDir: dir, WALDir: walDir}
 		if err := Prepare(s, log); err != nil || !slices.Equal(s.Join, []string{"m2:2380"}) {
 			t.Fatal(s.Join, err)
+		}
+		d, err := OpenDataDir(dir) // although the old identity is damaged
+		if err != nil {
+			t.Fatal(err)
+		}
+		if start == 0 { // no quorum responds
+			if d.Close(); isDir(kept) || !strings.Contains(quorumAdvice(dir), "`kvorum recover "+dir+"`") {
+				t.Fatalf("the data has moved before a quorum has agreed: %s", quorumAdvice(dir))
+			}
+			continue
+		}
+		if err := errors.Join(d.Adopt(Options{Settings: s, Logger: log}, NewIdentity()), d.Close()); err != nil {
+			t.Fatal(err)
 		}
 		writeFiles(t, dir+"/table/new") // by a start that fails
 	}
@@ -51,6 +66,36 @@ func TestRejoin_SetsDataAsideOnceAndDeletesNothing(t *testing.T) {
 	}
 }
 
+// A move that has begun had the consent of the cluster. It must end even if the quorum is lost by now.
+func TestRejoin_CompletesAnInterruptedMove(t *testing.T) {
+	dir := t.TempDir()
+	kept, err := RequestRejoin(dir, []string{"m2:2380"}, "")
+	writeFiles(t, dir+"/identity.json", dir+"/wal/1.wal", kept+"/table/a")
+	if err := errors.Join(err, Prepare(&config.Server{DataDir: dir}, slog.New(slog.DiscardHandler))); err != nil {
+		t.Fatal(err)
+	}
+	if advice := quorumAdvice(dir); !isDir(kept+"/wal") || !strings.Contains(advice, "`kvorum recover "+kept+"`") {
+		t.Errorf("the data is split, or the advice is wrong: %s", advice)
+	}
+}
+
+func TestLock_NamesOnlyItsHolder(t *testing.T) {
+	if !isDir("/proc/self/fd") {
+		t.Skip("no /proc")
+	}
+	lock, own := filepath.Join(t.TempDir(), lockName), strconv.Itoa(os.Getpid())
+	f, err := os.Create(lock)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := describeProcess(own, lock); !strings.HasPrefix(got, own+" (") {
+		t.Errorf("the holder is %q", got)
+	}
+	if f.Close(); describeProcess(own, lock) != own+" of another container or machine" {
+		t.Errorf("a process with the same ID is %q", describeProcess(own, lock))
+	}
+}
+
 func TestRemedy_RecordsOnlyWhatIsProved(t *testing.T) {
 	for _, tt := range []struct {
 		accident       member.Accident
@@ -59,6 +104,7 @@ func TestRemedy_RecordsOnlyWhatIsProved(t *testing.T) {
 	}{
 		{member.LostData, "new", false, false}, {member.LostData, "auto", true, true}, {member.Cloned, "auto", false, false},
 		{member.SecondCluster, "new", false, false}, {member.Outvoted, "auto", true, false}, {member.Dropped, "new", true, false},
+		{member.Ahead, "auto", false, false},
 	} {
 		d := &DataDir{Path: t.TempDir()}
 		s := &config.Server{DataDir: d.Path, InitialClusterState: tt.state, Join: []string{"a:1", "b:1"}}

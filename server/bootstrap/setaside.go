@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,6 +21,85 @@ const (
 	replacingPrefix = datamark.Replacing
 	replacedPrefix  = datamark.Replaced
 )
+
+// newName returns the name of a new directory for earlier content.
+func newName(prefix string) string { return prefix + time.Now().UTC().Format("20060102T150405.000Z") }
+
+// giveUp moves everything but the certificates and the audit log to the subdirectory kept. Data on other volumes move
+// to such a subdirectory there. It can be repeated after a crash.
+func (d *DataDir) giveUp(kept, walDir string, log *slog.Logger) (err error) {
+	if walDir != "" && !within(d.Path, walDir) {
+		err = moveContent(walDir, kept, true, func(string) bool { return false })
+	}
+	if err == nil {
+		err = moveContent(d.Path, kept, true, func(name string) bool {
+			return slices.Contains([]string{lockName, reserveName, rejoinName, "tls", etcdDir}, name) ||
+				strings.HasPrefix(name, "audit")
+		})
+	}
+	if err != nil {
+		return fmt.Errorf("set the old data aside: %w", err)
+	}
+	if kept = filepath.Join(d.Path, kept); isDir(kept) {
+		log.Info("set the old data aside; delete it when this member has joined", "directory", kept)
+	}
+	d.Identity = Identity{}
+	return nil
+}
+
+// Forget sets the data of a removed member aside. Then the directory is that of a new one.
+//
+// Deprecated: use Adopt, which waits until the cluster has accepted the new member.
+func (d *DataDir) Forget() error {
+	return d.giveUp(newName(replacedPrefix), "", slog.New(slog.DiscardHandler))
+}
+
+// within reports whether path is dir or is below it.
+func within(dir, path string) bool {
+	dir, _ = filepath.Abs(dir)
+	path, _ = filepath.Abs(path)
+	relative, err := filepath.Rel(dir, path)
+	return err == nil && filepath.IsLocal(relative)
+}
+
+// moveContent moves the entries of a directory into a subdirectory, except those that stay. The identity moves last,
+// so that the data are never without it. If keepVolumes is set, an entry that is a separate volume stays in use, and
+// its content moves instead.
+func moveContent(dir, subdirectory string, keepVolumes bool, stays func(name string) bool) error {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	var names, last []string
+	for _, e := range entries {
+		switch name := e.Name(); {
+		case stays(name), datamark.IsEarlierContent(name), name == "lost+found":
+		case isIdentity(name):
+			last = append(last, name)
+		default:
+			names = append(names, name)
+		}
+	}
+	if names = append(names, last...); err != nil || len(names) == 0 {
+		return err
+	}
+	to := filepath.Join(dir, subdirectory)
+	if err := os.MkdirAll(to, 0o700); err != nil {
+		return err
+	}
+	for _, name := range names {
+		from := filepath.Join(dir, name)
+		if keepVolumes && separateVolume(from) {
+			err = moveContent(from, subdirectory, true, func(string) bool { return false })
+		} else {
+			err = os.Rename(from, filepath.Join(to, name))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return errors.Join(durable.SyncDir(to), durable.SyncDir(dir))
+}
 
 // CheckStopped returns an error if a server uses a data directory, which must exist.
 func CheckStopped(path string) error {
@@ -58,7 +138,7 @@ func SetAside(path string) (kept string, undo func() error, err error) {
 	}
 	defer d.Close()
 	if from == "" {
-		from = filepath.Join(path, replacingPrefix+time.Now().UTC().Format("20060102T150405.000Z"))
+		from = filepath.Join(path, newName(replacingPrefix))
 		if err := os.Mkdir(from, 0o700); err != nil {
 			return "", nil, err
 		}
@@ -102,16 +182,10 @@ func (d *DataDir) moveTo(dir, finally string) error {
 			return err
 		}
 	}
-	names, err := d.content()
-	for _, name := range names {
-		if err == nil && !isIdentity(name) {
-			err = os.Rename(filepath.Join(d.Path, name), filepath.Join(dir, name))
-		}
-	}
+	err := moveContent(d.Path, filepath.Base(dir), false, func(name string) bool {
+		return slices.Contains([]string{lockName, reserveName, identityName, identityName + newSuffix}, name)
+	})
 	if err != nil {
-		return err
-	}
-	if err := durable.SyncDir(dir); err != nil {
 		return err
 	}
 	return errors.Join(os.Rename(dir, finally), durable.SyncDir(d.Path))

@@ -35,7 +35,8 @@ func TestForceNewCluster_KeepsData(t *testing.T) {
 	// While the others run, it would be a second cluster.
 	c.kill(last)
 	c.join(last, forced...)
-	c.awaitLog(last, "form a quorum without this member")
+	last.refused(t, "form a quorum without this member", "`kvorum recover "+last.dir+"`")
+	c.join(last)
 	last.ready(t, last.client)
 	if list := last.list(t); len(list) != 3 {
 		t.Errorf("members %v", list)
@@ -73,6 +74,9 @@ func TestForceNewCluster_KeepsData(t *testing.T) {
 		wantAll(m)
 	}
 	c.kill(last)
+	// A copy is not that member, although the flag was applied to its data.
+	c.join(last, append(forced, "--initial-advertise-peer-urls=http://"+newSite(t).peer)...)
+	last.refused(t, "--force-new-cluster was already applied")
 	c.join(last, forced...)
 	c.awaitLog(last, "--force-new-cluster has no effect")
 	last.ready(t, last.client)

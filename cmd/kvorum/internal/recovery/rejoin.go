@@ -26,9 +26,10 @@ func RejoinCommand() *cobra.Command {
 		Long: `Rejoin a member to its cluster if its data directory is lost, damaged, rolled back or left
 over from before a restore. This works for any member and for a witness, whatever their flags.
 
-Stop the server, run this command on its machine, and start the server as before. It moves its
-old data into a subdirectory, joins as a new member, and removes the member that had its peer
-address. The other members must have a quorum; otherwise, use "kvorum recover".
+Stop the server, run this command on its machine, and start the server as before. It joins as a
+new member in place of the one that had its peer address, and then moves its old data into a
+subdirectory. Until a quorum of the other members has agreed, the data stays in place; if they
+have no quorum, use "kvorum recover".
 
 To turn a member into a read replica or back, add or remove --replica before that start.
 
