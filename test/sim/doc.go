@@ -22,6 +22,7 @@
 //	restart_test.go  requests to members that start, and the checks of what they serve
 //	identity_test.go  histories and runs: which members connect, and which must stop
 //	accident_test.go  emptied, rolled-back and cloned disks, and second bootstraps
+//	matrix_test.go   the same accidents on one voter, a majority and all voters
 //	oracle_test.go   the committed log, applied to a model of the store, and checks of each member
 //	model_test.go    the model
 //	node_test.go     the model's v2 API

@@ -1,0 +1,421 @@
+package crash
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/wait"
+)
+
+// The matrix causes each accident on one voter, on a majority and on all voters, beside a read replica or a witness,
+// with static flags or with --initial-cluster-state=auto. An operator then runs the commands that the members print.
+// Each cell must end with one cluster that has every key that a surviving member had.
+//
+// The key "early" is written before disks are copied, and "late" afterwards. A client writes "stray" wherever "late"
+// is missing, so a state with both is a mixture of two histories.
+
+// cell is one combination.
+type cell struct {
+	accident string // emptied, cloned, reverted (within a run), outdated (reverted across a restart) or restored
+	scope    string // one, majority or all
+	extra    string // replica or witness
+	flags    string // static or auto
+}
+
+func (c cell) String() string {
+	return strings.Join([]string{c.accident, c.scope, c.extra, c.flags}, "-")
+}
+
+func TestAccidentMatrix_Sample(t *testing.T) {
+	testenv.Full(t)
+	runCells(t, []cell{
+		{"outdated", "all", "replica", "auto"},
+		{"reverted", "all", "replica", "static"},
+		{"outdated", "one", "witness", "auto"},
+	})
+}
+
+func TestAccidentMatrix(t *testing.T) {
+	testenv.Campaign(t)
+	var cells []cell
+	for _, accident := range []string{"emptied", "cloned", "reverted", "outdated", "restored"} {
+		for _, scope := range []string{"one", "majority", "all"} {
+			for _, extra := range []string{"replica", "witness"} {
+				cells = append(cells, cell{accident, scope, extra, "static"}, cell{accident, scope, extra, "auto"})
+			}
+		}
+	}
+	runCells(t, cells)
+}
+
+func runCells(t *testing.T, cells []cell) {
+	t.Parallel()
+	for _, one := range cells {
+		t.Run(one.String(), func(t *testing.T) {
+			t.Parallel()
+			newScene(t, one).run()
+		})
+	}
+}
+
+// scene is the cluster of a cell. Its last member is the replica or the witness.
+type scene struct {
+	*cluster
+	cell
+	founders, affected []*clusterMember
+	witness            *clusterMember            // nil: there is a replica
+	recovered          *clusterMember            // runs on the directory that recover has written
+	logs               map[*clusterMember]string // of processes that have ended since the accident
+}
+
+func newScene(t *testing.T, c cell) *scene {
+	s := &scene{cluster: &cluster{t: t}, cell: c, logs: map[*clusterMember]string{}}
+	for range map[string]int{"replica": 3, "witness": 2}[c.extra] {
+		s.founders = append(s.founders, s.newMember())
+	}
+	if extra := s.newMember(); c.extra == "witness" {
+		s.witness = extra
+	}
+	s.affected = s.members[:map[string]int{"one": 1, "majority": 2, "all": 3}[c.scope]]
+	t.Cleanup(func() {
+		for _, m := range s.members {
+			if t.Failed() && m.process != nil {
+				t.Logf("%s:\n%s%s", m.name, s.logs[m], m.output)
+			}
+		}
+	})
+	s.launch(s.founders...)
+	s.awaitReady(s.founders...)
+	s.launch(s.members[len(s.founders)])
+	s.awaitReady(s.members...)
+	return s
+}
+
+// launch starts members, always with the same flags.
+func (s *scene) launch(members ...*clusterMember) {
+	var urls []string
+	for _, m := range s.founders {
+		urls = append(urls, m.url)
+	}
+	join := "--join=" + strings.Join(urls, ",")
+	for _, m := range members {
+		argv := m.site.flags()
+		switch {
+		case m == s.witness:
+			argv = []string{"witness", "--data-dir=" + m.dir, "--listen-peer-urls=http://" + m.peer, join}
+		case !slices.Contains(s.founders, m):
+			argv = append(argv, "--replica", join)
+		case s.cell.flags == "auto":
+			argv = append(argv, "--initial-cluster-state=auto", join)
+		case m != s.recovered:
+			argv = append(argv, s.initialCluster())
+		}
+		m.process = start(s.t, slices.Concat([]string{kvorum}, argv, []string{
+			"--name=" + m.name, "--initial-advertise-peer-urls=" + m.url, "--heartbeat-interval=50",
+			"--election-timeout=500", "--strict-reconfig-check=false",
+		})...)
+	}
+}
+
+func (s *scene) initialCluster() string {
+	var all []string
+	for _, m := range s.founders {
+		all = append(all, m.name+"="+m.url)
+	}
+	return "--initial-cluster=" + strings.Join(all, ",")
+}
+
+func (s *scene) awaitReady(members ...*clusterMember) {
+	s.t.Helper()
+	for _, m := range members {
+		s.awaitLog(m, "ready to ")
+	}
+}
+
+func (s *scene) killAll(members ...*clusterMember) {
+	for _, m := range members {
+		_ = m.Process.Kill() // or it has ended
+	}
+	for _, m := range members {
+		<-m.ended
+	}
+}
+
+// write writes a key, and waits until all members with data have it.
+func (s *scene) write(key string) {
+	s.t.Helper()
+	if err := insist(s.t, func() error { _, err := s.members[0].client.Put(s.t.Context(), key, "v"); return err }); err != nil {
+		s.t.Fatal(err)
+	}
+	for _, m := range s.members {
+		s.await(m.name+" to have "+key, func() bool { return m == s.witness || slices.Contains(keysAt(m), key) })
+	}
+}
+
+// keysAt returns the keys of a member, or nil if it does not respond soon.
+func keysAt(m *clusterMember, options ...clientv3.OpOption) (keys []string) {
+	ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
+	defer cancel()
+	r, err := m.client.Get(ctx, "", append(options, clientv3.WithPrefix())...)
+	if err != nil {
+		return nil
+	}
+	keys = []string{}
+	for _, kv := range r.Kvs {
+		keys = append(keys, string(kv.Key))
+	}
+	return keys
+}
+
+// copyDisks copies the directories of the affected members at one instant.
+func (s *scene) copyDisks() {
+	for _, m := range s.affected {
+		m.pause(s.t)
+	}
+	for _, m := range s.affected {
+		run(s.t, "cp", "-a", m.dir, m.dir+".copy")
+	}
+	for _, m := range s.affected {
+		if err := m.Process.Signal(syscall.SIGCONT); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+}
+
+func (s *scene) run() {
+	s.write("early")
+	snapshot := filepath.Join(s.t.TempDir(), "snapshot.db")
+	switch s.accident {
+	case "restored":
+		run(s.t, kvorum, "--endpoints="+s.members[0].addr, "--command-timeout=1m", "snapshot", "save", snapshot)
+	case "cloned", "reverted":
+		s.copyDisks()
+	case "outdated":
+		s.killAll(s.affected...)
+		for _, m := range s.affected {
+			run(s.t, "cp", "-a", m.dir, m.dir+".copy")
+		}
+		s.launch(s.affected...)
+		s.awaitReady(s.affected...)
+	}
+	for range 10 { // so that an election does not make up for the lost entries
+		s.write("late")
+	}
+	if s.accident == "cloned" {
+		s.runClones()
+		return
+	}
+
+	s.killAll(s.affected...)
+	for _, m := range s.affected {
+		run(s.t, "rm", "-r", m.dir)
+		switch {
+		case s.accident == "reverted", s.accident == "outdated":
+			run(s.t, "mv", m.dir+".copy", m.dir)
+		case s.accident == "restored" && m != s.witness:
+			run(s.t, kvorum, "snapshot", "restore", snapshot, "--data-dir="+m.dir, "--name="+m.name, s.initialCluster(),
+				"--initial-advertise-peer-urls="+m.url)
+		}
+	}
+	s.launch(s.affected...)
+	stop := s.watchForMixtures()
+	defer stop()
+
+	// A witness has no keys, so with it only an accident of one voter leaves a member with all of them.
+	switch complete := s.witness == nil || s.scope == "one"; {
+	case s.scope == "one":
+		s.operate("late", s.affected, nil)
+	case s.accident == "restored": // on purpose
+		s.operate("early", s.members[min(len(s.affected), len(s.founders)):], nil)
+	case complete && s.accident == "emptied":
+		s.operate("late", s.affected, stop)
+	case complete:
+		s.operate("late", nil, stop)
+	case s.accident != "emptied":
+		s.operate("early", []*clusterMember{s.witness}, stop)
+	case s.scope == "all":
+		s.operate("", nil, nil) // nothing is left, so they bootstrap a new cluster
+	default: // only the witness is left
+		s.await("advice to recover", func() bool { return strings.Contains(s.supervise(s.affected), "kvorum recover") })
+		if keys := keysAt(s.members[0]); keys != nil {
+			s.t.Errorf("an empty member serves %v", keys)
+		}
+	}
+}
+
+// runClones starts the copies at other addresses. They must stop, and nothing else may.
+func (s *scene) runClones() {
+	var clones []*clusterMember
+	for _, original := range s.affected {
+		clone := &clusterMember{site: newSite(s.t), name: original.name}
+		clone.dir = original.dir + ".copy"
+		if original == s.witness {
+			clone.process = start(s.t, kvorum, "witness", "--name="+clone.name, "--data-dir="+clone.dir,
+				"--listen-peer-urls=http://"+clone.peer)
+		} else {
+			s.join(clone, "--initial-advertise-peer-urls="+original.url)
+		}
+		clones = append(clones, clone)
+	}
+	for _, clone := range clones {
+		if code := clone.code(s.t); code != 1 || !strings.Contains(clone.output.String(), "`kvorum rejoin ") {
+			s.t.Errorf("the clone of %s has ended with %d:\n%s", clone.name, code, clone.output)
+		}
+	}
+	s.await("the cluster", func() bool { return s.whole("late") })
+}
+
+// watchForMixtures writes "stray" where that is possible, and reads from all members until stop is called.
+func (s *scene) watchForMixtures() (stop func()) {
+	ctx, cancel := context.WithCancel(s.t.Context())
+	var client sync.WaitGroup
+	client.Go(func() {
+		for strayed := false; ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
+			one, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+			r, err := s.members[0].client.Txn(one).If(clientv3.Compare(clientv3.Version("late"), "=", 0)).
+				Then(clientv3.OpPut("stray", "v")).Commit()
+			cancel()
+			strayed = strayed || err == nil && r.Succeeded
+			for _, m := range s.members {
+				if m == s.witness {
+					continue
+				}
+				if keys := keysAt(m, clientv3.WithSerializable()); slices.Contains(keys, "late") && slices.Contains(keys, "stray") {
+					s.t.Errorf("%s has a mixture: %v", m.name, keys)
+				}
+				if strayed && slices.Contains(keysAt(m), "late") {
+					s.t.Errorf("a linearizable read at %s returns an abandoned key", m.name)
+				}
+			}
+		}
+	})
+	return func() { cancel(); client.Wait() }
+}
+
+var (
+	rejoinAdvice  = regexp.MustCompile("`(kvorum rejoin [^`]*)`")
+	recoverAdvice = regexp.MustCompile("`(kvorum recover [^`]*)`(, adding)?|'kvorum recover'")
+)
+
+// operate follows the printed advice until the cluster is whole and has a key. The operator knows which members have
+// the wrong data. If beforeRecover is not nil, there may be no quorum, and advice to recover takes precedence.
+func (s *scene) operate(key string, wrong []*clusterMember, beforeRecover func()) {
+	s.t.Helper()
+	var advice []string
+	wait.For(s.t, "one cluster, or advice to recover", func() bool {
+		if logs := s.supervise(wrong); beforeRecover != nil {
+			advice = recoverAdvice.FindStringSubmatch(logs)
+		}
+		return advice != nil || s.whole(key)
+	})
+	if advice != nil {
+		beforeRecover()
+		s.recover(advice[1], advice[1] == "" || advice[2] != "")
+		s.await("one cluster", func() bool { return s.whole(key) })
+	}
+}
+
+// supervise restarts members as their logs say, and returns all logs. A wrong member rejoins once that is advised.
+func (s *scene) supervise(wrong []*clusterMember) (logs string) {
+	for _, m := range s.members {
+		ended := !m.running()
+		log := m.output.String()
+		logs += s.logs[m] + log
+		switch command := rejoinAdvice.FindStringSubmatch(log); {
+		case ended && strings.Contains(log, "when it is started again"):
+		case !slices.Contains(wrong, m) || s.logs[m] != "":
+			continue
+		case ended && command != nil:
+			run(s.t, append([]string{kvorum}, strings.Fields(command[1])[1:]...)...)
+		case !ended && strings.Contains(log, "'kvorum rejoin'"): // it only logs that the others reject it
+			s.kill(m)
+			s.rejoin(m)
+		default:
+			continue
+		}
+		s.logs[m] += log
+		s.launch(m)
+	}
+	return logs
+}
+
+// rejoin lets a stopped member rejoin any other founder.
+func (s *scene) rejoin(m *clusterMember) {
+	var others []string
+	for _, other := range s.founders {
+		if other != m {
+			others = append(others, other.url)
+		}
+	}
+	run(s.t, kvorum, "rejoin", "--data-dir="+m.dir, "--join="+strings.Join(others, ","))
+}
+
+// recover stops all members, runs a printed command, and lets the others rejoin the new cluster.
+func (s *scene) recover(command string, addOthers bool) {
+	s.t.Helper()
+	s.killAll(s.members...)
+	argv := strings.Fields(command)
+	if command == "" {
+		argv = []string{"kvorum", "recover"}
+	}
+	for _, m := range s.members {
+		if _, err := os.Stat(m.dir + "/table"); addOthers && err == nil && !slices.Contains(argv, m.dir) {
+			argv = append(argv, m.dir)
+		}
+		s.logs[m] += m.output.String()
+	}
+	s.recovered = s.members[0]
+	s.recovered.dir += ".recovered"
+	out, err := exec.Command(kvorum, append(argv[1:], "--data-dir="+s.recovered.dir)...).CombinedOutput()
+	if s.logs[s.recovered] += fmt.Sprintf("$ %s\n%s", argv, out); err != nil {
+		s.t.Fatalf("%s: %v", argv, err)
+	}
+	s.launch(s.recovered)
+	s.awaitReady(s.recovered)
+	for _, m := range s.members[1:] {
+		run(s.t, kvorum, "rejoin", "--data-dir="+m.dir, "--join="+s.recovered.url)
+		s.launch(m)
+		s.awaitReady(m)
+	}
+}
+
+// whole reports whether all members run in one cluster, and have the same keys, including one unless it is "".
+func (s *scene) whole(key string) bool {
+	var histories, keys []string
+	for _, m := range s.members {
+		if !m.running() || !strings.Contains(m.output.String(), "ready to ") {
+			return false
+		}
+		if m == s.witness {
+			continue
+		}
+		own := keysAt(m)
+		if own == nil || key != "" && !slices.Contains(own, key) {
+			return false
+		}
+		histories, keys = append(histories, s.lineage(m).ID.String()), append(keys, fmt.Sprint(own))
+	}
+	if len(slices.Compact(histories)) != 1 || len(slices.Compact(keys)) != 1 {
+		return false
+	}
+	list, voters := s.members[0].list(s.t), 0
+	for _, m := range list {
+		if !m.IsLearner && m.Name != "" {
+			voters++
+		}
+	}
+	return voters == 3 && len(list) == len(s.members)
+}
