@@ -90,6 +90,9 @@ func (c *Core) contradiction(m *pb.Message) side {
 		if len(m.Entries) != 1 {
 			break
 		}
+		if m.GetIndex() <= c.commit && m.GetTerm() > c.lastTerm { // a read index is an entry of the leader's term
+			return ahead
+		}
 		attempt := c.attemptOf(m.Entries[0].Data)
 		if slices.ContainsFunc(c.reads.open, func(r round) bool {
 			return r.answeredBy(attempt, m.GetTerm()) && m.GetIndex() < r.commit // C2
