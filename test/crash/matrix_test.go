@@ -157,7 +157,8 @@ func (s *scene) killAll(members ...*clusterMember) {
 // write writes a key, and waits until all members with data have it.
 func (s *scene) write(key string) {
 	s.t.Helper()
-	if err := insist(s.t, func() error { _, err := s.members[0].client.Put(s.t.Context(), key, "v"); return err }); err != nil {
+	put := func() error { _, err := s.members[0].client.Put(s.t.Context(), key, "v"); return err }
+	if err := insist(s.t, put); err != nil {
 		s.t.Fatal(err)
 	}
 	for _, m := range s.members {
@@ -293,7 +294,8 @@ func (s *scene) watchForMixtures() (stop func()) {
 				if m == s.witness {
 					continue
 				}
-				if keys := keysAt(m, clientv3.WithSerializable()); slices.Contains(keys, "late") && slices.Contains(keys, "stray") {
+				keys := keysAt(m, clientv3.WithSerializable())
+				if slices.Contains(keys, "late") && slices.Contains(keys, "stray") {
 					s.t.Errorf("%s has a mixture: %v", m.name, keys)
 				}
 				if strayed && slices.Contains(keysAt(m), "late") {
