@@ -331,7 +331,7 @@ func (c *conn) fail(s *stream, err error) {
 		return
 	}
 	if err != nil && (s.method.http != nil || s.pieces != nil && s.headerSent) {
-		c.resetCall(s, http2.ErrCodeInternal) // an HTTP status or a part of the response may have been sent
+		c.resetCall(s, s.resetCode(err)) // an HTTP status or a part of the response may have been sent
 		return
 	}
 	s.answered, s.status = true, statusOf(err)
@@ -349,6 +349,20 @@ func statusOf(err error) *status.Status {
 		st = status.FromContextError(err)
 	}
 	return st
+}
+
+// resetCode returns the code of RST_STREAM for a call that fails after a part of its response was sent. gRPC clients
+// derive the status from it. REFUSED_STREAM, which they report as Unavailable, would claim that the call was not
+// executed. Streams keep INTERNAL_ERROR except at their deadline, because clients resume a watch after it.
+func (s *stream) resetCode(err error) http2.ErrCode {
+	switch code := statusOf(err).Code(); {
+	case s.method.http != nil:
+	case code == codes.DeadlineExceeded:
+		return http2.ErrCodeCancel
+	case code == codes.ResourceExhausted && s.method.unary != nil:
+		return http2.ErrCodeEnhanceYourCalm
+	}
+	return http2.ErrCodeInternal
 }
 
 // resetCall ends a call with a RST_STREAM frame. c.mu is held.

@@ -1,10 +1,6 @@
 package rpc
 
-import (
-	"context"
-
-	"golang.org/x/net/http2"
-)
+import "context"
 
 // LargeMessage is a protobuf message of a streaming method that is encoded while the client reads
 // it. It is never compressed, which gRPC allows for any message of a compressed stream.
@@ -49,7 +45,7 @@ func (ss *serverStream) sendLarge(m *LargeMessage) error {
 	if err != nil {
 		c.mu.Lock()
 		if !s.closed {
-			c.resetCall(s, http2.ErrCodeInternal) // a status cannot follow a part of a message
+			c.resetCall(s, s.resetCode(err)) // a status cannot follow a part of a message
 		}
 		c.mu.Unlock()
 		c.flush()

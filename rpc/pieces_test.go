@@ -251,3 +251,28 @@ func TestPieces_TakeTenMinutesAtMost(t *testing.T) {
 		}
 	})
 }
+
+// TestPieces_EndWithTheCodeOfADeadline expects CANCEL, which clients report as DeadlineExceeded.
+func TestPieces_EndWithTheCodeOfADeadline(t *testing.T) {
+	addr, _ := serveNumbers(t, rpc.Options{})
+	w := dialFrames(t, addr)
+	for id := uint32(1); ; id += 2 {
+		w.sendHeaders(id, false, append(grpcHeaders(unaryCall), "grpc-timeout", "200m")...)
+		w.WriteData(id, true, message(&grpc_testing.SimpleRequest{ResponseSize: 50_000_000}))
+		for ended := false; !ended; {
+			f, err := w.next()
+			if err != nil {
+				t.Fatal(err)
+			}
+			switch f := f.(type) {
+			case *http2.MetaHeadersFrame:
+				ended = f.StreamEnded() // the deadline has passed before the response began
+			case *http2.RSTStreamFrame:
+				if f.ErrCode != http2.ErrCodeCancel {
+					t.Errorf("the call was reset with %v", f.ErrCode)
+				}
+				return
+			}
+		}
+	}
+}
