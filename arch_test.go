@@ -96,7 +96,7 @@ leader                   < member, server
 follow                   < server
 
 audit  < api..., server
-rpc    < api..., server, proxy, proxy/internal/merge, internal/gateway, internal/responselimit, internal/backend
+rpc    < api..., server, proxy, proxy/internal/merge, proxy/internal/upstream, internal/gateway, internal/responselimit, internal/backend
 web    < api..., server
 listen < server, proxy, proxy/internal/upstream
 api/internal/gate    < api...

@@ -181,6 +181,7 @@ var (
 	TimeoutWaitAppliedIndex = row(Unavailable, "etcdserver: request timed out, waiting for the applied index took too long")
 	ReplicaStale            = row(Unavailable, "kvorum: this read replica is not up to date: use another member")
 	Recovering              = row(Unavailable, "kvorum: this member is starting and has not caught up yet: retry, or use another member")
+	HandedBack              = row(Unavailable, "there is no connection available") // not executed: etcd's Go client repeats even a write after this text
 	Unhealthy               = row(Unavailable, "etcdserver: unhealthy cluster")
 	Corrupt                 = row(DataLoss, "etcdserver: corrupt cluster")
 	RequestCanceled         = row(Canceled, "etcdserver: request canceled")

@@ -35,6 +35,7 @@ func TestTexts_MatchEtcdClient(t *testing.T) {
 		LastWithData:      true,
 		OthersBehind:      true,
 		Recovering:        true,
+		HandedBack:        true,
 		ReplicaPromotion:  true,
 		ReplicaStale:      true,
 		PasswordTooLong:   true,                                // the text of a library

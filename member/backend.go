@@ -66,6 +66,7 @@ func (m *Member) Status() backend.Status {
 		Cluster:   state.ClusterID(m.o.Cluster),
 		Member:    state.MemberID(s.ID),
 		Leader:    state.MemberID(s.Leader),
+		CutOff:    s.CutOff(),
 		Learner:   slices.Contains(s.Learners, s.ID),
 		Replica:   m.isReadReplica(),
 		Stale:     m.stale(),

@@ -22,6 +22,19 @@ const (
 	ForwardedCertificate = "forwarded-certificate-bin" // the common name, empty without a verified certificate
 )
 
+// HandBack is a header field by which a proxy says whether it repeats a call on another member if this one does not
+// execute it: "true" or "false". Its last value counts.
+const HandBack = "kvorum-hand-back"
+
+// FromPipe reports whether the client of a call is behind a Pipe.
+func FromPipe(ctx context.Context) bool {
+	from, ok := peer.FromContext(ctx)
+	if ok {
+		_, ok = from.AuthInfo.(inPipe)
+	}
+	return ok
+}
+
 func forwarded(ctx context.Context, field string) string {
 	values := metadata.ValueFromIncomingContext(ctx, field)
 	if len(values) == 0 {

@@ -14,7 +14,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
@@ -29,6 +31,18 @@ func (c *cluster) others(m *clusterMember) (all []*clusterMember) {
 		}
 	}
 	return all
+}
+
+// plainConn returns a connection that retries nothing, so that the member hands no call back.
+func (m *clusterMember) plainConn(t *testing.T) *grpc.ClientConn {
+	t.Helper()
+	conn, err := grpc.NewClient(strings.TrimPrefix(m.client.Endpoints()[0], "http://"),
+		grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return conn
 }
 
 // put writes n keys with values of the given size.
@@ -58,7 +72,7 @@ func TestQuorumLoss_IsTemporary(t *testing.T) {
 	c.await("the last member to lose its leader", func() bool { return c.status(last).Leader == 0 })
 
 	// Without the retries of clientv3, which hide the server's errors.
-	conn := last.client.ActiveConnection()
+	conn := last.plainConn(t)
 	kv := pb.NewKVClient(conn)
 	key := []byte("key0")
 	asks := map[string]func() error{

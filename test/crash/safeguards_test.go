@@ -12,6 +12,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/grpc"
 
@@ -169,10 +170,11 @@ func TestCluster_NoticesFailuresWithoutTimeouts(t *testing.T) {
 	next[1].pause(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+	kv := clientv3.NewKVFromKVClient(pb.NewKVClient(next[0].plainConn(t)), nil)
 	failed := make(chan error, 3)
 	for range cap(failed) {
 		go func() {
-			_, err := next[0].client.Put(ctx, "waiting", "")
+			_, err := kv.Put(ctx, "waiting", "")
 			failed <- err
 		}()
 	}

@@ -108,11 +108,23 @@ func (m *Method) Trace(ctx context.Context) (_ context.Context, sampled bool) {
 
 // Begin counts a unary call, and reports whether this member may answer it. It blocks only
 // while the gate is Recovering, or if its rule requires more than the rights on keys.
-func (m *Method) Begin(ctx context.Context, request any) error {
+func (m *Method) Begin(ctx context.Context, request any) error { return m.begin(ctx, request, false) }
+
+// BeginOrHandBack is Begin for a gRPC call that may block.
+func (m *Method) BeginOrHandBack(ctx context.Context, request any) error {
+	return m.begin(ctx, request, true)
+}
+
+func (m *Method) begin(ctx context.Context, request any, mayHandBack bool) error {
 	m.started.Inc()
 	m.received.Inc()
 	if err := m.calls.clients.count(ctx, false); err != nil {
 		return err
+	}
+	if mayHandBack {
+		if err := m.serveOrHandBack(ctx, request); err != nil {
+			return err
+		}
 	}
 	if err := m.calls.gate.AwaitRecovery(ctx, m.name); err != nil {
 		return err
@@ -222,7 +234,7 @@ func (m *Method) intercept(ctx context.Context, request any, _ *grpc.UnaryServer
 	began, client := time.Now(), m.calls.gate.Client(ctx)
 	ctx, _ = m.Trace(ctx)
 	ctx = m.calls.gate.WithNotes(ctx)
-	if err = m.Begin(ctx, request); err == nil {
+	if err = m.BeginOrHandBack(ctx, request); err == nil {
 		response, err = m.handleGuarded(ctx, request, handle)
 	}
 	m.calls.gate.countLease(client, response)
@@ -270,6 +282,9 @@ func (m *Method) stream(inner grpc.StreamHandler) grpc.StreamHandler {
 func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv any, stream grpc.ServerStream, n *notes) error {
 	c := m.calls
 	if err := c.clients.count(ctx, true); err != nil {
+		return err
+	}
+	if err := m.serveOrHandBack(ctx, nil); err != nil {
 		return err
 	}
 	if err := c.gate.AwaitRecovery(ctx, m.name); err != nil {

@@ -10,6 +10,7 @@
 //	turns.go      fair turns between clients
 //	calls.go      what happens around every call: metrics, the slow log, statuses
 //	recovery.go   holds requests until a member that has started may serve
+//	handback.go   returns calls that this member cannot serve to clients that retry elsewhere
 //	leaderless.go ends streams when there is no leader
 //	metrics.go    the metrics, and how long requests take
 //	describe.go   requests as text for the slow log
@@ -117,6 +118,7 @@ type Gate struct {
 	clients    *clientTable
 	limits     atomic.Pointer[Limits]
 	open       openCalls
+	contact    contact
 
 	writes, reads rpc.Batcher[state.Outcome]
 

@@ -71,7 +71,7 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	if sampled && !mayBlock {
 		return out, rpc.Block, nil // a batch has no contexts with values
 	}
-	if !mayBlock && m.gate.Recovering() {
+	if !mayBlock && m.gate.Holds(ctx) {
 		return out, rpc.Block, nil
 	}
 	r, ok := m.request(in)
@@ -103,7 +103,12 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	}
 	meter := m.gate.Meter(client, gate.KeyOf(r))
 	call := gate.Call{Context: ctx, Responder: m, Began: began, Meter: meter}
-	err := m.calls.Begin(ctx, r)
+	var err error
+	if mayBlock {
+		err = m.calls.BeginOrHandBack(ctx, r)
+	} else {
+		err = m.calls.Begin(ctx, r)
+	}
 	if err == nil && !ok {
 		err = unreadable(in, r)
 	}

@@ -3,6 +3,7 @@ package upstream
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 
 	"google.golang.org/grpc/balancer"
@@ -21,8 +22,14 @@ type memberKey struct{}
 
 // route selects the member for a call, and returns the one that was chosen.
 type route struct {
-	want   *member // nil: any healthy member
+	want   *member   // nil: any healthy member
+	avoid  []*member // they have handed the call back
 	member atomic.Pointer[member]
+}
+
+// prefers reports whether m is a first choice for the call. r may be nil.
+func (r *route) prefers(m *member) bool {
+	return m.is(healthy) && (r == nil || !slices.Contains(r.avoid, m))
 }
 
 type routeKey struct{}
@@ -71,7 +78,7 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 		}
 		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable // until it is connected
 	}
-	picked := p.next()
+	picked := p.next(c)
 	if picked == nil {
 		return balancer.PickResult{}, ErrUnavailable
 	}
@@ -81,14 +88,14 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	return balancer.PickResult{SubConn: picked.conn}, nil
 }
 
-func (p *picker) next() (picked *connected) {
+func (p *picker) next(c *route) (picked *connected) {
 	turn := int(p.turn.Add(1) % uint32(len(p.ready)))
 	for i := range p.ready {
 		r := &p.ready[(turn+i)%len(p.ready)]
-		if r.is(healthy) {
+		if c.prefers(r.member) {
 			return r
 		}
-		if picked == nil && r.configured.Load() && !r.is(foreign) {
+		if picked == nil && (r.is(healthy) || r.configured.Load() && !r.is(foreign)) {
 			picked = r
 		}
 	}

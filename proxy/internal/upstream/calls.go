@@ -4,13 +4,17 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/rpc"
 )
 
 // readOnly lists methods that may be repeated on another member (U1).
@@ -31,7 +35,7 @@ func (u *Upstream) Invoke(ctx context.Context, method string, args, reply any, o
 	}
 	began, rest := time.Now(), retryDelay
 	for tried := 1; ; tried++ {
-		err := u.conn.Invoke(ctx, method, args, reply, opts...)
+		err := u.invokeServing(ctx, method, args, reply, opts...)
 		if status.Code(err) != codes.Unavailable || !readOnly[method] || tried == attemptsMax || time.Since(began) > retryTimeout {
 			return err
 		}
@@ -42,6 +46,40 @@ func (u *Upstream) Invoke(ctx context.Context, method string, args, reply any, o
 			return err
 		}
 	}
+}
+
+// invokeServing calls one healthy member after the other while they hand the call back (U1). A member may have been cut
+// off since its last check. The last one is asked to keep the call, so that it waits for an election.
+func (u *Upstream) invokeServing(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
+	chosen, pinned := ctx.Value(routeKey{}).(*route)
+	if !pinned {
+		chosen = new(route)
+		ctx = context.WithValue(ctx, routeKey{}, chosen)
+	}
+	for {
+		others := !pinned && u.hasChoice(chosen)
+		attempt := metadata.AppendToOutgoingContext(ctx, rpc.HandBack, strconv.FormatBool(others))
+		chosen.member.Store(nil)
+		err := u.conn.Invoke(attempt, method, args, reply, opts...)
+		m := chosen.member.Load()
+		if !others || m == nil || !errors.Is(err, ErrUnavailable) || slices.Contains(chosen.avoid, m) {
+			return err
+		}
+		chosen.avoid = append(chosen.avoid, m)
+	}
+}
+
+// hasChoice reports whether a call can still go to more than one healthy member.
+func (u *Upstream) hasChoice(r *route) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	n := 0
+	for _, m := range u.mu.members {
+		if r.prefers(m) {
+			n++
+		}
+	}
+	return n > 1
 }
 
 // NewStream opens a stream to a healthy member. It waits like Invoke.

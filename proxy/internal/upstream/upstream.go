@@ -4,7 +4,7 @@
 // addresses from the cluster's member list, and needs no running member to start.
 //
 //	U1: a call that may have reached a member is not repeated on another one,
-//	    unless it only reads.
+//	    unless it only reads or the member has handed it back.
 //	U2: an address that is not configured is used only after its member has shown
 //	    that it belongs to the same cluster.
 package upstream
@@ -26,6 +26,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver/manual"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/fault"
 )
 
 // Options of an Upstream. Endpoints or Lookup is required.
@@ -87,7 +89,7 @@ type Upstream struct {
 
 // ErrUnavailable is the error of a call that reached no member. Clients
 // recognize by its text that the call was not executed and can be retried.
-var ErrUnavailable = status.Error(codes.Unavailable, "there is no connection available")
+var ErrUnavailable = status.Error(codes.Unavailable, fault.HandedBack.Text)
 
 const roundRobin = `{"loadBalancingConfig": [{"kvorum_members": {}}]}`
 

@@ -1,0 +1,202 @@
+package gate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/singleflight"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/backend"
+	"github.com/kvorum/kvorum/internal/electionpb"
+	"github.com/kvorum/kvorum/internal/lockpb"
+	"github.com/kvorum/kvorum/rpc"
+)
+
+// A member that is cut off, starting or a stale read replica would keep a call until it times out, although the client
+// may know members that work. So it hands the call back with fault.HandedBack, after which etcd's Go client and the
+// proxy try their next endpoint.
+//
+// That is decided before the handler runs, so nothing of the call was proposed (I11). A call that was admitted is never
+// handed back: those that arrive before the member notices that it is cut off still time out.
+//
+// The client may have no other endpoint, and gives up after 100 attempts. So the member first holds the call, and serves
+// it after all if it regains contact meanwhile. Other clients do not retry, and wait as they would with etcd.
+
+// contact records whether this member has caught up with a leader since its start, or since a call found it cut off.
+// Knowing a leader is not enough: a member that is far behind would forward a write, but not apply it in time.
+type contact struct {
+	confirmed atomic.Bool
+	lostAt    atomic.Pointer[time.Time] // when the first call was held; nil: none was
+	barriers  singleflight.Group
+}
+
+// need is what a call requires of this member.
+type need int
+
+const (
+	thisMember   need = iota // it is never handed back
+	ownState                 // any member that has recovered serves it
+	wholeCluster             // it needs a leader and a quorum
+)
+
+// Holds reports whether admitting a call may block.
+func (g *Gate) Holds(ctx context.Context) bool {
+	s := g.backend.Status()
+	return s.Recovery != nil || s.Stale || !g.inContact(s) && g.mayHandBack(ctx)
+}
+
+func (g *Gate) inContact(s backend.Status) bool { return !s.CutOff && g.contact.confirmed.Load() }
+
+// mayHandBack reports whether the client of a call would repeat it, and another member might serve it. A call that
+// requires a leader gets etcd's error instead.
+func (g *Gate) mayHandBack(ctx context.Context) bool {
+	_, retries := rpc.Header(ctx, "client-api-version") // only etcd's Go client sends it
+	if _, ok := rpc.Header(ctx, rpc.HandBack); ok {
+		values := metadata.ValueFromIncomingContext(ctx, rpc.HandBack)
+		retries = values[len(values)-1] == "true"
+	}
+	return retries && !requiresLeader(ctx) && !rpc.FromPipe(ctx) && len(g.backend.View().Members()) != 1
+}
+
+// serveOrHandBack returns nil once the call may be admitted, or fault.HandedBack. request is nil for a stream.
+func (m *Method) serveOrHandBack(ctx context.Context, request any) error {
+	g := m.calls.gate
+	s := g.backend.Status()
+	if s.Recovery == nil && !s.Stale && g.inContact(s) || !g.mayHandBack(ctx) {
+		return nil
+	}
+	need, reads := m.needs(ctx, request), m.reads || onlyReads(request)
+	// Clients retry a read after the error of a stale replica, which says more.
+	if need == thisMember || s.Stale && reads || need == ownState && s.Recovery == nil {
+		if !s.CutOff && !s.Stale {
+			g.confirmContact() // so that later calls need not block
+		}
+		return nil
+	}
+	hold, cancel := context.WithTimeout(ctx, g.holdTime(ctx, reads))
+	defer cancel()
+	if need == ownState && g.awaitRecovered(hold) || need == wholeCluster && !s.Stale && g.awaitContact(hold) {
+		return nil
+	}
+	<-hold.Done()
+	return cmp.Or(ctx.Err(), error(fault.HandedBack))
+}
+
+func (m *Method) needs(ctx context.Context, request any) need {
+	switch r := request.(type) {
+	case nil:
+		return m.streamNeeds(ctx)
+	case *pb.RangeRequest:
+		if r.Serializable {
+			return ownState
+		}
+	case *pb.TxnRequest:
+		linear := func(op *pb.RequestOp) bool { return !op.GetRequestRange().GetSerializable() }
+		if !slices.ContainsFunc(r.Success, linear) && !slices.ContainsFunc(r.Failure, linear) {
+			return ownState
+		}
+	case *pb.LeaseLeasesRequest:
+		return ownState
+	case *pb.MemberListRequest:
+		if !r.Linearizable {
+			return thisMember
+		}
+	}
+	service, _, _ := strings.Cut(m.name[1:], "/")
+	if !clusterServices[service] {
+		return thisMember
+	}
+	return wholeCluster
+}
+
+// clusterServices are those that any member serves alike. Clients address the others, such as Maintenance, to one.
+var clusterServices = map[string]bool{
+	pb.KV_ServiceDesc.ServiceName:               true,
+	pb.Lease_ServiceDesc.ServiceName:            true,
+	pb.Cluster_ServiceDesc.ServiceName:          true,
+	pb.Auth_ServiceDesc.ServiceName:             true,
+	lockpb.Lock_ServiceDesc.ServiceName:         true,
+	electionpb.Election_ServiceDesc.ServiceName: true,
+}
+
+// streamNeeds hands back only the streams that clients open again.
+func (m *Method) streamNeeds(ctx context.Context) need {
+	g := m.calls.gate
+	if m.name != pb.Watch_Watch_FullMethodName && m.name != pb.Lease_LeaseKeepAlive_FullMethodName {
+		return thisMember
+	}
+	// This member may not know the key of a new token yet, and a client never retries a watcher that was rejected.
+	if _, err := g.Access(ctx, g.backend.View()); err != nil {
+		return wholeCluster
+	}
+	return ownState
+}
+
+// holdTime returns how long a call waits for this member before it is handed back. With the default request timeout of
+// 7 s, the shortest hold is 109 ms and the longest 875 ms.
+func (g *Gate) holdTime(ctx context.Context, reads bool) time.Duration {
+	shortest, longest := g.options.Timeout/64, g.options.Timeout/8
+	now, left := time.Now(), time.Duration(math.MaxInt64)
+	if end, ok := ctx.Deadline(); ok {
+		left = end.Sub(now)
+	}
+	// The attempts of a write last longer than the request timeout. Clients retry a read even after that timeout, so
+	// its attempts last until its deadline, or for more than a minute.
+	hold := shortest
+	if reads {
+		hold = min(max(hold, left/32), longest)
+	}
+	// Most elections are over before any call is handed back.
+	g.contact.lostAt.CompareAndSwap(nil, &now)
+	if lost := g.contact.lostAt.Load(); lost != nil {
+		hold = max(hold, longest-now.Sub(*lost))
+	}
+	return min(hold, left/4)
+}
+
+// awaitContact reports whether a call may be admitted before ctx ends.
+func (g *Gate) awaitContact(ctx context.Context) bool {
+	g.contact.confirmed.Store(false)
+	select {
+	case r := <-g.confirmContact():
+		return r.Err == nil || errors.Is(r.Err, fault.Stopped) // a stopped member still serves logins for a snapshot
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// confirmContact starts a barrier unless one is running, and returns a channel for its result. The barrier outlives the
+// call: on a slow network it may take longer than any call is held.
+func (g *Gate) confirmContact() <-chan singleflight.Result {
+	return g.contact.barriers.DoChan("", func() (any, error) {
+		ctx, cancel := g.Limited(context.Background())
+		defer cancel()
+		err := g.backend.Barrier(ctx)
+		if err == nil {
+			g.contact.confirmed.Store(true)
+			g.contact.lostAt.Store(nil)
+		}
+		return nil, err
+	})
+}
+
+// awaitRecovered reports whether the member recovers before ctx ends.
+func (g *Gate) awaitRecovered(ctx context.Context) bool {
+	for s := g.backend.Status(); s.Recovery != nil; s = g.backend.Status() {
+		select {
+		case <-s.Recovery:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
