@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/dnsserver"
+	"github.com/kvorum/kvorum/internal/machine"
 )
 
 // host returns this member as the host of coordination modules.
@@ -19,6 +20,8 @@ func (a *API) host() coord.Host {
 		Store:   coord.NewStore(coord.WithToken(&a.inside, a.gate.OwnToken())),
 		Metrics: a.options.Metrics,
 		Logger:  a.options.Logger,
+
+		MemoryBytes: machine.Memory(),
 		HasKeys: func(prefix string) bool {
 			keys := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(coord.PrefixEnd(prefix)), CountOnly: true}
 			answer, err := a.backend.View().Range(keys)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/modules"
+	"github.com/kvorum/kvorum/internal/machine"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/namespace"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
@@ -21,7 +22,8 @@ func newModules(o Options, inside grpc.ClientConnInterface, metrics *metric.Regi
 		inside = coord.WithPassword(inside, o.ServicesUser, o.ServicesPassword)
 	}
 	return modules.New(coord.Host{
-		Store: coord.NewStore(inside), Namespace: o.Namespace, Metrics: metrics, Logger: o.Logger,
+		Store: coord.NewStore(inside), Namespace: o.Namespace, MemoryBytes: machine.Memory(),
+		Metrics: metrics, Logger: o.Logger,
 	})
 }
 

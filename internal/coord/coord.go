@@ -39,6 +39,8 @@ type Host struct {
 
 	Namespace string // that a proxy puts before all keys; the permissions of roles include it
 
+	MemoryBytes int64 // of the process, from which limits follow
+
 	Metrics *metric.Registry
 	Logger  *slog.Logger
 }

@@ -88,6 +88,9 @@ func write(w http.ResponseWriter, r Response) {
 	h.Set("Cache-Control", "no-store")
 	w.WriteHeader(cmp.Or(r.Status, http.StatusOK))
 	_, _ = w.Write(r.Body) // the client may have disconnected
+	if len(r.Tail) > 0 {
+		_, _ = w.Write(r.Tail)
+	}
 }
 
 // ConsoleHeader marks the requests of the console. Pages of other origins cannot send it, so a session cookie

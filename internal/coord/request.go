@@ -33,6 +33,7 @@ type Response struct {
 	Status      int    // default 200
 	JSON        any    // the body, if not nil
 	Body        []byte // otherwise
+	Tail        []byte // follows Body; many responses can share it without a copy
 	ContentType string // of Body; default application/octet-stream
 }
 

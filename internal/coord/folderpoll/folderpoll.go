@@ -5,11 +5,15 @@ package folderpoll
 import (
 	"context"
 	"encoding/base64"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/view"
@@ -19,32 +23,29 @@ import (
 const bytesMax = 16 << 20
 
 // Module is a coord.Module.
-type Module struct{}
+type Module struct{ polls *view.Polls[[]byte] }
+
+// New returns the module of a host.
+func New(host coord.Host) Module { return Module{view.NewPolls(host, bytesMax, encode)} }
 
 // Run returns at once: there is no background work.
 func (Module) Run(context.Context) {}
 
 // Routes returns the route of the poll.
-func (Module) Routes() []coord.Route {
-	return []coord.Route{{Pattern: "GET /api/v1/folder", Parameters: "prefix since wait", Serve: serve}}
+func (m Module) Routes() []coord.Route {
+	return []coord.Route{{Pattern: "GET /api/v1/folder", Parameters: "prefix since wait", Serve: m.serve}}
 }
 
-type folder struct {
-	Revision int64             `json:"revision"`
-	Keys     map[string]string `json:"keys"`                  // by name, without the prefix
-	Binary   map[string][]byte `json:"keys_base64,omitempty"` // if name or value is not UTF-8; both are encoded
-}
-
-func serve(r *coord.Request) (_ any, err error) {
+func (m Module) serve(r *coord.Request) (_ any, err error) {
 	prefix := r.Params.Get("prefix")
 	if prefix == "" {
 		return nil, coord.Invalid("prefix", "is required, for example /config/")
 	}
-	poll := view.Poll{Key: prefix, End: coord.PrefixEnd(prefix), BytesMax: bytesMax}
+	poll := view.Poll{Key: prefix, End: coord.PrefixEnd(prefix)}
 	if poll.Since, poll.Wait, err = r.LongPoll(); err != nil {
 		return nil, err
 	}
-	kvs, revision, err := poll.Do(r.Context(), r.Store)
+	fields, revision, err := m.polls.Do(r.Context(), r.Store, poll)
 	if errors.Is(err, view.ErrTooLarge) {
 		return nil, coord.Errorf(http.StatusRequestEntityTooLarge,
 			"the folder is larger than %d MiB; use a longer prefix, or a watch", bytesMax>>20)
@@ -52,7 +53,17 @@ func serve(r *coord.Request) (_ any, err error) {
 	if err != nil {
 		return nil, err
 	}
-	f := folder{Revision: revision, Keys: map[string]string{}, Binary: map[string][]byte{}}
+	r.Writer.Header().Set(coord.RevisionHeader, strconv.FormatInt(revision, 10))
+	head := fmt.Appendf(nil, `{"revision":%d,`, revision)
+	return coord.Response{ContentType: "application/json", Body: head, Tail: fields}, nil
+}
+
+// encode returns the rest of a response after its revision. It is the same for as long as the keys are.
+func encode(prefix string, kvs []*mvccpb.KeyValue) []byte {
+	f := struct {
+		Keys   map[string]string `json:"keys"`                  // by name, without the prefix
+		Binary map[string][]byte `json:"keys_base64,omitempty"` // if name or value is not UTF-8; both are encoded
+	}{map[string]string{}, map[string][]byte{}}
 	for _, kv := range kvs {
 		switch name := strings.TrimPrefix(string(kv.Key), prefix); {
 		case len(kv.Value) == 0 && strings.HasSuffix(string(kv.Key), "/"): // marks a directory of the v2 API
@@ -62,6 +73,6 @@ func serve(r *coord.Request) (_ any, err error) {
 			f.Binary[base64.StdEncoding.EncodeToString([]byte(name))] = kv.Value
 		}
 	}
-	r.Writer.Header().Set(coord.RevisionHeader, strconv.FormatInt(revision, 10))
-	return f, nil
+	object, _ := json.Marshal(f) // maps of strings always encode
+	return append(object[len("{"):], '\n')
 }

@@ -26,7 +26,7 @@ type Set struct {
 func New(host coord.Host) *Set {
 	s := &Set{Services: services.New(host)}
 	s.All = []coord.Module{
-		s.Services, folderpoll.Module{}, machines.Module{}, lock.NewModule(host), queue.NewModule(host),
+		s.Services, folderpoll.New(host), machines.Module{}, lock.NewModule(host), queue.NewModule(host),
 	}
 	return s
 }

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
 	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/view"
 	"github.com/kvorum/kvorum/internal/pause"
@@ -22,6 +24,8 @@ type Module struct {
 	probe     chan struct{} // capacity 1: a request waits for a confirmation of the catalog
 	tried     chan struct{} // closed when the first attempt to load the catalog has ended
 	markTried func()
+
+	polls *view.Polls[[]*mvccpb.KeyValue] // for requests that the catalog cannot serve
 
 	catalog Catalog
 	loaded  atomic.Bool
@@ -41,6 +45,7 @@ type Module struct {
 func New(host coord.Host) *Module {
 	m := &Module{host: host, used: make(chan struct{}, 1), probe: make(chan struct{}, 1), tried: make(chan struct{})}
 	m.markTried = sync.OnceFunc(func() { close(m.tried) })
+	m.polls = view.NewPolls(host, 0, func(_ string, kvs []*mvccpb.KeyValue) []*mvccpb.KeyValue { return kvs })
 	m.registerMetrics()
 	return m
 }

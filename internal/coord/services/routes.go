@@ -122,7 +122,8 @@ func (m *Module) list(r *coord.Request, q query) (l listing, err error) {
 		l.Freshness = m.freshness()
 	} else {
 		key, end := Range(q.name)
-		kvs, revision, err := view.Poll{Key: key, End: end, Since: q.since, Wait: q.wait}.Do(r.Context(), r.Store)
+		poll := view.Poll{Key: key, End: end, Since: q.since, Wait: q.wait}
+		kvs, revision, err := m.polls.Do(r.Context(), r.Store, poll)
 		if err != nil {
 			return l, err
 		}

@@ -138,7 +138,7 @@ func Read(
 	return read(ctx, store, key, end, timeout, 0)
 }
 
-// ErrTooLarge is returned for a range that exceeds Poll.BytesMax.
+// ErrTooLarge is returned for a range that exceeds the limit of a Polls.
 var ErrTooLarge = errors.New("the keys and values are too large")
 
 func read(
