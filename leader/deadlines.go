@@ -41,7 +41,7 @@ const clockCheckInterval = 500 * time.Millisecond
 // another one by then.
 type Deadlines struct {
 	// Immutable after NewDeadlines.
-	o        DeadlineOptions
+	o        *DeadlineOptions // a pointer, so that Deadlines is comparable
 	proposer proposer
 	wake     chan struct{} // capacity 1: the deadlines have changed
 }
@@ -50,7 +50,7 @@ type Deadlines struct {
 // leads.
 func NewDeadlines(o DeadlineOptions, cluster Cluster) *Deadlines {
 	o = o.withDefaults()
-	return &Deadlines{o: o, proposer: proposer{cluster, o.Clock, o.Pause}, wake: make(chan struct{}, 1)}
+	return &Deadlines{o: &o, proposer: proposer{cluster, o.Clock, o.Pause}, wake: make(chan struct{}, 1)}
 }
 
 // Observe is called by the apply loop with the views before and after each apply.

@@ -34,7 +34,7 @@ func (p *slot) touch() {
 // prefers the one that has been silent longest. l.mu is held.
 func (l *Limit) silent(host netip.Addr) (found *slot) {
 	own := 0
-	if slots := l.byHost[host]; slots != nil {
+	if slots := l.byHost()[host]; slots != nil {
 		own = slots.Len()
 	}
 	_, held := l.busiest()

@@ -27,8 +27,19 @@ type Limit struct {
 
 	mu     sync.Mutex
 	open   int
-	byHost map[netip.Addr]*list.List // of *slot: open TCP connections
-	unused list.List                 // of *slot, oldest first; their clients have made no request
+	hosts  *hostSlots // see byHost; a pointer, so that Limit is comparable
+	unused list.List  // of *slot, oldest first; their clients have made no request
+}
+
+// hostSlots has a list of *slot for each address.
+type hostSlots map[netip.Addr]*list.List
+
+// byHost returns the open TCP connections. l.mu is held.
+func (l *Limit) byHost() hostSlots {
+	if l.hosts == nil {
+		l.hosts = &hostSlots{}
+	}
+	return *l.hosts
 }
 
 // NewLimit returns a limit of most connections.
@@ -55,7 +66,7 @@ func (l *Limit) Busiest() (host netip.Addr, connections int) {
 }
 
 func (l *Limit) busiest() (host netip.Addr, held *list.List) {
-	for h, slots := range l.byHost {
+	for h, slots := range l.byHost() {
 		if held == nil || slots.Len() > held.Len() {
 			host, held = h, slots
 		}
@@ -106,14 +117,11 @@ func (l *Limit) add(c net.Conn, reserve int, group *metric.Gauge) (*slot, error)
 	p := &slot{limit: l, conn: c, group: group, client: reserve > 0, displaced: displaced}
 	p.touch()
 	if tcp {
-		if l.byHost == nil {
-			l.byHost = map[netip.Addr]*list.List{}
-		}
 		p.host = host
-		if l.byHost[p.host] == nil {
-			l.byHost[p.host] = list.New()
+		if l.byHost()[p.host] == nil {
+			l.byHost()[p.host] = list.New()
 		}
-		p.ofHost = l.byHost[p.host].PushBack(p)
+		p.ofHost = l.byHost()[p.host].PushBack(p)
 	}
 	group.Add(1)
 	p.unused = l.unused.PushBack(p)
@@ -131,9 +139,9 @@ func (p *slot) release() {
 	p.group.Add(-1)
 	p.limit.open--
 	if p.host.IsValid() {
-		held := p.limit.byHost[p.host]
+		held := p.limit.byHost()[p.host]
 		if held.Remove(p.ofHost); held.Len() == 0 {
-			delete(p.limit.byHost, p.host)
+			delete(p.limit.byHost(), p.host)
 		}
 	}
 	p.limit.metrics.connections.Set(int64(p.limit.open))

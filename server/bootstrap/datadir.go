@@ -41,7 +41,7 @@ type DataDir struct {
 	Identity Identity // zero if the directory is new
 
 	lock       *os.File
-	lockBefore []byte // the content that Close restores; nil if this process has not written the file
+	lockBefore *string // the content that Close restores; nil if this process has not written the file
 }
 
 // Identity is the member and the cluster that a data directory belongs to.
@@ -226,7 +226,8 @@ func (d *DataDir) acquire() error {
 	if err := d.lockFile(f, filelock.Own); err != nil {
 		return err
 	}
-	d.lockBefore, _ = io.ReadAll(io.LimitReader(f, 64)) // not nil
+	before, _ := io.ReadAll(io.LimitReader(f, 64))
+	d.lockBefore = new(string(before))
 	if err := f.Truncate(0); err != nil {
 		f.Close()
 		return fmt.Errorf("write lock file: %w", err)
@@ -365,7 +366,7 @@ func (d *DataDir) Close() error {
 		return nil
 	}
 	if d.lockBefore != nil && d.lock.Truncate(0) == nil {
-		_, _ = d.lock.WriteAt(d.lockBefore, 0) // the content means nothing without the lock
+		_, _ = d.lock.WriteAt([]byte(*d.lockBefore), 0) // the content means nothing without the lock
 	}
 	return d.lock.Close()
 }
