@@ -3,7 +3,6 @@ package serve
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
 	"net"
@@ -23,13 +22,14 @@ import (
 //
 // Both mistakes do harm. A member that ignores its variable listens on localhost and leaves its cluster, or bootstraps
 // an empty one. A member that obeys the variable of an application exposes its data to the network. So the address
-// that the cluster has recorded for the member decides, and without such evidence the server does not start.
+// that the cluster has recorded for the member decides. A new member obeys a valid ETCD_JOIN, and otherwise takes the
+// safe side: it ignores ETCD_HOST, with a warning.
 type sharedVariables struct {
 	decided, obeyed bool   // a reload keeps the decision of the start
-	warning         string // unless the variables are ignored
+	warning         string // if the variables are obeyed
 }
 
-// ResolveShared returns env as a starting server would read it. If that server would not simply ignore ETCD_HOST and
+// ResolveShared returns env as a starting server would read it. If that server would obey ETCD_HOST or
 // ETCD_JOIN, it also returns a warning.
 func ResolveShared(args, env []string) (resolved []string, warning string) {
 	var v sharedVariables
@@ -55,14 +55,8 @@ func (v *sharedVariables) parse(args, env []string, called string) (*config.Serv
 	variables := strings.Join(names, " and ")
 	remedy := "rename " + variables + " to " + strings.ReplaceAll(variables, "ETCD_", "KVORUM_")
 	if !v.decided {
-		v.decided, v.obeyed = true, err != nil // only one reading is valid
-		if !v.obeyed {
-			if v.obeyed, err = meantForServer(ignoring, obeying); err != nil {
-				err = fmt.Errorf("cannot determine whether %s should configure this server or another program (%w). "+
-					"For this server, %s. Otherwise, remove %[1]s from the environment of the server", variables, err, remedy)
-				v.warning = err.Error()
-			}
-		}
+		v.decided = true
+		v.obeyed = err != nil || meantForServer(ignoring, obeying) // with an error, only one reading is valid
 	}
 	if !v.obeyed {
 		return ignoring, notes, err
@@ -85,43 +79,23 @@ func renameShared(env []string, s *config.Server) (renamed, names []string) {
 	return renamed, names
 }
 
-// meantForServer chooses between the settings without the variables and those with them. An error says why it cannot.
-func meantForServer(ignoring, obeying *config.Server) (bool, error) {
+// meantForServer chooses between the settings without the variables and those with them.
+func meantForServer(ignoring, obeying *config.Server) bool {
 	if _, err := os.Stat(filepath.Join(ignoring.DataDir, "identity.json")); errors.Is(err, fs.ErrNotExist) {
-		switch joins := len(obeying.Join) > len(ignoring.Join); {
-		case joins && obeying.JoinToken != "": // no other program has such a token
-			return true, nil
-		case joins:
-			return false, errors.New("the server would bootstrap a new cluster instead of joining one")
-		case listensElsewhere(ignoring, obeying):
-			return false, errors.New("the address belongs to this machine, and the member has no data yet")
-		}
-		return false, nil
+		return len(obeying.Join) > len(ignoring.Join)
 	}
 	if !listensElsewhere(ignoring, obeying) {
-		return false, nil
+		return false
 	}
-	stored := restore.Examine([]string{ignoring.DataDir})[0]
-	switch {
-	case len(stored.PeerURLs) == 0 && stored.Err != nil:
-		return false, fmt.Errorf("read the recorded address of the member: %w", stored.Err)
-	case !covers(obeying.ListenPeerURLs, stored.PeerURLs):
-		return false, nil
-	case !covers(ignoring.ListenPeerURLs, stored.PeerURLs):
-		return true, nil
-	}
-	return false, errors.New("only the address for clients would change")
+	recorded := restore.Examine([]string{ignoring.DataDir})[0].PeerURLs
+	return covers(obeying.ListenPeerURLs, recorded) && !covers(ignoring.ListenPeerURLs, recorded)
 }
 
-// listensElsewhere reports whether the variables add an address of this machine to those that the server listens on.
+// listensElsewhere reports whether the variables add an address of this machine to the peer addresses.
 func listensElsewhere(ignoring, obeying *config.Server) bool {
-	added := func(before, after config.URLs) bool {
-		return slices.ContainsFunc(after, func(u url.URL) bool {
-			return u.Port() != "" && !covers(before, []string{u.String()}) && isLocal(u.Hostname())
-		})
-	}
-	return added(ignoring.ListenPeerURLs, obeying.ListenPeerURLs) ||
-		added(ignoring.ListenClientURLs, obeying.ListenClientURLs)
+	return slices.ContainsFunc(obeying.ListenPeerURLs, func(u url.URL) bool {
+		return u.Port() != "" && !covers(ignoring.ListenPeerURLs, []string{u.String()}) && isLocal(u.Hostname())
+	})
 }
 
 func isLocal(host string) bool {

@@ -22,12 +22,13 @@ func TestSharedVariables_NeverBootstrapOrExposeByMistake(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	const ignored, obeyed, stops = "ignored", "obeyed", "stops"
+	const ignored, obeyed = "ignored", "obeyed"
 	for _, tt := range []struct{ dir, env, want string }{
-		{t.TempDir(), "ETCD_HOST=127.0.0.7", stops},
-		{t.TempDir(), "ETCD_JOIN=127.0.0.7:2380", stops},
+		{t.TempDir(), "ETCD_HOST=127.0.0.7", ignored},
+		{t.TempDir(), "ETCD_JOIN=127.0.0.7:2380", obeyed},
 		{t.TempDir(), "ETCD_JOIN=127.0.0.7:2380 ETCD_JOIN_TOKEN=kvj1_x", obeyed},
 		{t.TempDir(), "ETCD_HOST=etcd ETCD_JOIN=yes", ignored},
+		{t.TempDir(), "ETCD_JOIN=yes", ignored},
 		{t.TempDir(), "ETCD_HOST=127.0.0.1", ignored},
 		{t.TempDir(), "ETCD_HOST=192.0.2.7", ignored}, // not an address of this machine
 		{local, "ETCD_HOST=127.0.0.7", ignored},
@@ -36,9 +37,7 @@ func TestSharedVariables_NeverBootstrapOrExposeByMistake(t *testing.T) {
 		var v sharedVariables
 		settings, _, err := v.parse([]string{"--data-dir=" + tt.dir}, strings.Fields(tt.env), "kvorum")
 		got := ignored
-		if err != nil && strings.Contains(err.Error(), " to KVORUM_") {
-			got = stops
-		} else if err != nil {
+		if err != nil {
 			got = err.Error()
 		} else if settings.Host != "" || len(settings.Join) > 0 {
 			got = obeyed

@@ -13,7 +13,7 @@ func TestConfigCheck_TreatsSharedVariablesAsAServerDoes(t *testing.T) {
 	t.Setenv("ETCD_JOIN", "127.0.0.7:2380")
 	for flags, want := range map[string]string{
 		"--join-token=kvj1_x": "using ETCD_JOIN",
-		"--name=m1":           "cannot determine whether ETCD_JOIN",
+		"--name=m1":           "using ETCD_JOIN",
 	} {
 		r, err := inspect([]string{"--data-dir=" + t.TempDir(), flags})
 		if notes := fmt.Sprint(r.Notes); err != nil || !strings.Contains(notes, want) || strings.Contains(notes, "ignored") {
