@@ -134,11 +134,14 @@ type Options struct {
 	LocalPeersClear bool          // but not those that only this machine can reach
 	QuotaBytes      int64         // of the table on disk; default 2 GiB, below 0 none
 	LargeReadsMax   int           // that run at a time; default 4
+	RequestMemory   int64         // estimated bytes that one request may need; default a third of the machine's or container's
 	SlowRequest     time.Duration // a longer unary call is logged; default 300 ms, below 0 none
 
 	NoGateway bool // do not serve /v3/ over HTTP and JSON
 	NoV2      bool // do not serve /v2/
 	Pprof     bool // serve /debug/pprof/
+
+	V2MarkDirectories bool // a v2 write also adds markers to the directories that v3 keys imply
 
 	// The console and the HTTP API that it uses.
 	NoConsole         bool              // serve neither
@@ -175,6 +178,9 @@ type Options struct {
 // DefaultQuotaBytes is the quota unless there is another one. The help of --quota-backend-bytes names it too.
 const DefaultQuotaBytes = 2 << 30
 
+// requestMemoryPart is the part of the memory for requests that grow with the stored data.
+const requestMemoryPart = 3
+
 // A server sets all of these options: from the defaults in config/settings.go, or as apiOptions in
 // server/options.go computes them. So these count only where an API is made without a server.
 const (
@@ -201,6 +207,7 @@ func (o Options) withDefaults() Options {
 	o.LeaderTimeout = cmp.Or(o.LeaderTimeout, defaultLeaderTimeout)
 	o.LearnersMax = cmp.Or(o.LearnersMax, defaultLearnersMax)
 	o.QuotaBytes = cmp.Or(o.QuotaBytes, DefaultQuotaBytes)
+	o.RequestMemory = cmp.Or(o.RequestMemory, machine.HardMemory()/requestMemoryPart)
 	o.LargeReadsMax = cmp.Or(o.LargeReadsMax, defaultLargeReadsMax)
 	o.SlowRequest = cmp.Or(o.SlowRequest, defaultSlowRequest)
 	o.TokenTTL = cmp.Or(o.TokenTTL, defaultTokenTTL)
@@ -275,7 +282,8 @@ func New(o Options, backend Backend) *API {
 		Limits:          o.limits(),
 		RequestBytesMax: o.RequestBytesMax,
 		LargeReadsMax:   o.LargeReadsMax,
-		MemoryBytes:     machine.Memory() / 3,
+		RequestMemory:   o.RequestMemory,
+		BudgetBytes:     machine.Memory() / requestMemoryPart,
 		Timeout:         o.RequestTimeout,
 		LeaderTimeout:   o.LeaderTimeout,
 		Follow:          o.Follow,
@@ -396,6 +404,8 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 		Members:   v3.NewCluster(a.services(), a.gate, a.backend),
 		Passwords: a.logins.Passwords,
 		Logger:    a.options.Logger,
+
+		MarkDirectories: a.options.V2MarkDirectories,
 	}, a.gate, a.backend)
 	if a.options.CertificateUsers {
 		// Plain requests do not show their certificate.

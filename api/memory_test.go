@@ -101,3 +101,16 @@ func TestV2Watch_GetsEachPageOfARevision(t *testing.T) {
 		}
 	}
 }
+
+func TestRequestMemory_IsASetting(t *testing.T) {
+	for limit, served := range map[int64]bool{1 << 20: false, 4 << 20: true} {
+		m := newMember(t, Options{RequestMemory: limit})
+		m.fillFolder(t, 8, 100_000)
+		r, err := pb.NewKVClient(m.conn).DeleteRange(t.Context(), wholeFolder)
+		if !served {
+			wantFault(t, err, fault.TooMuchMemory)
+		} else if len(r.GetPrevKvs()) != 8 {
+			t.Errorf("with a limit of %d bytes: %v", limit, err)
+		}
+	}
+}

@@ -53,6 +53,7 @@ type Server struct {
 	BackendBatchLimit          int64
 	MaxTxnOps                  int
 	MaxLargeReads              int
+	MaxRequestMemory           int64 // 0: a third of memory
 	MaxRequestBytes            int64
 	MaxConcurrentStreams       uint32
 	MaxConnections             int // 0: as many as the limit of open files allows
@@ -65,6 +66,7 @@ type Server struct {
 	ReuseAddress               bool
 	EnableGateway              bool
 	EnableV2                   bool
+	V2MarkDirectories          bool
 	Console                    string // "on", "readonly", "api" or "off"
 	ListenDNS                  string // empty: no DNS
 	DNSDomain                  string

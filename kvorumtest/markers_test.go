@@ -41,3 +41,50 @@ func TestV2Write_LeavesNoMarkerForV3Readers(t *testing.T) {
 		t.Errorf("the keys are %s, want %s", got, want)
 	}
 }
+
+func TestV2Write_MarksDirectoriesOnRequest(t *testing.T) {
+	t.Parallel()
+	c := kvorumtest.Start(t, 1, "--v2-mark-directories", "--bcrypt-cost=4")
+	ctx, client := t.Context(), c.Client()
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	must(client.Put(ctx, "/app/dir/a", "1"))
+	must(client.Put(ctx, "/dns/a", "1"))
+	must(client.UserAdd(ctx, "root", "secret"))
+	must(client.UserGrantRole(ctx, "root", "root"))
+	must(client.RoleAdd(ctx, "app"))
+	must(client.RoleGrantPermission(ctx, "app", "/app/dir/b", "", clientv3.PermissionType(clientv3.PermReadWrite)))
+	must(client.UserAdd(ctx, "alice", "secret"))
+	must(client.UserGrantRole(ctx, "alice", "app"))
+	must(client.AuthEnable(ctx))
+
+	base := "http://" + strings.TrimPrefix(c.Endpoints()[0], "http://") + "/v2/keys"
+	for _, step := range []struct {
+		user, method, path string
+		want               int
+	}{
+		{"root", http.MethodPut, "/dns/b?value=1&noMarkers=true", http.StatusCreated},
+		{"root", http.MethodDelete, "/dns/a", http.StatusOK},
+		{"root", http.MethodDelete, "/dns/b", http.StatusOK},
+		{"root", http.MethodGet, "/dns", http.StatusNotFound},
+
+		{"alice", http.MethodPut, "/app/dir/b?value=1", http.StatusCreated},
+		{"root", http.MethodDelete, "/app/dir/a", http.StatusOK},
+		{"alice", http.MethodDelete, "/app/dir/b", http.StatusOK},
+		{"root", http.MethodGet, "/app/dir", http.StatusOK},
+		{"root", http.MethodDelete, "/app/dir?dir=true", http.StatusOK},
+		{"root", http.MethodGet, "/app", http.StatusOK},
+	} {
+		request, _ := http.NewRequestWithContext(ctx, step.method, base+step.path, nil)
+		request.SetBasicAuth(step.user, "secret")
+		response, err := http.DefaultClient.Do(request)
+		if err != nil || response.StatusCode != step.want {
+			t.Fatalf("%s %s: %v, %v; want status %d", step.method, step.path, response, err, step.want)
+		}
+		response.Body.Close()
+	}
+}

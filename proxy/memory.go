@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -8,17 +9,20 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/machine"
 	"github.com/kvorum/kvorum/internal/responselimit"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
 )
 
 // A proxy holds each response whole, so it divides its memory.
 const (
-	responsePart = 2  // for one response
-	textPart     = 6  // for one response that is converted to JSON
+	responsePart = 2  // for one response, unless Options.RequestMemory is set
 	heldPart     = 4  // for requests, watchers and unread responses of all clients
 	largePart    = 64 // a larger range waits for the others
 )
+
+// textFactor is how much more memory a response needs if it is converted to JSON.
+const textFactor = 3
 
 // members makes the calls of clients, within the proxy's memory.
 type members struct {
@@ -29,9 +33,10 @@ type members struct {
 	large           chan struct{} // holds a value while a large range is received
 }
 
-func newMembers(up *upstream.Upstream, memory int64, receiveBytesMax int) members {
+func newMembers(up *upstream.Upstream, memory int64, o Options) members {
+	limit := cmp.Or(o.RequestMemory, machine.HardMemory()/responsePart)
 	return members{
-		Upstream: up, limit: responselimit.Limit(memory / responsePart), receiveBytesMax: receiveBytesMax,
+		Upstream: up, limit: responselimit.Limit(limit), receiveBytesMax: o.ReceiveBytesMax,
 		largeBytes: int(min(memory/largePart, 1<<30)), large: make(chan struct{}, 1),
 	}
 }

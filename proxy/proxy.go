@@ -33,6 +33,7 @@ type Options struct {
 	MemberKeepAliveTimeout  time.Duration // of such a ping; default 5 s
 	SendBytesMax            int           // of a request; default 1.5 MiB
 	ReceiveBytesMax         int           // of a response; default 2 GiB - 1
+	RequestMemory           int64         // estimated bytes that one response may need; default half of the machine's or container's
 
 	Listen  string // host:port or unix:name; default DefaultListen
 	Clients TLS    // for connections of clients; default: clear text

@@ -12,7 +12,6 @@ import (
 	"github.com/kvorum/kvorum/internal/coord/modules"
 	"github.com/kvorum/kvorum/internal/gateway"
 	"github.com/kvorum/kvorum/internal/machine"
-	"github.com/kvorum/kvorum/internal/responselimit"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/merge"
@@ -27,7 +26,7 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) 
 	registry := new(metric.Registry)
 	ns := namespace.Prefix(o.Namespace)
 	memory := machine.Memory()
-	calls := newMembers(up, memory, o.ReceiveBytesMax)
+	calls := newMembers(up, memory, o)
 	watches := merge.NewWatches(merge.WatchOptions{
 		Upstream: up.HealthyStreams(), Limit: calls.limit, Namespace: ns, Metrics: registry, Logger: o.Logger,
 	})
@@ -53,7 +52,7 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) 
 		return err
 	}
 	defer inside.Close()
-	text := responselimit.Limit(memory / textPart).Conn(inside)
+	text := (calls.limit / textFactor).Conn(inside)
 	// In JSON, bytes are encoded in base64 and numbers as text.
 	json, err := gateway.New(text, 2*int64(o.SendBytesMax+frameOverhead), nil)
 	if err != nil {

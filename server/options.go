@@ -231,6 +231,7 @@ func apiOptions(s *config.Server, metrics *metric.Registry, log *slog.Logger) (a
 		LeaderTimeout:   3 * s.ElectionTimeout,
 		QuotaBytes:      s.QuotaBackendBytes,
 		LargeReadsMax:   s.MaxLargeReads,
+		RequestMemory:   s.MaxRequestMemory,
 		LearnersMax:     s.MaxLearners,
 		LeaseSecondsMin: leaseSecondsMin(s.ElectionTimeout),
 		LaxReconfig:     !s.StrictReconfigCheck,
@@ -240,6 +241,8 @@ func apiOptions(s *config.Server, metrics *metric.Registry, log *slog.Logger) (a
 		NoGateway:       !s.EnableGateway,
 		NoV2:            !s.EnableV2,
 		Pprof:           s.EnablePprof,
+
+		V2MarkDirectories: s.V2MarkDirectories,
 
 		NoConsole:       s.Console == "off",
 		ReadOnlyConsole: s.Console == "readonly",

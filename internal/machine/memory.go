@@ -14,6 +14,9 @@ import (
 // that of a container or a unit of systemd, or GOMEMLIMIT.
 func Memory() int64 { return min(memoryOf("/"), goMemoryLimit) }
 
+// HardMemory is Memory without GOMEMLIMIT, which a process may exceed for a while.
+func HardMemory() int64 { return memoryOf("/") }
+
 // goMemoryLimit is GOMEMLIMIT. Package main may set another limit of Go's runtime, which follows from Memory.
 var goMemoryLimit = debug.SetMemoryLimit(-1)
 

@@ -13,8 +13,9 @@ import (
 
 // Some requests need memory in proportion to the stored data: transactions and deletions that
 // return pairs, deletions of many keys, lists of leases, and ranges that cannot be sent in pieces. The
-// gate estimates that memory first. It rejects a request that exceeds Options.MemoryBytes, or whose
-// response exceeds the client's responselimit. It delays one that does not fit beside those in progress.
+// gate estimates that memory first. It rejects a request that exceeds Options.RequestMemory, or whose
+// response exceeds the client's responselimit. It delays one that does not fit into Options.BudgetBytes beside
+// those in progress, so a request that exceeds the budget runs alone.
 //
 // The end of a lease cannot be rejected, so the gate limits the keys that are attached to one.
 
@@ -31,7 +32,7 @@ const (
 // its response exceeds limit.
 func (g *Gate) memoryOf(view *state.View, request any, limit responselimit.Limit) (int64, error) {
 	stored := view.KeyCount(state.Span{End: []byte{0}})
-	most := state.Footprint{Memory: g.options.MemoryBytes, Work: max(scanWorkMin, scanPasses*int64(stored))}
+	most := state.Footprint{Memory: g.options.RequestMemory, Work: max(scanWorkMin, scanPasses*int64(stored))}
 	f := view.Footprint(request, most)
 	if _, txn := request.(*pb.TxnRequest); txn && f.Work > most.Work {
 		return 0, g.limited("transaction-cost", fault.TxnTooCostly)
@@ -42,9 +43,9 @@ func (g *Gate) memoryOf(view *state.View, request any, limit responselimit.Limit
 	return f.Memory, nil
 }
 
-// checkLeases rejects a write that attaches a key to a lease whose end would exceed the budget.
+// checkLeases rejects a write that attaches a key to a lease whose end would need too much memory.
 func (g *Gate) checkLeases(request any) error {
-	if g.backend.View().OverfillsLease(request, g.options.MemoryBytes) {
+	if g.backend.View().OverfillsLease(request, g.options.RequestMemory) {
 		return g.limited("request-memory", fault.LeaseTooLarge)
 	}
 	return nil
@@ -55,7 +56,7 @@ func (g *Gate) reserveWrite(ctx context.Context, request any) (done func(), err 
 	view := g.backend.View()
 	if _, revoke := request.(*pb.LeaseRevokeRequest); revoke {
 		if bytes := view.Footprint(request, state.Footprint{}).Memory; bytes > unbudgetedBytes {
-			return g.reserve(ctx, min(bytes, g.options.MemoryBytes))
+			return g.reserve(ctx, bytes)
 		}
 	}
 	if state.SmallFootprint(request) {
@@ -66,12 +67,10 @@ func (g *Gate) reserveWrite(ctx context.Context, request any) (done func(), err 
 
 // reserve waits until some memory is available. The caller calls done when it has released it.
 func (g *Gate) reserve(ctx context.Context, bytes int64) (done func(), err error) {
-	switch {
-	case bytes <= unbudgetedBytes:
+	if bytes <= unbudgetedBytes {
 		return func() {}, nil
-	case bytes > g.options.MemoryBytes:
-		return nil, g.limited("request-memory", fault.TooMuchMemory)
 	}
+	bytes = min(bytes, g.options.BudgetBytes)
 	if err := g.memory.Acquire(ctx, bytes); err != nil {
 		return nil, err
 	}
@@ -83,6 +82,9 @@ func (g *Gate) reserve(ctx context.Context, bytes int64) (done func(), err error
 func (g *Gate) Reserve(ctx context.Context, view *state.View, request any) (done func(), err error) {
 	bytes, err := g.memoryOf(view, request, responselimit.Of(ctx))
 	if err != nil {
+		return nil, err
+	}
+	if err := g.FitsBytes(bytes); err != nil {
 		return nil, err
 	}
 	return g.reserve(ctx, bytes)
@@ -99,14 +101,16 @@ func (g *Gate) Fits(view *state.View, request any) error {
 
 // FitsBytes is Fits for a request whose memory is known.
 func (g *Gate) FitsBytes(bytes int64) error {
-	if bytes > g.options.MemoryBytes {
+	if bytes > g.options.RequestMemory {
 		return g.limited("request-memory", fault.TooMuchMemory)
 	}
 	return nil
 }
 
 // TextLimit is the limit for responses that are converted to JSON, which takes as much memory again.
-func (g *Gate) TextLimit() responselimit.Limit { return responselimit.Limit(g.options.MemoryBytes / 2) }
+func (g *Gate) TextLimit() responselimit.Limit {
+	return responselimit.Limit(g.options.RequestMemory / 2)
+}
 
 // TextBytes returns an upper bound of the size of s in a JSON string. Binary data takes up to six
 // times its length.

@@ -82,7 +82,8 @@ type Options struct {
 	Limits
 	RequestBytesMax int
 	LargeReadsMax   int   // that run at a time
-	MemoryBytes     int64 // for requests that grow with the stored data: see budget.go
+	RequestMemory   int64 // for one request that grows with the stored data: see budget.go
+	BudgetBytes     int64 // for all such requests that run at the same time
 	Timeout         time.Duration
 	LeaderTimeout   time.Duration
 	Follow          string // URLs of the cluster that an empty one is going to follow, or ""
@@ -134,7 +135,7 @@ func New(o Options, b Backend) *Gate {
 		leaderless: newLeaderless(b.Status, o.LeaderTimeout),
 		clients:    newClientTable(windowSizes(runtime.GOMAXPROCS(0), o.LargeReadsMax), time.Now()),
 		work:       semaphore.NewWeighted(workMax),
-		memory:     semaphore.NewWeighted(o.MemoryBytes),
+		memory:     semaphore.NewWeighted(o.BudgetBytes),
 		large:      make(chan struct{}, o.LargeReadsMax),
 		text:       make(chan struct{}, 1),
 	}

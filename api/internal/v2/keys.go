@@ -262,6 +262,9 @@ func (h *Handler) write(ctx context.Context, method string, q *request) reply {
 	if err == nil {
 		out, err = h.gate.ProposeTree(ctx, &change)
 	}
+	if err == nil && h.options.MarkDirectories && method != http.MethodDelete && !q.noMarkers {
+		err = h.gate.MarkDirectories(ctx, out.Change.Node)
+	}
 	h.counts.of(change.Op).count(err)
 	if err != nil {
 		return failed(err)

@@ -59,6 +59,8 @@ type Options struct {
 	Members   pb.ClusterServer
 	Passwords *password.Passwords
 	Logger    *slog.Logger
+
+	MarkDirectories bool // see gate.MarkDirectories
 }
 
 // Handler serves all paths below /v2.
