@@ -2,7 +2,9 @@
 // stored data. Most of its tests belong to the full tier (KVORUM_TIER=full).
 //
 // A probe describes a version as a set of lines: its flags and defaults, for example, or what the commands of a
-// script print, how they exit and which files they create. testdata/reference holds the lines of each release.
+// script print, how they exit and which files they create. The probe "generated" runs seeded
+// combinations of stores, documents and command lines; each of its lines names the whole input. testdata/reference
+// holds the lines of each release.
 //
 //   - TestReference runs the probes on this source. It fails if a line of a reference is missing. New lines are free.
 //   - TestReleases builds the releases from their commits and runs the same probes on them. It fails unless each
@@ -23,7 +25,8 @@
 //	copy-over-lease: 0.2.0 overrides 0.4.0: an equal value is not a conflict
 //	  : kvorum cp /a /leased => exit code 1$
 //
-// This works for a default, and for the result of a command that the prevailing release has run too.
+// This works for a default, and for the result of a command that the prevailing release has run too. The pattern may
+// be broad: a line is excused only if this source has the prevailing release's result instead.
 //
 // The release was wrong: it destroyed data or gave a wrong result. Add a script to testdata/exceptions that shows the
 // harm. It must call "wrong" with that release, and succeed with this source:
@@ -34,7 +37,8 @@
 //
 // # Recording
 //
-// After adding a probe, a script or a release (program.Releases), let the releases write their references:
+// After adding a probe, a script or a release (program.Releases), or changing the generator, let the releases write
+// their references. With -scripts, the lines of other scripts stay.
 //
 //	KVORUM_TIER=full go test ./test/promises -run TestReleases -record
 package promises

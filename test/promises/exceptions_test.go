@@ -19,12 +19,32 @@ type excuse struct {
 	prevailing string // for a contradiction: the release whose behavior this source has
 }
 
+func (e excuse) matches(version, line string) bool {
+	matches := func(p *regexp.Regexp) bool { return p.MatchString(line) }
+	return slices.Contains(e.versions, version) && slices.ContainsFunc(e.patterns, matches)
+}
+
 type excuses []excuse
 
-func (all excuses) cover(version, line string) bool {
-	return slices.ContainsFunc(all, func(e excuse) bool {
-		matches := func(p *regexp.Regexp) bool { return p.MatchString(line) }
-		return slices.Contains(e.versions, version) && slices.ContainsFunc(e.patterns, matches)
+// unexcused returns the lines of a release's reference that are missing now, and that no excuse covers.
+//
+// A contradiction covers a line only if this source does what the prevailing release does instead, as far as that is
+// not wrong. So its patterns may be broad, and two contradictions cannot excuse each other.
+func (all excuses) unexcused(references map[string]lineSet, version string, now lineSet) []string {
+	wrong := func(version, line string) bool {
+		return slices.ContainsFunc(all, func(e excuse) bool { return e.prevailing == "" && e.matches(version, line) })
+	}
+	overridden := func(line string) bool {
+		return slices.ContainsFunc(all, func(e excuse) bool {
+			if e.prevailing == "" || !e.matches(version, line) || !contradicts(references[e.prevailing], line) {
+				return false
+			}
+			lost := func(other string) bool { return !now[other] && !wrong(e.prevailing, other) }
+			return !slices.ContainsFunc(references[e.prevailing].resultsLike(line), lost)
+		})
+	}
+	return slices.DeleteFunc(references[version].without(now), func(line string) bool {
+		return wrong(version, line) || overridden(line)
 	})
 }
 
@@ -95,65 +115,65 @@ func TestExceptions_AreCorrected(t *testing.T) {
 	runExceptions(t, current(t))
 }
 
-// excusedMax is the number of lines of a reference that one pattern may match.
-const excusedMax = 8
-
-// matching returns the lines of a reference that a pattern matches. It rejects stale and sweeping patterns.
-func matching(t *testing.T, version string, pattern *regexp.Regexp) (found []string) {
-	for probe := range probes {
-		for line := range readReference(t, version, probe) {
-			if pattern.MatchString(line) {
-				found = append(found, line)
-			}
-		}
-	}
-	if len(found) == 0 || len(found) > excusedMax {
-		t.Errorf("%q matches %d lines of version %s, want 1 to %d", pattern, len(found), version, excusedMax)
-	}
-	return found
+// matching returns the lines of a release's references that a pattern matches.
+func matching(t *testing.T, version string, pattern *regexp.Regexp) []string {
+	return slices.DeleteFunc(readReferences(t, version).sorted(), func(line string) bool { return !pattern.MatchString(line) })
 }
 
+// TestExceptions_AreNarrow rejects stale and sweeping patterns.
 func TestExceptions_AreNarrow(t *testing.T) {
+	const excusedMax = 8 // lines of one reference
 	for _, e := range readExceptions(t) {
-		for _, version := range e.versions {
-			for _, pattern := range e.patterns {
-				matching(t, version, pattern)
+		for _, pattern := range e.patterns {
+			most := 0
+			for _, version := range e.versions {
+				most = max(most, len(matching(t, version, pattern)))
+			}
+			if most == 0 || most > excusedMax {
+				t.Errorf("%s: %q matches %d lines, want 1 to %d", e.name, pattern, most, excusedMax)
 			}
 		}
 	}
 }
 
-// TestContradictions_AreBetweenReleases accepts only lines that the prevailing release was probed for, and lacks. So
-// this source can add no contradiction.
+// TestContradictions_AreBetweenReleases rejects stale patterns.
 func TestContradictions_AreBetweenReleases(t *testing.T) {
 	for _, c := range readContradictions(t) {
-		var prevailing []string
-		for probe := range probes {
-			prevailing = append(prevailing, readReference(t, c.prevailing, probe).sorted()...)
-		}
-		for _, version := range c.versions {
-			for _, pattern := range c.patterns {
-				for _, line := range matching(t, version, pattern) {
-					if !contradicts(prevailing, line) {
-						t.Errorf("%s: version %s does not contradict: %s", c.name, c.prevailing, line)
-					}
-				}
+		prevailing := readReferences(t, c.prevailing)
+		contradicted := func(line string) bool { return contradicts(prevailing, line) }
+		for _, pattern := range c.patterns {
+			applies := func(version string) bool { return slices.ContainsFunc(matching(t, version, pattern), contradicted) }
+			if !slices.ContainsFunc(c.versions, applies) {
+				t.Errorf("%s: version %s contradicts no line that %q matches", c.name, c.prevailing, pattern)
 			}
 		}
 	}
 }
 
-// contradicts reports whether the lines of a release have another result for the command of a line, or another
-// default. A name that a release lacks is not a contradiction: commands, flags, routes and metrics stay.
-func contradicts(release []string, line string) bool {
-	if slices.Contains(release, line) {
+// contradicts reports whether a release has another result for the command of a line, another default, or a type that
+// is not comparable. A name that a release lacks is not a contradiction: commands, flags, routes and metrics stay.
+func contradicts(release lineSet, line string) bool {
+	if release[line] {
 		return false
 	}
-	command, _, isResult := strings.Cut(line, arrow)
-	if !isResult {
-		return isDefault.MatchString(line)
+	if strings.Contains(line, arrow) {
+		return len(release.resultsLike(strings.Replace(line, outputSuffix+arrow, arrow, 1))) > 0
 	}
-	return slices.ContainsFunc(release, func(other string) bool { return strings.HasPrefix(other, command+arrow) })
+	return isDefault.MatchString(line) || strings.Contains(line, comparableSuffix)
 }
 
 var isDefault = regexp.MustCompile(`, default |^--\S+ is |^ETCD_\w+ sets `)
+
+func TestContradictions_RequireThePrevailingResult(t *testing.T) {
+	references := map[string]lineSet{"1": setOf([]string{"c => 1", "--flag"}), "2": setOf([]string{"c => 2"})}
+	everything := []*regexp.Regexp{regexp.MustCompile("")}
+	all := excuses{
+		{versions: []string{"1"}, prevailing: "2", patterns: everything},
+		{versions: []string{"2"}, prevailing: "1", patterns: everything},
+	}
+	for now, want := range map[string][]string{"c => 2": {"--flag"}, "c => 3": {"--flag", "c => 1"}} {
+		if got := all.unexcused(references, "1", setOf([]string{now})); !slices.Equal(got, want) {
+			t.Errorf("with %q: %q is not excused, want %q", now, got, want)
+		}
+	}
+}

@@ -21,19 +21,23 @@ import (
 
 const module = "github.com/kvorum/kvorum"
 
+// comparableSuffix follows the name of a struct that programs can compare with ==, or use as the key of a map.
+const comparableSuffix = ".(comparable)"
+
 // compareGo compares the exported names of all packages that programs can import, and their types, with the
 // references.
 //
 // A type may move to another package if an alias remains, which golang.org/x/exp/apidiff
 // reports as a change.
-func compareGo(t *testing.T, now *api) {
+func compareGo(t *testing.T, now *api, references map[string]lineSet, excuses excuses) {
 	released := map[string]string{}
 	for _, r := range program.Releases {
-		recorded := parse(readLines(t, referenceFile(r.Version, "go")))
-		for _, problem := range now.missing(recorded) {
+		// The same type may be written in another way now, so each line that differs is examined.
+		differing := parse(excuses.unexcused(references, r.Version, setOf(now.lines())))
+		for _, problem := range now.missing(differing) {
 			t.Errorf("version %s: %s", r.Version, problem)
 		}
-		maps.Copy(released, recorded)
+		maps.Copy(released, parse(references[r.Version].sorted()))
 	}
 	for _, name := range now.newMethods(released) {
 		t.Errorf("%s is a new method, so other implementations do not compile: add another interface", name)
@@ -88,6 +92,9 @@ func (a *api) missing(recorded map[string]string) (problems []string) {
 	for _, name := range slices.Sorted(maps.Keys(recorded)) {
 		old := recorded[name]
 		switch now, ok := a.types[name]; {
+		case !ok && strings.HasSuffix(name, comparableSuffix):
+			problems = append(problems, strings.TrimSuffix(name, comparableSuffix)+
+				" is no longer comparable: put its new slice, map or function behind a pointer")
 		case !ok:
 			problems = append(problems, fmt.Sprintf("%s is gone: leave an alias, or a function that calls the new one", name))
 		case !a.same(old, now):
@@ -191,6 +198,9 @@ func (a *api) addType(name string, typ types.Type) {
 	switch u := named.Underlying().(type) {
 	case *types.Struct:
 		a.types[name] = "type struct"
+		if types.Comparable(named) {
+			a.types[name+comparableSuffix] = "true"
+		}
 		for field := range u.Fields() {
 			if field.Exported() {
 				a.types[name+"."+field.Name()] = typeString(field.Type())

@@ -48,6 +48,7 @@ func current(t *testing.T) subject { return subject{program: process.Binary(t), 
 // probes are named after their file in a reference.
 var probes = map[string]func(*testing.T, subject) []string{
 	"commands":  probeCommands,
+	"generated": probeGenerated,
 	"go":        func(t *testing.T, s subject) []string { return exported(t, s).lines() },
 	"scripts":   probeScripts,
 	"server":    probeServer,
@@ -72,6 +73,19 @@ func (s lineSet) without(other lineSet) []string {
 	return slices.DeleteFunc(s.sorted(), func(line string) bool { return other[line] })
 }
 
+// resultsLike returns the results of the command of a line, if it has one.
+func (s lineSet) resultsLike(line string) (found []string) {
+	if command, _, ok := strings.Cut(line, arrow); ok {
+		for other := range s {
+			if strings.HasPrefix(other, command+arrow) {
+				found = append(found, other)
+			}
+		}
+	}
+	slices.Sort(found)
+	return found
+}
+
 func referenceFile(version, probe string) string {
 	return filepath.Join("testdata", "reference", version, probe+".txt")
 }
@@ -79,6 +93,15 @@ func referenceFile(version, probe string) string {
 func readReference(t *testing.T, version, probe string) lineSet {
 	t.Helper()
 	return setOf(readLines(t, referenceFile(version, probe)))
+}
+
+// readReferences returns the lines of all probes.
+func readReferences(t *testing.T, version string) lineSet {
+	all := lineSet{}
+	for probe := range probes {
+		maps.Copy(all, readReference(t, version, probe))
+	}
+	return all
 }
 
 func readLines(t *testing.T, name string) []string {
@@ -104,8 +127,12 @@ func TestReference(t *testing.T) {
 	testenv.Full(t)
 	s, excuses := current(t), readExcuses(t)
 	concurrently(t, slices.Sorted(maps.Keys(probes)), func(t *testing.T, probe string) {
+		references := map[string]lineSet{}
+		for _, r := range program.Releases {
+			references[r.Version], _ = split(probe, readReference(t, r.Version, probe))
+		}
 		if probe == "go" {
-			compareGo(t, exported(t, s))
+			compareGo(t, exported(t, s), references, excuses)
 			return
 		}
 		now := setOf(probes[probe](t, s))
@@ -113,11 +140,8 @@ func TestReference(t *testing.T) {
 			return
 		}
 		for _, r := range program.Releases {
-			probed, _ := split(probe, readReference(t, r.Version, probe))
-			for _, line := range probed.without(now) {
-				if !excuses.cover(r.Version, line) {
-					t.Errorf("version %s has, and this one lacks: %s%s", r.Version, line, instead(line, now))
-				}
+			for _, line := range excuses.unexcused(references, r.Version, now) {
+				t.Errorf("version %s has, and this one lacks: %s%s", r.Version, line, instead(line, now))
 			}
 		}
 	})
@@ -125,11 +149,9 @@ func TestReference(t *testing.T) {
 
 // instead returns what the command of a missing line results in now.
 func instead(line string, now lineSet) (text string) {
-	if command, _, ok := strings.Cut(line, arrow); ok {
-		for _, other := range now.sorted() {
-			if result, ok := strings.CutPrefix(other, command+arrow); ok && len(text) < 600 {
-				text += "\n\tnow: " + result
-			}
+	for _, other := range now.resultsLike(line) {
+		if _, result, _ := strings.Cut(other, arrow); len(text) < 600 {
+			text += "\n\tnow: " + result
 		}
 	}
 	return text

@@ -75,8 +75,16 @@ func scriptsIn(t *testing.T, dir string) (names []string) {
 
 // makeSamples lets a release store its samples, unless they exist: stored data never changes.
 func makeSamples(t *testing.T, s subject) {
-	if _, err := os.Stat(filepath.Join("testdata", "samples", s.version+".tar.gz")); err != nil {
-		runScript(t, s, "samples/make", 0)
+	for _, kind := range []string{"", "-records"} {
+		if _, err := os.Stat(filepath.Join("testdata", "samples", s.version+kind+".tar.gz")); err != nil {
+			runScript(t, s, "samples/make"+kind, 0)
+		}
+	}
+}
+
+func needShell(t *testing.T) {
+	if _, err := exec.LookPath("curl"); err != nil || runtime.GOOS != "linux" {
+		t.Skip("NOT TESTED: the scripts need Linux and curl")
 	}
 }
 
@@ -87,9 +95,7 @@ var scriptSlots = make(chan struct{}, max(6, runtime.GOMAXPROCS(0)))
 // it has observed.
 func runScript(t *testing.T, s subject, script string, wantCode int) (lines []string) {
 	t.Helper()
-	if _, err := exec.LookPath("curl"); err != nil || runtime.GOOS != "linux" {
-		t.Skip("NOT TESTED: the scripts need Linux and curl")
-	}
+	needShell(t)
 	scriptSlots <- struct{}{}
 	defer func() { <-scriptSlots }()
 

@@ -125,6 +125,12 @@ serve() {
 	ready "$1"
 }
 
+# newest_format NAME... waits until new servers have raised their format. Versions before 0.4.0 ignore the parameter.
+newest_format() {
+	local name
+	for name; do await "curl -fs -X PUT '${client[$name]}/v2/keys/format?noMarkers=true' -d value=1"; done
+}
+
 # cluster NAME... starts a cluster.
 cluster() {
 	local name

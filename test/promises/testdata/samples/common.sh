@@ -7,3 +7,10 @@ sample_member() { serve "$1" --data-dir "$PRIVATE/samples/$1" --listen-peer-urls
 sample_witness() {
 	launch witness kvorum witness --data-dir "$PRIVATE/samples/witness" --listen-peer-urls unix://witness:1 --join "$1"
 }
+
+century=3000000000 # seconds
+
+pack_samples() {
+	rm -f "$samples"/*/reserve
+	tar --sparse --sort=name --owner=0 --group=0 --numeric-owner -C "$samples" -c . | gzip -9n >"$TESTDATA/samples/$1.tar.gz"
+}

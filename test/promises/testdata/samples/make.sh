@@ -43,5 +43,4 @@ if [ "$VERSION" != 0.1.0 ]; then
 	finish m1
 	rm -r "$samples/m2"
 fi
-rm -f "$samples"/*/reserve
-tar --sparse --sort=name --owner=0 --group=0 --numeric-owner -C "$samples" -c . | gzip -9n >"$TESTDATA/samples/$VERSION.tar.gz"
+pack_samples "$VERSION"

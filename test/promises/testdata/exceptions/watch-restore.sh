@@ -1,0 +1,15 @@
+# After a restore, "watch" continues at its old revision, and misses changes without an error.
+# wrong in: 0.1.0 0.2.0
+serve m1
+newest_format m1
+kvorum snapshot save s.db
+launch watch kvorum watch a --rev 1
+for n in 1 2 3 4; do kvorum put a before-$n; done
+await "grep before-4 $PRIVATE/watch.log"
+finish m1
+kvorum snapshot restore s.db --data-dir restored --name m1 \
+	--initial-cluster "m1=http://${peer[m1]}" --initial-advertise-peer-urls "http://${peer[m1]}"
+serve m1 --data-dir restored
+kvorum put a missed
+await "! kill -0 ${pid[watch]} || { kvorum put a later && grep later $PRIVATE/watch.log; }"
+! grep later "$PRIVATE/watch.log" || grep missed "$PRIVATE/watch.log" || wrong "a change was missed"
