@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/test/memstore"
+	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
 // polled is a store with Polls whose results are the keys and values as text.
