@@ -1,5 +1,6 @@
 # An empty mapping in a document empties the stored value of its name, or hides a v2 directory behind an empty file.
 # wrong in: 0.4.0
+# excuses: apply .*": \{\}.* => exit code 0, keys \[-\S+ \(lease\) \+\S+="" \(lease\)\]
 serve m1 --enable-v2=true
 kvorum put /c/tls on
 kvorum put /c/auth/user ann

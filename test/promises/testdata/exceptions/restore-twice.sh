@@ -1,5 +1,6 @@
 # Deleting NAME.etcd leaves the restored data elsewhere, so the next restore fails.
 # wrong in: 0.4.0
+# excuses: ^for run .* snapshot restore s\.db \|\| .* => exit code 1,
 serve m1
 kvorum snapshot save "$PRIVATE/s.db"
 finish m1
