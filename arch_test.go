@@ -182,7 +182,7 @@ internal/coord/lock   < internal/coord..., ctl...
 internal/coord/queue  < internal/coord/modules, ctl/internal/queues, ctl/internal/auth
 ctl/internal/check     < ctl/internal/discovery
 internal/lineage < internal/coord/view
-rpc    < internal/coord
+rpc    < internal/coord, ctl/internal/app
 metric < internal/coord...
 `
 

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -15,11 +16,14 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/srv"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/grpclog"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/tty"
 	"github.com/kvorum/kvorum/internal/pemfile"
+	"github.com/kvorum/kvorum/rpc"
 )
 
 // Globals are the flags of all commands. Names, defaults and environment
@@ -162,6 +166,7 @@ func (a *App) ClientConfig(cmd *cobra.Command) (clientv3.Config, error) {
 	cfg.Logger = logger
 	cfg.DialOptions = append(cfg.DialOptions, a.reconnectQuickly())
 	a.trust(cfg)
+	declineHandBack(cfg)
 	a.resolveMark(cmd, cfg)
 	return *cfg, nil
 }
@@ -170,7 +175,22 @@ func (a *App) ClientConfig(cmd *cobra.Command) (clientv3.Config, error) {
 func (a *App) Only(cfg clientv3.Config, endpoint string) clientv3.Config {
 	cfg.Endpoints = []string{endpoint}
 	a.trust(&cfg)
+	declineHandBack(&cfg)
 	return cfg
+}
+
+// declineHandBack asks the only endpoint of a client to answer each call itself. No other member could take a call
+// that it hands back, and its own error names the cause.
+func declineHandBack(cfg *clientv3.Config) {
+	if len(cfg.Endpoints) != 1 {
+		return
+	}
+	decline := func(
+		ctx context.Context, method string, in, out any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption,
+	) error {
+		return invoke(metadata.AppendToOutgoingContext(ctx, rpc.HandBack, "false"), method, in, out, conn, o...)
+	}
+	cfg.DialOptions = append(slices.Clip(cfg.DialOptions), grpc.WithChainUnaryInterceptor(decline))
 }
 
 // trust adds the trusted CA certificates if all endpoints require TLS and no flag
