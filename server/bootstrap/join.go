@@ -57,13 +57,14 @@ func explicit(token string) string {
 // run returns the identity of this member once the cluster has added it, or once this
 // member has to found the cluster. Until then, run tries again.
 func (j *joiner) run(ctx context.Context) (Identity, error) {
-	if j.auto() {
-		j.Handler.waiting.Store(&waiting{j.Settings.Join[0], j.request.Name})
+	if j.auto() || j.request.Rejoin {
+		own := &waiting{}
+		if !j.request.Rejoin {
+			own = &waiting{j.Settings.Join[0], j.request.Name}
+		}
+		j.Handler.waiting.Store(own)
+		defer j.Handler.waiting.Store(nil)
 	}
-	if j.request.Rejoin {
-		j.Handler.waiting.Store(&waiting{})
-	}
-	defer j.Handler.waiting.Store(nil)
 	j.Logger.Info("looking for the cluster to join", "join", j.Settings.Join, "name", j.request.Name, "peer-urls", j.request.PeerURLs)
 	reached := time.Now()
 	logged, loggedAt := "", time.Time{}
