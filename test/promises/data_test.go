@@ -55,12 +55,6 @@ var versions = []struct {
 	{"396267e", true, true},
 }
 
-func TestMain(m *testing.M) {
-	code := m.Run()
-	process.Cleanup()
-	os.Exit(code)
-}
-
 // TestData opens what each earlier version has stored, and compares the content with what that
 // version answered itself. The files are made by
 //
