@@ -53,6 +53,7 @@ var versions = []struct {
 	{"1881f7d", true, true}, // format 8
 	{"8a61c0c", true, true}, // format 9
 	{"396267e", true, true},
+	{"b35861c", true, true}, // wal/history
 }
 
 // TestData opens what each earlier version has stored, and compares the content with what that
