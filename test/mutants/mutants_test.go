@@ -33,7 +33,7 @@ var mutants = []mutant{
 		like: "9630: a cluster that is bootstrapped twice mixes the data of both",
 		file: "internal/lineage/run.go",
 		edits: []string{
-			`case l.Conflicts(other):`,
+			`case l.Compare(other).Different():`,
 			`case false:`,
 		},
 		foundBy: []suite{{"test/sim", "^TestSecondBootstrapSeeds$"}},
