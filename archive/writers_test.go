@@ -260,6 +260,22 @@ func TestArchive_DeletesLinks(t *testing.T) {
 	})
 }
 
+// The names of links are a stored format.
+func TestParseLink_ReadsStoredNames(t *testing.T) {
+	const (
+		file   = "20261222T151626.123Z-r4711.db.zst.by-01000000000000000000000000000000"
+		suffix = ".history"
+	)
+	for name, want := range map[string]link{
+		file + suffix: {writer: lineage.ID{1}},
+		file + "-after-02000000000000000000000000000000-4700" + suffix: {lineage.ID{1}, lineage.ID{2}, 4700},
+	} {
+		if b, ok := parseLink(name); !ok || b.Revision != 4711 || b.link != want {
+			t.Errorf("%s: got %+v, %v", name, b, ok)
+		}
+	}
+}
+
 func FuzzParseLink(f *testing.F) {
 	f.Add(Backup{Time: noon, Revision: 7, link: link{writer: lineage.ID{1}}}.linkName())
 	f.Add(Backup{Time: noon, Revision: 7, After: 5, link: link{lineage.ID{1}, lineage.ID{2}, 5}}.linkName())
