@@ -12,4 +12,8 @@ kvorum snapshot restore s.db --data-dir restored --name m1 \
 serve m1 --data-dir restored
 kvorum put a missed
 await "! kill -0 ${pid[watch]} || { kvorum put a later && grep later $PRIVATE/watch.log; }"
-! grep later "$PRIVATE/watch.log" || grep missed "$PRIVATE/watch.log" || wrong "a change was missed"
+grep missed "$PRIVATE/watch.log" && exit 0
+# "watch" looks for a restore every two seconds, and may print later changes until then.
+deadline=$((SECONDS + 15))
+await "! kill -0 ${pid[watch]} || ((SECONDS > $deadline))"
+! kill -0 "${pid[watch]}" 2>/dev/null || wrong "a change was missed without an error"
