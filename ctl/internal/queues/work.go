@@ -16,12 +16,14 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/apiclient"
+	"github.com/kvorum/kvorum/internal/coord"
 	"github.com/kvorum/kvorum/internal/coord/kv"
 	"github.com/kvorum/kvorum/internal/coord/queue"
 	"github.com/kvorum/kvorum/internal/coord/tenure"
@@ -181,6 +183,9 @@ func (w *worker) take(ctx context.Context) (*job, error) {
 		Method: http.MethodPost, Path: "queues/" + w.queue + "/take", Timeout: wait + w.session.Timeout,
 		Query: url.Values{"ttl": {itoa(w.ttl)}, "wait": {wait.String()}, "worker": {w.name}},
 	})
+	if coord.Is(err, rpctypes.ErrInvalidAuthToken) && !w.drain && time.Since(sent) > time.Second {
+		return nil, nil // the token was accepted, and has expired during the wait
+	}
 	if err != nil || r.Status == http.StatusNoContent {
 		return nil, err
 	}
