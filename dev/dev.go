@@ -54,7 +54,8 @@ func Run(ctx context.Context, o Options) (err error) {
 	if err := checkFree(all); err != nil {
 		return err
 	}
-	settings, _, err := config.ParseEmbedded(o.Settings, nil)
+	// Each member gets its own directory. The default one would need the home directory of a user other than root.
+	settings, _, err := config.ParseEmbedded(o.Settings, map[string]string{"data-dir": "."})
 	if err != nil {
 		return err
 	}
