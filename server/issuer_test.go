@@ -327,7 +327,9 @@ func TestOwnCertificates_OldData(t *testing.T) {
 	old.close()
 
 	settings := parse(t, dir, clients...)
-	settings.ListenPeerURLs[0].Host = "127.0.0.1:0" // instead of the default port
+	for i := range settings.ListenPeerURLs {
+		settings.ListenPeerURLs[i].Host = "127.0.0.1:0" // instead of the default port
+	}
 	s, err := Open(t.Context(), Options{Settings: settings, Logger: slog.New(slog.NewTextHandler(os.Stderr, nil))})
 	must(t, err)
 	defer s.close()
@@ -354,7 +356,9 @@ func TestOwnCertificates_Lost(t *testing.T) {
 	run(t, dir, peerPort).close()
 	must(t, os.RemoveAll(certificate.Dir(dir)))
 	settings := parse(t, dir)
-	settings.ListenPeerURLs[0].Host = "127.0.0.1:0" // instead of the default port
+	for i := range settings.ListenPeerURLs {
+		settings.ListenPeerURLs[i].Host = "127.0.0.1:0" // instead of the default port
+	}
 	s, err := Open(t.Context(), Options{Settings: settings, Logger: slog.New(slog.NewTextHandler(os.Stderr, nil))})
 	if err == nil {
 		s.close()
