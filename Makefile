@@ -58,7 +58,7 @@ fuzz: ## each fuzz target for FUZZTIME: a duration, or a number of inputs such a
 	done
 
 proto: ## generate the Go code of our own .proto files
-	$(GO) run -C tools ./protogen $(addprefix ../,$(wildcard internal/*/*.proto))
+	$(GO) run -C tools ./protogen $(addprefix ../,$(wildcard internal/format/*/*.proto))
 
 console: ## build the web console from console/src into console/dist
 	$(GO) run -C tools ./bundle ../console/src ../console/dist

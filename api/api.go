@@ -32,11 +32,11 @@ import (
 	"github.com/kvorum/kvorum/api/internal/v3"
 	"github.com/kvorum/kvorum/audit"
 	"github.com/kvorum/kvorum/internal/backend"
-	"github.com/kvorum/kvorum/internal/build"
-	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/internal/coord/modules"
-	"github.com/kvorum/kvorum/internal/gateway"
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/serve/gateway"
+	"github.com/kvorum/kvorum/internal/serve/modules"
 	"github.com/kvorum/kvorum/latency"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
@@ -154,7 +154,7 @@ type Options struct {
 
 	// What a member says of itself, to the others and to operators. Default: nothing.
 	Connections func() int64 // of clients
-	Machine     func() machine.Facts
+	Machine     func() host.Facts
 	Settings    func() []Setting         // those in use
 	RecentLog   func() []json.RawMessage // its last lines
 
@@ -207,7 +207,7 @@ func (o Options) withDefaults() Options {
 	o.LeaderTimeout = cmp.Or(o.LeaderTimeout, defaultLeaderTimeout)
 	o.LearnersMax = cmp.Or(o.LearnersMax, defaultLearnersMax)
 	o.QuotaBytes = cmp.Or(o.QuotaBytes, DefaultQuotaBytes)
-	o.RequestMemory = cmp.Or(o.RequestMemory, machine.HardMemory()/requestMemoryPart)
+	o.RequestMemory = cmp.Or(o.RequestMemory, host.HardMemory()/requestMemoryPart)
 	o.LargeReadsMax = cmp.Or(o.LargeReadsMax, defaultLargeReadsMax)
 	o.SlowRequest = cmp.Or(o.SlowRequest, defaultSlowRequest)
 	o.TokenTTL = cmp.Or(o.TokenTTL, defaultTokenTTL)
@@ -218,7 +218,7 @@ func (o Options) withDefaults() Options {
 		o.Connections = func() int64 { return 0 }
 	}
 	if o.Machine == nil {
-		o.Machine = func() machine.Facts { return machine.Facts{} }
+		o.Machine = func() host.Facts { return host.Facts{} }
 	}
 	if o.Settings == nil {
 		o.Settings = func() []Setting { return []Setting{} }
@@ -283,7 +283,7 @@ func New(o Options, backend Backend) *API {
 		RequestBytesMax: o.RequestBytesMax,
 		LargeReadsMax:   o.LargeReadsMax,
 		RequestMemory:   o.RequestMemory,
-		BudgetBytes:     machine.Memory() / requestMemoryPart,
+		BudgetBytes:     host.Memory() / requestMemoryPart,
 		Timeout:         o.RequestTimeout,
 		LeaderTimeout:   o.LeaderTimeout,
 		Follow:          o.Follow,

@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/internal/coord/dnsserver"
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 )
 
 // host returns this member as the host of coordination modules.
@@ -21,7 +21,7 @@ func (a *API) host() coord.Host {
 		Metrics: a.options.Metrics,
 		Logger:  a.options.Logger,
 
-		MemoryBytes: machine.Memory(),
+		MemoryBytes: host.Memory(),
 		HasKeys: func(prefix string) bool {
 			keys := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(coord.PrefixEnd(prefix)), CountOnly: true}
 			answer, err := a.backend.View().Range(keys)

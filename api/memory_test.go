@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/encoding/gzip"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/responselimit"
+	"github.com/kvorum/kvorum/internal/format/responselimit"
 )
 
 var wholeFolder = &pb.DeleteRangeRequest{Key: []byte("/a/"), RangeEnd: []byte("/a0"), PrevKv: true}

@@ -7,9 +7,9 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/internal/coord/dnsserver"
-	"github.com/kvorum/kvorum/internal/coord/services"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 )
 
 // The gate rejects new requests while a read replica is stale. This file stops what does not pass the gate again:

@@ -32,7 +32,7 @@ import (
 	"filippo.io/age"
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/kvorum/kvorum/internal/backupurl"
+	"github.com/kvorum/kvorum/internal/base/backupurl"
 )
 
 // Archive is a directory or a bucket with backups.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // Cluster describes a cluster that is about to write to an archive. It must be read after the archive was listed.

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/durable"
+	"github.com/kvorum/kvorum/internal/base/durable"
 )
 
 // directory is a store in a directory, which is created when it is needed.

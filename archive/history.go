@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // Each backup and file of changes belongs to a history (see package lineage). An empty file beside it, its tag, names

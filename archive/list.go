@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // Backup is a snapshot in an archive, or the changes that continue one.

@@ -22,7 +22,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/kvorum/kvorum/internal/etcdfile"
+	"github.com/kvorum/kvorum/internal/format/etcdfile"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 

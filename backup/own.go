@@ -5,7 +5,7 @@ import (
 	"errors"
 	"iter"
 
-	"github.com/kvorum/kvorum/internal/etcdfile"
+	"github.com/kvorum/kvorum/internal/format/etcdfile"
 )
 
 // ownRows reads ownBucket. Its notes are in the order of the changes that they belong to.

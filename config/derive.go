@@ -13,7 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/loopback"
+	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/loopback"
 )
 
 const (
@@ -261,7 +262,7 @@ func (p *parser) advertisedPeers(s *Server) (URLs, error) {
 
 // hasData reports whether the data directory belongs to a member already.
 func (s *Server) hasData() bool {
-	_, err := os.Stat(filepath.Join(s.DataDir, "identity.json"))
+	_, err := os.Stat(filepath.Join(s.DataDir, datadir.Identity))
 	return err == nil
 }
 

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/kvorum/kvorum/internal/backupurl"
+	"github.com/kvorum/kvorum/internal/base/backupurl"
 )
 
 // checkUnmet rejects a new member with a setting that cannot take effect, if it would store data in another place

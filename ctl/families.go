@@ -12,7 +12,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/locks"
 	"github.com/kvorum/kvorum/ctl/internal/queues"
-	"github.com/kvorum/kvorum/internal/coord"
+	"github.com/kvorum/kvorum/internal/client/coord"
 )
 
 // addFamilies adds the commands that have packages of their own.

@@ -11,7 +11,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/internal/build"
+	"github.com/kvorum/kvorum/internal/base/build"
 )
 
 func versionCommand(a *app.App) *cobra.Command {

@@ -22,8 +22,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/cluster"
-	"github.com/kvorum/kvorum/internal/logging"
+	"github.com/kvorum/kvorum/internal/base/logging"
+	"github.com/kvorum/kvorum/internal/devcluster"
 )
 
 // Options describe a cluster. The zero value is one member on the usual port.
@@ -85,7 +85,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	}
 
 	c := &console{Options: o, temporary: temporary, leader: none}
-	c.cluster = cluster.New(o.DataDir, all, o.Settings, func(name string) *slog.Logger { return logs[name] })
+	c.cluster = devcluster.New(o.DataDir, all, o.Settings, func(name string) *slog.Logger { return logs[name] })
 	c.ended = make([]string, o.Nodes)
 	c.ready = make([]bool, o.Nodes)
 	err = c.cluster.Start()
@@ -101,7 +101,7 @@ func logFile(dir, member string) string { return filepath.Join(dir, member+".log
 type console struct {
 	Options
 	temporary bool
-	cluster   *cluster.Cluster
+	cluster   *devcluster.Cluster
 
 	// By index of the member.
 	ended []string // how it ended: "killed", "stopped" or "ended"; "" while it runs
@@ -224,7 +224,7 @@ func (c *console) find(words []string) (int, error) {
 	return n - 1, nil
 }
 
-func (c *console) statuses(ctx context.Context) []cluster.Status {
+func (c *console) statuses(ctx context.Context) []devcluster.Status {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	return c.cluster.Status(ctx)
@@ -294,7 +294,7 @@ func (c *console) observe(ctx context.Context) error {
 }
 
 // needsLogin reports whether a member runs and answers only users.
-func needsLogin(s cluster.Status) bool { return status.Code(s.Err) == codes.InvalidArgument }
+func needsLogin(s devcluster.Status) bool { return status.Code(s.Err) == codes.InvalidArgument }
 
 func (c *console) say(format string, args ...any) {
 	fmt.Fprintf(c.Out, time.Now().Format("15:04:05 ")+format+"\n", args...)

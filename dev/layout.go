@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/kvorum/kvorum/internal/cluster"
+	"github.com/kvorum/kvorum/internal/devcluster"
 )
 
 // NodesMax is the largest number of members.
@@ -21,7 +21,7 @@ const DefaultPort = 2379
 // addresses returns where n members listen. The first three of the default are those
 // of etcd's own Procfile: 2379, 22379 and 32379 for clients, 12380, 22380 and 32380
 // for members. The others follow the third at intervals of a hundred.
-func addresses(port, n int) ([]cluster.Address, error) {
+func addresses(port, n int) ([]devcluster.Address, error) {
 	clients, peers := []int{port, port + 20000}, []int{port + 10001, port + 20001}
 	for i := range NodesMax - 2 {
 		clients, peers = append(clients, port+30000+100*i), append(peers, port+30001+100*i)
@@ -29,16 +29,16 @@ func addresses(port, n int) ([]cluster.Address, error) {
 	if last := peers[n-1]; port < 1 || last > 65535 {
 		return nil, fmt.Errorf("--port %d: %d members use ports up to %d: choose a port from 1 to %d", port, n, last, port+65535-last)
 	}
-	var all []cluster.Address
+	var all []devcluster.Address
 	for i := range n {
-		all = append(all, cluster.Address{Name: fmt.Sprintf("infra%d", i+1), Client: clients[i], Peer: peers[i]})
+		all = append(all, devcluster.Address{Name: fmt.Sprintf("infra%d", i+1), Client: clients[i], Peer: peers[i]})
 	}
 	return all, nil
 }
 
 // checkFree returns an error if a port is in use. The members would notice, too, but
 // others of them might take the process that listens there for a member.
-func checkFree(all []cluster.Address) error {
+func checkFree(all []devcluster.Address) error {
 	for _, a := range all {
 		for _, port := range []int{a.Client, a.Peer} {
 			l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))

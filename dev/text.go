@@ -6,7 +6,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/kvorum/kvorum/internal/cluster"
+	"github.com/kvorum/kvorum/internal/devcluster"
 )
 
 const commands = `
@@ -23,7 +23,7 @@ const commands = `
 
 func (c *console) help() { fmt.Fprint(c.Out, commands) }
 
-func (c *console) banner(statuses []cluster.Status) {
+func (c *console) banner(statuses []devcluster.Status) {
 	kept := "kept"
 	if c.temporary {
 		kept = "removed on exit; --data-dir DIR keeps them"
@@ -63,7 +63,7 @@ Try, in another terminal:
 }
 
 // status shows each member in a line.
-func (c *console) status(statuses []cluster.Status) {
+func (c *console) status(statuses []devcluster.Status) {
 	for i, m := range c.cluster.Members {
 		s := statuses[i]
 		state := "follower"

@@ -12,7 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/kvorum/kvorum/internal/followpb"
+	"github.com/kvorum/kvorum/internal/format/followpb"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 

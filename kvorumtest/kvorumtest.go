@@ -4,8 +4,8 @@
 //
 //	func TestRegistry(t *testing.T) {
 //		cluster := kvorumtest.Start(t, 3)
-//		registry := NewRegistry(cluster.Client())
-//		cluster.Kill(cluster.Leader())
+//		registry := NewRegistry(devcluster.Client())
+//		devcluster.Kill(devcluster.Leader())
 //		// ... does the registry still work?
 //	}
 //
@@ -25,8 +25,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/internal/cluster"
-	"github.com/kvorum/kvorum/internal/logging"
+	"github.com/kvorum/kvorum/internal/base/logging"
+	"github.com/kvorum/kvorum/internal/devcluster"
 )
 
 // Cluster is a cluster that ends with its test. Its members are numbered from 0. Its
@@ -34,7 +34,7 @@ import (
 // the goroutine of the test.
 type Cluster struct {
 	t       testing.TB
-	members *cluster.Cluster
+	members *devcluster.Cluster
 	client  *clientv3.Client
 }
 
@@ -50,16 +50,16 @@ const patience = time.Minute
 // of the machine.
 func Start(t testing.TB, n int, flags ...string) *Cluster {
 	t.Helper()
-	ports, release, err := cluster.ReservePorts(2 * n)
+	ports, release, err := devcluster.ReservePorts(2 * n)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(release)
-	var addresses []cluster.Address
+	var addresses []devcluster.Address
 	for i := range n {
-		addresses = append(addresses, cluster.Address{Name: fmt.Sprintf("m%d", i), Client: ports[2*i], Peer: ports[2*i+1]})
+		addresses = append(addresses, devcluster.Address{Name: fmt.Sprintf("m%d", i), Client: ports[2*i], Peer: ports[2*i+1]})
 	}
-	c := &Cluster{t: t, members: cluster.New(t.TempDir(), addresses, append([]string{"--unsafe-no-fsync"}, flags...), logger(t))}
+	c := &Cluster{t: t, members: devcluster.New(t.TempDir(), addresses, append([]string{"--unsafe-no-fsync"}, flags...), logger(t))}
 	t.Cleanup(func() {
 		if err := c.members.Kill(); err != nil {
 			t.Error(err)
@@ -175,7 +175,7 @@ func (c *Cluster) Restart(i int) {
 // Partition disconnects some members from all others, until Partition or Heal is
 // called again. They stay connected to each other, and clients to all members.
 func (c *Cluster) Partition(members ...int) {
-	var some []*cluster.Member
+	var some []*devcluster.Member
 	for _, i := range members {
 		some = append(some, c.members.Members[i])
 	}

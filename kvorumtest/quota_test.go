@@ -17,7 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/ctl"
-	"github.com/kvorum/kvorum/internal/lockpb"
+	"github.com/kvorum/kvorum/internal/format/lockpb"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/consensus/successor"
-	"github.com/kvorum/kvorum/internal/health"
+	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/internal/rules/successor"
 	"github.com/kvorum/kvorum/state"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/consensus/successor"
+	"github.com/kvorum/kvorum/internal/rules/successor"
 	"github.com/kvorum/kvorum/state"
 )
 

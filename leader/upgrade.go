@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/pause"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/state"
 )
 

@@ -27,7 +27,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/pending"
+	"github.com/kvorum/kvorum/internal/base/pending"
 	"github.com/kvorum/kvorum/metric"
 )
 

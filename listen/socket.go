@@ -4,7 +4,7 @@ import (
 	"crypto/tls"
 	"net"
 
-	"github.com/kvorum/kvorum/internal/socket"
+	"github.com/kvorum/kvorum/internal/base/socket"
 )
 
 // plainSocket is a TCP or unix connection that can read and write without waiting.

@@ -17,7 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/pemfile"
+	"github.com/kvorum/kvorum/internal/base/pemfile"
 )
 
 // TLS names the files and rules for one port. Changed files are read again: a new

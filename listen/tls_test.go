@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/test/authority"
 )
 

@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/backend"
-	"github.com/kvorum/kvorum/internal/consensus/successor"
-	"github.com/kvorum/kvorum/internal/health"
+	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/internal/rules/successor"
 	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/health"
+	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"

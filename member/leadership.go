@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/consensus/successor"
+	"github.com/kvorum/kvorum/internal/rules/successor"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 )

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvorum/kvorum/internal/consensus/successor"
-	"github.com/kvorum/kvorum/internal/health"
+	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/internal/rules/successor"
 	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/peer"

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/consensus/accident"
-	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/rules/accident"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/state"
 )

@@ -18,11 +18,11 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/kvorum/kvorum/internal/build"
-	"github.com/kvorum/kvorum/internal/durable"
-	"github.com/kvorum/kvorum/internal/lineage"
-	"github.com/kvorum/kvorum/internal/pause"
-	"github.com/kvorum/kvorum/internal/shell"
+	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/backend"
-	"github.com/kvorum/kvorum/internal/pause"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/pause"
+	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
 // ErrTableDamaged is part of an error of Open or Run that OpenOrRepair may be able to repair.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // A hello names the history of its sender and its run. Package lineage has the rules by which they are compared.

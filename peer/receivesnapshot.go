@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/internal/durable"
+	"github.com/kvorum/kvorum/internal/base/durable"
 )
 
 const (

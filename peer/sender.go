@@ -12,7 +12,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/kvorum/kvorum/internal/socket"
+	"github.com/kvorum/kvorum/internal/base/socket"
 )
 
 // item is a queued message or call.

@@ -9,7 +9,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/kvorum/kvorum/internal/pause"
+	"github.com/kvorum/kvorum/internal/base/pause"
 )
 
 // snapshotSender sends snapshots to one member, one at a time.

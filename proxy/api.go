@@ -8,9 +8,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/internal/coord/modules"
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/serve/modules"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/namespace"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
@@ -22,7 +22,7 @@ func newModules(o Options, inside grpc.ClientConnInterface, metrics *metric.Regi
 		inside = coord.WithPassword(inside, o.ServicesUser, o.ServicesPassword)
 	}
 	return modules.New(coord.Host{
-		Store: coord.NewStore(inside), Namespace: o.Namespace, MemoryBytes: machine.Memory(),
+		Store: coord.NewStore(inside), Namespace: o.Namespace, MemoryBytes: host.Memory(),
 		Metrics: metrics, Logger: o.Logger,
 	})
 }

@@ -22,8 +22,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/kvorum/kvorum/fault"
-	_ "github.com/kvorum/kvorum/internal/electionpb" // the services are found in the registry
-	_ "github.com/kvorum/kvorum/internal/lockpb"
+	_ "github.com/kvorum/kvorum/internal/format/electionpb" // the services are found in the registry
+	_ "github.com/kvorum/kvorum/internal/format/lockpb"
 	"github.com/kvorum/kvorum/proxy/internal/merge"
 	"github.com/kvorum/kvorum/proxy/internal/namespace"
 	"github.com/kvorum/kvorum/rpc"

@@ -6,10 +6,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/kvorum/kvorum/internal/coord/modules"
-	"github.com/kvorum/kvorum/internal/exposition"
-	"github.com/kvorum/kvorum/internal/gateway"
-	"github.com/kvorum/kvorum/internal/profiles"
+	"github.com/kvorum/kvorum/internal/serve/exposition"
+	"github.com/kvorum/kvorum/internal/serve/gateway"
+	"github.com/kvorum/kvorum/internal/serve/modules"
+	"github.com/kvorum/kvorum/internal/serve/profiles"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/namespace"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/coord/dnsserver"
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
 )
@@ -95,7 +95,7 @@ func openListeners(ctx context.Context, o Options) (_ *listeners, err error) {
 		}
 	}()
 	const otherFiles = 150 // mostly connections to members
-	options.Limit = &listen.Limit{Max: max(machine.FileLimit()-otherFiles, otherFiles)}
+	options.Limit = &listen.Limit{Max: max(host.FileLimit()-otherFiles, otherFiles)}
 	clients, err := listen.Listen(ctx, []url.URL{*address}, options)
 	if err != nil {
 		return nil, err

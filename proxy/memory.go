@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/machine"
-	"github.com/kvorum/kvorum/internal/responselimit"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/format/responselimit"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
 )
 
@@ -34,7 +34,7 @@ type members struct {
 }
 
 func newMembers(up *upstream.Upstream, memory int64, o Options) members {
-	limit := cmp.Or(o.RequestMemory, machine.HardMemory()/responsePart)
+	limit := cmp.Or(o.RequestMemory, host.HardMemory()/responsePart)
 	return members{
 		Upstream: up, limit: responselimit.Limit(limit), receiveBytesMax: o.ReceiveBytesMax,
 		largeBytes: int(min(memory/largePart, 1<<30)), large: make(chan struct{}, 1),

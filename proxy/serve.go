@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvorum/kvorum/internal/coord/modules"
-	"github.com/kvorum/kvorum/internal/gateway"
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/serve/gateway"
+	"github.com/kvorum/kvorum/internal/serve/modules"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/merge"
@@ -25,7 +25,7 @@ import (
 func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) error {
 	registry := new(metric.Registry)
 	ns := namespace.Prefix(o.Namespace)
-	memory := machine.Memory()
+	memory := host.Memory()
 	calls := newMembers(up, memory, o)
 	watches := merge.NewWatches(merge.WatchOptions{
 		Upstream: up.HealthyStreams(), Limit: calls.limit, Namespace: ns, Metrics: registry, Logger: o.Logger,

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/internal/consensus/successor"
+	"github.com/kvorum/kvorum/internal/rules/successor"
 )
 
 // CoreOptions are the options of a Core. ID, Incarnation and Storage have no

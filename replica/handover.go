@@ -5,7 +5,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
-	"github.com/kvorum/kvorum/internal/consensus/successor"
+	"github.com/kvorum/kvorum/internal/rules/successor"
 )
 
 // handover is what a leader knows in order to pass leadership on.

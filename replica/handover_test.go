@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/consensus/successor"
+	"github.com/kvorum/kvorum/internal/rules/successor"
 )
 
 func TestSuccessor_FollowsTheRanking(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/loopback"
+	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/state"
 )
 

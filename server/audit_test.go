@@ -22,9 +22,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/electionpb"
-	"github.com/kvorum/kvorum/internal/followpb"
-	"github.com/kvorum/kvorum/internal/lockpb"
+	"github.com/kvorum/kvorum/internal/format/electionpb"
+	"github.com/kvorum/kvorum/internal/format/followpb"
+	"github.com/kvorum/kvorum/internal/format/lockpb"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"

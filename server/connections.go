@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/metric"
 )
@@ -29,7 +29,7 @@ func shareFiles(limit int) (table, connections int) {
 
 // connectionLimit is for all ports together.
 func connectionLimit(s *config.Server, metrics *metric.Registry, log *slog.Logger) *listen.Limit {
-	_, most := shareFiles(machine.FileLimit())
+	_, most := shareFiles(host.FileLimit())
 	if s.MaxConnections > most {
 		log.Warn("--max-connections is more than the limit of open files allows", "max-connections", s.MaxConnections, "allowed", most)
 	} else if s.MaxConnections > 0 {

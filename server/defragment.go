@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"
 )
@@ -25,7 +26,7 @@ func Defragment(ctx context.Context, dataDir string) (err error) {
 		return err
 	}
 	defer dir.Close()
-	machine, err := state.Open(state.Options{Dir: filepath.Join(dataDir, "table")})
+	machine, err := state.Open(state.Options{Dir: filepath.Join(dataDir, datadir.Table)})
 	if err != nil {
 		return err
 	}

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/loopback"
-	"github.com/kvorum/kvorum/internal/socket"
+	"github.com/kvorum/kvorum/internal/base/loopback"
+	"github.com/kvorum/kvorum/internal/base/socket"
 	"github.com/kvorum/kvorum/listen"
 )
 

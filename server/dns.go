@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/coord/dnsserver"
+	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 )
 
 // listenForDNS returns nil if the member does not serve DNS. It replaces port 0 in the settings.

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/certificate"
-	"github.com/kvorum/kvorum/internal/lineage"
-	"github.com/kvorum/kvorum/internal/loopback"
+	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/base/loopback"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/state"
 )
 

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/certificate"
-	"github.com/kvorum/kvorum/internal/loopback"
+	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/server/bootstrap"
 )

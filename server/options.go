@@ -19,8 +19,9 @@ import (
 	"github.com/kvorum/kvorum/audit"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/follow"
-	"github.com/kvorum/kvorum/internal/machine"
-	"github.com/kvorum/kvorum/internal/pemfile"
+	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/base/pemfile"
 	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/member"
@@ -39,13 +40,13 @@ import (
 // This file maps the settings of a server to the options of its packages.
 
 func logDir(s *config.Server, dir *bootstrap.DataDir) string {
-	return cmp.Or(s.WALDir, filepath.Join(dir.Path, "wal"))
+	return cmp.Or(s.WALDir, filepath.Join(dir.Path, datadir.Log))
 }
 
 func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genesis, l *listeners, metrics *metric.Registry, log *slog.Logger) member.Options {
 	cache := s.ValueCacheBytes
 	if cache == 0 {
-		cache = valueCacheBytes(machine.Memory())
+		cache = valueCacheBytes(host.Memory())
 	}
 	var compactHashCheck time.Duration
 	if s.FeatureGates.Enabled(config.CompactHashCheck) {
@@ -60,7 +61,7 @@ func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genes
 	if s.Replica {
 		staleness = s.ReplicaMaxStaleness
 	}
-	tableFiles, _ := shareFiles(machine.FileLimit())
+	tableFiles, _ := shareFiles(host.FileLimit())
 	return member.Options{
 		FS: privateFS{vfs.Default}, Cluster: dir.Identity.Cluster, ID: dir.Identity.Member,
 		Fresh: !dir.Identity.Started, Genesis: genesis, Others: dir.Identity.OtherMembers(),
@@ -68,20 +69,20 @@ func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genes
 		ForceNew: s.ForceNewCluster && dir.Identity.Started && !dir.Identity.Forced,
 		Expected: member.ExpectedIdentity{Dir: dir.Path, Name: s.Name, PeerURLs: s.InitialAdvertisePeerURLs.Strings()},
 
-		State: state.Options{Dir: filepath.Join(dir.Path, "table"), ValueCacheBytes: cache, MemtableBytes: memtableBytes(machine.Memory()), FilesMax: tableFiles},
+		State: state.Options{Dir: filepath.Join(dir.Path, datadir.Table), ValueCacheBytes: cache, MemtableBytes: memtableBytes(host.Memory()), FilesMax: tableFiles},
 		Replica: replica.Options[state.Outcome]{
 			Tick:          s.HeartbeatInterval,
 			CampaignEarly: s.InitialElectionTickAdvance,
 			TimeoutTicks:  uint64(requestTimeout(s) / s.HeartbeatInterval),
 			WaitingMax:    s.MaxWaitingRequests,
-			WaitingBytes:  waitingBytesMax(s.MaxWaitingBytes, machine.Memory()),
+			WaitingBytes:  waitingBytesMax(s.MaxWaitingBytes, host.Memory()),
 			Core: replica.CoreOptions{
 				ElectionTicks: int(s.ElectionTimeout / s.HeartbeatInterval), NoPreVote: !s.PreVote,
 				NoSuspicion: s.ElectionTimeout > time.Second, // raised above the default, to tolerate pauses
 			},
 			Log: replica.LogOptions{
 				KeepEntries:  int(min(s.SnapshotCatchUpEntries, math.MaxInt32)),
-				AwaitedBytes: awaitedBytes(machine.Memory(), machine.Look(logDir(s, dir)).DiskFree),
+				AwaitedBytes: awaitedBytes(host.Memory(), host.Look(logDir(s, dir)).DiskFree),
 				WAL:          wal.Options{Dir: logDir(s, dir), UnsafeNoSync: s.UnsafeNoFsync},
 			},
 		},
@@ -90,7 +91,7 @@ func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genes
 			Dial:   newPeerDialer(s, l),
 			Verify: verify, Authenticated: authenticated,
 			Requested:   listen.Keep,
-			Dir:         filepath.Join(dir.Path, "received"),
+			Dir:         filepath.Join(dir.Path, datadir.Received),
 			ReadTimeout: s.RaftReadTimeout, WriteTimeout: s.RaftWriteTimeout,
 			NoCallbacks: s.PeerTLS.CRLFile != "" || len(s.PeerTLS.AllowedCNs) > 0 || len(s.PeerTLS.AllowedHostnames) > 0,
 		},
@@ -305,7 +306,7 @@ func rpcOptions(s *config.Server, messageBytesMax int, metrics *metric.Registry)
 		PingWithoutStream:    true,
 		KeepaliveInterval:    zeroMeansNever(s.KeepAliveInterval),
 		KeepaliveTimeout:     zeroMeansNever(s.KeepAliveTimeout),
-		HeldBytesMax:         heldBytesMax(machine.Memory()),
+		HeldBytesMax:         heldBytesMax(host.Memory()),
 		Metrics:              metrics,
 	}
 }

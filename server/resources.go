@@ -3,18 +3,18 @@ package server
 import (
 	"time"
 
-	"github.com/kvorum/kvorum/internal/loopback"
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/listen"
 )
 
 // machineFacts returns a function that reports the resources of this server that can run out.
-func (s *Server) machineFacts() func() machine.Facts {
-	memoryAtStart, limit := machine.Memory(), s.listeners.limit
+func (s *Server) machineFacts() func() host.Facts {
+	memoryAtStart, limit := host.Memory(), s.listeners.limit
 	exposed := !s.Settings.Witness && !loopback.Only(s.Settings.ListenClientURLs.Strings()...)
-	return func() machine.Facts {
-		f := machine.Look(s.dir.Path)
-		f.Memory, f.MemoryAtStart = machine.Memory(), memoryAtStart
+	return func() host.Facts {
+		f := host.Look(s.dir.Path)
+		f.Memory, f.MemoryAtStart = host.Memory(), memoryAtStart
 		f.Exposed, f.OwnCA = exposed, s.Settings.PeerTLS.Cluster
 		f.ForeignCallers = s.listeners.foreignCallers.suspecting(s.member.View())
 		f.Connections, f.ConnectionsMax = int64(limit.Open()), int64(limit.Max-reserved(limit))

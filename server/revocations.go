@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/state"
 )

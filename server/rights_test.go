@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/electionpb"
-	"github.com/kvorum/kvorum/internal/lockpb"
+	"github.com/kvorum/kvorum/internal/format/electionpb"
+	"github.com/kvorum/kvorum/internal/format/lockpb"
 )
 
 // Each way to a key of others is closed: through leases, locks, elections, transactions,

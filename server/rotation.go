@@ -6,7 +6,7 @@ import (
 	"net"
 	"slices"
 
-	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
 

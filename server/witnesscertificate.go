@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"
 )

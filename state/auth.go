@@ -4,7 +4,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/state/internal/auth"
 )
 

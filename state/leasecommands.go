@@ -3,8 +3,8 @@ package state
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/commandpb"
-	"github.com/kvorum/kvorum/internal/wire"
+	"github.com/kvorum/kvorum/internal/format/commandpb"
+	"github.com/kvorum/kvorum/internal/format/wire"
 )
 
 // AffectedLeases returns the leases that an encoded command may create or delete. If all is true, it may be any lease.

@@ -2,7 +2,7 @@ package state
 
 import (
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/state/internal/auth"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sort"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/queuelease"
+	"github.com/kvorum/kvorum/internal/format/queuelease"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
 )
 

@@ -3,7 +3,7 @@ package backend
 import (
 	"context"
 
-	"github.com/kvorum/kvorum/internal/health"
+	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
 // Scrubber is a member that can remove deleted and compacted values from the files of all members.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/kvorum/kvorum/archive"
 	"github.com/kvorum/kvorum/backup"
-	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/state"
 )
 

@@ -14,9 +14,10 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/kvorum/kvorum/internal/durable"
-	"github.com/kvorum/kvorum/internal/filelock"
-	"github.com/kvorum/kvorum/internal/shell"
+	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/base/filelock"
+	"github.com/kvorum/kvorum/internal/base/shell"
 )
 
 // A member refuses a data directory of a newer format than this, and changes nothing in
@@ -209,10 +210,9 @@ func ReadDamaged(path string) (d *DataDir, identityErr, err error) {
 }
 
 const (
-	lockName     = "LOCK"
-	identityName = "identity.json"
-	reserveName  = "reserve"
-	newSuffix    = ".new" // of a file until it replaces another one
+	lockName    = "LOCK"
+	reserveName = "reserve"
+	newSuffix   = ".new" // of a file until it replaces another one
 )
 
 // acquire takes the lock. The system releases it when the process ends, so no
@@ -283,7 +283,7 @@ func describeProcess(holder, lock string) string {
 	return pid + " of another container or machine"
 }
 
-func (d *DataDir) identityFile() string { return filepath.Join(d.Path, identityName) }
+func (d *DataDir) identityFile() string { return filepath.Join(d.Path, datadir.Identity) }
 
 // takeOver says how to give a directory to the user of this process.
 func takeOver(path string) string {
@@ -293,7 +293,7 @@ func takeOver(path string) string {
 func (d *DataDir) read() error {
 	text, err := os.ReadFile(d.identityFile())
 	if errors.Is(err, fs.ErrNotExist) {
-		for _, name := range []string{"wal", "table"} {
+		for _, name := range []string{datadir.Log, datadir.Table} {
 			if entries, err := os.ReadDir(filepath.Join(d.Path, name)); err == nil && len(entries) > 0 {
 				return d.damaged("missing although " + filepath.Join(d.Path, name) + " holds data: restore the file")
 			}

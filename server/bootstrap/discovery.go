@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/pemfile"
+	"github.com/kvorum/kvorum/internal/base/pemfile"
 )
 
 // The founders of a cluster can find each other through another cluster, below a token:

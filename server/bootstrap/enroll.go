@@ -14,8 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/certificate"
-	"github.com/kvorum/kvorum/internal/loopback"
+	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/state"
 )
 

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/kvorum/kvorum/internal/base/datadir"
 )
 
 // etcdDir is the subdirectory in which etcd keeps all its data.
@@ -22,7 +24,7 @@ func checkEtcdLayout(dataDir string, log *slog.Logger) error {
 	if _, err := os.Stat(filepath.Join(dir, "snap", "db")); err == nil {
 		return nil // ReadIdentity rejects the data of etcd
 	}
-	if _, err := os.Stat(filepath.Join(dataDir, identityName)); err != nil && separateVolume(dir) {
+	if _, err := os.Stat(filepath.Join(dataDir, datadir.Identity)); err != nil && separateVolume(dir) {
 		return fmt.Errorf("%s is a mount point or a link, but kvorum keeps its data in %s itself, so it would not "+
 			"be on that volume: mount it at %[2]s, or set --data-dir=%[1]s", dir, dataDir)
 	}

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/kvorum/kvorum/internal/datamark"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -55,7 +55,7 @@ func Fill(path string, id Identity, load func(*state.Machine, *state.Loader) err
 	if err := d.SaveIdentity(id); err != nil {
 		return err
 	}
-	if err := fillTable(filepath.Join(path, "table"), id, load); err != nil {
+	if err := fillTable(filepath.Join(path, datadir.Table), id, load); err != nil {
 		return err
 	}
 	id.Unfinished, id.Replaced = false, ""
@@ -106,7 +106,7 @@ func (d *DataDir) content() (names []string, err error) {
 	}
 	for _, e := range entries {
 		switch name := e.Name(); {
-		case name == lockName, name == reserveName, name == identityName+newSuffix, datamark.IsEarlierContent(name):
+		case name == lockName, name == reserveName, name == datadir.Identity+newSuffix, datadir.IsEarlierContent(name):
 		case name == "lost+found": // is in each new file system
 		default:
 			names = append(names, name)
@@ -131,7 +131,7 @@ func (d *DataDir) checkFree() error {
 	return nil
 }
 
-func isIdentity(name string) bool { return name == identityName }
+func isIdentity(name string) bool { return name == datadir.Identity }
 
 // abandon deletes what Fill has written. The identity comes last: until then, the directory is
 // recognized as unfinished.
@@ -148,7 +148,7 @@ func (d *DataDir) abandon(before Identity) error {
 // clear deletes the content except the identity.
 func (d *DataDir) clear() error {
 	names, err := d.content()
-	for _, name := range append(slices.DeleteFunc(names, isIdentity), identityName+newSuffix) {
+	for _, name := range append(slices.DeleteFunc(names, isIdentity), datadir.Identity+newSuffix) {
 		if err == nil {
 			err = os.RemoveAll(filepath.Join(d.Path, name))
 		}

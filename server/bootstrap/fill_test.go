@@ -7,7 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -54,7 +55,7 @@ func TestFill_BeginsAgainAfterCrash(t *testing.T) {
 	must(t, open(dir))
 
 	onlyTemporary := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(onlyTemporary, identityName+newSuffix), []byte("{"), 0o600))
+	must(t, os.WriteFile(filepath.Join(onlyTemporary, datadir.Identity+newSuffix), []byte("{"), 0o600))
 	for i, left := range crashes {
 		if err := open(left); err == nil || !strings.Contains(err.Error(), "run that command again") {
 			t.Errorf("crash %d: a server starts: %v", i, err)
@@ -126,7 +127,7 @@ func TestSaveIdentity_NamesOwner(t *testing.T) {
 	d, err := OpenDataDir(dir)
 	must(t, err)
 	must(t, errors.Join(d.SaveIdentity(Identity{Cluster: 1 << 63, Member: 7}), d.Close()))
-	if cluster, member := machine.Owner(dir); cluster != 1<<63 || member != 7 {
+	if cluster, member := host.Owner(dir); cluster != 1<<63 || member != 7 {
 		t.Errorf("cluster %d, member %d", cluster, member)
 	}
 }

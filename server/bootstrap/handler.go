@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/kvorum/kvorum/api"
-	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/state"
 )
 

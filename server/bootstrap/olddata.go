@@ -6,13 +6,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/datamark"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 )
 
 // OldData returns the absolute paths of the data that a rejoin, restore, repair or import has left in the data
 // directory or in the directory of the log. The member does not use them.
 func (d *DataDir) OldData(logDir string) (paths []string, err error) {
-	dirs := []string{d.Path, logDir, filepath.Join(d.Path, "table")} // a rejoin keeps old data on their volume
+	dirs := []string{d.Path, logDir, filepath.Join(d.Path, datadir.Table)} // a rejoin keeps old data on their volume
 	for _, dir := range slices.Compact(dirs) {
 		if dir, err = filepath.Abs(dir); err != nil {
 			return nil, err
@@ -24,7 +24,7 @@ func (d *DataDir) OldData(logDir string) (paths []string, err error) {
 		for _, e := range entries {
 			name, path := e.Name(), filepath.Join(dir, e.Name())
 			ofEtcd := name == etcdDir && isDir(filepath.Join(path, "snap"))
-			if ofEtcd || datamark.IsEarlierContent(name) || strings.HasPrefix(name, "table.") {
+			if ofEtcd || datadir.IsEarlierContent(name) || strings.HasPrefix(name, "table.") {
 				paths = append(paths, path)
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/durable"
+	"github.com/kvorum/kvorum/internal/base/durable"
 )
 
 // The owner of a data directory can read all keys in it, and so may also set the password of root. The hash waits

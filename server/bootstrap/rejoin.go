@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/certificate"
-	"github.com/kvorum/kvorum/internal/datamark"
-	"github.com/kvorum/kvorum/internal/durable"
-	"github.com/kvorum/kvorum/internal/shell"
+	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/base/shell"
 )
 
 // A member whose data are lost or wrong returns as a new member, because it may have forgotten votes. How it has to
@@ -27,8 +27,8 @@ import (
 // Only then does Adopt set the data aside. Without a quorum the data stay in place, for "kvorum recover".
 
 const (
-	rejoinName  = datamark.Rejoin
-	stoppedName = datamark.Stopped
+	rejoinName  = datadir.Rejoin
+	stoppedName = datadir.Stopped
 )
 
 // rejoinRequest is the content of rejoinName.
@@ -66,8 +66,8 @@ func (d *DataDir) RecoverCommand() string {
 // quorumAdvice says how to continue if no quorum can replace the member of a data directory.
 func quorumAdvice(dataDir string) string {
 	const advice = "the other members cannot form a quorum, stop all members and run "
-	for _, dir := range append([]string{dataDir}, datamark.SetAside(dataDir)...) {
-		if d := (DataDir{Path: dir}); isDir(filepath.Join(dir, "table")) && (d.read() != nil || !d.Identity.Witness) {
+	for _, dir := range append([]string{dataDir}, datadir.SetAside(dataDir)...) {
+		if d := (DataDir{Path: dir}); isDir(filepath.Join(dir, datadir.Table)) && (d.read() != nil || !d.Identity.Witness) {
 			return advice + "`" + d.RecoverCommand() + "`, adding the data directories of the others"
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/member"
 )
 
@@ -131,7 +132,7 @@ func TestEtcdLayout_RejectsAVolumeThatWouldStayEmpty(t *testing.T) {
 	if err := check(); err == nil || !strings.Contains(err.Error(), "--data-dir="+filepath.Join(dir, etcdDir)) {
 		t.Errorf("a new member: %v", err)
 	}
-	writeFiles(t, filepath.Join(dir, identityName))
+	writeFiles(t, filepath.Join(dir, datadir.Identity))
 	if err := check(); err != nil || !strings.Contains(log.String(), "have no effect") {
 		t.Errorf("a member with data: %v, %s", err, log.String())
 	}

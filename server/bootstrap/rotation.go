@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/base/certificate"
 )
 
 // "kvorum cert rotate" surveys the members on their peer ports, and finishes a rotation there. The key of the new CA

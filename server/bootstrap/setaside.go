@@ -11,15 +11,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/datamark"
-	"github.com/kvorum/kvorum/internal/durable"
+	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/durable"
 )
 
 // Directories within a data directory that contain its earlier content. The first prefix is
 // used until everything is there.
 const (
-	replacingPrefix = datamark.Replacing
-	replacedPrefix  = datamark.Replaced
+	replacingPrefix = datadir.Replacing
+	replacedPrefix  = datadir.Replaced
 )
 
 // newName returns the name of a new directory for earlier content.
@@ -73,7 +73,7 @@ func moveContent(dir, subdirectory string, keepVolumes bool, stays func(name str
 	var names, last []string
 	for _, e := range entries {
 		switch name := e.Name(); {
-		case stays(name), datamark.IsEarlierContent(name), name == "lost+found":
+		case stays(name), datadir.IsEarlierContent(name), name == "lost+found":
 		case isIdentity(name):
 			last = append(last, name)
 		default:
@@ -173,7 +173,7 @@ func (d *DataDir) moveTo(dir, finally string) error {
 	if !d.Identity.Unfinished {
 		text, err := os.ReadFile(d.identityFile())
 		if err == nil {
-			err = writeDurably(filepath.Join(dir, identityName), text)
+			err = writeDurably(filepath.Join(dir, datadir.Identity), text)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -183,7 +183,7 @@ func (d *DataDir) moveTo(dir, finally string) error {
 		}
 	}
 	err := moveContent(d.Path, filepath.Base(dir), false, func(name string) bool {
-		return slices.Contains([]string{lockName, reserveName, identityName, identityName + newSuffix}, name)
+		return slices.Contains([]string{lockName, reserveName, datadir.Identity, datadir.Identity + newSuffix}, name)
 	})
 	if err != nil {
 		return err
@@ -206,7 +206,7 @@ func (d *DataDir) moveBack(dir string) error {
 		}
 	}
 	if hasIdentity {
-		err = os.Rename(filepath.Join(dir, identityName), d.identityFile())
+		err = os.Rename(filepath.Join(dir, datadir.Identity), d.identityFile())
 	} else if d.Identity.Unfinished { // there was none
 		if err = os.Remove(d.identityFile()); errors.Is(err, fs.ErrNotExist) {
 			err = nil

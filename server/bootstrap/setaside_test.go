@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -111,9 +112,9 @@ func TestSetAside_ContinuesAfterCrash(t *testing.T) {
 	steps := []func(t *testing.T, dir string){
 		func(t *testing.T, dir string) { must(t, os.Mkdir(filepath.Join(dir, from), 0o700)) },
 		func(t *testing.T, dir string) {
-			text, err := os.ReadFile(filepath.Join(dir, identityName))
+			text, err := os.ReadFile(filepath.Join(dir, datadir.Identity))
 			must(t, err)
-			must(t, os.WriteFile(filepath.Join(dir, from, identityName), text, 0o600))
+			must(t, os.WriteFile(filepath.Join(dir, from, datadir.Identity), text, 0o600))
 		},
 		func(t *testing.T, dir string) {
 			must(t, (&DataDir{Path: dir}).SaveIdentity(Identity{Unfinished: true}))

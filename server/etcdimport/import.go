@@ -21,9 +21,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/backup"
-	"github.com/kvorum/kvorum/internal/etcdfile"
-	"github.com/kvorum/kvorum/internal/etcdwal"
-	"github.com/kvorum/kvorum/internal/filelock"
+	"github.com/kvorum/kvorum/internal/base/filelock"
+	"github.com/kvorum/kvorum/internal/format/etcdfile"
+	"github.com/kvorum/kvorum/internal/format/etcdwal"
 	"github.com/kvorum/kvorum/member"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"

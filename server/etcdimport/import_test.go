@@ -18,7 +18,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/kvorum/kvorum/internal/filelock"
+	"github.com/kvorum/kvorum/internal/base/filelock"
 	"github.com/kvorum/kvorum/state"
 )
 

@@ -4,7 +4,7 @@ import (
 	"os"
 
 	"github.com/kvorum/kvorum/archive"
-	"github.com/kvorum/kvorum/internal/etcdfile"
+	"github.com/kvorum/kvorum/internal/format/etcdfile"
 )
 
 // AuthEnabled reports whether authentication is enabled in a snapshot file.

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/datamark"
-	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/member"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"
@@ -59,7 +59,7 @@ func Examine(dirs []string) []Remains {
 	for _, dir := range dirs {
 		r := Remains{Dir: newestData(dir)}
 		r.Err = r.read(r.takeSample)
-		if kept := datamark.SetAside(r.Dir); r.Err != nil && !errors.Is(r.Err, ErrWitness) && len(kept) > 0 {
+		if kept := datadir.SetAside(r.Dir); r.Err != nil && !errors.Is(r.Err, ErrWitness) && len(kept) > 0 {
 			r.Err = fmt.Errorf("%w; its earlier data is in %s", r.Err, kept[len(kept)-1])
 		}
 		all = append(all, r)
@@ -69,8 +69,8 @@ func Examine(dirs []string) []Remains {
 
 // newestData returns dir, unless it has no data and a subdirectory has the data that was set aside.
 func newestData(dir string) string {
-	for _, candidate := range slices.Backward(append(datamark.SetAside(dir), dir)) {
-		for _, name := range []string{"table", "wal"} {
+	for _, candidate := range slices.Backward(append(datadir.SetAside(dir), dir)) {
+		for _, name := range []string{datadir.Table, datadir.Log} {
 			entries, _ := os.ReadDir(filepath.Join(candidate, name)) // an error is reported when dir is read
 			if slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Type().IsRegular() }) {
 				return candidate
@@ -112,7 +112,7 @@ func (r *Remains) read(use func(*state.Machine) error) (err error) {
 		own, _ := view.Member(state.MemberID(r.ID))
 		r.Name, r.PeerURLs, r.Revision = own.Name, own.PeerURLs, int64(view.Revision)
 		r.Index, r.Term, r.Commit = s.Log.Index, s.Log.Term, s.Log.Commit
-		r.History, r.Doubt, r.runs = s.Copy().Lineage, datamark.Doubt(r.Dir), map[uint64]lineage.Run{}
+		r.History, r.Doubt, r.runs = s.Copy().Lineage, datadir.Doubt(r.Dir), map[uint64]lineage.Run{}
 		for _, run := range view.Runs() {
 			r.runs[uint64(run.Member)] = lineage.Run{Incarnation: run.Incarnation, Token: run.Token}
 		}

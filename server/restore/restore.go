@@ -12,7 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/backup"
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/etcdfile"
+	"github.com/kvorum/kvorum/internal/format/etcdfile"
 	"github.com/kvorum/kvorum/member"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"

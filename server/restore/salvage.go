@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/kvorum/kvorum/internal/datamark"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/member"
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
@@ -36,7 +36,7 @@ func (r *Remains) salvage(use func(*member.Stopped) error) error {
 	}
 	return member.Salvage(member.StoppedOptions{
 		Cluster: r.Cluster, ID: r.ID, LogDir: logDir, FloorFile: bootstrap.FloorFile(r.Dir),
-		TableDir: filepath.Join(r.Dir, "table"), SnapshotsDir: filepath.Join(r.Dir, "received"),
+		TableDir: filepath.Join(r.Dir, datadir.Table), SnapshotsDir: filepath.Join(r.Dir, datadir.Received),
 	}, func(s *member.Salvaged) error {
 		r.Cluster, r.ID, r.Missing, r.Holes = s.Cluster, s.ID, s.Missing, s.Holes
 		r.Damage = append(r.Damage, s.Damage...)
@@ -47,12 +47,12 @@ func (r *Remains) salvage(use func(*member.Stopped) error) error {
 // logDirOf returns the directory with the log of a data directory. A log on another disk is set aside there, in a
 // subdirectory with the same name as that of the other data.
 func logDirOf(dir string) string {
-	if name := filepath.Base(dir); datamark.IsEarlierContent(name) {
-		for _, moved := range []string{filepath.Join(dir, "wal", name), filepath.Join(dir, "..", "wal", name)} {
+	if name := filepath.Base(dir); datadir.IsEarlierContent(name) {
+		for _, moved := range []string{filepath.Join(dir, datadir.Log, name), filepath.Join(dir, "..", datadir.Log, name)} {
 			if _, err := os.Stat(moved); err == nil {
 				return moved
 			}
 		}
 	}
-	return filepath.Join(dir, "wal")
+	return filepath.Join(dir, datadir.Log)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/backup"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"
 )
@@ -67,7 +68,7 @@ func Try(ctx context.Context, o ArchiveOptions, cluster ClusterHash) (t Trial, e
 		return t, err
 	}
 
-	m, err := state.Open(state.Options{Dir: filepath.Join(o.DataDir, "table"), NoCompactions: true})
+	m, err := state.Open(state.Options{Dir: filepath.Join(o.DataDir, datadir.Table), NoCompactions: true})
 	if err != nil {
 		return t, err
 	}

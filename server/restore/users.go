@@ -9,7 +9,7 @@ import (
 
 	"github.com/kvorum/kvorum/archive"
 	"github.com/kvorum/kvorum/backup"
-	"github.com/kvorum/kvorum/internal/etcdfile"
+	"github.com/kvorum/kvorum/internal/format/etcdfile"
 	"github.com/kvorum/kvorum/state"
 )
 

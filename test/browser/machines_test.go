@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/internal/coord/machines"
-	"github.com/kvorum/kvorum/internal/pause"
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 

@@ -31,7 +31,7 @@ var mutants = []mutant{
 	{
 		name: "members of different histories connect",
 		like: "9630: a cluster that is bootstrapped twice mixes the data of both",
-		file: "internal/lineage/run.go",
+		file: "internal/rules/lineage/run.go",
 		edits: []string{
 			`case l.Compare(other).Different():`,
 			`case false:`,
@@ -41,7 +41,7 @@ var mutants = []mutant{
 	{
 		name: "a copy with the same number of starts is accepted",
 		like: "13509: a member returns with an older disk",
-		file: "internal/lineage/run.go",
+		file: "internal/rules/lineage/run.go",
 		edits: []string{
 			`run.Incarnation <= recorded.Incarnation`,
 			`run.Incarnation < recorded.Incarnation`,
@@ -51,7 +51,7 @@ var mutants = []mutant{
 	{
 		name: "the run with more starts wins",
 		like: "a clone disables the original",
-		file: "internal/lineage/run.go",
+		file: "internal/rules/lineage/run.go",
 		edits: []string{
 			`if responds && atAddress != caller {`,
 			`if responds && atAddress.Incarnation > caller.Incarnation {`,
@@ -61,7 +61,7 @@ var mutants = []mutant{
 	{
 		name: "one member outvotes the others",
 		like: "a member of a former cluster returns and stops the present one",
-		file: "internal/consensus/accident/accident.go",
+		file: "internal/rules/accident/accident.go",
 		edits: []string{
 			`case len(rejecting) > voters/2:`,
 			`case len(rejecting) > 0:`,

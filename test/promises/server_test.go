@@ -17,9 +17,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	_ "github.com/kvorum/kvorum/internal/electionpb"
-	_ "github.com/kvorum/kvorum/internal/followpb"
-	_ "github.com/kvorum/kvorum/internal/lockpb"
+	_ "github.com/kvorum/kvorum/internal/format/electionpb"
+	_ "github.com/kvorum/kvorum/internal/format/followpb"
+	_ "github.com/kvorum/kvorum/internal/format/lockpb"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/consensus/accident"
+	"github.com/kvorum/kvorum/internal/rules/accident"
 	"github.com/kvorum/kvorum/state"
 )
 

@@ -30,7 +30,7 @@ import (
 	"github.com/kvorum/kvorum/backup"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/follow"
-	"github.com/kvorum/kvorum/internal/followpb"
+	"github.com/kvorum/kvorum/internal/format/followpb"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/consensus/successor"
+	"github.com/kvorum/kvorum/internal/rules/successor"
 	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"

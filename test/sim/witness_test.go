@@ -9,7 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 )

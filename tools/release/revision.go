@@ -26,7 +26,7 @@ var releaseConstant = regexp.MustCompile(`(?m)^const Release = "(.*)"$`)
 // readRevision reads the last commit. The default version is the one in the source.
 func readRevision(source, version string) (revision, error) {
 	if version == "" {
-		name := filepath.Join(source, "internal", "build", "build.go")
+		name := filepath.Join(source, "internal", "base", "build", "build.go")
 		text, err := os.ReadFile(name)
 		if err != nil {
 			return revision{}, err

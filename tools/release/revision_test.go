@@ -29,7 +29,7 @@ func TestRevision_VersionInTheSource(t *testing.T) {
 		t.Errorf("a source without a version has %q", r.version)
 	}
 	text := "package build\n\nconst Release = \"v1.2.3\"\n"
-	if err := writeFile(filepath.Join(dir, "internal", "build", "build.go"), []byte(text)); err != nil {
+	if err := writeFile(filepath.Join(dir, "internal", "base", "build", "build.go"), []byte(text)); err != nil {
 		t.Fatal(err)
 	}
 	git("tag", "v9.9.9")

@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/responselimit"
+	"github.com/kvorum/kvorum/internal/format/responselimit"
 	"github.com/kvorum/kvorum/state"
 )
 

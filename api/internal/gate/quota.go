@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/coord/reserve"
+	"github.com/kvorum/kvorum/internal/format/reserve"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 )

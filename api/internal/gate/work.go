@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/responselimit"
+	"github.com/kvorum/kvorum/internal/format/responselimit"
 	"github.com/kvorum/kvorum/state"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/health"
+	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
 // cluster returns what this member knows of the cluster.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/client/folder"
 )
 
 const (

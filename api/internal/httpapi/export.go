@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
-	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/state"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/backend"
-	"github.com/kvorum/kvorum/internal/health"
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -34,7 +34,7 @@ func (a *API) describe(f *health.Facts) {
 	if !math.IsNaN(usual) {
 		facts.SyncMS = math.Round(usual*100) / 100
 	}
-	facts.Files, facts.FilesMax = machine.OpenFiles()
+	facts.Files, facts.FilesMax = host.OpenFiles()
 	f.Machine = &facts
 	if a.options.Backups != nil {
 		last := a.options.Backups.Last()

@@ -37,9 +37,9 @@ import (
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/api/internal/usage"
 	"github.com/kvorum/kvorum/internal/backend"
-	"github.com/kvorum/kvorum/internal/followpb"
-	"github.com/kvorum/kvorum/internal/health"
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/format/followpb"
+	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/latency"
 	"github.com/kvorum/kvorum/state"
 )
@@ -87,7 +87,7 @@ type Options struct {
 	Certificate func() time.Time  // when that of this member expires; zero: there is no TLS
 	Backups     Backups           // nil: there are none
 	Follower    Follower          // nil: unknown
-	Machine     func() machine.Facts
+	Machine     func() host.Facts
 	Settings    func() []Setting         // those in use
 	Log         func() []json.RawMessage // its last lines
 	Connections func() int64             // of clients

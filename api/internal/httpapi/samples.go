@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/health"
+	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
 const (

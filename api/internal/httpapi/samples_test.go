@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/health"
+	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/metric"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/folder/plan"
+	"github.com/kvorum/kvorum/internal/client/plan"
 	"github.com/kvorum/kvorum/state"
 )
 

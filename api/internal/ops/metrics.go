@@ -9,9 +9,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/kvorum/kvorum/internal/build"
-	"github.com/kvorum/kvorum/internal/exposition"
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/serve/exposition"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
 )
@@ -23,8 +23,8 @@ type Identity struct {
 	Features   []Feature
 	QuotaBytes func() int64
 
-	Machine     func() machine.Facts // default: unknown
-	Certificate func() time.Time     // when that of this member expires; zero or nil: there is no TLS
+	Machine     func() host.Facts // default: unknown
+	Certificate func() time.Time  // when that of this member expires; zero or nil: there is no TLS
 }
 
 // Feature is one switch of the command line.
@@ -40,11 +40,11 @@ func Metrics(r *metric.Registry, id Identity) http.Handler {
 	registerIdentity(r, id)
 	registerUnused(r)
 	r.GaugeFunc("os_fd_used", "Open file descriptors.", func() float64 {
-		used, _ := machine.OpenFiles()
+		used, _ := host.OpenFiles()
 		return float64(used)
 	})
 	r.GaugeFunc("os_fd_limit", "Limit of open file descriptors.", func() float64 {
-		_, limit := machine.OpenFiles()
+		_, limit := host.OpenFiles()
 		return float64(limit)
 	})
 	to := exposition.New(r)

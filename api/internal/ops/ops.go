@@ -13,8 +13,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/backend"
-	"github.com/kvorum/kvorum/internal/machine"
-	"github.com/kvorum/kvorum/internal/profiles"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/serve/profiles"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -87,7 +87,7 @@ func vars(s backend.Status) map[string]any {
 	if s.Leader == s.Member {
 		role = "StateLeader"
 	}
-	_, limit := machine.OpenFiles()
+	_, limit := host.OpenFiles()
 	return map[string]any{
 		"cmdline":               os.Args[:1], // arguments may contain passwords
 		"memstats":              &mem,

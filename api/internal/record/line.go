@@ -16,8 +16,8 @@ import (
 
 	"github.com/kvorum/kvorum/audit"
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/electionpb"
-	"github.com/kvorum/kvorum/internal/lockpb"
+	"github.com/kvorum/kvorum/internal/format/electionpb"
+	"github.com/kvorum/kvorum/internal/format/lockpb"
 )
 
 // Entry is one request, after it has been served.

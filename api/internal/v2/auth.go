@@ -15,7 +15,7 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/token"
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/state"
 )
 

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/electionpb"
+	"github.com/kvorum/kvorum/internal/format/electionpb"
 	"github.com/kvorum/kvorum/state"
 )
 

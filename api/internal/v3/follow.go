@@ -3,7 +3,7 @@ package v3
 import (
 	"context"
 
-	"github.com/kvorum/kvorum/internal/followpb"
+	"github.com/kvorum/kvorum/internal/format/followpb"
 )
 
 // Follower controls how this cluster follows another one.

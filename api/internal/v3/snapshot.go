@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/backup"
-	"github.com/kvorum/kvorum/internal/commandpb"
+	"github.com/kvorum/kvorum/internal/format/commandpb"
 )
 
 // snapshotsMax is the number of snapshots that are sent at a time. Others wait.

@@ -5,8 +5,8 @@ import (
 	"iter"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/responselimit"
-	"github.com/kvorum/kvorum/internal/wire"
+	"github.com/kvorum/kvorum/internal/format/responselimit"
+	"github.com/kvorum/kvorum/internal/format/wire"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/watch"
 )

@@ -22,7 +22,7 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/tty"
-	"github.com/kvorum/kvorum/internal/pemfile"
+	"github.com/kvorum/kvorum/internal/base/pemfile"
 	"github.com/kvorum/kvorum/rpc"
 )
 

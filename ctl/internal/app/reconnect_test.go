@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/kvorum/kvorum/internal/coord/view"
+	"github.com/kvorum/kvorum/internal/client/view"
 )
 
 // emptyStore answers the requests with which a view starts.

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/apiclient"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
 // RequestAPI sends one request to a path below /api/v1/, with body as JSON unless it is nil. It decodes the response

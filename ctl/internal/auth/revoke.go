@@ -15,9 +15,9 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/internal/apiclient"
-	"github.com/kvorum/kvorum/internal/certificate"
-	"github.com/kvorum/kvorum/internal/pemfile"
+	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/base/pemfile"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
 // CertCommand returns the command cert with the subcommands that a client can run.

@@ -14,10 +14,10 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/internal/coord/lock"
-	"github.com/kvorum/kvorum/internal/coord/queue"
-	"github.com/kvorum/kvorum/internal/coord/services"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/lock"
+	"github.com/kvorum/kvorum/internal/client/queue"
+	"github.com/kvorum/kvorum/internal/client/services"
 )
 
 // subjects are the flags that name services, queues and locks instead of keys.

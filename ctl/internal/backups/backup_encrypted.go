@@ -15,7 +15,7 @@ import (
 	"github.com/kvorum/kvorum/archive"
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/internal/apiclient"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
 // backupByServer asks a server to make the backup, because the destination is encrypted and only the server has the

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/archive"
-	"github.com/kvorum/kvorum/internal/etcdfile"
+	"github.com/kvorum/kvorum/internal/format/etcdfile"
 )
 
 func TestBackupNow_HasTheTimeOfTheServer(t *testing.T) {

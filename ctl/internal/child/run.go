@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/coord/tenure"
+	"github.com/kvorum/kvorum/internal/client/tenure"
 )
 
 // stopGrace is the time between SIGTERM and SIGKILL in Run.

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/apiclient"
-	"github.com/kvorum/kvorum/internal/coord"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/coord"
 )
 
 // Program stands for the name of the program in examples, long help texts and hints.

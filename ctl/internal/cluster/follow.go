@@ -16,7 +16,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/internal/followpb"
+	"github.com/kvorum/kvorum/internal/format/followpb"
 )
 
 func FollowCommand(a *app.App) *cobra.Command {

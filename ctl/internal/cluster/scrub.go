@@ -15,8 +15,8 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/internal/apiclient"
-	"github.com/kvorum/kvorum/internal/pause"
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
 // scrubReport is the response to POST scrub. GET returns only Members.

@@ -1,15 +1,15 @@
 package diagnose
 
 import (
-	"github.com/kvorum/kvorum/internal/health"
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
 // referToAccident corrects the advice for a member that is down, if its data directory dir shows that it cannot start.
 // The cluster sees only that the member does not respond, and advises starting it.
 func referToAccident(findings []finding, dir string, c *health.Cluster) {
-	cluster, member := machine.Owner(dir)
-	if health.ID(cluster) != c.ID || machine.StopReason(dir) == "" {
+	cluster, member := host.Owner(dir)
+	if health.ID(cluster) != c.ID || host.StopReason(dir) == "" {
 		return
 	}
 	for i, f := range findings {

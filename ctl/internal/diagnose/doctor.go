@@ -24,9 +24,9 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/internal/apiclient"
-	"github.com/kvorum/kvorum/internal/health"
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
 // diagnosis is what is wrong with a cluster. Most of it is the response of a member, which knows the
@@ -273,7 +273,7 @@ func unreachable(ctx context.Context, a *app.App, report *health.Cluster) (all [
 // examine returns the problems of a data directory on this machine, unless its member runs: then the
 // cluster knows them. It is zero if no member answers.
 func examine(dir string, asked bool, c *health.Cluster) []finding {
-	running, err := machine.IsRunning(dir)
+	running, err := host.IsRunning(dir)
 	switch {
 	case running || err != nil && !asked:
 		return nil
@@ -282,11 +282,11 @@ func examine(dir string, asked bool, c *health.Cluster) []finding {
 	case err != nil:
 		return []finding{{ID: "data-dir-unreadable", Level: health.Warn, Title: "Cannot examine " + dir, Text: err.Error() + ". Run this command as the user of the server.", Commands: []string{}}}
 	}
-	d := health.Directory{Path: dir, Asked: asked, Machine: machine.Look(dir), Stopped: machine.StopReason(dir)}
-	if took, err := machine.SyncTime(dir); err == nil {
+	d := health.Directory{Path: dir, Asked: asked, Machine: host.Look(dir), Stopped: host.StopReason(dir)}
+	if took, err := host.SyncTime(dir); err == nil {
 		d.Machine.SyncMS = took.Seconds() * 1000
 	}
-	owner, member := machine.Owner(dir)
+	owner, member := host.Owner(dir)
 	d.Cluster, d.Member = health.ID(owner), health.ID(member)
 	var all []finding
 	for _, t := range c.AboutDirectory(d) {

@@ -21,8 +21,8 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/cluster"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/internal/commandpb"
-	"github.com/kvorum/kvorum/internal/health"
+	"github.com/kvorum/kvorum/internal/format/commandpb"
+	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
 // clusterStatus is the output of status. IDs are hexadecimal strings, since

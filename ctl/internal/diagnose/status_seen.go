@@ -13,8 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/internal/health"
-	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // A member's verdict never overrules what the command has seen itself.

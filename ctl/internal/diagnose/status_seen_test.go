@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/internal/health"
-	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // timeout is generous, for a busy machine.

@@ -27,9 +27,9 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/internal/apiclient"
-	"github.com/kvorum/kvorum/internal/build"
-	"github.com/kvorum/kvorum/internal/health"
+	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
 func SupportBundleCommand(a *app.App) *cobra.Command {

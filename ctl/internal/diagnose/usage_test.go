@@ -6,7 +6,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/kvorum/kvorum/internal/apiclient"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
 func TestJudgeUsage_NamesTheClientAndTheRemedy(t *testing.T) {

@@ -21,11 +21,11 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/check"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/internal/coord/lock"
-	"github.com/kvorum/kvorum/internal/coord/services"
-	"github.com/kvorum/kvorum/internal/coord/view"
-	"github.com/kvorum/kvorum/internal/pause"
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/lock"
+	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/client/view"
 )
 
 // retryInterval is the time between attempts while the store is unavailable.

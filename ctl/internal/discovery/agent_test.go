@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/internal/coord/services"
+	"github.com/kvorum/kvorum/internal/client/services"
 )
 
 // Clients can find an instance before the agent receives the response to its heartbeat.

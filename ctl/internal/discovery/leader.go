@@ -4,10 +4,10 @@ import (
 	"context"
 	"os"
 
-	"github.com/kvorum/kvorum/internal/coord/kv"
-	"github.com/kvorum/kvorum/internal/coord/lock"
-	"github.com/kvorum/kvorum/internal/coord/services"
-	"github.com/kvorum/kvorum/internal/pause"
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/client/kv"
+	"github.com/kvorum/kvorum/internal/client/lock"
+	"github.com/kvorum/kvorum/internal/client/services"
 )
 
 // eligible reports whether the instance may lead: it is registered, healthy and not drained.

@@ -21,9 +21,9 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/ctl/internal/tty"
-	"github.com/kvorum/kvorum/internal/durable"
-	"github.com/kvorum/kvorum/internal/folder"
-	"github.com/kvorum/kvorum/internal/folder/plan"
+	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
 // shownMax is how many differences apply shows. People read no more, and a diff of many keys takes longer than

@@ -18,7 +18,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/ctl/internal/tty"
-	"github.com/kvorum/kvorum/internal/folder/plan"
+	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
 // committed is the result of changes.

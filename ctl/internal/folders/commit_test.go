@@ -7,7 +7,7 @@ import (
 
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/internal/folder/plan"
+	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
 func TestRestoreKeys_LeavesKeysThatChangeMeanwhile(t *testing.T) {

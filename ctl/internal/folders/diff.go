@@ -19,8 +19,8 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/history"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/internal/apiclient"
-	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/folder"
 )
 
 // diff writes how the value of a key changes, in the format of diff -u.

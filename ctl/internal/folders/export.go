@@ -15,10 +15,10 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/history"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/internal/coord/lock"
-	"github.com/kvorum/kvorum/internal/folder"
-	"github.com/kvorum/kvorum/internal/folder/plan"
-	"github.com/kvorum/kvorum/internal/shell"
+	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/client/lock"
+	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
 const formatUsage = "yaml, json, env or dir (default: by the file name)"

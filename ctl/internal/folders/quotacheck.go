@@ -9,8 +9,8 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/internal/apiclient"
-	"github.com/kvorum/kvorum/internal/folder/plan"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
 // readQuotas returns the quotas that the user may see. They only improve errors, so it returns none if the server does

@@ -14,8 +14,8 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/tty"
-	"github.com/kvorum/kvorum/internal/folder/expiring"
-	"github.com/kvorum/kvorum/internal/folder/plan"
+	"github.com/kvorum/kvorum/internal/client/plan"
+	"github.com/kvorum/kvorum/internal/format/expiring"
 )
 
 // pageBytes is about how much a request reads.

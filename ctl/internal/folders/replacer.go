@@ -3,7 +3,7 @@ package folders
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/internal/durable"
+	"github.com/kvorum/kvorum/internal/base/durable"
 )
 
 // replacer returns the Replacer for the files that a command writes.

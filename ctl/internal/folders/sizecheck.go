@@ -9,7 +9,7 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/internal/folder/plan"
+	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
 // assumedLimits are the limits below which changes are not checked against those of the cluster.

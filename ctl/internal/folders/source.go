@@ -15,7 +15,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/ctl/internal/tty"
-	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/client/folder"
 )
 
 var sourceFormats = []string{"yaml", "json", "env", "toml", "ini", "properties", "dir"}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/internal/coord/lock"
+	"github.com/kvorum/kvorum/internal/client/lock"
 )
 
 // fenceFlag is the flag --fence of put and del. An empty value is an error, so that an unset variable does not

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/histogram"
+	"github.com/kvorum/kvorum/internal/base/histogram"
 )
 
 // Options define a load. Without Total and Duration it lasts until the context

@@ -9,7 +9,7 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/internal/coord/lock"
+	"github.com/kvorum/kvorum/internal/client/lock"
 )
 
 // Commands returns the command locks.

@@ -16,7 +16,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/kv"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/internal/coord/lock"
+	"github.com/kvorum/kvorum/internal/client/lock"
 )
 
 // The commands lock and elect have two implementations. As etcdctl they use the recipes of the client library,

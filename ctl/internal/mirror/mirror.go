@@ -23,9 +23,9 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/internal/coord/kv"
-	"github.com/kvorum/kvorum/internal/coord/view"
-	"github.com/kvorum/kvorum/internal/lineage"
+	"github.com/kvorum/kvorum/internal/client/kv"
+	"github.com/kvorum/kvorum/internal/client/view"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 func Command(a *app.App) *cobra.Command {

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/folder"
-	"github.com/kvorum/kvorum/internal/shell"
+	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/client/folder"
 )
 
 // ShellWord quotes a key for a command that is printed to be pasted. Ordinary keys get double quotes, which scripts

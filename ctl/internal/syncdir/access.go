@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/durable"
+	"github.com/kvorum/kvorum/internal/base/durable"
 )
 
 // parseAccess parses an octal mode, and the names or numbers of a user and a group. Each may be empty.

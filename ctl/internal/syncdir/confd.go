@@ -18,7 +18,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 
 	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
-	"github.com/kvorum/kvorum/internal/durable"
+	"github.com/kvorum/kvorum/internal/base/durable"
 )
 
 // A resource is the table "template" in one of confd's resource files.

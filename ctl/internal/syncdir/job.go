@@ -16,9 +16,9 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
-	"github.com/kvorum/kvorum/internal/coord/services"
-	"github.com/kvorum/kvorum/internal/durable"
-	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/client/services"
 )
 
 // A job is files that share their keys and commands: those of the flags, or that of one resource of confd.

@@ -12,7 +12,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/folders"
-	"github.com/kvorum/kvorum/internal/coord/machines"
+	"github.com/kvorum/kvorum/internal/client/machines"
 )
 
 // MachinesCommand returns the command machines.

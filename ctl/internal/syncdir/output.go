@@ -12,9 +12,9 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
-	"github.com/kvorum/kvorum/internal/coord/services"
-	"github.com/kvorum/kvorum/internal/durable"
-	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/client/services"
 )
 
 // An output is a directory or a file that a job writes.

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/internal/coord/kv"
-	"github.com/kvorum/kvorum/internal/coord/machines"
-	"github.com/kvorum/kvorum/internal/coord/services"
+	"github.com/kvorum/kvorum/internal/client/kv"
+	"github.com/kvorum/kvorum/internal/client/machines"
+	"github.com/kvorum/kvorum/internal/client/services"
 )
 
 // A reporter keeps one report for each job in the store. A failure to report never delays the files.

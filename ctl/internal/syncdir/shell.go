@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
-	"github.com/kvorum/kvorum/internal/coord/services"
+	"github.com/kvorum/kvorum/internal/client/services"
 )
 
 const (

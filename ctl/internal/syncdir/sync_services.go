@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/coord"
-	"github.com/kvorum/kvorum/internal/coord/services"
-	"github.com/kvorum/kvorum/internal/coord/view"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/client/view"
 )
 
 // templateServices provides the function "service" of templates. It follows a service from its first use, so sync

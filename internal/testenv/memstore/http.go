@@ -5,7 +5,7 @@ import (
 	"net/http/httptest"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/coord"
+	"github.com/kvorum/kvorum/internal/client/coord"
 )
 
 // Routes returns a function that passes a request, such as "GET /api/v1/locks", to the routes of a module. It

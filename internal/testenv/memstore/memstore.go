@@ -1,5 +1,5 @@
 // Package memstore serves etcd's KV, lease and watch calls from the real state machine in memory, without a server.
-// It is for the tests of packages below internal/coord. Its leases expire by the clock of package time, so a test
+// It is for the tests of packages below internal/client/coord. Its leases expire by the clock of package time, so a test
 // within testing/synctest covers hours of TTLs in milliseconds.
 package memstore
 
@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/coord"
+	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/state"
 )
 

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/internal/wire"
+	"github.com/kvorum/kvorum/internal/format/wire"
 	"github.com/kvorum/kvorum/rpc"
 )
 

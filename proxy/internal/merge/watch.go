@@ -20,8 +20,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/responselimit"
-	"github.com/kvorum/kvorum/internal/wire"
+	"github.com/kvorum/kvorum/internal/format/responselimit"
+	"github.com/kvorum/kvorum/internal/format/wire"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/namespace"
 	"github.com/kvorum/kvorum/rpc"

@@ -19,8 +19,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/electionpb"
-	"github.com/kvorum/kvorum/internal/lockpb"
+	"github.com/kvorum/kvorum/internal/format/electionpb"
+	"github.com/kvorum/kvorum/internal/format/lockpb"
 )
 
 // Prefix is the common prefix of a namespace's keys. The empty prefix changes

@@ -4,7 +4,7 @@ import (
 	"iter"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/queuelease"
+	"github.com/kvorum/kvorum/internal/format/queuelease"
 )
 
 // owner is a user and the number of its leases in each class.

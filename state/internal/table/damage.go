@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/kvorum/kvorum/internal/rowfile"
+	"github.com/kvorum/kvorum/internal/format/rowfile"
 )
 
 // OnDisk is a table whose rows are in files. Open and its stages return one.

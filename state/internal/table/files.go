@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/kvorum/kvorum/internal/rowfile"
+	"github.com/kvorum/kvorum/internal/format/rowfile"
 )
 
 // files finds rows in Pebble's files without Pebble. For one of 262,144 rows, that takes 8 µs of CPU

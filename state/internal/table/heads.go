@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/kvorum/kvorum/internal/rowfile"
+	"github.com/kvorum/kvorum/internal/format/rowfile"
 )
 
 // heads saves the beginnings of large values in files of their own, so that ScanHeads does not have to

@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
-	"github.com/kvorum/kvorum/internal/rowfile"
+	"github.com/kvorum/kvorum/internal/format/rowfile"
 )
 
 // Gap is a part of a file that cannot be read. The rows in it have keys above After and below

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/kvorum/kvorum/internal/rowfile"
+	"github.com/kvorum/kvorum/internal/format/rowfile"
 )
 
 // headsReader reads the heads of one file.

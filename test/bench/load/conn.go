@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/histogram"
+	"github.com/kvorum/kvorum/internal/base/histogram"
 	"golang.org/x/net/http2"
 )
 

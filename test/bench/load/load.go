@@ -23,7 +23,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/histogram"
+	"github.com/kvorum/kvorum/internal/base/histogram"
 )
 
 // Options define a run.

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/filelock"
+	"github.com/kvorum/kvorum/internal/base/filelock"
 )
 
 // cacheDir returns a directory for the source or the program of one version. It outlives the tests, so that all

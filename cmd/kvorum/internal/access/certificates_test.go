@@ -17,7 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
-	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/base/certificate"
 )
 
 // TestAuthority makes a certificate without any member.

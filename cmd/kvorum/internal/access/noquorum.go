@@ -17,9 +17,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
-	"github.com/kvorum/kvorum/internal/certificate"
-	"github.com/kvorum/kvorum/internal/loopback"
-	"github.com/kvorum/kvorum/internal/pemfile"
+	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/base/loopback"
+	"github.com/kvorum/kvorum/internal/base/pemfile"
 )
 
 // LoginWithoutQuorum lets an administrator see which members are down. Without a quorum, no password can be checked. So these

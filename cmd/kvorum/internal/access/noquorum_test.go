@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/base/certificate"
 )
 
 // localMember creates a data directory in the default location, and returns the certificate of its member.

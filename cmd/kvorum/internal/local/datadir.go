@@ -14,7 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/certificate"
+	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 )
 
 // The commands in this file work with the authority of a member on this machine. They
@@ -67,7 +68,7 @@ func DataDirs() []string {
 	if err != nil {
 		return nil
 	}
-	all, _ := filepath.Glob(filepath.Join(dirs, "identity.json"))
+	all, _ := filepath.Glob(filepath.Join(dirs, datadir.Identity))
 	for i, file := range all {
 		all[i] = filepath.Dir(file)
 	}
@@ -88,7 +89,7 @@ func Authorities() []string {
 }
 
 func IsMember(dataDir string) bool {
-	_, err := os.Stat(filepath.Join(dataDir, "identity.json"))
+	_, err := os.Stat(filepath.Join(dataDir, datadir.Identity))
 	return err == nil
 }
 

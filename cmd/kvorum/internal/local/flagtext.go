@@ -1,6 +1,6 @@
 package local
 
-import "github.com/kvorum/kvorum/internal/shell"
+import "github.com/kvorum/kvorum/internal/base/shell"
 
 // String returns the flags that are set, each after a space, for a command that is printed.
 func (f *DataFlags) String() (text string) {

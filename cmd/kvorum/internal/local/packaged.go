@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/shell"
+	"github.com/kvorum/kvorum/internal/base/shell"
 )
 
 // Where the packages are installed, systemd runs the server, as a user of its own. If root started it from a

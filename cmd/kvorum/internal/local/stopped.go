@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/host"
 )
 
 // DoctorDirs returns DataDirs, and the directories whose servers were stopped before they became members.
@@ -16,5 +16,5 @@ func DoctorDirs() []string {
 		return nil
 	}
 	all, _ := filepath.Glob(pattern)
-	return slices.DeleteFunc(all, func(dir string) bool { return !IsMember(dir) && machine.StopReason(dir) == "" })
+	return slices.DeleteFunc(all, func(dir string) bool { return !IsMember(dir) && host.StopReason(dir) == "" })
 }

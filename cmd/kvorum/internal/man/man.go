@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/build"
+	"github.com/kvorum/kvorum/internal/base/build"
 )
 
 func Command() *cobra.Command {

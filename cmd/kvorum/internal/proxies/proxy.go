@@ -25,8 +25,8 @@ import (
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
 	"github.com/kvorum/kvorum/ctl"
-	"github.com/kvorum/kvorum/internal/coord/dnsserver"
-	"github.com/kvorum/kvorum/internal/logging"
+	"github.com/kvorum/kvorum/internal/base/logging"
+	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/tracing"
 )

@@ -12,7 +12,7 @@ import (
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
 	"github.com/kvorum/kvorum/ctl"
-	"github.com/kvorum/kvorum/internal/etcdwal"
+	"github.com/kvorum/kvorum/internal/format/etcdwal"
 	"github.com/kvorum/kvorum/server/etcdimport"
 	"github.com/kvorum/kvorum/server/restore"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
 	"github.com/kvorum/kvorum/ctl"
-	"github.com/kvorum/kvorum/internal/datamark"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/server/restore"
 )
 
@@ -66,7 +66,7 @@ To restore a backup, use "kvorum restore".`,
 			}
 			printRecovered(out, best.Remains, o)
 			kept, err := keepAuthority(best.Dir, dataDir)
-			if !kept && datamark.IsEarlierContent(filepath.Base(best.Dir)) { // a rejoin leaves the CA in place
+			if !kept && datadir.IsEarlierContent(filepath.Base(best.Dir)) { // a rejoin leaves the CA in place
 				kept, err = keepAuthority(filepath.Dir(filepath.Clean(best.Dir)), dataDir)
 			}
 			printAfterRestore(out, dataDir, kept, best.PeerURLs)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/certificate"
-	"github.com/kvorum/kvorum/internal/shell"
+	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
 

@@ -19,8 +19,8 @@ import (
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/build"
-	"github.com/kvorum/kvorum/internal/logging"
+	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/server"
 )
 

@@ -2,18 +2,15 @@ package serve
 
 import (
 	"context"
-	"errors"
-	"io/fs"
 	"log/slog"
 	"net"
 	"net/url"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/server/restore"
 )
 
@@ -81,7 +78,7 @@ func renameShared(env []string, s *config.Server) (renamed, names []string) {
 
 // meantForServer chooses between the settings without the variables and those with them.
 func meantForServer(ignoring, obeying *config.Server) bool {
-	if _, err := os.Stat(filepath.Join(ignoring.DataDir, "identity.json")); errors.Is(err, fs.ErrNotExist) {
+	if datadir.IsNew(ignoring.DataDir) {
 		return len(obeying.Join) > len(ignoring.Join)
 	}
 	if !listensElsewhere(ignoring, obeying) {

@@ -6,10 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -18,6 +16,7 @@ import (
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/serve"
 	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 )
 
 func Command() *cobra.Command {
@@ -37,7 +36,7 @@ func Command() *cobra.Command {
 					return cmd.Help()
 				}
 				if len(r.Errors) == 0 {
-					if _, err := os.Stat(filepath.Join(r.DataDir(), "identity.json")); errors.Is(err, fs.ErrNotExist) {
+					if datadir.IsNew(r.DataDir()) {
 						r.CheckBootstrap(cmd.Context())
 					}
 				}

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc/grpclog"
 
-	"github.com/kvorum/kvorum/internal/logging"
+	"github.com/kvorum/kvorum/internal/base/logging"
 )
 
 func TestGRPCLog_WarningsAndErrorsHaveLevelDebug(t *testing.T) {

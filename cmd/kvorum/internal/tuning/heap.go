@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/host"
 )
 
 // The garbage collector runs when the garbage has grown to a percentage (GOGC) of the live heap. No fixed percentage
@@ -52,7 +52,7 @@ const threadsMin = 4
 // more threads than Go chooses then, the limit is used up sooner, and all of them pause.
 func useThreads() {
 	if n := runtime.GOMAXPROCS(0); os.Getenv("GOMAXPROCS") == "" && n < threadsMin && n == runtime.NumCPU() &&
-		!machine.HasCPUQuota() {
+		!host.HasCPUQuota() {
 		runtime.GOMAXPROCS(threadsMin)
 	}
 }
@@ -60,7 +60,7 @@ func useThreads() {
 // tuneHeap limits the memory of Go's runtime, paces the garbage collector, and returns memory after a burst of requests, until
 // ctx ends. What the user has set with GOMEMLIMIT or GOGC remains.
 func tuneHeap(ctx context.Context) {
-	memory, read := machine.Memory(), time.Now()
+	memory, read := host.Memory(), time.Now()
 	limit := func() int64 { return memory/100*memoryPercent - foreignMemory() }
 	if os.Getenv("GOMEMLIMIT") != "" {
 		users := debug.SetMemoryLimit(-1)
@@ -74,7 +74,7 @@ func tuneHeap(ctx context.Context) {
 	p.setMemory(memory, limit())
 	returnMemory(ctx, func() {
 		if time.Since(read) >= memoryInterval {
-			memory, read = machine.Memory(), time.Now()
+			memory, read = host.Memory(), time.Now()
 		}
 		p.setMemory(memory, limit())
 	})

@@ -4,13 +4,13 @@ import (
 	"os"
 	"runtime/debug"
 
-	"github.com/kvorum/kvorum/internal/machine"
+	"github.com/kvorum/kvorum/internal/base/host"
 )
 
 // LimitHeap makes the garbage collector run before the process reaches its memory limit. It is for processes that do
 // not call PrepareProcess.
 func LimitHeap() {
 	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(machine.Memory() / 100 * memoryPercent)
+		debug.SetMemoryLimit(host.Memory() / 100 * memoryPercent)
 	}
 }

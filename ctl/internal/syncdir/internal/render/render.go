@@ -17,8 +17,8 @@ import (
 	"sync"
 	"text/template"
 
-	"github.com/kvorum/kvorum/internal/coord/services"
-	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/client/services"
 )
 
 // Input is what a template can read.

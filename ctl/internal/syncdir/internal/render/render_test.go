@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/folder"
+	"github.com/kvorum/kvorum/internal/client/folder"
 )
 
 func execute(t testing.TB, template Template, text string, keys map[string]string) (string, error) {

@@ -1,0 +1,24 @@
+// Package datadir names the files of a data directory, and reads the marks that a server leaves there. It changes
+// nothing; package bootstrap writes the directory.
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// Names within a data directory.
+const (
+	Identity = "identity.json" // the file that says which member of which cluster this is
+	Table    = "table"         // the directory of the storage engine
+	Log      = "wal"           // the directory of the Raft log, unless --wal-dir names another
+	Received = "received"      // the directory for snapshots from other members
+)
+
+// IsNew reports whether a directory is missing or has no identity yet. A directory that cannot be read is not new.
+func IsNew(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, Identity))
+	return errors.Is(err, fs.ErrNotExist)
+}

@@ -1,0 +1,33 @@
+package host
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/kvorum/kvorum/internal/base/datadir"
+)
+
+// StopReason returns the accident after which no server starts on a data directory, with its remedy. It returns ""
+// if there was none, or if "kvorum rejoin" has been run since.
+func StopReason(dir string) string {
+	if _, err := os.Stat(filepath.Join(dir, "rejoin.json")); err == nil {
+		return ""
+	}
+	text, _ := os.ReadFile(filepath.Join(dir, "STOPPED")) // usually there is none
+	return strings.TrimSpace(string(text))
+}
+
+// Owner returns the IDs of the cluster and the member that a data directory belongs to. Zero: unknown.
+func Owner(dir string) (cluster, member uint64) {
+	var identity struct {
+		Cluster uint64 `json:"cluster_id,string"`
+		Member  uint64 `json:"member_id,string"`
+	}
+	text, err := os.ReadFile(filepath.Join(dir, datadir.Identity))
+	if err != nil || json.Unmarshal(text, &identity) != nil {
+		return 0, 0
+	}
+	return identity.Cluster, identity.Member
+}

@@ -1,0 +1,110 @@
+package folder
+
+import (
+	"bytes"
+	"crypto/rand"
+	"io/fs"
+	"os"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/durable"
+)
+
+// stagedPrefix begins the names of the temporary files of a batch.
+const stagedPrefix = ".kvorum-staged-"
+
+// A batch replaces files in a locked directory. It writes temporary files, syncs them, and only then renames them:
+// a file system may persist a rename before the content, which leaves an empty file after a power loss.
+type batch struct {
+	root     *os.Root
+	replacer durable.Replacer
+	each     bool // sync each file when it is written, instead of the whole file system
+	staged   []*durable.Staged
+}
+
+// stage prepares the replacement of a file unless it already has the content, and creates the directories above it.
+// begin, if not nil, is called before the first write.
+func (b *batch) stage(file string, content []byte, begin func() error) error {
+	old, err := b.root.Lstat(file)
+	if err == nil && old.Mode().IsRegular() && old.Size() == int64(len(content)) && b.replacer.Matches(old) {
+		if now, err := b.root.ReadFile(file); err == nil && bytes.Equal(now, content) {
+			return nil
+		}
+	}
+	if begin != nil {
+		if err := begin(); err != nil {
+			return err
+		}
+	}
+	if err := b.root.MkdirAll(path.Dir(file), 0o755); err != nil {
+		return err
+	}
+	temp := path.Join(path.Dir(file), stagedPrefix+rand.Text())
+	s, err := b.replacer.Stage(b.root, file, temp, durable.Bytes(content))
+	if err != nil {
+		return err
+	}
+	b.staged = append(b.staged, s)
+	return s.Close(b.each)
+}
+
+// commit renames the staged files, and returns how many it has renamed. The caller syncs the new names.
+func (b *batch) commit() (n int, err error) {
+	if len(b.staged) > 0 && !b.each {
+		if err := syncFiles(b.root); err != nil {
+			return 0, err
+		}
+	}
+	for ; len(b.staged) > 0; b.staged = b.staged[1:] {
+		if err := b.staged[0].Rename(); err != nil {
+			return n, err
+		}
+		n++
+	}
+	return n, nil
+}
+
+// discard removes the staged files that were not renamed. removeStaged finds those that it cannot remove.
+func (b *batch) discard() {
+	for _, s := range b.staged {
+		s.Discard()
+	}
+}
+
+// replaceDurably replaces one file in the top directory. The change is durable when it returns.
+func replaceDurably(root *os.Root, file string, content []byte) error {
+	b := batch{root: root, each: true}
+	defer b.discard()
+	if err := b.stage(file, content, nil); err != nil {
+		return err
+	}
+	if n, err := b.commit(); err != nil || n == 0 {
+		return err
+	}
+	return durable.SyncDir(root.Name())
+}
+
+// removeStaged removes the temporary files that an interrupted batch has left beside the given files. They are
+// harmless, so errors are ignored.
+func removeStaged(root *os.Root, files []string) {
+	directories := map[string]bool{".": true}
+	for _, file := range files {
+		directories[path.Dir(file)] = true
+	}
+	for dir := range directories {
+		entries, _ := fs.ReadDir(root.FS(), dir)
+		for _, entry := range entries {
+			if strings.HasPrefix(entry.Name(), stagedPrefix) {
+				_ = root.Remove(path.Join(dir, entry.Name()))
+			}
+		}
+	}
+}
+
+// untouched reports whether a file exists, has the given size, and was last modified before a time.
+func untouched(root *os.Root, file string, size int, since time.Time) bool {
+	info, err := root.Lstat(file)
+	return err == nil && info.Mode().IsRegular() && info.Size() == int64(size) && info.ModTime().Before(since)
+}

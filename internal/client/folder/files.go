@@ -1,0 +1,258 @@
+package folder
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/durable"
+)
+
+// ErrForeign is returned if a directory has files that Write has not made, or is the copy of another folder.
+var ErrForeign = errors.New("the directory contains files that are not a copy of a folder: choose an empty one")
+
+// ErrNoKeys is returned if a folder without keys would delete all files of an earlier copy.
+var ErrNoKeys = errors.New("the folder has no keys, and the directory has files of an earlier copy")
+
+// otherFolder is an ErrForeign that names the folder of which the directory is a copy.
+type otherFolder struct{ prefix string }
+
+func (e otherFolder) Error() string {
+	return fmt.Sprintf("the directory is a copy of the folder %q: choose another one", e.prefix)
+}
+
+func (otherFolder) Is(err error) bool { return err == ErrForeign }
+
+// Changes counts what Write has changed in a directory.
+type Changes struct{ Written, Deleted int }
+
+// Write makes the files below dir equal to the folder. Files that are already equal stay as
+// they are, others are replaced at once, and those that an earlier Write has made are deleted if they have no key.
+// last, if not nil, is what the last call has written: a file is read only if it or its key has changed since. If keys
+// cannot be files, nothing is changed, and the error is a *LongNames.
+func Write(dir string, f Folder, last *Folder) (Changes, error) {
+	return WriteWith(durable.Replacer{}, dir, f, last)
+}
+
+// WriteWith is Write with the mode, owner and warnings of a Replacer.
+func WriteWith(r durable.Replacer, dir string, f Folder, last *Folder) (c Changes, err error) {
+	files, err := f.files()
+	if err != nil {
+		return c, err
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return c, err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return c, err
+	}
+	defer root.Close()
+	unlock, err := lock(root)
+	if err != nil {
+		return c, fmt.Errorf("%s: %w", dir, err)
+	}
+	defer unlock()
+
+	s, err := readState(root)
+	first := errors.Is(err, fs.ErrNotExist)
+	if err != nil && !first {
+		return c, fmt.Errorf("%s: %w", dir, err)
+	}
+	old, err := earlierFiles(root, s, first, f, last)
+	if err != nil {
+		return c, fmt.Errorf("%s: %w", dir, err)
+	}
+	if first || s.Incomplete {
+		removeStaged(root, old)
+	}
+	var since time.Time // when the last call ended; zero makes this one read all files
+	if info, err := root.Stat(StateFile); err == nil {
+		since = info.ModTime()
+	}
+	written := map[string]string{}
+	if last != nil && !first && !s.Incomplete && s.Revision == last.Revision { // no other command has written to it
+		written, _ = last.files() // no error: they were written
+	}
+	wanted := make(map[string]bool, len(files))
+	for _, file := range files {
+		wanted[file] = true
+	}
+	mine := slices.Sorted(maps.Keys(wanted))
+
+	// Until all files are written, the directory says that they are not, and which ones it may contain.
+	marked := false
+	mark := func() error {
+		if marked {
+			return nil
+		}
+		marked = true
+		all := slices.Concat(old, mine)
+		slices.Sort(all)
+		return writeState(root, f, slices.Compact(all), true)
+	}
+	if first {
+		if err := mark(); err != nil {
+			return c, err
+		}
+	}
+	if err := checkCase(root, mine); err != nil {
+		return c, err
+	}
+	directories := map[string]bool{}
+	for _, file := range old {
+		if wanted[file] {
+			continue
+		}
+		if err := mark(); err != nil {
+			return c, err
+		}
+		if err := root.Remove(file); err == nil {
+			c.Deleted++
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return c, err
+		}
+		directories[path.Dir(file)] = true
+	}
+	removeEmpty(root, directories)
+	b := batch{root: root, replacer: r, each: !canSyncFiles}
+	defer b.discard()
+	for _, key := range f.Names() {
+		file, value := files[key], f.Keys[key].Value
+		if written[key] == file && bytes.Equal(last.Keys[key].Value, value) && untouched(root, file, len(value), since) {
+			continue
+		}
+		if err := b.stage(file, value, mark); err != nil {
+			return c, fmt.Errorf("the file for key %q: %w", key, err)
+		}
+	}
+	if c.Written, err = b.commit(); err != nil {
+		return c, err
+	}
+	if marked || s.Incomplete { // the files must be durable before the state says that they are complete
+		if err := syncFiles(root); err != nil {
+			return c, err
+		}
+	}
+	return c, writeState(root, f, mine, false)
+}
+
+// Missing reports whether a file that Write has made for the folder no longer exists.
+func Missing(dir string, f Folder) bool {
+	files, _ := f.files() // no error: they were written
+	for _, file := range files {
+		if _, err := os.Lstat(filepath.Join(dir, file)); errors.Is(err, fs.ErrNotExist) {
+			return true
+		}
+	}
+	return false
+}
+
+// earlierFiles returns the files that earlier calls of Write have made, or an error if f must not replace them. first means
+// that the directory has no state.
+func earlierFiles(root *os.Root, s state, first bool, f Folder, last *Folder) (files []string, err error) {
+	switch {
+	case last != nil && (first || s.Incomplete && s.Of == nil): // the state was deleted or emptied
+		written, _ := last.files()
+		files = slices.Collect(maps.Values(written))
+	case first:
+		if files, err = filesBelow(root); err == nil && len(files) > 0 {
+			err = ErrForeign
+		}
+	case s.Of != nil && s.Prefix != f.Prefix:
+		err = otherFolder{s.Prefix}
+	case s.Files != nil:
+		files = strings.FieldsFunc(*s.Files, func(r rune) bool { return r == '\n' })
+	default: // an earlier version has made it, to which the whole directory belonged
+		files, err = filesBelow(root)
+	}
+	exists := func(file string) bool {
+		_, err := root.Lstat(file)
+		return err == nil
+	}
+	if err == nil && len(f.Keys) == 0 && last == nil && slices.ContainsFunc(files, exists) {
+		err = ErrNoKeys
+	}
+	return files, err
+}
+
+// removeEmpty removes directories that have become empty, and those above them.
+func removeEmpty(root *os.Root, directories map[string]bool) {
+	for dir := range directories {
+		for dir != "." && root.Remove(dir) == nil { // fails unless it is empty
+			dir = path.Dir(dir)
+		}
+	}
+}
+
+// filesBelow returns the files below a directory, without those whose name begins with a dot.
+func filesBelow(root *os.Root) (files []string, err error) {
+	err = fs.WalkDir(root.FS(), ".", func(file string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case file == ".":
+		case strings.HasPrefix(entry.Name(), "."):
+			if entry.IsDir() {
+				return fs.SkipDir
+			}
+		case !entry.IsDir():
+			files = append(files, file)
+		}
+		return nil
+	})
+	return files, err
+}
+
+// Read returns the folder of which the files below dir are a copy, as they are now.
+func Read(dir string) (Folder, error) {
+	f := Folder{Keys: map[string]Entry{}}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return f, err
+	}
+	defer root.Close()
+	files, err := filesBelow(root)
+	if err != nil {
+		return f, err
+	}
+	s, err := readState(root)
+	if err == nil && s.Incomplete {
+		err = errIncomplete
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return f, err
+	}
+	f.Revision, f.History, f.Prefix = s.Revision, s.History, s.Prefix
+	slices.Sort(files)
+	for _, file := range files {
+		key, err := keyOf(file)
+		if err != nil {
+			return f, err
+		}
+		// A link is read if it leads to a file in the directory, as in the volumes of Kubernetes.
+		if info, err := root.Stat(file); err != nil {
+			return f, err
+		} else if !info.Mode().IsRegular() { // a read from a pipe may wait forever
+			return f, fmt.Errorf("%s is not a regular file", file)
+		}
+		value, err := root.ReadFile(file)
+		if err != nil {
+			return f, err
+		}
+		e := s.Keys[key]
+		e.Value = value
+		if err := f.add(key, e); err != nil {
+			return f, err
+		}
+	}
+	return f, nil
+}

@@ -1,0 +1,57 @@
+package lock
+
+import (
+	"context"
+	"maps"
+	"sync/atomic"
+	"unicode/utf8"
+
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/kv"
+)
+
+// metricLocksMax limits the locks that have metrics, because each name is a label.
+const metricLocksMax = 100
+
+// Module serves the routes and metrics of locks.
+type Module struct {
+	host  coord.Host
+	locks atomic.Pointer[[]Lock]
+}
+
+// NewModule registers the metrics with the host.
+func NewModule(host coord.Host) *Module {
+	m := &Module{host: host}
+	m.locks.Store(new([]Lock))
+	host.Metrics.GaugesFunc("kvorum_lock_waiters", "Clients that wait for a lock.",
+		func(yield func(float64, ...string)) {
+			for _, l := range *m.locks.Load() {
+				yield(float64(l.Waiting), l.Name)
+			}
+		}, "lock")
+	host.Metrics.GaugesFunc("kvorum_lock_holders", "Clients that hold a lock, by host and command.",
+		func(yield func(float64, ...string)) {
+			holders := map[[3]string]float64{}
+			for _, l := range *m.locks.Load() {
+				for _, h := range l.Holders {
+					holders[[3]string{l.Name, h.Host, h.Command}]++
+				}
+			}
+			for labels, n := range holders {
+				yield(n, labels[:]...)
+			}
+		}, "lock", "host", "command")
+	return m
+}
+
+// Run implements coord.Module.
+func (m *Module) Run(ctx context.Context) {
+	kv.Poll(ctx, m.host, ClientPrefix, func(ctx context.Context) ([]Lock, error) {
+		names, _, err := describedNames(ctx, m.host.Store, metricLocksMax)
+		if err != nil {
+			return nil, err
+		}
+		maps.DeleteFunc(names, func(name string, _ bool) bool { return !utf8.ValidString(name) }) // not a valid label
+		return getAll(ctx, m.host.Store, names)
+	}, func(locks []Lock) { m.locks.Store(&locks) })
+}

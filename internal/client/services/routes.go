@@ -1,0 +1,310 @@
+package services
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/view"
+)
+
+// Routes returns the routes of services, and those that imitate Consul.
+func (m *Module) Routes() []coord.Route {
+	const instance = "/api/v1/services/{name}/{id}"
+	return append([]coord.Route{
+		{Pattern: "GET /api/v1/services", Parameters: "since wait format tag...", Serve: m.getServices},
+		{Pattern: "GET /api/v1/services/{name}", Parameters: "since wait format tag... all", Serve: m.getService},
+		{Pattern: "PUT " + instance, Parameters: "addr ttl weight tag... meta... note owner failing", Serve: m.put},
+		{Pattern: "DELETE " + instance, Serve: m.deregister},
+		{Pattern: "PUT " + instance + "/drain", Parameters: "reason", Serve: m.drain},
+		{Pattern: "DELETE " + instance + "/drain", Serve: m.undrain},
+	}, m.consulRoutes()...)
+}
+
+func (m *Module) put(r *coord.Request) (_ any, err error) {
+	reg := &Registration{
+		Service: r.PathValue("name"), ID: r.PathValue("id"), Addr: r.Params.Get("addr"), Tags: r.Params["tag"],
+		Note: r.Params.Get("note"), Owner: r.Params.Get("owner"), Failing: r.Params.Get("failing"),
+	}
+	weight, err := r.Int("weight", DefaultWeight, 1, math.MaxUint16)
+	if err != nil {
+		return nil, err
+	}
+	reg.Weight = int(weight)
+	if reg.TTL, err = r.Duration("ttl", DefaultTTL, TTLMin, TTLMax); err != nil {
+		return nil, err
+	}
+	if reg.Meta, err = ParsePairs("meta", r.Params["meta"]); err != nil {
+		return nil, err
+	}
+	if r.Params.Has("addr") && reg.Addr == "" { // probably an unset variable
+		return nil, coord.Invalid("addr", "is empty; omit it for an instance without an address")
+	}
+	return m.write(r, func(ctx context.Context) (Result, error) {
+		if m.renewUnchanged(ctx, r, reg) {
+			return Result{Status: Passing}, nil
+		}
+		return Heartbeat(ctx, r.Store, reg)
+	})
+}
+
+func (m *Module) drain(r *coord.Request) (any, error) {
+	return m.write(r, func(ctx context.Context) (Result, error) {
+		return Drain(ctx, r.Store, r.PathValue("name"), r.PathValue("id"), r.Params.Get("reason"))
+	})
+}
+
+func (m *Module) undrain(r *coord.Request) (any, error) {
+	return m.write(r, func(ctx context.Context) (Result, error) {
+		return Undrain(ctx, r.Store, r.PathValue("name"), r.PathValue("id"))
+	})
+}
+
+func (m *Module) deregister(r *coord.Request) (any, error) {
+	return m.write(r, func(ctx context.Context) (Result, error) {
+		return Deregister(ctx, r.Store, &Registration{Service: r.PathValue("name"), ID: r.PathValue("id")})
+	})
+}
+
+// write runs a change, and waits until the catalog shows it, so that the client's next request sees it.
+func (m *Module) write(r *coord.Request, do func(context.Context) (Result, error)) (any, error) {
+	m.use()
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+	defer cancel()
+	result, err := do(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if result.Revision != 0 && m.loaded.Load() {
+		m.catalog.awaitRevision(ctx, result.Revision)
+	}
+	if result.Status == "" {
+		return nil, nil
+	}
+	return result, nil
+}
+
+// query is a request for a listing.
+type query struct {
+	name       string        // of a service; empty: all
+	since      int64         // if not 0, wait for a change after this revision
+	wait       time.Duration // for that change
+	consistent bool          // fail rather than omit a change that was made before the request
+}
+
+// listing is the services that a caller has asked for and may read.
+type listing struct {
+	services []*Service
+	revision int64
+	shared   bool // it comes from the module's catalog
+	Freshness
+}
+
+// list returns the listing for a query.
+func (m *Module) list(r *coord.Request, q query) (l listing, err error) {
+	l.shared = m.awaitLoad(r.Context())
+	if l.shared && (q.since != 0 || q.consistent) {
+		if err := m.await(r, q); err != nil {
+			return l, err
+		}
+		l.shared, q.since = m.loaded.Load(), 0
+	}
+	catalog := &m.catalog
+	if l.shared {
+		l.Freshness = m.freshness()
+	} else {
+		key, end := Range(q.name)
+		poll := view.Poll{Key: key, End: end, Since: q.since, Wait: q.wait}
+		kvs, revision, err := m.polls.Do(r.Context(), r.Store, poll)
+		if err != nil {
+			return l, err
+		}
+		catalog = new(Catalog)
+		catalog.Apply(view.ResetTo(kvs, revision))
+	}
+	if q.name == "" {
+		l.services, l.revision = catalog.Services()
+	} else {
+		s := catalog.Service(q.name)
+		l.services, l.revision = []*Service{s}, s.Revision
+	}
+	if l.shared {
+		l.services, err = m.readable(r, q.name, l.services)
+	}
+	return l, err
+}
+
+// await waits until the module's catalog can answer a query. A caller without permission does not get to wait.
+func (m *Module) await(r *coord.Request, q query) error {
+	if err := m.mayRead(r, q.name); err != nil && (q.name != "" || !coord.Is(err, rpctypes.ErrPermissionDenied)) {
+		return err
+	}
+	if q.since != 0 {
+		ctx, cancel := context.WithTimeout(r.Context(), q.wait)
+		defer cancel()
+		m.catalog.awaitChange(ctx, q.name, q.since)
+	}
+	if q.consistent {
+		return m.awaitCurrent(r.Context())
+	}
+	return nil
+}
+
+// readable returns an error if the caller may not read the named service. Of a list of all services, it returns
+// those that the caller may read.
+func (m *Module) readable(r *coord.Request, name string, all []*Service) (some []*Service, err error) {
+	if err = m.mayRead(r, name); name != "" || !coord.Is(err, rpctypes.ErrPermissionDenied) {
+		return all, err
+	}
+	for _, s := range all {
+		if err := m.mayRead(r, s.Name); err == nil {
+			some = append(some, s)
+		} else if !coord.Is(err, rpctypes.ErrPermissionDenied) {
+			return nil, err
+		}
+	}
+	return some, nil
+}
+
+// poll is list with the parameters and response headers of /api/v1.
+func (m *Module) poll(r *coord.Request, name string, formats ...string) (l listing, err error) {
+	if format := r.Params.Get("format"); format != "" && !slices.Contains(formats, format) {
+		return l, coord.Invalid("format", "must be one of: %s", strings.Join(formats, ", "))
+	}
+	since, wait, err := r.LongPoll()
+	if err != nil {
+		return l, err
+	}
+	if l, err = m.list(r, query{name: name, since: since, wait: wait}); err != nil {
+		return l, err
+	}
+	r.Writer.Header().Set(coord.RevisionHeader, strconv.FormatInt(l.revision, 10))
+	if l.Stale {
+		r.Writer.Header().Set("Kvorum-Stale", strconv.FormatInt(l.Age, 10))
+	}
+	return l, nil
+}
+
+// Summary is a service in the list of all services.
+type Summary struct {
+	Name      string         `json:"name"`
+	Instances map[Status]int `json:"instances"`
+	Down      bool           `json:"down"`
+}
+
+// Summarize returns the summaries of services.
+func Summarize(all []*Service) []Summary {
+	summaries := []Summary{}
+	for _, s := range all {
+		summaries = append(summaries, Summary{Name: s.Name, Instances: s.Count(), Down: s.Down()})
+	}
+	return summaries
+}
+
+func (m *Module) getServices(r *coord.Request) (any, error) {
+	l, err := m.poll(r, "", "json", "prometheus")
+	if err != nil {
+		return nil, err
+	}
+	format, tags := r.Params.Get("format"), r.Params["tag"]
+	return m.responses.get(l, func() any { return formatServices(l, format, tags) }, r.Pattern, format, tags), nil
+}
+
+func formatServices(l listing, format string, tags []string) any {
+	if format == "prometheus" {
+		return prometheusTargets(l.services, tags)
+	}
+	untagged := func(s *Service) bool { return len(Tagged(s.Instances, tags...)) == 0 }
+	return struct {
+		Revision int64 `json:"revision"`
+		Freshness
+		Services []Summary `json:"services"`
+	}{l.revision, l.Freshness, Summarize(slices.DeleteFunc(slices.Clone(l.services), untagged))}
+}
+
+func (m *Module) getService(r *coord.Request) (any, error) {
+	name := r.PathValue("name")
+	if err := CheckName("name", name); err != nil {
+		return nil, err
+	}
+	all, err := r.Bool("all")
+	if err != nil {
+		return nil, err
+	}
+	l, err := m.poll(r, name, "json", "text", "prometheus")
+	if err != nil {
+		return nil, err
+	}
+	format, tags := r.Params.Get("format"), r.Params["tag"]
+	build := func() any { return formatService(l, format, tags, all) }
+	return m.responses.get(l, build, r.Pattern, format, tags, all), nil
+}
+
+func formatService(l listing, format string, tags []string, all bool) any {
+	instances := l.services[0].Routed
+	if all {
+		instances = l.services[0].Instances
+	}
+	instances = Tagged(instances, tags...)
+	switch format {
+	case "prometheus":
+		return prometheusTargets(l.services, tags)
+	case "text":
+		var text []byte
+		for _, in := range instances {
+			if in.Addr != "" {
+				text = fmt.Appendln(text, in.Addr)
+			}
+		}
+		return coord.Response{Body: text, ContentType: "text/plain; charset=utf-8"}
+	}
+	return struct {
+		Name     string `json:"name"`
+		Revision int64  `json:"revision"`
+		Freshness
+		Instances []Instance `json:"instances"`
+	}{l.services[0].Name, l.revision, l.Freshness, instances}
+}
+
+type targetGroup struct {
+	Targets []string          `json:"targets"`
+	Labels  map[string]string `json:"labels"`
+}
+
+// prometheusTargets returns the format of Prometheus's http_sd. It includes instances that get no traffic, because
+// those are the ones that monitoring should not lose sight of.
+func prometheusTargets(all []*Service, tags []string) []targetGroup {
+	groups := []targetGroup{}
+	for _, s := range all {
+		for _, in := range Tagged(s.Instances, tags...) {
+			if in.Addr == "" {
+				continue
+			}
+			labels := map[string]string{
+				"__meta_kvorum_service": s.Name, "__meta_kvorum_id": in.ID, "__meta_kvorum_status": string(in.Status),
+				"__meta_kvorum_tags": "," + strings.Join(in.Tags, ",") + ",",
+			}
+			for _, key := range slices.Sorted(maps.Keys(in.Meta)) { // of keys with the same label, the last one wins
+				labels["__meta_kvorum_meta_"+strings.Map(labelRune, key)] = in.Meta[key]
+			}
+			groups = append(groups, targetGroup{Targets: []string{in.Addr}, Labels: labels})
+		}
+	}
+	return groups
+}
+
+// labelRune replaces what the name of a Prometheus label must not contain.
+func labelRune(r rune) rune {
+	if 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' {
+		return r
+	}
+	return '_'
+}

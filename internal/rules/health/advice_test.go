@@ -1,0 +1,75 @@
+package health
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/host"
+)
+
+// Each change of a healthy cluster causes exactly the findings below.
+func TestWhatToDo_MachinesAndSettings(t *testing.T) {
+	measured := func(n int64) *int64 { return &n }
+	version := func(text string) *string { return &text }
+	for _, tt := range []struct {
+		name   string
+		change func(*Cluster)
+		want   []string
+	}{
+		{"clocks", func(c *Cluster) {
+			c.Members[0].ClockAheadMS, c.Members[1].ClockAheadMS, c.Members[2].ClockAheadMS = measured(0), measured(900), measured(-7200)
+		}, []string{"soon The clock of m3 is 7.2s behind"}},
+		{"own clock", func(c *Cluster) {
+			c.Members[0].ClockAheadMS, c.Members[1].ClockAheadMS, c.Members[2].ClockAheadMS = measured(0), measured(60000), measured(60010)
+		}, []string{"soon The clock of m1 is 1m0s behind"}},
+		{"machine", func(c *Cluster) { c.Members[1].Machine = &host.Facts{FileSystem: "tmpfs", Swapped: 1 << 30} },
+			[]string{"warn m2 keeps its data in memory (tmpfs)", "soon m2 has 1.0 GiB of its memory in swap"}},
+		{"election", func(c *Cluster) {
+			for i := range c.Members {
+				c.Members[i].settings = map[string]string{"election-timeout": "1s"}
+			}
+			c.Members[1].usualTrip, c.Members[2].usualTrip = 99*time.Millisecond, 120*time.Millisecond
+		}, []string{"warn The election timeout of 1s is short for a round trip of 120ms to m3"}},
+		{"versions", func(c *Cluster) {
+			c.Members[0].Version, c.Members[1].Version, c.Members[2].Version = version("0.9"), version("0.9"), version("0.8")
+		}, []string{"soon The members run different versions"}},
+		{"settings", func(c *Cluster) {
+			c.Members[0].settings, c.Members[2].settings = map[string]string{"enable-v2": "true", "max-txn-ops": "128"}, map[string]string{"enable-v2": "false", "max-txn-ops": "128"}
+		}, []string{"soon The members have different values of --enable-v2"}},
+		{"a read replica without backups", func(c *Cluster) {
+			c.Members[0].settings, c.Members[2].settings = map[string]string{"backup-to": "/b"}, map[string]string{"backup-to": ""}
+			c.Members[2].Replica = true
+		}, nil},
+		{"no backups", func(c *Cluster) { c.Backup = nil }, []string{"hint There are no automatic backups"}},
+		{"four voters", func(c *Cluster) { c.Voters = 4 }, []string{"hint Four voting members survive no more failures than three"}},
+		{"no TLS", func(c *Cluster) { c.Members[0].ClientURLs = []string{"http://127.0.0.1:2379", "http://10.0.0.1:2379"} },
+			[]string{"hint Connections are not encrypted"}},
+		{"an experiment", func(c *Cluster) {
+			c.Backup, c.Voters = nil, 2
+			for i := range c.Members {
+				c.Members[i].PeerURLs, c.Members[i].Machine = []string{"http://127.0.0.1:2380"}, &host.Facts{FileSystem: "tmpfs"}
+			}
+		}, nil},
+	} {
+		c := scene("vvv")
+		tt.change(c)
+		var got []string
+		for _, one := range whatToDo(c, time.Now()) {
+			got = append(got, one.Level+" "+one.Title)
+			if one.Text == "" || one.Commands == nil {
+				t.Errorf("%s: no remedy: %+v", tt.name, one)
+			}
+		}
+		if !slices.Equal(got, tt.want) {
+			t.Errorf("%s:\ngot  %q\nwant %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestShares(t *testing.T) {
+	got := shares(map[string][]string{"0.9": {"m1", "m2"}, "": {"m3"}})
+	if want := "m1 and m2: 0.9, m3: none"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -1,0 +1,86 @@
+package health
+
+import (
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+)
+
+// Facts are what a member says of itself.
+type Facts struct {
+	Term      uint64 `json:"term"`
+	Committed uint64 `json:"committed"` // last entry
+	Total     int64  `json:"total"`     // bytes on disk
+	Used      int64  `json:"used"`      // of them
+	Watchers  int64  `json:"watchers"`
+
+	// Since the start of the member.
+	Writes uint64 `json:"writes"` // keys put and deleted
+	Events uint64 `json:"events"` // sent to watchers
+
+	Syncs   *Syncs        `json:"syncs"` // of the log; nil: the member has an older version
+	Reaches []uint64      `json:"reaches"`
+	Links   []Link        `json:"links,omitempty"`
+	Removed []uint64      `json:"removed_by,omitempty"` // members that say that this one was removed
+	Spare   time.Duration `json:"spare,omitempty"`      // a learner that replaces a voter which has not answered for that long; 0: none
+
+	Quota    int64 `json:"quota,omitempty"`     // of the state on disk, in bytes; below 0: none; 0: unknown
+	DiskFull bool  `json:"disk_full,omitempty"` // almost
+
+	HoldsFormat  bool `json:"holds_format,omitempty"`  // it does not let the format of the state rise
+	InheritsHold bool `json:"inherits_hold,omitempty"` // the member keeps the format for a removed member
+	Priority     int  `json:"priority,omitempty"`      // to lead
+
+	Leaderless time.Duration `json:"leaderless,omitempty"` // for how long there was no leader before the current one; 0: unknown
+
+	Logs map[uint64]uint64 `json:"logs,omitempty"` // last entry of each member, if it leads
+
+	Progress *Progress  `json:"progress,omitempty"` // nil: the member has an older version
+	History  lineage.ID `json:"history,omitzero"`   // zero: unknown
+
+	LogFrom uint64 `json:"log_from,omitempty"` // oldest entry in the log of a witness
+
+	// What its server adds, unless the request is Brief.
+	Version     string            `json:"version,omitempty"` // empty: all of the following is unknown
+	Started     time.Time         `json:"started,omitzero"`
+	Certificate time.Time         `json:"certificate_expires,omitzero"` // zero: no TLS
+	Clock       time.Time         `json:"clock,omitzero"`               // now
+	Sync        *float64          `json:"sync_ms,omitempty"`            // of the log, in the last seconds
+	Connections int64             `json:"connections,omitempty"`
+	Plans       []Plan[uint64]    `json:"plans,omitempty"` // of the autopilot, if it leads
+	Machine     *host.Facts       `json:"machine,omitempty"`
+	Settings    map[string]string `json:"settings,omitempty"` // that should be the same on all members
+	Backup      *LastBackup       `json:"backup,omitempty"`   // that it knows of
+}
+
+// Syncs are totals since a member has started.
+type Syncs struct {
+	Count   uint64  `json:"count"`
+	Seconds float64 `json:"seconds"`
+}
+
+// Until returns the mean duration of the syncs between two readings, or 0 if there were none.
+func (s Syncs) Until(next Syncs) time.Duration {
+	if next.Count <= s.Count { // or the member was started again
+		return 0
+	}
+	return time.Duration((next.Seconds - s.Seconds) / float64(next.Count-s.Count) * float64(time.Second))
+}
+
+// Plan is what the autopilot is going to do, or why it cannot. M is the type of IDs, which the facts
+// contain as numbers and the HTTP API as text.
+type Plan[M ~uint64] struct {
+	Action string `json:"action"`
+	Member M      `json:"member"` // that it is about; 0: none
+	Text   string `json:"text"`
+}
+
+// LastBackup is the result of the last backup.
+type LastBackup struct {
+	Time  time.Time `json:"time"`  // of the newest one; zero: none
+	Error string    `json:"error"` // of the last attempt
+
+	// Fork describes a second writer at the destination, if there is one.
+	Fork string `json:"fork,omitempty"`
+}

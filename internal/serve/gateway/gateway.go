@@ -1,0 +1,176 @@
+// Package gateway translates HTTP and JSON to calls of the gRPC services. It does not
+// implement any of them: every call passes through a gRPC connection, and is subject to the
+// same limits, permissions and metrics as any other. The JSON and the texts of errors are
+// those of etcd, since scripts compare them.
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/etcdserverpb/gw"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/electionpb"
+	"github.com/kvorum/kvorum/internal/format/lockpb"
+	"github.com/kvorum/kvorum/rpc"
+)
+
+// Paths are the paths that New's handler serves. Clients of etcd 3.3 use the second.
+var Paths = []string{"/v3/", "/v3beta/"}
+
+// New returns the handler for Paths. It reads at most bodyBytesMax of a request, or of each
+// message of a WebSocket. admit may be nil.
+func New(conn grpc.ClientConnInterface, bodyBytesMax int64, admit Admit) (http.Handler, error) {
+	conn = admitted{conn, admit}
+	mux := runtime.NewServeMux(
+		runtime.WithMarshalerOption(runtime.MIMEWildcard, &marshaler{JSONPb: runtime.JSONPb{
+			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
+			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
+		}}),
+		runtime.WithErrorHandler(refuse),
+		runtime.WithMetadata(certificate),
+		runtime.WithIncomingHeaderMatcher(passesOn),
+	)
+	// This context would end streams together with the mux. Streams end with their
+	// requests.
+	ctx := context.Background()
+	for _, err := range []error{
+		gw.RegisterKVHandlerClient(ctx, mux, pb.NewKVClient(conn)),
+		gw.RegisterWatchHandlerClient(ctx, mux, pb.NewWatchClient(conn)),
+		gw.RegisterLeaseHandlerClient(ctx, mux, pb.NewLeaseClient(conn)),
+		gw.RegisterClusterHandlerClient(ctx, mux, pb.NewClusterClient(conn)),
+		gw.RegisterMaintenanceHandlerClient(ctx, mux, pb.NewMaintenanceClient(conn)),
+		gw.RegisterAuthHandlerClient(ctx, mux, pb.NewAuthClient(conn)),
+		lockpb.RegisterLockHandlerClient(ctx, mux, lockpb.NewLockClient(conn)),
+		electionpb.RegisterElectionHandlerClient(ctx, mux, electionpb.NewElectionClient(conn)),
+	} {
+		if err != nil {
+			return nil, err
+		}
+	}
+	services := converted(mux)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if rest, old := strings.CutPrefix(r.URL.Path, "/v3beta/"); old {
+			r = r.WithContext(r.Context()) // a shallow copy
+			r.URL = &url.URL{Path: "/v3/" + rest, RawQuery: r.URL.RawQuery}
+		}
+		if upgrades(r) {
+			serveSocket(w, r, bodyBytesMax, services)
+			return
+		}
+		r.Body = limited{http.MaxBytesReader(w, r.Body, bodyBytesMax)}
+		services.ServeHTTP(w, r)
+	}), nil
+}
+
+// passesOn returns under which name the header of a request becomes one of the gRPC call: as
+// usual, and those that continue a trace as they are.
+func passesOn(header string) (name string, passes bool) {
+	if name := strings.ToLower(header); name == "traceparent" || name == "tracestate" {
+		return name, true
+	}
+	return runtime.DefaultHeaderMatcher(header)
+}
+
+// certificate passes on whose client certificate a request came with. grpc-gateway does the
+// same with the address.
+func certificate(_ context.Context, r *http.Request) metadata.MD {
+	name := ""
+	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
+		name = r.TLS.VerifiedChains[0][0].Subject.CommonName
+	}
+	return metadata.Pairs(rpc.ForwardedCertificate, name)
+}
+
+// limited returns the error of an oversized gRPC request for an oversized body.
+type limited struct{ io.ReadCloser }
+
+func (l limited) Read(p []byte) (int, error) {
+	n, err := l.ReadCloser.Read(p)
+	var over *http.MaxBytesError
+	if errors.As(err, &over) {
+		err = fault.RequestTooLarge
+	}
+	return n, err
+}
+
+// refusal is the body of an error response. Clients of etcd up to 3.5 read "error", later ones
+// the other fields.
+type refusal struct {
+	Error   string `json:"error"`
+	Code    uint32 `json:"code"`
+	Message string `json:"message"`
+}
+
+func refuse(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error) {
+	var direct *runtime.HTTPStatusError
+	code := 0
+	if errors.As(err, &direct) {
+		code, err = direct.HTTPStatus, direct.Err
+	}
+	s := status.Convert(err)
+	if code == 0 {
+		code = runtime.HTTPStatusFromCode(s.Code())
+	}
+	w.Header().Del("Trailer")
+	w.Header().Del("Transfer-Encoding")
+	w.Header().Set("Content-Type", "application/json")
+	if s.Code() == codes.Unauthenticated {
+		w.Header().Set("WWW-Authenticate", s.Message())
+	}
+	w.WriteHeader(code)
+	// the client may have disconnected
+	_, _ = w.Write(compact(refusal{Error: s.Message(), Code: uint32(s.Code()), Message: s.Message()}))
+}
+
+// compact encodes v without the HTML escapes of encoding/json.
+func compact(v refusal) []byte {
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	if err := e.Encode(v); err != nil {
+		panic("gateway: strings and numbers always encode: " + err.Error())
+	}
+	return bytes.TrimSuffix(b.Bytes(), []byte("\n"))
+}
+
+// marshaler removes the white space of protojson, which varies between builds to prevent
+// programs from relying on it. Scripts do.
+type marshaler struct{ runtime.JSONPb }
+
+func (m *marshaler) Marshal(v any) ([]byte, error) {
+	loose, err := m.JSONPb.Marshal(v)
+	if err != nil {
+		return nil, err
+	}
+	tight := bytes.NewBuffer(loose[:0]) // in place: the output never overtakes the input
+	if err := json.Compact(tight, loose); err != nil {
+		return nil, err
+	}
+	return tight.Bytes(), nil
+}
+
+func (m *marshaler) NewEncoder(w io.Writer) runtime.Encoder {
+	return runtime.EncoderFunc(func(v any) error {
+		b, err := m.Marshal(v)
+		if err != nil {
+			return err
+		}
+		_, err = w.Write(append(b, '\n'))
+		return err
+	})
+}

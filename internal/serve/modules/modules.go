@@ -1,0 +1,41 @@
+// Package modules lists the modules of package coord that members and proxies run.
+package modules
+
+import (
+	"context"
+	"sync"
+
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/lock"
+	"github.com/kvorum/kvorum/internal/client/machines"
+	"github.com/kvorum/kvorum/internal/client/queue"
+	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/serve/folderpoll"
+)
+
+// Paths are the prefixes of the paths of all routes.
+var Paths = []string{coord.Prefix, services.ConsulPrefix}
+
+// Set is the modules of one member or proxy.
+type Set struct {
+	All      []coord.Module
+	Services *services.Module
+}
+
+// New returns the modules of a host.
+func New(host coord.Host) *Set {
+	s := &Set{Services: services.New(host)}
+	s.All = []coord.Module{
+		s.Services, folderpoll.New(host), machines.Module{}, lock.NewModule(host), queue.NewModule(host),
+	}
+	return s
+}
+
+// Run runs all modules until ctx ends.
+func (s *Set) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	for _, m := range s.All {
+		wg.Go(func() { m.Run(ctx) })
+	}
+	wg.Wait()
+}
