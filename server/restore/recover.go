@@ -26,6 +26,7 @@ type Remains struct {
 	Cluster, ID uint64
 	Name        string
 	PeerURLs    []string
+	ReadReplica bool
 
 	Index, Term uint64 // of the last entry in the log
 	Commit      uint64 // the last entry that the member knew to be committed
@@ -111,6 +112,7 @@ func (r *Remains) read(use func(*state.Machine) error) (err error) {
 		}
 		own, _ := view.Member(state.MemberID(r.ID))
 		r.Name, r.PeerURLs, r.Revision = own.Name, own.PeerURLs, int64(view.Revision)
+		r.ReadReplica = own.Replica
 		r.Index, r.Term, r.Commit = s.Log.Index, s.Log.Term, s.Log.Commit
 		r.History, r.Doubt, r.runs = s.Copy().Lineage, datadir.Doubt(r.Dir), map[uint64]lineage.Run{}
 		for _, run := range view.Runs() {

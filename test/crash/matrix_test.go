@@ -1,6 +1,7 @@
 package crash
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -310,6 +311,7 @@ func (s *scene) watchForMixtures() (stop func()) {
 var (
 	rejoinAdvice  = regexp.MustCompile("`(kvorum rejoin [^`]*)`")
 	recoverAdvice = regexp.MustCompile("`(kvorum recover [^`]*)`(, adding)?|'kvorum recover'")
+	historyChoice = regexp.MustCompile(`(?m)^  (kvorum recover [^#\n]*)`)
 )
 
 // operate follows the printed advice until the cluster is whole and has a key. The operator knows which members have
@@ -379,15 +381,31 @@ func (s *scene) recover(command string, addOthers bool) {
 		}
 		s.logs[m] += m.output.String()
 	}
-	s.recovered = s.members[0]
-	s.recovered.dir += ".recovered"
-	out, err := exec.Command(kvorum, append(argv[1:], "--data-dir="+s.recovered.dir)...).CombinedOutput()
-	if s.logs[s.recovered] += fmt.Sprintf("$ %s\n%s", argv, out); err != nil {
-		s.t.Fatalf("%s: %v", argv, err)
+	target := filepath.Join(s.t.TempDir(), "recovered")
+	out, err := exec.Command(kvorum, append(argv[1:], "--data-dir="+target)...).CombinedOutput()
+	for _, choice := range historyChoice.FindAllSubmatch(out, -1) {
+		// The directories have several histories. The operator chooses that of the member without an accident.
+		if argv = strings.Fields(string(choice[1])); err != nil && slices.Contains(argv, s.members[len(s.members)-1].dir) {
+			out, err = exec.Command(kvorum, argv[1:]...).CombinedOutput()
+		}
+	}
+	if err != nil {
+		s.t.Fatalf("%s: %v\n%s", argv, err, out)
+	}
+
+	// The new cluster starts on the host whose data was chosen.
+	chosen := slices.IndexFunc(s.members, func(m *clusterMember) bool { return bytes.Contains(out, []byte("\n"+m.dir+" is the best")) })
+	s.recovered = s.members[max(chosen, 0)]
+	s.recovered.dir = target
+	if bytes.Contains(out, []byte("remove --replica")) {
+		s.founders = append(slices.Clone(s.founders[1:]), s.recovered) // and the first member becomes the read replica
 	}
 	s.launch(s.recovered)
 	s.awaitReady(s.recovered)
-	for _, m := range s.members[1:] {
+	for _, m := range s.members {
+		if m == s.recovered {
+			continue
+		}
 		run(s.t, kvorum, "rejoin", "--data-dir="+m.dir, "--join="+s.recovered.url)
 		s.launch(m)
 		s.awaitReady(m)

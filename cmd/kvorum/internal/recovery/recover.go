@@ -82,5 +82,8 @@ func printRecovered(w io.Writer, from restore.Remains, o restore.RecoverOptions)
 	if o.BumpRevision > 0 {
 		fmt.Fprintf(w, "Revisions continue above %d, so that clients that have seen missing changes read everything again.\n", from.Revision+int64(o.BumpRevision))
 	}
+	if from.ReadReplica {
+		fmt.Fprintln(w, "The read replica has become a voter: remove --replica from its flags.")
+	}
 	fmt.Fprintf(w, "Start the server, with its other flags but without --initial-cluster:\n\n  %s\n\n", local.StartCommand(o.DataDir, o.DataDir))
 }
