@@ -10,6 +10,8 @@ FUZZTIME ?= 10s
 SEED     ?= 1
 RUNS     ?= 2000
 MUTANTS  ?= .
+SHORT    ?= -short
+COVER    ?= -fuzz .
 KUBE     ?= bin/kube/bin
 
 .PHONY: build check test full campaign race fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim mutants bench run cluster packages packages-test
@@ -42,14 +44,15 @@ full: ## what the full tier adds to the quick one; needs root, curl, iproute2, n
 
 campaign: ## all tests at their full length, which takes hours; the targets below run parts of it
 	$(CAMPAIGN) -p 1 ./...
+	$(MAKE) race SHORT=
 
-race: ## the race detector, for the packages with concurrency. It needs cgo; pebblegozstd leaves out the C library that would come with it
-	CGO_ENABLED=1 KVORUM_TIER=full $(GO) test -race -short -vet=off -timeout 1h -tags invariants,pebblegozstd ./state/... ./replica/... ./wal ./listen ./rpc ./web ./watch ./leader ./api/... ./member ./server/... ./proxy/...
+race: ## the race detector, for the packages with concurrency; SHORT= runs random and exhaustive tests at full size. It needs cgo; pebblegozstd leaves out the C library that would come with it
+	CGO_ENABLED=1 KVORUM_TIER=full $(GO) test -race $(SHORT) -vet=off -timeout 1h -tags invariants,pebblegozstd ./state/... ./replica/... ./wal ./listen ./rpc ./web ./watch ./leader ./api/... ./member ./server/... ./proxy/...
 
-fuzz: ## each fuzz target for FUZZTIME: a duration, or a number of inputs such as 1000x
+fuzz: ## each fuzz target for FUZZTIME: a duration, or a number of inputs such as 1000x. COVER selects the code whose coverage guides it
 	@mkdir -p bin; cache=$$($(GO) env GOCACHE)/fuzz/$$($(GO) list -m); \
 	for dir in $$(git grep -l '^func Fuzz' -- '*_test.go' | xargs -n1 dirname | sort -u); do \
-		$(GO) test -c -fuzz . -o bin/fuzz.test ./$$dir && cd $$dir && targets=$$($(CURDIR)/bin/fuzz.test -test.list '^Fuzz') || exit 1; \
+		$(GO) test -c $(COVER) -o bin/fuzz.test ./$$dir && cd $$dir && targets=$$($(CURDIR)/bin/fuzz.test -test.list '^Fuzz') || exit 1; \
 		for target in $$targets; do \
 			echo "== $$dir $$target"; \
 			$(CURDIR)/bin/fuzz.test -test.run '^$$' -test.fuzz "^$$target$$" -test.fuzztime $(FUZZTIME) -test.fuzzminimizetime 10x -test.fuzzcachedir "$$cache/$$dir" || exit 1; \

@@ -144,9 +144,6 @@ func (r generator) permissions(m *accessModel, users []string) (changes []*comma
 // cluster's. Reads, and the early check of commands, decide alike.
 func TestRandomAccess_MatchesModel(t *testing.T) {
 	runs := testenv.ByTier(10, 100, 1000)
-	if testing.Short() {
-		runs = 10
-	}
 	denials := []*fault.Fault{fault.PermissionRefused, fault.UserEmpty, fault.UserNotFound}
 	for range runs {
 		seed := rand.Uint64()

@@ -152,9 +152,6 @@ func checkEntries(t testing.TB, r generator, entries [][][]byte) {
 
 func TestApply_SurvivesRandomEntries(t *testing.T) {
 	runs := testenv.ByTier(15, 150, 1500)
-	if testing.Short() {
-		runs = 15
-	}
 	for range runs {
 		seed := rand.Uint64()
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -101,9 +101,6 @@ func (r generator) principal() state.Principal {
 // state in the end, and the same checksums on the way.
 func TestApply_OneLogGivesOneState(t *testing.T) {
 	runs := testenv.ByTier(2, 12, 120)
-	if testing.Short() {
-		runs = 2
-	}
 	for range runs {
 		seed := rand.Uint64()
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -275,9 +275,6 @@ func diff(want, got proto.Message) string {
 // The machine is swept, restarted and restored meanwhile, and its cache is emptied.
 func TestRandomCommands_MatchModel(t *testing.T) {
 	runs := testenv.ByTier(5, 60, 600)
-	if testing.Short() {
-		runs = 5
-	}
 	for run := range runs {
 		seed := rand.Uint64()
 		r := generator{rand.New(rand.NewPCG(seed, 0))}

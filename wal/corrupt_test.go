@@ -188,6 +188,9 @@ func places(data []byte) (bits [][2]int) {
 // corruption.
 func TestBitFlips(t *testing.T) {
 	testenv.Full(t)
+	if testing.Short() {
+		t.Skip("the race detector runs it only in campaigns")
+	}
 	sp := newSpecimen(t, true, 3)
 	got := map[string]int{}
 	for _, name := range sp.segments() {

@@ -14,6 +14,7 @@ package testenv
 
 import (
 	"cmp"
+	"flag"
 	"fmt"
 	"os"
 	"testing"
@@ -63,8 +64,12 @@ func Campaign(t testing.TB) {
 	}
 }
 
-// ByTier returns the argument for the selected tier, such as a number of rounds or a duration.
+// ByTier returns the argument for the selected tier, such as a number of rounds or a duration. With -short,
+// it returns the quick tier's: "make race" runs the tests of the full tier with those sizes.
 func ByTier[T any](ofQuick, ofFull, ofCampaign T) T {
+	if flag.Parsed() && testing.Short() {
+		return ofQuick
+	}
 	return [...]T{ofQuick, ofFull, ofCampaign}[selected()]
 }
 
