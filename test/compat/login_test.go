@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
@@ -120,19 +121,7 @@ func TestCoreDNS(t *testing.T) {
 	want(t, err)
 	address := net.JoinHostPort("127.0.0.2", number) // package port itself uses the port of 127.0.0.1 for UDP
 	dns := exec.Command(filepath.Join(dir, "coredns"), "-conf", config, "-dns.port", number)
-	log, err := os.Create(filepath.Join(dir, "log"))
-	want(t, err)
-	defer log.Close()
-	dns.Stdout, dns.Stderr = log, log
-	want(t, dns.Start())
-	t.Cleanup(func() {
-		_ = dns.Process.Kill()
-		_ = dns.Wait()
-		if t.Failed() {
-			said, _ := os.ReadFile(log.Name())
-			t.Logf("CoreDNS:\n%s", said)
-		}
-	})
+	launch.Start(t, dns)
 
 	resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, "tcp", address)

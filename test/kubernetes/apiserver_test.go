@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -36,7 +37,7 @@ const token = "test"
 type apiserver struct {
 	url    string
 	client *http.Client
-	cmd    *exec.Cmd
+	child  *launch.Child
 	output output
 }
 
@@ -76,7 +77,7 @@ func launchAPIServer(t testing.TB, endpoints []string, flags ...string) *apiserv
 			MaxIdleConns:    100, MaxIdleConnsPerHost: 100,
 		}},
 	}
-	a.cmd = exec.Command(path,
+	cmd := exec.Command(path,
 		"--bind-address=127.0.0.1", "--secure-port="+address[strings.LastIndexByte(address, ':')+1:],
 		"--cert-dir="+dir, "--token-auth-file="+filepath.Join(dir, "tokens.csv"), "--authorization-mode=AlwaysAllow",
 		"--service-account-issuer=https://localhost", "--service-account-key-file="+filepath.Join(dir, "key.pem"),
@@ -86,20 +87,13 @@ func launchAPIServer(t testing.TB, endpoints []string, flags ...string) *apiserv
 	if len(endpoints) > 0 {
 		flags = append(flags, "--etcd-servers=http://"+strings.Join(endpoints, ",http://"))
 	}
-	a.cmd.Args = append(a.cmd.Args, flags...)
-	a.cmd.Stdout, a.cmd.Stderr = &a.output, &a.output
-	a.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := a.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(a.kill)
+	cmd.Args = append(cmd.Args, flags...)
+	cmd.Stdout, cmd.Stderr = &a.output, &a.output
+	a.child = launch.Start(t, cmd)
 	return a
 }
 
-func (a *apiserver) kill() {
-	_ = a.cmd.Process.Kill() // or it has ended
-	_ = a.cmd.Wait()
-}
+func (a *apiserver) kill() { a.child.Kill() }
 
 func (a *apiserver) ready() bool {
 	status, _, err := a.do(context.Background(), http.MethodGet, "/readyz", nil)

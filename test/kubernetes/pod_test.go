@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -18,6 +17,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -102,7 +102,7 @@ type pod struct {
 
 	output output
 	mu     sync.Mutex
-	cmd    *exec.Cmd
+	child  *launch.Child
 	wanted bool // false: deleted
 	ended  chan struct{}
 }
@@ -127,7 +127,7 @@ func (p *pod) start(t testing.TB) {
 	p.wanted, p.ended = true, make(chan struct{})
 	go func() {
 		defer close(p.ended)
-		for p.run(binary, args, env) {
+		for p.run(t, binary, args, env) {
 			time.Sleep(100 * time.Millisecond) // kubelet waits longer
 		}
 	}()
@@ -135,21 +135,16 @@ func (p *pod) start(t testing.TB) {
 }
 
 // run runs the process once, and reports whether it should start again.
-func (p *pod) run(binary string, args, env []string) bool {
+func (p *pod) run(t testing.TB, binary string, args, env []string) bool {
 	p.mu.Lock()
-	if !p.wanted {
+	if !p.wanted || t.Context().Err() != nil {
 		p.mu.Unlock()
 		return false
 	}
-	p.cmd = &exec.Cmd{Path: binary, Args: args, Env: env, Stdout: &p.output, Stderr: &p.output,
-		SysProcAttr: &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}}
-	err := p.cmd.Start()
+	child := launch.Start(t, &exec.Cmd{Path: binary, Args: args, Env: env, Stdout: &p.output, Stderr: &p.output})
+	p.child = child
 	p.mu.Unlock()
-	if err != nil {
-		fmt.Fprintln(&p.output, err)
-		return true
-	}
-	_ = p.cmd.Wait() // the output says why it ended
+	<-child.Exited() // the output says why
 	return true
 }
 
@@ -157,8 +152,8 @@ func (p *pod) run(binary string, args, env []string) bool {
 func (p *pod) delete(signal syscall.Signal) {
 	p.mu.Lock()
 	p.wanted = false
-	if p.cmd != nil && p.cmd.Process != nil {
-		_ = p.cmd.Process.Signal(signal) // or it has ended
+	if p.child != nil {
+		p.child.Signal(signal)
 	}
 	p.mu.Unlock()
 	<-p.ended

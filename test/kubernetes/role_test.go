@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
@@ -19,14 +20,10 @@ func TestKubeAPIServer_CompactsWithTheDocumentedRole(t *testing.T) {
 	testenv.Campaign(t)
 	ca, url := authority.New(t, "etcd"), "https://"+port.Free(t)
 	cert, key := ca.Issue("server").Files(t)
-	server := exec.CommandContext(t.Context(), process.Binary(t), "server", "--data-dir="+t.TempDir(),
+	server := exec.Command(process.Binary(t), "server", "--data-dir="+t.TempDir(),
 		"--listen-client-urls="+url, "--advertise-client-urls="+url, "--listen-peer-urls=http://"+port.Free(t),
 		"--client-cert-auth", "--trusted-ca-file="+ca.File(), "--cert-file="+cert, "--key-file="+key)
-	server.Stderr = t.Output()
-	if err := server.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = server.Wait() })
+	launch.Start(t, server)
 	cert, key = ca.Issue("root").Files(t)
 	flags := []string{"--endpoints=" + url, "--cacert=" + ca.File(), "--cert=" + cert, "--key=" + key}
 	kvorum := func(line string) (string, error) {
