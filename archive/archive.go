@@ -24,7 +24,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -71,7 +70,7 @@ type store interface {
 // Options of an Archive.
 type Options struct {
 	// Location is a directory, or s3://BUCKET/PREFIX?endpoint=URL&region=REGION. The
-	// endpoint, the region, the credentials and the authority may also come from where AWS's
+	// endpoint, the region, the credentials and the CA may also come from where AWS's
 	// tools find them, such as AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and ~/.aws/config.
 	Location string
 
@@ -90,30 +89,32 @@ type Options struct {
 	CheckOnce bool
 }
 
+// openers has a function for each scheme, which returns the stores of the backups and of their pieces.
+var openers = map[backupurl.Scheme]func(location string) (files, pieces store, err error){
+	backupurl.Directory: openDirectory,
+	backupurl.S3:        openBucket,
+}
+
+func openStores(location string) (files, pieces store, err error) {
+	scheme, err := backupurl.SchemeOf(location)
+	if err != nil {
+		failing := newUnsupported(location, err)
+		return failing, failing, nil
+	}
+	return openers[scheme](location)
+}
+
 // Open returns an archive. It does not access it yet.
 func Open(o Options) (*Archive, error) {
-	a := &Archive{
-		store:    &directory{path: o.Location, steps: newSteps()},
-		pieces:   &directory{path: filepath.Join(o.Location, piecesDir), steps: newSteps()},
-		nameKey:  pieceNameKey(o.Recipients),
-		progress: o.Progress,
-		pause:    piecePause,
+	files, pieces, err := openStores(o.Location)
+	if err != nil {
+		return nil, err
 	}
+	a := &Archive{store: files, pieces: pieces, nameKey: pieceNameKey(o.Recipients), progress: o.Progress, pause: piecePause}
 	if o.CheckOnce {
 		a.checked = map[string]bool{}
 	}
-	if err := backupurl.Check(o.Location); err != nil {
-		a.store = newUnsupported(o.Location, err)
-		a.pieces = a.store
-	} else if strings.HasPrefix(o.Location, backupurl.S3) {
-		b, err := openBucket(o.Location)
-		if err != nil {
-			return nil, err
-		}
-		a.store, a.pieces = b, b.below(piecesDir)
-	}
 	if len(o.Recipients) > 0 {
-		var err error
 		if a.recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(o.Recipients, "\n"))); err != nil {
 			return nil, fmt.Errorf("public keys for backups: %w", err)
 		}

@@ -7,8 +7,6 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
-	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +16,7 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/s3server"
@@ -238,7 +237,7 @@ func TestArchive_GivesUpWithoutProgress(t *testing.T) {
 	server := s3server.New(t)
 	server.Hang(true)
 	a := open(t, Options{Location: server.Location})
-	a.store.(*bucket).patience = 100 * time.Millisecond
+	a.store.(*bucket).session.patience = 100 * time.Millisecond
 	_, err := a.Save(t.Context(), Backup{Time: noon, Revision: 1}, writes(noise(1000)))
 	if !errors.Is(err, errStalled) {
 		t.Errorf("got %v", err)
@@ -330,8 +329,8 @@ func TestArchive_PruneRemovesUnfinishedParts(t *testing.T) {
 	t.Run("bucket", func(t *testing.T) {
 		a := open(t, Options{Location: s3server.New(t).Location})
 		b := a.store.(*bucket)
-		create := s3Request{method: http.MethodPost, key: b.prefix + "part", query: url.Values{"uploads": {""}}}
-		_, err := b.call(t.Context(), create)
+		_, err := call(t.Context(), b.session, (*s3.Client).CreateMultipartUpload,
+			&s3.CreateMultipartUploadInput{Bucket: &b.name, Key: b.key("part")})
 		must(t, err)
 		for _, c := range []struct {
 			after time.Duration

@@ -5,10 +5,7 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
-	"net/url"
 	"os"
-	"regexp"
-	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -19,22 +16,72 @@ import (
 // credentialsTimeout is for credentials that come from another server, such as those of roles.
 const credentialsTimeout = 20 * time.Second
 
-// awsSettings are what AWS's tools use too: environment variables and the profiles in ~/.aws. If they cannot be read, the
-// error is that of each request: a server starts although its backups fail.
+// awsSettings are what AWS's tools use too: environment variables and the profiles in ~/.aws.
 type awsSettings struct {
 	aws.Config
-	err error
+	files watchedFiles // the files that the SDK reads only once
 }
 
-func loadAWSSettings() awsSettings {
-	c, err := awsconfig.LoadDefaultConfig(context.Background())
-	return awsSettings{c, err}
+// loadAWSSettings returns the watched files even after an error, so that the caller can notice a repair.
+func loadAWSSettings() (awsSettings, error) {
+	// The files are read before the SDK reads them, so a concurrent change causes another load.
+	s := awsSettings{files: watchedFiles{}}
+	s.files.add(cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), awsconfig.DefaultSharedCredentialsFilename()))
+	s.files.add(cmp.Or(os.Getenv("AWS_CONFIG_FILE"), awsconfig.DefaultSharedConfigFilename()))
+	s.files.add(os.Getenv("AWS_CA_BUNDLE"))
+	s.files.add(os.Getenv("SSL_CERT_FILE"))
+
+	var err error
+	if s.Config, err = awsconfig.LoadDefaultConfig(context.Background()); err != nil {
+		return s, fmt.Errorf("load the AWS configuration: %w", err)
+	}
+	s.files.add(s.profile().CustomCABundle)
+	return s, nil
+}
+
+// watchedFiles maps paths to the content that the files had when they were added.
+type watchedFiles map[string]string
+
+func (w watchedFiles) add(path string) {
+	if path != "" {
+		w[path] = regularContent(path)
+	}
+}
+
+// changed reports whether a file has new content. A missing or empty file has none: it may be in the middle of being
+// replaced, and loading it would select another source of credentials.
+func (w watchedFiles) changed() bool {
+	for path, before := range w {
+		if now := regularContent(path); now != "" && now != before {
+			return true
+		}
+	}
+	return false
+}
+
+// regularContent returns the content of a regular file, or "". A pipe can be read only once, which is left to the SDK.
+func regularContent(path string) string {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return ""
+	}
+	content, _ := os.ReadFile(path)
+	return string(content)
+}
+
+// profile returns the selected profile, which is zero if there is none.
+func (s awsSettings) profile() awsconfig.SharedConfig {
+	for _, source := range s.ConfigSources {
+		if profile, ok := source.(awsconfig.SharedConfig); ok {
+			return profile
+		}
+	}
+	return awsconfig.SharedConfig{}
 }
 
 // endpoint returns the configured S3 endpoint, in the order of precedence of the AWS SDKs.
 func (s awsSettings) endpoint() string {
 	return cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), s.serviceEndpoint(),
-		aws.ToString(s.BaseEndpoint), "https://"+globalHost)
+		aws.ToString(s.BaseEndpoint), defaultEndpoint)
 }
 
 // serviceEndpoint returns the S3 endpoint in the profile's [services] section, or "".
@@ -43,18 +90,13 @@ func (s awsSettings) serviceEndpoint() string {
 	if ignore, _, _ := awsconfig.GetIgnoreConfiguredEndpoints(ctx, s.ConfigSources); ignore {
 		return ""
 	}
-	for _, source := range s.ConfigSources {
-		if profile, ok := source.(awsconfig.SharedConfig); ok {
-			endpoint, _, _ := profile.GetServiceBaseEndpoint(ctx, "S3")
-			return endpoint
-		}
-	}
-	return ""
+	endpoint, _, _ := s.profile().GetServiceBaseEndpoint(ctx, "S3")
+	return endpoint
 }
 
-// authorities returns the CAs of AWS_CA_BUNDLE or the profile. Otherwise it returns the system's CAs with those of
+// rootCAs returns the CAs of AWS_CA_BUNDLE or the profile. Otherwise it returns the system's CAs with those of
 // SSL_CERT_FILE, which Go reads only on some systems, or nil.
-func (s awsSettings) authorities() *x509.CertPool {
+func (s awsSettings) rootCAs() *x509.CertPool {
 	if client, ok := s.HTTPClient.(*awshttp.BuildableClient); ok {
 		if c := client.GetTransport().TLSClientConfig; c != nil && c.RootCAs != nil {
 			return c.RootCAs
@@ -72,79 +114,26 @@ func (s awsSettings) authorities() *x509.CertPool {
 	return pool
 }
 
-// credentials returns the current credentials. The SDK caches and renews them.
+// credentials returns the current credentials. The SDK caches temporary ones, and reads their token file again to
+// renew them.
 func (s awsSettings) credentials(ctx context.Context) (aws.Credentials, error) {
-	if s.err != nil {
-		return aws.Credentials{}, fmt.Errorf("load the AWS configuration: %w", s.err)
-	}
 	limited, cancel := context.WithTimeout(ctx, credentialsTimeout)
 	defer cancel()
 	c, err := s.Credentials.Retrieve(limited)
 	if err != nil && ctx.Err() == nil {
-		const remedy = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
-		err = fmt.Errorf("there are no credentials: %s: %w", remedy, err)
+		err = credentialsError{err}
 	}
 	return c, err
 }
 
-const (
-	globalHost    = "s3.amazonaws.com"
-	defaultRegion = "us-east-1"
-)
+// credentialsError reports that no source has provided credentials.
+type credentialsError struct{ cause error }
 
-var (
-	// awsRegion matches the region in the name of an AWS endpoint: public, FIPS, PrivateLink or Outposts.
-	awsRegion = regexp.MustCompile(
-		`(?:^|\.)s3[.-](?:(?:fips|dualstack|outposts)\.)*([a-z]+(?:-[a-z]+)+-\d+)\.(?:vpce\.)?amazonaws\.com(?:\.cn)?$`)
-
-	// awsPublic matches the AWS endpoints that stand for the public endpoint of the bucket's region.
-	awsPublic = regexp.MustCompile(`^s3(?:[.-](?:dualstack\.)?[a-z][a-z-]*-\d+)?\.amazonaws\.com(?:\.cn)?$`)
-)
-
-// regionOf returns the region in the name of an AWS endpoint, or "".
-func regionOf(endpoint *url.URL) string {
-	if match := awsRegion.FindStringSubmatch(endpoint.Hostname()); match != nil {
-		return match[1]
-	}
-	return ""
+func (e credentialsError) Error() string {
+	return "there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE: " + e.cause.Error()
 }
 
-// publicHost returns the public S3 endpoint of an AWS region.
-func publicHost(region string) string {
-	switch {
-	case strings.HasPrefix(region, "cn-"):
-		return "s3.dualstack." + region + ".amazonaws.com.cn"
-	case strings.HasPrefix(region, "us-iso-"):
-		return "s3." + region + ".c2s.ic.gov"
-	case strings.HasPrefix(region, "us-isob-"):
-		return "s3." + region + ".sc2s.sgov.gov"
-	}
-	if host := "s3.dualstack." + region + ".amazonaws.com"; awsPublic.MatchString(host) {
-		return host
-	}
-	return publicHost(defaultRegion) // not an AWS region; the response names the right one
-}
+func (e credentialsError) Unwrap() error { return e.cause }
 
-func isOutpost(endpoint *url.URL) bool { return strings.Contains(endpoint.Hostname(), ".s3-outposts.") }
-
-// bucketURL returns the URL of a bucket, which ends with a slash. AWS, Google and Alibaba expect the bucket in the host
-// name, unless it contains a dot, which their certificates do not cover. Other servers expect it in the path.
-func bucketURL(endpoint *url.URL, region, bucket string) url.URL {
-	u := url.URL{Scheme: endpoint.Scheme, Host: endpoint.Host, Path: "/"}
-	if port := endpoint.Port(); u.Scheme == "http" && port == "80" || u.Scheme == "https" && port == "443" {
-		u.Host = strings.TrimSuffix(u.Host, ":"+port)
-	}
-	name := endpoint.Hostname()
-	public := awsPublic.MatchString(name)
-	if public {
-		u.Host = publicHost(region)
-	}
-	virtual := public || regionOf(endpoint) != "" && !isOutpost(endpoint) ||
-		name == "storage.googleapis.com" || strings.HasSuffix(name, ".aliyuncs.com")
-	if virtual && (u.Scheme == "http" || !strings.Contains(bucket, ".")) {
-		u.Host = bucket + "." + u.Host
-	} else {
-		u.Path += bucket + "/"
-	}
-	return u
-}
+// RetryableError prevents retries by the S3 client, because the source of the credentials has made its own.
+func (credentialsError) RetryableError() bool { return false }

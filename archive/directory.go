@@ -23,6 +23,12 @@ type directory struct {
 	steps
 }
 
+func openDirectory(path string) (files, pieces store, err error) {
+	files = &directory{path: path, steps: newSteps()}
+	pieces = &directory{path: filepath.Join(path, piecesDir), steps: newSteps()}
+	return files, pieces, nil
+}
+
 // partSuffix is added to the name of a file until it is complete.
 const partSuffix = ".part"
 

@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
 // A download that breaks off is continued where it was, unless it fails this often without progress.
@@ -22,9 +24,9 @@ type download struct {
 
 	body     io.ReadCloser // nil: the next Read requests the rest
 	offset   int64
-	size     int64
-	version  string // the ETag: the file may be replaced meanwhile
-	failures int    // since the last progress
+	size     int64   // -1 if the server has not named it
+	version  *string // the ETag: the file may be replaced meanwhile
+	failures int     // since the last progress
 }
 
 func (b *bucket) get(ctx context.Context, name string) (io.ReadCloser, error) {
@@ -37,20 +39,20 @@ func (b *bucket) get(ctx context.Context, name string) (io.ReadCloser, error) {
 
 // request requests what was not read yet.
 func (d *download) request() error {
-	header := http.Header{}
+	in := &s3.GetObjectInput{Bucket: &d.bucket.name, Key: d.bucket.key(d.name)}
 	if d.offset > 0 {
-		header.Set("Range", fmt.Sprintf("bytes=%d-", d.offset))
-		if d.version != "" {
-			header.Set("If-Match", d.version)
-		}
+		in.Range, in.IfMatch = aws.String(fmt.Sprintf("bytes=%d-", d.offset)), d.version
 	}
-	r := s3Request{method: http.MethodGet, key: d.bucket.prefix + d.name, header: header}
-	response, err := d.bucket.do(d.operation, r)
+	object, err := send(d.operation, d.bucket.session, (*s3.Client).GetObject, in)
 	if err != nil {
 		return err
 	}
-	if d.body = response.Body; d.offset == 0 {
-		d.size, d.version = response.ContentLength, response.Header.Get("ETag")
+	d.body = object.Body
+	if d.offset == 0 {
+		d.size, d.version = -1, object.ETag
+		if object.ContentLength != nil {
+			d.size = *object.ContentLength
+		}
 	}
 	return nil
 }
@@ -74,7 +76,7 @@ func (d *download) Read(b []byte) (int, error) {
 			if err == nil {
 				continue
 			}
-			if err == io.EOF && d.size < 0 { // the server has not named it
+			if err == io.EOF && d.size < 0 {
 				return 0, err
 			}
 			d.body.Close()

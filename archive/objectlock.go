@@ -2,13 +2,13 @@ package archive
 
 import (
 	"context"
-	"encoding/xml"
 	"fmt"
-	"net/http"
-	"net/url"
 	"slices"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -20,9 +20,8 @@ const locksAtOnce = 16
 
 // retention is the Object Lock setting of an object. It is zero if there is none, or no right to read it.
 type retention struct {
-	XMLName xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ Retention"`
-	Mode    string
-	Until   time.Time `xml:"RetainUntilDate"`
+	mode  types.ObjectLockMode
+	until time.Time
 }
 
 // lockPieces retains the pieces of a complete backup for as long as its list, if the bucket uses Object Lock.
@@ -32,7 +31,7 @@ func (a *Archive) lockPieces(ctx context.Context, b Backup, names []string) erro
 		return nil
 	}
 	want, err := lists.retention(ctx, b.name())
-	if err != nil || want.Mode == "" {
+	if err != nil || want.mode == "" {
 		return err
 	}
 	pieces := lists.below(piecesDir)
@@ -48,25 +47,21 @@ func (a *Archive) lockPieces(ctx context.Context, b Backup, names []string) erro
 }
 
 func (b *bucket) retention(ctx context.Context, name string) (retention, error) {
-	header, err := b.call(ctx, s3Request{method: http.MethodHead, key: b.prefix + name})
-	mode := header.Get("X-Amz-Object-Lock-Mode")
-	if err != nil || mode == "" {
+	head, err := call(ctx, b.session, (*s3.Client).HeadObject, &s3.HeadObjectInput{Bucket: &b.name, Key: b.key(name)})
+	if err != nil {
 		return retention{}, err
 	}
-	until, err := time.Parse(time.RFC3339, header.Get("X-Amz-Object-Lock-Retain-Until-Date"))
-	return retention{Mode: mode, Until: until}, err
+	return retention{mode: head.ObjectLockMode, until: aws.ToTime(head.ObjectLockRetainUntilDate)}, nil
 }
 
 // retain extends the retention of a file.
 func (b *bucket) retain(ctx context.Context, name string, want retention) error {
-	body, err := xml.Marshal(want)
-	if err != nil {
-		return err
-	}
-	query := url.Values{"retention": {""}}
-	_, err = b.call(ctx, s3Request{method: http.MethodPut, key: b.prefix + name, query: query, body: body})
+	_, err := call(ctx, b.session, (*s3.Client).PutObjectRetention, &s3.PutObjectRetentionInput{
+		Bucket: &b.name, Key: b.key(name),
+		Retention: &types.ObjectLockRetention{Mode: types.ObjectLockRetentionMode(want.mode), RetainUntilDate: &want.until},
+	})
 	if isRejected(err) { // also if the file is already retained for longer
-		if has, headErr := b.retention(ctx, name); headErr == nil && !has.Until.Before(want.Until) {
+		if has, headErr := b.retention(ctx, name); headErr == nil && !has.until.Before(want.until) {
 			return nil
 		}
 	}

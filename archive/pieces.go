@@ -172,7 +172,7 @@ func (a *Archive) SavePieces(ctx context.Context, b Backup, file *etcdfile.Write
 func isFull(err error) bool {
 	if e, ok := errors.AsType[*s3Error](err); ok {
 		// A bucket quota is 400 XMinioAdminBucketQuotaExceeded in MinIO, and 403 QuotaExceeded in Ceph.
-		return e.status == http.StatusInsufficientStorage || strings.Contains(e.Code, "Quota")
+		return e.status == http.StatusInsufficientStorage || strings.Contains(e.code, "Quota")
 	}
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }

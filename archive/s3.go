@@ -2,23 +2,24 @@ package archive
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"encoding/xml"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 )
 
 // bucket is a store in an S3-compatible bucket.
 type bucket struct {
-	*s3Client
-	prefix string // of the names in the bucket: "" or it ends with a slash
+	session *s3Session
+	name    string
+	prefix  string // begins the key of every file; "" or it ends with a slash
 }
 
 // Redacted returns a location without the password that its endpoint may contain although it has no effect.
@@ -39,71 +40,71 @@ func Redacted(location string) string {
 
 // openBucket opens s3://BUCKET/PREFIX?endpoint=URL&region=REGION. What the location does not
 // say comes from the environment variables and files that AWS's tools use too.
-func openBucket(location string) (*bucket, error) {
+func openBucket(location string) (files, pieces store, err error) {
 	u, err := url.Parse(location)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	for key := range u.Query() {
 		if key != "endpoint" && key != "region" {
-			return nil, fmt.Errorf("%s: unknown parameter %q: expected endpoint or region", location, key)
+			return nil, nil, fmt.Errorf("%s: unknown parameter %q: expected endpoint or region", location, key)
 		}
 	}
 	if u.Host == "" || u.User != nil {
-		return nil, fmt.Errorf("%s: must be s3://BUCKET/PREFIX, without a user name", u.Redacted())
+		return nil, nil, fmt.Errorf("%s: must be s3://BUCKET/PREFIX, without a user name", u.Redacted())
 	}
-	found := loadAWSSettings()
-	endpoint := cmp.Or(u.Query().Get("endpoint"), found.endpoint())
-	e, err := url.Parse(endpoint)
-	if err != nil || e.Host == "" || e.Scheme != "http" && e.Scheme != "https" || strings.Trim(e.Path, "/") != "" {
-		return nil, fmt.Errorf("the endpoint for %s must be a URL such as https://s3.example.com, not %q", location, endpoint)
+	session, err := newS3Session(u)
+	if err != nil {
+		return nil, nil, err
 	}
-	region := cmp.Or(u.Query().Get("region"), found.Region, regionOf(e))
-	b := &bucket{newS3Client(u.Host, e, region, found), strings.Trim(u.Path, "/")}
+	b := &bucket{session: session, name: u.Host, prefix: strings.Trim(u.Path, "/")}
 	if b.prefix != "" {
 		b.prefix += "/"
 	}
-	return b, nil
+	return b, b.below(piecesDir), nil
 }
 
 // below returns the files of a directory in the same bucket.
-func (b *bucket) below(dir string) *bucket { return &bucket{b.s3Client, b.prefix + dir + "/"} }
+func (b *bucket) below(dir string) *bucket {
+	return &bucket{session: b.session, name: b.name, prefix: b.prefix + dir + "/"}
+}
 
+// key returns the key of a file's object.
+func (b *bucket) key(name string) *string { return aws.String(b.prefix + name) }
+
+// list does not use the SDK's paginator, which takes a truncated page without a continuation token for the last one.
 func (b *bucket) list(ctx context.Context, from string) (map[string]int64, error) {
-	query := url.Values{"list-type": {"2"}, "prefix": {b.prefix}, "delimiter": {"/"}, "encoding-type": {"url"}}
+	in := &s3.ListObjectsV2Input{
+		Bucket: &b.name, Prefix: &b.prefix, Delimiter: aws.String("/"), EncodingType: types.EncodingTypeUrl,
+	}
 	if from != "" {
-		query.Set("start-after", b.prefix+from)
+		in.StartAfter = b.key(from)
 	}
 	files := map[string]int64{}
 	for {
-		var page struct {
-			XMLName  xml.Name `xml:"ListBucketResult"`
-			Contents []struct {
-				Key  string
-				Size int64
-			}
-			EncodingType          string
-			IsTruncated           bool
-			NextContinuationToken string
-		}
-		if _, err := b.call(ctx, s3Request{method: http.MethodGet, query: query, result: &page}); err != nil {
+		page, err := call(ctx, b.session, (*s3.Client).ListObjectsV2, in)
+		if err != nil {
 			return nil, err
 		}
+		if page.Name == nil && page.IsTruncated == nil { // the SDK takes any web page for an empty list
+			return nil, errNotS3
+		}
 		for _, object := range page.Contents {
-			if key, err := url.QueryUnescape(object.Key); err == nil && page.EncodingType == "url" {
-				object.Key = key
+			key := aws.ToString(object.Key)
+			if decoded, err := url.QueryUnescape(key); err == nil && page.EncodingType == types.EncodingTypeUrl {
+				key = decoded
 			}
-			if name := strings.TrimPrefix(object.Key, b.prefix); name != "" && !strings.Contains(name, "/") {
-				files[name] = object.Size
+			if name := strings.TrimPrefix(key, b.prefix); name != "" && !strings.Contains(name, "/") {
+				files[name] = aws.ToInt64(object.Size)
 			}
 		}
-		if !page.IsTruncated {
+		if !aws.ToBool(page.IsTruncated) {
 			return files, nil
 		}
-		if next := page.NextContinuationToken; next == "" || next == query.Get("continuation-token") {
+		if next := aws.ToString(page.NextContinuationToken); next == "" || next == aws.ToString(in.ContinuationToken) {
 			return nil, errors.New("the server sent an incomplete list: it must support ListObjectsV2")
 		}
-		query.Set("continuation-token", page.NextContinuationToken)
+		in.ContinuationToken = page.NextContinuationToken
 	}
 }
 
@@ -117,47 +118,35 @@ func (b *bucket) put(ctx context.Context, name string, from io.Reader) error {
 	var begin bytes.Buffer
 	switch _, err := io.CopyN(&begin, from, singleBytes); err {
 	case nil:
-		return b.putParts(ctx, b.prefix+name, io.MultiReader(&begin, from))
+		return b.putParts(ctx, b.key(name), io.MultiReader(&begin, from))
 	case io.EOF:
-		_, err = b.call(ctx, s3Request{method: http.MethodPut, key: b.prefix + name, body: begin.Bytes()})
+		_, err = call(ctx, b.session, (*s3.Client).PutObject, &s3.PutObjectInput{
+			Bucket: &b.name, Key: b.key(name), Body: bytes.NewReader(begin.Bytes()),
+		})
 		return err
 	default:
 		return err
 	}
 }
 
-// upload identifies a multipart upload.
-type upload struct {
-	Key       string
-	ID        string `xml:"UploadId"`
-	Initiated time.Time
-}
-
 // putParts stores an object with a multipart upload.
-func (b *bucket) putParts(ctx context.Context, key string, from io.Reader) (err error) {
-	var u upload
-	create := s3Request{method: http.MethodPost, key: key, query: url.Values{"uploads": {""}}, result: &u}
-	if _, err := b.call(ctx, create); err != nil {
+func (b *bucket) putParts(ctx context.Context, key *string, from io.Reader) (err error) {
+	upload, err := call(ctx, b.session, (*s3.Client).CreateMultipartUpload,
+		&s3.CreateMultipartUploadInput{Bucket: &b.name, Key: key})
+	if err != nil {
 		return err
 	}
 	defer func() {
 		if err != nil {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardTimeout)
 			defer cancel()
-			b.abort(ctx, key, u.ID)
+			b.abort(ctx, key, upload.UploadId)
 		}
 	}()
 
-	type part struct {
-		PartNumber int
-		ETag       string
-	}
-	var complete struct {
-		XMLName xml.Name `xml:"http://s3.amazonaws.com/doc/2006-03-01/ CompleteMultipartUpload"`
-		Part    []part
-	}
+	var parts []types.CompletedPart
 	buffer := bytes.NewBuffer(make([]byte, 0, partBytes+bytes.MinRead))
-	for number := 1; ; number++ {
+	for number := int32(1); ; number++ {
 		buffer.Reset()
 		if _, err := buffer.ReadFrom(io.LimitReader(from, partBytes)); err != nil {
 			return err
@@ -165,48 +154,52 @@ func (b *bucket) putParts(ctx context.Context, key string, from io.Reader) (err 
 		if buffer.Len() == 0 {
 			break
 		}
-		query := url.Values{"uploadId": {u.ID}, "partNumber": {strconv.Itoa(number)}}
-		header, err := b.call(ctx, s3Request{method: http.MethodPut, key: key, query: query, body: buffer.Bytes()})
+		part, err := call(ctx, b.session, (*s3.Client).UploadPart, &s3.UploadPartInput{
+			Bucket: &b.name, Key: key, UploadId: upload.UploadId, PartNumber: aws.Int32(number),
+			Body: bytes.NewReader(buffer.Bytes()),
+		})
 		if err != nil {
 			return err
 		}
-		complete.Part = append(complete.Part, part{number, header.Get("ETag")})
+		parts = append(parts, types.CompletedPart{PartNumber: aws.Int32(number), ETag: part.ETag})
 	}
-	body, err := xml.Marshal(complete)
-	if err != nil {
-		return err
-	}
-	_, err = b.call(ctx, s3Request{method: http.MethodPost, key: key, query: url.Values{"uploadId": {u.ID}}, body: body})
+	_, err = call(ctx, b.session, (*s3.Client).CompleteMultipartUpload, &s3.CompleteMultipartUploadInput{
+		Bucket: &b.name, Key: key, UploadId: upload.UploadId,
+		MultipartUpload: &types.CompletedMultipartUpload{Parts: parts},
+	})
 	return err
 }
 
 // abort deletes the parts of an upload. If that fails, removeUnfinished retries it later.
-func (b *bucket) abort(ctx context.Context, key, id string) {
-	_, _ = b.call(ctx, s3Request{method: http.MethodDelete, key: key, query: url.Values{"uploadId": {id}}})
+func (b *bucket) abort(ctx context.Context, key, id *string) {
+	_, _ = call(ctx, b.session, (*s3.Client).AbortMultipartUpload,
+		&s3.AbortMultipartUploadInput{Bucket: &b.name, Key: key, UploadId: id})
 }
 
 func (b *bucket) remove(ctx context.Context, name string) error {
-	_, err := b.call(ctx, s3Request{method: http.MethodDelete, key: b.prefix + name})
-	if e, ok := errors.AsType[*s3Error](err); ok && e.Code == "NoSuchKey" {
+	_, err := call(ctx, b.session, (*s3.Client).DeleteObject, &s3.DeleteObjectInput{Bucket: &b.name, Key: b.key(name)})
+	if e, ok := errors.AsType[*s3Error](err); ok && e.code == "NoSuchKey" {
 		return nil
 	}
 	return err
 }
 
 // unfinished returns the first 1,000 multipart uploads that were neither completed nor aborted.
-func (b *bucket) unfinished(ctx context.Context) ([]upload, error) {
-	var page struct{ Upload []upload }
-	query := url.Values{"uploads": {""}, "prefix": {b.prefix}, "delimiter": {"/"}}
-	_, err := b.call(ctx, s3Request{method: http.MethodGet, query: query, result: &page})
-	return page.Upload, err
+func (b *bucket) unfinished(ctx context.Context) ([]types.MultipartUpload, error) {
+	page, err := call(ctx, b.session, (*s3.Client).ListMultipartUploads,
+		&s3.ListMultipartUploadsInput{Bucket: &b.name, Prefix: &b.prefix, Delimiter: aws.String("/")})
+	if err != nil {
+		return nil, err
+	}
+	return page.Uploads, nil
 }
 
 // removeUnfinished aborts uploads of several parts. They are in no list, but take up space.
 func (b *bucket) removeUnfinished(ctx context.Context, before time.Time) {
 	uploads, _ := b.unfinished(ctx)
 	for _, u := range uploads {
-		if u.Initiated.Before(before) {
-			b.abort(ctx, u.Key, u.ID)
+		if aws.ToTime(u.Initiated).Before(before) {
+			b.abort(ctx, u.Key, u.UploadId)
 		}
 	}
 }

@@ -19,33 +19,37 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
 	"github.com/kvorum/kvorum/test/s3server"
 )
 
 func TestBucketURL(t *testing.T) {
 	const link = "bucket.vpce-1a2b.s3.eu-west-1.vpce.amazonaws.com"
 	for _, c := range []struct{ endpoint, bucket, region, want string }{
-		{"https://s3.amazonaws.com", "b", "eu-west-3", "https://b.s3.dualstack.eu-west-3.amazonaws.com/"},
-		{"https://s3.amazonaws.com", "b", "auto", "https://b.s3.dualstack.us-east-1.amazonaws.com/"},
-		{"https://s3.amazonaws.com", "b", "cn-north-1", "https://b.s3.dualstack.cn-north-1.amazonaws.com.cn/"},
-		{"https://s3.amazonaws.com", "b.c", "us-east-2", "https://s3.dualstack.us-east-2.amazonaws.com/b.c/"},
-		{"https://s3.us-east-2.amazonaws.com", "b", "", "https://b.s3.dualstack.us-east-2.amazonaws.com/"},
-		{"https://s3-us-gov-west-1.amazonaws.com", "b", "", "https://b.s3.dualstack.us-gov-west-1.amazonaws.com/"},
-		{"https://s3-fips.us-east-2.amazonaws.com", "b", "", "https://b.s3-fips.us-east-2.amazonaws.com/"},
-		{"https://" + link, "b", "", "https://b." + link + "/"},
-		{"https://x.us-east-1.elb.amazonaws.com", "b", "", "https://x.us-east-1.elb.amazonaws.com/b/"},
-		{"https://storage.googleapis.com", "b", "", "https://b.storage.googleapis.com/"},
-		{"https://oss-cn-hangzhou.aliyuncs.com", "b", "", "https://b.oss-cn-hangzhou.aliyuncs.com/"},
-		{"https://me:secret@s3.example.com:443/", "b", "", "https://s3.example.com/b/"},
-		{"http://[::1]:9000", "b", "", "http://[::1]:9000/b/"},
+		{"https://s3.amazonaws.com", "bkt", "eu-west-3", "https://bkt.s3.dualstack.eu-west-3.amazonaws.com"},
+		{"https://s3.amazonaws.com", "bkt", "auto", "https://bkt.s3.dualstack.us-east-1.amazonaws.com"},
+		{"https://s3.amazonaws.com", "bkt", "cn-north-1", "https://bkt.s3.dualstack.cn-north-1.amazonaws.com.cn"},
+		{"https://s3.amazonaws.com", "bkt", "eusc-de-east-1", "https://bkt.s3.dualstack.eusc-de-east-1.amazonaws.eu"},
+		{"https://s3.amazonaws.com", "bkt", "us-iso-east-1", "https://bkt.s3.us-iso-east-1.c2s.ic.gov"},
+		{"http://s3.amazonaws.com", "bkt", "", "http://bkt.s3.dualstack.us-east-1.amazonaws.com"},
+		{"https://s3.amazonaws.com", "b.c", "us-east-2", "https://s3.dualstack.us-east-2.amazonaws.com/b.c"},
+		{"https://s3.us-east-2.amazonaws.com", "bkt", "", "https://bkt.s3.dualstack.us-east-2.amazonaws.com"},
+		{"https://s3-us-gov-west-1.amazonaws.com", "bkt", "", "https://bkt.s3.dualstack.us-gov-west-1.amazonaws.com"},
+		{"https://s3-fips.us-east-2.amazonaws.com", "bkt", "", "https://bkt.s3-fips.us-east-2.amazonaws.com"},
+		{"https://" + link, "bkt", "", "https://bkt." + link},
+		{"https://x.us-east-1.elb.amazonaws.com", "bkt", "", "https://x.us-east-1.elb.amazonaws.com/bkt"},
+		{"https://storage.googleapis.com", "bkt", "", "https://bkt.storage.googleapis.com"},
+		{"https://oss-cn-hangzhou.aliyuncs.com", "bkt", "", "https://bkt.oss-cn-hangzhou.aliyuncs.com"},
+		{"https://me:secret@s3.example.com:443/", "bkt", "", "https://s3.example.com:443/bkt"},
+		{"http://[::1]:9000", "bkt", "", "http://[::1]:9000/bkt"},
 	} {
 		endpoint, err := url.Parse(c.endpoint)
 		must(t, err)
-		if c.region == "" {
-			c.region = regionOf(endpoint)
-		}
-		if got := bucketURL(endpoint, c.region, c.bucket); got.String() != c.want {
-			t.Errorf("%+v: got %s", c, &got)
+		got, err := newS3Endpoint(endpoint, c.region).ResolveEndpoint(t.Context(), s3.EndpointParameters{Bucket: &c.bucket})
+		if err != nil || got.URI.String() != c.want {
+			t.Errorf("%+v: got %s, %v", c, &got.URI, err)
 		}
 	}
 }
@@ -101,14 +105,12 @@ func TestBucket_WaitsForASlowCompletion(t *testing.T) {
 	}))
 	defer server.Close()
 	s3server.New(t) // for its credentials
-	b, err := openBucket("s3://backups?region=r&endpoint=" + server.URL)
+	b := open(t, Options{Location: "s3://backups?region=r&endpoint=" + server.URL}).store.(*bucket)
+	b.session.patience = patience
+	_, err := call(t.Context(), b.session, (*s3.Client).CompleteMultipartUpload,
+		&s3.CompleteMultipartUploadInput{Bucket: &b.name, Key: b.key("k"), UploadId: aws.String("1")})
 	must(t, err)
-	b.patience = patience
-	r := s3Request{method: http.MethodPost, key: "k", query: url.Values{"uploadId": {"1"}}, body: []byte("parts")}
-	_, err = b.call(t.Context(), r)
-	must(t, err)
-	r.method = http.MethodPut
-	if _, err := b.call(t.Context(), r); err != errStalled {
+	if err := b.put(t.Context(), "k", strings.NewReader("content")); err != errStalled {
 		t.Errorf("another request: %v", err)
 	}
 }
@@ -217,7 +219,10 @@ func (b *lockingBucket) filter(w http.ResponseWriter, r *http.Request) bool {
 	name := path.Base(r.URL.Path)
 	switch {
 	case r.URL.Query().Has("retention"):
-		var want retention
+		var want struct {
+			Mode  string
+			Until time.Time `xml:"RetainUntilDate"`
+		}
 		err := xml.NewDecoder(r.Body).Decode(&want)
 		if err != nil || b.denied || want.Mode != "COMPLIANCE" || want.Until.Before(b.until[name]) {
 			return refuse(w, http.StatusForbidden, "AccessDenied", "")

@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/base/backupurl"
 )
 
 func TestArchive_RejectsUnknownSchemes(t *testing.T) {
@@ -20,5 +22,13 @@ func TestArchive_RejectsUnknownSchemes(t *testing.T) {
 	_, err := open(t, Options{Location: "gs://bucket/prod"}).List(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "/gs:/bucket/prod") {
 		t.Errorf("the directory of an earlier version is not named: %v", err)
+	}
+}
+
+func TestOpeners_CoverAllSchemes(t *testing.T) {
+	for _, u := range backupurl.URLs {
+		if openers[u.Scheme] == nil {
+			t.Errorf("openers has no function for %s", u.Form)
+		}
 	}
 }

@@ -3,6 +3,8 @@ package config
 import (
 	"math"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/backupurl"
 )
 
 // setting is one row of the table.
@@ -292,7 +294,7 @@ func settings(s *Server) []group {
 		}},
 		{"Backups", []setting{
 			{name: "backup-to", own: true, equal: true, value: text(&s.Backup.To), keys: backup("to"),
-				help: "Where to store automatic backups: a directory, which all members should share because the leader writes them, or s3://BUCKET/PREFIX?endpoint=URL&region=REGION. Credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from the default AWS credential chain. Each cluster needs its own destination. Empty disables backups."},
+				help: "Where to store automatic backups: a directory, which all members should share because the leader writes them, or " + backupurl.Forms() + ". Credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from the default AWS credential chain. Each cluster needs its own destination. Empty disables backups."},
 			{name: "backup-interval", own: true, def: "6h", value: unitDuration(&s.Backup.Interval, time.Second), keys: backup("interval"),
 				help: "Interval between backups."},
 			{name: "backup-changes-interval", own: true, def: "5s", value: unitDuration(&s.Backup.Changes, 0), keys: backup("changes-interval"),

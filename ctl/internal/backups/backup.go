@@ -24,6 +24,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/base/backupurl"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
 )
 
@@ -120,8 +121,8 @@ the backup with its own settings. The command never adds an unencrypted backup t
 		Long: `Make, list, verify and download backups. Servers make them automatically if they are started with
 --backup-to; "{{program}} restore" restores them.
 
-LOCATION is the value of --backup-to: a directory, or s3://BUCKET/PREFIX?endpoint=URL. It is
-not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
+LOCATION is the value of --backup-to: a directory, or ` + backupurl.Forms() + `.
+It is not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
 		Example: "{{program}} backup list /mnt/backups",
 	}, now, list, verify, downloadCommand())
 }

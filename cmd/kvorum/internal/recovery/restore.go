@@ -20,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/base/backupurl"
 	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/restore"
@@ -152,8 +153,8 @@ The revision is bumped far above the last saved one, and earlier history is comp
 makes clients that have seen later revisions, such as Kubernetes caches, read everything
 again. --bump-revision=0 disables it.
 
-LOCATION is the value of --backup-to: a directory, or s3://BUCKET/PREFIX?endpoint=URL. It is
-not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
+LOCATION is the value of --backup-to: a directory, or ` + backupurl.Forms() + `.
+It is not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
 		Example: `  kvorum restore /mnt/backups
   kvorum restore /mnt/backups --at "2026-12-22 15:04:05"
   kvorum restore /mnt/backups --at 10m          # ten minutes ago`,
