@@ -1,10 +1,6 @@
 // Package audit writes the audit log: a file of JSON lines about requests. It does not know
 // what a request is; package gate of the API encodes the lines.
 //
-//	audit.go lines that wait, and the goroutine that writes them
-//	file.go  the file, and its rotation
-//	text.go  text and bytes as JSON
-//
 // Add never waits for the disk. Lines wait in memory, at most for flushInterval if the disk
 // is fast enough. If the file cannot be written, they wait until it can.
 //

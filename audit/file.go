@@ -11,8 +11,14 @@ import (
 	"time"
 )
 
-// file is the file that lines are appended to. When it is full, it is renamed, and a new one
-// begins.
+// file is the file that lines are appended to. When it is full, it is renamed, and a new one begins.
+//
+// It does not use lumberjack, which rotates the server's log, because that library cannot keep the audit log's
+// guarantees:
+//   - Its names for full files differ, and its limits are whole megabytes and days.
+//   - A second rotation within a millisecond overwrites the file of the first.
+//   - It leaves a partial line after a failed write (A1), and keeps writing to a file that was removed.
+//   - Each logger leaves a goroutine behind, and Reconfigure would create one for each reload.
 type file struct {
 	*os.File
 	options Options

@@ -34,7 +34,7 @@ func (a *API) syntax(r *request) (any, error) {
 	format, known := folder.SyntaxOf(string(asked.Key))
 	if asked.Format != "" {
 		if format, known = folder.SyntaxOf("." + string(asked.Format)); !known {
-			return nil, invalid("format must be yaml, json or toml")
+			return nil, invalid("format must be %s", folder.Checkable)
 		}
 	}
 	if !known {

@@ -27,8 +27,8 @@ func (a *API) export(r *request) (any, error) {
 		return nil, err
 	}
 	prefix, format := string(asked.Prefix), cmp.Or(asked.Format, folder.YAML)
-	if format != folder.YAML && format != folder.JSON {
-		return nil, invalid("format must be yaml or json")
+	if !folder.Nestable.Has(format) {
+		return nil, invalid("format must be %s", folder.Nestable)
 	}
 	return a.readSource(r, asked.Revision, func(s *source) (any, error) {
 		response := struct {

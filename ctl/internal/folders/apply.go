@@ -47,7 +47,7 @@ func ApplyCommand(a *app.App) *cobra.Command {
 		Long: `Compare the keys of a folder with a document or a directory of files, show
 the difference, and write it: at one revision, unless it exceeds the limits of a transaction.
 
-A document is YAML, JSON, .env, TOML, INI or .properties, or the output of "consul kv export" or
+A document is ` + folder.Readable.Titles("or") + `, or the output of "consul kv export" or
 "etcdctl get -w json". A list becomes the keys name/0, name/1 and so on, and is replaced as a whole.
 
 On a terminal, the command asks before it writes. Keys that the document does not have stay,

@@ -21,14 +21,13 @@ import (
 	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
-const formatUsage = "yaml, json, env or dir (default: by the file name)"
+var formatUsage = folder.Writable.WithDirectory().String() + " (default: by the file name)"
 
 // formatFor returns the format of a document or directory.
 func formatFor(a *app.App, path, given string) (folder.Format, error) {
 	switch format, known := folder.FormatOf(path); {
 	case given != "":
-		switch f := folder.Format(given); f {
-		case folder.YAML, folder.JSON, folder.Env, folder.Directory:
+		if f := folder.Format(given); folder.Writable.WithDirectory().Has(f) {
 			if f == folder.Directory && path == "-" {
 				return "", exit.BadArgsf("--format dir needs the name of a directory")
 			}
@@ -59,7 +58,7 @@ func ExportCommand(a *app.App) *cobra.Command {
 		Use:     "export <folder> [directory|file|-]",
 		Short:   "Write a folder of keys to files, or to one document",
 		GroupID: cli.GroupFolders,
-		Long: `Write the keys of a folder, as of one revision, to a document (.yaml, .json or .env), or each to
+		Long: `Write the keys of a folder, as of one revision, to a document (` + folder.Writable.Extensions("or") + `), or each to
 a file in a directory. Without a name, the document is printed as YAML.
 
 In a directory, files are replaced if their key has changed, and deleted if it no longer exists.
@@ -87,7 +86,7 @@ to one folder.`,
 				}
 				_, looksLikeDocument := folder.InputFormatOf(target)
 				if looksLikeDocument && form == folder.Directory && format == "" && !isDirectory(target) {
-					warnf(cmd, "%s becomes a directory: export writes only .yaml, .json and .env documents.", target)
+					warnf(cmd, "%s becomes a directory: export writes only %s documents.", target, folder.Writable.Extensions("and"))
 				}
 				source := readFolder(a, cmd, c, prefix, revision)
 				if err := source.pin(ctx); err != nil {
@@ -134,7 +133,7 @@ to one folder.`,
 	cmd.Flags().BoolVar(&skipLeases, "skip-leases", false, "omit keys with a lease, which running programs own")
 	registerSkipTTL(cmd.Flags(), &skipTTL)
 	cmd.Flags().BoolVar(&noRevision, "no-revision", false, "omit the revision, for files in Git: apply then also replaces keys that were changed in the store")
-	cli.CompleteValues(cmd, "format", "yaml", "json", "env", "dir")
+	cli.CompleteValues(cmd, "format", folder.Writable.WithDirectory().Names()...)
 	return cmd
 }
 

@@ -21,8 +21,8 @@ func (e *exportForm) register(fs *pflag.FlagSet) {
 // check rejects flags that do not fit the format.
 func (e exportForm) check(format folder.Format) error {
 	switch {
-	case e.nested && format != folder.YAML && format != folder.JSON:
-		return exit.BadArgsf("--nested requires the format yaml or json")
+	case e.nested && !folder.Nestable.Has(format):
+		return exit.BadArgsf("--nested requires the format %s", folder.Nestable)
 	case e.envPrefix != "" && format != folder.Env:
 		return exit.BadArgsf("--env-prefix requires the format env")
 	}

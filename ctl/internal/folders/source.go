@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"regexp"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -18,9 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/client/folder"
 )
 
-var sourceFormats = []string{"yaml", "json", "env", "toml", "ini", "properties", "dir"}
-
-const sourceFormatList = "yaml, json, env, toml, ini, properties or dir"
+var sourceFormats = folder.Readable.WithDirectory()
 
 // sourceFlags control how apply reads its file or directory.
 type sourceFlags struct {
@@ -33,13 +30,13 @@ type sourceFlags struct {
 
 func (f *sourceFlags) register(cmd *cobra.Command) {
 	fs := cmd.Flags()
-	fs.StringVar(&f.format, "format", "", sourceFormatList+" (default: by the file name)")
+	fs.StringVar(&f.format, "format", "", sourceFormats.String()+" (default: by the file name)")
 	fs.StringVar(&f.options.Encoding, "encoding", "", "character encoding, such as gbk (default: UTF-8 or UTF-16)")
 	fs.IntVar(&f.options.Document, "document", 0, "document of a YAML or .properties file to read, counted from 1")
 	fs.BoolVar(&f.options.Nested, "nested", false, "read the structure literally, even if it resembles an export or dump")
 	fs.BoolVar(&f.options.SkipEmpty, "skip-empty", false, "ignore empty mappings, instead of creating empty keys")
 	fs.StringVar(&f.stripPrefix, "strip-prefix", "", "remove this prefix from every name in the file")
-	cli.CompleteValues(cmd, "format", sourceFormats...)
+	cli.CompleteValues(cmd, "format", sourceFormats.Names()...)
 }
 
 // sourceFormat returns the format of a file or directory that is read.
@@ -49,8 +46,8 @@ func sourceFormat(a *app.App, source, given string) (folder.Format, error) {
 		return format, nil
 	case given == "" || given == string(folder.Directory):
 		return formatFor(a, source, given)
-	case !slices.Contains(sourceFormats, given):
-		return "", exit.BadArgsf("unknown format %q: must be %s", given, sourceFormatList)
+	case !sourceFormats.Has(folder.Format(given)):
+		return "", exit.BadArgsf("unknown format %q: must be %s", given, sourceFormats)
 	}
 	return folder.Format(given), nil
 }
@@ -70,7 +67,7 @@ func readSource(
 	case format != folder.Directory:
 		d, err = readDocument(cmd, source, format, flags)
 	case !isDirectory(source):
-		err = errors.New("unknown file extension: add --format yaml, json, env, toml, ini or properties")
+		err = fmt.Errorf("unknown file extension: add --format %s", folder.Readable)
 	case flags.options != folder.Options{}:
 		return d, exit.BadArgsf(
 			"--encoding, --document, --nested and --skip-empty are for documents, and %s is a directory", source)

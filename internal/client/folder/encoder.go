@@ -37,7 +37,7 @@ func (e *Encoder) Page(f Folder) ([]byte, error) {
 		err := writeJSONKeys(&out, f)
 		return out.Bytes(), err
 	}
-	return nil, fmt.Errorf("unknown format %q: must be yaml, json, env or dir", e.Format)
+	return nil, fmt.Errorf("unknown format %q: must be %s", e.Format, Nestable)
 }
 
 // End returns the end of the export. If no page had keys, that is a whole document with the header of f.

@@ -7,9 +7,7 @@ package folder
 
 import (
 	"maps"
-	"path/filepath"
 	"slices"
-	"strings"
 )
 
 // A Folder contains keys, by the part of their name behind the prefix.
@@ -32,48 +30,6 @@ func (f Folder) Names() []string {
 	names := slices.AppendSeq(make([]string, 0, len(f.Keys)), maps.Keys(f.Keys))
 	slices.Sort(names)
 	return names
-}
-
-// Format is how a folder is written.
-type Format string
-
-// The formats of documents, and that of a directory of files.
-const (
-	YAML      Format = "yaml"
-	JSON      Format = "json"
-	Env       Format = "env"
-	Directory Format = "dir"
-)
-
-// The formats that can only be read.
-const (
-	TOML       Format = "toml"
-	INI        Format = "ini"
-	Properties Format = "properties"
-)
-
-// InputFormatOf is like FormatOf for a file that is read. It knows more formats, and ignores case.
-func InputFormatOf(path string) (Format, bool) {
-	path = strings.ToLower(path)
-	if format, known := FormatOf(path); known {
-		return format, true
-	}
-	extensions := map[string]Format{".toml": TOML, ".ini": INI, ".cnf": INI, ".properties": Properties}
-	format, known := extensions[filepath.Ext(path)]
-	return format, known
-}
-
-// FormatOf returns the format that the name of a document means.
-func FormatOf(path string) (Format, bool) {
-	switch base := filepath.Base(path); {
-	case strings.HasSuffix(base, ".yaml"), strings.HasSuffix(base, ".yml"):
-		return YAML, true
-	case strings.HasSuffix(base, ".json"):
-		return JSON, true
-	case strings.HasSuffix(base, ".env"), strings.HasPrefix(base, ".env."):
-		return Env, true
-	}
-	return "", false
 }
 
 // Encode returns a folder as a document. title is a comment for its first line.

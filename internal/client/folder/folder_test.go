@@ -317,10 +317,10 @@ func FuzzDecode(f *testing.F) {
 	f.Add([]byte(`{"a": {"b": [1]}}`), uint8(1))
 	f.Add([]byte("# key: \"a\"\nA=\"b\""), uint8(2))
 	for _, sample := range samples {
-		f.Add([]byte(sample.text), uint8(slices.Index(inputFormats, sample.format)))
+		f.Add([]byte(sample.text), uint8(slices.Index(Readable, sample.format)))
 	}
 	f.Fuzz(func(t *testing.T, text []byte, kind uint8) {
-		first, err := Decode(text, inputFormats[int(kind)%len(inputFormats)])
+		first, err := Decode(text, Readable[int(kind)%len(Readable)])
 		if err != nil {
 			return
 		}

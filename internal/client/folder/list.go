@@ -67,17 +67,17 @@ type Form struct {
 // Document returns a function that writes the keys as a document, or an error if the form cannot express them.
 func (l *List) Document(form Form) (write func(io.Writer) error, err error) {
 	var encode func(*bufio.Writer, Form) error
-	switch nestable := form.Format == YAML || form.Format == JSON; {
+	switch nestable := Nestable.Has(form.Format); {
 	case form.Nested && nestable:
 		encode, err = l.writeNested, l.checkNested()
 	case form.Nested:
-		err = fmt.Errorf("a nested document is YAML or JSON, not %s", form.Format)
+		err = fmt.Errorf("a nested document is %s, not %s", Nestable.Titles("or"), form.Format)
 	case nestable:
 		encode = l.writeFlat
 	case form.Format == Env:
 		encode, err = l.writeVariables, l.checkVariables(form.EnvPrefix)
 	default:
-		err = fmt.Errorf("unknown format %q: must be yaml, json, env or dir", form.Format)
+		err = fmt.Errorf("unknown format %q: must be %s", form.Format, Writable.WithDirectory())
 	}
 	if err != nil {
 		return nil, err

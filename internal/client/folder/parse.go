@@ -44,8 +44,8 @@ func Parse(text []byte, format Format, o Options) (Document, error) {
 
 func parse(text []byte, format Format, o Options, doubts *doubts) (Document, error) {
 	d := Document{Folder: Folder{Keys: map[string]Entry{}}}
-	if o.Document != 0 && format != YAML && format != Properties {
-		return d, fmt.Errorf("only YAML and .properties files have multiple documents, and the format is %s", format)
+	if o.Document != 0 && !multiDocument.Has(format) {
+		return d, fmt.Errorf("only %s files have multiple documents, and the format is %s", multiDocument.Titles("and"), format)
 	}
 	text, wide, err := toUTF8(text, o.Encoding)
 	if err != nil {
@@ -58,23 +58,14 @@ func parse(text []byte, format Format, o Options, doubts *doubts) (Document, err
 	}
 
 	var root *node
-	switch format {
-	case YAML:
-		if err = rejectDenseYAML(text, o.Document); err == nil {
-			root, err = parseYAML(text, o.Document)
-		}
-	case JSON:
-		root, err = parseJSON(text)
-	case TOML:
-		root, err = parseTOML(text)
-	case INI:
-		root, err = parseINI(string(text), doubts)
-	case Properties:
-		err = d.readProperties(string(text), o.Document, doubts)
-	case Env:
-		err = d.readEnv(string(text), title != nil, doubts)
+	in := input{text: text, number: o.Document, titled: title != nil, doubts: doubts}
+	switch spec := format.spec(); {
+	case spec.tree != nil:
+		root, err = spec.tree(in)
+	case spec.flat != nil:
+		err = spec.flat(&d, in)
 	default:
-		err = fmt.Errorf("unknown format %q: must be yaml, json, env, toml, ini or properties", format)
+		err = fmt.Errorf("unknown format %q: must be %s", format, Readable)
 	}
 	if err != nil {
 		return d, withPasteHint(err, text)
@@ -85,7 +76,7 @@ func parse(text []byte, format Format, o Options, doubts *doubts) (Document, err
 	if err := newBudget(text).measure(root, 0, 0); err != nil {
 		return d, err
 	}
-	switch literal := o.Nested || format == TOML || format == INI; {
+	switch literal := o.Nested || !Nestable.Has(format); {
 	case literal:
 	case root.isConsulDump():
 		err = d.readConsulDump(root)

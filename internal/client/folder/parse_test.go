@@ -11,8 +11,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-var inputFormats = []Format{YAML, JSON, Env, TOML, INI, Properties}
-
 type values = map[string]string
 
 func valuesOf(f Folder) values {

@@ -16,34 +16,33 @@ const SyntaxBytesMax = 1 << 20
 // SyntaxOf returns the format that the extension of a key names, if CheckSyntax supports it.
 func SyntaxOf(key string) (Format, bool) {
 	format, _ := InputFormatOf(key)
-	return format, format == YAML || format == JSON || format == TOML
+	return format, Checkable.Has(format)
 }
 
 // CheckSyntax returns the first syntax error in a value that another program will read. Unlike Parse, it accepts
 // whatever the format allows, such as YAML tags and multiple documents, and nothing else, such as comments in JSON.
 func CheckSyntax(value []byte, format Format) error {
-	if len(value) > SyntaxBytesMax {
+	if len(value) > SyntaxBytesMax || !Checkable.Has(format) {
 		return nil
 	}
-	value = bytes.TrimPrefix(value, []byte("\ufeff"))
-	switch format {
-	case YAML:
-		return checkYAML(value)
-	case JSON:
-		err := json.Unmarshal(value, new(json.RawMessage))
-		if syntax := (*json.SyntaxError)(nil); errors.As(err, &syntax) {
-			lines := lineCounter{text: value}
-			return fmt.Errorf("line %d: not JSON: %w", lines.at(max(0, int(syntax.Offset)-1)), err)
-		}
-		return err
-	case TOML:
-		if !utf8.Valid(value) {
-			return errors.New("not TOML: the text is not UTF-8")
-		}
-		_, err := parseTOML(value)
-		return err
+	return format.spec().check(bytes.TrimPrefix(value, []byte("\ufeff")))
+}
+
+func checkJSON(text []byte) error {
+	err := json.Unmarshal(text, new(json.RawMessage))
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		lines := lineCounter{text: text}
+		return fmt.Errorf("line %d: not JSON: %w", lines.at(max(0, int(syntax.Offset)-1)), err)
 	}
-	return nil
+	return err
+}
+
+func checkTOML(text []byte) error {
+	if !utf8.Valid(text) {
+		return errors.New("not TOML: the text is not UTF-8")
+	}
+	_, err := parseTOML(text)
+	return err
 }
 
 func checkYAML(text []byte) error {

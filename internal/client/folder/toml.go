@@ -9,8 +9,8 @@ import (
 	"github.com/pelletier/go-toml/v2/unstable"
 )
 
-// A tomlReader builds a tree from the syntax tree of go-toml. Its decoder is not used, because that converts numbers
-// and dates, which must be stored as they were typed.
+// A tomlReader builds a tree from the syntax tree of go-toml, which only its package unstable provides. The stable
+// decoder loses line numbers, and converts values that must be stored as typed: 1.10 becomes 1.1, and 0x1F becomes 31.
 type tomlReader struct {
 	lines    lineCounter
 	line     int // of the last key

@@ -9,8 +9,11 @@ import (
 )
 
 // rejectDenseYAML returns the error of the limit for a document with a flow collection that exceeds it alone, such as
-// a list of a million digits. The library would need a second and 200 MB for each million elements before they could
-// be counted. The result nil means only that the document must be parsed.
+// a list of a million digits. The library limits only depth and aliases: it takes 1.9 s and 360 MB for that list before
+// its elements can be counted, against 0.02 s and 6 MB here. The result nil means only that the document must be parsed.
+//
+// This is not a bound on the cost of a document: the same elements in a block list, or in several collections, are
+// parsed in full. A server therefore also limits the size of documents, and parses large ones in turn.
 //
 // The collection is found by its brackets, so it may be a part of a string. To know, the document is parsed with a
 // marker in its place.

@@ -11,6 +11,14 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// readYAML is parseYAML after the check of rejectDenseYAML.
+func readYAML(text []byte, number int) (*node, error) {
+	if err := rejectDenseYAML(text, number); err != nil {
+		return nil, err
+	}
+	return parseYAML(text, number)
+}
+
 // parseYAML returns one document of a YAML stream, counted from 1, or the only one if number is 0. Empty documents
 // are not counted.
 func parseYAML(text []byte, number int) (*node, error) {
