@@ -22,10 +22,14 @@ type awsSettings struct {
 	files watchedFiles // the files that the SDK reads only once
 }
 
-// loadAWSSettings returns the watched files even after an error, so that the caller can notice a repair.
-func loadAWSSettings() (awsSettings, error) {
+// loadAWSSettings returns the watched files even after an error, so that the caller can notice a repair. They include
+// those of earlier settings, because an error hides the CA bundle that the profile names.
+func loadAWSSettings(earlier watchedFiles) (awsSettings, error) {
 	// The files are read before the SDK reads them, so a concurrent change causes another load.
 	s := awsSettings{files: watchedFiles{}}
+	for path := range earlier {
+		s.files.add(path)
+	}
 	s.files.add(cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), awsconfig.DefaultSharedCredentialsFilename()))
 	s.files.add(cmp.Or(os.Getenv("AWS_CONFIG_FILE"), awsconfig.DefaultSharedConfigFilename()))
 	s.files.add(os.Getenv("AWS_CA_BUNDLE"))
@@ -43,7 +47,7 @@ func loadAWSSettings() (awsSettings, error) {
 type watchedFiles map[string]string
 
 func (w watchedFiles) add(path string) {
-	if path != "" {
+	if _, added := w[path]; !added && path != "" {
 		w[path] = regularContent(path)
 	}
 }

@@ -18,7 +18,7 @@ import (
 // s3Error is an error response.
 type s3Error struct {
 	status    int
-	code      string
+	code      string // such as NoSuchKey; "" if the body is not an S3 error
 	message   string
 	retryable bool
 }

@@ -49,7 +49,7 @@ type s3Session struct {
 // instead, so that a server still starts.
 func newS3Session(location *url.URL) (*s3Session, error) {
 	s := &s3Session{location: location, patience: defaultPatience}
-	settings, err := loadAWSSettings()
+	settings, err := loadAWSSettings(nil)
 	if _, err := s.endpoint(settings); err != nil {
 		return nil, err
 	}
@@ -88,7 +88,7 @@ func (s *s3Session) client() (*s3.Client, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.files.changed() {
-		s.adopt(loadAWSSettings())
+		s.adopt(loadAWSSettings(s.mu.files))
 	}
 	return s.mu.client, s.mu.err
 }

@@ -130,6 +130,10 @@ func TestBucket_ReadsARotatedCA(t *testing.T) {
 			if _, err := a.List(t.Context()); err == nil || !strings.Contains(err.Error(), "certificate") {
 				t.Errorf("with another CA: %v", err)
 			}
+			writeFile(t, file, "-----BEGIN")
+			if _, err := a.List(t.Context()); err == nil || !strings.Contains(err.Error(), "CA bundle") {
+				t.Errorf("with a partly written file: %v", err)
+			}
 			trust(server.Certificate().Raw)
 			list(t, a)
 		})
