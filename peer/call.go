@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // Handler answers the calls of one method. It must not retain body. Its context
@@ -26,10 +27,6 @@ var (
 	ErrLost = errors.New("peer: connection lost during a call")
 
 	errResponse = errors.New("peer: malformed response")
-
-	// A provisional member may only send raft messages and snapshots; see
-	// admit.
-	errProvisional = errors.New("the caller is not in the membership of this member yet")
 )
 
 // Handle registers the handler of a method.
@@ -157,13 +154,20 @@ func (s *sender) handleResponse(payload []byte) error {
 	case responseRefused:
 		c.end(nil, refusal(fault.Code(code), string(rest)))
 	default:
-		failure := errors.New(string(rest))
-		if unknown := unknownMethod(c.method); failure.Error() == unknown.Error() {
-			failure = unknown
-		}
-		c.end(nil, fmt.Errorf("peer: member %s: %w", hex(s.to.id), failure))
+		c.end(nil, fmt.Errorf("peer: member %s: %w", hex(s.to.id), callFailure(c.method, string(rest))))
 	}
 	return nil
+}
+
+// callFailure returns the error that a member has sent as text. Callers can match the errors of the protocol itself
+// with errors.Is.
+func callFailure(method, text string) error {
+	for _, known := range []error{unknownMethod(method), lineage.ErrUnknownCaller} {
+		if known.Error() == text {
+			return known
+		}
+	}
+	return errors.New(text)
 }
 
 // unknownMethod reports that a member has no handler for a method, usually because it runs an earlier version.
@@ -265,7 +269,8 @@ func (s *callServer) start(ctx context.Context, payload []byte) error {
 		return s.respond(id, nil, unknownMethod(method))
 	}
 	if m := (*s.p.members.Load())[s.conn.id]; m == nil || m.provisionalSince() > 0 {
-		return s.respond(id, nil, errProvisional)
+		// A provisional member may only send raft messages and snapshots; see admit.
+		return s.respond(id, nil, lineage.ErrUnknownCaller)
 	}
 
 	var cancel context.CancelFunc

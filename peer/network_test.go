@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -18,6 +19,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -451,7 +453,7 @@ func TestUnknownMember_IsAcceptedProvisionally(t *testing.T) {
 
 	// Its calls are refused until it is known.
 	old.p.Handle("ask", func(context.Context, uint64, []byte) ([]byte, error) { return nil, nil })
-	if _, err := fresh.p.Call(t.Context(), 1, "ask", nil); err == nil || !strings.Contains(err.Error(), errProvisional.Error()) {
+	if _, err := fresh.p.Call(t.Context(), 1, "ask", nil); !errors.Is(err, lineage.ErrUnknownCaller) {
 		t.Errorf("a call is answered with %v", err)
 	}
 

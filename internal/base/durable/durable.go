@@ -17,6 +17,32 @@ import (
 // temporary file is removed. Only if the last step fails, which syncs the directory, the new
 // file remains under its name, although a crash may bring back the old one.
 func Replace(temp *os.File, name string, written error) error {
+	return ReplaceIn(system{}, temp, temp.Name(), name, written)
+}
+
+// File is an open file or directory of an FS.
+type File interface {
+	Sync() error
+	Close() error
+}
+
+// FS is the part of a file system that ReplaceIn needs. Pebble's vfs.FS implements it.
+type FS[F File] interface {
+	Rename(from, to string) error
+	Remove(name string) error
+	OpenDir(name string) (F, error)
+	PathDir(name string) string
+}
+
+type system struct{}
+
+func (system) Rename(from, to string) error          { return os.Rename(from, to) }
+func (system) Remove(name string) error              { return os.Remove(name) }
+func (system) OpenDir(name string) (*os.File, error) { return os.Open(name) }
+func (system) PathDir(name string) string            { return filepath.Dir(name) }
+
+// ReplaceIn is Replace in another file system, such as one that simulates power losses.
+func ReplaceIn[F File](fs FS[F], temp F, tempName, name string, written error) error {
 	err := written
 	if err == nil {
 		err = temp.Sync()
@@ -25,18 +51,20 @@ func Replace(temp *os.File, name string, written error) error {
 		err = closeErr
 	}
 	if err == nil {
-		err = os.Rename(temp.Name(), name)
+		err = fs.Rename(tempName, name)
 	}
 	if err != nil {
-		_ = os.Remove(temp.Name())
+		_ = fs.Remove(tempName)
 		return err
 	}
-	return SyncDir(filepath.Dir(name))
+	return syncDirIn(fs, fs.PathDir(name))
 }
 
 // SyncDir makes the names in a directory durable.
-func SyncDir(path string) error {
-	dir, err := os.Open(path)
+func SyncDir(path string) error { return syncDirIn(system{}, path) }
+
+func syncDirIn[F File](fs FS[F], path string) error {
+	dir, err := fs.OpenDir(path)
 	if err != nil {
 		return err
 	}

@@ -3,8 +3,10 @@ package health
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"strings"
+
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // CallFacts is the call by which members ask each other for their Facts. Request: empty, or Brief.
@@ -22,11 +24,8 @@ const CallCondition = "condition"
 // Call calls a method of another member.
 type Call func(ctx context.Context, method string, request []byte) ([]byte, error)
 
-// Rejected reports whether a call failed because the other member does not know the caller as a member. The peer
-// protocol carries this error as text.
-func Rejected(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "the caller is not in the membership of this member")
-}
+// Rejected reports whether a call failed because the other member does not know the caller as a member.
+func Rejected(err error) bool { return errors.Is(err, lineage.ErrUnknownCaller) }
 
 // Ask returns the facts of the member that call reaches.
 func Ask(ctx context.Context, call Call) (f Facts, err error) {

@@ -3,6 +3,7 @@ package health
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // replay is a cluster that is sampled once a second. Member 1 leads, and each second commits ten entries.
@@ -291,12 +293,12 @@ func TestExpiredCA_IsNamedInsteadOfLostMembers(t *testing.T) {
 }
 
 func TestRejected_MatchesThePeerProtocol(t *testing.T) {
-	source, err := os.ReadFile("../../../peer/call.go")
-	const text = "the caller is not in the membership of this member yet"
-	if err != nil || !strings.Contains(string(source), text) {
-		t.Errorf("package peer no longer sends %q: %v", text, err)
+	const released = "the caller is not in the membership of this member yet"
+	if got := lineage.ErrUnknownCaller.Error(); got != released {
+		t.Errorf("the text is %q, but earlier versions send and expect %q", got, released)
 	}
-	if !Rejected(errors.New("peer: member 1: "+text)) || Rejected(errors.New("timeout")) || Rejected(nil) {
+	wrapped := fmt.Errorf("peer: member 1: %w", lineage.ErrUnknownCaller)
+	if !Rejected(wrapped) || Rejected(errors.New("timeout")) || Rejected(nil) {
 		t.Error("Rejected misjudges an error")
 	}
 }

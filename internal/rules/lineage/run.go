@@ -1,10 +1,17 @@
 package lineage
 
-import "slices"
+import (
+	"errors"
+	"slices"
+)
 
 // Cluster and member IDs follow from settings, or are copied with a disk. So a member also names its history and its
 // run when it connects, and may be rejected although its IDs are right. What either side does not know never causes a
 // rejection. Package peer and the simulator both apply these rules.
+
+// ErrUnknownCaller is the response to a call from a member that the callee has admitted, but does not find in its
+// membership. Its text is part of the peer protocol.
+var ErrUnknownCaller = errors.New("the caller is not in the membership of this member yet")
 
 // Run is one start of a member.
 type Run struct {
