@@ -14,7 +14,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// Autopilot is what Replacement, SlowDisk and Space have in common: they do what an operator would
+// Autopilot is what Replacement, Handover and Space have in common: they do what an operator would
 // do, announce it before, and record it afterwards.
 type Autopilot struct {
 	View    func() *state.View
@@ -149,14 +149,19 @@ func (a *Autopilot) record(ctx context.Context, term state.Term, action Action, 
 // obeyTimeout bounds how long a move of leadership waits for its record: the operator may want it because the disk hangs.
 const obeyTimeout = time.Second
 
-// Obey records that an operator moves leadership to a voter. For moveLeaderPause, no leader then moves it elsewhere.
-// The record needs working disks and a format with events, so the caller must also have the voter call Chosen.
+// Obey records that an operator moves leadership to a voter. The caller must also have the voter call Chosen: see
+// sinceMove.
 func (a *Autopilot) Obey(ctx context.Context, term state.Term, to state.MemberID) {
 	recording, cancel := context.WithTimeout(ctx, obeyTimeout)
 	defer cancel()
-	if err := a.record(recording, term, MoveLeader, nameOf(a.View(), to)+" takes over leadership", "An operator has moved it."); err != nil && ctx.Err() == nil {
+	err := a.record(recording, term, MoveLeader, a.moveTitle(to), "An operator has moved it.")
+	if err != nil && ctx.Err() == nil {
 		a.Log.Warn("could not record that leadership was moved manually, so it may move again after the next election", "error", err)
 	}
+}
+
+func (a *Autopilot) moveTitle(to state.MemberID) string {
+	return nameOf(a.View(), to) + " takes over leadership"
 }
 
 // Chosen notes that an operator moves leadership to this member. It has the effect of Obey on this process only.
@@ -166,12 +171,15 @@ func (a *Autopilot) Chosen() {
 	a.mu.chosen = a.Clock.Now()
 }
 
-// movedRecently reports whether an operator or SlowDisk has moved leadership within moveLeaderPause.
-func (a *Autopilot) movedRecently() bool {
+// sinceMove returns how long ago an operator or a slow disk last moved leadership.
+//
+// A move reaches this member in two ways, and neither suffices. The cluster event survives restarts and elections, but
+// needs working disks and a format with events. The call of Chosen needs neither, but reaches only one process.
+func (a *Autopilot) sinceMove() time.Duration {
 	a.mu.Lock()
 	chosen := a.mu.chosen
 	a.mu.Unlock()
-	return a.Clock.Now().Sub(chosen) < moveLeaderPause || a.since(a.last(MoveLeader)) < moveLeaderPause
+	return min(a.Clock.Now().Sub(chosen), a.since(a.last(MoveLeader)))
 }
 
 // did counts and logs an action, and records it unless the same was recorded not long ago.

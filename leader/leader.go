@@ -1,20 +1,9 @@
 // Package leader contains the tasks that only the leader does: it expires leases
-// and v2 keys, compacts history, compares checksums, upgrades the state's format, and
-// replaces lost members. It is the only package that measures the time of leases. It changes the
-// state only by commands that contain the leader's term, which are refused in any
-// other term.
+// and v2 keys, compacts history, compares checksums, upgrades the state's format,
+// replaces lost members, and hands leadership over. Leadership runs the tasks.
 //
-//	Leadership  runs tasks while this member leads
-//	Leases      expires leases
-//	Deadlines   removes v2 keys whose TTL has passed
-//	Compaction  compacts history
-//	Comparison  finds members with different data
-//	Upgrade     raises the format of the state
-//	Autopilot   is what these have in common:
-//	Replacement replaces lost voters by spares
-//	Preferred   returns leadership to the voter with the highest priority
-//	SlowDisk    moves leadership away from a slow disk
-//	Space       gives up history and clears alarms around the quota
+// It is the only package that measures the time of leases. It changes the state only by
+// commands that contain the leader's term, which are refused in any other term.
 package leader
 
 import (

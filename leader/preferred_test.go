@@ -33,7 +33,9 @@ func TestPreferredVoter(t *testing.T) {
 		{"a lower priority", low, low, 0},
 	} {
 		leader := Voter{ID: 1, Priority: 3}
-		if got := preferredVoter(candidates([]Voter{leader, test.now}, [][]Voter{{leader, test.before}}, 1), leader); got != test.want {
+		before := []Voter{leader, test.before}
+		now := excludeLagging([]Voter{leader, test.now}, before)
+		if got := preferredVoter(candidates(now, [][]Voter{before}, 1), leader); got != test.want {
 			t.Errorf("%s: member %d, want %d", test.what, got, test.want)
 		}
 	}
@@ -84,7 +86,7 @@ func TestPreferred_ReturnsLeadershipWithinTenSeconds(t *testing.T) {
 				return failure
 			},
 		}.Run(ctx, 1)
-		if got, want := fmt.Sprint(moves), "[13s to 3 1m17s to 2]"; got != want {
+		if got, want := fmt.Sprint(moves), "[13s to 3 1m16s to 2]"; got != want {
 			t.Errorf("transfers: %s, want %s", got, want)
 		}
 	})

@@ -37,7 +37,7 @@ type MemberHealth struct {
 	Name     string // empty: it has never started
 	Learner  bool
 	Answers  bool          // any member can reach it
-	CaughtUp bool          // it has the leader's log, and its data are right
+	CaughtUp bool          // it has enough of the leader's log to be promoted, and its data is right
 	Spare    time.Duration // a learner that replaces a voter which has not answered for that long; 0: none
 }
 

@@ -5,6 +5,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/kvorum/kvorum/internal/rules/successor"
 )
 
 // election decides when this member asks for votes, and when and to whom it gives up
@@ -87,7 +89,8 @@ func (e *election) leaderChanged() {
 	e.tenures.begin(c.lead, c.tick)
 	e.failover.beginLearning(c.tick)
 	if c.lead == c.o.ID {
-		e.handover.followers, e.witness.leadTick = map[uint64]*follower{}, c.tick
+		e.handover.followers, e.handover.commits = map[uint64]*follower{}, successor.Commits{c.commit}
+		e.witness.leadTick = c.tick
 	}
 }
 

@@ -10,12 +10,12 @@ import (
 
 // handover is what a leader knows in order to pass leadership on.
 type handover struct {
-	followers    map[uint64]*follower // the other voters, in this term
-	commits      [2]uint64            // the commit index at the last tick, and at the one before
+	followers    map[uint64]*follower // the other members, in this term
+	commits      successor.Commits    // of this term
 	transferTick uint64               // when maybeTransfer last started a transfer; 0 if it never has
 }
 
-// follower is the progress of another voter.
+// follower is the progress of another member.
 type follower struct {
 	heardTick uint64 // of its last response; 0: none
 	match     uint64 // at the last tick
@@ -55,6 +55,12 @@ func (e *election) active(f *follower) bool {
 	return f.heardTick != 0 && e.c.tick-f.heardTick < e.timeout()
 }
 
+// caughtUp reports whether a voter or learner is active and caught up.
+func (e *election) caughtUp(id, match uint64) bool {
+	f := e.handover.followers[id]
+	return f != nil && e.active(f) && e.handover.commits.CaughtUp(match)
+}
+
 // eachVoter calls visit for the other voters.
 func (e *election) eachVoter(visit func(id uint64, f *follower, p tracker.Progress)) {
 	e.c.node.WithProgress(func(id uint64, kind raft.ProgressType, p tracker.Progress) {
@@ -66,7 +72,7 @@ func (e *election) eachVoter(visit func(id uint64, f *follower, p tracker.Progre
 
 func (e *election) tickFollowers() {
 	c, h := e.c, &e.handover
-	h.commits = [2]uint64{c.commit, h.commits[0]}
+	h.commits.Tick(c.commit, c.o.ElectionTicks)
 	e.eachVoter(func(id uint64, f *follower, p tracker.Progress) {
 		if p.Match > f.match && f.match != 0 {
 			e.witness.leadTick = c.tick
@@ -82,7 +88,7 @@ func (e *election) tickFollowers() {
 func (e *election) successor() (successor.Candidate, bool) {
 	var all []successor.Candidate
 	e.eachVoter(func(id uint64, f *follower, p tracker.Progress) {
-		one := successor.Candidate{ID: id, Traits: e.c.o.Traits(id), Match: p.Match, Behind: p.Match < e.handover.commits[1]}
+		one := successor.Candidate{ID: id, Traits: e.c.o.Traits(id), Match: p.Match, Behind: !e.caughtUp(id, p.Match)}
 		one.Unreachable = one.Unreachable || !e.active(f) || p.Match == 0
 		all = append(all, one)
 	})
@@ -94,6 +100,9 @@ func (e *election) successor() (successor.Candidate, bool) {
 // this member has applied its own removal. It does not simply step down then: the others may not know
 // yet that the removal is committed, and may need its vote to find out, which raft refuses while its
 // log is longer than theirs.
+//
+// These cannot be left to the leader's tasks, which decide all other hand-overs: a witness runs none,
+// they start only after recovery, and what they propose waits for the disk.
 func (e *election) maybeTransfer() {
 	c, h := e.c, &e.handover
 	leaves := c.o.Witness || !c.isVoter()

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/rules/successor"
 )
@@ -23,9 +25,18 @@ func TestSuccessor_FollowsTheRanking(t *testing.T) {
 	want("all equal", 2)
 	traits[3] = successor.Traits{Priority: 1}
 	want("priority", 3)
-	isolate(c, 3)
 	leader.step.Propose([]byte("a"))
-	want("the preferred member is behind", 2)
+	for tick := range leader.r.core.o.ElectionTicks + 1 { // member 3 responds to heartbeats, but receives no entries
+		leader.step.Tick()
+		if behind := leader.r.Status().Progress[1]; behind.CaughtUp != (tick < leader.r.core.o.ElectionTicks) {
+			t.Errorf("at tick %d: %+v", tick, behind)
+		}
+		deliverExceptEntriesTo(t, c, 3)
+	}
+	if s := leader.r.Status(); s.Successor != 2 {
+		t.Errorf("the preferred member is behind: %+v", s)
+	}
+	isolate(c, 3)
 	traits[2] = successor.Traits{Corrupt: true}
 	beat(t, c, 10)
 	want("one is corrupt, the other silent", 0)
@@ -34,6 +45,24 @@ func TestSuccessor_FollowsTheRanking(t *testing.T) {
 	settle(t, c)
 	if _, err, _ := call.Outcome(); !errors.Is(err, fault.BadTransferee) {
 		t.Errorf("transfer to a corrupt member: %v", err)
+	}
+}
+
+// deliverExceptEntriesTo is settle, but loses the entries that are sent to one member.
+func deliverExceptEntriesTo(t *testing.T, c *cluster, id uint64) {
+	t.Helper()
+	for range 10 {
+		for _, one := range c.ids {
+			m := c.members[one]
+			m.step.Round()
+			if _, err := m.step.Append(); err != nil {
+				t.Fatal(err)
+			}
+			m.step.Round()
+		}
+		for len(c.wire) > 0 {
+			c.deliver(0, c.wire[0].GetTo() == id && c.wire[0].GetType() == pb.MsgApp)
+		}
 	}
 }
 

@@ -103,7 +103,8 @@ type Progress struct {
 	Learner bool
 	Losses  int // how often in succession it has lost leadership recently
 
-	Silent bool // it has not responded for much longer than heartbeats usually take
+	Silent   bool // it has not responded for much longer than heartbeats usually take
+	CaughtUp bool // it responds, and has synced every entry that was committed an election timeout ago
 }
 
 // Incarnation returns the number of this run of the member, counted from 1.
@@ -145,7 +146,7 @@ func (c *Core) Status(all bool) Status {
 				s.Progress = append(s.Progress, Progress{
 					ID: id, Match: p.Match, Next: p.Next, State: p.State.String(),
 					Active: p.RecentActive, Learner: kind == raft.ProgressTypeLearner, Losses: c.election.tenures.lost(id, c.tick),
-					Silent: c.election.silent(id),
+					Silent: c.election.silent(id), CaughtUp: c.election.caughtUp(id, p.Match),
 				})
 			}
 		})

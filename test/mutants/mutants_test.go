@@ -20,10 +20,11 @@ var (
 	simulation       = suite{"test/sim", "^TestSeeds$"}
 	followSimulation = suite{"test/sim", "^TestFollowSeeds$"}
 
-	suspicionSimulation = suite{"test/sim", "^TestSuspicionSeeds$"}
-	autopilotSimulation = suite{"test/sim", "^TestAutopilotSeeds$"}
-	readSimulation      = suite{"test/sim", "^TestReadSeeds$"}
-	witnessSimulation   = suite{"test/sim", "^TestWitnessSeeds$"}
+	suspicionSimulation  = suite{"test/sim", "^TestSuspicionSeeds$"}
+	autopilotSimulation  = suite{"test/sim", "^TestAutopilotSeeds$"}
+	moveLeaderSimulation = suite{"test/sim", "^TestMoveLeaderSeeds$"}
+	readSimulation       = suite{"test/sim", "^TestReadSeeds$"}
+	witnessSimulation    = suite{"test/sim", "^TestWitnessSeeds$"}
 )
 
 var mutants = []mutant{
@@ -175,13 +176,14 @@ var mutants = []mutant{
 	},
 	{
 		name: "incarnation is used twice",
-		like: "a client receives the outcome of another client's command",
+		like: "the response to a read of an earlier process confirms a later read",
 		file: "replica/internal/raftlog/raftlog.go",
 		edits: []string{
 			`l.incarnation++`,
 			``,
 		},
-		foundBy: []suite{simulation},
+		// Proposals do not show it, because pending.take also compares their commands.
+		foundBy: []suite{{"test/sim", "^TestLateResponseSeeds$"}},
 	},
 	{
 		name: "read rounds share a number",
@@ -885,6 +887,38 @@ var mutants = []mutant{
 			`if false {`,
 		},
 		foundBy: []suite{autopilotSimulation, {"leader", "^TestReplacement_IsFinishedByTheNextLeader$"}},
+	},
+
+	// Hand-overs.
+	{
+		name: "a follower that has ever synced an entry is caught up",
+		like: "writes wait for a successor whose disk hangs",
+		file: "internal/rules/successor/caughtup.go",
+		edits: []string{
+			` && match >= c[0]`,
+			``,
+		},
+		foundBy: []suite{{"test/sim", "^TestLaggingVoterSeeds$"}},
+	},
+	{
+		name: "move-leader is not recorded",
+		like: "a priority undoes the operator's move after a restart",
+		file: "leader/handover.go",
+		edits: []string{
+			`h.Obey(ctx, s.Term, to)`,
+			``,
+		},
+		foundBy: []suite{moveLeaderSimulation},
+	},
+	{
+		name: "move-leader does not notify the successor",
+		like: "a priority undoes the operator's move while the format is held",
+		file: "leader/handover.go",
+		edits: []string{
+			`h.Notify(ctx, to)`,
+			``,
+		},
+		foundBy: []suite{moveLeaderSimulation},
 	},
 
 	// Following another cluster.

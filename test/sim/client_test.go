@@ -32,6 +32,7 @@ const (
 	kinds                    // number of client operations
 	opCheckpoint kind = iota // by a leader
 	opNodeExpire
+	opEvent
 	opAuth  // users and roles
 	opAlarm // stops all changes of data
 	opAdd   // members
@@ -46,7 +47,8 @@ const (
 var commands = map[kind]state.Kind{
 	opPut: state.Put, opDelete: state.DeleteRange, opTxn: state.Txn, opCompact: state.Compact,
 	opNode: state.Tree, opGrant: state.LeaseGrant, opRevoke: state.LeaseRevoke, opExpire: state.LeaseExpire,
-	opAuth: state.Auth, opAlarm: state.Alarm, opAdd: state.MemberAdd, opRemove: state.MemberRemove, opUpdate: state.MemberUpdate, opPromote: state.MemberPromote, opPublish: state.Publish, opAddWitness: state.WitnessAdd,
+	opEvent: state.Timestamp,
+	opAuth:  state.Auth, opAlarm: state.Alarm, opAdd: state.MemberAdd, opRemove: state.MemberRemove, opUpdate: state.MemberUpdate, opPromote: state.MemberPromote, opPublish: state.Publish, opAddWitness: state.WitnessAdd,
 }
 
 // op is one operation of a client.

@@ -1,34 +1,8 @@
 // Package sim simulates clusters in one goroutine and injects faults. The clock,
 // the network, the disks and all random decisions are simulated. They depend only
 // on a seed, so each run can be repeated exactly. The code under test is real:
-// replica with its log and wal, state, watch, and the leader's leases. There are
-// no sockets and no api.
-//
-//	world_test.go    clock, events, trace, and the parameters of a run
-//	member_test.go   a member: process, log, table
-//	disk_test.go     the disk of a member, and what a crash leaves of it
-//	network_test.go  messages and snapshots
-//	connection_test.go  who can open connections to whom
-//	client_test.go   clients and their operations
-//	lease_test.go    leaders that expire leases, and the checks of their time
-//	watch_test.go    clients that watch, and the checks of their events
-//	users_test.go    users, roles and permissions: their changes, and the model's rules
-//	spare_test.go    leaders that replace lost members by themselves
-//	leadership_test.go  preferred leaders, slow disks, leaders that cannot commit, fairness
-//	reads_test.go    linearizable reads at members that have missed an election
-//	witness_test.go  clusters with a witness
-//	nemesis_test.go  faults
-//	ambush_test.go   faults that wait for a message: crashes after a send, stalls in an election
-//	restart_test.go  requests to members that start, and the checks of what they serve
-//	identity_test.go  histories and runs: which members connect, and which must stop
-//	accident_test.go  emptied, rolled-back and cloned disks, and second bootstraps
-//	matrix_test.go   the same accidents on one voter, a majority and all voters
-//	oracle_test.go   the committed log, applied to a model of the store, and checks of each member
-//	model_test.go    the model
-//	node_test.go     the model's v2 API
-//	history_test.go  checks of the clients' history after a run
-//	follow_test.go   a cluster that follows another one, with goroutines in simulated time
-//	sim_test.go      the tests
+// replica with its log and wal, state, watch, and the leader's leases, hand-overs and
+// replacements. There are no sockets and no api.
 //
 // Faults are: processes that are killed, paused or stopped; power losses, after which each unsynced
 // sector of 512 bytes is kept, lost, partly written, zero or random; disks that fail, are full or slow;

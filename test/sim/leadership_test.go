@@ -1,73 +1,12 @@
 package sim
 
 import (
-	"context"
-	"log/slog"
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/rules/successor"
-	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 )
-
-// traits is what the member knows of a voter for the choice of a successor.
-func (m *member) traits(id uint64) successor.Traits {
-	o := m.w.member(id)
-	if o == nil {
-		return successor.Traits{Unreachable: true}
-	}
-	return successor.Traits{Witness: o.witness, Priority: o.priority, Unreachable: m.w.network.cut[link{m.id, id}]}
-}
-
-// startPlacement runs the leader's tasks that move leadership to a preferred member and off a slow disk.
-func (m *member) startPlacement(ctx context.Context, term state.Term) {
-	a := leader.NewAutopilot(nil)
-	a.View, a.Clock, a.Log = m.state.View, laterClock{leaderCluster{m}}, slog.New(slog.DiscardHandler)
-	// The model has no events. A barrier stands in for their record, so tasks cannot pause each other.
-	a.Propose = func(ctx context.Context, _ state.Command) error { return leaderCluster{m}.Barrier(ctx) }
-	transfer := func(mark string) func(context.Context, state.MemberID) error {
-		return func(ctx context.Context, to state.MemberID) error {
-			m.w.mark(mark)
-			call := m.step.TransferLeader(uint64(to))
-			m.scheduleRound()
-			m.await(ctx, func() bool { _, _, done := call.Outcome(); return done })
-			_, err, _ := call.Outcome()
-			return err
-		}
-	}
-	self := state.MemberID(m.id)
-	preferred := leader.Preferred{Autopilot: a, Self: self, Voters: m.voters, Transfer: transfer("leadership returns to the preferred member")}
-	disk := leader.SlowDisk{Autopilot: a, Self: self, Transfer: transfer("leadership leaves a slow disk")}
-	disk.Syncs = func(_ context.Context, id state.MemberID) (leader.Syncs, error) {
-		if o := m.w.member(uint64(id)); o == m || m.reaches(o) {
-			return o.syncs, nil
-		}
-		return leader.Syncs{}, context.DeadlineExceeded
-	}
-	m.startCoroutine(func() { _ = preferred.Run(ctx, term) }) // both return when ctx ends
-	m.startCoroutine(func() { _ = disk.Run(ctx, term) })
-}
-
-// laterClock is long after the epoch, which the autopilot takes for the time of an event that never happened.
-type laterClock struct{ leaderCluster }
-
-func (c laterClock) Now() time.Time { return c.leaderCluster.Now().AddDate(1, 0, 0) }
-
-func (m *member) voters(context.Context) []leader.Voter {
-	status := m.r.Status()
-	all := []leader.Voter{{ID: state.MemberID(m.id), Priority: m.priority, Syncs: m.syncs}}
-	for _, p := range status.Progress {
-		if o := m.w.member(p.ID); !p.Learner && !o.witness && m.reaches(o) {
-			all = append(all, leader.Voter{
-				ID: state.MemberID(p.ID), Priority: o.priority, CaughtUp: p.Match+1000 >= status.Commit,
-				Syncs: o.syncs, Synced: p.Match, Committed: status.Commit, Losses: p.Losses,
-			})
-		}
-	}
-	return all
-}
 
 // calm gives a world three or five members, default timeouts, a light load and no faults.
 func (w *world) calm(traffic time.Duration) {
@@ -105,7 +44,7 @@ func runFewSeeds(t *testing.T, change func(*world), marks ...string) {
 	}
 }
 
-// TestPlacementSeeds runs the tasks that move leadership under all faults.
+// TestPlacementSeeds runs the task that decides hand-overs under all faults.
 func TestPlacementSeeds(t *testing.T) {
 	runFewSeeds(t, func(w *world) {
 		if w.seed%3 == 0 {
@@ -115,7 +54,9 @@ func TestPlacementSeeds(t *testing.T) {
 		for _, m := range w.members {
 			m.priority = w.fate.IntN(3)
 		}
-	}, "leadership returns to the preferred member")
+		w.after(w.traffic/2, func() { w.nemesis.leader().leave(func(error) {}) })
+		w.after(w.traffic*3/4, func() { w.nemesis.leader().moveLeader(w.nemesis.any(), func(error) {}) })
+	}, returnsToPreferred, "an operator moves leadership", "a leader leaves")
 }
 
 // TestCrashLoopSeeds kills the preferred member every 13 seconds.
@@ -139,7 +80,7 @@ func TestCrashLoopSeeds(t *testing.T) {
 				w.fail("%v has led in %d terms", preferred, led)
 			}
 		})
-	}, "leadership returns to the preferred member")
+	}, returnsToPreferred)
 }
 
 // TestSlowDiskSeeds makes the disk of the preferred leader several times slower than the others.

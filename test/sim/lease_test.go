@@ -260,7 +260,7 @@ func (m *member) startLeaderTasks() {
 		m.startAutopilot(ctx, term)
 	}
 	if m.w.placement {
-		m.startPlacement(ctx, term)
+		m.startCoroutine(func() { _ = m.handover.Run(ctx, term) }) // returns when ctx ends
 	}
 	m.startCoroutine(func() {
 		if err := m.deadlines.Run(ctx, term); err != nil && ctx.Err() == nil {

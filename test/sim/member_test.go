@@ -51,6 +51,7 @@ type member struct {
 	leases        *leader.Leases
 	deadlines     *leader.Deadlines
 	leadership    *leader.Leadership
+	handover      *leader.Handover
 	leadingTerm   state.Term // 0: it does not lead
 	leaderTask    leaderTask
 	ctx           context.Context // ends with the process
@@ -167,6 +168,7 @@ func (m *member) open() error {
 		Lookahead: leaderCluster{m}.lookahead,
 	}, m.leadership, leaderCluster{m})
 	m.deadlines = leader.NewDeadlines(leader.DeadlineOptions{Batch: w.expiryBatch, Clock: leaderCluster{m}}, leaderCluster{m})
+	m.handover = m.newHandover()
 	v := m.state.View()
 	m.opened, m.membership = v.Index, v
 	m.membershipDelay = 0
@@ -182,7 +184,7 @@ func (m *member) open() error {
 			KeepEntries:  w.keepEntries,
 			AwaitedBytes: 16 << 10, // members also need a second snapshot
 		},
-		Core:              replica.CoreOptions{ElectionTicks: w.electionTicks, Witness: m.witness, Traits: m.traits},
+		Core:              replica.CoreOptions{ElectionTicks: w.electionTicks, Witness: m.witness, Traits: m.handover.Traits},
 		CampaignEarly:     w.seed%2 == 0,
 		Tick:              w.tick,
 		Transport:         m,
@@ -328,7 +330,7 @@ func (m *member) tick(n int) {
 	m.stopIfRemoved()
 }
 
-// updateMembership does what Member.updateMembership does in package member: the
+// updateMembership does what membership.updateMembership does in package member: the
 // network receives a change of the members when it is durable, and not while a
 // removed member leads.
 func (m *member) updateMembership() {

@@ -265,6 +265,7 @@ func (m *model) do(q any) string {
 			break
 		}
 		response = m.put(q)
+	case *commandpb.TimestampRequest: // changes no keys
 	case *pb.DeleteRangeRequest:
 		response = m.delete(q)
 	case *pb.TxnRequest:

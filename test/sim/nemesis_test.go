@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/format/commandpb"
+	"github.com/kvorum/kvorum/internal/rules/successor"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 )
@@ -342,8 +343,12 @@ func peerURL(n uint64) string { return fmt.Sprint("http://", n) }
 func caughtUp(leader *member, id uint64) bool {
 	s := leader.r.Status()
 	return slices.ContainsFunc(s.Progress, func(p replica.Progress) bool {
-		return p.ID == id && p.Active && p.Match >= s.Commit-s.Commit/10
+		return p.ID == id && p.Active && learnerPosition(s, p).ReadyOnRequest()
 	})
+}
+
+func learnerPosition(s *replica.Status, p replica.Progress) successor.Learner {
+	return successor.Learner{CaughtUp: p.CaughtUp, Match: p.Match, Commit: s.Commit}
 }
 
 // propose proposes a member change, together with raft's configuration change if

@@ -20,6 +20,8 @@ type network struct {
 
 	connections connections
 
+	observe func(*pb.Message) // called for each message that is sent; nil: nothing
+
 	arrived map[link]int // number of the newest message that has arrived
 
 	messages, lost, snapshots int
@@ -51,6 +53,9 @@ func (n *network) send(m *member, msg *pb.Message) {
 	w := n.w
 	l := link{m.id, msg.GetTo()}
 	n.messages++
+	if n.observe != nil {
+		n.observe(msg)
+	}
 	if m.id == n.narrow && msg.GetType() == pb.MsgApp && len(msg.Entries) > 0 {
 		return
 	}

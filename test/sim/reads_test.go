@@ -3,6 +3,8 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 // strandLeader cuts the leader and one other member off from the rest, which soon elect another leader
@@ -51,4 +53,40 @@ func TestReadSeeds(t *testing.T) {
 			w.after(w.election()*2, w.nemesis.addSpare)
 		}
 	})
+}
+
+// TestLateResponseSeeds restarts a follower within a term. The responses to the reads of its first process then reach the
+// second one, which counts its requests from the start again. It must not take them for its own: its disk is slow, so it
+// would serve old data.
+func TestLateResponseSeeds(t *testing.T) {
+	runFewSeeds(t, func(w *world) {
+		w.calm(12 * time.Second)
+		w.think = 50 * time.Millisecond
+		w.after(4*time.Second, func() {
+			from, m := w.nemesis.leader(), w.anyFollower()
+			first := m.run
+			var late []*raftpb.Message
+			w.network.observe = func(msg *raftpb.Message) {
+				switch {
+				case m.run == first && msg.GetType() == raftpb.MsgReadIndexResp && msg.GetTo() == m.id:
+					late = append(late, msg)
+				case m.run != first && msg.GetType() == raftpb.MsgReadIndex && msg.GetFrom() == m.id:
+					for _, response := range late {
+						w.mark("response to an earlier process")
+						w.network.carry(from, link{from.id, m.id}, response, 0)
+					}
+				}
+			}
+			read := func() { (&client{w: w, id: 1004, stopped: true, member: m, login: certificate("root")}).begin(opRange) }
+			for i := range 40 {
+				w.after(time.Duration(i)*50*time.Millisecond, read)
+				w.after(3*time.Second+time.Duration(i)*100*time.Millisecond, read)
+			}
+			w.after(2500*time.Millisecond, func() {
+				m.end(false)
+				m.writeExtra = 200 * time.Millisecond
+				m.start()
+			})
+		})
+	}, "response to an earlier process")
 }

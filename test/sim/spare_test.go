@@ -46,7 +46,7 @@ func (m *member) health(context.Context) (all []leader.MemberHealth) {
 			h.Name = o.String()
 		}
 		h.Answers = slices.ContainsFunc(w.membership(), func(via *member) bool { return (via == m || m.reaches(via)) && via.reaches(o) })
-		h.CaughtUp = slices.ContainsFunc(status.Progress, func(p replica.Progress) bool { return p.ID == o.id && p.Match+10 >= status.Commit })
+		h.CaughtUp = slices.ContainsFunc(status.Progress, func(p replica.Progress) bool { return p.ID == o.id && learnerPosition(status, p).ReadyAsSpare() })
 		all = append(all, h)
 	}
 	return all
@@ -74,6 +74,11 @@ func (m *member) changeMember(ctx context.Context, c state.Command) error {
 	if w.fate.IntN(4) == 0 {
 		w.nemesis.crashDuring(m, w.member(id))
 	}
+	return m.awaitCommand(ctx, o)
+}
+
+// awaitCommand waits for a command of a leader's task. A refusal is an error.
+func (m *member) awaitCommand(ctx context.Context, o *op) error {
 	m.await(ctx, func() bool { return o.done })
 	if !o.done {
 		if o.pending.Cancel(); !o.poll() {

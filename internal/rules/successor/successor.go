@@ -1,5 +1,5 @@
-// Package successor ranks the voters that could take over from a leader. Every hand-over uses
-// this ranking, whatever its reason. The functions are pure.
+// Package successor defines when a follower is caught up, and ranks the voters that could take over
+// from a leader. Every hand-over uses both, whatever its reason. The package has no clock and does no I/O.
 package successor
 
 import (
@@ -31,7 +31,7 @@ func (t Traits) MayLead() bool { return !t.Witness && !t.Corrupt }
 type Candidate struct {
 	ID uint64
 	Traits
-	Behind bool   // it would have to catch up first
+	Behind bool   // it is not caught up; see Commits
 	Match  uint64 // the last entry that it has synced
 }
 
