@@ -33,8 +33,8 @@ func (o *Options) checkLogExists() error {
 }
 
 // openTable opens the table, read-only unless this start creates it.
-func (o *Options) openTable(s *storage, failed tableFailure) (*state.Machine, error) {
-	options := o.stateOptions(guardedFS{o.FS, s.lost}, failed)
+func (o *Options) openTable(s *storage) (*state.Machine, error) {
+	options := o.stateOptions(guardedFS{o.FS, s.lost}, s.tableFailed)
 	options.ReadOnly = !o.Fresh || o.Restored
 	options.Damaged = s.reportDamage
 	options.Working = func(what string, begins bool) {
@@ -86,8 +86,8 @@ func (m *Member) activate(log replica.LogSummary) error {
 	if log.Mark.Index > uint64(view.Index) {
 		// Either a crash has interrupted the restore of a snapshot, or the table has lost data.
 		at := &raftpb.SnapshotMetadata{Index: &log.Mark.Index, Term: &log.Mark.Term}
-		file := o.FS.PathJoin(m.received.dir, peer.SnapshotFile(at))
-		if err := m.received.check(m.machine, at, file); err != nil {
+		file := o.FS.PathJoin(m.snapshots.received.dir, peer.SnapshotFile(at))
+		if err := m.snapshots.received.check(m.machine, at, file); err != nil {
 			err = fmt.Errorf("it is at entry %d, but the log continues entry %d: %w", view.Index, log.Mark.Index, err)
 			return o.unusableTable(err, view)
 		}
@@ -102,14 +102,14 @@ func (m *Member) activate(log replica.LogSummary) error {
 }
 
 // watchDirectory is the last step of a start. From then on, damage and loss stop the member.
-func (m *Member) watchDirectory() error {
-	if m.o.Dir != "" {
-		d, err := openDirectory(m.o.Dir, m.o.State.Dir, m.o.Replica.Log.WAL.Dir)
+func (s *storage) watchDirectory(o *Options) error {
+	if o.Dir != "" {
+		d, err := openDirectory(o.Dir, o.State.Dir, o.Replica.Log.WAL.Dir)
 		if err != nil {
 			return err
 		}
-		m.storage.directory.Store(d)
+		s.directory.Store(d)
 	}
-	m.storage.opened.Store(true)
+	s.opened.Store(true)
 	return nil
 }

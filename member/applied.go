@@ -24,15 +24,14 @@ type applied struct {
 	deadlines *leader.Deadlines
 	received  receivedSnapshots
 	hub       *watch.Hub
-	history   *notifier // the history ID may have been committed
 	metrics   *metrics
 	latency   *latency.Recorder
 	tracer    *tracing.Tracer // may be nil
 	slow      time.Duration   // duration of an apply beyond which onSlow is called
 	onSlow    func(took time.Duration, entries int)
 
-	storeHistory func()
-	usersChanged func(*state.View) // may be nil; see ObserveUsers
+	observeLineage func(before *state.View) // see identity.observe
+	usersChanged   func(*state.View)        // may be nil; see ObserveUsers
 
 	// Each has the capacity 1.
 	membersChanged chan struct{}
@@ -77,7 +76,7 @@ func (a *applied) Apply(entries []replica.Entry) ([]state.Outcome, error) {
 	a.leases.Observe(outcomes)
 	a.deadlines.Observe(before, a.machine.View())
 	a.observeMembers(before)
-	a.observeHistory(before)
+	a.observeLineage(before)
 	a.endWatchesIfCorrupt(before)
 	a.count(outcomes, time.Since(began))
 	a.metrics.txns.Add(txns)
@@ -87,7 +86,7 @@ func (a *applied) Apply(entries []replica.Entry) ([]state.Outcome, error) {
 	}
 	index, durable := a.machine.Applied()
 	if a.unflushed.Add(size) >= a.flushBytes || index-durable >= a.flushEntries {
-		notify(a.flush)
+		a.requestFlush()
 	}
 	ended := time.Now()
 	for _, e := range entries {
@@ -212,7 +211,7 @@ func (a *applied) Restore(m replica.Mark) error {
 	a.recheckWatches(before) // before Restore, after which streams read the new history
 	a.hub.Restore(a.machine.View().Revision)
 	a.observeMembers(before)
-	a.observeHistory(before)
+	a.observeLineage(before)
 	a.endWatchesIfCorrupt(before)
 	notify(a.compacted)
 	return nil
@@ -239,6 +238,9 @@ func (a *applied) endWatchesIfCorrupt(before *state.View) {
 		a.hub.End(fault.Corrupt)
 	}
 }
+
+// requestFlush asks for the table to be made durable soon.
+func (a *applied) requestFlush() { notify(a.flush) }
 
 func notify(c chan struct{}) {
 	select {

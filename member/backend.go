@@ -2,21 +2,25 @@ package member
 
 import (
 	"context"
-	"encoding/binary"
 	"slices"
 	"time"
 
-	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/backend"
+	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/tracing"
 	"github.com/kvorum/kvorum/watch"
 )
 
+// The methods in this file are the API of a member. They delegate to its parts.
+
+var _ backend.Scrubber = (*Member)(nil)
+
+// Propose returns the outcome of a command once it is committed and applied here.
 func (m *Member) Propose(ctx context.Context, command []byte) (state.Outcome, error) {
 	if m.o.Tracer != nil && m.machine.View().SupportsTrace() {
 		if span := tracing.EncodeSpan(ctx); span != nil {
@@ -30,36 +34,25 @@ func (m *Member) Propose(ctx context.Context, command []byte) (state.Outcome, er
 	return m.replica.Propose(ctx, command)
 }
 
+// ProposeAll proposes the commands of a batch. It does not block.
 func (m *Member) ProposeAll(b *backend.Batch) { m.replica.ProposeAll(b, b.Messages()) }
-
-func (m *Member) Configure(ctx context.Context, command []byte, change backend.Change) (state.Outcome, error) {
-	if change.Vote == backend.NoMember {
-		if err := m.keepsData(ctx, change.Member); err != nil {
-			return state.Outcome{}, err
-		}
-	}
-	kind := map[backend.Vote]raftpb.ConfChangeType{
-		backend.NoMember: raftpb.ConfChangeRemoveNode,
-		backend.Learner:  raftpb.ConfChangeAddLearnerNode,
-		backend.Voter:    raftpb.ConfChangeAddNode,
-	}[change.Vote]
-	return m.replica.Configure(ctx, &raftpb.ConfChangeV2{
-		Changes: []*raftpb.ConfChangeSingle{{Type: kind.Enum(), NodeId: proto.Uint64(uint64(change.Member))}},
-		Context: command,
-	})
-}
 
 // SetWaiting changes how many commands may wait for the cluster, and their size.
 func (m *Member) SetWaiting(commands int, bytes int64) { m.replica.SetWaiting(commands, bytes) }
 
+// Barrier returns when everything that was committed before the call is applied here.
 func (m *Member) Barrier(ctx context.Context) error { return m.replica.Barrier(ctx) }
 
+// BarrierAll is Barrier for the reads of a batch. It does not block.
 func (m *Member) BarrierAll(b *backend.Batch) { m.replica.BarrierAll(b, b.Len()) }
 
+// View returns the current state.
 func (m *Member) View() *state.View { return m.machine.View() }
 
+// Hub returns the source of watch events.
 func (m *Member) Hub() *watch.Hub { return m.hub }
 
+// Status returns what this member knows of the cluster. It does not block.
 func (m *Member) Status() backend.Status {
 	s := m.replica.Status()
 	status := backend.Status{
@@ -68,186 +61,177 @@ func (m *Member) Status() backend.Status {
 		Leader:    state.MemberID(s.Leader),
 		CutOff:    s.CutOff(),
 		Learner:   slices.Contains(s.Learners, s.ID),
-		Replica:   m.isReadReplica(),
-		Stale:     m.stale(),
+		Replica:   m.freshness.isReadReplica(),
+		Stale:     m.freshness.stale(),
 		Term:      state.Term(s.Term),
 		Committed: state.Index(s.Commit),
 		Applied:   state.Index(s.Applied),
-		Stall:     m.stall(),
+		Stall:     m.progress.stall(),
 	}
 	if s.Recovery != replica.Recovered {
 		status.Recovery, status.Isolated = s.RecoveryChanged(), s.Recovery == replica.Isolated
-	} else if m.awaitsFirstRaise() {
-		status.Recovery = m.firstRaise
+	} else if m.upgrades.awaitsFirstRaise() {
+		status.Recovery = m.upgrades.firstRaise
 	}
 	return status
 }
 
-func (m *Member) Traffic() backend.Traffic {
-	t := backend.Traffic{Sent: m.traffic.sent.Load(), Received: m.traffic.received.Load()}
-	status := m.replica.Status()
-	if status.Leader != 0 {
-		t.LeaderSince = time.Now().Add(-time.Duration(m.replica.TicksSinceElection()) * m.o.Replica.Tick)
-	}
-	if m.peers != nil {
-		for _, s := range m.peers.Status() {
-			p := backend.PeerTraffic{
-				ID:   state.MemberID(s.ID),
-				Last: s.RoundTrip, Mean: s.RoundTrips.Mean(), Deviation: s.RoundTrips.Deviation(), Min: s.RoundTrips.Min, Max: s.RoundTrips.Max,
-				Answered: s.RoundTrips.Count, Lost: s.LostMessages,
-				Connected: !s.Active.IsZero(), LastAnswer: s.LastAnswer, ClockAhead: s.ClockAhead,
-			}
-			for _, follower := range status.Progress {
-				if follower.ID == s.ID {
-					p.Log = state.Index(follower.Match)
-				}
-			}
-			t.Peers = append(t.Peers, p)
-		}
-	}
-	return t
-}
-
+// ExpiredNodes returns how many v2 keys have expired since the start.
 func (m *Member) ExpiredNodes() uint64 { return m.applied.expiredNodes.Load() }
 
 // Snapshot returns a snapshot for a backup. Just after a bootstrap or restore, it waits for the history ID.
 func (m *Member) Snapshot() (*state.Snapshot, error) {
-	m.awaitHistory()
+	m.identity.awaitLineage()
 	return m.machine.Snapshot()
 }
 
+// Size returns the size of the stored data in bytes, and how much of it is in use.
 func (m *Member) Size() (total, used int64) { return m.machine.Size() }
 
-func (m *Member) Defragment(ctx context.Context) error {
-	began := time.Now()
-	m.metrics.defragmenting.Add(1)
-	defer m.metrics.defragmenting.Add(-1)
-	err := m.machine.Defragment(ctx)
-	m.metrics.defragSeconds.Observe(time.Since(began).Seconds())
-	return err
-}
+// Defragment rewrites the table, so that its files shrink.
+func (m *Member) Defragment(ctx context.Context) error { return m.maintenance.defragment(ctx) }
 
 // ReclaimDisk defragments the table if that frees at least threshold bytes.
 func (m *Member) ReclaimDisk(ctx context.Context, threshold int64) error {
-	total, _ := m.machine.Size()
-	free := m.machine.DiskBytes() - total
-	if free < threshold {
-		m.o.Log.Info("Skipping defragmentation", "free-bytes", free, "threshold-bytes", threshold)
-		return nil
-	}
-	m.o.Log.Info("defragmenting", "free-bytes", free, "threshold-bytes", threshold)
-	return m.Defragment(ctx)
+	return m.maintenance.reclaim(ctx, threshold)
 }
 
-// MoveLeader transfers leadership because an operator wants that. It stays there, whatever the priorities of the members are.
-func (m *Member) MoveLeader(ctx context.Context, to state.MemberID) error {
-	if s := m.replica.Status(); s.Leader == s.ID && uint64(to) != s.ID && slices.Contains(s.Voters, uint64(to)) && m.traits(uint64(to)).MayLead() {
-		m.obey(ctx, state.Term(s.Term), to)
-	}
-	return m.transferLeader(ctx, to)
+// WaitSwept returns when everything that was superseded before a compaction at rev is removed.
+func (m *Member) WaitSwept(ctx context.Context, rev state.Revision) error {
+	return m.maintenance.waitSwept(ctx, rev)
 }
 
-func (m *Member) transferLeader(ctx context.Context, to state.MemberID) error {
-	s := m.replica.Status()
-	switch {
-	case s.Leader != s.ID:
-		return fault.NotLeader
-	case uint64(to) == s.ID:
-		return nil
-	}
-	m.checkpointLeases(ctx)
-	return m.replica.TransferLeader(ctx, uint64(to))
+// StartScrub starts a scrub on every member, or on none if one is not ready.
+func (m *Member) StartScrub(ctx context.Context) ([]backend.Scrub, error) {
+	return m.scrubber.startAll(ctx)
 }
 
-func (m *Member) ReachableSince(id state.MemberID) time.Time {
-	if m.peers != nil {
-		for _, s := range m.peers.Status() {
-			if s.ID == uint64(id) {
-				return s.Active
-			}
-		}
-	}
-	return time.Time{}
+// Scrubs returns the state of the last scrub on every member.
+func (m *Member) Scrubs(ctx context.Context) []backend.Scrub {
+	return m.scrubber.callAll(ctx, scrubStatus)
 }
 
-// callCaughtUp is a call to the leader. Request: the id of a learner, 8 bytes,
-// big endian. Response: empty, or an error.
-const callCaughtUp = "caught-up"
+// CompareWithPeers returns an error if the data of this member differs from that of the other members. It skips
+// members that do not respond or are known to be corrupt.
+func (m *Member) CompareWithPeers(ctx context.Context) error {
+	return m.checksums.compareWithPeers(ctx)
+}
 
-// leaderTries is how often the leader is called: it may have changed in the
-// meantime.
-const leaderTries = 3
+// RareChanges returns the last changes that are probably made by people, the newest first.
+func (m *Member) RareChanges() []backend.RareChange {
+	changes, err := m.rare.list(m.view)
+	if err != nil {
+		m.log.Debug("could not read the last changes of keys", "error", err)
+	}
+	return changes
+}
 
+// ObserveUsers calls f with the current view, and then from the apply loop whenever users, roles or administrative
+// records have changed. f must not block. ObserveUsers must be called before Run.
+func (m *Member) ObserveUsers(f func(*state.View)) {
+	m.applied.usersChanged = f
+	f(m.View())
+}
+
+// AwaitReplica returns once a read replica has caught up for the first time, or ctx ends.
+func (m *Member) AwaitReplica(ctx context.Context) { m.freshness.awaitFirst(ctx) }
+
+// Renew renews leases and returns their TTL in seconds, or 0 for those that do
+// not exist. It fails after an election timeout if this member is cut off from a quorum, so
+// that the client has time to renew them through another member.
+func (m *Member) Renew(ctx context.Context, ids []state.LeaseID) ([]int64, error) {
+	return m.expiry.renewals.call(ctx, ids)
+}
+
+// Remaining returns the remaining TTL of leases in seconds, or -1 for those that do not exist.
+func (m *Member) Remaining(ctx context.Context, ids []state.LeaseID) ([]int64, error) {
+	return m.expiry.remainders.call(ctx, ids)
+}
+
+// SortByEnd sorts leases by the time at which they expire, if this member leads.
+func (m *Member) SortByEnd(ids []state.LeaseID) { m.expiry.leases.SortByEnd(ids) }
+
+// Configure is Propose for a command that changes the membership.
+func (m *Member) Configure(ctx context.Context, command []byte, change backend.Change) (state.Outcome, error) {
+	return m.changes.configure(ctx, command, change)
+}
+
+// CaughtUp returns an error unless a learner has enough of the leader's log to be promoted.
 func (m *Member) CaughtUp(ctx context.Context, learner state.MemberID) error {
-	_, err := m.CallLeader(ctx, callCaughtUp, binary.BigEndian.AppendUint64(nil, uint64(learner)), m.handleCaughtUp)
-	return err
+	return m.changes.checkPromotion(ctx, learner)
+}
+
+// MoveLeader transfers leadership because an operator wants that. It stays there, whatever the priorities of the
+// members are.
+func (m *Member) MoveLeader(ctx context.Context, to state.MemberID) error {
+	return m.handover.Move(ctx, to)
+}
+
+// TransferLeadership transfers leadership to the best successor. It does nothing if this
+// member does not lead, or if no other voter is suitable.
+func (m *Member) TransferLeadership(ctx context.Context) error { return m.handover.Leave(ctx) }
+
+// SetAutopilot changes the settings of the autopilot.
+func (m *Member) SetAutopilot(s leader.AutopilotSettings) { m.autopilot.Set(s) }
+
+// AutopilotPlans returns what the autopilot is going to do if this member leads.
+func (m *Member) AutopilotPlans() (plans []backend.Plan) {
+	for _, p := range m.autopilot.Plans() {
+		plans = append(plans, backend.Plan{Action: string(p.Action), Member: p.Member, Text: p.Text})
+	}
+	return plans
+}
+
+// SetHoldFormat changes whether the cluster keeps the format of its state, so that members can go
+// back to an earlier version.
+func (m *Member) SetHoldFormat(hold bool) { m.hold.set(hold) }
+
+// Publication returns the request of the command Publish, with which this member announces its start.
+func (m *Member) Publication(name string, clientURLs []string) *pb.Member {
+	return m.identity.publication(name, clientURLs)
+}
+
+// Confirm is the Barrier of a health probe. It does not wait for a long apply, but fails on a hung or lagging member.
+func (m *Member) Confirm(ctx context.Context) error { return m.progress.confirm(ctx) }
+
+// Describe sets the function that adds to the facts of this member what only its server knows. It must
+// be called before Run.
+func (m *Member) Describe(add func(*health.Facts)) { m.facts.describe = add }
+
+// BriefFacts returns what this member knows of itself without its server. It does not block.
+func (m *Member) BriefFacts() health.Facts { return m.facts.brief() }
+
+// Facts returns what this member and its server know of it.
+func (m *Member) Facts() health.Facts { return m.facts.full() }
+
+// FactsOf asks another member for its facts.
+func (m *Member) FactsOf(ctx context.Context, id state.MemberID) (health.Facts, error) {
+	return m.facts.ask(ctx, id)
+}
+
+// Traffic returns the number of replication messages, and the condition of the connection to each member.
+func (m *Member) Traffic() backend.Traffic { return m.transport.traffic() }
+
+// ReachableSince returns when the connection to a member was opened, or the zero time if there is none.
+func (m *Member) ReachableSince(id state.MemberID) time.Time { return m.reachableSince(id) }
+
+// ReachedAt returns at which of the addresses other members reach this one. If there are no others, this
+// member tries them itself.
+func (m *Member) ReachedAt(ctx context.Context, addresses []string) []string {
+	return reachability{&m.node}.reachedAt(ctx, addresses)
 }
 
 // CallLeader calls a method of the leader. If that is this member, it calls local.
-func (m *Member) CallLeader(ctx context.Context, method string, body []byte, local func(context.Context, []byte) ([]byte, error)) (response []byte, err error) {
-	for range leaderTries {
-		s := m.replica.Status()
-		switch s.Leader {
-		case 0:
-			return nil, fault.NoLeader
-		case s.ID:
-			return local(ctx, body)
-		}
-		response, err = m.peers.Call(ctx, s.Leader, method, body)
-		if fault.Of(err) != fault.NotLeader {
-			break
-		}
-	}
-	return response, err
+func (m *Member) CallLeader(ctx context.Context, method string, body []byte, local func(context.Context, []byte) ([]byte, error)) ([]byte, error) {
+	return m.callLeader(ctx, method, body, local)
 }
 
 // Call calls a method of another member.
 func (m *Member) Call(ctx context.Context, to state.MemberID, method string, body []byte) ([]byte, error) {
-	if m.peers == nil {
-		return nil, fault.MemberNotFound
-	}
-	return m.peers.Call(ctx, uint64(to), method, body)
+	return m.call(ctx, to, method, body)
 }
 
 // Handle registers a method that other members can call. It must be called before Run.
 func (m *Member) Handle(method string, h func(context.Context, []byte) ([]byte, error)) {
-	if m.peers != nil {
-		m.peers.Handle(method, func(ctx context.Context, _ uint64, body []byte) ([]byte, error) { return h(ctx, body) })
-	}
-}
-
-func (m *Member) handleCaughtUp(ctx context.Context, body []byte) ([]byte, error) {
-	if len(body) != 8 {
-		return nil, fault.Malformed
-	}
-	return nil, m.caughtUp(ctx, state.MemberID(binary.BigEndian.Uint64(body)))
-}
-
-// caughtUp returns nil if a learner is active and has at least 90 % of this
-// leader's log.
-//
-// What the leader knows of a learner is as old as the last tick, and sometimes as
-// the last heartbeat. So it waits a few ticks before it refuses a learner that
-// has just caught up.
-func (m *Member) caughtUp(ctx context.Context, learner state.MemberID) error {
-	const ticks = 5
-	for i := 0; ; i++ {
-		s := m.replica.Status()
-		if s.Role != replica.Leader {
-			return fault.NotLeader
-		}
-		if slices.ContainsFunc(s.Progress, func(p replica.Progress) bool {
-			return p.ID == uint64(learner) && p.Active && p.Match >= s.Commit-s.Commit/10
-		}) {
-			return nil
-		}
-		if i == ticks {
-			return fault.LearnerNotReady
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(m.o.Replica.Tick):
-		}
-	}
+	m.handle(method, h)
 }

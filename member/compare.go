@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/leader"
+	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -22,21 +23,28 @@ const callChecksums = "sums"
 
 const checksumBytes = 4 * 8
 
-// comparisonTasks returns the tasks that find members with different data.
-func (m *Member) comparisonTasks() []leader.Task {
-	compare := leader.Comparison{View: m.View, Checksums: m.memberChecksums, Propose: m.propose, Log: m.o.Log}
+// checksums compares the data of the members.
+type checksums struct {
+	*node
+	hashSeconds *metric.Histogram
+}
+
+// tasks returns the leader's tasks that find members with different data. The arguments are the intervals between
+// comparisons of all keys, and of the keys after a compaction; 0 disables one.
+func (c checksums) tasks(corruptCheck, compactHashCheck time.Duration) []leader.Task {
+	compare := leader.Comparison{View: c.view, Checksums: c.of, Propose: c.propose, Log: c.log}
 	tasks := []leader.Task{compare.Run}
 	compare.Timeout = hashTimeout
-	if m.o.CorruptCheck > 0 {
-		compare.Name, compare.Interval = "periodic corruption check", m.o.CorruptCheck
-		compare.At = func() state.Revision { return m.View().Revision }
+	if corruptCheck > 0 {
+		compare.Name, compare.Interval = "periodic corruption check", corruptCheck
+		compare.At = func() state.Revision { return c.view().Revision }
 		tasks = append(tasks, compare.Run)
 	}
-	if m.o.CompactHashCheck > 0 {
-		compare.Name, compare.Interval = "compaction hash check", m.o.CompactHashCheck
+	if compactHashCheck > 0 {
+		compare.Name, compare.Interval = "compaction hash check", compactHashCheck
 		var last state.Revision
 		compare.At = func() state.Revision {
-			compacted := m.View().Compacted
+			compacted := c.view().Compacted
 			if compacted <= last {
 				return 0
 			}
@@ -51,14 +59,14 @@ func (m *Member) comparisonTasks() []leader.Task {
 // hashTimeout is how long a member may take to hash all its keys.
 const hashTimeout = time.Minute
 
-// memberChecksums returns the checksums of a member, which may be this one.
-func (m *Member) memberChecksums(ctx context.Context, id state.MemberID, at state.Revision) (leader.Checksums, error) {
-	if uint64(id) == m.o.ID {
-		return m.checksums(ctx, at)
+// of returns the checksums of a member, which may be this one.
+func (c checksums) of(ctx context.Context, id state.MemberID, at state.Revision) (leader.Checksums, error) {
+	if uint64(id) == c.id {
+		return c.own(ctx, at)
 	}
-	body := binary.BigEndian.AppendUint32(nil, m.View().Format)
+	body := binary.BigEndian.AppendUint32(nil, c.view().Format)
 	body = binary.BigEndian.AppendUint64(body, uint64(at))
-	response, err := m.peers.Call(ctx, uint64(id), callChecksums, body)
+	response, err := c.peers.Call(ctx, uint64(id), callChecksums, body)
 	if err != nil {
 		return nil, err
 	}
@@ -73,11 +81,11 @@ func (m *Member) memberChecksums(ctx context.Context, id state.MemberID, at stat
 	return sums, nil
 }
 
-func (m *Member) handleChecksums(ctx context.Context, _ uint64, body []byte) ([]byte, error) {
+func (c checksums) handleChecksums(ctx context.Context, _ uint64, body []byte) ([]byte, error) {
 	if len(body) != 4+8 {
 		return nil, fault.Malformed
 	}
-	sums, err := m.checksums(ctx, state.Revision(binary.BigEndian.Uint64(body[4:])))
+	sums, err := c.own(ctx, state.Revision(binary.BigEndian.Uint64(body[4:])))
 	if err != nil {
 		return nil, err
 	}
@@ -95,17 +103,17 @@ func (m *Member) handleChecksums(ctx context.Context, _ uint64, body []byte) ([]
 // from -1 on.
 const hashedKeys state.Revision = -2
 
-// checksums returns the stored checksums of this member. If at is not 0 and can
+// own returns the stored checksums of this member. If at is not 0 and can
 // still be read, they include the hash of the keys at that revision.
-func (m *Member) checksums(ctx context.Context, at state.Revision) (leader.Checksums, error) {
-	if m.View().Revision < at {
-		if err := m.Barrier(ctx); err != nil {
+func (c checksums) own(ctx context.Context, at state.Revision) (leader.Checksums, error) {
+	if c.view().Revision < at {
+		if err := c.replica.Barrier(ctx); err != nil {
 			return nil, err
 		}
 	}
-	view := m.View()
+	view := c.view()
 	sums := leader.Checksums{}
-	if view.Index == 0 || m.o.Witness {
+	if view.Index == 0 || c.witness {
 		return sums, nil // this member waits for a snapshot, or never has data
 	}
 	for _, mark := range view.Checksums() {
@@ -116,7 +124,7 @@ func (m *Member) checksums(ctx context.Context, at state.Revision) (leader.Check
 	}
 	began := time.Now()
 	hash, err := view.HashPairsUntil(ctx.Err, at)
-	m.metrics.hashSeconds.Observe(time.Since(began).Seconds())
+	c.hashSeconds.Observe(time.Since(began).Seconds())
 	switch {
 	case errors.Is(err, fault.Compacted), errors.Is(err, fault.FutureRevision):
 	case err != nil:
@@ -127,18 +135,18 @@ func (m *Member) checksums(ctx context.Context, at state.Revision) (leader.Check
 	return sums, nil
 }
 
-// CompareWithPeers returns an error if the data of this member differ from those
+// compareWithPeers returns an error if the data of this member differ from those
 // of the other members. It skips members that do not answer or are known to be
 // corrupt.
-func (m *Member) CompareWithPeers(ctx context.Context) error {
-	view := m.View()
-	own, err := m.checksums(ctx, view.Revision)
+func (c checksums) compareWithPeers(ctx context.Context) error {
+	view := c.view()
+	own, err := c.own(ctx, view.Revision)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, startComparisonTimeout)
 	defer cancel()
-	self := state.MemberID(m.o.ID)
+	self := c.self()
 	wrong, split, _ := leader.FindDifferent(view.Members(), func(id state.MemberID) (leader.Checksums, error) {
 		if id == self {
 			return own, nil
@@ -146,14 +154,14 @@ func (m *Member) CompareWithPeers(ctx context.Context) error {
 		if view.Corrupt(id) {
 			return nil, nil
 		}
-		sums, err := m.memberChecksums(ctx, id, view.Revision)
+		sums, err := c.of(ctx, id, view.Revision)
 		if err != nil {
-			m.o.Log.Warn("could not compare data with another member", "member-id", fmt.Sprintf("%x", uint64(id)), "error", err)
+			c.log.Warn("could not compare data with another member", "member-id", fmt.Sprintf("%x", uint64(id)), "error", err)
 		}
 		return sums, err
 	})
 	if split || slices.Contains(wrong, self) {
-		return fmt.Errorf("%x found data inconsistency with peers: this member does not start; %s", m.o.ID,
+		return fmt.Errorf("%x found data inconsistency with peers: this member does not start; %s", c.id,
 			rejoinAdvice)
 	}
 	return nil

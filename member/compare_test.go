@@ -23,11 +23,11 @@ func TestChecksums_EndWithTheirContext(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	if _, err := m.checksums(ctx, m.View().Revision); err != nil {
+	if _, err := m.checksums.own(ctx, m.View().Revision); err != nil {
 		t.Error(err)
 	}
 	cancel()
-	if _, err := m.checksums(ctx, m.View().Revision); !errors.Is(err, context.Canceled) {
+	if _, err := m.checksums.own(ctx, m.View().Revision); !errors.Is(err, context.Canceled) {
 		t.Errorf("after its end: %v", err)
 	}
 	if err := r.shutdown(); err != nil {

@@ -14,11 +14,11 @@ import (
 // --force-new-cluster. The dropped members may still be
 // a majority of those that they know, so they would be a second cluster, and clients would use both. A member that
 // is accepted by another voter goes on: then it belongs to a cluster that runs.
-func (m *Member) checkDropped(ctx context.Context) error {
-	if m.peers == nil || m.replica.Incarnation() == 1 {
+func (ms *membership) checkDropped(ctx context.Context) error {
+	if ms.peers == nil || ms.replica.Incarnation() == 1 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, m.electionTimeout()) // members that answer end it early
+	ctx, cancel := context.WithTimeout(ctx, ms.electionTimeout) // members that answer end it early
 	defer cancel()
 	type response struct {
 		id   uint64
@@ -27,13 +27,13 @@ func (m *Member) checkDropped(ctx context.Context) error {
 		err  error
 	}
 	responses, asked := make(chan response), 0
-	for _, one := range m.View().Members() {
-		if uint64(one.ID) == m.o.ID || one.Learner {
+	for _, one := range ms.view().Members() {
+		if uint64(one.ID) == ms.id || one.Learner {
 			continue
 		}
 		asked++
 		go func() {
-			_, err := m.peers.Probe(ctx, uint64(one.ID), one.PeerURLs)
+			_, err := ms.peers.Probe(ctx, uint64(one.ID), one.PeerURLs)
 			responses <- response{uint64(one.ID), fmt.Sprintf("%s (%s)", one.Name, strings.Join(one.PeerURLs, ",")),
 				one.PeerURLs, err}
 		}()
@@ -53,7 +53,7 @@ func (m *Member) checkDropped(ctx context.Context) error {
 			}
 		}
 	}
-	if accepted || by.id == 0 || removalConfirmed(m.replica.Status(), reporters) {
+	if accepted || by.id == 0 || removalConfirmed(ms.replica.Status(), reporters) {
 		return nil
 	}
 	return &AccidentError{Dropped, by.name + " has continued without this member", by.urls}

@@ -3,87 +3,122 @@ package member
 import (
 	"context"
 	"encoding/json"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/leader"
+	"github.com/kvorum/kvorum/metric"
+	"github.com/kvorum/kvorum/peer"
+	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/watch"
 )
 
-// Describe sets the function that adds to the facts of this member what only its server knows. It must
-// be called before Run.
-func (m *Member) Describe(add func(*health.Facts)) { m.describe = add }
+// facts collects what this member knows of itself for package health, and asks other members for theirs.
+type facts struct {
+	// Immutable once the member runs.
+	*node
+	spare       time.Duration // see Options
+	priority    int           // see Options
+	metrics     *metrics
+	syncSeconds *metric.Histogram // of the log
+	hub         *watch.Hub
+	progress    *progress
+	hold        *formatHold
+	disks       *disks
+	settings    func() leader.AutopilotSettings
+	lost        func() error        // see storage.lost
+	describe    func(*health.Facts) // see Member.Describe; nil: nothing to add
 
-// BriefFacts returns what this member knows of itself without its server. It does not block.
-func (m *Member) BriefFacts() health.Facts {
-	s := m.Status()
-	total, used := m.Size()
-	syncs, seconds, _ := m.syncSeconds.Read()
+	asker health.Asker
+}
+
+// brief returns what this member knows of itself without its server. It does not block.
+func (fs *facts) brief() health.Facts {
+	s := fs.replica.Status()
+	total, used := fs.machine.Size()
+	syncs, seconds, _ := fs.syncSeconds.Read()
 	f := health.Facts{
-		Term: uint64(s.Term), Committed: uint64(s.Committed), Total: total, Used: used,
-		Watchers: m.hub.Watchers(), Events: m.hub.Events(), Writes: m.metrics.puts.Value() + m.metrics.deletes.Value(),
-		Syncs: &health.Syncs{Count: syncs, Seconds: seconds}, Spare: m.o.Spare, HoldsFormat: m.holdsFormat(), Priority: m.o.Priority, Quota: m.autopilot.Settings().QuotaBytes,
-		InheritsHold: inheritsHold(m.View()), DiskFull: m.diskFull.Load(), Progress: m.progress(), History: m.View().Lineage.ID,
+		Term: s.Term, Committed: s.Commit, Total: total, Used: used,
+		Watchers: fs.hub.Watchers(), Events: fs.hub.Events(), Writes: fs.metrics.puts.Value() + fs.metrics.deletes.Value(),
+		Syncs: &health.Syncs{Count: syncs, Seconds: seconds}, DiskFull: fs.disks.full.Load(),
+		Spare: fs.spare, Priority: fs.priority, Quota: fs.settings().QuotaBytes,
+		HoldsFormat: fs.hold.holds(), InheritsHold: inheritsHold(fs.view()),
+		Progress: fs.progress.current(), History: fs.view().Lineage.ID,
 	}
-	if m.o.Witness {
-		f.LogFrom = m.replica.FirstIndex()
+	if fs.witness {
+		f.LogFrom = fs.replica.FirstIndex()
 	}
-	f.Leaderless = time.Duration(m.replica.TicksWithoutLeader()) * m.o.Replica.Tick
-	for _, one := range m.View().Members() {
-		if m.connected(uint64(one.ID)) {
+	f.Leaderless = time.Duration(fs.replica.TicksWithoutLeader()) * fs.tick
+	for _, one := range fs.view().Members() {
+		if fs.connected(uint64(one.ID)) {
 			f.Reaches = append(f.Reaches, uint64(one.ID))
 		}
 	}
-	if m.peers != nil {
-		for _, p := range m.peers.Status() {
-			if p.ReportsRemoval {
-				f.Removed = append(f.Removed, p.ID)
-			}
-			if p.DialError != nil {
-				f.Links = append(f.Links, health.Link{To: p.ID, Since: p.DialFailing, Error: p.DialError.Error(), Connected: !p.Active.IsZero()})
-			}
+	var peers []peer.Status
+	if fs.peers != nil {
+		peers = fs.peers.Status()
+	}
+	for _, p := range peers {
+		if p.ReportsRemoval {
+			f.Removed = append(f.Removed, p.ID)
+		}
+		if p.DialError != nil {
+			link := health.Link{To: p.ID, Since: p.DialFailing, Error: p.DialError.Error(), Connected: !p.Active.IsZero()}
+			f.Links = append(f.Links, link)
 		}
 	}
-	if s.Leader == s.Member {
-		f.Logs = map[uint64]uint64{uint64(s.Member): f.Committed}
-		for _, p := range m.Traffic().Peers {
-			f.Logs[uint64(p.ID)] = uint64(p.Log)
+	if s.Leader == s.ID {
+		f.Logs = map[uint64]uint64{s.ID: s.Commit}
+		for _, p := range peers {
+			f.Logs[p.ID] = progressOf(s, p.ID).Match
 		}
 	}
 	return f
 }
 
-// Facts returns what this member and its server know of it.
-func (m *Member) Facts() health.Facts {
-	f := m.BriefFacts()
-	if m.describe != nil {
-		m.describe(&f)
+// progressOf returns what a leader knows of the log of another member, or the zero value.
+func progressOf(s *replica.Status, id uint64) replica.Progress {
+	if i := slices.IndexFunc(s.Progress, func(p replica.Progress) bool { return p.ID == id }); i >= 0 {
+		return s.Progress[i]
+	}
+	return replica.Progress{}
+}
+
+// full returns what this member and its server know of it.
+func (fs *facts) full() health.Facts {
+	f := fs.brief()
+	if fs.describe != nil {
+		fs.describe(&f)
 	}
 	if f.Machine != nil {
-		f.Machine.DataLost = m.storage.lost() != nil
+		f.Machine.DataLost = fs.lost() != nil
 	}
 	return f
 }
 
-func (m *Member) handleFacts(_ context.Context, request []byte) ([]byte, error) {
+func (fs *facts) handleFacts(_ context.Context, request []byte) ([]byte, error) {
 	if string(request) == health.Brief {
-		return json.Marshal(m.BriefFacts())
+		return json.Marshal(fs.brief())
 	}
-	return json.Marshal(m.Facts())
+	return json.Marshal(fs.full())
 }
 
 // handleCondition answers the leader of an older version.
-func (m *Member) handleCondition(context.Context, []byte) ([]byte, error) {
-	return json.Marshal(m.BriefFacts())
+func (fs *facts) handleCondition(context.Context, []byte) ([]byte, error) {
+	return json.Marshal(fs.brief())
 }
 
-// FactsOf asks another member for its facts.
-func (m *Member) FactsOf(ctx context.Context, id state.MemberID) (health.Facts, error) {
-	return m.health.asker.Ask(ctx, uint64(id), m.callTo(id))
+// ask asks another member for its facts.
+func (fs *facts) ask(ctx context.Context, id state.MemberID) (health.Facts, error) {
+	return fs.asker.Ask(ctx, uint64(id), fs.callTo(id))
 }
 
-func (m *Member) callTo(id state.MemberID) health.Call {
+func (fs *facts) callTo(id state.MemberID) health.Call {
 	return func(ctx context.Context, method string, request []byte) ([]byte, error) {
-		return m.Call(ctx, id, method, request)
+		return fs.call(ctx, id, method, request)
 	}
 }
 
@@ -91,11 +126,27 @@ func (m *Member) callTo(id state.MemberID) health.Call {
 const briefTimeout = time.Second
 
 // askBriefly returns the facts of a member, this one included, that the autopilot needs.
-func (m *Member) askBriefly(ctx context.Context, id state.MemberID) (health.Facts, error) {
-	if uint64(id) == m.o.ID {
-		return m.BriefFacts(), nil
+func (fs *facts) askBriefly(ctx context.Context, id state.MemberID) (health.Facts, error) {
+	if uint64(id) == fs.id {
+		return fs.brief(), nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, briefTimeout)
 	defer cancel()
-	return health.AskBriefly(ctx, m.callTo(id))
+	return health.AskBriefly(ctx, fs.callTo(id))
+}
+
+// askAll returns the brief facts of each member, in the order of the view. They are empty for one that
+// does not respond.
+func (fs *facts) askAll(ctx context.Context, view *state.View) []health.Facts {
+	all := make([]health.Facts, len(view.Members()))
+	var calls sync.WaitGroup
+	for i, one := range view.Members() {
+		if uint64(one.ID) == fs.id || fs.connected(uint64(one.ID)) {
+			calls.Go(func() {
+				all[i], _ = fs.askBriefly(ctx, one.ID) // it may just have been lost
+			})
+		}
+	}
+	calls.Wait()
+	return all
 }

@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 
 	"github.com/kvorum/kvorum/state"
 )
@@ -11,21 +12,37 @@ import (
 // publishes it with its run, and the others take over the hold once it is removed. Members of earlier versions do
 // not record it, so it is published again whenever another member has started.
 
+// formatHold is whether this member keeps the cluster from raising its format.
+type formatHold struct {
+	bootstraps bool // this member is one of a new cluster's initial members, at its first start
+	wanted     atomic.Bool
+	changed    chan struct{} // capacity 1: announceHold may have work
+}
+
+func (h *formatHold) set(hold bool) {
+	h.wanted.Store(hold)
+	notify(h.changed)
+}
+
+// holds reports whether this member holds the format. A new cluster has nothing to go back
+// to, and begins with the first format.
+func (h *formatHold) holds() bool { return h.wanted.Load() && !h.bootstraps }
+
 // inheritsHold reports whether a removed member still holds the format.
 func inheritsHold(v *state.View) bool {
 	return slices.ContainsFunc(v.Runs(), func(r state.Run) bool { return r.HoldsFormat && v.Removed(r.Member) })
 }
 
 // announceHold publishes this member again when its hold has changed, or another member may not know of it.
-func (m *Member) announceHold(ctx context.Context) {
+func (i *identity) announceHold(ctx context.Context) {
 	var announced []state.Run // as of the last announcement
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-m.identity.get().announce:
+		case <-i.hold.changed:
 		}
-		view, own := m.View(), m.ownRun()
+		view, own := i.view(), i.ownRun()
 		recorded := view.Run(own.Member)
 		self, ok := view.Member(own.Member)
 		if !ok || recorded.Token != own.Token { // the first Publish of this run is still to come
@@ -34,13 +51,13 @@ func (m *Member) announceHold(ctx context.Context) {
 		if recorded == own && (!own.HoldsFormat || slices.Equal(announced, view.Runs()) && !inheritsHold(view)) {
 			continue
 		}
-		attempt, cancel := context.WithTimeout(ctx, m.electionTimeout())
-		command := state.Command{Kind: state.Publish, Request: m.Publication(self.Name, self.ClientURLs)}
-		if m.propose(attempt, command) == nil {
+		attempt, cancel := context.WithTimeout(ctx, i.electionTimeout)
+		command := state.Command{Kind: state.Publish, Request: i.publication(self.Name, self.ClientURLs)}
+		if i.propose(attempt, command) == nil {
 			announced = view.Runs()
 		} else {
 			<-attempt.Done()
-			notify(m.identity.get().announce)
+			notify(i.hold.changed)
 		}
 		cancel()
 	}

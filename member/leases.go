@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/leader"
+	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 )
@@ -23,65 +24,57 @@ const (
 	partialResults = 1
 )
 
-// Renew renews leases and returns their TTL in seconds, or 0 for those that do
-// not exist. It fails after an election timeout if this member is cut off from a quorum, so
-// that the client has time to renew them through another member.
-func (m *Member) Renew(ctx context.Context, ids []state.LeaseID) ([]int64, error) {
-	return m.renewals.call(ctx, ids)
+// expiry measures the time of leases and v2 keys while this member leads, and takes calls about leases to the leader.
+type expiry struct {
+	*node
+	leases               *leader.Leases
+	deadlines            *leader.Deadlines
+	renewals, remainders *leaseBatcher
 }
 
-// Remaining returns the remaining TTL of leases in seconds, or -1 for those that
-// do not exist.
-func (m *Member) Remaining(ctx context.Context, ids []state.LeaseID) ([]int64, error) {
-	return m.remainders.call(ctx, ids)
-}
-
-// SortByEnd sorts leases by the time at which they expire, if this member leads.
-func (m *Member) SortByEnd(ids []state.LeaseID) { m.leases.SortByEnd(ids) }
-
-// openLeases creates what measures the time of leases and v2 keys while this
-// member leads, and the batchers of calls about leases.
-func (m *Member) openLeases() {
-	const suspension = 2 * time.Second // longer than the pauses of a busy machine
-	m.deadlines = leader.NewDeadlines(leader.DeadlineOptions{AfterOutage: m.afterOutage, Suspension: suspension}, m)
-	m.leases = leader.NewLeases(leader.LeaseOptions{
-		Grace:       m.electionTimeout(),
-		AfterOutage: m.afterOutage,
+func newExpiry(n *node, leadership *leader.Leadership, cluster leader.Cluster, r *metric.Registry) *expiry {
+	const suspension = 2 * time.Second // longer than the pauses of a busy host
+	e := &expiry{node: n}
+	e.deadlines = leader.NewDeadlines(leader.DeadlineOptions{AfterOutage: e.afterOutage, Suspension: suspension}, cluster)
+	e.leases = leader.NewLeases(leader.LeaseOptions{
+		Grace:       n.electionTimeout,
+		AfterOutage: e.afterOutage,
 		Suspension:  suspension,
-		Lookahead:   func(ctx context.Context) ([][]byte, error) { return m.replica.Lookahead(ctx) },
-		Metrics:     m.o.Metrics,
-	}, &m.leadership, m)
-	m.renewals = m.newLeaseBatcher(leaseRoute{m, callRenew, m.leases.Renew, m.leases.TryRenew})
-	m.renewals.cutOff = func() bool { return m.replica.Status().CutOff() }
-	m.remainders = m.newLeaseBatcher(leaseRoute{m, callRemaining, m.leases.Remaining, nil})
+		Lookahead:   func(ctx context.Context) ([][]byte, error) { return n.replica.Lookahead(ctx) },
+		Metrics:     r,
+	}, leadership, cluster)
+	e.renewals = e.newLeaseBatcher(leaseRoute{n, callRenew, e.leases.Renew, e.leases.TryRenew})
+	e.renewals.cutOff = func() bool { return n.replica.Status().CutOff() }
+	e.remainders = e.newLeaseBatcher(leaseRoute{n, callRemaining, e.leases.Remaining, nil})
+	return e
 }
 
 // afterOutage reports whether this leader's term follows a restart, or more time without a leader than
 // elections take.
-func (m *Member) afterOutage() bool {
-	leaderless := time.Duration(m.replica.TicksWithoutLeader()) * m.o.Replica.Tick
-	return leaderless == 0 || leaderless > 3*m.electionTimeout()
+func (e *expiry) afterOutage() bool {
+	leaderless := time.Duration(e.replica.TicksWithoutLeader()) * e.tick
+	return leaderless == 0 || leaderless > 3*e.electionTimeout
 }
 
 // checkpointLeases stores the elapsed time of leases before this member hands leadership over. The time limit
 // leaves a server that is shutting down enough for the hand-over itself.
-func (m *Member) checkpointLeases(ctx context.Context) {
+func (e *expiry) checkpointLeases(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
-	m.leases.Checkpoint(ctx)
+	e.leases.Checkpoint(ctx)
 }
 
-func (m *Member) newLeaseBatcher(route leaseRoute) *leaseBatcher {
+func (e *expiry) newLeaseBatcher(route leaseRoute) *leaseBatcher {
 	return &leaseBatcher{
-		send: route.callLeader, handle: route.handle, leader: func() uint64 { return m.replica.Status().Leader },
-		tick: m.o.Replica.Tick, overdue: m.electionTimeout(),
+		send: route.callLeader, handle: route.handle, leader: func() uint64 { return e.replica.Status().Leader },
+		tick: e.tick, overdue: e.electionTimeout,
 		wake: make(chan struct{}, 1),
 	}
 }
 
 // leaseRoute takes one kind of request about leases to the leader.
 type leaseRoute struct {
-	member  *Member
+	node    *node
 	method  string    // of the call to another member
 	local   leaseFunc // answers if this member leads
 	partial leaseFunc // like local, but may return leader.Undecided; may be nil
@@ -89,7 +82,7 @@ type leaseRoute struct {
 
 // callLeader sends one request to the current leader.
 func (b leaseRoute) callLeader(ctx context.Context, ids []state.LeaseID) ([]int64, error) {
-	s := b.member.replica.Status()
+	s := b.node.replica.Status()
 	switch {
 	case s.Leader == 0:
 		return nil, fault.NoLeader
@@ -97,7 +90,7 @@ func (b leaseRoute) callLeader(ctx context.Context, ids []state.LeaseID) ([]int6
 		return b.partial(ctx, ids)
 	case s.Role == replica.Leader:
 		return b.local(ctx, ids)
-	case b.member.peers == nil:
+	case b.node.peers == nil:
 		return nil, fault.NotLeader
 	}
 	request := make([]byte, 0, 8*len(ids)+1)
@@ -121,12 +114,12 @@ func (b leaseRoute) callLeader(ctx context.Context, ids []state.LeaseID) ([]int6
 // call asks for partial results if the method and the leader's version have them.
 func (b leaseRoute) call(ctx context.Context, to uint64, request []byte) ([]byte, error) {
 	if b.partial != nil {
-		response, err := b.member.peers.Call(ctx, to, b.method, append(request, partialResults))
+		response, err := b.node.peers.Call(ctx, to, b.method, append(request, partialResults))
 		if fault.Of(err) != fault.Malformed {
 			return response, err
 		}
 	}
-	return b.member.peers.Call(ctx, to, b.method, request)
+	return b.node.peers.Call(ctx, to, b.method, request)
 }
 
 // handle answers the request of another member's batcher.
@@ -142,7 +135,7 @@ func (b leaseRoute) handle(ctx context.Context, _ uint64, request []byte) ([]byt
 	for i := range ids {
 		ids[i] = state.LeaseID(binary.BigEndian.Uint64(request[8*i:]))
 	}
-	if b.member.o.Witness {
+	if b.node.witness {
 		return nil, fault.NotLeader // not for long: the caller tries again
 	}
 	seconds, err := local(ctx, ids)

@@ -84,15 +84,15 @@ func TestLeases_AreRenewedAndExpire(t *testing.T) {
 	}
 
 	// Requests of other members.
-	if _, err := m.renewals.handle(ctx, 2, make([]byte, 7)); err != fault.Malformed {
+	if _, err := m.expiry.renewals.handle(ctx, 2, make([]byte, 7)); err != fault.Malformed {
 		t.Errorf("request of seven bytes: %v", err)
 	}
-	response, err := m.renewals.handle(ctx, 2, []byte{0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 200})
+	response, err := m.expiry.renewals.handle(ctx, 2, []byte{0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 200})
 	if want := []byte{0, 0, 0, 0, 0, 0, long >> 8, long & 0xff, 0, 0, 0, 0, 0, 0, 0, 0}; err != nil || !slices.Equal(response, want) {
 		t.Errorf("response %x, %v", response, err)
 	}
 
-	response, err = m.renewals.handle(ctx, 2, []byte{0, 0, 0, 0, 0, 0, 0, 1, partialResults})
+	response, err = m.expiry.renewals.handle(ctx, 2, []byte{0, 0, 0, 0, 0, 0, 0, 1, partialResults})
 	if want := []byte{0, 0, 0, 0, 0, 0, long >> 8, long & 0xff}; err != nil || !slices.Equal(response, want) {
 		t.Errorf("response with partial results %x, %v", response, err)
 	}

@@ -8,46 +8,56 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
+// maintenance removes compacted versions from the table, makes it durable, and defragments it.
+type maintenance struct {
+	*node
+	applied    *applied
+	metrics    *metrics
+	sweepBatch int           // revisions removed in one step
+	sweepRest  time.Duration // pause between these steps
+	swept      *notifier     // a sweep has ended
+}
+
 // sweep removes superseded versions after each compaction, in small steps.
-func (m *Member) sweep(ctx context.Context) error {
-	began, last := time.Now(), m.machine.Swept()
+func (t *maintenance) sweep(ctx context.Context) error {
+	began, last := time.Now(), t.machine.Swept()
 	for {
 		step := time.Now()
-		more, err := m.machine.Sweep(m.o.SweepBatch)
+		more, err := t.machine.Sweep(t.sweepBatch)
 		if err != nil {
 			return fmt.Errorf("sweep: %w", err)
 		}
-		m.metrics.compactionStep.Observe(milliseconds(step))
+		t.metrics.compactionStep.Observe(milliseconds(step))
 		if more {
 			select {
 			case <-ctx.Done():
 				return nil
-			case <-time.After(m.o.SweepRest):
+			case <-time.After(t.sweepRest):
 			}
 			continue
 		}
-		m.swept.broadcast()
-		if swept := m.machine.Swept(); swept != last {
+		t.swept.broadcast()
+		if swept := t.machine.Swept(); swept != last {
 			last = swept
-			m.metrics.compactionTime.Observe(milliseconds(began))
-			m.metrics.lastCompaction.Set(time.Now().Unix())
-			m.o.Log.Info("finished scheduled compaction", "compact-revision", swept, "took", time.Since(began))
+			t.metrics.compactionTime.Observe(milliseconds(began))
+			t.metrics.lastCompaction.Set(time.Now().Unix())
+			t.log.Info("finished scheduled compaction", "compact-revision", swept, "took", time.Since(began))
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-m.applied.compacted:
+		case <-t.applied.compacted:
 		}
 		began = time.Now()
 	}
 }
 
-// WaitSwept returns when everything that was superseded before a compaction at
+// waitSwept returns when everything that was superseded before a compaction at
 // rev is removed.
-func (m *Member) WaitSwept(ctx context.Context, rev state.Revision) error {
+func (t *maintenance) waitSwept(ctx context.Context, rev state.Revision) error {
 	for {
-		changed := m.swept.next()
-		if m.machine.Swept() >= rev {
+		changed := t.swept.next()
+		if t.machine.Swept() >= rev {
 			return nil
 		}
 		select {
@@ -60,22 +70,43 @@ func (m *Member) WaitSwept(ctx context.Context, rev state.Revision) error {
 
 // flush makes the table durable when applied.flush asks for it, so that the log
 // can be truncated.
-func (m *Member) flush(ctx context.Context) error {
+func (t *maintenance) flush(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-m.applied.flush:
+		case <-t.applied.flush:
 		}
-		m.applied.unflushed.Store(0)
+		t.applied.unflushed.Store(0)
 		began := time.Now()
-		if err := m.machine.Flush(); err != nil {
+		if err := t.machine.Flush(); err != nil {
 			return fmt.Errorf("flush: %w", err)
 		}
-		m.metrics.commitSeconds.Observe(time.Since(began).Seconds())
+		t.metrics.commitSeconds.Observe(time.Since(began).Seconds())
 	}
 }
 
 func milliseconds(since time.Time) float64 {
 	return float64(time.Since(since)) / float64(time.Millisecond)
+}
+
+func (t *maintenance) defragment(ctx context.Context) error {
+	began := time.Now()
+	t.metrics.defragmenting.Add(1)
+	defer t.metrics.defragmenting.Add(-1)
+	err := t.machine.Defragment(ctx)
+	t.metrics.defragSeconds.Observe(time.Since(began).Seconds())
+	return err
+}
+
+// reclaim defragments the table if that frees at least threshold bytes.
+func (t *maintenance) reclaim(ctx context.Context, threshold int64) error {
+	total, _ := t.machine.Size()
+	free := t.machine.DiskBytes() - total
+	if free < threshold {
+		t.log.Info("Skipping defragmentation", "free-bytes", free, "threshold-bytes", threshold)
+		return nil
+	}
+	t.log.Info("defragmenting", "free-bytes", free, "threshold-bytes", threshold)
+	return t.defragment(ctx)
 }

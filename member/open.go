@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"runtime"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -22,7 +21,6 @@ import (
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/tracing"
-	"github.com/kvorum/kvorum/wal"
 	"github.com/kvorum/kvorum/watch"
 )
 
@@ -39,7 +37,8 @@ type Options struct {
 	Expected ExpectedIdentity // Open refuses the data of another member
 	Witness  bool             // the member votes, and has no data: see witness.go
 
-	// ReplicaStaleness is set for a read replica: how long it serves after it was last known to be up to date.
+	// ReplicaStaleness makes the member a read replica, which serves for that long after it was last known to be up to
+	// date. It is unrelated to the field Replica.
 	ReplicaStaleness time.Duration
 
 	// Dir is the data directory. If it is set, the member stops writing when that is deleted or replaced.
@@ -58,9 +57,9 @@ type Options struct {
 	MayForce func([]state.Member) bool
 
 	State        state.Options
-	Replica      replica.Options[state.Outcome]
-	Peers        *peer.Options // nil: no other members
-	PeerListener net.Listener  // for connections of other members
+	Replica      replica.Options[state.Outcome] // of the Raft driver, which every member has
+	Peers        *peer.Options                  // nil: no other members
+	PeerListener net.Listener                   // for connections of other members
 	Watch        watch.Options
 
 	FlushEntries uint64        // applied entries after which the table is made durable
@@ -116,8 +115,8 @@ func open(o Options, failed tableFailure) (_ *Member, err error) {
 	if err := o.checkLogExists(); err != nil {
 		return nil, err
 	}
-	storage := newStorage(o.Log)
-	machine, err := o.openTable(storage, failed)
+	storage := newStorage(&o, failed)
+	machine, err := o.openTable(storage)
 	if err != nil {
 		return nil, err
 	}
@@ -146,42 +145,18 @@ func open(o Options, failed tableFailure) (_ *Member, err error) {
 		o.ForceNew = o.MayForce(machine.View().Members())
 	}
 
-	m := &Member{o: o, metrics: newMetrics(o.Metrics), syncSeconds: wal.SyncSeconds(o.Metrics), machine: machine, removalReported: make(chan struct{}, 1), received: receivedSnapshots{fs: o.FS}, swept: newNotifier(), tableFailed: failed}
-	m.storage, m.scrubber = storage, newScrubber()
-	if m.bootstraps() && machine.View().Format < state.Format {
-		m.firstRaise = make(chan struct{})
-	}
-	if o.Peers != nil {
-		m.received.dir = o.Peers.Dir
-	}
-	watchOptions := o.Watch
-	watchOptions.View = machine.View
-	watchOptions.PauseFactor = historyPauseFactor / float64(min(runtime.NumCPU(), runtime.GOMAXPROCS(0)))
-	watchOptions.Metrics = o.Metrics
-	m.hub = watch.New(watchOptions)
-	m.openLeases()
-	m.openHealth()
-	m.openReadReplica()
-	m.applied = &applied{
-		machine: machine, self: state.MemberID(o.ID), witness: o.Witness, hub: m.hub, leases: m.leases, deadlines: m.deadlines, received: m.received,
-		history: newNotifier(), storeHistory: m.storeHistory,
-		membersChanged: make(chan struct{}, 1),
-		metrics:        &m.metrics, latency: o.Latency, tracer: o.Tracer, slow: o.SlowApply, onSlow: m.slowApply,
-		compacted: make(chan struct{}, 1), flush: make(chan struct{}, 1),
-		flushBytes: flushBytes, flushEntries: state.Index(o.FlushEntries),
-	}
+	storage.machine = machine
+	m := wire(o, storage)
 	if err := m.openReplica(); err != nil {
 		return nil, err
 	}
-	m.storeHistory() // an earlier version has not
-	m.openAutopilot()
-	if err = m.received.drop(machine.View().Index); err == nil && o.Peers != nil {
-		if err = m.openPeers(); err == nil {
-			m.peers.Handle(callTableCopy, m.handleTableCopy)
-		}
+	m.identity.storeLineage() // an earlier version has not
+	err = m.snapshots.received.drop(machine.View().Index)
+	if err == nil && o.Peers != nil {
+		err = m.openPeers()
 	}
 	if err == nil {
-		err = m.watchDirectory()
+		err = storage.watchDirectory(&o)
 	}
 	if err != nil {
 		ended, cancel := context.WithCancel(context.Background())
@@ -221,8 +196,8 @@ func (m *Member) replicaOptions() replica.Options[state.Outcome] {
 	if o.Witness {
 		limitReplica(&r)
 	}
-	r.Core.Supported, r.Core.Traits = state.Supported, m.traits
-	r.Transport, r.Connected = transport{m}, m.connected
+	r.Core.Supported, r.Core.Traits = state.Supported, m.handover.Traits
+	r.Transport, r.Connected = m.transport, m.connected
 	r.ForceNew = forceNewCommands(o.ForceNew)
 	r.LeadershipChanged = func(term uint64) { m.leadership.SetTerm(state.Term(term)) }
 	r.Accepted = accepted

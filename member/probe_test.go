@@ -38,7 +38,7 @@ func TestConfirm_PassesDuringALongApplyButNotAHungOne(t *testing.T) {
 	if err := m.Barrier(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	before := m.sample()
+	before := m.progress.sample()
 	before.Committed = before.Applied
 	armed.Store(true)
 	add := &commandpb.AuthChange{Op: commandpb.AuthChange_ADD_ROLE, Role: "r"}
@@ -48,18 +48,18 @@ func TestConfirm_PassesDuringALongApplyButNotAHungOne(t *testing.T) {
 
 	// confirm probes a member whose state has been s for ten seconds.
 	confirm := func(s health.Sample) error {
-		m.health.mu.Lock()
+		m.progress.mu.Lock()
 		for range 10 {
-			m.health.mu.tracker.Observe(s)
+			m.progress.mu.tracker.Observe(s)
 		}
-		m.health.mu.Unlock()
+		m.progress.mu.Unlock()
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
 		return m.Confirm(ctx)
 	}
 	wait.For(t, "a probe to pass", func() bool { return confirm(before) == nil })
-	wait.For(t, "the commit to show", func() bool { s := m.sample(); return s.Committed > s.Applied })
-	if confirm(m.sample()) == nil {
+	wait.For(t, "the commit to show", func() bool { s := m.progress.sample(); return s.Committed > s.Applied })
+	if confirm(m.progress.sample()) == nil {
 		t.Error("a probe passes although the apply loop hangs")
 	}
 }

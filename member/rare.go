@@ -144,12 +144,10 @@ func folderOf(key []byte) uint64 {
 	return xxhash.Sum64(folder)
 }
 
-// RareChanges returns the last changes that are probably made by people, the newest first.
-func (m *Member) RareChanges() []backend.RareChange {
-	m.rare.Lock()
-	defer m.rare.Unlock()
-	if err := m.rare.read(m.View()); err != nil {
-		m.o.Log.Debug("could not read the last changes of keys", "error", err)
-	}
-	return m.rare.newest()
+// list returns the changes up to the current view, the newest first. With an error, it returns those that it could read.
+func (r *rareChanges) list(view func() *state.View) ([]backend.RareChange, error) {
+	r.Lock()
+	defer r.Unlock()
+	err := r.read(view()) // under the lock, so that views only move forward
+	return r.newest(), err
 }

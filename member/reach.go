@@ -5,8 +5,6 @@ import (
 	"encoding/json"
 	"slices"
 	"sync"
-
-	"github.com/kvorum/kvorum/state"
 )
 
 // callReach is a call to any member. Request: a list of addresses as JSON. Response: those of them
@@ -16,15 +14,18 @@ const callReach = "reach"
 // reachMax is the number of addresses that are tried for one call.
 const reachMax = 32
 
-// ReachedAt returns at which of the addresses other members reach this one. If there are no others, this
+// reachability finds out at which addresses members can be reached.
+type reachability struct{ *node }
+
+// reachedAt returns at which of the addresses other members reach this one. If there are no others, this
 // member tries them itself.
-func (m *Member) ReachedAt(ctx context.Context, addresses []string) []string {
-	if m.peers == nil {
+func (r reachability) reachedAt(ctx context.Context, addresses []string) []string {
+	if r.peers == nil {
 		return nil
 	}
-	members := m.View().Members()
+	members := r.view().Members()
 	if len(members) == 1 {
-		return m.reach(ctx, m.o.ID, addresses)
+		return r.reach(ctx, r.id, addresses)
 	}
 	request, err := json.Marshal(addresses)
 	if err != nil {
@@ -33,11 +34,11 @@ func (m *Member) ReachedAt(ctx context.Context, addresses []string) []string {
 	var calls sync.WaitGroup
 	responses := make([][]string, len(members))
 	for i, other := range members {
-		if other.ID == state.MemberID(m.o.ID) {
+		if other.ID == r.self() {
 			continue
 		}
 		calls.Go(func() {
-			if body, err := m.peers.Call(ctx, uint64(other.ID), callReach, request); err == nil {
+			if body, err := r.peers.Call(ctx, uint64(other.ID), callReach, request); err == nil {
 				_ = json.Unmarshal(body, &responses[i]) // a response that is not understood is none
 			}
 		})
@@ -46,21 +47,21 @@ func (m *Member) ReachedAt(ctx context.Context, addresses []string) []string {
 	return slices.Concat(responses...)
 }
 
-func (m *Member) handleReach(ctx context.Context, from uint64, body []byte) ([]byte, error) {
+func (r reachability) handleReach(ctx context.Context, from uint64, body []byte) ([]byte, error) {
 	var addresses []string
 	if err := json.Unmarshal(body, &addresses); err != nil {
 		return nil, err
 	}
-	return json.Marshal(m.reach(ctx, from, addresses[:min(len(addresses), reachMax)]))
+	return json.Marshal(r.reach(ctx, from, addresses[:min(len(addresses), reachMax)]))
 }
 
 // reach returns the addresses at which a member answers.
-func (m *Member) reach(ctx context.Context, id uint64, addresses []string) []string {
+func (r reachability) reach(ctx context.Context, id uint64, addresses []string) []string {
 	var probes sync.WaitGroup
 	answers := make([]bool, len(addresses))
 	for i, address := range addresses {
 		probes.Go(func() {
-			_, err := m.peers.Probe(ctx, id, []string{address})
+			_, err := r.peers.Probe(ctx, id, []string{address})
 			answers[i] = err == nil
 		})
 	}

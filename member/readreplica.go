@@ -14,11 +14,13 @@ import (
 // barrier regularly, and is stale if the last one began more than Options.ReplicaStaleness ago. A known leader would
 // not be enough: heartbeats also reach a member that receives or applies no entries.
 //
-// A replica is also stale from its start until its first barrier, so a restart does not extend the limit.
+// A read replica is also stale from its start until its first barrier, so a restart does not extend the limit.
 
 // freshness records how recent the state of a read replica is.
 type freshness struct {
-	// Immutable after Open.
+	// Immutable.
+	*node
+	limit   time.Duration // see Options.ReplicaStaleness; 0: this member is not a read replica
 	started time.Time
 	first   chan struct{} // closed after the first barrier
 
@@ -28,64 +30,65 @@ type freshness struct {
 // confirmInterval is the longest pause between two barriers of a read replica.
 const confirmInterval = time.Second
 
-func (m *Member) openReadReplica() {
-	m.fresh.started, m.fresh.first = time.Now(), make(chan struct{})
-	m.o.Metrics.GaugeFunc("kvorum_server_is_replica", "1 if this member is a read replica.",
-		func() float64 { return metric.OneIf(m.isReadReplica()) })
-	m.o.Metrics.GaugeFunc("kvorum_replica_staleness_seconds",
+func newFreshness(n *node, limit time.Duration, r *metric.Registry) *freshness {
+	f := &freshness{node: n, limit: limit, started: time.Now(), first: make(chan struct{})}
+	r.GaugeFunc("kvorum_server_is_replica", "1 if this member is a read replica.",
+		func() float64 { return metric.OneIf(f.isReadReplica()) })
+	r.GaugeFunc("kvorum_replica_staleness_seconds",
 		"Time since this read replica last confirmed that it was up to date, or since its start. 0 on other members.",
 		func() float64 {
-			if !m.isReadReplica() {
+			if !f.isReadReplica() {
 				return 0
 			}
-			return time.Since(*cmp.Or(m.fresh.confirmed.Load(), &m.fresh.started)).Seconds()
+			return time.Since(*cmp.Or(f.confirmed.Load(), &f.started)).Seconds()
 		})
+	return f
 }
 
-func (m *Member) isReadReplica() bool { return m.o.ReplicaStaleness > 0 }
+func (f *freshness) isReadReplica() bool { return f.limit > 0 }
 
 // stale reports whether this member is a read replica that must not serve. Every request calls it.
-func (m *Member) stale() bool {
-	if !m.isReadReplica() {
+func (f *freshness) stale() bool {
+	if !f.isReadReplica() {
 		return false
 	}
-	at := m.fresh.confirmed.Load()
-	return at == nil || time.Since(*at) > m.o.ReplicaStaleness
+	at := f.confirmed.Load()
+	return at == nil || time.Since(*at) > f.limit
 }
 
-// AwaitReplica returns once a read replica has caught up for the first time, or ctx ends.
-func (m *Member) AwaitReplica(ctx context.Context) {
+// awaitFirst returns once a read replica has caught up for the first time, or ctx ends.
+func (f *freshness) awaitFirst(ctx context.Context) {
 	select {
-	case <-m.fresh.first:
+	case <-f.first:
 	case <-ctx.Done():
 	}
 }
 
-// confirmFreshness completes barriers until ctx ends, if this member is a read replica.
-func (m *Member) confirmFreshness(ctx context.Context) {
-	for warned := false; m.isReadReplica() && ctx.Err() == nil; {
-		began, pause := time.Now(), min(confirmInterval, m.o.ReplicaStaleness/4)
+// Run completes barriers until ctx ends, if this member is a read replica.
+func (f *freshness) Run(ctx context.Context) {
+	for warned := false; f.isReadReplica() && ctx.Err() == nil; {
+		began, pause := time.Now(), min(confirmInterval, f.limit/4)
 		since := &began
-		if !m.stale() {
-			since = m.fresh.confirmed.Load() // so that the warning is logged when the replica stops serving
+		if !f.stale() {
+			since = f.confirmed.Load() // so that the warning is logged when the read replica stops serving
 		}
-		attempt, cancel := context.WithDeadline(ctx, since.Add(m.o.ReplicaStaleness))
-		err := m.Barrier(attempt)
+		attempt, cancel := context.WithDeadline(ctx, since.Add(f.limit))
+		err := f.replica.Barrier(attempt)
 		cancel()
 		if err != nil {
-			pause = m.o.Replica.Tick
-		} else if m.fresh.confirmed.Swap(&began) == nil {
-			close(m.fresh.first)
+			pause = f.tick
+		} else if f.confirmed.Swap(&began) == nil {
+			close(f.first)
 		}
-		switch stale := m.stale(); {
-		case stale == warned || m.fresh.confirmed.Load() == nil || ctx.Err() != nil:
+		switch stale := f.stale(); {
+		case stale == warned || f.confirmed.Load() == nil || ctx.Err() != nil:
 		case stale:
 			warned = true
-			m.o.Log.Warn("this read replica rejects requests until it has caught up with the leader",
-				"replica-max-staleness", m.o.ReplicaStaleness.String(), "error", err)
+			f.log.Warn("this read replica rejects requests until it has caught up with the leader",
+				"replica-max-staleness", f.limit.String(), "error", err)
 		default:
 			warned = false
-			m.o.Log.Info("this read replica has caught up and serves requests again")
+			f.log.Info("this read replica has caught up and serves requests again")
 		}
 		select {
 		case <-ctx.Done():

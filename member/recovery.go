@@ -10,31 +10,19 @@ import (
 // before it started, or has caught up if it is new. After --force-new-cluster it also needs its new
 // history ID, which it can no longer get once another member has joined.
 func (m *Member) Recovered() bool {
-	return m.replica.Status().Recovery == replica.Recovered && !m.renewsHistory(m.View())
+	return m.replica.Status().Recovery == replica.Recovered && !m.identity.renewsLineage(m.View())
 }
 
 // AwaitRecovery returns once this member serves clients, or with the error of ctx. That is when it has applied those
 // entries, and a new cluster has raised its format.
 func (m *Member) AwaitRecovery(ctx context.Context) error {
-	if err := m.awaitReplay(ctx); err != nil || m.firstRaise == nil {
+	if err := m.awaitReplay(ctx); err != nil || m.upgrades.firstRaise == nil {
 		return err
 	}
 	select {
-	case <-m.firstRaise:
+	case <-m.upgrades.firstRaise:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-}
-
-// awaitReplay returns once the replica has recovered, or with the error of ctx.
-func (m *Member) awaitReplay(ctx context.Context) error {
-	for s := m.replica.Status(); s.Recovery != replica.Recovered; s = m.replica.Status() {
-		select {
-		case <-s.RecoveryChanged():
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	return nil
 }

@@ -1,14 +1,7 @@
 package member
 
 import (
-	"context"
-	"slices"
-	"time"
-
 	"github.com/kvorum/kvorum/internal/rules/accident"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
-	"github.com/kvorum/kvorum/peer"
-	"github.com/kvorum/kvorum/state"
 )
 
 // Accident is why a member cannot take part in its cluster.
@@ -54,64 +47,4 @@ func (e *AccidentError) Error() string {
 		Outvoted: "most members of the cluster have different data than this one, because they were bootstrapped or " +
 			"restored without it",
 	}[e.Accident] + " (" + e.Evidence + ")"
-}
-
-// identifyPeers makes the peers compare histories and runs.
-func (m *Member) identifyPeers(o *peer.Options) {
-	if v := m.View(); v.Index == 1 && v.Format > 1 { // a bootstrap begins with the first format
-		m.identity.origin = lineage.Restored
-	}
-	o.Token = m.identity.get().token
-	o.Lineage = func() lineage.Lineage { return m.View().Lineage }
-	o.RecordedRun = func(id uint64) peer.Run {
-		r := m.View().Run(state.MemberID(id))
-		return peer.Run{Incarnation: r.Incarnation, Token: r.Token}
-	}
-	o.ForeignerCalled = func(f peer.Foreigner) {
-		m.identity.foreigner.Store(&accident.Foreigner{URLs: f.URLs, HasLeader: f.HasLeader})
-	}
-}
-
-// watchIdentity passes changes of the history and of the runs on, and returns an *AccidentError once this member
-// must stop.
-func (m *Member) watchIdentity(ctx context.Context) error {
-	ticker := time.NewTicker(min(m.o.Replica.Tick, 100*time.Millisecond))
-	defer ticker.Stop()
-	var history lineage.ID
-	var runs []state.Run
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
-		view := m.View()
-		if view.Lineage.ID != history || !slices.Equal(view.Runs(), runs) {
-			history, runs = view.Lineage.ID, view.Runs()
-			m.peers.CheckIdentities()
-			notify(m.identity.get().announce)
-		}
-		status := m.replica.Status()
-		e := accident.Evidence{View: view, Own: m.ownRun(), LostLog: status.LostLog, Ahead: status.Ahead,
-			Rejections: m.rejections(), Foreigner: m.identity.foreigner.Swap(nil)}
-		if v := e.Judge(); v != nil {
-			return &AccidentError{Accident(v.Kind), v.Evidence, v.PeerURLs}
-		}
-	}
-}
-
-// rejections returns the members that reject this one, by their IDs.
-func (m *Member) rejections() map[uint64]accident.Rejection {
-	all := map[uint64]accident.Rejection{}
-	for id, r := range m.peers.Rejections() {
-		reason := lineage.WrongHistory
-		switch r.Reason {
-		case peer.Outdated, peer.OutdatedMember:
-			reason = lineage.Outdated
-		case peer.Duplicate:
-			reason = lineage.Duplicate
-		}
-		all[id] = accident.Rejection{Reason: reason, Text: r.Text, Reversed: r.Reason == peer.OutdatedMember}
-	}
-	return all
 }

@@ -96,7 +96,7 @@ type repair struct {
 	damaged *damagedTable
 	failed  tableFailure
 	log     replica.LogSummary
-	history lineage.Lineage // of the log
+	lineage lineage.Lineage // of the log
 	peers   *peer.Peers
 	reasons map[uint64]error // why members could not help
 }
@@ -109,10 +109,10 @@ func (r *repair) run(ctx context.Context, founders []state.Member) (err error) {
 	if r.alone() {
 		return errOnlyMember
 	}
-	if r.history = historyFile(o.logOptions().WAL).read(); r.history.ID.IsZero() && r.damaged.view != nil {
-		r.history = r.damaged.view.Lineage
+	if r.lineage = lineageFile(o.logOptions().WAL).read(); r.lineage.ID.IsZero() && r.damaged.view != nil {
+		r.lineage = r.damaged.view.Lineage
 	}
-	if r.history.ID.IsZero() {
+	if r.lineage.ID.IsZero() {
 		return errors.New("its history ID is unknown, so it cannot verify that another member has the same data")
 	}
 	o.Log.Warn("the storage engine is damaged; looking for a member to copy the data from", "error", r.damaged.err)
@@ -160,7 +160,7 @@ func (r *repair) connect(ctx context.Context, founders []state.Member) (stop fun
 	o.Cluster, o.ID, o.Incarnation = r.o.Cluster, r.o.ID, r.log.Incarnation+1 // RebaseLog uses it up
 	o.Version, o.Logger, o.Dir = build.ServerVersion, r.o.Log, ""
 	o.Deliver = func(*raftpb.Message) {}
-	o.Lineage = func() lineage.Lineage { return r.history }
+	o.Lineage = func() lineage.Lineage { return r.lineage }
 	if r.peers, err = peer.New(o); err != nil {
 		return nil, err
 	}
@@ -206,8 +206,8 @@ func (r *repair) copyFrom(ctx context.Context, id uint64) (err error) {
 		return err
 	}
 	v := machine.View()
-	if relation := v.Lineage.Compare(r.history); relation != lineage.Same {
-		return fmt.Errorf("its data is not of the history %v (%v)", r.history.ID, relation)
+	if relation := v.Lineage.Compare(r.lineage); relation != lineage.Same {
+		return fmt.Errorf("its data is not of the history %v (%v)", r.lineage.ID, relation)
 	}
 	return replica.RebaseLog(r.o.logOptions(), uint64(v.Index), uint64(v.Term), v.Configuration)
 }

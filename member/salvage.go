@@ -47,7 +47,7 @@ func Salvage(o StoppedOptions, read func(*Salvaged) error) error {
 			return err
 		}
 		best.Cluster, best.ID, best.Damage = cmp.Or(s.o.Cluster, uint64(best.View().Cluster)), s.o.ID, s.damage
-		best.logHistory = historyFile(s.o.logOptions(vfs.Default).WAL).read()
+		best.logLineage = lineageFile(s.o.logOptions(vfs.Default).WAL).read()
 		return read(best)
 	})
 }

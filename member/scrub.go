@@ -24,16 +24,18 @@ const (
 	scrubPatience = 2 * time.Minute       // for one condition
 )
 
-// scrubber is the state of the last scrub.
+// scrubber runs the scrubs of this member, and knows the state of the last one.
 type scrubber struct {
-	wanted chan struct{} // capacity 1; sent to with mu held
+	// Immutable.
+	*node
+	disks     *disks
+	received  receivedSnapshots
+	waitSwept func(context.Context, state.Revision) error
+	oldData   func() ([]string, error) // see Options.OldData; may be nil
+	wanted    chan struct{}            // capacity 1; sent to with mu held
 
 	mu     sync.Mutex
 	status backend.Scrub
-}
-
-func newScrubber() *scrubber {
-	return &scrubber{wanted: make(chan struct{}, 1), status: backend.Scrub{State: backend.ScrubIdle}}
 }
 
 // start requests a scrub. One that is running may have missed the latest deletions, so another one follows it.
@@ -77,74 +79,67 @@ func (s *scrubber) await(ctx context.Context, step string, check func() error) (
 	return err
 }
 
-// runScrubs runs the requested scrubs until ctx ends.
-func (m *Member) runScrubs(ctx context.Context) {
+// Run runs the requested scrubs until ctx ends.
+func (s *scrubber) Run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-m.scrubber.wanted:
+		case <-s.wanted:
 		}
 		began := time.Now()
-		m.o.Log.Info("scrubbing the files of this member")
+		s.log.Info("scrubbing the files of this member")
 		result := backend.Scrub{State: backend.ScrubDone}
-		err := m.scrub(ctx)
-		if err == nil && m.o.OldData != nil {
-			result.Skipped, err = m.o.OldData()
+		err := s.scrub(ctx)
+		if err == nil && s.oldData != nil {
+			result.Skipped, err = s.oldData()
 		}
 		switch {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
 			result = backend.Scrub{State: backend.ScrubFailed, Error: err.Error()}
-			m.o.Log.Warn("could not scrub the files of this member", "error", err)
+			s.log.Warn("could not scrub the files of this member", "error", err)
 		default:
-			m.o.Log.Info("scrubbed the files of this member", "took", time.Since(began), "skipped", result.Skipped)
+			s.log.Info("scrubbed the files of this member", "took", time.Since(began), "skipped", result.Skipped)
 		}
-		m.scrubber.finish(result)
+		s.finish(result)
 	}
 }
 
-func (m *Member) scrub(ctx context.Context) error {
-	if err := m.scrubber.await(ctx, "catching up", func() error { return m.readyToScrub(ctx) }); err != nil {
+func (s *scrubber) scrub(ctx context.Context) error {
+	if err := s.await(ctx, "catching up", func() error { return s.readyToScrub(ctx) }); err != nil {
 		return err
 	}
-	m.scrubber.setStep("removing compacted revisions")
-	if err := m.WaitSwept(ctx, m.View().Compacted); err != nil {
+	s.setStep("removing compacted revisions")
+	if err := s.waitSwept(ctx, s.view().Compacted); err != nil {
 		return err
 	}
-	if err := m.scrubTable(ctx); err != nil {
+	if err := s.scrubTable(ctx); err != nil {
 		return err
 	}
-	if err := m.scrubLog(ctx); err != nil {
+	if err := s.scrubLog(ctx); err != nil {
 		return err
 	}
-	return m.scrubber.await(ctx, "waiting for a snapshot transfer to end", m.dropReceived)
+	return s.await(ctx, "waiting for a snapshot transfer to end", s.dropReceived)
 }
 
 // readyToScrub returns an error unless this member has applied all committed entries, and has enough disk space.
-func (m *Member) readyToScrub(ctx context.Context) error {
+func (s *scrubber) readyToScrub(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, scrubCallTimeout*2/3)
 	defer cancel()
-	if err := m.Barrier(ctx); err != nil {
+	if err := s.replica.Barrier(ctx); err != nil {
 		return errors.New("it is behind the cluster, or has no leader: wait until 'kvorum status' reports it healthy")
 	}
 	// In the worst case, the whole table is written again before its old files are deleted.
-	needed := uint64(m.machine.DiskBytes()) + memtableBytes
-	if disk, err := m.o.FS.GetDiskUsage(m.o.State.Dir); err == nil && disk.AvailBytes < needed {
-		return fmt.Errorf("it needs %d MiB of free disk space and has %d MiB: free some space",
-			needed>>20, disk.AvailBytes>>20)
-	}
-	if m.diskFull.Load() {
-		return errors.New("its disk is almost full: free some space")
-	}
-	return nil
+	needed := uint64(s.machine.DiskBytes()) + memtableBytes
+	return s.disks.checkSpace(needed)
 }
 
-func (m *Member) scrubTable(ctx context.Context) error {
+func (s *scrubber) scrubTable(ctx context.Context) error {
 	const rewriting = "rewriting files"
-	m.scrubber.setStep(rewriting)
-	step := m.machine.Scrub()
+	s.setStep(rewriting)
+	step := s.machine.Scrub()
 	for progressed := time.Now(); ctx.Err() == nil; {
 		status, err := step(ctx)
 		switch {
@@ -154,15 +149,15 @@ func (m *Member) scrubTable(ctx context.Context) error {
 			if waited := time.Since(progressed); waited > scrubPatience {
 				return errors.New("its old data is in use: wait until backups, snapshots and large reads have ended")
 			} else if waited > time.Second {
-				m.scrubber.setStep("waiting for backups, snapshots and large reads to end")
+				s.setStep("waiting for backups, snapshots and large reads to end")
 			}
 			pause.For(ctx, scrubInterval)
 			continue
 		case status.Wait == state.ScrubWaitsForCompactions: // they already remove much of the data
-			m.scrubber.setStep(rewriting)
+			s.setStep(rewriting)
 			pause.For(ctx, scrubInterval)
 		case status.Files > 0:
-			m.scrubber.setStep(fmt.Sprintf("%s (%d of %d)", rewriting, status.Rewritten, status.Files))
+			s.setStep(fmt.Sprintf("%s (%d of %d)", rewriting, status.Rewritten, status.Files))
 		}
 		progressed = time.Now()
 	}
@@ -171,37 +166,37 @@ func (m *Member) scrubTable(ctx context.Context) error {
 
 // scrubLog removes all present files of the log, once every member has applied their entries. Until then, a witness
 // may have the only other copy of an acknowledged write (I4), and a member that is behind would need a snapshot.
-func (m *Member) scrubLog(ctx context.Context) error {
-	cut, err := m.replica.CutLog(ctx)
+func (s *scrubber) scrubLog(ctx context.Context) error {
+	cut, err := s.replica.CutLog(ctx)
 	if err != nil {
 		return err
 	}
-	err = m.scrubber.await(ctx, "waiting for all members to apply the log", func() (err error) {
-		if m.replica.LastIndex() < cut.Last { // a new leader has replaced entries, and there may be no more writes
+	err = s.await(ctx, "waiting for all members to apply the log", func() (err error) {
+		if s.replica.LastIndex() < cut.Last { // a new leader has replaced entries, and there may be no more writes
 			var next replica.LogCut
-			if next, err = m.replica.CutLog(ctx); err != nil {
+			if next, err = s.replica.CutLog(ctx); err != nil {
 				return err
 			}
 			cut = next
 		}
-		return m.appliedByAll(ctx, cut.Last)
+		return s.appliedByAll(ctx, cut.Last)
 	})
 	if err != nil {
 		return err
 	}
-	m.scrubber.setStep("removing the log")
-	if err := m.machine.Flush(); err != nil {
+	s.setStep("removing the log")
+	if err := s.machine.Flush(); err != nil {
 		return err
 	}
-	return m.replica.EraseLog(ctx, cut)
+	return s.replica.EraseLog(ctx, cut)
 }
 
 // appliedByAll returns an error unless all members, including this one, have applied an entry.
-func (m *Member) appliedByAll(ctx context.Context, index uint64) error {
-	if uint64(m.View().Index) < index { // first, because the entries may add members
+func (s *scrubber) appliedByAll(ctx context.Context, index uint64) error {
+	if uint64(s.view().Index) < index { // first, because the entries may add members
 		return errors.New("it cannot apply its log: check 'kvorum status'")
 	}
-	for _, other := range m.Scrubs(ctx) {
+	for _, other := range s.callAll(ctx, scrubStatus) {
 		if other.State == backend.ScrubUnknown {
 			return fmt.Errorf("it has to keep its log for member %s: %s", other.Name, other.Error)
 		}
@@ -214,13 +209,13 @@ func (m *Member) appliedByAll(ctx context.Context, index uint64) error {
 
 // dropReceived removes outdated snapshots from other members, and returns an error if any others are left. Package
 // peer removes an unfinished one when its sender does not continue it.
-func (m *Member) dropReceived() error {
-	if err := m.received.drop(m.View().Index); err != nil || m.received.dir == "" {
+func (s *scrubber) dropReceived() error {
+	if err := s.received.drop(s.view().Index); err != nil || s.received.dir == "" {
 		return err
 	}
-	names, err := m.o.FS.List(m.received.dir)
+	names, err := s.received.fs.List(s.received.dir)
 	if err == nil && slices.ContainsFunc(names, isReceivedSnapshot) {
-		err = fmt.Errorf("it is still receiving a snapshot in %s", m.received.dir)
+		err = fmt.Errorf("it is still receiving a snapshot in %s", s.received.dir)
 	}
 	return err
 }

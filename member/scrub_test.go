@@ -67,7 +67,7 @@ func TestScrub_KeepsTheLogForAMemberThatLacksIt(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- m.scrub(ctx) }()
+	go func() { ended <- m.scrubber.scrub(ctx) }()
 	wait.For(t, "the scrub to wait", func() bool { return strings.Contains(m.scrubber.get().Step, "all members") })
 	cancel()
 	if err := <-ended; err == nil || !hasLog() {
@@ -75,7 +75,7 @@ func TestScrub_KeepsTheLogForAMemberThatLacksIt(t *testing.T) {
 	}
 
 	configure(state.MemberRemove, &pb.MemberRemoveRequest{ID: absent}, backend.NoMember)
-	if err := m.scrub(t.Context()); err != nil || hasLog() {
+	if err := m.scrubber.scrub(t.Context()); err != nil || hasLog() {
 		t.Fatalf("the log remains without the member: %v", err)
 	}
 }
@@ -83,6 +83,6 @@ func TestScrub_KeepsTheLogForAMemberThatLacksIt(t *testing.T) {
 // runScrubbing runs a load concurrently with a scrub, and then scrubs what the load has written.
 func (l load) runScrubbing(t testing.TB, m *Member, h *history) error {
 	scrubbed := make(chan error, 1)
-	go func() { scrubbed <- m.scrub(t.Context()) }()
-	return errors.Join(l.run(t, m, h), <-scrubbed, m.scrub(t.Context()))
+	go func() { scrubbed <- m.scrubber.scrub(t.Context()) }()
+	return errors.Join(l.run(t, m, h), <-scrubbed, m.scrubber.scrub(t.Context()))
 }

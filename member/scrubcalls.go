@@ -29,16 +29,14 @@ const (
 // scrubCallTimeout is below the default timeout of the command line, so that a user sees which member is at fault.
 const scrubCallTimeout = 3 * time.Second
 
-var _ backend.Scrubber = (*Member)(nil)
-
-// StartScrub starts a scrub on every member, or on none if one is not ready.
-func (m *Member) StartScrub(ctx context.Context) (all []backend.Scrub, err error) {
+// startAll starts a scrub on every member, or on none if one is not ready.
+func (s *scrubber) startAll(ctx context.Context) (all []backend.Scrub, err error) {
 	for _, request := range []string{scrubCheck, scrubStart} {
-		all = m.callScrubs(ctx, request)
+		all = s.callAll(ctx, request)
 		var reasons []string
-		for _, s := range all {
-			if s.Error != "" {
-				reasons = append(reasons, fmt.Sprintf("member %s: %s", s.Name, s.Error))
+		for _, status := range all {
+			if status.Error != "" {
+				reasons = append(reasons, fmt.Sprintf("member %s: %s", status.Name, status.Error))
 			}
 		}
 		if len(reasons) > 0 {
@@ -48,24 +46,21 @@ func (m *Member) StartScrub(ctx context.Context) (all []backend.Scrub, err error
 	return all, nil
 }
 
-// Scrubs returns the state of the last scrub on every member.
-func (m *Member) Scrubs(ctx context.Context) []backend.Scrub { return m.callScrubs(ctx, scrubStatus) }
-
-// callScrubs sends a request to all members, and returns their responses in the order of their names.
-func (m *Member) callScrubs(ctx context.Context, request string) []backend.Scrub {
+// callAll sends a request to all members, and returns their responses in the order of their names.
+func (s *scrubber) callAll(ctx context.Context, request string) []backend.Scrub {
 	ctx, cancel := context.WithTimeout(ctx, scrubCallTimeout)
 	defer cancel()
-	members := m.View().Members()
+	members := s.view().Members()
 	all := make([]backend.Scrub, len(members))
 	var calls sync.WaitGroup
 	for i, one := range members {
 		calls.Go(func() {
-			s, err := m.callScrub(ctx, one.ID, request)
+			status, err := s.callOne(ctx, one.ID, request)
 			if err != nil {
-				s = backend.Scrub{State: backend.ScrubUnknown, Error: explainScrubCall(one.ID, err)}
+				status = backend.Scrub{State: backend.ScrubUnknown, Error: explainScrubCall(one.ID, err)}
 			}
-			s.ID, s.Name = health.ID(one.ID), cmp.Or(one.Name, fmt.Sprintf("%x", uint64(one.ID)))
-			all[i] = s
+			status.ID, status.Name = health.ID(one.ID), cmp.Or(one.Name, fmt.Sprintf("%x", uint64(one.ID)))
+			all[i] = status
 		})
 	}
 	calls.Wait()
@@ -73,17 +68,17 @@ func (m *Member) callScrubs(ctx context.Context, request string) []backend.Scrub
 	return all
 }
 
-func (m *Member) callScrub(ctx context.Context, id state.MemberID, request string) (s backend.Scrub, err error) {
+func (s *scrubber) callOne(ctx context.Context, id state.MemberID, request string) (status backend.Scrub, err error) {
 	var response []byte
-	if uint64(id) == m.o.ID {
-		response, err = m.handleScrub(ctx, []byte(request))
+	if uint64(id) == s.id {
+		response, err = s.handleScrub(ctx, []byte(request))
 	} else {
-		response, err = m.Call(ctx, id, callScrub, []byte(request))
+		response, err = s.call(ctx, id, callScrub, []byte(request))
 	}
 	if err == nil {
-		err = json.Unmarshal(response, &s)
+		err = json.Unmarshal(response, &status)
 	}
-	return s, err
+	return status, err
 }
 
 func explainScrubCall(id state.MemberID, err error) string {
@@ -94,21 +89,21 @@ func explainScrubCall(id state.MemberID, err error) string {
 		err, uint64(id))
 }
 
-func (m *Member) handleScrub(ctx context.Context, request []byte) ([]byte, error) {
-	var s backend.Scrub
+func (s *scrubber) handleScrub(ctx context.Context, request []byte) ([]byte, error) {
+	var status backend.Scrub
 	switch string(request) {
 	case scrubCheck:
-		if err := m.readyToScrub(ctx); err != nil {
-			s.State, s.Error = backend.ScrubFailed, err.Error()
+		if err := s.readyToScrub(ctx); err != nil {
+			status.State, status.Error = backend.ScrubFailed, err.Error()
 		}
 	case scrubStart:
-		m.scrubber.start()
-		s.State = backend.ScrubRunning
+		s.start()
+		status.State = backend.ScrubRunning
 	case scrubStatus:
-		s = m.scrubber.get()
+		status = s.get()
 	default:
 		return nil, fault.Malformed
 	}
-	s.Applied = uint64(m.View().Index)
-	return json.Marshal(s)
+	status.Applied = uint64(s.view().Index)
+	return json.Marshal(status)
 }

@@ -25,7 +25,7 @@ type Stopped struct {
 	*state.Machine
 	Log replica.Tail
 
-	logHistory lineage.Lineage // see historyFile
+	logLineage lineage.Lineage // see lineageFile
 }
 
 // Copy describes the data for a comparison with other data. If the table has lost its history ID, that of the log
@@ -33,8 +33,8 @@ type Stopped struct {
 func (s *Stopped) Copy() lineage.Copy {
 	v := s.View()
 	c := lineage.Copy{Lineage: v.Lineage, Revision: int64(v.Revision), Term: s.Log.Term, Index: s.Log.Index}
-	if c.ID.IsZero() && !s.logHistory.ID.IsZero() {
-		c.Lineage = s.logHistory
+	if c.ID.IsZero() && !s.logLineage.ID.IsZero() {
+		c.Lineage = s.logLineage
 	}
 	return c
 }
@@ -69,7 +69,7 @@ func openStopped(o StoppedOptions, failed tableFailure, verify bool) (*Stopped, 
 	if err != nil {
 		return nil, errors.Join(err, machine.Close())
 	}
-	return &Stopped{machine, tail, historyFile(options.Log.WAL).read()}, nil
+	return &Stopped{machine, tail, lineageFile(options.Log.WAL).read()}, nil
 }
 
 func openStoppedTable(o StoppedOptions, fs *overlayFS, failed tableFailure, verify bool) (*state.Machine, error) {

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/state"
 )
 
 // ErrTableDamaged is part of an error of Open or Run that OpenOrRepair may be able to repair.
@@ -37,9 +37,13 @@ const (
 //     writes, but keeps its state readable until it is stopped: the open files may be the last copy.
 type storage struct {
 	// Immutable after Open.
-	log       *slog.Logger
-	directory atomic.Pointer[directory] // nil: not watched
-	newFiles  chan struct{}             // capacity 1: the table may have written files
+	log                        *slog.Logger
+	machine                    *state.Machine
+	tableFailed                tableFailure
+	markSuspect                func(cause error) error // makes the next start verify the whole table
+	flushInterval, stopTimeout time.Duration
+	directory                  atomic.Pointer[directory] // nil: not watched
+	newFiles                   chan struct{}             // capacity 1: the table may have written files
 
 	// failure ends with the first damage or loss as its cause.
 	failure context.Context
@@ -53,11 +57,14 @@ type storage struct {
 	release  context.CancelFunc
 
 	opened atomic.Bool // before that, Open returns all errors itself
-	copies tableCopies
 }
 
-func newStorage(log *slog.Logger) *storage {
-	s := &storage{log: log, newFiles: make(chan struct{}, 1)}
+// newStorage returns a storage without a machine, which the caller sets once it has opened the table.
+func newStorage(o *Options, failed tableFailure) *storage {
+	s := &storage{
+		log: o.Log, tableFailed: failed, markSuspect: o.markSuspect, newFiles: make(chan struct{}, 1),
+		flushInterval: cmp.Or(o.flushInterval, flushInterval), stopTimeout: cmp.Or(o.stopTimeout, stopTimeout),
+	}
 	s.failure, s.fail = context.WithCancelCause(context.Background())
 	s.stopping, s.stop = context.WithCancelCause(context.Background())
 	s.released, s.release = context.WithCancel(context.Background())
@@ -99,21 +106,21 @@ func (s *storage) reportDamage(err error) {
 	})
 }
 
-// supervise calls run, and returns even if that hangs with its disk.
-func (m *Member) supervise(ctx context.Context) error {
-	s := m.storage
+// supervise calls run, and returns even if that hangs with its disk. If the data directory is lost, it calls onLoss
+// and keeps the table open until ctx ends.
+func (s *storage) supervise(ctx context.Context, run func(context.Context) error, onLoss func()) error {
 	ended := make(chan error, 1)
-	go func() { ended <- m.run(ctx) }()
+	go func() { ended <- run(ctx) }()
 	var failed error
 	select {
 	case err := <-ended:
 		return err
-	case failed = <-m.tableFailed:
+	case failed = <-s.tableFailed:
 	case <-s.stopping.Done():
 	}
-	timeout := cmp.Or(m.o.stopTimeout, stopTimeout)
+	timeout := s.stopTimeout
 	if ctx.Err() == nil && s.lost() != nil {
-		m.hub.End(fault.Stopped)
+		onLoss()
 		<-ctx.Done()
 		failed, timeout = nil, time.Second // the table may be blocked for good
 	}
@@ -124,7 +131,7 @@ func (m *Member) supervise(ctx context.Context) error {
 	select {
 	case err := <-ended:
 		return err
-	case err := <-m.tableFailed:
+	case err := <-s.tableFailed:
 		return err
 	case <-time.After(timeout):
 	}
@@ -137,43 +144,40 @@ func (m *Member) supervise(ctx context.Context) error {
 }
 
 // stopped is called by run with the error of its goroutines, before it closes the table. It returns
-// the reason why the member stops.
-func (m *Member) stopped(err error) error {
-	s := m.storage
+// the reason why the member stops. Once the table may be closed, it calls endReaders.
+func (s *storage) stopped(err error, endReaders func()) error {
 	<-s.released.Done()
-	s.copies.close()
+	endReaders()
 	if d := s.directory.Swap(nil); d != nil {
 		d.close()
 	}
 	cause := context.Cause(s.failure)
 	if errors.Is(cause, ErrTableDamaged) {
-		return errors.Join(cause, m.o.markSuspect(cause))
+		return errors.Join(cause, s.markSuspect(cause))
 	}
 	return cmp.Or(cause, err)
 }
 
-// watchStorage returns an error when the files fail. Until then it checks every second that they
+// Run returns an error when the files fail. Until then it checks every second that they
 // exist, and flushes the table of a store that is too quiet to reach the other limits.
-func (m *Member) watchStorage(ctx context.Context) error {
-	s := m.storage
+func (s *storage) Run(ctx context.Context, requestFlush func()) error {
 	context.AfterFunc(ctx, func() { s.stop(context.Cause(ctx)) })
-	interval := cmp.Or(m.o.flushInterval, flushInterval)
-	tick := time.NewTicker(min(time.Second, interval))
+	tick := time.NewTicker(min(time.Second, s.flushInterval))
 	defer tick.Stop()
-	_, flushed := m.machine.Applied()
+	_, flushed := s.machine.Applied()
 	flushedAt := time.Now()
 	for ctx.Err() == nil {
 		if d := s.directory.Load(); d != nil && s.lost() == nil {
-			_ = m.machine.KeepFilesOpen() // damage is reported by the table; the rest is retried
+			_ = s.machine.KeepFilesOpen() // damage is reported by the table; the rest is retried
 			s.reportLost(d.checkLog())
 		}
-		switch applied, durable := m.machine.Applied(); {
+		switch applied, durable := s.machine.Applied(); {
 		case applied == durable || durable != flushed:
 			flushed, flushedAt = durable, time.Now()
-		case time.Since(flushedAt) >= interval:
+		case time.Since(flushedAt) >= s.flushInterval:
 			flushedAt = time.Now()
-			_ = m.machine.ExtendLastFile() // the flush fails too
-			notify(m.applied.flush)
+			_ = s.machine.ExtendLastFile() // the flush fails too
+			requestFlush()
 		}
 		select {
 		case <-s.failure.Done():

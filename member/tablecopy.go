@@ -1,15 +1,12 @@
 package member
 
 import (
-	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -40,44 +37,6 @@ type tableCopy struct {
 	mu     sync.Mutex
 	offset uint64 // of chunk
 	chunk  []byte
-}
-
-func (m *Member) handleTableCopy(ctx context.Context, from uint64, body []byte) ([]byte, error) {
-	if len(body) != 3*8 {
-		return nil, fault.Malformed
-	}
-	u := func(i int) uint64 { return binary.BigEndian.Uint64(body[8*i:]) }
-	id, offset, lowest := u(0), u(1), state.Index(u(2))
-	c := m.storage.copies.find(from, id)
-	if c == nil {
-		s, err := m.snapshotForRepair(ctx, lowest)
-		if err != nil {
-			return nil, err
-		}
-		s.ForWitness = m.isWitness(state.MemberID(from))
-		m.o.Log.Info("sending the data to a member whose storage engine is damaged", "peer-id", fmt.Sprintf("%x", from))
-		c = m.storage.copies.start(from, id, s)
-	}
-	return c.read(offset)
-}
-
-// snapshotForRepair returns a snapshot unless this member's own data are doubtful. It needs no
-// quorum, because there may be none without the caller. The caller's log has the later entries.
-func (m *Member) snapshotForRepair(ctx context.Context, lowest state.Index) (*state.Snapshot, error) {
-	if m.replica.Status().Leader != 0 {
-		limited, cancel := context.WithTimeout(ctx, m.electionTimeout())
-		_ = m.Barrier(limited)
-		cancel()
-	}
-	switch view := m.View(); {
-	case m.o.Witness:
-		return nil, errors.New("it is a witness")
-	case view.Corrupt(state.MemberID(m.o.ID)):
-		return nil, fault.Corrupt
-	case view.Index < max(lowest, 1):
-		return nil, fmt.Errorf("it has applied entry %d, but entry %d is needed", view.Index, lowest)
-	}
-	return m.machine.Snapshot()
 }
 
 func (t *tableCopies) find(member, id uint64) *tableCopy {

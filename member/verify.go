@@ -44,18 +44,18 @@ func isDamage(err error) bool {
 
 // verifyTable verifies the files of the table repeatedly until ctx ends. The table itself reports
 // damage to storage.reportDamage.
-func (m *Member) verifyTable(ctx context.Context) {
+func (s *storage) verifyTable(ctx context.Context) {
 	for delay := verifyDelay; pause.For(ctx, delay); {
 		began := time.Now()
-		files, err := m.machine.Files()
+		files, err := s.machine.Files()
 		for _, f := range files {
-			err = errors.Join(err, m.machine.Verify(f))
+			err = errors.Join(err, s.machine.Verify(f))
 			if !pause.For(ctx, time.Duration(f.Bytes)*time.Second/verifyBytesPerSecond) {
 				return
 			}
 		}
 		if err != nil {
-			m.o.Log.Warn("could not verify the storage engine", "error", err)
+			s.log.Warn("could not verify the storage engine", "error", err)
 		}
 		delay = max(verifyPauseMin, verifyPauseFactor*time.Since(began))
 	}

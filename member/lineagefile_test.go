@@ -11,7 +11,7 @@ import (
 )
 
 func TestHistoryFile_BelongsToOneLog(t *testing.T) {
-	f := historyFile{FS: vfs.NewMem(), Dir: "/", Identity: logIdentity(1, 2)}
+	f := lineageFile{FS: vfs.NewMem(), Dir: "/", Identity: logIdentity(1, 2)}
 	want := lineage.Lineage{ID: lineage.ID{1}}.Fork(7)
 	want.ID = lineage.ID{2}
 	if err := f.write(want); err != nil {
@@ -27,7 +27,7 @@ func TestHistoryFile_BelongsToOneLog(t *testing.T) {
 }
 
 func FuzzHistoryFile(f *testing.F) {
-	var file historyFile
+	var file lineageFile
 	f.Add(file.encode(lineage.Lineage{ID: lineage.ID{1}}))
 	f.Add([]byte{1})
 	f.Fuzz(func(t *testing.T, b []byte) {

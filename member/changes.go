@@ -1,0 +1,158 @@
+package member
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/backend"
+	"github.com/kvorum/kvorum/internal/rules/successor"
+	"github.com/kvorum/kvorum/replica"
+	"github.com/kvorum/kvorum/state"
+)
+
+// changes proposes changes of the membership, and checks that the cluster can afford them.
+type changes struct{ *node }
+
+// configure proposes a command together with the change of raft's configuration that it causes.
+func (c changes) configure(ctx context.Context, command []byte, change backend.Change) (state.Outcome, error) {
+	if change.Vote == backend.NoMember {
+		if err := c.keepsData(ctx, change.Member); err != nil {
+			return state.Outcome{}, err
+		}
+	}
+	kind := map[backend.Vote]raftpb.ConfChangeType{
+		backend.NoMember: raftpb.ConfChangeRemoveNode,
+		backend.Learner:  raftpb.ConfChangeAddLearnerNode,
+		backend.Voter:    raftpb.ConfChangeAddNode,
+	}[change.Vote]
+	return c.replica.Configure(ctx, &raftpb.ConfChangeV2{
+		Changes: []*raftpb.ConfChangeSingle{{Type: kind.Enum(), NodeId: proto.Uint64(uint64(change.Member))}},
+		Context: command,
+	})
+}
+
+// changeMember removes or promotes a member. A refusal is an error.
+func (c changes) changeMember(ctx context.Context, command state.Command) error {
+	var change backend.Change
+	switch q := command.Request.(type) {
+	case *pb.MemberRemoveRequest:
+		change = backend.Change{Member: state.MemberID(q.ID), Vote: backend.NoMember}
+	case *pb.MemberPromoteRequest:
+		change = backend.Change{Member: state.MemberID(q.ID), Vote: backend.Voter}
+	default:
+		return fmt.Errorf("member: %T changes no member", command.Request)
+	}
+	command.Principal = state.Cluster
+	encoded, err := command.Append(nil)
+	if err != nil {
+		return err
+	}
+	out, err := c.configure(ctx, encoded, change)
+	if err == nil && out.Refusal != nil {
+		err = out.Refusal
+	}
+	return err
+}
+
+// callCaughtUp is a call to the leader. Request: the id of a learner, 8 bytes,
+// big endian. Response: empty, or an error.
+const callCaughtUp = "caught-up"
+
+// checkPromotion asks the leader whether a learner may be promoted.
+func (c changes) checkPromotion(ctx context.Context, learner state.MemberID) error {
+	_, err := c.callLeader(ctx, callCaughtUp, binary.BigEndian.AppendUint64(nil, uint64(learner)), c.handleCaughtUp)
+	return err
+}
+
+func (c changes) handleCaughtUp(ctx context.Context, body []byte) ([]byte, error) {
+	if len(body) != 8 {
+		return nil, fault.Malformed
+	}
+	return nil, c.awaitLearner(ctx, state.MemberID(binary.BigEndian.Uint64(body)))
+}
+
+// awaitLearner returns nil if a learner is active and has enough of this leader's log.
+//
+// What the leader knows of a learner is as old as the last tick, and sometimes as
+// the last heartbeat. So it waits a few ticks before it refuses a learner that
+// has just caught up.
+func (c changes) awaitLearner(ctx context.Context, learner state.MemberID) error {
+	const ticks = 5
+	for i := 0; ; i++ {
+		s := c.replica.Status()
+		if s.Role != replica.Leader {
+			return fault.NotLeader
+		}
+		if slices.ContainsFunc(s.Progress, func(p replica.Progress) bool {
+			return p.ID == uint64(learner) && p.Active && learnerPosition(s, p).ReadyOnRequest()
+		}) {
+			return nil
+		}
+		if i == ticks {
+			return fault.LearnerNotReady
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(c.tick):
+		}
+	}
+}
+
+func learnerPosition(s *replica.Status, p replica.Progress) successor.Learner {
+	return successor.Learner{CaughtUp: p.CaughtUp, Match: p.Match, Commit: s.Commit}
+}
+
+// callHasData is a call to the leader. Request: the id of a voter, 8 bytes, big endian. Response: empty, or an error
+// unless the voter has everything that was committed before the call.
+const callHasData = "has-data"
+
+// keepsData returns an error if a member that is to be removed is the only one with all data. Of three voters without a
+// witness, any two that are left have them.
+func (c changes) keepsData(ctx context.Context, removed state.MemberID) error {
+	view := c.view()
+	own, known := view.Member(removed)
+	if _, exists := view.Witness(); !exists || !known || own.Learner || own.Witness {
+		return nil
+	}
+	for _, one := range view.Members() {
+		if one.ID == removed || one.Learner || one.Witness {
+			continue
+		}
+		if _, err := c.callLeader(ctx, callHasData, binary.BigEndian.AppendUint64(nil, uint64(one.ID)), c.handleHasData); err == nil {
+			return nil
+		}
+	}
+	return fault.OthersBehind
+}
+
+func (c changes) handleHasData(ctx context.Context, body []byte) ([]byte, error) {
+	if len(body) != 8 {
+		return nil, fault.Malformed
+	}
+	id := binary.BigEndian.Uint64(body)
+	until := c.replica.Status().Commit
+	for range 10 {
+		s := c.replica.Status()
+		switch {
+		case s.Role != replica.Leader || c.witness:
+			return nil, fault.NotLeader
+		case id == s.ID || slices.ContainsFunc(s.Progress, func(p replica.Progress) bool { return p.ID == id && p.Active && p.Match >= until }):
+			return nil, nil
+		}
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(c.tick):
+		}
+	}
+	return nil, fault.OthersBehind
+}

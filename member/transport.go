@@ -1,0 +1,60 @@
+package member
+
+import (
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/kvorum/kvorum/internal/backend"
+	"github.com/kvorum/kvorum/state"
+)
+
+// transport passes the replica's messages to and from the peers, and counts them. There are none before Run.
+type transport struct {
+	*node
+	sent, received atomic.Uint64 // MsgApp messages
+}
+
+// Send implements replica.Transport.
+func (t *transport) Send(messages []*raftpb.Message) {
+	if t.peers == nil {
+		return
+	}
+	for _, message := range messages {
+		if message.GetType() == raftpb.MsgApp {
+			t.sent.Add(1)
+		}
+	}
+	t.peers.Send(messages)
+}
+
+// receive processes a message from another member.
+func (t *transport) receive(message *raftpb.Message) {
+	if message.GetType() == raftpb.MsgApp {
+		t.received.Add(1)
+	}
+	t.replica.Receive(message)
+}
+
+// traffic returns the counts, and the condition of each connection.
+func (t *transport) traffic() backend.Traffic {
+	all := backend.Traffic{Sent: t.sent.Load(), Received: t.received.Load()}
+	status := t.replica.Status()
+	if status.Leader != 0 {
+		all.LeaderSince = time.Now().Add(-time.Duration(t.replica.TicksSinceElection()) * t.tick)
+	}
+	if t.peers != nil {
+		for _, s := range t.peers.Status() {
+			p := backend.PeerTraffic{
+				ID:   state.MemberID(s.ID),
+				Last: s.RoundTrip, Mean: s.RoundTrips.Mean(), Deviation: s.RoundTrips.Deviation(), Min: s.RoundTrips.Min, Max: s.RoundTrips.Max,
+				Answered: s.RoundTrips.Count, Lost: s.LostMessages,
+				Connected: !s.Active.IsZero(), LastAnswer: s.LastAnswer, ClockAhead: s.ClockAhead,
+			}
+			p.Log = state.Index(progressOf(status, s.ID).Match)
+			all.Peers = append(all.Peers, p)
+		}
+	}
+	return all
+}
