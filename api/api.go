@@ -31,6 +31,7 @@ import (
 	"github.com/kvorum/kvorum/api/internal/v2"
 	"github.com/kvorum/kvorum/api/internal/v3"
 	"github.com/kvorum/kvorum/audit"
+	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/build"
 	"github.com/kvorum/kvorum/internal/base/host"
@@ -134,8 +135,11 @@ type Options struct {
 	LocalPeersClear bool          // but not those that only this machine can reach
 	QuotaBytes      int64         // of the table on disk; default 2 GiB, below 0 none
 	LargeReadsMax   int           // that run at a time; default 4
-	RequestMemory   int64         // estimated bytes that one request may need; default a third of the machine's or container's
 	SlowRequest     time.Duration // a longer unary call is logged; default 300 ms, below 0 none
+
+	// Requests are further settings, which the API reads as the operator gave them. If all are zero, the defaults of
+	// package config apply.
+	Requests config.Requests
 
 	NoGateway bool // do not serve /v3/ over HTTP and JSON
 	NoV2      bool // do not serve /v2/
@@ -178,21 +182,22 @@ type Options struct {
 // DefaultQuotaBytes is the quota unless there is another one. The help of --quota-backend-bytes names it too.
 const DefaultQuotaBytes = 2 << 30
 
-// requestMemoryPart is the part of the memory for requests that grow with the stored data.
-const requestMemoryPart = 3
+// budgetPart is the part of the memory for all concurrent requests that grow with the stored data.
+const budgetPart = 3
 
-// A server sets all of these options: from the defaults in config/settings.go, or as apiOptions in
-// server/options.go computes them. So these count only where an API is made without a server.
+// defaultRequestMemory returns the memory that one request may need on a host: what the value cache and the program
+// leave, and at least half. A lower limit would reject requests that a member can serve.
+func defaultRequestMemory(memory int64) int64 {
+	const programBytes = 128 << 20
+	return max(memory-memory/4-programBytes, memory/2)
+}
+
 const (
-	defaultRequestBytesMax = 1.5 * 1024 * 1024
-	defaultTxnOpsMax       = 2048
-	defaultLearnersMax     = 1
+	// A server derives these options from its election timeout, so the defaults apply only without a server. Options
+	// that are settings have their defaults in package config.
 	defaultLeaseSecondsMin = 2
 	defaultRequestTimeout  = 7 * time.Second
 	defaultLeaderTimeout   = 3 * time.Second
-	defaultLargeReadsMax   = 4
-	defaultSlowRequest     = 300 * time.Millisecond
-	defaultTokenTTL        = 5 * time.Minute
 
 	// frameOverhead is how much larger than the largest proposal a message may be, so that
 	// the error for a slightly larger one is RequestTooLarge and not the transport's.
@@ -200,17 +205,19 @@ const (
 )
 
 func (o Options) withDefaults() Options {
-	o.RequestBytesMax = cmp.Or(o.RequestBytesMax, defaultRequestBytesMax)
-	o.TxnOpsMax = cmp.Or(o.TxnOpsMax, defaultTxnOpsMax)
+	settings := config.Defaults()
+	o.Requests = cmp.Or(o.Requests, settings.Requests)
+	o.Requests.MemoryBytes = cmp.Or(o.Requests.MemoryBytes, defaultRequestMemory(host.HardMemory()))
+	o.RequestBytesMax = cmp.Or(o.RequestBytesMax, int(settings.MaxRequestBytes))
+	o.TxnOpsMax = cmp.Or(o.TxnOpsMax, settings.MaxTxnOps)
+	o.LearnersMax = cmp.Or(o.LearnersMax, settings.MaxLearners)
+	o.LargeReadsMax = cmp.Or(o.LargeReadsMax, settings.MaxLargeReads)
+	o.SlowRequest = cmp.Or(o.SlowRequest, settings.Log.SlowRequest)
+	o.TokenTTL = cmp.Or(o.TokenTTL, settings.AuthTokenTTL)
+	o.QuotaBytes = cmp.Or(o.QuotaBytes, DefaultQuotaBytes)
 	o.LeaseSecondsMin = cmp.Or(o.LeaseSecondsMin, defaultLeaseSecondsMin)
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, defaultRequestTimeout)
 	o.LeaderTimeout = cmp.Or(o.LeaderTimeout, defaultLeaderTimeout)
-	o.LearnersMax = cmp.Or(o.LearnersMax, defaultLearnersMax)
-	o.QuotaBytes = cmp.Or(o.QuotaBytes, DefaultQuotaBytes)
-	o.RequestMemory = cmp.Or(o.RequestMemory, host.HardMemory()/requestMemoryPart)
-	o.LargeReadsMax = cmp.Or(o.LargeReadsMax, defaultLargeReadsMax)
-	o.SlowRequest = cmp.Or(o.SlowRequest, defaultSlowRequest)
-	o.TokenTTL = cmp.Or(o.TokenTTL, defaultTokenTTL)
 	if o.CertificateExpiry == nil {
 		o.CertificateExpiry = func() time.Time { return time.Time{} }
 	}
@@ -280,15 +287,15 @@ func New(o Options, backend Backend) *API {
 	}
 	a.gate = gate.New(gate.Options{
 		Limits:          o.limits(),
+		Requests:        o.Requests,
 		RequestBytesMax: o.RequestBytesMax,
 		LargeReadsMax:   o.LargeReadsMax,
-		RequestMemory:   o.RequestMemory,
-		BudgetBytes:     host.Memory() / requestMemoryPart,
+		BudgetBytes:     host.Memory() / budgetPart,
 		Timeout:         o.RequestTimeout,
 		LeaderTimeout:   o.LeaderTimeout,
 		Follow:          o.Follow,
 		Tokens:          tokens, JWT: o.JWT != nil, CertificateUsers: o.CertificateUsers,
-		Audit: o.Audit, Metrics: o.Metrics, Latency: o.Latency,
+		Audit: o.Audit, Metrics: o.Metrics, Latency: o.Latency, Logger: o.Logger,
 	}, backend)
 	o.Metrics.GaugeFunc("etcd_debugging_auth_revision", "Revision of users and roles.", func() float64 {
 		return float64(backend.View().Users().Revision())
@@ -322,7 +329,7 @@ func (a *API) SetLimits(o Options) { a.gate.SetLimits(o.withDefaults().limits())
 func (a *API) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { a.modules.Run(ctx) })
-	wg.Go(func() { a.gate.EndWithdrawnCalls(ctx) })
+	wg.Go(func() { a.gate.Open.EndWithdrawn(ctx) })
 	wg.Go(func() { a.endStaleCalls(ctx) })
 	wg.Go(func() { a.collectTokenUses(ctx) })
 	a.console.Run(ctx)
@@ -369,9 +376,9 @@ func (a *API) Members() Members { return v3.NewMembers(a.services(), a.gate, a.b
 func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.Handler, err error) {
 	unlimited := conn
 	a.inside.conn.Store(&unlimited)
-	conn = a.gate.TextLimit().Conn(conn)
+	conn = a.gate.Memory.TextLimit().Conn(conn)
 	mux := http.NewServeMux()
-	ops.Register(mux, ops.Options{Versions: a.versions, Pprof: a.options.Pprof}, a.gate, a.metrics, a.options.Metrics)
+	ops.Register(mux, ops.Options{Versions: a.versions, Pprof: a.options.Pprof}, a.gate.Probes(), a.metrics, a.options.Metrics)
 	session := func(next http.Handler) http.Handler { return next }
 	if !a.options.NoConsole {
 		routes := a.console.Session(coord.Handler(conn, a.modules.All, a.console.Handler(conn)))
@@ -398,7 +405,7 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 		}
 	}
 	if a.options.NoV2 {
-		return a.gate.DropOutdatedCertificates(mux), nil, nil
+		return a.gate.Auth.DropOutdatedCertificates(mux), nil, nil
 	}
 	tree := v2.New(v2.Options{
 		Members:   v3.NewCluster(a.services(), a.gate, a.backend),
@@ -409,7 +416,7 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 	}, a.gate, a.backend)
 	if a.options.CertificateUsers {
 		// Plain requests do not show their certificate.
-		return a.gate.DropOutdatedCertificates(tree.Guard(mux)), nil, nil
+		return a.gate.Auth.DropOutdatedCertificates(tree.Guard(mux)), nil, nil
 	}
 	return tree.Guard(mux), tree, nil
 }
@@ -420,19 +427,19 @@ func (a *API) admitText(ctx context.Context, request any) (done func(), err erro
 	large := func(r *pb.RangeRequest) bool { return r != nil && state.CheckRange(r) == nil && view.Large(r) }
 	switch r := request.(type) {
 	case *pb.RangeRequest:
-		return a.gate.StartText(ctx, large(r))
+		return a.gate.Reads.StartText(ctx, large(r))
 	case *pb.DeleteRangeRequest:
-		return a.gate.StartText(ctx, r.PrevKv && large(&pb.RangeRequest{Key: r.Key, RangeEnd: r.RangeEnd}))
+		return a.gate.Reads.StartText(ctx, r.PrevKv && large(&pb.RangeRequest{Key: r.Key, RangeEnd: r.RangeEnd}))
 	case *pb.TxnRequest:
 		ops := slices.Concat(r.Success, r.Failure)
-		return a.gate.StartText(ctx, len(ops) > 10 || slices.ContainsFunc(ops, func(op *pb.RequestOp) bool { return large(op.GetRequestRange()) }))
+		return a.gate.Reads.StartText(ctx, len(ops) > 10 || slices.ContainsFunc(ops, func(op *pb.RequestOp) bool { return large(op.GetRequestRange()) }))
 	}
-	return a.gate.StartText(ctx, false)
+	return a.gate.Reads.StartText(ctx, false)
 }
 
 // Monitoring returns the handler of the separate port for metrics and probes.
 func (a *API) Monitoring() http.Handler {
 	mux := http.NewServeMux()
-	ops.RegisterMonitoring(mux, a.gate, a.metrics, a.options.Metrics)
+	ops.RegisterMonitoring(mux, a.gate.Probes(), a.metrics, a.options.Metrics)
 	return mux
 }

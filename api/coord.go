@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/serve/dnsserver"
@@ -17,7 +18,7 @@ import (
 // host returns this member as the host of coordination modules.
 func (a *API) host() coord.Host {
 	return coord.Host{
-		Store:   coord.NewStore(coord.WithToken(&a.inside, a.gate.OwnToken())),
+		Store:   coord.NewStore(coord.WithToken(&a.inside, gate.OwnToken())),
 		Metrics: a.options.Metrics,
 		Logger:  a.options.Logger,
 

@@ -5,14 +5,18 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"math"
 	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding/gzip"
 
+	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/responselimit"
 )
@@ -104,13 +108,66 @@ func TestV2Watch_GetsEachPageOfARevision(t *testing.T) {
 
 func TestRequestMemory_IsASetting(t *testing.T) {
 	for limit, served := range map[int64]bool{1 << 20: false, 4 << 20: true} {
-		m := newMember(t, Options{RequestMemory: limit})
+		m := newMember(t, Options{Requests: config.Requests{MemoryBytes: limit}})
 		m.fillFolder(t, 8, 100_000)
 		r, err := pb.NewKVClient(m.conn).DeleteRange(t.Context(), wholeFolder)
 		if !served {
 			wantFault(t, err, fault.TooMuchMemory)
 		} else if len(r.GetPrevKvs()) != 8 {
 			t.Errorf("with a limit of %d bytes: %v", limit, err)
+		}
+	}
+}
+
+// With 512 MiB, version 0.2.0 served these requests, and was within a tenth of exhausting the memory.
+func TestDefaultRequestMemory_AdmitsWhatEarlierReleasesServed(t *testing.T) {
+	const memory = 512 << 20
+	limit := defaultRequestMemory(memory)
+	text := New(Options{Requests: config.Requests{MemoryBytes: limit}}, newSequencer(t)).gate.Memory.TextLimit()
+	if !text.Allows(60, 60e6) {
+		t.Errorf("a JSON response of 60 MB exceeds %d bytes", text)
+	}
+
+	// The estimate is proportional to the keys, so a thousandth of them must fit into a thousandth of the limit.
+	for name, c := range map[string]struct {
+		keys, size int
+		previous   bool
+	}{
+		"600,000 keys":              {keys: 600, size: 10},
+		"80 MB with their contents": {keys: 1, size: 80_000, previous: true},
+	} {
+		m := newMember(t, Options{Requests: config.Requests{MemoryBytes: limit / 1000}})
+		m.fillFolder(t, c.keys, c.size)
+		request := &pb.DeleteRangeRequest{Key: wholeFolder.Key, RangeEnd: wholeFolder.RangeEnd, PrevKv: c.previous}
+		if _, err := pb.NewKVClient(m.conn).DeleteRange(t.Context(), request); err != nil {
+			t.Errorf("deleting %s: %v", name, err)
+		}
+	}
+}
+
+func TestRejection_NamesItsLimitOnce(t *testing.T) {
+	var log lockedBuffer
+	m := newMember(t, Options{Requests: config.Requests{MemoryBytes: 1000}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	m.fillFolder(t, 10, 10)
+	kv := pb.NewKVClient(m.conn)
+	for range 2 {
+		_, err := kv.DeleteRange(t.Context(), wholeFolder)
+		wantFault(t, err, fault.TooMuchMemory)
+	}
+	m.set(func(s *sequencer) { s.mu.propose = fault.TooManyRequests })
+	_, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+	wantFault(t, err, fault.TooManyRequests)
+
+	for _, text := range []string{"limit=request-memory", "--max-request-memory", "limit=waiting-requests"} {
+		if n := strings.Count(log.String(), text); n != 1 {
+			t.Errorf("%q occurs %d times in the log:\n%s", text, n, log.String())
+		}
+	}
+	response := httptest.NewRecorder()
+	m.api.Monitoring().ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	for _, line := range []string{`{limit="request-memory"} 2`, `{limit="waiting-requests"} 1`} {
+		if !strings.Contains(response.Body.String(), "kvorum_limited_requests_total"+line+"\n") {
+			t.Errorf("the metrics lack %s", line)
 		}
 	}
 }

@@ -267,7 +267,7 @@ func TestTree_LimitsCostlyWritesInProgress(t *testing.T) {
 			underWay++
 			err = write()
 		}
-		if _, refused := a.gate.ProposeTree(t.Context(), &state.TreeRequest{Op: state.TreeSet, Path: path}); refused != nil {
+		if _, refused := a.gate.Writes.ProposeTree(t.Context(), &state.TreeRequest{Op: state.TreeSet, Path: path}); refused != nil {
 			return refused
 		}
 		return err
@@ -317,7 +317,7 @@ func TestQuota_CountsWritesInProgress(t *testing.T) {
 		return err
 	}
 	node := func(value int) error {
-		_, err := a.gate.ProposeTree(t.Context(), &state.TreeRequest{Op: state.TreeSet, Path: "/n", Value: strings.Repeat("x", value)})
+		_, err := a.gate.Writes.ProposeTree(t.Context(), &state.TreeRequest{Op: state.TreeSet, Path: "/n", Value: strings.Repeat("x", value)})
 		return err
 	}
 	for name, write := range map[string]func(int) error{
@@ -336,7 +336,7 @@ func TestQuota_CountsWritesInProgress(t *testing.T) {
 	// Nothing stays reserved, and there is no alarm.
 	size, _ := backend.Size()
 	if err := call(batched, 1<<20-int(size)-100<<10); err != nil || backend.View().Alarmed(pb.AlarmType_NOSPACE) {
-		t.Errorf("afterwards: %v, alarms %v", err, a.gate.Alarms())
+		t.Errorf("afterwards: %v, alarms %v", err, a.gate.Probes().Alarms())
 	}
 }
 
@@ -440,7 +440,7 @@ func TestLargeReads_WaitForEachOther(t *testing.T) {
 	for _, c := range []struct {
 		start func(context.Context, bool) (func(), error)
 		reads map[string]func(context.Context) error
-	}{{m.api.gate.StartRead, large}, {m.api.gate.StartText, text}} {
+	}{{m.api.gate.Reads.StartRead, large}, {m.api.gate.Reads.StartText, text}} {
 		done, err := c.start(t.Context(), true)
 		if err != nil {
 			t.Fatal(err)

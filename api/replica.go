@@ -33,7 +33,7 @@ func (a *API) endStaleCalls(ctx context.Context) {
 		case <-tick.C:
 		}
 		if a.backend.Status().Stale {
-			a.gate.EndOpenCalls(fault.ReplicaStale)
+			a.gate.Open.EndAll(fault.ReplicaStale)
 			a.backend.Hub().End(fault.ReplicaStale) // v2 waits are not calls of the gate
 		}
 	}

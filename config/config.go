@@ -53,7 +53,8 @@ type Server struct {
 	BackendBatchLimit          int64
 	MaxTxnOps                  int
 	MaxLargeReads              int
-	MaxRequestMemory           int64 // 0: a third of memory
+	Requests                   Requests
+	MaxClientMemory            int64 // 0: depends on the memory
 	MaxRequestBytes            int64
 	MaxConcurrentStreams       uint32
 	MaxConnections             int // 0: as many as the limit of open files allows
@@ -291,6 +292,21 @@ var (
 	ErrVersion = errors.New("config: version requested")
 )
 
+// Requests are the settings that package api receives as a whole. A new setting for the handling of requests belongs
+// here: it then needs only its row, which has its only default.
+type Requests struct {
+	MemoryBytes int64 // --max-request-memory; 0: depends on the memory
+}
+
+// Defaults returns the default of each setting. Unlike Parse, it derives nothing from the host or from other settings.
+func Defaults() *Server {
+	s := new(Server)
+	for _, row := range rows(settings(s)) {
+		row.setDefault()
+	}
+	return s
+}
+
 // Parse returns the settings of a server from its arguments (without the
 // program's name), its environment ("KEY=value") and the configuration file that
 // they name. called is the name of the program: "etcd" uses etcd's default data
@@ -341,9 +357,7 @@ func (p *parser) apply(s *Server) error {
 	s.given = p.given
 	var errs []error
 	for _, row := range p.rows() {
-		if err := row.value.set(row.def); err != nil {
-			panic("config: default of --" + row.name + ": " + err.Error())
-		}
+		row.setDefault()
 		g, ok := p.given[row.name]
 		if !ok {
 			continue
@@ -408,6 +422,12 @@ func (p *parser) give(g given) {
 }
 
 // rows yields every setting in the order of the table.
+func (row setting) setDefault() {
+	if err := row.value.set(row.def); err != nil {
+		panic("config: default of --" + row.name + ": " + err.Error())
+	}
+}
+
 func (p *parser) rows() []setting { return rows(p.table) }
 
 func rows(table []group) []setting {

@@ -159,7 +159,8 @@ func forwardMetadata(ctx context.Context) metadata.MD {
 	headers := metadata.MD{}
 	for name, values := range came {
 		switch {
-		case strings.HasPrefix(name, ":"), strings.HasPrefix(name, "grpc-"), name == "content-type", name == "user-agent", name == "te":
+		case strings.HasPrefix(name, ":"), strings.HasPrefix(name, "grpc-"), name == "content-type", name == "user-agent", name == "te",
+			name == rpc.Urgent:
 			// Headers of this connection, not of the request.
 		default:
 			headers[name] = values
@@ -173,9 +174,14 @@ func forwardMetadata(ctx context.Context) metadata.MD {
 
 // forward calls a member and appends the response to out.
 func (f *forwarder) forward(ctx context.Context, m *method, in, out []byte) ([]byte, error) {
-	ctx = f.up.outgoing(ctx)
 	if m.rewrite {
-		return f.forwardRewritten(ctx, m, in, out)
+		return f.forwardRewritten(f.up.outgoing(ctx), m, in, out)
+	}
+	if m.path == pb.KV_Range_FullMethodName {
+		// Its response is not decoded, so it takes less memory than a member would estimate. Invoke limits its size.
+		ctx = metadata.NewOutgoingContext(ctx, forwardMetadata(ctx))
+	} else {
+		ctx = f.up.outgoing(ctx)
 	}
 	if f.namespace != "" && m.path == pb.Lease_LeaseRevoke_FullMethodName {
 		if err := f.checkRevoke(ctx, in); err != nil {

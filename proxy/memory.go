@@ -3,6 +3,7 @@ package proxy
 import (
 	"cmp"
 	"context"
+	"math"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -16,13 +17,18 @@ import (
 
 // A proxy holds each response whole, so it divides its memory.
 const (
-	responsePart = 2  // for one response, unless Options.RequestMemory is set
-	heldPart     = 4  // for requests, watchers and unread responses of all clients
-	largePart    = 64 // a larger range waits for the others
+	responsePercent = 60 // the share of one response, unless Options.RequestMemory is set
+	heldPart        = 4  // for requests, watchers and unread responses of all clients, unless Options.ClientMemory is set
+	largePart       = 64 // a larger range waits for the others
 )
 
-// textFactor is how much more memory a response needs if it is converted to JSON.
-const textFactor = 3
+// textLimit returns the limit for a response that is converted to JSON, which takes more memory.
+func textLimit(limit responselimit.Limit) responselimit.Limit { return limit / 3 * 2 }
+
+// heldBytesMax returns the memory for the requests, watchers and unread responses of all clients.
+func heldBytesMax(memory int64, o Options) int {
+	return int(min(cmp.Or(o.ClientMemory, min(memory/heldPart, 1<<30)), math.MaxInt))
+}
 
 // members makes the calls of clients, within the proxy's memory.
 type members struct {
@@ -34,7 +40,7 @@ type members struct {
 }
 
 func newMembers(up *upstream.Upstream, memory int64, o Options) members {
-	limit := cmp.Or(o.RequestMemory, host.HardMemory()/responsePart)
+	limit := cmp.Or(o.RequestMemory, host.HardMemory()/100*responsePercent)
 	return members{
 		Upstream: up, limit: responselimit.Limit(limit), receiveBytesMax: o.ReceiveBytesMax,
 		largeBytes: int(min(memory/largePart, 1<<30)), large: make(chan struct{}, 1),

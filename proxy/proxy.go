@@ -33,7 +33,8 @@ type Options struct {
 	MemberKeepAliveTimeout  time.Duration // of such a ping; default 5 s
 	SendBytesMax            int           // of a request; default 1.5 MiB
 	ReceiveBytesMax         int           // of a response; default 2 GiB - 1
-	RequestMemory           int64         // estimated bytes that one response may need; default half of the machine's or container's
+	RequestMemory           int64         // estimated bytes that one response may need; default 60 % of the host's or container's memory
+	ClientMemory            int64         // bytes for open calls, requests and unread responses; default a quarter of the memory, at most 1 GiB
 
 	Listen  string // host:port or unix:name; default DefaultListen
 	Clients TLS    // for connections of clients; default: clear text

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/internal/base/host"
@@ -52,7 +53,7 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) 
 		return err
 	}
 	defer inside.Close()
-	text := (calls.limit / textFactor).Conn(inside)
+	text := textLimit(calls.limit).Conn(inside)
 	// In JSON, bytes are encoded in base64 and numbers as text.
 	json, err := gateway.New(text, 2*int64(o.SendBytesMax+frameOverhead), nil)
 	if err != nil {
@@ -67,7 +68,8 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) 
 		TLS:                  listen.ConnectionState,
 		Requested:            listen.Keep,
 		ReceiveBytesMax:      o.SendBytesMax + frameOverhead,
-		HeldBytesMax:         int(min(memory/heldPart, 1<<30)),
+		HeldBytesMax:         heldBytesMax(memory, o),
+		UrgentMethods:        []string{pb.Lease_LeaseKeepAlive_FullMethodName},
 		ConcurrentStreamsMax: o.ConcurrentStreamsMax,
 		PingIntervalMin:      o.KeepAliveMinTime,
 		PingWithoutStream:    true,

@@ -51,7 +51,7 @@ func (c *conn) processHeaders(b *block) error {
 	case h.refused != nil && !(h.http && c.server.http != nil):
 		c.refuse(b.stream, h.refused, b.end)
 		return nil
-	case !c.mayOpen():
+	case !c.mayOpen(c.isUrgent(b.path, h)):
 		c.server.metrics.refused.Inc()
 		c.reject(b, http2.ErrCodeRefusedStream)
 		return c.uselessFrame()
@@ -67,10 +67,11 @@ func (c *conn) reject(b *block, code http2.ErrCode) {
 }
 
 // mayOpen reports whether the client may open another call.
-func (c *conn) mayOpen() bool {
+func (c *conn) mayOpen(urgent bool) bool {
 	return len(c.calls)+c.abandoned < int(min(c.options.ConcurrentStreamsMax, streamsMax)) &&
 		c.abandoned < abandonedMax &&
-		c.mayGrow(c.out.pending, c.options.PendingBytesMax) && c.mayGrow(c.requestBytes, c.options.RequestsBytesMax)
+		c.mayReceive(urgent) &&
+		(urgent || c.mayGrow(c.out.pending, c.options.PendingBytesMax))
 }
 
 // open starts the call or HTTP request of a header block. c.mu is held.
@@ -108,7 +109,7 @@ func (c *conn) open(b *block, h *head) {
 
 func (c *conn) begin(b *block, h *head, m *method, deadline time.Time) {
 	s := &stream{
-		c: c, id: b.stream, path: b.path, method: m, head: h, deadline: deadline,
+		c: c, id: b.stream, path: b.path, method: m, head: h, deadline: deadline, urgent: c.isUrgent(b.path, h),
 		receivedAll: b.end, receiveWindow: int(c.options.StreamWindowBytes), sendWindow: c.out.streamWindow,
 	}
 	c.calls[s.id] = s
@@ -208,7 +209,7 @@ func (c *conn) processData(f *http2.DataFrame) error {
 	if len(data) == 0 && !s.receivedAll {
 		return c.uselessFrame()
 	}
-	if !c.mayGrow(c.requestBytes, c.options.RequestsBytesMax) {
+	if !c.mayReceive(s.urgent) {
 		c.server.metrics.refused.Inc()
 		c.fail(s, errHeld)
 		return c.uselessFrame()

@@ -82,6 +82,7 @@ type conn struct {
 	keepalive     keepalive
 
 	requestBytes int // charged to open calls: see memory.go
+	urgentBytes  int // the part of requestBytes that is charged to urgent calls
 	reported     int // of requestBytes and out.pending, added to the server's sum
 
 	receiveWindow int // what the client may send

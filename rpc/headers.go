@@ -134,6 +134,7 @@ type head struct {
 
 	malformed bool // by the rules of HTTP/2
 	http      bool // not gRPC
+	urgent    bool // it has the field Urgent
 	refused   *refusal
 }
 
@@ -246,6 +247,7 @@ func readHead(fields []hpack.HeaderField) *head {
 		h.md[":authority"] = hosts
 	}
 	delete(h.md, "host")
+	h.urgent = len(h.md[Urgent]) > 0
 
 	if h.encoding != "" && h.encoding != encoding.Identity {
 		h.compressor = encoding.GetCompressor(h.encoding)

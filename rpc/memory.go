@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"slices"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -41,6 +42,9 @@ var errUnread = status.Error(codes.Unavailable,
 func (c *conn) charge(s *stream, bytes int) {
 	s.charged += bytes
 	c.requestBytes += bytes
+	if s.urgent {
+		c.urgentBytes += bytes
+	}
 	c.report()
 }
 
@@ -60,6 +64,20 @@ func (c *conn) mayGrow(bytes, limit int) bool {
 		return true
 	}
 	return (bytes < limit || c.shared) && bytes < c.options.HeldBytesMax-int(c.server.metrics.held.Value())
+}
+
+// mayReceive reports whether a connection may hold more requests. A proxy sends the calls of all its clients over one
+// connection, so those that wait must not use up the share of the urgent ones.
+func (c *conn) mayReceive(urgent bool) bool {
+	if urgent {
+		return c.mayGrow(c.urgentBytes, c.options.RequestsBytesMax)
+	}
+	return c.mayGrow(c.requestBytes, c.options.RequestsBytesMax)
+}
+
+// isUrgent reports whether a call counts apart from the others of its connection.
+func (c *conn) isUrgent(path string, h *head) bool {
+	return h.urgent || slices.Contains(c.options.UrgentMethods, path)
 }
 
 // openBytes is the charge of an open call without its messages.
@@ -84,7 +102,7 @@ func SetHeldBytes(ctx context.Context, bytes int) error {
 	more := bytes - s.handlerBytes
 	s.handlerBytes = bytes
 	c.charge(s, more)
-	if more > 0 && !c.mayGrow(c.requestBytes, c.options.RequestsBytesMax) {
+	if more > 0 && !c.mayReceive(s.urgent) {
 		c.server.metrics.refused.Inc()
 		return errHeld
 	}
@@ -98,5 +116,5 @@ func (s *stream) chargeMessage(bytes int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.charge(s, bytes)
-	return c.mayGrow(c.requestBytes, c.options.RequestsBytesMax)
+	return c.mayReceive(s.urgent)
 }

@@ -22,6 +22,10 @@ const (
 	ForwardedCertificate = "forwarded-certificate-bin" // the common name, empty without a verified certificate
 )
 
+// Urgent is a header field that makes a call count like one of Options.UrgentMethods. Its value is ignored. A client
+// gains no more by it than by a second connection.
+const Urgent = "kvorum-urgent"
+
 // HandBack is a header field by which a proxy says whether it repeats a call on another member if this one does not
 // execute it: "true" or "false". Its last value counts.
 const HandBack = "kvorum-hand-back"

@@ -49,12 +49,15 @@ type Options struct {
 	GrantBytesMax         int    // of one connection; default 64 MiB, at least one message
 	// New calls of a connection are refused while more bytes of its responses wait for
 	// the client's windows.
-	PendingBytesMax int // default 256 MiB
+	PendingBytesMax int // default 256 MiB, or a quarter of HeldBytesMax if that is more
 	// New calls of a connection are refused while more bytes of its requests are
 	// incomplete or in progress.
-	RequestsBytesMax int // default 128 MiB
+	RequestsBytesMax int // default 128 MiB, or an eighth of HeldBytesMax if that is more
 	// Limit for the requests and responses of all connections together; default 1 GiB.
 	HeldBytesMax int
+	// UrgentMethods are the paths of methods with small messages whose calls count towards these limits as if they
+	// had a connection of their own, so that other calls cannot crowd them out. See also the header field Urgent.
+	UrgentMethods []string
 
 	Metrics *metric.Registry // default: not exported
 
@@ -89,9 +92,9 @@ func (o Options) withDefaults() Options {
 	o.ConnectionWindowBytes = min(max(o.ConnectionWindowBytes, initialWindow), windowMax)
 	setDefault(&o.GrantBytesMax, 64<<20)
 	o.GrantBytesMax = max(o.GrantBytesMax, min(o.ReceiveBytesMax, windowMax))
-	setDefault(&o.PendingBytesMax, 256<<20)
-	setDefault(&o.RequestsBytesMax, 128<<20)
 	setDefault(&o.HeldBytesMax, 1<<30)
+	setDefault(&o.PendingBytesMax, max(256<<20, o.HeldBytesMax/4))
+	setDefault(&o.RequestsBytesMax, max(128<<20, o.HeldBytesMax/8))
 	setDefault(&o.PingIntervalMin, 5*time.Minute)
 	setDefault(&o.KeepaliveInterval, 2*time.Hour)
 	setDefault(&o.KeepaliveTimeout, 20*time.Second)

@@ -19,6 +19,7 @@ type stream struct {
 	method   *method
 	head     *head
 	deadline time.Time // zero: none
+	urgent   bool      // see Options.UrgentMethods
 
 	ending ending
 	kept   any     // see Keep

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
@@ -232,7 +233,7 @@ func apiOptions(s *config.Server, metrics *metric.Registry, log *slog.Logger) (a
 		LeaderTimeout:   3 * s.ElectionTimeout,
 		QuotaBytes:      s.QuotaBackendBytes,
 		LargeReadsMax:   s.MaxLargeReads,
-		RequestMemory:   s.MaxRequestMemory,
+		Requests:        s.Requests,
 		LearnersMax:     s.MaxLearners,
 		LeaseSecondsMin: leaseSecondsMin(s.ElectionTimeout),
 		LaxReconfig:     !s.StrictReconfigCheck,
@@ -300,13 +301,14 @@ func rpcOptions(s *config.Server, messageBytesMax int, metrics *metric.Registry)
 	return rpc.Options{
 		TLS:                  listen.ConnectionState,
 		Requested:            listen.Keep,
+		UrgentMethods:        []string{pb.Lease_LeaseKeepAlive_FullMethodName},
 		ReceiveBytesMax:      messageBytesMax,
 		ConcurrentStreamsMax: s.MaxConcurrentStreams,
 		PingIntervalMin:      zeroMeansNever(s.KeepAliveMinTime),
 		PingWithoutStream:    true,
 		KeepaliveInterval:    zeroMeansNever(s.KeepAliveInterval),
 		KeepaliveTimeout:     zeroMeansNever(s.KeepAliveTimeout),
-		HeldBytesMax:         heldBytesMax(host.Memory()),
+		HeldBytesMax:         cmp.Or(int(min(s.MaxClientMemory, math.MaxInt)), heldBytesMax(host.Memory())),
 		Metrics:              metrics,
 	}
 }

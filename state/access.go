@@ -325,21 +325,8 @@ func (a Access) Command(c Command) error {
 	case *pb.AlarmRequest:
 		return a.Alarm(r)
 	}
-	return c.Kind.access(a)
-}
-
-// access refuses the commands that a restricted principal may not propose at all. Those
-// that depend on the request are checked where they are applied.
-func (k Kind) access(a Access) error {
-	switch k {
-	case Put, DeleteRange, Txn, LeaseRevoke, Tree, Alarm:
-		return nil
-	case LeaseGrant:
-		return a.User()
-	case Compact:
-		return a.Maintain()
-	case MemberAdd, ReplicaAdd, MemberRemove, MemberUpdate, MemberPromote, WitnessAdd, Auth, Downgrade, Administer:
-		return a.Root()
+	if access := kinds[c.Kind].access; access != nil {
+		return access(a)
 	}
-	return fault.PermissionRefused // only the cluster proposes these
+	return fault.PermissionRefused
 }

@@ -66,7 +66,7 @@ func (v *View) CheckAlarm(q *pb.AlarmRequest) error {
 	return nil
 }
 
-func (b *batch) alarm(p Principal, q *pb.AlarmRequest) (Outcome, error) {
+func (b *batch) alarm(q *pb.AlarmRequest) (Outcome, error) {
 	if err := b.access.Alarm(q); err != nil {
 		return refused(err)
 	}
@@ -79,7 +79,8 @@ func (b *batch) alarm(p Principal, q *pb.AlarmRequest) (Outcome, error) {
 	var reported []alarm.Alarm
 	a := alarm.Alarm{Type: q.Alarm, Member: q.MemberID}
 	if b.next.Format >= originsFormat {
-		if a.Cause = alarm.Client; p == Cluster {
+		a.Cause = alarm.Client
+		if b.principal == Cluster {
 			a.Cause = alarm.Cluster
 		}
 	}
@@ -93,7 +94,7 @@ func (b *batch) alarm(p Principal, q *pb.AlarmRequest) (Outcome, error) {
 		}
 	case pb.AlarmRequest_DEACTIVATE:
 		// The leader may have decided before a client raised the alarm again.
-		if p == Cluster && b.next.alarms.Cause(a) == alarm.Client {
+		if b.principal == Cluster && b.next.alarms.Cause(a) == alarm.Client {
 			break
 		}
 		var cleared bool

@@ -7,10 +7,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/format/wire"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
 	"github.com/kvorum/kvorum/state/internal/table"
 )
@@ -71,9 +69,12 @@ type batch struct {
 	keys    *mvcc.Writer
 	events  []Event // of all commands; outcomes contain parts of it
 
-	needsOutcomes bool   // of the current entry
-	unlimited     bool   // transactions may cost more than TxnKeysMax and TxnBytesMax
-	access        Access // of the current command
+	needsOutcomes bool // of the current entry
+	unlimited     bool // transactions may cost more than TxnKeysMax and TxnBytesMax
+
+	// The proposer of the current command, and its rights.
+	principal Principal
+	access    Access
 
 	commands     int // number of commands in all entries
 	putResponses []putResponse
@@ -148,7 +149,8 @@ func (b *batch) command(encoded []byte) (Outcome, error) {
 	if !ok {
 		return refuse(fault.Malformed), nil
 	}
-	if b.machine.options.Witness && !witnessKinds[c.Kind] {
+	rule := &kinds[c.Kind]
+	if b.machine.options.Witness && rule.witness != witnessApplies {
 		return Outcome{}, nil
 	}
 	if c.Term != 0 && c.Term != b.next.Term {
@@ -158,10 +160,11 @@ func (b *batch) command(encoded []byte) (Outcome, error) {
 		return refuse(fault.NotCapable), nil
 	}
 
-	if f := b.checkReadOnly(&c); f != nil {
+	if f := b.checkReadOnly(rule.readOnly, c.Principal); f != nil {
 		return refuse(f), nil
 	}
 
+	b.principal = c.Principal
 	b.access = b.next.Access(c.Principal)
 	if c.Kind == Tree && c.Principal == (Principal{}) {
 		b.access = b.next.GuestAccess()
@@ -172,91 +175,17 @@ func (b *batch) command(encoded []byte) (Outcome, error) {
 			return refuse(fault.PermissionRefused), nil
 		}
 	case b.access.restricted:
-		if err := c.Kind.access(b.access); err != nil {
+		if err := rule.access(b.access); err != nil {
 			return refused(err)
 		}
 	}
 
 	last := b.keys.Revision()
-	o, err := b.run(&c)
+	o, err := rule.apply(b, c.Encoded)
 	if author := c.author(); b.keys.Revision() > last && author != b.next.timeline.Author && b.next.Format >= timelineFormat {
 		b.next.timeline = b.next.timeline.Wrote(&b.rows, author, last)
 	}
 	return o, err
-}
-
-// run calls the method of a command.
-func (b *batch) run(c *Command) (Outcome, error) {
-	switch c.Kind {
-	case Put:
-		return b.put(c.Encoded)
-	case DeleteRange:
-		return decode(c.Encoded, b.deleteRange)
-	case Txn:
-		return decode(c.Encoded, b.txn)
-	case Compact:
-		return decode(c.Encoded, b.compact)
-	case Tree:
-		return b.changeTree(c.Encoded)
-
-	case LeaseGrant:
-		return decode(c.Encoded, func(q *pb.LeaseGrantRequest) (Outcome, error) { return b.grantLease(c.Principal, q) })
-	case LeaseRevoke:
-		return decode(c.Encoded, b.revokeLease)
-	case LeaseExpire:
-		return decode(c.Encoded, b.expireLeases)
-	case LeaseCheckpoint:
-		return decode(c.Encoded, b.checkpointLeases)
-
-	case Publish:
-		return decode(c.Encoded, b.publish)
-	case MemberAdd:
-		return decode(c.Encoded, b.addMember)
-	case WitnessAdd:
-		return decode(c.Encoded, b.addWitness)
-	case ReplicaAdd:
-		return decode(c.Encoded, b.addReplica)
-	case MemberRemove:
-		return decode(c.Encoded, b.removeMember)
-	case MemberUpdate:
-		return decode(c.Encoded, func(q *pb.MemberUpdateRequest) (Outcome, error) {
-			return b.updateMember(q, c.Principal == Cluster)
-		})
-	case MemberPromote:
-		return decode(c.Encoded, b.promoteMember)
-
-	case Alarm:
-		return decode(c.Encoded, func(q *pb.AlarmRequest) (Outcome, error) { return b.alarm(c.Principal, q) })
-	case RaiseFormat:
-		return b.raiseFormat(c.Encoded)
-	case SetHistory:
-		return b.setHistory(c.Encoded)
-	case FollowHistory:
-		return b.followHistory(c.Encoded)
-	case Auth:
-		return decode(c.Encoded, b.changeAuth)
-	case Administer:
-		return decode(c.Encoded, b.administer)
-	case FollowSource:
-		return decode(c.Encoded, b.applyFollow)
-	case Timestamp:
-		return decode(c.Encoded, b.timestamp)
-	case Downgrade:
-		return decode(c.Encoded, b.downgrade)
-	}
-	return refuse(fault.NotCapable), nil
-}
-
-// decode decodes a request and applies it, or refuses it if the bytes are invalid.
-func decode[T any, M interface {
-	*T
-	proto.Message
-}](encoded []byte, apply func(M) (Outcome, error)) (Outcome, error) {
-	m := M(new(T))
-	if !wire.Decode(encoded, m) {
-		return refuse(fault.Malformed), nil
-	}
-	return apply(m)
 }
 
 func refuse(f *fault.Fault) Outcome { return Outcome{Refusal: f} }

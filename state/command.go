@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/format/wire"
@@ -12,7 +13,7 @@ import (
 // Kind is the kind of a command and determines the message that it carries. The
 // numbers are stored in logs: they never change, and none is used twice.
 //
-// A new kind also needs a format in kindFormats, and a case in batch.command.
+// A new kind also needs a row in kinds.
 type Kind byte
 
 const (
@@ -112,6 +113,16 @@ func (c Command) Append(dst []byte) ([]byte, error) {
 		return nil, fmt.Errorf("state: encode command: %w", err)
 	}
 	return dst, nil
+}
+
+// HeaderBytes returns the size of the encoded command without its request.
+func (c Command) HeaderBytes() int {
+	user := len(c.Principal.User)
+	size := 1 + protowire.SizeVarint(c.Principal.Revision) + protowire.SizeBytes(user)
+	if c.Term != 0 {
+		size += 1 + protowire.SizeVarint(uint64(c.Term))
+	}
+	return size
 }
 
 // TraceOf returns the span in a command of the kind Trace.

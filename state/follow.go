@@ -120,17 +120,8 @@ func (v *View) ReadOnly() *fault.Fault {
 
 // checkReadOnly returns the refusal of a command by ReadOnly. Up to format 3, only the gate
 // and the leader checked that, so that commands could still be under way.
-func (b *batch) checkReadOnly(c *Command) *fault.Fault {
-	if b.next.Format < followFormat {
-		return nil
-	}
-	switch c.Kind {
-	case Auth:
-		if c.Principal == Cluster {
-			return nil // a key that signs tokens
-		}
-	case Put, DeleteRange, Txn, Compact, Tree, LeaseGrant, LeaseRevoke, LeaseExpire, LeaseCheckpoint, Administer:
-	default:
+func (b *batch) checkReadOnly(rule readOnlyRule, by Principal) *fault.Fault {
+	if b.next.Format < followFormat || rule == readOnlyApplies || rule == readOnlyAppliesOwn && by == Cluster {
 		return nil
 	}
 	return b.next.ReadOnly()

@@ -54,24 +54,6 @@ const (
 	Format = 9
 )
 
-// kindFormats contains the first format of each kind of command. Before that
-// format the command is refused, also by members that support it: otherwise they
-// would differ from those that do not.
-var kindFormats = [256]uint32{
-	Put: 1, DeleteRange: 1, Txn: 1, Compact: 1, Alarm: 1, Publish: 1,
-	MemberAdd: 1, MemberRemove: 1, MemberUpdate: 1, MemberPromote: 1,
-	LeaseGrant: 1, LeaseRevoke: 1, LeaseExpire: 1, LeaseCheckpoint: 1,
-	Tree: 1, RaiseFormat: 1,
-	Auth: authFormat, FollowSource: followFormat, Timestamp: timelineFormat, Downgrade: timelineFormat,
-	WitnessAdd: witnessFormat, SetHistory: historyFormat, FollowHistory: historyFormat, Administer: adminFormat,
-	ReplicaAdd: replicaFormat,
-}
-
-// existsIn reports whether a kind of command exists in a format.
-func (k Kind) existsIn(format uint32) bool {
-	return kindFormats[k] != 0 && kindFormats[k] <= format
-}
-
 // Supports reports whether a kind of command exists in the format in force.
 func (v *View) Supports(k Kind) bool { return k.existsIn(v.Format) }
 

@@ -59,10 +59,8 @@ func TestFormat_RefusesNewer(t *testing.T) {
 // Members of all versions apply an entry with a command of the kind Trace like the same entry
 // without it.
 func TestTrace_ChangesNothing(t *testing.T) {
-	for kind, format := range kindFormats {
-		if Kind(kind) == Trace && format != 0 {
-			t.Errorf("the kind Trace exists in format %d: members with older versions would differ", format)
-		}
+	if format := kinds[Trace].format; format != 0 {
+		t.Errorf("the kind Trace exists in format %d: members with older versions would differ", format)
 	}
 	put, err := Command{Kind: Put, Encoded: []byte("\x0a\x03key")}.Append(nil)
 	if err != nil {

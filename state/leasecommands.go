@@ -10,30 +10,44 @@ import (
 // AffectedLeases returns the leases that an encoded command may create or delete. If all is true, it may be any lease.
 func AffectedLeases(command []byte) (ids []LeaseID, all bool) {
 	c, ok := parseCommand(command)
-	if !ok {
-		return nil, false // it will be rejected
+	if !ok || c.Kind == Trace {
+		return nil, false // it will be refused
 	}
-	switch c.Kind {
-	case LeaseGrant:
-		q := new(pb.LeaseGrantRequest)
-		if wire.Decode(c.Encoded, q) {
-			return []LeaseID{LeaseID(q.ID)}, false
-		}
-	case LeaseRevoke:
-		q := new(pb.LeaseRevokeRequest)
-		if wire.Decode(c.Encoded, q) {
-			return []LeaseID{LeaseID(q.ID)}, false
-		}
-	case LeaseExpire:
-		q := new(commandpb.LeaseExpireRequest)
-		if wire.Decode(c.Encoded, q) {
-			for _, l := range q.Leases {
-				ids = append(ids, LeaseID(l.GetID()))
-			}
-			return ids, false
-		}
-	case Put, DeleteRange, Txn, Compact, Tree, LeaseCheckpoint, Timestamp, Trace, Auth, Alarm, Publish:
-		return nil, false
+	leases := kinds[c.Kind].leases
+	if leases == nil {
+		return nil, true // a newer version may know the kind
 	}
-	return nil, true // the safe default for rare and new kinds
+	return leases(c.Encoded)
+}
+
+func noLease([]byte) (ids []LeaseID, all bool) { return nil, false }
+
+// anyLease is always safe, but delays renewals until the command is applied. It suits rare kinds.
+func anyLease([]byte) (ids []LeaseID, all bool) { return nil, true }
+
+func grantedLease(request []byte) (ids []LeaseID, all bool) {
+	q := new(pb.LeaseGrantRequest)
+	if !wire.Decode(request, q) {
+		return nil, true
+	}
+	return []LeaseID{LeaseID(q.ID)}, false
+}
+
+func revokedLease(request []byte) (ids []LeaseID, all bool) {
+	q := new(pb.LeaseRevokeRequest)
+	if !wire.Decode(request, q) {
+		return nil, true
+	}
+	return []LeaseID{LeaseID(q.ID)}, false
+}
+
+func expiredLeases(request []byte) (ids []LeaseID, all bool) {
+	q := new(commandpb.LeaseExpireRequest)
+	if !wire.Decode(request, q) {
+		return nil, true
+	}
+	for _, l := range q.Leases {
+		ids = append(ids, LeaseID(l.GetID()))
+	}
+	return ids, false
 }

@@ -36,7 +36,7 @@ func CheckLeaseGrant(q *pb.LeaseGrantRequest) error {
 	return nil
 }
 
-func (b *batch) grantLease(p Principal, q *pb.LeaseGrantRequest) (Outcome, error) {
+func (b *batch) grantLease(q *pb.LeaseGrantRequest) (Outcome, error) {
 	id := LeaseID(q.ID)
 	if id == 0 {
 		return refuse(fault.LeaseNotFound), nil
@@ -53,7 +53,7 @@ func (b *batch) grantLease(p Principal, q *pb.LeaseGrantRequest) (Outcome, error
 		l.Since = uint64(b.next.Index)
 	}
 	if b.next.Format >= adminFormat {
-		l.Owner = p.User
+		l.Owner = b.principal.User
 	}
 	b.next.leases = b.next.leases.Put(&b.rows, l)
 

@@ -114,7 +114,7 @@ func (b *batch) removeMember(q *pb.MemberRemoveRequest) (Outcome, error) {
 
 // updateMember changes the peer URLs of a member. If the member itself says that it has moved there, it takes them
 // over from the one that has had them.
-func (b *batch) updateMember(q *pb.MemberUpdateRequest, moved bool) (Outcome, error) {
+func (b *batch) updateMember(q *pb.MemberUpdateRequest) (Outcome, error) {
 	m, ok := b.next.members.Find(MemberID(q.ID))
 	if !ok {
 		return refuse(fault.MemberNotFound), nil
@@ -123,6 +123,7 @@ func (b *batch) updateMember(q *pb.MemberUpdateRequest, moved bool) (Outcome, er
 		return refuse(fault.MemberURLs), nil
 	}
 	other, taken := b.next.members.FindByPeerURL(q.PeerURLs, m.ID)
+	moved := b.principal == Cluster // the member itself has reported a new address
 	exchanged := moved && b.next.Format >= originsFormat && slices.Equal(other.PeerURLs, q.PeerURLs)
 	if taken && !exchanged {
 		return refuse(fault.PeerURLExists), nil

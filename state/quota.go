@@ -3,6 +3,7 @@ package state
 import (
 	"encoding/binary"
 	"iter"
+	"math"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -10,9 +11,9 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/internal/format/queuelease"
+	"github.com/kvorum/kvorum/internal/format/subject"
 	"github.com/kvorum/kvorum/state/internal/auth"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
-	"github.com/kvorum/kvorum/state/internal/tree"
 )
 
 // Quotas are replicated, but Apply does not enforce them: stored bytes depend on how far a member's sweep is (I2).
@@ -151,15 +152,9 @@ func (v *View) UserQuotas() (all []UserQuota) {
 // CheckQuota decides.
 func (v *View) WithinQuota(c Command) bool {
 	if c.Kind == LeaseGrant {
-		grant, _ := c.Request.(*pb.LeaseGrantRequest)
-		return v.mayGrant(c.Principal.User, queuelease.ClassOf(grant.GetID()))
+		return v.CheckQuota(c) == nil
 	}
-	if v.quotas == nil {
-		return true
-	}
-	g := growth{view: v}
-	g.command(c)
-	return g.fits(false)
+	return !v.Estimate(c, math.MaxInt64).MayExceedQuota
 }
 
 // queueLeasesSpare is the allowance for leases of queues whose keys are gone: they remain until they expire.
@@ -187,7 +182,7 @@ func (v *View) mayGrant(user string, class queuelease.Class) bool {
 func (v *View) queuesOf(user string) (queues []Span) {
 	for _, r := range v.auth.Rights(user).Writable() {
 		key, end := r.Bounds()
-		if part, some := (Span{Key: key, End: end}).Below(queuelease.KeyPrefix); some {
+		if part, some := (Span{Key: key, End: end}).Below(subject.Queues); some {
 			queues = append(queues, part)
 		}
 	}
@@ -196,112 +191,90 @@ func (v *View) queuesOf(user string) (queues []Span) {
 
 // CheckQuota returns the refusal of a command that would exceed a quota. Deletions never do. The first call for a
 // prefix takes time for each of its versions.
-func (v *View) CheckQuota(c Command) error { return v.checkQuota(c, false) }
+func (v *View) CheckQuota(c Command) error { return v.checkQuota(c, exactly) }
 
 // CheckQuotaWithReserve is CheckQuota for a command that may exceed the quota of a prefix by a tenth, and at least
 // by 1 MiB and 1,000 keys.
-func (v *View) CheckQuotaWithReserve(c Command) error { return v.checkQuota(c, true) }
+func (v *View) CheckQuotaWithReserve(c Command) error { return v.checkQuota(c, withReserve) }
 
-func (v *View) checkQuota(c Command, reserve bool) error {
-	if v.WithinQuota(c) {
+func (v *View) checkQuota(c Command, mode quotaMode) error {
+	if c.Kind == LeaseGrant {
+		grant, _ := c.Request.(*pb.LeaseGrantRequest)
+		if !v.mayGrant(c.Principal.User, queuelease.ClassOf(grant.GetID())) {
+			return fault.LeaseQuota
+		}
 		return nil
 	}
-	if c.Kind == LeaseGrant {
-		return fault.LeaseQuota
+	e := estimator{view: v, leaseMemory: math.MaxInt64}
+	e.command(c)
+	if e.growth.fits(v, withoutBlocking) {
+		return nil
 	}
-	g := growth{view: v, reserve: reserve}
+	adds := e.growth
 	// Only the branch that would run now counts, so that a transaction can delete although its other branch writes.
-	if txn, ok := c.Request.(*pb.TxnRequest); !ok {
-		g.command(c)
-	} else if p, err := makePlan(txn, v.keys); err != nil {
-		g.txn(txn)
-	} else {
-		_ = p.each(func(op *pb.RequestOp) error {
-			g.put(op.GetRequestPut())
-			return nil
-		})
+	if txn, ok := c.Request.(*pb.TxnRequest); ok {
+		if p, err := makePlan(txn, v.keys); err == nil {
+			adds = p.growth(v)
+		}
 	}
-	if !g.fits(true) {
+	if !adds.fits(v, mode) {
 		return fault.NoSpace
 	}
 	return nil
 }
 
-// growth is what a command adds below each prefix with a quota.
-type growth struct {
-	view *View
-	adds map[int]Usage // by the index of the quota
-
-	reserve bool // see CheckQuotaWithReserve
-}
-
-func (g *growth) command(c Command) {
-	switch r := c.Request.(type) {
-	case *pb.PutRequest:
-		g.put(r)
-	case *pb.TxnRequest:
-		g.txn(r)
-	}
-	if c.Kind != Tree {
-		return
-	}
-	q, ok := tree.ParseRequest(c.Encoded)
-	if !ok || q.Op == TreeDelete || q.Op == TreeCompareAndDelete || q.Op == TreeExpire {
-		return
-	}
-	switch folder := strings.TrimSuffix(q.Path, "/") + "/"; {
-	case q.Op == TreeCreateInOrder:
-		g.write([]byte(folder+"0"), len(q.Value)) // stands for the new key
-	case q.Dir || g.view.keys.Get([]byte(folder)).Exists():
-		g.write([]byte(folder), 0)
-	default:
-		g.write([]byte(q.Path), len(q.Value))
-	}
-}
-
-// txn adds the puts of all branches.
-func (g *growth) txn(q *pb.TxnRequest) {
-	for _, branch := range [][]*pb.RequestOp{q.GetSuccess(), q.GetFailure()} {
-		for _, op := range branch {
-			g.put(op.GetRequestPut())
-			if nested := op.GetRequestTxn(); nested != nil {
-				g.txn(nested)
-			}
+// growth returns what the operations of a plan add below the prefixes with a quota.
+func (p *plan) growth(v *View) (g growth) {
+	_ = p.each(func(op *pb.RequestOp) error {
+		if put := op.GetRequestPut(); put != nil {
+			g.add(v, put.Key, len(put.Value))
 		}
-	}
+		return nil
+	})
+	return g
 }
 
-func (g *growth) put(q *pb.PutRequest) {
-	if q != nil {
-		g.write(q.Key, len(q.Value))
-	}
-}
+// growth is what a command adds below each prefix with a quota, by the index of the quota.
+type growth map[int]Usage
 
-func (g *growth) write(key []byte, valueBytes int) {
-	i := g.view.quotas.meters.Find(string(key))
+// add counts a put.
+func (g *growth) add(v *View, key []byte, valueBytes int) {
+	if v.quotas == nil {
+		return
+	}
+	i := v.quotas.meters.Find(string(key))
 	if i < 0 {
 		return
 	}
-	if g.adds == nil {
-		g.adds = map[int]Usage{}
+	if *g == nil {
+		*g = growth{}
 	}
-	adds := g.adds[i]
+	adds := (*g)[i]
 	adds.Bytes += mvcc.PutBytes(len(key), valueBytes)
-	if g.view.quotas.limits[i].Keys > 0 && !g.view.keys.Get(key).Exists() {
+	if v.quotas.limits[i].Keys > 0 && !v.keys.Get(key).Exists() {
 		adds.Keys++
 	}
-	g.adds[i] = adds
+	(*g)[i] = adds
 }
 
-// fits reports whether the growth is within all quotas. Unless it may block, an unknown usage does not fit.
-func (g *growth) fits(mayBlock bool) bool {
-	for i, adds := range g.adds {
-		limit, meter := g.view.quotas.limits[i], g.view.quotas.meters[i]
-		if !mayBlock && !meter.Ready() {
+// quotaMode says how growth is compared with a quota.
+type quotaMode int
+
+const (
+	withoutBlocking quotaMode = iota // a prefix whose usage is not counted yet does not fit
+	exactly
+	withReserve // see CheckQuotaWithReserve
+)
+
+// fits reports whether the growth is within all quotas.
+func (g growth) fits(v *View, mode quotaMode) bool {
+	for i, adds := range g {
+		limit, meter := v.quotas.limits[i], v.quotas.meters[i]
+		if mode == withoutBlocking && !meter.Ready() {
 			return false
 		}
-		used := g.view.metered(meter)
-		if g.reserve {
+		used := v.metered(meter)
+		if mode == withReserve {
 			used.Bytes, used.Keys = used.Bytes-max(limit.Bytes/10, 1<<20), used.Keys-max(limit.Keys/10, 1000)
 		}
 		if limit.Bytes > 0 && used.Bytes+adds.Bytes > limit.Bytes || adds.Keys > 0 && used.Keys+adds.Keys > limit.Keys {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/kvorum/kvorum/internal/format/queuelease"
+	"github.com/kvorum/kvorum/internal/format/subject"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
 )
 
@@ -53,16 +54,27 @@ func TopLevel[S string | []byte](key S) S {
 	return key[:0]
 }
 
-// UsagePrefix returns the prefix under which requests for a key are counted: its top-level prefix, or a longer one
-// that has a quota.
+// UsagePrefix returns the prefix under which requests for a key are counted: a prefix with a quota, if it is longer
+// than the top-level prefix; otherwise that of the key's queue or service; otherwise the top-level prefix.
 func (v *View) UsagePrefix(key []byte) []byte {
-	top, quotas := TopLevel(key), v.Quotas()
+	if prefix := nestedQuotaPrefix(v, key); len(prefix) > 0 {
+		return prefix
+	}
+	if prefix := subject.PrefixOf(key); len(prefix) > 0 {
+		return prefix
+	}
+	return TopLevel(key)
+}
+
+// nestedQuotaPrefix returns the prefix of the quota that covers a key, if it is longer than the top-level prefix.
+func nestedQuotaPrefix[S string | []byte](v *View, key S) S {
+	quotas := v.Quotas()
 	if i := sort.Search(len(quotas), func(i int) bool { return quotas[i].Prefix > string(key) }); i > 0 {
-		if q := quotas[i-1].Prefix; len(top) < len(q) && len(q) <= len(key) && string(key[:len(q)]) == q {
+		if q := quotas[i-1].Prefix; len(TopLevel(key)) < len(q) && len(q) <= len(key) && string(key[:len(q)]) == q {
 			return key[:len(q)]
 		}
 	}
-	return top
+	return key[:0]
 }
 
 // TopLevelUsage returns the usage of each top-level prefix, in order. Keys without one, and those beyond the 1,000
@@ -71,7 +83,35 @@ func (v *View) UsagePrefix(key []byte) []byte {
 // It counts the newest state. That takes time for each stored version, but reads only memory and delays no write.
 // It calls pause after every few thousand keys, and returns its error.
 func (v *View) TopLevelUsage(pause func() error) (all []PrefixUsage, err error) {
-	var rest PrefixUsage
+	all, rest, err := v.usageBy("", TopLevel[string], pause)
+	if rest.Bytes > 0 {
+		all = append(all, rest)
+	}
+	return all, err
+}
+
+// SubjectUsage is TopLevelUsage for the prefixes that UsagePrefix returns for queues and services without a quota. It
+// has no entry for the rest.
+func (v *View) SubjectUsage(pause func() error) (all []PrefixUsage, err error) {
+	prefixOf := func(key string) string {
+		if nestedQuotaPrefix(v, key) != "" {
+			return ""
+		}
+		return subject.PrefixOf(key)
+	}
+	for _, within := range []string{subject.Queues, subject.Services} {
+		some, _, err := v.usageBy(within, prefixOf, pause)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, some...)
+	}
+	return all, nil
+}
+
+// usageBy groups the keys that begin with within by prefixOf. rest is the sum of the keys for which that returns "",
+// and of the groups beyond the largest topLevelMax.
+func (v *View) usageBy(within string, prefixOf func(key string) string, pause func() error) (all []PrefixUsage, rest PrefixUsage, err error) {
 	keepLargest := func() {
 		slices.SortStableFunc(all, func(a, b PrefixUsage) int { return cmp.Compare(b.Bytes, a.Bytes) })
 		for ; len(all) > topLevelMax; all = all[:len(all)-1] {
@@ -79,8 +119,8 @@ func (v *View) TopLevelUsage(pause func() error) (all []PrefixUsage, err error) 
 		}
 	}
 	visited := 0
-	v.core.keys.Sizes(func(key string, u Usage) bool {
-		if prefix := TopLevel(key); prefix == "" {
+	v.core.keys.Sizes(within, func(key string, u Usage) bool {
+		if prefix := prefixOf(key); prefix == "" {
 			rest.add(u)
 		} else if n := len(all); n > 0 && all[n-1].Prefix == prefix {
 			all[n-1].add(u)
@@ -90,17 +130,15 @@ func (v *View) TopLevelUsage(pause func() error) (all []PrefixUsage, err error) 
 			}
 			all = append(all, PrefixUsage{strings.Clone(prefix), u})
 		}
-		if visited++; visited%4096 == 0 {
+		visited++
+		if visited%4096 == 0 {
 			err = pause()
 		}
 		return err == nil
 	})
 	keepLargest()
 	slices.SortFunc(all, func(a, b PrefixUsage) int { return strings.Compare(a.Prefix, b.Prefix) })
-	if rest.Bytes > 0 {
-		all = append(all, rest)
-	}
-	return all, err
+	return all, rest, err
 }
 
 func (p *PrefixUsage) add(u Usage) {

@@ -39,3 +39,31 @@ func TestUsagePrefix(t *testing.T) {
 		}
 	}
 }
+
+func TestSubjectUsage_CountsQueuesAndServicesWithoutAQuota(t *testing.T) {
+	m := newTestMachineWithFormat(t, state.Format, false)
+	m.mustApply(t, administer(state.Quota{Prefix: "/kvorum/queues/shop-", Keys: 9}.Request()))
+	for key, prefix := range map[string]string{
+		"/kvorum/queues/mail/a":          "/kvorum/queues/mail/",
+		"/kvorum/queues/mail/b":          "/kvorum/queues/mail/",
+		"/kvorum/queues/shop-orders/a":   "/kvorum/queues/shop-",
+		"/kvorum/services/web/a":         "/kvorum/services/web/",
+		"/kvorum/services/web.state/a":   "/kvorum/services/web.",
+		"/kvorum/services/web.drained/a": "/kvorum/services/web.",
+		"/kvorum/locks/a":                "/kvorum/",
+	} {
+		m.mustApply(t, sizedPut(key, 1))
+		if got := m.View().UsagePrefix([]byte(key)); string(got) != prefix {
+			t.Errorf("%q counts for %q, want %q", key, got, prefix)
+		}
+	}
+	all, err := m.View().SubjectUsage(func() error { return nil })
+	var got []string
+	for _, u := range all {
+		got = append(got, fmt.Sprint(u.Prefix, " ", u.Keys))
+	}
+	want := []string{"/kvorum/queues/mail/ 2", "/kvorum/services/web. 2", "/kvorum/services/web/ 1"}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("%q, want %q: %v", got, want, err)
+	}
+}

@@ -12,20 +12,14 @@ import (
 
 // A witness is a member that votes and has the log, but whose machine contains only what
 // a voter must know: the members, raft's configuration, the format and the history ID. It skips all other
-// commands. So the outcome of a command in witnessKinds must depend on nothing else.
+// commands. So the outcome of a command that it applies must depend on nothing else.
 // Whether a user may change the members is checked before the command is proposed, and its
 // principal says so: all members refuse a command whose rights were never checked, whichever
 // way it came into the log.
 
-// witnessKinds are the kinds of commands that a witness applies.
-var witnessKinds = [256]bool{
-	Publish: true, MemberAdd: true, MemberRemove: true, MemberUpdate: true, MemberPromote: true, WitnessAdd: true, RaiseFormat: true,
-	SetHistory: true, ReplicaAdd: true,
-}
-
 // CheckedOnce reports whether the rights of a principal are checked only before a command of this kind is proposed: by
 // a view that is up to date. The command then has the principal Checked.
-func (k Kind) CheckedOnce() bool { return witnessKinds[k] }
+func (k Kind) CheckedOnce() bool { return kinds[k].witness == witnessApplies }
 
 // checkedRevision is the revision of a principal whose rights were checked for the command. No token and no certificate
 // has it. Up to the format 6, they are checked again, but no new password makes the principal invalid.

@@ -47,7 +47,7 @@ func TestWitness(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if out[0].Refusal != want && (m == full || witnessKinds[kind]) {
+			if out[0].Refusal != want && (m == full || kind.CheckedOnce()) {
 				t.Errorf("entry %d: refused with %v, expected %v", at, out[0].Refusal, want)
 			}
 		}

@@ -300,7 +300,7 @@ func (l *limited) revoke(id int64) func() error {
 // Control characters take six times their size in JSON. The sizes lie just below and far above the limits.
 func TestLimited_LargeValues(t *testing.T) {
 	testenv.Full(t)
-	for _, keys := range []int{16, 28, 55, 300} {
+	for _, keys := range []int{16, 22, 66, 88, 300} {
 		t.Run(fmt.Sprint(keys, "MB"), func(t *testing.T) {
 			l := startLimited(t)
 			_, err := l.fill(keys, "/a/%03d", bytes.Repeat([]byte{1}, 1e6), 0)
@@ -319,6 +319,21 @@ func TestLimited_LargeValues(t *testing.T) {
 			l.watchAll("revoke", keys, l.revoke(lease))
 		})
 	}
+}
+
+// Version 0.2.0 deletes these keys within the same memory.
+func TestLimited_ManyKeysAreDeleted(t *testing.T) {
+	testenv.Full(t)
+	const keys = 600_000
+	l := startLimited(t)
+	if _, err := l.fill(keys, "/a/%07d", []byte("value"), 0); err != nil {
+		t.Fatal(err)
+	}
+	r, err := l.kv.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: folder, RangeEnd: folderEnd})
+	if r.GetDeleted() != keys {
+		t.Errorf("%d keys were deleted: %v", r.GetDeleted(), err)
+	}
+	l.measure("deletion", err)
 }
 
 func TestLimited_LargestLease(t *testing.T) {

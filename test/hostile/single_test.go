@@ -23,7 +23,7 @@ func TestSingleRequests_StayWithinMemory(t *testing.T) {
 	const keys, limit = 300, 512 << 20
 	binary := process.Binary(t)
 	t.Setenv("GOMEMLIMIT", fmt.Sprint(limit))
-	flags := []string{"--enable-v2=true", fmt.Sprint("--max-request-memory=", limit/3)} // the default in a container
+	flags := []string{"--enable-v2=true", fmt.Sprint("--max-request-memory=", limit/2)} // the default in a container
 	s := process.StartCluster(t, 1, process.Options{Binary: binary, Flags: flags})[0]
 	ctx, conn, anySize := t.Context(), s.Dial(t), grpc.MaxCallRecvMsgSize(math.MaxInt32)
 	kv, value := pb.NewKVClient(conn), bytes.Repeat([]byte("v"), 1<<20)

@@ -622,7 +622,7 @@ var mutants = []mutant{
 	{
 		name: "a range needs no right",
 		like: "one method without a check",
-		file: "api/internal/gate/work.go",
+		file: "api/internal/gate/reads.go",
 		edits: []string{
 			`err = access.Read(r.Key, r.RangeEnd)`,
 			`_ = access`,
@@ -673,12 +673,10 @@ var mutants = []mutant{
 	{
 		name: "users and roles are changed by any user",
 		like: "a user grants itself a role",
-		file: "state/access.go",
+		file: "state/kinds.go",
 		edits: []string{
-			`case Put, DeleteRange, Txn, LeaseRevoke, Tree, Alarm:`,
-			`case Put, DeleteRange, Txn, LeaseRevoke, Tree, Alarm, Auth:`,
-			`MemberPromote, WitnessAdd, Auth, Downgrade, Administer:`,
-			`MemberPromote, WitnessAdd, Administer:`,
+			`format: authFormat, access: Access.Root,`,
+			`format: authFormat, access: byRequest,`,
 		},
 		foundBy: []suite{simulation},
 	},
@@ -1126,7 +1124,7 @@ var mutants = []mutant{
 	{
 		name: "rights to change members are checked against old users",
 		like: "a follower that is behind decides",
-		file: "api/internal/gate/propose.go",
+		file: "api/internal/gate/access.go",
 		edits: []string{
 			`if once && !byCluster(ctx) {`,
 			`if false && !byCluster(ctx) {`,

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/kvorum/kvorum/api/internal/token"
+	"github.com/kvorum/kvorum/audit"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/electionpb"
 	"github.com/kvorum/kvorum/internal/format/followpb"
@@ -28,6 +29,16 @@ import (
 // Tokens reads the tokens of requests.
 type Tokens interface {
 	Read(text string, now time.Time) (token.Claims, error)
+}
+
+// Auth finds the user of a request, and checks its rights against this member's state.
+type Auth struct {
+	// Immutable.
+	backend          Backend
+	tokens           Tokens
+	jwt              bool       // see Options.JWT
+	certificateUsers bool       // see Options.CertificateUsers
+	audit            *audit.Log // nil: none
 }
 
 type identityKey struct{}
@@ -62,7 +73,7 @@ func withIdentity(ctx context.Context) context.Context {
 //
 // Frequent requests pass the time of their beginning, since reading the clock again would
 // take as long as the rest.
-func (g *Gate) identify(ctx context.Context, view *state.View, now time.Time) (p state.Principal, a state.Access, err error) {
+func (au *Auth) identify(ctx context.Context, view *state.View, now time.Time) (p state.Principal, a state.Access, err error) {
 	known, _ := ctx.Value(identityKey{}).(*identity)
 	if known != nil {
 		if p := known.Load(); p != nil {
@@ -76,17 +87,17 @@ func (g *Gate) identify(ctx context.Context, view *state.View, now time.Time) (p
 		if isOwnToken(text) {
 			return state.Cluster, view.Access(state.Cluster), nil
 		}
-		claims, err := g.options.Tokens.Read(strings.TrimPrefix(text, "Bearer "), now)
+		claims, err := au.tokens.Read(strings.TrimPrefix(text, "Bearer "), now)
 		if err != nil {
 			return p, a, fault.InvalidAuthToken
 		}
 		p = state.Principal{User: claims.User, Revision: claims.Revision}
 		a = view.Access(p)
-		if stale := fault.Of(a.User()) == fault.AuthOldRevision; !a.UserExists() || stale && !g.options.JWT {
+		if stale := fault.Of(a.User()) == fault.AuthOldRevision; !a.UserExists() || stale && !au.jwt {
 			return state.Principal{}, a, fault.InvalidAuthToken
 		}
 	} else {
-		if g.options.CertificateUsers {
+		if au.certificateUsers {
 			p.User = rpc.CertificateName(ctx)
 		}
 		if hasOutdatedCertificate(ctx, view, p.User) {
@@ -101,7 +112,7 @@ func (g *Gate) identify(ctx context.Context, view *state.View, now time.Time) (p
 		kept := p // only here does it need memory of its own
 		known.Store(&kept)
 	}
-	g.noteUser(ctx, p.User)
+	au.noteUser(ctx, p.User)
 	return p, a, nil
 }
 
@@ -132,21 +143,21 @@ func HTTPContext(r *http.Request) context.Context {
 
 // HTTPPrincipal returns the principal of a request that did not come by gRPC and has no
 // password.
-func (g *Gate) HTTPPrincipal(r *http.Request, view *state.View) (state.Principal, error) {
-	p, _, err := g.identify(HTTPContext(r), view, time.Now())
+func (au *Auth) HTTPPrincipal(r *http.Request, view *state.View) (state.Principal, error) {
+	p, _, err := au.identify(HTTPContext(r), view, time.Now())
 	return p, err
 }
 
 // Access returns what the client of a request may do, as of a view.
-func (g *Gate) Access(ctx context.Context, view *state.View) (state.Access, error) {
-	_, a, err := g.identify(ctx, view, time.Now())
+func (au *Auth) Access(ctx context.Context, view *state.View) (state.Access, error) {
+	_, a, err := au.identify(ctx, view, time.Now())
 	return a, err
 }
 
 // TreeAccess is Access for the v2 API, in which clients without credentials have the
 // rights of the role guest.
-func (g *Gate) TreeAccess(ctx context.Context, view *state.View) (state.Access, error) {
-	p, a, err := g.identify(ctx, view, time.Now())
+func (au *Auth) TreeAccess(ctx context.Context, view *state.View) (state.Access, error) {
+	p, a, err := au.identify(ctx, view, time.Now())
 	if err == nil && p == (state.Principal{}) {
 		a = view.GuestAccess()
 	}
@@ -154,13 +165,13 @@ func (g *Gate) TreeAccess(ctx context.Context, view *state.View) (state.Access, 
 }
 
 // AllowTree is Allow for the v2 API.
-func (g *Gate) AllowTree(ctx context.Context, check func(state.Access) error) error {
-	return g.confirm(ctx, func() error { return g.AllowTreeNow(ctx, check) })
+func (au *Auth) AllowTree(ctx context.Context, check func(state.Access) error) error {
+	return au.confirm(ctx, func() error { return au.AllowTreeNow(ctx, check) })
 }
 
 // AllowTreeNow is AllowNow for the v2 API.
-func (g *Gate) AllowTreeNow(ctx context.Context, check func(state.Access) error) error {
-	access, err := g.TreeAccess(ctx, g.backend.View())
+func (au *Auth) AllowTreeNow(ctx context.Context, check func(state.Access) error) error {
+	access, err := au.TreeAccess(ctx, au.backend.View())
 	if err != nil {
 		return err
 	}
@@ -168,28 +179,28 @@ func (g *Gate) AllowTreeNow(ctx context.Context, check func(state.Access) error)
 }
 
 // Allow returns the refusal of a request by check. It may wait: see confirm.
-func (g *Gate) Allow(ctx context.Context, check func(state.Access) error) error {
-	return g.confirm(ctx, func() error { return g.AllowNow(ctx, check) })
+func (au *Auth) Allow(ctx context.Context, check func(state.Access) error) error {
+	return au.confirm(ctx, func() error { return au.AllowNow(ctx, check) })
 }
 
 // confirm returns the refusal of a request by check. This member may not have applied yet
 // what another one has confirmed to a client, for example that the user exists. So a
 // refusal counts only if check repeats it after a barrier.
-func (g *Gate) confirm(ctx context.Context, check func() error) error {
+func (au *Auth) confirm(ctx context.Context, check func() error) error {
 	err := check()
-	if err == nil || !g.CatchUp(ctx) {
+	if err == nil || !au.CatchUp(ctx) {
 		return err
 	}
 	return check()
 }
 
 // AllowNow is Allow as of the present view. It does not block.
-func (g *Gate) AllowNow(ctx context.Context, check func(state.Access) error) error {
-	view := g.backend.View()
+func (au *Auth) AllowNow(ctx context.Context, check func(state.Access) error) error {
+	view := au.backend.View()
 	if view.Unrestricted() {
 		return nil
 	}
-	access, err := g.Access(ctx, view)
+	access, err := au.Access(ctx, view)
 	if err != nil {
 		return err
 	}
@@ -198,8 +209,39 @@ func (g *Gate) AllowNow(ctx context.Context, check func(state.Access) error) err
 
 // CatchUp returns true once all that was committed before the call is applied here, or
 // false if that is impossible.
-func (g *Gate) CatchUp(ctx context.Context) bool {
-	return g.backend.Status().Leader != 0 && g.backend.Barrier(ctx) == nil
+func (au *Auth) CatchUp(ctx context.Context) bool {
+	return au.backend.Status().Leader != 0 && au.backend.Barrier(ctx) == nil
+}
+
+// permitNow returns the principal of a command, or its refusal as of the present view. It
+// does not block, so a refusal has to be confirmed.
+//
+// The rights are checked again when the command is applied, since they may change until
+// then. This check keeps commands out of the log that would be refused. The only exception
+// are commands of kinds that are CheckedOnce.
+func (au *Auth) permitNow(ctx context.Context, c state.Command, now time.Time) (state.Principal, error) {
+	p, access, err := au.identify(ctx, au.backend.View(), now)
+	if err == nil {
+		err = access.Command(c)
+	}
+	return p, err
+}
+
+// permit sets the principal of a command, or returns its refusal. It may wait.
+func (au *Auth) permit(ctx context.Context, c *state.Command) error {
+	once := c.Kind.CheckedOnce()
+	if once && !byCluster(ctx) {
+		// This member may not know yet that there are users, or that this one has lost its rights.
+		if err := au.backend.Barrier(ctx); err != nil {
+			return err
+		}
+	}
+	return au.confirm(ctx, func() (err error) {
+		if c.Principal, err = au.permitNow(ctx, *c, time.Now()); err == nil && once {
+			c.Principal = c.Principal.Checked()
+		}
+		return err
+	})
 }
 
 // A right is what a method requires of every request.
@@ -207,7 +249,7 @@ type right func(state.Access) error
 
 var (
 	anyone right = nil
-	// keys are checked when the request is executed: by gate.Range, by the handler, or
+	// keys are checked when the request is executed: by Reads.Range, by the handler, or
 	// when the command is applied.
 	keys right = nil
 

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/api/internal/record"
+	"github.com/kvorum/kvorum/audit"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/rpc"
 )
@@ -22,6 +23,14 @@ const (
 	ByCertificate = "certificate"
 	ByMember      = "member" // a member that joins or becomes a voter: it has no user
 )
+
+// Audit decides which requests the audit log contains, and finds their users.
+type Audit struct {
+	// Immutable.
+	log     *audit.Log // nil: none
+	backend Backend
+	auth    *Auth
+}
 
 // onlyReads reports whether a request only reads, though its method may write.
 func onlyReads(request any) bool {
@@ -43,15 +52,14 @@ func onlyReads(request any) bool {
 
 // Records reports whether the audit log contains a request that ended with err. All that
 // are refused because of their user belong to writes.
-func (g *Gate) Records(reads bool, err error) bool {
-	log := g.options.Audit
-	return log.Enabled() && (!reads || log.Reads() || Unauthorized(err))
+func (a *Audit) Records(reads bool, err error) bool {
+	return a.log.Enabled() && (!reads || a.log.Reads() || Unauthorized(err))
 }
 
 // Record writes a request to the audit log, which must be enabled.
-func (g *Gate) Record(e *record.Entry) {
+func (a *Audit) Record(e *record.Entry) {
 	e.Harmless = e.Refusal != nil && (e.Refusal == fault.TooManyOps || Unauthorized(e.Refusal))
-	e.Write(g.options.Audit.Add)
+	e.Write(a.log.Add)
 }
 
 // Unauthorized reports whether a request was refused because of its user.
@@ -79,16 +87,16 @@ type notes struct {
 }
 
 // WithNotes returns the context of a request that may be recorded.
-func (g *Gate) WithNotes(ctx context.Context) context.Context {
-	if !g.options.Audit.Enabled() {
+func (a *Audit) WithNotes(ctx context.Context) context.Context {
+	if !a.log.Enabled() {
 		return ctx
 	}
 	return context.WithValue(ctx, notesKey{}, new(notes))
 }
 
 // noteUser notes the user of a request once identify knows it.
-func (g *Gate) noteUser(ctx context.Context, user string) {
-	if !g.options.Audit.Enabled() || user == "" {
+func (au *Auth) noteUser(ctx context.Context, user string) {
+	if !au.audit.Enabled() || user == "" {
 		return
 	}
 	if n, ok := ctx.Value(notesKey{}).(*notes); ok && n.user.Load() == nil {
@@ -99,11 +107,11 @@ func (g *Gate) noteUser(ctx context.Context, user string) {
 
 // caller returns the user of a call, and how it was identified. user is what is known
 // already.
-func (g *Gate) caller(ctx context.Context, user string) (_, by string) {
+func (a *Audit) caller(ctx context.Context, user string) (_, by string) {
 	if user == "" {
 		if n, ok := ctx.Value(notesKey{}).(*notes); ok && n.user.Load() != nil {
 			user = *n.user.Load()
-		} else if p, _, err := g.identify(ctx, g.backend.View(), time.Now()); err == nil {
+		} else if p, _, err := a.auth.identify(ctx, a.backend.View(), time.Now()); err == nil {
 			user = p.User
 		}
 	}
@@ -138,9 +146,9 @@ func addressOf(ctx context.Context) net.Addr {
 	return textAddress(rpc.ClientHost(ctx))
 }
 
-// record writes a call to the audit log. err is its error as the handler returned it.
-func (m *Method) record(ctx context.Context, began time.Time, took time.Duration, known string, request, response any, err error) {
-	if log := m.calls.gate.options.Audit; onlyReads(request) && !log.Reads() && !Unauthorized(err) {
+// recordCall writes a call to the audit log. err is its error as the handler returned it.
+func (a *Audit) recordCall(ctx context.Context, m *Method, began time.Time, took time.Duration, known string, request, response any, err error) {
+	if onlyReads(request) && !a.log.Reads() && !Unauthorized(err) {
 		return
 	}
 	e := record.Entry{
@@ -153,25 +161,25 @@ func (m *Method) record(ctx context.Context, began time.Time, took time.Duration
 	if login, ok := request.(*pb.AuthenticateRequest); ok {
 		e.User, e.By = login.Name, ByPassword
 	} else {
-		e.User, e.By = m.calls.gate.caller(ctx, known)
+		e.User, e.By = a.caller(ctx, known)
 	}
-	m.calls.gate.Record(&e)
+	a.Record(&e)
 }
 
 // RecordRequest writes one of the requests of a stream to the audit log. ctx is that of the
 // stream.
-func (g *Gate) RecordRequest(ctx context.Context, began time.Time, request any, err error) {
+func (a *Audit) RecordRequest(ctx context.Context, began time.Time, request any, err error) {
 	n, ok := ctx.Value(notesKey{}).(*notes)
-	if ok && g.Records(n.method.reads, err) {
+	if ok && a.Records(n.method.reads, err) {
 		n.noted.Store(true)
-		n.method.record(ctx, began, time.Since(began), "", request, nil, err)
+		a.recordCall(ctx, n.method, began, time.Since(began), "", request, nil, err)
 	}
 }
 
 // recordStream writes a call of a streaming method to the audit log, unless its requests
 // were written.
-func (m *Method) recordStream(ctx context.Context, n *notes, began time.Time, err error) {
-	if m.calls.gate.Records(m.reads, err) && !n.noted.Load() {
-		m.record(ctx, began, time.Since(began), "", n.request, nil, err)
+func (a *Audit) recordStream(ctx context.Context, n *notes, began time.Time, err error) {
+	if a.Records(n.method.reads, err) && !n.noted.Load() {
+		a.recordCall(ctx, n.method, began, time.Since(began), "", n.request, nil, err)
 	}
 }

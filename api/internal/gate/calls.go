@@ -29,17 +29,17 @@ import (
 // logs slow calls.
 type Calls struct {
 	// Immutable after NewCalls.
-	gate    *Gate
-	metrics callMetrics
-	tracer  *tracing.Tracer // nil: off
-	log     *slog.Logger
-	clients *clients
+	gate     *Gate
+	metrics  callMetrics
+	tracer   *tracing.Tracer // nil: off
+	log      *slog.Logger
+	versions *versions
 }
 
 // NewCalls returns the Calls of a gate. With durations, there is a histogram for each method.
 func NewCalls(gate *Gate, durations bool, tracer *tracing.Tracer, log *slog.Logger) *Calls {
-	m := newCallMetrics(gate.options.Metrics, durations)
-	return &Calls{gate: gate, metrics: m, tracer: tracer, log: log, clients: newClients(m.clients)}
+	m := newCallMetrics(gate.metrics, durations)
+	return &Calls{gate: gate, metrics: m, tracer: tracer, log: log, versions: newVersions(m.clients)}
 }
 
 // Method is a method of a service. All its calls begin with Begin and end with End.
@@ -118,21 +118,21 @@ func (m *Method) BeginOrHandBack(ctx context.Context, request any) error {
 func (m *Method) begin(ctx context.Context, request any, mayHandBack bool) error {
 	m.started.Inc()
 	m.received.Inc()
-	if err := m.calls.clients.count(ctx, false); err != nil {
+	if err := m.calls.versions.count(ctx, false); err != nil {
 		return err
 	}
 	if mayHandBack {
-		if err := m.serveOrHandBack(ctx, request); err != nil {
+		if err := m.calls.gate.HandBack.serveOrHandBack(ctx, m, request); err != nil {
 			return err
 		}
 	}
-	if err := m.calls.gate.AwaitRecovery(ctx, m.name); err != nil {
+	if err := m.calls.gate.Admission.AwaitRecovery(ctx, m.name); err != nil {
 		return err
 	}
-	if err := m.calls.gate.enterUnary(ctx, request); err != nil || m.right == nil {
+	if err := m.calls.gate.Admission.enterUnary(ctx, request); err != nil || m.right == nil {
 		return err
 	}
-	return m.calls.gate.Allow(ctx, m.right)
+	return m.calls.gate.Auth.Allow(ctx, m.right)
 }
 
 // Messages are the request of a call and its response, for the logs.
@@ -151,9 +151,9 @@ func (m *Method) End(ctx context.Context, began time.Time, err error, cost usage
 	} else {
 		cost.End(took, err == nil)
 	}
-	if m.calls.gate.Records(m.reads, err) {
+	if m.calls.gate.Audit.Records(m.reads, err) {
 		call := messages()
-		m.record(ctx, began, took, call.User, call.Request, call.Response, err)
+		m.calls.gate.Audit.recordCall(ctx, m, began, took, call.User, call.Request, call.Response, err)
 	}
 	err = StatusOf(err)
 	m.finish(ctx, took, err)
@@ -194,7 +194,7 @@ func (m *Method) logSlow(ctx context.Context, began time.Time, took time.Duratio
 		slog.Int("response size", call.ResponseBytes),
 		slog.String("request content", record.Describe(call.Request)),
 	}
-	if user := m.calls.gate.Client(ctx).User; user != "" {
+	if user := m.calls.gate.Clients.Of(ctx).User; user != "" {
 		attributes = append(attributes, slog.String("user", user))
 	}
 	if id := tracing.ID(ctx); id != "" {
@@ -231,14 +231,14 @@ func (c *Calls) Wrap(desc *grpc.ServiceDesc) *grpc.ServiceDesc {
 }
 
 func (m *Method) intercept(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (response any, err error) {
-	began, client := time.Now(), m.calls.gate.Client(ctx)
+	began, client := time.Now(), m.calls.gate.Clients.Of(ctx)
 	ctx, _ = m.Trace(ctx)
-	ctx = m.calls.gate.WithNotes(ctx)
+	ctx = m.calls.gate.Audit.WithNotes(ctx)
 	if err = m.BeginOrHandBack(ctx, request); err == nil {
 		response, err = m.handleGuarded(ctx, request, handle)
 	}
-	m.calls.gate.countLease(client, response)
-	cost := usage.Call{Meter: m.calls.gate.Meter(client, KeyOf(request)), Received: size(request), Sent: size(response)}
+	m.calls.gate.Clients.countLease(client, response)
+	cost := usage.Call{Meter: m.calls.gate.Clients.Meter(client, KeyOf(request)), Received: size(request), Sent: size(response)}
 	err = m.End(ctx, began, err, cost, func() Messages {
 		return Messages{Request: request, Response: response, RequestBytes: cost.Received, ResponseBytes: cost.Sent}
 	})
@@ -272,7 +272,7 @@ func (m *Method) stream(inner grpc.StreamHandler) grpc.StreamHandler {
 		ctx, _ := m.Trace(stream.Context())
 		ctx = context.WithValue(ctx, notesKey{}, n)
 		err := m.serveStream(ctx, inner, srv, stream, n)
-		m.recordStream(ctx, n, began, err)
+		m.calls.gate.Audit.recordStream(ctx, n, began, err)
 		err = StatusOf(err)
 		m.finish(ctx, time.Since(began), err)
 		return err
@@ -281,30 +281,30 @@ func (m *Method) stream(inner grpc.StreamHandler) grpc.StreamHandler {
 
 func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv any, stream grpc.ServerStream, n *notes) error {
 	c := m.calls
-	if err := c.clients.count(ctx, true); err != nil {
+	if err := c.versions.count(ctx, true); err != nil {
 		return err
 	}
-	if err := m.serveOrHandBack(ctx, nil); err != nil {
+	if err := c.gate.HandBack.serveOrHandBack(ctx, m, nil); err != nil {
 		return err
 	}
-	if err := c.gate.AwaitRecovery(ctx, m.name); err != nil {
+	if err := c.gate.Admission.AwaitRecovery(ctx, m.name); err != nil {
 		return err
 	}
-	if err := c.gate.enterStream(ctx, m.name); err != nil {
+	if err := c.gate.Admission.enterStream(ctx, m.name); err != nil {
 		return err
 	}
 	identified := withIdentity(ctx)
 	if m.right != nil {
-		if err := c.gate.Allow(identified, m.right); err != nil {
+		if err := c.gate.Auth.Allow(identified, m.right); err != nil {
 			return err
 		}
 	}
-	ctx, done := c.gate.leaderless.guard(identified)
+	ctx, done := c.gate.Admission.leaderless.guard(identified)
 	defer done()
-	ctx, unguard := c.gate.guardUser(ctx)
+	ctx, unguard := c.gate.Open.guardUser(ctx)
 	defer unguard()
 	s := &counted{ServerStream: stream, ctx: ctx, m: m, n: n}
-	client := c.gate.Client(ctx)
+	client := c.gate.Clients.Of(ctx)
 	s.client.Store(client)
 	if client.User != "" {
 		n.user.Store(&client.User) // the audit log may be enabled after the token has expired
@@ -330,11 +330,11 @@ func (s *counted) Context() context.Context { return s.ctx }
 
 // meter returns the current meter of the stream. An idle stream may outlive its client's entry in the table.
 func (s *counted) meter() *usage.Meter {
-	g := s.m.calls.gate
+	clients := s.m.calls.gate.Clients
 	if s.client.Load().dropped.Load() {
-		s.client.Store(g.Client(s.ctx))
+		s.client.Store(clients.Of(s.ctx))
 	}
-	return g.Meter(s.client.Load(), s.key)
+	return clients.Meter(s.client.Load(), s.key)
 }
 
 func (s *counted) SendMsg(msg any) error {
@@ -392,25 +392,25 @@ func StatusOf(err error) error {
 // text from outside, and each one takes a series.
 const versionsMax = 64
 
-// clients counts calls by the version that the client's library sends.
-type clients struct {
+// versions counts calls by the version that the client's library sends.
+type versions struct {
 	family *metric.Family[metric.Counter] // immutable
 
 	mu struct {
 		sync.RWMutex
-		versions map[string]*version
+		byName map[string]*version
 	}
 }
 
 type version struct{ unary, stream *metric.Counter }
 
-func newClients(f *metric.Family[metric.Counter]) *clients {
-	c := &clients{family: f}
-	c.mu.versions = map[string]*version{}
+func newVersions(f *metric.Family[metric.Counter]) *versions {
+	c := &versions{family: f}
+	c.mu.byName = map[string]*version{}
 	return c
 }
 
-func (c *clients) count(ctx context.Context, streaming bool) error {
+func (c *versions) count(ctx context.Context, streaming bool) error {
 	name, ok := rpc.Header(ctx, "client-api-version")
 	if !ok {
 		name = "unknown"
@@ -427,9 +427,9 @@ func (c *clients) count(ctx context.Context, streaming bool) error {
 	return nil
 }
 
-func (c *clients) version(name string) (*version, error) {
+func (c *versions) version(name string) (*version, error) {
 	c.mu.RLock()
-	v := c.mu.versions[name]
+	v := c.mu.byName[name]
 	c.mu.RUnlock()
 	if v != nil {
 		return v, nil
@@ -440,13 +440,13 @@ func (c *clients) version(name string) (*version, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.mu.versions) >= versionsMax {
+	if len(c.mu.byName) >= versionsMax {
 		name = "other"
 	}
-	if v := c.mu.versions[name]; v != nil {
+	if v := c.mu.byName[name]; v != nil {
 		return v, nil
 	}
 	v = &version{unary: c.family.With("unary", name), stream: c.family.With("stream", name)}
-	c.mu.versions[name] = v
+	c.mu.byName[name] = v
 	return v, nil
 }

@@ -16,7 +16,7 @@ import (
 
 func TestClients_AreCountedByVersion(t *testing.T) {
 	f := new(metric.Registry).Counters("calls", "", "type", "client_api_version")
-	c := newClients(f)
+	c := newVersions(f)
 	with := func(version string) context.Context {
 		return metadata.NewIncomingContext(t.Context(), metadata.Pairs("client-api-version", version))
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -136,6 +137,20 @@ func (t *clientTable) sweep(now time.Time) {
 	}
 }
 
+// Clients finds the Client of a request, and reports the usage of all of them.
+type Clients struct {
+	// Immutable.
+	backend Backend
+	limiter *Limiter
+	auth    *Auth
+	table   *clientTable
+}
+
+func newClients(o Options, b Backend, limiter *Limiter, auth *Auth) *Clients {
+	sizes := windowSizes(runtime.GOMAXPROCS(0), o.LargeReadsMax)
+	return &Clients{backend: b, limiter: limiter, auth: auth, table: newClientTable(sizes, time.Now())}
+}
+
 // knownClient is the client of a connection, as long as the users do not change.
 type knownClient struct {
 	*Client
@@ -144,17 +159,17 @@ type knownClient struct {
 
 type clientKey struct{}
 
-// Client returns the client of a request. It does not block, and it does not authorize: a request
+// Of returns the client of a request. It does not block, and it does not authorize: a request
 // with invalid credentials belongs to its address.
-func (g *Gate) Client(ctx context.Context) *Client {
+func (cs *Clients) Of(ctx context.Context) *Client {
 	return rpc.Caller(ctx, func(last any) bool {
 		known := last.(*knownClient)
-		return known.users == g.backend.View().Users() && !known.dropped.Load()
+		return known.users == cs.backend.View().Users() && !known.dropped.Load()
 	}, func() any {
 		if known := ctx.Value(clientKey{}); known != nil {
 			return known
 		}
-		return g.findClient(ctx, func() netip.Addr {
+		return cs.findClient(ctx, func() netip.Addr {
 			address, _ := netip.ParseAddr(rpc.ClientHost(ctx))
 			return address
 		})
@@ -162,8 +177,8 @@ func (g *Gate) Client(ctx context.Context) *Client {
 }
 
 // WithClient returns the context of an HTTP request that has its principal, if any, but no peer.
-func (g *Gate) WithClient(ctx context.Context, from net.Addr) (context.Context, *Client) {
-	known := g.findClient(ctx, func() netip.Addr {
+func (cs *Clients) WithClient(ctx context.Context, from net.Addr) (context.Context, *Client) {
+	known := cs.findClient(ctx, func() netip.Addr {
 		switch from := from.(type) {
 		case nil:
 			return netip.Addr{}
@@ -176,18 +191,27 @@ func (g *Gate) WithClient(ctx context.Context, from net.Addr) (context.Context, 
 	return context.WithValue(ctx, clientKey{}, known), known.Client
 }
 
-func (g *Gate) findClient(ctx context.Context, address func() netip.Addr) *knownClient {
-	view, now := g.backend.View(), time.Now()
+func (cs *Clients) findClient(ctx context.Context, address func() netip.Addr) *knownClient {
+	view, now := cs.backend.View(), time.Now()
 	known := &knownClient{users: view.Users()}
-	p, _, _ := g.identify(ctx, view, now)
+	p, _, _ := cs.auth.identify(ctx, view, now)
 	text, _ := tokenOf(ctx)
 	switch {
 	case p == state.Cluster || isOwnToken(text):
-		known.Client = g.clients.cluster
+		known.Client = cs.table.cluster
 	case p.User != "":
-		known.Client = g.clients.find(ClientID{User: p.User}, now)
+		known.Client = cs.table.find(ClientID{User: p.User}, now)
 	default:
-		known.Client = g.clients.find(ClientID{Address: address().Unmap()}, now)
+		known.Client = cs.table.find(ClientID{Address: address().Unmap()}, now)
 	}
 	return known
+}
+
+// AdmitWatcher returns the client of a new watcher, and an error if its user has reached its quota.
+func (cs *Clients) AdmitWatcher(ctx context.Context) (*Client, error) {
+	c := cs.Of(ctx)
+	if limit := cs.backend.View().UserQuota(c.User).Watchers; limit > 0 && c.watchers.Load() >= limit {
+		return c, cs.limiter.reject(watcherQuota)
+	}
+	return c, nil
 }

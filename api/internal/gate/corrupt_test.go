@@ -54,15 +54,15 @@ func TestCorruptAlarm_StopsOnlyTheNamedMember(t *testing.T) {
 	ctx := t.Context()
 	put := &pb.PutRequest{Key: []byte("k")}
 	do := map[string]func() error{
-		"get":    func() error { return g.enterUnary(ctx, &pb.RangeRequest{Serializable: true}) },
-		"watch":  func() error { return g.enterStream(ctx, pb.Watch_Watch_FullMethodName) },
-		"status": func() error { return g.enterUnary(ctx, &pb.StatusRequest{}) },
-		"alarms": func() error { return g.enterUnary(ctx, &pb.AlarmRequest{}) },
+		"get":    func() error { return g.Admission.enterUnary(ctx, &pb.RangeRequest{Serializable: true}) },
+		"watch":  func() error { return g.Admission.enterStream(ctx, pb.Watch_Watch_FullMethodName) },
+		"status": func() error { return g.Admission.enterUnary(ctx, &pb.StatusRequest{}) },
+		"alarms": func() error { return g.Admission.enterUnary(ctx, &pb.AlarmRequest{}) },
 		"put": func() error {
-			if err := g.enterUnary(ctx, put); err != nil {
+			if err := g.Admission.enterUnary(ctx, put); err != nil {
 				return err
 			}
-			_, err := g.Propose(ctx, state.Put, put)
+			_, err := g.Writes.Propose(ctx, state.Put, put)
 			return err
 		},
 	}
@@ -77,7 +77,7 @@ func TestCorruptAlarm_StopsOnlyTheNamedMember(t *testing.T) {
 		{named: 9, refused: []string{"put"}, ill: true},
 	} {
 		alarm := func(action pb.AlarmRequest_AlarmAction) {
-			if _, err := g.Propose(ctx, state.Alarm, &pb.AlarmRequest{Action: action, MemberID: test.named, Alarm: pb.AlarmType_CORRUPT}); err != nil {
+			if _, err := g.Writes.Propose(ctx, state.Alarm, &pb.AlarmRequest{Action: action, MemberID: test.named, Alarm: pb.AlarmType_CORRUPT}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -91,8 +91,8 @@ func TestCorruptAlarm_StopsOnlyTheNamedMember(t *testing.T) {
 				t.Errorf("%s while %d is corrupt: %v", what, test.named, err)
 			}
 		}
-		if ill := len(g.Alarms()) > 0; ill != test.ill {
-			t.Errorf("alarms while %d is corrupt: %v", test.named, g.Alarms())
+		if ill := len(g.Probes().Alarms()) > 0; ill != test.ill {
+			t.Errorf("alarms while %d is corrupt: %v", test.named, g.Probes().Alarms())
 		}
 		alarm(pb.AlarmRequest_DEACTIVATE)
 		for what, ask := range do {

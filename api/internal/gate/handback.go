@@ -31,9 +31,16 @@ import (
 // The client may have no other endpoint, and gives up after 100 attempts. So the member first holds the call, and serves
 // it after all if it regains contact meanwhile. Other clients do not retry, and wait as they would with etcd.
 
-// contact records whether this member has caught up with a leader since its start, or since a call found it cut off.
-// Knowing a leader is not enough: a member that is far behind would forward a write, but not apply it in time.
-type contact struct {
+// HandBack decides which calls are handed back.
+type HandBack struct {
+	// Immutable.
+	backend   Backend
+	limiter   *Limiter
+	admission *Admission
+	auth      *Auth
+
+	// confirmed says that this member has caught up with a leader since its start, or since a call found it cut off.
+	// Knowing a leader is not enough: a member that is far behind would forward a write, but not apply it in time.
 	confirmed atomic.Bool
 	lostAt    atomic.Pointer[time.Time] // when the first call was held; nil: none was
 	barriers  singleflight.Group
@@ -49,52 +56,54 @@ const (
 )
 
 // Holds reports whether admitting a call may block.
-func (g *Gate) Holds(ctx context.Context) bool {
-	s := g.backend.Status()
-	return s.Recovery != nil || s.Stale || !g.inContact(s) && g.mayHandBack(ctx)
+func (h *HandBack) Holds(ctx context.Context) bool {
+	s := h.backend.Status()
+	return s.Recovery != nil || s.Stale || !h.inContact(s) && h.mayHandBack(ctx)
 }
 
-func (g *Gate) inContact(s backend.Status) bool { return !s.CutOff && g.contact.confirmed.Load() }
+func (h *HandBack) inContact(s backend.Status) bool { return !s.CutOff && h.confirmed.Load() }
 
 // mayHandBack reports whether the client of a call would repeat it, and another member might serve it. A call that
 // requires a leader gets etcd's error instead.
-func (g *Gate) mayHandBack(ctx context.Context) bool {
+func (h *HandBack) mayHandBack(ctx context.Context) bool {
 	_, retries := rpc.Header(ctx, "client-api-version") // only etcd's Go client sends it
 	if _, ok := rpc.Header(ctx, rpc.HandBack); ok {
 		values := metadata.ValueFromIncomingContext(ctx, rpc.HandBack)
 		retries = values[len(values)-1] == "true"
 	}
-	return retries && !requiresLeader(ctx) && !rpc.FromPipe(ctx) && len(g.backend.View().Members()) != 1
+	return retries && !requiresLeader(ctx) && !rpc.FromPipe(ctx) && len(h.backend.View().Members()) != 1
 }
 
 // serveOrHandBack returns nil once the call may be admitted, or fault.HandedBack. request is nil for a stream.
-func (m *Method) serveOrHandBack(ctx context.Context, request any) error {
-	g := m.calls.gate
-	s := g.backend.Status()
-	if s.Recovery == nil && !s.Stale && g.inContact(s) || !g.mayHandBack(ctx) {
+func (h *HandBack) serveOrHandBack(ctx context.Context, m *Method, request any) error {
+	s := h.backend.Status()
+	if s.Recovery == nil && !s.Stale && h.inContact(s) || !h.mayHandBack(ctx) {
 		return nil
 	}
-	need, reads := m.needs(ctx, request), m.reads || onlyReads(request)
+	need, reads := h.needs(ctx, m, request), m.reads || onlyReads(request)
 	// Clients retry a read after the error of a stale replica, which says more.
 	if need == thisMember || s.Stale && reads || need == ownState && s.Recovery == nil {
 		if !s.CutOff && !s.Stale {
-			g.confirmContact() // so that later calls need not block
+			h.confirmContact() // so that later calls need not block
 		}
 		return nil
 	}
-	hold, cancel := context.WithTimeout(ctx, g.holdTime(ctx, reads))
+	hold, cancel := context.WithTimeout(ctx, h.holdTime(ctx, reads))
 	defer cancel()
-	if need == ownState && g.awaitRecovered(hold) || need == wholeCluster && !s.Stale && g.awaitContact(hold) {
+	if need == ownState && h.admission.AwaitRecovery(hold, m.name) == nil {
+		return nil
+	}
+	if need == wholeCluster && !s.Stale && h.awaitContact(hold) {
 		return nil
 	}
 	<-hold.Done()
 	return cmp.Or(ctx.Err(), error(fault.HandedBack))
 }
 
-func (m *Method) needs(ctx context.Context, request any) need {
+func (h *HandBack) needs(ctx context.Context, m *Method, request any) need {
 	switch r := request.(type) {
 	case nil:
-		return m.streamNeeds(ctx)
+		return h.streamNeeds(ctx, m)
 	case *pb.RangeRequest:
 		if r.Serializable {
 			return ownState
@@ -129,13 +138,12 @@ var clusterServices = map[string]bool{
 }
 
 // streamNeeds hands back only the streams that clients open again.
-func (m *Method) streamNeeds(ctx context.Context) need {
-	g := m.calls.gate
+func (h *HandBack) streamNeeds(ctx context.Context, m *Method) need {
 	if m.name != pb.Watch_Watch_FullMethodName && m.name != pb.Lease_LeaseKeepAlive_FullMethodName {
 		return thisMember
 	}
 	// This member may not know the key of a new token yet, and a client never retries a watcher that was rejected.
-	if _, err := g.Access(ctx, g.backend.View()); err != nil {
+	if _, err := h.auth.Access(ctx, h.backend.View()); err != nil {
 		return wholeCluster
 	}
 	return ownState
@@ -143,8 +151,8 @@ func (m *Method) streamNeeds(ctx context.Context) need {
 
 // holdTime returns how long a call waits for this member before it is handed back. With the default request timeout of
 // 7 s, the shortest hold is 109 ms and the longest 875 ms.
-func (g *Gate) holdTime(ctx context.Context, reads bool) time.Duration {
-	shortest, longest := g.options.Timeout/64, g.options.Timeout/8
+func (h *HandBack) holdTime(ctx context.Context, reads bool) time.Duration {
+	shortest, longest := h.limiter.timeout/64, h.limiter.timeout/8
 	now, left := time.Now(), time.Duration(math.MaxInt64)
 	if end, ok := ctx.Deadline(); ok {
 		left = end.Sub(now)
@@ -156,18 +164,18 @@ func (g *Gate) holdTime(ctx context.Context, reads bool) time.Duration {
 		hold = min(max(hold, left/32), longest)
 	}
 	// Most elections are over before any call is handed back.
-	g.contact.lostAt.CompareAndSwap(nil, &now)
-	if lost := g.contact.lostAt.Load(); lost != nil {
+	h.lostAt.CompareAndSwap(nil, &now)
+	if lost := h.lostAt.Load(); lost != nil {
 		hold = max(hold, longest-now.Sub(*lost))
 	}
 	return min(hold, left/4)
 }
 
 // awaitContact reports whether a call may be admitted before ctx ends.
-func (g *Gate) awaitContact(ctx context.Context) bool {
-	g.contact.confirmed.Store(false)
+func (h *HandBack) awaitContact(ctx context.Context) bool {
+	h.confirmed.Store(false)
 	select {
-	case r := <-g.confirmContact():
+	case r := <-h.confirmContact():
 		return r.Err == nil || errors.Is(r.Err, fault.Stopped) // a stopped member still serves logins for a snapshot
 	case <-ctx.Done():
 		return false
@@ -176,27 +184,15 @@ func (g *Gate) awaitContact(ctx context.Context) bool {
 
 // confirmContact starts a barrier unless one is running, and returns a channel for its result. The barrier outlives the
 // call: on a slow network it may take longer than any call is held.
-func (g *Gate) confirmContact() <-chan singleflight.Result {
-	return g.contact.barriers.DoChan("", func() (any, error) {
-		ctx, cancel := g.Limited(context.Background())
+func (h *HandBack) confirmContact() <-chan singleflight.Result {
+	return h.barriers.DoChan("", func() (any, error) {
+		ctx, cancel := h.limiter.Limited(context.Background())
 		defer cancel()
-		err := g.backend.Barrier(ctx)
+		err := h.backend.Barrier(ctx)
 		if err == nil {
-			g.contact.confirmed.Store(true)
-			g.contact.lostAt.Store(nil)
+			h.confirmed.Store(true)
+			h.lostAt.Store(nil)
 		}
 		return nil, err
 	})
-}
-
-// awaitRecovered reports whether the member recovers before ctx ends.
-func (g *Gate) awaitRecovered(ctx context.Context) bool {
-	for s := g.backend.Status(); s.Recovery != nil; s = g.backend.Status() {
-		select {
-		case <-s.Recovery:
-		case <-ctx.Done():
-			return false
-		}
-	}
-	return true
 }

@@ -15,8 +15,8 @@ import (
 // The write itself marks only the directories that it creates, and that rule is part of the state's format. So the
 // markers of directories that v3 keys imply follow at the next revision. Like all markers above a node, they require
 // no permission.
-func (g *Gate) MarkDirectories(ctx context.Context, written *state.Node) error {
-	view := g.backend.View()
+func (ws *Writes) MarkDirectories(ctx context.Context, written *state.Node) error {
+	view := ws.backend.View()
 	var marks []*pb.RequestOp
 	for dir := path.Dir(written.Path); dir != "/"; dir = path.Dir(dir) {
 		if marker := []byte(dir + "/"); view.KeyCount(state.Span{Key: marker}) == 0 {
@@ -40,8 +40,8 @@ func (g *Gate) MarkDirectories(ctx context.Context, written *state.Node) error {
 		return err
 	}
 	began := time.Now()
-	out, err := g.backend.Propose(context.WithoutCancel(ctx), command)
-	return g.conclude(ctx, state.Txn, began, &out, err)
+	out, err := ws.backend.Propose(context.WithoutCancel(ctx), command)
+	return ws.conclude(ctx, state.Txn, began, &out, ws.limiter.fromBackend(err))
 }
 
 func exists(key []byte) []*pb.Compare {

@@ -8,31 +8,26 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-type metrics struct {
-	ranges         *metric.Counter
-	rangeSeconds   *metric.Family[metric.Histogram]
-	requestSeconds *metric.Family[metric.Histogram]
-	writeSeconds   *metric.Histogram
-	limited        *metric.Family[metric.Counter]
-	largeReads     *metric.Gauge
+// Durations measures requests from their admission to their response.
+type Durations struct {
+	byKind [256]timer // by state.Kind; immutable
 }
 
-func newMetrics(r *metric.Registry) metrics {
-	return metrics{
-		ranges:         r.Counter("etcd_mvcc_range_total", "Range requests served by this member."),
-		rangeSeconds:   r.Histograms("etcd_server_range_duration_seconds", "Time to assemble the response to a range request.", metric.Doubling(0.0001, 20), "success"),
-		requestSeconds: r.Histograms("etcd_server_request_duration_seconds", "Time from a request's admission to its response.", metric.Doubling(0.001, 14), "type", "success"),
-		writeSeconds:   r.Histogram("kvorum_write_duration_seconds", "Time from a write's admission to its response, with finer buckets than etcd's.", writeBounds()),
-		limited:        r.Counters("kvorum_limited_requests_total", "Requests rejected by a limit, by limit name; see docs/limits.md.", "limit"),
-		largeReads:     r.Gauge("kvorum_large_reads", "Large reads that are running or queued."),
+func newDurations(r *metric.Registry) *Durations {
+	seconds := r.Histograms("etcd_server_request_duration_seconds", "Time from a request's admission to its response.", metric.Doubling(0.001, 14), "type", "success")
+	d := new(Durations)
+	d.byKind[0] = newTimer(seconds, "Range")
+	for kind := 1; kind < len(d.byKind); kind++ {
+		d.byKind[kind] = newTimer(seconds, state.Kind(kind).Label())
 	}
+	return d
 }
 
-// Ranges returns how many ranges were answered here.
-func (g *Gate) Ranges() uint64 { return g.metrics.ranges.Value() }
-
-// WriteSeconds returns the histogram of the time from a write's admission to its response.
-func (g *Gate) WriteSeconds() *metric.Histogram { return g.metrics.writeSeconds }
+// Observe counts a request that began at some time and ends now. kind is that of its
+// command, 0 for a range.
+func (d *Durations) Observe(kind state.Kind, began time.Time, err error) (seconds float64) {
+	return d.byKind[kind].observe(began, err)
+}
 
 // writeBounds returns the bounds of a histogram whose quantiles are exact to a few percent: four for
 // each doubling, from 0.1 ms to 13 s.
@@ -41,35 +36,6 @@ func writeBounds() (bounds []float64) {
 		bounds = append(bounds, 0.0001*math.Pow(2, float64(i)/4))
 	}
 	return bounds
-}
-
-// Observe counts a request that began at some time and ends now. kind is that of its
-// command, 0 for a range.
-func (g *Gate) Observe(kind state.Kind, began time.Time, err error) (seconds float64) {
-	return g.requests[kind].observe(began, err)
-}
-
-// requestName returns the label of requests in the metrics.
-func requestName(k state.Kind) string {
-	switch k {
-	case 0:
-		return "Range"
-	case state.Put:
-		return "Put"
-	case state.DeleteRange:
-		return "DeleteRange"
-	case state.Txn:
-		return "Txn"
-	case state.Compact:
-		return "Compaction"
-	case state.Alarm:
-		return "Alarm"
-	case state.LeaseGrant:
-		return "LeaseGrant"
-	case state.LeaseRevoke:
-		return "LeaseRevoke"
-	}
-	return "unknown"
 }
 
 // timer measures requests by success.

@@ -9,7 +9,7 @@ import (
 var ownToken = rand.Text()
 
 // OwnToken returns the token with which the member calls its own gRPC services as state.Cluster.
-func (g *Gate) OwnToken() string { return ownToken }
+func OwnToken() string { return ownToken }
 
 func isOwnToken(text string) bool {
 	return len(text) == len(ownToken) && subtle.ConstantTimeCompare([]byte(text), []byte(ownToken)) == 1

@@ -40,11 +40,11 @@ func SplitName(name string) (user, address string) {
 }
 
 // Meter returns the meter for a client's requests for a key. It does not block.
-func (g *Gate) Meter(c *Client, key []byte) *usage.Meter {
-	if len(key) == 0 || c == g.clients.cluster {
+func (cs *Clients) Meter(c *Client, key []byte) *usage.Meter {
+	if len(key) == 0 || c == cs.table.cluster {
 		return &c.account.Keyless
 	}
-	return g.clients.ledger.Meter(&c.account, g.backend.View().UsagePrefix(key))
+	return cs.table.ledger.Meter(&c.account, cs.backend.View().UsagePrefix(key))
 }
 
 // KeyOf returns the key that decides the prefix of a request, or nil. For a transaction it is the first one.
@@ -95,23 +95,23 @@ func (t *clientTable) accounts(yield func(string, *usage.Account) bool) {
 }
 
 // countLease attributes the lease in a response to a client without a user.
-func (g *Gate) countLease(c *Client, response any) {
-	if r, ok := response.(*pb.LeaseGrantResponse); ok && r != nil && c.User == "" && c != g.clients.cluster {
-		g.clients.ledger.Granted(&c.account, r.ID)
+func (cs *Clients) countLease(c *Client, response any) {
+	if r, ok := response.(*pb.LeaseGrantResponse); ok && r != nil && c.User == "" && c != cs.table.cluster {
+		cs.table.ledger.Granted(&c.account, r.ID)
 	}
 }
 
-func (g *Gate) usageSource() usage.Source {
-	return usage.Source{Accounts: g.clients.accounts, LeaseExists: func(id int64) bool {
-		_, ok := g.backend.View().Lease(state.LeaseID(id)) // an earlier view may lack a lease that was just granted
+func (cs *Clients) usageSource() usage.Source {
+	return usage.Source{Accounts: cs.table.accounts, LeaseExists: func(id int64) bool {
+		_, ok := cs.backend.View().Lease(state.LeaseID(id)) // an earlier view may lack a lease that was just granted
 		return ok
 	}}
 }
 
 // DrainUsage records the traffic since the last call. The caller calls it once a second.
-func (g *Gate) DrainUsage(now time.Time) { g.clients.ledger.Drain(g.usageSource(), now) }
+func (cs *Clients) DrainUsage(now time.Time) { cs.table.ledger.Drain(cs.usageSource(), now) }
 
 // Usage returns the traffic of this member's clients in the last seconds, and what they keep open.
-func (g *Gate) Usage(seconds int) usage.Report {
-	return g.clients.ledger.Report(g.usageSource(), seconds)
+func (cs *Clients) Usage(seconds int) usage.Report {
+	return cs.table.ledger.Report(cs.usageSource(), seconds)
 }

@@ -17,10 +17,22 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// openCalls are the streams and the calls that wait for other clients.
-type openCalls struct {
-	sync.Mutex
-	calls map[*openCall]struct{}
+// OpenCalls are the streams and the calls that wait for other clients.
+type OpenCalls struct {
+	// Immutable.
+	backend Backend
+	auth    *Auth
+
+	mu struct {
+		sync.Mutex
+		calls map[*openCall]struct{}
+	}
+}
+
+func newOpenCalls(b Backend, auth *Auth) *OpenCalls {
+	o := &OpenCalls{backend: b, auth: auth}
+	o.mu.calls = map[*openCall]struct{}{}
+	return o
 }
 
 type openCall struct {
@@ -48,38 +60,44 @@ func (c *openCall) withdrawn(view *state.View) *fault.Fault {
 
 // guardUser returns the context of a long call, which ends with a fault when its user is suspended or deleted. The
 // caller calls done when the call has ended.
-func (g *Gate) guardUser(ctx context.Context) (_ context.Context, done func()) {
+func (o *OpenCalls) guardUser(ctx context.Context) (_ context.Context, done func()) {
 	if ctx.Value(identityKey{}) == nil {
 		ctx = withIdentity(ctx)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	call := &openCall{ctx.Value(identityKey{}).(*identity), cancel, g.backend.View().Users()}
-	g.open.Lock()
-	if g.open.calls == nil {
-		g.open.calls = map[*openCall]struct{}{}
-	}
-	g.open.calls[call] = struct{}{}
-	g.open.Unlock()
-	_, _ = g.Access(ctx, g.backend.View()) // identifies an idle stream; the handler reports any error
+	call := &openCall{ctx.Value(identityKey{}).(*identity), cancel, o.backend.View().Users()}
+	o.mu.Lock()
+	o.mu.calls[call] = struct{}{}
+	o.mu.Unlock()
+	_, _ = o.auth.Access(ctx, o.backend.View()) // identifies an idle stream; the handler reports any error
 	return ctx, func() {
 		cancel(nil)
-		g.open.Lock()
-		defer g.open.Unlock()
-		delete(g.open.calls, call)
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		delete(o.mu.calls, call)
 	}
 }
 
-// EndWithdrawnCalls ends the open calls of each user that is suspended or deleted, until ctx ends.
-func (g *Gate) EndWithdrawnCalls(ctx context.Context) {
+// EndAll ends all streams and all calls that wait for other clients.
+func (o *OpenCalls) EndAll(cause *fault.Fault) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for call := range o.mu.calls {
+		call.cancel(cause)
+	}
+}
+
+// EndWithdrawn ends the open calls of each user that is suspended or deleted, until ctx ends.
+func (o *OpenCalls) EndWithdrawn(ctx context.Context) {
 	for ctx.Err() == nil {
-		view := g.backend.View()
-		g.open.Lock()
-		for call := range g.open.calls {
+		view := o.backend.View()
+		o.mu.Lock()
+		for call := range o.mu.calls {
 			if f := call.withdrawn(view); f != nil {
 				call.cancel(f)
 			}
 		}
-		g.open.Unlock()
+		o.mu.Unlock()
 		select {
 		case <-ctx.Done():
 		case <-view.UsersChanged():
@@ -88,9 +106,9 @@ func (g *Gate) EndWithdrawnCalls(ctx context.Context) {
 }
 
 // stampDeletions adds the time to the deletions of users in a request, if certificates can name users.
-func (g *Gate) stampDeletions(request any) {
+func (au *Auth) stampDeletions(request any) {
 	q, ok := request.(*commandpb.AuthRequest)
-	if !ok || !g.options.CertificateUsers {
+	if !ok || !au.certificateUsers {
 		return
 	}
 	for _, c := range q.Changes {
@@ -126,9 +144,9 @@ func hasOutdatedCertificate(ctx context.Context, view *state.View, user string) 
 
 // DropOutdatedCertificates returns a handler that treats the certificates of deleted users as absent. HTTP handlers
 // pass only the name in a certificate on to the gRPC services, which therefore cannot check its age.
-func (g *Gate) DropOutdatedCertificates(next http.Handler) http.Handler {
+func (au *Auth) DropOutdatedCertificates(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if predatesDeletion(g.backend.View(), r.TLS) {
+		if predatesDeletion(au.backend.View(), r.TLS) {
 			conn := *r.TLS
 			conn.VerifiedChains, conn.PeerCertificates = nil, nil
 			r = r.WithContext(r.Context())
@@ -143,7 +161,7 @@ func (m *Method) handleGuarded(ctx context.Context, request any, handle grpc.Una
 	if !m.waits {
 		return handle(ctx, request)
 	}
-	ctx, done := m.calls.gate.guardUser(ctx)
+	ctx, done := m.calls.gate.Open.guardUser(ctx)
 	defer done()
 	response, err := handle(ctx, request)
 	if cause := fault.Of(context.Cause(ctx)); err != nil && cause != nil {

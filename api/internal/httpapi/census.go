@@ -80,7 +80,7 @@ func (c *census) run(ctx context.Context) {
 	}
 }
 
-// countPrefixes returns the keys, sizes and leases of the top-level prefixes, and of longer ones with a quota. It
+// countPrefixes returns the keys, sizes and leases of the prefixes that View.UsagePrefix distinguishes. It
 // fails only if ctx ends.
 func countPrefixes(ctx context.Context, view *state.View) (usage.Report, error) {
 	r := usage.NewReport()
@@ -92,6 +92,12 @@ func countPrefixes(ctx context.Context, view *state.View) (usage.Report, error) 
 	all, err := view.TopLevelUsage(ctx.Err)
 	for _, u := range all {
 		add(u.Prefix, u.Usage)
+	}
+	if err == nil {
+		all, err = view.SubjectUsage(ctx.Err)
+		for _, u := range all {
+			add(u.Prefix, u.Usage)
+		}
 	}
 	for _, q := range view.Quotas() {
 		if state.TopLevel(q.Prefix) != q.Prefix {

@@ -82,7 +82,7 @@ func (h *Handler) recordPlain(r *web.Request, q *request, began time.Time, statu
 
 func (h *Handler) records(method string, status int) bool {
 	reads := method == http.MethodGet || method == http.MethodHead
-	return h.gate.Records(reads && status != http.StatusUnauthorized, nil)
+	return h.gate.Audit.Records(reads && status != http.StatusUnauthorized, nil)
 }
 
 func (h *Handler) record(r *record.Entry, status int) {
@@ -95,7 +95,7 @@ func (h *Handler) record(r *record.Entry, status int) {
 	default:
 		r.Result = strconv.Itoa(status)
 	}
-	h.gate.Record(r)
+	h.gate.Audit.Record(r)
 }
 
 // node returns the node that a request is for.

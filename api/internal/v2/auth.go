@@ -56,7 +56,7 @@ func (h *Handler) auth(w http.ResponseWriter, r *http.Request, rest string) {
 		}
 	}
 	h.clusterHeader(w.Header())
-	view, err := h.gate.View(r.Context(), r.Method != http.MethodGet)
+	view, err := h.gate.Reads.View(r.Context(), r.Method != http.MethodGet)
 	status, response := http.StatusOK, any(nil)
 	if err == nil {
 		status, response, err = serve(r, view, name)
@@ -88,7 +88,7 @@ func refuse(status int, format string, args ...any) error {
 
 // change proposes changes that are applied together.
 func (h *Handler) change(ctx context.Context, changes []*commandpb.AuthChange) error {
-	_, err := h.gate.Propose(ctx, state.Auth, &commandpb.AuthRequest{Changes: changes})
+	_, err := h.gate.Writes.Propose(ctx, state.Auth, &commandpb.AuthRequest{Changes: changes})
 	return err
 }
 

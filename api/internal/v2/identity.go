@@ -19,7 +19,7 @@ func (h *Handler) identify(r *http.Request) (*http.Request, error) {
 		return r, nil
 	}
 	p, err := h.principal(r, view)
-	if gate.Unauthorized(err) && h.gate.CatchUp(r.Context()) {
+	if gate.Unauthorized(err) && h.gate.Auth.CatchUp(r.Context()) {
 		// The user may have been created, or have its password, a moment ago.
 		if now := h.backend.View(); !now.SameUsers(view) {
 			p, err = h.principal(r, now)
@@ -33,7 +33,7 @@ func (h *Handler) identify(r *http.Request) (*http.Request, error) {
 func (h *Handler) principal(r *http.Request, view *state.View) (state.Principal, error) {
 	header, users := r.Header.Get("Authorization"), view.Users()
 	if header == "" || strings.HasPrefix(header, "Bearer ") {
-		p, err := h.gate.HTTPPrincipal(r, view)
+		p, err := h.gate.Auth.HTTPPrincipal(r, view)
 		if _, exists := users.User(p.User); !exists {
 			p = state.Principal{}
 		}
@@ -60,10 +60,10 @@ func (h *Handler) principal(r *http.Request, view *state.View) (state.Principal,
 func (h *Handler) identifyRoot(w http.ResponseWriter, r *http.Request) (*http.Request, bool) {
 	r, err := h.identify(r)
 	if err == nil {
-		err = h.gate.Allow(r.Context(), state.Access.Root)
+		err = h.gate.Auth.Allow(r.Context(), state.Access.Root)
 	}
 	if err == nil {
-		err = h.gate.Enter(r.Context(), r.Method == http.MethodGet)
+		err = h.gate.Admission.Enter(r.Context(), r.Method == http.MethodGet)
 	}
 	if err != nil {
 		writeFailure(w, err)

@@ -58,7 +58,7 @@ func (h *Handler) keys(w http.ResponseWriter, r *http.Request) {
 
 // begin returns the context of a request for keys, which identifies its client.
 func (h *Handler) begin(ctx context.Context, from net.Addr) context.Context {
-	ctx, client := h.gate.WithClient(ctx, from)
+	ctx, client := h.gate.Clients.WithClient(ctx, from)
 	client.Competes(time.Now())
 	return ctx
 }
@@ -85,7 +85,7 @@ func (h *Handler) meter(ctx context.Context, q *request) *usage.Meter {
 	if q.dir || q.recursive {
 		key = append(key, '/')
 	}
-	return h.gate.Meter(h.gate.Client(ctx), key)
+	return h.gate.Clients.Meter(h.gate.Clients.Of(ctx), key)
 }
 
 // mayHaveValue returns false only if the key of a request is known to be empty or missing.
@@ -175,7 +175,7 @@ func (h *Handler) read(ctx context.Context, q *request) reply {
 	}
 	hide(&node)
 	size := textBytes(&node)
-	if err := h.gate.FitsBytes(2 * int64(size)); err != nil { // it is copied once more when it is sent
+	if err := h.gate.Memory.FitsBytes(2 * int64(size)); err != nil { // it is copied once more when it is sent
 		return failed(err)
 	}
 	b := slices.Grow(newBuffer(), size)
@@ -187,17 +187,17 @@ func (h *Handler) read(ctx context.Context, q *request) reply {
 // node returns the node of a request if its client may read it. If done is not nil, it
 // has to be called once the response is encoded.
 func (h *Handler) node(ctx context.Context, q *request) (node state.Node, at state.Revision, done func(), err error) {
-	if err := h.gate.Enter(ctx, !q.quorum); err != nil {
+	if err := h.gate.Admission.Enter(ctx, !q.quorum); err != nil {
 		return node, 0, nil, err
 	}
-	if err := h.gate.AllowTree(ctx, q.mayRead); err != nil {
+	if err := h.gate.Auth.AllowTree(ctx, q.mayRead); err != nil {
 		return node, 0, nil, err
 	}
-	view, err := h.gate.View(ctx, q.quorum)
+	view, err := h.gate.Reads.View(ctx, q.quorum)
 	if err != nil {
 		return node, 0, nil, err
 	}
-	access, err := h.gate.TreeAccess(ctx, view)
+	access, err := h.gate.Auth.TreeAccess(ctx, view)
 	if err != nil {
 		return node, 0, nil, err
 	}
@@ -208,10 +208,10 @@ func (h *Handler) node(ctx context.Context, q *request) (node state.Node, at sta
 			below := spanOf(key)
 			large := view.Large(&pb.RangeRequest{Key: below.Key, RangeEnd: below.End})
 			if large {
-				err = h.gate.Fits(view, state.Listing{Path: key, Recursive: q.recursive})
+				err = h.gate.Memory.Fits(view, state.Listing{Path: key, Recursive: q.recursive})
 			}
 			if err == nil {
-				done, err = h.gate.StartText(ctx, large)
+				done, err = h.gate.Reads.StartText(ctx, large)
 			}
 		}
 		return err
@@ -249,21 +249,21 @@ func hidden(path string) bool {
 func (h *Handler) write(ctx context.Context, method string, q *request) reply {
 	now := time.Now()
 	change := changeOf(method, q.key(), q, now)
-	err := h.gate.Enter(ctx, false)
+	err := h.gate.Admission.Enter(ctx, false)
 	if err == nil {
 		// The rights are checked again when the change is applied.
-		err = h.gate.AllowTree(ctx, func(a state.Access) error { return a.WritePath(q.path, q.recursive) })
+		err = h.gate.Auth.AllowTree(ctx, func(a state.Access) error { return a.WritePath(q.path, q.recursive) })
 	}
 	if err == nil && method == http.MethodDelete && q.recursive {
 		below := spanOf(change.Path)
-		err = h.gate.Fits(h.backend.View(), &pb.DeleteRangeRequest{Key: below.Key, RangeEnd: below.End})
+		err = h.gate.Memory.Fits(h.backend.View(), &pb.DeleteRangeRequest{Key: below.Key, RangeEnd: below.End})
 	}
 	var out state.Outcome
 	if err == nil {
-		out, err = h.gate.ProposeTree(ctx, &change)
+		out, err = h.gate.Writes.ProposeTree(ctx, &change)
 	}
 	if err == nil && h.options.MarkDirectories && method != http.MethodDelete && !q.noMarkers {
-		err = h.gate.MarkDirectories(ctx, out.Change.Node)
+		err = h.gate.Writes.MarkDirectories(ctx, out.Change.Node)
 	}
 	h.counts.of(change.Op).count(err)
 	if err != nil {

@@ -60,7 +60,7 @@ type Options struct {
 	Passwords *password.Passwords
 	Logger    *slog.Logger
 
-	MarkDirectories bool // see gate.MarkDirectories
+	MarkDirectories bool // see gate.Writes.MarkDirectories
 }
 
 // Handler serves all paths below /v2.
@@ -112,12 +112,12 @@ func cleaned(p string) string {
 
 // ServeHTTP serves a request with a clean path.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if err := h.gate.AwaitRecovery(r.Context(), ""); err != nil {
+	if err := h.gate.Admission.AwaitRecovery(r.Context(), ""); err != nil {
 		w.Header().Set("Retry-After", "1")
 		writeMessage(w, http.StatusServiceUnavailable, err.Error())
 		return
 	}
-	if h.gate.Records(false, nil) {
+	if h.gate.Audit.Records(false, nil) {
 		v, r := h.audited(w, r)
 		defer v.end(0)
 		h.serve(v, r)

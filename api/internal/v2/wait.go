@@ -67,14 +67,14 @@ func (h *Handler) listen(ctx context.Context, q *request) (*watcher, reply) {
 	w := &watcher{h: h, ctx: ctx, path: q.path, key: q.key(), recursive: q.recursive, stream: q.stream}
 	w.meter = h.meter(ctx, q)
 	w.meter.Receive(1, len(q.path))
-	err := h.gate.Enter(ctx, true)
+	err := h.gate.Admission.Enter(ctx, true)
 	if err == nil {
-		err = h.gate.AllowTree(ctx, q.mayRead)
+		err = h.gate.Auth.AllowTree(ctx, q.mayRead)
 	}
 	if err != nil {
 		return nil, failed(err)
 	}
-	client, err := h.gate.AdmitWatcher(ctx)
+	client, err := h.gate.Clients.AdmitWatcher(ctx)
 	if err != nil {
 		return nil, failed(err)
 	}
@@ -101,7 +101,7 @@ func (h *Handler) listen(ctx context.Context, q *request) (*watcher, reply) {
 // permit returns why the client may not wait for the node, or nil. The wait ends as soon
 // as there is a reason.
 func (w *watcher) permit(state.Span) error {
-	return w.h.gate.AllowTreeNow(w.ctx, func(a state.Access) error { return a.ReadPath(w.path, w.recursive) })
+	return w.h.gate.Auth.AllowTreeNow(w.ctx, func(a state.Access) error { return a.ReadPath(w.path, w.recursive) })
 }
 
 // Close ends the wait.
@@ -135,7 +135,7 @@ func (w *watcher) note(m watch.Message) (more bool) {
 // none only if no revision is pending.
 func (w *watcher) lines() (lines [][]byte, done bool) {
 	view := w.h.backend.View()
-	access, err := w.h.gate.TreeAccess(w.ctx, view)
+	access, err := w.h.gate.Auth.TreeAccess(w.ctx, view)
 	if err != nil {
 		return nil, true
 	}

@@ -38,16 +38,16 @@ type auth struct {
 // not delay writes. It does not wait for a long apply: a token for an outdated password becomes
 // invalid when the new password is applied.
 func (s auth) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	view, current, err := s.gate.UrgentView(ctx)
+	view, current, err := s.gate.Reads.UrgentView(ctx)
 	if err == nil && !current {
 		if response, err := s.logIn(ctx, view, r); err == nil {
 			return response, nil
 		}
-		view, err = s.gate.View(ctx, true) // the user or its password may be new
+		view, err = s.gate.Reads.View(ctx, true) // the user or its password may be new
 	}
 	if errors.Is(err, fault.Stopped) {
 		// A member that has lost its data directory keeps its last state readable for a snapshot.
-		view, err = s.gate.View(ctx, false)
+		view, err = s.gate.Reads.View(ctx, false)
 	}
 	if err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func (s auth) logIn(
 
 // change proposes changes of users and roles, which are applied together.
 func (s auth) change(ctx context.Context, changes ...*commandpb.AuthChange) (*pb.ResponseHeader, error) {
-	out, err := s.gate.Propose(ctx, state.Auth, &commandpb.AuthRequest{Changes: changes})
+	out, err := s.gate.Writes.Propose(ctx, state.Auth, &commandpb.AuthRequest{Changes: changes})
 	if err != nil {
 		return nil, err
 	}
@@ -99,11 +99,11 @@ func (s auth) AuthDisable(ctx context.Context, _ *pb.AuthDisableRequest) (*pb.Au
 }
 
 func (s auth) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*pb.AuthStatusResponse, error) {
-	view, err := s.gate.View(ctx, true)
+	view, err := s.gate.Reads.View(ctx, true)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := s.gate.Access(ctx, view); err != nil {
+	if _, err := s.gate.Auth.Access(ctx, view); err != nil {
 		return nil, err // a token that is not valid
 	}
 	users := view.Users()
@@ -240,11 +240,11 @@ func (s auth) RoleList(ctx context.Context, _ *pb.AuthRoleListRequest) (*pb.Auth
 // viewIf returns a view with all that was committed before the call, if check permits
 // the client to read it.
 func (s *server) viewIf(ctx context.Context, check func(state.Access) error) (*state.View, error) {
-	view, err := s.gate.View(ctx, true)
+	view, err := s.gate.Reads.View(ctx, true)
 	if err != nil {
 		return nil, err
 	}
-	access, err := s.gate.Access(ctx, view)
+	access, err := s.gate.Auth.Access(ctx, view)
 	if err == nil {
 		err = check(access)
 	}

@@ -28,7 +28,7 @@ type cluster struct {
 }
 
 func (s cluster) MemberList(ctx context.Context, r *pb.MemberListRequest) (*pb.MemberListResponse, error) {
-	view, err := s.gate.View(ctx, r.Linearizable)
+	view, err := s.gate.Reads.View(ctx, r.Linearizable)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func (s cluster) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest) 
 }
 
 func (s cluster) promote(ctx context.Context, id state.MemberID) (*pb.MemberPromoteResponse, error) {
-	view, err := s.gate.View(ctx, true)
+	view, err := s.gate.Reads.View(ctx, true)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func (s cluster) promote(ctx context.Context, id state.MemberID) (*pb.MemberProm
 // permit returns the refusal of a change that the client has no right to, so that it does not learn
 // whether the member exists.
 func (s cluster) permit(ctx context.Context, change state.Kind) error {
-	return s.gate.Allow(ctx, func(a state.Access) error { return a.Command(state.Command{Kind: change}) })
+	return s.gate.Auth.Allow(ctx, func(a state.Access) error { return a.Command(state.Command{Kind: change}) })
 }
 
 // newMemberID returns a random ID, which no other member has ever had.

@@ -93,7 +93,7 @@ func (s election) Leader(ctx context.Context, r *electionpb.LeaderRequest) (*ele
 
 // leader returns the leader's key with its value, or nil if there is no leader.
 func (s election) leader(ctx context.Context, name []byte) (*pb.ResponseHeader, *mvccpb.KeyValue, error) {
-	view, err := s.gate.View(ctx, true)
+	view, err := s.gate.Reads.View(ctx, true)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -125,7 +125,7 @@ func (s election) Observe(r *electionpb.LeaderRequest, stream grpc.ServerStreami
 			if err != nil || e.Deleted || leader == nil {
 				break // there may be another leader
 			}
-			if err := s.gate.Allow(stream.Context(), func(a state.Access) error { return a.Read(e.Key, nil) }); err != nil {
+			if err := s.gate.Auth.Allow(stream.Context(), func(a state.Access) error { return a.Read(e.Key, nil) }); err != nil {
 				return err
 			}
 			if err := stream.Send(&electionpb.LeaderResponse{Header: s.header(e.Revision), Kv: state.DecodePair(e.Pair)}); err != nil {

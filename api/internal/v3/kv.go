@@ -55,7 +55,7 @@ func needsOf(serializable bool) needs {
 
 // readRange appends the response to r from view.
 func (s *server) readRange(ctx context.Context, view *state.View, r *pb.RangeRequest, out []byte) ([]byte, error) {
-	large := gate.LargeRead{Gate: s.gate, Context: ctx}
+	large := gate.LargeRead{Reads: s.gate.Reads, Context: ctx}
 	defer large.End()
 	a, pieces, err := large.Range(view, r, len(r.RangeEnd) > 0 && rpc.TakesPieces(ctx))
 	if err != nil {
@@ -92,18 +92,18 @@ func txnNeeds(r *pb.TxnRequest) (_ needs, blocks bool) {
 
 // readTxn appends the response to r, which only reads, from view.
 func (s *server) readTxn(ctx context.Context, view *state.View, r *pb.TxnRequest, out []byte) ([]byte, error) {
-	if access, err := s.gate.Access(ctx, view); err != nil {
+	if access, err := s.gate.Auth.Access(ctx, view); err != nil {
 		return out, err
 	} else if err := access.Txn(r); err != nil {
 		return out, err
 	}
 	cost, err := view.TxnCost(r) // its limits are for writes: a read beyond them is large, not refused
-	done, err := s.gate.StartRead(ctx, err != nil || cost.Large())
+	done, err := s.gate.Reads.StartRead(ctx, err != nil || cost.Large())
 	if err != nil {
 		return out, err
 	}
 	defer done()
-	release, err := s.gate.Reserve(ctx, view, r)
+	release, err := s.gate.Memory.Reserve(ctx, view, r)
 	if err != nil {
 		return out, err
 	}

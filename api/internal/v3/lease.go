@@ -63,7 +63,7 @@ func (s lease) LeaseKeepAlive(stream keepAliveStream) error {
 			}
 			ids = append(ids, state.LeaseID(r.ID))
 		}
-		err := s.gate.Allow(stream.Context(), func(a state.Access) error {
+		err := s.gate.Auth.Allow(stream.Context(), func(a state.Access) error {
 			for _, id := range ids {
 				if err := a.WriteLease(id); err != nil {
 					return err
@@ -72,7 +72,7 @@ func (s lease) LeaseKeepAlive(stream keepAliveStream) error {
 			return nil
 		})
 		if err == nil && s.backend.View().Following() {
-			s.gate.CatchUp(stream.Context()) // it may have been promoted
+			s.gate.Auth.CatchUp(stream.Context()) // it may have been promoted
 			if view := s.backend.View(); view.Following() {
 				err = view.ReadOnly() // only the followed cluster can renew its leases
 			}
@@ -80,9 +80,9 @@ func (s lease) LeaseKeepAlive(stream keepAliveStream) error {
 		if err == nil {
 			err = s.keepAllAlive(stream, ids)
 		}
-		if s.gate.Records(true, err) {
+		if s.gate.Audit.Records(true, err) {
 			for _, id := range ids {
-				s.gate.RecordRequest(stream.Context(), began, &pb.LeaseKeepAliveRequest{ID: int64(id)}, err)
+				s.gate.Audit.RecordRequest(stream.Context(), began, &pb.LeaseKeepAliveRequest{ID: int64(id)}, err)
 			}
 		}
 		if err != nil {
@@ -165,11 +165,11 @@ func (s lease) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest
 
 // startList waits for the turn and the memory of a request that lists n leases or keys.
 func (s lease) startList(ctx context.Context, view *state.View, request any, n int) (done func(), err error) {
-	end, err := s.gate.StartRead(ctx, n > state.LargeKeys)
+	end, err := s.gate.Reads.StartRead(ctx, n > state.LargeKeys)
 	if err != nil {
 		return nil, err
 	}
-	release, err := s.gate.Reserve(ctx, view, request)
+	release, err := s.gate.Memory.Reserve(ctx, view, request)
 	if err != nil {
 		end()
 		return nil, err
@@ -180,7 +180,7 @@ func (s lease) startList(ctx context.Context, view *state.View, request any, n i
 // LeaseLeases answers from this member's state.
 func (s lease) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
 	view := s.backend.View()
-	access, err := s.gate.Access(ctx, view)
+	access, err := s.gate.Auth.Access(ctx, view)
 	if err != nil {
 		return nil, err
 	}

@@ -68,7 +68,7 @@ func describeAlarm(a *pb.AlarmMember) string {
 func (s maintenance) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	switch r.Action {
 	case pb.AlarmRequest_GET:
-		view, err := s.gate.View(ctx, true)
+		view, err := s.gate.Reads.View(ctx, true)
 		if err != nil {
 			return nil, err
 		}
@@ -100,7 +100,7 @@ func (s maintenance) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.HashRespo
 
 func (s maintenance) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashKVResponse, error) {
 	view := s.backend.View()
-	done, err := s.gate.StartRead(ctx, view.Large(&pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}))
+	done, err := s.gate.Reads.StartRead(ctx, view.Large(&pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}))
 	if err != nil {
 		return nil, err
 	}
@@ -141,7 +141,7 @@ func (s maintenance) clusterVersion(v *state.View) string {
 // also prepares the files of the members for the older version. Here there is nothing to
 // prepare: snapshots have a format that etcd reads from 3.4 on.
 func (s maintenance) Downgrade(ctx context.Context, r *pb.DowngradeRequest) (*pb.DowngradeResponse, error) {
-	view, err := s.gate.View(ctx, true)
+	view, err := s.gate.Reads.View(ctx, true)
 	if err != nil {
 		return nil, err
 	}

@@ -87,7 +87,7 @@ func (m Members) add(ctx context.Context, addresses []string, kind state.Kind) (
 
 // unstarted returns the member that has the URLs and the role of wanted, and has never started.
 func (m Members) unstarted(ctx context.Context, wanted state.Member) (found state.Member, ok bool, err error) {
-	view, err := m.cluster.gate.View(ctx, true)
+	view, err := m.cluster.gate.Reads.View(ctx, true)
 	if err != nil {
 		return found, false, err
 	}
@@ -137,8 +137,8 @@ func (m Members) RecordJoinToken(began time.Time, from string, err error) {
 }
 
 func (m Members) record(call string, began time.Time, from string, request any, err error) {
-	if g := m.cluster.gate; g.Records(false, err) {
-		g.Record(&record.Entry{
+	if audit := m.cluster.gate.Audit; audit.Records(false, err) {
+		audit.Record(&record.Entry{
 			Call: call, Began: began, Took: time.Since(began), From: gate.TextAddress(from), By: gate.ByMember, Request: request,
 			Result: status.Code(gate.StatusOf(err)).String(), Refusal: fault.Of(err),
 		})

@@ -71,7 +71,7 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	if sampled && !mayBlock {
 		return out, rpc.Block, nil // a batch has no contexts with values
 	}
-	if !mayBlock && m.gate.Holds(ctx) {
+	if !mayBlock && m.gate.HandBack.Holds(ctx) {
 		return out, rpc.Block, nil
 	}
 	r, ok := m.request(in)
@@ -80,18 +80,13 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	if m.needs != nil {
 		need, blocks = m.needs(r)
 	}
-	client := m.gate.Client(ctx)
+	client := m.gate.Clients.Of(ctx)
 	client.Competes(began)
-	var by state.Principal
+	var write gate.Write
 	if ok && !mayBlock {
 		if need == commit && !blocks {
-			var refusal error
-			by, refusal = m.gate.Permit(ctx, state.Command{Kind: m.kind, Request: r}, began)
-			// A refusal has to be confirmed.
-			blocks = refusal != nil || gate.Costly(r) || !client.MayWrite(r, len(in), began)
-		}
-		if need == commit && !blocks {
-			blocks = !m.backend.View().WithinQuota(state.Command{Kind: m.kind, Request: r})
+			command := state.Command{Kind: m.kind, Request: r, Encoded: in}
+			blocks = !m.gate.Writes.Prepare(ctx, &write, client, command, began)
 		}
 		if blocks {
 			return out, rpc.Block, nil
@@ -99,9 +94,9 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	}
 
 	if mayBlock {
-		ctx = m.gate.WithNotes(ctx)
+		ctx = m.gate.Audit.WithNotes(ctx)
 	}
-	meter := m.gate.Meter(client, gate.KeyOf(r))
+	meter := m.gate.Clients.Meter(client, gate.KeyOf(r))
 	call := gate.Call{Context: ctx, Responder: m, Began: began, Meter: meter}
 	var err error
 	if mayBlock {
@@ -121,29 +116,28 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	case mayBlock || need == nothing:
 		out, response, err = m.respond(ctx, began, need, r, out)
 	case need == barrier:
-		m.gate.EnqueueRead(call, in)
+		m.gate.Reads.Enqueue(call, in)
 		return out, rpc.Wait, nil
 	default:
-		if err = m.gate.EnqueueProposal(call, by, m.kind, r, in); err == nil {
-			return out, rpc.Wait, nil
-		}
+		m.gate.Writes.Enqueue(call, &write)
+		return out, rpc.Wait, nil
 	}
 	size = len(out) - size
 	if mayBlock {
 		size += rpc.PiecesBytes(ctx)
 	}
-	return out, rpc.Answer, m.end(&call, err, in, gate.Messages{Response: response, ResponseBytes: size, User: by.User})
+	return out, rpc.Answer, m.end(&call, err, in, gate.Messages{Response: response, ResponseBytes: size, User: write.User()})
 }
 
-// answer waits for what a request needs and appends its response. It also returns that of a
+// respond waits for what a request needs and appends its response. It also returns that of a
 // command as a message.
 func (m *method[M]) respond(ctx context.Context, began time.Time, need needs, r M, out []byte) ([]byte, proto.Message, error) {
 	if need != commit {
-		view, err := m.gate.View(ctx, need == barrier)
+		view, err := m.gate.Reads.View(ctx, need == barrier)
 		out, err = m.answerRead(ctx, began, view, err, r, out)
 		return out, nil, err
 	}
-	outcome, err := m.gate.Propose(ctx, m.kind, r)
+	outcome, err := m.gate.Writes.Propose(ctx, m.kind, r)
 	if err == nil && m.after != nil {
 		err = m.after(ctx, r)
 	}
@@ -160,13 +154,13 @@ func (m *method[M]) Respond(c *gate.Call, out []byte) ([]byte, error) {
 	var err error
 	if m.kind != 0 {
 		var outcome *state.Outcome
-		outcome, err = m.gate.OutcomeOf(c, m.kind)
+		outcome, err = m.gate.Writes.OutcomeOf(c, m.kind)
 		if out, err = m.answerWrite(outcome, err, out); err == nil {
 			response = outcome.Response
 		}
 	} else {
 		var view *state.View
-		view, err = m.gate.ViewFor(c)
+		view, err = m.gate.Reads.ViewFor(c)
 		r, _ := m.request(c.Request)
 		defer m.free(r)
 		out, err = m.answerRead(c.Context, c.Began, view, err, r, out)
@@ -178,7 +172,7 @@ func (m *method[M]) answerRead(ctx context.Context, began time.Time, view *state
 	if err == nil {
 		out, err = m.read(ctx, view, r, out)
 	}
-	m.gate.Observe(m.kind, began, err)
+	m.gate.Durations.Observe(m.kind, began, err)
 	return out, err
 }
 

@@ -62,7 +62,7 @@ func opDelete(r *pb.DeleteRangeRequest) []*pb.RequestOp {
 // the queue already, enter returns the place of that key, and the key as before.
 func (s *server) enter(ctx context.Context, name []byte, session int64, value []byte) (p place, before *mvccpb.KeyValue, err error) {
 	p.queue = queueOf(name)
-	err = s.gate.Allow(ctx, func(a state.Access) error { return a.ReadWrite(p.queue.Key, p.queue.End) })
+	err = s.gate.Auth.Allow(ctx, func(a state.Access) error { return a.ReadWrite(p.queue.Key, p.queue.End) })
 	if err != nil {
 		return p, nil, err
 	}
@@ -100,7 +100,7 @@ func (s *server) txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, er
 // still exists.
 func (s *server) reach(ctx context.Context, p place) (*pb.ResponseHeader, error) {
 	for {
-		view, err := s.gate.View(ctx, true)
+		view, err := s.gate.Reads.View(ctx, true)
 		if err != nil {
 			return nil, err
 		}
@@ -130,7 +130,7 @@ func (s *server) reach(ctx context.Context, p place) (*pb.ResponseHeader, error)
 // first returns the first pair of r, or nil.
 func (s *server) first(ctx context.Context, view *state.View, r *pb.RangeRequest) (*mvccpb.KeyValue, error) {
 	r.Limit = 1
-	a, err := s.gate.Range(ctx, view, r)
+	a, err := s.gate.Reads.Range(ctx, view, r)
 	if err != nil {
 		return nil, err
 	}

@@ -24,7 +24,7 @@ func (s kv) RangeStream(r *pb.RangeRequest, stream grpc.ServerStreamingServer[pb
 	case r.MinModRevision != 0, r.MaxModRevision != 0, r.MinCreateRevision != 0, r.MaxCreateRevision != 0:
 		return fault.StreamRevisions
 	}
-	view, err := s.gate.View(stream.Context(), !r.Serializable)
+	view, err := s.gate.Reads.View(stream.Context(), !r.Serializable)
 	if err != nil {
 		return err
 	}
@@ -46,10 +46,10 @@ func (s kv) sendPieces(stream grpc.ServerStream, view *state.View, r *pb.RangeRe
 	if piece.Revision <= 0 {
 		piece.Revision = int64(view.Revision) // also if a compaction overtakes the stream
 	}
-	read := func() (state.Answer, error) { return s.gate.Range(ctx, view, piece) }
+	read := func() (state.Answer, error) { return s.gate.Reads.Range(ctx, view, piece) }
 	if r.SortTarget != pb.RangeRequest_KEY {
 		// The order is by something else than the key, so all pairs are read first.
-		whole, err := s.gate.Range(ctx, view, r)
+		whole, err := s.gate.Reads.Range(ctx, view, r)
 		if err != nil {
 			return err
 		}

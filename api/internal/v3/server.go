@@ -164,13 +164,13 @@ type answered interface {
 
 // propose proposes a request and returns the state's response with a complete header.
 func propose[R answered](ctx context.Context, s *server, kind state.Kind, req proto.Message) (R, error) {
-	out, err := s.gate.Propose(ctx, kind, req)
+	out, err := s.gate.Writes.Propose(ctx, kind, req)
 	return complete[R](s, out, err)
 }
 
 // configure does the same with a change of the members.
 func configure[R answered](ctx context.Context, s *server, kind state.Kind, req proto.Message, change backend.Change) (R, error) {
-	out, err := s.gate.Configure(ctx, kind, req, change)
+	out, err := s.gate.Writes.Configure(ctx, kind, req, change)
 	return complete[R](s, out, err)
 }
 

@@ -35,7 +35,7 @@ func (s watches) Watch(client watchStream) error {
 		stream.AllowLarge()
 	}
 	stream.Permit(func(span state.Span) error {
-		return gate.StatusOf(s.gate.AllowNow(client.Context(), func(a state.Access) error { return a.Read(span.Key, span.End) }))
+		return gate.StatusOf(s.gate.Auth.AllowNow(client.Context(), func(a state.Access) error { return a.Read(span.Key, span.End) }))
 	})
 	ctx, cancel := context.WithCancelCause(client.Context())
 	defer cancel(nil)
@@ -120,14 +120,14 @@ func request(ctx context.Context, q *pb.WatchRequest, stream *watch.Stream) erro
 func (s watches) create(ctx context.Context, r *pb.WatchCreateRequest, stream *watch.Stream) error {
 	began, w := time.Now(), watcher(r)
 	// The stream checks the permission again. This check waits if it may be too new for this member.
-	refusal := s.gate.Allow(ctx, func(a state.Access) error { return a.Read(w.Span.Key, w.Span.End) })
-	client, overQuota := s.gate.AdmitWatcher(ctx)
+	refusal := s.gate.Auth.Allow(ctx, func(a state.Access) error { return a.Read(w.Span.Key, w.Span.End) })
+	client, overQuota := s.gate.Clients.AdmitWatcher(ctx)
 	w.Count, w.Refusal = client.Watchers(), gate.StatusOf(overQuota)
-	w.PrefixCount = &s.gate.Meter(client, w.Span.Key).Watchers
+	w.PrefixCount = &s.gate.Clients.Meter(client, w.Span.Key).Watchers
 	if err := stream.Watch(ctx, w); err != nil {
 		return err
 	}
-	s.gate.RecordRequest(ctx, began, r, refusal)
+	s.gate.Audit.RecordRequest(ctx, began, r, refusal)
 	return nil
 }
 

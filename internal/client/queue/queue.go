@@ -29,11 +29,11 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/format/queuelease"
+	"github.com/kvorum/kvorum/internal/format/subject"
 )
 
 // Prefix is the beginning of the keys of all queues.
-const Prefix = queuelease.KeyPrefix
+const Prefix = subject.Queues
 
 // Limits and defaults.
 const (
@@ -104,7 +104,7 @@ type keys string
 func keysOf(name string) keys { return keys(PrefixOf(name)) }
 
 // PrefixOf returns the prefix of all keys of a queue.
-func PrefixOf(name string) string { return Prefix + name + "/" }
+func PrefixOf(name string) string { return subject.QueuePrefix(name) }
 
 func (k keys) folder(folder string) string { return string(k) + folder }
 

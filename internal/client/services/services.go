@@ -24,10 +24,11 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/format/subject"
 )
 
 // Prefix is the prefix of all keys of services.
-const Prefix = "/kvorum/services/"
+const Prefix = subject.Services
 
 // DNSTTL is how long resolvers may cache the address of an instance.
 const DNSTTL = 5 * time.Second

@@ -3,9 +3,6 @@
 // client can choose such an ID, so each class has a limit too.
 package queuelease
 
-// KeyPrefix is the beginning of the keys of all queues.
-const KeyPrefix = "/kvorum/queues/"
-
 // Class is the purpose of a lease. Producers and workers have their own, so that producers cannot stop workers.
 type Class int
 

@@ -82,7 +82,7 @@ func (l Limit) Explain(method string, err error) error {
 	return status.Error(codes.Code(f.Code), f.Text)
 }
 
-// Conn returns a connection whose calls have the limit.
+// Conn returns a connection whose unary calls have the limit, and whose streams have half of it.
 func (l Limit) Conn(to grpc.ClientConnInterface) grpc.ClientConnInterface { return conn{to, l} }
 
 type conn struct {
@@ -107,6 +107,7 @@ func (c conn) Invoke(ctx context.Context, method string, in, out any, o ...grpc.
 func (c conn) NewStream(
 	ctx context.Context, desc *grpc.StreamDesc, method string, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
+	c.limit /= 2 // an event of a watch is decoded into as many as three messages, but estimated as one pair
 	ctx, o = c.prepare(ctx, o)
 	return c.to.NewStream(ctx, desc, method, o...)
 }

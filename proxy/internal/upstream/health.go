@@ -12,7 +12,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/rpc"
 )
 
 // probe checks all members with a linearizable read, and reports whether any
@@ -45,7 +48,9 @@ func (u *Upstream) check(ctx context.Context, m *member) {
 	defer cancel()
 	busy := u.askBusy(timed, m)
 	observe := u.BeginRead()
-	resp, err := pb.NewKVClient(u.conn).Range(onMember(timed, m), &pb.RangeRequest{Key: []byte("health"), KeysOnly: true}, grpc.WaitForReady(true))
+	// The member must not seem unhealthy because the calls of clients fill the connection.
+	urgent := metadata.AppendToOutgoingContext(onMember(timed, m), rpc.Urgent, "true")
+	resp, err := pb.NewKVClient(u.conn).Range(urgent, &pb.RangeRequest{Key: []byte("health"), KeysOnly: true}, grpc.WaitForReady(true))
 	applying := busy() && status.Code(err) == codes.DeadlineExceeded
 	if ctx.Err() != nil {
 		return

@@ -103,13 +103,13 @@ func (v View) Metered(m *Meter) Usage {
 	return u
 }
 
-// Sizes calls visit with the usage of each key, including deleted keys, in order, until it returns false. It reads
-// only memory. Versions that a sweep removes meanwhile may or may not be counted.
-func (s *Store) Sizes(visit func(key string, u Usage) bool) {
+// Sizes calls visit with the usage of each key with a prefix, including deleted keys, in order, until it returns false.
+// It reads only memory. Versions that a sweep removes meanwhile may or may not be counted.
+func (s *Store) Sizes(prefix string, visit func(key string, u Usage) bool) {
 	s.writer.Lock()
 	v := s.view() // a published view may still contain keys that a sweep has removed
 	s.writer.Unlock()
-	v.sizes("", visit)
+	v.sizes(prefix, visit)
 }
 
 func (v View) sizes(prefix string, visit func(key string, u Usage) bool) {

@@ -169,15 +169,10 @@ func (f *proxyFlags) register(fs *pflag.FlagSet) {
 
 	fs.IntVar(&f.o.SendBytesMax, "max-send-bytes", 1536*1024, "maximum request size; should equal the members' --max-request-bytes")
 	fs.IntVar(&f.o.ReceiveBytesMax, "max-recv-bytes", math.MaxInt32, "largest response")
-	fs.Func("max-request-memory", "maximum estimated memory of one response, as a `size` such as 1GiB (default: half of the memory)",
-		func(text string) error {
-			n, err := humanize.ParseBytes(text)
-			if err != nil || n > math.MaxInt64 {
-				return errors.New("must be a number of bytes such as 2147483648 or 2GiB")
-			}
-			f.o.RequestMemory = int64(n)
-			return nil
-		})
+	fs.Func("max-request-memory", "maximum estimated memory of one response, as a `size` such as 1GiB (default: 60 % of the memory)",
+		sizeSetter(&f.o.RequestMemory))
+	fs.Func("max-client-memory", "maximum memory for the calls, requests and unread responses of all clients, as a `size` (default: a quarter of the memory, at most 1GiB)",
+		sizeSetter(&f.o.ClientMemory))
 	fs.Uint32Var(&f.o.ConcurrentStreamsMax, "max-concurrent-streams", math.MaxUint32, "maximum concurrent calls per client connection")
 	fs.DurationVar(&f.o.MemberKeepAliveInterval, "dial-keepalive-time", 10*time.Second, "interval between pings on an idle connection to a member")
 	fs.DurationVar(&f.o.MemberKeepAliveTimeout, "dial-keepalive-timeout", 5*time.Second, "timeout of a ping to a member")
@@ -356,4 +351,16 @@ func RunEtcdCommand(args []string) int {
 	root := etcdCommands()
 	root.SetArgs(args)
 	return ctl.Run(context.Background(), root)
+}
+
+// sizeSetter returns a function that parses the value of a flag into a number of bytes.
+func sizeSetter(bytes *int64) func(string) error {
+	return func(text string) error {
+		n, err := humanize.ParseBytes(text)
+		if err != nil || n > math.MaxInt64 {
+			return errors.New("must be a number of bytes such as 2147483648 or 2GiB")
+		}
+		*bytes = int64(n)
+		return nil
+	}
 }

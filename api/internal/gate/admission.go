@@ -1,0 +1,133 @@
+package gate
+
+import (
+	"context"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/rpc"
+	"github.com/kvorum/kvorum/state"
+)
+
+// Admission decides whether this member may serve a request in its present condition: while it recovers, is stale, is a
+// learner, is corrupt, or knows no leader.
+type Admission struct {
+	// Immutable.
+	backend    Backend
+	limiter    *Limiter
+	leaderless *leaderless
+}
+
+// Enter reports whether this member may answer a request for keys. Learners answer
+// serializable reads.
+func (a *Admission) Enter(ctx context.Context, serializable bool) error {
+	return a.enter(ctx, serializable, false)
+}
+
+// enterUnary reports whether this member may answer the request of a unary call.
+func (a *Admission) enterUnary(ctx context.Context, request any) error {
+	// A learner may be behind the cluster without knowing it. A member with an alarm
+	// for corruption still reports its state, and the alarm can be disarmed there.
+	learner, corrupt := false, false
+	switch r := request.(type) {
+	case *pb.RangeRequest:
+		learner = r.Serializable
+	case *pb.StatusRequest:
+		learner, corrupt = true, true
+	case *pb.AlarmRequest, *pb.HashRequest, *pb.HashKVRequest, *pb.MoveLeaderRequest:
+		corrupt = true
+	}
+	return a.enter(ctx, learner, corrupt)
+}
+
+// enterStream reports whether this member may serve a call of a streaming method.
+func (a *Admission) enterStream(ctx context.Context, method string) error {
+	return a.enter(ctx, method == pb.Maintenance_Snapshot_FullMethodName, false)
+}
+
+// enter admits a request that learners, or members whose data is corrupt, may answer.
+func (a *Admission) enter(ctx context.Context, learner, corrupt bool) error {
+	s := a.backend.Status()
+	switch {
+	case !corrupt && a.backend.View().Corrupt(s.Member):
+		return fault.Corrupt
+	case s.Learner && !s.Replica && !learner:
+		return fault.LearnerUnsupported
+	case s.Leader == 0 && requiresLeader(ctx):
+		return fault.NoLeader
+	}
+	return nil
+}
+
+// requiresLeader reports whether the client wants no response from a member that
+// knows no leader.
+func requiresLeader(ctx context.Context) bool {
+	value, _ := rpc.Header(ctx, "hasleader")
+	return value == "true"
+}
+
+// diagnostic contains the methods that describe a member rather than its data. A member
+// that has never had data and finds no leader serves them, as does a stale read replica,
+// so that an operator can find out what it is waiting for.
+var diagnostic = map[string]bool{
+	pb.Maintenance_Status_FullMethodName: true,
+	pb.Cluster_MemberList_FullMethodName: true,
+	"GET /api/v1/cluster":                true,
+	"GET /api/v1/member":                 true,
+	"GET /api/v1/session":                true,
+}
+
+// Diagnostic reports whether a method, or the pattern of a route, describes a member rather than its data.
+func Diagnostic(method string) bool { return diagnostic[method] }
+
+// Recovering reports whether the member has yet to recover after its start, or is a stale
+// read replica. Until then, admitting a request blocks or fails.
+func (a *Admission) Recovering() bool {
+	s := a.backend.Status()
+	return s.Recovery != nil || s.Stale
+}
+
+// AwaitRecovery returns once the member has recovered (I12), or with an error after the
+// request timeout. Nothing may read the state before that, not even to check permissions.
+// method is the name of the request's Method, or "" if it has none.
+//
+// A stale read replica fails at once, since it may take long to catch up.
+func (a *Admission) AwaitRecovery(ctx context.Context, method string) error {
+	s := a.backend.Status()
+	if s.Stale && !diagnostic[method] {
+		return fault.ReplicaStale
+	}
+	if s.Recovery == nil {
+		return nil
+	}
+	limited, cancel := a.limiter.Limited(ctx)
+	defer cancel()
+	for ; s.Recovery != nil && !(s.Isolated && diagnostic[method]); s = a.backend.Status() {
+		if s.Leader == 0 && requiresLeader(ctx) {
+			return fault.NoLeader
+		}
+		select {
+		case <-s.Recovery:
+		case <-limited.Done():
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			return fault.Recovering
+		}
+	}
+	return nil
+}
+
+// alarmsOf returns the alarms that concern this member. The corruption of another
+// member does not, since that one serves no requests. An alarm that names no known
+// member concerns all.
+func alarmsOf(b Backend) []*pb.AlarmMember {
+	view, self := b.View(), b.Status().Member
+	return slices.DeleteFunc(view.Alarms(pb.AlarmType_NONE), func(a *pb.AlarmMember) bool {
+		id := state.MemberID(a.MemberID)
+		_, member := view.Member(id)
+		return a.Alarm == pb.AlarmType_CORRUPT && member && id != self
+	})
+}

@@ -1,0 +1,124 @@
+package state
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"math"
+	"reflect"
+	"slices"
+	"strconv"
+	"testing"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/state/internal/auth"
+)
+
+// declaredKinds returns the names of the constants of type Kind in the source.
+func declaredKinds(t *testing.T) map[Kind]string {
+	file, err := parser.ParseFile(token.NewFileSet(), "command.go", nil, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	names := map[Kind]string{}
+	for node := range ast.Preorder(file) {
+		spec, ok := node.(*ast.ValueSpec)
+		if !ok {
+			continue
+		}
+		if typ, ok := spec.Type.(*ast.Ident); !ok || typ.Name != "Kind" {
+			continue
+		}
+		number, err := strconv.ParseUint(spec.Values[0].(*ast.BasicLit).Value, 10, 8)
+		if err != nil || names[Kind(number)] != "" {
+			t.Fatalf("%s needs a number of its own: %v", spec.Names[0], err)
+		}
+		names[Kind(number)] = spec.Names[0].Name
+	}
+	return names
+}
+
+func TestKinds_EachRowStatesEachDecision(t *testing.T) {
+	names := declaredKinds(t)
+	delete(names, Trace)
+	delete(names, kindTerm)
+	for kind, r := range kinds {
+		name, row := names[Kind(kind)], reflect.ValueOf(r)
+		if name == "" {
+			if !row.IsZero() {
+				t.Errorf("row %d has no constant in command.go", kind)
+			}
+			continue
+		}
+		for i := range row.NumField() {
+			if row.Field(i).IsZero() {
+				t.Errorf("the row of %s in kinds does not state %q", name, row.Type().Field(i).Name)
+			}
+		}
+		if r.format > Format {
+			t.Errorf("%s has the format %d, which this version does not support", name, r.format)
+		}
+	}
+}
+
+// Members of earlier releases apply the same log, so these decisions must never change.
+func TestKinds_KeepTheReleasedRules(t *testing.T) {
+	formats := map[Kind]uint32{17: 3, 18: 4, 19: 5, 20: 5, 21: 7, 22: 8, 23: 8, 24: 9, 25: 9} // all others: 1
+	var (
+		byWitness   = []Kind{Publish, MemberAdd, MemberRemove, MemberUpdate, MemberPromote, WitnessAdd, RaiseFormat, SetHistory, ReplicaAdd}
+		notReadOnly = []Kind{Put, DeleteRange, Txn, Compact, Tree, LeaseGrant, LeaseRevoke, LeaseExpire, LeaseCheckpoint, Administer}
+
+		forAnyone     = []Kind{Put, DeleteRange, Txn, LeaseRevoke, Tree, Alarm}
+		forUsers      = append(slices.Clone(forAnyone), LeaseGrant)
+		forMaintainer = append(slices.Clone(forUsers), Compact)
+		forRoot       = append(slices.Clone(forMaintainer),
+			MemberAdd, ReplicaAdd, MemberRemove, MemberUpdate, MemberPromote, WitnessAdd, Auth, Downgrade, Administer)
+	)
+	principals := []struct {
+		name   string
+		access Access
+		kinds  []Kind
+	}{
+		{"no user", Access{restricted: true, refusal: fault.UserEmpty}, forAnyone},
+		{"a user", Access{restricted: true, rights: &auth.Rights{}}, forUsers},
+		{"a maintainer", Access{restricted: true, rights: &auth.Rights{Maintain: true}}, forMaintainer},
+		{"root", Access{restricted: true, rights: &auth.Rights{Root: true}}, forRoot},
+	}
+	source := &Follow{Source: "http://source"}
+	source.setRefusals()
+	follower := &batch{next: &View{Format: Format, follow: source}}
+
+	for kind := Put; kind <= ReplicaAdd; kind++ {
+		r := kinds[kind]
+		if want := max(1, formats[kind]); r.format != want {
+			t.Errorf("kind %d has the format %d, want %d", kind, r.format, want)
+		}
+		if applies := r.witness == witnessApplies; applies != slices.Contains(byWitness, kind) {
+			t.Errorf("kind %d: a witness applies it: %v", kind, applies)
+		}
+		for _, by := range []Principal{{}, Cluster} {
+			want := slices.Contains(notReadOnly, kind) || kind == Auth && by != Cluster
+			if refused := follower.checkReadOnly(r.readOnly, by) != nil; refused != want {
+				t.Errorf("kind %d by %v: a follower refuses it: %v", kind, by, refused)
+			}
+		}
+		for _, p := range principals {
+			if err := r.access(p.access); (err == nil) != slices.Contains(p.kinds, kind) {
+				t.Errorf("kind %d by %s: %v", kind, p.name, err)
+			}
+		}
+	}
+}
+
+func TestCommand_HeaderBytesIsExact(t *testing.T) {
+	for _, c := range []Command{
+		{Kind: Put},
+		{Kind: Put, Principal: Principal{User: string(make([]byte, 200)), Revision: math.MaxUint64}},
+		{Kind: LeaseExpire, Principal: Cluster, Term: 300},
+	} {
+		c.Encoded = []byte{}
+		if encoded, err := c.Append(nil); err != nil || len(encoded) != c.HeaderBytes() {
+			t.Errorf("%+v: %d bytes, HeaderBytes returns %d: %v", c, len(encoded), c.HeaderBytes(), err)
+		}
+	}
+}
