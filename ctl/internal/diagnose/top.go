@@ -29,6 +29,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/format/subject"
 )
 
 const (
@@ -83,7 +84,7 @@ not wait. On a terminal, the tables refresh every second.
   SIZE      bytes stored, including HISTORY, which a compaction can free
   SENDER    the client that sends the most to the prefix
 
-Top-level prefixes are shown, and longer ones that have a quota. With
+Top-level prefixes are shown, longer ones that have a quota, queues and services. With
 authentication, the command requires the role system:monitor.`,
 		Example: `
 {{program}} top
@@ -237,7 +238,7 @@ func (o topOptions) write(out io.Writer, top apiclient.Top) {
 		fmt.Fprintln(w, "\nPREFIX\tCALLS/s\tIN/s\tOUT/s\tACTIVE\tWATCHERS\tLEASES\tKEYS\tSIZE\tHISTORY\tSENDER")
 	}
 	for _, p := range top.Prefixes {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.2f\t%d\t%d\t%d\t%s\t%s\t%s\n", cmp.Or(showName(p.Name()), "(others)"),
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.2f\t%d\t%d\t%d\t%s\t%s\t%s\n", showPrefix(p.Name()),
 			showRate(p.Calls), showBytes(p.Received), showBytes(p.Sent), p.Active, p.Watchers, p.Leases, p.Keys,
 			showBytes(p.Bytes), showBytes(p.HistoryBytes), cmp.Or(showClient(p.Sender), "-"))
 	}
@@ -249,6 +250,11 @@ func showName(name string) string {
 		return ""
 	}
 	return printer.Shorten(cli.Cell(name), 40)
+}
+
+// showPrefix returns the name of a row: that of a queue or service, or else its prefix.
+func showPrefix(prefix string) string {
+	return cmp.Or(showName(cmp.Or(subject.Title(prefix), prefix)), "(others)")
 }
 
 func showClient(c apiclient.ClientName) string { return showName(cmp.Or(c.User, c.Address)) }

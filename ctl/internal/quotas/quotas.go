@@ -2,7 +2,9 @@
 package quotas
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"math"
 	"net/http"
 	"net/url"
@@ -17,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/format/subject"
 )
 
 // list adds the output of the commands to a response.
@@ -51,44 +54,39 @@ func Command(a *app.App) *cobra.Command {
 	}, setCommand(a), listCommand(a), deleteCommand(a))
 }
 
-// subject returns the path and the query for a prefix in the arguments, or for a user.
-func subject(args []string, user string) (path string, query url.Values, err error) {
-	switch {
-	case len(args) == 1 && user == "":
-		return "quotas/prefix", url.Values{"prefix": args}, nil
-	case len(args) == 0 && user != "":
-		return "quotas/user", url.Values{"user": {user}}, nil
-	}
-	return "", nil, exit.BadArgsf("specify either one prefix or --for-user")
-}
-
 func setCommand(a *app.App) *cobra.Command {
-	var user, size string
+	var t target
+	var size string
 	cmd := &cobra.Command{
 		Use:   "set [prefix]",
-		Short: "Set the quota of a prefix or a user",
+		Short: "Set the quota of a prefix, queue, service or user",
 		Long: `Set the quota of a prefix, or with --for-user that of a user. A limit that is not
 given stays as it is, and 0 removes one. Bytes include history until it is
-compacted. Prefixes with quotas cannot overlap.`,
+compacted. Prefixes with quotas cannot overlap.
+
+--queue and --service select the prefixes of a queue or service. A service has two,
+for its endpoints and for its records, and each gets the limits.`,
 		Example: `
 {{program}} quota set /shop/ --bytes 1GiB --keys 100000
+{{program}} quota set --queue mail --bytes 100MiB
 {{program}} quota set --for-user alice --leases 1000 --watchers 5000`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			path, query, err := subject(args, user)
+			path, queries, err := t.requests(args)
 			if err != nil {
-				return err
+				return exit.BadArgsf("%w", err)
 			}
 			own, other := []string{"bytes", "keys"}, []string{"leases", "watchers"}
-			if user != "" {
+			if t.user != "" {
 				own, other = other, own
 			}
 			changed := cmd.Flags().Changed
 			if changed(other[0]) || changed(other[1]) || !changed(own[0]) && !changed(own[1]) {
 				return exit.BadArgsf("a prefix takes --bytes or --keys, and --for-user takes --leases or --watchers")
 			}
+			limits := url.Values{}
 			for _, name := range own {
 				if changed(name) {
-					query.Set(name, cmd.Flag(name).Value.String())
+					limits.Set(name, cmd.Flag(name).Value.String())
 				}
 			}
 			if changed("bytes") {
@@ -96,21 +94,33 @@ compacted. Prefixes with quotas cannot overlap.`,
 				if err != nil || n > math.MaxInt64 {
 					return exit.BadArgsf("--bytes %q is not a size such as 500MiB or 1GiB", size)
 				}
-				query.Set("bytes", strconv.FormatUint(n, 10))
+				limits.Set("bytes", strconv.FormatUint(n, 10))
 			}
-			return send(a, cmd, http.MethodPut, path, query, func(l list, p *printer.Printer) {
-				if len(l.Prefixes)+len(l.Users) == 0 { // the response lists only this quota
-					p.Linef("Quota deleted")
-					return
+			var changes list // each response lists only its own quota
+			for i, query := range queries {
+				maps.Copy(query, limits)
+				err := send(a, cmd, http.MethodPut, path, query, func(l list, p *printer.Printer) {
+					l.Prefixes = append(changes.Prefixes, l.Prefixes...)
+					changes = l
+					switch {
+					case i < len(queries)-1:
+					case len(l.Prefixes)+len(l.Users) == 0:
+						p.Linef("Quota deleted")
+					default:
+						l.print(p)
+						l.warn(cmd)
+					}
+				})
+				if err != nil {
+					return err
 				}
-				l.print(p)
-				l.warn(cmd)
-			})
+			}
+			return nil
 		},
 	}
 	cmd.Flags().StringVar(&size, "bytes", "", "size of the keys, values and history below the prefix, such as 1GiB")
 	cmd.Flags().Uint64("keys", 0, "number of keys below the prefix")
-	cmd.Flags().StringVar(&user, "for-user", "", "set the quota of this user")
+	t.register(cmd.Flags(), "set")
 	cmd.Flags().Uint64("leases", 0, "number of the user's leases")
 	cmd.Flags().Uint64("watchers", 0, "number of the user's watchers on each member")
 	return cmd
@@ -129,22 +139,30 @@ func listCommand(a *app.App) *cobra.Command {
 }
 
 func deleteCommand(a *app.App) *cobra.Command {
-	var user string
+	var t target
 	cmd := &cobra.Command{
 		Use:   "delete [prefix]",
-		Short: "Delete the quota of a prefix or a user",
+		Short: "Delete the quota of a prefix, queue, service or user",
 		Example: `
 {{program}} quota delete /shop/
 {{program}} quota delete --for-user alice`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			path, query, err := subject(args, user)
+			path, queries, err := t.requests(args)
 			if err != nil {
-				return err
+				return exit.BadArgsf("%w", err)
 			}
-			return send(a, cmd, http.MethodDelete, path, query, func(_ list, p *printer.Printer) { p.Linef("Quota deleted") })
+			// A service may have only one of its quotas, so an error does not end the loop.
+			for i, query := range queries {
+				err = cmp.Or(err, send(a, cmd, http.MethodDelete, path, query, func(_ list, p *printer.Printer) {
+					if i == len(queries)-1 && err == nil {
+						p.Linef("Quota deleted")
+					}
+				}))
+			}
+			return err
 		},
 	}
-	cmd.Flags().StringVar(&user, "for-user", "", "delete the quota of this user")
+	t.register(cmd.Flags(), "delete")
 	return cmd
 }
 
@@ -164,11 +182,12 @@ func (l list) print(p *printer.Printer) {
 	w := tabwriter.NewWriter(p, 0, 0, 2, ' ', 0)
 	defer w.Flush()
 	if len(l.Prefixes) > 0 {
-		fmt.Fprintln(w, "PREFIX\tBYTES\tHISTORY\tMAX BYTES\tKEYS\tMAX KEYS")
+		fmt.Fprintln(w, "PREFIX\tBYTES\tHISTORY\tMAX BYTES\tKEYS\tMAX KEYS"+l.titleCell("NAME"))
 	}
 	for _, q := range l.Prefixes {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\n", cli.Cell(q.Name()), humanize.IBytes(q.Bytes),
-			humanize.IBytes(q.HistoryBytes), limit(q.BytesMax, humanize.IBytes), q.Keys, limit(q.KeysMax, count))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s%s\n", cli.Cell(q.Name()), humanize.IBytes(q.Bytes),
+			humanize.IBytes(q.HistoryBytes), limit(q.BytesMax, humanize.IBytes), q.Keys, limit(q.KeysMax, count),
+			l.titleCell(cli.Cell(cmp.Or(subject.Title(q.Name()), "-"))))
 	}
 	if len(l.Users) > 0 {
 		if len(l.Prefixes) > 0 {
@@ -184,14 +203,17 @@ func (l list) print(p *printer.Printer) {
 
 // warn prints why a change may not have the intended effect.
 func (l list) warn(cmd *cobra.Command) {
+	limitsBytes, reached := false, false
 	for _, q := range l.Prefixes {
-		if q.BytesMax > 0 && !l.AutoCompaction {
-			cmd.PrintErrln("Warning: automatic compaction is off. History counts toward the quota, and deleting keys " +
-				"does not free it. Start all members with --auto-compaction-retention, such as 1h.")
-		}
-		if q.BytesMax > 0 && q.Bytes >= q.BytesMax || q.KeysMax > 0 && q.Keys >= q.KeysMax {
-			cmd.PrintErrln("Warning: the prefix has already reached this quota.")
-		}
+		limitsBytes = limitsBytes || q.BytesMax > 0
+		reached = reached || q.BytesMax > 0 && q.Bytes >= q.BytesMax || q.KeysMax > 0 && q.Keys >= q.KeysMax
+	}
+	if limitsBytes && !l.AutoCompaction {
+		cmd.PrintErrln("Warning: automatic compaction is off. History counts toward the quota, and deleting keys " +
+			"does not free it. Start all members with --auto-compaction-retention, such as 1h.")
+	}
+	if reached {
+		cmd.PrintErrln("Warning: the prefix has already reached this quota.")
 	}
 	if len(l.Users) > 0 && !l.Auth {
 		cmd.PrintErrln("Warning: this has no effect until authentication is enabled.")

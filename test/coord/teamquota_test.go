@@ -1,0 +1,47 @@
+package coord
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/kvorum/kvorum/internal/testenv"
+)
+
+func TestQuota_CoversQueuesAndServicesByName(t *testing.T) {
+	testenv.Full(t)
+	root, _ := shared(t)
+	ann := root.as("ann")
+	shows := func(command string, rows ...string) bool {
+		output := root.run(command)
+		for _, row := range rows {
+			if !regexp.MustCompile("(?m)" + row).MatchString(output) {
+				return false
+			}
+		}
+		return true
+	}
+	root.run("kvorum quota set --queue mail --bytes 1KiB")
+	root.run("kvorum quota set --service web --keys 1")
+	ann.send("POST queues/mail", strings.Repeat("x", 2000), 429, noSpace)
+	ann.send("POST queues/other", strings.Repeat("x", 2000), 201, "")
+	register := func(id string) int {
+		return ann.try(t.Context(), "PUT services/web/"+id+"?addr=127.0.0.1:80&ttl=600", "").status
+	}
+	if first, second := register("a"), register("b"); first >= 300 || second != 429 {
+		t.Errorf("two instances with a quota of one key have the statuses %d and %d", first, second)
+	}
+
+	if !shows("kvorum quota list", ` NAME$`, `^/kvorum/queues/mail/ .* queue mail$`, ` service web$`, ` service web \(records\)$`) {
+		t.Error(root.run("kvorum quota list"))
+	}
+	if !shows("kvorum top --by prefix", `^queue other `, `^service web +\d`, `^/kvorum/ `) {
+		t.Error(root.run("kvorum top --by prefix"))
+	}
+
+	root.run("kvorum quota delete --service web")
+	root.run("kvorum quota delete --queue mail")
+	if status := register("b"); status >= 300 || !shows("kvorum quota list", "^No quotas$") {
+		t.Errorf("without quotas, an instance has the status %d", status)
+	}
+}
