@@ -28,7 +28,7 @@ var levels = []string{
 	"audit config latency listen rpc tracing wal web internal/format...",
 	"archive backup follow leader member... peer replica... state... watch internal/backend internal/rules/accident | internal/client...",
 	"api... console proxy... internal/serve...",
-	"cmd... ctl... dev kvorum kvorumtest server... internal/devcluster",
+	"cmd... ctl... dev kvorum kvorumtest server... internal/cli... internal/devcluster",
 	"examples... test... internal/testenv...",
 }
 
@@ -53,6 +53,7 @@ var forbiddenImports = []struct {
 	{"leader", "go.etcd.io/raft/... google.golang.org/grpc... " + module + "/replica...", "the tasks of the leader propose commands through a function that member provides"},
 	{"proxy...", module + "/state... " + module + "/replica... " + module + "/member... " + module + "/server... " + module + "/api... " + module + "/watch " + module + "/peer", "a proxy uses the public APIs only"},
 	{"ctl...", module + "/state... " + module + "/replica... " + module + "/member... " + module + "/server... " + module + "/api...", "the command line client uses the public APIs only"},
+	{"internal/cli...", module + "/state... " + module + "/replica... " + module + "/member... " + module + "/server... " + module + "/api...", "package ctl uses it"},
 }
 
 // Only pebblePackages may import Pebble. vfsPackages may also import its file
@@ -250,7 +251,7 @@ func TestTests_AreIsolated(t *testing.T) {
 	for _, p := range all {
 		deps[p.ImportPath] = p.Deps
 	}
-	readVariables := []string{module + "/config", module + "/archive", module + "/tracing", module + "/ctl/internal/app"}
+	readVariables := []string{module + "/config", module + "/archive", module + "/tracing", module + "/internal/cli"}
 	for _, p := range all {
 		direct := slices.Concat(p.TestImports, p.XTestImports)
 		if len(direct) == 0 {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/terminal"
 )

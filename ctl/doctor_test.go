@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )

@@ -14,8 +14,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 )
 
 func TestProbe_ExplainsWhyNoEndpointAnswers(t *testing.T) {
@@ -68,7 +68,7 @@ func TestProbe_ExplainsWhyNoEndpointAnswers(t *testing.T) {
 		{"127.0.0.1", nil, "127.0.0.1 is not a valid endpoint: write HOST:PORT"},
 		{"tcp://127.0.0.1:2379", nil, "write HOST:PORT, http://HOST:PORT"},
 	} {
-		hint, open := app.Probe(context.Background(), test.endpoint, test.config, timeout)
+		hint, open := cli.Probe(context.Background(), test.endpoint, test.config, timeout)
 		if !strings.Contains(hint, test.want) || (test.want == "") != (hint == "") {
 			t.Errorf("%s: got %q, want %q", test.endpoint, hint, test.want)
 		}

@@ -6,12 +6,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/backups"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/diagnose"
 	"github.com/kvorum/kvorum/ctl/internal/history"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
 	"github.com/kvorum/kvorum/ctl/internal/v2"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 )
 
 // Names of programs that the commands imitate. Etcdutl has only those for files.
@@ -27,32 +25,32 @@ func NewV2(trusted ...string) *cobra.Command { return v2.New(trusted...) }
 func WantsV2() bool { return v2.Wanted() }
 
 // RestoreOptions are the flags of "snapshot restore".
-type RestoreOptions = backups.RestoreOptions
+type RestoreOptions = cli.RestoreOptions
 
 // AddRestore adds "snapshot restore" to a root that New has returned. The caller provides restore because it needs
 // packages of the server, which this package must not import.
 func AddRestore(root *cobra.Command, restore func(context.Context, RestoreOptions) error) {
-	backups.AddRestore(root, restore)
+	cli.Of(root).Hooks.Restore.Set(cli.Restorer{Restore: restore})
 }
 
 // TrialOptions are the options of a trial restore.
-type TrialOptions = backups.TrialOptions
+type TrialOptions = cli.TrialOptions
 
 // Trial is the result of a successful trial restore.
-type Trial = backups.Trial
+type Trial = cli.Trial
 
 // AddTrialRestore adds the flags --restore and --compare to "backup verify".
 func AddTrialRestore(root *cobra.Command, restore func(context.Context, TrialOptions) (Trial, error)) {
-	backups.AddTrialRestore(root, restore)
+	cli.Of(root).Hooks.TrialRestore.Set(restore)
 }
 
 // AddDefragment lets "defrag --data-dir" defragment the data directory of a stopped server.
 func AddDefragment(root *cobra.Command, defragment func(ctx context.Context, dataDir string) error) {
-	backups.AddDefragment(root, defragment)
+	cli.Of(root).Hooks.Defragment.Set(defragment)
 }
 
 // SetDataDirs sets which data directories the doctor examines if the user names none.
-func SetDataDirs(root *cobra.Command, dirs []string) { diagnose.SetDataDirs(root, dirs) }
+func SetDataDirs(root *cobra.Command, dirs []string) { cli.Of(root).Hooks.DataDirs = dirs }
 
 // ParseTime parses an absolute time, or one relative to now, as the flags of the commands accept it.
 func ParseTime(text string, now time.Time) (time.Time, error) { return history.ParseTime(text, now) }

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 )
 
 // Commands that read their input can be interrupted, also while their input has no end.

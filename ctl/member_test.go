@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 )
 
 func TestMember_NamedLikeAnID(t *testing.T) {

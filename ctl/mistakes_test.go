@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 )
 
 // Each command is typed as people do, and gets the right result or a message that names the remedy.

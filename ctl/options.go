@@ -6,36 +6,15 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 )
 
-// hideGlobals removes the global flags from the help of each command.
-func hideGlobals(root *cobra.Command) {
-	fs := root.PersistentFlags()
-	fs.VisitAll(func(f *pflag.Flag) { f.Hidden = true })
-	help := root.HelpFunc()
-	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
-		// For an unknown command, cobra would show the help of its parent.
-		if names := cmd.Flags().Args(); root.Name() != Etcdctl && cmd.HasSubCommands() && len(names) > 0 {
-			f := app.UnknownCommand(cmd, names[0])
-			fmt.Fprintf(cmd.ErrOrStderr(), "Error: %v\n%s\n", f, f.Hint)
-			return
-		}
-		help(cmd, args)
-		if cmd.InheritedFlags().Lookup("endpoints") != nil || cmd == root {
-			fmt.Fprintf(cmd.OutOrStdout(), "\nUse \"%s options\" for the flags of all client commands.\n", root.Name())
-		}
-	})
-}
-
-func optionsCommand() *cobra.Command {
+func optionsCommand(*cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:     "options",
-		Short:   "Show the flags, environment variables and exit codes of all client commands",
-		GroupID: cli.GroupUtility,
-		Args:    cobra.NoArgs,
+		Use:   "options",
+		Short: "Show the flags, environment variables and exit codes of all client commands",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			shown := pflag.NewFlagSet("", pflag.ContinueOnError)
 			cmd.Root().PersistentFlags().VisitAll(func(f *pflag.Flag) {

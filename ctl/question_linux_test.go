@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/test/terminal"
 )
 

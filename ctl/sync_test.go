@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 

@@ -8,24 +8,22 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/version"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 )
 
-func versionCommand(a *app.App) *cobra.Command {
+func versionCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",
 		Short:   "Print the versions of the client and of the API",
-		GroupID: cli.GroupUtility,
 		Args:    cobra.NoArgs,
 		Example: "{{program}} version",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return printVersions(a, cmd) },
 	}
 }
 
-func printVersions(a *app.App, cmd *cobra.Command) error {
+func printVersions(a *cli.App, cmd *cobra.Command) error {
 	// Scripts choose flags by the version of etcd's programs.
 	release := version.Version
 	if a.Called != Etcdctl && a.Called != Etcdutl {
@@ -35,12 +33,11 @@ func printVersions(a *app.App, cmd *cobra.Command) error {
 	return err
 }
 
-func completionCommand() *cobra.Command {
+func completionCommand(*cli.App) *cobra.Command {
 	var plain bool
 	cmd := &cobra.Command{
 		Use:       "completion bash|zsh|fish|powershell",
 		Short:     "Print a completion script for your shell",
-		GroupID:   cli.GroupUtility,
 		ValidArgs: []string{"bash", "zsh", "fish", "powershell"},
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 || !slices.Contains(cmd.ValidArgs, args[0]) {

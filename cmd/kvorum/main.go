@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/serve"
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/settings"
 	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/server"
 )
 
@@ -49,37 +50,37 @@ func main() {
 func newRoot() *cobra.Command {
 	root := ctl.New("kvorum", local.Authorities()...)
 	root.Short = "A strongly consistent key-value store that speaks etcd's API"
-	root.AddGroup(&cobra.Group{ID: "server", Title: "Server commands:"})
-	root.AddCommand(&cobra.Command{
-		Use:     "server [flags]",
-		Short:   "Run a member of a cluster, by default a single-member cluster",
-		GroupID: "server",
-		Example: "  kvorum server\n  kvorum server --name m1 --host 10.0.0.1\n  kvorum join-token          # prints the command for the next machine",
 
-		// Package config parses the flags: like etcd's they may have a single
-		// dash.
-		DisableFlagParsing: true,
-		ValidArgsFunction:  serve.CompleteServerFlags,
-		Run:                func(_ *cobra.Command, args []string) { os.Exit(serve.Run(args, "kvorum")) },
-	})
-	ctl.AddRestore(root, recovery.RestoreSnapshot)
-	recovery.RestoreForServer(root)
-	ctl.AddTrialRestore(root, recovery.TryRestore)
-	if backup, _, err := root.Find([]string{"backup"}); err == nil {
-		backup.PersistentPreRun = func(*cobra.Command, []string) { local.UseServiceBackups() }
-	}
-	ctl.AddDefragment(root, server.Defragment)
-	ctl.SetDataDirs(root, local.DoctorDirs())
-	access.LoginWithoutQuorum(root)
-	access.AddCertCommands(root)
-	root.AddCommand(
-		serve.DevCommand(), serve.WitnessCommand(), settings.Command(),
-		recovery.RestoreCommand(), recovery.RecoverCommand(), recovery.ImportCommand(), recovery.RejoinCommand(),
-		access.JoinTokenCommand(), access.ResetRootPasswordCommand(),
-		proxies.ProxyCommand(), proxies.GatewayCommand(),
-		man.Command(),
-	)
+	a := cli.Of(root)
+	a.Add(root, entries...)
+	a.Hooks.Restore.Set(recovery.ServerRestorer)
+	a.Hooks.TrialRestore.Set(recovery.TryRestore)
+	a.Hooks.Defragment.Set(server.Defragment)
+	a.Hooks.CertCommands.Set(access.CertCommands())
+	a.Hooks.DataDirs = local.DoctorDirs()
+	a.Hooks.BeforeBackup = local.UseServiceBackups
+	a.Hooks.CertificateLogin = access.LoginWithoutQuorum
 	return root
+}
+
+// entries lists the top-level commands that need the code of the server. Package ctl lists the others.
+var entries = []cli.Entry{
+	{New: serve.DevCommand, Group: cli.GroupServer, Places: cli.InKvorum | cli.Common},
+	{New: serve.ServerCommand, Group: cli.GroupServer, Places: cli.InKvorum | cli.Common},
+	{New: access.JoinTokenCommand, Group: cli.GroupServer, Places: cli.InKvorum},
+	{New: settings.Command, Group: cli.GroupServer, Places: cli.InKvorum},
+	{New: serve.WitnessCommand, Group: cli.GroupServer, Places: cli.InKvorum},
+	{New: proxies.ProxyCommand, Group: cli.GroupServer, Places: cli.InKvorum},
+	{New: proxies.GatewayCommand, Group: cli.GroupServer, Places: cli.InKvorum},
+
+	{New: access.ResetRootPasswordCommand, Group: cli.GroupUsers, Places: cli.InKvorum},
+
+	{New: recovery.RestoreCommand, Group: cli.GroupBackups, Places: cli.InKvorum},
+	{New: recovery.RecoverCommand, Group: cli.GroupBackups, Places: cli.InKvorum},
+	{New: recovery.RejoinCommand, Group: cli.GroupBackups, Places: cli.InKvorum},
+	{New: recovery.ImportCommand, Group: cli.GroupBackups, Places: cli.InKvorum},
+
+	{New: man.Command, Group: cli.GroupUtility, Places: cli.InKvorum},
 }
 
 // run executes a client command until an interrupt, and returns the exit code.

@@ -64,7 +64,7 @@ func entries(sections []helpSection, title string) []helpEntry {
 // TestCommandReference compares docs/commands.md with the help of the program.
 func TestCommandReference(t *testing.T) {
 	var tables []string
-	for _, group := range help(t, "--help") {
+	for _, group := range help(t, "help --all") {
 		tables = append(tables, section(group.title, commandRows(t, "", group.entries), "command", "description"))
 	}
 	checkGenerated(t, "../../docs/commands.md", "commands", strings.Join(tables, "\n"))

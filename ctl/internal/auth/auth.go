@@ -11,21 +11,17 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 )
 
-// rootName is the name of the user that authentication requires, and of the role
-// that permits everything.
-const rootName = "root"
-
-func AuthCommand(a *app.App) *cobra.Command {
-	cmd := app.Family(&cobra.Command{
-		Use:     "auth",
-		Short:   "Manage authentication: enable, disable, status",
-		GroupID: cli.GroupUsers,
+// AuthCommand returns the command auth.
+func AuthCommand(a *cli.App) *cobra.Command {
+	cmd := cli.Family(&cobra.Command{
+		Use:   "auth",
+		Short: "Manage authentication: enable, disable, status",
 		Long: `Enable or disable authentication. While it is disabled, every client may read and
 write everything. While it is enabled, clients log in as a user, whose roles determine
 what they may do.`,
@@ -45,7 +41,7 @@ what they may do.`,
 	return cmd
 }
 
-func authEnableCommand(a *app.App) *cobra.Command {
+func authEnableCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "enable",
 		Short: "Require clients to log in",
@@ -74,15 +70,15 @@ root, which permits everything, the role is granted to it.`,
 
 // grantRoot grants the role root to the user root. It creates the role if necessary.
 func grantRoot(ctx context.Context, c *clientv3.Client) error {
-	if _, err := c.RoleAdd(ctx, rootName); err != nil && !errors.Is(err, rpctypes.ErrRoleAlreadyExist) {
+	if _, err := c.RoleAdd(ctx, rights.RootName); err != nil && !errors.Is(err, rpctypes.ErrRoleAlreadyExist) {
 		return err
 	}
-	_, err := c.UserGrantRole(ctx, rootName, rootName)
+	_, err := c.UserGrantRole(ctx, rights.RootName, rights.RootName)
 	return err
 }
 
-func authDisableCommand(a *app.App) *cobra.Command {
-	return &cobra.Command{
+func authDisableCommand(a *cli.App) *cobra.Command {
+	return a.Confirm(&cobra.Command{
 		Use:   "disable",
 		Short: "Disable authentication, so that every client has full access",
 		Long: `Disable authentication: from now on, every client may read and write everything.
@@ -97,17 +93,17 @@ Users and roles are kept.`,
 				return (*pb.AuthDisableResponse)(r), err
 			})
 		},
-	}
+	}, cli.About("Disable authentication, and give every client full access?"))
 }
 
-func switchAuth(a *app.App, cmd *cobra.Command, text string, do func(context.Context, *clientv3.Client) (printer.Response, error)) error {
+func switchAuth(a *cli.App, cmd *cobra.Command, text string, do func(context.Context, *clientv3.Client) (printer.Response, error)) error {
 	if a.Called != cli.Etcdctl {
 		if err := a.NoTable(); err != nil {
 			return err
 		}
 	}
-	return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-		r, err := do(ctx, c)
+	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+		r, err := do(ctx, s.Client)
 		if err != nil {
 			return err
 		}
@@ -118,7 +114,7 @@ func switchAuth(a *app.App, cmd *cobra.Command, text string, do func(context.Con
 	})
 }
 
-func authStatusCommand(a *app.App) *cobra.Command {
+func authStatusCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
 		Short: "Show whether authentication is enabled",
@@ -129,8 +125,8 @@ increases whenever they change. This works without logging in.`,
 			if len(args) != 0 {
 				return exit.BadArgsf("auth status command does not accept any arguments")
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := c.AuthStatus(ctx)
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := s.AuthStatus(ctx)
 				if err != nil {
 					return err
 				}
@@ -142,13 +138,13 @@ increases whenever they change. This works without logging in.`,
 
 // changeUsers calls a method of the Auth service that changes users or roles. It
 // prints text, or the response if the output format is not simple.
-func changeUsers[Q any, R printer.Response](a *app.App, cmd *cobra.Command, text string, request Q,
+func changeUsers[Q any, R printer.Response](a *cli.App, cmd *cobra.Command, text string, request Q,
 	method func(pb.AuthClient, context.Context, Q, ...grpc.CallOption) (R, error)) error {
 	if err := a.NoTable(); err != nil {
 		return err
 	}
-	return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-		r, err := method(pb.NewAuthClient(c.ActiveConnection()), ctx, request)
+	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+		r, err := method(pb.NewAuthClient(s.ActiveConnection()), ctx, request)
 		if err != nil {
 			return clientv3.ContextError(ctx, err)
 		}
@@ -158,7 +154,7 @@ func changeUsers[Q any, R printer.Response](a *app.App, cmd *cobra.Command, text
 
 // printUsers prints what was read about users and roles. etcdctl has fewer formats
 // for it.
-func printUsers(a *app.App, cmd *cobra.Command, ans printer.Output) error {
+func printUsers(a *cli.App, cmd *cobra.Command, ans printer.Output) error {
 	if a.Called == cli.Etcdctl {
 		ans.Table = nil
 	} else if ans.Fields == nil {

@@ -7,15 +7,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 )
 
 // newPassword reads the new password of a user: from a prompt, twice, or with
 // interactive set to false from the first line of standard input.
-func newPassword(a *app.App, cmd *cobra.Command, user string, interactive bool) (string, error) {
+func newPassword(a *cli.App, cmd *cobra.Command, user string, interactive bool) (string, error) {
 	if !interactive {
 		password, err := tty.UntilInterrupted(cmd, func() (string, error) { return tty.ReadLine(cmd.InOrStdin()) })
 		password = strings.TrimPrefix(password, tty.ByteOrderMark)

@@ -9,7 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 )
 
 // changeOutput returns the response of a command that changes something. Its response
@@ -189,9 +190,9 @@ func permissions(p *printer.Printer, all []*authpb.Permission) {
 func permissionRows(all []*authpb.Permission) (rows [][]string) {
 	for _, permitted := range all {
 		key, end := permitted.GetKey(), permitted.GetRangeEnd()
-		keys := keyRangeOf(key, end).String()
+		keys := rights.RangeOf(key, end).String()
 		if len(key) > 0 && string(end) == clientv3.GetPrefixRangeEnd(string(key)) {
-			keys = "prefix " + printer.Cell(key)
+			keys = "prefix " + printer.Excerpt(key)
 		}
 		rows = append(rows, []string{strings.ToLower(permitted.GetPermType().String()), keys})
 	}

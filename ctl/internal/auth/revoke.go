@@ -2,6 +2,8 @@ package auth
 
 import (
 	"cmp"
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,23 +14,27 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/pemfile"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
 // CertCommand returns the command cert with the subcommands that a client can run.
-func CertCommand(a *app.App) *cobra.Command {
+func CertCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{Use: "cert", Short: "Revoke client certificates", Example: `
 {{program}} cert revoke alice.crt`}
 	cmd.AddCommand(revokeCommand(a), revokedCommand(a))
+	a.Hooks.CertCommands.WhenSet(func(commands []*cobra.Command) {
+		cmd.Short = "Issue and revoke client certificates; create and rotate the CA"
+		a.AddBelow(cmd, commands...)
+	})
 	return cmd
 }
 
-func revokeCommand(a *app.App) *cobra.Command {
+func revokeCommand(a *cli.App) *cobra.Command {
 	var undo bool
 	cmd := &cobra.Command{
 		Use:   "revoke FILE|SERIAL",
@@ -42,28 +48,28 @@ role root.`,
 {{program}} cert revoke alice.crt
 {{program}} cert revoke 5B1F09C2D47E
 {{program}} cert revoke --undo alice.crt`,
-		Args: app.OneArg("a certificate file or a serial number"),
+		Args: cli.OneArg("certificate file or serial number"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r, err := readRevocation(args[0])
 			if err != nil {
 				return exit.BadArgsf("%w", err)
 			}
-			method, path, body, result := http.MethodPost, "revocations", any(r), "Revoked"
-			if undo {
-				method, path, body, result = http.MethodDelete, "revocations/"+r.Serial, nil, "Reinstated"
+			q, result := apiclient.Request{Method: http.MethodDelete, Path: "revocations/" + r.Serial}, "Reinstated"
+			if !undo {
+				q, result = apiclient.Request{Method: http.MethodPost, Path: "revocations"}, "Revoked"
+				if q.Body, err = json.Marshal(r); err != nil {
+					return err
+				}
 			}
-			cfg, err := a.Config(cmd)
-			if err != nil {
-				return err
-			}
-			q := apiclient.Request{Method: method, Path: path}
-			raw, err := a.RequestAPI(cmd, cfg, q, body, new(any))
-			if err != nil {
-				return err
-			}
-			return a.Print(cmd, printer.Output{JSON: raw, Simple: func(p *printer.Printer) {
-				p.Linef("%s certificate %s%s", result, r.Serial, ofUser(r.User))
-			}})
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				raw, err := s.Request(ctx, q, new(any))
+				if err != nil {
+					return err
+				}
+				return a.Print(cmd, printer.Output{JSON: raw, Simple: func(p *printer.Printer) {
+					p.Linef("%s certificate %s%s", result, r.Serial, ofUser(r.User))
+				}})
+			})
 		},
 	}
 	cmd.Flags().BoolVar(&undo, "undo", false, "accept the certificate again")
@@ -110,7 +116,7 @@ func readRevocation(arg string) (r certificate.Revocation, err error) {
 	return certificate.RevocationOf(all[0]), nil
 }
 
-func revokedCommand(a *app.App) *cobra.Command {
+func revokedCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoked",
 		Short: "List the revoked client certificates",
@@ -118,25 +124,22 @@ func revokedCommand(a *app.App) *cobra.Command {
 expiry. Without the role root, only serial numbers are shown.`,
 		Example: `
 {{program}} cert revoked -w table`,
-		Args: app.AtMost(0),
+		Args: cli.AtMost(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := a.Config(cmd)
-			if err != nil {
-				return err
-			}
-			var list certificate.RevocationList
-			q := apiclient.Request{Method: http.MethodGet, Path: "revocations"}
-			raw, err := a.RequestAPI(cmd, cfg, q, nil, &list)
-			if err != nil {
-				return err
-			}
-			table := func() (header []string, rows [][]string) {
-				for _, r := range list.Revocations {
-					rows = append(rows, []string{r.Serial, printer.Cell([]byte(r.User)), showTime(r.Revoked), showTime(r.Expires)})
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				var list certificate.RevocationList
+				raw, err := s.Request(ctx, apiclient.Request{Path: "revocations"}, &list)
+				if err != nil {
+					return err
 				}
-				return []string{"serial", "user", "revoked", "expires"}, rows
-			}
-			return a.Print(cmd, printer.Output{JSON: raw, Table: table, Simple: printer.Joined(table)})
+				table := func() (header []string, rows [][]string) {
+					for _, r := range list.Revocations {
+						rows = append(rows, []string{r.Serial, printer.Excerpt([]byte(r.User)), showTime(r.Revoked), showTime(r.Expires)})
+					}
+					return []string{"serial", "user", "revoked", "expires"}, rows
+				}
+				return a.Print(cmd, printer.Output{JSON: raw, Table: table, Simple: printer.Joined(table)})
+			})
 		},
 	}
 }

@@ -11,16 +11,15 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 )
 
-func RoleCommand(a *app.App) *cobra.Command {
-	cmd := app.Family(&cobra.Command{
-		Use:     "role",
-		Short:   "Manage roles: add, delete, get, list, grant-permission, revoke-permission",
-		GroupID: cli.GroupUsers,
+// RoleCommand returns the command role.
+func RoleCommand(a *cli.App) *cobra.Command {
+	cmd := cli.Family(&cobra.Command{
+		Use:   "role",
+		Short: "Manage roles: add, delete, get, list, grant-permission, revoke-permission",
 		Long: `Manage roles. A role is a list of permissions to read or write keys. Users have the
 permissions of all roles that are granted to them.
 
@@ -42,7 +41,7 @@ administrative access:
 	return cmd
 }
 
-func roleAddCommand(a *app.App) *cobra.Command {
+func roleAddCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "add <name>",
 		Short:   "Add a role, which permits nothing until a permission is granted",
@@ -57,8 +56,8 @@ func roleAddCommand(a *app.App) *cobra.Command {
 	}
 }
 
-func roleDeleteCommand(a *app.App) *cobra.Command {
-	return &cobra.Command{
+func roleDeleteCommand(a *cli.App) *cobra.Command {
+	return a.Confirm(&cobra.Command{
 		Use:     "delete <name>",
 		Short:   "Delete a role, and revoke it from all users",
 		Example: "{{program}} role delete app",
@@ -69,10 +68,10 @@ func roleDeleteCommand(a *app.App) *cobra.Command {
 			return changeUsers(a, cmd, fmt.Sprintf("Role %s deleted", args[0]),
 				&pb.AuthRoleDeleteRequest{Role: args[0]}, pb.AuthClient.RoleDelete)
 		},
-	}
+	}, cli.About("Delete the role %q?"))
 }
 
-func roleGetCommand(a *app.App) *cobra.Command {
+func roleGetCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "get <name>",
 		Short:   "Show the permissions of a role",
@@ -81,8 +80,8 @@ func roleGetCommand(a *app.App) *cobra.Command {
 			if len(args) != 1 {
 				return exit.BadArgsf("role get command requires role name as its argument")
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := c.RoleGet(ctx, args[0])
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := s.RoleGet(ctx, args[0])
 				if err != nil {
 					return err
 				}
@@ -92,7 +91,7 @@ func roleGetCommand(a *app.App) *cobra.Command {
 	}
 }
 
-func roleListCommand(a *app.App) *cobra.Command {
+func roleListCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
 		Short:   "List all roles",
@@ -101,8 +100,8 @@ func roleListCommand(a *app.App) *cobra.Command {
 			if len(args) != 0 {
 				return exit.BadArgsf("role list command requires no arguments")
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := c.RoleList(ctx)
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := s.RoleList(ctx)
 				if err != nil {
 					return err
 				}
@@ -112,22 +111,23 @@ func roleListCommand(a *app.App) *cobra.Command {
 	}
 }
 
-func roleGrantCommand(a *app.App) *cobra.Command {
+func roleGrantCommand(a *cli.App) *cobra.Command {
 	var keys keyArgs
 	var named subjects
 	cmd := &cobra.Command{
 		Use:   "grant-permission <role> read|write|readwrite <key> [range_end]",
-		Short: "Permit reading or writing keys",
-		Long: `Permit reading or writing a key, or the keys from <key> up to, but not including,
+		Short: "Grant a role permission to read or write keys",
+		Long: `Grant permission to read or write a key, or the keys from <key> up to, but not including,
 <range_end>. A permission for the same keys is replaced.
 
 --service, --queue and --lock take the place of <key>. To use one, a role needs readwrite;
-to look at it, read.`,
+to inspect it, read.`,
 		Example: `
 {{program}} role grant-permission app readwrite /app/ --prefix
 {{program}} role grant-permission app read /config
 {{program}} role grant-permission app readwrite --service web --queue mail --lock cron
 {{program}} role grant-permission auditor read "" --prefix    # all keys`,
+		ValidArgsFunction: a.CompleteKey(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) < 2 || len(args) > 4 || len(args) == 2 && !named.given() {
 				return exit.BadArgsf("role grant command requires role name, permission type, and key [endkey] as its argument")
@@ -157,7 +157,7 @@ to look at it, read.`,
 	return cmd
 }
 
-func roleRevokeCommand(a *app.App) *cobra.Command {
+func roleRevokeCommand(a *cli.App) *cobra.Command {
 	var keys keyArgs
 	var named subjects
 	cmd := &cobra.Command{
@@ -168,6 +168,7 @@ cannot be revoked.`,
 		Example: `
 {{program}} role revoke-permission app /app/ --prefix
 {{program}} role revoke-permission app --service web`,
+		ValidArgsFunction: a.CompleteKey(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if named.given() && len(args) > 0 {
 				all, err := named.parse(args[1:], keys)

@@ -1,30 +1,32 @@
 package auth
 
 import (
+	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
-func authRotateCommand(a *app.App) *cobra.Command {
+func authRotateCommand(a *cli.App) *cobra.Command {
 	var grace time.Duration
 	cmd := &cobra.Command{
 		Use:   "rotate",
 		Short: "Replace the keys that sign login tokens",
-		Long: `Replace the keys that sign login tokens. New logins use new keys at once. After
+		Long: `Replace the keys that sign login tokens. New logins use new keys immediately. After
 --grace, all earlier tokens are rejected; etcd's Go client then logs in again
 automatically. Passwords, certificates and open streams are not affected.`,
 		Example: `
 {{program}} --user root auth rotate
 {{program}} --user root auth rotate --grace 0`,
-		Args: app.AtMost(0),
+		Args: cli.AtMost(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if grace < 0 {
 				return exit.BadArgsf("--grace must not be negative")
@@ -34,21 +36,25 @@ automatically. Passwords, certificates and open streams are not affected.`,
 				return err
 			}
 			var result struct{ Keys int }
-			q := apiclient.Request{Method: http.MethodPost, Path: "token-keys/retire"}
-			if _, err := a.RequestAPI(cmd, cfg, q, nil, &result); err != nil {
+			var raw json.RawMessage
+			post := func(path string) error { // the second call logs in again, since the first token is about to expire
+				return a.Connect(cmd, func(ctx context.Context, s *cli.Session) (err error) {
+					raw, err = s.Request(ctx, apiclient.Request{Method: http.MethodPost, Path: path}, &result)
+					return err
+				}, cli.To(cfg))
+			}
+			if err := post("token-keys/retire"); err != nil {
 				return err
 			}
 			if grace > 0 && result.Keys > 0 {
-				fmt.Fprintf(cmd.ErrOrStderr(), "New logins use new keys. Earlier tokens end in %v.\n", grace)
+				fmt.Fprintf(cmd.ErrOrStderr(), "New logins use new keys. Earlier tokens expire in %v.\n", grace)
 				select {
 				case <-time.After(grace):
 				case <-cmd.Context().Done():
 					return fmt.Errorf("earlier tokens are still valid; run the command again: %w", cmd.Context().Err())
 				}
 			}
-			q.Path = "token-keys/drop"
-			raw, err := a.RequestAPI(cmd, cfg, q, nil, &result)
-			if err != nil {
+			if err := post("token-keys/drop"); err != nil {
 				return err
 			}
 			return a.Print(cmd, printer.Output{JSON: raw, Simple: func(p *printer.Printer) {

@@ -12,10 +12,10 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/client/lock"
 	"github.com/kvorum/kvorum/internal/client/queue"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
@@ -31,49 +31,40 @@ func (s *subjects) register(fs *pflag.FlagSet) {
 
 func (s *subjects) given() bool { return len(s.services)+len(s.queues)+len(s.locks) > 0 }
 
-// A subject is a service, a queue or a lock.
-type subject struct {
-	title  string // such as "service web"
-	ranges []keyRange
-}
-
 // parse returns the subjects that the flags name. keys are the arguments after the role and the permission.
-func (s *subjects) parse(keys []string, flags keyArgs) (all []subject, err error) {
+func (s *subjects) parse(keys []string, flags keyArgs) (all []rights.Subject, err error) {
 	if len(keys) > 0 || flags != (keyArgs{}) {
 		return nil, exit.BadArgsf("--service, --queue and --lock cannot be combined with a key, --prefix or --from-key")
 	}
-	prefix := func(p string) keyRange { return keyRange{p, coord.PrefixEnd(p)} }
 	for _, name := range s.services {
 		if err := services.CheckName("--service", name); err != nil {
 			return nil, exit.BadArgsf("%w", err)
 		}
-		key, end := services.Range(name)
-		all = append(all, subject{"service " + name, []keyRange{{key, end}}})
+		all = append(all, rights.Service(name))
 	}
 	for _, name := range s.queues {
 		if err := queue.CheckName(name); err != nil {
 			return nil, exit.BadArgsf("--queue %q: the %w", name, err)
 		}
-		all = append(all, subject{"queue " + name, []keyRange{prefix(queue.PrefixOf(name))}})
+		all = append(all, rights.Queue(name))
 	}
 	for _, name := range s.locks {
 		if name == "" {
 			return nil, exit.BadArgsf("--lock is empty")
 		}
-		entries, clients := lock.Prefixes(name)
-		all = append(all, subject{"lock " + name, []keyRange{prefix(entries), prefix(clients)}})
+		all = append(all, rights.Lock(name))
 	}
 	return all, nil
 }
 
 // grantSubjects grants a role a permission on each range of the subjects.
-func grantSubjects(a *app.App, cmd *cobra.Command, role string, right authpb.Permission_Type, all []subject) error {
+func grantSubjects(a *cli.App, cmd *cobra.Command, role string, right authpb.Permission_Type, all []rights.Subject) error {
 	return changeUsers(a, cmd, fmt.Sprintf("Role %s updated", role), all, func(
-		c pb.AuthClient, ctx context.Context, all []subject, _ ...grpc.CallOption,
+		c pb.AuthClient, ctx context.Context, all []rights.Subject, _ ...grpc.CallOption,
 	) (last *pb.AuthRoleGrantPermissionResponse, err error) {
 		for _, s := range all {
-			for _, r := range s.ranges {
-				perm := &authpb.Permission{PermType: right, Key: []byte(r.from), RangeEnd: []byte(r.to)}
+			for _, r := range s.Ranges {
+				perm := &authpb.Permission{PermType: right, Key: []byte(r.From), RangeEnd: []byte(r.To)}
 				last, err = c.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: perm})
 				if err != nil {
 					return nil, err
@@ -86,20 +77,20 @@ func grantSubjects(a *app.App, cmd *cobra.Command, role string, right authpb.Per
 
 // revokeSubjects revokes the permissions of a role on the ranges of the subjects. If the role has none for one of
 // them, it revokes the others and returns an error.
-func revokeSubjects(a *app.App, cmd *cobra.Command, role string, all []subject) error {
+func revokeSubjects(a *cli.App, cmd *cobra.Command, role string, all []rights.Subject) error {
 	var titles []string
 	for _, s := range all {
-		titles = append(titles, s.title)
+		titles = append(titles, s.Title)
 	}
 	text := fmt.Sprintf("Permission of %s is revoked from role %s", strings.Join(titles, ", "), role)
 	return changeUsers(a, cmd, text, all, func(
-		c pb.AuthClient, ctx context.Context, all []subject, _ ...grpc.CallOption,
+		c pb.AuthClient, ctx context.Context, all []rights.Subject, _ ...grpc.CallOption,
 	) (last *pb.AuthRoleRevokePermissionResponse, err error) {
 		var missing []string
 		for _, s := range all {
 			before := last
-			for _, r := range s.ranges {
-				request := &pb.AuthRoleRevokePermissionRequest{Role: role, Key: []byte(r.from), RangeEnd: []byte(r.to)}
+			for _, r := range s.Ranges {
+				request := &pb.AuthRoleRevokePermissionRequest{Role: role, Key: []byte(r.From), RangeEnd: []byte(r.To)}
 				response, err := c.RoleRevokePermission(ctx, request)
 				if err == nil {
 					last = response
@@ -108,7 +99,7 @@ func revokeSubjects(a *app.App, cmd *cobra.Command, role string, all []subject) 
 				}
 			}
 			if last == before {
-				missing = append(missing, s.title)
+				missing = append(missing, s.Title)
 			}
 		}
 		if len(missing) > 0 {

@@ -12,25 +12,30 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/quotas"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 )
 
-func UserCommand(a *app.App) *cobra.Command {
-	return app.Family(&cobra.Command{
-		Use:     "user",
-		Short:   "Manage users: add, delete, get, list, passwd, grant-role, revoke-role",
-		GroupID: cli.GroupUsers,
+// UserCommand returns the command user.
+func UserCommand(a *cli.App) *cobra.Command {
+	cmd := cli.Family(&cobra.Command{
+		Use:   "user",
+		Short: "Manage users: add, delete, get, list, passwd, grant-role, revoke-role",
 		Example: `
 {{program}} user add alice
 {{program}} user grant-role alice app
 {{program}} user get alice --detail`,
 	}, userAddCommand(a), userDeleteCommand(a), userGetCommand(a), userListCommand(a), userPasswdCommand(a),
 		userGrantRoleCommand(a), userRevokeRoleCommand(a))
+	if a.Called != cli.Etcdctl {
+		cmd.Short += ", suspend, resume"
+		cmd.AddCommand(quotas.UserCommands(a)...)
+	}
+	return cmd
 }
 
-func userAddCommand(a *app.App) *cobra.Command {
+func userAddCommand(a *cli.App) *cobra.Command {
 	var password string
 	var interactive, noPassword bool
 	cmd := &cobra.Command{
@@ -76,8 +81,8 @@ instead pass the password on standard input, with --interactive=false.`,
 	return cmd
 }
 
-func userDeleteCommand(a *app.App) *cobra.Command {
-	return &cobra.Command{
+func userDeleteCommand(a *cli.App) *cobra.Command {
+	return a.Confirm(&cobra.Command{
 		Use:     "delete <name>",
 		Short:   "Delete a user",
 		Example: "{{program}} user delete alice",
@@ -88,10 +93,10 @@ func userDeleteCommand(a *app.App) *cobra.Command {
 			return changeUsers(a, cmd, fmt.Sprintf("User %s deleted", args[0]),
 				&pb.AuthUserDeleteRequest{Name: args[0]}, pb.AuthClient.UserDelete)
 		},
-	}
+	}, cli.About("Delete the user %q?"))
 }
 
-func userGetCommand(a *app.App) *cobra.Command {
+func userGetCommand(a *cli.App) *cobra.Command {
 	var detail bool
 	cmd := &cobra.Command{
 		Use:   "get <name>",
@@ -106,16 +111,12 @@ themselves; viewing others requires the role root.`,
 				return exit.BadArgsf("user get command requires user name as its argument")
 			}
 			name := args[0]
-			cfg, err := a.Config(cmd)
-			if err != nil {
-				return err
-			}
-			return a.CallWith(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := c.UserGet(ctx, name)
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := s.UserGet(ctx, name)
 				if err != nil {
 					return err
 				}
-				if isSuspended(ctx, a, cfg, name) {
+				if isSuspended(ctx, a, s, name) {
 					defer noteSuspension(a, cmd)
 				}
 				if !detail {
@@ -123,7 +124,7 @@ themselves; viewing others requires the role root.`,
 				}
 				var roles []*pb.AuthRoleGetResponse
 				for _, role := range r.Roles {
-					r, err := getRole(ctx, c, role)
+					r, err := getRole(ctx, s.Client, role)
 					if err != nil {
 						return err
 					}
@@ -157,7 +158,7 @@ func getRole(ctx context.Context, c *clientv3.Client, name string) (*pb.AuthRole
 	return (*pb.AuthRoleGetResponse)(r), err
 }
 
-func userListCommand(a *app.App) *cobra.Command {
+func userListCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
 		Short:   "List all users",
@@ -166,8 +167,8 @@ func userListCommand(a *app.App) *cobra.Command {
 			if len(args) != 0 {
 				return exit.BadArgsf("user list command requires no arguments")
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := c.UserList(ctx)
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := s.UserList(ctx)
 				if err != nil {
 					return err
 				}
@@ -177,7 +178,7 @@ func userListCommand(a *app.App) *cobra.Command {
 	}
 }
 
-func userPasswdCommand(a *app.App) *cobra.Command {
+func userPasswdCommand(a *cli.App) *cobra.Command {
 	var interactive bool
 	cmd := &cobra.Command{
 		Use:   "passwd <name>",
@@ -202,7 +203,7 @@ func userPasswdCommand(a *app.App) *cobra.Command {
 	return cmd
 }
 
-func userGrantRoleCommand(a *app.App) *cobra.Command {
+func userGrantRoleCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "grant-role <user> <role>",
 		Short: "Grant a role to a user",
@@ -219,7 +220,7 @@ in.`,
 	}
 }
 
-func userRevokeRoleCommand(a *app.App) *cobra.Command {
+func userRevokeRoleCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "revoke-role <user> <role>",
 		Short:   "Revoke a role from a user",

@@ -16,20 +16,19 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/archive"
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/internal/base/backupurl"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
 )
 
 // Command returns the commands for the archive in which servers store their backups.
-func Command(a *app.App) *cobra.Command {
+func Command(a *cli.App) *cobra.Command {
 	var history string
 	list := &cobra.Command{
 		Use:     "list [LOCATION]",
@@ -56,6 +55,7 @@ func Command(a *app.App) *cobra.Command {
 
 	var identity string
 	var every bool
+	var restore trial
 	verify := &cobra.Command{
 		Use:   "verify [LOCATION]",
 		Short: "Read the newest backup and check that it is complete and undamaged",
@@ -73,32 +73,34 @@ unless --history chooses one branch.`,
 			if err := verifyArchive(cmd, o, history); err != nil {
 				return err
 			}
-			return tryRestore(a, cmd, TrialOptions{From: o, History: history})
+			return restore.run(a, cmd, cli.TrialOptions{From: o, History: history})
 		},
 	}
 	historyFlag(verify, &history)
+	restore.register(a, verify)
 	verify.Flags().BoolVar(&every, "all", false, "verify all backups and changes")
 	verify.Flags().StringVar(&identity, "identity", "", "file with the age private key for encrypted backups")
 
 	var recipients []string
 	var pieces bool
 	now := &cobra.Command{
-		Use:   "now [LOCATION]",
-		Short: "Make a backup",
-		Long: `Make a backup of the cluster at --endpoints. The data passes through a temporary file on
+		Use:        "now [LOCATION]",
+		Short:      "Create a backup",
+		SuggestFor: []string{"create", "make", "run", "save"},
+		Long: `Create a backup of the cluster at --endpoints. The data passes through a temporary file on
 this machine. The servers of the cluster treat the backup as one of their own if it is
 written to their destination.
 
-If the destination contains encrypted backups and no public keys are given, the server makes
+If the destination contains encrypted backups and no public keys are given, the server creates
 the backup with its own settings. The command never adds an unencrypted backup there.`,
 		Example: "{{program}} backup now /mnt/backups",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(recipients) == 0 {
-				if keys, _ := app.Variable("BACKUP_RECIPIENTS"); keys != "" {
+				if keys, _ := cli.Variable("BACKUP_RECIPIENTS"); keys != "" {
 					recipients = strings.Split(keys, ",")
 				}
 			}
-			if value, _ := app.Variable("BACKUP_PIECES"); value != "" && !cmd.Flags().Changed("pieces") {
+			if value, _ := cli.Variable("BACKUP_PIECES"); value != "" && !cmd.Flags().Changed("pieces") {
 				var err error
 				if pieces, err = config.ParseBool(value); err != nil {
 					return exit.BadArgsf("KVORUM_BACKUP_PIECES must be true or false, not %q", value)
@@ -114,16 +116,20 @@ the backup with its own settings. The command never adds an unencrypted backup t
 	now.Flags().StringSliceVar(&recipients, "recipients", nil, "age public keys to encrypt the backup for (default $KVORUM_BACKUP_RECIPIENTS)")
 	now.Flags().BoolVar(&pieces, "pieces", false, "incremental backup: store only the pieces that earlier backups lack (default $KVORUM_BACKUP_PIECES)")
 
-	return app.Family(&cobra.Command{
-		Use:     "backup",
-		Short:   "Make, list, verify and download backups: now, list, verify, download",
-		GroupID: cli.GroupCluster,
-		Long: `Make, list, verify and download backups. Servers make them automatically if they are started with
+	return cli.Family(&cobra.Command{
+		Use:   "backup",
+		Short: "Manage backups: now, list, verify, download",
+		Long: `Create, list, verify and download backups. Servers create them automatically if they are started with
 --backup-to; "{{program}} restore" restores them.
 
 LOCATION is the value of --backup-to: a directory, or ` + backupurl.Forms() + `.
 It is not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
 		Example: "{{program}} backup list /mnt/backups",
+		PersistentPreRun: func(*cobra.Command, []string) {
+			if a.Hooks.BeforeBackup != nil {
+				a.Hooks.BeforeBackup()
+			}
+		},
 	}, now, list, verify, downloadCommand())
 }
 
@@ -132,7 +138,7 @@ func historyFlag(cmd *cobra.Command, history *string) {
 }
 
 func locationOf(args []string) (string, error) {
-	location, _ := app.Variable("BACKUP_TO")
+	location, _ := cli.Variable("BACKUP_TO")
 	switch {
 	case len(args) == 1:
 		return args[0], nil
@@ -186,7 +192,7 @@ func backupsOutput(all archive.Content) printer.Output {
 			}
 			header, rows := table()
 			for _, row := range append([][]string{header}, rows...) {
-				p.Linef("%-20s %12s %10s  %s", row[0], row[1], row[2], row[3])
+				p.Row("%-20s %12s %10s  %s", row...)
 			}
 			p.Linef("\nThe newest state that can be restored is of %s, revision %d.", latest.Time.Local().Format(time.DateTime), latest.Revision)
 			if len(branches) > 1 {
@@ -346,7 +352,7 @@ func describe(content *etcdfile.File, b *archive.Backup) (etcdfile.Status, error
 	})
 }
 
-func backupNow(a *app.App, cmd *cobra.Command, o archive.Options, pieces bool) error {
+func backupNow(a *cli.App, cmd *cobra.Command, o archive.Options, pieces bool) error {
 	to, err := archive.Open(o)
 	if err != nil {
 		return err
@@ -365,8 +371,8 @@ func backupNow(a *app.App, cmd *cobra.Command, o archive.Options, pieces bool) e
 	}
 	defer file.Close()
 	var b archive.Backup
-	err = a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
-		stream, err := pb.NewMaintenanceClient(c.ActiveConnection()).Snapshot(ctx, &pb.SnapshotRequest{})
+	err = a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+		stream, err := pb.NewMaintenanceClient(s.ActiveConnection()).Snapshot(ctx, &pb.SnapshotRequest{})
 		if err != nil {
 			return err
 		}
@@ -376,7 +382,7 @@ func backupNow(a *app.App, cmd *cobra.Command, o archive.Options, pieces bool) e
 		b.Time = time.Now()
 		_, err = receiveSnapshot(a, cmd, stream, file)
 		return err
-	})
+	}, cli.Needs(rights.Backup), cli.NoDeadline)
 	if err != nil {
 		return err
 	}

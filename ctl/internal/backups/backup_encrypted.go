@@ -10,43 +10,37 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/archive"
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
 // backupByServer asks a server to make the backup, because the destination is encrypted and only the server has the
 // public keys. It fails unless the server uses the same destination.
-func backupByServer(a *app.App, cmd *cobra.Command, to *archive.Archive, location string) error {
-	rejected := func(reason string) error {
+func backupByServer(a *cli.App, cmd *cobra.Command, to *archive.Archive, location string) error {
+	rejected := func(format string, args ...any) error {
 		return &exit.Failure{
 			Code: exit.Error,
-			Err:  fmt.Errorf("%w; %s", archive.ErrEncrypted, reason),
+			Err:  fmt.Errorf("%w; %w", archive.ErrEncrypted, fmt.Errorf(format, args...)),
 			Hint: "Name the public keys with --recipients, or use another destination.",
 		}
 	}
-	cfg, err := a.Config(cmd)
-	if err != nil {
-		return err
-	}
-	return a.WithClientOf(cmd, cfg, func(ctx context.Context, _ *clientv3.Client) error {
-		api := a.APIClient(cfg)
-		defer api.Close()
-		server, err := apiclient.Call[struct{ Location string }](ctx, api,
+	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+		server, err := apiclient.Call[struct{ Location string }](ctx, s.API,
 			apiclient.Request{Path: "backups", Timeout: a.CommandTimeout})
 		if err != nil {
-			return rejected("the server could not be asked to make it: " + err.Error())
+			return rejected("the server could not be reached to create it: %w", err)
 		}
 		if !sameLocation(server.Location, archive.Redacted(location)) {
 			return rejected("the server does not use this destination")
 		}
 		request := apiclient.Request{Method: http.MethodPost, Path: "backups"}
-		made, err := apiclient.Call[struct{ ID string }](ctx, api, request)
+		made, err := apiclient.Call[struct{ ID string }](ctx, s.API, request)
 		if failed := (*apiclient.Error)(nil); errors.As(err, &failed) {
-			return rejected(fmt.Sprintf("the server could not make it (status %d): %s", failed.Status, failed.Message))
+			return rejected("the server could not create it (status %d): %s", failed.Status, failed.Message)
 		}
 		if err != nil {
 			return err
@@ -57,16 +51,16 @@ func backupByServer(a *app.App, cmd *cobra.Command, to *archive.Archive, locatio
 		}
 		i := slices.IndexFunc(all.Backups, func(b archive.Backup) bool { return b.ID() == made.ID })
 		if i < 0 {
-			return rejected("the server made one, but its directory of this name is not shared with this machine")
+			return rejected("the server created one, but its directory of this name is not shared with this machine")
 		}
 		b := all.Backups[i]
 		if !b.Encrypted { // a server of an earlier version does not check
-			return rejected(fmt.Sprintf("the server made one without encryption: delete %s*", b.ID()))
+			return rejected("the server created one without encryption: delete %s*", b.ID())
 		}
 		fmt.Fprintf(cmd.OutOrStdout(), "Saved revision %d in %s, encrypted by the server\n",
 			b.Revision, humanize.IBytes(uint64(b.Size)))
 		return nil
-	})
+	}, cli.Needs(rights.Backup), cli.NoDeadline)
 }
 
 // sameLocation reports whether two names of a destination are equal, apart from the spelling of a path.

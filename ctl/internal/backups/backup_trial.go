@@ -7,68 +7,43 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/archive"
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 )
 
-// TrialOptions are the options of a trial restore.
-type TrialOptions struct {
-	From     archive.Options
-	History  string
-	Progress func(step string, done, total int64)
-
-	// Cluster returns the hash of the running cluster at a revision, or false if that is compacted. It may be nil.
-	Cluster func(revision int64) (hash uint32, compacted int64, ok bool, err error)
+// trial is the flags --restore and --compare of "backup verify".
+type trial struct {
+	restore         cli.TrialRestorer
+	wanted, compare bool
 }
 
-// Trial is the result of a successful trial restore.
-type Trial struct {
-	Revision int64
-	Time     time.Time
-	Hash     uint32
-	Changes  int  // files of changes whose hash was compared
-	Cluster  bool // Hash was compared with that of the cluster
+// register adds the flags if the program can restore.
+func (t *trial) register(a *cli.App, cmd *cobra.Command) {
+	a.Hooks.TrialRestore.WhenSet(func(restore cli.TrialRestorer) {
+		t.restore = restore
+		flags := cmd.Flags()
+		flags.BoolVar(&t.wanted, "restore", false, "also test a restore of the newest state, in a temporary directory in $TMPDIR")
+		flags.BoolVar(&t.compare, "compare", false, "like --restore, and also compare the result with the cluster at --endpoints")
+	})
 }
 
-// trialFlag is the value of --restore. It holds the function that restores, which needs the code of the server.
-type trialFlag struct {
-	pflag.Value
-	restore func(context.Context, TrialOptions) (Trial, error)
-}
-
-// AddTrialRestore adds the flags --restore and --compare to "backup verify".
-func AddTrialRestore(root *cobra.Command, restore func(context.Context, TrialOptions) (Trial, error)) {
-	cmd, _, err := root.Find([]string{"backup", "verify"})
-	if err != nil {
-		panic("ctl: the root has no command to verify backups")
-	}
-	flags := cmd.Flags()
-	flags.Bool("restore", false, "also test a restore of the newest state, in a temporary directory in $TMPDIR")
-	flags.Bool("compare", false, "like --restore, and also compare the result with the cluster at --endpoints")
-	flag := flags.Lookup("restore")
-	flag.Value = &trialFlag{flag.Value, restore}
-}
-
-// tryRestore runs a trial restore, if the flags ask for one.
-func tryRestore(a *app.App, cmd *cobra.Command, o TrialOptions) error {
-	wanted, _ := cmd.Flags().GetBool("restore") // false if there is no such flag
-	compare, _ := cmd.Flags().GetBool("compare")
-	if !wanted && !compare {
+// run runs a trial restore, if the flags ask for one.
+func (t *trial) run(a *cli.App, cmd *cobra.Command, o cli.TrialOptions) error {
+	if !t.wanted && !t.compare {
 		return nil
 	}
-	if compare {
+	if t.compare {
 		o.Cluster = func(revision int64) (uint32, int64, bool, error) { return clusterHash(a, cmd, revision) }
 	}
 	progress := tty.NewProgress(cmd)
 	o.Progress = progress.Set
-	t, err := cmd.Flags().Lookup("restore").Value.(*trialFlag).restore(cmd.Context(), o)
+	result, err := t.restore(cmd.Context(), o)
 	progress.Finish()
 	switch {
 	case cmd.Context().Err() != nil:
@@ -82,30 +57,30 @@ func tryRestore(a *app.App, cmd *cobra.Command, o TrialOptions) error {
 	}
 	out := cmd.OutOrStdout()
 	fmt.Fprintf(out, "Trial restore of revision %d, the state at %s: hash %d\n",
-		t.Revision, t.Time.Local().Format(time.DateTime), t.Hash)
+		result.Revision, result.Time.Local().Format(time.DateTime), result.Hash)
 	saved := "the backup"
-	if t.Changes > 0 {
+	if result.Changes > 0 {
 		saved += " and the changes saved since"
 	}
 	fmt.Fprintf(out, "The restore succeeded, and its data matches %s. The temporary copy was deleted.\n", saved)
-	if t.Cluster {
+	if result.Cluster {
 		fmt.Fprintln(out, "It matches the hash of the cluster.")
-	} else if compare {
+	} else if t.compare {
 		return fmt.Errorf("the cluster has compacted its history, so its hash at revision %d is unknown: "+
-			"retry after the next backup", t.Revision)
+			"retry after the next backup", result.Revision)
 	}
 	return nil
 }
 
-func clusterHash(a *app.App, cmd *cobra.Command, revision int64) (hash uint32, compacted int64, ok bool, err error) {
-	err = a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
+func clusterHash(a *cli.App, cmd *cobra.Command, revision int64) (hash uint32, compacted int64, ok bool, err error) {
+	err = a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 		// Without a timeout: the server reads its whole history.
-		r, err := pb.NewMaintenanceClient(c.ActiveConnection()).HashKV(ctx, &pb.HashKVRequest{Revision: revision})
+		r, err := pb.NewMaintenanceClient(s.ActiveConnection()).HashKV(ctx, &pb.HashKVRequest{Revision: revision})
 		if errors.Is(rpctypes.Error(err), rpctypes.ErrCompacted) {
 			return nil
 		}
 		hash, compacted, ok = r.GetHash(), r.GetCompactRevision(), err == nil
 		return rpctypes.Error(err)
-	})
+	}, cli.Needs(rights.Monitor), cli.NoDeadline)
 	return hash, compacted, ok, err
 }

@@ -1,7 +1,6 @@
 package backups
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,47 +10,31 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/version"
 
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 )
 
-// AddDefragment lets "defrag --data-dir" defragment the data directory of a stopped server. It
-// needs packages of the server, which this package must not use: they are behind defragment.
-func AddDefragment(root *cobra.Command, defragment func(ctx context.Context, dataDir string) error) {
+// DefragCommand returns the command defrag of etcdutl.
+func DefragCommand(defragment cli.Defragmenter) *cobra.Command {
 	var dataDir string
-	offline := func(cmd *cobra.Command, _ []string) error {
-		if err := defragment(cmd.Context(), dataDir); err != nil {
-			return fmt.Errorf("defragment %s: %w", dataDir, err)
-		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "Defragmented %s\n", dataDir)
-		return nil
+	cmd := &cobra.Command{
+		Use:     "defrag --data-dir DIR",
+		Short:   "Defragment the data directory of a stopped server to free disk space",
+		Args:    cobra.NoArgs,
+		Example: "{{program}} defrag --data-dir /var/lib/kvorum",
+		RunE:    func(cmd *cobra.Command, _ []string) error { return DefragmentOffline(cmd, defragment, dataDir) },
 	}
-	if root.Name() == cli.Etcdutl {
-		cmd := &cobra.Command{
-			Use:     "defrag --data-dir DIR",
-			Short:   "Defragment the data directory of a stopped server to free disk space",
-			GroupID: cli.GroupUtility,
-			Args:    cobra.NoArgs,
-			Example: "{{program}} defrag --data-dir /var/lib/kvorum",
-			RunE:    offline,
-		}
-		requireDirectory(cmd, &dataDir)
-		cli.NameExamples(cmd, root.Name())
-		root.AddCommand(cmd)
-		return
+	requireDirectory(cmd, &dataDir)
+	return cmd
+}
+
+// DefragmentOffline implements "defrag --data-dir".
+func DefragmentOffline(cmd *cobra.Command, defragment cli.Defragmenter, dataDir string) error {
+	if err := defragment(cmd.Context(), dataDir); err != nil {
+		return fmt.Errorf("defragment %s: %w", dataDir, err)
 	}
-	cmd, _, err := root.Find([]string{"defrag"})
-	if err != nil {
-		panic("ctl: the root has no command defrag")
-	}
-	online := cmd.RunE
-	cmd.Flags().StringVar(&dataDir, "data-dir", "", "defragment the data directory of a stopped server instead")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if dataDir == "" {
-			return online(cmd, args)
-		}
-		return offline(cmd, args)
-	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "Defragmented %s\n", dataDir)
+	return nil
 }
 
 func requireDirectory(cmd *cobra.Command, dataDir *string) {
@@ -61,13 +44,13 @@ func requireDirectory(cmd *cobra.Command, dataDir *string) {
 	}
 }
 
-func MigrateCommand() *cobra.Command {
+// MigrateCommand returns the command migrate.
+func MigrateCommand(*cli.App) *cobra.Command {
 	var dataDir, target string
 	cmd := &cobra.Command{
-		Use:     "migrate --data-dir DIR --target-version X.Y",
-		Short:   "Check whether a version of etcd's API can use a data directory",
-		GroupID: cli.GroupUtility,
-		Args:    cobra.NoArgs,
+		Use:   "migrate --data-dir DIR --target-version X.Y",
+		Short: "Check whether a version of etcd's API can use a data directory",
+		Args:  cobra.NoArgs,
 		Long: `Check whether a version of etcd's API can use a data directory of kvorum. There is nothing
 to migrate: the directory does not depend on that version, and only kvorum reads it. To move
 to etcd, save a snapshot and restore it there.`,

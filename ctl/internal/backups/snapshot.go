@@ -13,22 +13,20 @@ import (
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
 	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
 )
 
-// SnapshotCommand returns the commands for snapshots except restore, which needs packages
-// of the server: cmd/kvorum adds it.
-func SnapshotCommand(a *app.App) *cobra.Command {
+// SnapshotCommand returns the command snapshot. It has restore only with Hooks.Restore.
+func SnapshotCommand(a *cli.App) *cobra.Command {
 	status := &cobra.Command{
 		Use:     "status FILE",
 		Short:   "Show the revision, the number of keys and the size of a snapshot",
@@ -59,20 +57,21 @@ restore too. The file appears only once it is complete, verified and on disk.`,
 			return saveSnapshot(a, cmd, args[0])
 		},
 	}
-	return app.Family(&cobra.Command{
+	cmd := cli.Family(&cobra.Command{
 		Use:     "snapshot",
 		Short:   "Save and restore the data of a cluster: save, status, restore",
-		GroupID: cli.GroupCluster,
 		Example: "{{program}} snapshot save backup.db",
 	}, save, status)
+	a.Hooks.Restore.WhenSet(func(r cli.Restorer) { a.AddBelow(cmd, restoreCommand(r)) })
+	return cmd
 }
 
-func HashFileCommand(a *app.App) *cobra.Command {
+// HashFileCommand returns the command hashkv.
+func HashFileCommand(a *cli.App) *cobra.Command {
 	var revision int64
 	cmd := &cobra.Command{
 		Use:     "hashkv FILE",
 		Short:   "Print the hash of the keys in a snapshot, for comparison with a server's",
-		GroupID: cli.GroupUtility,
 		Example: "{{program}} hashkv backup.db --rev=4711",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
@@ -126,7 +125,7 @@ func writeWhole(cmd *cobra.Command, name string, write func(*os.File) error) err
 	return err
 }
 
-func saveSnapshot(a *app.App, cmd *cobra.Command, name string) error {
+func saveSnapshot(a *cli.App, cmd *cobra.Command, name string) error {
 	cfg, err := a.Config(cmd)
 	if err != nil {
 		return err
@@ -135,10 +134,10 @@ func saveSnapshot(a *app.App, cmd *cobra.Command, name string) error {
 		return exit.BadArgsf("snapshot must be requested to one selected node, not multiple %v", cfg.Endpoints)
 	}
 	var version string
-	err = a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
+	err = a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 		// Without the time in them, two snapshots of one state are equal, and restore to the same cluster ID.
 		ctx = metadata.AppendToOutgoingContext(ctx, commandpb.ReproducibleHeader, "true")
-		stream, err := pb.NewMaintenanceClient(c.ActiveConnection()).Snapshot(ctx, &pb.SnapshotRequest{})
+		stream, err := pb.NewMaintenanceClient(s.ActiveConnection()).Snapshot(ctx, &pb.SnapshotRequest{})
 		if err != nil {
 			return err
 		}
@@ -146,7 +145,7 @@ func saveSnapshot(a *app.App, cmd *cobra.Command, name string) error {
 			version, err = receiveSnapshot(a, cmd, stream, file)
 			return err
 		})
-	})
+	}, cli.Needs(rights.Backup), cli.To(cfg), cli.NoDeadline)
 	if err != nil {
 		return err
 	}
@@ -159,7 +158,7 @@ func saveSnapshot(a *app.App, cmd *cobra.Command, name string) error {
 
 // receiveSnapshot writes a snapshot to a file, verifies its hash, and returns the version
 // of its format.
-func receiveSnapshot(a *app.App, cmd *cobra.Command, stream pb.Maintenance_SnapshotClient, file io.Writer) (version string, err error) {
+func receiveSnapshot(a *cli.App, cmd *cobra.Command, stream pb.Maintenance_SnapshotClient, file io.Writer) (version string, err error) {
 	w := bufio.NewWriterSize(file, 1<<20)
 	hash := etcdfile.NewStreamHash()
 	var size int64

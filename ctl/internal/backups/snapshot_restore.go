@@ -1,34 +1,18 @@
 package backups
 
 import (
-	"context"
+	"cmp"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 )
 
-// RestoreOptions are the flags of "snapshot restore".
-type RestoreOptions struct {
-	Snapshot       string
-	DataDir        string
-	WALDir         string
-	Name           string
-	InitialCluster string
-	Token          string // "": not given
-	PeerURLs       string
-	SkipHashCheck  bool
-	BumpRevision   uint64
-	Progress       func(step string, done, total int64)
-}
-
-// AddRestore adds "snapshot restore" to a root that New has returned. It needs packages of
-// the server, which this package must not use: they are behind restore.
-func AddRestore(root *cobra.Command, restore func(context.Context, RestoreOptions) error) {
-	var o RestoreOptions
+func restoreCommand(r cli.Restorer) *cobra.Command {
+	var o cli.RestoreOptions
 	var compacted bool
 	var unused uint64
 	cmd := &cobra.Command{
@@ -62,22 +46,31 @@ snapshot.`,
 			if !cmd.Flags().Changed("initial-cluster-token") {
 				o.Token = "" // it follows from the file
 			}
+			finish := func() {}
+			if r.Prepare != nil {
+				var err error
+				if finish, err = r.Prepare(cmd, &o); err != nil {
+					return err
+				}
+			}
 			if o.DataDir == "" {
 				o.DataDir = o.Name + ".etcd"
 			}
 			progress := tty.NewProgress(cmd)
 			o.Progress = progress.Set
-			err := restore(cmd.Context(), o)
+			err := r.Restore(cmd.Context(), o)
 			progress.Finish()
 			if err != nil {
 				return err
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), "Restored %s to %s\n", o.Snapshot, o.DataDir)
+			finish()
 			return nil
 		},
 	}
 	fs := cmd.Flags()
-	fs.StringVar(&o.DataDir, "data-dir", "", "directory to create; must be empty or absent (default NAME.etcd)")
+	fs.StringVar(&o.DataDir, "data-dir", "",
+		"directory to create, which must be empty or not exist "+cmp.Or(r.DefaultDataDir, "(default NAME.etcd)"))
 	fs.StringVar(&o.WALDir, "wal-dir", "", "--wal-dir of the server, if it has one: it must be empty")
 	fs.StringVar(&o.Name, "name", "default", "name of this member")
 	fs.StringVar(&o.InitialCluster, "initial-cluster", "default=http://localhost:2380", "all members of the new cluster: NAME=URL,...")
@@ -87,11 +80,5 @@ snapshot.`,
 	fs.Uint64Var(&o.BumpRevision, "bump-revision", 0, "increase the revision by this number")
 	fs.BoolVar(&compacted, "mark-compacted", false, "mark all revisions before the new one as compacted (required with --bump-revision)")
 	fs.Uint64Var(&unused, "initial-memory-map-size", 0, "accepted for compatibility; has no effect")
-	cli.NameExamples(cmd, root.Name())
-
-	snapshot, _, err := root.Find([]string{"snapshot"})
-	if err != nil {
-		panic("ctl: the root has no command for snapshots")
-	}
-	snapshot.AddCommand(cmd)
+	return cmd
 }

@@ -13,12 +13,11 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/load"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 )
 
 // benchOptions are the flags of the benchmarks. Each workload has some of them.
@@ -44,11 +43,11 @@ type benchOptions struct {
 // benchDuration is the default duration of a benchmark.
 const benchDuration = 10 * time.Second
 
-func Command(a *app.App) *cobra.Command {
+// Command returns the command bench.
+func Command(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "bench",
-		Short:   "Measure throughput and latency: put, get, range, txn, mixed, watch, lease",
-		GroupID: cli.GroupUtility,
+		Use:   "bench",
+		Short: "Measure throughput and latency: put, get, range, txn, mixed, watch, lease",
 		Long: `Send requests from many clients, and print their rate and latencies.
 
 Without --rate each client sends its next request as soon as it has the response
@@ -68,10 +67,10 @@ other keys with their prefix, and they are deleted afterwards (but see --keep).`
 	for _, w := range workloads {
 		cmd.AddCommand(workloadCommand(a, w))
 	}
-	return app.Family(cmd)
+	return cli.Family(cmd)
 }
 
-func workloadCommand(a *app.App, w workload) *cobra.Command {
+func workloadCommand(a *cli.App, w workload) *cobra.Command {
 	var o benchOptions
 	cmd := &cobra.Command{
 		Use:               w.name,
@@ -155,7 +154,7 @@ type benchmark struct {
 // otherwise the results would be better than with real data.
 const noiseStarts = 4096
 
-func bench(a *app.App, cmd *cobra.Command, w workload, o benchOptions) error {
+func bench(a *cli.App, cmd *cobra.Command, w workload, o benchOptions) error {
 	format, err := a.Format()
 	if err != nil {
 		return err
@@ -164,7 +163,7 @@ func bench(a *app.App, cmd *cobra.Command, w workload, o benchOptions) error {
 		return exit.BadFeaturef("%s not supported as output format", format)
 	}
 	o.conns = min(o.conns, o.clients)
-	cs, err := connect(a, cmd, o.conns)
+	cs, err := connect(a, cmd, o.conns, o.prefix)
 	if err != nil {
 		return err
 	}
@@ -177,12 +176,10 @@ func bench(a *app.App, cmd *cobra.Command, w workload, o benchOptions) error {
 
 	result, err := b.measure(cmd, w)
 	cleared := b.clear(context.WithoutCancel(cmd.Context())) // the keys are deleted after an interrupt too
-	switch {
-	case err != nil && exit.IsFailure(err):
-		return err
-	case err != nil:
-		return a.Explain(cmd.Context(), cs.config, err)
+	if err != nil {
+		return cs.explain(cmd.Context(), err)
 	}
+
 	report := newBenchReport(w.name, o, result)
 	if err := a.Print(cmd, report.output()); err != nil {
 		return err

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/load"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
@@ -121,7 +121,7 @@ func TestBench(t *testing.T) {
 func TestBench_PrintsResultAndDeletesKeysAfterInterrupt(t *testing.T) {
 	server := process.Start(t, process.Options{})
 	for _, w := range workloads {
-		out, err := runBody(t, server, func(a *app.App, cmd *cobra.Command) error {
+		out, err := runBody(t, server, func(a *cli.App, cmd *cobra.Command) error {
 			ctx, interrupt := context.WithCancel(cmd.Context())
 			defer interrupt()
 			cmd.SetContext(ctx)

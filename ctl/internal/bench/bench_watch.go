@@ -12,8 +12,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/load"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 )
 
 // A value begins with the time of its put.

@@ -16,11 +16,10 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/load"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 )
 
 // The loads, limits and messages of check are etcdctl's.
@@ -79,11 +78,11 @@ func loadNamed[L any](name string, loads map[string]L) (L, error) {
 // afterCheck defines what to do after a check has deleted its keys.
 type afterCheck struct{ compact, defrag bool }
 
-func CheckCommand(a *app.App) *cobra.Command {
-	return app.Family(&cobra.Command{
-		Use:     "check",
-		Short:   "Check the performance and memory use of a cluster: perf, datascale",
-		GroupID: cli.GroupUtility,
+// CheckCommand returns the command check.
+func CheckCommand(a *cli.App) *cobra.Command {
+	return cli.Family(&cobra.Command{
+		Use:   "check",
+		Short: "Check the performance and memory use of a cluster: perf, datascale",
 		Example: `
 {{program}} check perf
 {{program}} check perf --load=m --auto-compact --auto-defrag`,
@@ -101,7 +100,7 @@ func checkFlags(cmd *cobra.Command, size, prefix *string, then *afterCheck) {
 	cli.CompleteValues(cmd, "load", "s", "m", "l", "xl")
 }
 
-func perfCommand(a *app.App) *cobra.Command {
+func perfCommand(a *cli.App) *cobra.Command {
 	var size, prefix string
 	var then afterCheck
 	cmd := &cobra.Command{
@@ -133,8 +132,8 @@ the exit code is 1.`,
 	return cmd
 }
 
-func perf(a *app.App, cmd *cobra.Command, l perfLoad, prefix string, then afterCheck) error {
-	cs, err := connect(a, cmd, l.callers)
+func perf(a *cli.App, cmd *cobra.Command, l perfLoad, prefix string, then afterCheck) error {
+	cs, err := connect(a, cmd, l.callers, prefix)
 	if err != nil {
 		return err
 	}
@@ -204,7 +203,7 @@ func printErrors(out io.Writer, s *load.Stats) {
 	}
 }
 
-func datascaleCommand(a *app.App) *cobra.Command {
+func datascaleCommand(a *cli.App) *cobra.Command {
 	var size, prefix string
 	var then afterCheck
 	cmd := &cobra.Command{
@@ -233,8 +232,8 @@ endpoint has grown (from its /metrics), and delete the keys again.
 	return cmd
 }
 
-func datascale(a *app.App, cmd *cobra.Command, l scaleLoad, prefix string, then afterCheck) error {
-	cs, err := connect(a, cmd, l.callers)
+func datascale(a *cli.App, cmd *cobra.Command, l scaleLoad, prefix string, then afterCheck) error {
+	cs, err := connect(a, cmd, l.callers, prefix)
 	if err != nil {
 		return err
 	}
@@ -329,7 +328,7 @@ func (cs *connections) clearCheck(ctx context.Context, out io.Writer, prefix str
 			_, err := c.Compact(ctx, rev, clientv3.WithCompactPhysical())
 			return err
 		}); err != nil {
-			return cs.app.Explain(ctx, cs.config, err)
+			return cs.explainMaintenance(ctx, err)
 		}
 		fmt.Fprintf(out, "Compacted with revision %d\n", rev)
 	}
@@ -342,7 +341,7 @@ func (cs *connections) clearCheck(ctx context.Context, out io.Writer, prefix str
 			_, err := c.Defragment(ctx, endpoint)
 			return err
 		}); err != nil {
-			return cs.app.Explain(ctx, cs.config, err)
+			return cs.explainMaintenance(ctx, err)
 		}
 		fmt.Fprintf(out, "Defragmented %q\n", endpoint)
 	}
@@ -355,10 +354,11 @@ func (cs *connections) residentMemory(ctx context.Context) (float64, error) {
 	const name = "process_resident_memory_bytes"
 	ctx, cancel := context.WithTimeout(ctx, cs.app.CommandTimeout)
 	defer cancel()
-	host := cs.config.Endpoints[0]
+	cfg := cs.pool[0].Config
+	host := cfg.Endpoints[0]
 	if !strings.Contains(host, "://") {
 		host = "http://" + host
-		if cs.config.TLS != nil {
+		if cfg.TLS != nil {
 			host = "https://" + strings.TrimPrefix(host, "http://")
 		}
 	}
@@ -366,7 +366,7 @@ func (cs *connections) residentMemory(ctx context.Context) (float64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("reading metrics: %w", err)
 	}
-	transport := &http.Transport{TLSClientConfig: cs.config.TLS}
+	transport := &http.Transport{TLSClientConfig: cfg.TLS}
 	defer transport.CloseIdleConnections()
 	response, err := (&http.Client{Transport: transport}).Do(request)
 	if err != nil {

@@ -10,16 +10,16 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/load"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 // runBody runs a function as the body of a command, and returns its output.
-func runBody(t *testing.T, server *process.Server, body func(*app.App, *cobra.Command) error) (stdout string, err error) {
+func runBody(t *testing.T, server *process.Server, body func(*cli.App, *cobra.Command) error) (stdout string, err error) {
 	t.Helper()
-	a := &app.App{Called: "kvorum"}
+	a := &cli.App{Called: "kvorum"}
 	var out bytes.Buffer
 	cmd := &cobra.Command{RunE: func(cmd *cobra.Command, _ []string) error { return body(a, cmd) }}
 	a.Register(cmd.PersistentFlags())
@@ -37,7 +37,7 @@ func TestCheck_DeletesItsOwnKeysOnly(t *testing.T) {
 		return runCommand(append([]string{"--endpoints=" + server.ClientAddr}, args...)...)
 	}
 
-	out, err := runBody(t, server, func(a *app.App, cmd *cobra.Command) error {
+	out, err := runBody(t, server, func(a *cli.App, cmd *cobra.Command) error {
 		return perf(a, cmd, perfLoad{callers: 5, rate: 50, duration: time.Second}, "/check/", afterCheck{compact: true, defrag: true})
 	})
 	for _, want := range []string{
@@ -52,7 +52,7 @@ func TestCheck_DeletesItsOwnKeysOnly(t *testing.T) {
 		t.Errorf("check perf ended with %v after\n%s", err, out)
 	}
 
-	out, err = runBody(t, server, func(a *app.App, cmd *cobra.Command) error {
+	out, err = runBody(t, server, func(a *cli.App, cmd *cobra.Command) error {
 		return datascale(a, cmd, scaleLoad{callers: 5, keys: 100}, "/check/", afterCheck{})
 	})
 	if err != nil || !strings.HasPrefix(out, "Start data scale check for work load [100 key-value pairs, 1024 bytes per key-value, 5 concurrent clients].\nPASS: Approximate system memory used : ") {
@@ -124,7 +124,7 @@ func TestCheck_DeletesKeysAfterInterrupt(t *testing.T) {
 	}
 	defer client.Close()
 	puts := client.Watch(t.Context(), "/check/", clientv3.WithPrefix(), clientv3.WithRev(1))
-	_, err = runBody(t, server, func(a *app.App, cmd *cobra.Command) error {
+	_, err = runBody(t, server, func(a *cli.App, cmd *cobra.Command) error {
 		ctx, interrupt := context.WithCancel(cmd.Context())
 		defer interrupt()
 		go func() {

@@ -7,38 +7,53 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 )
 
 // connections are several clients of the same endpoints, shared by many callers.
 type connections struct {
-	app    *app.App
-	cmd    *cobra.Command
-	config clientv3.Config
-	pool   []*clientv3.Client
+	app  *cli.App
+	cmd  *cobra.Command
+	pool []*cli.Session
 }
 
-func connect(a *app.App, cmd *cobra.Command, n int) (*connections, error) {
+// connect opens n sessions of a command that writes the keys with a prefix.
+func connect(a *cli.App, cmd *cobra.Command, n int, prefix string) (*connections, error) {
 	cfg, err := a.Config(cmd)
 	if err != nil {
 		return nil, err
 	}
-	cs := &connections{app: a, cmd: cmd, config: cfg}
+	cs := &connections{app: a, cmd: cmd}
 	for range n {
-		c, err := a.NewClient(cmd, cfg)
+		s, err := a.Open(cmd.Context(), cfg, cli.Notices(cli.TerminalOf(cmd)), cli.Needs(rights.Write(rights.Prefix(prefix))))
 		if err != nil {
 			cs.close()
-			return nil, err
+			return nil, a.ExplainOpen(cmd.Context(), cfg, err)
 		}
-		cs.pool = append(cs.pool, c)
+		cs.pool = append(cs.pool, s)
 	}
 	return cs, nil
 }
 
+// explain adds an exit code and a hint to the error of a request.
+func (cs *connections) explain(ctx context.Context, err error) error {
+	return cs.pool[0].Explain(ctx, err)
+}
+
+// explainMaintenance is explain for a compaction or defragmentation.
+func (cs *connections) explainMaintenance(ctx context.Context, err error) error {
+	f := cs.pool[0].Explain(ctx, err)
+	if cli.IsDenial(err) {
+		f.Grants = cs.pool[0].Grants(ctx, rights.Maintain)
+	}
+	return f
+}
+
 // client returns the client of a caller.
 func (cs *connections) client(caller int) *clientv3.Client {
-	return cs.pool[caller%len(cs.pool)]
+	return cs.pool[caller%len(cs.pool)].Client
 }
 
 func (cs *connections) close() {
@@ -54,7 +69,7 @@ func (cs *connections) mustBeEmpty(prefix, notEmpty string) error {
 	defer cancel()
 	r, err := cs.client(0).Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithLimit(1), clientv3.WithKeysOnly())
 	if err != nil {
-		return cs.app.Explain(cs.cmd.Context(), cs.config, err)
+		return cs.explain(cs.cmd.Context(), err)
 	}
 	if len(r.Kvs) > 0 {
 		return &exit.Failure{Code: exit.InvalidInput, Err: errors.New(notEmpty)}

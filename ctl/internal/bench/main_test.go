@@ -8,10 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/kv"
 	"github.com/kvorum/kvorum/ctl/internal/lease"
+	"github.com/kvorum/kvorum/internal/cli"
 )
 
 func TestMain(m *testing.M) {
@@ -21,15 +20,14 @@ func TestMain(m *testing.M) {
 
 // runCommand executes a command of this package, get, put or lease in this process.
 func runCommand(args ...string) (code int, stdout, stderr string) {
-	a := &app.App{Called: "kvorum"}
+	a := &cli.App{Called: "kvorum"}
 	root := &cobra.Command{Use: a.Called, SilenceErrors: true, SilenceUsage: true}
 	a.Register(root.PersistentFlags())
-	root.AddGroup(&cobra.Group{ID: cli.GroupKV}, &cobra.Group{ID: cli.GroupUtility})
 	root.AddCommand(Command(a), CheckCommand(a), kv.GetCommand(a), kv.PutCommand(a), lease.Command(a))
 	var out, errs bytes.Buffer
 	root.SetArgs(args)
 	root.SetOut(&out)
 	root.SetErr(&errs)
-	code = app.Run(context.Background(), root)
+	code = cli.Run(context.Background(), root)
 	return code, out.String(), errs.String()
 }

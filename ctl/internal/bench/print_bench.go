@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/ctl/internal/load"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 )
 
 // benchReport is the output of a benchmark, with the options that are needed to
@@ -99,7 +99,7 @@ func errorCounts(k benchKind) string {
 	for _, text := range slices.Sorted(maps.Keys(k.Errors)) {
 		all = append(all, fmt.Sprintf("%d: %s", k.Errors[text], text))
 	}
-	return strings.Join(all, "\n")
+	return strings.Join(all, "; ")
 }
 
 // simple prints the table without borders, followed by the errors.

@@ -7,17 +7,16 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 )
 
-func DowngradeCommand(a *app.App) *cobra.Command {
-	return app.Family(&cobra.Command{
-		Use:     "downgrade",
-		Short:   "Lower the version of the API that the cluster reports: validate, enable, cancel",
-		GroupID: cli.GroupCluster,
+// DowngradeCommand returns the command downgrade.
+func DowngradeCommand(a *cli.App) *cobra.Command {
+	return cli.Family(&cobra.Command{
+		Use:   "downgrade",
+		Short: "Lower the version of the API that the cluster reports: validate, enable, cancel",
 		Long: `Lower the version of etcd's API that the cluster reports, by one minor version.
 
 An etcd cluster also prepares its files for the older version. A kvorum cluster has
@@ -34,7 +33,7 @@ save a snapshot and restore it there: each version from 3.4 on can read it.`,
 	)
 }
 
-func downgradeAction(a *app.App, name, short string, action clientv3.DowngradeAction) *cobra.Command {
+func downgradeAction(a *cli.App, name, short string, action clientv3.DowngradeAction) *cobra.Command {
 	use := name + " <version>"
 	if action == clientv3.DowngradeCancel {
 		use = name
@@ -55,8 +54,8 @@ func downgradeAction(a *app.App, name, short string, action clientv3.DowngradeAc
 			default:
 				target = args[0]
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := c.Downgrade(ctx, action, target)
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := s.Downgrade(ctx, action, target)
 				if err != nil {
 					return err
 				}

@@ -14,34 +14,35 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 )
 
-func EndpointCommand(a *app.App) *cobra.Command {
+// EndpointCommand returns the command endpoint.
+func EndpointCommand(a *cli.App) *cobra.Command {
 	var cluster bool
 	cmd := &cobra.Command{
-		Use:     "endpoint",
-		Short:   "Check endpoints: health, status, hashkv",
-		GroupID: cli.GroupCluster,
+		Use:        "endpoint",
+		Short:      "Check endpoints: health, status, hashkv",
+		SuggestFor: []string{"cluster-health"},
 		Example: `
 {{program}} endpoint health
 {{program}} endpoint status --cluster -w table`,
 	}
 	cmd.PersistentFlags().BoolVar(&cluster, "cluster", false, "all members of the cluster, not only --endpoints")
-	return app.Family(cmd, healthCommand(a, &cluster), endpointStatusCommand(a, &cluster), hashCommand(a, &cluster))
+	return cli.Family(cmd, healthCommand(a, &cluster), endpointStatusCommand(a, &cluster), hashCommand(a, &cluster))
 }
 
 // endpointsOf returns the configured endpoints, or with --cluster those that
 // the members advertise.
-func endpointsOf(a *app.App, cmd *cobra.Command, cfg clientv3.Config, cluster bool) ([]string, error) {
+func endpointsOf(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, cluster bool) ([]string, error) {
 	if !cluster {
 		return cfg.Endpoints, nil
 	}
 	var endpoints []string
-	err := a.CallWith(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
-		members, err := c.MemberList(ctx)
+	err := a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+		members, err := s.MemberList(ctx)
 		if err != nil {
 			return fmt.Errorf("failed to fetch endpoints from etcd cluster member list: %w", err)
 		}
@@ -49,13 +50,13 @@ func endpointsOf(a *app.App, cmd *cobra.Command, cfg clientv3.Config, cluster bo
 			endpoints = append(endpoints, m.ClientURLs...)
 		}
 		return nil
-	})
+	}, cli.To(cfg))
 	return endpoints, err
 }
 
 // forEachEndpoint calls do for each endpoint in turn. Errors are printed with
 // the format message, and the last one is returned as failed.
-func forEachEndpoint(a *app.App, cmd *cobra.Command, cluster bool, message string, do func(context.Context, *clientv3.Client, string) error) (failed error, err error) {
+func forEachEndpoint(a *cli.App, cmd *cobra.Command, cluster bool, message string, do func(context.Context, *clientv3.Client, string) error, options ...cli.Option) (failed error, err error) {
 	cfg, err := a.Config(cmd)
 	if err != nil {
 		return nil, err
@@ -66,9 +67,9 @@ func forEachEndpoint(a *app.App, cmd *cobra.Command, cluster bool, message strin
 	}
 	for _, endpoint := range endpoints {
 		one := a.Only(cfg, endpoint)
-		err := a.CallWith(cmd, one, func(ctx context.Context, c *clientv3.Client) error {
-			return do(ctx, c, endpoint)
-		})
+		err := a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+			return do(ctx, s.Client, endpoint)
+		}, append(options, cli.To(one))...)
 		if err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), message, endpoint, err)
 			failed = err
@@ -77,7 +78,7 @@ func forEachEndpoint(a *app.App, cmd *cobra.Command, cluster bool, message strin
 	return failed, nil
 }
 
-func healthCommand(a *app.App, cluster *bool) *cobra.Command {
+func healthCommand(a *cli.App, cluster *bool) *cobra.Command {
 	return &cobra.Command{
 		Use:   "health",
 		Short: "Check that each endpoint can serve linearizable reads",
@@ -100,7 +101,7 @@ on another member does not count. If an endpoint is not healthy, the exit code i
 			var checks sync.WaitGroup
 			for i, endpoint := range endpoints {
 				one := a.Only(cfg, endpoint)
-				checks.Go(func() { all[i] = health(cmd.Context(), a, one, endpoint, app.TerminalOf(cmd)) })
+				checks.Go(func() { all[i] = health(cmd.Context(), a, one, endpoint, cli.TerminalOf(cmd)) })
 			}
 			checks.Wait()
 			if err := a.Print(cmd, healthOutput(all, cmd.ErrOrStderr())); err != nil {
@@ -110,7 +111,7 @@ on another member does not count. If an endpoint is not healthy, the exit code i
 				if h.Error != "" {
 					f := &exit.Failure{Code: exit.Error, Err: errors.New("unhealthy cluster")}
 					if h.Error == rpctypes.ErrUserEmpty.Error() && a.Called != cli.Etcdctl {
-						f.Err, f.Hint = errors.New("the health of the cluster is not known"), "The server requires authentication: add --user NAME."
+						f.Err, f.Hint = errors.New("the health of the cluster is unknown"), "The server requires authentication: add --user NAME."
 					}
 					return f
 				}
@@ -120,26 +121,26 @@ on another member does not count. If an endpoint is not healthy, the exit code i
 	}
 }
 
-func health(ctx context.Context, a *app.App, cfg clientv3.Config, endpoint string, notices io.Writer) endpointHealth {
+func health(ctx context.Context, a *cli.App, cfg clientv3.Config, endpoint string, notices io.Writer) endpointHealth {
 	h := endpointHealth{Endpoint: endpoint}
-	c, err := a.Dial(ctx, cfg, a.CommandTimeout, notices)
+	s, err := a.Open(ctx, cfg, cli.Notices(notices))
 	if err != nil {
 		h.Error = err.Error()
 		return h
 	}
-	defer c.Close()
+	defer s.Close()
 	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 	defer cancel()
 
 	start := time.Now()
-	_, err = c.Get(ctx, "health")
+	_, err = s.Get(ctx, "health")
 	h.Took = time.Since(start).String()
 	// The server checks permissions with a linearizable read: it is healthy.
 	if err != nil && !errors.Is(err, rpctypes.ErrPermissionDenied) {
 		h.Error = err.Error()
 		return h
 	}
-	alarms, err := c.AlarmList(ctx)
+	alarms, err := s.AlarmList(ctx)
 	active := concerning((*pb.AlarmResponse)(alarms))
 	switch {
 	case err != nil:
@@ -177,10 +178,10 @@ func alarmNames(alarms []*pb.AlarmMember) string {
 	return names.String()
 }
 
-func endpointStatusCommand(a *app.App, cluster *bool) *cobra.Command {
+func endpointStatusCommand(a *cli.App, cluster *bool) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
-		Short: "Print version, size, leader and raft index of each endpoint",
+		Short: "Print version, size, leader and Raft index of each endpoint",
 		Long: `Print the status of each endpoint. The simple format has the same columns as
 -w table.`,
 		Example: `
@@ -221,7 +222,7 @@ func hashesDiffer(all []endpointHash) bool {
 	return false
 }
 
-func hashCommand(a *app.App, cluster *bool) *cobra.Command {
+func hashCommand(a *cli.App, cluster *bool) *cobra.Command {
 	var rev int64
 	cmd := &cobra.Command{
 		Use:   "hashkv",
@@ -241,7 +242,7 @@ corrupt, or they run different versions: compare them after an upgrade.`,
 						all = append(all, endpointHash{endpoint, (*pb.HashKVResponse)(r)})
 					}
 					return err
-				})
+				}, cli.Needs(rights.Monitor))
 			if err != nil {
 				return err
 			}

@@ -13,17 +13,16 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/format/followpb"
 )
 
-func FollowCommand(a *app.App) *cobra.Command {
-	return app.Family(&cobra.Command{
-		Use:     "follow",
-		Short:   "Take over from a followed cluster: promote",
-		GroupID: cli.GroupCluster,
+// FollowCommand returns the command follow.
+func FollowCommand(a *cli.App) *cobra.Command {
+	return cli.Family(&cobra.Command{
+		Use:   "follow",
+		Short: "Fail over to a standby cluster (server --follow): promote",
 		Long: `A cluster that was started with "server --follow" copies another one, follows its
 changes and accepts no writes. "status" shows the replication lag.`,
 		Example: `
@@ -32,14 +31,14 @@ changes and accepts no writes. "status" shows the replication lag.`,
 	}, promoteCommand(a))
 }
 
-func promoteCommand(a *app.App) *cobra.Command {
+func promoteCommand(a *cli.App) *cobra.Command {
 	q := new(followpb.PromoteRequest)
 	cmd := &cobra.Command{
 		Use:   "promote",
-		Short: "Take over from the followed cluster",
-		Long: `Take over from the followed cluster.
+		Short: "Promote this standby cluster, so that it replaces the followed one",
+		Long: `Promote this standby cluster, so that it replaces the followed one.
 
-It stops the writes there, waits for the last change, and then accepts writes here.
+The command stops the writes there, waits for the last change, and then accepts writes here.
 Reads and watches continue in both clusters. The followed cluster keeps rejecting writes,
 so that no client writes to the wrong one.
 
@@ -50,8 +49,8 @@ are lost. If it is still running, it still accepts writes: stop it first.`,
 {{program}} follow promote --force     # the followed cluster is gone`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := followpb.NewFollowClient(c.ActiveConnection()).Promote(ctx, q)
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := followpb.NewFollowClient(s.ActiveConnection()).Promote(ctx, q)
 				if status.Code(err) == codes.Unknown && err != nil {
 					return errors.New(status.Convert(err).Message())
 				}
@@ -59,11 +58,11 @@ are lost. If it is still running, it still accepts writes: stop it first.`,
 					return rpctypes.Error(err)
 				}
 				return a.Print(cmd, promoteOutput(r))
-			})
+			}, cli.NoDeadline)
 		},
 	}
 	cmd.Flags().BoolVar(&q.Force, "force", false, "do not wait for the followed cluster; changes may be missing")
-	return cmd
+	return a.Confirm(cmd, cli.About("Promote this cluster, and lose the changes that have not been replicated?").If(&q.Force))
 }
 
 func promoteOutput(r *followpb.PromoteResponse) printer.Output {

@@ -9,12 +9,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/ctl/internal/backups"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 )
 
-func AlarmCommand(a *app.App) *cobra.Command {
+// AlarmCommand returns the command alarm.
+func AlarmCommand(a *cli.App) *cobra.Command {
 	list := &cobra.Command{
 		Use:     "list",
 		Short:   "List the active alarms",
@@ -23,8 +25,8 @@ func AlarmCommand(a *app.App) *cobra.Command {
 			if len(args) != 0 {
 				return exit.BadArgsf("alarm list command accepts no arguments")
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := c.AlarmList(ctx)
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := s.AlarmList(ctx)
 				if err != nil {
 					return err
 				}
@@ -42,33 +44,37 @@ alarm NOSPACE returns with the next write if there is still no space.`,
 			if len(args) != 0 {
 				return exit.BadArgsf("alarm disarm command accepts no arguments")
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := c.AlarmDisarm(ctx, &clientv3.AlarmMember{})
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := s.AlarmDisarm(ctx, &clientv3.AlarmMember{})
 				if err != nil {
 					return err
 				}
 				return a.Print(cmd, alarmOutput((*pb.AlarmResponse)(r)))
-			})
+			}, cli.Needs(rights.Maintain))
 		},
 	}
-	return app.Family(&cobra.Command{
+	return cli.Family(&cobra.Command{
 		Use:     "alarm",
 		Short:   "Manage alarms: list, disarm",
-		GroupID: cli.GroupCluster,
 		Example: "{{program}} alarm list",
 	}, list, disarm)
 }
 
-func DefragCommand(a *app.App) *cobra.Command {
+// DefragCommand returns the command defrag.
+func DefragCommand(a *cli.App) *cobra.Command {
 	var cluster bool
+	var dataDir string
+	var defragment cli.Defragmenter
 	cmd := &cobra.Command{
-		Use:     "defrag",
-		Short:   "Defragment the store to free the disk space of deleted data",
-		GroupID: cli.GroupCluster,
+		Use:   "defrag",
+		Short: "Defragment the store to free the disk space of deleted data",
 		Example: `
 {{program}} defrag
 {{program}} defrag --cluster --command-timeout=1m`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if dataDir != "" {
+				return backups.DefragmentOffline(cmd, defragment, dataDir)
+			}
 			cfg, err := a.Config(cmd)
 			if err != nil {
 				return err
@@ -81,10 +87,10 @@ func DefragCommand(a *app.App) *cobra.Command {
 			for _, endpoint := range endpoints {
 				one := a.Only(cfg, endpoint)
 				start := time.Now()
-				err := a.CallWith(cmd, one, func(ctx context.Context, c *clientv3.Client) error {
-					_, err := c.Defragment(ctx, endpoint)
+				err := a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+					_, err := s.Defragment(ctx, endpoint)
 					return err
-				})
+				}, cli.Needs(rights.Maintain), cli.To(one))
 				took := time.Since(start)
 				if err != nil {
 					fmt.Fprintf(cmd.ErrOrStderr(), "Failed to defragment etcd member[%s]. took %s. (%v)\n", endpoint, took, err)
@@ -97,5 +103,9 @@ func DefragCommand(a *app.App) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&cluster, "cluster", false, "defragment all members of the cluster, not only --endpoints")
+	a.Hooks.Defragment.WhenSet(func(f cli.Defragmenter) {
+		defragment = f
+		cmd.Flags().StringVar(&dataDir, "data-dir", "", "defragment the data directory of a stopped server instead")
+	})
 	return cmd
 }

@@ -12,22 +12,22 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 )
 
-func MemberCommand(a *app.App) *cobra.Command {
-	return app.Family(&cobra.Command{
+// MemberCommand returns the command member.
+func MemberCommand(a *cli.App) *cobra.Command {
+	return cli.Family(&cobra.Command{
 		Use:     "member",
 		Short:   "Manage members: list, add, promote, update, remove",
-		GroupID: cli.GroupCluster,
 		Example: "{{program}} member list -w table",
 	}, memberListCommand(a), memberAddCommand(a), memberPromoteCommand(a), memberUpdateCommand(a), memberRemoveCommand(a))
 }
 
-func memberListCommand(a *app.App) *cobra.Command {
+func memberListCommand(a *cli.App) *cobra.Command {
 	var consistency string
 	cmd := &cobra.Command{
 		Use:   "list",
@@ -39,7 +39,7 @@ table. A member is "unstarted" until its first start.`,
 {{program}} member list --consistency=s   # works without quorum`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			serializable, err := app.ParseConsistency(consistency)
+			serializable, err := cli.ParseConsistency(consistency)
 			if err != nil {
 				return err
 			}
@@ -47,8 +47,8 @@ table. A member is "unstarted" until its first start.`,
 			if serializable {
 				opts = append(opts, clientv3.WithSerializable())
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := c.MemberList(ctx, opts...)
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := s.MemberList(ctx, opts...)
 				if err != nil {
 					return err
 				}
@@ -61,7 +61,7 @@ table. A member is "unstarted" until its first start.`,
 	return cmd
 }
 
-func memberAddCommand(a *app.App) *cobra.Command {
+func memberAddCommand(a *cli.App) *cobra.Command {
 	var peerURLs string
 	var learner bool
 	cmd := &cobra.Command{
@@ -90,10 +90,10 @@ To avoid that, add it with --learner and promote it when it has caught up.
 			case peerURLs == "":
 				return exit.BadArgsf("member peer urls not provided")
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				add := c.MemberAdd
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				add := s.MemberAdd
 				if learner {
-					add = c.MemberAddAsLearner
+					add = s.MemberAddAsLearner
 				}
 				r, err := add(ctx, strings.Split(peerURLs, ","))
 				if err != nil {
@@ -108,7 +108,7 @@ To avoid that, add it with --learner and promote it when it has caught up.
 	return cmd
 }
 
-func memberPromoteCommand(a *app.App) *cobra.Command {
+func memberPromoteCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "promote <id>",
 		Short:   "Promote a learner to a voting member",
@@ -119,12 +119,12 @@ func memberPromoteCommand(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				id, err := find(ctx, c)
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				id, err := find(ctx, s.Client)
 				if err != nil {
 					return err
 				}
-				r, err := c.MemberPromote(ctx, id)
+				r, err := s.MemberPromote(ctx, id)
 				if err != nil {
 					return err
 				}
@@ -134,7 +134,7 @@ func memberPromoteCommand(a *app.App) *cobra.Command {
 	}
 }
 
-func memberUpdateCommand(a *app.App) *cobra.Command {
+func memberUpdateCommand(a *cli.App) *cobra.Command {
 	var peerURLs string
 	cmd := &cobra.Command{
 		Use:     "update <id>",
@@ -148,12 +148,12 @@ func memberUpdateCommand(a *app.App) *cobra.Command {
 			if peerURLs == "" {
 				return exit.BadArgsf("member peer urls not provided")
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				id, err := find(ctx, c)
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				id, err := find(ctx, s.Client)
 				if err != nil {
 					return err
 				}
-				r, err := c.MemberUpdate(ctx, id, strings.Split(peerURLs, ","))
+				r, err := s.MemberUpdate(ctx, id, strings.Split(peerURLs, ","))
 				if err != nil {
 					return err
 				}
@@ -165,8 +165,8 @@ func memberUpdateCommand(a *app.App) *cobra.Command {
 	return cmd
 }
 
-func memberRemoveCommand(a *app.App) *cobra.Command {
-	return &cobra.Command{
+func memberRemoveCommand(a *cli.App) *cobra.Command {
+	return a.Confirm(&cobra.Command{
 		Use:   "remove <id>",
 		Short: "Remove a member permanently",
 		Long: `Remove a member. Its process exits, and its data directory cannot be used again: to
@@ -179,24 +179,24 @@ Instead of the ID, kvorum also accepts the name of the member.`,
 			if err != nil {
 				return err
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				id, err := find(ctx, c)
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				id, err := find(ctx, s.Client)
 				if err != nil {
 					return err
 				}
-				r, err := c.MemberRemove(ctx, id)
+				r, err := s.MemberRemove(ctx, id)
 				if err != nil {
 					return err
 				}
 				return a.Print(cmd, memberChangeOutput((*pb.MemberRemoveResponse)(r), id, "removed from"))
 			})
 		},
-	}
+	}, cli.About("Remove the member %s from the cluster?"))
 }
 
 // member returns a function that finds the ID of the member that an argument means: its name or its ID or, for etcdctl,
 // only the ID.
-func member(a *app.App, args []string) (func(context.Context, *clientv3.Client) (uint64, error), error) {
+func member(a *cli.App, args []string) (func(context.Context, *clientv3.Client) (uint64, error), error) {
 	id, err := memberID(args)
 	if a.Called == cli.Etcdctl || len(args) != 1 || args[0] == "" { // a member has no name until its first start
 		return func(context.Context, *clientv3.Client) (uint64, error) { return id, nil }, err
@@ -222,7 +222,7 @@ func findMember(all []*pb.Member, called string) (uint64, error) {
 		return 0, &exit.Failure{
 			Code: exit.Error,
 			Err:  fmt.Errorf("%d members have the name %q: %s", len(named), called, strings.Join(named, ", ")),
-			Hint: "Write the ID instead of the name: {{program}} member list",
+			Hint: "Use the ID instead of the name: {{program}} member list",
 		}
 	}
 	if len(named) == 1 {
@@ -230,7 +230,7 @@ func findMember(all []*pb.Member, called string) (uint64, error) {
 	}
 	id, err := strconv.ParseUint(called, 16, 64)
 	if err != nil {
-		return 0, fmt.Errorf("no member has the ID or name %q: see member list", called)
+		return 0, fmt.Errorf("no member has the ID or name %q: see the command \"member list\"", called)
 	}
 	return id, nil
 }
@@ -246,14 +246,14 @@ func memberID(args []string) (uint64, error) {
 	return id, nil
 }
 
-func MoveLeaderCommand(a *app.App) *cobra.Command {
+// MoveLeaderCommand returns the command move-leader.
+func MoveLeaderCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "move-leader <id>",
 		Short: "Transfer leadership to another member",
 		Long: `Transfer leadership to a member. The endpoints must include the current leader.
 
 Instead of the ID, kvorum also accepts the name of the member.`,
-		GroupID: cli.GroupCluster,
 		Example: "{{program}} move-leader 8e9e05c52164694d --endpoints=10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
@@ -271,22 +271,22 @@ Instead of the ID, kvorum also accepts the name of the member.`,
 			for _, endpoint := range cfg.Endpoints {
 				one := a.Only(cfg, endpoint)
 				found := false
-				err := a.CallWith(cmd, one, func(ctx context.Context, c *clientv3.Client) error {
-					s, err := c.Status(ctx, endpoint)
-					if err != nil || s.Leader != s.Header.MemberId {
+				err := a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+					status, err := s.Status(ctx, endpoint)
+					if err != nil || status.Leader != status.Header.MemberId {
 						return err
 					}
 					found = true
-					to, err := find(ctx, c)
+					to, err := find(ctx, s.Client)
 					if err != nil {
 						return err
 					}
-					r, err := c.MoveLeader(ctx, to)
+					r, err := s.MoveLeader(ctx, to)
 					if err != nil {
 						return err
 					}
-					return a.Print(cmd, moveLeaderOutput((*pb.MoveLeaderResponse)(r), s.Leader, to))
-				})
+					return a.Print(cmd, moveLeaderOutput((*pb.MoveLeaderResponse)(r), status.Leader, to))
+				}, cli.Needs(rights.Maintain), cli.To(one))
 				if err != nil || found {
 					return err
 				}

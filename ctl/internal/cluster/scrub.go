@@ -9,13 +9,11 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
@@ -38,7 +36,7 @@ type memberScrub struct {
 }
 
 // ScrubCommand returns the command "scrub".
-func ScrubCommand(a *app.App) *cobra.Command {
+func ScrubCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "scrub",
 		Short: "Remove deleted and compacted values from the files of all members",
@@ -47,27 +45,20 @@ learners and a witness. Delete or overwrite the value and compact the history fi
 
 Members keep serving. All must be running, and each needs as much free disk space as
 its data takes. If the scrub is interrupted, run it again. At the end, it lists the
-places that it cannot reach, such as backups.`,
-		GroupID: cli.GroupCluster,
+copies that it cannot reach, such as backups.`,
 		Example: `
 {{program}} --user root scrub`,
-		Args: app.AtMost(0),
+		Args: cli.AtMost(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := a.Config(cmd)
-			if err != nil {
-				return err
-			}
 			var report scrubReport
-			err = a.WithClientOf(cmd, cfg, func(ctx context.Context, _ *clientv3.Client) error {
-				api := a.APIClient(cfg)
-				defer api.Close()
-				s := scrub{api: api, timeout: a.CommandTimeout, progress: cmd.ErrOrStderr()}
+			err := a.Connect(cmd, func(ctx context.Context, session *cli.Session) (err error) {
+				s := scrub{session: session, progress: cmd.ErrOrStderr()}
 				if err := s.call(ctx, http.MethodPost, &report); err != nil {
 					return err
 				}
 				report.Members, err = s.await(ctx)
 				return err
-			})
+			}, cli.NoDeadline)
 			if err != nil {
 				return err
 			}
@@ -78,15 +69,12 @@ places that it cannot reach, such as backups.`,
 
 // scrub is one run of the command.
 type scrub struct {
-	api      *apiclient.Client
-	timeout  time.Duration
+	session  *cli.Session
 	progress io.Writer
 }
 
 func (s scrub) call(ctx context.Context, method string, into *scrubReport) error {
-	ctx, cancel := context.WithTimeout(ctx, s.timeout)
-	defer cancel()
-	_, err := app.CallJSON(ctx, s.api, apiclient.Request{Method: method, Path: "scrub", Idempotent: true}, into)
+	_, err := s.session.Request(ctx, apiclient.Request{Method: method, Path: "scrub", Idempotent: true}, into)
 	return err
 }
 
@@ -122,7 +110,7 @@ func (s scrub) await(ctx context.Context) ([]memberScrub, error) {
 			return now.Members, nil
 		case silent == nil:
 			responded = time.Now()
-		case time.Since(responded) > s.timeout:
+		case time.Since(responded) > s.session.Timeout:
 			return nil, incomplete(silent)
 		}
 	}

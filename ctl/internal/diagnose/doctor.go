@@ -16,15 +16,13 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/term"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
@@ -55,12 +53,12 @@ var levels = []struct{ name, word, colour string }{
 	{health.Hint, "HINT", "2"},
 }
 
-func DoctorCommand(a *app.App) *cobra.Command {
+// DoctorCommand returns the command doctor.
+func DoctorCommand(a *cli.App) *cobra.Command {
 	var dirs *[]string
 	cmd := &cobra.Command{
-		Use:     "doctor",
-		Short:   "Diagnose problems of the cluster, and suggest remedies",
-		GroupID: cli.GroupCluster,
+		Use:   "doctor",
+		Short: "Diagnose problems of the cluster, and suggest remedies",
 		Long: `Check the cluster, its members and their machines, and print the problems, most
 urgent first, with commands that fix them. One reachable member is
 enough: the members report their disks, clocks, certificates, versions and
@@ -82,7 +80,11 @@ The exit code is 1 if there is something to do. Hints do not count.`,
 			if err := a.NoTable(); err != nil {
 				return err
 			}
-			d, err := diagnose(a, cmd, *dirs)
+			cfg, err := a.ConfigWithoutQuorum(cmd)
+			if err != nil {
+				return err
+			}
+			d, err := diagnose(a, cmd, cfg, *dirs)
 			if err != nil {
 				return err
 			}
@@ -101,40 +103,25 @@ The exit code is 1 if there is something to do. Hints do not count.`,
 	return cmd
 }
 
-// SetDataDirs sets which data directories the doctor examines if the user names none.
-func SetDataDirs(root *cobra.Command, dirs []string) {
-	for _, name := range []string{"doctor", "support-bundle"} {
-		cmd, _, err := root.Find([]string{name})
-		if err != nil {
-			panic("ctl: the root has no command " + name)
-		}
-		if err := cmd.Flags().Lookup(dataDirFlag).Value.(pflag.SliceValue).Replace(dirs); err != nil {
-			panic(err) // any text is a directory
-		}
-	}
-}
-
 const dataDirFlag = "data-dir"
 
 func dataDirsFlag(cmd *cobra.Command) *[]string {
 	return cmd.Flags().StringSlice(dataDirFlag, nil, "data directories to examine on this machine")
 }
 
+// diagnosisPatience is short, because a member that is down is what the command has to report.
+const diagnosisPatience = time.Second
+
 // diagnose returns an error only if the user has to change the command.
-func diagnose(a *app.App, cmd *cobra.Command, dirs []string) (diagnosis, error) {
+func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string) (diagnosis, error) {
 	d := diagnosis{Findings: []finding{}}
-	cfg, err := a.Config(cmd)
-	if err != nil {
-		return d, err
-	}
 	var report health.Cluster
-	a.Patience = time.Second // a member that is down is what the command has to report
-	err = a.WithClientOf(cmd, cfg, func(ctx context.Context, _ *clientv3.Client) error {
+	err := a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 		var usage sync.WaitGroup
 		defer usage.Wait()
-		usage.Go(func() { d.usage = usageFindings(ctx, a, cfg) })
+		usage.Go(func() { d.usage = usageFindings(ctx, s) })
 		asked, answered, err := askCluster(ctx, a, cfg, &report)
-		if app.IsDialError(err) {
+		if cli.IsDialError(err) {
 			return a.ExplainNoResponse(ctx, cfg, &exit.Failure{Err: err})
 		}
 		if err != nil {
@@ -157,9 +144,9 @@ func diagnose(a *app.App, cmd *cobra.Command, dirs []string) (diagnosis, error) 
 			}
 		}
 		return nil
-	})
+	}, cli.To(cfg), cli.NoDeadline, cli.Patience(diagnosisPatience))
 	var f *exit.Failure
-	if errors.As(err, &f) && (f.Code == exit.BadConnection || app.NoResponse(f.Err)) {
+	if errors.As(err, &f) && (f.Code == exit.BadConnection || cli.NoResponse(f.Err)) {
 		text := strings.ReplaceAll(f.Hint, cli.Program, a.Called)
 		if cfg.Username != "" {
 			text += "\n" + silence(cmd.Context(), a, cfg)
@@ -168,8 +155,12 @@ func diagnose(a *app.App, cmd *cobra.Command, dirs []string) (diagnosis, error) 
 	} else if err != nil {
 		return d, err
 	}
+	asked := cmd.Flags().Changed(dataDirFlag)
+	if !asked {
+		dirs = a.Hooks.DataDirs
+	}
 	for _, dir := range dirs {
-		d.Findings = append(d.Findings, examine(dir, cmd.Flags().Changed(dataDirFlag), &report)...)
+		d.Findings = append(d.Findings, examine(dir, asked, &report)...)
 		referToAccident(d.Findings, dir, &report)
 	}
 	d.sort()
@@ -181,13 +172,10 @@ func (d diagnosis) sort() {
 }
 
 // silence returns what a member says about the others without a login.
-func silence(ctx context.Context, a *app.App, cfg clientv3.Config) string {
-	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
-	defer cancel()
+func silence(ctx context.Context, a *cli.App, cfg clientv3.Config) string {
 	cfg.Token, cfg.Username = "", ""
-	api := a.APIClient(cfg)
-	defer api.Close()
-	session, err := apiclient.Call[struct{ Silent, Members int }](ctx, api, apiclient.Request{Path: "session"})
+	var session struct{ Silent, Members int }
+	err := getFrom(ctx, a, cfg, "session", &session)
 	if err != nil || session.Silent == 0 {
 		return "Without a quorum, users cannot log in: start the members that are down."
 	}
@@ -195,23 +183,31 @@ func silence(ctx context.Context, a *app.App, cfg clientv3.Config) string {
 		"If they are running, see this member's log. If they are permanently lost, see kvorum recover --help.", session.Silent, session.Members)
 }
 
+// getFrom sends one GET request to the HTTP API with another configuration than that of the command's session.
+func getFrom(ctx context.Context, a *cli.App, cfg clientv3.Config, path string, into any) error {
+	s, err := a.Open(ctx, cfg, cli.Lazy)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	_, err = s.Request(ctx, apiclient.Request{Path: path}, into)
+	return err
+}
+
 // askCluster sends GET cluster to the endpoints until one answers, and returns when it was asked
 // and when it had answered.
 func askCluster(
-	ctx context.Context, a *app.App, cfg clientv3.Config, report *health.Cluster,
+	ctx context.Context, a *cli.App, cfg clientv3.Config, report *health.Cluster,
 ) (asked, answered time.Time, err error) {
 	for _, endpoint := range cfg.Endpoints {
-		api := a.APIClient(a.Only(cfg, endpoint))
 		asked = time.Now()
-		limited, cancel := context.WithTimeout(ctx, a.CommandTimeout)
-		_, err = app.CallJSON(limited, api, apiclient.Request{Path: "cluster"}, report)
-		cancel()
-		api.Close()
+		err = getFrom(ctx, a, a.Only(cfg, endpoint), "cluster", report)
 		if err == nil || ctx.Err() != nil {
 			break
 		}
 	}
-	if answered = time.Now(); report.Time.IsZero() {
+	answered = time.Now()
+	if report.Time.IsZero() {
 		report.Time.Time = answered // older versions do not tell their time
 	}
 	return asked, answered, err
@@ -241,7 +237,7 @@ func clockFindings(cluster, asked, answered time.Time) []finding {
 }
 
 // unreachable returns the members that answer others, but cannot be reached from here.
-func unreachable(ctx context.Context, a *app.App, report *health.Cluster) (all []finding) {
+func unreachable(ctx context.Context, a *cli.App, report *health.Cluster) (all []finding) {
 	var dials sync.WaitGroup
 	found := make([][]finding, len(report.Members))
 	for i, m := range report.Members {
@@ -251,7 +247,7 @@ func unreachable(ctx context.Context, a *app.App, report *health.Cluster) (all [
 		dials.Go(func() {
 			var last error
 			for _, url := range m.ClientURLs {
-				network, address, _ := app.Target(url)
+				network, address, _ := cli.Target(url)
 				conn, err := (&net.Dialer{Timeout: a.DialTimeout}).DialContext(ctx, network, address)
 				if err == nil {
 					conn.Close()
@@ -261,7 +257,7 @@ func unreachable(ctx context.Context, a *app.App, report *health.Cluster) (all [
 			}
 			found[i] = []finding{{
 				ID: "member-unreachable", Level: health.Soon, Title: fmt.Sprintf("%s works, but clients cannot reach it from here", cmp.Or(m.Name, m.ID.String())),
-				Text:     fmt.Sprintf("It advertises %s to clients (%v). Check the firewall, or correct its --advertise-client-urls.", strings.Join(m.ClientURLs, ", "), app.Reason(last)),
+				Text:     fmt.Sprintf("It advertises %s to clients (%v). Check the firewall, or correct its --advertise-client-urls.", strings.Join(m.ClientURLs, ", "), cli.Reason(last)),
 				Commands: []string{},
 			}}
 		})

@@ -11,7 +11,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 )
 
 func (s clusterStatus) output() printer.Output {
@@ -87,21 +87,21 @@ func (s clusterStatus) leaderName() string {
 	name := s.Leader
 	for _, m := range s.Members {
 		if m.ID == s.Leader {
-			name = m.Name + " (" + m.ID + ")"
+			name = printer.Escape(m.Name) + " (" + m.ID + ")"
 		}
 	}
 	return fmt.Sprintf("%s, term %d", name, s.RaftTerm)
 }
 
 func (m memberStatus) line(w io.Writer) {
-	name := m.Name
+	name := printer.Escape(m.Name)
 	if name == "" {
 		name = m.ID
 		if m.Role == "unreachable" { // until there is a quorum, a member cannot publish its name
 			name += " (not started)"
 		}
 	}
-	fmt.Fprintf(w, "  %-12s %-11s %s", name, m.Role, m.Endpoint)
+	fmt.Fprintf(w, "  %-12s %-11s %s", name, m.Role, printer.Escape(m.Endpoint))
 	if m.Role != "unreachable" && m.Role != "witness" {
 		fmt.Fprintf(w, "  %s, %s of %s in use", m.Version, humanize.IBytes(uint64(m.DBSizeInUse)), humanize.IBytes(uint64(m.DBSize)))
 		if m.DBSizeQuota > 0 {

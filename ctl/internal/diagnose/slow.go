@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
 // slowest is the response to GET slow.
@@ -34,17 +34,17 @@ type slowWrite struct {
 // slowestShown is how many writes are printed, except as JSON.
 const slowestShown = 10
 
-func slowWrites(a *app.App, cmd *cobra.Command) error {
-	return a.CallAPI(cmd, func(_ context.Context, _ *clientv3.Client, get app.APIGetter) error {
-		var s slowest
-		raw, err := get("slow", nil, &s)
+func slowWrites(a *cli.App, cmd *cobra.Command, cfg clientv3.Config) error {
+	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+		var slow slowest
+		raw, err := s.Request(ctx, apiclient.Request{Path: "slow"}, &slow)
 		if err != nil {
 			return err
 		}
-		slices.SortStableFunc(s.Writes, func(a, b slowWrite) int { return cmp.Compare(b.Took, a.Took) })
-		s.Writes = s.Writes[:min(len(s.Writes), slowestShown)]
-		return a.Print(cmd, printer.Output{JSON: raw, Simple: s.simple, Table: s.table})
-	})
+		slices.SortStableFunc(slow.Writes, func(a, b slowWrite) int { return cmp.Compare(b.Took, a.Took) })
+		slow.Writes = slow.Writes[:min(len(slow.Writes), slowestShown)]
+		return a.Print(cmd, printer.Output{JSON: raw, Simple: slow.simple, Table: slow.table})
+	}, cli.To(cfg))
 }
 
 func (s slowest) simple(p *printer.Printer) {
@@ -52,9 +52,9 @@ func (s slowest) simple(p *printer.Printer) {
 		p.Linef("There were no writes in the last hour, or the members have just started.")
 	}
 	for _, w := range s.Writes {
-		p.Linef("%s  %s  %s  %s", printer.ShowTime(w.Time), w.Member, w.Request, w.Reason)
+		p.Row("%s  %s  %s  %s", printer.ShowTime(w.Time), w.Member, w.Request, w.Reason)
 		if w.User != "" {
-			p.Linef("    user: %s", cli.Cell(w.User))
+			p.Linef("    user: %s", printer.Cell(w.User))
 		}
 		if len(w.During) > 0 {
 			p.Linef("    meanwhile: %s", strings.Join(w.During, "; "))
@@ -69,7 +69,7 @@ func (s slowest) table() (header []string, rows [][]string) {
 	for _, w := range s.Writes {
 		request := w.Request
 		if w.User != "" {
-			request += " by " + cli.Cell(w.User)
+			request += " by " + printer.Cell(w.User)
 		}
 		rows = append(rows, []string{printer.ShowTime(w.Time), w.Member, request, w.Reason, strings.Join(w.During, "; ")})
 	}

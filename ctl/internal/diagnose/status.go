@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"sync"
@@ -16,11 +15,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/cluster"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
@@ -56,15 +54,15 @@ type memberStatus struct {
 	Errors      []string `json:"errors"`
 }
 
-func StatusCommand(a *app.App) *cobra.Command {
+// StatusCommand returns the command status.
+func StatusCommand(a *cli.App) *cobra.Command {
 	var exitCode, slow bool
 	cmd := &cobra.Command{
-		Use:     "status",
-		Short:   "Show the status of the cluster",
-		GroupID: cli.GroupCluster,
+		Use:   "status",
+		Short: "Show the status of the cluster",
 		Long: `Show members, leader, revision, sizes and alarms of the cluster. The list of
 members comes from one endpoint, their status from each member. If the cluster follows
-another one, show how far it is behind. If the autopilot plans an action, such as
+another one, show the replication lag. If the autopilot plans an action, such as
 replacing a member, show what and when.
 
 With --slow, show the slowest writes of the last hour instead, what they waited for, and
@@ -77,18 +75,18 @@ what else their members did at the time.`,
 {{program}} status --slow                         # why were writes slow?`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if slow {
-				return slowWrites(a, cmd)
-			}
-			cfg, err := a.Config(cmd)
+			cfg, err := a.ConfigWithoutQuorum(cmd)
 			if err != nil {
 				return err
 			}
+			if slow {
+				return slowWrites(a, cmd, cfg)
+			}
 			var status clusterStatus
-			err = a.CallWith(cmd, cfg, func(ctx context.Context, c *clientv3.Client) (err error) {
-				status, err = readClusterStatus(ctx, a, c, cfg)
+			err = a.Connect(cmd, func(ctx context.Context, s *cli.Session) (err error) {
+				status, err = readClusterStatus(ctx, a, s.Client, cfg)
 				return err
-			})
+			}, cli.To(cfg))
 			if err != nil {
 				return err
 			}
@@ -101,13 +99,13 @@ what else their members did at the time.`,
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "exit with code 5 unless the cluster is healthy: all voters work, all are reachable from here, and no alarm is active")
+	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "exit with code 5 unless the cluster is healthy: all voters are healthy, all are reachable from here, and no alarm is active")
 	cmd.SuggestFor = []string{"slow"}
 	cmd.Flags().BoolVar(&slow, "slow", false, "show the slowest writes of the last hour and where their time went")
 	return cmd
 }
 
-func readClusterStatus(ctx context.Context, a *app.App, c *clientv3.Client, cfg clientv3.Config) (clusterStatus, error) {
+func readClusterStatus(ctx context.Context, a *cli.App, c *clientv3.Client, cfg clientv3.Config) (clusterStatus, error) {
 	// Serializable: the status is needed most when there is no quorum.
 	members, err := c.MemberList(ctx, clientv3.WithSerializable())
 	if err != nil {
@@ -166,7 +164,7 @@ func readClusterStatus(ctx context.Context, a *app.App, c *clientv3.Client, cfg 
 	}
 	status.Status = known.Status
 	if known.Status.Healthy() {
-		status.Status = overrule(a, ctx, cfg, known.Status, status.Members)
+		status.Status = overrule(ctx, a, cfg, known.Status, status.Members)
 	}
 	status.Healthy = status.Status.Healthy()
 	for _, m := range known.Members {
@@ -226,7 +224,7 @@ func judgeFromHere(members []*pb.Member, responses []*pb.StatusResponse, alarms 
 // readMemberStatus requests the status of a member. It tries the configured
 // endpoints first: the member may be unreachable at its advertised URLs from
 // here.
-func readMemberStatus(ctx context.Context, a *app.App, cfg clientv3.Config, m *pb.Member) (*pb.StatusResponse, memberStatus) {
+func readMemberStatus(ctx context.Context, a *cli.App, cfg clientv3.Config, m *pb.Member) (*pb.StatusResponse, memberStatus) {
 	s := memberStatus{ID: printer.HexID(m.GetID()), Name: m.GetName(), Role: "unreachable", Errors: []string{}}
 	s.Replica = commandpb.IsReplica(m)
 	if commandpb.IsWitness(m) {
@@ -265,11 +263,11 @@ func readMemberStatus(ctx context.Context, a *app.App, cfg clientv3.Config, m *p
 }
 
 // whyNoResponse returns the reason of an error of the last of these endpoints, in one sentence or two.
-func whyNoResponse(ctx context.Context, a *app.App, cfg clientv3.Config, endpoints []string, err error) string {
-	if len(endpoints) > 0 && app.NoResponse(err) {
+func whyNoResponse(ctx context.Context, a *cli.App, cfg clientv3.Config, endpoints []string, err error) string {
+	if len(endpoints) > 0 && cli.NoResponse(err) {
 		last := endpoints[len(endpoints)-1]
-		if hint, _ := app.Probe(ctx, last, a.Only(cfg, last).TLS, app.ProbeTimeout); hint != "" {
-			return strings.TrimSuffix(hint, app.TryAnother)
+		if hint, _ := cli.Probe(ctx, last, a.Only(cfg, last).TLS, cli.ProbeTimeout); hint != "" {
+			return strings.TrimSuffix(hint, cli.TryAnother)
 		}
 	}
 	return message(err)
@@ -278,15 +276,15 @@ func whyNoResponse(ctx context.Context, a *app.App, cfg clientv3.Config, endpoin
 // message returns the text of an error without the words that gRPC adds.
 func message(err error) string { return status.Convert(err).Message() }
 
-func statusOf(ctx context.Context, a *app.App, cfg clientv3.Config, endpoint string) (*pb.StatusResponse, error) {
-	c, err := a.Dial(ctx, a.Only(cfg, endpoint), 0, io.Discard)
+func statusOf(ctx context.Context, a *cli.App, cfg clientv3.Config, endpoint string) (*pb.StatusResponse, error) {
+	s, err := a.Open(ctx, a.Only(cfg, endpoint), cli.Patience(0))
 	if err != nil {
 		return nil, err
 	}
-	defer c.Close()
+	defer s.Close()
 	// A member that is down must not use up the time of the whole command.
 	ctx, cancel := context.WithTimeout(ctx, min(a.DialTimeout, a.CommandTimeout/2))
 	defer cancel()
-	r, err := c.Status(ctx, endpoint)
+	r, err := s.Status(ctx, endpoint)
 	return (*pb.StatusResponse)(r), err
 }

@@ -12,7 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
@@ -20,8 +20,8 @@ import (
 // A member's verdict never overrules what the command has seen itself.
 
 // overrule returns the verdict of status, given that a member has called the cluster healthy.
-func overrule(a *app.App,
-	ctx context.Context, cfg clientv3.Config, v health.Verdict, members []memberStatus,
+func overrule(
+	ctx context.Context, a *cli.App, cfg clientv3.Config, v health.Verdict, members []memberStatus,
 ) health.Verdict {
 	var unreachable, leaders []string
 	for _, m := range members {
@@ -47,7 +47,7 @@ func overrule(a *app.App,
 
 // splitSeenFromHere reports whether two of these endpoints and the configured ones disagree for longer than a change
 // of the leader explains. The configured ones matter: the member list of one part may not contain the other.
-func splitSeenFromHere(ctx context.Context, a *app.App, cfg clientv3.Config, endpoints []string) (health.Verdict, bool) {
+func splitSeenFromHere(ctx context.Context, a *cli.App, cfg clientv3.Config, endpoints []string) (health.Verdict, bool) {
 	if len(endpoints) < 2 && len(cfg.Endpoints) < 2 {
 		return health.Verdict{}, false
 	}
@@ -71,7 +71,7 @@ var splitFinding = finding{
 }
 
 // disagreeing returns two endpoints with the same cluster ID but different leaders or histories, or nil.
-func disagreeing(ctx context.Context, a *app.App, cfg clientv3.Config, endpoints []string) []string {
+func disagreeing(ctx context.Context, a *cli.App, cfg clientv3.Config, endpoints []string) []string {
 	responses := make([]*pb.StatusResponse, len(endpoints))
 	var requests sync.WaitGroup
 	for i, endpoint := range endpoints {

@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
@@ -56,10 +56,10 @@ func TestStatus_ComparesTheConfiguredEndpoints(t *testing.T) {
 		cfg := clientv3.Config{Endpoints: []string{first, serve(tt.other)}}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			a := &app.App{}
+			a := &cli.App{}
 			a.DialTimeout, a.CommandTimeout = timeout, timeout
 			members := []memberStatus{{Role: "leader", Endpoint: first}} // the first one does not list the other
-			if v := overrule(a, t.Context(), cfg, health.Verdict{ID: "healthy"}, members); v.ID != tt.want {
+			if v := overrule(t.Context(), a, cfg, health.Verdict{ID: "healthy"}, members); v.ID != tt.want {
 				t.Errorf("%+v", v)
 			}
 		})

@@ -13,7 +13,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/internal/cli"
 )
 
 // Clients on the machine of a member reach it without TLS, and the others with the cluster's own CA.
@@ -29,16 +29,16 @@ func TestOtherMembers_AreTrustedByTheClustersCA(t *testing.T) {
 	}
 	local := clientv3.Config{Endpoints: []string{"127.0.0.1:2379"}}
 
-	trusting := &app.App{Trusted: []string{ca}}
-	if hint, open := app.Probe(context.Background(), member.URL, trusting.Only(local, member.URL).TLS, timeout); !open {
+	trusting := &cli.App{Trusted: []string{ca}}
+	if hint, open := cli.Probe(context.Background(), member.URL, trusting.Only(local, member.URL).TLS, timeout); !open {
 		t.Error(hint)
 	}
 
-	reason := whyNoResponse(context.Background(), new(app.App), local, []string{member.URL}, context.DeadlineExceeded)
+	reason := whyNoResponse(context.Background(), new(cli.App), local, []string{member.URL}, context.DeadlineExceeded)
 	if !strings.Contains(reason, "unknown CA: add --cacert") {
 		t.Errorf("without the CA, the reason is %q", reason)
 	}
-	reason = whyNoResponse(context.Background(), new(app.App), local, []string{"http://127.0.0.1:1"}, context.DeadlineExceeded)
+	reason = whyNoResponse(context.Background(), new(cli.App), local, []string{"http://127.0.0.1:1"}, context.DeadlineExceeded)
 	if want := "Cannot connect to http://127.0.0.1:1: connection refused. Is the server running there?"; reason != want {
 		t.Errorf("the reason is %q, want %q", reason, want)
 	}

@@ -2,7 +2,6 @@ package diagnose
 
 import (
 	"archive/tar"
-	"bufio"
 	"bytes"
 	"cmp"
 	"compress/gzip"
@@ -23,24 +22,23 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
-func SupportBundleCommand(a *app.App) *cobra.Command {
+// SupportBundleCommand returns the command support-bundle.
+func SupportBundleCommand(a *cli.App) *cobra.Command {
 	var file string
 	var dirs *[]string
 	var keys bool
 	profile := 5 * time.Second
 	cmd := &cobra.Command{
-		Use:     "support-bundle",
-		Short:   "Collect what a bug report needs, without secrets",
-		GroupID: cli.GroupCluster,
+		Use:   "support-bundle",
+		Short: "Collect diagnostics for a bug report, without secrets",
 		Long: `Write a .tar.gz with the findings of "doctor", and the status, settings,
 metrics, traffic and last log lines of all members that respond. With
 --enable-pprof on the members, it contains profiles too.
@@ -83,7 +81,7 @@ tar -tzf bug.tar.gz                      # lists what it contains`,
 
 // bundle collects files. What cannot be collected is no error, but listed in missing.
 type bundle struct {
-	app     *app.App
+	app     *cli.App
 	keys    bool
 	profile time.Duration
 	now     time.Time
@@ -108,12 +106,16 @@ func (b *bundle) miss(what string, err error) {
 
 func (b *bundle) collect(cmd *cobra.Command, dirs []string) error {
 	a := b.app
-	d, err := diagnose(a, cmd, dirs)
+	cfg, err := a.Config(cmd)
+	if err != nil {
+		return err
+	}
+	d, err := diagnose(a, cmd, cfg, dirs)
 	if err != nil {
 		return err
 	}
 	var text bytes.Buffer
-	p := &printer.Printer{Writer: bufio.NewWriter(&text)}
+	p := printer.New(&text)
 	d.write(p, style{width: 80})
 	if err := p.Flush(); err != nil {
 		return err
@@ -121,18 +123,12 @@ func (b *bundle) collect(cmd *cobra.Command, dirs []string) error {
 	b.add("doctor.txt", "what is wrong, and what to do", text.Bytes())
 	b.add("client.txt", "this machine and program", machineFacts(b.now))
 
-	cfg, err := a.Config(cmd)
-	if err != nil {
-		return err
-	}
 	if d.Status == nil {
 		b.miss("everything about the members", errors.New("no member responds at "+strings.Join(cfg.Endpoints, ", ")))
 		return nil
 	}
-	return a.WithClientOf(cmd, cfg, func(ctx context.Context, _ *clientv3.Client) error {
-		api := a.APIClient(cfg)
-		defer api.Close()
-		token, err := api.Token(ctx, a.CommandTimeout)
+	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+		token, err := s.API.Token(ctx, a.CommandTimeout)
 		if err != nil {
 			return err
 		}
@@ -168,7 +164,7 @@ func (b *bundle) collect(cmd *cobra.Command, dirs []string) error {
 			ask.member(ctx, name, m.ID.String(), slices.Concat(m.ClientURLs, cfg.Endpoints))
 		}
 		return nil
-	})
+	}, cli.To(cfg), cli.NoDeadline, cli.Patience(diagnosisPatience))
 }
 
 // asker sends requests of one user.
@@ -182,10 +178,13 @@ func (k asker) get(ctx context.Context, endpoints []string, path string, query u
 	for _, endpoint := range endpoints {
 		cfg := k.app.Only(k.cfg, endpoint)
 		cfg.Token = k.tokenFor(endpoint)
-		api := k.app.APIClient(cfg)
+		var s *cli.Session
+		if s, err = k.app.Open(ctx, cfg, cli.Lazy); err != nil {
+			continue
+		}
 		var r apiclient.Response
-		r, err = api.Do(ctx, apiclient.Request{Path: path, Query: query, Timeout: k.app.CommandTimeout + k.profile})
-		api.Close()
+		r, err = s.API.Do(ctx, apiclient.Request{Path: path, Query: query, Timeout: k.app.CommandTimeout + k.profile})
+		s.Close()
 		if err == nil {
 			return r.Body, nil
 		}

@@ -18,16 +18,15 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/term"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/format/subject"
 )
@@ -66,12 +65,11 @@ var topColumns = map[string]func(topRow) float64{
 }
 
 // TopCommand returns the command top.
-func TopCommand(a *app.App) *cobra.Command {
+func TopCommand(a *cli.App) *cobra.Command {
 	var o topOptions
 	cmd := &cobra.Command{
-		Use:     "top",
-		Short:   "Show which users and prefixes use the cluster",
-		GroupID: cli.GroupCluster,
+		Use:   "top",
+		Short: "Show which users and prefixes use the cluster",
 		Long: `Show the usage of all members by user and by prefix. A client without a user is
 shown by its address, as are logins and the health checks of a proxy. Rates are
 averages over the past --interval and lag by up to a second; the command does
@@ -80,7 +78,7 @@ not wait. On a terminal, the tables refresh every second.
   IN, OUT   bytes of requests and responses
   WRITTEN   bytes of successful writes, which add to the history
   ACTIVE    average number of calls in progress
-  WAITING   those of them that wait for their turn
+  WAITING   average number of those calls that are throttled
   SIZE      bytes stored, including HISTORY, which a compaction can free
   SENDER    the client that sends the most to the prefix
 
@@ -90,12 +88,13 @@ authentication, the command requires the role system:monitor.`,
 {{program}} top
 {{program}} top --by prefix --sort history
 {{program}} top --interval 1m -w json`,
-		Args: app.AtMost(0),
+		Args: cli.AtMost(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := cmp.Or(a.NoTable(), o.check()); err != nil {
 				return err
 			}
-			return a.CallAPI(cmd, func(ctx context.Context, _ *clientv3.Client, get app.APIGetter) error {
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				get := s.Getter(ctx)
 				top, err := o.read(get)
 				if err != nil {
 					return err
@@ -106,7 +105,7 @@ authentication, the command requires the role system:monitor.`,
 					return o.refresh(ctx, out, get, top)
 				}
 				return a.Print(cmd, printer.Output{JSON: top, Simple: func(p *printer.Printer) { o.write(p, top) }})
-			})
+			}, cli.Needs(rights.Monitor), cli.NoDeadline)
 		},
 	}
 	flags := cmd.Flags()
@@ -134,7 +133,7 @@ func (o topOptions) check() error {
 }
 
 // read returns the rows that the options select, in their order.
-func (o topOptions) read(get app.APIGetter) (apiclient.Top, error) {
+func (o topOptions) read(get apiclient.Getter) (apiclient.Top, error) {
 	top, err := get.Top(int(o.interval/time.Second), topRowsMax)
 	if isNotFound(err) {
 		return top, &exit.Failure{
@@ -166,7 +165,7 @@ func firstRows[T any](o topOptions, table string, rows []T, columns func(T) topR
 }
 
 // refresh redraws a terminal until ctx ends. After a failed request it shows the error, and tries again.
-func (o topOptions) refresh(ctx context.Context, out *os.File, get app.APIGetter, top apiclient.Top) error {
+func (o topOptions) refresh(ctx context.Context, out *os.File, get apiclient.Getter, top apiclient.Top) error {
 	const (
 		enter = "\x1b[?1049h\x1b[?7l" // the alternate screen, without line wrapping
 		leave = "\x1b[?7h\x1b[?1049l"
@@ -177,7 +176,7 @@ func (o topOptions) refresh(ctx context.Context, out *os.File, get app.APIGetter
 		_, height, _ := term.GetSize(int(out.Fd()))
 		var text bytes.Buffer
 		if err != nil {
-			fmt.Fprintf(&text, "Error: %s\nRetrying.\n", cli.Cell(err.Error()))
+			fmt.Fprintf(&text, "Error: %s\nRetrying.\n", printer.Cell(err.Error()))
 		} else {
 			o.write(&text, fitted(top, cmp.Or(height, 24)))
 		}
@@ -216,7 +215,7 @@ func (o topOptions) write(out io.Writer, top apiclient.Top) {
 	}
 	fmt.Fprintln(out, ".")
 	for _, note := range top.Notes {
-		fmt.Fprintln(out, cli.Cell(note))
+		fmt.Fprintln(out, printer.Cell(note))
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	defer w.Flush()
@@ -249,7 +248,7 @@ func showName(name string) string {
 	if name == "" {
 		return ""
 	}
-	return printer.Shorten(cli.Cell(name), 40)
+	return printer.Shorten(printer.Cell(name), 40)
 }
 
 // showPrefix returns the name of a row: that of a queue or service, or else its prefix.

@@ -9,10 +9,8 @@ import (
 	"strings"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
@@ -31,13 +29,9 @@ const usageTimeout = 3 * time.Second
 
 // usageFindings returns the findings that name users and prefixes. There are none if the member has an older
 // version, or if the user of the command lacks the role system:monitor.
-func usageFindings(ctx context.Context, a *app.App, cfg clientv3.Config) []finding {
-	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
-	defer cancel()
-	api := a.APIClient(cfg)
-	defer api.Close()
+func usageFindings(ctx context.Context, s *cli.Session) []finding {
 	top, err := apiclient.Getter(func(path string, query url.Values, into any) (json.RawMessage, error) {
-		return app.CallJSON(ctx, api, apiclient.Request{Path: path, Query: query, Timeout: usageTimeout}, into)
+		return s.Request(ctx, apiclient.Request{Path: path, Query: query, Timeout: usageTimeout}, into)
 	}).Top(60, topRowsMax)
 	if err != nil {
 		return nil

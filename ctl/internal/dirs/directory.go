@@ -2,11 +2,7 @@
 package dirs
 
 import (
-	"bytes"
 	"context"
-	"encoding/base64"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -15,131 +11,16 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 )
 
 // The commands in this file treat keys as files in directories, through the v2
 // API.
-
-// node is a file or directory in a response of the v2 API.
-type node struct {
-	Key           string `json:"key"`
-	Value         string `json:"value"`
-	Dir           bool   `json:"dir"`
-	TTL           int64  `json:"ttl"` // remaining seconds; 0: none
-	ModifiedIndex uint64 `json:"modifiedIndex"`
-	CreatedIndex  uint64 `json:"createdIndex"`
-	Nodes         []node `json:"nodes"`
-}
-
-// name returns the last part of the key, with a slash for a directory.
-func (n node) name() string {
-	name := n.Key[strings.LastIndexByte(n.Key, '/')+1:]
-	if n.Dir {
-		name += "/"
-	}
-	return name
-}
-
-// path returns the key, with a slash for a directory.
-func (n node) path() string {
-	if n.Dir {
-		return strings.TrimSuffix(n.Key, "/") + "/"
-	}
-	return n.Key
-}
-
-// Refusal is an error of the v2 API.
-type Refusal struct {
-	Code    int    `json:"errorCode"`
-	Message string `json:"message"`
-	Cause   string `json:"cause"`
-	Index   uint64 `json:"index"`
-}
-
-func (r *Refusal) Error() string { return fmt.Sprintf("%s: %s", r.Message, r.Cause) }
-
-const (
-	keyNotFound       = 100
-	notAFile          = 102
-	directoryNotEmpty = 108
-	unauthorized      = 110
-)
-
-// requestDirectory sends a request to the v2 API. It returns the node in the response,
-// and the whole response.
-func requestDirectory(a *app.App, cmd *cobra.Command, method, key string, query, form url.Values) (node, json.RawMessage, error) {
-	cfg, err := a.Config(cmd)
-	if err != nil {
-		return node{}, nil, err
-	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), a.CommandTimeout)
-	defer cancel()
-	var response struct {
-		Node node `json:"node"`
-	}
-	body, err := requestKeys(ctx, a, cfg, method, key, query, form)
-	if err == nil {
-		err = json.Unmarshal(body, &response)
-	}
-	if err != nil {
-		return node{}, nil, explainKeys(cmd.Context(), a, cfg, err)
-	}
-	return response.Node, bytes.TrimSpace(body), nil
-}
-
-// requestKeys sends a request for a key to the v2 API.
-func requestKeys(ctx context.Context, a *app.App, cfg clientv3.Config, method, key string, query, form url.Values) ([]byte, error) {
-	q := app.HTTPRequest{Method: method, Path: "/v2/keys" + key, Query: query, Header: http.Header{}, Body: form.Encode()}
-	q.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	if cfg.Token != "" {
-		q.Header.Set("Authorization", "Bearer "+cfg.Token)
-	} else if cfg.Username != "" {
-		q.Header.Set("Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(cfg.Username+":"+cfg.Password)))
-	}
-	code, body, err := a.SendHTTP(ctx, cfg, q)
-	if err != nil || code < http.StatusBadRequest {
-		return body, err
-	}
-	refused := &Refusal{}
-	if err := json.Unmarshal(body, refused); err != nil || refused.Code == 0 {
-		return nil, &exit.Failure{
-			Code: exit.Error,
-			Err:  fmt.Errorf("the server responds to /v2/keys with %d %s", code, http.StatusText(code)),
-			Hint: "Directories require the v2 API: start the server with --enable-v2.",
-		}
-	}
-	return nil, refused
-}
-
-func explainKeys(ctx context.Context, a *app.App, cfg clientv3.Config, err error) error {
-	var refused *Refusal
-	switch {
-	case errors.As(err, &refused):
-		f := &exit.Failure{Code: exit.Error, Err: refused}
-		switch refused.Code {
-		case keyNotFound:
-			f.Code = exit.NotFound
-		case unauthorized:
-			f.Code = exit.Permission
-			f.Hint = "Log in with --user as a user with the permission for this path."
-		case notAFile, directoryNotEmpty:
-			f.Hint = "This is a directory. To remove it: rm --dir if it is empty, rm --recursive otherwise."
-		}
-		return f
-	case exit.IsFailure(err):
-		return err
-	case ctx.Err() != nil:
-		return &exit.Failure{Code: exit.Interrupted, Err: ctx.Err()}
-	}
-	return a.ExplainNoResponse(ctx, cfg, &exit.Failure{Code: exit.Error, Err: err})
-}
 
 // Absolute returns the path in args with a leading slash, by default "/".
 func Absolute(args []string) string {
@@ -149,13 +30,13 @@ func Absolute(args []string) string {
 	return path.Clean("/" + args[0])
 }
 
-func LsCommand(a *app.App) *cobra.Command {
+// LsCommand returns the command ls.
+func LsCommand(a *cli.App) *cobra.Command {
 	var recursive, long bool
 	cmd := &cobra.Command{
-		Use:     "ls [path]",
-		Short:   "List a directory",
-		GroupID: cli.GroupDirectories,
-		Args:    app.AtMost(1),
+		Use:   "ls [path]",
+		Short: "List a directory",
+		Args:  cli.AtMost(1),
 		Long: `List the paths in a directory. Directories end with a slash.
 
 Every key is a file: the key /config/app/colour is the file colour in the
@@ -165,21 +46,15 @@ but can be read.`,
 {{program}} ls
 {{program}} ls -r /config        # with all subdirectories
 {{program}} ls -l /services      # with modified index, remaining seconds and size`,
+		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			query := url.Values{"sorted": {"true"}, "quorum": {"true"}}
-			if recursive {
-				query.Set("recursive", "true")
-			}
-			n, raw, err := requestDirectory(a, cmd, http.MethodGet, Absolute(args), query, nil)
-			if err != nil {
-				return err
-			}
-			return a.Print(cmd, printer.Output{
-				JSON:   raw,
-				Simple: func(p *printer.Printer) { list(p, n, long) },
-				Table: func() ([]string, [][]string) {
-					return []string{"path", "modified index", "ttl", "size"}, listed(n, nil)
-				},
+			return show(a, cmd, args, recursive, func(n node) printer.Output {
+				return printer.Output{
+					Simple: func(p *printer.Printer) { list(p, n, long) },
+					Table: func() ([]string, [][]string) {
+						return []string{"path", "modified index", "ttl", "size"}, listed(n, nil)
+					},
+				}
 			})
 		},
 	}
@@ -213,36 +88,35 @@ func listed(n node, rows [][]string) [][]string {
 func list(p *printer.Printer, n node, long bool) {
 	for _, row := range listed(n, nil) {
 		if long {
-			p.Linef("%10s %6s %8s  %s", row[1], row[2], row[3], row[0])
+			p.Row("%10s %6s %8s  %s", row[1], row[2], row[3], row[0])
 		} else {
 			p.Linef("%s", row[0])
 		}
 	}
 }
 
-func TreeCommand(a *app.App) *cobra.Command {
+// TreeCommand returns the command tree.
+func TreeCommand(a *cli.App) *cobra.Command {
 	var values bool
 	cmd := &cobra.Command{
-		Use:     "tree [path]",
-		Short:   "Print a directory as a tree",
-		GroupID: cli.GroupDirectories,
-		Args:    app.AtMost(1),
+		Use:   "tree [path]",
+		Short: "Print a directory as a tree",
+		Args:  cli.AtMost(1),
 		Example: `
 {{program}} tree
 {{program}} tree --values /config     # with the values of the files`,
+		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			n, raw, err := requestDirectory(a, cmd, http.MethodGet, Absolute(args), url.Values{"recursive": {"true"}, "sorted": {"true"}, "quorum": {"true"}}, nil)
-			if err != nil {
-				return err
-			}
-			return a.Print(cmd, printer.Output{JSON: raw, Simple: func(p *printer.Printer) {
-				p.Linef("%s", Absolute(args))
-				directories, files := tree(p, n.Nodes, "", values)
-				p.Linef("\n%s, %s", printer.Plural(directories, "directory", "directories"), printer.Plural(files, "file", "files"))
-				if directories+files == 0 && Absolute(args) == "/" {
-					fmt.Fprintf(cmd.ErrOrStderr(), "Only keys that begin with / are in directories. For all: %s get --prefix \"\"\n", a.Called)
-				}
-			}})
+			return show(a, cmd, args, true, func(n node) printer.Output {
+				return printer.Output{Simple: func(p *printer.Printer) {
+					p.Linef("%s", Absolute(args))
+					directories, files := tree(p, n.Nodes, "", values)
+					p.Linef("\n%s, %s", printer.Plural(directories, "directory", "directories"), printer.Plural(files, "file", "files"))
+					if directories+files == 0 && Absolute(args) == "/" {
+						fmt.Fprintf(cmd.ErrOrStderr(), "Only keys that begin with / are in directories. For all: %s get --prefix \"\"\n", a.Called)
+					}
+				}}
+			})
 		},
 	}
 	cmd.Flags().BoolVar(&values, "values", false, "print the values of the files")
@@ -261,26 +135,26 @@ func tree(p *printer.Printer, nodes []node, indent string, values bool) (directo
 			if values {
 				value = fmt.Sprintf(" = %q", n.Value)
 			}
-			p.Linef("%s%s%s%s", indent, branch, n.name(), value)
+			p.Linef("%s%s%s%s", indent, branch, printer.Escape(n.name()), value)
 			continue
 		}
 		directories++
-		p.Linef("%s%s%s", indent, branch, n.name())
+		p.Linef("%s%s%s", indent, branch, printer.Escape(n.name()))
 		d, f := tree(p, n.Nodes, indent+below, values)
 		directories, files = directories+d, files+f
 	}
 	return directories, files
 }
 
-func MkCommand(a *app.App) *cobra.Command {
+// MkCommand returns the command mk.
+func MkCommand(a *cli.App) *cobra.Command {
 	var (
 		directory, inOrder bool
 		ttl                int64
 	)
 	cmd := &cobra.Command{
-		Use:     "mk <path> [value]",
-		Short:   "Create a file or a directory",
-		GroupID: cli.GroupDirectories,
+		Use:   "mk <path> [value]",
+		Short: "Create a file or a directory",
 		Long: `Create a file or, if the path ends with a slash, a directory, with its parent
 directories, and print its path. It is an error if it exists: of several clients
 that create the same file, one succeeds.`,
@@ -290,6 +164,8 @@ that create the same file, one succeeds.`,
 {{program}} mk --ttl=30 /services/web/n1 10.0.0.1:80   # for 30 seconds
 {{program}} mk --in-order /queue "resize 1.jpg"        # with a name that sorts after all others in /queue
 {{program}} mk /config/app/settings < settings.yaml`,
+		SuggestFor:        []string{"mkdir", "setdir", "updatedir"},
+		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || len(args) > 2 {
 				return exit.BadArgsf("mk takes a path and a value")
@@ -320,11 +196,17 @@ that create the same file, one succeeds.`,
 			if inOrder {
 				method, query = http.MethodPost, nil
 			}
-			n, raw, err := requestDirectory(a, cmd, method, Absolute(args), query, form)
-			if err != nil {
-				return err
+			needs := []rights.Need{rights.Write(rights.Key(Absolute(args)))}
+			if directory || inOrder {
+				needs = append(needs, rights.Write(rights.Prefix(below(Absolute(args)))))
 			}
-			return a.Print(cmd, printer.Output{JSON: raw, Simple: func(p *printer.Printer) { p.Linef("%s", n.path()) }})
+			return connect(a, cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := send(ctx, s, method, Absolute(args), query, form)
+				if err != nil {
+					return err
+				}
+				return a.Print(cmd, changeOutput(r))
+			}, needs...)
 		},
 	}
 	cmd.Flags().BoolVar(&directory, "dir", false, "create a directory even if the path does not end with a slash")
@@ -333,16 +215,18 @@ that create the same file, one succeeds.`,
 	return cmd
 }
 
-func RmCommand(a *app.App) *cobra.Command {
+// RmCommand returns the command rm.
+func RmCommand(a *cli.App) *cobra.Command {
 	var directory, recursive, force bool
 	cmd := &cobra.Command{
-		Use:     "rm <path>",
-		Short:   "Remove a file or a directory",
-		GroupID: cli.GroupDirectories,
+		Use:   "rm <path>",
+		Short: "Remove a file or a directory",
 		Example: `
 {{program}} rm /config/app/colour
 {{program}} rm --dir /services/web     # an empty directory
 {{program}} rm -r /services            # a directory with its content`,
+		SuggestFor:        []string{"rmdir"},
+		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
 				return exit.BadArgsf("rm takes one path")
@@ -354,18 +238,28 @@ func RmCommand(a *app.App) *cobra.Command {
 			if directory {
 				query.Set("dir", "true")
 			}
-			n, raw, err := requestDirectory(a, cmd, http.MethodDelete, Absolute(args), query, nil)
-			if refused := (*Refusal)(nil); force && errors.As(err, &refused) && refused.Code == keyNotFound {
-				return nil
+			needs := []rights.Need{rights.Write(rights.Key(Absolute(args)))}
+			if directory || recursive {
+				needs = append(needs, rights.Write(rights.Prefix(below(Absolute(args)))))
 			}
-			if err != nil {
-				return err
-			}
-			return a.Print(cmd, printer.Output{JSON: raw, Simple: func(p *printer.Printer) { p.Linef("%s", n.path()) }})
+			return connect(a, cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := send(ctx, s, http.MethodDelete, Absolute(args), query, nil)
+				if force && isRefusal(err, keyNotFound) {
+					return nil
+				}
+				if err != nil {
+					return err
+				}
+				return a.Print(cmd, changeOutput(r))
+			}, needs...)
 		},
 	}
 	cmd.Flags().BoolVarP(&recursive, "recursive", "r", false, "remove a directory with its content")
 	cmd.Flags().BoolVar(&directory, "dir", false, "remove an empty directory")
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "do not fail if the path does not exist")
-	return cmd
+	return a.Confirm(cmd, cli.About("Remove %q with all its content?").If(&recursive))
+}
+
+func changeOutput(r response) printer.Output {
+	return printer.Output{JSON: r.raw, Simple: func(p *printer.Printer) { p.Linef("%s", r.Node.path()) }}
 }

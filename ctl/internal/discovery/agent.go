@@ -20,8 +20,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/ctl/internal/check"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/lock"
 	"github.com/kvorum/kvorum/internal/client/services"
@@ -200,7 +201,8 @@ func (a *agent) beat(ctx context.Context) {
 		case registered:
 			line = "the heartbeat was rejected; retrying: " + err.Error()
 		default:
-			a.rejected <- needsPermission(err, "readwrite", r.Service, slices.Sorted(maps.Keys(r.Also))...)
+			a.session.Need(needs(r)...)
+			a.rejected <- err
 			return
 		}
 		if result.Replaced != "" {
@@ -232,6 +234,15 @@ func (a *agent) setStatus(status services.Status) {
 	}
 	a.mu.status, a.mu.offered = status, false
 	notify(a.reelect)
+}
+
+// needs returns the permissions for the heartbeats of a registration whose address is complete.
+func needs(r services.Registration) []rights.Need {
+	all := []rights.Need{rights.Write(rights.Service(r.Service))}
+	for _, key := range slices.Sorted(maps.Keys(r.Also)) {
+		all = append(all, rights.Write(rights.Key(key)))
+	}
+	return all
 }
 
 // permanent reports whether retrying cannot help.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/check"
 	"github.com/kvorum/kvorum/ctl/internal/child"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
@@ -38,19 +38,19 @@ type registerFlags struct {
 	drainWait, stopTimeout time.Duration
 }
 
-func registerCommand(env cli.Env) *cobra.Command {
+// RegisterCommand returns the command register.
+func RegisterCommand(a *cli.App) *cobra.Command {
 	var f registerFlags
 	cmd := &cobra.Command{
-		Use:     "register <service> [[host]:port] [-- command...]",
-		Short:   "Register an instance of a service while its checks pass, and optionally run it",
-		GroupID: Group.ID,
+		Use:   "register <service> [[host]:port] [-- command...]",
+		Short: "Register a service instance, check its health, and optionally run it",
 		Long: `Register an instance of a service, check it, and send heartbeats until interrupted. The instance gets
 traffic while all checks pass. Without a check, its address must accept TCP connections. Without a
 host, the address is the one from which this machine reaches the members.
 
 With a command, run it, and exit with its exit code. On SIGTERM, take the instance out of traffic,
-wait for --drain-wait, and only then pass the signal on; a second signal ends the wait. Other signals
-are passed on at once. An outage of the cluster never stops the command.
+wait for --drain-wait, and only then forward the signal; a second signal ends the wait. Other signals
+are forwarded immediately. An outage of the cluster never stops the command.
 
 If another running process uses the same ID, both log that. The first keeps the instance, and the
 second waits until the first stops.
@@ -66,12 +66,9 @@ An instance without an address reports that a machine or a job is alive, and its
 			if err := f.parse(cmd, args); err != nil {
 				return err
 			}
-			s, release, err := env.Dial(cmd)
-			if err != nil {
-				return err
-			}
-			defer release()
-			return f.run(cmd, s)
+			return a.Connect(cmd, func(_ context.Context, s *cli.Session) error {
+				return f.run(cmd, s)
+			}, cli.Lazy, cli.NoDeadline)
 		},
 	}
 	r, flags := &f.registration, cmd.Flags()
@@ -103,7 +100,7 @@ An instance without an address reports that a machine or a job is alive, and its
 	flags.IntVar(&f.monitor.FailAfter, "fail-after", 2, "consecutive failures that take the instance out of traffic")
 	flags.IntVar(&f.monitor.PassAfter, "pass-after", 2, "consecutive successes that give it traffic")
 	flags.DurationVar(&f.drainWait, "drain-wait", services.DNSTTL+2*time.Second,
-		"time between leaving traffic and stopping the command")
+		"time between removing the instance from traffic and stopping the command")
 	flags.DurationVar(&f.stopTimeout, "stop-timeout", 30*time.Second, "time after which a stopping command is killed")
 	return cmd
 }

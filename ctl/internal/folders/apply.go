@@ -1,7 +1,6 @@
 package folders
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -16,13 +15,14 @@ import (
 	"github.com/spf13/pflag"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
 	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
@@ -31,19 +31,20 @@ import (
 const shownMax = 100
 
 type applyFlags struct {
-	source                            string
-	input                             sourceFlags
-	prune, force, dryRun, exitCode, y bool
-	trim, full, allKeys, skipTTL      bool
-	wait                              time.Duration
+	source                         string
+	input                          sourceFlags
+	prune, force, dryRun, exitCode bool
+	trim, full, allKeys, skipTTL   bool
+	wait                           time.Duration
+	confirmation                   cli.Confirmation
 }
 
-func ApplyCommand(a *app.App) *cobra.Command {
-	var flags applyFlags
+// ApplyCommand returns the command apply.
+func ApplyCommand(a *cli.App) *cobra.Command {
+	flags := applyFlags{confirmation: cli.Confirmation{InScripts: true}}
 	cmd := &cobra.Command{
-		Use:     "apply <directory|file|-> <folder>",
-		Short:   "Update a folder of keys to match a document or a directory of files",
-		GroupID: cli.GroupFolders,
+		Use:   "apply <directory|file|-> <folder>",
+		Short: "Update a folder of keys from a document or a directory of files",
 		Long: `Compare the keys of a folder with a document or a directory of files, show
 the difference, and write it: at one revision, unless it exceeds the limits of a transaction.
 
@@ -57,7 +58,7 @@ store since then, nothing is written without --force.`,
 {{program}} export /config/ config.yaml && vi config.yaml
 {{program}} apply config.yaml /config/
 {{program}} apply config /config/ --prune --dry-run --exit-code   # for CI: 8 if there is a difference`,
-		Args: app.Between(1, 2, "a file or directory, and a folder"),
+		Args: cli.Between(1, 2, "a file or directory, and a folder"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			source, target := "-", args[len(args)-1]
 			if len(args) == 2 {
@@ -79,29 +80,30 @@ store since then, nothing is written without --force.`,
 			if err != nil {
 				return err
 			}
-			return a.CallAPI(cmd, func(ctx context.Context, c *clientv3.Client, get app.APIGetter) error {
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				get := s.Getter(ctx)
 				waits := flags.wait != 0 && !flags.dryRun
 				if waits {
-					if err := checkReports(ctx, a, c); err != nil {
+					if err := checkReports(ctx, a, s.Client); err != nil {
 						return err
 					}
 				}
-				revision, err := apply(ctx, a, cmd, c, get, want, FolderPrefix(target), flags)
+				revision, err := apply(ctx, a, cmd, s.Client, get, want, FolderPrefix(target), flags)
 				if err != nil || !waits {
 					return err
 				}
-				return awaitMachines(ctx, a, cmd, c, FolderPrefix(target), revision, flags.wait)
-			})
+				return awaitMachines(ctx, a, cmd, s.Client, FolderPrefix(target), revision, flags.wait)
+			}, cli.Needs(flags.needs(FolderPrefix(target))...), cli.NoDeadline)
 		},
 	}
 	fs := cmd.Flags()
 	flags.input.register(cmd)
 	fs.BoolVar(&flags.prune, "prune", false, "delete the keys that the document does not have")
-	fs.BoolVar(&flags.allKeys, "all-keys", false, `with --prune: permit the folder "", which is every key of the store`)
+	fs.BoolVar(&flags.allKeys, "all-keys", false, `with --prune: allow the folder "", which is every key of the store`)
 	fs.BoolVar(&flags.force, "force", false, "write even if keys were changed in the store since the export")
 	fs.BoolVar(&flags.dryRun, "dry-run", false, "show the difference, and change nothing")
 	fs.BoolVar(&flags.exitCode, "exit-code", false, "with --dry-run: exit with 8 if there is a difference")
-	fs.BoolVarP(&flags.y, "yes", "y", false, "do not prompt for confirmation")
+	flags.confirmation.Register(cmd)
 	fs.BoolVar(&flags.trim, "trim", false, "remove a trailing newline from each value, unless the stored value has one")
 	registerSkipTTL(fs, &flags.skipTTL)
 	fs.BoolVar(&flags.full, "full", false, "show all differences, not only the first hundred")
@@ -113,9 +115,21 @@ store since then, nothing is written without --force.`,
 	return cmd
 }
 
+// needs returns the permissions for applying a document to the folder with a prefix.
+func (f applyFlags) needs(prefix string) []rights.Need {
+	if f.dryRun {
+		return []rights.Need{rights.Read(rights.Prefix(prefix))}
+	}
+	needs := []rights.Need{rights.Write(rights.Prefix(prefix))}
+	if f.wait != 0 {
+		needs = append(needs, rights.Read(rights.Service(machines.Service)))
+	}
+	return needs
+}
+
 // apply makes the keys with a prefix equal to a document, and returns the revision of its last write, if any.
 func apply(
-	ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, get app.APIGetter, doc folder.Document,
+	ctx context.Context, a *cli.App, cmd *cobra.Command, c *clientv3.Client, get apiclient.Getter, doc folder.Document,
 	prefix string, flags applyFlags,
 ) (revision int64, err error) {
 	now := readFolder(a, cmd, c, prefix, 0)
@@ -124,7 +138,7 @@ func apply(
 	}
 	target := plan.Target{Folder: now.folder(ctx), Revision: now.revision}
 	if doc.History != "" {
-		target.Lineage = app.LineageOf(ctx, c)
+		target.Lineage = cli.LineageOf(ctx, c)
 	}
 	target.KeysAt = func(revision int64) plan.Keys { return now.namesAt(ctx, revision) }
 	planned, err := plan.Apply(doc, target, plan.ApplyOptions{
@@ -136,7 +150,7 @@ func apply(
 	if err := checkSize(ctx, a, c, planned.Changes); err != nil { // before the difference is shown
 		return 0, err
 	}
-	p := &printer.Printer{Writer: bufio.NewWriter(cmd.OutOrStdout())}
+	p := printer.New(cmd.OutOrStdout())
 	defer p.Finish(&err)
 	flags.show(cmd, p, planned, prefix)
 	if len(planned.Changes) == 0 {
@@ -146,7 +160,7 @@ func apply(
 	if stale := planned.Conflicts(plan.Stale); len(stale) > 0 && !flags.force {
 		return 0, staleError(stale, prefix, planned.Base)
 	}
-	ask := !flags.y && tty.TerminalInput(cmd) != nil
+	ask := flags.confirmation.Asks(cmd)
 	if (flags.dryRun || ask) && !fits(ctx, a, c, planned.Changes) {
 		if err := checkQuotas(get, planned.Changes); err != nil {
 			return 0, err
@@ -155,7 +169,8 @@ func apply(
 	}
 	what := describeChanges(planned.Changes) + " " + below(prefix)
 	if flags.dryRun {
-		if p.Linef("This would %s.", what); flags.exitCode {
+		p.Linef("This would %s.", what)
+		if flags.exitCode {
 			return 0, &exit.Failure{Code: exit.Differs}
 		}
 		return 0, nil
@@ -163,12 +178,9 @@ func apply(
 	if err := p.Flush(); err != nil {
 		return 0, &exit.Failure{Code: exit.IO, Err: err}
 	}
-	if ask {
-		if err := tty.Confirm(cmd, strings.ToUpper(what[:1])+what[1:]+"?"); err != nil {
-			return 0, err
-		}
+	if err := flags.confirmation.Ask(cmd, strings.ToUpper(what[:1])+what[1:]+"?"); err != nil {
+		return 0, err
 	}
-
 	err = planned.ReplaceLeases(func(id, ttl int64) (int64, error) { return resolveLease(ctx, a, c, id, ttl) })
 	if err != nil {
 		return 0, err

@@ -5,20 +5,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/plan"
+	"github.com/kvorum/kvorum/internal/format/responselimit"
 )
 
 // committed is the result of changes.
@@ -37,7 +38,7 @@ var errChanged = errors.New("a key was changed concurrently")
 // commit makes changes in one transaction, or in as few as the limits of the cluster permit. If a key has
 // changed since it was read, it is skipped, or commit ends. After an error, the first changes have been made.
 func commit(
-	ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, get app.APIGetter, all []plan.Change,
+	ctx context.Context, a *cli.App, cmd *cobra.Command, c *clientv3.Client, get apiclient.Getter, all []plan.Change,
 	skip bool,
 ) (done committed, err error) {
 	if err := checkQuotas(get, all); err != nil {
@@ -81,8 +82,8 @@ func commit(
 const sendBytesDefault = 2 << 20
 
 // clientLimits returns the limits of a transaction with at most a number of changes.
-func clientLimits(a *app.App, changes int) plan.Limits {
-	return plan.Limits{Changes: changes, Bytes: max(app.StepBytesMax, a.MaxRequestBytes)}
+func clientLimits(a *cli.App, changes int) plan.Limits {
+	return plan.Limits{Changes: changes, Bytes: max(cli.StepBytesMax, a.MaxRequestBytes)}
 }
 
 func (d *committed) add(part []plan.Change, revision int64) {
@@ -100,7 +101,7 @@ func (d *committed) add(part []plan.Change, revision int64) {
 	d.last = revision
 }
 
-func commitStep(ctx context.Context, a *app.App, c *clientv3.Client, part []plan.Change) (revision int64, err error) {
+func commitStep(ctx context.Context, a *cli.App, c *clientv3.Client, part []plan.Change) (revision int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 	defer cancel()
 	r, err := clientv3.RetryKVClient(c).Txn(ctx, plan.Txn(part),
@@ -117,8 +118,7 @@ func commitStep(ctx context.Context, a *app.App, c *clientv3.Client, part []plan
 // tooLarge reports whether a transaction exceeds a limit, so that a part of it may succeed.
 func tooLarge(err error) bool {
 	return errors.Is(err, rpctypes.ErrTooManyOps) || errors.Is(err, rpctypes.ErrRequestTooLarge) ||
-		err != nil && (strings.Contains(err.Error(), "compares or reads too many keys") ||
-			status.Code(err) == codes.ResourceExhausted && strings.Contains(err.Error(), "larger than max"))
+		coord.Is(err, fault.TxnTooCostly) || responselimit.MessageTooLarge(err)
 }
 
 // report prints what was done: "Changed 3 keys below /config/ at revision 57."

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/ctl/internal/app"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
@@ -31,7 +31,7 @@ func TestRestoreKeys_LeavesKeysThatChangeMeanwhile(t *testing.T) {
 		all = append(all, plan.Change{Key: name, Value: []byte("old"), Revision: int64(2 + i)})
 	}
 	put("b", "newer")
-	a := new(app.App)
+	a := new(cli.App)
 	a.CommandTimeout = time.Minute
 	done, err := commit(t.Context(), a, nil, c, nil, all, true)
 	if err != nil || done.written != 2 || !slices.Equal(done.skipped, []string{"b"}) {

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/internal/client/plan"
@@ -20,7 +20,7 @@ import (
 
 // compareFolders prints how two folders differ. Unless revisions are given, both are read at the same one.
 func compareFolders(
-	ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, p *printer.Printer,
+	ctx context.Context, a *cli.App, cmd *cobra.Command, c *clientv3.Client, p *printer.Printer,
 	prefixes []string, revisions [2]int64, keysOnly bool,
 ) (differ bool, err error) {
 	left, right := readFolder(a, cmd, c, prefixes[0], revisions[0]), readFolder(a, cmd, c, prefixes[1], revisions[1])

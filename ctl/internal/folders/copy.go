@@ -1,7 +1,6 @@
 package folders
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -13,11 +12,12 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/internal/client/plan"
 )
@@ -27,7 +27,7 @@ type copyFlags struct {
 	force, dryRun bool
 	skipTTL       bool // only mv
 	dest          string
-	to            app.Globals
+	to            cli.Globals
 }
 
 func (f *copyFlags) register(fs *pflag.FlagSet) {
@@ -37,12 +37,13 @@ func (f *copyFlags) register(fs *pflag.FlagSet) {
 	f.to.RegisterDestination(fs)
 }
 
-func CopyCommand(a *app.App) *cobra.Command {
+// CopyCommand returns the command cp.
+func CopyCommand(a *cli.App) *cobra.Command {
 	var flags copyFlags
 	cmd := &cobra.Command{
-		Use:     "cp <key|folder/> <key|folder/>",
-		Short:   "Copy a key, or a folder of keys",
-		GroupID: cli.GroupFolders,
+		Use:        "cp <key|folder/> <key|folder/>",
+		Short:      "Copy a key, or a folder of keys",
+		SuggestFor: []string{"copy"},
 		Long: `Copy a key or, if the names end with a slash, all keys of a folder. The copies appear at one
 revision, unless they exceed the limits of a transaction. Keys that exist with different values are
 not replaced without --force. Leases are not copied, so the copies do not expire.`,
@@ -50,19 +51,20 @@ not replaced without --force. Leases are not copied, so the copies do not expire
 {{program}} cp /config/colour /config/colour-old
 {{program}} cp /config/ /config-old/
 {{program}} cp /config/ /config/ --dest 10.0.0.9:2379      # to another cluster`,
-		Args: app.Between(2, 2, "a key or folder, and its new name"),
+		Args: cli.Between(2, 2, "a key or folder, and its new name"),
 		RunE: func(cmd *cobra.Command, args []string) error { return copyKeys(a, cmd, args[0], args[1], flags, false) },
 	}
 	flags.register(cmd.Flags())
 	return cmd
 }
 
-func MoveCommand(a *app.App) *cobra.Command {
+// MoveCommand returns the command mv.
+func MoveCommand(a *cli.App) *cobra.Command {
 	var flags copyFlags
 	cmd := &cobra.Command{
-		Use:     "mv <key|folder/> <key|folder/>",
-		Short:   "Rename a key, or a folder of keys",
-		GroupID: cli.GroupFolders,
+		Use:        "mv <key|folder/> <key|folder/>",
+		Short:      "Rename a key, or a folder of keys",
+		SuggestFor: []string{"move", "rename"},
 		Long: `Rename a key or, if the names end with a slash, all keys of a folder: at one revision, unless they
 exceed the limits of a transaction. Then all are copied before the first one is deleted. Keys keep
 their leases within a cluster, but lose a TTL of the v2 API. Keys that exist with different values are
@@ -70,7 +72,7 @@ not replaced without --force.`,
 		Example: `
 {{program}} mv /config/color /config/colour
 {{program}} mv /staging/ /production/ --dry-run`,
-		Args: app.Between(2, 2, "a key or folder, and its new name"),
+		Args: cli.Between(2, 2, "a key or folder, and its new name"),
 		RunE: func(cmd *cobra.Command, args []string) error { return copyKeys(a, cmd, args[0], args[1], flags, true) },
 	}
 	flags.register(cmd.Flags())
@@ -79,7 +81,7 @@ not replaced without --force.`,
 }
 
 // copyKeys copies a key or a folder, and with move deletes the original.
-func copyKeys(a *app.App, cmd *cobra.Command, from, to string, flags copyFlags, move bool) error {
+func copyKeys(a *cli.App, cmd *cobra.Command, from, to string, flags copyFlags, move bool) error {
 	isFolder := strings.HasSuffix(from, "/")
 	if isFolder != strings.HasSuffix(to, "/") {
 		return exit.BadArgsf("%s takes two keys, or two folders whose names end with a slash", cmd.Name())
@@ -95,17 +97,23 @@ func copyKeys(a *app.App, cmd *cobra.Command, from, to string, flags copyFlags, 
 			return err
 		}
 	}
-	return a.CallAPI(cmd, func(ctx context.Context, source *clientv3.Client, get app.APIGetter) error {
+	sourceNeed, destinationNeed := flags.needs(from, to, move)
+	needs := []rights.Need{sourceNeed}
+	if flags.dest == "" {
+		needs = append(needs, destinationNeed)
+	}
+	return a.Connect(cmd, func(ctx context.Context, source *cli.Session) error {
 		if flags.dest == "" {
-			return copyBetween(ctx, a, cmd, source, source, get, from, to, flags, move)
+			return copyBetween(ctx, a, cmd, source.Client, source.Client, source.Getter(ctx), from, to, flags, move)
 		}
 		cfg, err := a.Destination(cmd, flags.to, flags.dest)
 		if err != nil {
 			return err
 		}
-		return a.CallAPIOf(cmd, cfg, func(ctx context.Context, destination *clientv3.Client, get app.APIGetter) error {
+		return a.Connect(cmd, func(ctx context.Context, other *cli.Session) error {
+			destination := other.Client
 			if move { // it deletes the original, which may be the copy
-				same, err := sameCluster(ctx, a, source, destination)
+				same, err := sameCluster(ctx, a, source.Client, destination)
 				if err != nil {
 					return err
 				}
@@ -113,17 +121,32 @@ func copyKeys(a *app.App, cmd *cobra.Command, from, to string, flags copyFlags, 
 					if err := apart(); err != nil {
 						return err
 					}
-					destination = source
+					destination = source.Client
 				}
 			}
-			return copyBetween(ctx, a, cmd, source, destination, get, from, to, flags, move)
-		})
-	})
+			return copyBetween(ctx, a, cmd, source.Client, destination, other.Getter(ctx), from, to, flags, move)
+		}, cli.To(cfg), cli.NoDeadline, cli.Needs(destinationNeed))
+	}, cli.NoDeadline, cli.Needs(needs...))
+}
+
+// needs returns the permissions for the originals and for the copies.
+func (f copyFlags) needs(from, to string, move bool) (source, destination rights.Need) {
+	keys := rights.Key
+	if strings.HasSuffix(from, "/") {
+		keys = rights.Prefix
+	}
+	switch {
+	case f.dryRun:
+		return rights.Read(keys(from)), rights.Read(keys(to))
+	case move:
+		return rights.Write(keys(from)), rights.Write(keys(to))
+	}
+	return rights.Read(keys(from)), rights.Write(keys(to))
 }
 
 // sameCluster reports whether two clients are connected to one cluster. Equal IDs do not prove it, since those of two
 // clusters that were started with the same settings are equal. A new lease does: only one cluster has it.
-func sameCluster(ctx context.Context, a *app.App, one, other *clientv3.Client) (bool, error) {
+func sameCluster(ctx context.Context, a *cli.App, one, other *clientv3.Client) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 	defer cancel()
 	mine, err := one.MemberList(ctx, clientv3.WithSerializable())
@@ -148,7 +171,7 @@ func sameCluster(ctx context.Context, a *app.App, one, other *clientv3.Client) (
 
 // copyBetween is copyKeys for two clients, which may be the same. get belongs to the destination.
 func copyBetween(
-	ctx context.Context, a *app.App, cmd *cobra.Command, source, destination *clientv3.Client, get app.APIGetter,
+	ctx context.Context, a *cli.App, cmd *cobra.Command, source, destination *clientv3.Client, get apiclient.Getter,
 	from, to string, flags copyFlags, move bool,
 ) (err error) {
 	mode, verb := plan.Duplicate, "Copied"
@@ -169,14 +192,15 @@ func copyBetween(
 		return nothingToCopy(ctx, cmd, source, from, to)
 	}
 
-	p := &printer.Printer{Writer: bufio.NewWriter(cmd.OutOrStdout())}
+	p := printer.New(cmd.OutOrStdout())
 	defer p.Finish(&err)
 	if flags.dryRun {
 		for _, c := range planned.Changes[:keys] {
 			p.Linef("%s -> %s", folder.PrintableLine(from+c.Key[len(to):]), folder.PrintableLine(c.Key))
 		}
 	}
-	if showExpiring(p, planned.Expiring); keys == 0 {
+	showExpiring(p, planned.Expiring)
+	if keys == 0 {
 		return &exit.Failure{Code: exit.Error, Err: errors.New("nothing was moved: a key would lose its TTL")}
 	}
 	if err := checkReplaced(planned); err != nil && !flags.force {

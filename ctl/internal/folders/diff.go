@@ -1,7 +1,6 @@
 package folders
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,15 +9,14 @@ import (
 
 	"github.com/aymanbagabas/go-udiff"
 	"github.com/spf13/cobra"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/history"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/folder"
 )
@@ -43,20 +41,20 @@ func diff(p *printer.Printer, key string, from, to *apiclient.Version) {
 }
 
 // differsFromEmpty reports whether the history reaches back to the empty store.
-func differsFromEmpty(get app.APIGetter) bool {
+func differsFromEmpty(get apiclient.Getter) bool {
 	for _, err := range get.Diff("", 1, 1) {
 		return err == nil
 	}
 	return true
 }
 
-func DiffCommand(a *app.App) *cobra.Command {
+// DiffCommand returns the command diff.
+func DiffCommand(a *cli.App) *cobra.Command {
 	var from, to history.RevisionFlag
 	var keysOnly, exitCode bool
 	cmd := &cobra.Command{
-		Use:     "diff [prefix | folder folder]",
-		Short:   "Compare the keys with a prefix at two revisions or times, or two folders",
-		GroupID: cli.GroupKV,
+		Use:   "diff [prefix | folder folder]",
+		Short: "Compare the keys with a prefix at two revisions or times, or two folders",
 		Long: `Print which keys with a prefix differ between two revisions or times, and how, in the
 format of diff -u. With -w json, each key is one line.
 
@@ -66,7 +64,8 @@ With two folders, compare their keys by name. --from then applies to the first, 
 {{program}} diff /config/ --from 1200 --to 1250
 {{program}} diff /staging/ /prod/
 {{program}} diff --from 2026-12-22 --keys-only`,
-		Args: app.AtMost(2),
+		Args:              cli.AtMost(2),
+		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if len(args) == 2 && !(strings.HasSuffix(args[0], "/") && strings.HasSuffix(args[1], "/")) {
 				return exit.BadArgsf("diff takes one prefix, or two folders whose names end with a slash")
@@ -78,9 +77,14 @@ With two folders, compare their keys by name. --from then applies to the first, 
 			if len(args) > 0 {
 				prefix = args[0]
 			}
-			p := &printer.Printer{Writer: bufio.NewWriter(cmd.OutOrStdout())}
+			needs := []rights.Need{rights.Read(rights.Prefix(prefix))}
+			if len(args) == 2 {
+				needs = append(needs, rights.Read(rights.Prefix(args[1])))
+			}
+			p := printer.New(cmd.OutOrStdout())
 			defer p.Finish(&err)
-			return a.CallAPI(cmd, func(ctx context.Context, c *clientv3.Client, get app.APIGetter) error {
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				get := s.Getter(ctx)
 				first, err := from.Resolve(get)
 				if status.Code(err) == codes.OutOfRange && differsFromEmpty(get) {
 					first, err = 1, nil // the store is younger: it was empty then
@@ -94,7 +98,7 @@ With two folders, compare their keys by name. --from then applies to the first, 
 				}
 				var differ bool
 				if len(args) == 2 {
-					differ, err = compareFolders(ctx, a, cmd, c, p, args, [2]int64{first, last}, keysOnly)
+					differ, err = compareFolders(ctx, a, cmd, s.Client, p, args, [2]int64{first, last}, keysOnly)
 				} else {
 					differ, err = compareRevisions(a, p, get.Diff(prefix, first, last), keysOnly)
 				}
@@ -102,7 +106,7 @@ With two folders, compare their keys by name. --from then applies to the first, 
 					return &exit.Failure{Code: exit.Differs}
 				}
 				return err
-			})
+			}, cli.Needs(needs...), cli.NoDeadline)
 		},
 	}
 	from.Register(cmd.Flags(), "from", "state to compare with")
@@ -113,7 +117,7 @@ With two folders, compare their keys by name. --from then applies to the first, 
 }
 
 func compareRevisions(
-	a *app.App, p *printer.Printer, all iter.Seq2[apiclient.Difference, error], keysOnly bool,
+	a *cli.App, p *printer.Printer, all iter.Seq2[apiclient.Difference, error], keysOnly bool,
 ) (differ bool, err error) {
 	for d, err := range all {
 		switch {

@@ -10,12 +10,12 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/history"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/internal/client/lock"
 	"github.com/kvorum/kvorum/internal/client/plan"
@@ -24,7 +24,7 @@ import (
 var formatUsage = folder.Writable.WithDirectory().String() + " (default: by the file name)"
 
 // formatFor returns the format of a document or directory.
-func formatFor(a *app.App, path, given string) (folder.Format, error) {
+func formatFor(a *cli.App, path, given string) (folder.Format, error) {
 	switch format, known := folder.FormatOf(path); {
 	case given != "":
 		if f := folder.Format(given); folder.Writable.WithDirectory().Has(f) {
@@ -49,15 +49,15 @@ func isDirectory(path string) bool {
 	return err == nil && info.IsDir()
 }
 
-func ExportCommand(a *app.App) *cobra.Command {
+// ExportCommand returns the command export.
+func ExportCommand(a *cli.App) *cobra.Command {
 	var format string
 	var at history.RevisionFlag
 	var shape exportForm
 	var skipLeases, skipTTL, noRevision bool
 	cmd := &cobra.Command{
-		Use:     "export <folder> [directory|file|-]",
-		Short:   "Write a folder of keys to files, or to one document",
-		GroupID: cli.GroupFolders,
+		Use:   "export <folder> [directory|file|-]",
+		Short: "Write a folder of keys to files, or to one document",
 		Long: `Write the keys of a folder, as of one revision, to a document (` + folder.Writable.Extensions("or") + `), or each to
 a file in a directory. Without a name, the document is printed as YAML.
 
@@ -69,14 +69,18 @@ to one folder.`,
 {{program}} export /config/ config.json
 {{program}} export /config/ config                 # a directory with a file for each key
 {{program}} export /config/ --at "1 hour ago" before.yaml`,
-		Args: app.Between(1, 2, "a folder, and a file or directory"),
+		Args: cli.Between(1, 2, "a folder, and a file or directory"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			target := "-"
 			if len(args) > 1 {
 				target = args[1]
 			}
 			prefix := FolderPrefix(args[0])
-			write := func(ctx context.Context, c *clientv3.Client, revision int64) error {
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				revision, err := at.Resolve(s.Getter(ctx))
+				if err != nil {
+					return err
+				}
 				form, err := formatFor(a, target, format)
 				if err == nil {
 					err = shape.check(form)
@@ -88,7 +92,7 @@ to one folder.`,
 				if looksLikeDocument && form == folder.Directory && format == "" && !isDirectory(target) {
 					warnf(cmd, "%s becomes a directory: export writes only %s documents.", target, folder.Writable.Extensions("and"))
 				}
-				source := readFolder(a, cmd, c, prefix, revision)
+				source := readFolder(a, cmd, s.Client, prefix, revision)
 				if err := source.pin(ctx); err != nil {
 					return err
 				}
@@ -101,8 +105,9 @@ to one folder.`,
 					skipLeases: skipLeases, skipTTL: skipTTL,
 				}
 				if !noRevision {
-					if e.list.Revision = source.revision; target != "" && target != "-" {
-						e.list.History = app.LineageOf(ctx, c).ID.String()
+					e.list.Revision = source.revision
+					if target != "" && target != "-" {
+						e.list.History = cli.LineageOf(ctx, s.Client).ID.String()
 					}
 				}
 				var h heap
@@ -114,17 +119,7 @@ to one folder.`,
 					return err
 				}
 				return e.write(cmd, target, source.revision)
-			}
-			if at.Text == "" {
-				return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error { return write(ctx, c, 0) })
-			}
-			return a.CallAPI(cmd, func(ctx context.Context, c *clientv3.Client, get app.APIGetter) error {
-				revision, err := at.Resolve(get)
-				if err != nil {
-					return err
-				}
-				return write(ctx, c, revision)
-			})
+			}, cli.NoDeadline, cli.Needs(rights.Read(rights.Prefix(prefix))))
 		},
 	}
 	at.Register(cmd.Flags(), "at", "export an earlier state")

@@ -3,7 +3,7 @@ package folders
 import (
 	"github.com/spf13/pflag"
 
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/client/folder"
 )
 

@@ -14,8 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/internal/client/plan"
 )
@@ -92,7 +92,7 @@ func finishLine(text string) string {
 }
 
 // resolveLease returns a lease if it still exists, and otherwise a new one with a TTL.
-func resolveLease(ctx context.Context, a *app.App, c *clientv3.Client, id, ttl int64) (int64, error) {
+func resolveLease(ctx context.Context, a *cli.App, c *clientv3.Client, id, ttl int64) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 	defer cancel()
 	r, err := c.TimeToLive(ctx, clientv3.LeaseID(id))

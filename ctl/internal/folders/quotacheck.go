@@ -7,15 +7,15 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
 // readQuotas returns the quotas that the user may see. They only improve errors, so it returns none if the server does
 // not list them.
-func readQuotas(get app.APIGetter) (quotas []plan.Quota) {
+func readQuotas(get apiclient.Getter) (quotas []plan.Quota) {
 	var list apiclient.Quotas
 	if _, err := get("quotas", nil, &list); err != nil {
 		return nil
@@ -30,7 +30,7 @@ func readQuotas(get app.APIGetter) (quotas []plan.Quota) {
 }
 
 // checkQuotas returns an error if changes that may need several transactions exceed the quota of a prefix.
-func checkQuotas(get app.APIGetter, all []plan.Change) error {
+func checkQuotas(get apiclient.Getter, all []plan.Change) error {
 	if assumedLimits.Fit(all) == len(all) {
 		return nil
 	}
@@ -42,7 +42,7 @@ func checkQuotas(get app.APIGetter, all []plan.Change) error {
 }
 
 // explainNoSpace adds the cause and a remedy to the error with which the store has rejected the remaining changes.
-func explainNoSpace(ctx context.Context, a *app.App, get app.APIGetter, remaining []plan.Change, err error) error {
+func explainNoSpace(ctx context.Context, a *cli.App, get apiclient.Getter, remaining []plan.Change, err error) error {
 	if f := quotaFailure(plan.CheckQuotas(readQuotas(get), remaining, true)); f != nil {
 		f.Err = fmt.Errorf("%w (%w)", f.Err, err)
 		return f

@@ -12,8 +12,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/client/plan"
 	"github.com/kvorum/kvorum/internal/format/expiring"
 )
@@ -23,7 +23,7 @@ const pageBytes = 4 << 20
 
 // A reader reads a range of keys in pages, all at one revision.
 type reader struct {
-	a   *app.App
+	a   *cli.App
 	cmd *cobra.Command
 	c   *clientv3.Client
 
@@ -35,7 +35,7 @@ type reader struct {
 }
 
 // readFolder returns a reader of the keys with a prefix. Revision 0 is the newest.
-func readFolder(a *app.App, cmd *cobra.Command, c *clientv3.Client, prefix string, revision int64) *reader {
+func readFolder(a *cli.App, cmd *cobra.Command, c *clientv3.Client, prefix string, revision int64) *reader {
 	r := &reader{a: a, cmd: cmd, c: c, prefix: prefix, revision: revision}
 	if r.from, r.end = prefix, clientv3.GetPrefixRangeEnd(prefix); prefix == "" {
 		r.from, r.end = "\x00", "\x00" // every key
@@ -44,7 +44,7 @@ func readFolder(a *app.App, cmd *cobra.Command, c *clientv3.Client, prefix strin
 }
 
 // readNamed returns a reader of a folder if the name ends with a slash, and otherwise of one key.
-func readNamed(a *app.App, cmd *cobra.Command, c *clientv3.Client, name string) *reader {
+func readNamed(a *cli.App, cmd *cobra.Command, c *clientv3.Client, name string) *reader {
 	r := readFolder(a, cmd, c, name, 0)
 	if !strings.HasSuffix(name, "/") {
 		r.from, r.end = name, name+"\x00"

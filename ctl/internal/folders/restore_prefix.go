@@ -1,7 +1,6 @@
 package folders
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -11,27 +10,27 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/history"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
 type restoreFlags struct {
-	at, until            history.RevisionFlag
-	dryRun, yes, skipTTL bool
+	at, until       history.RevisionFlag
+	dryRun, skipTTL bool
+	confirmation    cli.Confirmation
 }
 
-func RestorePrefixCommand(a *app.App) *cobra.Command {
-	var flags restoreFlags
+// RestorePrefixCommand returns the command restore-prefix.
+func RestorePrefixCommand(a *cli.App) *cobra.Command {
+	flags := restoreFlags{confirmation: cli.Confirmation{InScripts: true}}
 	cmd := &cobra.Command{
-		Use:     "restore-prefix <prefix>",
-		Short:   "Restore the keys with a prefix to an earlier revision or time",
-		GroupID: cli.GroupKV,
+		Use:   "restore-prefix <prefix>",
+		Short: "Restore the keys with a prefix to an earlier revision or time",
 		Long: `Restore all keys with a prefix to their state at an earlier revision or time, while the cluster
 runs: changed and deleted keys get their values back, and keys that did not exist are
 deleted. On a terminal, the command shows what would change, and asks. With --until, only
@@ -46,26 +45,32 @@ they exceed the limits of a transaction.`,
 {{program}} restore-prefix /config/ --at "10 minutes ago" --dry-run
 {{program}} restore-prefix /config/ --at 1200
 {{program}} restore-prefix /config/ --at 1200 --until 1201    # undo only the change of revision 1201`,
-		Args: app.OneArg("prefix"),
+		Args:              cli.OneArg("prefix"),
+		SuggestFor:        []string{"undo", "rollback"},
+		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if flags.at.Text == "" {
 				return exit.BadArgsf("--at is missing: a revision, or a time such as %s", history.MomentHelp)
 			}
-			return a.CallAPI(cmd, func(ctx context.Context, c *clientv3.Client, get app.APIGetter) error {
-				return restorePrefix(ctx, a, cmd, c, get, args[0], flags)
-			})
+			need := rights.Write(rights.Prefix(args[0]))
+			if flags.dryRun {
+				need = rights.Read(rights.Prefix(args[0]))
+			}
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				return restorePrefix(ctx, a, cmd, s.Client, s.Getter(ctx), args[0], flags)
+			}, cli.Needs(need), cli.NoDeadline)
 		},
 	}
 	flags.at.Register(cmd.Flags(), "at", "state to restore")
 	flags.until.Register(cmd.Flags(), "until", "skip keys that were changed after this state")
 	cmd.Flags().BoolVar(&flags.dryRun, "dry-run", false, "print what would change, and change nothing")
-	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not prompt for confirmation")
+	flags.confirmation.Register(cmd)
 	registerSkipTTL(cmd.Flags(), &flags.skipTTL)
 	return cmd
 }
 
 // differences adapts the differences of the HTTP API to the planner. seen, if not nil, receives each one.
-func differences(get app.APIGetter, prefix string, from, to int64, seen func(apiclient.Difference)) plan.Differences {
+func differences(get apiclient.Getter, prefix string, from, to int64, seen func(apiclient.Difference)) plan.Differences {
 	side := func(name string, v *apiclient.Version) plan.Key {
 		if v == nil {
 			return plan.Key{}
@@ -87,7 +92,7 @@ func differences(get app.APIGetter, prefix string, from, to int64, seen func(api
 }
 
 // explainCompacted returns the error for an --at before the last compaction.
-func explainCompacted(ctx context.Context, a *app.App, c *clientv3.Client, prefix string, at int64) error {
+func explainCompacted(ctx context.Context, a *cli.App, c *clientv3.Client, prefix string, at int64) error {
 	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 	defer cancel()
 	hint := fmt.Sprintf("Nothing was changed: a compaction has deleted revision %d.", at)
@@ -99,7 +104,7 @@ func explainCompacted(ctx context.Context, a *app.App, c *clientv3.Client, prefi
 	return &exit.Failure{Code: exit.Error, Err: rpctypes.ErrCompacted, Hint: hint}
 }
 
-func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, get app.APIGetter, prefix string, flags restoreFlags) (err error) {
+func restorePrefix(ctx context.Context, a *cli.App, cmd *cobra.Command, c *clientv3.Client, get apiclient.Getter, prefix string, flags restoreFlags) (err error) {
 	revision, err := flags.at.Resolve(get)
 	if err != nil {
 		return err
@@ -115,7 +120,7 @@ func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clien
 	if until > 0 {
 		changedLater = differences(get, prefix, until, 0, nil)
 	}
-	ask := !flags.dryRun && !flags.yes && tty.TerminalInput(cmd) != nil
+	ask := !flags.dryRun && flags.confirmation.Asks(cmd)
 	details := map[string]apiclient.Difference{} // with the times and users that are shown
 	planned, err := plan.Restore(differences(get, prefix, revision, until, func(d apiclient.Difference) {
 		if flags.dryRun || ask {
@@ -128,7 +133,7 @@ func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clien
 	if err != nil {
 		return err
 	}
-	p := &printer.Printer{Writer: bufio.NewWriter(cmd.OutOrStdout())}
+	p := printer.New(cmd.OutOrStdout())
 	defer p.Finish(&err)
 	showWarnings(cmd, planned.Warnings)
 	all, leased, later := planned.Changes, planned.Owned-planned.Expiring, planned.Later
@@ -163,7 +168,7 @@ func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clien
 		if err := p.Flush(); err != nil {
 			return &exit.Failure{Code: exit.IO, Err: err}
 		}
-		if err := tty.Confirm(cmd, fmt.Sprintf("Restore %s with %q?", printer.Plural(len(all), "key that begins", "keys that begin"), prefix)); err != nil {
+		if err := flags.confirmation.Ask(cmd, fmt.Sprintf("Restore %s with %q?", printer.Plural(len(all), "key that begins", "keys that begin"), prefix)); err != nil {
 			return err
 		}
 	}
@@ -196,12 +201,12 @@ func restorePrefix(ctx context.Context, a *app.App, cmd *cobra.Command, c *clien
 }
 
 // showUndo prints how to undo changes, and no others.
-func showUndo(a *app.App, p *printer.Printer, prefix string, done committed) {
+func showUndo(a *cli.App, p *printer.Printer, prefix string, done committed) {
 	p.Linef("To undo this: %s restore-prefix %s --at %d --until %d", a.Called, printer.ShellWord(prefix), done.first-1, done.last)
 }
 
 // hintDeleted prints how to get the keys back that were deleted last, if they were written after a revision.
-func hintDeleted(a *app.App, p *printer.Printer, get app.APIGetter, prefix string, after int64) {
+func hintDeleted(a *cli.App, p *printer.Printer, get apiclient.Getter, prefix string, after int64) {
 	deleted, _, err := get.Deleted(prefix, 1000)
 	if err != nil || len(deleted) == 0 {
 		return

@@ -7,8 +7,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
@@ -17,7 +17,7 @@ var assumedLimits = plan.Limits{Changes: 128, Bytes: 256 << 10}
 
 // fits reports whether the cluster accepts changes in one transaction. Clients do not know its limits, so the changes
 // are sent with a condition that is never true. The real write reports any other error.
-func fits(ctx context.Context, a *app.App, c *clientv3.Client, changes []plan.Change) bool {
+func fits(ctx context.Context, a *cli.App, c *clientv3.Client, changes []plan.Change) bool {
 	if assumedLimits.Fit(changes) == len(changes) && (len(changes) != 1 || changes[0].Size() < assumedLimits.Bytes) {
 		return true
 	}
@@ -31,7 +31,7 @@ func fits(ctx context.Context, a *app.App, c *clientv3.Client, changes []plan.Ch
 }
 
 // checkSize returns an error if the largest change does not fit in a request.
-func checkSize(ctx context.Context, a *app.App, c *clientv3.Client, all []plan.Change) error {
+func checkSize(ctx context.Context, a *cli.App, c *clientv3.Client, all []plan.Change) error {
 	largest := plan.Largest(all)
 	if fits(ctx, a, c, []plan.Change{largest}) {
 		return nil

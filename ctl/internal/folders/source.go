@@ -9,11 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/client/folder"
 )
 
@@ -40,7 +39,7 @@ func (f *sourceFlags) register(cmd *cobra.Command) {
 }
 
 // sourceFormat returns the format of a file or directory that is read.
-func sourceFormat(a *app.App, source, given string) (folder.Format, error) {
+func sourceFormat(a *cli.App, source, given string) (folder.Format, error) {
 	switch format, known := folder.InputFormatOf(source); {
 	case given == "" && known && !isDirectory(source):
 		return format, nil
@@ -54,7 +53,7 @@ func sourceFormat(a *app.App, source, given string) (folder.Format, error) {
 
 // readSource reads the document or directory that is applied to the folder with a prefix, and prints its warnings.
 func readSource(
-	a *app.App, cmd *cobra.Command, source, prefix string, flags *sourceFlags,
+	a *cli.App, cmd *cobra.Command, source, prefix string, flags *sourceFlags,
 ) (d folder.Document, err error) {
 	if _, err := os.Stat(source); source != "-" && err != nil {
 		return d, &exit.Failure{Code: exit.InvalidInput, Err: err}

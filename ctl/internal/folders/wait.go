@@ -10,17 +10,17 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
 
 // checkReports returns an error if the user may not read the reports that awaitMachines needs.
-func checkReports(ctx context.Context, a *app.App, c *clientv3.Client) error {
+func checkReports(ctx context.Context, a *cli.App, c *clientv3.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 	defer cancel()
 	key, end := services.Range(machines.Service)
@@ -34,14 +34,14 @@ func checkReports(ctx context.Context, a *app.App, c *clientv3.Client) error {
 func reportsDenied(outcome string) error {
 	return &exit.Failure{
 		Code: exit.Permission, Err: rpctypes.ErrPermissionDenied,
-		Hint: outcome + " --wait needs read permission on the prefix /kvorum/services/kvorum-sync.",
+		Hint: outcome + " --wait needs permission to read the reports of sync.",
 	}
 }
 
 // awaitMachines waits until the machines that follow a folder have applied a revision, or its current state if the
 // revision is 0.
 func awaitMachines(
-	ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, prefix string, revision int64,
+	ctx context.Context, a *cli.App, cmd *cobra.Command, c *clientv3.Client, prefix string, revision int64,
 	limit time.Duration,
 ) (err error) {
 	progress := tty.NewProgress(cmd)

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -8,28 +9,31 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
-func EventsCommand(a *app.App) *cobra.Command {
+// EventsCommand returns the command events.
+func EventsCommand(a *cli.App) *cobra.Command {
 	limit := 100
 	cmd := &cobra.Command{
-		Use:     "events [prefix]",
-		Short:   "List what happened to the cluster, or to the keys with a prefix",
-		GroupID: cli.GroupCluster,
+		Use:   "events [prefix]",
+		Short: "List recent events of the cluster, or changes of the keys with a prefix",
 		Long: `List the last 100 events of the cluster, oldest first: changes of the leader, of members, alarms and
-authentication. With a prefix, list the last changes of the keys that begin with it: when, by which
-user, and what.`,
+authentication. With a prefix, list the last changes of the keys that begin with it, with their
+times and users.`,
 		Example: `
 {{program}} events
 {{program}} events /shop/      # who changed or deleted what there?`,
-		Args: app.AtMost(1),
+		Args:              cli.AtMost(1),
+		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.CallAPI(cmd, func(ctx context.Context, c *clientv3.Client, get app.APIGetter) error {
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				get := s.Getter(ctx)
 				if len(args) > 0 {
-					return keyEvents(ctx, a, cmd, c, get, args[0], limit)
+					return keyEvents(ctx, a, cmd, s.Client, get, args[0], limit)
 				}
 				var found struct {
 					Events []struct {
@@ -44,10 +48,10 @@ user, and what.`,
 				return a.Print(cmd, printer.Output{JSON: raw, Simple: func(p *printer.Printer) {
 					for i := range found.Events {
 						e := found.Events[len(found.Events)-1-i]
-						p.Linef("%s  %-30s  %s", printer.ShowTime(e.Time), e.Title, e.Text)
+						p.Row("%s  %-30s  %s", printer.ShowTime(e.Time), e.Title, e.Text)
 					}
 				}})
-			})
+			}, cli.Needs(rights.Read(rights.Prefix(cmp.Or(args...)))), cli.NoDeadline)
 		},
 	}
 	cmd.Flags().IntVar(&limit, "limit", limit, "maximum number of changes of keys, up to 1000")
@@ -56,7 +60,7 @@ user, and what.`,
 
 // keyEvents prints the last changes of the keys with a prefix. They are changes of those keys whose last
 // changes are the newest.
-func keyEvents(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, get app.APIGetter, prefix string, limit int) error {
+func keyEvents(ctx context.Context, a *cli.App, cmd *cobra.Command, c *clientv3.Client, get apiclient.Getter, prefix string, limit int) error {
 	last, more, err := lastChanges(ctx, a, c, get, prefix, limit)
 	if err != nil {
 		return err

@@ -15,10 +15,10 @@ import (
 	"github.com/spf13/pflag"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
@@ -43,12 +43,13 @@ func Shown(v *KeyVersion) string {
 // RevisionFlag is a revision or a time on the command line.
 type RevisionFlag struct{ Text string }
 
+// Register adds the flag to a flag set.
 func (f *RevisionFlag) Register(fs *pflag.FlagSet, name, usage string) {
 	fs.StringVar(&f.Text, name, "", usage+": a revision, or a time such as "+MomentHelp)
 }
 
 // Resolve returns the revision, or 0 if the flag is not set.
-func (f *RevisionFlag) Resolve(get app.APIGetter) (int64, error) {
+func (f *RevisionFlag) Resolve(get apiclient.Getter) (int64, error) {
 	if f.Text == "" {
 		return 0, nil
 	}
@@ -62,13 +63,13 @@ func (f *RevisionFlag) Resolve(get app.APIGetter) (int64, error) {
 	return get.RevisionAt(at.UTC().Format(time.RFC3339Nano))
 }
 
-func Command(a *app.App) *cobra.Command {
+// Command returns the command history.
+func Command(a *cli.App) *cobra.Command {
 	limit := 20
 	prefix := false
 	cmd := &cobra.Command{
-		Use:     "history <key>",
-		Short:   "List the changes of a key: when, by which user, and what",
-		GroupID: cli.GroupKV,
+		Use:   "history <key>",
+		Short: "List the changes of a key, with their times and users",
 		Long: `List the changes of a key, newest first, back to the last compaction. It works
 for deleted keys too. Times are accurate to a second. Users are shown if authentication was
 enabled. With --prefix, list the last change of each key that begins with <key>; all changes of these
@@ -77,11 +78,17 @@ keys are listed by "events <prefix>".`,
 {{program}} history /config/limits.json
 {{program}} history /config/limits.json --limit 3 -w json
 {{program}} history --prefix /config/     # who deleted or changed something there?`,
-		Args: app.OneArg("key"),
+		Args:              cli.OneArg("key"),
+		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.CallAPI(cmd, func(ctx context.Context, c *clientv3.Client, get app.APIGetter) error {
+			keys := rights.Key(args[0])
+			if prefix {
+				keys = rights.Prefix(args[0])
+			}
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				get := s.Getter(ctx)
 				if prefix {
-					all, more, err := lastChanges(ctx, a, c, get, args[0], limit)
+					all, more, err := lastChanges(ctx, a, s.Client, get, args[0], limit)
 					if err != nil {
 						return err
 					}
@@ -104,7 +111,7 @@ keys are listed by "events <prefix>".`,
 					rows = append(rows, []string{fmt.Sprint(v.Revision), when, v.User, v.Type, printer.Shorten(Shown(&v), 60)})
 				}
 				return printHistory(a, cmd, found.Raw, []string{"revision", "time", "user", "change", "value"}, rows, found.More)
-			})
+			}, cli.Needs(rights.Read(keys)), cli.NoDeadline)
 		},
 	}
 	cmd.Flags().IntVar(&limit, "limit", limit, "maximum number of changes, up to 1000")
@@ -113,7 +120,7 @@ keys are listed by "events <prefix>".`,
 }
 
 // lastChanges returns the last change of each key with a prefix, newest first.
-func lastChanges(ctx context.Context, a *app.App, c *clientv3.Client, get app.APIGetter, prefix string, limit int) (all []ChangedKey, more bool, err error) {
+func lastChanges(ctx context.Context, a *cli.App, c *clientv3.Client, get apiclient.Getter, prefix string, limit int) (all []ChangedKey, more bool, err error) {
 	if all, more, err = get.Deleted(prefix, limit); err != nil {
 		return nil, false, err
 	}
@@ -143,7 +150,7 @@ func lastChanges(ctx context.Context, a *app.App, c *clientv3.Client, get app.AP
 }
 
 // lastVersions returns the last changes of a key, and whether there are more: a response has a limit, too.
-func lastVersions(get app.APIGetter, key string, limit int) (all []ChangedKey, more bool, err error) {
+func lastVersions(get apiclient.Getter, key string, limit int) (all []ChangedKey, more bool, err error) {
 	found, err := get.History(key, limit)
 	for _, v := range found.Versions {
 		all = append(all, ChangedKey{Version: v, Named: apiclient.Named{Key: &key}})
@@ -157,7 +164,7 @@ func newest(all []ChangedKey, limit int) []ChangedKey {
 	return all[:min(limit, len(all))]
 }
 
-func printChanges(a *app.App, cmd *cobra.Command, get app.APIGetter, all []ChangedKey, more bool) error {
+func printChanges(a *cli.App, cmd *cobra.Command, get apiclient.Getter, all []ChangedKey, more bool) error {
 	raw, err := json.Marshal(map[string]any{"changes": all, "more": more})
 	if err != nil {
 		return err
@@ -173,13 +180,13 @@ func printChanges(a *app.App, cmd *cobra.Command, get app.APIGetter, all []Chang
 	return printHistory(a, cmd, raw, []string{"revision", "time", "user", "change", "key"}, rows, more)
 }
 
-func printHistory(a *app.App, cmd *cobra.Command, raw json.RawMessage, header []string, rows [][]string, more bool) error {
+func printHistory(a *cli.App, cmd *cobra.Command, raw json.RawMessage, header []string, rows [][]string, more bool) error {
 	return a.Print(cmd, printer.Output{
 		JSON:  raw,
 		Table: func() ([]string, [][]string) { return header, rows },
 		Simple: func(p *printer.Printer) {
 			for _, row := range append([][]string{header}, rows...) {
-				p.Linef("%12s  %-19s  %-12s  %-8s  %s", row[0], row[1], row[2], row[3], row[4])
+				p.Row("%12s  %-19s  %-12s  %-8s  %s", row...)
 			}
 			if more {
 				p.Linef("There are older changes: use a higher --limit.")
@@ -189,7 +196,7 @@ func printHistory(a *app.App, cmd *cobra.Command, raw json.RawMessage, header []
 }
 
 // times returns when versions were written. Servers know the time of a revision after a second.
-func times(get app.APIGetter, versions []KeyVersion) (all []string) {
+func times(get apiclient.Getter, versions []KeyVersion) (all []string) {
 	settled := int64(-1) // revision after which times are not known yet
 	for _, v := range versions {
 		text := printer.ShowTime(v.Time)

@@ -38,7 +38,7 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, fmt.Errorf("%q is not a time: write %s", text, MomentHelp)
+	return time.Time{}, fmt.Errorf("%q is not a valid time: use %s", text, MomentHelp)
 }
 
 // posixUTC matches POSIX time zones without an offset, such as UTC0. Go does not parse them, but its fallback is UTC.
@@ -51,7 +51,7 @@ func checkTimeZone() error {
 		return nil
 	}
 	if _, err := time.LoadLocation(name); err != nil {
-		return fmt.Errorf("TZ=%s is not a time zone such as Europe/Berlin: correct it, or write the time with its offset, as in 2026-12-22T15:04:05+01:00", name)
+		return fmt.Errorf("TZ=%s is not a valid time zone, such as Europe/Berlin: correct it, or write the time with its offset, as in 2026-12-22T15:04:05+01:00", name)
 	}
 	return nil
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/lock"
 )
 
@@ -15,7 +15,7 @@ import (
 // remove the protection.
 type fenceFlag struct{ fence *lock.Fence }
 
-func addFence(a *app.App, cmd *cobra.Command, f *fenceFlag) {
+func addFence(a *cli.App, cmd *cobra.Command, f *fenceFlag) {
 	if a.Called != cli.Etcdctl {
 		cmd.Flags().Var(f, "fence", "write only while this token holds this lock")
 	}
@@ -36,21 +36,30 @@ func (f *fenceFlag) Set(text string) error {
 	return err
 }
 
+// needs returns the permissions that do needs.
+func (f *fenceFlag) needs(op clientv3.Op) []rights.Need {
+	needs := rights.ForOps(op)
+	if f.fence != nil {
+		needs = append(needs, rights.Read(rights.Lock(f.fence.Name)))
+	}
+	return needs
+}
+
 // do executes a put or a deletion, in one transaction with the fence if there is one.
-func (f *fenceFlag) do(ctx context.Context, c *clientv3.Client, op clientv3.Op) (clientv3.OpResponse, error) {
+func (f *fenceFlag) do(ctx context.Context, s *cli.Session, op clientv3.Op) (clientv3.OpResponse, error) {
 	if f.fence == nil {
-		return c.Do(ctx, op)
+		return s.Do(ctx, op)
 	}
-	key, err := f.fence.Key(ctx, app.StoreOf(c.ActiveConnection()))
+	key, err := f.fence.Key(ctx, s.Store)
 	if err != nil {
-		return clientv3.OpResponse{}, app.ToFailure(err)
+		return clientv3.OpResponse{}, err
 	}
-	r, err := c.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", f.fence.Token)).Then(op).Commit()
+	r, err := s.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", f.fence.Token)).Then(op).Commit()
 	if err != nil {
 		return clientv3.OpResponse{}, err
 	}
 	if !r.Succeeded {
-		return clientv3.OpResponse{}, app.ToFailure(f.fence.Rejection())
+		return clientv3.OpResponse{}, f.fence.Rejection()
 	}
 	if put := r.Responses[0].GetResponsePut(); put != nil {
 		put.Header = r.Header

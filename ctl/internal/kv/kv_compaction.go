@@ -8,18 +8,18 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 )
 
-func CompactionCommand(a *app.App) *cobra.Command {
+// CompactionCommand returns the command compaction.
+func CompactionCommand(a *cli.App) *cobra.Command {
 	var physical bool
 	cmd := &cobra.Command{
 		Use:     "compaction <revision>",
 		Aliases: []string{"compact"},
-		Short:   "Delete old versions of keys",
-		GroupID: cli.GroupKV,
+		Short:   "Compact the history: delete old versions of keys",
 		Long: `Delete the history before a revision. The state at that revision and everything
 later is kept. Reads and watches of earlier revisions fail afterwards.`,
 		Example: `
@@ -37,16 +37,16 @@ later is kept. Reads and watches of earlier revisions fail afterwards.`,
 			if physical {
 				opts = append(opts, clientv3.WithCompactPhysical())
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				if _, err := c.Compact(ctx, rev, opts...); err != nil {
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				if _, err := s.Compact(ctx, rev, opts...); err != nil {
 					return err
 				}
 				// The same text in all formats, as in etcdctl.
 				_, err := fmt.Fprintln(cmd.OutOrStdout(), "compacted revision", rev)
 				return err
-			})
+			}, cli.Needs(rights.Maintain))
 		},
 	}
 	cmd.Flags().BoolVar(&physical, "physical", false, "wait until the old versions are deleted from disk")
-	return cmd
+	return a.Confirm(cmd, cli.About("Discard the history before revision %s?"))
 }

@@ -13,9 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/term"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 )
 
 // delFlags are the flags of del, on the command line and in transactions.
@@ -26,7 +25,7 @@ type delFlags struct {
 func (f *delFlags) register(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.prefix, "prefix", false, "delete all keys that begin with <key>")
 	fs.BoolVar(&f.fromKey, "from-key", false, "delete all keys greater than or equal to <key>, in byte order")
-	fs.BoolVar(&f.isRange, "range", false, "delete a range without the delay for cancelling")
+	fs.BoolVar(&f.isRange, "range", false, "delete a range without the delay for canceling")
 	fs.BoolVar(&f.prevKV, "prev-kv", false, "print the deleted key-value pairs")
 }
 
@@ -48,13 +47,14 @@ func (f *delFlags) op(args []string) (clientv3.Op, error) {
 // looks like two keys.
 const graceTime = 2 * time.Second
 
-func DelCommand(a *app.App) *cobra.Command {
+// DelCommand returns the command del.
+func DelCommand(a *cli.App) *cobra.Command {
 	var flags delFlags
 	var fence fenceFlag
 	cmd := &cobra.Command{
-		Use:     "del <key> [range_end]",
-		Short:   "Delete a key, or a range of keys",
-		GroupID: cli.GroupKV, SuggestFor: []string{"delete", "remove", "unset"},
+		Use:        "del <key> [range_end]",
+		Short:      "Delete a key, or a range of keys",
+		SuggestFor: []string{"delete", "remove", "rm", "unset"},
 		Long: `Delete a key, or the keys in the range [key, range_end), and print their number.
 It is not an error if there are none.`,
 		Example: `
@@ -62,6 +62,7 @@ It is not an error if there are none.`,
 {{program}} del config/ --prefix
 {{program}} del a c --range          # all keys from a up to c, without c
 {{program}} del greeting --prev-kv   # print the old value`,
+		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			op, err := flags.op(args)
 			if err != nil {
@@ -74,23 +75,25 @@ It is not an error if there are none.`,
 					return err
 				}
 			}
-			return uncertain(a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := fence.do(ctx, c, op)
+			return uncertain(a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := fence.do(ctx, s, op)
 				if err != nil {
 					return err
 				}
 				return a.Print(cmd, delOutput((*pb.DeleteRangeResponse)(r.Del())))
-			}))
+			}, cli.Needs(fence.needs(op)...)))
 		},
 	}
 	flags.register(cmd.Flags())
 	addFence(a, cmd, &fence)
-	return cmd
+	return a.Confirm(cmd,
+		cli.About("Delete all keys that begin with %q?").If(&flags.prefix),
+		cli.About("Delete all keys from %q on?").If(&flags.fromKey))
 }
 
 // uncertain says in the error of a write whether it may have been executed.
 func uncertain(err error) error {
-	if f := (*exit.Failure)(nil); errors.As(err, &f) && f.Code == exit.Error && app.NoResponse(f.Err) {
+	if f := (*exit.Failure)(nil); errors.As(err, &f) && f.Code == exit.Error && cli.NoResponse(f.Err) {
 		f.Hint = "The change may have been applied, or may still be applied: check before you retry.\n" + f.Hint
 	}
 	return err

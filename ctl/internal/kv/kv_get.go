@@ -13,11 +13,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/term"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/history"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 )
 
 // getFlags are the flags of get, on the command line and in transactions.
@@ -71,7 +71,7 @@ func (f *getFlags) options(args []string) (key string, opts []clientv3.OpOption,
 	if err != nil {
 		return "", nil, err
 	}
-	serializable, err := app.ParseConsistency(f.consistency)
+	serializable, err := cli.ParseConsistency(f.consistency)
 	if err != nil {
 		return "", nil, err
 	}
@@ -155,13 +155,13 @@ func span(args []string, prefix, fromKey bool) (key string, opts []clientv3.OpOp
 	return key, nil, nil
 }
 
-func GetCommand(a *app.App) *cobra.Command {
+// GetCommand returns the command get.
+func GetCommand(a *cli.App) *cobra.Command {
 	var flags getFlags
 	var at history.RevisionFlag
 	cmd := &cobra.Command{
-		Use:     "get <key> [range_end]",
-		Short:   "Read a key, or a range of keys",
-		GroupID: cli.GroupKV,
+		Use:   "get <key> [range_end]",
+		Short: "Read a key, or a range of keys",
 		Long: `Read a key, or the keys in the range [key, range_end). Keys and values are
 printed on separate lines. It is not an error if there are none, unless
 --must-exist is set.`,
@@ -175,43 +175,41 @@ printed on separate lines. It is not an error if there are none, unless
 {{program}} get config/ --prefix --sort-by=MODIFY --order=DESCEND --limit=5
 {{program}} get greeting --print-value-only         # for scripts
 {{program}} get greeting -w json`,
+		SuggestFor:        []string{"ls", "read"},
+		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			key, opts, err := flags.options(args)
 			if err != nil {
 				return err
 			}
-			read := func(ctx context.Context, c *clientv3.Client) error {
-				r, err := flags.get(ctx, c, key, opts)
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				if at.Text != "" {
+					revision, err := at.Resolve(s.Getter(ctx))
+					if err != nil {
+						return err
+					}
+					opts = append(opts, clientv3.WithRev(revision))
+				}
+				r, err := flags.get(ctx, s.Client, key, opts)
 				if err != nil {
 					return err
 				}
 				if flags.printValueOnly && a.WriteOut != printer.FormatSimple {
 					return exit.BadArgsf("print-value-only is only for `--write-out=simple`")
 				}
-				if err := a.PrintTo(cmd.OutOrStdout(), GetOutput(r, flags.countOnly), flags.printValueOnly); err != nil {
+				out := GetOutput(r, flags.countOnly)
+				out.ValueOnly = flags.printValueOnly
+				if err := a.Print(cmd, out); err != nil {
 					return err
 				}
 				if file, ok := cmd.OutOrStdout().(*os.File); ok && term.IsTerminal(int(file.Fd())) && r.GetCount() == 0 && !flags.must && len(opts) == keyOptions {
-					fmt.Fprintln(cmd.ErrOrStderr(), noSuchKey(ctx, c, key))
+					fmt.Fprintln(cmd.ErrOrStderr(), noSuchKey(ctx, s.Client, key))
 				}
 				if flags.must && r.GetCount() == 0 {
 					return &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("no such key: %q", key)}
 				}
 				return nil
-			}
-			if at.Text == "" {
-				return a.Call(cmd, read)
-			}
-			return a.CallAPI(cmd, func(ctx context.Context, c *clientv3.Client, get app.APIGetter) error {
-				revision, err := at.Resolve(get)
-				if err != nil {
-					return err
-				}
-				opts = append(opts, clientv3.WithRev(revision))
-				ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
-				defer cancel()
-				return read(ctx, c)
-			})
+			}, cli.Needs(rights.ForOps(clientv3.OpGet(key, opts...))...))
 		},
 	}
 	flags.register(cmd.Flags())

@@ -9,10 +9,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 )
 
 // putFlags are the flags of put, on the command line and in transactions.
@@ -69,13 +69,14 @@ func (f *putFlags) op(args []string, value func() (string, error)) (clientv3.Op,
 	return clientv3.OpPut(args[0], val, opts...), nil
 }
 
-func PutCommand(a *app.App) *cobra.Command {
+// PutCommand returns the command put.
+func PutCommand(a *cli.App) *cobra.Command {
 	var flags putFlags
 	var fence fenceFlag
 	cmd := &cobra.Command{
-		Use:     "put <key> [value]",
-		Short:   "Store a value under a key",
-		GroupID: cli.GroupKV, SuggestFor: []string{"set", "write"},
+		Use:        "put <key> [value]",
+		Short:      "Store a value under a key",
+		SuggestFor: []string{"set", "write", "update", "mk"},
 		Long: `Create or overwrite a key.
 
 Without a value on the command line, it is read from standard input, including
@@ -86,18 +87,23 @@ any newline at the end. Write "--" before a key or value that begins with a dash
 {{program}} put --prev-kv greeting bye         # print the old value
 {{program}} put --lease=694d81417acd4754 a b   # a is deleted when the lease expires
 {{program}} put -- -5 minus-five               # the key is "-5"`,
+		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			op, err := flags.op(args, func() (string, error) { return tty.ReadValue(cmd, "KEY") })
 			if err != nil {
 				return err
 			}
-			return uncertain(a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := fence.do(ctx, c, op)
+			needs := fence.needs(op)
+			if flags.lease != "0" {
+				needs = append(needs, rights.Write(rights.LeaseKeys()))
+			}
+			return uncertain(a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := fence.do(ctx, s, op)
 				if err != nil {
 					return err
 				}
 				return a.Print(cmd, putOutput((*pb.PutResponse)(r.Put())))
-			}))
+			}, cli.Needs(needs...)))
 		},
 	}
 	flags.register(cmd.Flags())

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -14,18 +15,18 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 )
 
-func TxnCommand(a *app.App) *cobra.Command {
+// TxnCommand returns the command txn.
+func TxnCommand(a *cli.App) *cobra.Command {
 	var interactive bool
 	cmd := &cobra.Command{
-		Use:     "txn",
-		Short:   "Execute requests atomically, depending on comparisons",
-		GroupID: cli.GroupKV,
+		Use:   "txn",
+		Short: "Execute requests atomically, depending on comparisons",
 		Long: `Read three blocks from standard input, each terminated by an empty line:
 comparisons, the requests to execute if all comparisons are true, and the
 requests to execute otherwise. The requests are executed atomically.
@@ -63,13 +64,13 @@ END`,
 			if err != nil {
 				return err
 			}
-			return uncertain(a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := c.Txn(ctx).If(txn.compares...).Then(txn.success...).Else(txn.failure...).Commit()
+			return uncertain(a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				r, err := s.Txn(ctx).If(txn.compares...).Then(txn.success...).Else(txn.failure...).Commit()
 				if err != nil {
 					return err
 				}
 				return a.Print(cmd, txnOutput((*pb.TxnResponse)(r)))
-			}))
+			}, cli.Needs(txn.needs()...)))
 		},
 	}
 	cmd.Flags().BoolVarP(&interactive, "interactive", "i", false, "prompt for the blocks")
@@ -80,6 +81,15 @@ END`,
 type txnText struct {
 	compares         []clientv3.Cmp
 	success, failure []clientv3.Op
+}
+
+// needs returns the permissions for the transaction. The server checks those of both branches.
+func (t txnText) needs() []rights.Need {
+	needs := rights.ForOps(slices.Concat(t.success, t.failure)...)
+	for _, compare := range t.compares {
+		needs = append(needs, rights.Read(rights.Key(string(compare.KeyBytes()))))
+	}
+	return needs
 }
 
 // readTxn reads a transaction. Editors may save the last empty line without a line end, so that the last block ends with

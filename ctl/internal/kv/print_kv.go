@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 )
 
 func putOutput(r *pb.PutResponse) printer.Output {
@@ -155,7 +155,7 @@ func pairTable(kvs ...*mvccpb.KeyValue) (header []string, rows [][]string) {
 			lease = fmt.Sprintf("%016x", kv.GetLease())
 		}
 		rows = append(rows, []string{
-			printer.Cell(kv.GetKey()), printer.Cell(kv.GetValue()),
+			printer.Excerpt(kv.GetKey()), printer.Excerpt(kv.GetValue()),
 			strconv.FormatInt(kv.GetVersion(), 10),
 			strconv.FormatInt(kv.GetCreateRevision(), 10),
 			strconv.FormatInt(kv.GetModRevision(), 10),

@@ -14,10 +14,10 @@ import (
 	"github.com/spf13/pflag"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/child"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 )
 
 // watchFlags are the flags of watch, on the command line and in the input of
@@ -41,6 +41,8 @@ type watchRequest struct {
 	command []string
 }
 
+func (r watchRequest) needs() []rights.Need { return rights.ForOps(clientv3.OpGet(r.key, r.opts...)) }
+
 var errRangeAndPrefix = errors.New("`range_end` and `--prefix` are mutually exclusive")
 
 // request parses the key and range_end in args or in the environment, and the
@@ -53,8 +55,8 @@ func (f *watchFlags) request(args []string, dash int) (watchRequest, error) {
 			return o, exit.BadArgsf("bad number of arguments (found separator --, but no commands)")
 		}
 	}
-	key, keyName := app.Variable("WATCH_KEY")
-	end, endName := app.Variable("WATCH_RANGE_END")
+	key, keyName := cli.Variable("WATCH_KEY")
+	end, endName := cli.Variable("WATCH_RANGE_END")
 	switch {
 	case key == "" && end != "":
 		return o, exit.BadArgsf("%s is empty but got %s=%q", keyName, endName, end)
@@ -87,13 +89,13 @@ func (f *watchFlags) request(args []string, dash int) (watchRequest, error) {
 	return o, nil
 }
 
-func WatchCommand(a *app.App) *cobra.Command {
+// WatchCommand returns the command watch.
+func WatchCommand(a *cli.App) *cobra.Command {
 	var flags watchFlags
 	var interactive bool
 	cmd := &cobra.Command{
-		Use:     "watch <key> [range_end] [-- command...]",
-		Short:   "Print changes of keys as they happen",
-		GroupID: cli.GroupKV,
+		Use:   "watch <key> [range_end] [-- command...]",
+		Short: "Print changes of keys as they happen",
 		Long: `Print each change of a key, or of the keys in the range [key, range_end), until
 interrupted. After a lost connection the watch resumes without missing events.
 
@@ -111,29 +113,29 @@ its arguments, or "progress" to request a progress notification.`,
 {{program}} watch greeting -w json
 {{program}} watch greeting -- sh -c 'echo "$ETCD_WATCH_KEY is now $ETCD_WATCH_VALUE"'
 {{program}} watch -i`,
+		SuggestFor:        []string{"exec-watch"},
+		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			a.Patience = math.MaxInt64 // as after a lost connection
+			// The command waits for a server as it does after a lost connection. Without the notice, a wrong address
+			// would never show.
+			patience, notices := cli.Patience(math.MaxInt64), cli.Notices(cmd.ErrOrStderr())
 			if interactive {
-				return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
-					return inOneCluster(ctx, a, c, func(ctx context.Context) error {
-						return watchLines(a, cmd, clientv3.WithRequireLeader(ctx), c)
+				return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+					return inOneCluster(ctx, a, s.Client, func(ctx context.Context) error {
+						return watchLines(clientv3.WithRequireLeader(ctx), a, cmd, s)
 					})
-				})
+				}, cli.NoDeadline, patience, notices)
 			}
 			request, err := flags.request(args, cmd.ArgsLenAtDash())
 			if err != nil {
 				return err
 			}
-			cfg, err := a.Config(cmd)
-			if err != nil {
-				return err
-			}
-			return a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				w := watcher{app: a, cmd: cmd}
 				defer w.guard.Close()
 				var refused error
-				err := inOneCluster(ctx, a, c, func(ctx context.Context) (err error) {
-					events := c.Watch(clientv3.WithRequireLeader(ctx), request.key, request.opts...)
+				err := inOneCluster(ctx, a, s.Client, func(ctx context.Context) (err error) {
+					events := s.Watch(clientv3.WithRequireLeader(ctx), request.key, request.opts...)
 					refused, err = w.follow(ctx, events, request.command)
 					return err
 				})
@@ -143,14 +145,15 @@ its arguments, or "progress" to request a progress notification.`,
 				if ctx.Err() != nil {
 					return exit.ByInterrupt()
 				}
-				f := a.Explain(ctx, cfg, app.ReasonOf(refused))
+				f := s.Explain(ctx, cli.ReasonOf(refused))
 				if refused == nil {
 					// The client library drops the reason after the watch was created.
 					f.Hint = "The user has probably lost the permission to read these keys."
+					f.Grants = s.Grants(ctx, request.needs()...)
 				}
 				f.Err, f.Etcdctl = errors.New("watch is canceled by the server"), exit.Interrupted
 				return f
-			})
+			}, cli.Needs(request.needs()...), cli.NoDeadline, patience, notices)
 		},
 	}
 	flags.register(cmd.Flags())
@@ -160,22 +163,22 @@ its arguments, or "progress" to request a progress notification.`,
 
 // inOneCluster runs watch, and ends it with an error if the cluster is restored or replaced, because it would miss
 // events silently. etcdctl does not check.
-func inOneCluster(ctx context.Context, a *app.App, c *clientv3.Client, watch func(context.Context) error) error {
+func inOneCluster(ctx context.Context, a *cli.App, c *clientv3.Client, watch func(context.Context) error) error {
 	if a.Called == cli.Etcdctl {
 		return watch(ctx)
 	}
-	ctx, stop := app.UntilReplaced(ctx, c)
+	ctx, stop := cli.UntilReplaced(ctx, c)
 	defer stop()
 	err := watch(ctx)
-	if errors.Is(context.Cause(ctx), app.ErrReplaced) {
-		return &exit.Failure{Code: exit.Error, Err: app.ErrReplaced, Hint: "Read the keys again, and start a new watch."}
+	if errors.Is(context.Cause(ctx), cli.ErrReplaced) {
+		return &exit.Failure{Code: exit.Error, Err: cli.ErrReplaced, Hint: "Read the keys again, and start a new watch."}
 	}
 	return err
 }
 
 // A watcher prints the events of its watches.
 type watcher struct {
-	app   *app.App
+	app   *cli.App
 	cmd   *cobra.Command
 	guard child.Guard
 	mu    sync.Mutex // held while printing, and while a command runs
@@ -227,7 +230,7 @@ func (w *watcher) show(ctx context.Context, r clientv3.WatchResponse, command []
 }
 
 // watchLines executes the lines of standard input until it ends.
-func watchLines(a *app.App, cmd *cobra.Command, ctx context.Context, c *clientv3.Client) (err error) {
+func watchLines(ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session) (err error) {
 	w := &watcher{app: a, cmd: cmd}
 	defer w.guard.Close()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -260,7 +263,7 @@ func watchLines(a *app.App, cmd *cobra.Command, ctx context.Context, c *clientv3
 			fmt.Fprintf(cmd.ErrOrStderr(), "Invalid command: %s (watch and progress supported)\n", line)
 			continue
 		case words[0] == "progress":
-			if err := c.RequestProgress(ctx); err != nil {
+			if err := s.RequestProgress(ctx); err != nil {
 				return err
 			}
 			continue
@@ -275,7 +278,7 @@ func watchLines(a *app.App, cmd *cobra.Command, ctx context.Context, c *clientv3
 		if err := fs.Parse(words[1:]); err != nil {
 			return exit.BadArgsf("%w", err)
 		}
-		if key, _ := app.Variable("WATCH_KEY"); key == "" && fs.NArg() == 0 {
+		if key, _ := cli.Variable("WATCH_KEY"); key == "" && fs.NArg() == 0 {
 			invalid(line, "command type or key is not provided")
 			continue
 		}
@@ -287,10 +290,13 @@ func watchLines(a *app.App, cmd *cobra.Command, ctx context.Context, c *clientv3
 		case err != nil:
 			return err
 		}
-		watch := c.Watch(ctx, request.key, request.opts...) // before the next line is read
+		watch := s.Watch(ctx, request.key, request.opts...) // before the next line is read
 		following.Go(func() {
-			if _, err := w.follow(ctx, watch, request.command); err != nil {
+			refused, err := w.follow(ctx, watch, request.command)
+			if err != nil {
 				cancel(err)
+			} else if cli.IsDenial(cli.ReasonOf(refused)) {
+				cmd.PrintErrln(strings.Join(s.Grants(ctx, request.needs()...), "\n"))
 			}
 		})
 	}

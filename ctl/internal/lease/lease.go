@@ -6,26 +6,27 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/kv"
 )
 
-func Command(a *app.App) *cobra.Command {
-	return app.Family(&cobra.Command{
-		Use:     "lease",
-		Short:   "Manage leases: grant, revoke, timetolive, list, keep-alive",
-		GroupID: cli.GroupKV,
+// Command returns the command lease.
+func Command(a *cli.App) *cobra.Command {
+	return cli.Family(&cobra.Command{
+		Use:   "lease",
+		Short: "Manage leases: grant, revoke, timetolive, list, keep-alive",
 		Long: `A lease expires after its TTL unless it is kept alive. Keys that are attached to
 it (put --lease) are deleted when it expires.`,
 		Example: `
@@ -35,11 +36,12 @@ it (put --lease) are deleted when it expires.`,
 	}, leaseGrantCommand(a), leaseRevokeCommand(a), leaseTimeToLiveCommand(a), leaseListCommand(a), leaseKeepAliveCommand(a))
 }
 
-func leaseGrantCommand(a *app.App) *cobra.Command {
+func leaseGrantCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:     "grant <seconds>",
-		Short:   "Create a lease with a TTL in seconds",
-		Example: "{{program}} lease grant 60",
+		Use:        "grant <seconds>",
+		SuggestFor: []string{"add", "create"},
+		Short:      "Create a lease with a TTL in seconds",
+		Example:    "{{program}} lease grant 60",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
 				return exit.BadArgsf("lease grant command needs TTL argument")
@@ -51,11 +53,11 @@ func leaseGrantCommand(a *app.App) *cobra.Command {
 			if err != nil {
 				return &exit.Failure{Code: exit.BadArgs, Err: fmt.Errorf("bad TTL (%w)", err), Hint: "Expected a number of seconds, or a duration such as 5m."}
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				if err := a.NoTable(); err != nil {
 					return err
 				}
-				r, err := c.Grant(ctx, ttl)
+				r, err := s.Grant(ctx, ttl)
 				if err != nil {
 					return fmt.Errorf("failed to grant lease (%w)", err)
 				}
@@ -65,11 +67,12 @@ func leaseGrantCommand(a *app.App) *cobra.Command {
 	}
 }
 
-func leaseRevokeCommand(a *app.App) *cobra.Command {
-	return &cobra.Command{
-		Use:     "revoke <id>",
-		Short:   "Revoke a lease and delete the keys attached to it",
-		Example: "{{program}} lease revoke 694d81417acd4754",
+func leaseRevokeCommand(a *cli.App) *cobra.Command {
+	return a.Confirm(&cobra.Command{
+		Use:        "revoke <id>",
+		SuggestFor: []string{"delete", "del", "remove"},
+		Short:      "Revoke a lease and delete the keys attached to it",
+		Example:    "{{program}} lease revoke 694d81417acd4754",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
 				return exit.BadArgsf("lease revoke command needs 1 argument")
@@ -78,25 +81,26 @@ func leaseRevokeCommand(a *app.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Call(cmd, func(ctx context.Context, c *clientv3.Client) error {
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				if err := a.NoTable(); err != nil {
 					return err
 				}
-				r, err := c.Revoke(ctx, id)
+				r, err := s.Revoke(ctx, id)
 				if err != nil {
 					return fmt.Errorf("failed to revoke lease (%w)", err)
 				}
 				return a.Print(cmd, leaseRevokeOutput(id, r))
-			})
+			}, cli.Needs(rights.Write(rights.LeaseKeys())))
 		},
-	}
+	}, cli.About("Revoke the lease %s, and delete its keys?"))
 }
 
-func leaseTimeToLiveCommand(a *app.App) *cobra.Command {
+func leaseTimeToLiveCommand(a *cli.App) *cobra.Command {
 	var keys bool
 	cmd := &cobra.Command{
-		Use:   "timetolive <id>",
-		Short: "Print the remaining time of a lease",
+		Use:        "timetolive <id>",
+		SuggestFor: []string{"ttl", "get", "show"},
+		Short:      "Print the remaining time of a lease",
 		Example: `
 {{program}} lease timetolive 694d81417acd4754
 {{program}} lease timetolive --keys 694d81417acd4754   # with the attached keys`,
@@ -112,8 +116,8 @@ func leaseTimeToLiveCommand(a *app.App) *cobra.Command {
 			if keys {
 				options = append(options, clientv3.WithAttachedKeys())
 			}
-			return callLeases(a, cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := c.TimeToLive(ctx, id, options...)
+			return callLeases(a, cmd, rights.Read(rights.LeaseKeys()), func(ctx context.Context, s *cli.Session) error {
+				r, err := s.TimeToLive(ctx, id, options...)
 				if err != nil {
 					return err
 				}
@@ -125,14 +129,14 @@ func leaseTimeToLiveCommand(a *app.App) *cobra.Command {
 	return cmd
 }
 
-func leaseListCommand(a *app.App) *cobra.Command {
+func leaseListCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
 		Short:   "List all leases",
 		Example: "{{program}} lease list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return callLeases(a, cmd, func(ctx context.Context, c *clientv3.Client) error {
-				r, err := c.Leases(ctx)
+			return callLeases(a, cmd, rights.Read(rights.LeaseKeys()), func(ctx context.Context, s *cli.Session) error {
+				r, err := s.Leases(ctx)
 				if err != nil {
 					return err
 				}
@@ -142,7 +146,7 @@ func leaseListCommand(a *app.App) *cobra.Command {
 	}
 }
 
-func leaseKeepAliveCommand(a *app.App) *cobra.Command {
+func leaseKeepAliveCommand(a *cli.App) *cobra.Command {
 	var once bool
 	cmd := &cobra.Command{
 		Use:   "keep-alive <id>",
@@ -161,8 +165,8 @@ print a line for each renewal. While the cluster is unavailable, keep trying.`,
 				return err
 			}
 			if once {
-				return callLeases(a, cmd, func(ctx context.Context, c *clientv3.Client) error {
-					r, err := c.KeepAliveOnce(ctx, id)
+				return callLeases(a, cmd, rights.Write(rights.LeaseKeys()), func(ctx context.Context, s *cli.Session) error {
+					r, err := s.KeepAliveOnce(ctx, id)
 					if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 						return &exit.Failure{Code: exit.NotFound, Err: err}
 					}
@@ -172,8 +176,8 @@ print a line for each renewal. While the cluster is unavailable, keep trying.`,
 					return a.Print(cmd, leaseKeepAliveOutput(r))
 				})
 			}
-			return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
-				err := keepAlive(ctx, a, cmd, c, id)
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				err := keepAlive(ctx, a, cmd, s, id)
 				if ctx.Err() != nil {
 					return exit.ByInterrupt()
 				}
@@ -184,7 +188,7 @@ print a line for each renewal. While the cluster is unavailable, keep trying.`,
 					fmt.Fprintf(cmd.OutOrStdout(), "lease %016x expired or revoked.\n", id)
 				}
 				return nil
-			})
+			}, cli.NoDeadline)
 		},
 	}
 	cmd.Flags().BoolVar(&once, "once", false, "renew the lease once and exit")
@@ -193,9 +197,9 @@ print a line for each renewal. While the cluster is unavailable, keep trying.`,
 
 // keepAlive renews a lease until a member confirms that it no longer exists. The client library gives up after
 // one TTL without a response, but a lease outlasts an outage of the cluster.
-func keepAlive(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.Client, id clientv3.LeaseID) error {
+func keepAlive(ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, id clientv3.LeaseID) error {
 	for unavailable := false; ctx.Err() == nil; {
-		renewals, err := c.KeepAlive(ctx, id)
+		renewals, err := s.KeepAlive(ctx, id)
 		if err != nil {
 			return err
 		}
@@ -206,13 +210,16 @@ func keepAlive(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.
 			}
 		}
 		limited, cancel := context.WithTimeout(ctx, a.CommandTimeout)
-		_, err = c.KeepAliveOnce(limited, id)
+		_, err = s.KeepAliveOnce(limited, id)
 		cancel()
 		switch {
 		case errors.Is(err, rpctypes.ErrLeaseNotFound):
 			return nil
 		case coord.Denied(err): // etcdctl reports this as an expiry, with exit code 0
 			fmt.Fprintf(cmd.ErrOrStderr(), "The lease cannot be renewed: %v.\n", err)
+			if cli.IsDenial(err) {
+				cmd.PrintErrln(strings.Join(s.Grants(ctx, rights.Write(rights.LeaseKeys())), "\n"))
+			}
 			return nil
 		case err != nil && ctx.Err() == nil && !unavailable:
 			unavailable = true
@@ -223,10 +230,10 @@ func keepAlive(ctx context.Context, a *app.App, cmd *cobra.Command, c *clientv3.
 	return nil
 }
 
-// callLeases is call for the commands whose failed requests etcdctl reports
+// callLeases is Connect for the commands whose failed requests etcdctl reports
 // with the exit code of a bad connection.
-func callLeases(a *app.App, cmd *cobra.Command, do func(context.Context, *clientv3.Client) error) error {
-	err := a.Call(cmd, do)
+func callLeases(a *cli.App, cmd *cobra.Command, need rights.Need, do func(context.Context, *cli.Session) error) error {
+	err := a.Connect(cmd, do, cli.Needs(need))
 	var f *exit.Failure
 	if errors.As(err, &f) {
 		switch f.Code {

@@ -16,8 +16,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/lock"
 	"github.com/kvorum/kvorum/internal/client/tenure"
@@ -82,7 +82,7 @@ func (w *waitFlag) Set(text string) error {
 func (h *Holder) Register(fs *pflag.FlagSet) {
 	fs.Var(&h.wait, "wait", "give up after this time; 0 tries once (default: wait forever)")
 	fs.StringVar(&h.owner, "owner", "", "text that describes this client to others, besides its host and command")
-	fs.BoolVar(&h.keepRunning, "keep-running", false, "let the command finish even if another client takes over")
+	fs.BoolVar(&h.keepRunning, "keep-running", false, "let the command finish even if the lock is lost")
 	fs.Var(&h.finishWait, "finish-wait", "after SIGTERM, let the command run for this long, or forever, before it gets the signal")
 }
 
@@ -137,7 +137,7 @@ func (h *Holder) acquire(ctx context.Context, cmd *cobra.Command, s coord.Store)
 	if errors.As(err, new(*lock.BusyError)) {
 		return nil, &exit.Failure{Code: exitBusy, Err: err}
 	}
-	return held, exit.NeedsPermission(err, "readwrite", h.Name+"/")
+	return held, err
 }
 
 func (h *Holder) hold(ctx context.Context, cmd *cobra.Command, s coord.Store, held *lock.Held) error {

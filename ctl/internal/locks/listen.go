@@ -9,15 +9,15 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/view"
 )
 
 // runListener prints the leader of an election whenever it or its proposal changes.
-func runListener(a *app.App, cmd *cobra.Command, name string) error {
-	return app.Env{App: a}.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+func runListener(a *cli.App, cmd *cobra.Command, name string) error {
+	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 		if err := a.NoTable(); err != nil {
 			return err
 		}
@@ -56,7 +56,7 @@ func runListener(a *app.App, cmd *cobra.Command, name string) error {
 			return err
 		}
 		return nil
-	})
+	}, cli.NoDeadline, cli.Needs(rights.Read(rights.Lock(name))))
 }
 
 func oldest(keys map[string]*mvccpb.KeyValue) (first *mvccpb.KeyValue) {

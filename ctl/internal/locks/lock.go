@@ -10,24 +10,24 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/child"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/kv"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/lock"
 )
 
 // The commands lock and elect have two implementations. As etcdctl they use the recipes of the client library,
 // and behave like etcd's. Otherwise they use package locks, whose keys are the same.
 
-func LockCommand(a *app.App) *cobra.Command {
+// LockCommand returns the command lock.
+func LockCommand(a *cli.App) *cobra.Command {
 	var h Holder
 	cmd := &cobra.Command{
-		Use:     "lock <name> [command...]",
-		Short:   "Hold a lock until interrupted, or while a command runs",
-		GroupID: cli.GroupLocks,
+		Use:   "lock <name> [command...]",
+		Short: "Hold a lock until interrupted, or while a command runs",
 		Long: `Acquire a lock, and hold it until interrupted or until the given command ends.
 Without a command, the key of the lock is printed. Write -- before a command with
 flags.
@@ -51,7 +51,7 @@ flags.
 				}
 				return runHolder(a, cmd, &h)
 			}
-			return inSession(a, cmd, h.TTL, func(ctx context.Context, s *concurrency.Session) error {
+			return inSession(a, cmd, args[0], h.TTL, func(ctx context.Context, s *concurrency.Session) error {
 				m := concurrency.NewMutex(s, h.Name)
 				if err := m.Lock(ctx); err != nil {
 					return err
@@ -81,24 +81,15 @@ lock in ETCD_LOCK_KEY, and in ETCD_LOCK_REV a revision that increases with each 
 	return cmd
 }
 
-func runHolder(a *app.App, cmd *cobra.Command, h *Holder) error {
-	return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
+func runHolder(a *cli.App, cmd *cobra.Command, h *Holder) error {
+	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 		if err := a.NoTable(); err != nil {
 			return err
 		}
-		store := app.StoreOf(c.ActiveConnection())
-		if c.Username != "" { // this client would log in again for each renewal
-			s, release, err := app.Env{App: a}.Dial(cmd)
-			if err != nil {
-				return err
-			}
-			defer release()
-			store = s.Store
-		}
-		h.Timeout, h.Notices = a.CommandTimeout, app.TerminalOf(cmd)
+		h.Timeout, h.Notices = a.CommandTimeout, cli.TerminalOf(cmd)
 		h.Print = func(r *pb.RangeResponse) error { return a.Print(cmd, holderOutput((*clientv3.GetResponse)(r))) }
-		return app.ToFailure(h.Run(ctx, cmd, store))
-	})
+		return h.Run(ctx, cmd, s.Store)
+	}, cli.SingleLogin, cli.Needs(rights.Write(rights.Lock(h.Name))), cli.NoDeadline)
 }
 
 // runLocked runs a command until it ends. An interrupt must not release the
@@ -121,13 +112,13 @@ func runLocked(cmd *cobra.Command, m *concurrency.Mutex, command []string) error
 	return nil
 }
 
-func ElectCommand(a *app.App) *cobra.Command {
+// ElectCommand returns the command elect.
+func ElectCommand(a *cli.App) *cobra.Command {
 	var listen bool
 	h := Holder{TTL: 60}
 	cmd := &cobra.Command{
-		Use:     "elect <name> [proposal]",
-		Short:   "Take part in a leader election, or observe it",
-		GroupID: cli.GroupLocks,
+		Use:   "elect <name> [proposal]",
+		Short: "Take part in a leader election, or observe it",
 		Long: `Campaign for leadership, then lead until interrupted. Observers see the proposal.
 With --listen, print the proposal of the current leader and of each new one.`,
 		Example: `
@@ -152,7 +143,7 @@ With --listen, print the proposal of the current leader and of each new one.`,
 			case a.Called != cli.Etcdctl:
 				return runListener(a, cmd, args[0])
 			}
-			return inSession(a, cmd, h.TTL, func(ctx context.Context, s *concurrency.Session) error {
+			return inSession(a, cmd, args[0], h.TTL, func(ctx context.Context, s *concurrency.Session) error {
 				e := concurrency.NewElection(s, args[0])
 				if listen {
 					return observe(ctx, a, cmd, e)
@@ -176,7 +167,7 @@ With --listen, print the proposal of the current leader and of each new one.`,
 	return cmd
 }
 
-func observe(ctx context.Context, a *app.App, cmd *cobra.Command, e *concurrency.Election) error {
+func observe(ctx context.Context, a *cli.App, cmd *cobra.Command, e *concurrency.Election) error {
 	for r := range e.Observe(ctx) {
 		if err := a.Print(cmd, holderOutput(r)); err != nil {
 			return err
@@ -190,36 +181,36 @@ func observe(ctx context.Context, a *app.App, cmd *cobra.Command, e *concurrency
 
 // inSession runs do with a session and closes it, which releases its locks at
 // once.
-func inSession(a *app.App, cmd *cobra.Command, ttl int64, do func(context.Context, *concurrency.Session) error) error {
-	return a.WithClient(cmd, func(ctx context.Context, c *clientv3.Client) error {
+func inSession(a *cli.App, cmd *cobra.Command, name string, ttl int64, do func(context.Context, *concurrency.Session) error) error {
+	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 		if err := a.NoTable(); err != nil {
 			return err
 		}
 		granting, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 		defer cancel()
-		lease, err := c.Grant(granting, ttl)
+		lease, err := s.Grant(granting, ttl)
 		if err != nil {
 			return err
 		}
-		s, err := concurrency.NewSession(c, concurrency.WithLease(lease.ID))
+		session, err := concurrency.NewSession(s.Client, concurrency.WithLease(lease.ID))
 		if err != nil {
 			return err
 		}
-		if err := do(ctx, s); err != nil {
+		if err := do(ctx, session); err != nil {
 			select {
-			case <-s.Done(): // the lease has expired, and the cluster may be out of reach
+			case <-session.Done(): // the lease has expired, and the cluster may be out of reach
 			default:
-				_ = s.Close() // if this fails, the lease expires
+				_ = session.Close() // if this fails, the lease expires
 			}
 			return err
 		}
-		return s.Close()
-	})
+		return session.Close()
+	}, cli.Needs(rights.Write(rights.Lock(name))), cli.NoDeadline)
 }
 
 // hold prints the key of a lock or leader, and waits until it is interrupted,
 // or until the session expires, which is an error with the text lost.
-func hold(ctx context.Context, a *app.App, cmd *cobra.Command, s *concurrency.Session, key, lost string) error {
+func hold(ctx context.Context, a *cli.App, cmd *cobra.Command, s *concurrency.Session, key, lost string) error {
 	r, err := s.Client().Get(ctx, key)
 	if err != nil {
 		return err

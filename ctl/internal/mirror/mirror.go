@@ -20,22 +20,22 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/kv"
 	"github.com/kvorum/kvorum/internal/client/view"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
-func Command(a *app.App) *cobra.Command {
+// Command returns the command make-mirror.
+func Command(a *cli.App) *cobra.Command {
 	var m mirror
 	var noPrefix bool
-	var to app.Globals
+	var to cli.Globals
 	cmd := &cobra.Command{
-		Use:     "make-mirror <destination>",
-		Short:   "Copy keys to another cluster, and keep replicating their changes",
-		GroupID: cli.GroupUtility,
+		Use:   "make-mirror <destination>",
+		Short: "Copy keys to another cluster, and keep replicating their changes",
 		Long: `Copy keys to another cluster, then copy each change, until interrupted. The number of
 copied changes is printed every 30 seconds. Leases and revisions are not copied, and keys
 that only the destination has stay there.
@@ -73,20 +73,20 @@ the destination may have the only copy of newer data: --follow-restores overwrit
 			if err != nil {
 				return err
 			}
-			return a.WithClientOf(cmd, destination, func(ctx context.Context, c *clientv3.Client) error {
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				// Later requests wait until the destination can be reached.
 				first, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 				defer cancel()
-				response, err := c.Status(first, args[0])
+				response, err := s.Status(first, args[0])
 				if err != nil {
 					return err
 				}
-				m.to, m.cluster = c, response.Header.ClusterId
+				m.to, m.cluster = s.Client, response.Header.ClusterId
 				history := lineage.OfStatus((*pb.StatusResponse)(response)).ID
-				m.explain = func(err error) error { return a.Explain(cmd.Context(), destination, err) }
-				return a.WithClientOf(cmd, cfg, func(ctx context.Context, c *clientv3.Client) error {
-					m.from = c
-					if source := app.StatusOf(ctx, c); source != nil && lineage.OfStatus(source).ID != history {
+				m.explain = func(err error) error { return s.Explain(cmd.Context(), err) }
+				return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+					m.from = s
+					if source := cli.StatusOf(ctx, s.Client); source != nil && lineage.OfStatus(source).ID != history {
 						m.cluster = 0 // servers with the same settings have the same cluster ID
 					}
 					ctx, cancel := context.WithCancel(ctx)
@@ -99,8 +99,8 @@ the destination may have the only copy of newer data: --follow-restores overwrit
 						return exit.ByInterrupt()
 					}
 					return err
-				})
-			})
+				}, cli.To(cfg), cli.NoDeadline, cli.Needs(rights.Read(rights.Prefix(m.prefix))))
+			}, cli.To(destination), cli.NoDeadline, cli.Needs(rights.Write(rights.Prefix(m.newPrefix))))
 		},
 	}
 	fs := cmd.Flags()
@@ -116,10 +116,11 @@ the destination may have the only copy of newer data: --follow-restores overwrit
 
 // A mirror copies keys and their changes from one cluster to another.
 type mirror struct {
-	cmd      *cobra.Command
-	from, to *clientv3.Client
-	explain  func(error) error // of to
-	cluster  uint64            // ID of to; 0 if it is known to be another cluster than from
+	cmd     *cobra.Command
+	from    *cli.Session
+	to      *clientv3.Client
+	explain func(error) error // of to
+	cluster uint64            // ID of to; 0 if it is known to be another cluster than from
 
 	prefix, newPrefix string
 	opsMax            uint // of a transaction
@@ -173,7 +174,7 @@ func (m *mirror) run(ctx context.Context, timeout time.Duration) error {
 		failing = true
 		return nil
 	}
-	return view.Follow(ctx, app.StoreOf(m.from.ActiveConnection()), o)
+	return view.Follow(ctx, m.from.Store, o)
 }
 
 // load implements view.Options.Load.
@@ -187,7 +188,7 @@ func (m *mirror) load(ctx context.Context, cause error) (revision int64, err err
 	case cause == nil:
 	case replaced && !m.restores:
 		return 0, &exit.Failure{
-			Code: exit.Error, Err: fmt.Errorf("source: %w", app.ErrReplaced),
+			Code: exit.Error, Err: fmt.Errorf("source: %w", cli.ErrReplaced),
 			Hint: "Start make-mirror again, without --rev, to copy its keys.",
 		}
 	case !m.recovers:
@@ -301,7 +302,7 @@ func (t *transaction) add(ctx context.Context, e *mvccpb.Event) error {
 		m.known[string(e.Kv.Key)] = e.Kv.ModRevision // a commit that fails ends the command
 	}
 	size := len(op.KeyBytes()) + len(op.ValueBytes())
-	if len(t.ops) == int(m.opsMax) || t.size+size > app.StepBytesMax {
+	if len(t.ops) == int(m.opsMax) || t.size+size > cli.StepBytesMax {
 		if err := t.commit(ctx); err != nil {
 			return err
 		}

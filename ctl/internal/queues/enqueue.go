@@ -13,15 +13,18 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/kv"
 	"github.com/kvorum/kvorum/internal/client/queue"
 )
 
-func enqueueCommand(env cli.Env) *cobra.Command {
+// EnqueueCommand returns the command enqueue.
+func EnqueueCommand(a *cli.App) *cobra.Command {
 	var (
 		delay            time.Duration
 		attempts, length int
@@ -36,7 +39,7 @@ func enqueueCommand(env cli.Env) *cobra.Command {
 {{program}} enqueue mail ann@example.com
 {{program}} enqueue thumbnails --delay 5m < request.json
 {{program}} enqueue invoices --id order-1042 1042    # a retry adds no duplicate`,
-		Args: cobra.RangeArgs(1, 2),
+		Args: cli.Between(1, 2, "a queue and optionally a job"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := queue.CheckName(args[0]); err != nil {
 				return err
@@ -44,7 +47,7 @@ func enqueueCommand(env cli.Env) *cobra.Command {
 			query := url.Values{
 				"delay": {delay.String()}, "attempts": {strconv.Itoa(attempts)}, "max_length": {strconv.Itoa(length)}, "id": {id},
 			}
-			return env.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				body, err := readJob(ctx, cmd, args[1:]) // after a password, which may come first on standard input
 				if err != nil {
 					return err
@@ -69,10 +72,10 @@ func enqueueCommand(env cli.Env) *cobra.Command {
 					return &exit.Failure{Code: exit.Error, Err: err, Hint: hint}
 				}
 				if err != nil {
-					return exit.NeedsPermission(err, "readwrite", queue.Prefix+args[0]+"/")
+					return err
 				}
-				return env.Print(cmd, cli.Result{JSON: added, Text: func(w io.Writer) { fmt.Fprintln(w, added.ID) }})
-			})
+				return a.Print(cmd, printer.Output{JSON: added, Simple: func(p *printer.Printer) { p.Linef("%d", added.ID) }})
+			}, cli.NoDeadline, cli.ExitByStatus, cli.Needs(rights.Write(rights.Queue(args[0]))))
 		},
 	}
 	cmd.Flags().DurationVar(&delay, "delay", 0, "time before the job can be taken")

@@ -7,31 +7,23 @@ package queues
 import (
 	"context"
 	"fmt"
-	"io"
 	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/queue"
 )
 
-// Commands returns the commands of this package.
-func Commands(env cli.Env) []*cobra.Command {
-	commands := []*cobra.Command{enqueueCommand(env), workCommand(env), queuesCommand(env)}
-	for _, cmd := range commands {
-		cmd.GroupID = "locks"
-	}
-	return commands
-}
-
 // action is a subcommand of queues. id is that of a job, or queue.All.
-type action func(ctx context.Context, s coord.Store, name string, id int64) (cli.Result, error)
+type action func(ctx context.Context, s coord.Store, name string, id int64) (printer.Output, error)
 
-func queuesCommand(env cli.Env) *cobra.Command {
+// Command returns the command queues.
+func Command(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "queues",
 		Short: "List the queues, and inspect or repair one",
@@ -40,48 +32,61 @@ func queuesCommand(env cli.Env) *cobra.Command {
 {{program}} queues
 {{program}} queues dead mail      # jobs whose last attempt has failed
 {{program}} queues retry mail     # retry all of them`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return env.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				ctx, cancel := context.WithTimeout(ctx, s.Timeout)
-				defer cancel()
-				all, err := queue.List(ctx, s.Store, queue.ListMax)
-				if err != nil {
-					return exit.NeedsPermission(err, "read", queue.Prefix)
-				}
-				if !all.Complete {
-					fmt.Fprintf(cmd.ErrOrStderr(), "Warning: only the first %d queues are listed.\n", queue.ListMax)
-				}
-				if all.Warning != "" {
-					fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s.\n", all.Warning)
-				}
-				return env.Print(cmd, queueTable(all, all.Queues...))
-			})
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return cli.UnknownCommand(cmd, args)
+			}
+			return list(a, cmd)
 		},
 	}
-	add := func(use, short, example string, args cobra.PositionalArgs, do action) {
-		cmd.AddCommand(&cobra.Command{
+	add := func(use, short, example string, args cobra.PositionalArgs, need func(rights.Subject) rights.Need, do action) *cobra.Command {
+		sub := &cobra.Command{
 			Use: use, Short: short, Example: "{{program}} queues " + example, Args: args,
-			RunE: func(cmd *cobra.Command, args []string) error { return run(env, cmd, args, do) },
-		})
+			RunE: func(cmd *cobra.Command, args []string) error { return run(a, cmd, args, need, do) },
+		}
+		cmd.AddCommand(sub)
+		return sub
 	}
-	one, two := cobra.ExactArgs(1), cobra.ExactArgs(2)
-	add("show <queue>", "Show the statistics of one queue", "show mail", one, show)
-	add("claims <queue>", "List the jobs that workers have taken", "claims mail", one, listJobs(queue.Claimed))
-	add("dead <queue>", "List the jobs whose last attempt has failed", "dead mail", one, listJobs(queue.Dead))
-	add("cat <queue> <job>", "Print the payload of a job", "cat mail 17", two, cat)
-	add("retry <queue> [job|all]", "Retry a dead job, or all of them", "retry mail 17", cobra.RangeArgs(1, 2),
-		change("Retrying", queue.Retry))
-	add("discard <queue> <job|all>", "Delete a dead job, or all of them", "discard mail all", two,
-		change("Discarded", queue.Discard))
-	add("delete <queue>", "Delete a queue with all its jobs", "delete mail", one, change("Deleted",
+	one, two := cli.OneArg("queue"), cli.Between(2, 2, "a queue and a job")
+	add("show <queue>", "Show the statistics of one queue", "show mail", one, rights.Read, show)
+	add("claims <queue>", "List the jobs that workers have taken", "claims mail", one, rights.Read, listJobs(queue.Claimed))
+	add("dead <queue>", "List the jobs whose last attempt has failed", "dead mail", one, rights.Read, listJobs(queue.Dead))
+	add("cat <queue> <job>", "Print the payload of a job", "cat mail 17", two, rights.Read, cat)
+	add("retry <queue> [job|all]", "Retry a dead job, or all of them", "retry mail 17",
+		cli.Between(1, 2, "a queue and optionally a job"), rights.Write, change("Retrying", queue.Retry))
+	discard := add("discard <queue> <job|all>", "Delete a dead job, or all of them", "discard mail all", two,
+		rights.Write, change("Discarded", queue.Discard))
+	a.Confirm(discard, cli.About("Discard dead jobs of the queue %q (%s)?"))
+	deletion := add("delete <queue>", "Delete a queue with all its jobs", "delete mail", one, rights.Write, change("Deleted",
 		func(ctx context.Context, s coord.Store, name string, _ int64) (int64, error) {
 			return queue.Delete(ctx, s, name)
 		}))
+	a.Confirm(deletion, cli.About("Delete the queue %q with all its jobs?"))
 	return cmd
 }
 
-func run(env cli.Env, cmd *cobra.Command, args []string, do action) error {
+// list prints the queues that the user may read.
+func list(a *cli.App, cmd *cobra.Command) error {
+	need := rights.Read(rights.Prefix(queue.Prefix))
+	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+		all, err := queue.List(ctx, s.Store, queue.ListMax)
+		if cli.IsDenial(err) && s.ListVisible(ctx, cmd, "queues", need, &all) {
+			err = nil
+		}
+		if err != nil {
+			return err
+		}
+		if !all.Complete {
+			fmt.Fprintf(cmd.ErrOrStderr(), "Warning: only the first %d queues are listed.\n", queue.ListMax)
+		}
+		if all.Warning != "" {
+			fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s.\n", all.Warning)
+		}
+		return a.Print(cmd, queueTable(all, all.Queues...))
+	}, cli.Needs(need))
+}
+
+func run(a *cli.App, cmd *cobra.Command, args []string, need func(rights.Subject) rights.Need, do action) error {
 	id, err := int64(queue.All), queue.CheckName(args[0])
 	if err == nil && len(args) == 2 && args[1] != "all" {
 		id, err = queue.ParseID(args[1])
@@ -89,71 +94,65 @@ func run(env cli.Env, cmd *cobra.Command, args []string, do action) error {
 	if err != nil {
 		return err
 	}
-	return env.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-		ctx, cancel := context.WithTimeout(ctx, s.Timeout)
-		defer cancel()
+	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 		result, err := do(ctx, s.Store, args[0], id)
 		if err != nil {
-			return exit.NeedsPermission(err, "readwrite", queue.Prefix+args[0]+"/")
+			return err
 		}
-		return env.Print(cmd, result)
-	})
+		return a.Print(cmd, result)
+	}, cli.Needs(need(rights.Queue(args[0]))))
 }
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
 
-func queueTable(json any, queues ...queue.Info) cli.Result {
-	r := cli.Result{JSON: json, Header: []string{"queue", "waiting", "oldest", "claimed", "delayed", "dead", "total"}}
+func queueTable(json any, queues ...queue.Info) printer.Output {
+	var rows [][]string
 	for _, q := range queues {
 		var oldest time.Time
 		if q.Oldest != nil {
 			oldest = *q.Oldest
 		}
-		r.Rows = append(r.Rows,
-			[]string{q.Name, itoa(q.Waiting), cli.Age(oldest), itoa(q.Claimed), itoa(q.Delayed), itoa(q.Dead), itoa(q.Total)})
+		rows = append(rows,
+			[]string{q.Name, itoa(q.Waiting), printer.Age(oldest), itoa(q.Claimed), itoa(q.Delayed), itoa(q.Dead), itoa(q.Total)})
 	}
-	return r
+	return printer.Tabular(json, []string{"queue", "waiting", "oldest", "claimed", "delayed", "dead", "total"}, rows)
 }
 
-func show(ctx context.Context, s coord.Store, name string, _ int64) (cli.Result, error) {
+func show(ctx context.Context, s coord.Store, name string, _ int64) (printer.Output, error) {
 	info, err := queue.Get(ctx, s, name)
 	return queueTable(info, info), err
 }
 
 func listJobs(read func(context.Context, coord.Store, string, int64) (queue.Page, error)) action {
-	return func(ctx context.Context, s coord.Store, name string, _ int64) (cli.Result, error) {
+	return func(ctx context.Context, s coord.Store, name string, _ int64) (printer.Output, error) {
 		all := queue.Page{Jobs: []queue.Job{}}
 		for more := true; more; more = all.Next != 0 {
 			page, err := read(ctx, s, name, all.Next)
 			if err != nil {
-				return cli.Result{}, err
+				return printer.Output{}, err
 			}
 			all.Jobs, all.Next = append(all.Jobs, page.Jobs...), page.Next
 		}
-		r := cli.Result{JSON: all, Header: []string{"job", "age", "bytes", "attempts", "taken", "worker", "error"}}
+		var rows [][]string
 		for _, j := range all.Jobs {
-			r.Rows = append(r.Rows, []string{
-				itoa(j.ID), cli.Age(j.Enqueued), strconv.Itoa(j.Size), fmt.Sprintf("%d/%d", j.Attempts, j.AttemptsMax),
-				cli.Age(j.Taken), cli.Cell(j.Worker), cli.Cell(j.Error),
+			rows = append(rows, []string{
+				itoa(j.ID), printer.Age(j.Enqueued), strconv.Itoa(j.Size), fmt.Sprintf("%d/%d", j.Attempts, j.AttemptsMax),
+				printer.Age(j.Taken), printer.Cell(j.Worker), printer.Cell(j.Error),
 			})
 		}
-		return r, nil
+		return printer.Tabular(all, []string{"job", "age", "bytes", "attempts", "taken", "worker", "error"}, rows), nil
 	}
 }
 
-func cat(ctx context.Context, s coord.Store, name string, id int64) (cli.Result, error) {
+func cat(ctx context.Context, s coord.Store, name string, id int64) (printer.Output, error) {
 	body, err := queue.Body(ctx, s, name, id)
-	return cli.Result{JSON: map[string][]byte{"body": body}, Text: func(w io.Writer) { _, _ = w.Write(body) }}, err
+	return printer.Output{JSON: map[string][]byte{"body": body}, Simple: func(p *printer.Printer) { _, _ = p.Write(body) }}, err
 }
 
 func change(verb string, do func(context.Context, coord.Store, string, int64) (int64, error)) action {
-	return func(ctx context.Context, s coord.Store, name string, id int64) (cli.Result, error) {
+	return func(ctx context.Context, s coord.Store, name string, id int64) (printer.Output, error) {
 		n, err := do(ctx, s, name, id)
-		noun := "jobs"
-		if n == 1 {
-			noun = "job"
-		}
-		text := func(w io.Writer) { fmt.Fprintf(w, "%s %d %s.\n", verb, n, noun) }
-		return cli.Result{JSON: queue.Count{Jobs: n}, Text: text}, err
+		simple := func(p *printer.Printer) { p.Linef("%s %s.", verb, printer.Plural(int(n), "job", "jobs")) }
+		return printer.Output{JSON: queue.Count{Jobs: n}, Simple: simple}, err
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"net/url"
 	"os"
@@ -20,9 +21,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/kv"
@@ -54,7 +56,8 @@ type worker struct {
 	failing atomic.Bool // an outage was logged, and its end not yet
 }
 
-func workCommand(env cli.Env) *cobra.Command {
+// WorkCommand returns the command work.
+func WorkCommand(a *cli.App) *cobra.Command {
 	var w worker
 	cmd := &cobra.Command{
 		Use:   "work <queue> -- <command...>",
@@ -64,29 +67,25 @@ its standard input. Exit code 0 acknowledges the job. After any other, the job i
 retried with exponential backoff, and is dead after its last attempt.
 
 A job is delivered at least once: if a worker dies, another one gets the job after
---ttl. KVORUM_QUEUE, KVORUM_JOB and KVORUM_JOB_ATTEMPT tell the command which it is.
+--ttl. KVORUM_QUEUE, KVORUM_JOB and KVORUM_JOB_ATTEMPT identify it for the command.
 The command and the processes that it has started are stopped before the claim can
 expire.
 
-Signals are passed on to the running commands. After SIGINT or SIGTERM, work takes no
+Signals are forwarded to the running commands. After SIGINT or SIGTERM, work takes no
 more jobs, and exits when they have ended. --finish-wait delays SIGTERM, so that they
 can finish. A job that is interrupted in this way does not use up an attempt.`,
 		Example: `
 {{program}} work mail -- ./send.sh
 {{program}} work thumbnails --concurrency 8 --timeout 1m -- python3 resize.py
 {{program}} work mail --drain -- cat     # until no job is waiting`,
-		Args: cobra.MinimumNArgs(2),
+		Args: cli.Between(2, math.MaxInt, "a queue and a command"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			w.cmd, w.queue, w.command = cmd, args[0], args[1:]
 			if err := w.check(); err != nil {
 				return err
 			}
-			s, release, err := env.Dial(cmd) // a worker may start during an outage
-			if err != nil {
-				return err
-			}
-			defer release()
-			return w.run(cmd.Context(), s)
+			// A worker may start during an outage.
+			return a.Connect(cmd, w.run, cli.Lazy, cli.NoDeadline, cli.ExitByStatus, cli.Needs(rights.Write(rights.Queue(w.queue))))
 		},
 	}
 	cmd.Flags().Int64Var(&w.ttl, "ttl", kv.Seconds(queue.TTLDefault),
@@ -153,10 +152,9 @@ func (w *worker) loop(ctx context.Context) error {
 			}
 			pause.For(ctx, 5*kv.RetryPause)
 		case statusOf(err) == http.StatusUnauthorized, statusOf(err) == http.StatusForbidden:
-			return &exit.Failure{
-				Code: exit.Permission, Err: err,
-				Hint: fmt.Sprintf("Use --user with a role that may read and write the prefix %s%s/.", queue.Prefix, w.queue),
-			}
+			f := w.session.Explain(ctx, err)
+			f.Code = exit.Permission // also if a load balancer has responded
+			return f
 		case err != nil, w.drain:
 			return err
 		default:

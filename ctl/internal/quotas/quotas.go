@@ -3,6 +3,7 @@ package quotas
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"math"
@@ -14,10 +15,9 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/format/subject"
 )
@@ -26,35 +26,32 @@ import (
 type list apiclient.Quotas
 
 // send sends a request, and prints the response with simple unless JSON is requested.
-func send(a *app.App, cmd *cobra.Command, method, path string, query url.Values, simple func(list, *printer.Printer)) error {
+func send(a *cli.App, cmd *cobra.Command, method, path string, query url.Values, simple func(list, *printer.Printer)) error {
 	if err := a.NoTable(); err != nil {
 		return err
 	}
-	cfg, err := a.Config(cmd)
-	if err != nil {
-		return err
-	}
-	var l list
-	body, err := a.RequestAPI(cmd, cfg, apiclient.Request{Method: method, Path: path, Query: query}, nil, &l)
-	if err != nil {
-		return err
-	}
-	return a.Print(cmd, printer.Output{JSON: body, Simple: func(p *printer.Printer) { simple(l, p) }})
+	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+		var l list
+		body, err := s.Request(ctx, apiclient.Request{Method: method, Path: path, Query: query}, &l)
+		if err != nil {
+			return err
+		}
+		return a.Print(cmd, printer.Output{JSON: body, Simple: func(p *printer.Printer) { simple(l, p) }})
+	})
 }
 
 // Command returns the command quota.
-func Command(a *app.App) *cobra.Command {
-	return app.Family(&cobra.Command{
-		Use:     "quota",
-		Short:   "Limit the space of a prefix, or a user's leases and watchers: set, list, delete",
-		GroupID: cli.GroupUsers,
+func Command(a *cli.App) *cobra.Command {
+	return cli.Family(&cobra.Command{
+		Use:   "quota",
+		Short: "Limit the space of a prefix, or a user's leases and watchers: set, list, delete",
 		Example: `
 {{program}} quota set /shop/ --bytes 1GiB --keys 100000
 {{program}} quota list`,
 	}, setCommand(a), listCommand(a), deleteCommand(a))
 }
 
-func setCommand(a *app.App) *cobra.Command {
+func setCommand(a *cli.App) *cobra.Command {
 	var t target
 	var size string
 	cmd := &cobra.Command{
@@ -126,19 +123,19 @@ for its endpoints and for its records, and each gets the limits.`,
 	return cmd
 }
 
-func listCommand(a *app.App) *cobra.Command {
+func listCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
 		Short:   "List quotas with their usage, and suspended users",
 		Example: "{{program}} quota list",
-		Args:    app.AtMost(0),
+		Args:    cli.AtMost(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return send(a, cmd, http.MethodGet, "quotas", nil, list.print)
 		},
 	}
 }
 
-func deleteCommand(a *app.App) *cobra.Command {
+func deleteCommand(a *cli.App) *cobra.Command {
 	var t target
 	cmd := &cobra.Command{
 		Use:   "delete [prefix]",
@@ -185,9 +182,9 @@ func (l list) print(p *printer.Printer) {
 		fmt.Fprintln(w, "PREFIX\tBYTES\tHISTORY\tMAX BYTES\tKEYS\tMAX KEYS"+l.titleCell("NAME"))
 	}
 	for _, q := range l.Prefixes {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s%s\n", cli.Cell(q.Name()), humanize.IBytes(q.Bytes),
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s%s\n", printer.Cell(q.Name()), humanize.IBytes(q.Bytes),
 			humanize.IBytes(q.HistoryBytes), limit(q.BytesMax, humanize.IBytes), q.Keys, limit(q.KeysMax, count),
-			l.titleCell(cli.Cell(cmp.Or(subject.Title(q.Name()), "-"))))
+			l.titleCell(printer.Cell(cmp.Or(subject.Title(q.Name()), "-"))))
 	}
 	if len(l.Users) > 0 {
 		if len(l.Prefixes) > 0 {
@@ -196,7 +193,7 @@ func (l list) print(p *printer.Printer) {
 		fmt.Fprintln(w, "USER\tLEASES\tMAX LEASES\tMAX WATCHERS\tSUSPENDED")
 	}
 	for _, q := range l.Users {
-		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%t\n", cli.Cell(q.User), q.Leases, limit(q.LeasesMax, count),
+		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%t\n", printer.Cell(q.User), q.Leases, limit(q.LeasesMax, count),
 			limit(q.WatchersMax, count), q.Suspended)
 	}
 }

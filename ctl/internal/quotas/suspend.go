@@ -7,19 +7,19 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 )
 
 // UserCommands returns the subcommands suspend and resume of the command user.
-func UserCommands(a *app.App) []*cobra.Command {
+func UserCommands(a *cli.App) []*cobra.Command {
 	suspend := &cobra.Command{
 		Use:   "suspend <name>",
-		Short: "Reject all requests of a user, and end its streams",
-		Long: `Reject all requests and logins of a user on all members, and end its streams. Its
+		Short: "Reject all requests of a user, and close its streams",
+		Long: `Reject all requests and logins of a user on all members, and close its streams. Its
 leases are no longer renewed, so they expire with their keys. It keeps its roles.`,
 		Example: "{{program}} user suspend alice",
-		Args:    app.OneArg("user name"),
+		Args:    cli.OneArg("user name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return send(a, cmd, http.MethodPut, "suspensions", url.Values{"user": args}, func(l list, p *printer.Printer) {
 				p.Linef("User %s suspended", args[0])
@@ -30,9 +30,9 @@ leases are no longer renewed, so they expire with their keys. It keeps its roles
 	var certificates bool
 	resume := &cobra.Command{
 		Use:     "resume <name>",
-		Short:   "End the suspension of a user",
+		Short:   "Resume a suspended user",
 		Example: "{{program}} user resume alice",
-		Args:    app.OneArg("user name"),
+		Args:    cli.OneArg("user name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query := url.Values{"user": args, "old_certificates": {strconv.FormatBool(certificates)}}
 			return send(a, cmd, http.MethodDelete, "suspensions", query, func(_ list, p *printer.Printer) {

@@ -158,7 +158,7 @@ func (r resource) job(f *file, warnf logFunc) (*job, error) {
 	if r.Src == "" || r.Dest == "" {
 		return nil, errors.New("the table [template] must have src and dest")
 	}
-	j := &job{outputs: []output{f}, check: r.Check, reload: r.Reload, confd: true}
+	j := &job{outputs: []output{f}, check: r.Check, reload: r.Reload}
 	if root := path.Join("/", r.Prefix); root != "/" {
 		j.root = root
 	}

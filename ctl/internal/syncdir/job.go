@@ -13,10 +13,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
 	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
 	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
@@ -26,9 +26,8 @@ type job struct {
 	// Immutable.
 	root          string   // is removed from the keys to form their names
 	prefixes      []string // that it follows; they begin with root, and do not overlap
-	confd         bool
 	invalid       bool     // its template could not be parsed at the start
-	selected      []string // for confd: the paths at or below which its keys are
+	selected      []string // for confd: the paths at or below which its keys are; nil: all keys
 	outputs       []output
 	check, reload string // commands; "": none
 
@@ -36,14 +35,38 @@ type job struct {
 
 	// Owned by the loop.
 	attempted bool
-	hadKeys   bool      // at any time
-	orphaned  bool      // its keys have disappeared together with their store
-	current   bool      // it has written its files since the keys were last read in full
-	moved     bool      // the reload command has removed files, so they are not restored
-	restored  time.Time // when it last restored deleted files
 	err       error     // of the last update
-	again     time.Time // of a retry or refresh; zero: none
-	repair    time.Time // of the next search for deleted files
+	again     time.Time // the time of the next retry or refresh; zero: none
+	current   bool      // it has written its files since the keys were last read in full
+	presence  presence
+	repair    repair
+}
+
+// presence is what a job has seen of the existence of its keys.
+type presence int
+
+const (
+	neverSeen presence = iota // it has had no keys yet
+	seen                      // it has keys, or has seen their deletion
+	orphaned                  // its keys have disappeared together with their store
+)
+
+// after returns the presence once a job has received a snapshot.
+func (p presence) after(keys *snapshot) presence {
+	switch {
+	case len(keys.Keys) > 0:
+		return seen
+	case p == seen && keys.replaced:
+		return orphaned
+	}
+	return p
+}
+
+// repair decides when a job restores files that another program has deleted.
+type repair struct {
+	suspended bool      // the reload command removes files, so they are not restored until the next update
+	last      time.Time // when files were last restored
+	next      time.Time // when to search for deleted files again
 }
 
 func (j *job) target() string { return j.outputs[0].path() }
@@ -52,7 +75,7 @@ func (j *job) from() string { return strings.Trim(fmt.Sprintf("%q", j.prefixes),
 
 // selects reports whether templates see a key. For confd, /app includes /app/port but not /apple.
 func (j *job) selects(key string) bool {
-	return !j.confd || slices.ContainsFunc(j.selected, func(path string) bool {
+	return j.selected == nil || slices.ContainsFunc(j.selected, func(path string) bool {
 		rest, ok := strings.CutPrefix(key, path)
 		return ok && (rest == "" || rest[0] == '/' || path == "/")
 	})
@@ -65,20 +88,21 @@ func (j *job) needsUpdate(logf logFunc) bool {
 		j.again = time.Time{}
 		return true
 	}
-	if !j.attempted || j.err != nil || j.moved || now.Before(j.repair) {
+	if !j.attempted || j.err != nil || j.repair.suspended || now.Before(j.repair.next) {
 		return false
 	}
 	missing := j.missing()
-	j.repair = now.Add(max(repairInterval, 100*time.Since(now))) // at most 1 % of the time
+	j.repair.next = now.Add(max(repairInterval, 100*time.Since(now))) // at most 1 % of the time
 	if !missing {
 		return false
 	}
 	// The command may remove files in the background. Restoring them would then run it endlessly.
-	if j.moved = j.reload != "" && now.Sub(j.restored) < retryInterval; j.moved {
+	j.repair.suspended = j.reload != "" && now.Sub(j.repair.last) < retryInterval
+	if j.repair.suspended {
 		logf("%s: a restored file was deleted again after the reload. It is written at the next change.", j.target())
 	}
-	j.restored = now
-	return !j.moved
+	j.repair.last = now
+	return !j.repair.suspended
 }
 
 func (j *job) missing() bool { return slices.ContainsFunc(j.outputs, output.missing) }
@@ -86,11 +110,11 @@ func (j *job) missing() bool { return slices.ContainsFunc(j.outputs, output.miss
 // update writes the files, and runs the reload command if any has changed.
 func (j *job) update(ctx context.Context, s *syncer, keys *snapshot) error {
 	j.current = j.current && !keys.reset
-	j.hadKeys = j.hadKeys || len(keys.Keys) > 0
-	j.orphaned = (j.orphaned || keys.replaced) && j.hadKeys && len(keys.Keys) == 0
-	j.moved = false
+	j.presence = j.presence.after(keys)
+	j.repair.suspended = false
 	u := update{
-		keys: keys.Folder, first: !j.attempted, reset: !j.current, orphaned: j.orphaned, from: j.from(), logf: s.logf,
+		keys: keys.Folder, first: !j.attempted, reset: !j.current, orphaned: j.presence == orphaned,
+		from: j.from(), logf: s.logf,
 		service: func(name string, tags ...string) ([]services.Instance, error) {
 			j.usesServices.Store(true)
 			return s.services.instances(name, tags...)
@@ -124,7 +148,7 @@ func (j *job) update(ctx context.Context, s *syncer, keys *snapshot) error {
 	if err := s.shell.run(ctx, j.reload, j.reload); err != nil {
 		return commandError{err.Error()}
 	}
-	j.moved = j.missing()
+	j.repair.suspended = j.missing()
 	return j.unmark()
 }
 

@@ -35,7 +35,7 @@ func TestJob_DoesNotRestoreFileThatItsCommandRemoves(t *testing.T) {
 	}
 	want := func(when string, restore bool) {
 		t.Helper()
-		j.repair = time.Time{}
+		j.repair.next = time.Time{}
 		if got := j.needsUpdate(s.logf); got != restore {
 			t.Fatalf("%s: needsUpdate returns %v", when, got)
 		}

@@ -9,19 +9,18 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/folders"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/machines"
 )
 
 // MachinesCommand returns the command machines.
-func MachinesCommand(a *app.App) *cobra.Command {
-	env := app.Env{App: a}
+func MachinesCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:     "machines [folder]",
-		Short:   "List which revision of its configuration each machine runs",
-		GroupID: cli.GroupFolders,
+		Use:   "machines [folder]",
+		Short: "List the hosts that run sync, with the revision that each has applied",
 		Long: `List the machines that run "sync --report", or those that follow keys of one folder.
 The revision is the last one that the machine has written and reloaded. The status is one of:
 
@@ -34,9 +33,9 @@ The revision is the last one that the machine has written and reloaded. The stat
 		Example: `
 {{program}} machines
 {{program}} machines /config/ -w json`,
-		Args: app.AtMost(1),
+		Args: cli.AtMost(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return env.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				all, err := machines.List(ctx, s.Store, folders.FolderPrefix(cmp.Or(args...)), s.Timeout)
 				if err != nil {
 					return err
@@ -44,19 +43,19 @@ The revision is the last one that the machine has written and reloaded. The stat
 				if len(all.Machines) == 0 {
 					fmt.Fprintln(cmd.ErrOrStderr(), "No machine reports. Run sync with --report.")
 				}
-				r := cli.Result{JSON: all, Header: []string{"machine", "target", "keys", "revision", "status", "error"}}
+				var rows [][]string
 				for _, m := range all.Machines {
 					revision := "-"
 					if m.Revision != 0 {
 						revision = strconv.FormatInt(m.Revision, 10)
 					}
-					r.Rows = append(r.Rows, []string{
-						cli.Cell(m.Machine), cli.Cell(m.Target), cli.Cell(strings.Join(m.Prefixes, ",")),
-						revision, string(m.Status), cli.Cell(m.Error),
+					rows = append(rows, []string{
+						printer.Cell(m.Machine), printer.Cell(m.Target), printer.Cell(strings.Join(m.Prefixes, ",")),
+						revision, string(m.Status), printer.Cell(m.Error),
 					})
 				}
-				return env.Print(cmd, r)
-			})
+				return a.Print(cmd, printer.Tabular(all, []string{"machine", "target", "keys", "revision", "status", "error"}, rows))
+			}, cli.NoDeadline, cli.Needs(rights.Read(rights.Service(machines.Service))))
 		},
 	}
 }

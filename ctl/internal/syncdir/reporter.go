@@ -9,11 +9,15 @@ import (
 
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/kv"
 	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
+
+// reportNeed is the permission for --report.
+var reportNeed = rights.Write(rights.Service(machines.Service))
 
 // A reporter keeps one report for each job in the store. A failure to report never delays the files.
 type reporter struct {
@@ -88,7 +92,8 @@ func (r *reporter) run(ctx context.Context, session *cli.Session) {
 		for _, report := range r.current() {
 			limited, cancel := context.WithTimeout(ctx, session.Timeout)
 			err = report.Send(limited, session.Store)
-			if cancel(); services.InUse(err) {
+			cancel()
+			if services.InUse(err) {
 				conflict, err = report.Target, nil
 			} else if err != nil {
 				break
@@ -101,10 +106,13 @@ func (r *reporter) run(ctx context.Context, session *cli.Session) {
 		case text+conflict == logged:
 		case err != nil:
 			logged = text + conflict
-			r.logf("Cannot report: %s. The user needs: kvorum role grant-permission ROLE readwrite --service %s",
-				text, machines.Service)
+			if cli.IsDenial(err) {
+				text += ". To allow it, run: " + session.GrantCommand(reportNeed, "")
+			}
+			r.logf("Cannot report: %s", text)
 		default:
-			if logged = conflict; conflict != "" {
+			logged = conflict
+			if conflict != "" {
 				r.logf("Cannot report %s: another process reports it with the same machine name.", conflict)
 			}
 		}

@@ -12,8 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/internal/client/machines"
@@ -135,7 +134,7 @@ func (s *source) follow(ctx context.Context, session *cli.Session, v *prefixView
 	o.Probe, o.Current = v.probe, func(asOf time.Time) { s.confirm(v, asOf) }
 	o.Failed = func(err error) error {
 		if s.options.once || coord.Is(err, rpctypes.ErrPermissionDenied) {
-			return exit.NeedsPermission(err, "read", v.prefix)
+			return err
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
 	"github.com/kvorum/kvorum/ctl/internal/folders"
 	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 )
 
 const help = `Write each key of a folder to a file in a directory, then follow the changes until interrupted.
@@ -55,13 +55,12 @@ type options struct {
 }
 
 // Command returns the command sync.
-func Command(a *app.App) *cobra.Command {
+func Command(a *cli.App) *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
-		Use:     "sync <folder> [directory]",
-		Short:   "Keep files in sync with a folder of keys, and run a command after changes",
-		GroupID: cli.GroupFolders,
-		Long:    help,
+		Use:   "sync <folder> [directory]",
+		Short: "Keep files in sync with a folder of keys, and run a command after changes",
+		Long:  help,
 		Example: `
 {{program}} sync /config/ /etc/shop --exec "systemctl reload shop" --report
 {{program}} sync /lb/ --template nginx.tmpl:nginx.conf --check "nginx -t -c {{.src}}" --exec "nginx -s reload"
@@ -69,9 +68,9 @@ func Command(a *app.App) *cobra.Command {
 {{program}} sync --confd /etc/confd`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if o.confd != "" {
-				return app.AtMost(1)(cmd, args)
+				return cli.AtMost(1)(cmd, args)
 			}
-			return app.Between(1, 2, "a folder, and a directory")(cmd, args)
+			return cli.Between(1, 2, "a folder, and a directory")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.alwaysSettle = cmd.Flags().Changed("settle") || o.confd != ""
@@ -79,19 +78,16 @@ func Command(a *app.App) *cobra.Command {
 			if err := s.configure(args); err != nil {
 				return err
 			}
-			env := app.Env{App: a}
-			err := env.Connect(cmd, func(ctx context.Context, session *cli.Session) error {
+			options := []cli.Option{cli.NoDeadline, cli.Needs(s.needs()...)}
+			if s.report {
+				options = append(options, cli.SingleLogin)
+			}
+			err := a.Connect(cmd, func(ctx context.Context, session *cli.Session) error {
 				if s.report {
-					// Heartbeats open streams, for each of which the other client would log in again.
-					own, release, err := env.Dial(cmd)
-					if err != nil {
-						return err
-					}
-					defer release()
-					defer s.reporter.start(ctx, own)()
+					defer s.reporter.start(ctx, session)()
 				}
 				return s.follow(ctx, session)
-			})
+			}, options...)
 			if cmd.Context().Err() != nil {
 				return exit.ByInterrupt()
 			}
@@ -115,6 +111,19 @@ func Command(a *app.App) *cobra.Command {
 	fs.BoolVar(&o.report, "report", false, "report the revision and the result; see the command machines")
 	fs.StringVar(&o.machine, "machine", "", "name of this machine in reports (default: the host name)")
 	return cmd
+}
+
+// needs returns the permissions for the keys and the reports. Those for services are known only when a template runs.
+func (s *syncer) needs() (needs []rights.Need) {
+	for _, j := range s.jobs {
+		for _, prefix := range j.prefixes {
+			needs = append(needs, rights.Read(rights.Prefix(prefix)))
+		}
+	}
+	if s.report {
+		needs = append(needs, reportNeed)
+	}
+	return needs
 }
 
 // configure checks the flags, and creates the jobs.
@@ -143,7 +152,7 @@ func (s *syncer) configure(args []string) (err error) {
 		host, _ := os.Hostname() // an empty name is rejected
 		s.reporter, err = newReporter(cmp.Or(s.machine, host), s.jobs, s.logf)
 	}
-	return app.ToFailure(err)
+	return err
 }
 
 func (o *options) jobOfFlags(args []string) (*job, error) {

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"regexp"
 	"sync"
-	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/services"
 	"github.com/kvorum/kvorum/internal/client/view"
@@ -19,8 +19,7 @@ import (
 // needs permission only for the services that its templates name.
 type templateServices struct {
 	ctx     context.Context // ends the goroutines
-	store   coord.Store
-	timeout time.Duration
+	session *cli.Session
 	logf    func(format string, args ...any)
 	changed func()
 	running *sync.WaitGroup
@@ -36,9 +35,9 @@ func (t *templateServices) instances(name string, tags ...string) (found []servi
 	}
 	catalog := t.catalogs[name]
 	if catalog == nil {
-		catalog, err = services.Read(t.ctx, t.store, name, t.timeout)
-		if coord.Is(err, rpctypes.ErrPermissionDenied) {
-			return nil, serviceDenied(name)
+		catalog, err = services.Read(t.ctx, t.session.Store, name, t.session.Timeout)
+		if cli.IsDenial(err) {
+			return nil, serviceDenied{name, t.session.GrantCommand(rights.Read(rights.Service(name)), "")}
 		}
 		if err != nil {
 			return nil, fmt.Errorf("reading the service %s: %w", name, err)
@@ -62,11 +61,10 @@ func (t *templateServices) instances(name string, tags ...string) (found []servi
 }
 
 // serviceDenied is the error for a service that the user may not read. It includes the remedy, because it is logged.
-type serviceDenied string
+type serviceDenied struct{ name, grantCommand string }
 
-func (name serviceDenied) Error() string {
-	return fmt.Sprintf("the user may not read the service %s; to allow it, run "+
-		`"kvorum --user root role grant-permission ROLE read --service %[1]s"`, string(name))
+func (e serviceDenied) Error() string {
+	return fmt.Sprintf(`the user may not read the service %s; to allow it, run "%s"`, e.name, e.grantCommand)
 }
 
 // healthFilter matches the second argument of consul-template's function service.
@@ -75,8 +73,8 @@ var healthFilter = regexp.MustCompile(`^((any|passing|warning|critical|maintenan
 func (t *templateServices) follow(name string, catalog *services.Catalog) {
 	key, end := services.Range(name)
 	failed := false
-	_ = view.Follow(t.ctx, t.store, view.Options{
-		Key: key, End: end, Timeout: t.timeout,
+	_ = view.Follow(t.ctx, t.session.Store, view.Options{
+		Key: key, End: end, Timeout: t.session.Timeout,
 		Failed: func(err error) error {
 			if coord.Denied(err) && !failed { // sync reports outages itself
 				failed = true

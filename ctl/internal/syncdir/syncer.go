@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
@@ -54,7 +54,7 @@ func (s *syncer) follow(ctx context.Context, session *cli.Session) error {
 		wg.Go(func() { s.watchResources(following) })
 	}
 	s.services = &templateServices{
-		ctx: following, store: session.Store, timeout: session.Timeout, logf: s.logf, running: &wg,
+		ctx: following, session: session, logf: s.logf, running: &wg,
 		catalogs: map[string]*services.Catalog{}, warned: map[string]bool{},
 		changed: func() {
 			for _, j := range s.jobs {

@@ -19,12 +19,12 @@ import (
 	version3 "go.etcd.io/etcd/api/v3/version"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/cli"
 	"github.com/kvorum/kvorum/ctl/internal/dirs"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/printer"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
 // The commands in the files v2*.go are those of etcdctl 3.4 for the v2 API, with its flags,
@@ -40,7 +40,7 @@ const (
 
 // v2 holds what the commands share.
 type v2 struct {
-	app.App
+	cli.App
 	output       string
 	peers, other string // older names of --endpoints
 	totalTimeout time.Duration
@@ -51,7 +51,7 @@ func Wanted() bool { return os.Getenv("ETCDCTL_API") == "2" }
 
 // New returns the client of the v2 API, as which etcdctl runs with ETCDCTL_API=2.
 func New(trusted ...string) *cobra.Command {
-	c := &v2{App: app.App{Called: cli.Etcdctl, Trusted: trusted}}
+	c := &v2{App: cli.App{Called: cli.Etcdctl, Trusted: trusted}}
 	var version bool
 	root := &cobra.Command{
 		Use:               cli.Etcdctl,
@@ -103,7 +103,7 @@ func (c *v2) config(cmd *cobra.Command) (clientv3.Config, error) {
 	if err := c.useOlderNames(flags); err != nil {
 		return clientv3.Config{}, err
 	}
-	if err := app.FromEnvironment(flags); err != nil {
+	if err := cli.FromEnvironment(flags); err != nil {
 		return clientv3.Config{}, err
 	}
 	if err := c.useOlderNames(flags); err != nil {
@@ -134,7 +134,7 @@ func (e v2Error) Error() string {
 }
 
 // send sends a request and returns the response, whose status is below 400.
-func (c *v2) send(ctx context.Context, cfg clientv3.Config, q app.HTTPRequest) ([]byte, error) {
+func (c *v2) send(ctx context.Context, cfg clientv3.Config, q apiclient.Request) (apiclient.Response, error) {
 	if q.Header == nil {
 		q.Header = http.Header{}
 	}
@@ -142,26 +142,36 @@ func (c *v2) send(ctx context.Context, cfg clientv3.Config, q app.HTTPRequest) (
 		r := http.Request{Header: q.Header}
 		r.SetBasicAuth(cfg.Username, cfg.Password)
 	}
-	code, body, err := c.SendHTTP(ctx, cfg, q)
+	r, err := c.exchange(ctx, cfg, q)
 	if err != nil {
-		return nil, c.unavailable(ctx, cfg, err)
+		return r, c.unavailable(ctx, cfg, err)
 	}
-	if code < http.StatusBadRequest {
-		return body, nil
+	if r.Status < http.StatusBadRequest {
+		return r, nil
 	}
 	refused := &dirs.Refusal{}
-	if err := json.Unmarshal(body, refused); err == nil && refused.Code != 0 {
-		return nil, &exit.Failure{Code: exit.Error, Etcdctl: v2Refused, Err: v2Error{refused}}
+	if err := json.Unmarshal(r.Body, refused); err == nil && refused.Code != 0 {
+		return r, &exit.Failure{Code: exit.Error, Etcdctl: v2Refused, Err: v2Error{refused}}
 	}
 	var other struct{ Message string }
-	if err := json.Unmarshal(body, &other); err != nil || other.Message == "" {
-		other.Message = fmt.Sprintf("the server responds with status %d: it may run without --enable-v2", code)
+	if err := json.Unmarshal(r.Body, &other); err != nil || other.Message == "" {
+		other.Message = fmt.Sprintf("the server responds with status %d: it may run without --enable-v2", r.Status)
 	}
-	return nil, &exit.Failure{Code: exit.Error, Err: errors.New(other.Message)}
+	return r, &exit.Failure{Code: exit.Error, Err: errors.New(other.Message)}
+}
+
+// exchange sends a request as it is, and returns the response, whatever its status.
+func (c *v2) exchange(ctx context.Context, cfg clientv3.Config, q apiclient.Request) (apiclient.Response, error) {
+	s, err := c.Open(ctx, cfg, cli.Lazy)
+	if err != nil {
+		return apiclient.Response{}, err
+	}
+	defer s.Close()
+	return s.API.Send(ctx, q)
 }
 
 func (c *v2) unavailable(ctx context.Context, cfg clientv3.Config, err error) error {
-	if ctx.Err() == nil && !app.IsDialError(err) {
+	if ctx.Err() == nil && !cli.IsDialError(err) {
 		return &exit.Failure{Code: exit.Error, Etcdctl: v2Refused, Err: err}
 	}
 	var op *net.OpError
@@ -173,25 +183,30 @@ func (c *v2) unavailable(ctx context.Context, cfg clientv3.Config, err error) er
 	return f
 }
 
-// call sends a request within the time limit of a command, and decodes the response into each of the
-// values.
-func (c *v2) call(cmd *cobra.Command, q app.HTTPRequest, into ...any) error {
+// call sends a request within the time limit of a command, and decodes the response into each of the values.
+func (c *v2) call(cmd *cobra.Command, q apiclient.Request, into ...any) error {
+	_, err := c.callForHeader(cmd, q, into...)
+	return err
+}
+
+// callForHeader is call, and also returns the header of the response.
+func (c *v2) callForHeader(cmd *cobra.Command, q apiclient.Request, into ...any) (http.Header, error) {
 	cfg, err := c.config(cmd)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), c.totalTimeout)
 	defer cancel()
-	body, err := c.send(ctx, cfg, q)
+	r, err := c.send(ctx, cfg, q)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, v := range into {
-		if err := json.Unmarshal(body, v); err != nil {
-			return fmt.Errorf("the server does not respond as etcd does: %w", err)
+		if err := json.Unmarshal(r.Body, v); err != nil {
+			return nil, fmt.Errorf("the server does not respond as etcd does: %w", err)
 		}
 	}
-	return nil
+	return r.Header, nil
 }
 
 // v2Node is a node in the order of the fields of etcdctl's JSON.
@@ -216,9 +231,8 @@ type v2Response struct {
 
 // keys sends a request for a key.
 func (c *v2) keys(cmd *cobra.Command, method, key string, query, form url.Values) (r v2Response, err error) {
-	header := http.Header{}
-	q := app.HTTPRequest{Method: method, Path: "/v2/keys" + dirs.Absolute([]string{key}), Query: query, Header: http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}, Body: form.Encode(), Answered: &header}
-	err = c.call(cmd, q, &r)
+	q := apiclient.Request{Method: method, Path: "/v2/keys" + dirs.Absolute([]string{key}), Query: query, Header: http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}, Body: []byte(form.Encode())}
+	header, err := c.callForHeader(cmd, q, &r)
 	r.index = header.Get("X-Etcd-Index")
 	return r, err
 }

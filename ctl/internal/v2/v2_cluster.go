@@ -14,9 +14,10 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
-	"github.com/kvorum/kvorum/ctl/internal/tty"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
 type v2Member struct {
@@ -28,17 +29,17 @@ type v2Member struct {
 
 func (c *v2) members(cmd *cobra.Command) ([]v2Member, error) {
 	var list struct{ Members []v2Member }
-	err := c.call(cmd, app.HTTPRequest{Method: http.MethodGet, Path: "/v2/members"}, &list)
+	err := c.call(cmd, apiclient.Request{Method: http.MethodGet, Path: "/v2/members"}, &list)
 	return list.Members, err
 }
 
 // jsonRequest returns a request with a value as its body.
-func jsonRequest(method, path string, body any) app.HTTPRequest {
+func jsonRequest(method, path string, body any) apiclient.Request {
 	text, err := json.Marshal(body)
 	if err != nil {
 		panic(err) // only structs of text are sent
 	}
-	return app.HTTPRequest{Method: method, Path: path, Body: string(text), Header: http.Header{"Content-Type": {"application/json"}}}
+	return apiclient.Request{Method: method, Path: path, Body: text, Header: http.Header{"Content-Type": {"application/json"}}}
 }
 
 func (c *v2) memberCommand() *cobra.Command {
@@ -50,7 +51,7 @@ func (c *v2) memberCommand() *cobra.Command {
 				return err
 			}
 			var leader v2Member
-			if err := c.call(cmd, app.HTTPRequest{Method: http.MethodGet, Path: "/v2/members/leader"}, &leader); err != nil {
+			if err := c.call(cmd, apiclient.Request{Method: http.MethodGet, Path: "/v2/members/leader"}, &leader); err != nil {
 				fmt.Fprintln(cmd.ErrOrStderr(), "Failed to get leader: ", err)
 			}
 			for _, m := range all {
@@ -90,7 +91,7 @@ func (c *v2) memberCommand() *cobra.Command {
 		},
 	}
 	// change returns a command for the member whose ID is its first argument.
-	change := func(use, short, done string, n int, request func(path string, args []string) app.HTTPRequest) *cobra.Command {
+	change := func(use, short, done string, n int, request func(path string, args []string) apiclient.Request) *cobra.Command {
 		return &cobra.Command{
 			Use: use, Short: short, Args: v2Arguments(n),
 			RunE: func(cmd *cobra.Command, args []string) error {
@@ -109,12 +110,12 @@ func (c *v2) memberCommand() *cobra.Command {
 			},
 		}
 	}
-	return app.Family(&cobra.Command{Use: "member", Short: "List, add, update and remove members"}, list, add,
-		change("update <id> <peerURLs>", "Change the peer URLs of a member", "Updated member with ID %s in cluster", 2, func(path string, args []string) app.HTTPRequest {
+	return cli.Family(&cobra.Command{Use: "member", Short: "List, add, update and remove members"}, list, add,
+		change("update <id> <peerURLs>", "Change the peer URLs of a member", "Updated member with ID %s in cluster", 2, func(path string, args []string) apiclient.Request {
 			return jsonRequest(http.MethodPut, path, v2Member{PeerURLs: strings.Split(args[1], ",")})
 		}),
-		change("remove <id>", "Remove a member", "Removed member %s from cluster", 1, func(path string, _ []string) app.HTTPRequest {
-			return app.HTTPRequest{Method: http.MethodDelete, Path: path}
+		change("remove <id>", "Remove a member", "Removed member %s from cluster", 1, func(path string, _ []string) apiclient.Request {
+			return apiclient.Request{Method: http.MethodDelete, Path: path}
 		}))
 }
 
@@ -200,10 +201,10 @@ func (c *v2) health(cmd *cobra.Command) error {
 func (c *v2) isHealthy(ctx context.Context, cfg clientv3.Config, endpoint string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.totalTimeout)
 	defer cancel()
-	_, body, err := c.SendHTTP(ctx, c.Only(cfg, endpoint), app.HTTPRequest{Method: http.MethodGet, Path: "/health", Header: http.Header{}})
+	r, err := c.exchange(ctx, c.Only(cfg, endpoint), apiclient.Request{Method: http.MethodGet, Path: "/health", Header: http.Header{}})
 	var response struct{ Health string }
 	if err == nil {
-		err = json.Unmarshal(body, &response)
+		err = json.Unmarshal(r.Body, &response)
 	}
 	return response.Health == "true", err
 }
@@ -231,7 +232,7 @@ type v2User struct {
 }
 
 // act returns a command for a user or role, which sends a request and prints that it was done.
-func (c *v2) act(use, short, done string, request func(cmd *cobra.Command, name string) (app.HTTPRequest, error)) *cobra.Command {
+func (c *v2) act(use, short, done string, request func(cmd *cobra.Command, name string) (apiclient.Request, error)) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: v2Arguments(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -255,7 +256,7 @@ func (c *v2) userCommand() *cobra.Command {
 		Use: "list", Short: "List the users",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var found struct{ Users []struct{ User string } }
-			err := c.call(cmd, app.HTTPRequest{Method: http.MethodGet, Path: "/v2/auth/users"}, &found)
+			err := c.call(cmd, apiclient.Request{Method: http.MethodGet, Path: "/v2/auth/users"}, &found)
 			for _, u := range found.Users {
 				fmt.Fprintln(cmd.OutOrStdout(), u.User)
 			}
@@ -269,7 +270,7 @@ func (c *v2) userCommand() *cobra.Command {
 				User  string
 				Roles []v2Role
 			}
-			if err := c.call(cmd, app.HTTPRequest{Method: http.MethodGet, Path: path(args[0])}, &found); err != nil {
+			if err := c.call(cmd, apiclient.Request{Method: http.MethodGet, Path: path(args[0])}, &found); err != nil {
 				return err
 			}
 			names := ""
@@ -280,24 +281,24 @@ func (c *v2) userCommand() *cobra.Command {
 			return nil
 		},
 	}
-	withPassword := func(cmd *cobra.Command, text string) (app.HTTPRequest, error) {
+	withPassword := func(cmd *cobra.Command, text string) (apiclient.Request, error) {
 		name, password, given := strings.Cut(text, ":")
 		if !given {
 			var err error
 			if password, err = tty.ReadPassword(cmd, "New password: "); err != nil {
-				return app.HTTPRequest{}, err
+				return apiclient.Request{}, err
 			}
 		}
 		if password == "" {
-			return app.HTTPRequest{}, &exit.Failure{Code: exit.Error, Err: errors.New("the password is empty")}
+			return apiclient.Request{}, &exit.Failure{Code: exit.Error, Err: errors.New("the password is empty")}
 		}
 		return jsonRequest(http.MethodPut, path(name), v2User{User: name, Password: password}), nil
 	}
 	var roles string
-	withRoles := func(grant bool) func(*cobra.Command, string) (app.HTTPRequest, error) {
-		return func(_ *cobra.Command, name string) (app.HTTPRequest, error) {
+	withRoles := func(grant bool) func(*cobra.Command, string) (apiclient.Request, error) {
+		return func(_ *cobra.Command, name string) (apiclient.Request, error) {
 			if roles == "" {
-				return app.HTTPRequest{}, &exit.Failure{Code: exit.Error, Err: errors.New("--roles is missing: the roles, separated by commas")}
+				return apiclient.Request{}, &exit.Failure{Code: exit.Error, Err: errors.New("--roles is missing: the roles, separated by commas")}
 			}
 			u := v2User{User: name}
 			if names := strings.Split(roles, ","); grant {
@@ -312,11 +313,11 @@ func (c *v2) userCommand() *cobra.Command {
 	for _, cmd := range []*cobra.Command{grant, revoke} {
 		cmd.Flags().StringVar(&roles, "roles", "", "roles, separated by commas")
 	}
-	return app.Family(&cobra.Command{Use: "user", Short: "Manage users"}, list, get, grant, revoke,
+	return cli.Family(&cobra.Command{Use: "user", Short: "Manage users"}, list, get, grant, revoke,
 		c.act("add <user>", "Add a user", "User %s created", withPassword),
 		c.act("passwd <user>", "Change the password of a user", "Password updated", withPassword),
-		c.act("remove <user>", "Remove a user", "User %s removed", func(_ *cobra.Command, name string) (app.HTTPRequest, error) {
-			return app.HTTPRequest{Method: http.MethodDelete, Path: path(name)}, nil
+		c.act("remove <user>", "Remove a user", "User %s removed", func(_ *cobra.Command, name string) (apiclient.Request, error) {
+			return apiclient.Request{Method: http.MethodDelete, Path: path(name)}, nil
 		}))
 }
 
@@ -326,7 +327,7 @@ func (c *v2) roleCommand() *cobra.Command {
 		Use: "list", Short: "List the roles",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var found struct{ Roles []v2Role }
-			err := c.call(cmd, app.HTTPRequest{Method: http.MethodGet, Path: "/v2/auth/roles"}, &found)
+			err := c.call(cmd, apiclient.Request{Method: http.MethodGet, Path: "/v2/auth/roles"}, &found)
 			for _, r := range found.Roles {
 				fmt.Fprintln(cmd.OutOrStdout(), r.Role)
 			}
@@ -337,7 +338,7 @@ func (c *v2) roleCommand() *cobra.Command {
 		Use: "get <role>", Short: "Show the permissions of a role", Args: v2Arguments(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r := v2Role{Permissions: &v2Permissions{}}
-			if err := c.call(cmd, app.HTTPRequest{Method: http.MethodGet, Path: path(args[0])}, &r); err != nil {
+			if err := c.call(cmd, apiclient.Request{Method: http.MethodGet, Path: path(args[0])}, &r); err != nil {
 				return err
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "Role: %s\nKV Read:\n", r.Role)
@@ -353,10 +354,10 @@ func (c *v2) roleCommand() *cobra.Command {
 	}
 	var keys string
 	var read, write, both bool
-	rights := func(grant bool) func(*cobra.Command, string) (app.HTTPRequest, error) {
-		return func(_ *cobra.Command, name string) (app.HTTPRequest, error) {
+	rights := func(grant bool) func(*cobra.Command, string) (apiclient.Request, error) {
+		return func(_ *cobra.Command, name string) (apiclient.Request, error) {
 			if keys == "" || !read && !write && !both {
-				return app.HTTPRequest{}, &exit.Failure{Code: exit.Error, Err: errors.New("--path and one of --read, --write or --readwrite are required")}
+				return apiclient.Request{}, &exit.Failure{Code: exit.Error, Err: errors.New("--path and one of --read, --write or --readwrite are required")}
 			}
 			p := &v2Permissions{}
 			if read || both {
@@ -381,12 +382,12 @@ func (c *v2) roleCommand() *cobra.Command {
 		cmd.Flags().BoolVar(&write, "write", false, "permission to write")
 		cmd.Flags().BoolVar(&both, "readwrite", false, "permission to read and write")
 	}
-	return app.Family(&cobra.Command{Use: "role", Short: "Manage roles"}, list, get, grant, revoke,
-		c.act("add <role>", "Add a role", "Role %s created", func(_ *cobra.Command, name string) (app.HTTPRequest, error) {
+	return cli.Family(&cobra.Command{Use: "role", Short: "Manage roles"}, list, get, grant, revoke,
+		c.act("add <role>", "Add a role", "Role %s created", func(_ *cobra.Command, name string) (apiclient.Request, error) {
 			return jsonRequest(http.MethodPut, path(name), v2Role{Role: name}), nil
 		}),
-		c.act("remove <role>", "Remove a role", "Role %s removed", func(_ *cobra.Command, name string) (app.HTTPRequest, error) {
-			return app.HTTPRequest{Method: http.MethodDelete, Path: path(name)}, nil
+		c.act("remove <role>", "Remove a role", "Role %s removed", func(_ *cobra.Command, name string) (apiclient.Request, error) {
+			return apiclient.Request{Method: http.MethodDelete, Path: path(name)}, nil
 		}))
 }
 
@@ -395,7 +396,7 @@ func (c *v2) authCommand() *cobra.Command {
 		return &cobra.Command{
 			Use: use, Short: short,
 			RunE: func(cmd *cobra.Command, _ []string) error {
-				err := c.call(cmd, app.HTTPRequest{Method: method, Path: "/v2/auth/enable"})
+				err := c.call(cmd, apiclient.Request{Method: method, Path: "/v2/auth/enable"})
 				if err == nil {
 					fmt.Fprintln(cmd.OutOrStdout(), done)
 				}
@@ -403,7 +404,7 @@ func (c *v2) authCommand() *cobra.Command {
 			},
 		}
 	}
-	return app.Family(&cobra.Command{Use: "auth", Short: "Enable or disable authentication"},
+	return cli.Family(&cobra.Command{Use: "auth", Short: "Enable or disable authentication"},
 		set("enable", "Require authentication for each request", http.MethodPut, "Authentication Enabled"),
 		set("disable", "Permit all requests", http.MethodDelete, "Authentication Disabled"))
 }

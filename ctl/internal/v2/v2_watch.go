@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/pflag"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/ctl/internal/app"
 	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/ctl/internal/dirs"
-	"github.com/kvorum/kvorum/ctl/internal/exit"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
 // v2Watch has the flags of watch and exec-watch.
@@ -36,22 +36,21 @@ func (w *v2Watch) next(cmd *cobra.Command, cfg clientv3.Config, key string) (r v
 	if w.after > 0 {
 		query.Set("waitIndex", fmt.Sprint(w.after+1))
 	}
-	header := http.Header{}
 	for {
-		body, err := w.send(cmd.Context(), cfg, app.HTTPRequest{Method: http.MethodGet, Path: "/v2/keys" + dirs.Absolute([]string{key}), Query: query, Answered: &header})
+		sent, err := w.send(cmd.Context(), cfg, apiclient.Request{Method: http.MethodGet, Path: "/v2/keys" + dirs.Absolute([]string{key}), Query: query})
 		if cmd.Context().Err() != nil {
 			return r, exit.ByInterrupt()
 		}
 		if err != nil {
 			return r, err
 		}
-		if len(body) == 0 {
+		if len(sent.Body) == 0 {
 			continue // the server ends long polls without an event from time to time
 		}
-		if err := json.Unmarshal(body, &r); err != nil {
+		if err := json.Unmarshal(sent.Body, &r); err != nil {
 			return r, fmt.Errorf("the server does not respond as etcd does: %w", err)
 		}
-		r.index, w.after = header.Get("X-Etcd-Index"), r.Node.ModifiedIndex
+		r.index, w.after = sent.Header.Get("X-Etcd-Index"), r.Node.ModifiedIndex
 		return r, nil
 	}
 }

@@ -135,15 +135,33 @@ type Listing struct {
 // List returns the locks that the user may read. Clients such as etcdctl write no key below ClientPrefix, so it
 // also looks at the keys of leases.
 func List(ctx context.Context, s coord.Store) (Listing, error) {
-	names, complete, err := describedNames(ctx, s, locksMax)
+	return listFoundBy(ctx, s, s)
+}
+
+// listVisible is List for a caller that may lack the permission to search for locks. The host then searches.
+func listVisible(ctx context.Context, host, caller coord.Store) (Listing, error) {
+	own, err := List(ctx, caller)
+	if err != nil || own.Complete {
+		return own, err
+	}
+	found, err := listFoundBy(ctx, host, caller)
+	if coord.Denied(err) || err == nil && len(found.Locks) < len(own.Locks) { // a proxy's user may see less
+		return own, nil
+	}
+	return found, err
+}
+
+// listFoundBy searches for locks with one identity, and returns those that another one may read.
+func listFoundBy(ctx context.Context, searcher, reader coord.Store) (Listing, error) {
+	names, complete, err := describedNames(ctx, searcher, locksMax)
 	if err != nil {
 		return Listing{}, err
 	}
-	searched, err := addLeasedNames(ctx, s, names)
+	searched, err := addLeasedNames(ctx, searcher, names)
 	if err != nil {
 		return Listing{}, err
 	}
-	locks, err := getAll(ctx, s, names)
+	locks, err := getAll(ctx, reader, names)
 	return Listing{locks, complete && searched}, err
 }
 

@@ -25,9 +25,9 @@ const (
 )
 
 // Routes implements coord.Module.
-func (*Module) Routes() []coord.Route {
+func (m *Module) Routes() []coord.Route {
 	return []coord.Route{
-		{Pattern: "GET /api/v1/locks", Serve: serveList},
+		{Pattern: "GET /api/v1/locks", Serve: m.serveList},
 		{Pattern: "GET /api/v1/locks/{name}", Parameters: "since wait", Serve: serveGet},
 		{Pattern: "POST /api/v1/locks/{name}", Parameters: "ttl wait limit owner value ticket", Serve: serveAcquire},
 		{Pattern: "PUT /api/v1/locks/{name}/{id}", Serve: serveRenew},
@@ -37,7 +37,9 @@ func (*Module) Routes() []coord.Route {
 	}
 }
 
-func serveList(r *coord.Request) (any, error) { return List(r.Context(), r.Store) }
+func (m *Module) serveList(r *coord.Request) (any, error) {
+	return listVisible(r.Context(), m.host.Store, r.Store)
+}
 
 func serveGet(r *coord.Request) (any, error) {
 	since, errSince := r.Int("since", 0, 0, math.MaxInt64)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/kv"
@@ -55,33 +56,65 @@ type Listing struct {
 
 // List returns up to limit queues. It requires the permission to read all of them.
 func List(ctx context.Context, s coord.Store, limit int) (Listing, error) {
-	l, total := Listing{Queues: []Info{}}, int64(0)
+	return listFoundBy(ctx, s, s, limit)
+}
+
+// listVisible returns the queues that a caller may read. If that is not all of them, the host finds their names.
+func listVisible(ctx context.Context, host, caller coord.Store, limit int) (Listing, error) {
+	l, err := List(ctx, caller, limit)
+	if !coord.Is(err, rpctypes.ErrPermissionDenied) {
+		return l, err
+	}
+	l, hostErr := listFoundBy(ctx, host, caller, limit)
+	if coord.Denied(hostErr) { // a proxy whose own user may not read them either
+		return l, err
+	}
+	return l, hostErr
+}
+
+// listFoundBy finds up to limit queues with one identity, and returns those that another one may read.
+func listFoundBy(ctx context.Context, searcher, reader coord.Store, limit int) (Listing, error) {
+	names, complete, err := findNames(ctx, searcher, limit)
+	if err != nil {
+		return Listing{}, err
+	}
+	l, total := Listing{Queues: []Info{}, Complete: complete}, int64(0)
+	for _, name := range names {
+		info, err := Get(ctx, reader, name)
+		if coord.Is(err, rpctypes.ErrPermissionDenied) {
+			continue
+		}
+		if err != nil {
+			return Listing{}, err
+		}
+		l.Queues, total = append(l.Queues, info), total+info.Total
+	}
+	if len(l.Queues) > 0 {
+		l.Warning = warning(ctx, reader, keysOf(l.Queues[0].Name), total)
+	}
+	return l, nil
+}
+
+// findNames returns the names of up to limit queues, and whether those are all.
+func findNames(ctx context.Context, s coord.Store, limit int) (names []string, complete bool, _ error) {
 	next := kv.Prefix(Prefix)
 	next.KeysOnly, next.Limit = true, 1
 	for range limit + 1 {
 		r, err := s.KV.Range(ctx, next)
-		if err != nil {
-			return Listing{}, err
-		}
-		if l.Complete = len(r.Kvs) == 0; l.Complete || len(l.Queues) == limit {
-			break
+		if err != nil || len(r.Kvs) == 0 || len(names) == limit {
+			return names, len(r.GetKvs()) == 0, err
 		}
 		name, _, inFolder := strings.Cut(strings.TrimPrefix(string(r.Kvs[0].Key), Prefix), "/")
-		if next.Key = []byte(coord.PrefixEnd(string(keysOf(name)))); !inFolder {
+		if !inFolder {
 			next.Key = append(r.Kvs[0].Key, 0)
+			continue
 		}
-		if inFolder && CheckName(name) == nil {
-			info, err := Get(ctx, s, name)
-			if err != nil {
-				return Listing{}, err
-			}
-			l.Queues, total = append(l.Queues, info), total+info.Total
+		next.Key = []byte(coord.PrefixEnd(PrefixOf(name)))
+		if CheckName(name) == nil {
+			names = append(names, name)
 		}
 	}
-	if len(l.Queues) > 0 {
-		l.Warning = warning(ctx, s, keysOf(l.Queues[0].Name), total)
-	}
-	return l, nil
+	return names, false, nil
 }
 
 // PageMax is the largest number of jobs in a Page.

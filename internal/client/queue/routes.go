@@ -44,7 +44,7 @@ func (m *Module) Routes() []coord.Route {
 	put := route("POST", "", "delay attempts max_length id id_ttl", m.servePut)
 	put.RawBody = true
 	return []coord.Route{
-		{Pattern: "GET /api/v1/queues", Serve: serveList},
+		{Pattern: "GET /api/v1/queues", Serve: m.serveList},
 		put,
 		route("GET", "", "", serveGet),
 		route("DELETE", "", "", serveDelete),
@@ -72,7 +72,9 @@ type Count struct {
 	Jobs int64 `json:"jobs"`
 }
 
-func serveList(r *coord.Request) (any, error) { return List(r.Context(), r.Store, ListMax) }
+func (m *Module) serveList(r *coord.Request) (any, error) {
+	return listVisible(r.Context(), m.host.Store, r.Store, ListMax)
+}
 
 func serveGet(r *coord.Request, name string) (any, error) { return Get(r.Context(), r.Store, name) }
 

@@ -61,11 +61,20 @@ func (l Limit) Set(headers metadata.MD) {
 	headers.Set(header, strconv.FormatInt(int64(l), 10))
 }
 
+// tooLargeText is in gRPC's errors for a message above the limit of its sender or receiver. They have no type.
+const tooLargeText = "message larger than max"
+
+// MessageTooLarge reports whether err is gRPC's error for a request or response above the limit of either side.
+func MessageTooLarge(err error) bool {
+	s := status.Convert(err)
+	return s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), tooLargeText)
+}
+
 // Exceeded reports whether err is gRPC's error for a response above a size. A server rejects a large request with the
 // same text, but with its own size.
 func Exceeded(err error, messageBytes int) bool {
 	text := status.Convert(err).Message()
-	return strings.Contains(text, "received message larger than max") &&
+	return strings.Contains(text, "received "+tooLargeText) &&
 		strings.HasSuffix(text, fmt.Sprintf(" %d)", messageBytes))
 }
 

@@ -17,22 +17,24 @@ import (
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/loopback"
+	"github.com/kvorum/kvorum/internal/cli"
 )
 
-func JoinTokenCommand() *cobra.Command {
+// JoinTokenCommand returns the command join-token.
+func JoinTokenCommand(*cli.App) *cobra.Command {
 	var from local.DataFlags
 	var validity time.Duration
 	var rejoin, replica bool
 	c := &cobra.Command{
-		Use:     "join-token",
-		Short:   "Print the command that adds another machine to the cluster",
-		GroupID: "server",
+		Use:        "join-token",
+		Short:      "Print the command that adds another machine to the cluster",
+		SuggestFor: []string{"join"},
 		Long: `Print the command that adds another machine to the cluster.
 
 Run it on the machine of a member. Until it expires, the token in the command lets
 a machine join and therefore read all data. It also identifies the cluster to the
 new member.`,
-		Example: "  kvorum join-token\n  kvorum join-token --validity 10m",
+		Example: "kvorum join-token\nkvorum join-token --validity 10m",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			a, err := from.Authority()
@@ -89,14 +91,9 @@ func hosts(urls []string) string {
 	return strings.Join(all, ",")
 }
 
-// AddCertCommands adds the subcommands of cert that need the key of the CA.
-func AddCertCommands(root *cobra.Command) {
-	c, _, err := root.Find([]string{"cert"})
-	if err != nil || c == root {
-		panic("the root has no command cert")
-	}
-	c.Short, c.GroupID = "Issue and revoke client certificates; create and rotate the CA", "server"
-	c.AddCommand(clientCertCommand(), authorityCommand(), rotateCommand())
+// CertCommands returns the subcommands of cert that need the key of the CA.
+func CertCommands() []*cobra.Command {
+	return []*cobra.Command{clientCertCommand(), authorityCommand(), rotateCommand()}
 }
 
 func authorityCommand() *cobra.Command {
@@ -109,7 +106,7 @@ func authorityCommand() *cobra.Command {
 It writes authority.pem, with which members issue their own certificates: start all of
 them with --authority-file. The file gives access to all data, so keep it secret. Clients
 verify members with ca.crt.`,
-		Example: "  kvorum cert authority\n  kubectl create secret generic kvorum --from-file=authority.pem",
+		Example: "kvorum cert authority\nkubectl create secret generic kvorum --from-file=authority.pem",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if _, err := certificate.OpenAuthority(out); !errors.Is(err, fs.ErrNotExist) {
@@ -139,7 +136,7 @@ func clientCertCommand() *cobra.Command {
 Run it on the machine of a member of a cluster that issues its own certificates. It
 writes USER.crt, USER.key and ca.crt. A client that presents the certificate needs no
 password. "kvorum cert revoke" revokes it.`,
-		Example: "  kvorum cert client alice\n  kvorum --cacert ca.crt --cert alice.crt --key alice.key --endpoints https://10.0.0.1:2379 get --prefix /app/",
+		Example: "kvorum cert client alice\nkvorum --cacert ca.crt --cert alice.crt --key alice.key --endpoints https://10.0.0.1:2379 get --prefix /app/",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			user := args[0]

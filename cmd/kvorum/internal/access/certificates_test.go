@@ -83,7 +83,7 @@ func TestJoinToken_SaysThatNoMemberHasStarted(t *testing.T) {
 	if _, err := certificate.CreateAuthority(certificate.Dir(data), time.Now()); err != nil {
 		t.Fatal(err)
 	}
-	c := JoinTokenCommand()
+	c := JoinTokenCommand(nil)
 	c.SetArgs([]string{"--data-dir=" + data})
 	c.SetOut(io.Discard)
 	c.SetErr(io.Discard)

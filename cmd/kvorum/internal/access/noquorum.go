@@ -8,126 +8,78 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
-
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/internal/base/pemfile"
+	"github.com/kvorum/kvorum/internal/cli"
 )
 
-// LoginWithoutQuorum lets an administrator see which members are down. Without a quorum, no password can be checked. So these
-// commands use only the certificate that was given or, on the machine of a member, make one as "cert client" does.
-func LoginWithoutQuorum(root *cobra.Command) {
-	for _, name := range []string{"doctor", "status"} {
-		cmd, _, err := root.Find([]string{name})
-		if err != nil {
-			panic("the root has no command " + name)
-		}
-		run := cmd.RunE
-		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			flags := cmd.Root().PersistentFlags()
-			user, _, _ := strings.Cut(flagOrVariable(flags, "user"), ":")
-			if user == "" {
-				return run(cmd, args)
-			}
-			endpoints := flagOrVariable(flags, "endpoints")
-			instead := map[string]string{"user": "", "password": ""}
-			if cert := flagOrVariable(flags, "cert"); cert != "" {
-				// Only the next request, which verifies the server, depends on what it says.
-				config, err := pemfile.Client(&tls.Config{InsecureSkipVerify: true}, cert, flagOrVariable(flags, "key"), "", func(error) {})
-				if err != nil || !lacksQuorum(cmd.Context(), strings.Split(endpoints, ","), config) {
-					return run(cmd, args)
-				}
-			} else {
-				dir, err := os.MkdirTemp("", "kvorum-")
-				if err != nil {
-					return run(cmd, args)
-				}
-				defer os.RemoveAll(dir)
-				endpoint := certify(cmd.Context(), user, dir, endpoints)
-				if endpoint == "" {
-					return run(cmd, args)
-				}
-				list := flags.Lookup("endpoints")
-				list.Changed = true
-				if err := list.Value.(pflag.SliceValue).Replace([]string{endpoint}); err != nil { // Set would append
-					return err
-				}
-				instead["cacert"] = filepath.Join(dir, "ca.crt")
-				instead["cert"], instead["key"] = filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")
-			}
-			cmd.PrintErrln("The member reaches no quorum, so it cannot check passwords. Using a certificate instead.")
-			for name, value := range instead {
-				if err := flags.Set(name, value); err != nil {
-					return err
-				}
-			}
-			return run(cmd, args)
-		}
+// LoginWithoutQuorum implements cli.Hooks.CertificateLogin. It uses the certificate that was given or, on the host of a
+// member, issues one as "cert client" does.
+func LoginWithoutQuorum(ctx context.Context, g *cli.Globals) *cli.CertificateLogin {
+	if g.Cert == "" {
+		user, _, _ := strings.Cut(g.User, ":")
+		return certify(ctx, user, g.Endpoints)
 	}
+	// The response only selects how to log in. The command's own request verifies the server.
+	config, err := pemfile.Client(&tls.Config{InsecureSkipVerify: true}, g.Cert, g.Key, "", func(error) {})
+	if err != nil || !lacksQuorum(ctx, g.Endpoints, config) {
+		return nil
+	}
+	return &cli.CertificateLogin{}
 }
 
-// flagOrVariable returns the value of a flag of all client commands.
-func flagOrVariable(flags *pflag.FlagSet, name string) string {
-	f := flags.Lookup(name)
-	for _, prefix := range []string{"KVORUM_", "ETCDCTL_"} {
-		if value := os.Getenv(prefix + strings.ToUpper(name)); value != "" && !f.Changed {
-			return value
-		}
-	}
-	return strings.Trim(f.Value.String(), "[]") // of a list
-}
-
-// defaultEndpoint is the endpoint of a command that names none.
-const defaultEndpoint = "127.0.0.1:2379"
-
-// certify writes a certificate for a user to dir, and returns the URL with which to use it. It returns "" if the member
-// at the endpoints has a quorum, or if its CA is not on this machine.
-func certify(ctx context.Context, user, dir, endpoints string) string {
+// certify returns a login with a new certificate for a user. It returns nil if the member at the endpoints has a quorum,
+// or if its CA is not on this host.
+func certify(ctx context.Context, user string, endpoints []string) *cli.CertificateLogin {
 	authorities := readableAuthorities()
 	if len(authorities) == 0 {
-		return ""
+		return nil
 	}
-	named := firstResponding(ctx, strings.Split(endpoints, ","))
+	named := firstResponding(ctx, endpoints)
 	switch {
 	case strings.HasPrefix(named, "https://"):
-		return certifyAt(ctx, user, dir, authorities, func(*certificate.Authority) []string { return []string{named} })
-	case named == "" && endpoints == defaultEndpoint:
-		return certifyAt(ctx, user, dir, authorities, onPortOf("http://"+defaultEndpoint))
+		return certifyAt(ctx, user, authorities, func(*certificate.Authority) []string { return []string{named} })
+	case named == "" && slices.Equal(endpoints, []string{cli.DefaultEndpoint}):
+		return certifyAt(ctx, user, authorities, onPortOf("http://"+cli.DefaultEndpoint))
 	case named == "" || !loopback.Only(named):
-		return ""
+		return nil
 	}
 	// A member serves plain text on localhost and TLS on its own address, but so may a member of another cluster. Both
 	// checks wait for a leader, so they run concurrently.
 	lacks := make(chan bool, 1)
 	go func() { lacks <- unhealthy(ctx, []string{named}, nil) }()
-	if endpoint := certifyAt(ctx, user, dir, authorities, onPortOf(named)); <-lacks {
-		return endpoint
+	login := certifyAt(ctx, user, authorities, onPortOf(named))
+	if !<-lacks {
+		return nil
 	}
-	return ""
+	return login
 }
 
 // certifyAt is certify for the first URL whose server has a certificate of one of the CAs, and no quorum.
 func certifyAt(
-	ctx context.Context, user, dir string, all []*certificate.Authority, urls func(*certificate.Authority) []string,
-) string {
+	ctx context.Context, user string, all []*certificate.Authority, urls func(*certificate.Authority) []string,
+) *cli.CertificateLogin {
 	for _, a := range all {
 		roots := x509.NewCertPool()
 		roots.AppendCertsFromPEM(a.Certificate())
 		for _, endpoint := range urls(a) {
-			if lacksQuorum(ctx, []string{endpoint}, &tls.Config{RootCAs: roots}) && writeClient(a, user, dir) == nil {
-				return endpoint
+			if !lacksQuorum(ctx, []string{endpoint}, &tls.Config{RootCAs: roots}) {
+				continue
+			}
+			if own, err := issueClient(a, user); err == nil {
+				config := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}}
+				return &cli.CertificateLogin{Endpoint: endpoint, TLS: config}
 			}
 		}
 	}
-	return ""
+	return nil
 }
 
 // onPortOf returns a function that lists the hosts of a local member as TLS URLs with the port of endpoint.
@@ -182,14 +134,13 @@ func readableAuthorities() (all []*certificate.Authority) {
 	return all
 }
 
-func writeClient(a *certificate.Authority, user, dir string) error {
+// issueClient returns a short-lived certificate, whose key stays in memory.
+func issueClient(a *certificate.Authority, user string) (tls.Certificate, error) {
 	cert, key, err := a.IssueClient(user, time.Now(), time.Hour)
-	for name, data := range map[string][]byte{"client.crt": cert, "client.key": key, "ca.crt": a.Certificate()} {
-		if err == nil {
-			err = createFile(filepath.Join(dir, name), data, 0o600)
-		}
+	if err != nil {
+		return tls.Certificate{}, err
 	}
-	return err
+	return tls.X509KeyPair(cert, key)
 }
 
 // lacksQuorum is unhealthy for the endpoints that can use TLS. Without it, a certificate does not help.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -53,12 +54,11 @@ func TestCertify_OnlyWithoutQuorum(t *testing.T) {
 		}))
 		member.TLS = &tls.Config{Certificates: []tls.Certificate{own}}
 		member.StartTLS()
-		dir := t.TempDir()
-		endpoint := certify(t.Context(), "root", dir, member.Listener.Addr().String())
+		login := certify(t.Context(), "root", []string{member.Listener.Addr().String()})
 		member.Close()
-		_, failed := tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key"))
-		if wanted := healthy == "false"; (endpoint == member.URL) != wanted || (failed == nil) != wanted {
-			t.Errorf("healthy is %s: %q, %v", healthy, endpoint, failed)
+		certified := login != nil && login.Endpoint == member.URL && login.TLS.Certificates[0].Leaf.Subject.CommonName == "root"
+		if wanted := healthy == "false"; certified != wanted || (login != nil) != wanted {
+			t.Errorf("healthy is %s: %+v", healthy, login)
 		}
 	}
 }
@@ -88,7 +88,11 @@ func TestCertify_KeepsToTheNamedMember(t *testing.T) {
 		{"it has a quorum and no TLS", "127.0.0.2:" + port + "," + start("true", false).URL, ""},
 		{"the second one has no quorum", down.URL + "," + isolated.URL, isolated.URL},
 	} {
-		if got := certify(t.Context(), "root", t.TempDir(), tt.endpoints); got != tt.want {
+		got := ""
+		if login := certify(t.Context(), "root", strings.Split(tt.endpoints, ",")); login != nil {
+			got = login.Endpoint
+		}
+		if got != tt.want {
 			t.Errorf("%s: %q, want %q", tt.story, got, tt.want)
 		}
 	}

@@ -11,24 +11,25 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
 
 // resetTimeout is how long reset-root-password waits for a running server.
 const resetTimeout = 30 * time.Second
 
-func ResetRootPasswordCommand() *cobra.Command {
+// ResetRootPasswordCommand returns the command reset-root-password.
+func ResetRootPasswordCommand(*cli.App) *cobra.Command {
 	var member local.DataFlags
 	c := &cobra.Command{
-		Use:     "reset-root-password",
-		Short:   "Give the user root a new, random password, without a login",
-		GroupID: "server",
-		Long: `Give the user root a new, random password, and print it.
+		Use:   "reset-root-password",
+		Short: "Reset the password of root to a random one, without logging in",
+		Long: `Reset the password of the user root to a random one, and print it.
 
 Run it on the machine of any member with data, as the owner of its data directory. It needs no
 login and no restart. If the server is stopped, the password takes effect when it has started.
 Afterwards, "kvorum user passwd root" sets a password of your choice.`,
-		Example: "  kvorum reset-root-password\n  kvorum reset-root-password --data-dir /var/lib/kvorum/m1",
+		Example: "kvorum reset-root-password\nkvorum reset-root-password --data-dir /var/lib/kvorum/m1",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			local.KeepFilesPrivate()

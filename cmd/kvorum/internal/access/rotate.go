@@ -45,8 +45,8 @@ which rejects all certificates of the former one and closes their connections.
 
 If the members are started with --authority-file, rotate that file instead. They switch
 to the new CA when their copies of the file change.`,
-		Example: "  kvorum cert rotate\n  kvorum cert rotate --authority-file authority.pem\n" +
-			"  kvorum cert rotate --finish",
+		Example: "kvorum cert rotate\nkvorum cert rotate --authority-file authority.pem\n" +
+			"kvorum cert rotate --finish",
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			local.KeepFilesPrivate()

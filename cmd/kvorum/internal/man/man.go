@@ -11,38 +11,45 @@ import (
 	"github.com/spf13/cobra/doc"
 	"github.com/spf13/pflag"
 
+	"github.com/kvorum/kvorum/cmd/kvorum/internal/serve"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/cli"
 )
 
-func Command() *cobra.Command {
+// Command returns the command man.
+func Command(*cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:     "man DIR",
-		Short:   "Write the man pages of all commands to a directory",
-		GroupID: "server",
+		Use:   "man DIR",
+		Short: "Write the man pages of all commands to a directory",
 		Long: `Write the man pages of all commands to a directory, which is created if it does not exist.
 They are dated SOURCE_DATE_EPOCH if it is set, otherwise today.`,
-		Example: "  kvorum man /usr/local/share/man/man1\n  man kvorum-server",
+		Example: "kvorum man /usr/local/share/man/man1\nman kvorum-server",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return WritePages(cmd.Root(), args[0])
+			return writePages(cmd.Root(), args[0])
 		},
 	}
 }
 
-func WritePages(root *cobra.Command, dir string) error {
+// addSettings declares the settings of a server as flags, so that the page of a command lists them.
+func addSettings(cmd *cobra.Command) {
+	for _, f := range config.Flags() {
+		if f.Bool {
+			cmd.Flags().Bool(f.Name, f.Default == "true", f.Help)
+		} else {
+			cmd.Flags().String(f.Name, f.Default, f.Help)
+		}
+	}
+}
+
+func writePages(root *cobra.Command, dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	server, _, err := root.Find([]string{"server"})
-	if err != nil {
-		return err
-	}
-	for _, f := range config.Flags() {
-		if f.Bool {
-			server.Flags().Bool(f.Name, f.Default == "true", f.Help)
-		} else {
-			server.Flags().String(f.Name, f.Default, f.Help)
+	for _, cmd := range root.Commands() {
+		if _, ok := cmd.Annotations[serve.TakesSettings]; ok {
+			addSettings(cmd)
 		}
 	}
 	escapeMarkdown(root)

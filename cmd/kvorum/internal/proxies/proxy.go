@@ -24,19 +24,19 @@ import (
 	"golang.org/x/term"
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
-	"github.com/kvorum/kvorum/ctl"
 	"github.com/kvorum/kvorum/internal/base/logging"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 	"github.com/kvorum/kvorum/proxy"
 	"github.com/kvorum/kvorum/tracing"
 )
 
-func ProxyCommand() *cobra.Command {
+// ProxyCommand returns the command proxy.
+func ProxyCommand(*cli.App) *cobra.Command {
 	var f proxyFlags
 	cmd := &cobra.Command{
-		Use:     "proxy --endpoints HOST:PORT,...",
-		Short:   "Serve the cluster's APIs on a machine without a member",
-		GroupID: "server",
+		Use:   "proxy --endpoints HOST:PORT,...",
+		Short: "Serve the cluster's APIs on a machine without a member",
 		Long: `Run a proxy: programs on this machine connect to 127.0.0.1:23790, and the proxy
 forwards their requests to healthy members. It serves all APIs of a member: gRPC,
 JSON, the v2 API and /api/v1.
@@ -55,14 +55,15 @@ cluster is down.
 
 http://127.0.0.1:23790/health reports whether a member can serve calls, and if not,
 why; /metrics shows how many watches and keep-alives were combined.`,
-		Example: `  kvorum proxy --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379
-  kvorum proxy --discovery-srv example.org
-  kvorum proxy --endpoints 10.0.0.1:2379 --namespace /team-a/
-  kvorum proxy --endpoints https://10.0.0.1:2379 --cacert ca.pem --cert proxy.pem --key proxy.key
-  kvorum proxy --endpoints 10.0.0.1:2379 --listen-addr 0.0.0.0:2379 \
-      --cert-file proxy.pem --key-file proxy.key --trusted-ca-file ca.pem
+		Example: `
+kvorum proxy --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379
+kvorum proxy --discovery-srv example.org
+kvorum proxy --endpoints 10.0.0.1:2379 --namespace /team-a/
+kvorum proxy --endpoints https://10.0.0.1:2379 --cacert ca.pem --cert proxy.pem --key proxy.key
+kvorum proxy --endpoints 10.0.0.1:2379 --listen-addr 0.0.0.0:2379 \
+    --cert-file proxy.pem --key-file proxy.key --trusted-ca-file ca.pem
 
-  kvorum put a b --endpoints 127.0.0.1:23790`,
+kvorum put a b --endpoints 127.0.0.1:23790`,
 		Args: cobra.NoArgs,
 		RunE: f.run,
 	}
@@ -70,17 +71,18 @@ why; /metrics shows how many watches and keep-alives were combined.`,
 	return cmd
 }
 
-func GatewayCommand() *cobra.Command {
+// GatewayCommand returns the command gateway.
+func GatewayCommand(*cli.App) *cobra.Command {
 	var f gatewayFlags
 	cmd := &cobra.Command{
-		Use:     "gateway --endpoints HOST:PORT,...",
-		Short:   "Forward TCP connections to the members",
-		GroupID: "server",
+		Use:   "gateway --endpoints HOST:PORT,...",
+		Short: "Forward TCP connections to the members",
 		Long: `Forward TCP connections to the members, round robin. Unlike "kvorum proxy", it does
 not interpret them: TLS is between client and member, and a connection stays with the
 member that it was forwarded to.`,
-		Example: `  kvorum gateway --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379
-  kvorum gateway --discovery-srv example.org --listen-addr 127.0.0.1:2379`,
+		Example: `
+kvorum gateway --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379
+kvorum gateway --discovery-srv example.org --listen-addr 127.0.0.1:2379`,
 		Args: cobra.NoArgs,
 		RunE: f.run,
 	}
@@ -93,13 +95,12 @@ func etcdCommands() *cobra.Command {
 	root := &cobra.Command{Use: "etcd", SilenceUsage: true, SilenceErrors: true, CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true}}
 	under := func(name string, cmd *cobra.Command) {
 		parent := &cobra.Command{Use: name, Short: cmd.Short}
-		cmd.Use, cmd.GroupID = "start", ""
-		cmd.Example = ""
+		cmd.Use, cmd.Example = "start", ""
 		parent.AddCommand(cmd)
 		root.AddCommand(parent)
 	}
-	under("grpc-proxy", ProxyCommand())
-	under("gateway", GatewayCommand())
+	under("grpc-proxy", ProxyCommand(nil))
+	under("gateway", GatewayCommand(nil))
 	return root
 }
 
@@ -116,8 +117,6 @@ func (f *srvFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.Name, "discovery-srv-name", "", "suffix of the service name in those records")
 	fs.BoolVar(&f.Insecure, "insecure-discovery", false, "also accept endpoints without TLS")
 }
-
-const defaultEndpoint = "127.0.0.1:2379"
 
 // proxyFlags are the flags of etcd grpc-proxy.
 type proxyFlags struct {
@@ -168,7 +167,7 @@ func (f *proxyFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.max, "tls-max-version", "", "maximum TLS version for clients (default: Go's)")
 
 	fs.IntVar(&f.o.SendBytesMax, "max-send-bytes", 1536*1024, "maximum request size; should equal the members' --max-request-bytes")
-	fs.IntVar(&f.o.ReceiveBytesMax, "max-recv-bytes", math.MaxInt32, "largest response")
+	fs.IntVar(&f.o.ReceiveBytesMax, "max-recv-bytes", math.MaxInt32, "maximum response size")
 	fs.Func("max-request-memory", "maximum estimated memory of one response, as a `size` such as 1GiB (default: 60 % of the memory)",
 		sizeSetter(&f.o.RequestMemory))
 	fs.Func("max-client-memory", "maximum memory for the calls, requests and unread responses of all clients, as a `size` (default: a quarter of the memory, at most 1GiB)",
@@ -310,7 +309,7 @@ func chooseEndpoints(cmd *cobra.Command, endpoints *[]string, domain string) err
 	switch {
 	case len(*endpoints) > 0 || domain != "":
 	case cmd.Root().Name() == "etcd":
-		*endpoints = []string{defaultEndpoint}
+		*endpoints = []string{cli.DefaultEndpoint}
 	default:
 		return fmt.Errorf("--endpoints is required, for example: %s --endpoints 10.0.0.1:2379,10.0.0.2:2379", cmd.CommandPath())
 	}
@@ -347,10 +346,11 @@ func untilStopped() (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 }
 
+// RunEtcdCommand runs one of etcdCommands, and returns the exit code.
 func RunEtcdCommand(args []string) int {
 	root := etcdCommands()
 	root.SetArgs(args)
-	return ctl.Run(context.Background(), root)
+	return cli.Run(context.Background(), root)
 }
 
 // sizeSetter returns a function that parses the value of a flag into a number of bytes.

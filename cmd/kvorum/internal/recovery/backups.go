@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
-	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/server/restore"
 )
 
@@ -17,8 +17,8 @@ func addHistoryFlag(cmd *cobra.Command, o *restore.ArchiveOptions) {
 }
 
 // TryRestore implements "kvorum backup verify --restore".
-func TryRestore(ctx context.Context, o ctl.TrialOptions) (ctl.Trial, error) {
+func TryRestore(ctx context.Context, o cli.TrialOptions) (cli.Trial, error) {
 	local.KeepFilesPrivate()
 	t, err := restore.Try(ctx, restore.ArchiveOptions{From: o.From, History: o.History, Progress: o.Progress}, o.Cluster)
-	return ctl.Trial(t), err
+	return cli.Trial(t), err
 }

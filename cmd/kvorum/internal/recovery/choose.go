@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/server/restore"
 )
 
@@ -94,7 +95,7 @@ func printRemains(w io.Writer, all []restore.Remains) {
 		if r.Revision > 0 {
 			revision = fmt.Sprint(r.Revision)
 		}
-		fmt.Fprintf(columns, "%s\t%s\t%x\t%d\t%d\t%d\t%s\t%s\n", r.Dir, r.Name, r.Cluster, r.Term, r.Index, r.Commit,
+		fmt.Fprintf(columns, "%s\t%s\t%x\t%d\t%d\t%d\t%s\t%s\n", printer.Escape(r.Dir), printer.Escape(r.Name), r.Cluster, r.Term, r.Index, r.Commit,
 			revision, r.Written.Local().Format(time.DateTime))
 	}
 	columns.Flush()

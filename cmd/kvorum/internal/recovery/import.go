@@ -11,18 +11,19 @@ import (
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
-	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/format/etcdwal"
 	"github.com/kvorum/kvorum/server/etcdimport"
 	"github.com/kvorum/kvorum/server/restore"
 )
 
-func ImportCommand() *cobra.Command {
+// ImportCommand returns the command import.
+func ImportCommand(*cli.App) *cobra.Command {
 	var o etcdimport.Options
 	cmd := &cobra.Command{
-		Use:     "import <etcd's data directory>...",
-		Short:   "Import the data of a stopped etcd server",
-		GroupID: "server",
+		Use:   "import <etcd's data directory>...",
+		Short: "Import the data of a stopped etcd server",
 		Long: `Write the data of a stopped etcd server of version 3.4 to 3.7 into a new data
 directory. Nothing in the old one changes, so etcd can be started again.
 
@@ -32,9 +33,10 @@ v2 API are merged with the v3 keys.
 
 The result is a single-member cluster. If etcd had several members, stop them all and
 name all their directories, or copies of them: the most up-to-date one is imported.`,
-		Example: `  kvorum import /var/lib/etcd
-  kvorum import /var/lib/etcd --data-dir /var/lib/kvorum
-  kvorum import /mnt/m1 /mnt/m2 /mnt/m3 --data-dir /var/lib/kvorum`,
+		Example: `
+kvorum import /var/lib/etcd
+kvorum import /var/lib/etcd --data-dir /var/lib/kvorum
+kvorum import /mnt/m1 /mnt/m2 /mnt/m3 --data-dir /var/lib/kvorum`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return errors.New("import needs the data directory of etcd, such as /var/lib/etcd")
@@ -54,7 +56,7 @@ name all their directories, or copies of them: the most up-to-date one is import
 				}
 				o.To = settings.DataDir
 			}
-			progress := ctl.NewProgress(cmd)
+			progress := tty.NewProgress(cmd)
 			o.Progress = progress.Set
 			if len(args) > 1 {
 				var all []restore.Remains
@@ -66,7 +68,7 @@ name all their directories, or copies of them: the most up-to-date one is import
 				if err != nil {
 					return err
 				}
-				progress = ctl.NewProgress(cmd)
+				progress = tty.NewProgress(cmd)
 				o.From, o.Progress = best, progress.Set
 			}
 			var summary etcdimport.Summary
@@ -124,7 +126,7 @@ func printSummary(w io.Writer, o etcdimport.Options, s etcdimport.Summary, compa
 	fmt.Fprintln(w)
 
 	if s.Incomplete {
-		fmt.Fprintln(w, "The last write to the log was interrupted. It was not confirmed to any client.")
+		fmt.Fprintln(w, "The last write to the log was interrupted. It was not acknowledged to any client.")
 	}
 	if s.LogTooShort {
 		fmt.Fprintln(w, "Warning: the log ends before the database. Its files are damaged or incomplete, and\nthe last changes may be missing.")

@@ -9,17 +9,18 @@ import (
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
-	"github.com/kvorum/kvorum/ctl"
 	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/server/restore"
 )
 
-func RecoverCommand() *cobra.Command {
+// RecoverCommand returns the command recover.
+func RecoverCommand(*cli.App) *cobra.Command {
 	var dataDir string
 	cmd := &cobra.Command{
-		Use:     "recover DIRECTORY...",
-		Short:   "Recover from a permanent loss of quorum, or from a damaged data directory",
-		GroupID: "server",
+		Use:   "recover DIRECTORY...",
+		Short: "Recover from a permanent loss of quorum, or from a damaged data directory",
 		Long: `When a majority of the members is permanently lost, the others cannot continue. This command
 compares the remaining data directories, and reports which one is the most up to date.
 With --data-dir, it creates a new single-member cluster from that directory. Directories with
@@ -33,8 +34,9 @@ command needs identity.json, synced, table, wal and received. Specify all of the
 command on each machine and compare the output.
 
 To restore a backup, use "kvorum restore".`,
-		Example: `  kvorum recover /mnt/m1 /mnt/m2
-  kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
+		Example: `
+kvorum recover /mnt/m1 /mnt/m2
+kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			tuning.PrepareProcess(cmd.Context())
@@ -54,7 +56,7 @@ To restore a backup, use "kvorum restore".`,
 				return nil
 			}
 
-			progress := ctl.NewProgress(cmd)
+			progress := tty.NewProgress(cmd)
 			o := restore.RecoverOptions{From: best.Dir, DataDir: dataDir, Progress: progress.Set}
 			if !best.complete {
 				o.BumpRevision = bumpDefault

@@ -12,17 +12,18 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
 
-func RejoinCommand() *cobra.Command {
+// RejoinCommand returns the command rejoin.
+func RejoinCommand(*cli.App) *cobra.Command {
 	var member local.DataFlags
 	var join []string
 	var token string
 	c := &cobra.Command{
-		Use:     "rejoin --join ADDRESS,...",
-		Short:   "Rejoin a member whose data is lost or invalid to its cluster",
-		GroupID: "server",
+		Use:   "rejoin --join ADDRESS,...",
+		Short: "Rejoin a member to its cluster after its data was lost or damaged",
 		Long: `Rejoin a member to its cluster if its data directory is lost, damaged, rolled back or left
 over from before a restore. This works for any member and for a witness, whatever their flags.
 
@@ -35,8 +36,8 @@ To turn a member into a read replica or back, add or remove --replica before tha
 
 If the certificates in the data directory are lost too, run "kvorum join-token --rejoin" on
 another member. It prints this command with a token.`,
-		Example: "  kvorum rejoin --join 10.0.0.2:2380,10.0.0.3:2380\n" +
-			"  kvorum rejoin --name m1 --join 10.0.0.2:2380 --join-token TOKEN",
+		Example: "kvorum rejoin --join 10.0.0.2:2380,10.0.0.3:2380\n" +
+			"kvorum rejoin --name m1 --join 10.0.0.2:2380 --join-token TOKEN",
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			local.KeepFilesPrivate()

@@ -22,11 +22,14 @@ import (
 	"github.com/kvorum/kvorum/ctl"
 	"github.com/kvorum/kvorum/internal/base/backupurl"
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/restore"
 )
 
-func RestoreSnapshot(ctx context.Context, o ctl.RestoreOptions) error {
+// RestoreSnapshot implements "snapshot restore".
+func RestoreSnapshot(ctx context.Context, o cli.RestoreOptions) error {
 	local.KeepFilesPrivate()
 	cluster, err := config.ParseInitialCluster(o.InitialCluster)
 	if err != nil {
@@ -51,47 +54,42 @@ func RestoreSnapshot(ctx context.Context, o ctl.RestoreOptions) error {
 	})
 }
 
-// RestoreForServer makes "snapshot restore" use the data directory of "kvorum server" by default, and name the command
-// that starts it.
-func RestoreForServer(root *cobra.Command) {
-	cmd, _, err := root.Find([]string{"snapshot", "restore"})
-	if err != nil {
-		panic("the root has no command to restore snapshots")
+// ServerRestorer is "snapshot restore" under the name kvorum. It uses the data directory of "kvorum server" by default,
+// and prints the command that starts the server.
+var ServerRestorer = cli.Restorer{
+	Restore: RestoreSnapshot, Prepare: prepareForServer, DefaultDataDir: "(default: as for kvorum server)",
+}
+
+func prepareForServer(cmd *cobra.Command, o *cli.RestoreOptions) (finish func(), err error) {
+	w, given, link := cmd.ErrOrStderr(), o.DataDir, ""
+	name := ""
+	if cmd.Flags().Changed("name") {
+		name = o.Name
 	}
-	flags := cmd.Flags()
-	flags.Lookup("data-dir").Usage = "directory to create, which must be empty or not exist (default: as for kvorum server)"
-	start, link := "", ""
-	cmd.PreRunE = func(*cobra.Command, []string) error {
-		given, name := flags.Lookup("data-dir").Value.String(), flags.Lookup("name").Value.String()
-		dataDir := given
-		if given == "" {
-			link = name + ".etcd"
-			if !flags.Changed("name") {
-				name = ""
-			}
-			settings, err := local.ServerSettings(name)
-			if err != nil {
-				return err
-			}
-			if dataDir = settings.DataDir; hasMember(dataDir) && isAbsent(link) {
-				// As in etcd and kvorum 0.1.0, a script may restore, delete NAME.etcd and restore again.
-				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s already contains data, which a server without --data-dir "+
-					"still uses. Restoring to %s instead.\n", dataDir, link)
-				given, dataDir, link = link, link, ""
-			}
+	if given == "" {
+		settings, err := local.ServerSettings(name)
+		if err != nil {
+			return nil, err
 		}
-		if start = local.StartCommand(given, dataDir); flags.Changed("name") && strings.HasPrefix(start, "kvorum server") {
-			start += " --name " + shell.Quote(name)
+		o.DataDir, link = settings.DataDir, o.Name+".etcd"
+		if hasMember(o.DataDir) && isAbsent(link) {
+			// As in etcd and kvorum 0.1.0, a script may restore, delete NAME.etcd and restore again.
+			fmt.Fprintf(w, "Warning: %s already contains data, which a server without --data-dir "+
+				"still uses. Restoring to %s instead.\n", o.DataDir, link)
+			given, o.DataDir, link = link, link, ""
 		}
-		return flags.Set("data-dir", dataDir)
 	}
-	cmd.PostRun = func(cmd *cobra.Command, args []string) {
-		warnWithoutAuth(cmd.ErrOrStderr(), args[0])
+	start := local.StartCommand(given, o.DataDir)
+	if name != "" && strings.HasPrefix(start, "kvorum server") {
+		start += " --name " + shell.Quote(name)
+	}
+	return func() {
+		warnWithoutAuth(w, o.Snapshot)
 		if link != "" {
-			linkDataDir(cmd.ErrOrStderr(), link, flags.Lookup("data-dir").Value.String())
+			linkDataDir(w, link, o.DataDir)
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "Start the server, with its other flags:\n\n  %s\n", start)
-	}
+		fmt.Fprintf(w, "Start the server, with its other flags:\n\n  %s\n", start)
+	}, nil
 }
 
 // hasMember reports whether a directory contains the data of a member.
@@ -136,13 +134,13 @@ func linkDataDir(w io.Writer, link, dataDir string) {
 // bumpDefault is more than what a busy cluster writes in a day.
 const bumpDefault = 1_000_000_000
 
-func RestoreCommand() *cobra.Command {
+// RestoreCommand returns the command restore.
+func RestoreCommand(*cli.App) *cobra.Command {
 	var o restore.ArchiveOptions
 	var at, identity, name string
 	cmd := &cobra.Command{
-		Use:     "restore [LOCATION]",
-		Short:   "Restore the data of a cluster from its backups",
-		GroupID: "server",
+		Use:   "restore [LOCATION]",
+		Short: "Restore the data of a cluster from its backups",
 		Long: `Restore the data of a cluster from its automatic backups (--backup-to), to the latest state
 or to a point in time. Stop the server first. The old contents of its data directory are kept.
 
@@ -155,9 +153,10 @@ again. --bump-revision=0 disables it.
 
 LOCATION is the value of --backup-to: a directory, or ` + backupurl.Forms() + `.
 It is not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
-		Example: `  kvorum restore /mnt/backups
-  kvorum restore /mnt/backups --at "2026-12-22 15:04:05"
-  kvorum restore /mnt/backups --at 10m          # ten minutes ago`,
+		Example: `
+kvorum restore /mnt/backups
+kvorum restore /mnt/backups --at "2026-12-22 15:04:05"
+kvorum restore /mnt/backups --at 10m          # ten minutes ago`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			local.UseServiceBackups()
@@ -180,7 +179,7 @@ It is not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
 					return fmt.Errorf("--at: %w", err)
 				}
 			}
-			progress := ctl.NewProgress(cmd)
+			progress := tty.NewProgress(cmd)
 			o.Progress = progress.Set
 			o.From = archive.Options{Location: location, IdentityFile: identity}
 			var r restore.Restored

@@ -14,23 +14,25 @@ import (
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
 	"github.com/kvorum/kvorum/dev"
+	"github.com/kvorum/kvorum/internal/cli"
 )
 
-func DevCommand() *cobra.Command {
+// DevCommand returns the command dev.
+func DevCommand(*cli.App) *cobra.Command {
 	o := dev.Options{Program: program()}
 	cmd := &cobra.Command{
-		Use:     "dev",
-		Short:   "Run a cluster on this machine to try things out",
-		GroupID: "server",
-		Long: `Run a cluster in one process to try things out. Type "kill leader", "start 1"
+		Use:   "dev",
+		Short: "Run a local cluster for development and testing",
+		Long: `Run a cluster in one process, for development and testing. Type "kill leader", "start 1"
 and other commands to see how the cluster reacts. Ctrl-C stops everything.
 
 Members listen for clients on 127.0.0.1:2379, 22379, 32379. Flags after "--" are
 settings of "kvorum server" for each member.`,
-		Example: `  kvorum dev
-  kvorum dev --nodes 3
-  kvorum dev --nodes 3 --port 3379 --data-dir ./cluster    # a second cluster, with persistent data
-  kvorum dev -- --quota-backend-bytes=64MiB`,
+		Example: `
+kvorum dev
+kvorum dev --nodes 3
+kvorum dev --nodes 3 --port 3379 --data-dir ./cluster    # a second cluster, with persistent data
+kvorum dev -- --quota-backend-bytes=64MiB`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if dash := cmd.ArgsLenAtDash(); len(args) > 0 && dash != 0 {
 				return fmt.Errorf("unexpected %q: settings of the members go after --, as in kvorum dev -- --quota-backend-bytes=64MiB", args[0])

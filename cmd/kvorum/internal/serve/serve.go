@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/coreos/go-systemd/v22/daemon"
+	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/version"
 	"golang.org/x/term"
 	"google.golang.org/grpc/grpclog"
@@ -21,8 +22,29 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/build"
 	"github.com/kvorum/kvorum/internal/base/logging"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/server"
 )
+
+// ServerCommand returns the command server.
+func ServerCommand(*cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:   "server [flags]",
+		Short: "Run a member of a cluster, by default a single-member cluster",
+		Example: `
+kvorum server
+kvorum server --name m1 --host 10.0.0.1
+kvorum join-token          # prints the command for the next machine`,
+		SuggestFor:         []string{"start", "run", "serve"},
+		Annotations:        map[string]string{TakesSettings: ""},
+		DisableFlagParsing: true, // package config parses them: like etcd's, they may have a single dash
+		ValidArgsFunction:  CompleteServerFlags,
+		Run:                func(_ *cobra.Command, args []string) { os.Exit(Run(args, "kvorum")) },
+	}
+}
+
+// TakesSettings is the annotation of a command whose flags are all settings of package config, which cobra does not know.
+const TakesSettings = "takes-settings"
 
 // Run runs a server until a signal, and returns the exit code: 0 for a clean
 // shutdown, 1 for a failure, 2 for an invalid command line.

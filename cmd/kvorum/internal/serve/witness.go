@@ -10,13 +10,14 @@ import (
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
 	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/cli"
 )
 
-func WitnessCommand() *cobra.Command {
+// WitnessCommand returns the command witness.
+func WitnessCommand(*cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:     "witness --join HOST:PORT [flags of the server]",
-		Short:   "Run a witness: a tie-breaker for two members that stores no keys",
-		GroupID: "server",
+		Use:   "witness --join HOST:PORT [flags of the server]",
+		Short: "Run a witness: a tie-breaker for two members that stores no keys",
 		Long: `Run a witness: a member that votes, but stores no keys and serves no clients. With two
 members and a witness, any one of the three machines may fail. A small one is enough:
 less than 70 MB of memory, and 300 MB on disk.
@@ -24,7 +25,7 @@ less than 70 MB of memory, and 300 MB on disk.
 It joins a running cluster, like any member: "kvorum join-token" prints the token. It
 takes the flags and variables of "kvorum server" that apply to a member without
 clients; --name is "witness" by default.`,
-		Example:            `  kvorum witness --join 10.0.0.1:2380 --join-token TOKEN`,
+		Example:            `kvorum witness --join 10.0.0.1:2380 --join-token TOKEN`,
 		DisableFlagParsing: true,
 		ValidArgsFunction:  CompleteServerFlags,
 		Run: func(cmd *cobra.Command, args []string) {

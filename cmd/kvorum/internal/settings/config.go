@@ -10,16 +10,18 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/serve"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 )
 
-func Command() *cobra.Command {
+// Command returns the command config.
+func Command(*cli.App) *cobra.Command {
 	// Package config parses the flags, which are those of the server.
 	inspecting := func(use, short, long, example string, do func(cmd *cobra.Command, r config.Report, asJSON bool) error) *cobra.Command {
 		return &cobra.Command{
@@ -47,20 +49,19 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "config",
 		Short:   "Check and show the configuration of a server: check, show, schema",
-		GroupID: "server",
-		Example: "  kvorum config check /etc/kvorum.yaml",
+		Example: "kvorum config check /etc/kvorum.yaml",
 	}
 	cmd.AddCommand(
 		inspecting("check", "Report all errors in the configuration of a server",
 			"Read the configuration as \"kvorum server\" would: from the flags, the environment and the file. Report all\nerrors and warnings at once, with line numbers. The exit code is 1 if a server would not start.\n\nFILE is a configuration file (--config-file), or a file of environment variables that systemd reads for the\nserver, such as /etc/etcd/etcd.conf.",
-			"  kvorum config check /etc/kvorum.yaml\n  kvorum config check --name m1 --listen-client-urls https://10.0.0.1:2379", checkConfig),
+			"kvorum config check /etc/kvorum.yaml\nkvorum config check --name m1 --listen-client-urls https://10.0.0.1:2379", checkConfig),
 		inspecting("show", "Show the value of each setting and where it comes from",
 			"Show the value of each setting that \"kvorum server\" would use, and where it comes from: the default, the\nfile, the environment or a flag. Passwords and tokens are hidden. -w json prints JSON.",
-			"  kvorum config show /etc/kvorum.yaml\n  kvorum config show -w json | jq '.[] | select(.source != \"default\")'", showConfig),
+			"kvorum config show /etc/kvorum.yaml\nkvorum config show -w json | jq '.[] | select(.source != \"default\")'", showConfig),
 		&cobra.Command{
 			Use: "schema", Short: "Print the JSON schema of the configuration file", Args: cobra.NoArgs,
 			Long:    "Print the JSON schema of the configuration file, for completion and validation in editors.",
-			Example: "  kvorum config schema > kvorum.schema.json",
+			Example: "kvorum config schema > kvorum.schema.json",
 			RunE: func(cmd *cobra.Command, _ []string) error {
 				text, err := config.Schema()
 				if err == nil {
@@ -181,7 +182,7 @@ func showConfig(cmd *cobra.Command, r config.Report, asJSON bool) error {
 }
 
 func writeSettings(out io.Writer, all []config.Effective) error {
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	var rows [][]string
 	for _, s := range all {
 		value := fmt.Sprint(s.Value)
 		if list, ok := s.Value.([]string); ok {
@@ -191,7 +192,9 @@ func writeSettings(out io.Writer, all []config.Effective) error {
 		if s.From != "" {
 			from += " " + s.From
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\n", s.Name, value, from)
+		rows = append(rows, []string{s.Name, value, from})
 	}
-	return w.Flush()
+	p := printer.New(out)
+	p.Columns(nil, rows)
+	return p.Flush()
 }

@@ -49,7 +49,7 @@ func TestConfigCommand(t *testing.T) {
 		{"check --join-token=kvj1_x --data-dir=none", "error:   --join-token requires --join", true},
 	} {
 		var out bytes.Buffer
-		cmd := Command()
+		cmd := Command(nil)
 		cmd.SetArgs(strings.Fields(strings.NewReplacer("FILE", file, "VARIABLES", variables).Replace(tt.args)))
 		cmd.SetOut(&out)
 		cmd.SetErr(&bytes.Buffer{})

@@ -1,0 +1,131 @@
+package cli
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/client/coord"
+)
+
+// An Option changes how Connect and Open connect, or how their session explains errors.
+type Option func(*options)
+
+type options struct {
+	config      *clientv3.Config // nil: that of the global flags
+	patience    time.Duration
+	notices     io.Writer
+	noDeadline  bool
+	lazy        bool
+	singleLogin bool
+
+	needs        []rights.Need
+	exitByStatus bool
+}
+
+// To makes Connect use a configuration in place of that of the global flags.
+func To(cfg clientv3.Config) Option { return func(o *options) { o.config = &cfg } }
+
+// Patience sets how long to wait for a server that refuses connections. The default is --command-timeout.
+func Patience(d time.Duration) Option { return func(o *options) { o.patience = d } }
+
+// Notices sets where to report that wait. The default of Connect is the terminal, if there is one.
+func Notices(w io.Writer) Option { return func(o *options) { o.notices = w } }
+
+// NoDeadline lets the function of Connect run for longer than --command-timeout.
+func NoDeadline(o *options) { o.noDeadline = true }
+
+// Lazy connects and logs in only with the first request, for commands that must start during an outage or use only
+// HTTP. The session has no Client, and the command explains outages itself.
+func Lazy(o *options) { o.lazy = true }
+
+// SingleLogin makes the Store of a session keep its token. The client library logs in again for each stream, which is too
+// costly for commands that open one for each renewal or heartbeat.
+func SingleLogin(o *options) { o.singleLogin = true }
+
+// Needs declares the permissions that a command needs. If a request is denied, its error says how to grant those that the
+// user lacks. A command without this option needs the role root.
+func Needs(needs ...rights.Need) Option {
+	return func(o *options) { o.needs = append(o.needs, needs...) }
+}
+
+// ExitByStatus derives the exit code from the status with which the HTTP API rejects a request, such as 128 from 400.
+// Other commands exit with 1. Scripts depend on both.
+func ExitByStatus(o *options) { o.exitByStatus = true }
+
+// Connect connects as the global flags say, and runs do with --command-timeout as its deadline. Errors get an exit code
+// and a hint.
+func (a *App) Connect(cmd *cobra.Command, do func(context.Context, *Session) error, opts ...Option) error {
+	o := a.options(TerminalOf(cmd), opts)
+	if o.config == nil {
+		cfg, err := a.Config(cmd)
+		if err != nil {
+			return err
+		}
+		o.config = &cfg
+	}
+	s, err := a.open(cmd.Context(), *o.config, o)
+	if err != nil {
+		return a.ExplainOpen(cmd.Context(), *o.config, err)
+	}
+	defer s.Close()
+
+	ctx := cmd.Context()
+	if !o.noDeadline {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, a.CommandTimeout)
+		defer cancel()
+	}
+	if err := do(ctx, s); err != nil {
+		return s.Explain(cmd.Context(), err)
+	}
+	return nil
+}
+
+// Open returns the session that Connect would pass, for commands that keep several or tolerate their errors. The caller
+// closes it.
+func (a *App) Open(ctx context.Context, cfg clientv3.Config, opts ...Option) (*Session, error) {
+	return a.open(ctx, cfg, a.options(io.Discard, opts))
+}
+
+func (a *App) options(notices io.Writer, opts []Option) options {
+	o := options{patience: a.CommandTimeout, notices: notices}
+	for _, set := range opts {
+		set(&o)
+	}
+	return o
+}
+
+func (a *App) open(ctx context.Context, cfg clientv3.Config, o options) (_ *Session, err error) {
+	s := &Session{API: a.apiClient(cfg), Config: cfg, Timeout: a.CommandTimeout, app: a, options: o}
+	if !o.lazy {
+		if s.Client, err = a.dial(ctx, cfg, o.patience, o.notices); err != nil {
+			return nil, err
+		}
+		s.Store = storeOf(s.ActiveConnection())
+		if !o.singleLogin || cfg.Username == "" {
+			return s, nil
+		}
+	}
+
+	anonymous := cfg // with a user, the client library would log in
+	anonymous.Username, anonymous.Password = "", ""
+	if s.anonymous, err = clientv3.New(anonymous); err != nil {
+		s.Close()
+		return nil, err
+	}
+	s.Store = storeOf(s.anonymous.ActiveConnection())
+	if cfg.Username != "" {
+		s.Store = storeOf(coord.WithPassword(s.Store.Conn, cfg.Username, cfg.Password))
+	}
+	return s, nil
+}
+
+func storeOf(conn grpc.ClientConnInterface) coord.Store {
+	return coord.NewStore(conn, grpc.WaitForReady(true))
+}

@@ -1,0 +1,94 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/coord"
+)
+
+// IsDenial reports whether a request has failed because its user lacks a permission.
+func IsDenial(err error) bool { return coord.Is(err, rpctypes.ErrPermissionDenied) }
+
+// addGrants adds to the failure of a denied request how to grant what the command needs. A command with sessions for two
+// clusters gets the grants of both.
+func (s *Session) addGrants(ctx context.Context, f *exit.Failure) {
+	needs := s.options.needs
+	if len(needs) == 0 {
+		needs = []rights.Need{rights.Root}
+	}
+	for _, advice := range s.Grants(ctx, needs...) {
+		if !slices.Contains(f.Grants, advice) {
+			f.Grants = append(f.Grants, advice)
+		}
+	}
+}
+
+// Grants returns, for each of the needs that the user lacks, a sentence and the command that grants it.
+//
+// A grant replaces the permission of a role for the same keys. Printing one that the user already has could therefore
+// take a permission away: "read" would replace "readwrite".
+func (s *Session) Grants(ctx context.Context, needs ...rights.Need) (advice []string) {
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
+	user := s.User(ctx)
+	var held rights.Held // stays empty if it cannot be read
+	if user != "" {
+		held, _ = rights.HeldBy(ctx, pb.NewAuthClient(s.Store.Conn), user)
+	}
+	for _, need := range held.Missing(needs) {
+		advice = append(advice, fmt.Sprintf("To grant %v:\n  %s", need, s.GrantCommand(need, user)))
+	}
+	return advice
+}
+
+// GrantCommand returns the command that grants a need to a user, whose name may be unknown.
+func (s *Session) GrantCommand(need rights.Need, user string) string {
+	program := s.app.Called
+	if !slices.Equal(s.Config.Endpoints, s.app.Endpoints) {
+		program += " --endpoints " + shell.Quote(strings.Join(s.Config.Endpoints, ","))
+	}
+	return need.Command(program, user)
+}
+
+// User returns the name of the user, or "". Only the server knows that of a token or a certificate.
+func (s *Session) User(ctx context.Context) string {
+	if s.Config.Username != "" {
+		return s.Config.Username
+	}
+	session, _ := apiclient.Call[struct{ User string }](ctx, s.API, apiclient.Request{Path: "session"})
+	return session.User
+}
+
+// Need is the option Needs for permissions that are known only after the command has connected. It must not be called
+// concurrently with Explain.
+func (s *Session) Need(needs ...rights.Need) { s.options.needs = append(s.options.needs, needs...) }
+
+// ListVisible is for a user that may not read all the keys of a list. Only a server can tell which items that user may
+// see, so it decodes the list at a path of the HTTP API, and reports whether that has succeeded. It then says on standard
+// error that items may be missing, and how to grant all of them.
+func (s *Session) ListVisible(ctx context.Context, cmd *cobra.Command, path string, all rights.Need, into any) bool {
+	if _, err := s.Request(ctx, apiclient.Request{Path: path}, into); err != nil {
+		return false
+	}
+	s.NotePartialList(ctx, cmd, path, all)
+	return true
+}
+
+// NotePartialList says on standard error that a list omits the items that the user may not read, and how to grant them.
+func (s *Session) NotePartialList(ctx context.Context, cmd *cobra.Command, items string, all rights.Need) {
+	cmd.PrintErrf("Only the %s that this user may read are listed.\n", items)
+	for _, advice := range s.Grants(ctx, all) {
+		cmd.PrintErrln(advice)
+	}
+}

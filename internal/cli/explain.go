@@ -1,0 +1,230 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/coord"
+)
+
+// Explain adds an exit code and, if there is a remedy, a hint to the error of a request. It returns a failure unchanged.
+func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit.Failure {
+	if f := asFailure(err); f != nil {
+		return f
+	}
+	err = libraryError(err)
+	f := &exit.Failure{Code: exit.Error, Err: err}
+	s := status.Convert(err)
+	own := isOwn(err)
+	if own {
+		f.Err = errors.New(s.Message()) // without the words of gRPC, as the client library does with errors of etcd
+	}
+	if ctx.Err() != nil {
+		f.Code = exit.Interrupted
+		return f
+	}
+	switch {
+	case errors.Is(err, rpctypes.ErrPermissionDenied):
+		f.Code = exit.Permission
+		f.Hint = "Log in as another user with --user, or grant the permission to a role of this one."
+		if cfg.Username != "" {
+			f.Hint = fmt.Sprintf("User %q lacks the permission. Grant it, or log in as another user with --user.", cfg.Username)
+		}
+	case errors.Is(err, rpctypes.ErrUserEmpty):
+		f.Code = exit.Permission
+		f.Hint = "The server requires authentication: add --user NAME."
+		if cfg.Username != "" {
+			f.Hint = fmt.Sprintf("The password of user %q is empty, so the client did not log in.", cfg.Username)
+		}
+	case errors.Is(err, rpctypes.ErrAuthFailed):
+		f.Code = exit.Permission
+		f.Hint = fmt.Sprintf("Check the name and password of user %q.", cfg.Username)
+	case errors.Is(err, rpctypes.ErrInvalidAuthToken), errors.Is(err, rpctypes.ErrAuthOldRevision):
+		f.Code = exit.Permission
+		f.Hint = "The token is invalid or has expired. Set another --auth-jwt-token, or log in with --user."
+	case errors.Is(err, rpctypes.ErrRootUserNotExist):
+		f.Hint = "Create it first: {{program}} user add root"
+	case errors.Is(err, rpctypes.ErrUserNotFound):
+		f.Hint = UserNotFoundHint
+	case errors.Is(err, rpctypes.ErrRoleNotFound):
+		f.Hint = "To list the roles that exist: {{program}} role list"
+	case errors.Is(err, rpctypes.ErrPermissionNotGranted):
+		f.Hint = "A permission can only be revoked for exactly the keys for which it was granted. To list them: {{program}} role get NAME"
+	case errors.Is(err, rpctypes.ErrInvalidAuthMgmt):
+		f.Hint = "While authentication is enabled, the user root and its role root cannot be removed. The end of a range must be greater than its key."
+	case errors.Is(err, rpctypes.ErrNoSpace):
+		f.Hint = prefixQuotaHint
+		if a.hasSpaceAlarm(ctx, cfg) {
+			f.Hint = noSpaceHint
+		}
+	case errors.Is(err, rpctypes.ErrCompacted):
+		f.Hint = "That revision was deleted by a compaction. Use a later one; older data is only in backups.\n" +
+			"To resume a watch without missing changes, read the keys again, and watch from the revision after that read."
+	case errors.Is(err, rpctypes.ErrTooManyOps):
+		f.Hint = "Split the transaction, or restart the servers with a larger --max-txn-ops."
+	case errors.Is(err, rpctypes.ErrRequestTooLarge):
+		f.Hint = "Store smaller values, or restart the servers with a larger --max-request-bytes."
+	case errors.Is(err, rpctypes.ErrNoLeader), errors.Is(err, rpctypes.ErrTimeout):
+		f.Hint = "The cluster has no quorum. To find the members that are down: {{program}} endpoint status --cluster -w table"
+	case errors.Is(err, rpctypes.ErrUnhealthy):
+		f.Hint = unhealthyHint
+	case status.Code(err) == codes.Unimplemented && strings.Contains(err.Error(), "unexpected HTTP status code"):
+		f.Hint = "This is not a client port. Members serve clients on port 2379 by default, and other members on port 2380."
+	case errors.Is(err, rpctypes.ErrCorrupt):
+		f.Hint = "If another cluster has replaced this one with \"follow promote\", write there. Otherwise the members have different data: {{program}} alarm list"
+	case own && s.Code() == codes.PermissionDenied:
+		f.Code = exit.Permission
+	case own && s.Code() == codes.Unavailable: // a server has responded, with the reason
+	case NoResponse(err):
+		return a.ExplainNoResponse(ctx, cfg, f)
+	}
+	return f
+}
+
+// ExplainOpen is Explain for an error of Open.
+func (a *App) ExplainOpen(ctx context.Context, cfg clientv3.Config, err error) *exit.Failure {
+	f := a.Explain(ctx, cfg, err)
+	f.Etcdctl = exit.BadConnection
+	if f.Code == exit.Error {
+		f.Code = exit.BadConnection
+	}
+	return f
+}
+
+// asFailure returns the failure for an error that determines its own exit code, or nil.
+func asFailure(err error) *exit.Failure {
+	if f, ok := errors.AsType[*exit.Failure](err); ok {
+		return f
+	}
+	if rejected, ok := errors.AsType[*coord.Error](err); ok {
+		return &exit.Failure{Code: exitOfStatus(rejected.Status), Err: err}
+	}
+	if response, ok := errors.AsType[*apiclient.Error](err); ok && response.Message == "" {
+		return &exit.Failure{Code: exit.Error, Err: err, Hint: noAPIHint}
+	}
+	return nil
+}
+
+func exitOfStatus(httpStatus int) exit.Code {
+	switch httpStatus {
+	case http.StatusBadRequest:
+		return exit.BadArgs
+	case http.StatusNotFound:
+		return exit.NotFound
+	case http.StatusUnauthorized, http.StatusForbidden:
+		return exit.Permission
+	}
+	return exit.Error
+}
+
+// libraryError returns the error of a plain gRPC call as etcd's client library would report it.
+func libraryError(err error) error {
+	_, unwrapped := err.(interface{ GRPCStatus() *status.Status })
+	if unwrapped && status.Code(err) == codes.DeadlineExceeded && !isOwn(err) {
+		return context.DeadlineExceeded
+	}
+	return rpctypes.Error(err)
+}
+
+// isOwn reports whether an error comes from a kvorum server and has no counterpart in etcd.
+func isOwn(err error) bool { return strings.HasPrefix(status.Convert(err).Message(), "kvorum: ") }
+
+const noAPIHint = "This command requires a kvorum server that was started without --console=off."
+
+// UserNotFoundHint is the hint for a user that does not exist.
+const UserNotFoundHint = "To list the users that exist: {{program}} user list"
+
+const unhealthyHint = `Members can be changed only while enough of them are connected, and for at least five seconds. To see which one is down: kvorum doctor
+Start it. If it is permanently lost, remove it before you add another one: {{program}} member remove NAME`
+
+const noSpaceHint = `The store accepts only reads and deletes: it has reached its quota, or disks are almost full. To see which: kvorum doctor
+For a disk, delete other files on it, or enlarge it. For the quota, or if there are no other files:
+  {{program}} del KEY              # delete what is not needed
+  rev=$({{program}} get x -w fields | sed -n 's/"Revision" : //p')
+  {{program}} compaction "$rev"    # delete old versions
+Writes are accepted again within seconds. If the quota was reached, a larger --quota-backend-bytes on all servers helps, too.
+An alarm that was raised manually, or with --autopilot=false, stays until: {{program}} alarm disarm`
+
+const prefixQuotaHint = `The write exceeds a quota, probably that of its prefix. To see the usage: kvorum quota list
+Delete keys below the prefix, or have its quota raised. History counts toward its bytes until it is compacted.
+If no prefix is near its quota, the store or a disk is full: kvorum doctor`
+
+// hasSpaceAlarm reports whether a server confirms a NOSPACE alarm. The quota of a prefix causes the same error, but no
+// alarm.
+func (a *App) hasSpaceAlarm(ctx context.Context, cfg clientv3.Config) bool {
+	if len(cfg.Endpoints) == 0 {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+	defer cancel()
+	api := a.apiClient(cfg)
+	defer api.Close()
+	r, err := api.Send(ctx, apiclient.Request{Path: "/health"})
+	return err == nil && strings.Contains(string(r.Body), "NOSPACE")
+}
+
+// NoResponse reports whether a request failed without a response from a server.
+func NoResponse(err error) bool {
+	if errors.Is(err, errRefused) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, clientv3.ErrNoAvailableEndpoints) {
+		return true
+	}
+	code := status.Code(err)
+	return code == codes.DeadlineExceeded || code == codes.Unavailable
+}
+
+// ExplainNoResponse probes each endpoint to find out why none has responded.
+func (a *App) ExplainNoResponse(ctx context.Context, cfg clientv3.Config, f *exit.Failure) *exit.Failure {
+	var hints []string
+	reached := false
+	for _, endpoint := range cfg.Endpoints {
+		hint, open := Probe(ctx, endpoint, cfg.TLS, ProbeTimeout)
+		if hint == "" {
+			hint = a.silenceHint(endpoint, cfg.Username != "")
+		}
+		reached = reached || open
+		hints = append(hints, hint)
+	}
+	if !reached {
+		f.Code = exit.BadConnection
+	}
+	f.Hint = strings.Join(hints, "\n")
+	return f
+}
+
+// silenceHint explains an endpoint that accepts connections but has not responded. With a login, it is unknown which
+// timeout has expired.
+func (a *App) silenceHint(endpoint string, logsIn bool) string {
+	if logsIn {
+		return fmt.Sprintf("%s accepts connections but did not respond in time. Logging in with a password requires a quorum; "+
+			"a client certificate (kvorum cert client USER) does not. If the server is only slow, raise --dial-timeout (%v) "+
+			"and --command-timeout (%v).", endpoint, a.DialTimeout, a.CommandTimeout)
+	}
+	return fmt.Sprintf("%s accepts connections but did not respond within %v. It may be overloaded or without a leader: "+
+		"try {{program}} endpoint status, or a longer --command-timeout.", endpoint, a.CommandTimeout)
+}
+
+// ReasonOf returns the error of a rejected watch as other requests return it. The server
+// sends it as text.
+func ReasonOf(rejected error) error {
+	if rejected == nil {
+		return nil
+	}
+	code, reason, _ := strings.Cut(rejected.Error(), " desc = ")
+	if known := rpctypes.Error(errors.New(reason)); errors.As(known, new(rpctypes.EtcdError)) {
+		return known
+	}
+	if strings.HasSuffix(code, codes.PermissionDenied.String()) {
+		return status.Error(codes.PermissionDenied, reason)
+	}
+	return rejected
+}

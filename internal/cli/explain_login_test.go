@@ -1,0 +1,26 @@
+package cli
+
+import (
+	"context"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+func TestExplain_NamesTheTimeoutOfALogin(t *testing.T) {
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	a := &App{}
+	a.DialTimeout, a.CommandTimeout = 2*time.Second, 20*time.Second
+	cfg := clientv3.Config{Endpoints: []string{silent.Addr().String()}, Username: "root"}
+	hint := a.Explain(t.Context(), cfg, context.DeadlineExceeded).Hint
+	if !strings.Contains(hint, "requires a quorum") || !strings.Contains(hint, "--dial-timeout (2s)") || strings.Contains(hint, "within 20s") {
+		t.Error(hint)
+	}
+}

@@ -1,0 +1,334 @@
+package cli
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.etcd.io/etcd/client/pkg/v3/srv"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/grpclog"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/kvorum/kvorum/internal/base/pemfile"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/rpc"
+)
+
+// DefaultEndpoint is the default of --endpoints.
+const DefaultEndpoint = "127.0.0.1:2379"
+
+// StepBytesMax is the size of a transaction that clients can send with the default of --max-request-bytes.
+const StepBytesMax = 2<<20 - 64<<10
+
+// Globals are the flags of all commands. Names, defaults and environment
+// variables are the same as in etcdctl.
+type Globals struct {
+	Endpoints        []string
+	DialTimeout      time.Duration
+	CommandTimeout   time.Duration
+	keepaliveTime    time.Duration
+	keepaliveTimeout time.Duration
+	MaxRequestBytes  int
+	maxRecvBytes     int
+
+	Cert, Key, CACert  string
+	InsecureTransport  bool
+	insecureSkipVerify bool
+
+	DiscoverySrv      string
+	discoverySrvName  string
+	InsecureDiscovery bool
+
+	User, password, token string
+	markedPassword        bool // the password followed a byte order mark: see resolveMark
+
+	WriteOut string
+	Hex      bool
+	Debug    bool
+}
+
+// Register adds the flags to a flag set.
+func (g *Globals) Register(fs *pflag.FlagSet) {
+	fs.StringSliceVar(&g.Endpoints, "endpoints", []string{DefaultEndpoint}, "client addresses of the members, separated by commas")
+	fs.DurationVar(&g.DialTimeout, "dial-timeout", 2*time.Second, "timeout for connecting and logging in")
+	fs.DurationVar(&g.CommandTimeout, "command-timeout", 5*time.Second, "timeout for a request, including connecting")
+	fs.DurationVar(&g.keepaliveTime, "keepalive-time", 2*time.Second, "time without activity after which the server is pinged")
+	fs.DurationVar(&g.keepaliveTimeout, "keepalive-timeout", 6*time.Second, "timeout for the response to a ping")
+	fs.IntVar(&g.MaxRequestBytes, "max-request-bytes", 0, "maximum size of a request, in bytes (0: 2 MiB)")
+	fs.IntVar(&g.maxRecvBytes, "max-recv-bytes", 0, "maximum size of a response, in bytes (0: 2 GiB)")
+
+	fs.StringVar(&g.Cert, "cert", "", "file with the client certificate")
+	fs.StringVar(&g.Key, "key", "", "file with the private key of the client certificate")
+	fs.StringVar(&g.CACert, "cacert", "", "file with the CA certificates that verify the server's certificate")
+	fs.BoolVar(&g.InsecureTransport, "insecure-transport", true, "allow connections without TLS")
+	fs.BoolVar(&g.insecureSkipVerify, "insecure-skip-tls-verify", false, "do not verify the server's certificate (for tests only)")
+
+	fs.StringVarP(&g.DiscoverySrv, "discovery-srv", "d", "", "DNS domain whose SRV records list the endpoints")
+	fs.StringVar(&g.discoverySrvName, "discovery-srv-name", "", "suffix of the service name in those SRV records")
+	fs.BoolVar(&g.InsecureDiscovery, "insecure-discovery", true, "accept SRV records of endpoints without TLS")
+
+	fs.StringVar(&g.User, "user", "", "user to log in as: NAME or NAME:PASSWORD")
+	fs.StringVar(&g.password, "password", "", "password of --user (default: a prompt, or the first line of standard input)")
+	fs.StringVar(&g.token, "auth-jwt-token", "", "token to use instead of a user and password")
+
+	fs.StringVarP(&g.WriteOut, "write-out", "w", "simple", "output format: simple, fields, json, protobuf or table")
+	fs.BoolVar(&g.Hex, "hex", false, "print keys, values and IDs in hexadecimal")
+	fs.BoolVar(&g.Debug, "debug", false, "write a debug log to standard error")
+}
+
+// environments are the prefixes of the environment variables, in descending rank.
+var environments = []string{"KVORUM_", "ETCDCTL_"}
+
+// FromEnvironment sets the flags that are not on the command line.
+func FromEnvironment(fs *pflag.FlagSet) error {
+	var failed error
+	fs.VisitAll(func(f *pflag.Flag) {
+		if f.Changed || failed != nil {
+			return
+		}
+		value, name := Variable(strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_")))
+		if value == "" {
+			return
+		}
+		if err := fs.Set(f.Name, value); err != nil {
+			failed = exit.BadArgsf("invalid value %q for %s: %w", value, name, err)
+		}
+	})
+	return failed
+}
+
+// Config returns the configuration of a client according to the flags.
+func (a *App) Config(cmd *cobra.Command) (clientv3.Config, error) {
+	if err := a.resolve(cmd); err != nil {
+		return clientv3.Config{}, err
+	}
+	return a.ClientConfig(cmd)
+}
+
+// ConfigWithoutQuorum is Config for commands that report which members are down. A cluster without a quorum cannot
+// check a password, so the client then logs in with a certificate, if Hooks.CertificateLogin has one.
+func (a *App) ConfigWithoutQuorum(cmd *cobra.Command) (clientv3.Config, error) {
+	if err := a.resolve(cmd); err != nil {
+		return clientv3.Config{}, err
+	}
+	var login *CertificateLogin
+	if a.User != "" && a.Hooks.CertificateLogin != nil {
+		login = a.Hooks.CertificateLogin(cmd.Context(), &a.Globals)
+	}
+	if login == nil {
+		return a.ClientConfig(cmd)
+	}
+
+	cmd.PrintErrln("The member reaches no quorum, so it cannot check passwords. Using a certificate instead.")
+	a.User, a.password = "", ""
+	if login.TLS == nil {
+		return a.ClientConfig(cmd)
+	}
+	a.Endpoints, a.Cert, a.Key, a.CACert = []string{login.Endpoint}, "", "", ""
+	cfg, err := a.ClientConfig(cmd)
+	cfg.TLS = login.TLS
+	return cfg, err
+}
+
+// resolve completes the globals from the environment and from DNS, and checks them.
+func (a *App) resolve(cmd *cobra.Command) error {
+	flags := cmd.Root().PersistentFlags()
+	user, password, token := flags.Changed("user"), flags.Changed("password"), flags.Changed("auth-jwt-token")
+	if err := FromEnvironment(flags); err != nil {
+		return err
+	}
+	// A user on the command line replaces the token and password of another one in
+	// the environment.
+	if user && !token {
+		a.token = ""
+	}
+	if user && !password && strings.Contains(a.User, ":") {
+		a.password = ""
+	}
+	for _, file := range []struct{ flag, value string }{{"cert", a.Cert}, {"key", a.Key}, {"cacert", a.CACert}} {
+		if cmd.Flags().Changed(file.flag) && file.value == "" {
+			return exit.BadArgsf("empty string is passed to --%s option", file.flag)
+		}
+	}
+	if _, err := a.Format(); err != nil {
+		return err // before any request: a put must not be executed and then fail
+	}
+	return a.Discover(cmd.ErrOrStderr())
+}
+
+// ClientConfig returns the configuration of a client according to the globals.
+func (a *App) ClientConfig(cmd *cobra.Command) (clientv3.Config, error) {
+	auth, err := a.auth(cmd)
+	if err != nil {
+		return clientv3.Config{}, err
+	}
+
+	spec := &clientv3.ConfigSpec{
+		Endpoints:          a.Endpoints,
+		DialTimeout:        a.DialTimeout,
+		KeepAliveTime:      a.keepaliveTime,
+		KeepAliveTimeout:   a.keepaliveTimeout,
+		MaxCallSendMsgSize: a.MaxRequestBytes,
+		MaxCallRecvMsgSize: a.maxRecvBytes,
+		Auth:               auth,
+		Secure: &clientv3.SecureConfig{
+			InsecureTransport:  a.InsecureTransport,
+			InsecureSkipVerify: a.insecureSkipVerify,
+		},
+	}
+	if !a.InsecureDiscovery {
+		spec.Secure.ServerName = a.DiscoverySrv
+	}
+	logger := a.logger(cmd.ErrOrStderr())
+	cfg, err := clientv3.NewClientConfig(spec, logger)
+	if err != nil {
+		return clientv3.Config{}, &exit.Failure{Code: exit.BadArgs, Err: err}
+	}
+	warn := func(problem error) { fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", problem) }
+	if cfg.TLS, err = pemfile.Client(cfg.TLS, a.Cert, a.Key, a.CACert, warn); err != nil {
+		return clientv3.Config{}, &exit.Failure{Code: exit.BadArgs, Err: err, Hint: "Check the files given as --cacert, --cert and --key."}
+	}
+	cfg.Logger = logger
+	cfg.DialOptions = append(cfg.DialOptions, a.reconnectQuickly())
+	a.trust(cfg)
+	declineHandBack(cfg)
+	a.resolveMark(cmd, cfg)
+	return *cfg, nil
+}
+
+// Only returns the configuration for one endpoint, which may be that of another member.
+func (a *App) Only(cfg clientv3.Config, endpoint string) clientv3.Config {
+	cfg.Endpoints = []string{endpoint}
+	a.trust(&cfg)
+	declineHandBack(&cfg)
+	return cfg
+}
+
+// declineHandBack asks the only endpoint of a client to answer each call itself. No other member could take a call
+// that it hands back, and its own error names the cause.
+func declineHandBack(cfg *clientv3.Config) {
+	if len(cfg.Endpoints) != 1 {
+		return
+	}
+	decline := func(
+		ctx context.Context, method string, in, out any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption,
+	) error {
+		return invoke(metadata.AppendToOutgoingContext(ctx, rpc.HandBack, "false"), method, in, out, conn, o...)
+	}
+	cfg.DialOptions = append(slices.Clip(cfg.DialOptions), grpc.WithChainUnaryInterceptor(decline))
+}
+
+// trust adds the trusted CA certificates if all endpoints require TLS and no flag
+// says how to verify them.
+func (a *App) trust(cfg *clientv3.Config) {
+	if cfg.TLS != nil || len(a.Trusted) == 0 ||
+		slices.ContainsFunc(cfg.Endpoints, func(e string) bool { return !strings.HasPrefix(e, "https://") }) {
+		return
+	}
+	roots, err := x509.SystemCertPool()
+	if err != nil {
+		roots = x509.NewCertPool()
+	}
+	for _, name := range a.Trusted {
+		if text, err := os.ReadFile(name); err == nil {
+			roots.AppendCertsFromPEM(text)
+		}
+	}
+	cfg.TLS = &tls.Config{RootCAs: roots}
+}
+
+// logger returns a logger for the client library, silent without --debug: what
+// matters is also returned as an error, which the command explains.
+func (a *App) logger(stderr io.Writer) *zap.Logger {
+	if !a.Debug {
+		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
+		return zap.NewNop()
+	}
+	grpclog.SetLoggerV2(grpclog.NewLoggerV2WithVerbosity(stderr, stderr, stderr, 4))
+	logger, err := zap.NewDevelopment()
+	if err != nil {
+		return zap.NewNop()
+	}
+	return logger
+}
+
+// Discover replaces the endpoints by those in the SRV records of --discovery-srv.
+func (a *App) Discover(stderr io.Writer) error {
+	for i, endpoint := range a.Endpoints {
+		a.Endpoints[i] = strings.TrimSpace(endpoint)
+	}
+	if a.DiscoverySrv == "" {
+		return nil
+	}
+	found, err := srv.GetClient("etcd-client", a.DiscoverySrv, a.discoverySrvName)
+	if err != nil {
+		return &exit.Failure{Code: exit.Error, Err: fmt.Errorf("discovery: %w", err), Hint: "Check the domain, or use --endpoints instead of --discovery-srv."}
+	}
+	endpoints := found.Endpoints
+	if !a.InsecureDiscovery {
+		endpoints = nil
+		for _, endpoint := range found.Endpoints {
+			if strings.HasPrefix(endpoint, "http://") {
+				fmt.Fprintf(stderr, "ignoring discovered insecure endpoint %q\n", endpoint)
+				continue
+			}
+			endpoints = append(endpoints, endpoint)
+		}
+	}
+	if len(endpoints) > 0 {
+		a.Endpoints = endpoints
+	}
+	return nil
+}
+
+func (a *App) auth(cmd *cobra.Command) (*clientv3.AuthConfig, error) {
+	switch {
+	case a.token != "":
+		return &clientv3.AuthConfig{Token: a.token}, nil
+	case a.User == "":
+		return nil, nil
+	case a.password != "":
+		return &clientv3.AuthConfig{Username: a.User, Password: a.password}, nil
+	}
+	if name, password, ok := strings.Cut(a.User, ":"); ok {
+		return &clientv3.AuthConfig{Username: name, Password: password}, nil
+	}
+	password, err := tty.ReadMarkedPassword(cmd, "Password: ")
+	if err != nil {
+		return nil, err
+	}
+	password, a.markedPassword = strings.CutPrefix(password, tty.ByteOrderMark)
+	if password == "" {
+		return nil, &exit.Failure{
+			Code: exit.BadArgs,
+			Err:  fmt.Errorf("no password for user %q", a.User),
+			Hint: "Type it at the prompt, pass it on standard input, or set --password or the environment variable KVORUM_PASSWORD.",
+		}
+	}
+	a.password = password // for further clients of the same command
+	return &clientv3.AuthConfig{Username: a.User, Password: a.password}, nil
+}
+
+// Variable returns the value of an environment variable, whose name is given
+// without prefix, and its full name.
+func Variable(name string) (value, full string) {
+	for _, prefix := range environments {
+		full = prefix + name
+		if value = os.Getenv(full); value != "" {
+			break
+		}
+	}
+	return value, full
+}

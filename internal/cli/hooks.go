@@ -1,0 +1,98 @@
+package cli
+
+import (
+	"context"
+	"crypto/tls"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/archive"
+)
+
+// Hooks connect client commands to the code and files of a server, which they must not use themselves. The program sets
+// them after it has created the root. All are optional.
+type Hooks struct {
+	Restore      Hook[Restorer]         // adds "snapshot restore"
+	TrialRestore Hook[TrialRestorer]    // adds "backup verify --restore"
+	Defragment   Hook[Defragmenter]     // adds "defrag --data-dir"
+	CertCommands Hook[[]*cobra.Command] // adds subcommands of cert
+
+	// DataDirs are the data directories that doctor and support-bundle examine if the user names none.
+	DataDirs []string
+
+	// BeforeBackup is called before each subcommand of backup reads its environment variables.
+	BeforeBackup func()
+
+	// CertificateLogin is called by App.ConfigWithoutQuorum. It returns nil unless the cluster has no quorum and a
+	// client certificate can replace the password.
+	CertificateLogin func(context.Context, *Globals) *CertificateLogin
+}
+
+// A Hook is a value without which a flag or subcommand does not exist.
+type Hook[T any] struct{ extend []func(T) }
+
+// WhenSet lets a command declare what it gains from the value.
+func (h *Hook[T]) WhenSet(extend func(T)) { h.extend = append(h.extend, extend) }
+
+// Set provides the value to the commands that exist.
+func (h *Hook[T]) Set(value T) {
+	for _, extend := range h.extend {
+		extend(value)
+	}
+}
+
+// CertificateLogin replaces a login with a password. The zero value uses the certificate in --cert.
+type CertificateLogin struct {
+	Endpoint string      // replaces --endpoints
+	TLS      *tls.Config // replaces --cert, --key and --cacert
+}
+
+// A Defragmenter defragments the data directory of a stopped server.
+type Defragmenter func(ctx context.Context, dataDir string) error
+
+// A TrialRestorer restores a backup to a temporary directory.
+type TrialRestorer func(context.Context, TrialOptions) (Trial, error)
+
+// A Restorer implements "snapshot restore".
+type Restorer struct {
+	Restore func(context.Context, RestoreOptions) error
+
+	// Prepare, if not nil, chooses the default of DataDir, which DefaultDataDir describes in the help. finish is called
+	// after a successful restore.
+	Prepare        func(*cobra.Command, *RestoreOptions) (finish func(), err error)
+	DefaultDataDir string
+}
+
+// RestoreOptions are the flags of "snapshot restore".
+type RestoreOptions struct {
+	Snapshot       string
+	DataDir        string
+	WALDir         string
+	Name           string
+	InitialCluster string
+	Token          string // "": not given
+	PeerURLs       string
+	SkipHashCheck  bool
+	BumpRevision   uint64
+	Progress       func(step string, done, total int64)
+}
+
+// TrialOptions are the options of a trial restore.
+type TrialOptions struct {
+	From     archive.Options
+	History  string
+	Progress func(step string, done, total int64)
+
+	// Cluster returns the hash of the running cluster at a revision, or false if that is compacted. It may be nil.
+	Cluster func(revision int64) (hash uint32, compacted int64, ok bool, err error)
+}
+
+// Trial is the result of a successful trial restore.
+type Trial struct {
+	Revision int64
+	Time     time.Time
+	Hash     uint32
+	Changes  int  // the number of files of changes whose hash was compared
+	Cluster  bool // Hash was compared with that of the cluster
+}

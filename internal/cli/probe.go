@@ -1,0 +1,138 @@
+package cli
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/url"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// ProbeTimeout bounds each step of a probe. It is short because the request has
+// failed already.
+const ProbeTimeout = time.Second
+
+// TryAnother ends the hint for an endpoint that cannot be reached.
+const TryAnother = " Use --endpoints to connect to another one."
+
+// Probe connects to an endpoint like the client. It returns a hint if that
+// fails, and whether the endpoint accepts connections. The timeout applies to
+// each step.
+func Probe(ctx context.Context, endpoint string, config *tls.Config, timeout time.Duration) (hint string, open bool) {
+	network, address, secure := Target(endpoint)
+	dialer := net.Dialer{Timeout: timeout}
+	conn, err := dialer.DialContext(ctx, network, address)
+	if misspelt := (*net.AddrError)(nil); errors.As(err, &misspelt) {
+		return fmt.Sprintf("%s is not a valid endpoint: write HOST:PORT, http://HOST:PORT or https://HOST:PORT.", endpoint), false
+	}
+	if err != nil {
+		return fmt.Sprintf("Cannot connect to %s: %v. Is the server running there?", endpoint, Reason(err)) + TryAnother, false
+	}
+	defer conn.Close()
+	if err := conn.SetDeadline(time.Now().Add(timeout)); err != nil {
+		return "", true
+	}
+
+	if secure || config != nil && !strings.HasPrefix(endpoint, "http://") && network == "tcp" {
+		return probeTLS(ctx, endpoint, address, conn, config)
+	}
+	// The client did not use TLS. A server that completes a handshake, or
+	// answers it with a TLS alert, requires TLS.
+	server := tls.Client(conn, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}}) // nothing is sent
+	if err := server.HandshakeContext(ctx); err == nil || isAlert(err) {
+		return fmt.Sprintf("The server at %s requires TLS: use --endpoints=https://%s and --cacert FILE (also --cert and --key if it requires a client certificate).", endpoint, address), false
+	}
+	return "", true
+}
+
+func probeTLS(ctx context.Context, endpoint, address string, conn net.Conn, config *tls.Config) (string, bool) {
+	if config == nil {
+		config = &tls.Config{}
+	}
+	config = config.Clone()
+	config.NextProtos = []string{"h2"}
+	if config.ServerName == "" {
+		if host, _, err := net.SplitHostPort(address); err == nil {
+			config.ServerName = host
+		}
+	}
+	client := tls.Client(conn, config)
+	err := client.HandshakeContext(ctx)
+	if err == nil {
+		// With TLS 1.3 the server rejects the client's certificate only after the
+		// handshake. Otherwise it sends data or nothing.
+		_, err = client.Read(make([]byte, 1))
+		var timeout net.Error
+		if errors.As(err, &timeout) && timeout.Timeout() {
+			err = nil
+		}
+	}
+	var (
+		plain     tls.RecordHeaderError
+		authority x509.UnknownAuthorityError
+		name      x509.HostnameError
+		invalid   x509.CertificateInvalidError
+	)
+	switch {
+	case err == nil:
+		return "", true
+	case errors.As(err, &plain), errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
+		// An HTTP/2 server without TLS closes the connection: it expects a
+		// preface.
+		return fmt.Sprintf("The server at %s does not use TLS: use http://%s without --cacert, --cert and --key.", endpoint, address), false
+	case errors.As(err, &authority) && config.RootCAs != nil:
+		return fmt.Sprintf("The certificate of %s is not signed by a CA in --cacert. Either another CA signed it, or the server does not send its intermediate certificates: append them to its --cert-file.", endpoint), false
+	case errors.As(err, &authority):
+		return fmt.Sprintf("The certificate of %s is signed by an unknown CA: add --cacert FILE with the certificate of that CA. If the cluster issues its own certificates, it is tls/ca.crt in the data directory of each member.", endpoint), false
+	case errors.As(err, &name):
+		return fmt.Sprintf("The certificate of %s is not valid for that name (%v): use one of its names in --endpoints.", endpoint, name), false
+	case errors.As(err, &invalid):
+		return fmt.Sprintf("The certificate of %s is not valid: %v.", endpoint, invalid), false
+	case isAlert(err) && config != nil && (len(config.Certificates) > 0 || config.GetClientCertificate != nil):
+		return fmt.Sprintf("The server at %s rejected the client certificate (%v). It may be revoked, expired or "+
+			"from another CA: the server's log has the reason.", endpoint, Reason(err)), false
+	case isAlert(err):
+		return fmt.Sprintf("The server at %s rejected the TLS handshake (%v). It probably requires a client certificate: add --cert FILE --key FILE.", endpoint, Reason(err)), false
+	}
+	return fmt.Sprintf("The TLS handshake with %s failed: %v.", endpoint, err), false
+}
+
+// isAlert reports whether the server has answered with a TLS alert. Its type is
+// not exported, but it is wrapped in a net.OpError with this Op.
+func isAlert(err error) bool {
+	var op *net.OpError
+	return errors.As(err, &op) && op.Op == "remote error"
+}
+
+// Target returns the network and address to dial for an endpoint, and whether its
+// scheme requires TLS.
+func Target(endpoint string) (network, address string, secure bool) {
+	u, err := url.Parse(endpoint)
+	if err != nil || u.Host == "" && u.Path == "" {
+		return "tcp", endpoint, false
+	}
+	switch u.Scheme {
+	case "unix", "unixs":
+		return "unix", u.Host + u.Path, u.Scheme == "unixs"
+	case "http", "https":
+		return "tcp", u.Host, u.Scheme == "https"
+	}
+	return "tcp", endpoint, false
+}
+
+// Reason returns the innermost error, such as "connection refused".
+func Reason(err error) error {
+	for {
+		inner := errors.Unwrap(err)
+		if inner == nil {
+			return err
+		}
+		err = inner
+	}
+}

@@ -1,0 +1,72 @@
+// Package grant formats the command that gives a role a missing permission. Errors of the HTTP API and of the
+// command-line client contain it.
+package grant
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/kvorum/kvorum/internal/base/shell"
+)
+
+// The permissions of a role.
+const (
+	Read      = "read"
+	Write     = "write"
+	ReadWrite = "readwrite"
+)
+
+// Command returns the command that grants a permission. arguments select the keys; see Subject.Arguments.
+func Command(program, permission, arguments string) string {
+	return fmt.Sprintf("%s --user root role grant-permission ROLE %s %s", program, permission, arguments)
+}
+
+// Grant is a permission on a subject.
+type Grant struct {
+	Permission string
+	Subject    Subject
+}
+
+// Subject is a set of keys.
+type Subject struct {
+	flag, name string // of a service, queue or lock; empty for plain keys
+	key, end   string // end is empty for one key or a prefix
+	isPrefix   bool
+}
+
+// Key returns the subject of one key.
+func Key(key string) Subject { return Subject{key: key} }
+
+// Prefix returns the subject of all keys with a prefix.
+func Prefix(prefix string) Subject { return Subject{key: prefix, isPrefix: true} }
+
+// Range returns the subject of the keys from key up to, but excluding, end.
+func Range(key, end string) Subject { return Subject{key: key, end: end} }
+
+// Named returns the same keys as a flag selects them, such as "--service" with the name "web".
+func (s Subject) Named(flag, name string) Subject {
+	s.flag, s.name = flag, name
+	return s
+}
+
+// Arguments returns the last arguments of the command, quoted for a shell. namespace is that of the proxy through
+// which the keys are used, or empty. Permissions must include it, which the flags for names cannot express.
+func (s Subject) Arguments(namespace string) string {
+	if s.flag != "" && namespace == "" {
+		return s.flag + " " + shell.Quote(s.name)
+	}
+	keys := shell.Quote(namespace + s.key)
+	if s.end != "" {
+		keys += " " + shell.Quote(namespace+s.end)
+	}
+	looksLikeFlag := strings.HasPrefix(namespace+s.key, "-")
+	switch {
+	case s.isPrefix && looksLikeFlag:
+		return "--prefix -- " + keys
+	case s.isPrefix:
+		return keys + " --prefix"
+	case looksLikeFlag:
+		return "-- " + keys
+	}
+	return keys
+}

@@ -1,0 +1,24 @@
+package grant
+
+import "testing"
+
+func TestSubject_Arguments(t *testing.T) {
+	web := Range("/s/web.", "/s/web0").Named("--service", "web")
+	for _, tt := range []struct {
+		subject         Subject
+		namespace, want string
+	}{
+		{web, "", "--service web"},
+		{web, "/team", "/team/s/web. /team/s/web0"},
+		{Prefix("a b/").Named("--lock", "a b"), "", "--lock 'a b'"},
+		{Prefix("a b/").Named("--lock", "a b"), "/team/", "'/team/a b/' --prefix"},
+		{Prefix(""), "", "'' --prefix"},
+		{Prefix("-a"), "", "--prefix -- -a"},
+		{Key("-a"), "", "-- -a"},
+		{Key("-a"), "/team/", "/team/-a"},
+	} {
+		if got := tt.subject.Arguments(tt.namespace); got != tt.want {
+			t.Errorf("%+v in the namespace %q: %s, want %s", tt.subject, tt.namespace, got, tt.want)
+		}
+	}
+}
