@@ -35,7 +35,7 @@ import (
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/build"
 	"github.com/kvorum/kvorum/internal/base/host"
-	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/modules"
 	"github.com/kvorum/kvorum/latency"
@@ -109,7 +109,7 @@ type (
 	LastBackup = httpapi.LastBackup
 
 	// Setting is the value of a setting of this member.
-	Setting = httpapi.Setting
+	Setting = apiclient.Setting
 
 	// Feature is one switch of the command line.
 	Feature = ops.Feature
@@ -381,10 +381,7 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 	ops.Register(mux, ops.Options{Versions: a.versions, Pprof: a.options.Pprof}, a.gate.Probes(), a.metrics, a.options.Metrics)
 	session := func(next http.Handler) http.Handler { return next }
 	if !a.options.NoConsole {
-		routes := a.console.Session(coord.Handler(conn, a.modules.All, a.console.Handler(conn)))
-		if a.backend.Status().Replica {
-			routes = a.unlessStale(routes)
-		}
+		routes := a.routes(conn)
 		for _, path := range modules.Paths {
 			mux.Handle(path, routes)
 		}
@@ -392,7 +389,7 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 			mux.Handle(console.Path, console.Handler(a.options.ConsoleFiles)) // /ui leads there, too
 			mux.HandleFunc("/{$}", console.Root)
 		}
-		session = a.console.Session
+		session = a.gatewayForConsole
 	}
 	if !a.options.NoGateway {
 		// In JSON, bytes are encoded as base64 and numbers as strings.

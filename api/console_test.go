@@ -1,17 +1,19 @@
 package api
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// FuzzConsole sends arbitrary requests to the HTTP API. Each response is JSON, and none is a failure
-// of the server.
+// FuzzConsole sends arbitrary requests to the HTTP API. Each response is JSON unless it is a value, a list
+// of addresses or the description, and none is a failure of the server.
 func FuzzConsole(f *testing.F) {
 	m := newMember(f, Options{})
 	for _, key := range []string{"/a/b", "/a/c/d", "\xff/\x00", "plain"} {
@@ -27,7 +29,7 @@ func FuzzConsole(f *testing.F) {
 	for _, seed := range []string{
 		"cluster", "samples?since=2026-12-23T12:00:00Z", "events", "session", "rare?limit=3", "backups", "backups/%2e%2e/verify",
 		"ls?prefix=/a/&offset=1&limit=1&revision=3", "ls?around=%ff", "keys?prefix=%ff&preview=1", "search?text=a&after=/a", "history?key=/a/b&before=5&full=true",
-		"deleted?offset=1", "diff?from=2&to=6&after=/a/b&limit=1", "revision?at=10m", "revision?of=3",
+		"deleted?offset=1", "diff?from=2&to=6&after=/a/b&limit=1", "revision?at=10m", "revision?of=3", "kv?key=%ff/%00", "kv?key=missing", "history?key=plain&full",
 	} {
 		f.Add(seed)
 	}
@@ -39,7 +41,8 @@ func FuzzConsole(f *testing.F) {
 		w := httptest.NewRecorder()
 		m.http.ServeHTTP(w, r.WithContext(t.Context()))
 		moved := w.Code/100 == 3 || !strings.HasPrefix(r.URL.Path, "/api/v1/")
-		if w.Code >= 500 || !moved && !json.Valid(w.Body.Bytes()) {
+		other := w.Code == http.StatusOK && w.Header().Get("Content-Type") != "application/json"
+		if w.Code >= 500 || !moved && !other && !json.Valid(w.Body.Bytes()) {
 			t.Errorf("GET %s: %d %s", request, w.Code, w.Body)
 		}
 	})
@@ -57,5 +60,30 @@ func BenchmarkConsole(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+// A tiny document can expand to megabytes, so it waits like a large one.
+func TestDocument_TakesTheTurnForLargeResponses(t *testing.T) {
+	m := newMember(t, Options{})
+	post := func(ctx context.Context) int {
+		w, body := httptest.NewRecorder(), strings.NewReader(`{"text": "a: b"}`)
+		m.http.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, "/api/v1/document", body))
+		return w.Code
+	}
+	done, err := m.api.gate.Reads.StartText(t.Context(), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if status := post(short); status != http.StatusGatewayTimeout {
+		t.Errorf("during another's turn: status %d", status)
+	}
+	done()
+	for range 2 {
+		if status := post(t.Context()); status != http.StatusOK {
+			t.Errorf("status %d", status)
+		}
 	}
 }

@@ -1,7 +1,9 @@
 package api
 
 import (
+	"cmp"
 	"context"
+	"net/http"
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -13,6 +15,8 @@ import (
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/serve/dnsserver"
+	"github.com/kvorum/kvorum/internal/serve/gateway"
+	"github.com/kvorum/kvorum/internal/serve/openapi"
 )
 
 // host returns this member as the host of coordination modules.
@@ -22,13 +26,37 @@ func (a *API) host() coord.Host {
 		Metrics: a.options.Metrics,
 		Logger:  a.options.Logger,
 
-		MemoryBytes: host.Memory(),
+		MemoryBytes:     host.Memory(),
+		RequestBytesMax: a.options.RequestBytesMax,
 		HasKeys: func(prefix string) bool {
 			keys := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(coord.PrefixEnd(prefix)), CountOnly: true}
 			answer, err := a.backend.View().Range(keys)
 			return err == nil && answer.Count > 0
 		},
 	}
+}
+
+// routes returns the handler of /api/v1 and of Consul's routes.
+func (a *API) routes(conn grpc.ClientConnInterface) http.Handler {
+	router := coord.Router{
+		Conn:   conn,
+		Routes: openapi.WithDescription(append(a.modules.Routes(), a.console.Routes()...)),
+		Admit: func(r *http.Request, route *coord.Route) error {
+			return cmp.Or(a.admitUnlessStale(route), a.console.AdmitConsole(r, route.OnlyReads()))
+		},
+	}
+	return a.console.Session(router.Handler())
+}
+
+// gatewayForConsole returns a handler that also lets the console use the JSON gateway.
+func (a *API) gatewayForConsole(next http.Handler) http.Handler {
+	return a.console.Session(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if err := a.console.AdmitConsole(r, gateway.ConsoleReads(r.URL.Path)); err != nil {
+			coord.WriteError(w, err)
+			return
+		}
+		next.ServeHTTP(w, r)
+	}))
 }
 
 // DNSSource returns the services for a DNS server. They are followed while Run runs.

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
@@ -39,15 +38,12 @@ func (a *API) endStaleCalls(ctx context.Context) {
 	}
 }
 
-// unlessStale returns a handler that rejects requests while a read replica is stale.
-func (a *API) unlessStale(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if a.backend.Status().Stale && !gate.Diagnostic(r.Method+" "+r.URL.Path) {
-			coord.WriteError(w, gate.StatusOf(fault.ReplicaStale))
-			return
-		}
-		next.ServeHTTP(w, r)
-	})
+// admitUnlessStale rejects a request for data while a read replica is stale.
+func (a *API) admitUnlessStale(route *coord.Route) error {
+	if a.backend.Status().Stale && !route.Diagnostic {
+		return gate.StatusOf(fault.ReplicaStale)
+	}
+	return nil
 }
 
 // freshServices causes SERVFAIL while a read replica is stale, so that resolvers try another server.

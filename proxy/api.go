@@ -1,8 +1,8 @@
 package proxy
 
 import (
-	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -11,6 +11,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/serve/modules"
+	"github.com/kvorum/kvorum/internal/serve/openapi"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/namespace"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
@@ -23,28 +24,32 @@ func newModules(o Options, inside grpc.ClientConnInterface, metrics *metric.Regi
 	}
 	return modules.New(coord.Host{
 		Store: coord.NewStore(inside), Namespace: o.Namespace, MemoryBytes: host.Memory(),
-		Metrics: metrics, Logger: o.Logger,
+		RequestBytesMax: o.SendBytesMax, Metrics: metrics, Logger: o.Logger,
 	})
 }
+
+// keylessPaths are the routes of members whose responses contain no keys, so a proxy with a namespace forwards them.
+var keylessPaths = []string{coord.Prefix + "session", coord.Prefix + "cluster", openapi.Path}
 
 // apiHandler serves /api/v1. The coordination modules call the proxy's own gRPC services, which apply the
 // namespace. A member answers all other routes.
 func apiHandler(
-	up *upstream.Upstream, inside grpc.ClientConnInterface, all []coord.Module, ns namespace.Prefix,
+	up *upstream.Upstream, inside grpc.ClientConnInterface, own []coord.Route, ns namespace.Prefix,
 ) http.Handler {
 	member := up.HTTP()
-	routes := coord.Handler(inside, all, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	forward := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasPrefix(r.URL.Path, coord.Prefix) {
 			http.NotFound(w, r)
 			return
 		}
-		if ns != "" && r.URL.Path != coord.Prefix+"session" && r.URL.Path != coord.Prefix+"cluster" {
+		if ns != "" && !slices.Contains(keylessPaths, r.URL.Path) {
 			coord.WriteError(w, coord.Errorf(http.StatusForbidden,
 				"a proxy with --namespace does not serve this path, because the response could contain other keys"))
 			return
 		}
 		member.ServeHTTP(w, r)
-	}))
+	})
+	routes := coord.Router{Conn: inside, Routes: own, Namespace: string(ns), Others: forward}.Handler()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get(coord.ConsoleHeader) != "" && r.Header.Get("Cookie") != "" {
 			// The name of the cookie contains the cluster's ID, which this call returns without a login. It has
@@ -54,8 +59,9 @@ func apiHandler(
 				coord.WriteError(w, err)
 				return
 			}
-			name := fmt.Sprintf("kvorum-%x", status.Header.GetClusterId())
-			r = coord.WithCookie(coord.WithCookie(r, "__Host-"+name), name)
+			for _, secure := range []bool{true, false} {
+				r = coord.WithCookie(r, coord.CookieName(status.Header.GetClusterId(), secure))
+			}
 		}
 		routes.ServeHTTP(w, r)
 	})

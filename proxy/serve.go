@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/modules"
 	"github.com/kvorum/kvorum/listen"
@@ -48,7 +49,7 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) 
 	}
 
 	pipe := rpc.NewPipe()
-	inside, err := pipe.Connect()
+	inside, err := coord.ConnectLanes(pipe)
 	if err != nil {
 		return err
 	}
@@ -61,7 +62,7 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) 
 	}
 	shared := listen.NewHTTP(listen.Access{Origins: o.Origins, Hosts: o.Hosts, Own: modules.Paths}, registry)
 	coordination := newModules(o, inside, registry)
-	api := newHandler(up, registry, tracer.Handler(json), apiHandler(up, text, coordination.All, ns), ns, o.Profiles)
+	api := newHandler(up, registry, tracer.Handler(json), apiHandler(up, text, coordination.Routes(), ns), ns, o.Profiles)
 
 	server := rpc.New(rpc.Options{
 		HTTP:                 shared.Handler(api),

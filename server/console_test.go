@@ -374,6 +374,11 @@ func TestConsole_Settings(t *testing.T) {
 		if s := b.get("session"); s["console"] != "readonly" {
 			t.Errorf("session %v", s)
 		}
+		for _, method := range []string{"PUT", "DELETE"} {
+			if status, response := b.do(method, "/api/v1/kv?key=k", ""); status != http.StatusForbidden {
+				t.Errorf("%s kv by the console: %d %v", method, status, response)
+			}
+		}
 		for path, want := range map[string]int{"/v3/kv/range": 200, "/v3/kv/put": 403, "/v3/kv/txn": 403, "/v3beta/kv/put": 403, "/v3/maintenance/defragment": 403, "/api/v1/backups": 403} {
 			if status, response := b.do("POST", path, key); status != want {
 				t.Errorf("POST %s by the console: %d %v, want %d", path, status, response, want)

@@ -24,15 +24,5 @@ const (
 	ScrubUnknown = "unknown" // the member cannot be asked
 )
 
-// Scrub is the state of the last scrub on one member. Members exchange it in JSON.
-type Scrub struct {
-	ID      health.ID `json:"id"`
-	Name    string    `json:"name"`
-	Applied uint64    `json:"applied"` // index of the last entry, now
-	State   string    `json:"state"`
-	Step    string    `json:"step,omitempty"`  // while it is running
-	Error   string    `json:"error,omitempty"` // if it has failed, or is unknown
-
-	// Skipped are the paths of old data that the scrub has left for the operator to delete.
-	Skipped []string `json:"skipped,omitempty"`
-}
+// Scrub is the state of the last scrub on one member.
+type Scrub = health.Scrub

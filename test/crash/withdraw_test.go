@@ -94,7 +94,7 @@ func TestWithdrawal_AppliesEverywhere(t *testing.T) {
 				case c.kind == "certificate" && h == proxy: // it does not pass the user of a certificate on
 					continue
 				case valid(c) && c.kind == "password":
-					want = 3 // v2, folder and services
+					want = len(accessPaths) - 2 // all except those of the JSON gateway
 				case valid(c):
 					want = len(accessPaths)
 				}

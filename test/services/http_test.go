@@ -205,8 +205,8 @@ func TestHTTP_AppliesPermissions(t *testing.T) {
 	}
 }
 
-// documentedRoutes returns a request for each route below /api/v1. TestOpenAPI_DescribesAllRoutes checks that the
-// description is complete.
+// documentedRoutes returns a request for each route below /api/v1. TestOpenAPI in test/docs checks that the
+// description is current.
 func documentedRoutes(t *testing.T) (requests []string) {
 	text, err := os.ReadFile("../../docs/openapi.yaml")
 	must(t, err)

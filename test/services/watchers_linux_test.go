@@ -2,6 +2,8 @@ package services
 
 import (
 	"bufio"
+	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
@@ -9,12 +11,17 @@ import (
 	"os"
 	"regexp"
 	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/cputime"
+	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestConsul_ThousandWatchersShareOneResponse(t *testing.T) {
@@ -49,13 +56,87 @@ func TestConsul_ThousandWatchersShareOneResponse(t *testing.T) {
 	watchers.Wait()
 	after, err := cputime.Of(server.PID())
 	must(t, err)
+	peak := peakMiB(t, server)
+	t.Logf("all are served after %v (goal: 2s), with %v of CPU time and a peak of %d MiB", time.Since(began), after-before, peak)
+	if peak > peakMiBMax {
+		t.Errorf("the peak exceeds %d MiB", peakMiBMax)
+	}
+}
+
+func peakMiB(t *testing.T, server *process.Server) int {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", server.PID()))
 	must(t, err)
 	peakKiB, err := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)[1]))
 	must(t, err)
-	t.Logf("all are served after %v (goal: 2s), with %v of CPU time and a peak of %d MiB",
-		time.Since(began), after-before, peakKiB>>10)
-	if peakKiB>>10 > peakMiBMax {
-		t.Errorf("the peak exceeds %d MiB", peakMiBMax)
+	return peakKiB >> 10
+}
+
+func TestFolder_TenThousandPollersCostNoRenewal(t *testing.T) {
+	testenv.Campaign(t)
+	const count, memoryMiB = 10_000, 512
+	t.Setenv("GOMEMLIMIT", fmt.Sprint(memoryMiB*85/100, "MiB")) // what a member chooses in a container of that size
+	server, n := startMember(t)
+	for i := range 100 {
+		n.want(fmt.Sprint("PUT kv?key=/config/", i), strings.Repeat("x", 1000), 200, "")
+	}
+	var held struct{ ID string }
+	must(t, json.Unmarshal([]byte(n.want("POST locks/report?ttl=10", "", 200, "").body), &held))
+	renewing, stop := context.WithCancel(t.Context())
+	var holder, pollers sync.WaitGroup
+	var renewals int
+	var slowest time.Duration
+	holder.Go(func() {
+		for ; pause.For(renewing, 50*time.Millisecond); renewals++ {
+			began := time.Now()
+			if r := n.send("PUT locks/report/"+held.ID, ""); r.status != http.StatusOK {
+				t.Errorf("a renewal: %v", r)
+			}
+			slowest = max(slowest, time.Since(began))
+		}
+	})
+	defer holder.Wait()
+	defer stop()
+
+	since := n.revision()
+	var served atomic.Int64
+	for range count {
+		conn, err := net.Dial("tcp", n.addr)
+		must(t, err)
+		defer conn.Close()
+		_, err = fmt.Fprintf(conn, "GET /api/v1/folder?prefix=/config/&wait=10m&since=%s HTTP/1.1\r\nHost: %s\r\n\r\n",
+			since, n.addr)
+		must(t, err)
+		pollers.Go(func() {
+			r, err := http.ReadResponse(bufio.NewReader(conn), nil)
+			if err != nil || r.StatusCode != http.StatusOK || r.Header.Get("Kvorum-Revision") == since {
+				return
+			}
+			if size, err := io.Copy(io.Discard, r.Body); err == nil && size > 100_000 {
+				served.Add(1)
+			}
+		})
+	}
+	// Each poll reads twice before it waits.
+	wait.For(t, "all polls to wait", func() bool {
+		reads := rangeCalls.FindStringSubmatch(n.want("GET /metrics", "", 200, "").body)
+		total, _ := strconv.ParseFloat(reads[1], 64)
+		return total >= 2*count
+	})
+	before, err := cputime.Of(server.PID())
+	must(t, err)
+	began := time.Now()
+	n.want("PUT kv?key=/config/colour", "blue", 200, "")
+	pollers.Wait()
+	after, err := cputime.Of(server.PID())
+	must(t, err)
+	stop()
+	holder.Wait()
+	peak := peakMiB(t, server)
+	t.Logf("%d are served after %v, with %v of CPU time and a peak of %d MiB; the slowest of %d renewals took %v",
+		served.Load(), time.Since(began), after-before, peak, renewals, slowest)
+	if served.Load() != count || peak > memoryMiB {
+		t.Errorf("want all %d within %d MiB", count, memoryMiB)
 	}
 }
+
+var rangeCalls = regexp.MustCompile(`(?m)^grpc_server_started_total\{.*grpc_method="Range".*\} (\S+)$`)

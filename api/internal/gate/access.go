@@ -272,8 +272,7 @@ type rule struct {
 	reads bool // read or write
 }
 
-// methods contains every method of every service, and every route of the HTTP API. A server with a
-// method that is missing here does not start.
+// methods contains every method of every service. A server with a method that is missing here does not start.
 var methods = map[string]rule{
 	pb.KV_Range_FullMethodName:       {keys, read},
 	pb.KV_RangeStream_FullMethodName: {keys, read},
@@ -336,44 +335,4 @@ var methods = map[string]rule{
 	grpc_health_v1.Health_Check_FullMethodName: {anyone, read},
 	grpc_health_v1.Health_List_FullMethodName:  {anyone, read},
 	grpc_health_v1.Health_Watch_FullMethodName: {anyone, read},
-
-	"GET /api/v1/revocations":             {anyone, read}, // details for root only
-	"POST /api/v1/revocations":            {root, write},
-	"DELETE /api/v1/revocations/{serial}": {root, write},
-	"POST /api/v1/token-keys/retire":      {root, write},
-	"POST /api/v1/token-keys/drop":        {root, write},
-	"GET /api/v1/scrub":                   {root, read},
-	"POST /api/v1/scrub":                  {root, write},
-	"GET /api/v1/quotas":                  {user, read},
-	"PUT /api/v1/quotas/prefix":           {root, write},
-	"DELETE /api/v1/quotas/prefix":        {root, write},
-	"PUT /api/v1/quotas/user":             {root, write},
-	"DELETE /api/v1/quotas/user":          {root, write},
-	"PUT /api/v1/suspensions":             {root, write},
-	"DELETE /api/v1/suspensions":          {root, write},
-
-	"GET /api/v1/cluster":              {user, read},
-	"GET /api/v1/samples":              {user, read},
-	"GET /api/v1/events":               {user, read},
-	"GET /api/v1/member":               {hash, read},
-	"GET /api/v1/slow":                 {user, read},
-	"GET /api/v1/top":                  {hash, read},
-	"GET /api/v1/ls":                   {user, read}, // and keys
-	"GET /api/v1/keys":                 {user, read}, // and keys
-	"GET /api/v1/search":               {user, read}, // and keys
-	"GET /api/v1/history":              {user, read}, // and keys
-	"GET /api/v1/deleted":              {user, read}, // and keys
-	"GET /api/v1/diff":                 {user, read}, // and keys
-	"GET /api/v1/rare":                 {user, read}, // and keys
-	"GET /api/v1/revision":             {user, read},
-	"GET /api/v1/session":              {anyone, read},
-	"POST /api/v1/session":             {anyone, read}, // the call of Authenticate is recorded
-	"DELETE /api/v1/session":           {anyone, read},
-	"POST /api/v1/document":            {user, read}, // of what the request contains
-	"POST /api/v1/syntax":              {user, read}, // likewise
-	"POST /api/v1/plan":                {user, read}, // and keys
-	"POST /api/v1/export":              {user, read}, // and keys
-	"GET /api/v1/backups":              {backup, read},
-	"POST /api/v1/backups":             {backup, write},
-	"POST /api/v1/backups/{id}/verify": {backup, read},
 }

@@ -74,13 +74,7 @@ func requiresLeader(ctx context.Context) bool {
 var diagnostic = map[string]bool{
 	pb.Maintenance_Status_FullMethodName: true,
 	pb.Cluster_MemberList_FullMethodName: true,
-	"GET /api/v1/cluster":                true,
-	"GET /api/v1/member":                 true,
-	"GET /api/v1/session":                true,
 }
-
-// Diagnostic reports whether a method, or the pattern of a route, describes a member rather than its data.
-func Diagnostic(method string) bool { return diagnostic[method] }
 
 // Recovering reports whether the member has yet to recover after its start, or is a stale
 // read replica. Until then, admitting a request blocks or fails.
@@ -91,12 +85,12 @@ func (a *Admission) Recovering() bool {
 
 // AwaitRecovery returns once the member has recovered (I12), or with an error after the
 // request timeout. Nothing may read the state before that, not even to check permissions.
-// method is the name of the request's Method, or "" if it has none.
+// isDiagnostic says whether the request describes the member rather than its data.
 //
 // A stale read replica fails at once, since it may take long to catch up.
-func (a *Admission) AwaitRecovery(ctx context.Context, method string) error {
+func (a *Admission) AwaitRecovery(ctx context.Context, isDiagnostic bool) error {
 	s := a.backend.Status()
-	if s.Stale && !diagnostic[method] {
+	if s.Stale && !isDiagnostic {
 		return fault.ReplicaStale
 	}
 	if s.Recovery == nil {
@@ -104,7 +98,7 @@ func (a *Admission) AwaitRecovery(ctx context.Context, method string) error {
 	}
 	limited, cancel := a.limiter.Limited(ctx)
 	defer cancel()
-	for ; s.Recovery != nil && !(s.Isolated && diagnostic[method]); s = a.backend.Status() {
+	for ; s.Recovery != nil && !(s.Isolated && isDiagnostic); s = a.backend.Status() {
 		if s.Leader == 0 && requiresLeader(ctx) {
 			return fault.NoLeader
 		}

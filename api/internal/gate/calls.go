@@ -22,6 +22,7 @@ import (
 	"github.com/kvorum/kvorum/internal/format/lockpb"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/rpc"
+	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/tracing"
 )
 
@@ -51,6 +52,7 @@ type Method struct {
 	handled                 [codes.Unauthenticated + 1]*metric.Counter
 	seconds                 *metric.Histogram
 	waits                   bool // for other clients, so it is never slow
+	diagnostic              bool // it describes the member rather than its data
 	rule
 }
 
@@ -68,7 +70,7 @@ func (c *Calls) newMethod(service, name, kind string) *Method {
 		sent:     c.metrics.sent.With(name, service, kind),
 		seconds:  c.metrics.seconds.With(name, service, kind),
 	}
-	m.rule = ruleOf(m.name)
+	m.rule, m.diagnostic = ruleOf(m.name), diagnostic[m.name]
 	m.waits = m.name == lockpb.Lock_Lock_FullMethodName || m.name == electionpb.Election_Campaign_FullMethodName
 	for code := range m.handled {
 		m.handled[code] = c.metrics.handled.With(codes.Code(code).String(), name, service, kind)
@@ -84,10 +86,17 @@ func ruleOf(method string) rule {
 	return r
 }
 
-// Route returns a method of the HTTP API. Its name is a pattern of http.ServeMux. It is not
-// among the metrics, which are those of gRPC.
-func (c *Calls) Route(pattern string) *Method {
-	return &Method{calls: c, name: pattern, rule: ruleOf(pattern)}
+// Route is what the gate has to know of a route of the HTTP API.
+type Route struct {
+	Pattern    string                   // of http.ServeMux
+	Right      func(state.Access) error // that every request needs; nil: none
+	Reads      bool                     // its requests change nothing
+	Diagnostic bool                     // it describes the member rather than its data
+}
+
+// Route returns the method of a route. It is not among the metrics, which are those of gRPC.
+func (c *Calls) Route(r Route) *Method {
+	return &Method{calls: c, name: r.Pattern, diagnostic: r.Diagnostic, rule: rule{right: r.Right, reads: r.Reads}}
 }
 
 // Trace starts the span of a call if the call is sampled, and returns ctx with it. The first
@@ -126,7 +135,7 @@ func (m *Method) begin(ctx context.Context, request any, mayHandBack bool) error
 			return err
 		}
 	}
-	if err := m.calls.gate.Admission.AwaitRecovery(ctx, m.name); err != nil {
+	if err := m.calls.gate.Admission.AwaitRecovery(ctx, m.diagnostic); err != nil {
 		return err
 	}
 	if err := m.calls.gate.Admission.enterUnary(ctx, request); err != nil || m.right == nil {
@@ -287,7 +296,7 @@ func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv 
 	if err := c.gate.HandBack.serveOrHandBack(ctx, m, nil); err != nil {
 		return err
 	}
-	if err := c.gate.Admission.AwaitRecovery(ctx, m.name); err != nil {
+	if err := c.gate.Admission.AwaitRecovery(ctx, m.diagnostic); err != nil {
 		return err
 	}
 	if err := c.gate.Admission.enterStream(ctx, m.name); err != nil {

@@ -90,7 +90,7 @@ func (h *HandBack) serveOrHandBack(ctx context.Context, m *Method, request any) 
 	}
 	hold, cancel := context.WithTimeout(ctx, h.holdTime(ctx, reads))
 	defer cancel()
-	if need == ownState && h.admission.AwaitRecovery(hold, m.name) == nil {
+	if need == ownState && h.admission.AwaitRecovery(hold, m.diagnostic) == nil {
 		return nil
 	}
 	if need == wholeCluster && !s.Stale && h.awaitContact(hold) {

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
@@ -41,27 +42,16 @@ type Backup struct {
 	Encrypted bool
 }
 
-type backup struct {
-	ID        string `json:"id"`
-	Time      moment `json:"time"`
-	Revision  int64  `json:"revision"`
-	Size      int64  `json:"size"`
-	Encrypted bool   `json:"encrypted"`
-	Verified  bool   `json:"verified"`
-	Error     string `json:"error"`
-}
-
-func backupOf(b Backup) backup {
-	return backup{ID: b.ID, Time: moment{Time: b.Time}, Revision: b.Revision, Size: b.Size, Encrypted: b.Encrypted, Verified: true}
+func backupOf(b Backup) *apiclient.Backup {
+	return &apiclient.Backup{
+		ID: b.ID, Time: health.Time{Time: b.Time}, Revision: b.Revision, Size: b.Size, Encrypted: b.Encrypted, Verified: true,
+	}
 }
 
 var errNoBackups = status.Error(codes.FailedPrecondition, "kvorum: there are no automatic backups: set --backup-to on all members")
 
-func (a *API) listBackups(r *request) (any, error) {
-	response := struct {
-		Location *string  `json:"location"`
-		Backups  []backup `json:"backups"`
-	}{Backups: []backup{}}
+func (a *API) listBackups(r *request) (*apiclient.Backups, error) {
+	response := &apiclient.Backups{Backups: []apiclient.Backup{}}
 	if a.options.Backups == nil {
 		return response, nil
 	}
@@ -69,12 +59,12 @@ func (a *API) listBackups(r *request) (any, error) {
 	response.Location = &location
 	all, err := a.options.Backups.List(r.ctx)
 	for _, b := range all {
-		response.Backups = append(response.Backups, backupOf(b))
+		response.Backups = append(response.Backups, *backupOf(b))
 	}
 	return response, err
 }
 
-func (a *API) startBackup(r *request) (any, error) {
+func (a *API) startBackup(r *request) (*apiclient.Backup, error) {
 	if a.options.Backups == nil {
 		return nil, errNoBackups
 	}
@@ -82,7 +72,7 @@ func (a *API) startBackup(r *request) (any, error) {
 	return backupOf(b), err
 }
 
-func (a *API) verifyBackup(r *request) (any, error) {
+func (a *API) verifyBackup(r *request) (*apiclient.Backup, error) {
 	if a.options.Backups == nil {
 		return nil, errNoBackups
 	}

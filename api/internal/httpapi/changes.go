@@ -11,6 +11,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -21,9 +24,9 @@ const (
 )
 
 // version returns a version of a key with its value.
-func (r *reader) version(v state.Version, valueBytes int) (i item, err error) {
+func (r *reader) version(v state.Version, valueBytes int) (i apiclient.Entry, err error) {
 	if v.Deleted {
-		i = item{Revision: int64(v.Revision), Type: "deleted"}
+		i = apiclient.Entry{Revision: int64(v.Revision), Type: "deleted"}
 		author, err := r.author(v.Revision)
 		if err != nil {
 			return i, err
@@ -44,8 +47,8 @@ func (r *reader) version(v state.Version, valueBytes int) (i item, err error) {
 }
 
 // valueBytes returns the size at which values are cut.
-func (q query) valueBytes() (int, error) {
-	full, err := q.truth("full")
+func (r *request) valueBytes() (int, error) {
+	full, err := r.Bool("full")
 	if full {
 		return math.MaxInt, err
 	}
@@ -53,27 +56,23 @@ func (q query) valueBytes() (int, error) {
 }
 
 // history lists the versions of a key, the newest first.
-func (a *API) history(r *request) (any, error) {
-	key, before, limit, err := r.query["key"], int64(0), 0, error(nil)
+func (a *API) history(r *request) (*apiclient.VersionPage, error) {
+	key, before, limit, err := r.Params.Get("key"), int64(0), 0, error(nil)
 	if key == "" {
-		return nil, invalid("key is missing")
+		return nil, coord.Invalid("key", "is missing")
 	}
-	if before, err = r.query.revision("before"); err != nil {
+	if before, err = r.revision("before"); err != nil {
 		return nil, err
 	}
-	if limit, err = r.query.number("limit", versionsDefault, 1, entriesMax); err != nil {
+	if limit, err = r.number("limit", versionsDefault, 1, entriesMax); err != nil {
 		return nil, err
 	}
-	valueBytes, err := r.query.valueBytes()
+	valueBytes, err := r.valueBytes()
 	if err != nil {
 		return nil, err
 	}
-	return a.read(r, func(r *reader) (any, error) {
-		response := struct {
-			Compacted int64  `json:"compacted"`
-			More      bool   `json:"more"`
-			Versions  []item `json:"versions"`
-		}{Compacted: max(0, int64(r.view.Compacted)), Versions: []item{}}
+	return read(a, r, func(r *reader) (*apiclient.VersionPage, error) {
+		response := &apiclient.VersionPage{Compacted: max(0, int64(r.view.Compacted)), Versions: []apiclient.Entry{}}
 		if err := r.mayRead(key); err != nil {
 			return nil, err
 		}
@@ -99,27 +98,23 @@ func (a *API) history(r *request) (any, error) {
 }
 
 // deleted lists the keys that were deleted and do not exist at a revision, the last one first.
-func (a *API) deleted(r *request) (any, error) {
-	limit, err := r.query.number("limit", entriesDefault, 1, entriesMax)
+func (a *API) deleted(r *request) (*apiclient.DeletedPage, error) {
+	limit, err := r.number("limit", entriesDefault, 1, entriesMax)
 	if err != nil {
 		return nil, err
 	}
-	offset, err := r.query.number("offset", 0, 0, deletedMax-limit)
+	offset, err := r.number("offset", 0, 0, deletedMax-limit)
 	if err != nil {
 		return nil, err
 	}
-	return a.read(r, func(r *reader) (any, error) {
-		response := struct {
-			Revision int64  `json:"revision"`
-			More     bool   `json:"more"`
-			Changes  []item `json:"changes"`
-		}{Revision: int64(r.keys.Revision), Changes: []item{}}
-		done, err := a.gate.StartRead(r.ctx, true)
+	return read(a, r, func(r *reader) (*apiclient.DeletedPage, error) {
+		response := &apiclient.DeletedPage{Revision: int64(r.keys.Revision), Changes: []apiclient.Entry{}}
+		done, err := a.gate.Reads.StartRead(r.ctx, true)
 		if err != nil {
 			return nil, err
 		}
 		var found []state.Version
-		for _, part := range r.below(r.query["prefix"]) {
+		for _, part := range r.below(r.Params.Get("prefix")) {
 			found = append(found, r.keys.Deleted(part, r.keys.Revision+1, offset+limit+1)...)
 		}
 		done() // values may wait for another turn
@@ -146,17 +141,15 @@ const internalPrefix = "/kvorum/"
 
 // rare lists the last changes that are probably made by people. It omits internal keys unless the
 // prefix selects them.
-func (a *API) rare(r *request) (any, error) {
-	limit, err := r.query.number("limit", 20, 1, 100)
+func (a *API) rare(r *request) (*apiclient.RareChanges, error) {
+	limit, err := r.number("limit", 20, 1, 100)
 	if err != nil {
 		return nil, err
 	}
-	return a.read(r, func(r *reader) (any, error) {
-		response := struct {
-			Changes []item `json:"changes"`
-		}{[]item{}}
-		parts := r.below(r.query["prefix"])
-		wantsInternal := strings.HasPrefix(r.query["prefix"], internalPrefix)
+	return read(a, r, func(r *reader) (*apiclient.RareChanges, error) {
+		response := &apiclient.RareChanges{Changes: []apiclient.Entry{}}
+		parts := r.below(r.Params.Get("prefix"))
+		wantsInternal := strings.HasPrefix(r.Params.Get("prefix"), internalPrefix)
 		for _, c := range a.backend.RareChanges() {
 			if len(response.Changes) == limit || r.full() {
 				break
@@ -189,12 +182,12 @@ func (a *API) rare(r *request) (any, error) {
 
 // deletesLeasedKey reports whether a change deletes a key that had a lease, as releasing a lock does.
 // RareChanges includes such deletions because it does not read previous versions from disk.
-func deletesLeasedKey(change item) bool {
+func deletesLeasedKey(change apiclient.Entry) bool {
 	return change.Type == "expired" || change.Type == "deleted" && change.Previous != nil && change.Previous.Lease != "0"
 }
 
 // change returns a version with its key and the version before.
-func (r *reader) change(v state.Version) (i item, err error) {
+func (r *reader) change(v state.Version) (i apiclient.Entry, err error) {
 	if i, err = r.version(v, valueMax); err == nil {
 		i.Key, i.KeyBase64 = text(v.Key)
 		i.Previous, err = r.previous(v)
@@ -204,7 +197,7 @@ func (r *reader) change(v state.Version) (i item, err error) {
 
 // previous returns the version that another one has replaced, or nil if it did not exist or is
 // compacted.
-func (r *reader) previous(of state.Version) (*item, error) {
+func (r *reader) previous(of state.Version) (*apiclient.Entry, error) {
 	for v := range r.keys.At(of.Revision).Versions([]byte(of.Key)) {
 		if v.Revision < of.Revision {
 			if v.Deleted {
@@ -217,35 +210,28 @@ func (r *reader) previous(of state.Version) (*item, error) {
 	return nil, nil
 }
 
-type difference struct {
-	Key       *string `json:"key,omitempty"`
-	KeyBase64 []byte  `json:"key_base64,omitempty"`
-	From      *item   `json:"from"`
-	To        *item   `json:"to"`
-}
-
 // diff lists the keys that differ between two revisions. It searches for a limited time.
-func (a *API) diff(r *request) (any, error) {
-	from, err := r.query.revision("from")
+func (a *API) diff(r *request) (*apiclient.DiffPage, error) {
+	from, err := r.revision("from")
 	if err != nil {
 		return nil, err
 	}
 	if from == 0 {
-		return nil, invalid("from is missing")
+		return nil, coord.Invalid("from", "is missing")
 	}
-	to, err := r.query.revision("to")
+	to, err := r.revision("to")
 	if err != nil {
 		return nil, err
 	}
-	limit, err := r.query.number("limit", entriesDefault, 1, entriesMax)
+	limit, err := r.number("limit", entriesDefault, 1, entriesMax)
 	if err != nil {
 		return nil, err
 	}
-	valueBytes, err := r.query.valueBytes()
+	valueBytes, err := r.valueBytes()
 	if err != nil {
 		return nil, err
 	}
-	return a.read(r, func(r *reader) (any, error) {
+	return read(a, r, func(r *reader) (*apiclient.DiffPage, error) {
 		before, err := r.view.Keys(from)
 		if err == nil && to > 0 {
 			r.keys, err = r.view.Keys(to)
@@ -253,13 +239,7 @@ func (a *API) diff(r *request) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		response := struct {
-			From       int64        `json:"from"`
-			To         int64        `json:"to"`
-			Next       *string      `json:"next,omitempty"`
-			NextBase64 []byte       `json:"next_base64,omitempty"`
-			Changes    []difference `json:"changes"`
-		}{From: from, To: int64(r.keys.Revision), Changes: []difference{}}
+		response := &apiclient.DiffPage{From: from, To: int64(r.keys.Revision), Changes: []apiclient.DiffEntry{}}
 
 		found, next, err := a.differences(r, before.Revision, limit)
 		if err != nil {
@@ -273,7 +253,7 @@ func (a *API) diff(r *request) (any, error) {
 				next = found[i-1].Key
 				break
 			}
-			one := difference{}
+			var one apiclient.DiffEntry
 			one.Key, one.KeyBase64 = text(d.Key)
 			if one.From, err = r.side(before, d.From, valueBytes); err == nil {
 				one.To, err = r.side(r.keys, d.To, valueBytes)
@@ -291,7 +271,7 @@ func (a *API) diff(r *request) (any, error) {
 }
 
 // side returns one side of a difference, or nil for a key that did not exist.
-func (r *reader) side(keys state.Keys, v state.Version, valueBytes int) (*item, error) {
+func (r *reader) side(keys state.Keys, v state.Version, valueBytes int) (*apiclient.Entry, error) {
 	if v.Revision == 0 {
 		return nil, nil
 	}
@@ -303,14 +283,14 @@ func (r *reader) side(keys state.Keys, v state.Version, valueBytes int) (*item, 
 // differences returns at most limit keys that differ, and after which key to continue, or "" at
 // the end.
 func (a *API) differences(r *reader, from state.Revision, limit int) (found []state.Difference, next string, err error) {
-	done, err := a.gate.StartRead(r.ctx, true)
+	done, err := a.gate.Reads.StartRead(r.ctx, true)
 	if err != nil {
 		return nil, "", err
 	}
 	defer done()
 	end, visited := time.Now().Add(diffTime), 0
-	for _, part := range r.below(r.query["prefix"]) {
-		r.keys.Differences(part, r.query["after"], from, func(d *state.Difference) bool {
+	for _, part := range r.below(r.Params.Get("prefix")) {
+		r.keys.Differences(part, r.Params.Get("after"), from, func(d *state.Difference) bool {
 			if d.From.Revision != d.To.Revision {
 				found = append(found, *d)
 			}
@@ -344,16 +324,17 @@ func tooEarly(view *state.View) error {
 }
 
 // revision returns the revision at a time, or the time of a revision.
-func (a *API) revision(r *request) (any, error) {
-	of, err := r.query.revision("of")
+func (a *API) revision(r *request) (*apiclient.Moment, error) {
+	of, err := r.revision("of")
 	if err != nil {
 		return nil, err
 	}
 	view := a.backend.View()
-	if at, ok := r.query["at"]; ok == (of != 0) {
+	if r.Params.Has("at") == (of != 0) {
 		return nil, invalid("either at or of is required")
-	} else if ok {
-		moment, err := timeOrAge(at, time.Now())
+	}
+	if of == 0 {
+		moment, err := timeOrAge(r.Params.Get("at"), time.Now())
 		if err != nil {
 			return nil, err
 		}
@@ -369,10 +350,7 @@ func (a *API) revision(r *request) (any, error) {
 		return nil, err
 	}
 	made, _, err := view.TimeOf(state.Revision(of))
-	return struct {
-		Revision int64  `json:"revision"`
-		Time     moment `json:"time"`
-	}{of, moment{Time: milliseconds(made)}}, err
+	return &apiclient.Moment{Revision: of, Time: health.Time{Time: milliseconds(made)}}, err
 }
 
 // timeOrAge parses a time as in RFC 3339, or a duration back from now.
@@ -382,25 +360,18 @@ func timeOrAge(text string, now time.Time) (time.Time, error) {
 	}
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
-		return t, invalid("at must be a time such as 2026-12-23T12:00:00Z, or a duration such as 10m")
+		return t, coord.Invalid("at", "must be a time such as 2026-12-23T12:00:00Z, or a duration such as 10m")
 	}
 	return t, nil
 }
 
-type event struct {
-	Time  moment `json:"time"`
-	Kind  string `json:"kind"`
-	Title string `json:"title"`
-	Text  string `json:"text"`
-}
-
 // events lists what happened to the cluster, the last first.
-func (a *API) events(*request) (any, error) {
-	response := struct {
-		Events []event `json:"events"`
-	}{[]event{}}
+func (a *API) events(*request) (*apiclient.Events, error) {
+	response := &apiclient.Events{Events: []apiclient.Event{}}
 	for _, e := range slices.Backward(a.backend.View().ClusterEvents()) {
-		response.Events = append(response.Events, event{moment{Time: milliseconds(e.Time)}, e.Kind, e.Title, e.Text})
+		response.Events = append(response.Events, apiclient.Event{
+			Time: health.Time{Time: milliseconds(e.Time)}, Kind: e.Kind, Title: e.Title, Text: e.Text,
+		})
 	}
 	return response, nil
 }

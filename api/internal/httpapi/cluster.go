@@ -6,16 +6,17 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
 // cluster returns what this member knows of the cluster.
-func (a *API) cluster(r *request) (any, error) {
+func (a *API) cluster(r *request) (*health.Cluster, error) {
 	view, now := a.backend.View(), a.backend.Status()
 	total, used := a.backend.Size()
 	c := &health.Cluster{
-		ID: hexID(now.Cluster), Version: a.options.Version, Time: moment{Time: time.Now()},
-		Member: hexID(now.Member), Leader: hexID(now.Leader), LeaderSince: moment{Time: a.backend.Traffic().LeaderSince}, Term: uint64(now.Term),
+		ID: health.ID(now.Cluster), Version: a.options.Version, Time: health.Time{Time: time.Now()},
+		Member: health.ID(now.Member), Leader: health.ID(now.Leader), LeaderSince: health.Time{Time: a.backend.Traffic().LeaderSince}, Term: uint64(now.Term),
 		Revision: int64(view.Revision), Compacted: max(0, int64(view.Compacted)),
 		Alarms: []health.Alarm{}, Autopilot: []health.Plan[health.ID]{},
 		Space:   health.Space{Used: total, Free: total - used, GrowthPerDay: a.samples.growth()},
@@ -34,13 +35,13 @@ func (a *API) cluster(r *request) (any, error) {
 	}
 	c.Keys = keys.Count
 	for _, one := range view.Alarms(pb.AlarmType_NONE) {
-		c.Alarms = append(c.Alarms, health.Alarm{Member: hexID(one.MemberID), Alarm: one.Alarm.String(), Cause: view.AlarmCause(one).String()})
+		c.Alarms = append(c.Alarms, health.Alarm{Member: health.ID(one.MemberID), Alarm: one.Alarm.String(), Cause: view.AlarmCause(one).String()})
 	}
 	since, _, err := view.TimeOf(max(1, view.Compacted))
 	if err != nil {
 		return nil, err
 	}
-	c.HistorySince = moment{Time: milliseconds(since)}
+	c.HistorySince = health.Time{Time: milliseconds(since)}
 	a.addFollowing(r, c)
 	if b := a.options.Backups; b != nil {
 		c.Backup = &health.Backup{Location: b.Location(), EverySeconds: b.Interval().Seconds()}
@@ -67,10 +68,9 @@ func known(n int64) *int64 {
 }
 
 // getMember returns what only the answering member knows: its settings, and what it has logged.
-func (a *API) getMember(*request) (any, error) {
-	return struct {
-		ID       hexID             `json:"id"`
-		Settings []Setting         `json:"settings"`
-		Log      []json.RawMessage `json:"log"`
-	}{hexID(a.backend.Status().Member), a.options.Settings(), append([]json.RawMessage{}, a.options.Log()...)}, nil
+func (a *API) getMember(*request) (*apiclient.MemberDetails, error) {
+	return &apiclient.MemberDetails{
+		ID: health.ID(a.backend.Status().Member), Settings: a.options.Settings(),
+		Log: append([]json.RawMessage{}, a.options.Log()...),
+	}, nil
 }

@@ -2,9 +2,8 @@ package httpapi
 
 import (
 	"encoding/json"
-	"errors"
-	"net/http"
 
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/folder"
 )
 
@@ -13,34 +12,29 @@ const (
 	// the memory.
 	documentBytesMax = 2 << 20
 
-	// documentBytesSmall is the size up to which several are read at a time.
-	documentBytesSmall = 64 << 10
+	// valueBytesSmall is the size up to which the syntax of several values is checked at a time. That expands nothing.
+	valueBytesSmall = 64 << 10
 )
 
 var errDocumentTooLarge = invalid("the document is larger than %d MiB: use 'kvorum apply'", documentBytesMax>>20)
 
 // syntax checks a value in a given format, or else in the one that the extension of its key names.
-func (a *API) syntax(r *request) (any, error) {
-	var asked struct {
-		Key, Value []byte
-		Format     folder.Format
-	}
-	if err := readBody(r, &asked); err != nil {
+func (a *API) syntax(r *request) (*apiclient.SyntaxResult, error) {
+	var asked apiclient.SyntaxRequest
+	if err := r.Decode(&asked); err != nil {
 		return nil, err
 	}
-	var response struct {
-		Problem *string `json:"problem"`
-	}
+	response := new(apiclient.SyntaxResult)
 	format, known := folder.SyntaxOf(string(asked.Key))
 	if asked.Format != "" {
-		if format, known = folder.SyntaxOf("." + string(asked.Format)); !known {
+		if format, known = folder.SyntaxOf("." + asked.Format); !known {
 			return nil, invalid("format must be %s", folder.Checkable)
 		}
 	}
 	if !known {
 		return response, nil
 	}
-	done, err := r.gate.StartText(r.ctx, len(asked.Value) > documentBytesSmall)
+	done, err := r.gate.Reads.StartText(r.ctx, len(asked.Value) > valueBytesSmall)
 	if err != nil {
 		return nil, err
 	}
@@ -54,29 +48,22 @@ func (a *API) syntax(r *request) (any, error) {
 
 // document returns the keys of a document, as "kvorum apply" reads it, in the form that "kvorum export"
 // writes. It neither reads nor changes the store.
-func (a *API) document(r *request) (any, error) {
-	asked := struct {
-		Text   string
-		Format folder.Format
-	}{Format: folder.YAML}
-	body := http.MaxBytesReader(nil, r.Body, 2*documentBytesMax) // JSON has escapes
-	err := json.NewDecoder(body).Decode(&asked)
-	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) || len(asked.Text) > documentBytesMax {
-		return nil, errDocumentTooLarge
-	}
-	if err != nil {
-		return nil, invalid(`the body must be {"text": "…", "format": "yaml"}`)
-	}
-	done, err := r.gate.StartText(r.ctx, len(asked.Text) > documentBytesSmall)
-	if err != nil {
+func (a *API) document(r *request) (json.RawMessage, error) {
+	asked := apiclient.DocumentRequest{Format: string(folder.YAML)}
+	if err := r.Decode(&asked); err != nil {
 		return nil, err
 	}
-	defer done()
+	if len(asked.Text) > documentBytesMax {
+		return nil, errDocumentTooLarge
+	}
+	// The size says nothing about the cost: aliases and nesting can expand a few hundred bytes to megabytes.
+	if err := r.takeTextTurn(); err != nil {
+		return nil, err
+	}
 	// The response cannot express that a list replaces its stored elements.
-	d, err := folder.Parse([]byte(asked.Text), asked.Format, folder.Options{RejectLists: true})
+	d, err := folder.Parse([]byte(asked.Text), folder.Format(asked.Format), folder.Options{RejectLists: true})
 	if err != nil {
 		return nil, invalid("%v", err)
 	}
-	text, err := folder.Encode(d.Folder, folder.JSON, "")
-	return json.RawMessage(text), err
+	return folder.Encode(d.Folder, folder.JSON, "")
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/state"
 )
@@ -15,33 +16,20 @@ const exportPageKeys = 10_000
 const exportCopies = 5
 
 // export returns a page of the document that "kvorum export" writes. Nested documents and selected keys have one page.
-func (a *API) export(r *request) (any, error) {
-	var asked struct {
-		selection
-		Revision int64         `json:"revision"`
-		After    []byte        `json:"after"`
-		Format   folder.Format `json:"format"`
-		Nested   bool          `json:"nested"`
-	}
-	if err := readBody(r, &asked); err != nil {
+func (a *API) export(r *request) (*apiclient.ExportPage, error) {
+	var asked apiclient.ExportRequest
+	if err := r.Decode(&asked); err != nil {
 		return nil, err
 	}
-	prefix, format := string(asked.Prefix), cmp.Or(asked.Format, folder.YAML)
+	prefix, format := string(asked.Prefix), cmp.Or(folder.Format(asked.Format), folder.YAML)
 	if !folder.Nestable.Has(format) {
 		return nil, invalid("format must be %s", folder.Nestable)
 	}
-	return a.readSource(r, asked.Revision, func(s *source) (any, error) {
-		response := struct {
-			Revision int64  `json:"revision"`
-			Keys     int    `json:"keys"`
-			Text     string `json:"text"`
-			Next     []byte `json:"next,omitempty"`
-
-			Warnings []string `json:"warnings,omitempty"`
-		}{Revision: int64(s.keys.Revision)}
+	return readSource(a, r, asked.Revision, func(s *source) (*apiclient.ExportPage, error) {
+		response := &apiclient.ExportPage{Revision: int64(s.keys.Revision)}
 		f := folder.Folder{Revision: response.Revision, Keys: map[string]folder.Entry{}}
 		f.History = s.view.Lineage.ID.String()
-		keys, paged := s.selected(s.keys, asked.selection), asked.Keys == nil && !asked.Nested
+		keys, paged := s.selected(s.keys, asked.Selection), asked.Keys == nil && !asked.Nested
 		if paged {
 			keys = s.walk(s.keys, prefix, string(asked.After), func(string) bool { return true })
 		}
@@ -49,7 +37,7 @@ func (a *API) export(r *request) (any, error) {
 		for k, err := range keys {
 			if err == nil && !paged {
 				textBytes += int64(gate.TextBytes(k.Name) + gate.TextBytes(string(k.Value)))
-				err = a.gate.FitsBytes(exportCopies * textBytes)
+				err = a.gate.Memory.FitsBytes(exportCopies * textBytes)
 			}
 			if err != nil {
 				return nil, err

@@ -11,6 +11,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -22,35 +25,6 @@ const (
 	valueMax       = 64 << 10 // of a version, unless the whole value is requested
 	pageBytesMax   = 4 << 20  // of keys and values in a response; it ends after the one that exceeds this
 )
-
-// item is a key, a folder, or a version of a key. Each request fills in a part. Bytes that are
-// not text are in the fields that end with Base64.
-type item struct {
-	Key       *string `json:"key,omitempty"`
-	KeyBase64 []byte  `json:"key_base64,omitempty"`
-
-	Name       *string `json:"name,omitempty"` // the last part of the key
-	NameBase64 []byte  `json:"name_base64,omitempty"`
-	Folder     bool    `json:"folder,omitempty"`
-	Keys       int     `json:"keys,omitempty"` // below a folder
-
-	Revision       int64   `json:"revision,omitempty"`
-	Type           string  `json:"type,omitempty"`
-	CreateRevision int64   `json:"create_revision,omitempty"`
-	Version        int64   `json:"version,omitempty"`
-	Lease          string  `json:"lease,omitempty"`
-	Expires        bool    `json:"expires,omitempty"` // it has a TTL of the v2 API; only in differences
-	Time           *moment `json:"time,omitempty"`
-	User           *string `json:"user,omitempty"`
-
-	Size        *int    `json:"size,omitempty"`
-	Value       *string `json:"value,omitempty"`
-	ValueBase64 []byte  `json:"value_base64,omitempty"`
-	Truncated   bool    `json:"truncated,omitempty"`
-
-	Previous *item `json:"previous,omitempty"` // the version before
-	More     int   `json:"more,omitempty"`     // changes in the same folder that are not listed
-}
 
 // text returns bytes as a string if they are text, or else as they are.
 func text(b string) (plain *string, coded []byte) {
@@ -93,17 +67,17 @@ func (k *remembered[T]) of(r state.Revision, find func(state.Revision) (T, state
 }
 
 // read calls f with a reader at the revision that the request names, or at the newest one.
-func (a *API) read(r *request, f func(*reader) (any, error)) (any, error) {
-	at, err := r.query.revision("revision")
+func read[T any](a *API, r *request, f func(*reader) (*T, error)) (*T, error) {
+	at, err := r.revision("revision")
 	if err != nil {
 		return nil, err
 	}
-	return state.Newest(a.backend.View(), func(v *state.View) (any, error) {
+	return state.Newest(a.backend.View(), func(v *state.View) (*T, error) {
 		keys, err := v.Keys(at)
 		if err != nil {
 			return nil, err
 		}
-		access, err := a.gate.Access(r.ctx, v)
+		access, err := a.gate.Auth.Access(r.ctx, v)
 		if err != nil {
 			return nil, err
 		}
@@ -142,12 +116,12 @@ func (r *reader) mayRead(key string) error {
 }
 
 // made adds when and by which user a revision was made.
-func (r *reader) made(i *item, at state.Revision) (err error) {
+func (r *reader) made(i *apiclient.Entry, at state.Revision) (err error) {
 	time, err := r.times.of(at, r.view.TimeOf)
 	if err != nil {
 		return err
 	}
-	i.Time = &moment{Time: milliseconds(time)}
+	i.Time = &health.Time{Time: milliseconds(time)}
 	author, err := r.author(at)
 	i.User = &author.User
 	return err
@@ -166,9 +140,9 @@ func milliseconds(since1970 int64) time.Time {
 }
 
 // pair returns a key without its value.
-func (r *reader) pair(key string, p state.Pair) (i item, err error) {
+func (r *reader) pair(key string, p state.Pair) (i apiclient.Entry, err error) {
 	size := p.Size()
-	i = item{
+	i = apiclient.Entry{
 		Revision: int64(p.Mod), CreateRevision: int64(p.Create), Version: p.Version,
 		Lease: strconv.FormatUint(uint64(p.Lease), 16), Size: &size,
 	}
@@ -180,7 +154,7 @@ func (r *reader) pair(key string, p state.Pair) (i item, err error) {
 }
 
 // addValue adds at most so many bytes of a value.
-func (r *reader) addValue(i *item, p state.Pair, most int) error {
+func (r *reader) addValue(i *apiclient.Entry, p state.Pair, most int) error {
 	value, err := p.Value()
 	if err != nil {
 		return err
@@ -211,7 +185,7 @@ func (r *reader) full() bool { return r.textBytes >= pageBytesMax }
 // so it may have to wait.
 func (r *reader) level(list func(string, []state.Span) (*state.Level, error), prefix string) (*state.Level, error) {
 	whole, _ := state.Span{End: []byte{0}}.Below(prefix)
-	done, err := r.gate.StartRead(r.ctx, r.view.Large(&pb.RangeRequest{Key: whole.Key, RangeEnd: whole.End, Revision: int64(r.keys.Revision), CountOnly: true}))
+	done, err := r.gate.Reads.StartRead(r.ctx, r.view.Large(&pb.RangeRequest{Key: whole.Key, RangeEnd: whole.End, Revision: int64(r.keys.Revision), CountOnly: true}))
 	if err != nil {
 		return nil, err
 	}
@@ -219,30 +193,20 @@ func (r *reader) level(list func(string, []state.Span) (*state.Level, error), pr
 	return list(prefix, r.spans)
 }
 
-// page is a part of a list of keys.
-type page struct {
-	Revision int64  `json:"revision"`
-	Total    int    `json:"total"`
-	Keys     int    `json:"keys"`
-	Offset   int    `json:"offset"`
-	Index    *int   `json:"index,omitempty"`
-	Entries  []item `json:"entries"`
-}
-
 // page returns the page of a level that a request names, with the beginnings of values unless
 // preview is negative.
-func (r *reader) page(l *state.Level, preview int) (any, error) {
-	limit, err := r.query.number("limit", entriesDefault, 1, entriesMax)
+func (r *reader) page(l *state.Level, preview int) (*apiclient.KeyPage, error) {
+	limit, err := r.number("limit", entriesDefault, 1, entriesMax)
 	if err != nil {
 		return nil, err
 	}
-	offset, err := r.query.number("offset", 0, 0, math.MaxInt32)
+	offset, err := r.number("offset", 0, 0, math.MaxInt32)
 	if err != nil {
 		return nil, err
 	}
-	p := page{Revision: int64(l.Revision), Total: l.Len(), Keys: l.Keys, Offset: offset, Entries: []item{}}
-	if around, ok := r.query["around"]; ok {
-		index := l.Find(around)
+	p := &apiclient.KeyPage{Revision: int64(l.Revision), Total: l.Len(), Keys: l.Keys, Offset: offset, Entries: []apiclient.Entry{}}
+	if r.Params.Has("around") {
+		index := l.Find(r.Params.Get("around"))
 		p.Index, p.Offset = &index, index/limit*limit
 	}
 	entries, err := l.Page(p.Offset, limit)
@@ -260,25 +224,25 @@ func (r *reader) page(l *state.Level, preview int) (any, error) {
 }
 
 // entry returns an entry of a level.
-func (r *reader) entry(e state.LevelEntry, preview int) (i item, err error) {
+func (r *reader) entry(e state.LevelEntry, preview int) (i apiclient.Entry, err error) {
 	if e.Folder {
-		i = item{Folder: true, Keys: e.Keys}
+		i = apiclient.Entry{Folder: true, Keys: e.Keys}
 		i.Key, i.KeyBase64 = text(e.Key)
 		err = r.startText(len(e.Key))
 	} else if i, err = r.pair(e.Key, e.Pair); err == nil && preview >= 0 {
 		err = r.addValue(&i, e.Pair, preview)
 	}
-	i.Name, i.NameBase64 = text(e.Key[len(r.query["prefix"]):])
+	i.Name, i.NameBase64 = text(e.Key[len(r.Params.Get("prefix")):])
 	return i, err
 }
 
 // ls lists one level.
-func (a *API) ls(r *request) (any, error) {
-	folder := r.query["prefix"]
+func (a *API) ls(r *request) (*apiclient.KeyPage, error) {
+	folder := r.Params.Get("prefix")
 	if folder != "" && !strings.HasSuffix(folder, "/") {
-		return nil, invalid("prefix must be empty or end with a slash")
+		return nil, coord.Invalid("prefix", "must be empty or end with a slash")
 	}
-	return a.read(r, func(r *reader) (any, error) {
+	return read(a, r, func(r *reader) (*apiclient.KeyPage, error) {
 		l, err := r.level(r.keys.Level, folder)
 		if err != nil {
 			return nil, err
@@ -288,13 +252,13 @@ func (a *API) ls(r *request) (any, error) {
 }
 
 // listKeys lists keys at any depth with the beginnings of their values.
-func (a *API) listKeys(r *request) (any, error) {
-	preview, err := r.query.number("preview", previewDefault, 0, previewMax)
+func (a *API) listKeys(r *request) (*apiclient.KeyPage, error) {
+	preview, err := r.number("preview", previewDefault, 0, previewMax)
 	if err != nil {
 		return nil, err
 	}
-	return a.read(r, func(r *reader) (any, error) {
-		l, err := r.level(r.keys.Below, r.query["prefix"])
+	return read(a, r, func(r *reader) (*apiclient.KeyPage, error) {
+		l, err := r.level(r.keys.Below, r.Params.Get("prefix"))
 		if err != nil {
 			return nil, err
 		}
@@ -303,27 +267,20 @@ func (a *API) listKeys(r *request) (any, error) {
 }
 
 // search looks for a text in keys and values for a limited time.
-func (a *API) search(r *request) (any, error) {
-	if r.query["text"] == "" {
-		return nil, invalid("text is missing")
+func (a *API) search(r *request) (*apiclient.SearchPage, error) {
+	if r.Params.Get("text") == "" {
+		return nil, coord.Invalid("text", "is missing")
 	}
-	limit, err := r.query.number("limit", entriesDefault, 1, entriesMax)
+	limit, err := r.number("limit", entriesDefault, 1, entriesMax)
 	if err != nil {
 		return nil, err
 	}
-	return a.read(r, func(r *reader) (any, error) {
-		l, err := r.level(r.keys.Below, r.query["prefix"])
+	return read(a, r, func(r *reader) (*apiclient.SearchPage, error) {
+		l, err := r.level(r.keys.Below, r.Params.Get("prefix"))
 		if err != nil {
 			return nil, err
 		}
-		response := struct {
-			Revision   int64   `json:"revision"`
-			Keys       int     `json:"keys"`
-			Searched   int     `json:"searched"`
-			Next       *string `json:"next,omitempty"`
-			NextBase64 []byte  `json:"next_base64,omitempty"`
-			Entries    []item  `json:"entries"`
-		}{Revision: int64(l.Revision), Keys: l.Keys, Entries: []item{}}
+		response := &apiclient.SearchPage{Revision: int64(l.Revision), Keys: l.Keys, Entries: []apiclient.Entry{}}
 		found, searched, next, err := r.matches(l, limit)
 		if err != nil {
 			return nil, err
@@ -339,7 +296,8 @@ func (a *API) search(r *request) (any, error) {
 			}
 			response.Entries = append(response.Entries, i)
 		}
-		if response.Searched = searched; next != "" {
+		response.Searched = searched
+		if next != "" {
 			response.Next, response.NextBase64 = text(next)
 		}
 		return response, nil
@@ -354,15 +312,15 @@ const (
 // matches returns at most limit keys that contain the text that a request names, how many keys were
 // searched, and after which one to continue, or "" at the end.
 func (r *reader) matches(l *state.Level, limit int) (found []state.LevelEntry, searched int, next string, err error) {
-	done, err := r.gate.StartRead(r.ctx, true)
+	done, err := r.gate.Reads.StartRead(r.ctx, true)
 	if err != nil {
 		return nil, 0, "", err
 	}
 	defer done()
-	wanted := r.query["text"]
+	wanted := r.Params.Get("text")
 	from, end := 0, time.Now().Add(searchTime)
-	if after, ok := r.query["after"]; ok {
-		from = l.Find(after + "\x00")
+	if r.Params.Has("after") {
+		from = l.Find(r.Params.Get("after") + "\x00")
 	}
 	for {
 		entries, err := l.Page(from+searched, searchStep)

@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
@@ -13,6 +12,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/internal/client/plan"
 	"github.com/kvorum/kvorum/state"
@@ -23,68 +23,19 @@ const (
 	commandBytes = 256 // reserved in a request for the user's identity
 )
 
-// planRequest is the body of POST plan. Names and contents are base64, as in the transactions of the response.
-type planRequest struct {
-	selection
-	Operation string `json:"operation"`
-	Force     bool   `json:"force"` // return the steps in spite of conflicts
-
-	To        []byte `json:"to"`    // copy, move
-	At        int64  `json:"at"`    // restore
-	Until     int64  `json:"until"` // restore
-	Content   []byte `json:"content"`
-	Name      string `json:"name"` // of the file with the content
-	Prune     bool   `json:"prune"`
-	Encoding  string `json:"encoding"`
-	Document  int    `json:"document"`
-	Strip     []byte `json:"strip_prefix"`
-	Format    string `json:"format"`
-	AsWritten bool   `json:"nested"`
-}
-
-type planResponse struct {
-	Revision  int64           `json:"revision"`
-	Keys      int             `json:"keys"` // that change; a moved key counts once
-	Conflicts int             `json:"conflicts"`
-	Owned     int             `json:"owned"`
-	Later     int             `json:"later"`
-	Warnings  []string        `json:"warnings"`
-	Changes   []plannedChange `json:"changes"`
-	Leases    []plannedLease  `json:"leases"`
-	Steps     []plannedStep   `json:"steps"`
-}
-
-type plannedChange struct {
-	Key      []byte `json:"key"`
-	Before   []byte `json:"before"` // null: the key does not exist
-	Value    []byte `json:"value"`  // null: the key is deleted
-	Conflict string `json:"conflict,omitempty"`
-}
-
-// plannedLease is a request for /v3/lease/grant.
-type plannedLease struct {
-	ID  int64 `json:"ID,string"`
-	TTL int64 `json:"TTL,string"`
-}
-
-type plannedStep struct {
-	Keys int             `json:"keys"`
-	Txn  json.RawMessage `json:"txn"`
-}
-
 // planner plans one request.
 type planner struct {
 	*source
-	planRequest
-	response planResponse
+	apiclient.PlanRequest
+	response apiclient.Plan
 	limits   plan.Limits
 	bytesMax int // of a request
 }
 
 // plan returns the transactions of an operation on keys, without executing them.
-func (a *API) plan(r *request) (any, error) {
-	var asked planRequest
-	if err := readBody(r, &asked); err != nil {
+func (a *API) plan(r *request) (*apiclient.Plan, error) {
+	var asked apiclient.PlanRequest
+	if err := r.Decode(&asked); err != nil {
 		return nil, err
 	}
 	operation, known := map[string]func(*planner) error{
@@ -97,15 +48,15 @@ func (a *API) plan(r *request) (any, error) {
 	if asked.Prefix == nil && asked.Keys == nil { // a missing field must not mean every key
 		return nil, invalid(`prefix or keys is required; "prefix": "" selects every key`)
 	}
-	return a.readSource(r, 0, func(s *source) (any, error) {
-		p := &planner{source: s, planRequest: asked, bytesMax: a.options.RequestBytesMax - commandBytes}
+	return readSource(a, r, 0, func(s *source) (*apiclient.Plan, error) {
+		p := &planner{source: s, PlanRequest: asked, bytesMax: a.options.RequestBytesMax - commandBytes}
 		p.limits = plan.Limits{Changes: state.TxnKeysMax / 4, Bytes: p.bytesMax}
 		if ops := a.gate.Limits().TxnOpsMax; ops > 0 {
 			p.limits.Changes = min(p.limits.Changes, ops)
 		}
-		p.response = planResponse{
-			Revision: int64(s.keys.Revision), Warnings: []string{}, Changes: []plannedChange{},
-			Leases: []plannedLease{}, Steps: []plannedStep{},
+		p.response = apiclient.Plan{
+			Revision: int64(s.keys.Revision), Warnings: []string{}, Changes: []apiclient.PlannedChange{},
+			Leases: []apiclient.PlannedLease{}, Steps: []apiclient.PlannedStep{},
 		}
 		err := operation(p)
 		if errors.As(err, new(plan.InvalidError)) {
@@ -130,7 +81,7 @@ func (p *planner) apply() error {
 		format = folder.GuessFormat(p.Content)
 	}
 	doc, err := folder.Parse(p.Content, format, folder.Options{
-		Encoding: p.Encoding, Document: p.Document, Nested: p.AsWritten,
+		Encoding: p.Encoding, Document: p.Document, Nested: p.Nested,
 	})
 	if err == nil {
 		var strip *string
@@ -159,7 +110,7 @@ func (p *planner) put() error {
 		return invalid("put takes one key")
 	}
 	doc := folder.Document{Folder: folder.Folder{Keys: map[string]folder.Entry{"": {Value: p.Content}}}}
-	return p.applyTo(doc, plan.Folder{Prefix: string(p.Keys[0]), Keys: p.named(p.keys, p.names())})
+	return p.applyTo(doc, plan.Folder{Prefix: string(p.Keys[0]), Keys: p.named(p.keys, namesOf(p.Selection))})
 }
 
 func (p *planner) applyTo(doc folder.Document, stored plan.Folder) error {
@@ -183,7 +134,7 @@ func (p *planner) applyTo(doc folder.Document, stored plan.Folder) error {
 	err = planned.ReplaceLeases(func(id, ttl int64) (int64, error) {
 		if _, exists := p.view.Lease(state.LeaseID(id)); !exists {
 			id = 1 + rand.Int64N(math.MaxInt64-1)
-			p.response.Leases = append(p.response.Leases, plannedLease{id, ttl})
+			p.response.Leases = append(p.response.Leases, apiclient.PlannedLease{ID: id, TTL: ttl})
 		}
 		return id, nil
 	})
@@ -203,7 +154,7 @@ func (p *planner) copy() error {
 	}
 	var originals []plan.Key
 	var destinations []string
-	for k, err := range p.selected(p.keys, p.selection) {
+	for k, err := range p.selected(p.keys, p.Selection) {
 		if err != nil {
 			return err
 		}
@@ -226,14 +177,14 @@ func (p *planner) copy() error {
 func (p *planner) delete() error {
 	all := p.walk(p.keys, string(p.Prefix), "", func(string) bool { return false })
 	if p.Keys != nil {
-		all = p.selected(p.keys, p.selection)
+		all = p.selected(p.keys, p.Selection)
 	}
 	listed := func(yield func(plan.Key, error) bool) {
 		shownBytes := 0
 		all(func(k plan.Key, err error) bool {
 			if p.response.Keys++; len(p.response.Changes) < reviewMax && shownBytes < pageBytesMax {
 				shownBytes += len(k.Name)
-				p.response.Changes = append(p.response.Changes, plannedChange{Key: []byte(k.Name), Before: []byte{}})
+				p.response.Changes = append(p.response.Changes, apiclient.PlannedChange{Key: []byte(k.Name), Before: []byte{}})
 			}
 			if k.Owned() {
 				p.response.Owned++
@@ -273,9 +224,9 @@ func (p *planner) restore() error {
 	}
 	var later plan.Differences
 	if until.Revision < p.keys.Revision {
-		later = p.changed(until, p.keys, p.selection)
+		later = p.changed(until, p.keys, p.Selection)
 	}
-	planned, err := plan.Restore(p.changed(then, until, p.selection), later, plan.ChangeTTLs)
+	planned, err := plan.Restore(p.changed(then, until, p.Selection), later, plan.ChangeTTLs)
 	if err != nil {
 		return err
 	}
@@ -299,7 +250,7 @@ func (p *planner) review(planned *plan.Plan) {
 		if len(r.Changes) == reviewMax {
 			continue
 		}
-		shown := plannedChange{Key: []byte(c.Key), Conflict: c.Conflict.String()}
+		shown := apiclient.PlannedChange{Key: []byte(c.Key), Conflict: c.Conflict.String()}
 		if c.Revision != 0 {
 			shown.Before = append([]byte{}, c.Before...)
 		}
@@ -332,7 +283,7 @@ func (p *planner) addChanges(changes []plan.Change) error {
 
 // checkQuotas fails if the changes exceed a quota that the user may see, which would leave them half done.
 func (p *planner) checkQuotas(changes []plan.Change) error {
-	access, err := p.gate.Access(p.ctx, p.view)
+	access, err := p.gate.Auth.Access(p.ctx, p.view)
 	if err != nil {
 		return err
 	}
@@ -354,7 +305,7 @@ func (p *planner) checkQuotas(changes []plan.Change) error {
 // addSteps adds transactions. It fails unless the user may execute all of them, so that a missing permission cannot
 // leave a change half done.
 func (p *planner) addSteps(steps iter.Seq[plan.Step]) error {
-	access, err := p.gate.Access(p.ctx, p.view)
+	access, err := p.gate.Auth.Access(p.ctx, p.view)
 	if err != nil {
 		return err
 	}
@@ -366,7 +317,7 @@ func (p *planner) addSteps(steps iter.Seq[plan.Step]) error {
 		if err != nil {
 			return err
 		}
-		p.response.Steps = append(p.response.Steps, plannedStep{step.Keys, txn})
+		p.response.Steps = append(p.response.Steps, apiclient.PlannedStep{Keys: step.Keys, Txn: txn})
 	}
 	return nil
 }

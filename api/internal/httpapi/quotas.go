@@ -1,7 +1,7 @@
 package httpapi
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -12,44 +12,24 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/state"
 )
 
-type prefixQuota struct {
-	Prefix       string `json:"prefix"`
-	PrefixBase64 []byte `json:"prefix_base64,omitempty"`
-	Bytes        int64  `json:"bytes"`
-	HistoryBytes int64  `json:"history_bytes"`
-	BytesMax     int64  `json:"bytes_max"`
-	Keys         int64  `json:"keys"`
-	KeysMax      int64  `json:"keys_max"`
-}
-
-type userQuota struct {
-	User        string `json:"user"`
-	Leases      int    `json:"leases"`
-	LeasesMax   int64  `json:"leases_max"`
-	WatchersMax int64  `json:"watchers_max"`
-	Suspended   bool   `json:"suspended"`
-}
-
-type quotaList struct {
-	Prefixes       []prefixQuota `json:"prefixes"`
-	Users          []userQuota   `json:"users"`
-	Auth           bool          `json:"auth"`
-	AutoCompaction bool          `json:"auto_compaction"`
-}
-
 // quotasOf returns the quotas of the prefixes and users that are selected.
-func (a *API) quotasOf(view *state.View, prefix, user func(string) bool) quotaList {
-	list := quotaList{
-		Prefixes: []prefixQuota{}, Users: []userQuota{}, Auth: view.Users().Enabled(), AutoCompaction: a.compacts(),
+func (a *API) quotasOf(view *state.View, prefix, user func(string) bool) *apiclient.Quotas {
+	list := &apiclient.Quotas{
+		Prefixes: []apiclient.PrefixQuota{}, Users: []apiclient.UserQuota{},
+		Auth: view.Users().Enabled(), AutoCompaction: a.compacts(),
 	}
 	for _, q := range view.Quotas() {
 		if prefix(q.Prefix) {
 			u := view.QuotaUsage(q.Prefix)
-			shown := prefixQuota{Bytes: u.Bytes, HistoryBytes: u.HistoryBytes, BytesMax: q.Bytes, Keys: u.Keys, KeysMax: q.Keys}
+			shown := apiclient.PrefixQuota{
+				Bytes: uint64(u.Bytes), HistoryBytes: uint64(u.HistoryBytes), BytesMax: uint64(q.Bytes),
+				Keys: uint64(u.Keys), KeysMax: uint64(q.Keys),
+			}
 			if utf8Text, raw := text(q.Prefix); raw == nil {
 				shown.Prefix = *utf8Text
 			} else {
@@ -65,7 +45,10 @@ func (a *API) quotasOf(view *state.View, prefix, user func(string) bool) quotaLi
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		if q := view.UserQuota(name); user(name) {
-			list.Users = append(list.Users, userQuota{name, view.LeasesOf(name), q.Leases, q.Watchers, view.Users().Suspended(name)})
+			list.Users = append(list.Users, apiclient.UserQuota{
+				User: name, Leases: uint64(view.LeasesOf(name)), LeasesMax: uint64(q.Leases), WatchersMax: uint64(q.Watchers),
+				Suspended: view.Users().Suspended(name),
+			})
 		}
 	}
 	return list
@@ -73,7 +56,7 @@ func (a *API) quotasOf(view *state.View, prefix, user func(string) bool) quotaLi
 
 // compacts reports whether this member is configured to compact automatically.
 func (a *API) compacts() bool {
-	return slices.ContainsFunc(a.options.Settings(), func(s Setting) bool {
+	return slices.ContainsFunc(a.options.Settings(), func(s apiclient.Setting) bool {
 		value := fmt.Sprint(s.Value)
 		number, _ := strconv.ParseFloat(value, 64)
 		duration, _ := time.ParseDuration(value)
@@ -82,12 +65,12 @@ func (a *API) compacts() bool {
 }
 
 // listQuotas shows all quotas to operators. Other users see their own, and those of prefixes that they may read.
-func (a *API) listQuotas(r *request) (any, error) {
-	view, err := a.gate.View(r.ctx, true)
+func (a *API) listQuotas(r *request) (*apiclient.Quotas, error) {
+	view, err := a.gate.Reads.View(r.ctx, true)
 	if err != nil {
 		return nil, err
 	}
-	access, err := a.gate.Access(r.ctx, view)
+	access, err := a.gate.Auth.Access(r.ctx, view)
 	if err != nil {
 		return nil, err
 	}
@@ -101,57 +84,50 @@ func (a *API) listQuotas(r *request) (any, error) {
 // subject returns a required parameter, and a current view, for a request that changes a record.
 func (a *API) subject(r *request, parameter string) (string, *state.View, error) {
 	const bytesMax = 4096
-	name := r.query[parameter]
+	name := r.Params.Get(parameter)
 	if name == "" || len(name) > bytesMax {
 		return "", nil, invalid("the %s must be 1 to %d bytes long", parameter, bytesMax)
 	}
-	if err := a.gate.Enter(r.ctx, false); err != nil {
+	if err := a.gate.Admission.Enter(r.ctx, false); err != nil {
 		return "", nil, err
 	}
-	view, err := a.gate.View(r.ctx, true)
+	view, err := a.gate.Reads.View(r.ctx, true)
 	return name, view, err
 }
 
 // administer changes records, and returns the quotas of one prefix or user afterwards.
-func (a *API) administer(r *request, q *commandpb.AdminRequest) (any, error) {
-	if _, err := a.gate.Propose(r.ctx, state.Administer, q); err != nil {
+func (a *API) administer(r *request, q *commandpb.AdminRequest) (*apiclient.Quotas, error) {
+	if _, err := a.gate.Writes.Propose(r.ctx, state.Administer, q); err != nil {
 		return nil, err
 	}
 	is := func(parameter string) func(string) bool {
-		return func(name string) bool { return name == r.query[parameter] }
+		return func(name string) bool { return name == r.Params.Get(parameter) }
 	}
 	return a.quotasOf(a.backend.View(), is("prefix"), is("user")), nil
 }
 
 // limit replaces a limit by a parameter, if the request has it.
-func (q query) limit(name string, limit *int64) error {
-	text, ok := q[name]
-	if !ok {
-		return nil
-	}
-	n, err := strconv.ParseInt(text, 10, 64)
-	if err != nil || n < 0 {
-		return invalid("%s must be a number from 0 to %d", name, int64(math.MaxInt64))
-	}
+func (r *request) limit(name string, limit *int64) error {
+	n, err := r.number64(name, *limit, 0, math.MaxInt64)
 	*limit = n
-	return nil
+	return err
 }
 
 var errNoQuota = status.Error(codes.NotFound, "kvorum: there is no such quota")
 
-func (a *API) setPrefixQuota(r *request) (any, error) {
+func (a *API) setPrefixQuota(r *request) (*apiclient.Quotas, error) {
 	prefix, view, err := a.subject(r, "prefix")
 	if err != nil {
 		return nil, err
 	}
 	q := view.Quota(prefix)
-	if err := errors.Join(r.query.limit("bytes", &q.Bytes), r.query.limit("keys", &q.Keys)); err != nil {
+	if err := cmp.Or(r.limit("bytes", &q.Bytes), r.limit("keys", &q.Keys)); err != nil {
 		return nil, err
 	}
 	return a.administer(r, q.Request())
 }
 
-func (a *API) deletePrefixQuota(r *request) (any, error) {
+func (a *API) deletePrefixQuota(r *request) (*apiclient.Quotas, error) {
 	prefix, view, err := a.subject(r, "prefix")
 	if err != nil {
 		return nil, err
@@ -175,19 +151,19 @@ func (a *API) account(r *request) (string, *state.View, error) {
 	return user, view, nil
 }
 
-func (a *API) setUserQuota(r *request) (any, error) {
+func (a *API) setUserQuota(r *request) (*apiclient.Quotas, error) {
 	user, view, err := a.account(r)
 	if err != nil {
 		return nil, err
 	}
 	q := view.UserQuota(user)
-	if err := errors.Join(r.query.limit("leases", &q.Leases), r.query.limit("watchers", &q.Watchers)); err != nil {
+	if err := cmp.Or(r.limit("leases", &q.Leases), r.limit("watchers", &q.Watchers)); err != nil {
 		return nil, err
 	}
 	return a.administer(r, q.Request())
 }
 
-func (a *API) deleteUserQuota(r *request) (any, error) {
+func (a *API) deleteUserQuota(r *request) (*apiclient.Quotas, error) {
 	user, view, err := a.account(r)
 	if err != nil {
 		return nil, err
@@ -199,7 +175,7 @@ func (a *API) deleteUserQuota(r *request) (any, error) {
 	return a.administer(r, none.Request())
 }
 
-func (a *API) suspend(r *request) (any, error) {
+func (a *API) suspend(r *request) (*apiclient.Quotas, error) {
 	user, _, err := a.account(r)
 	if err != nil {
 		return nil, err
@@ -207,10 +183,13 @@ func (a *API) suspend(r *request) (any, error) {
 	return a.administer(r, state.SuspendUser(user))
 }
 
-func (a *API) resume(r *request) (any, error) {
-	certificates, err := r.query.truth("old_certificates")
+func (a *API) resume(r *request) (*apiclient.Quotas, error) {
+	certificates, err := r.Bool("old_certificates")
 	if err != nil {
 		return nil, err
+	}
+	if r.Params.Get("old_certificates") == "" { // an unset variable in a script must not make certificates valid
+		certificates = false
 	}
 	user, _, err := a.account(r)
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"net/http"
 	"strings"
 	"time"
 
@@ -18,12 +17,12 @@ import (
 
 // listRevocations needs no login, because proxies have none. Only root sees more than serial numbers and issuers. A
 // client that sends the ETag of its list in If-None-Match gets null instead of an unchanged list.
-func (a *API) listRevocations(r *request) (any, error) {
-	view, err := a.gate.View(r.ctx, true)
+func (a *API) listRevocations(r *request) (*certificate.RevocationList, error) {
+	view, err := a.gate.Reads.View(r.ctx, true)
 	if err != nil {
 		return nil, err
 	}
-	access, err := a.gate.Access(r.ctx, view)
+	access, err := a.gate.Auth.Access(r.ctx, view)
 	if err != nil {
 		return nil, err
 	}
@@ -32,8 +31,8 @@ func (a *API) listRevocations(r *request) (any, error) {
 		digest.Write([]byte(name + "\n"))
 	}
 	tag := `W/"` + hex.EncodeToString(digest.Sum(nil)[:16]) + `"`
-	r.response.Header().Set("ETag", tag)
-	var response certificate.RevocationList
+	r.Writer.Header().Set("ETag", tag)
+	response := new(certificate.RevocationList)
 	if r.Header.Get("If-None-Match") == tag {
 		return response, nil
 	}
@@ -53,13 +52,10 @@ func revocationOf(name, value string, details bool) (r certificate.Revocation) {
 	return r
 }
 
-func (a *API) revoke(r *request) (any, error) {
-	const bodyBytesMax = 4 << 10
-	var revocation certificate.Revocation
-	body := json.NewDecoder(http.MaxBytesReader(nil, r.Body, bodyBytesMax))
-	body.DisallowUnknownFields()
-	if err := body.Decode(&revocation); err != nil {
-		return nil, invalid(`the body must be {"serial": "…"}: %v`, err)
+func (a *API) revoke(r *request) (*certificate.Revocation, error) {
+	revocation := new(certificate.Revocation)
+	if err := r.Decode(revocation); err != nil {
+		return nil, err
 	}
 	var err error
 	if revocation.Serial, err = certificate.ParseSerial(revocation.Serial); err != nil {
@@ -69,22 +65,26 @@ func (a *API) revoke(r *request) (any, error) {
 		return nil, invalid("issuer must be 16 lowercase hexadecimal digits, or be omitted")
 	}
 	revocation.Revoked = time.Now().UTC().Truncate(time.Second)
-	change := state.SetAdminRecord(certificate.RevocationKind, revocation.Name(), encode(revocation))
-	_, err = a.gate.Propose(r.ctx, state.Administer, change)
+	record, err := json.Marshal(revocation)
+	if err != nil {
+		return nil, err
+	}
+	change := state.SetAdminRecord(certificate.RevocationKind, revocation.Name(), append(record, '\n'))
+	_, err = a.gate.Writes.Propose(r.ctx, state.Administer, change)
 	return revocation, err
 }
 
 // undoRevocation deletes all revocations of a serial number, and returns them.
-func (a *API) undoRevocation(r *request) (any, error) {
+func (a *API) undoRevocation(r *request) (*certificate.RevocationList, error) {
 	serial, err := certificate.ParseSerial(r.PathValue("serial"))
 	if err != nil {
 		return nil, invalid("%v", err)
 	}
-	view, err := a.gate.View(r.ctx, true)
+	view, err := a.gate.Reads.View(r.ctx, true)
 	if err != nil {
 		return nil, err
 	}
-	var undone certificate.RevocationList
+	undone := new(certificate.RevocationList)
 	change := new(commandpb.AdminRequest)
 	for name, value := range view.AdminRecords(certificate.RevocationKind) {
 		if strings.HasPrefix(name, serial+"/") {
@@ -95,6 +95,6 @@ func (a *API) undoRevocation(r *request) (any, error) {
 	if len(change.Delete) == 0 {
 		return nil, status.Errorf(codes.NotFound, "kvorum: no certificate with serial number %s is revoked", serial)
 	}
-	_, err = a.gate.Propose(r.ctx, state.Administer, change)
+	_, err = a.gate.Writes.Propose(r.ctx, state.Administer, change)
 	return undone, err
 }

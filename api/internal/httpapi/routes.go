@@ -1,288 +1,409 @@
-// Package httpapi serves kvorum's own HTTP API under /api/v1, which docs/api.md describes. The
-// console uses it, and so may scripts.
-//
-//	routes.go   routes, and what all requests have in common
-//	query.go    parameters
-//	keys.go     lists of keys, and searches
-//	changes.go  versions of keys, differences, and when they were made
-//	json.go     answers and errors
-//	session.go  logins of browsers
-//	cluster.go  GET cluster
-//	facts.go    what this server adds to the facts of its member, and those of the others
-//	samples.go  traffic and latencies of the last minutes
-//	slow.go     the slowest writes
-//	top.go      usage by client and prefix
-//	census.go   what each prefix stores
-//	backups.go  backups
-//	document.go documents with keys, and the syntax of values
-//	plan.go     transactions that change folders
-//	export.go   folders as documents
-//	source.go   the keys that plans and exports read
-//
-// A request is admitted, checked and recorded like the request of etcd's API that reads or
-// changes the same: see gate.Calls.
 package httpapi
 
 import (
-	"context"
-	"encoding/json"
-	"net/http"
-	"strings"
-	"sync"
-	"time"
+	"slices"
 
-	"google.golang.org/grpc"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/api/internal/gate"
-	"github.com/kvorum/kvorum/api/internal/usage"
-	"github.com/kvorum/kvorum/internal/backend"
-	"github.com/kvorum/kvorum/internal/base/host"
-	"github.com/kvorum/kvorum/internal/format/followpb"
-	"github.com/kvorum/kvorum/internal/rules/health"
-	"github.com/kvorum/kvorum/latency"
+	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/state"
 )
 
-// Prefix is the path below which the API is served.
-const Prefix = "/api/v1/"
-
-// Backend is the member behind the API.
-type Backend interface {
-	gate.Backend
-
-	// Traffic returns statistics of the messages between members.
-	Traffic() backend.Traffic
-
-	// RareChanges returns the last changes that are probably made by people, the newest first.
-	RareChanges() []backend.RareChange
-
-	// AutopilotPlans returns what the leader is going to do by itself, if this member leads.
-	AutopilotPlans() []backend.Plan
-
-	// BriefFacts returns what the member knows of itself. It does not block.
-	BriefFacts() health.Facts
-
-	// Facts adds what the function of Describe knows.
-	Facts() health.Facts
-	Describe(add func(*health.Facts))
-
-	// FactsOf asks another member for its facts.
-	FactsOf(ctx context.Context, id state.MemberID) (health.Facts, error)
-
-	// Call calls a method of another member.
-	Call(ctx context.Context, to state.MemberID, method string, body []byte) ([]byte, error)
-
-	// Handle registers a method that other members can call.
-	Handle(method string, h func(ctx context.Context, body []byte) ([]byte, error))
-}
-
-// Options have no defaults: package api sets all of them.
-type Options struct {
-	ReadOnly    bool              // refuse changes by the console
-	JWT         bool              // tokens are signed with a key of the operator
-	Name        string            // of the cluster, or ""
-	Founders    map[uint64]string // names of members in --initial-cluster, by ID
-	Version     string            // of this program
-	Certificate func() time.Time  // when that of this member expires; zero: there is no TLS
-	Backups     Backups           // nil: there are none
-	Follower    Follower          // nil: unknown
-	Machine     func() host.Facts
-	Settings    func() []Setting         // those in use
-	Log         func() []json.RawMessage // its last lines
-	Connections func() int64             // of clients
-	Latency     *latency.Recorder        // nil: nothing is known of slow writes
-
-	RequestBytesMax int // of one proposal
-}
-
-// Setting is the value of a setting of this member. Secrets are hidden.
-type Setting struct {
-	Name   string `json:"name"`
-	Value  any    `json:"value"`
-	Source string `json:"source"` // default, file, environment or flag
-	From   string `json:"from"`   // its place there
-	Equal  bool   `json:"-"`      // it should be the same on all members
-}
-
-// Follower knows how this cluster follows another one.
-type Follower interface {
-	Status(ctx context.Context) *followpb.StatusResponse
-}
-
-// API serves the requests to one member.
-type API struct {
-	// Immutable after New.
-	options Options
-	gate    *gate.Gate
-	calls   *gate.Calls
-	backend Backend
-	started time.Time
-
-	samples samples
-	records records
-	census  *census
-}
-
-// New returns the API of a backend. It must be called before the backend runs, because other
-// members call it.
-func New(o Options, g *gate.Gate, calls *gate.Calls, b Backend) *API {
-	a := &API{options: o, gate: g, calls: calls, backend: b, started: time.Now(), census: newCensus(b.View)}
-	b.Describe(a.describe)
-	b.Handle(callSlow, a.handleSlow)
-	b.Handle(callUsage, a.handleUsage)
-	return a
-}
-
-// Run measures until ctx ends.
-func (a *API) Run(ctx context.Context) {
-	var counting sync.WaitGroup
-	defer counting.Wait()
-	counting.Go(func() { a.census.run(ctx) })
-	second := time.NewTicker(time.Second)
-	defer second.Stop()
-	for {
-		a.samples.measure(a.readTotals(time.Now()))
-		a.gate.DrainUsage(time.Now())
-		select {
-		case <-ctx.Done():
-			return
-		case <-second.C:
-		}
-	}
-}
-
-// route is a request that is served.
+// route is a row of the router, with what the gate has to know. Routes sets Serve, Returns and Tag.
 type route struct {
-	pattern    string // of http.ServeMux
-	parameters string // that the query may contain, separated by spaces
-	serve      func(*API, *request) (response any, err error)
+	coord.Route
+	handler handler
+
+	// right is what every caller needs; the handler checks the permissions on keys. It is nil only if the route is
+	// public.
+	right  func(state.Access) error
+	public bool
+
+	// subject returns the request of etcd's API that concerns the same keys or user. The gate admits, meters and
+	// records the route like that request. If subject is nil, that is a request for the member's status.
+	subject func(*request) proto.Message
 }
 
-var routes = []route{
-	{"GET /api/v1/cluster", "", (*API).cluster},
-	{"GET /api/v1/samples", "since", (*API).getSamples},
-	{"GET /api/v1/events", "", (*API).events},
-	{"GET /api/v1/member", "", (*API).getMember},
-	{"GET /api/v1/slow", "", (*API).slow},
-	{"GET /api/v1/top", "seconds limit", (*API).top},
-	{"GET /api/v1/ls", "prefix offset around limit revision", (*API).ls},
-	{"GET /api/v1/keys", "prefix offset around limit preview revision", (*API).listKeys},
-	{"GET /api/v1/search", "prefix text after limit revision", (*API).search},
-	{"GET /api/v1/history", "key before limit full", (*API).history},
-	{"GET /api/v1/deleted", "prefix offset limit revision", (*API).deleted},
-	{"GET /api/v1/diff", "prefix from to after limit full", (*API).diff},
-	{"GET /api/v1/rare", "prefix limit", (*API).rare},
-	{"GET /api/v1/revision", "at of", (*API).revision},
-	{"GET /api/v1/quotas", "", (*API).listQuotas},
-	{"PUT /api/v1/quotas/prefix", "prefix bytes keys", (*API).setPrefixQuota},
-	{"DELETE /api/v1/quotas/prefix", "prefix", (*API).deletePrefixQuota},
-	{"PUT /api/v1/quotas/user", "user leases watchers", (*API).setUserQuota},
-	{"DELETE /api/v1/quotas/user", "user", (*API).deleteUserQuota},
-	{"PUT /api/v1/suspensions", "user", (*API).suspend},
-	{"DELETE /api/v1/suspensions", "user old_certificates", (*API).resume},
-	{"GET /api/v1/session", "", (*API).getSession},
-	{"POST /api/v1/session", "", (*API).login},
-	{"DELETE /api/v1/session", "", (*API).logout},
-	{"GET /api/v1/revocations", "", (*API).listRevocations},
-	{"POST /api/v1/revocations", "", (*API).revoke},
-	{"DELETE /api/v1/revocations/{serial}", "", (*API).undoRevocation},
-	{"POST /api/v1/token-keys/retire", "", (*API).retireTokenKeys},
-	{"POST /api/v1/token-keys/drop", "", (*API).dropTokenKeys},
-	{"GET /api/v1/scrub", "", (*API).getScrub},
-	{"POST /api/v1/scrub", "", (*API).startScrub},
-	{"POST /api/v1/document", "", (*API).document},
-	{"POST /api/v1/syntax", "", (*API).syntax},
-	{"POST /api/v1/plan", "", (*API).plan},
-	{"POST /api/v1/export", "", (*API).export},
-	{"GET /api/v1/backups", "", (*API).listBackups},
-	{"POST /api/v1/backups", "", (*API).startBackup},
-	{"POST /api/v1/backups/{id}/verify", "", (*API).verifyBackup},
+// handler is a function that serves a route, and a value of the type that it returns.
+type handler struct {
+	serve   func(*request) (any, error)
+	returns any
 }
 
-// request is a request with its checked parameters.
-type request struct {
-	*http.Request
-	ctx      context.Context
-	query    query
-	gate     *gate.Gate
-	services grpc.ClientConnInterface
-	response http.ResponseWriter // for headers
-
-	textBytes int    // of values in the response
-	textDone  func() // releases the turn for a large response; nil: it has none
+func handle[T any](serve func(*request) (T, error)) handler {
+	var zero T
+	return handler{func(r *request) (any, error) { return serve(r) }, zero}
 }
 
-// largeText is the size of values from which a response waits for its turn: as JSON it takes several
-// times the memory.
-const largeText = 1 << 20
+// The rights that routes require.
+var (
+	anyUser  = state.Access.User
+	operator = state.Access.Hash // the roles system:monitor and system:backup
+	backups  = state.Access.Backup
+	root     = state.Access.Root
+)
 
-// startText adds to the size of the response. No large read may be in progress, because one may wait
-// for the same turn.
-func (r *request) startText(bytes int) (err error) {
-	if r.textBytes += bytes; r.textBytes > largeText && r.textDone == nil {
-		r.textDone, err = r.gate.StartText(r.ctx, true)
-	}
-	return err
+func aboutKey(r *request) proto.Message {
+	return &pb.RangeRequest{Key: []byte(r.Params.Get("key")), Serializable: true}
 }
 
-func (r *request) endText() {
-	if r.textDone != nil {
-		r.textDone()
-		r.textDone = nil
-	}
+func aboutPrefix(r *request) proto.Message {
+	span, _ := state.Span{End: []byte{0}}.Below(r.Params.Get("prefix"))
+	return &pb.RangeRequest{Key: span.Key, RangeEnd: span.End, Serializable: true}
 }
 
-// Handler returns the handler of all paths below Prefix. services are those of gRPC, by which
-// users log in. It belongs behind Session.
-func (a *API) Handler(services grpc.ClientConnInterface) http.Handler {
-	mux := http.NewServeMux()
-	methods := map[string]string{} // by path
-	for _, one := range routes {
-		verb, path, _ := strings.Cut(one.pattern, " ")
-		methods[path] = strings.TrimPrefix(methods[path]+", "+verb, ", ")
-		mux.Handle(one.pattern, a.route(one, services))
-	}
-	for path, allowed := range methods {
-		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Allow", allowed)
-			refuse(w, http.StatusMethodNotAllowed, errMethod)
-		})
-	}
-	mux.HandleFunc(Prefix, func(w http.ResponseWriter, _ *http.Request) { refuse(w, http.StatusNotFound, errPath) })
-	return mux
-}
+func aboutUser(r *request) proto.Message { return &pb.AuthUserGetRequest{Name: r.Params.Get("user")} }
 
-func (a *API) route(one route, services grpc.ClientConnInterface) http.HandlerFunc {
-	method := a.calls.Route(one.pattern)
-	return func(w http.ResponseWriter, r *http.Request) {
-		began := time.Now()
-		ctx, cancel := a.gate.Limited(a.gate.WithNotes(gate.HTTPContext(r)))
-		defer cancel()
-		q, err := parseQuery(r.URL.RawQuery, one.parameters)
-		if err != nil {
-			refuse(w, 0, err)
-			return
+// Routes returns the routes that only a member can serve.
+func (a *API) Routes() (all []coord.Route) {
+	add := func(tag string, rows []route) {
+		for _, row := range rows {
+			if row.public == (row.right != nil) {
+				panic("httpapi: " + row.Pattern + " must either require a right or be public")
+			}
+			r := row.Route
+			r.Serve, r.Returns, r.Tag = a.serve(row), row.handler.returns, tag
+			if r.Body == nil && !slices.ContainsFunc(r.Parameters, func(p coord.Parameter) bool { return !r.InPath(p) }) {
+				r.Body = &coord.Body{} // clients may send any body, which is not read
+			}
+			all = append(all, r)
 		}
-		asked := &request{Request: r, ctx: ctx, query: q, gate: a.gate, services: services, response: w}
-		defer asked.endText()
-		var response any
-		same, client := q.message(one.parameters), a.gate.Client(ctx)
-		if err = method.Begin(ctx, same); err == nil {
-			response, err = one.serve(a, asked)
-		}
-		received := len(r.RequestURI) + int(min(max(0, r.ContentLength), bodyBytesMax))
-		cost := usage.Call{Meter: a.gate.Meter(client, gate.KeyOf(same)), Received: received}
-		method.End(ctx, began, err, cost, func() gate.Messages {
-			return gate.Messages{Request: same, RequestBytes: proto.Size(same)}
-		})
-		if err != nil {
-			refuse(w, 0, err)
-			return
-		}
-		body := encode(response)
-		cost.Meter.Send(len(body))
-		asked.endText() // before the client reads
-		write(w, http.StatusOK, body)
+	}
+	add("keys", a.keyRoutes())
+	add("keys", a.documentRoutes())
+	add("cluster", a.statusRoutes())
+	add("cluster", a.quotaRoutes())
+	add("cluster", a.maintenanceRoutes())
+	add("session", a.sessionRoutes())
+	return all
+}
+
+func (a *API) keyRoutes() []route {
+	var (
+		prefix   = coord.Text("prefix", "Key prefix.")
+		offset   = coord.Integer("offset", "Entries to skip.")
+		around   = coord.Text("around", "Return the page with this key.")
+		after    = coord.Text("after", "The next field of the previous page.")
+		limit    = coord.Integer("limit", "Entries in the response, at most 1000.")
+		revision = coord.Integer("revision", "Revision to read; defaults to the latest.")
+		full     = coord.Boolean("full", "Do not truncate values at 64 KiB.")
+	)
+	return []route{
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/ls", Name: "ls", Summary: "List one level of keys and folders",
+				Parameters: []coord.Parameter{prefix, offset, around, limit, revision},
+			},
+			handler: handle(a.ls), right: anyUser, subject: aboutPrefix,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/keys", Name: "listKeys", Summary: "List all keys below a prefix",
+				Parameters: []coord.Parameter{
+					prefix, offset, around, limit, coord.Integer("preview", "Bytes of each value, at most 4096."), revision,
+				},
+			},
+			handler: handle(a.listKeys), right: anyUser, subject: aboutPrefix,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/search", Name: "search", Summary: "Search names and values",
+				Parameters: []coord.Parameter{prefix, coord.Text("text", "Text to find.").Required(), after, limit, revision},
+			},
+			handler: handle(a.search), right: anyUser, subject: aboutPrefix,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/history", Name: "history", Summary: "List the versions of a key",
+				Parameters: []coord.Parameter{
+					coord.Text("key", "The key.").Required(), coord.Integer("before", "Only versions before this revision."),
+					limit, full,
+				},
+			},
+			handler: handle(a.history), right: anyUser, subject: aboutKey,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/deleted", Name: "deleted", Summary: "List deleted keys",
+				Parameters: []coord.Parameter{prefix, offset, limit, revision},
+			},
+			handler: handle(a.deleted), right: anyUser, subject: aboutPrefix,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/diff", Name: "diff", Summary: "List the keys that differ between two revisions",
+				Parameters: []coord.Parameter{
+					prefix, coord.Integer("from", "Older revision.").Required(), coord.Integer("to", "Defaults to the latest."),
+					after, limit, full,
+				},
+			},
+			handler: handle(a.diff), right: anyUser, subject: aboutPrefix,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/rare", Name: "rare", Summary: "List the last changes of keys that seldom change",
+				Parameters: []coord.Parameter{prefix, coord.Integer("limit", "Entries in the response, at most 100.")},
+			},
+			handler: handle(a.rare), right: anyUser, subject: aboutPrefix,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/revision", Name: "revision",
+				Summary: "Find the revision at a time, or the time of a revision",
+				Parameters: []coord.Parameter{
+					coord.Text("at", "RFC 3339, or a duration before now."), coord.Integer("of", "A revision."),
+				},
+			},
+			handler: handle(a.revision), right: anyUser,
+		},
+	}
+}
+
+func (a *API) documentRoutes() []route {
+	body := func(of any) *coord.Body {
+		return &coord.Body{Type: of, BytesMax: bodyBytesMax, TooLarge: errBodyTooLarge}
+	}
+	return []route{
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/document", Name: "parseDocument", Reads: true,
+				Summary: "Convert a document to keys, without storing them",
+				Body: &coord.Body{
+					Type: apiclient.DocumentRequest{}, Example: `{"text": "…", "format": "yaml"}`, Lenient: true,
+					BytesMax: 2 * documentBytesMax, TooLarge: errDocumentTooLarge, // JSON has escapes
+				},
+				Statuses: map[int]string{200: "The keys in the JSON format of kvorum export, which folders.md describes."},
+			},
+			handler: handle(a.document), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/syntax", Name: "checkSyntax", Reads: true, Summary: "Check the syntax of a value",
+				Body: body(apiclient.SyntaxRequest{}),
+			},
+			handler: handle(a.syntax), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/plan", Name: "plan", Reads: true,
+				Summary: "Compute the guarded transactions of a change, without executing them",
+				Body:    body(apiclient.PlanRequest{}),
+			},
+			handler: handle(a.plan), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/export", Name: "export", Reads: true, Summary: "Get a page of a folder as a document",
+				Body: body(apiclient.ExportRequest{}),
+			},
+			handler: handle(a.export), right: anyUser,
+		},
+	}
+}
+
+func (a *API) statusRoutes() []route {
+	return []route{
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/cluster", Name: "getCluster", Diagnostic: true,
+				Summary: "Read the members, the health and the findings",
+			},
+			handler: handle(a.cluster), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/samples", Name: "getSamples",
+				Summary:    "Read the traffic and latencies of the last minutes",
+				Parameters: []coord.Parameter{coord.Time("since", "The end field of the previous response.")},
+			},
+			handler: handle(a.getSamples), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/events", Name: "getEvents", Summary: "List the last events of the cluster",
+			},
+			handler: handle(a.events), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/member", Name: "getMember", Diagnostic: true,
+				Summary: "Read the settings and last log lines of the member",
+			},
+			handler: handle(a.getMember), right: operator,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/slow", Name: "getSlow", Summary: "List the slowest writes of the last hour",
+			},
+			handler: handle(a.slow), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/top", Name: "getTop", Summary: "Read the usage of all members by client and by prefix",
+				Parameters: []coord.Parameter{
+					coord.Integer("seconds", "The period that the rates cover, from 1 to 60; default 5."),
+					coord.Integer("limit", "The number of clients and of prefixes, from 1 to 250; default 100. "+
+						"Those with the largest share of any column are returned."),
+				},
+				Statuses: map[int]string{200: "The usage, the busiest first. A row without a name is the sum of all others."},
+			},
+			handler: handle(a.top), right: operator,
+		},
+	}
+}
+
+func (a *API) quotaRoutes() []route {
+	prefix, user := coord.Text("prefix", "The prefix.").Required(), coord.Text("user", "The user.").Required()
+	limit := func(name string) coord.Parameter { return coord.Integer(name, "The limit; 0 removes it.") }
+	return []route{
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/quotas", Name: "listQuotas",
+				Summary: "List quotas with their usage, and suspended users",
+			},
+			handler: handle(a.listQuotas), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "PUT /api/v1/quotas/prefix", Name: "setPrefixQuota", Summary: "Set the quota of a prefix",
+				Parameters: []coord.Parameter{prefix, limit("bytes"), limit("keys")},
+			},
+			handler: handle(a.setPrefixQuota), right: root, subject: aboutPrefix,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "DELETE /api/v1/quotas/prefix", Name: "deletePrefixQuota", Summary: "Delete the quota of a prefix",
+				Parameters: []coord.Parameter{prefix},
+			},
+			handler: handle(a.deletePrefixQuota), right: root, subject: aboutPrefix,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "PUT /api/v1/quotas/user", Name: "setUserQuota", Summary: "Set the quota of a user",
+				Parameters: []coord.Parameter{user, limit("leases"), limit("watchers")},
+			},
+			handler: handle(a.setUserQuota), right: root, subject: aboutUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "DELETE /api/v1/quotas/user", Name: "deleteUserQuota", Summary: "Delete the quota of a user",
+				Parameters: []coord.Parameter{user},
+			},
+			handler: handle(a.deleteUserQuota), right: root, subject: aboutUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "PUT /api/v1/suspensions", Name: "suspend", Summary: "Suspend a user",
+				Parameters: []coord.Parameter{user},
+			},
+			handler: handle(a.suspend), right: root, subject: aboutUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "DELETE /api/v1/suspensions", Name: "resume", Summary: "Resume a user",
+				Parameters: []coord.Parameter{
+					user, coord.Boolean("old_certificates", "Accept certificates from before a deletion. It needs a value."),
+				},
+			},
+			handler: handle(a.resume), right: root, subject: aboutUser,
+		},
+	}
+}
+
+func (a *API) maintenanceRoutes() []route {
+	return []route{
+		{
+			Route:   coord.Route{Pattern: "GET /api/v1/backups", Name: "listBackups", Summary: "List the backups"},
+			handler: handle(a.listBackups), right: backups,
+		},
+		{
+			Route:   coord.Route{Pattern: "POST /api/v1/backups", Name: "startBackup", Summary: "Make a backup"},
+			handler: handle(a.startBackup), right: backups,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/backups/{id}/verify", Name: "verifyBackup", Reads: true, Summary: "Verify a backup",
+				Parameters: []coord.Parameter{coord.Text("id", "ID of the backup.")},
+			},
+			handler: handle(a.verifyBackup), right: backups,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/revocations", Name: "listRevocations",
+				Summary: "List revoked client certificates; the list is null if If-None-Match has its ETag",
+				Headers: []coord.Parameter{coord.Text("ETag", "Identifies the list.")},
+			},
+			handler: handle(a.listRevocations), public: true,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/revocations", Name: "revokeCertificate",
+				Summary: "Revoke a client certificate by its hexadecimal serial number",
+				Body:    &coord.Body{Type: certificate.Revocation{}, BytesMax: smallBodyBytesMax, Example: `{"serial": "…"}`},
+			},
+			handler: handle(a.revoke), right: root,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "DELETE /api/v1/revocations/{serial}", Name: "undoRevocation",
+				Summary:    "Accept a revoked certificate again",
+				Parameters: []coord.Parameter{coord.Text("serial", "Hexadecimal serial number.")},
+			},
+			handler: handle(a.undoRevocation), right: root,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/token-keys/retire", Name: "retireTokenKeys", Summary: "Sign new tokens with new keys",
+			},
+			handler: handle(a.retireTokenKeys), right: root,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/token-keys/drop", Name: "dropTokenKeys", Summary: "Reject the tokens of retired keys",
+			},
+			handler: handle(a.dropTokenKeys), right: root,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/scrub", Name: "getScrub", Summary: "Get the state of the last scrub on each member",
+			},
+			handler: handle(a.getScrub), right: root,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/scrub", Name: "startScrub",
+				Summary: "Start to remove deleted and compacted values from the files of all members",
+			},
+			handler: handle(a.startScrub), right: root,
+		},
+	}
+}
+
+// sessionRoutes change only the client's cookie. The audit log records a login as a call of Authenticate.
+func (a *API) sessionRoutes() []route {
+	return []route{
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/session", Name: "getSession", Diagnostic: true, Summary: "Read the user of the request",
+			},
+			handler: handle(a.getSession), public: true,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/session", Name: "login", Reads: true, Summary: "Log in, and receive a cookie",
+				Body: &coord.Body{
+					Type: apiclient.Login{}, BytesMax: smallBodyBytesMax, Example: `{"name": "…", "password": "…"}`,
+					Lenient: true,
+				},
+			},
+			handler: handle(a.login), public: true,
+		},
+		{
+			Route:   coord.Route{Pattern: "DELETE /api/v1/session", Name: "logout", Reads: true, Summary: "End the session"},
+			handler: handle(a.logout), public: true,
+		},
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
@@ -59,8 +60,8 @@ type distribution struct {
 
 func (a *API) readTotals(now time.Time) reading {
 	f := a.backend.BriefFacts()
-	r := reading{at: now, bytes: f.Total, writes: f.Writes, reads: a.gate.Ranges(), events: f.Events, syncs: *f.Syncs}
-	r.requests.count, _, r.requests.buckets = a.gate.WriteSeconds().Read()
+	r := reading{at: now, bytes: f.Total, writes: f.Writes, reads: a.gate.Reads.Ranges(), events: f.Events, syncs: *f.Syncs}
+	r.requests.count, _, r.requests.buckets = a.gate.Writes.WriteSeconds().Read()
 	return r
 }
 
@@ -175,8 +176,8 @@ func (s *samples) growth() *int64 {
 	return &perDay
 }
 
-func (a *API) getSamples(r *request) (any, error) {
-	since, err := r.query.time("since")
+func (a *API) getSamples(r *request) (*apiclient.Samples, error) {
+	since, err := r.Time("since")
 	if err != nil {
 		return nil, err
 	}
@@ -184,23 +185,19 @@ func (a *API) getSamples(r *request) (any, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	from := max(s.mu.end-int64(s.mu.count)+1, since.Unix()+1)
-	response := struct {
-		End    moment   `json:"end"`
-		Writes []number `json:"writes"`
-		Reads  []number `json:"reads"`
-		P50    []number `json:"write_p50_ms"`
-		P99    []number `json:"write_p99_ms"`
-		Sync   []number `json:"sync_ms"`
-		Events []number `json:"events"`
-	}{End: moment{Time: time.Unix(s.mu.end, 0)}, Writes: []number{}, Reads: []number{}, P50: []number{}, P99: []number{}, Sync: []number{}, Events: []number{}}
+	none := []health.Number{} // it has no capacity, so the lists share nothing
+	response := &apiclient.Samples{
+		End:    health.Time{Time: time.Unix(s.mu.end, 0)},
+		Writes: none, Reads: none, P50: none, P99: none, Sync: none, Events: none,
+	}
 	for i := from; i <= s.mu.end; i++ {
 		one := &s.mu.ring[i%samplesMax]
-		response.Writes = append(response.Writes, number(one.writes))
-		response.Reads = append(response.Reads, number(one.reads))
-		response.P50 = append(response.P50, number(one.p50))
-		response.P99 = append(response.P99, number(one.p99))
-		response.Sync = append(response.Sync, number(one.sync))
-		response.Events = append(response.Events, number(one.events))
+		response.Writes = append(response.Writes, health.Number(one.writes))
+		response.Reads = append(response.Reads, health.Number(one.reads))
+		response.P50 = append(response.P50, health.Number(one.p50))
+		response.P99 = append(response.P99, health.Number(one.p99))
+		response.Sync = append(response.Sync, health.Number(one.sync))
+		response.Events = append(response.Events, health.Number(one.events))
 	}
 	return response, nil
 }

@@ -5,28 +5,22 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/backend"
-	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
 var errNoScrubber = status.Error(codes.Unimplemented, "kvorum: this server cannot scrub")
 
 // startScrub returns what the scrub does not cover, as of a state that all members have before they begin.
-func (a *API) startScrub(r *request) (any, error) {
+func (a *API) startScrub(r *request) (*apiclient.StartedScrub, error) {
 	scrubber, ok := a.backend.(backend.Scrubber)
 	if !ok {
 		return nil, errNoScrubber
 	}
-	view, err := a.gate.View(r.ctx, true)
+	view, err := a.gate.Reads.View(r.ctx, true)
 	if err != nil {
 		return nil, err
 	}
-	response := struct {
-		Revision  state.Revision  `json:"revision"`
-		Compacted state.Revision  `json:"compacted"`
-		Follows   string          `json:"follows,omitempty"`
-		Backups   string          `json:"backups,omitempty"`
-		Members   []backend.Scrub `json:"members"`
-	}{Revision: view.Revision, Compacted: max(view.Compacted, 0)}
+	response := &apiclient.StartedScrub{Revision: int64(view.Revision), Compacted: int64(max(view.Compacted, 0))}
 	if view.ReadOnly() != nil {
 		response.Follows = view.Follow().Source
 	}
@@ -39,12 +33,10 @@ func (a *API) startScrub(r *request) (any, error) {
 	return response, nil
 }
 
-func (a *API) getScrub(r *request) (any, error) {
+func (a *API) getScrub(r *request) (*apiclient.Scrubs, error) {
 	scrubber, ok := a.backend.(backend.Scrubber)
 	if !ok {
 		return nil, errNoScrubber
 	}
-	return struct {
-		Members []backend.Scrub `json:"members"`
-	}{scrubber.Scrubs(r.ctx)}, nil
+	return &apiclient.Scrubs{Members: scrubber.Scrubs(r.ctx)}, nil
 }

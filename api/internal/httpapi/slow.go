@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/latency"
 	"github.com/kvorum/kvorum/state"
 )
@@ -16,31 +18,21 @@ import (
 // Versions that do not know the call return an error.
 const callSlow = "slow"
 
-// slowWrite is the slowest write of ten seconds on a member.
-type slowWrite struct {
-	Time    moment            `json:"time"`
-	Member  string            `json:"member"`
-	Request string            `json:"request"`
-	User    string            `json:"user,omitempty"`
-	Took    number            `json:"took_ms"`
-	Reason  string            `json:"reason"`
-	Stages  map[string]number `json:"stages_ms"`
-	During  []string          `json:"during"`
-}
-
 func (a *API) handleSlow(context.Context, []byte) ([]byte, error) {
 	return json.Marshal(a.slowWrites())
 }
 
-func (a *API) slowWrites() []slowWrite {
-	all := []slowWrite{}
+func (a *API) slowWrites() []apiclient.SlowWrite {
+	all := []apiclient.SlowWrite{}
 	if a.options.Latency == nil {
 		return all
 	}
 	own := a.memberName(a.backend.Status().Member)
 	for _, w := range a.options.Latency.Slowest() {
-		s := slowWrite{Time: moment{Time: w.Time}, Member: own, Request: w.Request, Took: inMilliseconds(w.Took), Reason: w.Reason(), Stages: map[string]number{}, During: append([]string{}, w.During...)}
-		s.User = w.User
+		s := apiclient.SlowWrite{
+			Time: health.Time{Time: w.Time}, Member: own, Request: w.Request, User: w.User, Took: inMilliseconds(w.Took),
+			Reason: w.Reason(), Stages: map[string]health.Number{}, During: append([]string{}, w.During...),
+		}
 		for stage, took := range w.Stages {
 			s.Stages[latency.Stage(stage).String()] = inMilliseconds(took)
 		}
@@ -49,7 +41,7 @@ func (a *API) slowWrites() []slowWrite {
 	return all
 }
 
-func inMilliseconds(d time.Duration) number { return number(d.Seconds() * 1000) }
+func inMilliseconds(d time.Duration) health.Number { return health.Number(d.Seconds() * 1000) }
 
 func (a *API) memberName(id state.MemberID) string {
 	if m, ok := a.backend.View().Member(id); ok && m.Name != "" {
@@ -59,24 +51,21 @@ func (a *API) memberName(id state.MemberID) string {
 }
 
 // slow returns the slowest writes of all members, and which members have not answered. Only operators see the users.
-func (a *API) slow(r *request) (any, error) {
-	response := struct {
-		Writes  []slowWrite `json:"writes"`
-		Missing []string    `json:"missing"`
-	}{a.slowWrites(), []string{}}
+func (a *API) slow(r *request) (*apiclient.SlowWrites, error) {
+	response := &apiclient.SlowWrites{Writes: a.slowWrites(), Missing: []string{}}
 	for id, other := range a.callOthers(r.ctx, callSlow, nil, func(state.Member) bool { return true }) {
-		var theirs []slowWrite
+		var theirs []apiclient.SlowWrite
 		if other.err != nil || json.Unmarshal(other.body, &theirs) != nil {
 			response.Missing = append(response.Missing, a.memberName(id))
 		}
 		response.Writes = append(response.Writes, theirs...)
 	}
-	if a.gate.AllowNow(r.ctx, state.Access.Hash) != nil {
+	if a.gate.Auth.AllowNow(r.ctx, state.Access.Hash) != nil {
 		for i := range response.Writes {
 			response.Writes[i].User = ""
 		}
 	}
-	slices.SortFunc(response.Writes, func(a, b slowWrite) int { return b.Time.Compare(a.Time.Time) })
+	slices.SortFunc(response.Writes, func(a, b apiclient.SlowWrite) int { return b.Time.Compare(a.Time.Time) })
 	slices.Sort(response.Missing)
 	return response, nil
 }

@@ -1,45 +1,29 @@
 package httpapi
 
 import (
-	"encoding/json"
-	"errors"
-	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/plan"
 	"github.com/kvorum/kvorum/state"
 )
 
 const (
-	bodyBytesMax   = 8 << 20  // of a request for a plan or an export
-	sourceBytesMax = 32 << 20 // of the keys that one such request loads
-	sourceKeyBytes = 128      // counted for each key, besides its name and value
+	bodyBytesMax      = 8 << 20  // of a request for a plan or an export
+	smallBodyBytesMax = 4 << 10  // of a login or a revocation
+	sourceBytesMax    = 32 << 20 // of the keys that one such request loads
+	sourceKeyBytes    = 128      // counted for each key, besides its name and value
 )
 
-var errTooManyKeys = invalid("the keys and values exceed %d MiB: use the kvorum command", sourceBytesMax>>20)
+var (
+	errBodyTooLarge = invalid("the request is larger than %d MiB: use the kvorum command", bodyBytesMax>>20)
+	errTooManyKeys  = invalid("the keys and values exceed %d MiB: use the kvorum command", sourceBytesMax>>20)
+)
 
-// readBody decodes a JSON body. It rejects unknown fields, so that a misspelled one does not act like a missing one.
-func readBody(r *request, into any) error {
-	d := json.NewDecoder(http.MaxBytesReader(nil, r.Body, bodyBytesMax))
-	d.DisallowUnknownFields()
-	if err := d.Decode(into); errors.As(err, new(*http.MaxBytesError)) {
-		return invalid("the request is larger than %d MiB: use the kvorum command", bodyBytesMax>>20)
-	} else if err != nil {
-		return invalid("the body is not valid: %.200s", err)
-	}
-	return nil
-}
-
-// selection is all keys with a prefix or, if Keys is not null, only those.
-type selection struct {
-	Prefix []byte   `json:"prefix"`
-	Keys   [][]byte `json:"keys"`
-}
-
-// names returns the selected keys in order, each once.
-func (s selection) names() []string {
+// namesOf returns the selected keys in order, each once.
+func namesOf(s apiclient.Selection) []string {
 	names := make([]string, len(s.Keys))
 	for i, key := range s.Keys {
 		names[i] = string(key)
@@ -56,14 +40,14 @@ type source struct {
 
 // readSource calls f with a source at a revision; 0 is the newest. The read is linearizable. It holds the turn for
 // large responses, which bounds the memory of concurrent requests.
-func (a *API) readSource(r *request, revision int64, f func(*source) (any, error)) (any, error) {
-	if _, err := a.gate.View(r.ctx, true); err != nil {
+func readSource[T any](a *API, r *request, revision int64, f func(*source) (*T, error)) (*T, error) {
+	if _, err := a.gate.Reads.View(r.ctx, true); err != nil {
 		return nil, err
 	}
-	if err := r.startText(largeText + 1); err != nil {
+	if err := r.takeTextTurn(); err != nil {
 		return nil, err
 	}
-	return a.read(r, func(r *reader) (_ any, err error) {
+	return read(a, r, func(r *reader) (_ *T, err error) {
 		if r.keys, err = r.view.Keys(revision); err != nil {
 			return nil, err
 		}
@@ -154,11 +138,11 @@ func (s *source) named(keys state.Keys, names []string) plan.Keys {
 }
 
 // selected yields the keys of a selection with their values.
-func (s *source) selected(keys state.Keys, chosen selection) plan.Keys {
+func (s *source) selected(keys state.Keys, chosen apiclient.Selection) plan.Keys {
 	if chosen.Keys == nil {
 		return s.walk(keys, string(chosen.Prefix), "", func(string) bool { return true })
 	}
-	names := chosen.names()
+	names := namesOf(chosen)
 	if slices.ContainsFunc(names, func(name string) bool { return !strings.HasPrefix(name, string(chosen.Prefix)) }) {
 		return func(yield func(plan.Key, error) bool) { yield(plan.Key{}, invalid("all keys must begin with prefix")) }
 	}
@@ -166,7 +150,7 @@ func (s *source) selected(keys state.Keys, chosen selection) plan.Keys {
 }
 
 // changed yields the keys of a selection whose versions differ between two revisions.
-func (s *source) changed(from, to state.Keys, chosen selection) plan.Differences {
+func (s *source) changed(from, to state.Keys, chosen apiclient.Selection) plan.Differences {
 	return func(yield func(plan.Difference, error) bool) {
 		compare := func(name string) bool {
 			if from.Get([]byte(name)).Mod == to.Get([]byte(name)).Mod {
@@ -184,7 +168,7 @@ func (s *source) changed(from, to state.Keys, chosen selection) plan.Differences
 				return d.From.Revision == d.To.Revision || compare(d.Key)
 			})
 		} else {
-			for _, name := range chosen.names() {
+			for _, name := range namesOf(chosen) {
 				if err = s.mayRead(name); err != nil {
 					break
 				} else if !compare(name) {

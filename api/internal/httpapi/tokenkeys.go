@@ -6,6 +6,7 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/state"
 )
@@ -15,7 +16,7 @@ var errJWT = status.Error(codes.FailedPrecondition,
 		"then remove the former public key, and restart all members after each step")
 
 // retireTokenKeys makes all members sign with new keys.
-func (a *API) retireTokenKeys(r *request) (any, error) {
+func (a *API) retireTokenKeys(r *request) (*apiclient.TokenKeys, error) {
 	return a.changeTokenKeys(r, func(view *state.View) (*commandpb.AuthRequest, int) {
 		retire := &commandpb.AuthChange{Op: commandpb.AuthChange_RETIRE_TOKEN_KEYS}
 		return &commandpb.AuthRequest{Changes: []*commandpb.AuthChange{retire}}, len(view.Users().TokenKeys())
@@ -23,15 +24,15 @@ func (a *API) retireTokenKeys(r *request) (any, error) {
 }
 
 // dropTokenKeys makes the tokens of retired keys invalid.
-func (a *API) dropTokenKeys(r *request) (any, error) {
+func (a *API) dropTokenKeys(r *request) (*apiclient.TokenKeys, error) {
 	return a.changeTokenKeys(r, func(view *state.View) (*commandpb.AuthRequest, int) {
 		q := view.DropTokenKeys(func(k state.TokenKey) bool { return k.Retired })
 		return q, len(q.GetChanges())
 	})
 }
 
-func (a *API) changeTokenKeys(r *request, change func(*state.View) (q *commandpb.AuthRequest, keys int)) (any, error) {
-	view, err := a.gate.View(r.ctx, true)
+func (a *API) changeTokenKeys(r *request, change func(*state.View) (q *commandpb.AuthRequest, keys int)) (*apiclient.TokenKeys, error) {
+	view, err := a.gate.Reads.View(r.ctx, true)
 	switch {
 	case err != nil:
 		return nil, err
@@ -42,9 +43,7 @@ func (a *API) changeTokenKeys(r *request, change func(*state.View) (q *commandpb
 	}
 	q, keys := change(view)
 	if q != nil { // by the cluster, because one that follows another has its own keys but rejects writes of users
-		_, err = a.gate.Propose(gate.WithPrincipal(r.ctx, state.Cluster), state.Auth, q)
+		_, err = a.gate.Writes.Propose(gate.WithPrincipal(r.ctx, state.Cluster), state.Auth, q)
 	}
-	return struct {
-		Keys int `json:"keys"`
-	}{keys}, err
+	return &apiclient.TokenKeys{Keys: keys}, err
 }

@@ -14,74 +14,28 @@ import (
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/api/internal/usage"
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/state"
 )
 
 // callUsage is a call to any member. Request: a number of seconds as text. Response: a usage.Report as JSON.
 const callUsage = "usage"
 
-// topRates are the columns that clients and prefixes share.
-type topRates struct {
-	Calls    float64 `json:"calls_per_second"`
-	Received float64 `json:"received_bytes_per_second"`
-	Sent     float64 `json:"sent_bytes_per_second"`
-	Written  float64 `json:"written_bytes_per_second"`
-	Active   float64 `json:"active"`
-	Watchers int64   `json:"watchers"`
-	Leases   int64   `json:"leases"`
-}
-
-type clientName struct {
-	User    string `json:"user,omitempty"`
-	Address string `json:"address,omitempty"`
-}
-
-type topClient struct {
-	clientName
-	topRates
-	Waiting     float64 `json:"waiting"`
-	LeasesMax   int64   `json:"leases_max"`
-	WatchersMax int64   `json:"watchers_max"`
-	Suspended   bool    `json:"suspended"`
-}
-
-type topPrefix struct {
-	Prefix       *string `json:"prefix,omitempty"`
-	PrefixBase64 []byte  `json:"prefix_base64,omitempty"`
-	topRates
-	Keys         int64      `json:"keys"`
-	Bytes        int64      `json:"bytes"`
-	HistoryBytes int64      `json:"history_bytes"`
-	KeysMax      int64      `json:"keys_max"`
-	BytesMax     int64      `json:"bytes_max"`
-	Sender       clientName `json:"sender,omitzero"`
-}
-
-type topReport struct {
-	Seconds  int         `json:"seconds"`
-	Members  int         `json:"members"` // whose traffic is included
-	Notes    []string    `json:"notes"`   // what is missing, and why
-	Bytes    int64       `json:"bytes"`
-	BytesMax int64       `json:"bytes_max"`
-	Clients  []topClient `json:"clients"`
-	Prefixes []topPrefix `json:"prefixes"`
-}
-
 func (a *API) handleUsage(_ context.Context, request []byte) ([]byte, error) {
 	seconds, err := strconv.Atoi(string(request))
 	if err != nil || seconds < 1 || seconds > usage.SecondsMax {
 		return nil, fault.Malformed
 	}
-	return json.Marshal(a.gate.Usage(seconds))
+	return json.Marshal(a.gate.Clients.Usage(seconds))
 }
 
 // top returns the usage of the cluster by client and by prefix. It needs no quorum, and waits at most askTimeout.
-func (a *API) top(r *request) (any, error) {
-	seconds, err := r.query.number("seconds", 5, 1, usage.SecondsMax)
+func (a *API) top(r *request) (*apiclient.Top, error) {
+	seconds, err := r.number("seconds", 5, 1, usage.SecondsMax)
 	if err != nil {
 		return nil, err
 	}
-	limit, err := r.query.number("limit", 100, 1, usage.RowsMax)
+	limit, err := r.number("limit", 100, 1, usage.RowsMax)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +44,7 @@ func (a *API) top(r *request) (any, error) {
 	stored := make(chan *usage.Report, 1)
 	go func() { stored <- a.census.result(ctx) }()
 
-	top := &topReport{Seconds: seconds, Notes: []string{}, BytesMax: max(0, a.gate.Limits().QuotaBytes)}
+	top := &apiclient.Top{Seconds: seconds, Notes: []string{}, BytesMax: max(0, a.gate.Limits().QuotaBytes)}
 	top.Bytes, _ = a.backend.Size()
 	view, sum := a.backend.View(), a.sumMembers(ctx, top)
 	for user, n := range view.LeasesByUser() {
@@ -101,13 +55,13 @@ func (a *API) top(r *request) (any, error) {
 	} else {
 		top.Notes = append(top.Notes, "The sizes of the prefixes are still being counted.")
 	}
-	top.setRows(view, sum.Trim(limit))
+	setRows(top, view, sum.Trim(limit))
 	return top, nil
 }
 
 // sumMembers returns the traffic of all members, and notes in top which are missing.
-func (a *API) sumMembers(ctx context.Context, top *topReport) usage.Report {
-	sum := a.gate.Usage(top.Seconds)
+func (a *API) sumMembers(ctx context.Context, top *apiclient.Top) usage.Report {
+	sum := a.gate.Clients.Usage(top.Seconds)
 	top.Members = 1
 	missing := func(id state.MemberID, reason string) {
 		top.Notes = append(top.Notes, "The traffic of "+a.memberName(id)+" is missing: "+reason+".")
@@ -139,11 +93,11 @@ func (a *API) sumMembers(ctx context.Context, top *topReport) usage.Report {
 	return sum
 }
 
-func (top *topReport) setRows(view *state.View, sum usage.Report) {
-	top.Clients, top.Prefixes = []topClient{}, []topPrefix{}
+func setRows(top *apiclient.Top, view *state.View, sum usage.Report) {
+	top.Clients, top.Prefixes = []apiclient.TopClient{}, []apiclient.TopPrefix{}
 	for _, name := range busiestFirst(sum.Clients) {
 		v := sum.Clients[name].Values
-		c := topClient{clientName: nameOfClient(name), topRates: ratesOf(v), Waiting: roundRate(v[usage.Waited])}
+		c := apiclient.TopClient{ClientName: nameOfClient(name), TopRates: ratesOf(v), Waiting: roundRate(v[usage.Waited])}
 		q := view.UserQuota(c.User)
 		c.LeasesMax, c.WatchersMax, c.Suspended = q.Leases, q.Watchers, view.Users().Suspended(c.User)
 		top.Clients = append(top.Clients, c)
@@ -151,8 +105,8 @@ func (top *topReport) setRows(view *state.View, sum usage.Report) {
 	for _, prefix := range busiestFirst(sum.Prefixes) {
 		row, q := sum.Prefixes[prefix], view.Quota(prefix)
 		v := row.Values
-		p := topPrefix{
-			topRates: ratesOf(v), Sender: nameOfClient(row.Sender), KeysMax: q.Keys, BytesMax: q.Bytes,
+		p := apiclient.TopPrefix{
+			TopRates: ratesOf(v), Sender: nameOfClient(row.Sender), KeysMax: q.Keys, BytesMax: q.Bytes,
 			Keys: int64(v[usage.Keys]), Bytes: int64(v[usage.Bytes]), HistoryBytes: int64(v[usage.HistoryBytes]),
 		}
 		p.Prefix, p.PrefixBase64 = text(prefix)
@@ -172,13 +126,13 @@ func busiestFirst(rows usage.Rows) []string {
 	})
 }
 
-func nameOfClient(name string) (c clientName) {
+func nameOfClient(name string) (c apiclient.ClientName) {
 	c.User, c.Address = gate.SplitName(name)
 	return c
 }
 
-func ratesOf(v usage.Values) topRates {
-	return topRates{
+func ratesOf(v usage.Values) apiclient.TopRates {
+	return apiclient.TopRates{
 		Calls: roundRate(v[usage.Calls]), Active: roundRate(v[usage.Active]),
 		Received: roundRate(v[usage.Received]), Sent: roundRate(v[usage.Sent]), Written: roundRate(v[usage.Written]),
 		Watchers: int64(v[usage.Watchers]), Leases: int64(v[usage.Leases]),

@@ -112,7 +112,7 @@ func cleaned(p string) string {
 
 // ServeHTTP serves a request with a clean path.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if err := h.gate.Admission.AwaitRecovery(r.Context(), ""); err != nil {
+	if err := h.gate.Admission.AwaitRecovery(r.Context(), false); err != nil {
 		w.Header().Set("Retry-After", "1")
 		writeMessage(w, http.StatusServiceUnavailable, err.Error())
 		return

@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
@@ -26,7 +25,6 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
-	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/kv"
 	"github.com/kvorum/kvorum/internal/client/queue"
 	"github.com/kvorum/kvorum/internal/client/tenure"
@@ -176,14 +174,10 @@ func (w *worker) take(ctx context.Context) (*job, error) {
 	if w.drain {
 		wait = 0
 	}
-	sent := time.Now()
 	r, err := w.session.API.Do(ctx, apiclient.Request{
 		Method: http.MethodPost, Path: "queues/" + w.queue + "/take", Timeout: wait + w.session.Timeout,
 		Query: url.Values{"ttl": {itoa(w.ttl)}, "wait": {wait.String()}, "worker": {w.name}},
 	})
-	if coord.Is(err, rpctypes.ErrInvalidAuthToken) && !w.drain && time.Since(sent) > time.Second {
-		return nil, nil // the token was accepted, and has expired during the wait
-	}
 	if err != nil || r.Status == http.StatusNoContent {
 		return nil, err
 	}
@@ -191,7 +185,7 @@ func (w *worker) take(ctx context.Context) (*job, error) {
 	return &job{
 		id: r.Header.Get(queue.HeaderJob), attempt: r.Header.Get(queue.HeaderAttempt),
 		receipt: r.Header.Get(queue.HeaderReceipt), body: r.Body,
-		claimed: sent.Add(time.Duration(waited) * time.Millisecond),
+		claimed: r.Sent.Add(time.Duration(waited) * time.Millisecond),
 	}, nil
 }
 

@@ -79,7 +79,7 @@ func (r Revoked) CheckClient(cert *x509.Certificate) error {
 
 // RevocationList is the response to GET /api/v1/revocations.
 type RevocationList struct {
-	Revocations []Revocation `json:"revocations"`
+	Revocations []Revocation `json:"revocations" nullable:"true"`
 }
 
 // Revoked returns the names in the list.

@@ -1,4 +1,6 @@
-// Package apiclient is the client of the HTTP API below /api/v1. It logs in, and fails over between endpoints.
+// Package apiclient is the client of the HTTP API below /api/v1, and declares the JSON types that the server encodes.
+// The client logs in, and fails over between endpoints. The types of locks, queues and services are in their packages,
+// and that of the cluster's status is in package health. The tag "doc" describes a field in the OpenAPI description.
 //
 //	A1: a request that may have been executed is sent to another endpoint only if it is safe to repeat.
 package apiclient
@@ -12,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -23,6 +26,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/internal/client/coord"
 )
 
 // Endpoint is the address of a member or proxy.
@@ -92,6 +97,7 @@ type Response struct {
 	Status int
 	Header http.Header
 	Body   []byte
+	Sent   time.Time // when the attempt began that has this response
 }
 
 // Error is a response with a status of 400 or more. It wraps the matching error of rpctypes, if there is one.
@@ -100,6 +106,7 @@ type Error struct {
 	Path    string
 	Message string // empty if the response does not come from the API
 	Code    codes.Code
+	Grants  []string // the commands that grant the missing permissions, if the server names them
 }
 
 func (e *Error) Error() string {
@@ -125,8 +132,14 @@ func Call[T any](ctx context.Context, c *Client, q Request) (result T, err error
 	return result, err
 }
 
+// expiryDelay is the time after which a rejection for the token shows that the server had accepted it at first.
+const expiryDelay = time.Second
+
 // Do sends a request as the client's user, and logs in again if the token has expired. A status of 400 or more is
 // returned as an *Error.
+//
+// A token can also expire during a long poll, even a new one. The poll then continues for the rest of its parameter
+// "wait".
 func (c *Client) Do(ctx context.Context, q Request) (Response, error) {
 	header := http.Header{}
 	if q.Header != nil {
@@ -145,7 +158,14 @@ func (c *Client) Do(ctx context.Context, q Request) (Response, error) {
 		if err != nil {
 			return r, err
 		}
-		if r.Status != http.StatusUnauthorized || again || c.options.User == "" {
+		if r.Status != http.StatusUnauthorized || c.options.User == "" {
+			return r, rejection(q, r)
+		}
+		wait, _ := coord.ParseDuration(q.Query.Get("wait"))
+		if waited := time.Since(r.Sent); wait > 0 && waited > expiryDelay {
+			q.Query = maps.Clone(q.Query)
+			q.Query.Set("wait", max(0, wait-waited).String())
+		} else if again {
 			return r, rejection(q, r)
 		}
 	}
@@ -155,12 +175,9 @@ func rejection(q Request, r Response) error {
 	if r.Status < http.StatusBadRequest {
 		return nil
 	}
-	var body struct {
-		Error string
-		Code  codes.Code
-	}
+	var body coord.ErrorBody
 	_ = json.Unmarshal(r.Body, &body) // anything else is not from the API
-	return &Error{Response: r, Path: q.path(), Message: body.Error, Code: body.Code}
+	return &Error{Response: r, Path: q.path(), Message: body.Error, Code: codes.Code(body.Code), Grants: body.Grants}
 }
 
 // Token logs in if necessary, and returns the token for requests by other clients. It is empty if none is needed.
@@ -179,7 +196,7 @@ func (c *Client) token(ctx context.Context, timeout time.Duration, renew bool) (
 	if c.mu.loggedIn && !renew {
 		return c.mu.token, nil
 	}
-	body, _ := json.Marshal(map[string]string{"name": c.options.User, "password": c.options.Password})
+	body, _ := json.Marshal(Login{Name: c.options.User, Password: c.options.Password})
 	q := Request{Method: http.MethodPost, Path: "session", Body: body, Idempotent: true, Timeout: timeout}
 	r, err := c.send(ctx, q, true)
 	if err == nil {
@@ -230,7 +247,7 @@ func (q Request) path() string {
 	if strings.HasPrefix(q.Path, "/") {
 		return q.Path
 	}
-	return "/api/v1/" + q.Path
+	return coord.Prefix + q.Path
 }
 
 func (c *Client) sendTo(ctx context.Context, i int, q Request) (Response, error) {
@@ -254,13 +271,14 @@ func (c *Client) sendTo(ctx context.Context, i int, q Request) (Response, error)
 	if q.Header != nil {
 		request.Header = q.Header
 	}
+	sent := time.Now()
 	response, err := (&http.Client{Transport: c.transports[i]}).Do(request)
 	if err != nil {
 		return Response{}, err
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
-	return Response{Status: response.StatusCode, Header: response.Header, Body: body}, err
+	return Response{Status: response.StatusCode, Header: response.Header, Body: body, Sent: sent}, err
 }
 
 // InvalidError is returned for an endpoint or path that does not form a URL.

@@ -5,8 +5,12 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"sync/atomic"
 	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 func serve(t *testing.T, h http.HandlerFunc) Endpoint {
@@ -52,5 +56,31 @@ func TestClient_LogsInAgain(t *testing.T) {
 		if _, err := c.Do(t.Context(), Request{Path: "ls"}); err != nil || logins.Load() != 2 {
 			t.Errorf("%v after %d logins", err, logins.Load())
 		}
+	}
+}
+
+func TestClient_ContinuesALongPollWhoseTokenExpires(t *testing.T) {
+	testenv.Full(t)
+	waits := make(chan time.Duration, 10)
+	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/api/v1/session" {
+			return
+		}
+		wait, _ := time.ParseDuration(r.URL.Query().Get("wait"))
+		waits <- wait
+		if len(waits) <= 2 { // also the token of the second login
+			time.Sleep(expiryDelay + time.Millisecond)
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	})
+	c := New(Options{User: "ann", Password: "pw", Endpoints: []Endpoint{server}})
+	defer c.Close()
+	began, query := time.Now(), url.Values{"wait": {"1h"}}
+	r, err := c.Do(t.Context(), Request{Method: http.MethodPost, Path: "queues/q/take", Query: query})
+	if err != nil || r.Sent.Sub(began) < 2*expiryDelay || query.Get("wait") != "1h" {
+		t.Fatalf("%v from an attempt after %v; the query is %v", err, r.Sent.Sub(began), query)
+	}
+	if first, second, third := <-waits, <-waits, <-waits; second >= first || third >= second || third <= 0 {
+		t.Errorf("the attempts wait for %v, %v and %v", first, second, third)
 	}
 }

@@ -4,14 +4,14 @@ package apiclient
 type Quotas struct {
 	Prefixes       []PrefixQuota `json:"prefixes"`
 	Users          []UserQuota   `json:"users"`
-	Auth           bool          `json:"auth"` // without authentication, the quotas of users have no effect
+	Auth           bool          `json:"auth" doc:"Without authentication, the quotas of users have no effect."`
 	AutoCompaction bool          `json:"auto_compaction"`
 }
 
 // PrefixQuota is the usage and the limits of a prefix. A limit of 0 is none.
 type PrefixQuota struct {
 	Prefix       string `json:"prefix"`
-	PrefixBase64 []byte `json:"prefix_base64"`
+	PrefixBase64 []byte `json:"prefix_base64,omitempty" doc:"Replaces a prefix that is not UTF-8."`
 	Keys         uint64 `json:"keys"`
 	Bytes        uint64 `json:"bytes"`
 	HistoryBytes uint64 `json:"history_bytes"`

@@ -85,13 +85,40 @@ func (c *caller) currentToken(ctx context.Context) (string, error) {
 	if token, ok := c.logins.get(c.digest); ok {
 		return token, nil
 	}
-	login := &pb.AuthenticateRequest{Name: c.user, Password: c.password}
-	response, err := pb.NewAuthClient(c.conn).Authenticate(c.outgoing(ctx, ""), login)
+	token, err := c.login(ctx, c.user, c.password)
 	if err != nil && !Is(err, rpctypes.ErrAuthNotEnabled) {
 		return "", err
 	}
-	c.logins.set(c.digest, response.GetToken())
-	return response.GetToken(), nil
+	c.logins.set(c.digest, token)
+	return token, nil
+}
+
+func (c *caller) login(ctx context.Context, user, password string) (token string, err error) {
+	request := &pb.AuthenticateRequest{Name: user, Password: password}
+	response, err := pb.NewAuthClient(c.conn).Authenticate(c.outgoing(ctx, ""), request)
+	return response.GetToken(), err
+}
+
+// Login returns a new token for a user, whatever credentials the request has.
+func (r *Request) Login(ctx context.Context, user, password string) (token string, err error) {
+	anonymous := caller{conn: r.caller.conn, address: r.caller.address}
+	return anonymous.login(ctx, user, password)
+}
+
+// Token returns the caller's token, or "" if it has none. It is for routes that check permissions without Store.
+// If the caller has sent a password, Token logs in, unless accepted returns true for the token of the previous login,
+// which is "" if there was none.
+func (r *Request) Token(accepted func(token string) bool) (string, error) {
+	c := r.caller
+	if c.logins == nil {
+		return c.token, nil
+	}
+	token, _ := c.logins.get(c.digest)
+	if accepted(token) {
+		return token, nil
+	}
+	c.logins.forget(c.digest, token)
+	return c.currentToken(r.Context())
 }
 
 // Invoke retries a call once with a new token if the cached one is rejected. A rejected call was not executed.

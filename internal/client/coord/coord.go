@@ -1,7 +1,8 @@
-// Package coord serves the routes below /api/v1 that coordinate programs, such as service discovery. Its
-// subpackages implement them on etcd's gRPC services alone, so the same code runs in members, proxies and commands.
+// Package coord is the router of the HTTP API below /api/v1: it parses requests, identifies their callers, and writes
+// responses and errors. The modules that coordinate programs, such as service discovery, implement their routes on
+// etcd's gRPC services alone, so the same code runs in members, proxies and commands.
 //
-//	K1: a route calls the store with the identity of its caller, so permissions, limits and the audit log apply.
+//	K1: a module calls the store with the identity of its caller, so permissions, limits and the audit log apply.
 //	K2: a GET changes nothing, because a link on any web page can cause one.
 package coord
 
@@ -39,26 +40,11 @@ type Host struct {
 
 	Namespace string // that a proxy puts before all keys; the permissions of roles include it
 
-	MemoryBytes int64 // of the process, from which limits follow
+	MemoryBytes     int64 // of the process, from which limits follow
+	RequestBytesMax int   // of a request to the store
 
 	Metrics *metric.Registry
 	Logger  *slog.Logger
-}
-
-// AnyParameters is Route.Parameters for a route that reads no parameters, and rejects none.
-const AnyParameters = "*"
-
-// Route is one request that a Module serves.
-type Route struct {
-	Pattern    string // of http.ServeMux, with a method: "PUT /api/v1/services/{name}/{id}"
-	Parameters string // names of all parameters, separated by spaces; "tag..." may be repeated
-
-	// RawBody leaves the body to Serve. Otherwise the body is a form or a JSON object with further parameters.
-	RawBody bool
-
-	// Serve returns a Response, nil for status 204, or any other value for status 200 with that value as JSON.
-	// Errors are an *Error, or those of the Store.
-	Serve func(*Request) (any, error)
 }
 
 // Store is etcd's gRPC services with one identity. The identity belongs to the Store, not to the context of a call.

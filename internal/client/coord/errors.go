@@ -1,10 +1,11 @@
 package coord
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
@@ -13,11 +14,22 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Error is the rejection of a request by a route. Its body is {"error": Message, "code": N}, plus Fields.
+// Error is the rejection of a request by a route.
 type Error struct {
-	Status  int // of HTTP
-	Message string
-	Fields  map[string]any
+	Status   int // of HTTP
+	Message  string
+	Field    string // the parameter that is not valid, if any
+	Exceeded string // the name of the limit that is reached, if any
+	Details  any    // a struct with further fields for the body, or nil; see Route.Details
+}
+
+// ErrorBody is the body of every response with an error.
+type ErrorBody struct {
+	Error    string   `json:"error"`
+	Code     uint32   `json:"code" doc:"gRPC status code."`
+	Field    string   `json:"field,omitempty" doc:"The parameter that is not valid."`
+	Exceeded string   `json:"exceeded,omitempty" doc:"With status 429: the name of a limit of this API."`
+	Grants   []string `json:"grants,omitempty" doc:"With status 403: the commands that grant the missing permissions."`
 }
 
 // Errorf returns an Error with an HTTP status.
@@ -28,19 +40,21 @@ func Errorf(status int, format string, args ...any) *Error {
 // Invalid returns the error for a bad parameter. The text continues the sentence that the name of the field begins:
 // Invalid("ttl", "must be positive").
 func Invalid(field, format string, args ...any) *Error {
-	return Errorf(http.StatusBadRequest, "%s %s", field, fmt.Sprintf(format, args...)).With("field", field)
+	return &Error{Status: http.StatusBadRequest, Message: field + " " + fmt.Sprintf(format, args...), Field: field}
 }
 
-// With adds a field to the body, and returns e.
-func (e *Error) With(name string, value any) *Error {
-	if e.Fields == nil {
-		e.Fields = map[string]any{}
-	}
-	e.Fields[name] = value
-	return e
+// Exceeded returns the error for a request beyond a limit that docs/limits.md names. The text gives the remedy.
+func Exceeded(limit, format string, args ...any) *Error {
+	message := fmt.Sprintf("the limit %s is reached: %s", limit, fmt.Sprintf(format, args...))
+	return &Error{Status: http.StatusTooManyRequests, Message: message, Exceeded: limit}
 }
 
 func (e *Error) Error() string { return e.Message }
+
+// Unauthorized is an error with a gRPC status that has the HTTP status 401, whatever its code is.
+type Unauthorized struct{ Err error }
+
+func (u Unauthorized) Error() string { return u.Err.Error() }
 
 // grpcCodes are the codes in the bodies of errors, by HTTP status.
 var grpcCodes = map[int]codes.Code{
@@ -75,28 +89,49 @@ func Denied(err error) bool {
 	return NeedsLogin(err) || Is(err, rpctypes.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied
 }
 
+// StatusOf returns the code and the text with which an error is reported.
+func StatusOf(err error) *status.Status {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return status.New(cmp.Or(grpcCodes[e.Status], codes.Unknown), "kvorum: "+e.Message)
+	}
+	if u, ok := errors.AsType[Unauthorized](err); ok {
+		return status.Convert(u.Err)
+	}
+	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+		return status.FromContextError(err)
+	}
+	return status.Convert(err)
+}
+
 // WriteError sends the response for an error.
-func WriteError(w http.ResponseWriter, err error) {
-	body, httpStatus := map[string]any{}, 0
-	if e := (*Error)(nil); errors.As(err, &e) {
-		code, known := grpcCodes[e.Status]
-		if !known {
-			code = codes.Unknown
-		}
-		maps.Copy(body, e.Fields)
-		body["error"], body["code"], httpStatus = "kvorum: "+e.Message, uint32(code), e.Status
-	} else {
-		s := status.Convert(err)
-		if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
-			s = status.FromContextError(err)
-		}
-		body["error"], body["code"], httpStatus = s.Message(), uint32(s.Code()), runtime.HTTPStatusFromCode(s.Code())
-		switch {
-		case NeedsLogin(err):
-			httpStatus = http.StatusUnauthorized
-		case Is(err, rpctypes.ErrRequestTooLarge):
-			httpStatus = http.StatusRequestEntityTooLarge
+func WriteError(w http.ResponseWriter, err error) { write(w, errorResponse(err, nil)) }
+
+func errorResponse(err error, grants []string) Response {
+	s := StatusOf(err)
+	body := ErrorBody{Error: s.Message(), Code: uint32(s.Code()), Grants: grants}
+	e, ofRoute := errors.AsType[*Error](err)
+	switch {
+	case ofRoute:
+		body.Field, body.Exceeded = e.Field, e.Exceeded
+		return JSON(e.Status, withDetails(body, e.Details))
+	case NeedsLogin(err) || errors.As(err, new(Unauthorized)):
+		return JSON(http.StatusUnauthorized, body)
+	case Is(err, rpctypes.ErrRequestTooLarge):
+		return JSON(http.StatusRequestEntityTooLarge, body)
+	}
+	return JSON(runtime.HTTPStatusFromCode(s.Code()), body)
+}
+
+// withDetails returns one JSON object with the fields of both arguments.
+func withDetails(body ErrorBody, details any) any {
+	if details == nil {
+		return body
+	}
+	fields := map[string]json.RawMessage{}
+	for _, part := range []any{details, body} {
+		if err := json.Unmarshal(encode(part), &fields); err != nil {
+			panic("coord: the details of an error are an object: " + err.Error())
 		}
 	}
-	write(w, Response{Status: httpStatus, JSON: body})
+	return fields
 }

@@ -2,6 +2,7 @@ package coord
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
@@ -24,32 +25,38 @@ type Request struct {
 	// Caller is equal for requests with the same credentials. It is secret: use it only as a key in memory.
 	Caller string
 
-	// Writer is for headers. A route that streams its response writes to it, and returns Written.
-	Writer http.ResponseWriter
+	Writer http.ResponseWriter // only for headers
+
+	route  *Route
+	caller *caller
 }
-
-// Response is a response other than JSON with status 200.
-type Response struct {
-	Status      int    // default 200
-	JSON        any    // the body, if not nil
-	Body        []byte // otherwise
-	Tail        []byte // follows Body; many responses can share it without a copy
-	ContentType string // of Body; default application/octet-stream
-}
-
-// Written is the result of a route that has written its response itself.
-var Written any = written{}
-
-type written struct{}
 
 // formBytesMax limits a body that holds parameters.
 const formBytesMax = 64 << 10
 
-// ReadBody returns the body, or an error with status 413 if it is larger than limit.
-func (r *Request) ReadBody(limit int64) ([]byte, error) {
-	body, err := io.ReadAll(http.MaxBytesReader(r.Writer, r.Body, limit))
+// parse sets Params.
+func (r *Request) parse(known []Parameter) (err error) {
+	if r.route.Unparsed {
+		return nil
+	}
+	var form []byte
+	if r.route.Body == nil && r.Body != nil && r.Body != http.NoBody {
+		if form, err = r.read(RawBody(formBytesMax)); err != nil {
+			return err
+		}
+	}
+	r.Params, err = parseParams(r.URL.RawQuery, form, known)
+	return err
+}
+
+// ReadBody returns the body, within the limit of Route.Body.
+func (r *Request) ReadBody() ([]byte, error) { return r.read(r.route.Body) }
+
+func (r *Request) read(b *Body) ([]byte, error) {
+	body, err := io.ReadAll(http.MaxBytesReader(r.Writer, r.Body, b.BytesMax))
 	if errors.As(err, new(*http.MaxBytesError)) {
-		return nil, Errorf(http.StatusRequestEntityTooLarge, "the body must not be larger than %d bytes", limit)
+		tooLarge := Errorf(http.StatusRequestEntityTooLarge, "the body must not be larger than %d bytes", b.BytesMax)
+		return nil, cmp.Or(b.TooLarge, error(tooLarge))
 	}
 	if err != nil {
 		return nil, Errorf(http.StatusBadRequest, "the body cannot be read: %v", err)
@@ -57,10 +64,30 @@ func (r *Request) ReadBody(limit int64) ([]byte, error) {
 	return body, nil
 }
 
+// Decode decodes a JSON body as Route.Body describes it. Unless that is lenient, it rejects unknown fields, so that a
+// misspelled one does not act like a missing one.
+func (r *Request) Decode(into any) error {
+	b := r.route.Body
+	d := json.NewDecoder(http.MaxBytesReader(r.Writer, r.Body, b.BytesMax))
+	if !b.Lenient {
+		d.DisallowUnknownFields()
+	}
+	switch err := d.Decode(into); {
+	case err == nil:
+		return nil
+	case b.TooLarge != nil && errors.As(err, new(*http.MaxBytesError)):
+		return b.TooLarge
+	case b.Example != "":
+		return Errorf(http.StatusBadRequest, "the body must be %s: %.200s", b.Example, err)
+	default:
+		return Errorf(http.StatusBadRequest, "the body is not valid: %.200s", err)
+	}
+}
+
 // parseParams merges the parameters of a query and a body. It rejects those that are not known, so that a
 // misspelled one does not act like a missing one. The body is JSON if it begins with a brace, whatever its content
 // type says: curl and fetch both send misleading ones by default.
-func parseParams(query string, body []byte, known []string) (url.Values, error) {
+func parseParams(query string, body []byte, known []Parameter) (url.Values, error) {
 	params, err := url.ParseQuery(query)
 	if err != nil {
 		return nil, Errorf(http.StatusBadRequest, "the query is malformed: %v", err)
@@ -78,20 +105,29 @@ func parseParams(query string, body []byte, known []string) (url.Values, error) 
 		params[name] = append(params[name], values...)
 	}
 	for name, values := range params {
-		switch {
-		case slices.Contains(known, name) && !strings.HasSuffix(name, "..."):
-			if len(values) > 1 {
-				return nil, Invalid(name, "is given more than once")
-			}
-		case slices.Contains(known, name+"..."):
-		case len(known) == 0:
-			return nil, Errorf(http.StatusBadRequest, "this request has no parameters")
-		default:
-			return nil, Errorf(http.StatusBadRequest, "the parameter %.40q is unknown; known parameters: %s",
-				name, strings.ReplaceAll(strings.Join(known, ", "), "...", ""))
+		i := slices.IndexFunc(known, func(p Parameter) bool { return p.Name == name })
+		if i < 0 {
+			return nil, unknownParameter(name, known)
+		}
+		if len(values) > 1 && known[i].Kind != ListKind {
+			repeated := Errorf(http.StatusBadRequest, "the parameter %s is given more than once", name)
+			repeated.Field = name
+			return nil, repeated
 		}
 	}
 	return params, nil
+}
+
+func unknownParameter(name string, known []Parameter) error {
+	if len(known) == 0 {
+		return Errorf(http.StatusBadRequest, "this request has no parameters")
+	}
+	var names []string
+	for _, p := range known {
+		names = append(names, p.Name)
+	}
+	return Errorf(http.StatusBadRequest, "the parameter %.40q is unknown; known parameters: %s",
+		name, strings.Join(names, ", "))
 }
 
 // parseObject converts a JSON object to parameters. An array repeats a parameter, and an object repeats it with
@@ -163,6 +199,18 @@ func (r *Request) Duration(name string, otherwise, least, most time.Duration) (t
 		return 0, Invalid(name, "must be a number of seconds or a duration such as 30s, from %v to %v", least, most)
 	}
 	return d, nil
+}
+
+// Time returns a parameter that is a time as in RFC 3339, or the zero time if it is missing.
+func (r *Request) Time(name string) (time.Time, error) {
+	if !r.Params.Has(name) {
+		return time.Time{}, nil
+	}
+	t, err := time.Parse(time.RFC3339, r.Params.Get(name))
+	if err != nil {
+		return t, Invalid(name, "must be a time such as 2026-12-23T12:00:00Z")
+	}
+	return t, nil
 }
 
 // RevisionHeader contains the revision of the response to a long poll, which the next one passes as since.

@@ -12,7 +12,7 @@ func FuzzParseParams(f *testing.F) {
 	f.Add("tag=1", "tag=2&a=%zz")
 	f.Add("a=1", `{"a":{"k":"v"}}`)
 	f.Fuzz(func(t *testing.T, query, body string) {
-		params, err := parseParams(query, []byte(body), []string{"a", "tag..."})
+		params, err := parseParams(query, []byte(body), []Parameter{Text("a", ""), List("tag", "")})
 		if e := (*Error)(nil); err != nil && (!errors.As(err, &e) || e.Status != http.StatusBadRequest) {
 			t.Errorf("error %v", err)
 		}

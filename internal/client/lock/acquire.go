@@ -222,9 +222,11 @@ func (c *contender) checkLimit(ctx context.Context) error {
 	if err != nil || l.Limit == c.Limit || len(l.Holders) == 0 {
 		return err
 	}
-	return coord.Errorf(http.StatusConflict,
+	rejection := coord.Errorf(http.StatusConflict,
 		"the lock %q is in use with the limit %d, not %d: all its clients must use the same limit",
-		c.Name, l.Limit, c.Limit).With("limit", l.Limit)
+		c.Name, l.Limit, c.Limit)
+	rejection.Details = conflict{Limit: l.Limit}
+	return rejection
 }
 
 // fresh is the age up to which a renewal is not repeated. A new holder loses at most that much of its TTL.

@@ -34,7 +34,7 @@ type Lock struct {
 	Limit    int     `json:"limit"`
 	Holders  []Entry `json:"holders"`
 	Waiting  int64   `json:"waiting"`
-	Waiters  []Entry `json:"waiters"` // the first ones, in order
+	Waiters  []Entry `json:"waiters" doc:"The first waiters, in order."`
 }
 
 // Get returns the state of a lock. A lock that is not held has no holders.

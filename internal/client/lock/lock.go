@@ -43,10 +43,10 @@ type Client struct {
 // Entry is a key below the name of a lock.
 type Entry struct {
 	Key     string `json:"key"`
-	ID      string `json:"id,omitempty"`    // the lease, in hexadecimal
-	Token   int64  `json:"token,omitempty"` // of a holder
+	ID      string `json:"id,omitempty" doc:"ID of the lease, in hexadecimal."`
+	Token   int64  `json:"token,omitempty" doc:"Fencing token; set only for a holder."`
 	Value   string `json:"value,omitempty"`
-	Foreign bool   `json:"foreign,omitempty"` // not created by a client of this lock, but it counts as one
+	Foreign bool   `json:"foreign,omitempty" doc:"The key blocks the lock without belonging to it."`
 	Client
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"sync/atomic"
+	"time"
 	"unicode/utf8"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
@@ -13,15 +14,23 @@ import (
 // metricLocksMax limits the locks that have metrics, because each name is a label.
 const metricLocksMax = 100
 
+// Each waiting request has a watch. A host admits one for each memoryPerWaiter of its memory, within these bounds.
+const (
+	memoryPerWaiter                  = 512 << 10
+	waitingLimitMin, waitingLimitMax = 512, 16_384
+)
+
 // Module serves the routes and metrics of locks.
 type Module struct {
-	host  coord.Host
-	locks atomic.Pointer[[]Lock]
+	host    coord.Host
+	locks   atomic.Pointer[[]Lock]
+	waiting chan struct{} // holds a value for each request that may wait
 }
 
 // NewModule registers the metrics with the host.
 func NewModule(host coord.Host) *Module {
-	m := &Module{host: host}
+	limit := min(max(host.MemoryBytes/memoryPerWaiter, waitingLimitMin), waitingLimitMax)
+	m := &Module{host: host, waiting: make(chan struct{}, limit)}
 	m.locks.Store(new([]Lock))
 	host.Metrics.GaugesFunc("kvorum_lock_waiters", "Clients that wait for a lock.",
 		func(yield func(float64, ...string)) {
@@ -42,6 +51,20 @@ func NewModule(host coord.Host) *Module {
 			}
 		}, "lock", "host", "command")
 	return m
+}
+
+// admitWait admits a request that may wait for some time. The caller calls done when the request has ended.
+func (m *Module) admitWait(wait time.Duration) (done func(), err error) {
+	if wait == 0 {
+		return func() {}, nil
+	}
+	select {
+	case m.waiting <- struct{}{}:
+		return func() { <-m.waiting }, nil
+	default:
+		return nil, coord.Exceeded("lock-waiters", "%d requests are waiting for locks; "+
+			"retry, use another server, or give this one more memory", cap(m.waiting))
+	}
 }
 
 // Run implements coord.Module.

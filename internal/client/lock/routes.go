@@ -12,7 +12,9 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/grant"
 	"github.com/kvorum/kvorum/internal/client/kv"
 )
 
@@ -26,14 +28,85 @@ const (
 
 // Routes implements coord.Module.
 func (m *Module) Routes() []coord.Route {
-	return []coord.Route{
-		{Pattern: "GET /api/v1/locks", Serve: m.serveList},
-		{Pattern: "GET /api/v1/locks/{name}", Parameters: "since wait", Serve: serveGet},
-		{Pattern: "POST /api/v1/locks/{name}", Parameters: "ttl wait limit owner value ticket", Serve: serveAcquire},
-		{Pattern: "PUT /api/v1/locks/{name}/{id}", Serve: serveRenew},
-		{Pattern: "DELETE /api/v1/locks/{name}/{id}", Serve: serveRelease},
-		{Pattern: "PUT /api/v1/fenced", Parameters: "key fence", RawBody: true, Serve: serveFenced},
-		{Pattern: "DELETE /api/v1/fenced", Parameters: "key fence", Serve: serveFenced},
+	var (
+		name   = coord.Text("name", "Name of the lock. Write a slash as %2F.")
+		holder = coord.Text("id", "ID from the response that granted the lock.")
+		fenced = []coord.Parameter{
+			coord.Text("key", "Key to change.").Required(),
+			coord.Text("fence", "LOCK:TOKEN, the fence field of the grant.").Required(),
+		}
+		fencedStatuses = map[int]string{200: "The key was changed.", 412: "The token does not hold the lock."}
+	)
+	const lost, tooManyWaiters = "The lock was lost.", "The limit lock-waiters or a quota is reached."
+	return coord.Tagged("locks", []coord.Route{
+		{
+			Pattern: "GET /api/v1/locks", Name: "listLocks", Summary: "List the locks and elections in use",
+			Serve: m.serveList, Returns: Listing{},
+		},
+		{
+			Pattern: "GET /api/v1/locks/{name}", Name: "getLock", Summary: "Read a lock, or wait until its holders change",
+			Parameters: []coord.Parameter{name, coord.Since, coord.Wait},
+			Serve:      m.serveGet, Needs: needs(grant.Read), Returns: Lock{},
+			Statuses: map[int]string{429: tooManyWaiters},
+		},
+		{
+			Pattern: "POST /api/v1/locks/{name}", Name: "acquireLock", Summary: "Acquire a lock, or campaign in an election",
+			Parameters: []coord.Parameter{
+				name, coord.Duration("ttl", "Default 10 s."), coord.Wait,
+				coord.Integer("limit", "Number of holders; default 1."),
+				coord.Text("owner", "Describes the client."),
+				coord.Text("value", "Proposal in an election."),
+				coord.Text("ticket", "Unique string of 16 bytes or more. A retry with it keeps its place in line."),
+			},
+			Serve: m.serveAcquire, Needs: needs(grant.ReadWrite), Returns: granted{}, Details: conflict{},
+			Statuses: map[int]string{
+				200: "The client holds the lock.", 409: "Others hold the lock, or use another limit.",
+				410: "The place in line was lost.", 429: tooManyWaiters,
+			},
+		},
+		{
+			Pattern: "PUT /api/v1/locks/{name}/{id}", Name: "renewLock", Summary: "Renew a lock",
+			Parameters: []coord.Parameter{name, holder},
+			Serve:      serveRenew, Urgent: true, Needs: needs(grant.ReadWrite), Returns: granted{},
+			Statuses: map[int]string{409: "The client is still waiting.", 410: lost},
+		},
+		{
+			Pattern: "DELETE /api/v1/locks/{name}/{id}", Name: "releaseLock",
+			Summary:    "Release a lock, or stop waiting for it",
+			Parameters: []coord.Parameter{name, holder},
+			Serve:      serveRelease, Urgent: true, Needs: needs(grant.ReadWrite),
+			Statuses: map[int]string{204: "Released.", 410: lost},
+		},
+		{
+			Pattern: "PUT /api/v1/fenced", Name: "fencedPut", Summary: "Write a key while a token holds a lock",
+			Parameters: fenced, Body: coord.RawBody(valueBytesMax),
+			Serve: serveFenced, Needs: fencedNeeds, Returns: apiclient.Written{}, Statuses: fencedStatuses,
+		},
+		{
+			Pattern: "DELETE /api/v1/fenced", Name: "fencedDelete", Summary: "Delete a key while a token holds a lock",
+			Parameters: fenced,
+			Serve:      serveFenced, Needs: fencedNeeds, Returns: apiclient.Written{}, Statuses: fencedStatuses,
+		},
+	})
+}
+
+// Subject returns the keys that the clients of a lock need. Those below ClientPrefix are optional.
+func Subject(name string) grant.Subject {
+	entries, _ := Prefixes(name)
+	return grant.Prefix(entries).Named("--lock", name)
+}
+
+func needs(permission string) func(*coord.Request) []grant.Grant {
+	return func(r *coord.Request) []grant.Grant {
+		return []grant.Grant{{Permission: permission, Subject: Subject(r.PathValue("name"))}}
+	}
+}
+
+func fencedNeeds(r *coord.Request) []grant.Grant {
+	fence, _ := ParseFence(r.Params.Get("fence")) // serveFenced has accepted it
+	return []grant.Grant{
+		{Permission: grant.Read, Subject: Subject(fence.Name)},
+		{Permission: grant.Write, Subject: grant.Key(r.Params.Get("key"))},
 	}
 }
 
@@ -41,7 +114,7 @@ func (m *Module) serveList(r *coord.Request) (any, error) {
 	return listVisible(r.Context(), m.host.Store, r.Store)
 }
 
-func serveGet(r *coord.Request) (any, error) {
+func (m *Module) serveGet(r *coord.Request) (any, error) {
 	since, errSince := r.Int("since", 0, 0, math.MaxInt64)
 	wait, errWait := r.Duration("wait", time.Minute, 0, waitMax)
 	if err := cmp.Or(errSince, errWait); err != nil {
@@ -50,6 +123,11 @@ func serveGet(r *coord.Request) (any, error) {
 	if since == 0 {
 		return Get(r.Context(), r.Store, r.PathValue("name"))
 	}
+	done, err := m.admitWait(wait)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
 	return Observe(r.Context(), r.Store, r.PathValue("name"), since, wait)
 }
 
@@ -58,12 +136,18 @@ type granted struct {
 	Name  string `json:"name"`
 	ID    string `json:"id"`
 	Key   string `json:"key"`
-	Token int64  `json:"token"`
+	Token int64  `json:"token" doc:"Fencing token."`
 	Fence string `json:"fence"`
-	TTL   int64  `json:"ttl"`
+	TTL   int64  `json:"ttl" doc:"In seconds."`
 
-	// The TTL began no earlier than this long after the client sent the request.
-	WaitedMS int64 `json:"waited_ms"`
+	WaitedMS int64 `json:"waited_ms" doc:"The TTL began no earlier than this long after the request."`
+}
+
+// conflict is the details of an error with status 409.
+type conflict struct {
+	Holders []Entry `json:"holders,omitzero"`
+	ID      string  `json:"id,omitempty" doc:"ID of a waiter with a ticket."`
+	Limit   int     `json:"limit,omitempty" doc:"Limit of the semaphore, if the request has another one."`
 }
 
 func responseOf(g Grant, began time.Time) granted {
@@ -101,19 +185,24 @@ func requestOf(r *coord.Request) (Request, error) {
 	return q, err
 }
 
-func serveAcquire(r *coord.Request) (any, error) {
+func (m *Module) serveAcquire(r *coord.Request) (any, error) {
 	began := time.Now()
 	q, err := requestOf(r)
 	if err != nil {
 		return nil, err
 	}
+	done, err := m.admitWait(q.Wait)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
 	g, err := Acquire(r.Context(), r.Store, q)
 	if busy, ok := errors.AsType[*BusyError](err); ok {
-		conflict := coord.Errorf(http.StatusConflict, "%v", busy).With("holders", busy.Lock.Holders)
+		details := conflict{Holders: busy.Lock.Holders}
 		if q.Ticket != "" {
-			conflict.With("id", fmt.Sprintf("%x", g.Lease))
+			details.ID = fmt.Sprintf("%x", g.Lease)
 		}
-		return nil, conflict
+		return nil, &coord.Error{Status: http.StatusConflict, Message: busy.Error(), Details: details}
 	}
 	return responseOf(g, began), err
 }
@@ -157,7 +246,7 @@ func serveFenced(r *coord.Request) (any, error) {
 	}
 	write := kv.Delete(key)
 	if r.Method == http.MethodPut {
-		value, err := r.ReadBody(valueBytesMax)
+		value, err := r.ReadBody()
 		if err != nil {
 			return nil, err
 		}
@@ -174,5 +263,5 @@ func serveFenced(r *coord.Request) (any, error) {
 	if !result.Succeeded {
 		return nil, fence.Rejection()
 	}
-	return map[string]int64{"revision": result.Header.Revision}, nil
+	return apiclient.Written{Revision: result.Header.Revision}, nil
 }

@@ -2,9 +2,12 @@ package lock
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
@@ -66,5 +69,31 @@ func TestRoutes_NameTheInvalidField(t *testing.T) {
 		}
 		do("PUT /api/v1/fenced?key=k&fence=l:1", strings.Repeat("x", valueBytesMax+1), http.StatusRequestEntityTooLarge)
 		wantKeys(t, s)
+	})
+}
+
+func TestRoutes_LimitWaitingRequests(t *testing.T) {
+	withStore(t, func(t *testing.T, s *memstore.Store) {
+		m := NewModule(coord.Host{})
+		m.waiting = make(chan struct{}, 2)
+		do := s.Routes(m)
+		var held granted
+		if err := json.Unmarshal(do("POST /api/v1/locks/l", "ttl=1h", http.StatusOK).Body.Bytes(), &held); err != nil {
+			t.Fatal(err)
+		}
+		observe := fmt.Sprint("GET /api/v1/locks/l?since=", held.Token)
+		var waiters sync.WaitGroup
+		waiters.Go(func() { do(observe, "", http.StatusOK) })
+		waiters.Go(func() { do("POST /api/v1/locks/l?wait=5", "", http.StatusConflict) })
+		synctest.Wait()
+		for _, request := range []string{observe, "POST /api/v1/locks/l?wait=5"} {
+			if body := do(request, "", http.StatusTooManyRequests).Body.String(); !strings.Contains(body, `"exceeded":"lock-waiters"`) {
+				t.Errorf("%s does not name the limit: %s", request, body)
+			}
+		}
+		do("PUT /api/v1/locks/l/"+held.ID, "", http.StatusOK)
+		do("POST /api/v1/locks/other", "", http.StatusOK)
+		waiters.Wait()
+		do(observe, "", http.StatusOK)
 	})
 }

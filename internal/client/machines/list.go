@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/grant"
 	"github.com/kvorum/kvorum/internal/client/kv"
 	"github.com/kvorum/kvorum/internal/client/services"
 	"github.com/kvorum/kvorum/internal/client/view"
@@ -33,7 +34,7 @@ const (
 type Machine struct {
 	Report
 	ID     string `json:"id"`
-	Status Status `json:"status"`
+	Status Status `json:"status" enum:"current,behind,failed,silent,drained,unknown"`
 
 	caughtUp bool // Seen includes all changes of its keys
 }
@@ -163,9 +164,15 @@ func (Module) Run(context.Context) {}
 func (Module) Routes() []coord.Route {
 	const timeout = 7 * time.Second
 	return []coord.Route{{
-		Pattern: "GET /api/v1/machines", Parameters: "prefix",
+		Pattern: "GET /api/v1/machines", Name: "listMachines", Tag: "services",
+		Summary:    "List the machines that run sync with --report",
+		Parameters: []coord.Parameter{coord.Text("prefix", "Only machines that follow a key with this prefix.")},
 		Serve: func(r *coord.Request) (any, error) {
 			return List(r.Context(), r.Store, r.Params.Get("prefix"), timeout)
 		},
+		Needs: func(*coord.Request) []grant.Grant {
+			return []grant.Grant{{Permission: grant.Read, Subject: services.Subject(Service)}}
+		},
+		Returns: Listing{},
 	}}
 }

@@ -29,9 +29,9 @@ type Report struct {
 	Target   string   `json:"target"`   // the path of the directory or file
 	Prefixes []string `json:"prefixes"` // of the keys that it follows; they do not overlap
 
-	Revision int64  `json:"revision"` // the last one that was written and reloaded; 0: none since the start
-	Seen     int64  `json:"seen"`     // the last revision that was attempted
-	Keys     int64  `json:"keys"`     // the number of keys at Seen
+	Revision int64  `json:"revision" doc:"The last revision that was written and reloaded; 0: none since the start."`
+	Seen     int64  `json:"seen" doc:"The last revision that was attempted."`
+	Keys     int64  `json:"keys"` // the number of keys at Seen
 	Error    string `json:"error,omitempty"`
 
 	Claim *services.Claim `json:"-"` // of the process that sends it

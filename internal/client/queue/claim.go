@@ -126,7 +126,7 @@ type Release struct {
 // Released is the fate of a released job.
 type Released struct {
 	Dead  bool  `json:"dead"`
-	Delay int64 `json:"delay"` // in seconds
+	Delay int64 `json:"delay" doc:"In seconds."`
 }
 
 // Release gives a job back. After its last attempt, the job is dead.

@@ -23,8 +23,8 @@ type Info struct {
 	Claimed int64      `json:"claimed"`
 	Delayed int64      `json:"delayed"`
 	Dead    int64      `json:"dead"`
-	Total   int64      `json:"total"`  // jobs that were ever added
-	Oldest  *time.Time `json:"oldest"` // when the oldest waiting job was added
+	Total   int64      `json:"total" doc:"Jobs that were ever added."`
+	Oldest  *time.Time `json:"oldest" doc:"When the oldest waiting job was added."`
 }
 
 // Get returns the state of a queue. One that was never used is empty.

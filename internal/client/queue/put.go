@@ -109,8 +109,10 @@ func (q *queue) tryPut(ctx context.Context, s coord.Store, batch []*putCall) (bo
 		case noSpace != nil:
 			r.rejected = noSpace
 		case length >= limit:
-			r.rejected = coord.Errorf(http.StatusTooManyRequests, "the queue %q is full: it has %d jobs, of which %d are dead, "+
+			full := coord.Errorf(http.StatusTooManyRequests, "the queue %q is full: it has %d jobs, of which %d are dead, "+
 				"and its limit is %d; add workers, or discard dead jobs", q.name, length, read[2].Count, limit)
+			full.Exceeded = "queue-length"
+			r.rejected = full
 		default:
 			last, length, accepted = last+1, length+1, append(accepted, r)
 			if r.added.ID = last; r.Put.Key != "" {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/grant"
 	"github.com/kvorum/kvorum/internal/client/kv"
 )
 
@@ -30,36 +31,159 @@ const (
 
 // Routes implements coord.Module.
 func (m *Module) Routes() []coord.Route {
-	route := func(method, path, parameters string, serve serveFunc) coord.Route {
-		return coord.Route{
-			Pattern: method + " /api/v1/queues/{name}" + path, Parameters: parameters,
-			Serve: func(r *coord.Request) (any, error) {
-				if err := CheckName(r.PathValue("name")); err != nil {
-					return nil, err
-				}
-				return serve(r, r.PathValue("name"))
+	var (
+		name    = coord.Text("name", "Name of the queue.")
+		receipt = coord.Text("receipt", "The Kvorum-Receipt header of the take response.")
+		job     = coord.Integer("id", "ID of the job.")
+		after   = coord.Integer("after", "The next field of the previous page.")
+
+		reads, writes = needs(grant.Read), needs(grant.ReadWrite)
+	)
+	const (
+		path      = "/api/v1/queues/{name}"
+		ended     = "The claim has expired or ended."
+		noDeadJob = "There is no such dead job."
+	)
+	return coord.Tagged("queues", []coord.Route{
+		{
+			Pattern: "GET /api/v1/queues", Name: "listQueues", Summary: "List the queues",
+			Serve: m.serveList, Needs: listNeeds, Returns: Listing{},
+		},
+		{
+			Pattern: "POST " + path, Name: "enqueue", Summary: "Add a job",
+			Parameters: []coord.Parameter{
+				name,
+				coord.Duration("delay", "Time before the job can be taken."),
+				coord.Integer("attempts", "Attempts after which the job is dead; default 5."),
+				coord.Integer("max_length", "Reject it if the queue has this many jobs."),
+				coord.Text("id", "Idempotency key."),
+				coord.Duration("id_ttl", "How long the key is remembered; default 10 minutes."),
 			},
+			Body:  coord.RawBody(JobBytesMax),
+			Serve: named(m.servePut), Needs: writes, Returns: Added{},
+			Statuses: map[int]string{
+				200: "An earlier request with this id has added it.", 201: "The job was added.",
+				413: "The job is larger than 256 KiB.", 429: "The limit queue-length or a quota is reached.",
+				507: "The store is almost full.",
+			},
+		},
+		{
+			Pattern: "GET " + path, Name: "getQueue", Summary: "Read the statistics of a queue",
+			Parameters: []coord.Parameter{name},
+			Serve:      named(serveGet), Needs: reads, Returns: Info{},
+		},
+		{
+			Pattern: "DELETE " + path, Name: "deleteQueue", Summary: "Delete a queue with all its jobs",
+			Parameters: []coord.Parameter{name},
+			Serve:      named(serveDelete), Needs: writes, Returns: Count{},
+			Statuses: map[int]string{404: "There is no such queue."},
+		},
+		{
+			Pattern: "POST " + path + "/take", Name: "take", Summary: "Claim the oldest waiting job",
+			Parameters: []coord.Parameter{
+				name, coord.Duration("ttl", "TTL of the claim; default 30 s."), coord.Wait,
+				coord.Text("worker", "Describes the client."),
+			},
+			Serve: named(m.serveTake), Needs: writes, Returns: []byte{},
+			Headers: []coord.Parameter{
+				coord.Text(HeaderReceipt, "Identifies the claim."),
+				coord.Integer(HeaderJob, "ID of the job."),
+				coord.Integer(HeaderAttempt, "Counts from 1."),
+				coord.Integer(HeaderWaited, "The TTL began no earlier than this long after the request."),
+			},
+			Statuses: map[int]string{200: "The job.", 204: "No job is waiting.", 429: "A quota is reached."},
+		},
+		{
+			Pattern: "GET " + path + "/claims", Name: "listClaims", Summary: "List the claimed jobs",
+			Parameters: []coord.Parameter{name, after},
+			Serve:      named(servePage(Claimed)), Needs: reads, Returns: Page{},
+		},
+		{
+			Pattern: "PUT " + path + "/claims/{receipt}", Name: "renewClaim", Summary: "Renew a claim",
+			Parameters: []coord.Parameter{
+				name, receipt, coord.Duration("ttl", "Defaults to the TTL with which the job was taken."),
+			},
+			Serve: named(m.serveRenew), Urgent: true, Needs: writes, Returns: renewed{},
+			Statuses: map[int]string{410: ended},
+		},
+		{
+			Pattern: "DELETE " + path + "/claims/{receipt}", Name: "acknowledge", Summary: "Acknowledge a job",
+			Parameters: []coord.Parameter{name, receipt},
+			Serve:      named(m.serveAcknowledge), Urgent: true, Needs: writes,
+			Statuses: map[int]string{204: "The job is done.", 410: ended},
+		},
+		{
+			Pattern: "POST " + path + "/claims/{receipt}/release", Name: "releaseJob",
+			Summary: "Release a job after a failure",
+			Parameters: []coord.Parameter{
+				name, receipt,
+				coord.Duration("delay", "Time before the retry; the default doubles with each attempt."),
+				coord.Text("error", "Why the attempt has failed."),
+				coord.Boolean("interrupted",
+					"The job is not at fault: the attempt does not count, and the default delay is 0."),
+			},
+			Serve: named(m.serveRelease), Urgent: true, Needs: writes, Returns: Released{},
+			Statuses: map[int]string{410: ended},
+		},
+		{
+			Pattern: "GET " + path + "/jobs/{id}", Name: "getJob", Summary: "Read the payload of a job",
+			Parameters: []coord.Parameter{name, job},
+			Serve:      named(serveBody), Needs: reads, Returns: []byte{},
+			Statuses: map[int]string{404: "There is no such job."},
+		},
+		{
+			Pattern: "GET " + path + "/dead", Name: "listDead", Summary: "List the dead jobs",
+			Parameters: []coord.Parameter{name, after},
+			Serve:      named(servePage(Dead)), Needs: reads, Returns: Page{},
+		},
+		{
+			Pattern: "DELETE " + path + "/dead", Name: "discardAll", Summary: "Delete all dead jobs",
+			Parameters: []coord.Parameter{name},
+			Serve:      named(serveDead(Discard)), Needs: writes, Returns: Count{},
+		},
+		{
+			Pattern: "DELETE " + path + "/dead/{id}", Name: "discard", Summary: "Delete a dead job",
+			Parameters: []coord.Parameter{name, job},
+			Serve:      named(serveDead(Discard)), Needs: writes, Returns: Count{},
+			Statuses: map[int]string{404: noDeadJob},
+		},
+		{
+			Pattern: "POST " + path + "/retry", Name: "retryAll", Summary: "Retry all dead jobs",
+			Parameters: []coord.Parameter{name},
+			Serve:      named(serveDead(Retry)), Needs: writes, Returns: Count{},
+		},
+		{
+			Pattern: "POST " + path + "/retry/{id}", Name: "retry", Summary: "Retry a dead job",
+			Parameters: []coord.Parameter{name, job},
+			Serve:      named(serveDead(Retry)), Needs: writes, Returns: Count{},
+			Statuses: map[int]string{404: noDeadJob},
+		},
+	})
+}
+
+type serveFunc = func(r *coord.Request, name string) (any, error)
+
+// named returns a handler that passes the name of the queue to serve, if it is valid.
+func named(serve serveFunc) func(*coord.Request) (any, error) {
+	return func(r *coord.Request) (any, error) {
+		if err := CheckName(r.PathValue("name")); err != nil {
+			return nil, err
 		}
+		return serve(r, r.PathValue("name"))
 	}
-	put := route("POST", "", "delay attempts max_length id id_ttl", m.servePut)
-	put.RawBody = true
-	return []coord.Route{
-		{Pattern: "GET /api/v1/queues", Serve: m.serveList},
-		put,
-		route("GET", "", "", serveGet),
-		route("DELETE", "", "", serveDelete),
-		route("POST", "/take", "ttl wait worker", m.serveTake),
-		route("GET", "/claims", "after", servePage(Claimed)),
-		route("PUT", "/claims/{receipt}", "ttl", m.serveRenew),
-		route("DELETE", "/claims/{receipt}", "", m.serveAcknowledge),
-		route("POST", "/claims/{receipt}/release", "delay error interrupted", m.serveRelease),
-		route("GET", "/jobs/{id}", "", serveBody),
-		route("GET", "/dead", "after", servePage(Dead)),
-		route("DELETE", "/dead", "", serveDead(Discard)),
-		route("DELETE", "/dead/{id}", "", serveDead(Discard)),
-		route("POST", "/retry", "", serveDead(Retry)),
-		route("POST", "/retry/{id}", "", serveDead(Retry)),
+}
+
+// Subject returns the keys of a queue.
+func Subject(name string) grant.Subject { return grant.Prefix(PrefixOf(name)).Named("--queue", name) }
+
+func needs(permission string) func(*coord.Request) []grant.Grant {
+	return func(r *coord.Request) []grant.Grant {
+		return []grant.Grant{{Permission: permission, Subject: Subject(r.PathValue("name"))}}
 	}
+}
+
+func listNeeds(*coord.Request) []grant.Grant {
+	return []grant.Grant{{Permission: grant.Read, Subject: grant.Prefix(Prefix)}}
 }
 
 func callerOf(r *coord.Request) Caller { return Caller{r.Store, r.Caller} }
@@ -96,14 +220,14 @@ func (m *Module) servePut(r *coord.Request, name string) (any, error) {
 		return nil, coord.Invalid("id", "must be 1 to %d bytes long", textBytesMax)
 	}
 	var err error
-	if p.Body, err = r.ReadBody(JobBytesMax); err != nil {
+	if p.Body, err = r.ReadBody(); err != nil {
 		return nil, err
 	}
 	added, err := m.Put(r.Context(), callerOf(r), name, p)
 	if err != nil || added.Duplicate {
 		return added, err
 	}
-	return coord.Response{Status: http.StatusCreated, JSON: added}, nil
+	return coord.JSON(http.StatusCreated, added), nil
 }
 
 func (m *Module) serveTake(r *coord.Request, name string) (any, error) {
@@ -128,13 +252,18 @@ func (m *Module) serveTake(r *coord.Request, name string) (any, error) {
 	return coord.Response{Body: c.Body}, nil
 }
 
+// renewed is the response to the renewal of a claim.
+type renewed struct {
+	TTL int64 `json:"ttl" doc:"In seconds."`
+}
+
 func (m *Module) serveRenew(r *coord.Request, name string) (any, error) {
 	receipt, errReceipt := ParseReceipt(r.PathValue("receipt"))
 	ttl, errTTL := r.Duration("ttl", receipt.TTL(), time.Second, TTLMax)
 	if err := cmp.Or(errReceipt, errTTL); err != nil {
 		return nil, err
 	}
-	return map[string]int64{"ttl": kv.Seconds(ttl)}, m.Renew(r.Context(), callerOf(r), name, receipt, ttl)
+	return renewed{TTL: kv.Seconds(ttl)}, m.Renew(r.Context(), callerOf(r), name, receipt, ttl)
 }
 
 func (m *Module) serveAcknowledge(r *coord.Request, name string) (any, error) {
@@ -172,8 +301,6 @@ func serveBody(r *coord.Request, name string) (any, error) {
 	bytes, err := Body(r.Context(), r.Store, name, id)
 	return coord.Response{Body: bytes}, err
 }
-
-type serveFunc = func(r *coord.Request, name string) (any, error)
 
 func servePage(read func(context.Context, coord.Store, string, int64) (Page, error)) serveFunc {
 	return func(r *coord.Request, name string) (any, error) {

@@ -22,18 +22,25 @@ const (
 	consulAgent      = "kvorum" // the name of the agent's node
 )
 
-// consulParameters are known to all routes. checkConsul rejects the values that would select other data. These have
-// no effect: stale and cached permit what is the default, nodes have no coordinates for near, merge-central-config
-// applies to sidecar proxies, and pretty adds only white space.
-const consulParameters = "index wait token dc ns partition peer sameness-group filter node-meta... " +
-	"consistent max_stale stale cached near merge-central-config pretty"
+// consulParameters returns the parameters of all routes. checkConsul rejects the values that would select other data.
+// These have no effect: stale and cached permit what is the default, nodes have no coordinates for near,
+// merge-central-config applies to sidecar proxies, and pretty adds only white space.
+func consulParameters() (all []coord.Parameter) {
+	const single = "index wait token dc ns partition peer sameness-group filter " +
+		"consistent max_stale stale cached near merge-central-config pretty"
+	for name := range strings.FieldsSeq(single) {
+		all = append(all, coord.Text(name, ""))
+	}
+	return append(all, coord.List("node-meta", ""))
+}
 
 // consulRoutes returns the routes that programs use to read services from Consul. All its other routes fail with
 // status 501, because clients take 404 to mean that a key or a service does not exist.
 func (m *Module) consulRoutes() (routes []coord.Route) {
-	add := func(path, parameters string, serve func(*coord.Request) (any, error)) {
+	tag, passing := coord.List("tag", ""), coord.Boolean("passing", "")
+	add := func(path string, serve func(*coord.Request) (any, error), parameters ...coord.Parameter) {
 		routes = append(routes, coord.Route{
-			Pattern: "GET " + ConsulPrefix + path, Parameters: consulParameters + " " + parameters,
+			Pattern: "GET " + ConsulPrefix + path, Parameters: append(consulParameters(), parameters...),
 			Serve: func(r *coord.Request) (any, error) {
 				if err := checkConsul(r); err != nil {
 					return nil, err
@@ -42,19 +49,19 @@ func (m *Module) consulRoutes() (routes []coord.Route) {
 			},
 		})
 	}
-	add("agent/self", "", consulSelf)
-	add("status/leader", "", m.consulLeader)
-	add("status/peers", "", func(r *coord.Request) (any, error) { return []string{r.Host}, nil })
-	add("catalog/datacenters", "", func(*coord.Request) (any, error) { return []string{consulDatacenter}, nil })
-	add("catalog/nodes", "", m.consulList(consulNodes))
-	add("catalog/services", "", m.consulList(consulServices))
-	add("catalog/service/{name}", "tag...", m.consulList(consulCatalog))
-	add("health/service/{name}", "tag... passing", m.consulList(consulHealth))
-	add("health/checks/{name}", "", m.consulList(consulChecks))
-	add("health/state/{state}", "", m.consulList(consulChecks))
+	add("agent/self", consulSelf)
+	add("status/leader", m.consulLeader)
+	add("status/peers", func(r *coord.Request) (any, error) { return []string{r.Host}, nil })
+	add("catalog/datacenters", func(*coord.Request) (any, error) { return []string{consulDatacenter}, nil })
+	add("catalog/nodes", m.consulList(consulNodes))
+	add("catalog/services", m.consulList(consulServices))
+	add("catalog/service/{name}", m.consulList(consulCatalog), tag)
+	add("health/service/{name}", m.consulList(consulHealth), tag, passing)
+	add("health/checks/{name}", m.consulList(consulChecks))
+	add("health/state/{state}", m.consulList(consulChecks))
 	for _, method := range []string{"GET", "PUT", "POST", "DELETE"} {
 		routes = append(routes, coord.Route{
-			Pattern: method + " " + ConsulPrefix, Parameters: coord.AnyParameters, Serve: consulOther,
+			Pattern: method + " " + ConsulPrefix, Unparsed: true, Serve: consulOther,
 		})
 	}
 	return routes
@@ -138,7 +145,7 @@ func (m *Module) consulList(format func([]*Service, consulFilter) any) func(*coo
 		if err != nil {
 			return nil, err
 		}
-		return m.responses.get(l, func() any { return format(l.services, filter) }, r.Pattern, filter), nil
+		return m.respond(r.Context(), l, func() any { return format(l.services, filter) }, r.Pattern, filter)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/view"
 )
@@ -25,7 +26,8 @@ type Module struct {
 	tried     chan struct{} // closed when the first attempt to load the catalog has ended
 	markTried func()
 
-	polls *view.Polls[[]*mvccpb.KeyValue] // for requests that the catalog cannot serve
+	polls     *view.Polls[*Catalog] // for requests that the catalog cannot serve
+	responses *view.Results[encodedListing]
 
 	catalog Catalog
 	loaded  atomic.Bool
@@ -37,28 +39,25 @@ type Module struct {
 	permits permits
 	streams streams
 	batches batches
-
-	responses responses
 }
 
 // New returns the module of a host.
 func New(host coord.Host) *Module {
+	host.Store = coord.NewStore(coord.WithReserve(host.Store.Conn)) // DNS depends on the catalog
 	m := &Module{host: host, used: make(chan struct{}, 1), probe: make(chan struct{}, 1), tried: make(chan struct{})}
 	m.markTried = sync.OnceFunc(func() { close(m.tried) })
-	m.polls = view.NewPolls(host, 0, func(_ string, kvs []*mvccpb.KeyValue) []*mvccpb.KeyValue { return kvs })
+	m.polls = view.NewPolls(host, 0, func(_ string, kvs []*mvccpb.KeyValue) *Catalog {
+		c := new(Catalog)
+		c.Apply(view.ResetTo(kvs, 0)) // each poll has its own revision
+		return c
+	})
+	m.responses = view.NewResults[encodedListing]()
 	m.registerMetrics()
 	return m
 }
 
 // use starts the watch. Until then the module makes no requests.
-func (m *Module) use() { signal(m.used) }
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (m *Module) use() { wake.Up(m.used) }
 
 // awaitLoad starts the watch, and reports whether the catalog is loaded. It waits briefly for the first attempt, so
 // that the watchers that reconnect after a restart do not each read the store.
@@ -77,7 +76,7 @@ func (m *Module) awaitCurrent(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	began := time.Now()
-	signal(m.probe)
+	wake.Up(m.probe)
 	if !m.catalog.awaitConfirmation(ctx, began) {
 		return coord.Errorf(http.StatusServiceUnavailable, "the cluster does not respond to a consistent read")
 	}
@@ -103,7 +102,6 @@ func (m *Module) Run(ctx context.Context) {
 		for ; ctx.Err() == nil; pause.For(ctx, policyInterval) {
 			m.updatePolicy(ctx)
 			m.streams.closeOld()
-			m.responses.clear()
 		}
 	})
 	key, end := Range("")

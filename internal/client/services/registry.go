@@ -23,8 +23,8 @@ const recordTTL = 5 * 60
 // Result is the outcome of a change of an instance.
 type Result struct {
 	Status   Status `json:"status,omitempty"`
-	Replaced string `json:"replaced,omitempty"` // describes a live registration of another process with the same ID
-	Revision int64  `json:"-"`                  // of the write; 0: nothing has changed
+	Replaced string `json:"replaced,omitempty" doc:"The live registration of another process that it has replaced."`
+	Revision int64  `json:"-"` // of the write; 0: nothing has changed
 }
 
 // Heartbeat registers an instance, or renews its registration (S1).

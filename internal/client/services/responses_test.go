@@ -4,10 +4,17 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+
+	"github.com/kvorum/kvorum/internal/client/view"
 )
 
 func TestResponses_AreEncodedOncePerListAndVariant(t *testing.T) {
-	var c responses
+	synctest.Test(t, testResponses) // so that none expires
+}
+
+func testResponses(t *testing.T) {
+	m := &Module{responses: view.NewResults[encodedListing]()}
 	var builds atomic.Int32
 	web, newer, db := &Service{Name: "web"}, &Service{Name: "web"}, &Service{Name: "db"}
 	for i, tt := range []struct {
@@ -24,16 +31,18 @@ func TestResponses_AreEncodedOncePerListAndVariant(t *testing.T) {
 		{services: []*Service{web}, stale: true, builds: 1},
 		{services: []*Service{newer}, stale: true, builds: 1}, // a restore reuses revisions
 	} {
-		l := listing{services: tt.services, shared: true, Freshness: Freshness{Stale: tt.stale}}
+		l := listing{services: tt.services, Freshness: Freshness{Stale: tt.stale}}
 		var watchers sync.WaitGroup
 		for range 20 {
 			watchers.Go(func() {
-				if r := c.get(l, func() any { return builds.Add(1) }, tt.tags); string(r.Body) != "1\n" {
-					t.Errorf("request %d: %q", i, r.Body)
+				r, err := m.respond(t.Context(), l, func() any { return builds.Add(1) }, tt.tags)
+				if err != nil || string(r.Body) != "1\n" {
+					t.Errorf("request %d: %q, %v", i, r.Body, err)
 				}
 			})
 		}
-		if watchers.Wait(); builds.Swap(0) != tt.builds {
+		watchers.Wait()
+		if builds.Swap(0) != tt.builds {
 			t.Errorf("request %d is not encoded %d times", i, tt.builds)
 		}
 	}

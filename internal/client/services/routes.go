@@ -13,20 +13,91 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/grant"
 	"github.com/kvorum/kvorum/internal/client/view"
 )
 
 // Routes returns the routes of services, and those that imitate Consul.
 func (m *Module) Routes() []coord.Route {
-	const instance = "/api/v1/services/{name}/{id}"
-	return append([]coord.Route{
-		{Pattern: "GET /api/v1/services", Parameters: "since wait format tag...", Serve: m.getServices},
-		{Pattern: "GET /api/v1/services/{name}", Parameters: "since wait format tag... all", Serve: m.getService},
-		{Pattern: "PUT " + instance, Parameters: "addr ttl weight tag... meta... note owner failing", Serve: m.put},
-		{Pattern: "DELETE " + instance, Serve: m.deregister},
-		{Pattern: "PUT " + instance + "/drain", Parameters: "reason", Serve: m.drain},
-		{Pattern: "DELETE " + instance + "/drain", Serve: m.undrain},
-	}, m.consulRoutes()...)
+	var (
+		name = coord.Text("name", "Name of the service.")
+		id   = coord.Text("id", "ID of the instance.")
+		tag  = coord.List("tag", "Only instances with all these tags.")
+
+		listHeaders = []coord.Parameter{
+			coord.PollRevision, coord.Integer(staleHeader, "The age of a stale list, in seconds."),
+		}
+		listStatuses = map[int]string{200: "The response for format=json.", 429: "The limit polled-ranges is reached."}
+
+		reads, writes = needs(grant.Read), needs(grant.ReadWrite)
+	)
+	const instance, foreign = "/api/v1/services/{name}/{id}", "Another program has written the key."
+	return append(coord.Tagged("services", []coord.Route{
+		{
+			Pattern: "GET /api/v1/services", Name: "listServices", Summary: "List the services",
+			Parameters: []coord.Parameter{coord.Since, coord.Wait, coord.Text("format", "json or prometheus."), tag},
+			Serve:      m.getServices, Needs: reads, Returns: summaryList{}, Headers: listHeaders, Statuses: listStatuses,
+		},
+		{
+			Pattern: "GET /api/v1/services/{name}", Name: "getService", Summary: "List the instances of a service",
+			Parameters: []coord.Parameter{
+				name, coord.Since, coord.Wait, coord.Text("format", "json, text or prometheus."), tag,
+				coord.Boolean("all", "Include instances that get no traffic."),
+			},
+			Serve: m.getService, Needs: reads, Returns: instanceList{}, Headers: listHeaders, Statuses: listStatuses,
+		},
+		{
+			Pattern: "PUT " + instance, Name: "register", Summary: "Register an instance, or send its heartbeat",
+			Parameters: []coord.Parameter{
+				name, id,
+				coord.Text("addr", "HOST:PORT."),
+				coord.Duration("ttl", "Default 10 s."),
+				coord.Integer("weight", "Default 100."),
+				coord.List("tag", "Tags."),
+				coord.List("meta", "KEY=VALUE."),
+				coord.Text("note", "Status text."),
+				coord.Text("owner", "Describes the client."),
+				coord.Text("failing", "Why the instance should get no traffic."),
+			},
+			Serve: m.put, Urgent: true, Needs: writes, Returns: Result{},
+			Statuses: map[int]string{409: foreign},
+		},
+		{
+			Pattern: "DELETE " + instance, Name: "deregister", Summary: "Remove an instance",
+			Parameters: []coord.Parameter{name, id},
+			Serve:      m.deregister, Urgent: true, Needs: writes,
+			Statuses: map[int]string{409: foreign},
+		},
+		{
+			Pattern: "PUT " + instance + "/drain", Name: "drain", Summary: "Take an instance out of traffic",
+			Parameters: []coord.Parameter{name, id, coord.Text("reason", "For operators.")},
+			Serve:      m.drain, Urgent: true, Needs: writes, Returns: Result{},
+			Statuses: map[int]string{404: "There is no such instance.", 409: foreign},
+		},
+		{
+			Pattern: "DELETE " + instance + "/drain", Name: "undrain", Summary: "Return a drained instance to traffic",
+			Parameters: []coord.Parameter{name, id},
+			Serve:      m.undrain, Needs: writes,
+			Statuses: map[int]string{409: foreign},
+		},
+	}), m.consulRoutes()...)
+}
+
+// staleHeader marks a list that may be outdated.
+const staleHeader = "Kvorum-Stale"
+
+// Subject returns the keys of a service, or those of all services if name is empty.
+func Subject(name string) grant.Subject {
+	if name == "" {
+		return grant.Prefix(Prefix)
+	}
+	return grant.Range(Range(name)).Named("--service", name)
+}
+
+func needs(permission string) func(*coord.Request) []grant.Grant {
+	return func(r *coord.Request) []grant.Grant {
+		return []grant.Grant{{Permission: permission, Subject: Subject(r.PathValue("name"))}}
+	}
 }
 
 func (m *Module) put(r *coord.Request) (_ any, err error) {
@@ -104,42 +175,70 @@ type query struct {
 type listing struct {
 	services []*Service
 	revision int64
-	shared   bool // it comes from the module's catalog
 	Freshness
+}
+
+func listingOf(c *Catalog, name string) (l listing) {
+	if name == "" {
+		l.services, l.revision = c.Services()
+		return l
+	}
+	s := c.Service(name)
+	return listing{services: []*Service{s}, revision: s.Revision}
 }
 
 // list returns the listing for a query.
 func (m *Module) list(r *coord.Request, q query) (l listing, err error) {
-	l.shared = m.awaitLoad(r.Context())
-	if l.shared && (q.since != 0 || q.consistent) {
+	loaded := m.awaitLoad(r.Context())
+	if loaded && (q.since != 0 || q.consistent) {
 		if err := m.await(r, q); err != nil {
 			return l, err
 		}
-		l.shared, q.since = m.loaded.Load(), 0
+		loaded, q.since = m.loaded.Load(), 0
 	}
-	catalog := &m.catalog
-	if l.shared {
-		l.Freshness = m.freshness()
-	} else {
-		key, end := Range(q.name)
-		poll := view.Poll{Key: key, End: end, Since: q.since, Wait: q.wait}
-		kvs, revision, err := m.polls.Do(r.Context(), r.Store, poll)
-		if err != nil {
-			return l, err
-		}
-		catalog = new(Catalog)
-		catalog.Apply(view.ResetTo(kvs, revision))
+	if !loaded {
+		return m.listFromStore(r, q)
 	}
-	if q.name == "" {
-		l.services, l.revision = catalog.Services()
-	} else {
-		s := catalog.Service(q.name)
-		l.services, l.revision = []*Service{s}, s.Revision
-	}
-	if l.shared {
-		l.services, err = m.readable(r, q.name, l.services)
-	}
+	freshness := m.freshness()
+	l = listingOf(&m.catalog, q.name)
+	l.Freshness = freshness
+	l.services, err = m.readable(r, q.name, l.services)
 	return l, err
+}
+
+// listFromStore is list without the module's catalog.
+func (m *Module) listFromStore(r *coord.Request, q query) (listing, error) {
+	key, end := Range(q.name)
+	catalog, revision, err := m.polls.Do(r.Context(), r.Store, view.Poll{Key: key, End: end, Since: q.since, Wait: q.wait})
+	if err != nil {
+		return listing{}, err
+	}
+	l := listingOf(catalog, q.name)
+	l.revision = revision
+	return l, nil
+}
+
+// encodedListing is a response, and the listing that it shows.
+type encodedListing struct {
+	listing
+	response coord.Response
+}
+
+// respond returns the response for a listing. One change wakes all watchers of a service, so they share it. variant
+// must contain everything else that format depends on. format returns a result as for coord.Route.Serve.
+func (m *Module) respond(ctx context.Context, l listing, format func() any, variant ...any) (coord.Response, error) {
+	key := fmt.Appendf(nil, "%#v", variant)
+	for _, s := range l.services { // callers with other permissions do not displace each other's responses
+		key = append(append(key, ' '), s.Name...)
+	}
+	showsListing := func(e encodedListing) bool {
+		return e.revision == l.revision && e.Freshness == l.Freshness && slices.Equal(e.services, l.services)
+	}
+	e, _, err := m.responses.Get(ctx, string(key), showsListing, func() (encodedListing, int, error) {
+		response := coord.ResponseOf(format())
+		return encodedListing{l, response}, len(response.Body), nil
+	})
+	return e.response, err
 }
 
 // await waits until the module's catalog can answer a query. A caller without permission does not get to wait.
@@ -188,7 +287,7 @@ func (m *Module) poll(r *coord.Request, name string, formats ...string) (l listi
 	}
 	r.Writer.Header().Set(coord.RevisionHeader, strconv.FormatInt(l.revision, 10))
 	if l.Stale {
-		r.Writer.Header().Set("Kvorum-Stale", strconv.FormatInt(l.Age, 10))
+		r.Writer.Header().Set(staleHeader, strconv.FormatInt(l.Age, 10))
 	}
 	return l, nil
 }
@@ -196,8 +295,23 @@ func (m *Module) poll(r *coord.Request, name string, formats ...string) (l listi
 // Summary is a service in the list of all services.
 type Summary struct {
 	Name      string         `json:"name"`
-	Instances map[Status]int `json:"instances"`
+	Instances map[Status]int `json:"instances" doc:"The number of instances by status."`
 	Down      bool           `json:"down"`
+}
+
+// summaryList is the response with all services.
+type summaryList struct {
+	Revision int64 `json:"revision"`
+	Freshness
+	Services []Summary `json:"services"`
+}
+
+// instanceList is the response with one service.
+type instanceList struct {
+	Name     string `json:"name"`
+	Revision int64  `json:"revision"`
+	Freshness
+	Instances []Instance `json:"instances"`
 }
 
 // Summarize returns the summaries of services.
@@ -215,7 +329,7 @@ func (m *Module) getServices(r *coord.Request) (any, error) {
 		return nil, err
 	}
 	format, tags := r.Params.Get("format"), r.Params["tag"]
-	return m.responses.get(l, func() any { return formatServices(l, format, tags) }, r.Pattern, format, tags), nil
+	return m.respond(r.Context(), l, func() any { return formatServices(l, format, tags) }, r.Pattern, format, tags)
 }
 
 func formatServices(l listing, format string, tags []string) any {
@@ -223,11 +337,7 @@ func formatServices(l listing, format string, tags []string) any {
 		return prometheusTargets(l.services, tags)
 	}
 	untagged := func(s *Service) bool { return len(Tagged(s.Instances, tags...)) == 0 }
-	return struct {
-		Revision int64 `json:"revision"`
-		Freshness
-		Services []Summary `json:"services"`
-	}{l.revision, l.Freshness, Summarize(slices.DeleteFunc(slices.Clone(l.services), untagged))}
+	return summaryList{l.revision, l.Freshness, Summarize(slices.DeleteFunc(slices.Clone(l.services), untagged))}
 }
 
 func (m *Module) getService(r *coord.Request) (any, error) {
@@ -245,7 +355,7 @@ func (m *Module) getService(r *coord.Request) (any, error) {
 	}
 	format, tags := r.Params.Get("format"), r.Params["tag"]
 	build := func() any { return formatService(l, format, tags, all) }
-	return m.responses.get(l, build, r.Pattern, format, tags, all), nil
+	return m.respond(r.Context(), l, build, r.Pattern, format, tags, all)
 }
 
 func formatService(l listing, format string, tags []string, all bool) any {
@@ -266,12 +376,7 @@ func formatService(l listing, format string, tags []string, all bool) any {
 		}
 		return coord.Response{Body: text, ContentType: "text/plain; charset=utf-8"}
 	}
-	return struct {
-		Name     string `json:"name"`
-		Revision int64  `json:"revision"`
-		Freshness
-		Instances []Instance `json:"instances"`
-	}{l.services[0].Name, l.revision, l.Freshness, instances}
+	return instanceList{l.services[0].Name, l.revision, l.Freshness, instances}
 }
 
 type targetGroup struct {

@@ -51,7 +51,7 @@ var Statuses = []Status{Passing, Failing, Silent, Drained, Standby}
 // Instance is one instance of a service.
 type Instance struct {
 	ID     string     `json:"id"`
-	Status Status     `json:"status"`
+	Status Status     `json:"status" enum:"passing,failing,silent,drained,standby"`
 	Reason string     `json:"reason,omitempty"` // why it gets no traffic
 	Since  *time.Time `json:"since"`            // it has had this status; nil: unknown
 

@@ -1,11 +1,11 @@
 package view
 
 import (
-	"cmp"
 	"context"
 	"math"
-	"net/http"
+	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -30,24 +30,21 @@ type Poll struct {
 // and another after the result was read. These check its permission, and whether the keys have changed.
 type Polls[T any] struct {
 	// Immutable.
-	build         func(key string, kvs []*mvccpb.KeyValue) T
-	bytesMax      int64
-	watchesMax    int
-	checks, loads turns
+	build      func(key string, kvs []*mvccpb.KeyValue) T
+	bytesMax   int64
+	watchesMax int
+	checks     turns
+	results    *Results[result[T]]
 
-	mu       sync.Mutex
-	subjects map[[2]string]*subject[T] // by key and end
-	watches  int
+	loads atomic.Int64 // the number of reads of whole ranges that have begun
+
+	mu      sync.Mutex
+	watches map[subject]*sharedWatch
 }
 
 const (
 	pollTimeout = 10 * time.Second // of each request
-	turnTimeout = 30 * time.Second // of the wait for a turn
-
-	checksMax, loadsMax = 64, 4 // that run at a time
-
-	// resultLife is how long a result is shared. It is shorter than a restore, after which revisions prove nothing.
-	resultLife = 2 * time.Second
+	checksMax   = 64               // that run at a time
 
 	// A host has one watch for each memoryPerWatch of its memory, within these bounds.
 	memoryPerWatch         = 1 << 20
@@ -59,27 +56,18 @@ const (
 func NewPolls[T any](host coord.Host, bytesMax int64, build func(key string, kvs []*mvccpb.KeyValue) T) *Polls[T] {
 	return &Polls[T]{
 		build: build, bytesMax: bytesMax, watchesMax: int(min(max(host.MemoryBytes/memoryPerWatch, watchesMin), watchesMax)),
-		checks: make(turns, checksMax), loads: make(turns, loadsMax), subjects: map[[2]string]*subject[T]{},
+		checks: make(turns, checksMax), results: NewResults[result[T]](), watches: map[subject]*sharedWatch{},
 	}
 }
 
-// subject is a range that has polls.
-type subject[T any] struct {
-	key, end string
-	loading  turns // capacity 1
-
-	// Under Polls.mu.
-	polls  int
-	watch  *sharedWatch // nil: none is running
-	result *result[T]   // nil: none is recent
-	loads  int          // that have begun
-}
+// subject is the range of a poll.
+type subject struct{ key, end string }
 
 // result is built from the keys of a subject at one revision.
 type result[T any] struct {
 	value           T
 	revision, count int64
-	load            int // its number
+	load            int64 // the value of Polls.loads when the read began
 }
 
 // sharedWatch waits for the first event of a subject.
@@ -94,8 +82,7 @@ type sharedWatch struct {
 // Do returns the result for the keys of the range and their revision, as soon as they may differ from those at p.Since,
 // or else after p.Wait. If the history does not contain p.Since, because of a compaction or a restore, it returns at once.
 func (ps *Polls[T]) Do(ctx context.Context, store coord.Store, p Poll) (value T, revision int64, err error) {
-	s := ps.enter(p)
-	defer ps.leave(s)
+	s := subject{p.Key, p.End}
 	if p.Since != 0 && p.Wait != 0 {
 		if err := ps.await(ctx, store, s, p); err != nil {
 			return value, 0, err
@@ -104,30 +91,9 @@ func (ps *Polls[T]) Do(ctx context.Context, store coord.Store, p Poll) (value T,
 	return ps.current(ctx, store, s)
 }
 
-func (ps *Polls[T]) enter(p Poll) *subject[T] {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	s := ps.subjects[[2]string{p.Key, p.End}]
-	if s == nil {
-		s = &subject[T]{key: p.Key, end: p.End, loading: make(turns, 1)}
-		ps.subjects[[2]string{p.Key, p.End}] = s
-	}
-	s.polls++
-	return s
-}
-
-func (ps *Polls[T]) leave(s *subject[T]) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	if s.polls--; s.polls == 0 {
-		s.result = nil
-		delete(ps.subjects, [2]string{s.key, s.end})
-	}
-}
-
 // await returns when the keys may differ from those at p.Since, after p.Wait, or when the watch fails. The read that
 // follows reports failures.
-func (ps *Polls[T]) await(ctx context.Context, store coord.Store, s *subject[T], p Poll) error {
+func (ps *Polls[T]) await(ctx context.Context, store coord.Store, s subject, p Poll) error {
 	waiting, cancel := context.WithTimeout(ctx, p.Wait)
 	defer cancel()
 	var ahead *sharedWatch // it began after the last check
@@ -155,7 +121,8 @@ func (ps *Polls[T]) await(ctx context.Context, store coord.Store, s *subject[T],
 			seen = w.event != 0 && w.event <= revision
 		case <-waiting.Done():
 		}
-		if ps.part(s, w); !seen {
+		ps.part(s, w)
+		if !seen {
 			return nil
 		}
 	}
@@ -163,7 +130,7 @@ func (ps *Polls[T]) await(ctx context.Context, store coord.Store, s *subject[T],
 
 // changed reports whether the keys differ from those at since, and returns the present revision. If no key is newer,
 // only a deletion can make them differ, and that changes their number.
-func (ps *Polls[T]) changed(ctx context.Context, store coord.Store, s *subject[T], since int64) (int64, bool, error) {
+func (ps *Polls[T]) changed(ctx context.Context, store coord.Store, s subject, since int64) (int64, bool, error) {
 	now, err := ps.check(ctx, store, s.newerThan(since))
 	if err != nil || len(now.Kvs) > 0 {
 		return 0, true, err
@@ -177,38 +144,42 @@ func (ps *Polls[T]) changed(ctx context.Context, store coord.Store, s *subject[T
 }
 
 // newerThan requests one key that has changed after a revision, and the number of all keys.
-func (s *subject[T]) newerThan(revision int64) *pb.RangeRequest {
+func (s subject) newerThan(revision int64) *pb.RangeRequest {
 	return &pb.RangeRequest{
 		Key: []byte(s.key), RangeEnd: []byte(s.end), Limit: 1, KeysOnly: true,
 		MinModRevision: min(revision, math.MaxInt64-1) + 1,
 	}
 }
 
-func (ps *Polls[T]) check(ctx context.Context, store coord.Store, q *pb.RangeRequest) (*pb.RangeResponse, error) {
+// check makes a small request. That runs on a goroutine of its own, because a gRPC call doubles the stack of its caller,
+// which a poll would keep while it waits: 80 MiB for 10,000 polls.
+func (ps *Polls[T]) check(ctx context.Context, store coord.Store, q *pb.RangeRequest) (r *pb.RangeResponse, err error) {
 	if err := ps.checks.take(ctx); err != nil {
 		return nil, err
 	}
 	defer ps.checks.release()
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	return store.KV.Range(ctx, q)
+	var call sync.WaitGroup
+	call.Go(func() { r, err = store.KV.Range(ctx, q) })
+	call.Wait()
+	return r, err
 }
 
 // join returns the watch of a subject. If there is none, it starts one after a revision, with the identity of store.
 // The caller must call part.
-func (ps *Polls[T]) join(store coord.Store, s *subject[T], revision int64) (*sharedWatch, error) {
+func (ps *Polls[T]) join(store coord.Store, s subject, revision int64) (*sharedWatch, error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if s.watch == nil {
-		if ps.watches >= ps.watchesMax {
-			return nil, coord.Errorf(http.StatusTooManyRequests,
-				"the limit polled-ranges is reached: long polls are waiting for %d different folders or services; "+
-					"poll a common prefix, use a watch, or give this server more memory", ps.watchesMax)
+	w := ps.watches[s]
+	if w == nil {
+		if len(ps.watches) >= ps.watchesMax {
+			return nil, coord.Exceeded("polled-ranges", "long polls are waiting for %d different folders or services; "+
+				"poll a common prefix, use a watch, or give this server more memory", ps.watchesMax)
 		}
 		ctx, cancel := context.WithCancel(context.Background())
-		w := &sharedWatch{after: revision, cancel: cancel, ended: make(chan struct{})}
-		s.watch = w
-		ps.watches++
+		w = &sharedWatch{after: revision, cancel: cancel, ended: make(chan struct{})}
+		ps.watches[s] = w
 		go func() {
 			w.event = firstEvent(ctx, store, s.key, s.end, revision+1)
 			ps.mu.Lock()
@@ -217,12 +188,12 @@ func (ps *Polls[T]) join(store coord.Store, s *subject[T], revision int64) (*sha
 			close(w.ended)
 		}()
 	}
-	s.watch.waiting++
-	return s.watch, nil
+	w.waiting++
+	return w, nil
 }
 
 // part undoes join. The last poll ends the watch, and waits for its goroutine.
-func (ps *Polls[T]) part(s *subject[T], w *sharedWatch) {
+func (ps *Polls[T]) part(s subject, w *sharedWatch) {
 	ps.mu.Lock()
 	w.waiting--
 	last := w.waiting == 0
@@ -236,10 +207,10 @@ func (ps *Polls[T]) part(s *subject[T], w *sharedWatch) {
 }
 
 // stop cancels a watch, and keeps further polls from joining it. ps.mu is held.
-func (ps *Polls[T]) stop(s *subject[T], w *sharedWatch) {
-	if w.cancel(); s.watch == w {
-		s.watch = nil
-		ps.watches--
+func (ps *Polls[T]) stop(s subject, w *sharedWatch) {
+	w.cancel()
+	if ps.watches[s] == w {
+		delete(ps.watches, s)
 	}
 }
 
@@ -263,12 +234,13 @@ func firstEvent(ctx context.Context, store coord.Store, key, end string, from in
 }
 
 // current returns a result that contains all changes made before the call, and a revision at which it was true.
-func (ps *Polls[T]) current(ctx context.Context, store coord.Store, s *subject[T]) (value T, revision int64, err error) {
-	ps.mu.Lock()
-	earlier := s.loads
-	ps.mu.Unlock()
+func (ps *Polls[T]) current(ctx context.Context, store coord.Store, s subject) (value T, revision int64, err error) {
+	earlier := ps.loads.Load()
+	var outdated int64 // the last load that is known to lack a change
+	usable := func(r result[T]) bool { return r.load > outdated }
+	load := func() (result[T], int, error) { return ps.load(ctx, store, s) }
 	for {
-		r, own, err := ps.load(ctx, store, s)
+		r, own, err := ps.results.Get(ctx, strconv.Quote(s.key)+s.end, usable, load)
 		if err != nil {
 			return value, 0, err
 		}
@@ -284,64 +256,20 @@ func (ps *Polls[T]) current(ctx context.Context, store coord.Store, s *subject[T
 		case r.load > earlier:
 			return r.value, r.revision, nil
 		}
-		ps.discard(s, r.load)
+		outdated = r.load
 	}
 }
 
-// load returns the recent result of a subject. If there is none, it reads the keys, and own is true.
-func (ps *Polls[T]) load(ctx context.Context, store coord.Store, s *subject[T]) (r *result[T], own bool, err error) {
-	if err := s.loading.take(ctx); err != nil {
-		return nil, false, err
-	}
-	defer s.loading.release()
-	ps.mu.Lock()
-	if r = s.result; r == nil {
-		s.loads++
-	}
-	number := s.loads
-	ps.mu.Unlock()
-	if r != nil {
-		return r, false, nil
-	}
-
-	if err := ps.loads.take(ctx); err != nil {
-		return nil, false, err
-	}
-	defer ps.loads.release()
+// load reads the keys of a subject, and returns their result with its estimated size.
+func (ps *Polls[T]) load(ctx context.Context, store coord.Store, s subject) (r result[T], bytes int, err error) {
+	r.load = ps.loads.Add(1)
 	kvs, header, err := read(ctx, store, s.key, s.end, pollTimeout, ps.bytesMax)
 	if err != nil {
-		return nil, false, err
+		return r, 0, err
 	}
-	r = &result[T]{value: ps.build(s.key, kvs), revision: header.Revision, count: int64(len(kvs)), load: number}
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	s.result = r
-	time.AfterFunc(resultLife, func() { ps.discard(s, number) })
-	return r, true, nil
-}
-
-// discard ends the sharing of the result of a load.
-func (ps *Polls[T]) discard(s *subject[T], load int) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	if s.result != nil && s.result.load == load {
-		s.result = nil
+	for _, kv := range kvs {
+		bytes += len(kv.Key) + len(kv.Value)
 	}
+	r.value, r.revision, r.count = ps.build(s.key, kvs), header.Revision, int64(len(kvs))
+	return r, bytes, nil
 }
-
-// turns limits how many polls do something at a time.
-type turns chan struct{}
-
-func (t turns) take(ctx context.Context) error {
-	limited, cancel := context.WithTimeout(ctx, turnTimeout)
-	defer cancel()
-	select {
-	case t <- struct{}{}:
-		return nil
-	case <-limited.Done():
-		return cmp.Or(ctx.Err(), error(coord.Errorf(http.StatusServiceUnavailable,
-			"the store has not served earlier polls within %v: retry, or use another member", turnTimeout)))
-	}
-}
-
-func (t turns) release() { <-t }

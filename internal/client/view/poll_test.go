@@ -85,8 +85,10 @@ func TestPolls_ShareOneWatchAndOneResult(t *testing.T) {
 		if p.watches.Load() != 1 || p.builds.Load() != 1 || time.Since(began) > 0 {
 			t.Errorf("%d watches and %d results, after %v", p.watches.Load(), p.builds.Load(), time.Since(began))
 		}
-		if len(p.polls.subjects) > 0 || p.polls.watches > 0 {
-			t.Errorf("%d subjects and %d watches are left", len(p.polls.subjects), p.polls.watches)
+		time.Sleep(resultLife)
+		synctest.Wait()
+		if results := p.polls.results; len(results.byKey) > 0 || results.bytes != 0 || len(p.polls.watches) > 0 {
+			t.Errorf("%d results of %d bytes and %d watches are left", len(results.byKey), results.bytes, len(p.polls.watches))
 		}
 	})
 }
@@ -94,7 +96,6 @@ func TestPolls_ShareOneWatchAndOneResult(t *testing.T) {
 func TestPolls_NeverShareAnOutdatedOrForbiddenResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPolled(t)
-		defer p.polls.leave(p.polls.enter(pollOf("a/", 0))) // another poll, for which results are kept
 		want := func(since int64, text string, revision int64, after time.Duration) {
 			t.Helper()
 			began := time.Now()
@@ -140,7 +141,7 @@ func TestPolls_LimitTheirWatches(t *testing.T) {
 		}
 		synctest.Wait()
 		_, _, err := p.polls.Do(t.Context(), p.client, pollOf("surplus/", since))
-		if e := (*coord.Error)(nil); !errors.As(err, &e) || e.Status != http.StatusTooManyRequests {
+		if e := (*coord.Error)(nil); !errors.As(err, &e) || e.Status != http.StatusTooManyRequests || e.Exceeded != "polled-ranges" {
 			t.Errorf("a surplus poll: %v", err)
 		}
 		if _, _, err := p.polls.Do(t.Context(), p.client, pollOf("surplus/", 0)); err != nil {

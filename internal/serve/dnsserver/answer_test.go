@@ -194,3 +194,26 @@ func TestServe_RespondsFromTheQueriedAddress(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A tag must not make a query dearer, however large the service is.
+func BenchmarkRespond(b *testing.B) {
+	s := &services.Service{Name: "web"}
+	for i := range 10_000 {
+		s.Instances = append(s.Instances, services.Instance{
+			ID: fmt.Sprint("n", i), Addr: "set", Host: fmt.Sprintf("10.0.%d.%d", i>>8, i&255), Port: 80, Weight: 100,
+			Tags: []string{"prod"},
+		})
+	}
+	s.Routed = s.Instances
+	h := newHandler("z.", fixed{"web": s}, new(metric.Registry))
+	for _, name := range []string{"web.service.z.", "prod.web.service.z."} {
+		b.Run("name="+name, func(b *testing.B) {
+			q := new(dns.Msg).SetQuestion(name, dns.TypeA)
+			for b.Loop() {
+				if r := h.respond(q, true); len(r.Answer) == 0 {
+					b.Fatal(r)
+				}
+			}
+		})
+	}
+}

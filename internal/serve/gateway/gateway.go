@@ -32,6 +32,17 @@ import (
 // Paths are the paths that New's handler serves. Clients of etcd 3.3 use the second.
 var Paths = []string{"/v3/", "/v3beta/"}
 
+// ConsoleReads reports whether a path is one of the calls with which the console reads.
+func ConsoleReads(path string) bool {
+	switch path {
+	case "/v3/kv/range", "/v3/watch", "/v3/lease/leases", "/v3/lease/timetolive", "/v3/cluster/member/list",
+		"/v3/maintenance/status", "/v3/auth/status", "/v3/auth/user/get", "/v3/auth/user/list", "/v3/auth/role/get",
+		"/v3/auth/role/list":
+		return true
+	}
+	return false
+}
+
 // New returns the handler for Paths. It reads at most bodyBytesMax of a request, or of each
 // message of a WebSocket. admit may be nil.
 func New(conn grpc.ClientConnInterface, bodyBytesMax int64, admit Admit) (http.Handler, error) {

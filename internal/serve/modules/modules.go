@@ -10,7 +10,7 @@ import (
 	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/internal/client/queue"
 	"github.com/kvorum/kvorum/internal/client/services"
-	"github.com/kvorum/kvorum/internal/serve/folderpoll"
+	"github.com/kvorum/kvorum/internal/serve/keyroutes"
 )
 
 // Paths are the prefixes of the paths of all routes.
@@ -18,23 +18,31 @@ var Paths = []string{coord.Prefix, services.ConsulPrefix}
 
 // Set is the modules of one member or proxy.
 type Set struct {
-	All      []coord.Module
+	all      []coord.Module
 	Services *services.Module
 }
 
 // New returns the modules of a host.
 func New(host coord.Host) *Set {
 	s := &Set{Services: services.New(host)}
-	s.All = []coord.Module{
-		s.Services, folderpoll.New(host), machines.Module{}, lock.NewModule(host), queue.NewModule(host),
+	s.all = []coord.Module{
+		s.Services, keyroutes.New(host), machines.Module{}, lock.NewModule(host), queue.NewModule(host),
 	}
 	return s
+}
+
+// Routes returns the routes of all modules.
+func (s *Set) Routes() (routes []coord.Route) {
+	for _, m := range s.all {
+		routes = append(routes, m.Routes()...)
+	}
+	return routes
 }
 
 // Run runs all modules until ctx ends.
 func (s *Set) Run(ctx context.Context) {
 	var wg sync.WaitGroup
-	for _, m := range s.All {
+	for _, m := range s.all {
 		wg.Go(func() { m.Run(ctx) })
 	}
 	wg.Wait()

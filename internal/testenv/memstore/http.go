@@ -1,7 +1,6 @@
 package memstore
 
 import (
-	"net/http"
 	"net/http/httptest"
 	"strings"
 
@@ -11,7 +10,7 @@ import (
 // Routes returns a function that passes a request, such as "GET /api/v1/locks", to the routes of a module. It
 // fails the test unless the response has the wanted status.
 func (s *Store) Routes(m coord.Module) func(request, body string, want int) *httptest.ResponseRecorder {
-	handler := coord.Handler(s.Conn, []coord.Module{m}, http.NotFoundHandler())
+	handler := coord.Router{Conn: s.Conn, Routes: m.Routes()}.Handler()
 	return func(request, body string, want int) *httptest.ResponseRecorder {
 		s.t.Helper()
 		method, target, _ := strings.Cut(request, " ")

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/wake"
 )
 
 // cursor is a watcher at a member, with the client watchers that receive its
@@ -248,7 +249,7 @@ func (w *Watches) handleEvents(c *cursor, m *pb.WatchResponse) {
 	first, last := events[0].Kv.ModRevision, events[len(events)-1].Kv.ModRevision
 	body := encode(events)
 	sent := 0
-	var wake []*clientStream // after the loop, so that each sends the events of all its watchers together
+	var woken []*clientStream // after the loop, so that each sends the events of all its watchers together
 	for x := range c.watchers {
 		if x.next > last {
 			continue
@@ -263,12 +264,12 @@ func (w *Watches) handleEvents(c *cursor, m *pb.WatchResponse) {
 		}
 		x.next = last + 1
 		if w.sendEvents(x, m.Header, part) {
-			wake = append(wake, x.client)
+			woken = append(woken, x.client)
 		}
 		sent += len(rest)
 	}
-	for _, s := range wake {
-		signal(s.out.wake)
+	for _, s := range woken {
+		wake.Up(s.out.wake)
 	}
 	c.next = last + 1
 	w.metrics.spared.Add(uint64(max(0, sent-len(events))))

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -223,7 +224,7 @@ func (k *KeepAlives) renew(c *leaseClient, lease int64) {
 
 func (r *renewer) send(lease int64) {
 	r.queue = append(r.queue, lease)
-	signal(r.wake)
+	wake.Up(r.wake)
 }
 
 // run keeps the stream connected until the last client has left.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/wake"
 )
 
 const (
@@ -114,7 +115,7 @@ func cancelRequest(id int64) *pb.WatchRequest {
 
 func (s *memberStream) send(r *pb.WatchRequest) {
 	s.queue = append(s.queue, r)
-	signal(s.wake)
+	wake.Up(s.wake)
 }
 
 // requestProgress asks the member to report progress of the stream.

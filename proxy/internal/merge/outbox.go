@@ -3,6 +3,8 @@ package merge
 import (
 	"context"
 	"sync"
+
+	"github.com/kvorum/kvorum/internal/base/wake"
 )
 
 // outbox is the queue of responses to one client.
@@ -21,17 +23,10 @@ func newOutbox[M any]() *outbox[M] {
 	return &outbox[M]{wake: make(chan struct{}, 1), emptied: make(chan struct{}, 1)}
 }
 
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // put adds a message of the given size.
 func (o *outbox[M]) put(m M, bytes int) {
 	o.add(m, bytes)
-	signal(o.wake)
+	wake.Up(o.wake)
 }
 
 // add is put for callers that signal wake afterwards. It returns the total size of the queue, and
@@ -52,7 +47,7 @@ func (o *outbox[M]) end(err error) {
 		o.mu.ended = err
 	}
 	o.mu.Unlock()
-	signal(o.wake)
+	wake.Up(o.wake)
 }
 
 func (o *outbox[M]) full(most int) bool {
@@ -69,7 +64,7 @@ func (o *outbox[M]) take(ctx context.Context) ([]M, error) {
 		o.mu.waiting, o.mu.bytes = nil, 0
 		o.mu.Unlock()
 		if len(all) > 0 {
-			signal(o.emptied)
+			wake.Up(o.emptied)
 			return all, nil
 		}
 		if err != nil || woken {

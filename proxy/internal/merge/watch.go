@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/format/responselimit"
 	"github.com/kvorum/kvorum/internal/format/wire"
 	"github.com/kvorum/kvorum/metric"
@@ -506,7 +507,7 @@ func (w *Watches) pause(x *watcher) {
 	w.detach(x)
 	x.client.paused[x] = struct{}{}
 	x.client.anyPaused.Store(true)
-	signal(x.client.out.wake) // the client may have read its queue before anyPaused was set
+	wake.Up(x.client.out.wake) // the client may have read its queue before anyPaused was set
 }
 
 // resume continues the paused watchers of s once its queue is empty.

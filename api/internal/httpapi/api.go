@@ -1,0 +1,118 @@
+// Package httpapi has the routes below /api/v1 that need a member's own state, such as the history of keys and the
+// health of the cluster. The router of package coord serves them, and docs/api.md describes them.
+//
+// A request is admitted, checked and recorded like the request of etcd's API that reads or
+// changes the same: see gate.Calls.
+package httpapi
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"time"
+
+	"github.com/kvorum/kvorum/api/internal/gate"
+	"github.com/kvorum/kvorum/internal/backend"
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/format/followpb"
+	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/latency"
+	"github.com/kvorum/kvorum/state"
+)
+
+// Backend is the member behind the API.
+type Backend interface {
+	gate.Backend
+
+	// Traffic returns statistics of the messages between members.
+	Traffic() backend.Traffic
+
+	// RareChanges returns the last changes that are probably made by people, the newest first.
+	RareChanges() []backend.RareChange
+
+	// AutopilotPlans returns what the leader is going to do by itself, if this member leads.
+	AutopilotPlans() []backend.Plan
+
+	// BriefFacts returns what the member knows of itself. It does not block.
+	BriefFacts() health.Facts
+
+	// Facts adds what the function of Describe knows.
+	Facts() health.Facts
+	Describe(add func(*health.Facts))
+
+	// FactsOf asks another member for its facts.
+	FactsOf(ctx context.Context, id state.MemberID) (health.Facts, error)
+
+	// Call calls a method of another member.
+	Call(ctx context.Context, to state.MemberID, method string, body []byte) ([]byte, error)
+
+	// Handle registers a method that other members can call.
+	Handle(method string, h func(ctx context.Context, body []byte) ([]byte, error))
+}
+
+// Options have no defaults: package api sets all of them.
+type Options struct {
+	ReadOnly    bool              // refuse changes by the console
+	JWT         bool              // tokens are signed with a key of the operator
+	Name        string            // of the cluster, or ""
+	Founders    map[uint64]string // names of members in --initial-cluster, by ID
+	Version     string            // of this program
+	Certificate func() time.Time  // when that of this member expires; zero: there is no TLS
+	Backups     Backups           // nil: there are none
+	Follower    Follower          // nil: unknown
+	Machine     func() host.Facts
+	Settings    func() []apiclient.Setting // those in use
+	Log         func() []json.RawMessage   // its last lines
+	Connections func() int64               // of clients
+	Latency     *latency.Recorder          // nil: nothing is known of slow writes
+
+	RequestBytesMax int // of one proposal
+}
+
+// Follower knows how this cluster follows another one.
+type Follower interface {
+	Status(ctx context.Context) *followpb.StatusResponse
+}
+
+// API serves the requests to one member.
+type API struct {
+	// Immutable after New.
+	options Options
+	gate    *gate.Gate
+	calls   *gate.Calls
+	backend Backend
+	started time.Time
+
+	samples samples
+	records records
+	census  *census
+}
+
+// New returns the API of a backend. It must be called before the backend runs, because other
+// members call it.
+func New(o Options, g *gate.Gate, calls *gate.Calls, b Backend) *API {
+	a := &API{options: o, gate: g, calls: calls, backend: b, started: time.Now(), census: newCensus(b.View)}
+	b.Describe(a.describe)
+	b.Handle(callSlow, a.handleSlow)
+	b.Handle(callUsage, a.handleUsage)
+	return a
+}
+
+// Run measures until ctx ends.
+func (a *API) Run(ctx context.Context) {
+	var counting sync.WaitGroup
+	defer counting.Wait()
+	counting.Go(func() { a.census.run(ctx) })
+	second := time.NewTicker(time.Second)
+	defer second.Stop()
+	for {
+		a.samples.measure(a.readTotals(time.Now()))
+		a.gate.Clients.DrainUsage(time.Now())
+		select {
+		case <-ctx.Done():
+			return
+		case <-second.C:
+		}
+	}
+}

@@ -1,0 +1,172 @@
+package coord
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+
+	"github.com/kvorum/kvorum/internal/client/grant"
+)
+
+// Router serves all routes of a member or proxy. Conn and Routes are required.
+//
+// The server in front must reject requests from pages of other sites, and replace a session cookie with its token.
+type Router struct {
+	// Conn must lead to an rpc.Pipe: only there does a server trust the address and certificate that a call names.
+	Conn   grpc.ClientConnInterface
+	Routes []Route
+
+	Namespace string // as in Host
+
+	// Admit, if not nil, may reject a request before it is parsed.
+	Admit func(*http.Request, *Route) error
+
+	// Others serves the paths without a route. By default they have status 404.
+	Others http.Handler
+}
+
+var errPath = Errorf(http.StatusNotFound, "there is no such path; docs/api.md lists them")
+
+// Handler returns the handler of all routes.
+func (ro Router) Handler() http.Handler {
+	mux, logins := http.NewServeMux(), newLogins()
+	// A second mux finds the paths that exist with other methods. In the first, their patterns could conflict.
+	paths, allowed := http.NewServeMux(), map[string][]string{}
+	for _, route := range ro.Routes {
+		mux.Handle(route.Pattern, ro.handlerOf(&route, logins))
+		allowed[route.Path()] = append(allowed[route.Path()], route.Method())
+	}
+	for path, methods := range allowed {
+		list := strings.Join(methods, ", ")
+		paths.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Allow", list)
+			WriteError(w, Errorf(http.StatusMethodNotAllowed,
+				"the method is not allowed for this path: this path accepts only %s", list))
+		})
+	}
+	if ro.Others == nil {
+		ro.Others = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { WriteError(w, errPath) })
+	}
+	paths.Handle("/", ro.Others)
+	mux.Handle("/", paths)
+	return mux
+}
+
+func (ro Router) handlerOf(route *Route, logins *logins) http.HandlerFunc {
+	known, conn := route.queryParameters(), ro.Conn
+	if route.Urgent {
+		conn = WithReserve(conn)
+	}
+	serve := func(r *Request) (any, error) {
+		if ro.Admit != nil {
+			if err := ro.Admit(r.Request, route); err != nil {
+				return nil, err
+			}
+		}
+		if err := r.parse(known); err != nil {
+			return nil, err
+		}
+		return route.Serve(r)
+	}
+	return func(w http.ResponseWriter, httpRequest *http.Request) {
+		caller := callerOf(httpRequest, conn, logins)
+		r := &Request{
+			Request: httpRequest, Store: NewStore(caller), Caller: caller.key(), Writer: w, route: route, caller: caller,
+		}
+		result, err := serve(r)
+		if err != nil {
+			write(w, errorResponse(err, ro.grantsFor(r, err)))
+			return
+		}
+		write(w, ResponseOf(result))
+	}
+}
+
+// grantsFor returns the commands that remedy an error, if it is a missing permission.
+func (ro Router) grantsFor(r *Request, err error) (commands []string) {
+	if r.route.Needs == nil || !Is(err, rpctypes.ErrPermissionDenied) {
+		return nil
+	}
+	for _, g := range r.route.Needs(r) {
+		commands = append(commands, grant.Command("kvorum", g.Permission, g.Subject.Arguments(ro.Namespace)))
+	}
+	return commands
+}
+
+// Response is an encoded response.
+type Response struct {
+	Status      int // default 200
+	Body        []byte
+	Tail        []byte // follows Body; many responses can share it without a copy
+	ContentType string // default application/octet-stream, which browsers do not render
+}
+
+// ResponseOf encodes a result of Route.Serve.
+func ResponseOf(result any) Response {
+	switch result := result.(type) {
+	case nil:
+		return Response{Status: http.StatusNoContent}
+	case Response:
+		return result
+	}
+	return JSON(http.StatusOK, result)
+}
+
+// JSON returns a response with a value as JSON.
+func JSON(status int, value any) Response {
+	return Response{Status: status, Body: append(encode(value), '\n'), ContentType: "application/json"}
+}
+
+func encode(value any) []byte {
+	text, err := json.Marshal(value)
+	if err != nil {
+		panic("coord: responses always encode: " + err.Error())
+	}
+	return text
+}
+
+func write(w http.ResponseWriter, r Response) {
+	h := w.Header()
+	if r.Status != http.StatusNoContent {
+		h.Set("Content-Type", cmp.Or(r.ContentType, "application/octet-stream"))
+	}
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Cache-Control", "no-store")
+	w.WriteHeader(cmp.Or(r.Status, http.StatusOK))
+	_, _ = w.Write(r.Body) // the client may have disconnected
+	if len(r.Tail) > 0 {
+		_, _ = w.Write(r.Tail)
+	}
+}
+
+// ConsoleHeader marks the requests of the console. Pages of other origins cannot send it, so a session cookie
+// counts only together with it.
+const ConsoleHeader = "Kvorum-Console"
+
+// CookieName returns the name of the session cookie. It contains the cluster's ID, because browsers send a cookie to
+// all ports of a host. A cookie with the prefix __Host- cannot come from a connection without TLS.
+func CookieName(cluster uint64, secure bool) string {
+	name := fmt.Sprintf("kvorum-%x", cluster)
+	if secure {
+		return "__Host-" + name
+	}
+	return name
+}
+
+// WithCookie returns a request of the console with the token from its session cookie as Authorization. It returns
+// any other request unchanged.
+func WithCookie(r *http.Request, name string) *http.Request {
+	if r.Header.Get(ConsoleHeader) == "" || r.Header.Get("Authorization") != "" {
+		return r
+	}
+	if c, err := r.Cookie(name); err == nil {
+		r = r.Clone(r.Context())
+		r.Header.Set("Authorization", c.Value)
+	}
+	return r
+}

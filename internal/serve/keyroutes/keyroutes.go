@@ -1,0 +1,108 @@
+// Package keyroutes serves the routes for plain keys at members and proxies: reads and writes of one key, and the
+// long poll for a folder.
+package keyroutes
+
+import (
+	"context"
+	"net/http"
+	"strconv"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/grant"
+	"github.com/kvorum/kvorum/internal/client/view"
+)
+
+// Module is a coord.Module.
+type Module struct {
+	polls         *view.Polls[[]byte]
+	valueBytesMax int64
+}
+
+// New returns the module of a host.
+func New(host coord.Host) Module {
+	return Module{view.NewPolls(host, folderBytesMax, encodeFolder), int64(host.RequestBytesMax)}
+}
+
+// Run returns at once: there is no background work.
+func (Module) Run(context.Context) {}
+
+// Routes implements coord.Module.
+func (m Module) Routes() []coord.Route {
+	// The key is not part of the path, where clients and servers would change "//", "." and "..".
+	key := []coord.Parameter{coord.Text("key", "The key. Write any byte as %XX.").Required()}
+	return coord.Tagged("keys", []coord.Route{
+		{
+			Pattern: "GET /api/v1/kv", Name: "getKey", Summary: "Read the value of a key",
+			Parameters: key,
+			Serve:      withKey(get), Needs: needs(grant.Read), Returns: []byte{},
+			Headers:  []coord.Parameter{coord.Integer(coord.RevisionHeader, "Revision of the last change of the key.")},
+			Statuses: map[int]string{200: "The value.", 404: "There is no such key."},
+		},
+		{
+			Pattern: "PUT /api/v1/kv", Name: "putKey", Summary: "Write the body as the value of a key",
+			Parameters: key, Body: coord.RawBody(m.valueBytesMax),
+			Serve: withKey(put), Needs: needs(grant.Write), Returns: apiclient.Written{},
+			Statuses: map[int]string{413: "The request is too large.", 429: "A quota is reached."},
+		},
+		{
+			Pattern: "DELETE /api/v1/kv", Name: "deleteKey", Summary: "Delete a key, if it exists",
+			Parameters: key,
+			Serve:      withKey(remove), Needs: needs(grant.Write), Returns: apiclient.Deletion{},
+		},
+		{
+			Pattern: "GET /api/v1/folder", Name: "getFolder", Summary: "Read a folder, or wait until it changes",
+			Parameters: []coord.Parameter{coord.Text("prefix", "Key prefix.").Required(), coord.Since, coord.Wait},
+			Serve:      m.pollFolder, Needs: folderNeeds, Returns: apiclient.Folder{},
+			Headers:  []coord.Parameter{coord.PollRevision},
+			Statuses: map[int]string{413: "The folder is larger than 16 MiB.", 429: "The limit polled-ranges is reached."},
+		},
+	})
+}
+
+func needs(permission string) func(*coord.Request) []grant.Grant {
+	return func(r *coord.Request) []grant.Grant {
+		return []grant.Grant{{Permission: permission, Subject: grant.Key(r.Params.Get("key"))}}
+	}
+}
+
+// withKey returns a handler that passes the required parameter key to serve.
+func withKey(serve func(r *coord.Request, key []byte) (any, error)) func(*coord.Request) (any, error) {
+	return func(r *coord.Request) (any, error) {
+		key := r.Params.Get("key")
+		if key == "" {
+			return nil, coord.Invalid("key", "is required, for example /config/colour")
+		}
+		return serve(r, []byte(key))
+	}
+}
+
+func get(r *coord.Request, key []byte) (any, error) {
+	found, err := r.Store.KV.Range(r.Context(), &pb.RangeRequest{Key: key})
+	if err != nil {
+		return nil, err
+	}
+	if len(found.Kvs) == 0 {
+		return nil, coord.Errorf(http.StatusNotFound, "there is no key %.200q", key)
+	}
+	pair, h := found.Kvs[0], r.Writer.Header()
+	h.Set(coord.RevisionHeader, strconv.FormatInt(pair.ModRevision, 10))
+	h.Set("Content-Length", strconv.Itoa(len(pair.Value)))
+	return coord.Response{Body: pair.Value}, nil
+}
+
+func put(r *coord.Request, key []byte) (any, error) {
+	value, err := r.ReadBody()
+	if err != nil {
+		return nil, err
+	}
+	written, err := r.Store.KV.Put(r.Context(), &pb.PutRequest{Key: key, Value: value})
+	return apiclient.Written{Revision: written.GetHeader().GetRevision()}, err
+}
+
+func remove(r *coord.Request, key []byte) (any, error) {
+	deleted, err := r.Store.KV.DeleteRange(r.Context(), &pb.DeleteRangeRequest{Key: key})
+	return apiclient.Deletion{Revision: deleted.GetHeader().GetRevision(), Deleted: deleted.GetDeleted() > 0}, err
+}

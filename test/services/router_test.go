@@ -1,0 +1,164 @@
+package services
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/wait"
+)
+
+func TestKeys_AcceptAnyBytes(t *testing.T) {
+	t.Parallel()
+	_, member := startMember(t)
+	var everyByte []byte
+	for b := range 256 {
+		everyByte = append(everyByte, byte(b))
+	}
+	team := member.startProxy("--namespace=/team/")
+	for _, n := range []node{member, team} {
+		for key, value := range map[string]string{
+			"/a//../b/": "<html><script>", string(everyByte): string(everyByte), "\x00": "", "form": "key=other",
+		} {
+			path := " kv?key=" + url.QueryEscape(key)
+			n.want("GET"+path, "", 404, "no key")
+			written := n.want("PUT"+path, value, 200, "")
+			r := n.want("GET"+path, "", 200, "")
+			if r.body != value || written.body != fmt.Sprintf(`{"revision":%s}`+"\n", r.header.Get("Kvorum-Revision")) {
+				t.Errorf("%q: %+v after %s", key, r, written.body)
+			}
+			if r.header.Get("Content-Type") != "application/octet-stream" || r.header.Get("X-Content-Type-Options") != "nosniff" {
+				t.Errorf("a browser may render the value: %v", r.header)
+			}
+			n.want("DELETE"+path, "", 200, `"deleted":true`)
+			n.want("DELETE"+path, "", 200, `"deleted":false`)
+		}
+		before := n.revision()
+		n.want("PUT kv", "x", 400, `"field":"key"`)
+		n.want("DELETE kv?key=", "", 400, `"field":"key"`)
+		n.want("DELETE kv?key=a&prefix", "", 400, "unknown")
+		n.want("PUT kv?key=a", strings.Repeat("x", 1536<<10), 413, "too large")
+		n.want("PUT kv?key=a", strings.Repeat("x", 1536<<10+1), 413, "larger than")
+		n.with("Origin", "https://other.example").want("PUT kv?key=a", "x", 403, "another site")
+		if after := n.revision(); after != before {
+			t.Errorf("rejected requests have moved the revision from %s to %s", before, after)
+		}
+		n.want("GET openapi.yaml", "", 200, "operationId: putKey")
+	}
+	team.want("PUT kv?key=k", "of the team", 200, "")
+	member.want("GET kv?key=/team/k", "", 200, "of the team")
+
+	member.awaits("PUT quotas/prefix?prefix=/team/&keys=1", `"keys_max":1`) // once the format is raised
+	team.want("PUT kv?key=second", "", 429, "space exceeded")
+}
+
+func TestKeys_AreReadOnlyAtAFollower(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	_, source := startMember(t)
+	source.want("PUT kv?key=k", "copied", 200, "")
+	_, follower := startMember(t, "--follow=http://"+source.addr)
+	follower.awaits("GET kv?key=k", "copied")
+	follower.want("PUT kv?key=k", "x", 400, "follow")
+	follower.want("DELETE kv?key=k", "", 400, "follow")
+}
+
+// The routes of a member and those of modules parse in the same way.
+func TestRouter_ParsesAllRoutesAlike(t *testing.T) {
+	t.Parallel()
+	_, n := startMember(t)
+	n.want("PUT kv?key=k", strings.Repeat("x", 70<<10), 200, "")
+	n.want("GET history?key=k&full=0", "", 200, `"truncated":true`)
+	for _, full := range []string{"full", "full=1", "full=true"} {
+		if r := n.want("GET history?key=k&"+full, "", 200, ""); strings.Contains(r.body, "truncated") {
+			t.Errorf("%s truncates the value", full)
+		}
+	}
+	n.want("GET history", `{"key":"k","limit":1}`, 200, `"created"`)
+	for request, field := range map[string]string{
+		"GET ls?limit=0": "limit", "GET ls?revision=x": "revision", "GET history?key=k&full=maybe": "full",
+		"GET ls?limit=1&limit=2": "limit", "GET samples?since=x": "since", "GET folder?prefix=k&since=x": "since",
+	} {
+		n.want(request, "", 400, `"code":3,"field":"`+field+`"`)
+	}
+	n.want("DELETE session", "any body", 200, "")
+	n.want("POST ls", "", 405, "accepts only GET")
+	n.want("GET missing", "", 404, "no such path")
+}
+
+func TestRouter_AcceptsPasswordsOnAllRoutes(t *testing.T) {
+	t.Parallel()
+	log := filepath.Join(t.TempDir(), "audit.log")
+	_, member := startMember(t, "--audit-log=all", "--audit-log-file="+log)
+	member.as("ann").want("GET cluster", "", 200, "") // ignored while authentication is disabled
+	for _, args := range []string{"user add root:pw", "user add ann:pw", "auth enable"} {
+		member.run(args)
+	}
+	for _, n := range []node{member, member.startProxy()} {
+		n.as("root").want("PUT kv?key=/k", "secret", 200, "")
+		n.as("root").want("GET keys?prefix=/k", "", 200, "secret")
+		n.as("ann").want("GET session", "", 200, `"user":"ann"`)
+		n.as("ann").want("GET backups", "", 403, "")
+		n.as("eve").want("GET keys", "", 401, "authentication failed")
+		n.as("eve").want("GET session", "", 200, `"user":""`)
+		n.want("GET kv?key=/k", "", 401, "")
+		n.want("GET openapi.yaml", "", 200, "")
+	}
+	// A password outlasts its token, but not its own change.
+	member.as("root").want("POST /api/v1/token-keys/retire", "", 200, "")
+	member.as("root").want("POST /api/v1/token-keys/drop", "", 200, "")
+	member.as("ann").want("GET session", "", 200, `"user":"ann"`)
+	member.run("user delete ann --user=root:pw")
+	member.as("ann").want("GET ls", "", 401, "")
+
+	wait.For(t, "the audit log", func() bool {
+		text, _ := os.ReadFile(log)
+		return strings.Contains(string(text), `"call":"/etcdserverpb.KV/Put","key":"/k"`) &&
+			strings.Contains(string(text), `"call":"GET /api/v1/keys","key":"/k"`)
+	})
+}
+
+// Each request is denied, and succeeds after the commands in the response were run.
+func TestRouter_NamesGrantsThatWork(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	_, member := startMember(t)
+	for _, args := range []string{
+		"user add root:pw", "user add ann:pw", "role add ROLE", "user grant-role ann ROLE", "auth enable",
+	} {
+		member.run(args)
+	}
+	member.awaits("GET services", "user name is empty") // the list of services notices a change within two seconds
+	for _, n := range []node{member, member.startProxy("--namespace=/team")} {
+		var held struct{ Fence string }
+		must(t, json.Unmarshal([]byte(n.as("root").want("POST locks/fence?ttl=1h", "", 200, "").body), &held))
+		for _, request := range []string{
+			"GET services/db", "PUT services/web/n1", "GET machines", "GET locks/a", "POST locks/b",
+			"PUT fenced?key=f&fence=" + held.Fence, "GET queues/a", "POST queues/b", "POST queues/c/take", "GET queues",
+			"PUT kv?key=-k", "DELETE kv?key=d", "GET kv?key=missing", "GET folder?prefix=/config/",
+		} {
+			var denial coord.ErrorBody
+			must(t, json.Unmarshal([]byte(n.as("ann").want(request, "", 403, "").body), &denial))
+			if denial.Error != "etcdserver: permission denied" || len(denial.Grants) == 0 {
+				t.Fatalf("%s: %+v", request, denial)
+			}
+			for _, command := range denial.Grants {
+				arguments := strings.Fields(strings.Replace(command, "kvorum --user root", "", 1))
+				p := member.start(append([]string{arguments[0], "--user=root:pw", "--command-timeout=1m", "--dial-timeout=1m"}, arguments[1:]...)...)
+				if p.exit() != 0 {
+					t.Fatalf("%s: %s", command, p.text())
+				}
+			}
+			wait.For(t, fmt.Sprint(request, " to succeed after ", denial.Grants), func() bool {
+				status := n.as("ann").send(request, "").status
+				return status/100 == 2 || status == 404
+			})
+		}
+	}
+}
