@@ -146,6 +146,7 @@ func TestDenials_NameOnlyWhatIsMissing(t *testing.T) {
 	for line, want := range map[string]string{
 		"cp /mine/ /theirs/":           "ROLE readwrite /theirs/ --prefix",
 		"restore-prefix /seen/ --at=3": "ROLE readwrite /seen/ --prefix",
+		"restore-prefix /not/ --at=3":  "ROLE readwrite /not/ --prefix",
 		"get /drop":                    "ROLE readwrite /drop",
 		"watch /theirs/ --prefix":      "ROLE read /theirs/ --prefix",
 		"apply - /mine/ --wait < b: 1": "ROLE read --service kvorum-sync",

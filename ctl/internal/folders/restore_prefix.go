@@ -57,7 +57,10 @@ they exceed the limits of a transaction.`,
 				need = rights.Read(rights.Prefix(args[0]))
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				return restorePrefix(ctx, a, cmd, s.Client, s.Getter(ctx), args[0], flags)
+				if err := restorePrefix(ctx, a, cmd, s.Client, s.Getter(ctx), args[0], flags); err != nil {
+					return err
+				}
+				return checkReadable(ctx, s, args[0])
 			}, cli.Needs(need), cli.NoDeadline)
 		},
 	}
@@ -67,6 +70,18 @@ they exceed the limits of a transaction.`,
 	flags.confirmation.Register(cmd)
 	registerSkipTTL(cmd.Flags(), &flags.skipTTL)
 	return cmd
+}
+
+// checkReadable returns an error if the user may not read the whole prefix: the server omits such keys from the
+// differences.
+func checkReadable(ctx context.Context, s *cli.Session, prefix string) error {
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
+	_, err := s.Client.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly(), clientv3.WithSerializable())
+	if !cli.IsDenial(err) {
+		return nil // any other failure does not affect the result
+	}
+	return &exit.Failure{Code: exit.Permission, Err: err, Hint: "The keys that this user may not read were left out."}
 }
 
 // differences adapts the differences of the HTTP API to the planner. seen, if not nil, receives each one.
