@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -56,7 +57,7 @@ func NewDeadlines(o DeadlineOptions, cluster Cluster) *Deadlines {
 // Observe is called by the apply loop with the views before and after each apply.
 func (d *Deadlines) Observe(before, now *state.View) {
 	if !now.SameDeadlines(before) {
-		notify(d.wake)
+		wake.Up(d.wake)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -132,7 +133,7 @@ func (l *Leases) collect(q *leaseQuery) (changed <-chan struct{}, err error) {
 		return nil, nil
 	}
 	if len(l.mu.timers.staleCheckpoints) > 0 {
-		notify(l.wake)
+		wake.Up(l.wake)
 	}
 	return l.nextChange(), nil
 }

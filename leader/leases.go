@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
@@ -137,7 +138,7 @@ func (l *Leases) observe(outcomes []state.Outcome) {
 		l.mu.timers.observe(now, outcomes[i].Leases)
 	}
 	l.broadcast()
-	notify(l.wake)
+	wake.Up(l.wake)
 }
 
 // now returns the time since the start of the term. l.mu is held.
@@ -274,7 +275,7 @@ func (l *Leases) Checkpoint(ctx context.Context) {
 		return
 	}
 	l.mu.requested++
-	notify(l.wake)
+	wake.Up(l.wake)
 	for request := l.mu.requested; ctx.Err() == nil && l.mu.term == term && l.mu.stored < request; {
 		changed := l.nextChange()
 		l.mu.Unlock()

@@ -68,10 +68,3 @@ func (p proposer) propose(ctx context.Context, c state.Command) (out state.Outco
 	}
 	return out, err
 }
-
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default: // a notification is pending
-	}
-}

@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
@@ -40,7 +41,7 @@ func (o *Options) openTable(s *storage) (*state.Machine, error) {
 	options.Working = func(what string, begins bool) {
 		o.Latency.Working(what, begins)
 		if !begins {
-			notify(s.newFiles)
+			wake.Up(s.newFiles)
 		}
 	}
 	machine, err := state.Open(options)

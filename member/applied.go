@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/latency"
 	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/replica"
@@ -82,7 +83,7 @@ func (a *applied) Apply(entries []replica.Entry) ([]state.Outcome, error) {
 	a.metrics.txns.Add(txns)
 	if compacted := a.machine.View().Compacted; compacted != a.lastCompacted {
 		a.lastCompacted = compacted
-		notify(a.compacted)
+		wake.Up(a.compacted)
 	}
 	index, durable := a.machine.Applied()
 	if a.unflushed.Add(size) >= a.flushBytes || index-durable >= a.flushEntries {
@@ -213,7 +214,7 @@ func (a *applied) Restore(m replica.Mark) error {
 	a.observeMembers(before)
 	a.observeLineage(before)
 	a.endWatchesIfCorrupt(before)
-	notify(a.compacted)
+	wake.Up(a.compacted)
 	return nil
 }
 
@@ -223,7 +224,7 @@ func (a *applied) observeMembers(before *state.View) {
 	if now.SameMembers(before) {
 		return
 	}
-	notify(a.membersChanged)
+	wake.Up(a.membersChanged)
 	for _, m := range before.Members() {
 		if is, ok := now.Member(m.ID); ok && m.Learner && !is.Learner {
 			a.metrics.learnerPromotions.Inc()
@@ -240,11 +241,4 @@ func (a *applied) endWatchesIfCorrupt(before *state.View) {
 }
 
 // requestFlush asks for the table to be made durable soon.
-func (a *applied) requestFlush() { notify(a.flush) }
-
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default: // a notification is pending
-	}
-}
+func (a *applied) requestFlush() { wake.Up(a.flush) }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -21,7 +22,7 @@ type formatHold struct {
 
 func (h *formatHold) set(hold bool) {
 	h.wanted.Store(hold)
-	notify(h.changed)
+	wake.Up(h.changed)
 }
 
 // holds reports whether this member holds the format. A new cluster has nothing to go back
@@ -57,7 +58,7 @@ func (i *identity) announceHold(ctx context.Context) {
 			announced = view.Runs()
 		} else {
 			<-attempt.Done()
-			notify(i.hold.changed)
+			wake.Up(i.hold.changed)
 		}
 		cancel()
 	}

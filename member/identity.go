@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/rules/accident"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/peer"
@@ -95,7 +96,7 @@ func (i *identity) Run(ctx context.Context) error {
 		if view.Lineage.ID != historyID || !slices.Equal(view.Runs(), runs) {
 			historyID, runs = view.Lineage.ID, view.Runs()
 			i.peers.CheckIdentities()
-			notify(i.hold.changed)
+			wake.Up(i.hold.changed)
 		}
 		status := i.replica.Status()
 		e := accident.Evidence{View: view, Own: i.ownRun(), LostLog: status.LostLog, Ahead: status.Ahead,

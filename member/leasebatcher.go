@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/state"
 )
@@ -93,7 +94,7 @@ func (b *leaseBatcher) call(ctx context.Context, ids []state.LeaseID) ([]int64, 
 	if closed {
 		return nil, fault.Stopped
 	}
-	notify(b.wake)
+	wake.Up(b.wake)
 	select {
 	case <-c.done:
 		return c.seconds, c.err

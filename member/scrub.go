@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
 )
@@ -42,7 +43,7 @@ type scrubber struct {
 func (s *scrubber) start() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	notify(s.wanted)
+	wake.Up(s.wanted)
 	if s.status.State != backend.ScrubRunning {
 		s.status = backend.Scrub{State: backend.ScrubRunning, Step: "starting"}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/peer"
@@ -124,7 +125,7 @@ func (m *Member) openPeers() (err error) {
 		}
 		return 0
 	}
-	o.RemovalReported = func() { notify(m.membership.removalReported) }
+	o.RemovalReported = func() { wake.Up(m.membership.removalReported) }
 	m.identity.identifyPeers(&o)
 	o.Metrics, o.Logger = m.o.Metrics, m.o.Log
 	m.peers, err = peer.New(o)

@@ -66,7 +66,7 @@ func (s *Session) User(ctx context.Context) string {
 	if s.Config.Username != "" {
 		return s.Config.Username
 	}
-	session, _ := apiclient.Call[struct{ User string }](ctx, s.API, apiclient.Request{Path: "session"})
+	session, _ := apiclient.Call[apiclient.Session](ctx, s.API, apiclient.Request{Path: "session"})
 	return session.User
 }
 

@@ -35,7 +35,7 @@ automatically. Passwords, certificates and open streams are not affected.`,
 			if err != nil {
 				return err
 			}
-			var result struct{ Keys int }
+			var result apiclient.TokenKeys
 			var raw json.RawMessage
 			post := func(path string) error { // the second call logs in again, since the first token is about to expire
 				return a.Connect(cmd, func(ctx context.Context, s *cli.Session) (err error) {

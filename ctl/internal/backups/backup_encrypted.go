@@ -29,16 +29,16 @@ func backupByServer(a *cli.App, cmd *cobra.Command, to *archive.Archive, locatio
 		}
 	}
 	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-		server, err := apiclient.Call[struct{ Location string }](ctx, s.API,
+		server, err := apiclient.Call[apiclient.Backups](ctx, s.API,
 			apiclient.Request{Path: "backups", Timeout: a.CommandTimeout})
 		if err != nil {
 			return rejected("the server could not be reached to create it: %w", err)
 		}
-		if !sameLocation(server.Location, archive.Redacted(location)) {
+		if server.Location == nil || !sameLocation(*server.Location, archive.Redacted(location)) {
 			return rejected("the server does not use this destination")
 		}
 		request := apiclient.Request{Method: http.MethodPost, Path: "backups"}
-		made, err := apiclient.Call[struct{ ID string }](ctx, s.API, request)
+		made, err := apiclient.Call[apiclient.Backup](ctx, s.API, request)
 		if failed := (*apiclient.Error)(nil); errors.As(err, &failed) {
 			return rejected("the server could not create it (status %d): %s", failed.Status, failed.Message)
 		}

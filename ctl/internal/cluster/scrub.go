@@ -18,22 +18,7 @@ import (
 )
 
 // scrubReport is the response to POST scrub. GET returns only Members.
-type scrubReport struct {
-	Revision  int64         `json:"revision"`
-	Compacted int64         `json:"compacted"`
-	Follows   string        `json:"follows,omitempty"`
-	Backups   string        `json:"backups,omitempty"`
-	Members   []memberScrub `json:"members"`
-}
-
-type memberScrub struct {
-	ID      string   `json:"id"`
-	Name    string   `json:"name"`
-	State   string   `json:"state"`
-	Step    string   `json:"step,omitempty"`
-	Error   string   `json:"error,omitempty"`
-	Skipped []string `json:"skipped,omitempty"`
-}
+type scrubReport apiclient.StartedScrub
 
 // ScrubCommand returns the command "scrub".
 func ScrubCommand(a *cli.App) *cobra.Command {
@@ -56,7 +41,7 @@ copies that it cannot reach, such as backups.`,
 				if err := s.call(ctx, http.MethodPost, &report); err != nil {
 					return err
 				}
-				report.Members, err = s.await(ctx)
+				report.Scrubs, err = s.await(ctx)
 				return err
 			}, cli.NoDeadline)
 			if err != nil {
@@ -79,9 +64,9 @@ func (s scrub) call(ctx context.Context, method string, into *scrubReport) error
 }
 
 // await polls until all members are done. It tolerates members that do not respond for the timeout of a command.
-func (s scrub) await(ctx context.Context) ([]memberScrub, error) {
+func (s scrub) await(ctx context.Context) (none apiclient.Scrubs, err error) {
 	began := time.Now()
-	responded, printed := began, map[string]string{}
+	responded, printed := began, map[uint64]string{}
 	for delay := 50 * time.Millisecond; pause.For(ctx, delay); delay = min(2*delay, time.Second) {
 		var now scrubReport
 		silent := s.call(ctx, http.MethodGet, &now)
@@ -90,31 +75,31 @@ func (s scrub) await(ctx context.Context) ([]memberScrub, error) {
 			switch m.State {
 			case "done":
 			case "idle":
-				return nil, incomplete(fmt.Errorf("member %s has restarted or joined in the meantime", m.Name))
+				return none, incomplete(fmt.Errorf("member %s has restarted or joined in the meantime", m.Name))
 			case "failed":
-				return nil, incomplete(fmt.Errorf("member %s: %s", m.Name, m.Error))
+				return none, incomplete(fmt.Errorf("member %s: %s", m.Name, m.Error))
 			case "unknown":
 				silent = errors.Join(silent, fmt.Errorf("member %s: %s", m.Name, m.Error))
 			default:
 				running = true
 				// A step is repeated every ten seconds, to show that the member is alive.
 				elapsed := time.Since(began).Round(time.Second)
-				if shown := fmt.Sprint(m.Step, elapsed/(10*time.Second)); elapsed > 0 && printed[m.ID] != shown {
-					printed[m.ID] = shown
+				if shown := fmt.Sprint(m.Step, elapsed/(10*time.Second)); elapsed > 0 && printed[uint64(m.ID)] != shown {
+					printed[uint64(m.ID)] = shown
 					fmt.Fprintf(s.progress, "%v %s: %s\n", elapsed, m.Name, m.Step)
 				}
 			}
 		}
 		switch {
 		case silent == nil && !running:
-			return now.Members, nil
+			return now.Scrubs, nil
 		case silent == nil:
 			responded = time.Now()
 		case time.Since(responded) > s.session.Timeout:
-			return nil, incomplete(silent)
+			return none, incomplete(silent)
 		}
 	}
-	return nil, ctx.Err()
+	return none, ctx.Err()
 }
 
 func incomplete(cause error) error {

@@ -174,7 +174,7 @@ func (d diagnosis) sort() {
 // silence returns what a member says about the others without a login.
 func silence(ctx context.Context, a *cli.App, cfg clientv3.Config) string {
 	cfg.Token, cfg.Username = "", ""
-	var session struct{ Silent, Members int }
+	var session apiclient.Session
 	err := getFrom(ctx, a, cfg, "session", &session)
 	if err != nil || session.Silent == 0 {
 		return "Without a quorum, users cannot log in: start the members that are down."

@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -15,21 +14,8 @@ import (
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
-// slowest is the response to GET slow.
-type slowest struct {
-	Writes  []slowWrite
-	Missing []string // members that have not answered
-}
-
-type slowWrite struct {
-	Time    time.Time
-	Member  string
-	Request string
-	User    string
-	Took    float64 `json:"took_ms"`
-	Reason  string
-	During  []string
-}
+// slowest adds the ways of printing to the response.
+type slowest apiclient.SlowWrites
 
 // slowestShown is how many writes are printed, except as JSON.
 const slowestShown = 10
@@ -41,7 +27,7 @@ func slowWrites(a *cli.App, cmd *cobra.Command, cfg clientv3.Config) error {
 		if err != nil {
 			return err
 		}
-		slices.SortStableFunc(slow.Writes, func(a, b slowWrite) int { return cmp.Compare(b.Took, a.Took) })
+		slices.SortStableFunc(slow.Writes, func(a, b apiclient.SlowWrite) int { return cmp.Compare(b.Took, a.Took) })
 		slow.Writes = slow.Writes[:min(len(slow.Writes), slowestShown)]
 		return a.Print(cmd, printer.Output{JSON: raw, Simple: slow.simple, Table: slow.table})
 	}, cli.To(cfg))
@@ -52,7 +38,7 @@ func (s slowest) simple(p *printer.Printer) {
 		p.Linef("There were no writes in the last hour, or the members have just started.")
 	}
 	for _, w := range s.Writes {
-		p.Row("%s  %s  %s  %s", printer.ShowTime(w.Time), w.Member, w.Request, w.Reason)
+		p.Row("%s  %s  %s  %s", printer.ShowTime(w.Time.Time), w.Member, w.Request, w.Reason)
 		if w.User != "" {
 			p.Linef("    user: %s", printer.Cell(w.User))
 		}
@@ -71,7 +57,7 @@ func (s slowest) table() (header []string, rows [][]string) {
 		if w.User != "" {
 			request += " by " + printer.Cell(w.User)
 		}
-		rows = append(rows, []string{printer.ShowTime(w.Time), w.Member, request, w.Reason, strings.Join(w.During, "; ")})
+		rows = append(rows, []string{printer.ShowTime(w.Time.Time), w.Member, request, w.Reason, strings.Join(w.During, "; ")})
 	}
 	return []string{"time", "member", "request", "where the time went", "meanwhile"}, rows
 }

@@ -79,13 +79,16 @@ func (r reader) visible(ctx context.Context, directory string) (nodes []node, er
 		return nil, err
 	}
 	for _, e := range entries {
-		name := strings.TrimSuffix(strings.TrimPrefix(e.Key, below(directory)), "/")
+		if e.Key == nil {
+			continue // the name is not UTF-8
+		}
+		name := strings.TrimSuffix(strings.TrimPrefix(*e.Key, below(directory)), "/")
 		if name == "" || name == "." || name == ".." || strings.HasPrefix(name, "_") {
 			continue // the v2 API does not list these
 		}
 		n := node{Key: below(directory) + name, Dir: e.Folder}
 		if !e.Folder || r.recursive {
-			found, err := r.get(ctx, e.Key, e.Folder)
+			found, err := r.get(ctx, *e.Key, e.Folder)
 			switch {
 			case err == nil:
 				n = found.Node
@@ -105,21 +108,11 @@ func (r reader) visible(ctx context.Context, directory string) (nodes []node, er
 	return nodes, nil
 }
 
-// An entry is a key, or a prefix that ends with a slash. Key is empty unless it is UTF-8.
-type entry struct {
-	Key    string
-	Folder bool
-}
-
 // entries returns what the user may read directly below a prefix.
-func (r reader) entries(ctx context.Context, prefix string) (all []entry, err error) {
+func (r reader) entries(ctx context.Context, prefix string) (all []apiclient.Entry, err error) {
 	query := url.Values{"prefix": {prefix}}
 	for {
-		var page struct {
-			Revision int64
-			Total    int
-			Entries  []entry
-		}
+		var page apiclient.KeyPage
 		if _, err := r.session.Request(ctx, apiclient.Request{Path: "ls", Query: query}, &page); err != nil {
 			return nil, err
 		}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/check"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/coord"
@@ -98,20 +99,13 @@ func (a *agent) logf(format string, args ...any) {
 	cli.Logf(a.cmd, "%s/%s: "+format, append([]any{r.Service, r.ID}, args...)...)
 }
 
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // update changes the agent, and causes a heartbeat.
 func (a *agent) update(change func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	change()
-	notify(a.wake)
-	notify(a.reelect)
+	wake.Up(a.wake)
+	wake.Up(a.reelect)
 }
 
 func (a *agent) checked(err error) {
@@ -233,7 +227,7 @@ func (a *agent) setStatus(status services.Status) {
 		a.mu.routed = time.Now()
 	}
 	a.mu.status, a.mu.offered = status, false
-	notify(a.reelect)
+	wake.Up(a.reelect)
 }
 
 // needs returns the permissions for the heartbeats of a registration whose address is complete.
@@ -266,7 +260,7 @@ func (a *agent) follow(ctx context.Context, r services.Registration, key string)
 		Key: key, ProbeInterval: r.TTL,
 		Apply: func(u view.Update) error {
 			if u.Reset || slices.ContainsFunc(u.Events, byOther) {
-				notify(a.wake)
+				wake.Up(a.wake)
 			}
 			return nil
 		},

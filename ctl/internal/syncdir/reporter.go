@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/kv"
@@ -59,7 +60,7 @@ func (r *reporter) set(job int, keys *snapshot, err error) {
 		report.Error = err.Error()
 	}
 	report.Seen, report.Keys = keys.Revision, keys.count
-	notify(r.wake)
+	wake.Up(r.wake)
 }
 
 // current returns the reports of the jobs that follow any keys.

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/folder"
@@ -158,13 +159,13 @@ func (s *source) confirm(v *prefixView, asOf time.Time) {
 			r.touch(s.options.settle)
 		}
 	}
-	notify(s.wake)
+	wake.Up(s.wake)
 }
 
 func (s *source) apply(v *prefixView, u view.Update) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	defer notify(s.wake)
+	defer wake.Up(s.wake)
 	startup := v.revision == 0 && !v.failed
 	replaced := u.Reset && v.revision != 0 && (u.Revision < v.revision || u.Header.GetClusterId() != v.cluster)
 	v.revision, v.failed = u.Revision, false
@@ -245,7 +246,7 @@ func (s *source) touch(j *job, delay time.Duration) {
 	defer s.mu.Unlock()
 	if r := s.readers[j]; r.since.IsZero() {
 		r.touch(delay)
-		notify(s.wake)
+		wake.Up(s.wake)
 	}
 }
 
@@ -276,7 +277,7 @@ func (s *source) take(j *job) (*snapshot, time.Time) {
 	for _, in := range r.inputs {
 		if r.unsettled && in.view.current.Before(due) {
 			confirmed = false
-			notify(in.view.probe)
+			wake.Up(in.view.probe)
 		}
 	}
 	if !confirmed {
@@ -300,11 +301,4 @@ func (s *source) take(j *job) (*snapshot, time.Time) {
 		r.touch(0) // again when the views agree
 	}
 	return taken, time.Time{}
-}
-
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
