@@ -2,12 +2,6 @@
 // keys, revisions, leases and users. The leader reads from the other cluster, the source, and
 // proposes what it has read. See docs/decisions/0020-follow.md.
 //
-//	follow.go   the leader's task, and its status
-//	source.go   calls to the source
-//	copy.go     the first copy, and further ones if the source has compacted its history
-//	changes.go  everything that changes afterwards
-//	promote.go  the switch from the source to this cluster
-//
 // F1: each command continues at the revision that the one before has reached, so no change is
 // left out or applied twice, whatever happens to leaders and connections.
 // F2: once writes at the source are stopped, only an operator permits them again. So there are

@@ -2,25 +2,6 @@
 // on all members, applies them to a Machine in that order, and returns the results
 // to the callers. It never interprets a command.
 //
-//	core.go        a deterministic step function around raft, with
-//	readindex.go   rounds of reads,
-//	election.go    elections and hand-overs, in the parts that it lists,
-//	removal.go     votes of members that were removed,
-//	commitnotice.go  less work when only the commit index changes,
-//	votes.go       vote requests that wait for the disk, and
-//	acceptable.go  checks of what other members send
-//	run.go         starts the three loops that do the work:
-//	raftloop.go    drives the core,
-//	appendloop.go  writes the log, and
-//	applyloop.go   applies committed entries, with the Applier of apply.go
-//	pending.go     calls that wait for a result
-//	lookahead.go   a barrier that does not wait for a long apply
-//	recovery.go    when a member that has started may serve, with commitfile.go
-//	forcenew.go    removes all other members after they were lost
-//	erase.go       removes the log's files for a scrub
-//	replay.go      applies the log of a stopped member
-//	replica.go     the API
-//
 // Invariants:
 //
 //	I4: a result is returned only after the command is synced in the logs of a

@@ -2,19 +2,6 @@
 // /foo/bar is the key of that name. Package state decides how requests change the tree
 // of nodes; this package parses them and encodes the responses.
 //
-//	request.go  parameters, and the order in which they are checked
-//	keys.go     /v2/keys, except waiting
-//	wait.go     long polls and streams
-//	plain.go    /v2/keys without net/http, for simple requests
-//	json.go     nodes and changes as JSON, byte for byte like etcd's
-//	refusal.go  error codes
-//	members.go  /v2/members and /v2/machines
-//	stats.go    /v2/stats
-//	identity.go who makes a request
-//	auth.go     /v2/auth
-//	pattern.go  permissions as patterns
-//	audit.go    requests for the audit log
-//
 // It behaves like etcd 3.4 with --enable-v2, except for the differences that
 // test/compat lists. It stores nothing of its own: each request reads one view or
 // proposes one command.
