@@ -34,7 +34,9 @@ type Salvaged struct {
 //
 //  1. the table, if all of its rows can be read;
 //  2. the genesis, or a snapshot that was received and not yet restored;
-//  3. those rows of the table that can be read, which it collects in a temporary directory.
+//  3. the table before its last flushes and compactions, as in a copy of a running member, which
+//     may lack the newest files;
+//  4. those rows of the table that can be read, which it collects in a temporary directory.
 func Salvage(o StoppedOptions, read func(*Salvaged) error) error {
 	s := salvager{o: o, failed: make(tableFailure, 1)}
 	return s.failed.run(func() error {
@@ -84,7 +86,7 @@ func (s *salvager) best() (best *Salvaged, err error) {
 		s.damage = append(s.damage, err)
 	}
 	var reasons []string
-	for i, source := range []func() (*Salvaged, error){s.fromTable, s.fromLog, s.fromRows} {
+	for i, source := range []func() (*Salvaged, error){s.fromTable, s.fromLog, s.fromEarlierTable, s.fromRows} {
 		next, err := source()
 		if err != nil {
 			reasons = append(reasons, err.Error())
@@ -127,6 +129,31 @@ func (s *salvager) fromTable() (*Salvaged, error) {
 	if err := state.MendTable(s.o.stateOptions(fs, s.failed)); err != nil {
 		return nil, err
 	}
+	return s.fromTableIn(fs)
+}
+
+// rewindsMax is how many flushes and compactions fromEarlierTable undoes.
+const rewindsMax = 500
+
+func (s *salvager) fromEarlierTable() (*Salvaged, error) {
+	fs := newOverlay(vfs.Default)
+	options := s.o.stateOptions(fs, s.failed)
+	options.ReadOnly = true
+	for rewinds := range rewindsMax {
+		if m, err := state.Open(options); err == nil {
+			if err := m.Close(); err != nil || rewinds == 0 { // no file is missing
+				break
+			}
+			return s.fromTableIn(fs)
+		}
+		if rewound, err := state.RewindTable(options); err != nil || !rewound {
+			break
+		}
+	}
+	return nil, errors.New("the storage engine has no intact earlier state")
+}
+
+func (s *salvager) fromTableIn(fs *overlayFS) (*Salvaged, error) {
 	m, err := openStoppedTable(s.o, fs, s.failed, true)
 	if err != nil {
 		return nil, err

@@ -34,6 +34,10 @@ const SalvagedLeaseSeconds = 3600
 // earlier state, so o.FS should keep the changes in memory.
 func MendTable(o Options) error { return table.Mend(table.Options{FS: o.FS, Dir: o.Dir}) }
 
+// RewindTable undoes the last flush or compaction of the table in o.Dir, and returns false if there is none. The
+// table can be opened then only if its earlier files still exist. o.FS should keep the changes in memory.
+func RewindTable(o Options) (bool, error) { return table.Rewind(table.Options{FS: o.FS, Dir: o.Dir}) }
+
 // Salvage creates a machine in the empty directory o.Dir from all rows that can be read in the
 // damaged table in from, which it does not change.
 func Salvage(o Options, from string) (*Machine, Loss, error) {

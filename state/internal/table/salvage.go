@@ -5,10 +5,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"slices"
 	"strings"
 
+	"github.com/cockroachdb/pebble/v2/record"
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
 	"github.com/kvorum/kvorum/internal/format/rowfile"
@@ -168,6 +170,46 @@ func Mend(o Options) error {
 		mendMarker(o.FS, o.Dir, markerName, o.FS.PathBase(dir)),
 		mendMarker(o.FS, dir, "manifest", manifest),
 		mendMarker(o.FS, dir, "format-version", pebbleFormat.String()))
+}
+
+// Rewind removes the last change from the manifest of the table in o.Dir, and so returns to the files that the table
+// had before its last flush or compaction. It returns false if there is no change left. o.FS should keep the changes
+// in memory.
+func Rewind(o Options) (bool, error) {
+	dir, err := currentFolder(o)
+	if err != nil {
+		return false, err
+	}
+	name, err := atomicfs.ReadMarker(o.FS, dir, "manifest")
+	if err != nil {
+		return false, fmt.Errorf("table: read marker: %w", err)
+	}
+	name = o.FS.PathJoin(dir, name)
+	f, err := o.FS.Open(name)
+	if err != nil {
+		return false, err
+	}
+	manifest, err := io.ReadAll(f)
+	if err = errors.Join(err, f.Close()); err != nil {
+		return false, err
+	}
+
+	var last int64 // offset of the last complete record
+	for records := record.NewReader(bytes.NewReader(manifest), 0); ; {
+		offset := records.Offset()
+		r, err := records.Next()
+		if err == nil {
+			_, err = io.Copy(io.Discard, r)
+		}
+		if err != nil {
+			break
+		}
+		last = offset
+	}
+	if last == 0 {
+		return false, nil
+	}
+	return true, writeFile(o.FS, name, manifest[:last])
 }
 
 func mendMarker(files FS, dir, name, value string) error {
