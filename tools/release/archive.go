@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"compress/gzip"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -25,6 +26,24 @@ func writeArchive(name, tree string, date time.Time) error {
 		return err
 	}
 	return file.Close()
+}
+
+// writeEtcdArchive writes an archive with the name and layout of an etcd release, for installers that download one.
+// They copy single programs from it, so those must not be links.
+func (b *builder) writeEtcdArchive(out, tree, arch string) error {
+	name := fmt.Sprintf("etcd-v%s-linux-%s", b.etcd, arch)
+	dir := filepath.Join(filepath.Dir(tree), name)
+	err := errors.Join(
+		os.Mkdir(dir, 0o755),
+		os.Link(filepath.Join(tree, "share", "doc", "kvorum", "copyright"), filepath.Join(dir, "copyright")),
+	)
+	for _, program := range links {
+		err = errors.Join(err, os.Link(filepath.Join(tree, "bin", "kvorum"), filepath.Join(dir, program)))
+	}
+	if err != nil {
+		return err
+	}
+	return writeArchive(filepath.Join(out, name+".tar.gz"), dir, b.time)
 }
 
 // addTree adds the files below dir in a fixed order, with the same time and owner wherever they are built.

@@ -56,7 +56,8 @@ func release(source, out, version string, platforms []string) error {
 		}
 		err := errors.Join(writeArchive(file+".tar.gz", tree, r.time), writeBill(file+".cdx.json", tree, r.version))
 		if system == "linux" {
-			err = errors.Join(err, writePackages(out, tree, source, arch, r), writeImage(file+".image.tar", tree, arch, r))
+			err = errors.Join(err, writePackages(out, tree, source, arch, r), writeImage(file+".image.tar", tree, arch, r),
+				b.writeEtcdArchive(out, tree, arch))
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)

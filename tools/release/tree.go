@@ -18,6 +18,7 @@ var links = []string{"etcd", "etcdctl", "etcdutl"}
 type builder struct {
 	source string
 	share  string // the folder that is the same on all platforms
+	etcd   string // the version that "etcd --version" prints; set by writeShare
 	revision
 }
 
@@ -58,6 +59,14 @@ func (b *builder) writeShare(host string) error {
 		cmd.Env = []string{"HOME=" + host}
 		cmd.Stderr = os.Stderr
 		return cmd.Output()
+	}
+
+	versions, err := run("etcd", "--version")
+	if err != nil {
+		return err
+	}
+	if _, err := fmt.Sscanf(string(versions), "etcd Version: %s", &b.etcd); err != nil {
+		return fmt.Errorf("read the version of etcd in %q: %w", versions, err)
 	}
 
 	pages := filepath.Join(host, "man")
