@@ -36,6 +36,9 @@ type Server struct {
 	Name                       string
 	DataDir                    string
 	WALDir                     string // "": in DataDir
+	EtcdLayout                 bool   // the program is called etcd, so a new member keeps its files in DataDir/member
+	DataDirLinks               bool   // a DataDir with that layout has links to those files
+	ConvertEtcdData            bool
 	SnapshotCount              uint64
 	HeartbeatInterval          time.Duration
 	ElectionTimeout            time.Duration
@@ -310,7 +313,7 @@ func Defaults() *Server {
 // Parse returns the settings of a server from its arguments (without the
 // program's name), its environment ("KEY=value") and the configuration file that
 // they name. called is the name of the program: "etcd" uses etcd's default data
-// directory. The notes are valid even if there is an error.
+// directory and its layout. The notes are valid even if there is an error.
 func Parse(args, env []string, called string) (*Server, []Note, error) {
 	s := new(Server)
 	p := newParser(s, env, called)
@@ -320,6 +323,7 @@ func Parse(args, env []string, called string) (*Server, []Note, error) {
 }
 
 func newParser(s *Server, env []string, called string) *parser {
+	s.EtcdLayout = called == "etcd"
 	return &parser{
 		table:   settings(s),
 		given:   make(map[string]given),

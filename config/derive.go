@@ -262,7 +262,7 @@ func (p *parser) advertisedPeers(s *Server) (URLs, error) {
 
 // hasData reports whether the data directory belongs to a member already.
 func (s *Server) hasData() bool {
-	_, err := os.Stat(filepath.Join(s.DataDir, datadir.Identity))
+	_, err := os.Stat(filepath.Join(datadir.Find(s.DataDir), datadir.Identity))
 	return err == nil
 }
 

@@ -2,6 +2,7 @@ package config
 
 import (
 	"math"
+	"strconv"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/backupurl"
@@ -50,6 +51,10 @@ func settings(s *Server) []group {
 				help: "Directory for this member's data. ${state} is $XDG_STATE_HOME if set, /var/lib for root, otherwise ~/.local/state. A program called etcd uses ${name}.etcd in the current directory."},
 			{name: "wal-dir", value: text(&s.WALDir),
 				help: "Directory for the write-ahead log, for example on a dedicated disk. Empty means a directory in data-dir."},
+			{name: "convert-etcd-data", own: true, def: strconv.FormatBool(s.EtcdLayout), value: truth(&s.ConvertEtcdData),
+				help: "If etcd has written data-dir, convert it in place and continue as the same member. True by default in a program called etcd. See docs/replace-etcd.md."},
+			{name: "data-dir-links", own: true, def: "true", value: truth(&s.DataDirLinks),
+				help: "If the files of this member are in the subdirectory member, as with etcd, keep links to them in data-dir. Disable it for scripts that expect an empty data-dir after they have deleted that subdirectory."},
 			{name: "snapshot-count", def: "10000", value: number(&s.SnapshotCount, 0, math.MaxUint64),
 				help: "Number of applied entries after which the log is truncated."},
 			{name: "snapshot-catchup-entries", def: "5000", value: number(&s.SnapshotCatchUpEntries, 0, math.MaxUint64),

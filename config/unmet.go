@@ -6,9 +6,9 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/kvorum/kvorum/internal/base/backupurl"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 )
 
 // checkUnmet rejects a new member with a setting that cannot take effect, if it would store data in another place
@@ -39,10 +39,8 @@ func (p *parser) checkUnmet(s *Server) error {
 // isNew reports whether the settings decide which cluster the server belongs to. They do not if the data directory
 // has a member, a request to rejoin, or data of etcd.
 func (s *Server) isNew() bool {
-	return !s.hasData() && !slices.ContainsFunc([]string{"rejoin.json", "member/snap/db"}, func(name string) bool {
-		_, err := os.Stat(filepath.Join(s.DataDir, name))
-		return err == nil
-	})
+	_, noRequest := os.Stat(filepath.Join(datadir.Find(s.DataDir), datadir.Rejoin))
+	return !s.hasData() && noRequest != nil && !datadir.HasEtcdData(s.DataDir)
 }
 
 // asksForProxy reports whether g asks for a proxy instead of a member.

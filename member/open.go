@@ -240,11 +240,15 @@ func forceNewCommands(forceNew bool) func(replica.MemberChange) []byte {
 
 // Genesis returns the initial state of a cluster.
 func Genesis(cluster uint64, members []state.Member) state.Genesis {
-	var voters []uint64
+	var voters, learners []uint64
 	for _, m := range members {
-		voters = append(voters, uint64(m.ID))
+		if m.Learner {
+			learners = append(learners, uint64(m.ID))
+		} else {
+			voters = append(voters, uint64(m.ID))
+		}
 	}
-	configuration, err := proto.MarshalOptions{Deterministic: true}.Marshal(&raftpb.ConfState{Voters: voters})
+	configuration, err := proto.MarshalOptions{Deterministic: true}.Marshal(&raftpb.ConfState{Voters: voters, Learners: learners})
 	if err != nil {
 		panic(fmt.Sprintf("member: encode the initial membership: %v", err))
 	}

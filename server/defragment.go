@@ -26,7 +26,7 @@ func Defragment(ctx context.Context, dataDir string) (err error) {
 		return err
 	}
 	defer dir.Close()
-	machine, err := state.Open(state.Options{Dir: filepath.Join(dataDir, datadir.Table)})
+	machine, err := state.Open(state.Options{Dir: filepath.Join(dir.Path, datadir.Table)})
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"math"
 	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,6 +23,7 @@ import (
 	"github.com/kvorum/kvorum/audit"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/latency"
@@ -56,7 +58,7 @@ type Options struct {
 	Settings *config.Server
 	Metrics  *metric.Registry // of this server only; default: a new one
 	Logger   *slog.Logger     // default: none
-	Ready    func()           // called once, when the member serves client requests
+	Ready    func()           // called once, when the member serves client requests or forwards them to etcd
 
 	// Reloads delivers changed settings to a server that serves. It applies those that can be changed
 	// then, and reads its certificates again.
@@ -70,7 +72,7 @@ type Options struct {
 
 // Server is one member with its listeners and services.
 type Server struct {
-	Settings *config.Server // with the ports that the system has chosen instead of 0
+	Settings *config.Server // with the ports that the system has chosen instead of 0, and the located DataDir
 	Pipe     rpc.Pipe       // for clients in the same process
 
 	configured *config.Server                // as Open received them, before the system has chosen ports
@@ -85,6 +87,7 @@ type Server struct {
 	tracer    *tracing.Tracer // nil: off
 	listeners *listeners
 	dir       *bootstrap.DataDir
+	copies    *copyGuard
 	audit     *audit.Log         // also while it is off
 	archiver  *archiver.Archiver // nil: no automatic backups
 	member    *member.Member
@@ -132,7 +135,7 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	}
 	recent := logging.NewRecent(o.Logger.Handler())
 	o.Logger = slog.New(recent)
-	s := &Server{Settings: &settings, Pipe: rpc.NewPipe(), log: o.Logger, ready: o.Ready, metrics: o.Metrics,
+	s := &Server{Settings: &settings, Pipe: rpc.NewPipe(), log: o.Logger, ready: sync.OnceFunc(o.Ready), metrics: o.Metrics,
 		latency: latency.New(o.Metrics), configured: o.Settings, reloads: o.Reloads, level: o.Level}
 	s.reloaded.Store(o.Settings)
 	s.stopping, s.stop = context.WithCancel(context.Background())
@@ -153,6 +156,15 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 		}
 	}
 
+	dataDir := settings.DataDir
+	if settings.ConvertEtcdData && datadir.HasEtcdData(dataDir) {
+		if err := s.convertEtcdData(ctx, o.DialPeer); err != nil {
+			return nil, err
+		}
+	}
+	if settings.DataDir, err = bootstrap.Locate(s.Settings); err != nil {
+		return nil, err
+	}
 	if err := bootstrap.Prepare(s.Settings, s.log); err != nil {
 		return nil, err
 	}
@@ -180,6 +192,10 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	options.Audit, options.Latency, options.Tracer = s.audit, s.latency, s.tracer
 	if s.member, err = s.openMember(ctx, joining); err != nil {
 		return nil, err
+	}
+	if err := s.dir.KeepEtcdLayout(dataDir, settings.DataDirLinks); err != nil {
+		s.log.Warn("could not complete etcd's layout: never start etcd or an earlier version on this data directory",
+			"data-dir", dataDir, "error", err)
 	}
 	follower, err := newFollower(s.Settings, s.dir, s.member, s.metrics, s.log)
 	if err != nil {
@@ -209,6 +225,9 @@ func (s *Server) close() {
 	}
 	if s.audit != nil {
 		s.audit.Close() // after the last request
+	}
+	if s.copies != nil {
+		s.copies.close()
 	}
 	if s.dir != nil {
 		s.dir.Close()
@@ -322,6 +341,7 @@ func (s *Server) serve(ctx context.Context) error {
 	defer stopMember()
 	context.AfterFunc(failed, s.stop)
 	g.Go(func() error { return s.member.Run(memberCtx) })
+	g.Go(func() error { s.copies.run(memberCtx); return nil })
 
 	if s.Settings.FeatureGates.Enabled(config.InitialCorruptCheck) {
 		if err := s.member.CompareWithPeers(ctx); err != nil {
@@ -437,7 +457,7 @@ func (s *Server) publish(ctx context.Context) error {
 	}
 	if s.dir.Identity.Restored && ctx.Err() == nil {
 		started := s.dir.Identity
-		started.Restored = false
+		started.Restored, started.Converted = false, false
 		return s.dir.SaveIdentity(started)
 	}
 	return nil

@@ -20,8 +20,14 @@ const shutdownTimeout = 25 * time.Second
 // openStorage opens the member in the data directory, and repairs its table if necessary.
 func (s *Server) openStorage(ctx context.Context, o member.Options) (*member.Member, error) {
 	o.Dir, o.Replica.Log.WAL.FloorFile = s.dir.Path, bootstrap.FloorFile(s.dir.Path)
-	o.OldData = func() ([]string, error) { return s.dir.OldData(logDir(s.Settings, s.dir)) }
-	if o.Restored = s.dir.Identity.Restored; o.Restored {
+	s.copies = newCopyGuard(s.Settings.EtcdLayout, s.dir.Path, o.FS, s.log)
+	o.FS, o.Replica.Log.WAL.Keep = s.copies, s.copies.holds
+	o.OldData = func() ([]string, error) {
+		s.copies.removeDeferred() // a scrub ends with this call
+		return s.dir.OldData(logDir(s.Settings, s.dir))
+	}
+	o.Restored = s.dir.Identity.Restored
+	if o.Restored && !s.dir.Identity.Converted {
 		next := o.Check
 		o.Check = func(v *state.View) error {
 			if err := bootstrap.CheckRestored(s.Settings, len(v.Members())); err != nil || next == nil {

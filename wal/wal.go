@@ -74,6 +74,10 @@ type Options struct {
 	// any file. An error ends Open. Default: none.
 	Verified func() error
 
+	// Keep suspends Release while it returns true, except for the segments
+	// before a Cut. Default: none.
+	Keep func() bool
+
 	// UnsafeNoSync makes Sync return without waiting for the disk. Appended
 	// records then survive the process but not a power loss. Segments are still
 	// created and sealed with syncs, so that their headers remain true.
@@ -232,6 +236,9 @@ func (l *Log) Release(before Position) error {
 		return l.err
 	}
 	for len(l.segments) > 0 && l.firstAfterOldest() <= before {
+		if l.o.Keep != nil && l.segments[0].number >= l.recycleFrom && l.o.Keep() {
+			return nil
+		}
 		// The records that make the old ones obsolete may not be synced yet.
 		if err := l.last.sync(); err != nil {
 			return l.fail(err)

@@ -38,7 +38,7 @@ func main() {
 			os.Exit(run(ctl.NewV2(local.Authorities()...)))
 		}
 		root := ctl.New(called, local.Authorities()...)
-		ctl.AddRestore(root, recovery.RestoreSnapshot)
+		ctl.AddRestore(root, recovery.RestoreSnapshotForEtcd)
 		ctl.AddDefragment(root, server.Defragment)
 		os.Exit(run(root))
 	}

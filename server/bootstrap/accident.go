@@ -74,7 +74,8 @@ func checkStopped(dataDir string) error {
 }
 
 // AddedAgain reports whether the cluster expects a new member at the peer URLs of one that was removed. Scripts for
-// etcd remove a member, add it again and delete its subdirectory "member", which leaves the data of kvorum in place.
+// etcd remove a member, add it again and delete its subdirectory "member", which leaves the data in place unless the
+// directory has etcd's layout.
 func AddedAgain(ctx context.Context, o Options, own Identity) bool {
 	if o.Settings.InitialClusterState != "existing" {
 		return false

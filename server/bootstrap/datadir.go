@@ -37,8 +37,9 @@ const formatVersion = 4
 //	received/       snapshots from other members, until they are restored
 //	reserve         space for a start on a full disk
 //	audit.log       the audit log, if it is enabled and has no other place
+//	snap            marks etcd's layout: see datadir.Find
 type DataDir struct {
-	Path     string
+	Path     string   // of these files, as datadir.Find returns it
 	Identity Identity // zero if the directory is new
 
 	lock       *os.File
@@ -66,6 +67,10 @@ type Identity struct {
 	// Restored is set by Fill, until the first start is complete. That start founds no
 	// cluster, and only creates the log.
 	Restored bool `json:"restored,omitempty"`
+
+	// Converted is set while Restored is, if the member continues an etcd member with the same IDs. Its table is
+	// empty if another member has taken over the cluster.
+	Converted bool `json:"converted,omitempty"`
 
 	// Joined is set if the member has added itself to its cluster. Such a member
 	// requests its promotion once it has all data, unless it is a spare or a read replica.
@@ -112,9 +117,10 @@ func NewIdentity() Identity {
 // ReadIdentity returns the identity in a directory that may be open already, or zero if it is
 // new or its member is to be replaced. It returns an error if no server of this version can run on the directory.
 func ReadIdentity(path string) (Identity, error) {
-	if _, err := os.Stat(filepath.Join(path, "member", "snap", "db")); err == nil {
-		return Identity{}, fmt.Errorf("data directory %s contains the data of an etcd server: to import it, stop etcd, run \"kvorum import %[1]s --data-dir NEW\" and start with --data-dir NEW; otherwise choose another --data-dir", path)
+	if datadir.HasEtcdData(path) {
+		return Identity{}, etcdDataError(path)
 	}
+	path = datadir.Find(path)
 	if info, err := os.Stat(path); err == nil && !info.IsDir() {
 		return Identity{}, fmt.Errorf("data directory %s is a file: choose another --data-dir", path)
 	}
@@ -141,6 +147,7 @@ func OpenDataDir(path string) (*DataDir, error) {
 	if _, err := ReadIdentity(path); err != nil {
 		return nil, err
 	}
+	path = datadir.Find(path)
 	if err := os.MkdirAll(path, 0o700); errors.Is(err, syscall.EROFS) {
 		return nil, readOnly(path)
 	} else if err != nil {
@@ -167,7 +174,7 @@ func (d *DataDir) KeepReserve() { d.useReserve() }
 
 // FloorFile returns the file in a data directory that records how far the log was synced. It is
 // outside the directory of the log, which may be on another disk.
-func FloorFile(path string) string { return filepath.Join(path, "synced") }
+func FloorFile(path string) string { return filepath.Join(datadir.Find(path), floorName) }
 
 // ReadStopped returns the identity in the data directory of a stopped server, and keeps servers
 // from using it until the DataDir is closed. It changes nothing.
@@ -185,8 +192,8 @@ type identityError struct{ error }
 // ReadDamaged is like ReadStopped, but also accepts a directory whose identity is missing or damaged.
 // The identity is zero then, and identityErr says why.
 func ReadDamaged(path string) (d *DataDir, identityErr, err error) {
-	d = &DataDir{Path: path}
-	f, err := os.Open(filepath.Join(path, lockName))
+	d = &DataDir{Path: datadir.Find(path)}
+	f, err := os.Open(filepath.Join(d.Path, lockName))
 	switch {
 	case err == nil:
 		d.lock = f
@@ -212,8 +219,17 @@ func ReadDamaged(path string) (d *DataDir, identityErr, err error) {
 const (
 	lockName    = "LOCK"
 	reserveName = "reserve"
+	floorName   = "synced"
 	newSuffix   = ".new" // of a file until it replaces another one
 )
+
+// create creates the directory if it is missing, and takes the lock.
+func (d *DataDir) create() error {
+	if err := os.MkdirAll(d.Path, 0o700); err != nil {
+		return fmt.Errorf("create data directory: %w", err)
+	}
+	return d.acquire()
+}
 
 // acquire takes the lock. The system releases it when the process ends, so no
 // stale lock remains. The process id in the file is only for error messages.

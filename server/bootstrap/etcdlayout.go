@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -8,21 +9,116 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/datadir"
 )
 
-// etcdDir is the subdirectory in which etcd keeps all its data.
-const etcdDir = "member"
+// markText is the content of the file datadir.Snap.
+const markText = "This directory has the data of kvorum, which etcd cannot read.\n" +
+	"This file keeps etcd from starting an empty store here.\n"
 
-// checkEtcdLayout notices a deployment that expects the data in etcdDir. A volume there would stay empty, so a new
-// member does not start.
-func checkEtcdLayout(dataDir string, log *slog.Logger) error {
-	dir := filepath.Join(dataDir, etcdDir)
-	if _, err := os.Lstat(dir); err != nil {
+// linkedNames are the files for which a data directory with etcd's layout has links. Scripts and versions up to 0.4.0
+// look for them in the data directory itself.
+var linkedNames = []string{
+	datadir.Identity, datadir.Table, datadir.Log, datadir.Received, floorName, datadir.Certificates, "audit.log",
+}
+
+// Locate returns the directory for the files of a server: datadir.Find, or the subdirectory of etcd's layout if a
+// program called etcd starts on an unused data directory. It returns an error for data of etcd.
+func Locate(s *config.Server) (string, error) {
+	if datadir.HasEtcdData(s.DataDir) {
+		return "", etcdDataError(s.DataDir)
+	}
+	dir := datadir.Find(s.DataDir)
+	if dir == s.DataDir && s.EtcdLayout && isUnused(s) {
+		dir = filepath.Join(dir, datadir.Member)
+	}
+	if dir == s.DataDir {
+		return dir, nil
+	}
+	return dir, moveRejoin(s.DataDir, dir)
+}
+
+func etcdDataError(dataDir string) error {
+	return fmt.Errorf("data directory %s contains the data of an etcd server: to convert it in place, start the server "+
+		"with --convert-etcd-data; to import it, stop etcd, run \"kvorum import %[1]s --data-dir NEW\" and start with "+
+		"--data-dir NEW; otherwise choose another --data-dir", dataDir)
+}
+
+// isUnused reports whether the data directory is missing, or is a directory without the files of a member.
+func isUnused(s *config.Server) bool {
+	entries, err := os.ReadDir(s.DataDir)
+	if err != nil {
+		return errors.Is(err, os.ErrNotExist)
+	}
+	return !slices.ContainsFunc(entries, func(e os.DirEntry) bool {
+		switch name := e.Name(); name {
+		case datadir.Log:
+			return s.WALDir == "" && datadir.HasOwn(s.DataDir, name)
+		case datadir.Identity, datadir.Table, stoppedName, datadir.Certificates:
+			return datadir.HasOwn(s.DataDir, name)
+		default:
+			return datadir.IsEarlierContent(name)
+		}
+	})
+}
+
+// moveRejoin moves a request to rejoin that was made before the data directory had etcd's layout.
+func moveRejoin(dataDir, member string) error {
+	r, err := readRejoin(dataDir)
+	if r == nil {
+		return err
+	}
+	if err := os.MkdirAll(member, 0o700); err != nil {
+		return err
+	}
+	if err := r.save(member); err != nil {
+		return err
+	}
+	return removeRejoin(dataDir)
+}
+
+// KeepEtcdLayout completes etcd's layout of a data directory, whose member is in d. It marks d, and creates or removes
+// the links. It does nothing if d is the data directory itself.
+func (d *DataDir) KeepEtcdLayout(dataDir string, links bool) error {
+	if d.Path == dataDir {
 		return nil
 	}
-	if _, err := os.Stat(filepath.Join(dir, "snap", "db")); err == nil {
-		return nil // ReadIdentity rejects the data of etcd
+	err := mark(d.Path)
+	for _, name := range linkedNames {
+		link := filepath.Join(dataDir, name)
+		_, missing := os.Stat(filepath.Join(d.Path, name))
+		switch linked := datadir.IsLink(dataDir, name); {
+		case linked && (!links || missing != nil):
+			err = errors.Join(err, os.Remove(link))
+		case !linked && links && missing == nil && !datadir.HasOwn(dataDir, name):
+			err = errors.Join(err, os.Symlink(filepath.Join(datadir.Member, name), link))
+		}
+	}
+	return err
+}
+
+// mark writes the file datadir.Snap, unless it exists.
+func mark(member string) error {
+	if datadir.IsMarked(member) {
+		return nil
+	}
+	name := filepath.Join(member, datadir.Snap)
+	if err := removeIfExists(name); err != nil { // a script may have created an empty directory
+		return err
+	}
+	return writeDurably(name, []byte(markText))
+}
+
+// isMark reports whether a name in d is the file that marks etcd's layout.
+func (d *DataDir) isMark(name string) bool { return name == datadir.Snap && datadir.IsMarked(d.Path) }
+
+// checkEtcdLayout notices a deployment that expects etcd's layout in a directory that does not have it. A volume at
+// datadir.Member would stay empty, so a new member does not start.
+func checkEtcdLayout(dataDir string, log *slog.Logger) error {
+	dir := filepath.Join(dataDir, datadir.Member)
+	if _, err := os.Lstat(dir); err != nil || datadir.HasEtcdData(dataDir) { // ReadIdentity rejects the data of etcd
+		return nil
 	}
 	if _, err := os.Stat(filepath.Join(dataDir, datadir.Identity)); err != nil && separateVolume(dir) {
 		return fmt.Errorf("%s is a mount point or a link, but kvorum keeps its data in %s itself, so it would not "+

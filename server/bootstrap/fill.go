@@ -19,22 +19,37 @@ import (
 // The directory must be empty or not exist. After an error it is as before. After a crash, no
 // server starts on it, and Fill begins again. If that fails, still no server starts: it would take
 // the directory for that of a new member.
-func Fill(path string, id Identity, load func(*state.Machine, *state.Loader) error) (err error) {
-	_, err = os.Stat(path)
-	created := errors.Is(err, fs.ErrNotExist)
+func Fill(path string, id Identity, load func(*state.Machine, *state.Loader) error) error {
+	return fill(path, datadir.Find(path), id, load)
+}
+
+// FillForEtcd is Fill for etcd's tools. An empty directory gets etcd's layout.
+func FillForEtcd(path string, id Identity, load func(*state.Machine, *state.Loader) error) error {
+	names, err := (&DataDir{Path: path}).content()
+	if err == nil && (len(names) == 0 || slices.Equal(names, []string{datadir.Member})) {
+		return fill(path, filepath.Join(path, datadir.Member), id, load)
+	}
+	return Fill(path, id, load)
+}
+
+// fill writes the files of the member to path, which is dataDir or the subdirectory of etcd's layout.
+func fill(dataDir, path string, id Identity, load func(*state.Machine, *state.Loader) error) (err error) {
+	var created []string
+	for _, dir := range []string{path, dataDir} {
+		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+			created = append(created, dir)
+		}
+	}
 	d := &DataDir{Path: path}
-	if err := d.checkFree(); err != nil {
+	if err := d.checkFree(dataDir); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(path, 0o700); err != nil {
-		return fmt.Errorf("create data directory: %w", err)
-	}
-	if err := d.acquire(); err != nil {
+	if err := d.create(); err != nil {
 		return err
 	}
 	defer d.Close()
 	// Another process may have filled the directory before it was locked.
-	if err := d.checkFree(); err != nil {
+	if err := d.checkFree(dataDir); err != nil {
 		return err
 	}
 	before := d.Identity // zero, or unfinished
@@ -42,8 +57,11 @@ func Fill(path string, id Identity, load func(*state.Machine, *state.Loader) err
 		if err != nil {
 			err = errors.Join(err, d.abandon(before))
 			os.Remove(filepath.Join(path, lockName))
-			if created {
-				os.Remove(path)
+			if path != dataDir && !before.Unfinished {
+				os.Remove(filepath.Join(path, datadir.Snap))
+			}
+			for _, dir := range created {
+				os.Remove(dir)
 			}
 		}
 	}()
@@ -55,11 +73,20 @@ func Fill(path string, id Identity, load func(*state.Machine, *state.Loader) err
 	if err := d.SaveIdentity(id); err != nil {
 		return err
 	}
+	if path != dataDir { // from now on, datadir.Find leads to the unfinished identity
+		if err := mark(path); err != nil {
+			return err
+		}
+	}
 	if err := fillTable(filepath.Join(path, datadir.Table), id, load); err != nil {
 		return err
 	}
 	id.Unfinished, id.Replaced = false, ""
-	return d.SaveIdentity(id)
+	if err := d.SaveIdentity(id); err != nil {
+		return err
+	}
+	_ = d.KeepEtcdLayout(dataDir, true) // the server tries again, and reports a failure
+	return nil
 }
 
 // fillTable returns also if the table blocks because the disk fails, for example because it is
@@ -107,6 +134,7 @@ func (d *DataDir) content() (names []string, err error) {
 	for _, e := range entries {
 		switch name := e.Name(); {
 		case name == lockName, name == reserveName, name == datadir.Identity+newSuffix, datadir.IsEarlierContent(name):
+		case d.isMark(name):
 		case name == "lost+found": // is in each new file system
 		default:
 			names = append(names, name)
@@ -115,10 +143,11 @@ func (d *DataDir) content() (names []string, err error) {
 	return names, err
 }
 
-// checkFree returns an error if the directory has content, except from an interrupted Fill.
-func (d *DataDir) checkFree() error {
+// checkFree returns an error if the directory has content, except from an interrupted Fill. The error names
+// the directory as dataDir.
+func (d *DataDir) checkFree(dataDir string) error {
 	if from, err := d.interruptedMove(); from != "" || err != nil {
-		return fmt.Errorf("data-dir %q contains the data of a cluster that \"kvorum restore\" was about to replace: run that command again", d.Path)
+		return fmt.Errorf("data-dir %q contains the data of a cluster that \"kvorum restore\" was about to replace: run that command again", dataDir)
 	}
 	d.Identity = Identity{}
 	names, err := d.content()
@@ -126,7 +155,7 @@ func (d *DataDir) checkFree() error {
 		_ = d.read() // fails for an unfinished identity, too
 	}
 	if err != nil || len(names) > 0 && !d.Identity.Unfinished {
-		return fmt.Errorf("data-dir %q not empty or could not be read: choose another one", d.Path)
+		return fmt.Errorf("data-dir %q not empty or could not be read: choose another one", dataDir)
 	}
 	return nil
 }

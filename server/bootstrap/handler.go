@@ -7,10 +7,13 @@ import (
 	"net/url"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync/atomic"
 
 	"github.com/kvorum/kvorum/api"
 	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/rules/takeover"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -105,6 +108,7 @@ func (h *Handler) Start(o HandlerOptions) {
 		for _, m := range view.Members() {
 			all = append(all, infoOf(m))
 		}
+		w.Header().Set(takeover.AwaitedHeader, awaited(view))
 		respond(w, all)
 	}))
 	for _, path := range []string{memberPath, witnessPath, replicaPath} {
@@ -132,6 +136,18 @@ func (o HandlerOptions) afterRecovery(next http.HandlerFunc) http.HandlerFunc {
 		}
 		next(w, r)
 	}
+}
+
+// awaited returns the value of takeover.AwaitedHeader: in a cluster that continues the data of another one, the members
+// that have never run.
+func awaited(v *state.View) string {
+	var ids []string
+	for _, m := range v.Members() {
+		if v.Lineage.Origin == lineage.Restored && v.Run(m.ID) == (state.Run{}) {
+			ids = append(ids, strconv.FormatUint(uint64(m.ID), 16))
+		}
+	}
+	return strings.Join(ids, ",")
 }
 
 func infoOf(m state.Member) memberInfo {

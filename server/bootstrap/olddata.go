@@ -23,7 +23,7 @@ func (d *DataDir) OldData(logDir string) (paths []string, err error) {
 		}
 		for _, e := range entries {
 			name, path := e.Name(), filepath.Join(dir, e.Name())
-			ofEtcd := name == etcdDir && isDir(filepath.Join(path, "snap"))
+			ofEtcd := name == datadir.Member && isDir(filepath.Join(path, datadir.Snap))
 			if ofEtcd || datadir.IsEarlierContent(name) || strings.HasPrefix(name, "table.") {
 				paths = append(paths, path)
 			}

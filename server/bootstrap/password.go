@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/durable"
 )
 
@@ -21,6 +22,7 @@ const (
 // RequestRootPassword makes the server of a data directory set the password of root to one with this bcrypt hash.
 // The server may be running. own is called with the name of the file before the server can see it.
 func RequestRootPassword(dataDir string, hash []byte, own func(file string) error) error {
+	dataDir = datadir.Find(dataDir)
 	name := filepath.Join(dataDir, rootPasswordName)
 	if err := removeIfExists(name + rejectedSuffix); err != nil {
 		return err
@@ -35,13 +37,14 @@ func RequestRootPassword(dataDir string, hash []byte, own func(file string) erro
 
 // RequestedRootPassword returns the hash that RequestRootPassword has left, or "".
 func RequestedRootPassword(dataDir string) string {
-	hash, _ := os.ReadFile(filepath.Join(dataDir, rootPasswordName))
+	hash, _ := os.ReadFile(filepath.Join(datadir.Find(dataDir), rootPasswordName))
 	return strings.TrimSpace(string(hash))
 }
 
 // FinishRootPassword deletes the request, so that it does not undo a later change of the password. rejected is why
 // it has no effect, or nil.
 func FinishRootPassword(dataDir string, rejected error) error {
+	dataDir = datadir.Find(dataDir)
 	name := filepath.Join(dataDir, rootPasswordName)
 	if rejected != nil {
 		if err := writeDurably(name+rejectedSuffix, []byte(rejected.Error())); err != nil {
@@ -56,7 +59,7 @@ func RootPasswordResult(dataDir string) (pending bool, rejected error) {
 	if RequestedRootPassword(dataDir) != "" {
 		return true, nil
 	}
-	name := filepath.Join(dataDir, rootPasswordName+rejectedSuffix)
+	name := filepath.Join(datadir.Find(dataDir), rootPasswordName+rejectedSuffix)
 	text, err := os.ReadFile(name)
 	if err != nil {
 		return false, nil

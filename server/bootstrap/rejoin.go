@@ -83,16 +83,13 @@ func lostAdvice(dataDir string, peerURLs []string) string {
 // RequestRejoin makes the next server on a data directory join a cluster in place of the member with the same peer
 // URLs, and then set its data aside. token may be empty. It returns where the old data will be.
 func RequestRejoin(path string, join []string, token string) (kept string, err error) {
-	if err := os.MkdirAll(path, 0o700); err != nil {
-		return "", fmt.Errorf("create data directory: %w", err)
-	}
-	d := &DataDir{Path: path}
-	if err := d.acquire(); err != nil {
+	d := &DataDir{Path: datadir.Find(path)}
+	if err := d.create(); err != nil {
 		return "", err
 	}
 	defer d.Close()
 	r, err := d.requestRejoin(join, token)
-	return filepath.Join(path, r.Kept), err
+	return filepath.Join(d.Path, r.Kept), err
 }
 
 func (d *DataDir) requestRejoin(join []string, token string) (rejoinRequest, error) {
@@ -156,7 +153,7 @@ func Prepare(s *config.Server, log *slog.Logger) error {
 	}
 	id, auto := d.Identity, s.InitialClusterState == "auto"
 	if r == nil && !(id.Removed && auto) {
-		if id.Restored && len(s.InitialCluster) <= 1 && !s.PeerTLS.Cluster {
+		if id.Restored && !id.Converted && len(s.InitialCluster) <= 1 && !s.PeerTLS.Cluster {
 			log.Info("this member bootstraps a restored cluster; run this command on each former member",
 				"command", "kvorum rejoin --join "+shell.Quote(strings.Join(s.InitialAdvertisePeerURLs.Strings(), ",")))
 		}
@@ -220,10 +217,12 @@ func (d *DataDir) empty(r *rejoinRequest, walDir string, log *slog.Logger) error
 }
 
 // Joined deletes the request to rejoin, if there is one. The member has started with its new identity.
-func (d *DataDir) Joined() error {
-	err := os.Remove(filepath.Join(d.Path, rejoinName))
+func (d *DataDir) Joined() error { return removeRejoin(d.Path) }
+
+func removeRejoin(dataDir string) error {
+	err := os.Remove(filepath.Join(dataDir, rejoinName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return errors.Join(err, durable.SyncDir(d.Path))
+	return errors.Join(err, durable.SyncDir(dataDir))
 }

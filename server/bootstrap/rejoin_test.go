@@ -126,10 +126,10 @@ func TestEtcdLayout_RejectsAVolumeThatWouldStayEmpty(t *testing.T) {
 	if err := check(); err != nil || log.Len() > 0 {
 		t.Fatal(err, log.String())
 	}
-	if err := os.Symlink(t.TempDir(), filepath.Join(dir, etcdDir)); err != nil {
+	if err := os.Symlink(t.TempDir(), filepath.Join(dir, datadir.Member)); err != nil {
 		t.Skip(err)
 	}
-	if err := check(); err == nil || !strings.Contains(err.Error(), "--data-dir="+filepath.Join(dir, etcdDir)) {
+	if err := check(); err == nil || !strings.Contains(err.Error(), "--data-dir="+filepath.Join(dir, datadir.Member)) {
 		t.Errorf("a new member: %v", err)
 	}
 	writeFiles(t, filepath.Join(dir, datadir.Identity))

@@ -16,7 +16,7 @@ func TestReserve_IsForAStartOnAFullDisk(t *testing.T) {
 	if !exists() {
 		t.Skip("the file system has no fallocate")
 	}
-	if err := d.checkFree(); err != nil {
+	if err := d.checkFree(d.Path); err != nil {
 		t.Errorf("a directory with nothing else: %v", err)
 	}
 	d.adjustReserve(reserveBytes)

@@ -33,8 +33,8 @@ func (d *DataDir) giveUp(kept, walDir string, log *slog.Logger) (err error) {
 	}
 	if err == nil {
 		err = moveContent(d.Path, kept, true, func(name string) bool {
-			return slices.Contains([]string{lockName, reserveName, rejoinName, "tls", etcdDir}, name) ||
-				strings.HasPrefix(name, "audit")
+			return slices.Contains([]string{lockName, reserveName, rejoinName, datadir.Certificates, datadir.Member}, name) ||
+				strings.HasPrefix(name, "audit") || d.isMark(name)
 		})
 	}
 	if err != nil {
@@ -103,7 +103,10 @@ func moveContent(dir, subdirectory string, keepVolumes bool, stays func(name str
 
 // CheckStopped returns an error if a server uses a data directory, which must exist.
 func CheckStopped(path string) error {
-	d := &DataDir{Path: path}
+	d := &DataDir{Path: datadir.Find(path)}
+	if d.Path != path && !isDir(d.Path) { // only links are left
+		return nil
+	}
 	if err := d.acquire(); err != nil {
 		return err
 	}
@@ -118,6 +121,7 @@ func CheckStopped(path string) error {
 // is done. After a crash, SetAside continues where it was interrupted. If Fill was interrupted, the
 // earlier content is that from before.
 func SetAside(path string) (kept string, undo func() error, err error) {
+	path = datadir.Find(path)
 	d := &DataDir{Path: path}
 	from, err := d.interruptedMove()
 	if err != nil {
@@ -127,7 +131,7 @@ func SetAside(path string) (kept string, undo func() error, err error) {
 		from := filepath.Join(path, strings.Replace(filepath.Base(kept), replacedPrefix, replacingPrefix, 1))
 		return errors.Join(os.Rename(kept, from), durable.SyncDir(path), d.moveBack(from))
 	}
-	if from == "" && d.checkFree() == nil {
+	if from == "" && d.checkFree(path) == nil {
 		if kept = filepath.Join(path, d.Identity.Replaced); d.Identity.Replaced != "" && isDir(kept) {
 			return kept, undo, nil
 		}
@@ -183,7 +187,8 @@ func (d *DataDir) moveTo(dir, finally string) error {
 		}
 	}
 	err := moveContent(d.Path, filepath.Base(dir), false, func(name string) bool {
-		return slices.Contains([]string{lockName, reserveName, datadir.Identity, datadir.Identity + newSuffix}, name)
+		return slices.Contains([]string{lockName, reserveName, datadir.Identity, datadir.Identity + newSuffix}, name) ||
+			d.isMark(name)
 	})
 	if err != nil {
 		return err

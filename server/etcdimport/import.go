@@ -1,5 +1,6 @@
-// Package etcdimport takes over the data directory of a stopped etcd member of version 3.4 to
-// 3.7, and changes nothing in it.
+// Package etcdimport reads the data directory of a stopped etcd member of version 3.4 to 3.7.
+// Run imports it into a new directory, and changes nothing in it. Convert replaces it in
+// place, so that the member and its cluster continue.
 //
 // A member has its data in up to three places: a database, a log with the requests that the
 // database does not contain yet, and, in old versions, the store of the v2 API. The database
@@ -21,6 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/backup"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/filelock"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
 	"github.com/kvorum/kvorum/internal/format/etcdwal"
@@ -39,6 +41,8 @@ type Options struct {
 
 	// Progress receives how much of a step is done, from time to time.
 	Progress func(step string, done, total int64)
+
+	peek bool // etcd may be running, so no file is locked
 }
 
 // Summary says what was imported.
@@ -68,6 +72,7 @@ type source struct {
 	database *os.File
 	file     *etcdfile.File
 	facts    facts
+	members  *membership
 }
 
 // facts are what the database knows besides its keys, leases and users.
@@ -76,14 +81,6 @@ type facts struct {
 	version string
 	alarms  map[alarm]bool
 	members []etcdMember
-}
-
-type etcdMember struct {
-	ID         uint64
-	Name       string
-	PeerURLs   []string
-	ClientURLs []string
-	IsLearner  bool
 }
 
 // Run imports a directory. The result is a cluster of one member.
@@ -95,7 +92,9 @@ func Run(ctx context.Context, o Options) (summary Summary, err error) {
 	defer s.close()
 	id := bootstrap.NewIdentity()
 	err = bootstrap.Fill(o.To, id, func(m *state.Machine, l *state.Loader) error {
-		summary, err = s.load(ctx, o, id, m, l)
+		own := s.member()
+		own.ID, own.IsLearner = id.Member, false
+		summary, err = s.load(ctx, o, genesis(id.Cluster, []etcdMember{own}), m, l)
 		return err
 	})
 	return summary, err
@@ -103,10 +102,13 @@ func Run(ctx context.Context, o Options) (summary Summary, err error) {
 
 // open opens the log and the database.
 func open(ctx context.Context, o Options) (_ *source, err error) {
-	snap := filepath.Join(o.From, "member", "snap")
+	snap := snapDir(o.From)
+	if datadir.IsMarked(filepath.Dir(snap)) {
+		return nil, fmt.Errorf("%s is not the data directory of an etcd server: it has the data of kvorum", o.From)
+	}
 	if _, err := os.Stat(snap); err != nil {
 		hint := ""
-		if below, _ := filepath.Glob(filepath.Join(o.From, "*", "member", "snap")); len(below) > 0 {
+		if below, _ := filepath.Glob(snapDir(filepath.Join(o.From, "*"))); len(below) > 0 {
 			hint = ": did you mean " + filepath.Dir(filepath.Dir(below[0])) + "?"
 		}
 		return nil, fmt.Errorf("%s is not the data directory of an etcd server: %w%s", o.From, err, hint)
@@ -118,9 +120,13 @@ func open(ctx context.Context, o Options) (_ *source, err error) {
 		}
 	}()
 	if o.WAL == "" {
-		o.WAL = filepath.Join(o.From, "member", "wal")
+		o.WAL = filepath.Join(o.From, datadir.Member, datadir.Log)
 	}
-	s.log, err = etcdwal.Open(o.WAL, func(read, total int64) error {
+	openLog := etcdwal.Open
+	if o.peek {
+		openLog = etcdwal.Peek
+	}
+	s.log, err = openLog(o.WAL, func(read, total int64) error {
 		o.Progress("Checking the log", read, total)
 		return ctx.Err()
 	})
@@ -138,8 +144,14 @@ func open(ctx context.Context, o Options) (_ *source, err error) {
 			return nil, fmt.Errorf("the database ends at entry %d of the log, and the one that was to replace it is missing: %w", s.facts.applied, err)
 		}
 	}
+	if s.members, err = s.readMembership(snap); err != nil {
+		return nil, err
+	}
 	return s, nil
 }
+
+// snapDir returns the directory with etcd's database and its snapshots.
+func snapDir(dataDir string) string { return filepath.Join(dataDir, datadir.Member, datadir.Snap) }
 
 func (s *source) close() {
 	if s.log != nil {
@@ -155,7 +167,7 @@ func (s *source) openDatabase(ctx context.Context, o Options, name string) (err 
 		return err
 	}
 	// etcd locks its database. The lock is kept, so that etcd does not start meanwhile.
-	if errors.Is(filelock.ShareDatabase(s.database), filelock.ErrLocked) {
+	if !o.peek && errors.Is(filelock.ShareDatabase(s.database), filelock.ErrLocked) {
 		return fmt.Errorf("%s: %w", name, etcdwal.ErrInUse)
 	}
 	info, err := s.database.Stat()
@@ -215,16 +227,16 @@ func readFacts(f *etcdfile.File) (all facts, err error) {
 }
 
 // load loads the database, then what is only in the log or in the store of the v2 API.
-func (s *source) load(ctx context.Context, o Options, id bootstrap.Identity, machine *state.Machine, loader *state.Loader) (summary Summary, err error) {
+func (s *source) load(ctx context.Context, o Options, first state.Genesis, machine *state.Machine, loader *state.Loader) (summary Summary, err error) {
 	if err := backup.Load(ctx, s.file, loader); err != nil {
 		return summary, fmt.Errorf("read %s: %w", s.database.Name(), err)
 	}
 
-	r := &replay{machine: machine, loader: loader, alarms: s.facts.alarms, after: s.facts.applied, lenient: before37(s.facts.version)}
+	r := &replay{machine: machine, loader: loader, alarms: s.facts.alarms, after: s.facts.applied, lenient: olderThan(s.facts.version, 7)}
 	if err := r.readUsers(); err != nil {
 		return summary, err
 	}
-	if r.v2, err = openV2Store(filepath.Join(o.From, "member", "snap"), s.log.Last()); err != nil {
+	if r.v2, err = openV2Store(snapDir(o.From), s.log.Last()); err != nil {
 		return summary, err
 	}
 	defer r.v2.close()
@@ -236,11 +248,7 @@ func (s *source) load(ctx context.Context, o Options, id bootstrap.Identity, mac
 		return summary, err
 	}
 
-	own := s.member()
-	genesis := member.Genesis(id.Cluster, []state.Member{{
-		ID: state.MemberID(id.Member), Name: own.Name, PeerURLs: own.PeerURLs, ClientURLs: own.ClientURLs,
-	}})
-	if err := loader.Finish(genesis); err != nil {
+	if err := loader.Finish(first); err != nil {
 		return summary, err
 	}
 	view := machine.View()
@@ -249,11 +257,11 @@ func (s *source) load(ctx context.Context, o Options, id bootstrap.Identity, mac
 		return summary, err
 	}
 	summary = Summary{
-		Version: strings.TrimSuffix(s.facts.version, ".0"), Member: own.Name, Members: len(s.facts.members),
+		Version: strings.TrimSuffix(s.facts.version, ".0"), Member: s.member().Name, Members: len(s.members.all),
 		Revision: view.Revision, Keys: int(keys.Count),
 		Users: len(view.Users().Users()), Authentication: view.Users().Enabled(),
 		Requests: r.changes, LastEntry: s.log.Last(), LastTerm: s.log.LastTerm(),
-		Incomplete: s.log.Incomplete, LogTooShort: s.log.Last() < s.facts.applied,
+		Incomplete: s.log.Incomplete, LogTooShort: s.lostEntries(),
 		V2Nodes: nodes, V2Conflicts: conflicts,
 	}
 	for range view.Leases() {
@@ -265,14 +273,19 @@ func (s *source) load(ctx context.Context, o Options, id bootstrap.Identity, mac
 	return summary, nil
 }
 
-// member returns what the database knows of the member itself.
-func (s *source) member() etcdMember {
-	for _, m := range s.facts.members {
-		if m.ID == s.log.Member {
-			return m
-		}
+// member returns the member itself, or the zero value if it is not in its own membership.
+func (s *source) member() etcdMember { return s.members.all[s.log.Member] }
+
+// lostEntries reports whether the log ends before the database, so that it may lack acknowledged entries.
+func (s *source) lostEntries() bool { return s.log.Last() < s.facts.applied }
+
+// genesis returns the first state of a cluster with these members.
+func genesis(cluster uint64, members []etcdMember) state.Genesis {
+	var all []state.Member
+	for _, m := range members {
+		all = append(all, m.state())
 	}
-	return etcdMember{}
+	return member.Genesis(cluster, all)
 }
 
 // replay applies the log behind the database and behind the snapshot of the v2 store.
@@ -300,9 +313,9 @@ func (s *source) replay(ctx context.Context, o Options, r *replay) error {
 	return nil
 }
 
-// before37 reports whether a version is older than 3.7.
-func before37(version string) bool {
-	var major, minor int
-	n, _ := fmt.Sscanf(version, "%d.%d", &major, &minor)
-	return n == 2 && (major < 3 || major == 3 && minor < 7)
+// olderThan reports whether a version is older than 3.minor.
+func olderThan(version string, minor int) bool {
+	var ownMajor, ownMinor int
+	n, _ := fmt.Sscanf(version, "%d.%d", &ownMajor, &ownMinor)
+	return n == 2 && (ownMajor < 3 || ownMajor == 3 && ownMinor < minor)
 }

@@ -45,21 +45,16 @@ func openV2Store(dir string, last uint64) (*v2Store, error) {
 	if s.loader, err = machine.Load(); err != nil {
 		return nil, err
 	}
-	files, err := filepath.Glob(filepath.Join(dir, "*.snap"))
+	snapshot, err := readV2Snapshot(dir, last)
 	if err != nil {
 		return nil, err
 	}
-	slices.Sort(files) // by term and index
-	for _, file := range slices.Backward(files) {
-		var term, index uint64
-		if n, _ := fmt.Sscanf(filepath.Base(file), "%016x-%016x.snap", &term, &index); n != 2 || index > last {
-			continue
-		}
-		if err := s.load(file); err != nil {
-			return nil, fmt.Errorf("read %s: %w", file, err)
-		}
-		s.after = index
-		break
+	s.after = snapshot.after
+	if snapshot.Root == nil {
+		return s, nil
+	}
+	if err := s.fill(snapshot.Root, snapshot.CurrentIndex); err != nil {
+		return nil, fmt.Errorf("load the snapshot in %s: %w", dir, err)
 	}
 	return s, nil
 }
@@ -79,7 +74,37 @@ type v2Node struct {
 	Children      map[string]*v2Node // nil in a file
 }
 
-func (s *v2Store) load(file string) error {
+// v2Snapshot is the content of a snapshot file. The zero value is the store before the first entry.
+type v2Snapshot struct {
+	Root         *v2Node
+	CurrentIndex uint64 // of the store
+
+	after uint64 // index of the last entry that the snapshot contains
+}
+
+// readV2Snapshot reads the newest snapshot in a directory that is not newer than an entry.
+func readV2Snapshot(dir string, last uint64) (s v2Snapshot, err error) {
+	entries, err := os.ReadDir(dir) // sorted by term and index
+	if err != nil {
+		return s, err
+	}
+	for _, e := range slices.Backward(entries) {
+		var term, index uint64
+		n, _ := fmt.Sscanf(e.Name(), "%016x-%016x.snap", &term, &index)
+		if n != 2 || filepath.Ext(e.Name()) != ".snap" || index > last {
+			continue
+		}
+		file := filepath.Join(dir, e.Name())
+		if err := s.read(file); err != nil {
+			return s, fmt.Errorf("read %s: %w", file, err)
+		}
+		s.after = index
+		break
+	}
+	return s, nil
+}
+
+func (s *v2Snapshot) read(file string) error {
 	b, err := os.ReadFile(file)
 	if err != nil {
 		return err
@@ -102,17 +127,13 @@ func (s *v2Store) load(file string) error {
 			text = f.Bytes
 		}
 	})
-	var content struct {
-		Root         *v2Node
-		CurrentIndex uint64
-	}
-	if err := json.Unmarshal(text, &content); err != nil {
+	if err := json.Unmarshal(text, s); err != nil {
 		return err
 	}
-	if content.Root == nil {
+	if s.Root == nil {
 		return errors.New("it has no keys")
 	}
-	return s.fill(content.Root, content.CurrentIndex)
+	return nil
 }
 
 // fill loads the nodes below root. They have their index in etcd plus one as revision.
@@ -254,13 +275,10 @@ func (s *v2Store) expire(now int64) error {
 // membership applies a change of the members, which are in the same store. Only its index
 // matters here.
 func (s *v2Store) membership(e etcdwal.Entry) error {
-	const remove = 1
 	changes := 1
-	etcdfile.Fields(e.Data, func(f etcdfile.Field) {
-		if f.Number == 2 && f.Uint == remove {
-			changes = 2 // the member is deleted, and its id recorded
-		}
-	})
+	if c, _ := parseMemberChange(e.Data); c.kind == removeMember {
+		changes = 2 // the member is deleted, and its id recorded
+	}
 	for range changes {
 		if err := s.apply(state.Command{Kind: state.Put, Request: &pb.PutRequest{Key: []byte("members")}}); err != nil {
 			return err

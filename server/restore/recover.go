@@ -70,6 +70,7 @@ func Examine(dirs []string) []Remains {
 
 // newestData returns dir, unless it has no data and a subdirectory has the data that was set aside.
 func newestData(dir string) string {
+	dir = datadir.Find(dir)
 	for _, candidate := range slices.Backward(append(datadir.SetAside(dir), dir)) {
 		for _, name := range []string{datadir.Table, datadir.Log} {
 			entries, _ := os.ReadDir(filepath.Join(candidate, name)) // an error is reported when dir is read

@@ -29,6 +29,9 @@ type Options struct {
 	Token          string      // "": one that follows from the file, so that members of the old cluster stay out
 	PeerURLs       config.URLs // of this member
 
+	// EtcdLayout puts the files in the subdirectory "member" of DataDir, as etcd's tools do.
+	EtcdLayout bool
+
 	// SkipHashCheck permits a file that does not end with a hash, or with a wrong one.
 	SkipHashCheck bool
 
@@ -80,7 +83,11 @@ func Run(ctx context.Context, o Options) error {
 	}
 	own, _ := o.InitialCluster.Seed(o.Name)
 	id := bootstrap.Identity{Cluster: o.InitialCluster.ClusterID(o.Token), Member: own.MemberID(o.Token)}
-	return bootstrap.Fill(o.DataDir, id, func(_ *state.Machine, l *state.Loader) error {
+	fill := bootstrap.Fill
+	if o.EtcdLayout {
+		fill = bootstrap.FillForEtcd
+	}
+	return fill(o.DataDir, id, func(_ *state.Machine, l *state.Loader) error {
 		if err := o.fill(ctx, id, l, f, file); err != nil {
 			return fmt.Errorf("%s: %w", o.Snapshot, err)
 		}

@@ -24,23 +24,11 @@ import (
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
-var etcdsFlag = flag.String("etcds", "", "further servers for TestImport, separated by colons")
+var etcdsFlag = flag.String("etcds", "", "further servers for TestImport and TestSwap, separated by colons")
 
 // TestImport kills a real etcd while clients write to it, and imports its data
 // directory. The result must be what the same etcd has after its own restart.
-func TestImport(t *testing.T) {
-	for _, binary := range append(filepath.SplitList(*etcdsFlag), "3.4", "3.7") {
-		t.Run(filepath.Base(binary), func(t *testing.T) {
-			switch binary {
-			case "3.4":
-				binary = etcd34(t)
-			case "3.7":
-				binary = etcd37(t)
-			}
-			testImport(t, binary)
-		})
-	}
-}
+func TestImport(t *testing.T) { forEachEtcd(t, testImport) }
 
 func etcd37(t *testing.T) string { return buildEtcd(t, "server") }
 

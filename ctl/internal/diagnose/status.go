@@ -179,6 +179,9 @@ func readClusterStatus(ctx context.Context, a *cli.App, c *clientv3.Client, cfg 
 		if m.Witness && unknown == nil && !m.Answers {
 			s.Errors = append(s.Errors, "does not respond to the other members")
 		}
+		if unknown == nil && !m.Answers && responses[i] != nil && responses[i].GetLeader() == 0 {
+			s.Errors = append(s.Errors, "is cut off from the other members; if it still runs etcd, replace that by kvorum")
+		}
 		if m.Problem != "" {
 			s.Errors = append(s.Errors, "does not work: "+string(m.Problem))
 		}
@@ -233,6 +236,7 @@ func readMemberStatus(ctx context.Context, a *cli.App, cfg clientv3.Config, m *p
 	}
 	endpoints := append(append([]string{}, cfg.Endpoints...), m.GetClientURLs()...)
 	var last error
+	forwards := false
 	for _, endpoint := range endpoints {
 		r, err := statusOf(ctx, a, cfg, endpoint)
 		if err != nil {
@@ -240,6 +244,7 @@ func readMemberStatus(ctx context.Context, a *cli.App, cfg clientv3.Config, m *p
 			continue
 		}
 		if r.GetHeader().GetMemberId() != m.GetID() {
+			forwards = forwards || slices.Contains(m.GetClientURLs(), endpoint)
 			continue // the endpoint of another member
 		}
 		s.Endpoint, s.Version = endpoint, r.GetVersion()
@@ -255,6 +260,11 @@ func readMemberStatus(ctx context.Context, a *cli.App, cfg clientv3.Config, m *p
 		return r, s
 	}
 	s.Endpoint = strings.Join(m.GetClientURLs(), ",")
+	if forwards {
+		s.Errors = append(s.Errors, "forwards its clients to another member, as while kvorum replaces etcd, or "+
+			"advertises the URL of another member")
+		return nil, s
+	}
 	if last == nil {
 		last = errors.New("advertises no client URL")
 	}

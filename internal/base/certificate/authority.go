@@ -14,6 +14,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/datadir"
 )
 
 // MemberName is in the certificates of members, and in no other. Members require it of
@@ -54,7 +56,7 @@ const (
 )
 
 // Dir returns the directory of the certificates in a data directory.
-func Dir(dataDir string) string { return filepath.Join(dataDir, "tls") }
+func Dir(dataDir string) string { return filepath.Join(datadir.Find(dataDir), datadir.Certificates) }
 
 // OpenAuthority reads the authority in dir. The error is fs.ErrNotExist if there is none.
 func OpenAuthority(dir string) (*Authority, error) {

@@ -15,10 +15,12 @@ const (
 	Table    = "table"         // the directory of the storage engine
 	Log      = "wal"           // the directory of the Raft log, unless --wal-dir names another
 	Received = "received"      // the directory for snapshots from other members
+
+	Certificates = "tls" // the directory of the certificates that the cluster issues
 )
 
 // IsNew reports whether a directory is missing or has no identity yet. A directory that cannot be read is not new.
 func IsNew(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, Identity))
+	_, err := os.Stat(filepath.Join(Find(dir), Identity))
 	return errors.Is(err, fs.ErrNotExist)
 }

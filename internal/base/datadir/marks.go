@@ -18,6 +18,7 @@ const (
 // indicates that. Such data may still be the best that is left, but it proves nothing about what a quorum stored.
 // The result is a clause, such as "its data was set aside".
 func Doubt(dir string) string {
+	dir = Find(dir)
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = real
 	}
@@ -44,6 +45,7 @@ func IsEarlierContent(name string) bool {
 
 // SetAside returns the directories with the data that was set aside within a data directory, oldest first.
 func SetAside(dir string) (paths []string) {
+	dir = Find(dir)
 	entries, _ := os.ReadDir(dir) // an unreadable directory is reported when it is opened
 	for _, e := range entries {
 		if e.IsDir() && strings.HasPrefix(e.Name(), Replaced) {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/kvorum/kvorum/internal/base/datadir"
 )
 
 // fileSystems are those that are worth a name. A member on any other one has no problem with it.
@@ -24,7 +26,7 @@ var fileSystems = map[int64]string{
 // Look returns the facts about the machine of this process, whose data are in dir.
 func Look(dir string) (f Facts) {
 	var disk unix.Statfs_t
-	if err := unix.Statfs(dir, &disk); err == nil {
+	if err := unix.Statfs(datadir.Find(dir), &disk); err == nil {
 		f.FileSystem = fileSystems[int64(disk.Type)&0xffffffff]
 		// Linux counts blocks in Frsize; Bsize is only the preferred size of a transfer.
 		unit := cmp.Or(int64(disk.Frsize), int64(disk.Bsize))
@@ -45,7 +47,7 @@ func Look(dir string) (f Facts) {
 
 // IsRunning reports whether a server uses a data directory.
 func IsRunning(dir string) (bool, error) {
-	f, err := os.Open(filepath.Join(dir, "LOCK"))
+	f, err := os.Open(filepath.Join(datadir.Find(dir), "LOCK"))
 	if err != nil {
 		return false, err
 	}

@@ -8,18 +8,19 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/filelock"
 )
 
 // Look returns the facts about the machine of this process, whose data are in dir: only the size of the disk.
 func Look(dir string) (f Facts) {
-	f.DiskBytes, f.DiskFree = diskSpace(dir)
+	f.DiskBytes, f.DiskFree = diskSpace(datadir.Find(dir))
 	return f
 }
 
 // IsRunning reports whether a server uses a data directory.
 func IsRunning(dir string) (bool, error) {
-	f, err := os.Open(filepath.Join(dir, "LOCK"))
+	f, err := os.Open(filepath.Join(datadir.Find(dir), "LOCK"))
 	if err != nil {
 		return false, err
 	}

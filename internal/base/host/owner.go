@@ -12,10 +12,11 @@ import (
 // StopReason returns the accident after which no server starts on a data directory, with its remedy. It returns ""
 // if there was none, or if "kvorum rejoin" has been run since.
 func StopReason(dir string) string {
-	if _, err := os.Stat(filepath.Join(dir, "rejoin.json")); err == nil {
+	dir = datadir.Find(dir)
+	if _, err := os.Stat(filepath.Join(dir, datadir.Rejoin)); err == nil {
 		return ""
 	}
-	text, _ := os.ReadFile(filepath.Join(dir, "STOPPED")) // usually there is none
+	text, _ := os.ReadFile(filepath.Join(dir, datadir.Stopped)) // usually there is none
 	return strings.TrimSpace(string(text))
 }
 
@@ -25,7 +26,7 @@ func Owner(dir string) (cluster, member uint64) {
 		Cluster uint64 `json:"cluster_id,string"`
 		Member  uint64 `json:"member_id,string"`
 	}
-	text, err := os.ReadFile(filepath.Join(dir, datadir.Identity))
+	text, err := os.ReadFile(filepath.Join(datadir.Find(dir), datadir.Identity))
 	if err != nil || json.Unmarshal(text, &identity) != nil {
 		return 0, 0
 	}

@@ -56,6 +56,10 @@ func (d *Damage) Error() string {
 	return fmt.Sprintf("%s is damaged at byte %d: %s", d.File, d.Offset, d.Reason)
 }
 
+// Fence is a name in the directory of the log that etcd takes for its last file. If it is a directory, etcd cannot
+// open the log, and exits. This package ignores it.
+const Fence = "ffffffffffffffff-ffffffffffffffff.wal"
+
 // ErrInUse means that an etcd server runs on the files.
 var ErrInUse = errors.New("an etcd server is using it")
 
@@ -75,7 +79,16 @@ type place struct {
 
 // Open reads the log in a directory. progress receives now and then how many bytes of all
 // files were read. If it returns an error, Open does, too.
-func Open(dir string, progress func(read, total int64) error) (_ *Log, err error) {
+func Open(dir string, progress func(read, total int64) error) (*Log, error) {
+	return openLog(dir, true, progress)
+}
+
+// Peek is Open without locks, for the log of a running server. It may fail because the log changes meanwhile.
+func Peek(dir string, progress func(read, total int64) error) (*Log, error) {
+	return openLog(dir, false, progress)
+}
+
+func openLog(dir string, lock bool, progress func(read, total int64) error) (_ *Log, err error) {
 	l := new(Log)
 	defer func() {
 		if err != nil {
@@ -91,7 +104,10 @@ func Open(dir string, progress func(read, total int64) error) (_ *Log, err error
 		if n, _ := fmt.Sscanf(entry.Name(), "%016x-%016x.wal", &sequence, &first); n != 2 || entry.Name() != fmt.Sprintf("%016x-%016x.wal", sequence, first) {
 			continue // files in preparation, and those that etcd has set aside
 		}
-		if err := l.addFile(filepath.Join(dir, entry.Name()), sequence); err != nil {
+		if entry.Name() == Fence {
+			continue
+		}
+		if err := l.addFile(filepath.Join(dir, entry.Name()), sequence, lock); err != nil {
 			return nil, err
 		}
 	}
@@ -101,13 +117,13 @@ func Open(dir string, progress func(read, total int64) error) (_ *Log, err error
 	return l, nil
 }
 
-func (l *Log) addFile(name string, sequence uint64) error {
+func (l *Log) addFile(name string, sequence uint64, lock bool) error {
 	f, err := os.Open(name)
 	if err != nil {
 		return fmt.Errorf("read the log: %w", err)
 	}
 	l.files = append(l.files, file{name: name, content: f, sequence: sequence})
-	if errors.Is(filelock.Share(f), filelock.ErrLocked) {
+	if lock && errors.Is(filelock.Share(f), filelock.ErrLocked) {
 		return fmt.Errorf("%s: %w", name, ErrInUse)
 	}
 	info, err := f.Stat()
@@ -129,6 +145,9 @@ func (l *Log) Close() {
 
 // First returns the index of the first entry, or 0 if there is none.
 func (l *Log) First() uint64 { return l.first }
+
+// Has reports whether the log contains an entry.
+func (l *Log) Has(index uint64) bool { return l.first <= index && index <= l.lastEntry() }
 
 // Last returns the index up to which the log reaches: that of the last entry, or that of a
 // later snapshot.

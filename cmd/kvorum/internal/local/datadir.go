@@ -89,7 +89,7 @@ func Authorities() []string {
 }
 
 func IsMember(dataDir string) bool {
-	_, err := os.Stat(filepath.Join(dataDir, datadir.Identity))
+	_, err := os.Stat(filepath.Join(datadir.Find(dataDir), datadir.Identity))
 	return err == nil
 }
 

@@ -21,6 +21,7 @@ import (
 // ImportCommand returns the command import.
 func ImportCommand(*cli.App) *cobra.Command {
 	var o etcdimport.Options
+	var check bool
 	cmd := &cobra.Command{
 		Use:   "import <etcd's data directory>...",
 		Short: "Import the data of a stopped etcd server",
@@ -32,14 +33,22 @@ roles, including changes that etcd had not yet written to its database. Keys of 
 v2 API are merged with the v3 keys.
 
 The result is a single-member cluster. If etcd had several members, stop them all and
-name all their directories, or copies of them: the most up-to-date one is imported.`,
+name all their directories, or copies of them: the most up-to-date one is imported.
+
+A server can instead convert the directory in place, and keep the cluster: see
+docs/replace-etcd.md. With --check, this command only reports whether that will work and
+how much disk space it needs. etcd may be running then.`,
 		Example: `
 kvorum import /var/lib/etcd
 kvorum import /var/lib/etcd --data-dir /var/lib/kvorum
-kvorum import /mnt/m1 /mnt/m2 /mnt/m3 --data-dir /var/lib/kvorum`,
+kvorum import /mnt/m1 /mnt/m2 /mnt/m3 --data-dir /var/lib/kvorum
+kvorum import --check /var/lib/etcd`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return errors.New("import needs the data directory of etcd, such as /var/lib/etcd")
+			}
+			if check && (len(args) > 1 || o.To != "") {
+				return errors.New("--check examines one directory and writes none: run it on each member, without --data-dir")
 			}
 			if len(args) > 1 && o.WAL != "" {
 				return errors.New("--wal-dir applies to one directory: make member/wal in each a link to its log")
@@ -48,6 +57,10 @@ kvorum import /mnt/m1 /mnt/m2 /mnt/m3 --data-dir /var/lib/kvorum`,
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			tuning.PrepareProcess(cmd.Context())
+			if check {
+				o.From = args[0]
+				return checkImport(cmd, o)
+			}
 			flag := o.To
 			if o.From = args[0]; flag == "" {
 				settings, err := local.ServerSettings("")
@@ -89,6 +102,7 @@ kvorum import /mnt/m1 /mnt/m2 /mnt/m3 --data-dir /var/lib/kvorum`,
 	}
 	cmd.Flags().StringVar(&o.To, "data-dir", "", "the new data directory (default: that of kvorum server)")
 	cmd.Flags().StringVar(&o.WAL, "wal-dir", "", "the --wal-dir of etcd, if it had one")
+	cmd.Flags().BoolVar(&check, "check", false, "import nothing; report whether a server can convert the directory in place")
 	return cmd
 }
 

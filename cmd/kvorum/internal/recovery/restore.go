@@ -30,6 +30,15 @@ import (
 
 // RestoreSnapshot implements "snapshot restore".
 func RestoreSnapshot(ctx context.Context, o cli.RestoreOptions) error {
+	return restoreSnapshot(ctx, o, false)
+}
+
+// RestoreSnapshotForEtcd implements "snapshot restore" under the names of etcd's tools, with etcd's directory layout.
+func RestoreSnapshotForEtcd(ctx context.Context, o cli.RestoreOptions) error {
+	return restoreSnapshot(ctx, o, true)
+}
+
+func restoreSnapshot(ctx context.Context, o cli.RestoreOptions, etcdLayout bool) error {
 	local.KeepFilesPrivate()
 	cluster, err := config.ParseInitialCluster(o.InitialCluster)
 	if err != nil {
@@ -41,7 +50,7 @@ func RestoreSnapshot(ctx context.Context, o cli.RestoreOptions) error {
 	}
 	run := func() error {
 		return restore.Run(ctx, restore.Options{
-			Snapshot: o.Snapshot, DataDir: o.DataDir, WALDir: o.WALDir,
+			Snapshot: o.Snapshot, DataDir: o.DataDir, WALDir: o.WALDir, EtcdLayout: etcdLayout,
 			Name: o.Name, InitialCluster: cluster, Token: o.Token, PeerURLs: peerURLs,
 			SkipHashCheck: o.SkipHashCheck, BumpRevision: o.BumpRevision, Progress: o.Progress,
 		})

@@ -1,0 +1,186 @@
+package bootstrap
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/format/etcdwal"
+	"github.com/kvorum/kvorum/state"
+)
+
+// Conversion replaces the files of etcd in a data directory by those of a member. All of it happens within the
+// subdirectory "member", which may be a volume. After a crash, either etcd's files are unchanged or Finish continues:
+//
+//  1. Stage writes the new files to a directory of their own. etcd ignores it, and can still start.
+//  2. Fence makes etcd fail. Otherwise it could start on a part of its files, with an old or empty store.
+//  3. Commit renames that directory, and so decides for the new files.
+//  4. Finish moves etcd's files aside and the new ones into place. The file datadir.Snap replaces the fence.
+type Conversion struct {
+	dataDir string
+	dir     *DataDir // the subdirectory, locked
+	logDir  string   // of etcd
+}
+
+const (
+	stagingName  = "converting" // the directory that Stage writes
+	supportsName = "supports"   // a file within the fence with a member ID in hexadecimal
+)
+
+// OpenConversion locks a data directory with the data of etcd. walDir is the --wal-dir of etcd, or "".
+func OpenConversion(dataDir, walDir string) (*Conversion, error) {
+	member := filepath.Join(dataDir, datadir.Member)
+	c := &Conversion{dataDir: dataDir, dir: &DataDir{Path: member}}
+	c.logDir = cmp.Or(walDir, filepath.Join(member, datadir.Log))
+	if !c.Committed() {
+		for _, dir := range []string{dataDir, member} {
+			if datadir.HasOwn(dir, datadir.Identity) || datadir.HasOwn(dir, datadir.Table) {
+				return nil, fmt.Errorf("data directory %s contains the data of both etcd (in %s) and kvorum (in %s): "+
+					"move one of them away", dataDir, filepath.Join(member, datadir.Snap), dir)
+			}
+		}
+		if snap := filepath.Join(member, datadir.Snap); separateVolume(snap) {
+			return nil, fmt.Errorf("%s is a mount point or a link, so it cannot be converted in place: run "+
+				"\"kvorum import %s --data-dir NEW\"", snap, dataDir)
+		}
+	}
+	if err := c.dir.acquire(); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// Close deletes staged files unless they are committed, and releases the lock.
+func (c *Conversion) Close() error { return errors.Join(os.RemoveAll(c.staging()), c.dir.Close()) }
+
+func (c *Conversion) staging() string { return filepath.Join(c.dir.Path, stagingName) }
+
+// Stage is Fill for the files that Commit is to use. It replaces those of an earlier call.
+func (c *Conversion) Stage(id Identity, load func(*state.Machine, *state.Loader) error) error {
+	if err := os.RemoveAll(c.staging()); err != nil {
+		return err
+	}
+	id.Converted = true
+	return Fill(c.staging(), id, load)
+}
+
+// Fence durably keeps etcd from starting. Unless supports is 0, it also records that member ID.
+func (c *Conversion) Fence(supports uint64) error {
+	fence := filepath.Join(c.logDir, etcdwal.Fence)
+	if err := os.MkdirAll(fence, 0o700); err != nil {
+		return err
+	}
+	if err := durable.SyncDir(c.logDir); err != nil || supports == 0 {
+		return err
+	}
+	return writeDurably(filepath.Join(fence, supportsName), fmt.Appendf(nil, "%x\n", supports))
+}
+
+// Fenced returns what Fence has recorded.
+func (c *Conversion) Fenced() (fenced bool, supports uint64, err error) {
+	fence := filepath.Join(c.logDir, etcdwal.Fence)
+	if !isDir(fence) {
+		return false, 0, nil
+	}
+	text, err := os.ReadFile(filepath.Join(fence, supportsName))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		err = nil
+	case err == nil:
+		supports, err = strconv.ParseUint(strings.TrimSpace(string(text)), 16, 64)
+	}
+	if err != nil {
+		return false, 0, fmt.Errorf("read %s: %w", fence, err)
+	}
+	// The process that has written it may have crashed before its syncs.
+	return true, supports, errors.Join(durable.SyncDir(fence), durable.SyncDir(c.logDir))
+}
+
+// Commit fences etcd, and decides for the staged files.
+func (c *Conversion) Commit() error {
+	if err := c.Fence(0); err != nil {
+		return err
+	}
+	return os.Rename(c.staging(), filepath.Join(c.dir.Path, newName(datadir.Converted)))
+}
+
+// Committed reports whether only Finish is left to do.
+func (c *Conversion) Committed() bool { return datadir.UnfinishedConversion(c.dataDir) != "" }
+
+// Finish puts the committed files in place. It returns a data directory with the unchanged files of etcd.
+func (c *Conversion) Finish() (kept string, err error) {
+	converted := datadir.UnfinishedConversion(c.dataDir)
+	kept = keptFor(converted)
+	for _, step := range c.finishSteps(converted, kept) {
+		if err := errors.Join(durable.SyncDir(c.dir.Path), step()); err != nil {
+			return "", fmt.Errorf("put the converted data in place: %w", err)
+		}
+	}
+	return kept, durable.SyncDir(c.dir.Path)
+}
+
+// keptFor returns the directory for the files of etcd that belongs to one with committed files.
+func keptFor(converted string) string {
+	time := strings.TrimPrefix(filepath.Base(converted), datadir.Converted)
+	return filepath.Join(filepath.Dir(converted), replacedPrefix+time)
+}
+
+// finishSteps returns the steps of Finish. After a crash they are all repeated.
+func (c *Conversion) finishSteps(converted, kept string) []func() error {
+	member, keptMember := c.dir.Path, filepath.Join(kept, datadir.Member)
+	return []func() error{
+		func() error {
+			return errors.Join(os.MkdirAll(keptMember, 0o700), durable.SyncDir(kept))
+		},
+		func() error {
+			if datadir.IsMarked(member) {
+				return nil
+			}
+			return moveIfExists(member, keptMember, datadir.Snap)
+		},
+		func() error { return mark(member) },
+		func() error { return c.moveLog(kept) },
+		func() error { return os.RemoveAll(filepath.Join(keptMember, datadir.Log, etcdwal.Fence)) },
+		func() error { return moveIfExists(converted, member, datadir.Table) },
+		func() error { return moveIfExists(converted, member, datadir.Identity) },
+		func() error { return os.RemoveAll(converted) },
+	}
+}
+
+// moveLog moves the log of etcd to the data directory kept. A log on another volume is set aside there, and kept gets
+// a link to it.
+func (c *Conversion) moveLog(kept string) error {
+	keptMember := filepath.Join(kept, datadir.Member)
+	if c.logDir == filepath.Join(c.dir.Path, datadir.Log) && !separateVolume(c.logDir) {
+		return moveIfExists(c.dir.Path, keptMember, datadir.Log)
+	}
+	if err := moveContent(c.logDir, filepath.Base(kept), false, func(string) bool { return false }); err != nil {
+		return err
+	}
+	target, err := filepath.Abs(filepath.Join(c.logDir, filepath.Base(kept)))
+	if err == nil {
+		err = os.Symlink(target, filepath.Join(keptMember, datadir.Log))
+	}
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	return err
+}
+
+// moveIfExists durably moves a name from one directory to another.
+func moveIfExists(from, to, name string) error {
+	if _, err := os.Lstat(filepath.Join(from, name)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err := os.Rename(filepath.Join(from, name), filepath.Join(to, name)); err != nil {
+		return err
+	}
+	return errors.Join(durable.SyncDir(to), durable.SyncDir(from))
+}

@@ -1,0 +1,208 @@
+package etcdimport
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/rules/takeover"
+)
+
+// Both etcd and kvorum list their members at membersPath on the peer port, with the cluster ID in clusterHeader.
+const (
+	membersPath   = "/members"
+	clusterHeader = "X-Etcd-Cluster-ID"
+)
+
+const (
+	pollInterval     = 50 * time.Millisecond // adds to the pause in writes about three times
+	pollTimeout      = 3 * time.Second
+	responseBytesMax = 1 << 20
+)
+
+// program is what responds at a peer URL.
+type program int
+
+const (
+	nothing       program = iota // or a program that is starting, or one of another cluster
+	etcd                         // a running etcd member
+	swappedMember                // kvorum, before the takeover
+	kvorum                       // a running kvorum member
+)
+
+// response is the result of one request to a peer URL.
+type response struct {
+	from    string    // the peer URL
+	asked   time.Time // when the request began
+	program program
+	members []etcdMember
+	report  takeover.Report // of a swappedMember
+	awaited string          // takeover.AwaitedHeader of a kvorum member
+}
+
+// survey polls the peer URLs of the other members, and of all members that those list. Only one goroutine may call
+// its methods.
+type survey struct {
+	ctx          context.Context
+	cancel       context.CancelFunc
+	dial         DialFunc
+	cluster, own uint64
+
+	polls    sync.WaitGroup
+	received chan response
+	polled   map[string]bool     // peer URLs
+	latest   map[string]response // by peer URL
+	since    time.Time           // responses to earlier requests are dropped
+}
+
+func newSurvey(ctx context.Context, dial DialFunc, cluster, own uint64) *survey {
+	s := &survey{
+		dial: dial, cluster: cluster, own: own,
+		received: make(chan response), polled: map[string]bool{}, latest: map[string]response{},
+	}
+	s.ctx, s.cancel = context.WithCancel(ctx)
+	return s
+}
+
+func (s *survey) close() {
+	s.cancel()
+	s.polls.Wait()
+}
+
+// add begins to poll the peer URLs that are new.
+func (s *survey) add(members []etcdMember) {
+	for _, m := range members {
+		for _, address := range m.PeerURLs {
+			if m.ID != s.own && !s.polled[address] {
+				s.polled[address] = true
+				s.polls.Go(func() { s.poll(address) })
+			}
+		}
+	}
+}
+
+// next waits for the next response.
+func (s *survey) next() error {
+	select {
+	case r := <-s.received:
+		if !r.asked.Before(s.since) {
+			s.latest[r.from] = r
+			s.add(r.members)
+		}
+		return nil
+	case <-s.ctx.Done():
+		return s.ctx.Err()
+	}
+}
+
+// forget drops all responses to the requests that have begun so far.
+func (s *survey) forget() {
+	clear(s.latest)
+	s.since = time.Now()
+}
+
+// complete reports whether a request to each peer URL has ended.
+func (s *survey) complete() bool { return len(s.latest) == len(s.polled) }
+
+// running returns the response of a running kvorum member, if there is one.
+func (s *survey) running() (response, bool) {
+	for _, r := range s.latest {
+		if r.program == kvorum {
+			return r, true
+		}
+	}
+	return response{}, false
+}
+
+// reports returns those of the other swapped members.
+func (s *survey) reports() (all []takeover.Report) {
+	for _, r := range s.latest {
+		known := slices.ContainsFunc(all, func(o takeover.Report) bool { return o.Member == r.report.Member })
+		if r.program == swappedMember && r.report.Member != s.own && !known {
+			all = append(all, r.report)
+		}
+	}
+	return all
+}
+
+// etcdQuorum returns the voters that run etcd, if they are most of those that one of them lists.
+func (s *survey) etcdQuorum() []etcdMember {
+	runsEtcd := func(address string) bool { return s.latest[address].program == etcd }
+	for _, r := range s.latest {
+		voters := slices.DeleteFunc(slices.Clone(r.members), func(m etcdMember) bool { return m.IsLearner })
+		running := slices.DeleteFunc(slices.Clone(voters), func(m etcdMember) bool {
+			return !slices.ContainsFunc(m.PeerURLs, runsEtcd)
+		})
+		if r.program == etcd && len(running) > len(voters)/2 {
+			return running
+		}
+	}
+	return nil
+}
+
+// poll sends requests to a peer URL until the survey is closed.
+func (s *survey) poll(address string) {
+	transport := &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, pollTimeout) // the transport does not end it with the request
+			defer cancel()
+			return s.dial(ctx, address)
+		},
+	}
+	defer transport.CloseIdleConnections()
+	for {
+		asked := time.Now()
+		r := s.ask(transport, address)
+		r.from, r.asked = address, asked
+		select {
+		case s.received <- r:
+		case <-s.ctx.Done():
+		}
+		if !pause.For(s.ctx, pollInterval) {
+			return
+		}
+	}
+}
+
+// ask returns the zero value unless a member of the cluster responds.
+func (s *survey) ask(transport http.RoundTripper, address string) response {
+	ctx, cancel := context.WithTimeout(s.ctx, pollTimeout)
+	defer cancel()
+	host := "member"
+	if u, err := url.Parse(address); err == nil && u.Host != "" {
+		host = u.Host
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+host+membersPath, nil)
+	if err != nil {
+		return response{}
+	}
+	answer, err := transport.RoundTrip(request)
+	if err != nil {
+		return response{}
+	}
+	defer answer.Body.Close()
+	var r response
+	body, err := io.ReadAll(io.LimitReader(answer.Body, responseBytesMax))
+	if err != nil || answer.Header.Get(clusterHeader) != hex(s.cluster) || json.Unmarshal(body, &r.members) != nil {
+		return response{}
+	}
+
+	switch awaited := answer.Header.Values(takeover.AwaitedHeader); {
+	case json.Unmarshal([]byte(answer.Header.Get(takeover.ReportHeader)), &r.report) == nil:
+		r.program = swappedMember
+	case answer.StatusCode != http.StatusOK:
+		return response{}
+	case len(awaited) > 0:
+		r.program, r.awaited = kvorum, awaited[0]
+	default:
+		r.program = etcd
+	}
+	return r
+}

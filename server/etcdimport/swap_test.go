@@ -1,0 +1,169 @@
+package etcdimport_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/server"
+	"github.com/kvorum/kvorum/server/etcdimport"
+	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/test/wait"
+)
+
+const storedClusterID = 0xf0af2120ae1dba05
+
+// storedCluster runs servers on the directories of etcdimport.UnpackCluster. Their recorded peer addresses lead to
+// free ports.
+type storedCluster struct {
+	t      *testing.T
+	dir    string
+	routes sync.Map // recorded address to real address
+}
+
+type storedMember struct {
+	dir, clients, probes string
+	ready                chan struct{}
+	ended                chan error
+	stop                 func()
+}
+
+func recordedAddress(number int) string { return fmt.Sprint("127.0.0.1:2712", number) }
+
+func (c *storedCluster) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if real, ok := c.routes.Load(address); ok {
+		return new(net.Dialer).DialContext(ctx, network, real.(string))
+	}
+	return nil, errors.New("nothing runs at " + address)
+}
+
+func (c *storedCluster) start(number int) *storedMember {
+	name, peers := fmt.Sprint("m", number), port.Free(c.t)
+	m := &storedMember{
+		dir: filepath.Join(c.dir, name), clients: "http://" + port.Free(c.t), probes: "http://" + port.Free(c.t),
+		ready: make(chan struct{}), ended: make(chan error, 1),
+	}
+	c.routes.Store(recordedAddress(number), peers)
+	settings, _, err := config.Parse([]string{
+		"--name=" + name, "--data-dir=" + m.dir, "--listen-client-urls=" + m.clients, "--advertise-client-urls=" + m.clients,
+		"--listen-peer-urls=http://" + peers, "--initial-advertise-peer-urls=http://" + recordedAddress(number),
+		"--listen-metrics-urls=" + m.probes,
+		"--initial-cluster=m1=http://127.0.0.1:27121,m2=http://127.0.0.1:27122,m3=http://127.0.0.1:27123",
+	}, nil, "etcd")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() {
+		m.ended <- server.Run(ctx, server.Options{Settings: settings, DialPeer: c.dial, Ready: func() { close(m.ready) }})
+	})
+	m.stop = func() {
+		cancel()
+		running.Wait()
+	}
+	c.t.Cleanup(m.stop)
+	return m
+}
+
+// fakeEtcd answers as the etcd members 2 and 3 do on their peer ports, and with "etcd" on their client port.
+func (c *storedCluster) fakeEtcd() (stop func()) {
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/members" {
+			fmt.Fprint(w, "etcd")
+			return
+		}
+		own := r.Context().Value(http.LocalAddrContextKey)
+		w.Header().Set("X-Etcd-Cluster-ID", fmt.Sprintf("%x", uint64(storedClusterID)))
+		fmt.Fprintf(w, `[{"id":1,"peerURLs":["http://127.0.0.1:27121"]},
+			{"id":2,"peerURLs":["http://127.0.0.1:27122"],"clientURLs":["http://%s"]},
+			{"id":3,"peerURLs":["http://127.0.0.1:27123"],"clientURLs":["http://%[1]s"]}]`, own)
+	}))
+	c.routes.Store(recordedAddress(2), s.Listener.Addr().String())
+	c.routes.Store(recordedAddress(3), s.Listener.Addr().String())
+	c.t.Cleanup(s.Close)
+	return s.Close
+}
+
+func (c *storedCluster) awaitBody(url string, code int, text string) {
+	c.t.Helper()
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	wait.For(c.t, url+" to return "+text, func() bool {
+		r, err := client.Get(url)
+		if err != nil {
+			return false
+		}
+		defer r.Body.Close()
+		body, _ := io.ReadAll(r.Body)
+		return r.StatusCode == code && strings.Contains(string(body), text)
+	})
+}
+
+// mustServeLastWrite checks that a member has everything that etcd had.
+func (c *storedCluster) mustServeLastWrite(m *storedMember, id uint64) {
+	c.t.Helper()
+	c.awaitBody(m.probes+"/readyz", http.StatusOK, "ok")
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{m.clients}, Logger: zap.NewNop()})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer client.Close()
+	var r *clientv3.GetResponse
+	wait.For(c.t, "a read", func() bool {
+		r, err = client.Get(c.t.Context(), "key")
+		return err == nil
+	})
+	if len(r.Kvs) != 1 || string(r.Kvs[0].Value) != "last" || r.Header.Revision != 10 ||
+		r.Header.ClusterId != storedClusterID || r.Header.MemberId != id {
+		c.t.Errorf("member %x returns %v", id, r)
+	}
+}
+
+func TestSwap(t *testing.T) {
+	c := &storedCluster{t: t, dir: etcdimport.UnpackCluster(t)}
+	stopEtcd := c.fakeEtcd()
+
+	// The first member forwards, and leaves its files to etcd.
+	m1 := c.start(1)
+	c.awaitBody(m1.probes+"/readyz", http.StatusOK, "forwarding")
+	c.awaitBody(m1.clients+"/version", http.StatusOK, "etcd")
+	<-m1.ready
+	stopEtcd()
+	c.awaitBody(m1.probes+"/readyz", http.StatusServiceUnavailable, "waiting")
+	c.awaitBody(m1.probes+"/livez", http.StatusOK, "waiting")
+	if fences, _ := filepath.Glob(m1.dir + "/member/wal/ffff*"); len(fences) > 0 || !datadir.HasEtcdData(m1.dir) {
+		t.Fatal("etcd cannot start on the first member")
+	}
+
+	// The second one takes over, since it has more entries. The third joins.
+	m2 := c.start(2)
+	c.mustServeLastWrite(m1, 0x579f67ee087fb94b)
+	c.mustServeLastWrite(m2, 0x931318539a8e95a)
+	m3 := c.start(3)
+	c.mustServeLastWrite(m3, 0x77769c382927b516)
+
+	// A member that has run cannot return with the files of etcd: it would have forgotten its votes.
+	<-m3.ready
+	m1.stop()
+	kept := filepath.Join(c.dir, "kept")
+	if err := errors.Join(os.Rename(datadir.SetAside(m1.dir)[0], kept), os.RemoveAll(m1.dir), os.Rename(kept, m1.dir)); err != nil {
+		t.Fatal(err)
+	}
+	if err := <-c.start(1).ended; err == nil || !strings.Contains(err.Error(), "kvorum rejoin") {
+		t.Errorf("got %v", err)
+	}
+}
