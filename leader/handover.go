@@ -55,17 +55,19 @@ type Succession struct {
 // Run is the task that hands over for corruption, a slow disk or a priority.
 func (h *Handover) Run(ctx context.Context, term state.Term) error {
 	p := placement{self: h.Self}
+	due := h.Clock.Now().Add(readingInterval)
 	for {
-		for end := h.Clock.Now().Add(readingInterval); h.Clock.Now().Before(end); {
-			h.leaveIfCorrupt(ctx)
-			h.Clock.Wait(ctx, min(h.Tick, end.Sub(h.Clock.Now())), nil)
-			if ctx.Err() != nil {
-				h.announce(move{})
-				return ctx.Err()
-			}
+		h.leaveIfCorrupt(ctx)
+		h.Clock.Wait(ctx, max(min(h.Tick, due.Sub(h.Clock.Now())), 0), nil)
+		if ctx.Err() != nil {
+			h.announce(move{})
+			return ctx.Err()
 		}
-		h.place(ctx, term, &p)
-		h.announce(p.planned)
+		if now := h.Clock.Now(); !now.Before(due) {
+			due = now.Add(readingInterval) // includes the reading, which may wait for a member that does not respond
+			h.place(ctx, term, &p)
+			h.announce(p.planned)
+		}
 	}
 }
 

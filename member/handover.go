@@ -14,7 +14,7 @@ import (
 const callChosen = "chosen"
 
 // chosenTimeout bounds that call. A member that needs longer is unlikely to take over.
-const chosenTimeout = 3 * time.Second
+const chosenTimeout = 2 * time.Second
 
 // newHandover connects the task that decides hand-overs to the replica and the peers. It calls prepare before each
 // transfer.

@@ -260,6 +260,9 @@ func (c *conn) sent() {
 	c.useless = 0
 }
 
+// urgentResponseBytesMax is the size up to which the response to an urgent call may exceed PendingBytesMax.
+const urgentResponseBytesMax = 1 << 10
+
 // send sends a message with its prefix, as far as the windows allow; sendQueued sends
 // the rest. buf contains the message, and send frees it in the end; if buf is nil, the
 // message is copied. If too many bytes wait for the client already, the call fails instead: many
@@ -275,7 +278,8 @@ func (c *conn) send(s *stream, message []byte, buf *buffer) {
 		buf.free()
 		return
 	}
-	if s.pieces == nil && !c.mayGrow(c.out.pending, c.options.PendingBytesMax) {
+	exempt := s.pieces != nil || s.urgent && len(message) <= urgentResponseBytesMax
+	if !exempt && !c.mayGrow(c.out.pending, c.options.PendingBytesMax) {
 		buf.free()
 		c.server.metrics.refused.Inc()
 		c.fail(s, errUnread)
