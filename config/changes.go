@@ -17,6 +17,7 @@ func Changes(from, to *Server) (all []Change) {
 		if reflect.DeepEqual(c.From, c.To) {
 			continue
 		}
+		c.From, c.To = withoutPasswords(c.From), withoutPasswords(c.To)
 		if row.secret {
 			c.From, c.To = hiddenSecret, hiddenSecret
 		}

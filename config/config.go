@@ -452,7 +452,7 @@ func (s *Server) Dump() []slog.Attr {
 		case row.secret:
 			attrs = append(attrs, slog.Bool(row.name+"-given", row.value.show() != ""))
 		default:
-			attrs = append(attrs, slog.Any(row.name, row.value.show()))
+			attrs = append(attrs, slog.Any(row.name, withoutPasswords(row.value.show())))
 		}
 	}
 	return attrs

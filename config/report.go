@@ -49,18 +49,9 @@ func (s *Server) Effective() (all []Effective) {
 		if g, ok := s.given[row.name]; ok {
 			e.Source, e.From = g.source(), g.place()
 		}
-		switch v := e.Value.(type) {
-		case string:
-			e.Value = hidePasswords(v)
-			if row.secret && v != "" {
-				e.Value = hiddenSecret
-			}
-		case []string:
-			hidden := make([]string, len(v))
-			for i, one := range v {
-				hidden[i] = hidePasswords(one)
-			}
-			e.Value = hidden
+		e.Value = withoutPasswords(e.Value)
+		if row.secret && e.Value != "" {
+			e.Value = hiddenSecret
 		}
 		all = append(all, e)
 	}
@@ -151,4 +142,19 @@ func (p *parser) locate(text string) string {
 		return text
 	}
 	return text + " (" + strings.Join(places, ", ") + ")"
+}
+
+// withoutPasswords applies hidePasswords to the value of a setting, as show returns it.
+func withoutPasswords(value any) any {
+	switch v := value.(type) {
+	case string:
+		return hidePasswords(v)
+	case []string:
+		hidden := make([]string, len(v))
+		for i, one := range v {
+			hidden[i] = hidePasswords(one)
+		}
+		return hidden
+	}
+	return value
 }

@@ -108,7 +108,7 @@ func (a *App) open(ctx context.Context, cfg clientv3.Config, o options) (_ *Sess
 			return nil, err
 		}
 		s.Store = storeOf(s.ActiveConnection())
-		if !o.singleLogin || cfg.Username == "" {
+		if !o.singleLogin || cfg.Username == "" || cfg.Password == "" {
 			return s, nil
 		}
 	}

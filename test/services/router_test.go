@@ -80,7 +80,7 @@ func TestRouter_ParsesAllRoutesAlike(t *testing.T) {
 			t.Errorf("%s truncates the value", full)
 		}
 	}
-	n.want("GET history", `{"key":"k","limit":1}`, 200, `"created"`)
+	n.want("GET history?key=k&limit=1", `{"ignored":true}`, 200, `"created"`)
 	for request, field := range map[string]string{
 		"GET ls?limit=0": "limit", "GET ls?revision=x": "revision", "GET history?key=k&full=maybe": "full",
 		"GET ls?limit=1&limit=2": "limit", "GET samples?since=x": "since", "GET folder?prefix=k&since=x": "since",

@@ -34,7 +34,7 @@ func (a *API) serve(row route) func(*coord.Request) (any, error) {
 	})
 	return func(parsed *coord.Request) (any, error) {
 		// A public route treats a wrong password like an invalid token.
-		if err := a.authenticate(parsed); err != nil && !row.public {
+		if err := a.authenticate(parsed, row.Diagnostic); err != nil && !row.public {
 			return nil, err
 		}
 		began := time.Now()
@@ -81,8 +81,8 @@ func (e routeError) Unwrap() error              { return e.rejection }
 func (e routeError) GRPCStatus() *status.Status { return coord.StatusOf(e.rejection) }
 
 // authenticate replaces the credentials in a request's header with the token by which the gate identifies its user.
-func (a *API) authenticate(r *coord.Request) error {
-	token, err := r.Token(func(token string) bool { return a.accepts(r.Request, token) })
+func (a *API) authenticate(r *coord.Request, diagnostic bool) error {
+	token, err := r.Token(func(token string) bool { return a.accepts(r.Request, token, diagnostic) })
 	if err == nil {
 		r.Request = withToken(r.Request, token)
 	}
@@ -91,10 +91,10 @@ func (a *API) authenticate(r *coord.Request) error {
 
 // accepts reports whether a request with a password can use a token, which may be empty, instead of a new login. A
 // login needs a quorum, which many routes do not.
-func (a *API) accepts(r *http.Request, token string) bool {
+func (a *API) accepts(r *http.Request, token string, diagnostic bool) bool {
 	view := a.backend.View()
 	if token == "" {
-		return !view.Users().Enabled() && !a.gate.Admission.Recovering()
+		return !view.Users().Enabled() && (diagnostic || !a.gate.Admission.Recovering())
 	}
 	access, err := a.gate.Auth.Access(gate.HTTPContext(withToken(r, token)), view)
 	return err == nil && !coord.NeedsLogin(gate.StatusOf(access.User()))

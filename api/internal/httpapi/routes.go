@@ -1,8 +1,6 @@
 package httpapi
 
 import (
-	"slices"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
@@ -66,8 +64,8 @@ func (a *API) Routes() (all []coord.Route) {
 			}
 			r := row.Route
 			r.Serve, r.Returns, r.Tag = a.serve(row), row.handler.returns, tag
-			if r.Body == nil && !slices.ContainsFunc(r.Parameters, func(p coord.Parameter) bool { return !r.InPath(p) }) {
-				r.Body = &coord.Body{} // clients may send any body, which is not read
+			if r.Body == nil {
+				r.Body = &coord.Body{} // released versions ignore any body, so it must not supply parameters
 			}
 			all = append(all, r)
 		}

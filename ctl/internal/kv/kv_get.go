@@ -190,6 +190,8 @@ printed on separate lines. It is not an error if there are none, unless
 					}
 					opts = append(opts, clientv3.WithRev(revision))
 				}
+				ctx, cancel := context.WithTimeout(ctx, s.Timeout) // resolving --at has had its own timeout
+				defer cancel()
 				r, err := flags.get(ctx, s.Client, key, opts)
 				if err != nil {
 					return err
@@ -209,7 +211,7 @@ printed on separate lines. It is not an error if there are none, unless
 					return &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("no such key: %q", key)}
 				}
 				return nil
-			}, cli.Needs(rights.ForOps(clientv3.OpGet(key, opts...))...))
+			}, cli.NoDeadline, cli.Needs(rights.ForOps(clientv3.OpGet(key, opts...))...))
 		},
 	}
 	flags.register(cmd.Flags())

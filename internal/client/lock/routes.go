@@ -191,13 +191,20 @@ func (m *Module) serveAcquire(r *coord.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	done, err := m.admitWait(q.Wait)
-	if err != nil {
-		return nil, err
+	done, exceeded := m.admitWait(q.Wait)
+	switch {
+	case exceeded == nil:
+		defer done()
+	case q.Ticket != "": // an attempt would take a place in the queue
+		return nil, exceeded
+	default:
+		q.Wait = 0 // a free lock needs no waiting
 	}
-	defer done()
 	g, err := Acquire(r.Context(), r.Store, q)
 	if busy, ok := errors.AsType[*BusyError](err); ok {
+		if exceeded != nil {
+			return nil, exceeded
+		}
 		details := conflict{Holders: busy.Lock.Holders}
 		if q.Ticket != "" {
 			details.ID = fmt.Sprintf("%x", g.Lease)

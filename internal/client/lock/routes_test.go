@@ -92,7 +92,7 @@ func TestRoutes_LimitWaitingRequests(t *testing.T) {
 			}
 		}
 		do("PUT /api/v1/locks/l/"+held.ID, "", http.StatusOK)
-		do("POST /api/v1/locks/other", "", http.StatusOK)
+		do("POST /api/v1/locks/other?wait=5", "", http.StatusOK)
 		waiters.Wait()
 		do(observe, "", http.StatusOK)
 	})
