@@ -10,19 +10,23 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/state"
 )
 
+// revocations serves the routes for revoked client certificates.
+type revocations struct{ gate *gate.Gate }
+
 // listRevocations needs no login, because proxies have none. Only root sees more than serial numbers and issuers. A
 // client that sends the ETag of its list in If-None-Match gets null instead of an unchanged list.
-func (a *API) listRevocations(r *request) (*certificate.RevocationList, error) {
-	view, err := a.gate.Reads.View(r.ctx, true)
+func (rs revocations) listRevocations(r *request) (*certificate.RevocationList, error) {
+	view, err := rs.gate.Reads.View(r.ctx, true)
 	if err != nil {
 		return nil, err
 	}
-	access, err := a.gate.Auth.Access(r.ctx, view)
+	access, err := rs.gate.Auth.Access(r.ctx, view)
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +56,7 @@ func revocationOf(name, value string, details bool) (r certificate.Revocation) {
 	return r
 }
 
-func (a *API) revoke(r *request) (*certificate.Revocation, error) {
+func (rs revocations) revoke(r *request) (*certificate.Revocation, error) {
 	revocation := new(certificate.Revocation)
 	if err := r.Decode(revocation); err != nil {
 		return nil, err
@@ -70,17 +74,17 @@ func (a *API) revoke(r *request) (*certificate.Revocation, error) {
 		return nil, err
 	}
 	change := state.SetAdminRecord(certificate.RevocationKind, revocation.Name(), append(record, '\n'))
-	_, err = a.gate.Writes.Propose(r.ctx, state.Administer, change)
+	_, err = rs.gate.Writes.Propose(r.ctx, state.Administer, change)
 	return revocation, err
 }
 
 // undoRevocation deletes all revocations of a serial number, and returns them.
-func (a *API) undoRevocation(r *request) (*certificate.RevocationList, error) {
+func (rs revocations) undoRevocation(r *request) (*certificate.RevocationList, error) {
 	serial, err := certificate.ParseSerial(r.PathValue("serial"))
 	if err != nil {
 		return nil, invalid("%v", err)
 	}
-	view, err := a.gate.Reads.View(r.ctx, true)
+	view, err := rs.gate.Reads.View(r.ctx, true)
 	if err != nil {
 		return nil, err
 	}
@@ -95,6 +99,6 @@ func (a *API) undoRevocation(r *request) (*certificate.RevocationList, error) {
 	if len(change.Delete) == 0 {
 		return nil, status.Errorf(codes.NotFound, "kvorum: no certificate with serial number %s is revoked", serial)
 	}
-	_, err = a.gate.Writes.Propose(r.ctx, state.Administer, change)
+	_, err = rs.gate.Writes.Propose(r.ctx, state.Administer, change)
 	return undone, err
 }

@@ -312,6 +312,7 @@ func (a *API) quotaRoutes() []route {
 }
 
 func (a *API) maintenanceRoutes() []route {
+	revoked, keys := revocations{a.gate}, tokenKeys{a.gate, a.options.JWT}
 	return []route{
 		{
 			Route:   coord.Route{Pattern: "GET /api/v1/backups", Name: "listBackups", Summary: "List the backups"},
@@ -334,7 +335,7 @@ func (a *API) maintenanceRoutes() []route {
 				Summary: "List revoked client certificates; the list is null if If-None-Match has its ETag",
 				Headers: []coord.Parameter{coord.Text("ETag", "Identifies the list.")},
 			},
-			handler: handle(a.listRevocations), public: true,
+			handler: handle(revoked.listRevocations), public: true,
 		},
 		{
 			Route: coord.Route{
@@ -342,7 +343,7 @@ func (a *API) maintenanceRoutes() []route {
 				Summary: "Revoke a client certificate by its hexadecimal serial number",
 				Body:    &coord.Body{Type: certificate.Revocation{}, BytesMax: smallBodyBytesMax, Example: `{"serial": "…"}`},
 			},
-			handler: handle(a.revoke), right: root,
+			handler: handle(revoked.revoke), right: root,
 		},
 		{
 			Route: coord.Route{
@@ -350,19 +351,19 @@ func (a *API) maintenanceRoutes() []route {
 				Summary:    "Accept a revoked certificate again",
 				Parameters: []coord.Parameter{coord.Text("serial", "Hexadecimal serial number.")},
 			},
-			handler: handle(a.undoRevocation), right: root,
+			handler: handle(revoked.undoRevocation), right: root,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "POST /api/v1/token-keys/retire", Name: "retireTokenKeys", Summary: "Sign new tokens with new keys",
 			},
-			handler: handle(a.retireTokenKeys), right: root,
+			handler: handle(keys.retireTokenKeys), right: root,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "POST /api/v1/token-keys/drop", Name: "dropTokenKeys", Summary: "Reject the tokens of retired keys",
 			},
-			handler: handle(a.dropTokenKeys), right: root,
+			handler: handle(keys.dropTokenKeys), right: root,
 		},
 		{
 			Route: coord.Route{
