@@ -3,7 +3,6 @@ package coord
 import (
 	"context"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
 	"os/exec"
@@ -20,47 +19,9 @@ import (
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/internal/network"
 	"github.com/kvorum/kvorum/test/wait"
 )
-
-// link forwards connections until it is cut. Then it drops all data, and closes nothing.
-type link struct{ cut atomic.Bool }
-
-type linkEnd struct {
-	*link
-	io.Writer
-}
-
-func (e linkEnd) Write(p []byte) (int, error) {
-	if e.cut.Load() {
-		return len(p), nil
-	}
-	return e.Writer.Write(p)
-}
-
-func (l *link) listen(t *testing.T, target string) string {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { listener.Close() })
-	go func() {
-		for {
-			client, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			server, err := net.Dial("tcp", target)
-			if err != nil {
-				client.Close()
-				continue
-			}
-			go func() { _, _ = io.Copy(linkEnd{l, server}, client); server.Close() }()
-			go func() { _, _ = io.Copy(linkEnd{l, client}, server); client.Close() }()
-		}
-	}()
-	return listener.Addr().String()
-}
 
 // The holder's processes ignore SIGTERM, and hold a lock of the kernel on a file. The next holder finds that
 // file locked if any of them still exists.
@@ -83,9 +44,10 @@ func TestCampaign_HoldersNeverOverlap(t *testing.T) {
 			turns <- struct{}{}
 			defer func() { <-turns }()
 			t.Run(fmt.Sprint(fault, round), func(t *testing.T) {
-				var l link
+				link, way := network.New(), network.Way{}
+				distant := link.ListenOpaque(t, member.addr, func(net.Conn) network.Way { return way })
 				name, file := fmt.Sprint("lock", round), filepath.Join(t.TempDir(), "file")
-				near, far := site{t: t, addr: member.addr}, site{t: t, addr: l.listen(t, member.addr)}
+				near, far := site{t: t, addr: member.addr}, site{t: t, addr: distant}
 				holder := far.start(fmt.Sprintf("kvorum lock %s --ttl %v -- sh -c", name, ttl.Seconds()),
 					`trap "" TERM; exec 9>"$0"; flock 9; sleep 600 & echo runs; wait`, file)
 				holder.prints("^runs$")
@@ -96,7 +58,7 @@ func TestCampaign_HoldersNeverOverlap(t *testing.T) {
 				began := time.Now()
 				switch fault {
 				case "cut":
-					l.cut.Store(true)
+					link.Set(network.Fault{Hold: true}, way)
 				case "killed":
 					_ = holder.Process.Kill()
 				case "suspended":

@@ -20,6 +20,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/network"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -40,7 +41,7 @@ var steadyFlags = slices.Concat(clusterFlags, []string{"--election-timeout=10000
 type cluster struct {
 	t       testing.TB
 	flags   []string
-	network *network                              // between the members; nil: direct connections
+	network *network.Network                      // between the members; nil: direct connections
 	secure  func(*clusterMember) (flags []string) // flags for TLS; nil: clear text
 	program string                                // of new members; default: the server of this tree
 	members []*clusterMember
@@ -96,7 +97,7 @@ func (c *cluster) newMember() *clusterMember {
 	m.client = m.site.client(c.t)
 	m.url = "http://" + m.peer
 	if c.network != nil {
-		m.url = "http://" + c.network.listen(c.t, m.peer)
+		m.url = "http://" + c.network.Listen(c.t, m.peer)
 	}
 	if c.secure != nil {
 		m.url = "https://" + m.peer

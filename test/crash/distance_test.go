@@ -12,7 +12,7 @@ import (
 )
 
 // delayedAddress returns an address that forwards to another one, with a delay in each direction. Unlike
-// trouble.delay, it does not limit the throughput.
+// network.Fault.Delay, it does not limit the throughput.
 func delayedAddress(t *testing.T, behind string, delay time.Duration) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

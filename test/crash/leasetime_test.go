@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/network"
 )
 
 func TestAbandonedLease_ExpiresWhileLeadersChange(t *testing.T) {
@@ -70,7 +71,7 @@ func TestKeepAlive_EndsEarlyAtMemberThatIsCutOff(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	// Requests time out after 5 s and two election timeouts.
-	c := &cluster{t: t, network: newNetwork(), flags: clusterFlags}
+	c := &cluster{t: t, network: network.New(), flags: clusterFlags}
 	c.found(3)
 	lease, err := c.c.Grant(t.Context(), 600)
 	if err != nil {
@@ -78,7 +79,7 @@ func TestKeepAlive_EndsEarlyAtMemberThatIsCutOff(t *testing.T) {
 	}
 	m := c.others(c.leader())[0]
 	out, in := c.around(m)
-	c.network.set(trouble{hold: true}, append(out, in...)...)
+	c.network.Set(network.Fault{Hold: true}, append(out, in...)...)
 
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()

@@ -21,6 +21,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/network"
 )
 
 // others returns all members but one.
@@ -193,7 +194,7 @@ func (c *cluster) interruptSnapshots(away *clusterMember, cut int) {
 	t.Helper()
 	leader, revive := c.leader(), c.killed(away)
 	c.put(300, 10_000)
-	c.network.truncateSnapshots(cut)
+	c.network.TruncateSnapshots(cut)
 	revive()
 	for i := range 50 { // more entries than the log keeps, unless a member waits for them
 		if err := insist(t, func() error { _, err := leader.client.Put(t.Context(), fmt.Sprint("later", i), ""); return err }); err != nil {
@@ -202,7 +203,7 @@ func (c *cluster) interruptSnapshots(away *clusterMember, cut int) {
 	}
 	away.ready(t, away.client)
 	c.wantEqual()
-	if left := c.network.untruncated(); left > 0 {
+	if left := c.network.Untruncated(); left > 0 {
 		t.Errorf("%d snapshots were cut, should be %d", cut-left, cut)
 	}
 	if text := away.output.String(); strings.Count(text, "received snapshot") != 1 {
@@ -216,7 +217,7 @@ func (c *cluster) interruptSnapshots(away *clusterMember, cut int) {
 func TestSnapshot_ContinuesAfterFailure(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	c := &cluster{t: t, flags: steadyFlags, network: newNetwork()}
+	c := &cluster{t: t, flags: steadyFlags, network: network.New()}
 	c.found(3)
 	leader := c.leader()
 	const cut = 3

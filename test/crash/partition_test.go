@@ -12,14 +12,15 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/network"
 )
 
 // ways returns the ways from some members to others.
-func ways(from, to []*clusterMember) (all []way) {
+func ways(from, to []*clusterMember) (all []network.Way) {
 	for _, a := range from {
 		for _, b := range to {
 			if a != b {
-				all = append(all, way{a.id, b.id})
+				all = append(all, network.Way{From: a.id, To: b.id})
 			}
 		}
 	}
@@ -27,7 +28,7 @@ func ways(from, to []*clusterMember) (all []way) {
 }
 
 // around returns the ways from some members to all others, and back.
-func (c *cluster) around(some ...*clusterMember) (out, in []way) {
+func (c *cluster) around(some ...*clusterMember) (out, in []network.Way) {
 	others := slices.DeleteFunc(slices.Clone(c.members), func(m *clusterMember) bool { return slices.Contains(some, m) })
 	return ways(some, others), ways(others, some)
 }
@@ -58,12 +59,12 @@ type nemesis struct {
 
 // troubled disturbs ways. Afterwards, their connections continue or are closed,
 // so that messages are late or lost.
-func (c *cluster) troubled(rng *rand.Rand, what trouble, on []way) (undo func()) {
-	c.network.set(what, on...)
+func (c *cluster) troubled(rng *rand.Rand, what network.Fault, on []network.Way) (undo func()) {
+	c.network.Set(what, on...)
 	return func() {
-		c.network.set(trouble{}, on...)
+		c.network.Set(network.Fault{}, on...)
 		if rng.IntN(2) == 0 {
-			c.network.cut(on...)
+			c.network.Cut(on...)
 		}
 	}
 }
@@ -117,34 +118,34 @@ var nemeses = []nemesis{
 	}},
 	{"isolate", func(c *cluster, rng *rand.Rand) func() {
 		out, in := c.around(c.any(rng))
-		return c.troubled(rng, trouble{hold: true}, append(out, in...))
+		return c.troubled(rng, network.Fault{Hold: true}, append(out, in...))
 	}},
 	{"refuse", func(c *cluster, rng *rand.Rand) func() {
 		out, in := c.around(c.any(rng))
-		return c.troubled(rng, trouble{refuse: true}, append(out, in...))
+		return c.troubled(rng, network.Fault{Refuse: true}, append(out, in...))
 	}},
 	{"mute", func(c *cluster, rng *rand.Rand) func() {
 		out, _ := c.around(c.any(rng))
-		return c.troubled(rng, trouble{hold: true}, out)
+		return c.troubled(rng, network.Fault{Hold: true}, out)
 	}},
 	{"deafen", func(c *cluster, rng *rand.Rand) func() {
 		_, in := c.around(c.any(rng))
-		return c.troubled(rng, trouble{hold: true}, in)
+		return c.troubled(rng, network.Fault{Hold: true}, in)
 	}},
 	{"part two", func(c *cluster, rng *rand.Rand) func() {
 		a := rng.IntN(len(c.members))
 		two := []*clusterMember{c.members[a], c.members[(a+1)%len(c.members)]}
-		return c.troubled(rng, trouble{hold: true}, ways(two, two))
+		return c.troubled(rng, network.Fault{Hold: true}, ways(two, two))
 	}},
 	{"split all", func(c *cluster, rng *rand.Rand) func() {
-		return c.troubled(rng, trouble{hold: true}, ways(c.members, c.members))
+		return c.troubled(rng, network.Fault{Hold: true}, ways(c.members, c.members))
 	}},
 	{"slow", func(c *cluster, rng *rand.Rand) func() {
 		out, in := c.around(c.any(rng))
-		return c.troubled(rng, trouble{delay: time.Duration(1+rng.IntN(40)) * time.Millisecond}, append(out, in...))
+		return c.troubled(rng, network.Fault{Delay: time.Duration(1+rng.IntN(40)) * time.Millisecond}, append(out, in...))
 	}},
 	{"cut", func(c *cluster, rng *rand.Rand) func() {
-		c.network.cut(ways(c.members, c.members)...)
+		c.network.Cut(ways(c.members, c.members)...)
 		return func() {}
 	}},
 }
@@ -159,7 +160,7 @@ func TestFaultyCluster_LosesNothing(t *testing.T) {
 	seed := testenv.Seed(t)
 	until := time.Now().Add(testenv.Duration(2*time.Second, 4*time.Second, 2*time.Minute))
 	rng := rand.New(rand.NewPCG(seed, 0))
-	c := &cluster{t: t, flags: clusterFlags, network: newNetwork()}
+	c := &cluster{t: t, flags: clusterFlags, network: network.New()}
 	c.found(3)
 	defer c.keepOutput()
 	var clients []*clientv3.Client

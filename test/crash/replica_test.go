@@ -20,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/network"
 )
 
 const servesClients = "ready to serve client requests"
@@ -189,7 +190,7 @@ func TestReplica_ServesEverythingWithoutAVote(t *testing.T) {
 func TestReplica_StopsServingWhileCutOff(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	c := &cluster{t: t, network: newNetwork(), flags: slices.Concat(clusterFlags, []string{"--enable-v2=true"})}
+	c := &cluster{t: t, network: network.New(), flags: slices.Concat(clusterFlags, []string{"--enable-v2=true"})}
 	c.found(1)
 	ctx, voter := t.Context(), c.members[0]
 	flags := []string{"--replica", "--replica-max-staleness=3s", "--listen-dns=127.0.0.1:0"}
@@ -226,8 +227,8 @@ func TestReplica_StopsServingWhileCutOff(t *testing.T) {
 	}
 	stale := func(err error) bool { return status.Convert(err).Message() == fault.ReplicaStale.Text }
 	out, in := c.around(r)
-	cut := func(what trouble) { c.network.set(what, slices.Concat(out, in)...) }
-	cut(trouble{hold: true})
+	cut := func(what network.Fault) { c.network.Set(what, slices.Concat(out, in)...) }
+	cut(network.Fault{Hold: true})
 	c.await("rejected reads", func() bool { return stale(read(ctx)) })
 	if _, err := watch.Recv(); !stale(err) {
 		t.Errorf("the watch ended with %v", err)
@@ -243,15 +244,15 @@ func TestReplica_StopsServingWhileCutOff(t *testing.T) {
 	c.awaitHTTP(r, "GET /livez", http.StatusOK, "ok")
 	c.awaitDNS(resolver, dns.RcodeServerFailure)
 	c.awaitLog(r, "rejects requests until it has caught up")
-	cut(trouble{refuse: true})
+	cut(network.Fault{Refuse: true})
 	c.awaitHTTP(r, "GET /api/v1/cluster", http.StatusOK, `"id":"replica-isolated"`)
-	cut(trouble{})
+	cut(network.Fault{})
 	c.awaitLog(r, "has caught up and serves requests again")
 	c.awaitDNS(resolver, dns.RcodeSuccess)
 
 	// While it is away, the cluster enables authentication and compacts its history.
 	c.kill(r)
-	cut(trouble{refuse: true})
+	cut(network.Fault{Refuse: true})
 	c.put(100, 1000)
 	succeeds(t, "compact", func() error { _, err := c.c.Compact(ctx, c.status(voter).Header.Revision); return err })
 	c.members = c.members[:1]
@@ -267,7 +268,7 @@ func TestReplica_StopsServingWhileCutOff(t *testing.T) {
 		}
 		return stale(err)
 	})
-	cut(trouble{})
+	cut(network.Fault{})
 	c.awaitLog(r, "received snapshot")
 	c.awaitLog(r, servesClients)
 	if err := insist(t, func() error { return read(ctx) }); status.Convert(err).Message() != fault.UserEmpty.Text {

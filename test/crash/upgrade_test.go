@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/test/internal/network"
 	"github.com/kvorum/kvorum/test/internal/program"
 )
 
@@ -198,7 +199,7 @@ func testUpgrade(t *testing.T, from release, old string) {
 
 // testUpgradeSnapshot breaks connections over which an old and a new server send a snapshot to each other.
 func testUpgradeSnapshot(t *testing.T, old string) {
-	c := &cluster{t: t, program: old, flags: steadyFlags, network: newNetwork()}
+	c := &cluster{t: t, program: old, flags: steadyFlags, network: network.New()}
 	c.found(3)
 	leader := c.leader()
 	others := c.others(leader)

@@ -17,6 +17,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/internal/network"
 )
 
 // verdictDelay is how long the verdict may lag behind a fault.
@@ -61,23 +62,6 @@ func statusCode(m *clusterMember) int {
 	command := exec.Command(kvorum, "status", "--exit-code", "--endpoints="+m.addr)
 	_ = command.Run() // the code tells
 	return command.ProcessState.ExitCode()
-}
-
-// passSize waits until a piece of this size may pass. It returns false if ctx ends first.
-func (n *network) passSize(ctx context.Context, w way, size int) bool {
-	for {
-		n.mu.Lock()
-		mtu, changed := n.mu.trouble[w].mtu, n.mu.changed
-		n.mu.Unlock()
-		if mtu == 0 || size <= mtu {
-			return true
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return false
-		}
-	}
 }
 
 var largeValue = strings.Repeat("v", 4096) // more than a packet
@@ -126,7 +110,7 @@ type verdictScene struct {
 
 // newVerdictScene returns a healthy cluster of three voters, which may have a special third member.
 func newVerdictScene(t *testing.T, third string) *verdictScene {
-	s := &verdictScene{cluster: &cluster{t: t, network: newNetwork(), flags: []string{"--logger=zap"}}}
+	s := &verdictScene{cluster: &cluster{t: t, network: network.New(), flags: []string{"--logger=zap"}}}
 	switch third {
 	case withWitness:
 		s.cluster, s.witness = newWitnessCluster(t)
@@ -166,12 +150,12 @@ func (s *verdictScene) freeze(t *testing.T, leading bool) {
 	s.out = append(s.out, m)
 }
 
-func (s *verdictScene) disturb(what trouble, from, to *clusterMember) {
-	s.network.set(what, way{from.id, to.id})
+func (s *verdictScene) disturb(what network.Fault, from, to *clusterMember) {
+	s.network.Set(what, network.Way{From: from.id, To: to.id})
 }
 
 func (s *verdictScene) sever(x, y *clusterMember) {
-	s.network.set(trouble{hold: true}, way{x.id, y.id}, way{y.id, x.id})
+	s.network.Set(network.Fault{Hold: true}, network.Way{From: x.id, To: y.id}, network.Way{From: y.id, To: x.id})
 }
 
 func (s *verdictScene) lose(members ...*clusterMember) {
@@ -201,8 +185,8 @@ var verdictFaults = []struct {
 		s.sever(s.lead, s.b)
 	}},
 	{"follower receives nothing", false, []string{"member-down"}, "", func(_ *testing.T, s *verdictScene) {
-		s.disturb(trouble{hold: true}, s.lead, s.b)
-		s.disturb(trouble{hold: true}, s.a, s.b)
+		s.disturb(network.Fault{Hold: true}, s.lead, s.b)
+		s.disturb(network.Fault{Hold: true}, s.a, s.b)
 	}},
 	{"link to the leader", true, []string{"member-leaderless", "link-down"}, "", func(_ *testing.T, s *verdictScene) {
 		s.sever(s.lead, s.b)
@@ -211,11 +195,11 @@ var verdictFaults = []struct {
 		func(_ *testing.T, s *verdictScene) { s.sever(s.lead, s.a) }},
 	{"link between followers", true, []string{"link-down"}, "", func(_ *testing.T, s *verdictScene) { s.sever(s.a, s.b) }},
 	{"MTU towards a follower", true, []string{"member-log-stalled"}, "", func(_ *testing.T, s *verdictScene) {
-		s.disturb(trouble{mtu: 1400}, s.lead, s.b)
-		s.disturb(trouble{mtu: 1400}, s.a, s.b)
+		s.disturb(network.Fault{MTU: 1400}, s.lead, s.b)
+		s.disturb(network.Fault{MTU: 1400}, s.a, s.b)
 	}},
 	{"MTU on all links", true, []string{"writes-stalled"}, "", func(_ *testing.T, s *verdictScene) {
-		s.network.set(trouble{mtu: 1400}, ways(s.members, s.members)...)
+		s.network.Set(network.Fault{MTU: 1400}, ways(s.members, s.members)...)
 	}},
 	{"older data directory", false, []string{"member-down"}, "", func(t *testing.T, s *verdictScene) {
 		s.kill(s.b)
@@ -259,7 +243,7 @@ var verdictFaults = []struct {
 	{"leader killed beside a witness", false, []string{"member-down"}, withWitness,
 		func(_ *testing.T, s *verdictScene) { s.lose(s.lead) }},
 	{"MTU from a follower", false, []string{"member-blocked"}, "", func(_ *testing.T, s *verdictScene) {
-		s.disturb(trouble{mtu: 1400}, s.a, s.lead)
+		s.disturb(network.Fault{MTU: 1400}, s.a, s.lead)
 	}},
 	{"alarm", false, []string{"writes-stopped"}, "", func(t *testing.T, s *verdictScene) {
 		raise := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: s.a.id, Alarm: pb.AlarmType_NOSPACE}
