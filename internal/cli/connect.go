@@ -113,15 +113,9 @@ func (a *App) open(ctx context.Context, cfg clientv3.Config, o options) (_ *Sess
 		}
 	}
 
-	anonymous := cfg // with a user, the client library would log in
-	anonymous.Username, anonymous.Password = "", ""
-	if s.anonymous, err = clientv3.New(anonymous); err != nil {
+	if s.anonymous, s.Store, err = dialLazily(cfg); err != nil {
 		s.Close()
 		return nil, err
-	}
-	s.Store = storeOf(s.anonymous.ActiveConnection())
-	if cfg.Username != "" {
-		s.Store = storeOf(coord.WithPassword(s.Store.Conn, cfg.Username, cfg.Password))
 	}
 	return s, nil
 }
