@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"math"
 	"strings"
 	"sync"
@@ -135,7 +136,7 @@ its arguments, or "progress" to request a progress notification.`,
 				defer w.guard.Close()
 				var refused error
 				err := inOneCluster(ctx, a, s.Client, func(ctx context.Context) (err error) {
-					events := s.Watch(clientv3.WithRequireLeader(ctx), request.key, request.opts...)
+					events := w.open(clientv3.WithRequireLeader(ctx), s, request)
 					refused, err = w.follow(ctx, events, request.command)
 					return err
 				})
@@ -184,9 +185,20 @@ type watcher struct {
 	mu    sync.Mutex // held while printing, and while a command runs
 }
 
+// open starts a watch. Like the original, etcdctl does not resume it after a member has lost its leader.
+func (w *watcher) open(ctx context.Context, s *cli.Session, request watchRequest) iter.Seq[clientv3.WatchResponse] {
+	failures := 0
+	return resumableWatch(ctx, s.Client, request, func() bool {
+		// The client library gives calls to the endpoints in turn. With the same number of calls between all attempts,
+		// each could reach the same member, so only every other one checks the quorum.
+		failures++
+		return w.app.Called != cli.Etcdctl && (failures%2 == 1 || hasQuorum(ctx, s, request.key))
+	})
+}
+
 // follow prints the events of a watch until it ends. refused is the reason if
 // the server has cancelled it.
-func (w *watcher) follow(ctx context.Context, watch clientv3.WatchChan, command []string) (refused, err error) {
+func (w *watcher) follow(ctx context.Context, watch iter.Seq[clientv3.WatchResponse], command []string) (refused, err error) {
 	for r := range watch {
 		if r.Canceled {
 			refused = r.Err()
@@ -290,7 +302,7 @@ func watchLines(ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Sess
 		case err != nil:
 			return err
 		}
-		watch := s.Watch(ctx, request.key, request.opts...) // before the next line is read
+		watch := w.open(ctx, s, request) // before the next line is read
 		following.Go(func() {
 			refused, err := w.follow(ctx, watch, request.command)
 			if err != nil {
