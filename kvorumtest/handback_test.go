@@ -28,13 +28,18 @@ import (
 // plainKV returns a client of an endpoint that retries nothing.
 func plainKV(t *testing.T, endpoint string) pb.KVClient {
 	t.Helper()
+	return pb.NewKVClient(plainConn(t, endpoint))
+}
+
+func plainConn(t *testing.T, endpoint string) *grpc.ClientConn {
+	t.Helper()
 	conn, err := grpc.NewClient(strings.TrimPrefix(endpoint, "http://"),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	return pb.NewKVClient(conn)
+	return conn
 }
 
 // cutOff disconnects a follower, and returns its number once it knows no leader.
@@ -65,6 +70,12 @@ func TestCutOffMember_HandsCallsBack(t *testing.T) {
 	want("a put", err, fault.HandedBack)
 	_, err = kv.Range(asGoClient, &pb.RangeRequest{Key: []byte("k")})
 	want("a linearizable read", err, fault.HandedBack)
+	renewals, err := pb.NewLeaseClient(plainConn(t, endpoint)).LeaseKeepAlive(asGoClient)
+	if err == nil {
+		_ = renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv returns the cause of an error
+		_, err = renewals.Recv()
+	}
+	want("a keep-alive", err, fault.HandedBack)
 	_, err = kv.Put(clientv3.WithRequireLeader(asGoClient), &pb.PutRequest{Key: []byte("handed back")})
 	want("a put that requires a leader", err, fault.NoLeader)
 	if _, err := kv.Range(asGoClient, &pb.RangeRequest{Key: []byte("k"), Serializable: true}); err != nil {

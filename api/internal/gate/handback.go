@@ -139,7 +139,10 @@ var clusterServices = map[string]bool{
 
 // streamNeeds hands back only the streams that clients open again.
 func (h *HandBack) streamNeeds(ctx context.Context, m *Method) need {
-	if m.name != pb.Watch_Watch_FullMethodName && m.name != pb.Lease_LeaseKeepAlive_FullMethodName {
+	if m.name == pb.Lease_LeaseKeepAlive_FullMethodName {
+		return wholeCluster // only the leader renews leases
+	}
+	if m.name != pb.Watch_Watch_FullMethodName {
 		return thisMember
 	}
 	// This member may not know the key of a new token yet, and a client never retries a watcher that was rejected.
