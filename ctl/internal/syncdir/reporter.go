@@ -91,7 +91,8 @@ func (r *reporter) run(ctx context.Context, session *cli.Session) {
 		var err error
 		var conflict string
 		for _, report := range r.current() {
-			limited, cancel := context.WithTimeout(ctx, session.Timeout)
+			// A member that hangs must leave time to try another one before the report expires.
+			limited, cancel := context.WithTimeout(ctx, min(session.Timeout, machines.Interval))
 			err = report.Send(limited, session.Store)
 			cancel()
 			if services.InUse(err) {
