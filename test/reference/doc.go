@@ -1,0 +1,16 @@
+// Package reference tests that the features work together in a secured, shared cluster.
+//
+// The reference deployment is built with the commands of the manual: three members with TLS and continuous backups, a
+// proxy with DNS, and two teams with passwords and quotas. One team connects to the members, and the other through the
+// proxy. Each uses every feature, with clients that live longer than every TTL, while an operator upgrades, restarts
+// and partitions the servers, compacts the history and rotates the keys.
+//
+// No healthy instance may stop passing, no lock or job may be lost, and no file or watch may go stale. At the end,
+// doctor must find nothing, and the backups must restore the last write.
+//
+// A new feature joins with a type and a row in the table features, and a new operation with a method and a row in the
+// table routine. Both tables are in reference_test.go.
+//
+// The full tier shortens the TTLs and runs each operation once. The campaign keeps the default TTLs, and repeats the
+// routine for an hour, or as long as the test flag -duration says.
+package reference

@@ -1,0 +1,80 @@
+package reference
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/kvorum/kvorum/internal/testenv/launch"
+)
+
+// reportService is the service whose instances are the reports of "sync --report".
+const reportService = "kvorum-sync"
+
+// syncedFile runs "kvorum sync" with a template of one key and the team's service, and changes the key with
+// "kvorum apply --wait".
+type syncedFile struct {
+	*client
+	process *launch.Child
+}
+
+func startSync(c *client) feature {
+	f := &syncedFile{client: c}
+	c.retry("wait for the instances", func(ctx context.Context) error {
+		ports, err := portsByHTTP(ctx, c, c.team.service())
+		if err == nil && len(ports) < len(instanceIDs) {
+			return fmt.Errorf("only the ports %v are registered", ports)
+		}
+		return err
+	})
+	f.apply(0, "")
+	template := c.write("template", fmt.Sprintf(`version {{key "version"}}:{{range service %q}} {{.ID}}{{end}}`+"\n", c.team.service()))
+
+	// The reload command appends each version of the file to a log.
+	f.process = c.start(fmt.Sprintf("sync %s --template %s:%s --report --machine %s", f.folder(), template, c.file("output"), c.team.name),
+		"--exec", fmt.Sprintf("cat %s >>%s", c.file("output"), c.write("reloads", "")))
+	return f
+}
+
+func (f *syncedFile) folder() string { return f.team.prefix() + "config/" }
+
+func (f *syncedFile) apply(version int, flags string) {
+	f.run("apply %s %s %s", f.write("config.yaml", fmt.Sprintln("version:", version)), f.folder(), flags)
+}
+
+func (f *syncedFile) check(round int) {
+	f.mustRun(f.process)
+	f.apply(round, "--wait")
+	log, err := os.ReadFile(f.file("reloads"))
+	f.must(err)
+	reloads, instances := linesAfter(string(log), "version "), ": "+strings.Join(instanceIDs, " ")
+	if len(reloads) == 0 || reloads[len(reloads)-1] != fmt.Sprint(round, instances) {
+		f.t.Fatalf("apply --wait has returned for version %d, but the service has loaded:\n%s", round, log)
+	}
+	for _, reload := range reloads {
+		if !strings.HasSuffix(reload, instances) {
+			f.t.Fatalf("the file lacked an instance in version %s", reload)
+		}
+	}
+
+	// The TTL of reports is fixed, and too short for a machine that runs other tests.
+	if f.team.timing.defaults {
+		f.checkReport()
+	}
+}
+
+// checkReport requires that the machine has not gone silent.
+func (f *syncedFile) checkReport() {
+	var list serviceList
+	f.retry("read the reports", func(ctx context.Context) error {
+		return f.request(ctx, "GET services/"+reportService+"?all=true", &list)
+	})
+	for _, report := range list.Instances {
+		if report.Meta["machine"] == f.team.name && report.Status != "passing" {
+			f.t.Fatalf("the report is %s", report.Status)
+		}
+	}
+}
+
+func (f *syncedFile) finish() {}
