@@ -54,6 +54,7 @@ var versions = []struct {
 	{"8a61c0c", true, true}, // format 9
 	{"396267e", true, true},
 	{"b35861c", true, true}, // wal/history
+	{"1155288", true, true}, // etcd's layout, with links
 }
 
 // TestData opens what each earlier version has stored, and compares the content with what that
@@ -335,9 +336,12 @@ func unpack(t *testing.T, name, dir string) {
 			t.Fatalf("%s: %q, %v", name, header.Name, err)
 		}
 		path := filepath.Join(dir, header.Name)
-		if header.FileInfo().IsDir() {
+		switch header.Typeflag {
+		case tar.TypeDir:
 			err = os.MkdirAll(path, 0o700)
-		} else {
+		case tar.TypeSymlink:
+			err = os.Symlink(header.Linkname, path)
+		default:
 			var text []byte
 			if text, err = io.ReadAll(r); err == nil {
 				err = errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, text, 0o600))

@@ -133,6 +133,9 @@ func newServer(t testing.TB, name string, o Options) *Server {
 	return s
 }
 
+// SetBinary changes the program that Run starts.
+func (s *Server) SetBinary(path string) { s.binary = path }
+
 // Run starts the process again, with the same data and addresses.
 func (s *Server) Run(t testing.TB) {
 	t.Helper()
