@@ -84,7 +84,8 @@ func TestOpen_ReadsTheMembers(t *testing.T) {
 				t.Errorf("%s lists %+v", name, m)
 			}
 		}
-		if slices.Sort(names); !slices.Equal(names, want) || s.isOnlyVoter() != (len(want) == 1) {
+		slices.Sort(names)
+		if !slices.Equal(names, want) || s.isOnlyVoter() != (len(want) == 1) {
 			t.Errorf("%s lists %q with the voters %x, want %q", name, names, s.members.voters, want)
 		}
 		s.close()
