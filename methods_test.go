@@ -14,9 +14,8 @@ const methodsMax = 70
 
 // largeTypes are the exceptions, with their own limits.
 var largeTypes = map[string]int{
-	"state.View":             100, // exported, so its methods stay; nearly all are accessors of an immutable value
-	"rpc.conn":               85,  // one HTTP/2 connection
-	"api/internal/gate.Gate": 95,
+	"state.View": 100, // exported, so its methods stay; nearly all are accessors of an immutable value
+	"rpc.conn":   85,  // one HTTP/2 connection
 }
 
 func TestTypes_HaveFewMethods(t *testing.T) {
