@@ -55,7 +55,8 @@ func BenchmarkConsole(b *testing.B) {
 		b.Run("request="+request, func(b *testing.B) {
 			for b.Loop() {
 				w := httptest.NewRecorder()
-				if m.http.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/api/v1/"+request, nil)); w.Code != http.StatusOK {
+				m.http.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/api/v1/"+request, nil))
+				if w.Code != http.StatusOK {
 					b.Fatal(w.Code, w.Body)
 				}
 			}

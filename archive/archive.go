@@ -321,7 +321,8 @@ func (a *Archive) readFile(ctx context.Context, b Backup, read func(io.Reader) e
 			return 0, failed
 		}
 		n, err := from.Read(p)
-		if done += int64(n); a.progress != nil && !b.Pieces {
+		done += int64(n)
+		if a.progress != nil && !b.Pieces {
 			a.progress(done, b.Size)
 		}
 		failed = unreadable(err)

@@ -69,7 +69,8 @@ func (d *download) Read(b []byte) (int, error) {
 		if err == nil {
 			var n int
 			n, err = d.body.Read(b)
-			if d.offset += int64(n); n > 0 {
+			d.offset += int64(n)
+			if n > 0 {
 				d.failures = 0
 				return n, nil
 			}

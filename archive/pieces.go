@@ -473,7 +473,8 @@ func (a *Archive) readPieces(ctx context.Context, b Backup, to io.Writer) error 
 	go func() {
 		var done int64
 		err := a.eachPiece(ctx, b, names, func(name string, stored []byte) error {
-			if done += int64(len(stored)); a.progress != nil {
+			done += int64(len(stored))
+			if a.progress != nil {
 				a.progress(done, b.Size)
 			}
 			if err := a.decode(bytes.NewReader(stored), b.Encrypted, w); err != nil {

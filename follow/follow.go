@@ -189,7 +189,8 @@ func (f *Follower) session(ctx context.Context, term state.Term, behind bool) er
 // ready waits until the state supports following, and is up to date.
 func (f *Follower) ready(ctx context.Context) error {
 	for !f.member.View().Supports(state.FollowSource) {
-		if pause.For(ctx, 20*time.Millisecond); ctx.Err() != nil {
+		pause.For(ctx, 20*time.Millisecond)
+		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}

@@ -140,7 +140,8 @@ func (p *slot) release() {
 	p.limit.open--
 	if p.host.IsValid() {
 		held := p.limit.byHost()[p.host]
-		if held.Remove(p.ofHost); held.Len() == 0 {
+		held.Remove(p.ofHost)
+		if held.Len() == 0 {
 			delete(p.limit.byHost(), p.host)
 		}
 	}

@@ -67,7 +67,8 @@ func TestLeases_AreRenewedAndExpire(t *testing.T) {
 	}
 	propose(m, state.LeaseGrant, &pb.LeaseGrantRequest{ID: 300, TTL: long / 2})
 	ids := []state.LeaseID{1, 300}
-	if m.SortByEnd(ids); ids[0] != 300 {
+	m.SortByEnd(ids)
+	if ids[0] != 300 {
 		t.Errorf("sorted: %v", ids)
 	}
 	tick := time.NewTicker(time.Millisecond)

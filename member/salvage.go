@@ -172,7 +172,8 @@ func (s *salvager) fromLog() (*Salvaged, error) {
 		return nil, err
 	}
 	s.machines = append(s.machines, m)
-	if s.restoreReceived(m); m.View().Index > 0 {
+	s.restoreReceived(m)
+	if m.View().Index > 0 {
 		return s.replay(m)
 	}
 	log, err := s.readLog(1)
@@ -229,7 +230,8 @@ func (s *salvager) restoreReceived(m *state.Machine) {
 	for _, name := range slices.Backward(names) {
 		if f, err := os.Open(vfs.Default.PathJoin(s.o.SnapshotsDir, name)); err == nil {
 			err = m.Restore(f)
-			if f.Close(); err == nil {
+			f.Close()
+			if err == nil {
 				return
 			}
 		}

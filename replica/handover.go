@@ -45,7 +45,8 @@ func (e *election) noteFollower(m *pb.Message) {
 		return
 	}
 	f := e.follower(m.GetFrom())
-	if f.heardTick = c.tick; waitsForDisk(m) {
+	f.heardTick = c.tick
+	if waitsForDisk(m) {
 		f.movedTick = c.tick
 	}
 }

@@ -318,7 +318,8 @@ func (c *conn) respond(s *stream, message []byte, buf *buffer, err error) {
 		return
 	}
 	if message != nil {
-		if c.send(s, message, buf); s.closed {
+		c.send(s, message, buf)
+		if s.closed {
 			return
 		}
 	}

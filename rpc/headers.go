@@ -215,7 +215,8 @@ func readHead(fields []hpack.HeaderField) *head {
 			h.contentLength = int64(n)
 			h.readMetadata(f.Name, f.Value)
 		case "content-type":
-			if contentType = f.Value; h.readContentType(f.Value) {
+			contentType = f.Value
+			if h.readContentType(f.Value) {
 				isGRPC = true
 				h.md[f.Name] = append(h.md[f.Name], f.Value)
 			}

@@ -481,7 +481,8 @@ func (d *drain) run(*worker) {
 			c.mu.Lock()
 		}
 		b := c.out.rest
-		if c.out.rest = nil; b == nil {
+		c.out.rest = nil
+		if b == nil {
 			if !c.canWrite() {
 				break
 			}

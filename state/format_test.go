@@ -90,7 +90,8 @@ func TestTrace_ChangesNothing(t *testing.T) {
 		if _, err := m.Apply([]Entry{{Index: 2, Commands: commands}}); err != nil {
 			t.Fatal(err)
 		}
-		if checksums[i] = m.View().Checksum; m.View().Revision != 3 {
+		checksums[i] = m.View().Checksum
+		if m.View().Revision != 3 {
 			t.Errorf("revision %d, want 3", m.View().Revision)
 		}
 	}

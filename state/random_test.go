@@ -296,7 +296,8 @@ func TestRandomCommands_MatchModel(t *testing.T) {
 				var nodeErrors []*state.TreeError
 				events := len(m.events)
 				m.format = b.View().Format
-				if m.granting = 0; b.View().Format >= 6 {
+				m.granting = 0
+				if b.View().Format >= 6 {
 					m.granting = uint64(b.applied + 1)
 				}
 				for range r.IntN(4) {
@@ -441,7 +442,8 @@ func compareLeases(t *testing.T, v *state.View, m *model) {
 	t.Helper()
 	n, last := 0, int64(-1<<63)
 	for l := range v.Leases() {
-		if n++; l != m.leases[int64(l.ID)] || int64(l.ID) < last {
+		n++
+		if l != m.leases[int64(l.ID)] || int64(l.ID) < last {
 			t.Fatalf("lease %v, want %v", l, m.leases[int64(l.ID)])
 		}
 		last = int64(l.ID)

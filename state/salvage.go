@@ -121,7 +121,8 @@ func surveyHistory(t table.Table, at position) (
 	err = mvcc.Records(t, 0, func(r *Record) bool {
 		skipTo(r.Revision)
 		last = r.Revision
-		if delete(leased, string(r.Key)); r.Lease != 0 {
+		delete(leased, string(r.Key))
+		if r.Lease != 0 {
 			leased[string(r.Key)] = LeaseID(r.Lease)
 		}
 		return true

@@ -167,7 +167,8 @@ func Prepare(s *config.Server, log *slog.Logger) error {
 	case r == nil:
 		log.Info("this member was removed from the cluster; it joins again as a new one", "data-dir", d.Path)
 		request, err := d.requestRejoin(s.Join, "")
-		if r = &request; err != nil {
+		r = &request
+		if err != nil {
 			return err
 		}
 	case r.Emptied && id.Started: // the last start ended just before Joined

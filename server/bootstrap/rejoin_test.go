@@ -47,7 +47,8 @@ func TestRejoin_SetsDataAsideOnceAndDeletesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		if start == 0 { // no quorum responds
-			if d.Close(); isDir(kept) || !strings.Contains(quorumAdvice(dir), "`kvorum recover "+dir+"`") {
+			d.Close()
+			if isDir(kept) || !strings.Contains(quorumAdvice(dir), "`kvorum recover "+dir+"`") {
 				t.Fatalf("the data has moved before a quorum has agreed: %s", quorumAdvice(dir))
 			}
 			continue
@@ -92,7 +93,8 @@ func TestLock_NamesOnlyItsHolder(t *testing.T) {
 	if got := describeProcess(own, lock); !strings.HasPrefix(got, own+" (") {
 		t.Errorf("the holder is %q", got)
 	}
-	if f.Close(); describeProcess(own, lock) != own+" of another container or machine" {
+	f.Close()
+	if describeProcess(own, lock) != own+" of another container or machine" {
 		t.Errorf("a process with the same ID is %q", describeProcess(own, lock))
 	}
 }

@@ -12,7 +12,8 @@ import (
 func Examine(ctx context.Context, o Options) restore.Remains {
 	r := restore.Remains{Dir: o.From}
 	s, err := open(ctx, o)
-	if r.Err = err; err != nil {
+	r.Err = err
+	if err != nil {
 		return r
 	}
 	defer s.close()

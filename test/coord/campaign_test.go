@@ -168,7 +168,8 @@ func TestCampaign_NoJobIsLost(t *testing.T) {
 	producers.Wait()
 	empty := fmt.Sprintf(`"waiting":0,"claimed":0,"delayed":0,"dead":0,"total":%d,`, jobs)
 	for r := (response{}); !strings.Contains(r.body, empty); r = send("GET queues/q", "") {
-		if time.Sleep(50 * time.Millisecond); ctx.Err() != nil {
+		time.Sleep(50 * time.Millisecond)
+		if ctx.Err() != nil {
 			t.Fatalf("the queue is %s, want %s", r.body, empty)
 		}
 	}
@@ -188,7 +189,8 @@ func leaderOf(t *testing.T, servers []*process.Server) (leader *process.Server) 
 		for _, s := range servers {
 			conn := s.Dial(t)
 			r, err := pb.NewMaintenanceClient(conn).Status(t.Context(), &pb.StatusRequest{})
-			if conn.Close(); err == nil && r.Leader == r.Header.MemberId {
+			conn.Close()
+			if err == nil && r.Leader == r.Header.MemberId {
 				leader = s
 			}
 		}

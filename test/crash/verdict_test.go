@@ -137,7 +137,8 @@ const (
 // freeze makes the disk of the third member hang, while that member leads or follows.
 func (s *verdictScene) freeze(t *testing.T, leading bool) {
 	m := s.members[2]
-	if s.lead, s.a, s.b = s.members[0], s.members[1], m; leading {
+	s.lead, s.a, s.b = s.members[0], s.members[1], m
+	if leading {
 		s.lead, s.b = m, s.members[0]
 	}
 	s.await("the chosen leader", func() bool {

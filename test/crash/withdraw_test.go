@@ -47,7 +47,8 @@ func (c credential) accepted(url string) (paths []string) {
 		}
 		if r, err := web.Do(request); err == nil {
 			_, _ = io.Copy(io.Discard, r.Body)
-			if r.Body.Close(); r.StatusCode == http.StatusOK {
+			r.Body.Close()
+			if r.StatusCode == http.StatusOK {
 				paths = append(paths, p.path)
 			}
 		}

@@ -117,7 +117,8 @@ func (l *limited) measure(what string, err error) {
 			l.Fatalf("%s: the %s has ended", what, e.name)
 		}
 		kilobytes, _ := strconv.Atoi(string(found[1]))
-		if result += fmt.Sprintf(", %s %d MiB", e.name, kilobytes>>10); kilobytes<<10 > memoryLimit {
+		result += fmt.Sprintf(", %s %d MiB", e.name, kilobytes>>10)
+		if kilobytes<<10 > memoryLimit {
 			l.Errorf("%s: the %s has used %d MiB", what, e.name, kilobytes>>10)
 		}
 		_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", e.pid), []byte("5"), 0) // or else the peak includes all

@@ -117,7 +117,8 @@ func TestSingleRequests_StayWithinMemory(t *testing.T) {
 		}
 	}
 	peak := memory(t, s, "VmHWM")
-	if t.Logf("peak: %d MiB", peak>>20); peak > limit {
+	t.Logf("peak: %d MiB", peak>>20)
+	if peak > limit {
 		t.Errorf("the member has used %d MiB", peak>>20)
 	}
 }

@@ -156,7 +156,8 @@ func (c *client) begin(k kind) *op {
 	m := c.member
 	w.note("call", uint64(c.id), uint64(k), m.id)
 	execute := func() {
-		if o.principal = m.identify(c.login); k == opExpire {
+		o.principal = m.identify(c.login)
+		if k == opExpire {
 			o.principal = state.Cluster // a client cannot propose it
 		}
 		switch k {
@@ -362,7 +363,8 @@ func (o *op) makeRequest() proto.Message {
 	w := o.w
 	r := w.users
 	span := func() (key, end []byte) {
-		if key = w.key(); w.plain {
+		key = w.key()
+		if w.plain {
 			return key, nil
 		}
 		switch r.IntN(4) {

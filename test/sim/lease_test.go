@@ -127,7 +127,8 @@ func (m *member) wakeAt(at time.Duration) {
 	const far = time.Hour
 	if left := at - m.clock(); left < far {
 		m.later(max(0, left)*time.Duration(m.rate)/100+1, func() {
-			if m.resumeCoroutines(); m.clock() < at {
+			m.resumeCoroutines()
+			if m.clock() < at {
 				m.wakeAt(at)
 			}
 		})
@@ -216,7 +217,8 @@ func (h leaderCluster) Propose(ctx context.Context, command []byte) (state.Outco
 	h.watch(o)
 	h.await(ctx, func() bool { return o.done })
 	if !o.done {
-		if o.pending.Cancel(); !o.poll() {
+		o.pending.Cancel()
+		if !o.poll() {
 			o.canceled = true
 			o.finish(true, fault.RequestCanceled)
 		}

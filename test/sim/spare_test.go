@@ -81,7 +81,8 @@ func (m *member) changeMember(ctx context.Context, c state.Command) error {
 func (m *member) awaitCommand(ctx context.Context, o *op) error {
 	m.await(ctx, func() bool { return o.done })
 	if !o.done {
-		if o.pending.Cancel(); !o.poll() {
+		o.pending.Cancel()
+		if !o.poll() {
 			o.canceled = true
 			o.finish(true, fault.RequestCanceled)
 		}

@@ -40,7 +40,8 @@ func (r *reader) version(v state.Version, valueBytes int) (i apiclient.Entry, er
 		return i, err
 	}
 	i.Key, i.KeyBase64 = nil, nil
-	if i.Type = "changed"; v.Pair.Version == 1 {
+	i.Type = "changed"
+	if v.Pair.Version == 1 {
 		i.Type = "created"
 	}
 	return i, r.addValue(&i, v.Pair, valueBytes)

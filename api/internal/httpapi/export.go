@@ -57,7 +57,8 @@ func (a *API) export(r *request) (*apiclient.ExportPage, error) {
 			text, response.Warnings, err = folder.EncodeNested(f, format)
 		} else {
 			e := folder.Encoder{Format: format, Title: folder.ExportTitle(prefix), Begun: paged && asked.After != nil}
-			if text, err = e.Page(f); response.Next == nil {
+			text, err = e.Page(f)
+			if response.Next == nil {
 				text = append(text, e.End(f)...)
 			}
 		}

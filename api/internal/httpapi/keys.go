@@ -335,7 +335,8 @@ func (r *reader) matches(l *state.Level, limit int) (found []state.LevelEntry, s
 			if strings.Contains(e.Key, wanted) || bytes.Contains(value, []byte(wanted)) {
 				found = append(found, e)
 			}
-			if searched++; len(found) == limit || time.Now().After(end) {
+			searched++
+			if len(found) == limit || time.Now().After(end) {
 				return found, searched, e.Key, nil
 			}
 		}

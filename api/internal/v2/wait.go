@@ -152,7 +152,8 @@ func (w *watcher) lines() (lines [][]byte, done bool) {
 			if !c.Node.Dir && access.Read([]byte(c.Node.Path), nil) != nil {
 				continue // a file at a path with a slash, which permits only what is below
 			}
-			if lines, size = append(lines, p.lines[i]), size+len(p.lines[i]); !w.stream {
+			lines, size = append(lines, p.lines[i]), size+len(p.lines[i])
+			if !w.stream {
 				return lines, true
 			}
 		}

@@ -406,7 +406,8 @@ func backupNow(a *cli.App, cmd *cobra.Command, o archive.Options, pieces bool) e
 	if err != nil {
 		return err
 	}
-	if b = claim.Tag(b); pieces {
+	b = claim.Tag(b)
+	if pieces {
 		same, err := etcdfile.CopyOf(content)
 		if err != nil {
 			return err

@@ -77,7 +77,8 @@ func startAgent(cmd *cobra.Command, s *cli.Session, f *registerFlags) *agent {
 			monitor.Checks = []check.Check{check.TCP(r.Addr)}
 		}
 		a.update(func() {
-			if a.mu.base = &r; len(monitor.Checks) > 0 {
+			a.mu.base = &r
+			if len(monitor.Checks) > 0 {
 				a.mu.failing = "starting"
 			}
 		})
@@ -110,7 +111,8 @@ func (a *agent) update(change func()) {
 
 func (a *agent) checked(err error) {
 	a.update(func() {
-		if a.mu.failing = ""; err != nil {
+		a.mu.failing = ""
+		if err != nil {
 			a.mu.failing = services.Line(err.Error())
 		}
 	})
@@ -138,7 +140,8 @@ func (a *agent) registration() (services.Registration, bool) {
 		return services.Registration{}, false
 	}
 	r := *a.mu.base
-	if r.Failing = a.mu.failing; a.mu.stopping {
+	r.Failing = a.mu.failing
+	if a.mu.stopping {
 		r.Failing = services.Stopping
 	}
 	if a.mu.held != nil {
@@ -307,7 +310,8 @@ func localAddress(ctx context.Context, members []*pb.Member) netip.Addr {
 				continue
 			}
 			ip := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
-			if conn.Close(); !ip.IsLoopback() && ip.Zone() == "" {
+			conn.Close()
+			if !ip.IsLoopback() && ip.Zone() == "" {
 				return ip
 			}
 		}

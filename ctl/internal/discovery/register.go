@@ -128,7 +128,8 @@ func (f *registerFlags) parse(cmd *cobra.Command, args []string) (err error) {
 		return exit.BadArgsf("register needs a service name and at most one address; put -- before a command")
 	}
 	r := &f.registration
-	if r.Service = args[0]; len(args) == 2 {
+	r.Service = args[0]
+	if len(args) == 2 {
 		if r.Addr = args[1]; r.Addr == "" {
 			return exit.BadArgsf("the address is empty; omit it for an instance without one")
 		}

@@ -33,7 +33,8 @@ func compareFolders(
 	left.silent, right.silent = true, true // the output is the progress
 	empty := true
 	err = plan.Join(left.folder(ctx), right.folder(ctx), func(name string, l, r plan.Key) {
-		if empty = false; l.Exists() && r.Exists() && bytes.Equal(l.Value, r.Value) {
+		empty = false
+		if l.Exists() && r.Exists() && bytes.Equal(l.Value, r.Value) {
 			return
 		}
 		differ = true

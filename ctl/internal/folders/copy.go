@@ -176,7 +176,8 @@ func copyBetween(
 ) (err error) {
 	mode, verb := plan.Duplicate, "Copied"
 	if move {
-		if mode, verb = plan.Move, "Moved"; source != destination {
+		mode, verb = plan.Move, "Moved"
+		if source != destination {
 			mode = plan.MoveAway
 		}
 	}

@@ -168,7 +168,8 @@ func (e *exporter) read(ctx context.Context, r *reader) error {
 		if _, known := ttls[k.Lease]; !known {
 			ask, cancel := context.WithTimeout(ctx, r.a.CommandTimeout)
 			lease, err := r.c.TimeToLive(ask, clientv3.LeaseID(k.Lease))
-			if cancel(); err != nil {
+			cancel()
+			if err != nil {
 				return err
 			}
 			ttls[k.Lease] = lease.GrantedTTL

@@ -37,7 +37,8 @@ type reader struct {
 // readFolder returns a reader of the keys with a prefix. Revision 0 is the newest.
 func readFolder(a *cli.App, cmd *cobra.Command, c *clientv3.Client, prefix string, revision int64) *reader {
 	r := &reader{a: a, cmd: cmd, c: c, prefix: prefix, revision: revision}
-	if r.from, r.end = prefix, clientv3.GetPrefixRangeEnd(prefix); prefix == "" {
+	r.from, r.end = prefix, clientv3.GetPrefixRangeEnd(prefix)
+	if prefix == "" {
 		r.from, r.end = "\x00", "\x00" // every key
 	}
 	return r

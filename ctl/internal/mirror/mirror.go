@@ -156,7 +156,8 @@ func (m *mirror) run(ctx context.Context, timeout time.Duration) error {
 	o.Key, o.End = view.Prefix(m.prefix)
 	failing := false
 	o.Apply = func(u view.Update) error {
-		if failing = false; len(u.Events) == 0 {
+		failing = false
+		if len(u.Events) == 0 {
 			return nil
 		}
 		if err := m.checkCluster(u.Header.ClusterId); err != nil {
@@ -241,7 +242,8 @@ func (m *mirror) copyKeys(ctx context.Context, replaced bool) (revision int64, e
 		}
 		revision = cmp.Or(revision, page.Header.Revision)
 		for _, pair := range page.Kvs {
-			if delete(gone, string(pair.Key)); m.known[string(pair.Key)] == pair.ModRevision {
+			delete(gone, string(pair.Key))
+			if m.known[string(pair.Key)] == pair.ModRevision {
 				continue
 			}
 			if err := ops.add(ctx, &mvccpb.Event{Kv: pair}); err != nil {

@@ -217,7 +217,8 @@ func (w *worker) process(ctx context.Context, j *job) error {
 	if result.failure != nil {
 		cli.Logf(w.cmd, "job %s, attempt %s: %v", j.id, j.attempt, result.failure)
 		method, suffix = http.MethodPost, "/release"
-		if query.Set("error", result.failure.Error()); ctx.Err() != nil {
+		query.Set("error", result.failure.Error())
+		if ctx.Err() != nil {
 			query.Set("delay", "0") // the job is probably not at fault
 		}
 		if result.interrupted {

@@ -186,7 +186,8 @@ func (j *job) commit(changes []change) error {
 	for _, c := range changes {
 		var changed bool
 		changed, err = c.commit()
-		if due = due || changed; err != nil {
+		due = due || changed
+		if err != nil {
 			break
 		}
 	}

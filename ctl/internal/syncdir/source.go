@@ -186,7 +186,8 @@ func (s *source) apply(v *prefixView, u view.Update) {
 		if value, had := old[key]; !startup && (!had || !bytes.Equal(value, e.Kv.Value)) {
 			changed = append(changed, e.Kv)
 		}
-		if delete(old, key); e.Type == mvccpb.DELETE {
+		delete(old, key)
+		if e.Type == mvccpb.DELETE {
 			delete(v.keys, key)
 		} else {
 			v.keys[key] = e.Kv.Value
@@ -291,7 +292,8 @@ func (s *source) take(j *job) (*snapshot, time.Time) {
 			if !strings.HasPrefix(key, in.prefix) {
 				continue
 			}
-			if taken.count++; j.selects(key) {
+			taken.count++
+			if j.selects(key) {
 				taken.Keys[key[len(j.root):]] = folder.Entry{Value: value}
 			}
 		}

@@ -84,7 +84,8 @@ func (t *templateServices) follow(name string, catalog *services.Catalog) {
 			return nil
 		},
 		Apply: func(u view.Update) error {
-			if catalog.Apply(u); u.Reset || len(u.Events) > 0 {
+			catalog.Apply(u)
+			if u.Reset || len(u.Events) > 0 {
 				failed = false
 				t.changed()
 			}

@@ -73,7 +73,8 @@ func controlGroups(root, controller string) (dirs []string) {
 			below = "/"
 		}
 		for dir := path.Join(point, below); ; dir = path.Dir(dir) {
-			if dirs = append(dirs, dir); dir == point || dir == "/" {
+			dirs = append(dirs, dir)
+			if dir == point || dir == "/" {
 				break
 			}
 		}

@@ -29,7 +29,8 @@ func pair(t *testing.T, secure bool) (near, far net.Conn) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { near.Close(); far.Close() })
-	if near = New(near); !secure {
+	near = New(near)
+	if !secure {
 		return near, far
 	}
 	certified := httptest.NewTLSServer(nil)

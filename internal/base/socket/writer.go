@@ -61,7 +61,8 @@ func (w *Writer) Write(p []byte) (n int, err error) {
 			return n, err
 		}
 		written, err := w.top.Write(p[n:min(n+pieceBytes, len(p))])
-		if n += written; err != nil {
+		n += written
+		if err != nil {
 			return n, err
 		}
 	}

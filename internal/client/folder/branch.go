@@ -68,7 +68,8 @@ func (b branch) children(k kind) iter.Seq2[string, branch] {
 	return func(yield func(string, branch) bool) {
 		for i, index := b.from, 0; k != scalar && i < b.to; index++ {
 			name, child := b.childAt(i)
-			if i = child.to; k == list {
+			i = child.to
+			if k == list {
 				name = strconv.Itoa(index)
 				child, _ = b.child(name)
 			}

@@ -297,7 +297,8 @@ func TestParse_AgreesWithOtherParsersOrReportsTheLine(t *testing.T) {
 				switch {
 				case theirs == nil:
 				case err != nil:
-					if rejected++; !namesLine.MatchString(err.Error()) {
+					rejected++
+					if !namesLine.MatchString(err.Error()) {
 						t.Errorf("seed %d: %q: the error names no line: %v", seed, texts[seed], err)
 					}
 				case slices.ContainsFunc(d.Warnings, explains):

@@ -117,7 +117,8 @@ func quotedEnvValue(text string, doubtIf func(bool, doubt)) (value, rest string,
 	if more = strings.TrimSpace(more); more != "" && more[0] != '#' {
 		return "", "", fmt.Errorf("unexpected %q after the closing quote: put the whole value in quotes", more)
 	}
-	if value = text[1:end]; quote == '\'' {
+	value = text[1:end]
+	if quote == '\'' {
 		return value, rest, nil
 	}
 	doubtIf(envExpansion.MatchString(envEscaped.ReplaceAllString(value, " ")), notExpanded)

@@ -191,7 +191,8 @@ func (b branch) writeJSON(out *bufio.Writer, indent string) error {
 			text = "," + text[1:]
 		}
 		last := max(0, strings.LastIndexByte(text, '\n'))
-		if text, end = text[:last], text[last:]; large == nil {
+		text, end = text[:last], text[last:]
+		if large == nil {
 			out.WriteString(text)
 			return nil
 		}

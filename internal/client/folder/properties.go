@@ -30,7 +30,8 @@ func (d *Document) readProperties(text string, chosen int, doubts *doubts) error
 		var joined strings.Builder
 		for (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1 { // an unescaped backslash continues the line
 			joined.WriteString(line[:len(line)-1])
-			if line = ""; i+1 < len(lines) {
+			line = ""
+			if i+1 < len(lines) {
 				i++
 				line = strings.TrimLeft(lines[i], propertyBlanks)
 			}

@@ -54,7 +54,8 @@ func (c yamlCutter) mapping(text []byte, skipped, parentIndent, depth int) *node
 	lines, done := lineCounter{text: text}, 0
 	flush := func(end int) bool {
 		piece := c.piece(text[done:end], skipped+lines.at(done)-1)
-		if done = end; piece != nil {
+		done = end
+		if piece != nil {
 			n.fields = append(n.fields, piece.fields...)
 		}
 		return piece != nil

@@ -141,7 +141,8 @@ func Await(
 	stream, err := s.Watch.Watch(
 		metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
 	for _, w := range watches {
-		if w.StartRevision, w.Fragment = after+1, true; err == nil {
+		w.StartRevision, w.Fragment = after+1, true
+		if err == nil {
 			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: w}})
 		}
 	}

@@ -47,7 +47,8 @@ func TestAcquire_BusyNamesTheHolderAndLeavesNothing(t *testing.T) {
 			if waited := time.Since(began); waited != wait {
 				t.Errorf("waited %v, want %v", waited, wait)
 			}
-			if wantKeys(t, s, h.Key, ClientPrefix+h.Key); s.Leases() != 1 {
+			wantKeys(t, s, h.Key, ClientPrefix+h.Key)
+			if s.Leases() != 1 {
 				t.Errorf("%d leases remain", s.Leases())
 			}
 		})
@@ -68,7 +69,8 @@ func TestAcquire_ServesWaitersInOrderAndWakesOnlyTheNext(t *testing.T) {
 			if w.holds() || calls[i].Load() != 0 {
 				t.Fatalf("waiter %d was woken before its turn", i)
 			}
-			if release(t, s.Store, holder); !w.holds() || w.Token <= holder.Token {
+			release(t, s.Store, holder)
+			if !w.holds() || w.Token <= holder.Token {
 				t.Fatalf("waiter %d does not follow the token %d", i, holder.Token)
 			}
 			holder = w.Grant
@@ -80,10 +82,12 @@ func TestAcquire_FollowsADeadHolderAfterItsTTL(t *testing.T) {
 	withStore(t, func(t *testing.T, s *memstore.Store) {
 		acquire(t, s.Store, Request{Name: "l"})
 		w := startWaiter(t, s.Store, Request{Name: "l"})
-		if time.Sleep(ttl - time.Millisecond); w.holds() {
+		time.Sleep(ttl - time.Millisecond)
+		if w.holds() {
 			t.Fatal("the waiter holds before the TTL has ended")
 		}
-		if time.Sleep(time.Millisecond); !w.holds() || time.Since(w.Renewed) > fresh {
+		time.Sleep(time.Millisecond)
+		if !w.holds() || time.Since(w.Renewed) > fresh {
 			t.Fatal("the waiter does not hold with a fresh lease")
 		}
 	})
@@ -94,10 +98,12 @@ func TestAcquire_WaiterThatLeavesDoesNotPassTheLockOn(t *testing.T) {
 		h := hold(t, s.Store, Request{Name: "l"})
 		second, third := startWaiter(t, s.Store, Request{Name: "l"}), startWaiter(t, s.Store, Request{Name: "l"})
 		s.Write(kv.Delete(get(t, s.Store, "l").Waiters[0].Key))
-		if <-second.done; second.err != errDropped {
+		<-second.done
+		if second.err != errDropped {
 			t.Errorf("the waiter whose key was deleted: %v", second.err)
 		}
-		if time.Sleep(3 * ttl); third.holds() {
+		time.Sleep(3 * ttl)
+		if third.holds() {
 			t.Fatal("two clients hold the lock")
 		}
 		if err := h.Release(t.Context()); err != nil || !third.holds() {
@@ -196,10 +202,12 @@ func TestAcquire_ReportsAForeignKeyOnce(t *testing.T) {
 		s.Write(kv.Put("l/config", nil, 0))
 		reports := make(chan string, 100)
 		w := startWaiter(t, s.Store, Request{Name: "l", Waiting: func(e *BusyError) { reports <- e.Error() }})
-		if time.Sleep(2 * ttl); len(reports) != 1 || !strings.Contains(<-reports, `blocked by the key "l/config"`) {
+		time.Sleep(2 * ttl)
+		if len(reports) != 1 || !strings.Contains(<-reports, `blocked by the key "l/config"`) {
 			t.Error("the key was not reported exactly once")
 		}
-		if s.Write(kv.Delete("l/config")); !w.holds() {
+		s.Write(kv.Delete("l/config"))
+		if !w.holds() {
 			t.Error("the waiter does not hold after the key was deleted")
 		}
 	})
@@ -214,7 +222,8 @@ func TestSemaphore_AnyReleaseAdmitsOneWaiter(t *testing.T) {
 			if first.holds() {
 				t.Fatal("four clients hold")
 			}
-			if release(t, s.Store, holders[released]); !first.holds() || second.holds() {
+			release(t, s.Store, holders[released])
+			if !first.holds() || second.holds() {
 				t.Errorf("releasing holder %d did not admit exactly the first waiter", released)
 			}
 		})

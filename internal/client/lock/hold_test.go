@@ -54,13 +54,16 @@ func TestHold_StopsBeforeTheNextHolderStarts(t *testing.T) {
 		h, next := hold(t, client, Request{Name: "l"}), startWaiter(t, s.Store, Request{Name: "l"})
 		time.Sleep(ttl + time.Millisecond)
 		cut.Store(true)
-		if <-h.Lost(); !errors.Is(h.Err(), tenure.ErrExpiring) || h.Grace() != ttl/4 {
+		<-h.Lost()
+		if !errors.Is(h.Err(), tenure.ErrExpiring) || h.Grace() != ttl/4 {
 			t.Errorf("%v, with %v to stop", h.Err(), h.Grace())
 		}
-		if time.Sleep(time.Until(h.Deadline())); next.holds() {
+		time.Sleep(time.Until(h.Deadline()))
+		if next.holds() {
 			t.Error("the next client holds before the deadline of the first")
 		}
-		if time.Sleep(time.Second); !next.holds() {
+		time.Sleep(time.Second)
+		if !next.holds() {
 			t.Error("the next client does not hold after the TTL")
 		}
 	})
@@ -71,7 +74,8 @@ func TestHold_NoticesADeletionAtOnce(t *testing.T) {
 		withStore(t, func(t *testing.T, s *memstore.Store) {
 			h := hold(t, s.Store, Request{Name: "l"})
 			s.Write(kv.Put(h.Key, []byte("proclaimed"), h.Lease))
-			if synctest.Wait(); h.Err() != nil {
+			synctest.Wait()
+			if h.Err() != nil {
 				t.Fatalf("after a new value: %v", h.Err())
 			}
 			if !revoked {
@@ -79,7 +83,8 @@ func TestHold_NoticesADeletionAtOnce(t *testing.T) {
 			} else if err := revoke(t.Context(), s.Store, h.Lease, time.Second); err != nil {
 				t.Fatal(err)
 			}
-			if synctest.Wait(); !errors.Is(h.Err(), tenure.ErrGone) {
+			synctest.Wait()
+			if !errors.Is(h.Err(), tenure.ErrGone) {
 				t.Errorf("revoked %v: %v", revoked, h.Err())
 			}
 			if err := h.Release(t.Context()); err != nil {

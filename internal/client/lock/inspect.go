@@ -64,7 +64,8 @@ func read(ctx context.Context, s coord.Store, name string, limit int, revision i
 	for i, pair := range r.Kvs {
 		entries[i] = entryOf(name, pair)
 		if i == holders && i < l.Limit && (entries[i].Foreign || limitOf(pair) == l.Limit) {
-			if holders++; !entries[i].Foreign {
+			holders++
+			if !entries[i].Foreign {
 				entries[i].Token = pair.CreateRevision
 			}
 		}

@@ -196,7 +196,8 @@ func Join(left, right Folder, visit func(name string, left, right Key)) error {
 			return failed
 		}
 		name := strings.TrimPrefix(l.Name, left.Prefix)
-		if visitWhile(func(other string) bool { return other < name }); err != nil {
+		visitWhile(func(other string) bool { return other < name })
+		if err != nil {
 			return err
 		}
 		if !more || r.Name[len(right.Prefix):] != name {

@@ -40,7 +40,8 @@ func Get(ctx context.Context, s coord.Store, name string) (Info, error) {
 	}
 	if info.Waiting > 0 {
 		f := finder{store: s, keys: k, want: 1}
-		if _, err = f.find(ctx, 0); len(f.found) > 0 {
+		_, err = f.find(ctx, 0)
+		if len(f.found) > 0 {
 			info.Oldest = &f.found[0].Enqueued
 		}
 	}
@@ -133,7 +134,8 @@ func (k keys) page(ctx context.Context, s coord.Store, folder string, after int6
 	p := Page{Jobs: []Job{}}
 	for _, pair := range r.GetKvs() {
 		if job := jobOf(pair); job.ID != 0 {
-			if p.Jobs = append(p.Jobs, job); r.More {
+			p.Jobs = append(p.Jobs, job)
+			if r.More {
 				p.Next = job.ID
 			}
 		}

@@ -78,7 +78,8 @@ func TestDelete_RemovesOneQueueAndVoidsItsReceipts(t *testing.T) {
 			t.Errorf("the second deletion: %v", err)
 		}
 		c.put(Put{})
-		if c.take(Take{}, 1); c.acknowledge(old) != ErrClaimGone {
+		c.take(Take{}, 1)
+		if c.acknowledge(old) != ErrClaimGone {
 			t.Error("an old receipt acknowledges the new job with the same ID")
 		}
 	})

@@ -53,10 +53,12 @@ func TestPut_KeyPreventsDuplicatesUntilItExpires(t *testing.T) {
 			t.Errorf("%+v, then %+v", first, again)
 		}
 		c.check(c.acknowledge(c.take(Take{}, 1)))
-		if time.Sleep(time.Minute); !c.put(p).Duplicate {
+		time.Sleep(time.Minute)
+		if !c.put(p).Duplicate {
 			t.Error("the key was forgotten within its TTL")
 		}
-		if time.Sleep(2 * time.Second); c.put(p) != (Added{ID: 2}) {
+		time.Sleep(2 * time.Second)
+		if c.put(p) != (Added{ID: 2}) {
 			t.Error("the key outlasts its TTL")
 		}
 	})

@@ -16,7 +16,8 @@ func TestAcknowledge_SucceedsOnceWithinOneTransaction(t *testing.T) {
 		c.put(Put{})
 		receipt := c.take(Take{}, 1).Receipt
 		calls := []*ackCall{{newCall(t.Context(), c.caller), receipt}, {newCall(t.Context(), c.caller), receipt}}
-		if c.module.queue(name).ackRound(t.Context(), calls); calls[0].err != nil || calls[1].err != ErrClaimGone {
+		c.module.queue(name).ackRound(t.Context(), calls)
+		if calls[0].err != nil || calls[1].err != ErrClaimGone {
 			t.Errorf("%v, then %v", calls[0].err, calls[1].err)
 		}
 	})

@@ -74,7 +74,8 @@ func (c client) put(p Put) Added {
 func (c client) take(how Take, id int64) *Claim {
 	c.t.Helper()
 	claim, err := c.module.Take(c.t.Context(), c.caller, name, how)
-	if c.check(err); claim == nil && id != 0 || claim != nil && claim.ID != id {
+	c.check(err)
+	if claim == nil && id != 0 || claim != nil && claim.ID != id {
 		c.t.Fatalf("took %+v, want job %d", claim, id)
 	}
 	return claim

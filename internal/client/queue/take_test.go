@@ -33,7 +33,8 @@ func TestTake_DeliversBytesInOrder(t *testing.T) {
 			c.check(c.acknowledge(got))
 		}
 		began := time.Now()
-		if c.take(Take{Wait: time.Minute}, 0); time.Since(began) != time.Minute {
+		c.take(Take{Wait: time.Minute}, 0)
+		if time.Since(began) != time.Minute {
 			t.Errorf("waited for %v", time.Since(began))
 		}
 		if left := c.store.Keys(""); !slices.Equal(left, []string{keysOf(name).last()}) || c.store.Leases() != 0 {
@@ -53,7 +54,8 @@ func TestTake_ServesWaitingWorkersInOrderWithoutDelay(t *testing.T) {
 		for range 4 {
 			producer.put(Put{})
 		}
-		if workers.Wait(); time.Since(began) > kv.RetryPause {
+		workers.Wait()
+		if time.Since(began) > kv.RetryPause {
 			t.Errorf("the workers were served after %v", time.Since(began))
 		}
 	})
@@ -163,7 +165,8 @@ func TestFinder_FindsTheOldestFreeJobsFromAnyCursor(t *testing.T) {
 			ops := []kv.Op{kv.Put(k.last(), []byte(strconv.Itoa(total)), 0)}
 			var free []int64
 			for id := int64(1); id <= total; id++ {
-				if ops = append(ops, kv.Put(k.of(jobs, id), nil, 0)); random.IntN(freeOneIn) == 0 {
+				ops = append(ops, kv.Put(k.of(jobs, id), nil, 0))
+				if random.IntN(freeOneIn) == 0 {
 					free = append(free, id)
 				} else {
 					ops = append(ops, kv.Put(k.of([]string{claims, delays}[id%2], id), nil, 0))
@@ -200,7 +203,8 @@ func TestQueue_AcknowledgesEachJobOnce(t *testing.T) {
 			workers.Go(func() {
 				for {
 					claim, err := host.module.Take(t.Context(), host.caller, name, Take{TTL: 2 * time.Second, Wait: 20 * time.Second})
-					if host.check(err); claim == nil {
+					host.check(err)
+					if claim == nil {
 						return
 					}
 					if running[claim.ID].Add(1) > 1 {

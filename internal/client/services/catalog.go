@@ -144,7 +144,8 @@ func applyEvent(services map[string]*entries, e *mvccpb.Event, seen *time.Time) 
 		s.byID[id] = in
 	}
 	if e.Type == mvccpb.PUT {
-		if in.set(k, e.Kv); k == recordKey && seen != nil {
+		in.set(k, e.Kv)
+		if k == recordKey && seen != nil {
 			in.renewed.Store(seen.Unix())
 		}
 	} else {
@@ -152,7 +153,8 @@ func applyEvent(services map[string]*entries, e *mvccpb.Event, seen *time.Time) 
 		in.withdrawn = seen
 	}
 	if in.keys == [3]*mvccpb.KeyValue{} {
-		if delete(s.byID, id); len(s.byID) == 0 {
+		delete(s.byID, id)
+		if len(s.byID) == 0 {
 			delete(services, name)
 		}
 	}
@@ -309,7 +311,8 @@ func (c *Catalog) await(ctx context.Context, name string, done func() bool) bool
 		}
 		w := c.waiting[name]
 		if w == nil {
-			if w = (&waiters{changed: make(chan struct{})}); c.waiting == nil {
+			w = (&waiters{changed: make(chan struct{})})
+			if c.waiting == nil {
 				c.waiting = map[string]*waiters{}
 			}
 			c.waiting[name] = w

@@ -87,7 +87,8 @@ func (c *change) contest(r *Registration) error {
 
 // settle records a successful heartbeat. rival is the live registration that it has replaced, or nil.
 func (cl *Claim) settle(rival *record) {
-	if cl.waiting = false; rival != nil {
+	cl.waiting = false
+	if rival != nil {
 		cl.contestEnds = time.Now().Add(time.Duration(rival.TTL) * time.Second)
 	}
 }

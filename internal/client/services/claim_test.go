@@ -74,7 +74,8 @@ func TestClaim_FirstLiveProcessKeepsTheInstance(t *testing.T) {
 						end(c, first)
 						c.beat(second, "ok")
 						c.deregister(first, true)
-						if c.deregister(second, false); c.store.Leases() > 0 {
+						c.deregister(second, false)
+						if c.store.Leases() > 0 {
 							c.Errorf("%d leases are left", c.store.Leases())
 						}
 					})

@@ -70,7 +70,8 @@ func (t *Targets) complete() {
 	for _, in := range t.Instances {
 		lightest, heaviest = min(lightest, in.Weight), max(heaviest, in.Weight)
 	}
-	if t.WeightFactor = 1; lightest < heaviest {
+	t.WeightFactor = 1
+	if lightest < heaviest {
 		t.WeightFactor = max(1, min(256, math.MaxUint16/heaviest))
 	}
 	t.V4, t.V6 = AddressesOf(t.Instances...)

@@ -55,7 +55,8 @@ func Keep(
 	t.running.Go(func() { t.run(ctx, renew) })
 	if watch != nil {
 		t.running.Go(func() {
-			if watch(ctx); ctx.Err() == nil {
+			watch(ctx)
+			if ctx.Err() == nil {
 				t.lose(ErrGone)
 			}
 		})

@@ -48,7 +48,8 @@ func TestTenure_SurvivesOutageOfHalfTheTTL(t *testing.T) {
 			return ctx.Err()
 		}, nil)
 		defer held.Close()
-		if time.Sleep(time.Minute); held.Err() != nil {
+		time.Sleep(time.Minute)
+		if held.Err() != nil {
 			t.Error(held.Err())
 		}
 	})
@@ -58,7 +59,8 @@ func TestTenure_EndsWhenGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := Keep(time.Minute, time.Now(), func(context.Context) error { return ErrGone }, nil)
 		defer held.Close()
-		if <-held.Lost(); held.Err() != ErrGone {
+		<-held.Lost()
+		if held.Err() != ErrGone {
 			t.Error(held.Err())
 		}
 	})

@@ -205,7 +205,8 @@ func session(ctx context.Context, store coord.Store, o Options, at *position) er
 	}
 	wg.Go(func() { cancel(f.receive(ctx)) })
 	err = f.apply(ctx)
-	if at.revision = f.revision.Load(); errors.Is(err, ErrReplaced) {
+	at.revision = f.revision.Load()
+	if errors.Is(err, ErrReplaced) {
 		at.lost = ErrReplaced
 	}
 	return err
@@ -325,14 +326,16 @@ func (f *follower) apply(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case target = <-f.targets:
-			if again, requests = time.After(0), 0; target <= f.revision.Load() {
+			again, requests = time.After(0), 0
+			if target <= f.revision.Load() {
 				update.Revision = f.revision.Load()
 			}
 		case <-again:
 			if requests++; requests*progressInterval > f.options.Timeout {
 				return errBehind
 			}
-			if again = time.After(progressInterval); created {
+			again = time.After(progressInterval)
+			if created {
 				_ = f.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{
 					ProgressRequest: &pb.WatchProgressRequest{},
 				}})

@@ -100,7 +100,8 @@ func TestFollow_ReadsAgainWhenTheWatchCannotBeTrusted(t *testing.T) {
 			_ = Follow(ctx, coord.NewStore(p), Options{
 				Key: "k",
 				Apply: func(u Update) error {
-					if revision = u.Revision; u.Reset {
+					revision = u.Revision
+					if u.Reset {
 						resets++
 					}
 					return nil

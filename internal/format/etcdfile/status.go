@@ -93,7 +93,8 @@ func (f *File) HashKV(revision int64) (h HashKV, err error) {
 		newest = max(newest, at.Main)
 		return err
 	})
-	if h.Revision = revision; revision == 0 {
+	h.Revision = revision
+	if revision == 0 {
 		h.Revision = newest
 	}
 	switch {

@@ -110,7 +110,8 @@ func (r *rowReader) buckets(yield func(Bucket) bool) {
 	r.next()
 	for r.err == nil && r.kind == bucketRow {
 		name := string(r.bytes(r.size()))
-		if r.next(); !yield(Bucket{name, r.pairs}) {
+		r.next()
+		if !yield(Bucket{name, r.pairs}) {
 			return
 		}
 	}
@@ -144,7 +145,8 @@ func (r *rowReader) size() int64 {
 		return 0
 	}
 	n, err := binary.ReadUvarint(r.from)
-	if r.fail(err); n >= runBytesMax {
+	r.fail(err)
+	if n >= runBytesMax {
 		r.fail(damaged("a row has %d bytes", n))
 		return 0
 	}

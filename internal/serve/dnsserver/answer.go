@@ -85,7 +85,8 @@ func (h *handler) respond(query *dns.Msg, udp bool) *dns.Msg {
 	r := &response{Msg: new(dns.Msg).SetReply(query), size: dns.MaxMsgSize}
 	edns := query.IsEdns0()
 	if udp {
-		if r.size = dns.MinMsgSize; edns != nil {
+		r.size = dns.MinMsgSize
+		if edns != nil {
 			r.size = min(max(int(edns.UDPSize()), dns.MinMsgSize), udpBytesMax) // RFC 6891, 6.2.5
 		}
 	}
@@ -164,7 +165,8 @@ func (h *handler) resolve(r *response) int {
 	if s == nil {
 		return dns.RcodeServerFailure
 	}
-	if r.stale = stale; len(s.Instances) == 0 {
+	r.stale = stale
+	if len(s.Instances) == 0 {
 		return dns.RcodeNameError
 	}
 	label := strings.Join(below, ".")

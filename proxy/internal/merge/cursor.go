@@ -77,7 +77,8 @@ func (w *Watches) detach(x *watcher) {
 	}
 	x.next = c.position(x)
 	x.cursor = nil
-	if delete(c.watchers, x); len(c.watchers) == 0 {
+	delete(c.watchers, x)
+	if len(c.watchers) == 0 {
 		w.closeCursor(c)
 	}
 }
@@ -108,7 +109,8 @@ func (w *Watches) closeCursor(c *cursor) {
 	c.closed = true
 	g := c.stream.group
 	rest := slices.DeleteFunc(g.cursors[c.spec], func(other *cursor) bool { return other == c })
-	if g.cursors[c.spec] = rest; len(rest) == 0 {
+	g.cursors[c.spec] = rest
+	if len(rest) == 0 {
 		delete(g.cursors, c.spec)
 	}
 	c.stream.remove(c)

@@ -193,7 +193,8 @@ func (k *KeepAlives) unregister(c *leaseClient) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r := c.renewer
-	if delete(r.clients, c); len(r.clients) == 0 {
+	delete(r.clients, c)
+	if len(r.clients) == 0 {
 		r.close()
 	}
 }

@@ -92,7 +92,8 @@ func (s *memberStream) remove(c *cursor) {
 		delete(s.running, c.id)
 		s.send(cancelRequest(c.id))
 	}
-	if delete(s.cursors, c); len(s.cursors) == 0 {
+	delete(s.cursors, c)
+	if len(s.cursors) == 0 {
 		s.close()
 	}
 }

@@ -362,7 +362,8 @@ func (w *Watches) unregister(s *clientStream) {
 	g := s.group
 	delete(g.wantProgress, s)
 	delete(g.awaitProgress, s)
-	if delete(g.clients, s); len(g.clients) == 0 {
+	delete(g.clients, s)
+	if len(g.clients) == 0 {
 		delete(w.mu.groups, g.id)
 	}
 }

@@ -123,7 +123,8 @@ func (v View) sizes(prefix string, visit func(key string, u Usage) bool) {
 			u.Bytes += x.bytes()
 		}
 		live := liveBytes(newest)
-		if u.HistoryBytes = u.Bytes - live; live > 0 {
+		u.HistoryBytes = u.Bytes - live
+		if live > 0 {
 			u.Keys = 1
 		}
 		return visit(r.key(), u)

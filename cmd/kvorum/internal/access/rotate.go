@@ -271,7 +271,8 @@ func (r *rotation) finishAll(ctx context.Context) error {
 	for _, m := range s.Members {
 		clients = append(clients, m.FormerClients...)
 	}
-	if slices.Sort(clients); len(clients) > 0 && !r.force {
+	slices.Sort(clients)
+	if len(clients) > 0 && !r.force {
 		return fmt.Errorf("clients are connected with certificates of the former CA; give them new ones, or add "+
 			"--force to disconnect them:\n  %s", strings.Join(slices.Compact(clients), "\n  "))
 	}

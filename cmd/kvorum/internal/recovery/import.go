@@ -62,7 +62,8 @@ kvorum import --check /var/lib/etcd`,
 				return checkImport(cmd, o)
 			}
 			flag := o.To
-			if o.From = args[0]; flag == "" {
+			o.From = args[0]
+			if flag == "" {
 				settings, err := local.ServerSettings("")
 				if err != nil {
 					return err

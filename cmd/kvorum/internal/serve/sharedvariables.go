@@ -30,7 +30,8 @@ type sharedVariables struct {
 // ETCD_JOIN, it also returns a warning.
 func ResolveShared(args, env []string) (resolved []string, warning string) {
 	var v sharedVariables
-	if _, _, _ = v.parse(args, env, "kvorum"); v.obeyed { // the caller reports the errors of the settings
+	_, _, _ = v.parse(args, env, "kvorum")
+	if v.obeyed { // the caller reports the errors of the settings
 		ignoring, _, _ := config.Parse(args, env, "kvorum")
 		env, _ = renameShared(env, ignoring)
 	}

@@ -179,7 +179,8 @@ func returnMemory(ctx context.Context, limit func()) {
 		}
 		limit()
 		h := readHeap()
-		if quiet++; h.allocated-before > quietBytes {
+		quiet++
+		if h.allocated-before > quietBytes {
 			quiet = 0
 		}
 		before = h.allocated
