@@ -311,13 +311,14 @@ func New(o Options, backend Backend) *API {
 		Member: backend.Status().Member, Versions: a.versions, Features: o.Features, QuotaBytes: func() int64 { return max(0, a.gate.Limits().QuotaBytes) },
 		Machine: o.Machine, Certificate: o.CertificateExpiry,
 	})
+	a.modules = modules.New(a.host())
 	a.console = httpapi.New(httpapi.Options{
+		Services: a.modules.Services,
 		ReadOnly: o.ReadOnlyConsole, Name: o.ClusterName, Founders: o.Founders, Version: build.Version(),
 		Certificate: o.CertificateExpiry, Backups: o.Backups, Follower: o.Follower, Connections: o.Connections, Latency: o.Latency,
 		Machine: o.Machine, Settings: o.Settings, Log: o.RecentLog, JWT: o.JWT != nil,
 		RequestBytesMax: o.RequestBytesMax,
 	}, a.gate, a.calls, backend)
-	a.modules = modules.New(a.host())
 	return a
 }
 

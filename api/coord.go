@@ -44,6 +44,7 @@ func (a *API) routes(conn grpc.ClientConnInterface) http.Handler {
 		Admit: func(r *http.Request, route *coord.Route) error {
 			return cmp.Or(a.admitUnlessStale(route), a.console.AdmitConsole(r, route.OnlyReads()))
 		},
+		UrgentFailed: a.calls.RenewalFailed,
 	}
 	return a.console.Session(router.Handler())
 }

@@ -59,6 +59,7 @@ paths:
         - {name: offset, in: query, schema: {type: integer, format: int64}, description: Entries to skip.}
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Entries in the response, at most 1000.'}
         - {name: revision, in: query, schema: {type: integer, format: int64}, description: Revision to read; defaults to the latest.}
+        - {name: hide_internal, in: query, schema: {type: boolean}, description: 'Omit the keys below /kvorum/, unless the prefix is there.'}
       responses:
         "200":
           description: Success.
@@ -148,6 +149,16 @@ paths:
           description: The token does not hold the lock.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
+  /findings:
+    get:
+      operationId: getFindings
+      tags: [cluster]
+      summary: List the findings about the services, queues, prefixes and users that the caller may see
+      responses:
+        "200":
+          description: Success.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Findings'}}}
+        default: {$ref: '#/components/responses/Error'}
   /folder:
     get:
       operationId: getFolder
@@ -197,6 +208,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Entries in the response, at most 1000.'}
         - {name: preview, in: query, schema: {type: integer, format: int64}, description: 'Bytes of each value, at most 4096.'}
         - {name: revision, in: query, schema: {type: integer, format: int64}, description: Revision to read; defaults to the latest.}
+        - {name: hide_internal, in: query, schema: {type: boolean}, description: 'Omit the keys below /kvorum/, unless the prefix is there.'}
       responses:
         "200":
           description: Success.
@@ -346,6 +358,7 @@ paths:
         - {name: around, in: query, schema: {type: string}, description: Return the page with this key.}
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Entries in the response, at most 1000.'}
         - {name: revision, in: query, schema: {type: integer, format: int64}, description: Revision to read; defaults to the latest.}
+        - {name: hide_internal, in: query, schema: {type: boolean}, description: 'Omit the keys below /kvorum/, unless the prefix is there.'}
       responses:
         "200":
           description: Success.
@@ -796,6 +809,7 @@ paths:
         - {name: after, in: query, schema: {type: string}, description: The next field of the previous page.}
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'Entries in the response, at most 1000.'}
         - {name: revision, in: query, schema: {type: integer, format: int64}, description: Revision to read; defaults to the latest.}
+        - {name: hide_internal, in: query, schema: {type: boolean}, description: 'Omit the keys below /kvorum/, unless the prefix is there.'}
       responses:
         "200":
           description: Success.
@@ -1157,6 +1171,10 @@ components:
         nested: {type: boolean}
         prefix: {type: string, format: byte}
         revision: {type: integer, format: int64}
+    Findings:
+      type: object
+      properties:
+        findings: {type: array, items: {$ref: '#/components/schemas/HealthTodo'}}
     Folder:
       type: object
       properties:
@@ -1178,6 +1196,7 @@ components:
         last: {type: string, format: date-time, nullable: true}
         location: {type: string}
         next: {type: string, format: date-time, nullable: true}
+        restorable: {type: string, format: date-time, nullable: true}
         verified: {type: boolean}
     HealthClients:
       type: object
@@ -1191,6 +1210,7 @@ components:
         alarms: {type: array, items: {$ref: '#/components/schemas/HealthAlarm'}}
         answering: {type: integer, format: int64}
         auth: {type: boolean}
+        auto_compaction: {type: boolean}
         autopilot: {type: array, items: {$ref: '#/components/schemas/HealthPlan'}}
         backup: {allOf: [{$ref: '#/components/schemas/HealthBackup'}], nullable: true}
         clients: {$ref: '#/components/schemas/HealthClients'}
@@ -1227,9 +1247,11 @@ components:
     HealthMember:
       type: object
       properties:
+        after_removal: {$ref: '#/components/schemas/HealthQuorum'}
         answers: {type: boolean}
         behind_witness: {type: boolean}
         certificate_expires: {type: string, format: date-time, nullable: true}
+        certificate_level: {type: string}
         client_urls: {type: array, items: {type: string}}
         clock_ahead_ms: {type: integer, format: int64, nullable: true}
         entries_behind: {type: integer, format: int64, nullable: true}
@@ -1254,6 +1276,13 @@ components:
         action: {type: string}
         member: {type: string, nullable: true}
         text: {type: string}
+    HealthQuorum:
+      type: object
+      properties:
+        needed: {type: integer, format: int64}
+        tolerance: {type: integer, format: int64}
+        voters: {type: integer, format: int64}
+        working: {type: integer, format: int64}
     HealthScrub:
       type: object
       properties:
@@ -1269,11 +1298,13 @@ components:
       properties:
         free: {type: integer, format: int64}
         growth_per_day: {type: integer, format: int64, nullable: true}
+        level: {type: string}
         quota: {type: integer, format: int64, nullable: true}
         used: {type: integer, format: int64}
     HealthTodo:
       type: object
       properties:
+        attention: {type: boolean}
         commands: {type: array, items: {type: string}}
         id: {type: string}
         level: {type: string}
@@ -1580,6 +1611,7 @@ components:
         down: {type: boolean}
         instances: {type: object, additionalProperties: {type: integer, format: int64}, description: The number of instances by status.}
         name: {type: string}
+        tags: {type: array, items: {type: string}, description: 'The tags of all instances, sorted.'}
     ServicesSummaryList:
       type: object
       properties:

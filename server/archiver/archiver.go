@@ -53,6 +53,8 @@ type Archiver struct {
 	unsaved      atomic.Pointer[string] // the same, of saving changes
 	rival        atomic.Pointer[string] // describes a second writer; nil: there is none
 	relink       atomic.Bool            // the next changes need a new claim: see Claim.Relinks
+	continuous   atomic.Bool            // the saved changes continue a backup, so they can be restored
+	restorable   atomic.Int64           // Unix time in milliseconds up to which such changes are saved; 0: none are
 	held         chan struct{}          // closed when Hold is released; nil without Hold
 	requests     chan chan<- result     // for backups
 	verifying    sync.Mutex             // held while a client verifies a backup
@@ -98,6 +100,7 @@ func (a *Archiver) Run(ctx context.Context, m Member) {
 		if !a.writes(m) {
 			a.known = archive.Backup{}
 			a.rival.Store(nil)
+			a.continuous.Store(false)
 		} else {
 			if !compared && a.o.Archive.SharesDisk(ctx, a.o.DataDir) {
 				a.o.Log.Warn("the backups are on the same disk as the data, and would be lost with it; if their directory should be a share, check that it is mounted", "directory", a.o.Location)
@@ -210,6 +213,7 @@ func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 			return err
 		}
 		a.known = b
+		a.continuous.Store(true)
 		a.newest.Set(b.Time.Unix())
 		attrs := []any{"revision", b.Revision, "bytes", b.Size, "took", time.Since(now)}
 		if b.Pieces {
@@ -251,6 +255,7 @@ func (a *Archiver) isDue(all archive.Content) bool {
 	newest, ok := own.Newest(now.Add(time.Millisecond))
 	// An upgraded cluster needs a tagged backup: only that separates its older files from later ones without a tag.
 	if !ok || !a.claim.Owns(newest) || a.claim.Tag(newest).History != newest.History {
+		a.continuous.Store(false)
 		return true
 	}
 	// A clock that was wrong once may have left a backup with a time in the future. Once that time has come, it hides the
@@ -259,6 +264,7 @@ func (a *Archiver) isDue(all archive.Content) bool {
 		return true
 	}
 	a.known = newest
+	a.continuous.Store(own.Continuous())
 	a.newest.Set(newest.Time.Unix())
 	// A second writer may have replaced or deleted the files that the last changes continue.
 	if n := len(own.Changes); a.rival.Load() != nil && n > 0 && own.Changes[n-1].Revision > own.Latest().Revision {

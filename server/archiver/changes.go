@@ -104,6 +104,9 @@ func (c *changes) report(ctx context.Context, began time.Time, err error) {
 		return
 	case err == nil:
 		a.changesSaved.Set(began.Unix())
+		if a.continuous.Load() {
+			a.restorable.Store(began.UnixMilli())
+		}
 		a.unsaved.Store(nil)
 	default:
 		a.failures.Inc()
@@ -197,6 +200,7 @@ func (c *changes) save(ctx context.Context) (err error) {
 	replaced := c.last
 	c.last, c.saved, c.index = next, current, snapshot.Index
 	if next.Begins {
+		c.archiver.continuous.Store(false)
 		c.archiver.checkNow()
 	}
 	if usersChanged {

@@ -32,6 +32,9 @@ func (b Backups) Last() api.LastBackup {
 	if n := b.newest.Value(); n > 0 {
 		last.Time = time.Unix(n, 0)
 	}
+	if n := b.restorable.Load(); n > 0 {
+		last.Restorable = time.UnixMilli(n)
+	}
 	if failure := cmp.Or(b.failure.Load(), b.unsaved.Load()); failure != nil {
 		last.Error = *failure
 	}

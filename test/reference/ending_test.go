@@ -31,7 +31,8 @@ func (d *deployment) checkDoctor() {
 		}
 		content := diagnosis.Status.ID == "healthy"
 		for _, finding := range diagnosis.Findings {
-			content = content && slices.Contains(hostFindings, finding.ID)
+			// Members report refused renewals for two minutes, and the outages of this test cause some.
+			content = content && (slices.Contains(hostFindings, finding.ID) || finding.ID == "renewals-refused")
 		}
 		if !content {
 			return fmt.Errorf("it reports %s", out)

@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
@@ -20,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/electionpb"
 	"github.com/kvorum/kvorum/internal/format/lockpb"
+	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
@@ -35,6 +37,8 @@ type Calls struct {
 	tracer   *tracing.Tracer // nil: off
 	log      *slog.Logger
 	versions *versions
+
+	refusals health.RefusalLog
 }
 
 // NewCalls returns the Calls of a gate. With durations, there is a histogram for each method.
@@ -282,6 +286,9 @@ func (m *Method) stream(inner grpc.StreamHandler) grpc.StreamHandler {
 		ctx = context.WithValue(ctx, notesKey{}, n)
 		err := m.serveStream(ctx, inner, srv, stream, n)
 		m.calls.gate.Audit.recordStream(ctx, n, began, err)
+		if m.name == pb.Lease_LeaseKeepAlive_FullMethodName && fault.Of(err) != nil { // other errors come from the client
+			m.calls.RenewalFailed(err)
+		}
 		err = StatusOf(err)
 		m.finish(ctx, time.Since(began), err)
 		return err

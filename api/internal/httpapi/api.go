@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/services"
 	"github.com/kvorum/kvorum/internal/format/followpb"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/latency"
@@ -61,6 +62,7 @@ type Options struct {
 	Certificate func() time.Time  // when that of this member expires; zero: there is no TLS
 	Backups     Backups           // nil: there are none
 	Follower    Follower          // nil: unknown
+	Services    *services.Module
 	Machine     func() host.Facts
 	Settings    func() []apiclient.Setting // those in use
 	Log         func() []json.RawMessage   // its last lines

@@ -21,7 +21,7 @@ func (a *API) cluster(r *request) (*health.Cluster, error) {
 		Alarms: []health.Alarm{}, Autopilot: []health.Plan[health.ID]{},
 		Space:   health.Space{Used: total, Free: total - used, GrowthPerDay: a.samples.growth()},
 		Clients: health.Clients{Leases: view.LeaseCount()},
-		Auth:    view.Users().Enabled(), TLS: r.TLS != nil,
+		Auth:    view.Users().Enabled(), TLS: r.TLS != nil, AutoCompaction: compactsAtAll(a.options.Settings()),
 	}
 	if a.options.Name != "" {
 		c.Name = &a.options.Name

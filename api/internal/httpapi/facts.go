@@ -17,6 +17,8 @@ import (
 func (a *API) describe(f *health.Facts) {
 	f.Version, f.Started, f.Certificate, f.Clock = a.options.Version, a.started, a.options.Certificate(), time.Now()
 	f.Connections = a.options.Connections()
+	f.Refusals = a.calls.Refusals()
+	f.CatalogAge = time.Duration(a.options.Services.Freshness().Age) * time.Second
 	for _, p := range a.backend.AutopilotPlans() {
 		f.Plans = append(f.Plans, health.Plan[uint64]{Action: p.Action, Member: uint64(p.Member), Text: p.Text})
 	}

@@ -72,6 +72,10 @@ func read[T any](a *API, r *request, f func(*reader) (*T, error)) (*T, error) {
 	if err != nil {
 		return nil, err
 	}
+	hide, err := r.Bool("hide_internal")
+	if err != nil {
+		return nil, err
+	}
 	return state.Newest(a.backend.View(), func(v *state.View) (*T, error) {
 		keys, err := v.Keys(at)
 		if err != nil {
@@ -85,9 +89,30 @@ func read[T any](a *API, r *request, f func(*reader) (*T, error)) (*T, error) {
 		if err != nil {
 			return nil, err
 		}
+		if hide && !strings.HasPrefix(r.Params.Get("prefix"), internalPrefix) {
+			spans = withoutPrefix(spans, internalPrefix)
+		}
 		r.textBytes = 0
 		return f(&reader{request: r, view: v, keys: keys, spans: spans})
 	})
+}
+
+// withoutPrefix returns the parts of spans that lie outside a prefix, in the same order.
+func withoutPrefix(spans []state.Span, prefix string) (parts []state.Span) {
+	for _, s := range spans {
+		inside, overlaps := s.Below(prefix)
+		if !overlaps {
+			parts = append(parts, s)
+			continue
+		}
+		if bytes.Compare(s.Key, inside.Key) < 0 {
+			parts = append(parts, state.Span{Key: s.Key, End: inside.Key})
+		}
+		if s.Contains(inside.End) {
+			parts = append(parts, state.Span{Key: inside.End, End: s.End})
+		}
+	}
+	return parts
 }
 
 // below returns the parts of a prefix that the user may read.

@@ -21,7 +21,7 @@ import (
 func (a *API) quotasOf(view *state.View, prefix, user func(string) bool) *apiclient.Quotas {
 	list := &apiclient.Quotas{
 		Prefixes: []apiclient.PrefixQuota{}, Users: []apiclient.UserQuota{},
-		Auth: view.Users().Enabled(), AutoCompaction: a.compacts(),
+		Auth: view.Users().Enabled(), AutoCompaction: compacts(a.options.Settings()),
 	}
 	for _, q := range view.Quotas() {
 		if prefix(q.Prefix) {
@@ -54,9 +54,9 @@ func (a *API) quotasOf(view *state.View, prefix, user func(string) bool) *apicli
 	return list
 }
 
-// compacts reports whether this member is configured to compact automatically.
-func (a *API) compacts() bool {
-	return slices.ContainsFunc(a.options.Settings(), func(s apiclient.Setting) bool {
+// compacts reports whether the settings of a member enable automatic compaction.
+func compacts(settings []apiclient.Setting) bool {
+	return slices.ContainsFunc(settings, func(s apiclient.Setting) bool {
 		value := fmt.Sprint(s.Value)
 		number, _ := strconv.ParseFloat(value, 64)
 		duration, _ := time.ParseDuration(value)
@@ -64,7 +64,16 @@ func (a *API) compacts() bool {
 	})
 }
 
-// listQuotas shows all quotas to operators. Other users see their own, and those of prefixes that they may read.
+// compactsAtAll is like compacts, but also counts the compaction of a store that is almost full.
+func compactsAtAll(settings []apiclient.Setting) bool {
+	enabled := func(name string) bool {
+		return slices.ContainsFunc(settings, func(s apiclient.Setting) bool {
+			return s.Name == name && fmt.Sprint(s.Value) == "true"
+		})
+	}
+	return compacts(settings) || enabled("auto-compaction-when-full") && enabled("autopilot")
+}
+
 func (a *API) listQuotas(r *request) (*apiclient.Quotas, error) {
 	view, err := a.gate.Reads.View(r.ctx, true)
 	if err != nil {
@@ -74,11 +83,16 @@ func (a *API) listQuotas(r *request) (*apiclient.Quotas, error) {
 	if err != nil {
 		return nil, err
 	}
-	operator := access.Hash() == nil
+	return a.visibleQuotas(view, access), nil
+}
+
+// visibleQuotas returns all quotas to operators. Other users see their own, and those of prefixes that they may read.
+func (a *API) visibleQuotas(view *state.View, access state.Access) *apiclient.Quotas {
+	all := operator(access) == nil
 	return a.quotasOf(view, func(prefix string) bool {
 		span, _ := state.Span{End: []byte{0}}.Below(prefix)
-		return operator || access.Read(span.Key, span.End) == nil
-	}, func(user string) bool { return operator || access.Self(user) == nil }), nil
+		return all || access.Read(span.Key, span.End) == nil
+	}, func(user string) bool { return all || access.Self(user) == nil })
 }
 
 // subject returns a required parameter, and a current view, for a request that changes a record.

@@ -87,13 +87,14 @@ func (a *API) keyRoutes() []route {
 		after    = coord.Text("after", "The next field of the previous page.")
 		limit    = coord.Integer("limit", "Entries in the response, at most 1000.")
 		revision = coord.Integer("revision", "Revision to read; defaults to the latest.")
+		hide     = coord.Boolean("hide_internal", "Omit the keys below "+internalPrefix+", unless the prefix is there.")
 		full     = coord.Boolean("full", "Do not truncate values at 64 KiB.")
 	)
 	return []route{
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/ls", Name: "ls", Summary: "List one level of keys and folders",
-				Parameters: []coord.Parameter{prefix, offset, around, limit, revision},
+				Parameters: []coord.Parameter{prefix, offset, around, limit, revision, hide},
 			},
 			handler: handle(a.ls), right: anyUser, subject: aboutPrefix,
 		},
@@ -101,7 +102,7 @@ func (a *API) keyRoutes() []route {
 			Route: coord.Route{
 				Pattern: "GET /api/v1/keys", Name: "listKeys", Summary: "List all keys below a prefix",
 				Parameters: []coord.Parameter{
-					prefix, offset, around, limit, coord.Integer("preview", "Bytes of each value, at most 4096."), revision,
+					prefix, offset, around, limit, coord.Integer("preview", "Bytes of each value, at most 4096."), revision, hide,
 				},
 			},
 			handler: handle(a.listKeys), right: anyUser, subject: aboutPrefix,
@@ -109,7 +110,7 @@ func (a *API) keyRoutes() []route {
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/search", Name: "search", Summary: "Search names and values",
-				Parameters: []coord.Parameter{prefix, coord.Text("text", "Text to find.").Required(), after, limit, revision},
+				Parameters: []coord.Parameter{prefix, coord.Text("text", "Text to find.").Required(), after, limit, revision, hide},
 			},
 			handler: handle(a.search), right: anyUser, subject: aboutPrefix,
 		},
@@ -126,7 +127,7 @@ func (a *API) keyRoutes() []route {
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/deleted", Name: "deleted", Summary: "List deleted keys",
-				Parameters: []coord.Parameter{prefix, offset, limit, revision},
+				Parameters: []coord.Parameter{prefix, offset, limit, revision, hide},
 			},
 			handler: handle(a.deleted), right: anyUser, subject: aboutPrefix,
 		},
@@ -210,6 +211,13 @@ func (a *API) statusRoutes() []route {
 				Summary: "Read the members, the health and the findings",
 			},
 			handler: handle(a.cluster), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/findings", Name: "getFindings", Diagnostic: true,
+				Summary: "List the findings about the services, queues, prefixes and users that the caller may see",
+			},
+			handler: handle(a.findings), right: anyUser,
 		},
 		{
 			Route: coord.Route{

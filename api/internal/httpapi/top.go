@@ -41,6 +41,11 @@ func (a *API) top(r *request) (*apiclient.Top, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, askTimeout)
 	defer cancel()
+	return a.topOf(ctx, seconds, limit), nil
+}
+
+// topOf returns at most limit rows of each kind. It notes what is still missing when ctx ends.
+func (a *API) topOf(ctx context.Context, seconds, limit int) *apiclient.Top {
 	stored := make(chan *usage.Report, 1)
 	go func() { stored <- a.census.result(ctx) }()
 
@@ -56,7 +61,7 @@ func (a *API) top(r *request) (*apiclient.Top, error) {
 		top.Notes = append(top.Notes, "The sizes of the prefixes are still being counted.")
 	}
 	setRows(top, view, sum.Trim(limit))
-	return top, nil
+	return top
 }
 
 // sumMembers returns the traffic of all members, and notes in top which are missing.

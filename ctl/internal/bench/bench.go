@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/ctl/internal/load"
+	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
@@ -206,7 +207,7 @@ func (b *benchmark) measure(cmd *cobra.Command, w workload) (load.Result, error)
 		return load.Result{}, &exit.Failure{
 			Code: exit.InvalidInput,
 			Err:  fmt.Errorf("%d keys with the prefix %q already exist", existing, b.prefix),
-			Hint: fmt.Sprintf("Use another --prefix, use these keys with --keep, or delete them: {{program}} del --prefix %s", printer.ShellWord(b.prefix)),
+			Hint: fmt.Sprintf("Use another --prefix, use these keys with --keep, or delete them: {{program}} del --prefix %s", shell.Word(b.prefix)),
 		}
 	}
 	if w.reads {

@@ -33,7 +33,7 @@ type diagnosis struct {
 	Status   *health.Verdict `json:"status"` // null: no member answers
 	Findings []finding       `json:"findings"`
 
-	usage []finding // they name prefixes, so a support bundle omits them
+	workload []finding // they name prefixes, so a support bundle omits them
 }
 
 // finding is a problem with its remedy.
@@ -43,6 +43,23 @@ type finding struct {
 	Title    string   `json:"title"`
 	Text     string   `json:"text"`
 	Commands []string `json:"commands"`
+
+	Attention bool `json:"attention,omitempty"` // see health.Todo
+}
+
+func findingOf(t health.Todo) finding {
+	return finding{ID: t.ID, Level: t.Level, Title: t.Title, Text: t.Text, Commands: t.Commands, Attention: t.Attention}
+}
+
+// attention is the row in levels of a hint that needs attention.
+const attention = "attention"
+
+// rank returns the row of a finding in levels.
+func (f finding) rank() int {
+	if f.Attention {
+		return rank(attention)
+	}
+	return rank(f.Level)
 }
 
 // levels of findings, and what they mean to people.
@@ -50,6 +67,7 @@ var levels = []struct{ name, word, colour string }{
 	{health.Bad, "URGENT", "1;31"},
 	{health.Warn, "NOW", "1;33"},
 	{health.Soon, "SOON", "1;36"},
+	{attention, "CHECK", "1;35"},
 	{health.Hint, "HINT", "2"},
 }
 
@@ -62,13 +80,15 @@ func DoctorCommand(a *cli.App) *cobra.Command {
 		Long: `Check the cluster, its members and their machines, and print the problems, most
 urgent first, with commands that fix them. One reachable member is
 enough: the members report their disks, clocks, certificates, versions and
-settings to each other. Any user may run this command. Findings that name users
-and prefixes require the role system:monitor.
+settings to each other. Any user may run this command, and learns about the
+services, queues and quotas that it may read. Findings about traffic and
+history require the role system:monitor.
 
 On a machine with a stopped member, examine its data directory and disk too:
 --data-dir, or those in the default location.
 
-The exit code is 1 if there is something to do. Hints do not count.`,
+The exit code is 1 if there is something to do. Findings marked CHECK, which
+concern applications, and hints do not count.`,
 		Example: `
 {{program}} doctor
 {{program}} doctor --endpoints 10.0.0.1:2379,10.0.0.2:2379
@@ -88,7 +108,7 @@ The exit code is 1 if there is something to do. Hints do not count.`,
 			if err != nil {
 				return err
 			}
-			d.Findings = append(d.Findings, d.usage...)
+			d.Findings = append(d.Findings, d.workload...)
 			d.sort()
 			if err := a.Print(cmd, printer.Output{JSON: d, Simple: func(p *printer.Printer) { d.write(p, styleOf(cmd.OutOrStdout())) }}); err != nil {
 				return err
@@ -117,9 +137,9 @@ func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string
 	d := diagnosis{Findings: []finding{}}
 	var report health.Cluster
 	err := a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-		var usage sync.WaitGroup
-		defer usage.Wait()
-		usage.Go(func() { d.usage = usageFindings(ctx, s) })
+		var workload sync.WaitGroup
+		defer workload.Wait()
+		workload.Go(func() { d.workload = workloadFindings(ctx, s) })
 		asked, answered, err := askCluster(ctx, a, cfg, &report)
 		if cli.IsDialError(err) {
 			return a.ExplainNoResponse(ctx, cfg, &exit.Failure{Err: err})
@@ -132,7 +152,7 @@ func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string
 			if !one.Since.IsZero() {
 				one.Title += " " + inWords(max(time.Second, report.Time.Sub(one.Since.Time)))
 			}
-			d.Findings = append(d.Findings, finding{one.ID, one.Level, one.Title, one.Text, one.Commands})
+			d.Findings = append(d.Findings, findingOf(one))
 		}
 		d.Findings = append(d.Findings, clockFindings(report.Time.Time, asked, answered)...)
 		unreachable := unreachable(ctx, a, &report)
@@ -168,7 +188,7 @@ func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string
 }
 
 func (d diagnosis) sort() {
-	slices.SortStableFunc(d.Findings, func(a, b finding) int { return cmp.Compare(rank(a.Level), rank(b.Level)) })
+	slices.SortStableFunc(d.Findings, func(a, b finding) int { return cmp.Compare(a.rank(), b.rank()) })
 }
 
 // silence returns what a member says about the others without a login.
@@ -286,7 +306,7 @@ func examine(dir string, asked bool, c *health.Cluster) []finding {
 	d.Cluster, d.Member = health.ID(owner), health.ID(member)
 	var all []finding
 	for _, t := range c.AboutDirectory(d) {
-		all = append(all, finding{t.ID, t.Level, t.Title, t.Text, t.Commands})
+		all = append(all, findingOf(t))
 	}
 	return all
 }
@@ -315,7 +335,7 @@ func (d diagnosis) write(p *printer.Printer, s style) {
 		if i > 0 || d.Status != nil {
 			p.Linef("")
 		}
-		l := levels[max(0, rank(f.Level))]
+		l := levels[max(0, f.rank())]
 		title := strings.TrimPrefix(s.wrap(f.Title, indent), indent)
 		p.Linef("%s%s%s", s.paint(l.colour, l.word), indent[len(l.word):], s.paint("1", title))
 		p.Linef("%s", s.wrap(f.Text, indent))

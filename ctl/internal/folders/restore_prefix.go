@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/ctl/internal/history"
+	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
@@ -217,7 +218,7 @@ func restorePrefix(ctx context.Context, a *cli.App, cmd *cobra.Command, c *clien
 
 // showUndo prints how to undo changes, and no others.
 func showUndo(a *cli.App, p *printer.Printer, prefix string, done committed) {
-	p.Linef("To undo this: %s restore-prefix %s --at %d --until %d", a.Called, printer.ShellWord(prefix), done.first-1, done.last)
+	p.Linef("To undo this: %s restore-prefix %s --at %d --until %d", a.Called, shell.Word(prefix), done.first-1, done.last)
 }
 
 // hintDeleted prints how to get the keys back that were deleted last, if they were written after a revision.
@@ -235,6 +236,6 @@ func hintDeleted(a *cli.App, p *printer.Printer, get apiclient.Getter, prefix st
 	}
 	if together > 0 && last > after {
 		p.Linef("%s written later and deleted at revision %d. To get them back: %s restore-prefix %s --at %d",
-			printer.Plural(together, "key was", "keys were"), last, a.Called, printer.ShellWord(prefix), last-1)
+			printer.Plural(together, "key was", "keys were"), last, a.Called, shell.Word(prefix), last-1)
 	}
 }

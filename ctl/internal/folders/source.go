@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/client/folder"
 )
@@ -94,7 +94,7 @@ func readSource(
 		err = d.Place(prefix, strip)
 	}
 	if outside := (*folder.OutsideError)(nil); errors.As(err, &outside) {
-		err = fmt.Errorf("%w: add --strip-prefix %s to write them there", err, printer.ShellWord(outside.Common))
+		err = fmt.Errorf("%w: add --strip-prefix %s to write them there", err, shell.Word(outside.Common))
 	}
 	if err != nil {
 		return d, &exit.Failure{Code: exit.InvalidInput, Err: fmt.Errorf("%s%w", place, err)}

@@ -26,6 +26,9 @@ type Router struct {
 	// Admit, if not nil, may reject a request before it is parsed.
 	Admit func(*http.Request, *Route) error
 
+	// UrgentFailed, if not nil, receives the errors of urgent routes.
+	UrgentFailed func(error)
+
 	// Others serves the paths without a route. By default they have status 404.
 	Others http.Handler
 }
@@ -80,6 +83,9 @@ func (ro Router) handlerOf(route *Route, logins *logins) http.HandlerFunc {
 		}
 		result, err := serve(r)
 		if err != nil {
+			if route.Urgent && ro.UrgentFailed != nil {
+				ro.UrgentFailed(err)
+			}
 			write(w, errorResponse(err, ro.grantsFor(r, err)))
 			return
 		}

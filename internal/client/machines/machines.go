@@ -94,6 +94,16 @@ func reportOf(in services.Instance) (Report, bool) {
 	}
 }
 
+// Rejections returns the reports of failures among the instances of Service.
+func Rejections(s *services.Service) (all []Report) {
+	for _, in := range s.Instances {
+		if r, ok := reportOf(in); ok && in.Status == services.Failing {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
 // Check returns an error if the report cannot be stored.
 func (r Report) Check() error {
 	if services.Line(r.Machine) == "" {

@@ -143,6 +143,9 @@ func (k keys) page(ctx context.Context, s coord.Store, folder string, after int6
 	return p, err
 }
 
+// DeadPrefix returns the prefix below which a queue has one key for each dead job.
+func DeadPrefix(name string) string { return keysOf(name).folder(dead) }
+
 // Dead returns the dead jobs with an ID above after.
 func Dead(ctx context.Context, s coord.Store, name string, after int64) (Page, error) {
 	return keysOf(name).page(ctx, s, dead, after)

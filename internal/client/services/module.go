@@ -152,11 +152,19 @@ type Freshness struct {
 	Age   int64 `json:"age_seconds,omitempty"` // since a stale list was last known to be current
 }
 
-func (m *Module) freshness() Freshness {
+// Freshness returns that of the module's catalog.
+func (m *Module) Freshness() Freshness {
 	if !m.stale.Load() {
 		return Freshness{}
 	}
 	return Freshness{Stale: true, Age: max(0, int64(time.Since(time.Unix(0, m.current.Load())).Seconds()))}
+}
+
+// All returns the services in the module's catalog, regardless of permissions. It is empty until the catalog has been
+// loaded, which a member does as soon as a service exists.
+func (m *Module) All() []*Service {
+	all, _ := m.catalog.Services()
+	return all
 }
 
 // Publish makes Public return the services that a role may read, or all while authentication is disabled.
@@ -184,9 +192,8 @@ func (m *Module) Public(name string) (s *Service, stale bool) {
 func (m *Module) registerMetrics() {
 	r := m.host.Metrics
 	r.GaugesFunc("kvorum_service_instances", "Service instances, by status.", func(yield func(float64, ...string)) {
-		all, _ := m.catalog.Services()
 		total := map[Status]int{}
-		for _, s := range all {
+		for _, s := range m.All() {
 			for status, n := range s.Count() {
 				total[status] += n
 			}
@@ -196,8 +203,7 @@ func (m *Module) registerMetrics() {
 		}
 	}, "status")
 	r.GaugeFunc("kvorum_services_down", "Undrained services without a passing instance.", func() (n float64) {
-		all, _ := m.catalog.Services()
-		for _, s := range all {
+		for _, s := range m.All() {
 			if s.Down() {
 				n++
 			}
@@ -205,5 +211,5 @@ func (m *Module) registerMetrics() {
 		return n
 	})
 	r.GaugeFunc("kvorum_services_stale_seconds", "Age of the list of services while it is stale, otherwise 0.",
-		func() float64 { return float64(m.freshness().Age) })
+		func() float64 { return float64(m.Freshness().Age) })
 }

@@ -199,7 +199,7 @@ func (m *Module) list(r *coord.Request, q query) (l listing, err error) {
 	if !loaded {
 		return m.listFromStore(r, q)
 	}
-	freshness := m.freshness()
+	freshness := m.Freshness()
 	l = listingOf(&m.catalog, q.name)
 	l.Freshness = freshness
 	l.services, err = m.readable(r, q.name, l.services)
@@ -297,6 +297,7 @@ type Summary struct {
 	Name      string         `json:"name"`
 	Instances map[Status]int `json:"instances" doc:"The number of instances by status."`
 	Down      bool           `json:"down"`
+	Tags      []string       `json:"tags" doc:"The tags of all instances, sorted."`
 }
 
 // summaryList is the response with all services.
@@ -318,9 +319,19 @@ type instanceList struct {
 func Summarize(all []*Service) []Summary {
 	summaries := []Summary{}
 	for _, s := range all {
-		summaries = append(summaries, Summary{Name: s.Name, Instances: s.Count(), Down: s.Down()})
+		summaries = append(summaries, Summary{Name: s.Name, Instances: s.Count(), Down: s.Down(), Tags: tagsOf(s)})
 	}
 	return summaries
+}
+
+func tagsOf(s *Service) []string {
+	set := map[string]bool{}
+	for _, in := range s.Instances {
+		for _, tag := range in.Tags {
+			set[tag] = true
+		}
+	}
+	return append([]string{}, slices.Sorted(maps.Keys(set))...)
 }
 
 func (m *Module) getServices(r *coord.Request) (any, error) {

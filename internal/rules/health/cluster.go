@@ -37,6 +37,8 @@ type Cluster struct {
 	Keys         int64 `json:"keys"`
 	HistorySince Time  `json:"history_since"`
 
+	AutoCompaction bool `json:"auto_compaction"` // the responding member is configured to compact the history
+
 	Alarms    []Alarm    `json:"alarms"`
 	Autopilot []Plan[ID] `json:"autopilot"`
 	Space     Space      `json:"space"`
@@ -61,6 +63,7 @@ type Space struct {
 	Free         int64  `json:"free"` // the part of it that holds no data
 	Quota        *int64 `json:"quota"`
 	GrowthPerDay *int64 `json:"growth_per_day"`
+	Level        string `json:"level"` // good, or that of the finding quota-almost-used
 }
 
 // Clients are those of all members that answer.
@@ -76,6 +79,7 @@ type Backup struct {
 	EverySeconds float64 `json:"every_seconds"`
 	Last         Time    `json:"last"`
 	Next         Time    `json:"next"`
+	Restorable   Time    `json:"restorable"` // the newest state that can be restored: Last, or that of later changes
 	Verified     bool    `json:"verified"`
 	Error        string  `json:"error"`
 	Fork         string  `json:"fork,omitempty"` // see LastBackup
@@ -114,6 +118,9 @@ type Member struct {
 	Certificate Time    `json:"certificate_expires"`
 	Used        *int64  `json:"used"`
 
+	CertificateLevel string `json:"certificate_level,omitempty"` // that of the finding, if it expires soon
+	AfterRemoval     Quorum `json:"after_removal"`               // of the cluster without this member
+
 	ClockAheadMS *int64      `json:"clock_ahead_ms"` // of the answering member's clock
 	Machine      *host.Facts `json:"machine"`
 
@@ -129,6 +136,28 @@ type Member struct {
 	diskFull    bool    // almost
 	log         *uint64 // last entry; nil: unknown
 	logFrom     uint64  // oldest entry that a witness has; 0: unknown
+}
+
+// Quorum says how many voters a cluster has and needs. Its fields are those of Cluster.
+type Quorum struct {
+	Voters    int `json:"voters"`
+	Needed    int `json:"needed"`
+	Working   int `json:"working"`
+	Tolerance int `json:"tolerance"`
+}
+
+func majority(voters int) int { return voters/2 + 1 }
+
+// without returns the quorum after the removal of a member.
+func (c *Cluster) without(removed *Member) Quorum {
+	var rest Cluster
+	for _, m := range c.Members {
+		if m.Voter && m.ID != removed.ID {
+			rest.Members = append(rest.Members, m)
+		}
+	}
+	rest.Needed = majority(len(rest.Members))
+	return Quorum{Voters: len(rest.Members), Needed: rest.Needed, Working: len(rest.working()), Tolerance: rest.tolerance()}
 }
 
 // Record is what is known of a member: its place in the cluster, and whether and what it answers.
@@ -160,8 +189,9 @@ func (c *Cluster) SetMembers(records []Record) {
 		}
 		c.Clients.Connections += r.Facts.Connections
 		c.Clients.Watchers += r.Facts.Watchers
-		if b := r.Facts.Backup; b != nil && b.Time.After(lastBackup.Time) {
-			lastBackup.Time = b.Time
+		if b := r.Facts.Backup; b != nil {
+			lastBackup.Time = later(lastBackup.Time, b.Time)
+			lastBackup.Restorable = later(lastBackup.Restorable, b.Restorable)
 		}
 		if r.Facts.Logs != nil && (leader == nil || r.Facts.Term > leader.Term) {
 			leader = r.Facts
@@ -201,7 +231,7 @@ func (c *Cluster) SetMembers(records []Record) {
 		c.Members = append(c.Members, m)
 	}
 	slices.SortFunc(c.Members, func(a, b Member) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
-	c.Needed = c.Voters/2 + 1
+	c.Needed = majority(c.Voters)
 	c.compareWithWitness()
 	if c.Answering < c.Needed || !leads {
 		c.Leader, c.LeaderSince = c.leaderOfOthers(), Time{} // raft will notice soon
@@ -210,12 +240,23 @@ func (c *Cluster) SetMembers(records []Record) {
 	if c.Working, c.Tolerance = len(c.working()), c.tolerance(); c.Leader == 0 {
 		c.Tolerance = min(c.Tolerance, 0)
 	}
+	for i := range c.Members {
+		c.Members[i].AfterRemoval = c.without(&c.Members[i])
+	}
 	if b := c.Backup; b != nil {
+		b.Restorable = Time{later(lastBackup.Time, lastBackup.Restorable)}
 		b.Last, b.Error, b.Fork = Time{lastBackup.Time}, lastBackup.Error, lastBackup.Fork
 		if !b.Last.IsZero() {
 			b.Verified, b.Next = true, Time{b.Last.Add(time.Duration(b.EverySeconds * float64(time.Second)))}
 		}
 	}
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
 }
 
 func (r Record) member() Member {
@@ -248,8 +289,12 @@ func (r Record) member() Member {
 	return m
 }
 
-// Judge sets the verdict and what to do.
+// Judge sets the verdict, the levels, and what to do.
 func (c *Cluster) Judge(now time.Time) {
+	c.Space.Level = c.Space.level()
+	for i := range c.Members {
+		c.Members[i].CertificateLevel = c.Members[i].certificateLevel(now)
+	}
 	if c.isolatedReplica() {
 		c.Status, c.Todo = aboutIsolatedReplica(c)
 		return

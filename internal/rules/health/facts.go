@@ -52,6 +52,9 @@ type Facts struct {
 	Machine     *host.Facts       `json:"machine,omitempty"`
 	Settings    map[string]string `json:"settings,omitempty"` // that should be the same on all members
 	Backup      *LastBackup       `json:"backup,omitempty"`   // that it knows of
+
+	Refusals   Refusals      `json:"refusals,omitzero"`
+	CatalogAge time.Duration `json:"catalog_age,omitempty"` // of its catalog of services while that is stale, or 0
 }
 
 // Syncs are totals since a member has started.
@@ -80,6 +83,10 @@ type Plan[M ~uint64] struct {
 type LastBackup struct {
 	Time  time.Time `json:"time"`  // of the newest one; zero: none
 	Error string    `json:"error"` // of the last attempt
+
+	// Restorable is the time up to which a backup and the changes after it can be restored. It is zero if no changes
+	// have been saved.
+	Restorable time.Time `json:"restorable,omitzero"`
 
 	// Fork describes a second writer at the destination, if there is one.
 	Fork string `json:"fork,omitempty"`

@@ -28,6 +28,9 @@ type Todo struct {
 	Commands  []string `json:"commands"`
 	Page      string   `json:"page"` // of the console
 	PageTitle string   `json:"page_title"`
+
+	// Attention marks a hint about something that affects applications, or soon will.
+	Attention bool `json:"attention,omitempty"`
 }
 
 // The levels, the best first.
@@ -129,6 +132,24 @@ const (
 	quotaWarn = 0.95
 )
 
+// part returns the used part of the quota, or 0 if there is no quota.
+func (s Space) part() float64 {
+	if s.Quota == nil || *s.Quota <= 0 {
+		return 0
+	}
+	return float64(s.Used) / float64(*s.Quota)
+}
+
+func (s Space) level() string {
+	switch part := s.part(); {
+	case part >= quotaWarn:
+		return Warn
+	case part >= quotaSoon:
+		return Soon
+	}
+	return Good
+}
+
 const raiseQuota = "raise --quota-backend-bytes on all members. A reload of the configuration file (SIGHUP) is enough."
 
 // whatToDo returns what an operator should do, the most urgent first.
@@ -185,20 +206,14 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 	if c.Following != nil && c.Following.Error != "" {
 		add(Todo{ID: "not-following", Level: Warn, Title: "No changes arrive from the followed cluster", Text: c.Following.Error, Commands: []string{"kvorum status"}})
 	}
-	if q := c.Space.Quota; q != nil && *q > 0 && !c.alarm("NOSPACE") {
-		if part := float64(c.Space.Used) / float64(*q); part >= quotaSoon {
-			level := Soon
-			if part >= quotaWarn {
-				level = Warn
-			}
-			add(Todo{
-				ID: "quota-almost-used", Level: level, Title: fmt.Sprintf("%.0f %% of the quota is used", part*100),
-				Text: "At the quota, writes are rejected. Delete keys that are not needed, or " + raiseQuota,
-				Page: "keys/", PageTitle: "Look for large folders",
-			})
-		}
+	if level := c.Space.level(); level != Good && !c.alarm("NOSPACE") {
+		add(Todo{
+			ID: "quota-almost-used", Level: level, Title: fmt.Sprintf("%.0f %% of the quota is used", c.Space.part()*100),
+			Text: "At the quota, writes are rejected. Delete keys that are not needed, or " + raiseQuota,
+			Page: "keys/", PageTitle: "Look for large folders",
+		})
 	}
-	for _, t := range slices.Concat(aboutProgress(c), aboutCertificates(c, now), aboutWitness(c), aboutLinks(c), aboutFormat(c), aboutMachines(c), aboutSettings(c)) {
+	for _, t := range slices.Concat(aboutProgress(c), aboutCertificates(c, now), aboutWitness(c), aboutLinks(c), aboutFormat(c), aboutServing(c), aboutMachines(c), aboutSettings(c)) {
 		add(t)
 	}
 	order := []string{Bad, Warn, Soon, Hint}

@@ -1,4 +1,4 @@
-package printer
+package shell
 
 import (
 	"os/exec"
@@ -8,13 +8,13 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
-func TestShellWord_SurvivesPasting(t *testing.T) {
+func TestWord_SurvivesPasting(t *testing.T) {
 	testenv.Full(t)
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip(err)
 	}
 	for _, key := range []string{"", "/a b/", "/$prod/", "`echo x`", `it's "a\b"!`, "配置/", "a\n\x1b[2K'\\1\xff"} {
-		word := ShellWord(key)
+		word := Word(key)
 		got, err := exec.Command("bash", "-c", "printf %s "+word).Output()
 		if err != nil || string(got) != key || strings.ContainsAny(word, "\n\x1b") {
 			t.Errorf("%q is printed as %q and read as %q: %v", key, word, got, err)

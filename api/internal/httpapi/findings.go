@@ -1,0 +1,107 @@
+package httpapi
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/kvorum/kvorum/api/internal/usage"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/machines"
+	"github.com/kvorum/kvorum/internal/client/queue"
+	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/state"
+)
+
+// findings returns the problems of the applications that the user may see. It reads only this member's state and
+// needs no quorum.
+func (a *API) findings(r *request) (*apiclient.Findings, error) {
+	view := a.backend.View()
+	access, err := a.gate.Auth.Access(r.ctx, view)
+	if err != nil {
+		return nil, err
+	}
+	var w health.Workload
+	w.Usage.BytesMax = max(0, a.gate.Limits().QuotaBytes)
+	if operator(access) == nil {
+		ctx, cancel := context.WithTimeout(r.ctx, askTimeout)
+		defer cancel()
+		w.Usage = a.topOf(ctx, health.UsageSeconds, usage.RowsMax).Usage()
+		if w.History, err = a.uncompactedHistory(ctx, view, w.Usage.Bytes); err != nil {
+			return nil, err
+		}
+	}
+	w.PrefixQuotas, w.UserQuotas = a.visibleQuotas(view, access).Usage()
+	addServices(&w, a.options.Services.All(), access)
+	dead, err := read(a, r, (*reader).deadJobs)
+	if err != nil {
+		return nil, err
+	}
+	w.DeadJobs = *dead
+	return &apiclient.Findings{Findings: w.Findings()}, nil
+}
+
+// uncompactedHistory returns nil if the history is compacted automatically, or has not been counted yet.
+func (a *API) uncompactedHistory(ctx context.Context, view *state.View, diskBytes int64) (*health.History, error) {
+	if compactsAtAll(a.options.Settings()) {
+		return nil, nil
+	}
+	counted := a.census.result(ctx)
+	since, _, err := view.TimeOf(max(1, view.Compacted))
+	if counted == nil || since == 0 || err != nil {
+		return nil, err
+	}
+	var stored, history float64
+	for prefix, row := range counted.Prefixes {
+		if state.TopLevel(prefix) == prefix { // the rows of longer prefixes are parts of these
+			stored, history = stored+row.Values[usage.Bytes], history+row.Values[usage.HistoryBytes]
+		}
+	}
+	// The quota limits the size on disk, which compression can make smaller than the count.
+	history *= min(1, float64(diskBytes)/max(1, stored))
+	return &health.History{Bytes: int64(history), Age: time.Since(milliseconds(since)), Compacted: view.Compacted > 0}, nil
+}
+
+// addServices adds the services that are down and the rejected configurations.
+func addServices(w *health.Workload, all []*services.Service, access state.Access) {
+	for _, s := range all {
+		key, end := services.Range(s.Name)
+		switch {
+		case access.Read([]byte(key), []byte(end)) != nil:
+		case s.Name == machines.Service:
+			for _, r := range machines.Rejections(s) {
+				w.Rejections = append(w.Rejections, health.Rejection{Host: r.Machine, Target: r.Target, Error: r.Error})
+			}
+		case s.Down():
+			w.DownServices = append(w.DownServices, s.Name)
+		}
+	}
+}
+
+// deadJobs counts the dead jobs in the first queue.ListMax queues.
+func (r *reader) deadJobs() (*[]health.DeadJobs, error) {
+	level, err := r.keys.Level(queue.Prefix, r.spans)
+	if err != nil {
+		return nil, err
+	}
+	queues, err := level.Page(0, queue.ListMax)
+	if err != nil {
+		return nil, err
+	}
+	var all []health.DeadJobs
+	for _, q := range queues {
+		name := strings.TrimSuffix(strings.TrimPrefix(q.Key, queue.Prefix), "/")
+		if !q.Folder || queue.CheckName(name) != nil {
+			continue
+		}
+		dead, err := r.keys.Below(queue.DeadPrefix(name), r.spans)
+		if err != nil {
+			return nil, err
+		}
+		if dead.Keys > 0 {
+			all = append(all, health.DeadJobs{Queue: name, Count: dead.Keys})
+		}
+	}
+	return &all, nil
+}

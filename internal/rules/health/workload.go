@@ -1,0 +1,214 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/dustin/go-humanize"
+)
+
+// Workload is what one user may know about the applications of a cluster. Its findings name users, prefixes, services
+// and queues, so they are not part of Cluster, which every user may read.
+type Workload struct {
+	Usage   Usage    // has rows only for a user with the role system:monitor
+	History *History // nil if it is compacted automatically, or unknown
+
+	PrefixQuotas []PrefixUsage
+	UserQuotas   []ClientUsage
+
+	DownServices []string // services without a passing instance
+	Rejections   []Rejection
+	DeadJobs     []DeadJobs
+}
+
+// History is the old versions of keys that a store retains.
+type History struct {
+	Bytes     int64
+	Age       time.Duration // of the oldest revision; 0: unknown
+	Compacted bool          // a compaction has happened at least once
+}
+
+// Rejection is a configuration that a host which runs "kvorum sync" could not apply.
+type Rejection struct{ Host, Target, Error string }
+
+// DeadJobs is the number of jobs of a queue that have used all their attempts.
+type DeadJobs struct {
+	Queue string
+	Count int
+}
+
+// Findings returns what to do about a workload.
+//
+// Scripts rely on the exit code of doctor, which counts every level except Hint. Therefore only the findings of Usage
+// may have another level, and the others are hints that need attention.
+func (w Workload) Findings() []Todo {
+	all := slices.Concat(aboutServices(w.DownServices), aboutRejections(w.Rejections),
+		aboutDeadJobs(w.DeadJobs), w.aboutQuotas(), w.aboutHistory(), w.Usage.findings())
+	return append([]Todo{}, all...) // an empty list in JSON, not null
+}
+
+func aboutServices(down []string) []Todo {
+	if len(down) == 0 {
+		return nil
+	}
+	t := Todo{
+		ID: "service-down", Level: Hint, Attention: true,
+		Title:    fmt.Sprintf("%d services have no passing instance", len(down)),
+		Text:     "Clients cannot find a healthy instance of " + firstNames(down) + ".",
+		Commands: []string{"kvorum services " + down[0]}, // a name is a DNS label, which needs no quotes
+		Page:     "services", PageTitle: "Show the services",
+	}
+	if len(down) == 1 {
+		t.Title, t.Page, t.PageTitle = "The service "+down[0]+" has no passing instance", "services/"+down[0], "Show why"
+	}
+	return []Todo{t}
+}
+
+func aboutRejections(all []Rejection) []Todo {
+	if len(all) == 0 {
+		return nil
+	}
+	var hosts []string
+	for _, r := range all {
+		hosts = append(hosts, showName(r.Host))
+	}
+	hosts = slices.Compact(slices.Sorted(slices.Values(hosts)))
+	const errorMax = 200
+	r := all[0]
+	return []Todo{{
+		ID: "configuration-rejected", Level: Hint, Attention: true,
+		Title: "A configuration was rejected on " + firstNames(hosts),
+		Text: fmt.Sprintf("Correct the keys, or undo their last change. For %s, %s reports: %s",
+			showName(r.Target), showName(r.Host), show(r.Error, errorMax)),
+		Commands: []string{"kvorum machines"}, Page: "machines", PageTitle: "Show the machines",
+	}}
+}
+
+func aboutDeadJobs(queues []DeadJobs) []Todo {
+	if len(queues) == 0 {
+		return nil
+	}
+	var names []string
+	total := 0
+	for _, q := range queues {
+		names, total = append(names, q.Queue), total+q.Count
+	}
+	where := "the queue "
+	if len(names) > 1 {
+		where = "the queues "
+	}
+	return []Todo{{
+		ID: "dead-jobs", Level: Hint, Attention: true,
+		Title:    counted(int64(total), "dead job") + " in " + where + firstNames(names),
+		Text:     "A dead job has failed all its attempts, and is no longer delivered. Fix the cause, then retry it.",
+		Commands: []string{"kvorum queues dead " + names[0], "kvorum queues retry " + names[0]}, // a name needs no quotes
+		Page:     "queues", PageTitle: "Show the queues",
+	}}
+}
+
+// aboutQuotas returns the findings for quotas that are almost used, except those that Usage has already reported.
+func (w Workload) aboutQuotas() (all []Todo) {
+	reported := map[string]bool{}
+	for _, p := range w.Usage.Prefixes {
+		_, reported[p.Prefix] = w.Usage.aboutQuota(p)
+	}
+	for _, p := range w.PrefixQuotas {
+		if t, found := w.Usage.aboutQuota(p); found && !reported[p.Prefix] {
+			t.Level, t.Attention = Hint, true
+			all = append(all, t)
+		}
+	}
+	for _, c := range w.UserQuotas {
+		if !reaches(c.Leases, c.LeasesMax, teamQuotaSoon) {
+			continue
+		}
+		raise := fmt.Sprint(" --leases ", 2*max(c.Leases, c.LeasesMax))
+		all = append(all, Todo{
+			ID: "user-quota-almost-used", Level: Hint, Attention: true,
+			Title: fmt.Sprintf("The user %s holds %d of %d permitted leases", showName(c.User), c.Leases, c.LeasesMax),
+			Text: "At the quota, the user cannot take locks or register instances. " +
+				"Revoke leases that are not needed, or raise the quota.",
+			Commands: append([]string{"kvorum quota list"}, commandFor("kvorum quota set --for-user", c.User, raise)...),
+			Page:     "usage", PageTitle: "Show the quotas",
+		})
+	}
+	return all
+}
+
+// Limits from which a history that is not compacted automatically is a finding.
+const (
+	historyShare   = 0.05                 // of the quota; a smaller history says little about its growth
+	historyHorizon = 365 * 24 * time.Hour // within which it fills the quota
+
+	// clientCompactionAge is the age up to which a history is taken to be compacted by a client, such as Kubernetes.
+	clientCompactionAge = 7 * 24 * time.Hour
+)
+
+// aboutHistory extrapolates the mean growth of the history. Unlike the growth of the store, that needs no observation
+// by this process, and excludes the current keys, which no compaction removes.
+func (w Workload) aboutHistory() []Todo {
+	h, free := w.History, w.Usage.BytesMax-w.Usage.Bytes
+	if h == nil || h.Age <= 0 || !reaches(h.Bytes, w.Usage.BytesMax, historyShare) {
+		return nil
+	}
+	if h.Compacted && h.Age < clientCompactionAge {
+		return nil
+	}
+	left := float64(h.Age) * float64(max(0, free)) / float64(h.Bytes)
+	if left > float64(historyHorizon) {
+		return nil
+	}
+	return []Todo{{
+		ID: "history-fills-quota", Level: Hint, Attention: true,
+		Title: "The history will fill the storage quota " + within(time.Duration(left)),
+		Text: fmt.Sprintf("Old versions of keys use %s of %s, and automatic compaction is off. At the quota, writes are "+
+			"rejected. Restart the members one at a time with --auto-compaction-retention=72h and "+
+			"--auto-compaction-when-full, which keep three days of history, or less if space runs out.",
+			showBytes(h.Bytes), showBytes(w.Usage.BytesMax)),
+		Commands: []string{"kvorum top --by prefix --sort history"}, Page: "usage", PageTitle: "Show the usage",
+	}}
+}
+
+func within(d time.Duration) string {
+	const day = 24 * time.Hour
+	if d < day {
+		return "within a day"
+	}
+	return "in about " + counted(int64(d.Round(day)/day), "day")
+}
+
+// firstNames returns "a, b and c", or "a, b, c and 2 more".
+func firstNames(names []string) string {
+	const shown = 3
+	if len(names) > shown {
+		names = append(names[:shown:shown], fmt.Sprint(len(names)-shown, " more"))
+	}
+	return and(names)
+}
+
+// counted returns "1 key" or "2 keys".
+func counted(n int64, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprint(n, " ", noun)
+}
+
+func showBytes[N int64 | float64](n N) string { return humanize.IBytes(uint64(n)) }
+
+func showName(name string) string { return show(name, 40) }
+
+// show returns the beginning of a user's text. It is quoted if it could alter what a terminal shows.
+func show(text string, runesMax int) string {
+	if !utf8.ValidString(text) || strings.ContainsFunc(text, func(r rune) bool { return !strconv.IsPrint(r) }) {
+		text = strconv.Quote(text)
+	}
+	if runes := []rune(text); len(runes) > runesMax {
+		return string(runes[:runesMax]) + "…"
+	}
+	return text
+}
