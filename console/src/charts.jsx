@@ -9,36 +9,52 @@ const HEIGHT = 44;
 const LABEL_GAP = 8; // pixels
 const STEP = 3; // one point for three seconds, the highest of them, so that no peak is lost
 
-/** A round number above nearly all values, so that the scale rests while the curve moves. */
-function ceiling(values, least) {
-  const most = [...values].sort((a, b) => a - b)[Math.floor(values.length * 0.985)] ?? 0;
-  const max = Math.max(most * 1.15, least);
+/**
+ * A round number above a peak, so that the scale rests while the curve moves.
+ * @param {number} peak
+ * @param {number} least
+ */
+function ceiling(peak, least) {
+  const max = Math.max(peak, least);
   const power = 10 ** Math.floor(Math.log10(max));
-  return +([1, 1.5, 2, 3, 4, 5, 6, 8, 10].find(k => k * power >= max) * power).toPrecision(2);
+  return +(([1, 1.5, 2, 3, 4, 5, 6, 8].find(k => k * power >= max) ?? 10) * power).toPrecision(2);
 }
 
-function curve(values, top, area) {
-  let path = '';
-  let x = null;
-  const close = () => {
-    if (area && x !== null) path += `V${HEIGHT}Z`;
-    x = null;
-  };
+/**
+ * The runs of points of a curve. A latency has no value in a second without requests, and the curve continues across
+ * such seconds. It is interrupted only where the member has measured nothing at all.
+ * @param {(number | null)[]} values
+ * @param {boolean[]} measured
+ * @param {number} top
+ */
+function runsOf(values, measured, top) {
+  /** @type {{ x: string, y: string }[][]} */
+  const runs = [[]];
   const points = Math.ceil(values.length / STEP);
   for (let i = 0; i < points; i++) {
-    const part = values.slice(i * STEP, (i + 1) * STEP).filter(v => v !== null);
-    if (!part.length) {
-      close();
-      continue;
+    const [from, to] = [i * STEP, (i + 1) * STEP];
+    const part = values.slice(from, to).filter(v => v !== null);
+    if (part.length) {
+      const x = ((i / (points - 1)) * WIDTH).toFixed(1);
+      const y = (HEIGHT - (Math.max(...part) / top) * (HEIGHT - 1)).toFixed(1);
+      runs[runs.length - 1].push({ x, y });
+    } else if (!measured.slice(from, to).includes(true)) {
+      runs.push([]);
     }
-    const at = ((i / (points - 1)) * WIDTH).toFixed(1);
-    const y = (HEIGHT - Math.min(1, Math.max(...part) / top) * (HEIGHT - 1)).toFixed(1);
-    path += x === null ? (area ? `M${at} ${HEIGHT}V${y}` : `M${at} ${y}`) : `L${at} ${y}`;
-    x = at;
   }
-  close();
-  return path;
+  return runs.filter(run => run.length > 0);
 }
+
+/** @typedef {ReturnType<typeof runsOf>} Runs */
+/** @param {Runs[number]} run */
+const segmentsOf = run => run.map(p => `L${p.x} ${p.y}`).join('');
+/**
+ * The first segment has no length, which draws a single point as a dot.
+ * @param {Runs} runs
+ */
+const lineOf = runs => runs.map(run => `M${run[0].x} ${run[0].y}${segmentsOf(run)}`).join('');
+/** @param {Runs} runs */
+const areaOf = runs => runs.map(run => `M${run[0].x} ${HEIGHT}${segmentsOf(run)}V${HEIGHT}Z`).join('');
 
 const show = (value, unit) => (value === null ? '–' : unit === 'ms' ? milliseconds(value) : `${rounded(value)}/s`);
 
@@ -54,7 +70,8 @@ function hideOverlapping(labels) {
 
 /**
  * data has a list of numbers for each name, one a second up to data.end. rows
- * are {name, lines: [names], unit, least}, marks {time, text, person}.
+ * are {name, lines: [names], unit, least}, marks {time, text, person}. The first
+ * row must have a value in each second in which the member has measured.
  */
 export function Strips({ data, rows, marks }) {
   const [at, setAt] = useState(null);
@@ -71,6 +88,7 @@ export function Strips({ data, rows, marks }) {
     return () => observer.disconnect();
   }, []);
   const n = data[rows[0].lines[0]].length;
+  const measured = useMemo(() => data[rows[0].lines[0]].map(v => v !== null), [data]);
   const length = (n - 1) * 1000;
   const i = at ?? n - 1;
   const time = data.end - (n - 1 - i) * 1000;
@@ -87,7 +105,7 @@ export function Strips({ data, rows, marks }) {
     } else if (e.key === 'Escape') setAt(null);
   };
   const shown = marks
-    .map(m => ({ ...m, part: 1 - (data.end - new Date(m.time)) / length }))
+    .map(m => ({ ...m, part: 1 - (data.end - +new Date(m.time)) / length }))
     .filter(m => m.part > 0 && m.part <= 1);
   const lines = shown.filter(
     (m, k) => !shown.some((o, j) => j < k && o.person === m.person && Math.abs(o.part - m.part) < 0.003),
@@ -128,7 +146,7 @@ export function Strips({ data, rows, marks }) {
         </div>
       </div>
       {rows.map(row => (
-        <Strip {...row} data={data} i={i} pointed={at !== null} marks={lines} left={left} />
+        <Strip {...row} data={data} measured={measured} i={i} pointed={at !== null} marks={lines} left={left} />
       ))}
       <div class="axis foot">
         <div>
@@ -142,21 +160,19 @@ export function Strips({ data, rows, marks }) {
   );
 }
 
-function Strip({ name, lines, unit, least, data, i, pointed, marks, left }) {
+function Strip({ name, lines, unit, least, data, measured, i, pointed, marks, left }) {
   const values = data[lines[0]];
   const n = values.length;
   const drawn = useMemo(() => {
-    const top = ceiling(
-      lines.flatMap(line => data[line]).filter(v => v !== null),
-      least,
-    );
-    const peak = values.reduce((a, v) => Math.max(a, v ?? 0), 0);
+    const peak = Math.max(0, ...lines.flatMap(line => data[line]));
+    const top = ceiling(peak, least);
+    const curves = lines.map(line => runsOf(data[line], measured, top));
     return {
       top,
       peak,
-      cut: peak > top * 1.2 ? values.indexOf(peak) : -1,
-      body: curve(data[lines.at(-1)], top, true),
-      curves: lines.map(line => curve(data[line], top)),
+      peakAt: peak > 0 ? values.indexOf(peak) : -1,
+      body: areaOf(curves.at(-1)),
+      curves: curves.map(lineOf),
     };
   }, [data]);
   const mean = line => {
@@ -179,13 +195,13 @@ function Strip({ name, lines, unit, least, data, i, pointed, marks, left }) {
           ))}
         </svg>
         {marks.map(m => (
-          <i class={m.person ? 'change' : 'event'} style={left(m.part)} />
+          <i class={m.person ? 'by-person' : 'by-cluster'} style={left(m.part)} />
         ))}
         {pointed && <i class="cross" style={left(i / (n - 1))} />}
         <div class="scale">
-          {drawn.cut >= 0 && (
+          {drawn.peakAt >= 0 && (
             <>
-              <span style={{ width: `${(drawn.cut / (n - 1)) * 100}%` }} />
+              <span style={{ width: `${(drawn.peakAt / (n - 1)) * 100}%` }} />
               <small class="peak">peak {show(drawn.peak, unit)}</small>
             </>
           )}

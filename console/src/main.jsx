@@ -1,5 +1,6 @@
 import { clock, count } from './format.js';
 import { list } from './store.js';
+import { addressOf, PageBar, PageTabs } from './navigation.jsx';
 import { attempt, Dialog, favicon, Icon, Item, Items, Mark, Menu, Message, Text } from './parts.jsx';
 import { Fragment, h, render, useEffect, useState } from './preact.js';
 import { link, useChords, useRoute, useShortcuts } from './route.js';
@@ -11,6 +12,7 @@ import { Cluster } from './pages/cluster.jsx';
 import { Keys } from './pages/keys.jsx';
 import { Leases } from './pages/leases.jsx';
 import { Live } from './pages/live.jsx';
+import { Locks } from './pages/locks.jsx';
 import { Machines } from './pages/machines.jsx';
 import { Overview } from './pages/overview.jsx';
 import { Queues } from './pages/queues.jsx';
@@ -18,21 +20,21 @@ import { Services } from './pages/services.jsx';
 import { SignIn, SignInAgain } from './pages/signin.jsx';
 import { Usage } from './pages/usage.jsx';
 
-// Narrow screens show the pages with an icon, and the others in a menu.
+// The pages in the order of the navigation. navigation.jsx describes the fields.
 const pages = [
-  { id: 'overview', name: 'Overview', letter: 'o', icon: 'home', Page: Overview },
-  { id: 'keys', name: 'Keys', letter: 'k', icon: 'keys', Page: Keys },
-  { id: 'live', name: 'Live', letter: 'l', icon: 'pulse', Page: Live },
-  { id: 'services', name: 'Services', letter: 's', Page: Services },
-  { id: 'machines', name: 'Machines', letter: 'm', Page: Machines },
-  { id: 'cluster', name: 'Cluster', letter: 'c', icon: 'members', Page: Cluster },
-  { id: 'usage', name: 'Usage', letter: 'u', Page: Usage },
-  { id: 'leases', name: 'Leases', letter: 'e', Page: Leases },
-  { id: 'queues', name: 'Queues', letter: 'q', Page: Queues },
-  { id: 'access', name: 'Access', letter: 'a', Page: Access },
-  { id: 'backups', name: 'Backups', letter: 'b', Page: Backups },
+  { id: 'overview', name: 'Overview', group: '', letter: 'o', icon: 'home', Page: Overview },
+  { id: 'keys', name: 'Keys', group: 'Data', letter: 'k', icon: 'keys', Page: Keys },
+  { id: 'live', name: 'Live', group: 'Data', letter: 'l', Page: Live },
+  { id: 'leases', name: 'Leases', group: 'Data', letter: 'e', Page: Leases },
+  { id: 'services', name: 'Services', group: 'Applications', letter: 's', icon: 'pulse', Page: Services },
+  { id: 'machines', name: 'Machines', group: 'Applications', letter: 'm', Page: Machines },
+  { id: 'locks', name: 'Locks', group: 'Applications', letter: 'x', Page: Locks },
+  { id: 'queues', name: 'Queues', group: 'Applications', letter: 'q', Page: Queues },
+  { id: 'cluster', name: 'Members', group: 'Cluster', letter: 'c', icon: 'members', Page: Cluster },
+  { id: 'usage', name: 'Usage', group: 'Cluster', letter: 'u', Page: Usage },
+  { id: 'access', name: 'Access', group: 'Cluster', letter: 'a', Page: Access },
+  { id: 'backups', name: 'Backups', group: 'Cluster', letter: 'b', Page: Backups },
 ];
-const addressOf = page => (page === 'keys' ? link('keys', sessionStorage.getItem('folder') ?? '') : link(page));
 
 function App() {
   const { cluster, session, lostAt, problem } = useShared();
@@ -44,11 +46,11 @@ function App() {
     // a problem is seen in the tab, too
     const problem = cluster && status.level !== 'good' && status.short;
     document.title = [problem, page.name, cluster?.name ?? 'kvorum'].filter(Boolean).join(' · ');
-    if (cluster) document.querySelector('link[rel=icon]').href = favicon(cluster.members, status.level);
+    if (cluster) document.querySelector('link[rel=icon]').href = favicon(cluster, status.level);
   }, [page, cluster?.name, status?.short, status?.level]);
   useShortcuts({ '/': () => setOpen('find'), '?': () => setOpen('help') });
   const turnTo = letter => {
-    location.hash = addressOf(pages.find(p => p.letter === letter).id);
+    location.hash = addressOf(pages.find(p => p.letter === letter));
   };
   useChords(
     pages.map(p => p.letter),
@@ -57,16 +59,7 @@ function App() {
   );
 
   if (session?.auth && !session.user && !session.over) return <SignIn />;
-  const current = p => (p === page ? 'page' : null);
-  const navigation = (
-    <nav aria-label="Pages">
-      {pages.map(p => (
-        <a href={addressOf(p.id)} data-name={p.name} aria-current={current(p)}>
-          {p.name}
-        </a>
-      ))}
-    </nav>
-  );
+  const navigation = <PageBar pages={pages} current={page} />;
   if (!cluster) {
     return (
       <>
@@ -98,7 +91,7 @@ function App() {
       </a>
       <header class="top">
         <a class="brand" href="#/overview" aria-label={`${cluster.name}: ${status.short}`}>
-          <Mark members={cluster.members} />
+          <Mark quorum={cluster} />
           <span>{cluster.name}</span>
         </a>
         {navigation}
@@ -127,12 +120,12 @@ function App() {
           </p>
           <Items label="Settings">
             {Object.entries(themes).map(([id, title]) => (
-              <Item hint={theme() === id ? 'now' : ''} onClick={() => setTheme(id)}>
+              <Item hint={theme() === id ? 'current' : ''} onClick={() => setTheme(id)}>
                 {title}
               </Item>
             ))}
             <Item onClick={() => setOpen('help')} hint="?">
-              Keyboard
+              Keyboard shortcuts
             </Item>
             <Item href="licences.txt">Licences</Item>
             {session.user && <Item onClick={() => attempt(signOut)}>Sign out</Item>}
@@ -146,40 +139,14 @@ function App() {
         page.id !== 'overview' && (
           <a class={`strip ${status.level}`} href="#/overview">
             <b>{status.title}</b>
-            <span>What to do</span>
+            <span>Show the remedy</span>
           </a>
         )
       )}
       <main id="main" tabindex="-1" class={page.id}>
         <page.Page key={page.id} route={route} cluster={cluster} />
       </main>
-      <nav class="tabs" aria-label="Pages on small screens">
-        {pages
-          .filter(p => p.icon)
-          .map(p => (
-            <a href={addressOf(p.id)} aria-current={current(p)}>
-              <Icon name={p.icon} />
-              {p.name}
-            </a>
-          ))}
-        <Menu
-          plain
-          label={
-            <>
-              <Icon name="menu" />
-              More
-            </>
-          }
-        >
-          <Items label="More pages">
-            {pages
-              .filter(p => !p.icon)
-              .map(p => (
-                <Item href={link(p.id)}>{p.name}</Item>
-              ))}
-          </Items>
-        </Menu>
-      </nav>
+      <PageTabs pages={pages} current={page} />
       <Message />
       {session.over && <SignInAgain />}
       {open === 'find' && <Find from={folder || '/'} close={close} />}
@@ -204,7 +171,7 @@ function Lost({ cluster, member, since }) {
 const actions = [
   { name: 'New key', to: link('keys', '', { new: 1 }) },
   { name: 'Add a member', to: link('cluster', '', { add: 1 }) },
-  { name: 'What may a user do?', to: '#/access' },
+  { name: 'Check permissions', to: '#/access' },
   { name: 'Deleted keys', to: link('live', '', { show: 'deleted' }) },
   { name: 'Back up now', to: '#/backups' },
 ];
@@ -218,8 +185,9 @@ function Find({ from, close }) {
   useEffect(() => {
     let current = true;
     setSelected(0);
-    const named = [...pages.map(p => ({ name: p.name, hint: `g ${p.letter}`, to: addressOf(p.id) })), ...actions];
-    const first = path ? [] : named.filter(a => a.name.toLowerCase().includes(text.toLowerCase()));
+    const named = [...pages.map(p => ({ ...p, hint: `g ${p.letter}`, to: addressOf(p) })), ...actions];
+    const matches = ({ name, group = '' }) => `${name} ${group}`.toLowerCase().includes(text.toLowerCase());
+    const first = path ? [] : named.filter(matches);
     const search = { name: `Search for “${text}” in keys and values`, to: link('keys', '', { find: text }) };
     const last = text.trim() && text !== from ? [search] : [];
     setFound(path ? [] : [...first, ...last]);
@@ -320,21 +288,21 @@ const shortcuts = [
     [
       ['/', 'Find a key, complete its path'],
       ['Ctrl K', 'The same, also while typing'],
-      [`g then ${pages.map(p => p.letter).join(' ')}`, pages.map(p => p.name).join(', ')],
       ['?', 'This list'],
       ['Esc', 'Close, cancel'],
     ],
   ],
+  ['Pages', pages.map(p => [`g then ${p.letter}`, p.name])],
   [
     'Keys',
     [
       ['↑ ↓', 'Previous, next key'],
-      ['→ ←', 'Into a folder, out of it'],
+      ['→ ←', 'Enter, leave a folder'],
       ['e', 'Edit the value'],
       ['h', 'History of the key'],
       ['w', 'Watch the key or folder live'],
       ['c', 'Copy the key'],
-      ['n', 'New key here'],
+      ['n', 'Create a key in this folder'],
       ['Ctrl Enter', 'Review, then save'],
     ],
   ],
@@ -355,7 +323,7 @@ const shortcuts = [
   ['Overview', [['← →', 'In the charts: move in time']]],
 ];
 const Help = ({ close }) => (
-  <Dialog title="Keyboard" close={close} wide>
+  <Dialog title="Keyboard shortcuts" close={close} wide>
     <div class="help">
       {shortcuts.map(([name, keys]) => (
         <section>

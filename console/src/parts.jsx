@@ -5,29 +5,20 @@ import { ago, dateAndClock, inWords, since } from './format.js';
 import { highlight, layout } from './json.js';
 import { Fragment, h, useEffect, useLayoutEffect, useReducer, useRef, useState } from './preact.js';
 import { kubernetes } from './protobuf.js';
-import { explain } from './server.js';
+import { explain, shared } from './server.js';
 import { formOf, hexRows } from './value.js';
 
-// ---- The mark: a stroke for each voter, those that answer first, and a line
+// ---- The mark: a stroke for each voter, those that work first, and a line
 // after as many as are needed. Full strokes beyond the line may still fail.
 
-/** Whether the cluster can rely on a member. The server decides: see docs/health.md. */
+/** Whether the cluster can rely on a member. The server decides. */
 export const works = m => m.answers && !m.problem;
 
 /** The problem of a member that answers, in a word or two. */
 export const problemOf = m => m.problem?.replace(/^member-/, '').replaceAll('-', ' ');
 
-export function quorumOf(members) {
-  const voters = members.filter(m => m.voter);
-  return {
-    voters: voters.length,
-    answering: voters.filter(works).length,
-    needed: Math.floor(voters.length / 2) + 1,
-  };
-}
-
-export function Mark({ members, height = 18 }) {
-  const { voters, answering, needed } = quorumOf(members);
+/** quorum has the server's fields voters, working and needed. */
+export function Mark({ quorum: { voters, working, needed }, height = 18 }) {
   const width = 5;
   const step = 8;
   const gap = 5;
@@ -36,27 +27,26 @@ export function Mark({ members, height = 18 }) {
   return (
     <svg class="mark" width={(total * height) / 18} height={height} viewBox={`0 0 ${total} 18`} aria-hidden="true">
       {Array.from({ length: voters }, (_, i) =>
-        i < answering ? (
+        i < working ? (
           <rect class="up" x={x(i)} y="3" width={width} height="12" rx=".6" />
         ) : (
           <rect class="out" x={x(i) + 0.6} y="3.6" width={width - 1.2} height="10.8" rx=".6" />
         ),
       )}
-      <rect class={answering < needed ? 'line lost' : 'line'} x={needed * step - 0.9} y="0" width="1.6" height="18" />
+      <rect class={working < needed ? 'line lost' : 'line'} x={needed * step - 0.9} y="0" width="1.6" height="18" />
     </svg>
   );
 }
 
 /** The mark as an icon of the browser's tab: a problem is seen in the background. */
-export function favicon(members, level) {
-  const { voters, answering, needed } = quorumOf(members);
+export function favicon({ voters, working, needed }, level) {
   const width = 32 / (voters + 0.6);
   const colour = { bad: '%23d0342c', warn: '%23c77d00' }[level] ?? '%23198a48';
   const strokes = Array.from(
     { length: voters },
     (_, i) =>
       `<rect x='${(i + (i >= needed ? 0.6 : 0)) * width + width * 0.12}' y='6' width='${width * 0.72}' height='20'` +
-      ` fill='${i < answering ? colour : 'none'}' stroke='${colour}' stroke-width='1.6'/>`,
+      ` fill='${i < working ? colour : 'none'}' stroke='${colour}' stroke-width='1.6'/>`,
   );
   const line = `<rect x='${needed * width + width * 0.12}' y='1' width='2.4' height='30' fill='${colour}'/>`;
   return (
@@ -521,9 +511,14 @@ export function download(name, parts) {
 }
 
 /** An error that a page shows in place of its data. */
-export const Failure = ({ error }) => (
-  <div class="nothing" role="alert">
-    <h2>{error.code === 7 ? 'Permission denied' : 'This could not be loaded'}</h2>
-    <p>{error.message.replace(/^etcdserver: /, '')}</p>
-  </div>
-);
+export const Failure = ({ error }) =>
+  error.denied ? (
+    <Empty title={`${shared.session.user} does not have permission to view this`}>
+      <a href="#/access">Show your permissions</a>
+    </Empty>
+  ) : (
+    <div class="nothing" role="alert">
+      <h2>This could not be loaded</h2>
+      <p>{error.message.replace(/^etcdserver: /, '')}</p>
+    </div>
+  );

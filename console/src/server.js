@@ -7,10 +7,15 @@ const TIMEOUT_MS = 15e3;
 
 /** An answer with an error. code is that of gRPC, or null if no answer arrived. */
 export class RequestError extends Error {
-  constructor(message, code, status) {
+  constructor(message, code, status, grants = []) {
     super(message);
     this.code = code;
     this.status = status;
+    this.grants = grants; // commands that grant a missing permission
+  }
+  /** Whether the user lacks a permission. */
+  get denied() {
+    return this.code === 7;
   }
   /** Whether the request may have been executed, or may still be. */
   get uncertain() {
@@ -57,6 +62,7 @@ export async function send(path, { method, body, signal = AbortSignal.timeout(TI
     error.message ?? error.error ?? (text.trim() || `status ${response.status}`),
     error.code ?? 2,
     response.status,
+    error.grants,
   );
   if (isSignedOut(failure))
     setShared({
@@ -86,7 +92,10 @@ export function api(name, parameters = {}, options) {
 /** What happened to the cluster. The names of members may have become known only afterwards. */
 export async function events() {
   const named = text => shared.cluster.members.reduce((t, m) => (m.name ? t.replaceAll(m.id, m.name) : t), text);
-  return (await api('events')).events.map(e => ({ ...e, title: named(e.title), text: named(e.text) }));
+  // Scripts match on the stored titles, so those keep their wording.
+  const reworded = title =>
+    title.replace(/ does not answer$/, ' is unreachable').replace(/ answers again$/, ' is reachable again');
+  return (await api('events')).events.map(e => ({ ...e, title: reworded(named(e.title)), text: named(e.text) }));
 }
 
 /** Every byte that is not a letter or digit as %XX, also of keys that are not UTF-8. */
@@ -220,10 +229,11 @@ export const mayManage = () => !isReadOnly() && isAdmin();
 /** An error in words, with what it means for the change that caused it. */
 export function explain(error) {
   const user = shared.session?.user;
-  if (error.code === 7) return `${user || 'This user'} does not have permission to do this. Nothing was changed.`;
-  if (/space exceeded/.test(error.message)) return 'The store is out of space: nothing was changed. Deleting works.';
+  if (error.denied) return `${user || 'This user'} does not have permission to do this. Nothing was changed.`;
+  if (/space exceeded/.test(error.message))
+    return 'The store is out of space: nothing was changed. Deletions still work.';
   if (/request is too large/.test(error.message))
-    return 'Larger than the server accepts (--max-request-bytes). Nothing was changed.';
+    return 'The request is larger than the server accepts (--max-request-bytes). Nothing was changed.';
   if (isSignedOut(error)) return 'Sign in again. Nothing was changed.';
   if (error.uncertain) {
     return shared.cluster && shared.cluster.answering < shared.cluster.needed

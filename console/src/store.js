@@ -22,21 +22,31 @@ const version = o =>
 
 const listed = page => ({ ...page, entries: (page.entries ?? []).map(version) });
 
-/** One level below a prefix: keys and folders. */
-export const list = (prefix, offset, limit, revision) => api('ls', { prefix, offset, limit, revision }).then(listed);
+/** The prefix of the keys in which services, locks and queues keep their state. */
+export const INTERNAL = '/kvorum/';
+
+/** Whether a view of a prefix omits a key. Internal keys are shown only in their own folder. */
+export const isHidden = (key, prefix) => key.startsWith(INTERNAL) && !prefix.startsWith(INTERNAL);
+
+/** One level below a prefix: keys and folders. The server applies isHidden if hide is true. */
+export const list = (prefix, offset, limit, revision, hide) =>
+  api('ls', { prefix, offset, limit, revision, hide_internal: hide }).then(listed);
 
 /** The position of a key or folder within its level. */
-export const positionOf = (prefix, key, revision) =>
-  api('ls', { prefix, around: key, limit: 1, revision })
+export const positionOf = (prefix, key, revision, hide) =>
+  api('ls', { prefix, around: key, limit: 1, revision, hide_internal: hide })
     .then(listed)
     .then(page => (page.entries[0]?.key === key ? page.index : -1));
 
 /** All keys below a prefix, with the beginnings of their values. */
-export const listDeep = (prefix, offset, limit, revision) =>
-  api('keys', { prefix, offset, limit, revision, preview: 160 }).then(listed);
+export const listDeep = (prefix, offset, limit, revision, hide) =>
+  api('keys', { prefix, offset, limit, revision, preview: 160, hide_internal: hide }).then(listed);
 
 export const search = (prefix, text, after) =>
-  api('search', { prefix, text, after, limit: 200 }).then(page => ({ ...listed(page), next: field(page, 'next') }));
+  api('search', { prefix, text, after, limit: 200, hide_internal: true }).then(page => ({
+    ...listed(page),
+    next: field(page, 'next'),
+  }));
 
 /** The versions of a key, newest first. */
 export const history = (key, limit = 50, before) =>
@@ -46,7 +56,7 @@ export const history = (key, limit = 50, before) =>
 export const isGone = version => version.type === 'deleted' || version.type === 'expired';
 
 const changes = page => page.changes.map(version);
-export const deleted = prefix => api('deleted', { prefix, limit: 200 }).then(changes);
+export const deleted = prefix => api('deleted', { prefix, limit: 200, hide_internal: true }).then(changes);
 export const rare = (limit = 20) => api('rare', { limit }).then(changes);
 
 export const revisionAt = time => api('revision', { at: time }).then(r => r.revision);
@@ -189,7 +199,7 @@ export function watch(prefix, from, onEvents, onState) {
       } catch (error) {
         if (connection.signal.aborted) continue;
         onState(error);
-        if (error.code === 7) return; // no right to read these keys
+        if (error.denied) return;
       }
       await new Promise(resolve => setTimeout(resolve, 1000));
     }

@@ -27,5 +27,5 @@ func TestAccess_ShowsASuspension(t *testing.T) {
 	p := open(t, url, "#/access?user=kim&key=/config/colour")
 	p.signIn("root")
 	p.sees("The user kim is suspended.")
-	p.seesNo("Read it")
+	p.sees("No access")
 }

@@ -7,6 +7,7 @@ import (
 
 	protocol "github.com/chromedp/cdproto/page"
 	"github.com/chromedp/chromedp"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/kvorumtest"
 )
@@ -33,9 +34,12 @@ func TestAccessibility(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	put(t, c, fmt.Sprintf("/locks/x/%x", lease.ID), "holder")
+	if _, err := c.Put(t.Context(), fmt.Sprintf("/locks/x/%x", lease.ID), "holder", clientv3.WithLease(lease.ID)); err != nil {
+		t.Fatal(err)
+	}
 
 	p := open(t, cluster.Endpoints()[0], "#/overview")
+	p.call("PUT", "services/web/n1?addr=10.0.0.1:80&ttl=600&tag=v1&meta=zone=a&failing=timeout", nil)
 	// axe-core looks at the page with means that its policy forbids.
 	if _, err := chromedp.Call(p.ctx, protocol.SetBypassCSP, protocol.SetBypassCSPParams{Enabled: true}); err != nil {
 		t.Fatal(err)
@@ -60,12 +64,12 @@ func TestAccessibility(t *testing.T) {
 		}
 	}
 	for _, view := range []struct{ address, text string }{
-		{"#/overview", "What people changed"}, {"#/keys/config/", "2 keys below /config/"}, {"#/keys/config/a.json", "Last changes"},
+		{"#/overview", "Recent configuration changes"}, {"#/keys/config/", "2 keys below /config/"}, {"#/keys/config/a.json", "Recent changes"},
 		{"#/keys/config/a.json?view=edit", "Valid JSON"}, {"#/keys/config/a.json?view=history", "With previous"},
 		{fmt.Sprintf("#/keys/config/?rev=%d", before), "Back to now"}, {"#/keys/config/?new=1", "A folder exists"},
-		{"#/live", "Pause"}, {"#/live?show=deleted", "Deleted"}, {"#/cluster", "What happened"}, {"#/cluster?add=1", "On the new machine"}, {"#/cluster?remove=m1", "Afterwards"},
-		{"#/leases", "Keys that expire with it"}, {"#/access", "Every client"}, {"#/backups", "Last backup"},
-		{"#/usage", "/config/"},
+		{"#/live", "Pause"}, {"#/live?show=deleted", "Deleted"}, {"#/cluster", "Events"}, {"#/cluster?add=1", "On the new machine"}, {"#/cluster?remove=m1", "Afterwards"},
+		{"#/leases", "Attached keys"}, {"#/access", "Every client"}, {"#/backups", "Newest restorable state"},
+		{"#/usage", "/config/"}, {"#/locks", "/locks/x"}, {"#/services", "no passing instance"}, {"#/services/web", "zone=a"},
 	} {
 		check(view.address, view.text)
 	}

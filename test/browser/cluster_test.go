@@ -59,7 +59,7 @@ func TestLive_FollowsFiveThousandChangesASecond(t *testing.T) {
 	cluster := kvorumtest.Start(t, 3)
 	c := cluster.Client()
 	p := open(t, cluster.Endpoints()[0], "#/live")
-	p.sees("Nothing has happened yet")
+	p.sees("No changes yet")
 
 	const perSecond, batch, writers = 5000, 50, 4
 	ctx, cancel := context.WithCancel(t.Context())
@@ -120,16 +120,16 @@ func TestSignIn_ShowsWhatAUserMayDo(t *testing.T) {
 	p.sees("The cluster is healthy.")
 	p.failLogIn("kim")
 	p.signIn("kim")
-	p.sees("kim may read this key, not change it")
+	p.sees("kim has read-only access to this key")
 	p.seesNo("secret")
 	p.address("#/keys/secret/key")
-	p.sees("kim may not read this key")
-	p.click("See why")
+	p.sees("kim does not have permission to read this key")
+	p.click("Show your permissions")
 	p.sees("No role of kim covers this key.")
 	p.address("#/live")
 	p.sees("You may not read all keys here.")
 	p.click("/config/")
-	p.sees("Nothing has happened yet")
+	p.sees("No changes yet")
 	p.click("kim")
 	p.click("Sign out")
 	p.sees("The cluster is healthy.")
@@ -147,7 +147,7 @@ func TestSession_EndsWithoutLosingText(t *testing.T) {
 	if _, err := chromedp.Call(p.ctx, network.ClearBrowserCookies, cdp.Empty{}); err != nil {
 		t.Fatal(err)
 	}
-	p.sees("What you wrote is still here.")
+	p.sees("Your unsaved changes are kept.")
 	p.failLogIn("root")
 	p.signIn("root")
 	p.click("Review")
@@ -165,7 +165,7 @@ func TestAccess_CreatesRolesAndUsers(t *testing.T) {
 
 	p.click("New role")
 	p.fill("Name", "writer")
-	p.fill("Keys that begin with", "/config/")
+	p.fill("Key prefix", "/config/")
 	eval[any](p, "void (document.querySelector('dialog select').value = 'READWRITE')")
 	p.click("Create")
 	p.sees("writer was created.")
@@ -174,7 +174,7 @@ func TestAccess_CreatesRolesAndUsers(t *testing.T) {
 	p.fill("Password", "benpw")
 	p.click("writer")
 	p.click("Create")
-	p.sees("ben can log in now.")
+	p.sees("ben was created.")
 
 	p.click("root, settings")
 	p.click("Sign out")
@@ -185,20 +185,27 @@ func TestAccess_CreatesRolesAndUsers(t *testing.T) {
 	p.sees("Review")
 }
 
-// enableAuth creates the users root, and kim, which may read /config/. Their passwords are their
-// names with "pw".
-func enableAuth(t *testing.T, c *clientv3.Client) {
+// enableAuth creates the users root, and kim, which may read /config/ and has the given roles. Their passwords are
+// their names with "pw".
+func enableAuth(t *testing.T, c *clientv3.Client, roles ...string) {
 	t.Helper()
 	for _, err := range []error{
 		second(c.UserAdd(t.Context(), "root", "rootpw")), second(c.UserGrantRole(t.Context(), "root", "root")),
 		second(c.RoleAdd(t.Context(), "reader")),
 		second(c.RoleGrantPermission(t.Context(), "reader", "/config/", clientv3.GetPrefixRangeEnd("/config/"), clientv3.PermissionType(clientv3.PermRead))),
 		second(c.UserAdd(t.Context(), "kim", "kimpw")), second(c.UserGrantRole(t.Context(), "kim", "reader")),
-		second(c.AuthEnable(t.Context())),
 	} {
 		if err != nil {
 			t.Fatal(err)
 		}
+	}
+	for _, role := range roles {
+		if _, err := c.UserGrantRole(t.Context(), "kim", role); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := c.AuthEnable(t.Context()); err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -213,7 +220,7 @@ func (p *page) signIn(user string) {
 // failLogIn sends a wrong password.
 func (p *page) failLogIn(user string) {
 	p.t.Helper()
-	p.logIn(user, "wrong", "document.body.innerText.includes('Name or password is wrong.')")
+	p.logIn(user, "wrong", "document.body.innerText.includes('Incorrect name or password.')")
 }
 
 // logIn sends a name and a password until a JavaScript expression is true: passwords take computing

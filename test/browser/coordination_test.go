@@ -50,10 +50,61 @@ func TestServices_OpensAServiceByItsAddress(t *testing.T) {
 	}
 }
 
+func TestServices_AreFilteredByTextAndTag(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	p := open(t, cluster.Endpoints()[0], "#/services")
+	p.call("PUT", "services/web/n1?addr=10.0.0.1:80&ttl=600&tag=canary&meta=zone=north", nil)
+	p.call("PUT", "services/web/n2?addr=10.0.0.2:80&ttl=600&meta=zone=south", nil)
+	p.call("PUT", "services/billing/n1?addr=10.0.0.3:80&ttl=600&failing=timeout", nil)
+	p.sees("billing no passing instance 1 failing web passing 2 passing canary")
+	p.fill("Search services", "WE")
+	p.seesNo("billing")
+	p.paste("Search services", "")
+	p.sees("billing")
+	p.click("canary")
+	p.seesNo("billing")
+
+	p.click("web")
+	p.sees("zone=north")
+	p.seesNo("10.0.0.2:80")
+	p.click("Clear the tag")
+	p.fill("Search instances", "south")
+	p.sees("10.0.0.2:80")
+	p.seesNo("10.0.0.1:80")
+}
+
+func TestKeys_HideInternalKeysOutsideTheirFolder(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	put(t, cluster.Client(), "/config/a", "1", "/kvorum/a", "1", "/kvorum/b", "1", "/more/a", "1")
+	p := open(t, cluster.Endpoints()[0], "#/keys/")
+	p.sees("2 keys below /")
+	p.seesNo("kvorum/")
+	p.fill("Search in keys", "a")
+	p.sees("2 matches in 2 keys")
+	p.click("Folder")
+	p.click("Delete")
+	p.sees("Delete 4 keys?")
+	p.sees("This includes the hidden keys")
+	p.click("Cancel")
+	p.click("Show 2 internal keys")
+	p.sees("2 keys below /kvorum/")
+}
+
+func TestLocks_ReleasesALock(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	p := open(t, cluster.Endpoints()[0], "#/overview")
+	p.call("POST", "locks/backup?ttl=600", nil)
+	p.click("Locks")
+	p.click("Release …")
+	p.sees("Release backup?")
+	p.click("Release")
+	p.sees("No lock is held.")
+}
+
 func TestLocks_ShowsWhenAnEtcdClientRequestedALock(t *testing.T) {
 	cluster := kvorumtest.Start(t, 1)
 	c := cluster.Client()
-	p := open(t, cluster.Endpoints()[0], "#/leases")
+	p := open(t, cluster.Endpoints()[0], "#/locks")
 	p.await("the cluster to record times", "fetch('/api/v1/events').then(r => r.json()).then(r => r.events.length > 0)")
 	lease, err := c.Grant(t.Context(), 600)
 	if err != nil {
@@ -84,7 +135,7 @@ func TestQueues_RetriesDeadJobs(t *testing.T) {
 	p.await("counts that are aligned on the right", `[...document.querySelectorAll('[aria-label=Queues] tr')]
 		.every(row => [...row.cells].slice(1, 5).every(cell => getComputedStyle(cell).textAlign === 'right'))`)
 	p.click("Show jobs")
-	p.sees("Dead in mail")
+	p.sees("Dead jobs in mail")
 	p.click("Retry dead jobs …")
 	p.sees("Retry 1 dead job?")
 	p.click("Retry")

@@ -209,7 +209,7 @@ func TestHistory_RestoresAVersion(t *testing.T) {
 	c := cluster.Client()
 	put(t, c, "/config/colour", "blue", "/config/colour", "green", "/config/colour", "red")
 	p := open(t, cluster.Endpoints()[0], "#/keys/config/colour?view=history")
-	p.sees("As it is now")
+	p.sees("Current version")
 	eval[any](p, "void document.querySelectorAll('.timeline a')[2].click()")
 	p.click("Restore")
 	p.sees("Restore this version?")
@@ -290,7 +290,7 @@ func TestDelete_AsksForTheNumberAndCanBeUndone(t *testing.T) {
 		t.Fatalf("%v keys are left, %v", r, err)
 	}
 	p.click("Undo")
-	p.sees("12 keys are back")
+	p.sees("Restored 12 keys")
 	expect(t, c, "/old/11", "11", 1)
 }
 
@@ -318,7 +318,7 @@ func TestKeys_AreShownAsText(t *testing.T) {
 	p.click("colour")
 	p.sees("blue")
 	p.address("#/keys/odd/long")
-	p.sees("The value has 1.0 MiB")
+	p.sees("The value is large: 1.0 MiB")
 	p.click("Load it")
 	p.sees("more characters")
 	if title := eval[string](p, "document.title"); strings.Contains(title, "harmed") {
@@ -508,9 +508,9 @@ func TestReadOnlyConsole(t *testing.T) {
 	cluster := kvorumtest.Start(t, 1, "--console=readonly")
 	put(t, cluster.Client(), "/config/colour", "blue")
 	p := open(t, cluster.Endpoints()[0], "#/keys/config/colour")
-	p.sees("This console may read this key, not change it")
+	p.sees("This console has read-only access to this key")
 	p.address("#/live")
-	p.sees("Nothing has happened yet")
+	p.sees("No changes yet")
 	put(t, cluster.Client(), "/config/colour", "green")
 	p.sees("blue green")
 }

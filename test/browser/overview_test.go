@@ -42,7 +42,7 @@ func TestOverview_ListsOnlyConfigurationChanges(t *testing.T) {
 	}
 }
 
-// crowdedCharts replaces the responses for the charts: every curve has a recent peak above its scale,
+// crowdedCharts replaces the responses for the charts: every curve has a recent peak,
 // and the leader changes every minute.
 const crowdedCharts = `{
 	const fetch = window.fetch;
@@ -67,6 +67,42 @@ const labelsAreApart = `(() => {
 	const overlap = (a, b) => a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom;
 	return boxes.every((a, i) => a.right <= chart.right + 1 && !boxes.slice(0, i).some(b => overlap(a, b)));
 })()`
+
+// sparseCharts replaces the samples: there is a write in one second of twenty, and one of them is far slower.
+const sparseCharts = `{
+	const fetch = window.fetch;
+	const rate = Array.from({ length: 900 }, (_, i) => (i === 500 ? 243 : i % 20 ? 0 : 100));
+	const latency = rate.map(n => n || null);
+	window.fetch = async (url, options) => !url.includes('/samples') ? fetch(url, options) : Response.json({
+		end: new Date(), writes: rate, reads: rate, events: rate, sync_ms: latency, write_p50_ms: latency, write_p99_ms: latency,
+	});
+}; void 0`
+
+func TestOverview_ChartsAreWholeAndContainTheirPeaks(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	p := open(t, cluster.Endpoints()[0], "#/queues")
+	p.sees("There are no queues.")
+	eval[any](p, sparseCharts)
+	p.address("#/overview")
+	p.sees("peak 243/s 300/s")
+	p.sees("peak 243 ms 300 ms")
+	p.await("one piece for each curve, below the top of its plot", `[...document.querySelectorAll('.plot .main')]
+		.filter(curve => curve.getAttribute('d').split('M').length === 2 && curve.getBBox().y > 1).length === 5`)
+}
+
+func TestOverview_ShowsTheNewestRestorableState(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1, "--backup-to="+t.TempDir(), "--backup-changes-interval=1s")
+	p := open(t, cluster.Endpoints()[0], "#/overview")
+	put(t, cluster.Client(), "/a", "1")
+	p.sees("Last full backup")
+	p.await("a state that is newer than the full backup", `fetch('/api/v1/cluster').then(r => r.json()).then(({ backup }) =>
+		Date.parse(document.querySelectorAll('.facts dd')[2].querySelector('time').dateTime) > Date.parse(backup.last) + 1500)`)
+	p.address("#/backups")
+	p.sees("Newest restorable state:")
+	p.click("Restore the newest state")
+	p.sees("kvorum restore /")
+	p.seesNo("--revision")
+}
 
 func TestOverview_ChartLabelsDoNotOverlap(t *testing.T) {
 	cluster := kvorumtest.Start(t, 1)

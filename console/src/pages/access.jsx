@@ -39,15 +39,23 @@ function Range({ right }) {
   const { prefix, key, from, to } = rangeOf(right);
   const address = prefix ?? key ?? from;
   if (prefix === '') return 'everything';
+  const service = /^\/kvorum\/services\/([a-z0-9-]+)\.$/.exec(from ?? '')?.[1];
+  if (service && to === `/kvorum/services/${service}0`) {
+    return (
+      <>
+        the service <a href={link('services', service)}>{service}</a>
+      </>
+    );
+  }
   return (
     <>
-      {prefix !== undefined ? 'keys below ' : from !== undefined ? 'keys from ' : ''}
+      {prefix !== undefined ? 'keys with the prefix ' : from !== undefined ? 'keys from ' : ''}
       <a class="mono" href={link('keys', address)}>
         <Text text={address} />
       </a>
       {from !== undefined &&
         (to === null ? (
-          ' on'
+          ' onwards'
         ) : (
           <>
             {' '}
@@ -81,7 +89,7 @@ function Enable({ cluster, close }) {
   return (
     <Ask title="Enable authentication" action="Enable" write={write} close={close}>
       <p>
-        {connections > 0 && `${count(connections, 'connection')} now. `}
+        {connections > 0 && `${count(connections, 'connection is', 'connections are')} open. `}
         Programs that do not log in are rejected immediately.
       </p>
       <input type="hidden" name="username" autocomplete="username" value="root" />
@@ -90,7 +98,7 @@ function Enable({ cluster, close }) {
         <input name="password" type="password" autocomplete="new-password" required autofocus />
       </label>
       <label>
-        Again
+        Confirm password
         <input name="again" type="password" autocomplete="new-password" required />
       </label>
     </Ask>
@@ -112,13 +120,13 @@ export function Access({ route, cluster }) {
           </div>
         </header>
         <section class="begin">
-          <h2>Require a name and a password from now on:</h2>
+          <h2>Require clients to log in:</h2>
           <button type="button" class="first" disabled={!mayManage()} onClick={() => setDialog('enable')}>
             Enable authentication …
           </button>
           <Command command={kvorum('user add root')} />
           <Command command={kvorum('auth enable')} />
-          <p>Running programs continue only if they log in. Give them users first.</p>
+          <p>Running programs are rejected unless they log in. Create users for them first.</p>
         </section>
         {dialog === 'enable' && <Enable cluster={cluster} close={() => setDialog(null)} />}
       </>
@@ -144,18 +152,18 @@ export function Access({ route, cluster }) {
       <header class="title">
         <div>
           <h1>Access</h1>
-          <p>Users have roles. Roles may read or write keys.{!isAdmin() && ' You see only your own.'}</p>
+          <p>Users have roles, and roles have permissions on keys.{!isAdmin() && ' Only your own are shown.'}</p>
         </div>
       </header>
-      <section class="ask" aria-label="Question">
+      <section class="ask" aria-label="Check permissions">
         <div>
-          <span>What may</span>
+          <span>Check the access of</span>
           <select aria-label="User" value={user?.name} onChange={e => setName(e.target.value)}>
             {users.map(u => (
               <option selected={u === user}>{u.name}</option>
             ))}
           </select>
-          <span>do with</span>
+          <span>to the key</span>
           <input
             class="mono"
             aria-label="Key"
@@ -164,17 +172,16 @@ export function Access({ route, cluster }) {
             spellcheck={false}
             autocapitalize="none"
           />
-          <span>?</span>
         </div>
         <p class="answer" role="status">
           <b class={reads || writes ? '' : 'bad-text'}>
             {reads && writes
-              ? 'Read it and write it.'
+              ? 'Read and write access'
               : reads
-                ? 'Read it, not write it.'
+                ? 'Read-only access'
                 : writes
-                  ? 'Write it, not read it.'
-                  : 'Nothing.'}
+                  ? 'Write-only access'
+                  : 'No access'}
           </b>
           <span>
             {hits.length
@@ -197,7 +204,7 @@ export function Access({ route, cluster }) {
               New user
             </button>
           </header>
-          <table>
+          <table class="stack">
             <thead>
               <tr>
                 <th>Name</th>
@@ -221,10 +228,12 @@ export function Access({ route, cluster }) {
                     </button>
                     {suspended.includes(u.name) && <Level level="warn">suspended</Level>}
                   </td>
-                  <td class="wide">{u.roles.join(', ') || <span class="faint">none</span>}</td>
+                  <td class="wide" data-label="Roles">
+                    {u.roles.join(', ') || <span class="faint">none</span>}
+                  </td>
                   <td class="do">
                     <button type="button" disabled={!manages} onClick={() => setDialog({ user: u })}>
-                      Change …
+                      Edit …
                     </button>
                   </td>
                 </tr>
@@ -239,11 +248,11 @@ export function Access({ route, cluster }) {
               New role
             </button>
           </header>
-          <table>
+          <table class="stack">
             <thead>
               <tr>
                 <th>Name</th>
-                <th class="wide">May</th>
+                <th class="wide">Permissions</th>
                 <th>
                   <span class="unseen">Actions</span>
                 </th>
@@ -269,7 +278,7 @@ export function Access({ route, cluster }) {
                       disabled={!manages || r.name === 'root'}
                       onClick={() => setDialog({ role: r })}
                     >
-                      Change …
+                      Edit …
                     </button>
                   </td>
                 </tr>
@@ -296,7 +305,7 @@ function UserForm({ user, roles, close }) {
       if (has && !had) await v3('auth/user/grant', { user: name, role: role.name });
       if (!has && had) await v3('auth/user/revoke', { name, role: role.name });
     }
-    return user.name ? `${name} was changed.` : `${name} can log in now.`;
+    return user.name ? `${name} was updated.` : `${name} was created.`;
   };
   const remove = async () => {
     await v3('auth/user/delete', { name: user.name });
@@ -352,7 +361,7 @@ function RoleForm({ role, close }) {
         name,
         perm: { permType: fields.kind.value, key: prefix === '' ? 'AA==' : toBase64(prefix), range_end: endOf(prefix) },
       });
-    return role.name ? `${name} was changed.` : `${name} was created. Grant it to users.`;
+    return role.name ? `${name} was updated.` : `${name} was created. Grant it to users.`;
   };
   const remove = async () => {
     await v3('auth/role/delete', { role: role.name });
@@ -374,7 +383,7 @@ function RoleForm({ role, close }) {
       )}
       {role.rights?.length > 0 && (
         <fieldset>
-          <legend>It may</legend>
+          <legend>Permissions</legend>
           {role.rights.map(r => (
             <label class="check">
               <input
@@ -395,16 +404,16 @@ function RoleForm({ role, close }) {
       )}
       <div class="pair-of-fields">
         <label>
-          {role.name ? 'Also' : 'It may'}
+          {role.name ? 'Add a permission' : 'Permission'}
           <select name="kind">
-            {role.name && <option value="">nothing else</option>}
+            {role.name && <option value="">none</option>}
             {kinds.map(([value, text]) => (
               <option value={value}>{text}</option>
             ))}
           </select>
         </label>
         <label>
-          Keys that begin with
+          Key prefix
           <input
             name="prefix"
             class="mono"

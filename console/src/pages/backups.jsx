@@ -1,9 +1,10 @@
 import { bytesOf } from '../bytes.js';
-import { bytes, dateAndClock, inWords, number, quote } from '../format.js';
+import { ago, bytes, dateAndClock, inWords, number, quote } from '../format.js';
 import { Ago, attempt, Command, Dialog, download, Failure, Level, notify } from '../parts.jsx';
 import { Fragment, h, useState } from '../preact.js';
 import { link } from '../route.js';
 import { api, mayManage, now, poll, results, useResult } from '../server.js';
+import { Title } from '../title.jsx';
 
 // A backup reads and writes all data, however long that takes.
 const unlimited = () => ({ method: 'POST', signal: new AbortController().signal });
@@ -60,12 +61,7 @@ export function Backups({ cluster }) {
   if (!backup) {
     return (
       <>
-        <header class="title">
-          <div>
-            <h1>Backups</h1>
-            <p>There are no automatic backups. If all machines are lost, the data is lost.</p>
-          </div>
-        </header>
+        <Title name="Backups" text="There are no automatic backups. If all machines are lost, the data is lost." />
         <section class="begin">
           <h2>Save the store to a file now:</h2>
           <Download />
@@ -73,40 +69,36 @@ export function Backups({ cluster }) {
           <h2>Save it every six hours, and all changes in between:</h2>
           <Command command="kvorum server --backup-to=/mnt/backups" />
           <p>
-            Add this flag on all members. A bucket such as <code>s3://my-bucket/my-cluster</code> is possible, too.
+            Add this flag on all members. The destination can also be a bucket, such as{' '}
+            <code>s3://my-bucket/my-cluster</code>.
           </p>
         </section>
       </>
     );
   }
   const list = value?.backups ?? [];
+  const heading = backup.restorable ? (
+    <>
+      Newest restorable state: <Ago time={backup.restorable} />
+    </>
+  ) : (
+    'No backup yet'
+  );
   return (
     <>
-      <header class="title">
-        <div>
-          <h1>
-            {backup.last ? (
-              <>
-                Last backup <Ago time={backup.last} />
-              </>
-            ) : (
-              'No backup yet'
-            )}
-          </h1>
-          <p>
-            Every {inWords(backup.every_seconds * 1000).replace(/^1 /, '')} to{' '}
-            <span class="mono">{backup.location}</span>.
-            {backup.next && ` The next one is due in ${inWords(new Date(backup.next) - now())}.`}
-          </p>
-        </div>
+      <Title name={heading} text={<Schedule backup={backup} />}>
+        <button type="button" disabled={!backup.restorable} onClick={() => setRestoring({ time: backup.restorable })}>
+          Restore the newest state …
+        </button>
         <Download />
         <button type="button" disabled={!mayManage() || busy} onClick={save}>
           {busy === 'save' ? 'Backing up …' : 'Back up now'}
         </button>
-      </header>
-      {error?.code === 7 ? (
+      </Title>
+      {backup.error && <p class="notice bad">The last attempt failed: {backup.error}</p>}
+      {error?.denied ? (
         <p>
-          Backups are listed for root and users with the role <code>system:backup</code>.
+          Listing and taking backups requires the role <code>system:backup</code>.
         </p>
       ) : (
         error && <Failure error={error} />
@@ -116,12 +108,12 @@ export function Backups({ cluster }) {
           <table class="stack">
             <thead>
               <tr>
-                <th>Taken</th>
-                <th>State</th>
-                <th class="n less">Revision</th>
+                <th>Full backup</th>
+                <th>Status</th>
+                <th class="n">Revision</th>
                 <th class="n">Size</th>
                 <th class="wide">
-                  <span class="unseen">Remarks</span>
+                  <span class="unseen">Details</span>
                 </th>
                 <th>
                   <span class="unseen">Actions</span>
@@ -137,7 +129,7 @@ export function Backups({ cluster }) {
                     <td>
                       <Level level={state.verified ? 'good' : 'bad'}>
                         {busy === b.id
-                          ? 'Reading …'
+                          ? 'Verifying …'
                           : !state.verified
                             ? 'Damaged'
                             : checked[b.id]
@@ -145,8 +137,12 @@ export function Backups({ cluster }) {
                               : 'Verified'}
                       </Level>
                     </td>
-                    <td class="n less">{number(b.revision)}</td>
-                    <td class="n">{bytes(b.size)}</td>
+                    <td class="n" data-label="Revision">
+                      {number(b.revision)}
+                    </td>
+                    <td class="n" data-label="Size">
+                      {bytes(b.size)}
+                    </td>
                     <td class="wide faint">{state.error || (b.encrypted && 'encrypted')}</td>
                     <td class="do">
                       <button type="button" disabled={!!busy} onClick={verify(b)}>
@@ -168,17 +164,34 @@ export function Backups({ cluster }) {
   );
 }
 
+/**
+ * @param {{ backup: { location: string, every_seconds: number, last: string | null, next: string | null } }} props
+ */
+function Schedule({ backup }) {
+  const left = backup.next ? Date.parse(backup.next) - now() : 0;
+  return (
+    <>
+      A full backup is saved every {inWords(backup.every_seconds * 1000).replace(/^1 /, '')} to{' '}
+      <span class="mono">{backup.location}</span>.{' '}
+      {backup.last && `Last: ${ago(backup.last)}. Next: ${left > 0 ? `in ${inWords(left)}` : 'due now'}.`}
+    </>
+  );
+}
+
 const ways = [
-  ['folder', 'A folder', 'The cluster continues. You see the difference first.'],
+  ['folder', 'A folder', 'The cluster keeps running. You review the changes first.'],
   ['all', 'The whole cluster', 'If its data is lost or damaged beyond repair.'],
-  ['copy', 'A copy to look at', 'A separate member on your machine.'],
+  ['copy', 'A copy to inspect', 'A separate member on your machine.'],
 ];
 
-/** Steps instead of a button: a cluster is restored on machines that may not run a console. */
+/**
+ * Steps instead of a button: a cluster is restored on machines that may not run a console. A backup without a revision
+ * is the newest restorable state.
+ */
 function Restore({ backup: b, cluster, close }) {
-  const [way, setWay] = useState('folder');
+  const [way, setWay] = useState(b.revision ? 'folder' : 'all');
   const kept = b.revision > cluster.compacted;
-  const command = `kvorum restore ${quote(cluster.backup.location)} --revision=${b.revision}`;
+  const command = `kvorum restore ${quote(cluster.backup.location)}${b.revision ? ` --revision=${b.revision}` : ''}`;
   const peer = cluster.members[0].peer_urls[0] ?? '';
   const clients = '--listen-client-urls=http://127.0.0.1:3379 --advertise-client-urls=http://127.0.0.1:3379';
   const steps = {
@@ -195,13 +208,13 @@ function Restore({ backup: b, cluster, close }) {
       : [
           [
             'The history of the cluster no longer covers this time. ' +
-              'Restore a copy, as described on the right, and copy the keys from there.',
+              'Restore a copy, as described under “A copy to inspect”, and copy the keys from there.',
           ],
         ],
     all: [
       ['Stop all members.'],
-      ['On one machine, restore the data. What was in the data directory is kept beside it.', command],
-      ['Start the member. It serves the keys as of this backup.', 'kvorum server'],
+      ['On one machine, restore the data. The previous content of the data directory is kept beside it.', command],
+      ['Start the member. It serves the restored keys.', 'kvorum server'],
       peer.startsWith('https')
         ? [
             'On each other machine, empty the data directory, and run the command that this prints on the first one.',
@@ -221,14 +234,16 @@ function Restore({ backup: b, cluster, close }) {
     ],
   }[way];
   return (
-    <Dialog title={`Restore from ${dateAndClock(b.time)}`} close={close} wide>
+    <Dialog title={b.revision ? `Restore from ${dateAndClock(b.time)}` : 'Restore the newest state'} close={close} wide>
       <div class="ways">
-        {ways.map(([id, name, text]) => (
-          <button type="button" aria-pressed={way === id} onClick={() => setWay(id)}>
-            <b>{name}</b>
-            <small>{text}</small>
-          </button>
-        ))}
+        {ways
+          .filter(([id]) => b.revision || id !== 'folder')
+          .map(([id, name, text]) => (
+            <button type="button" aria-pressed={way === id} onClick={() => setWay(id)}>
+              <b>{name}</b>
+              <small>{text}</small>
+            </button>
+          ))}
       </div>
       <ol class="steps">
         {steps.map(([text, line, more]) => (
@@ -240,7 +255,9 @@ function Restore({ backup: b, cluster, close }) {
         ))}
       </ol>
       <div class="choices">
-        <small>{way === 'all' && 'Changes after the backup are lost, unless you restore a later revision.'}</small>
+        <small>
+          {way === 'all' && b.revision && 'Changes after the backup are lost, unless you restore a later revision.'}
+        </small>
         <button type="button" onClick={close}>
           Close
         </button>

@@ -3,7 +3,7 @@
 import { byteLength, fromBytes } from '../bytes.js';
 import { bytes, count, dateAndClock, kvorum, number, quote } from '../format.js';
 import { execute, loadPlan, syntaxProblem, undo } from '../plan.js';
-import { exists, write } from '../store.js';
+import { exists, INTERNAL, write } from '../store.js';
 import { Command, Dialog, notify, Text } from '../parts.jsx';
 import { Fragment, h, useState } from '../preact.js';
 import { go, isFolder, link, parentOf } from '../route.js';
@@ -152,7 +152,7 @@ export function Delete({ path, keys, close }) {
       if (!ended) go('keys', keys && isFolder(path) ? path : parentOf(path));
       const back = async () => {
         const restored = await undo(plan, outcome);
-        notify(`${count(restored.keys, 'key is', 'keys are')} back${skippedByUndo(restored.skipped)}`);
+        notify(`Restored ${count(restored.keys, 'key')}${skippedByUndo(restored.skipped)}`);
         go(one ? 'key' : 'keys', name);
       };
       const more = !ended ? '' : `. ${ended.name === 'AbortError' ? 'Stopped.' : explain(ended)}`;
@@ -179,8 +179,11 @@ export function Delete({ path, keys, close }) {
       <p>
         {leased > 0 &&
           `${count(leased, 'key has', 'keys have')} a lease or TTL: programs use ${leased > 1 ? 'them' : 'it'}. `}
-        Watchers receive the change at once. As long as history is kept, keys without a lease can be restored.
+        Watchers receive the change immediately. As long as history is kept, keys without a lease can be restored.
       </p>
+      {!keys && path !== INTERNAL && INTERNAL.startsWith(path) && (
+        <p class="warn-text">This includes the hidden keys of services, locks and queues below {INTERNAL}.</p>
+      )}
       {many && (
         <label>
           To confirm, type the number of keys: {total}

@@ -1,4 +1,5 @@
 import { Ask } from '../ask.jsx';
+import { Findings } from '../findings.jsx';
 import { bytes, inWords, kvorum, milliseconds, number } from '../format.js';
 import { memberNumber } from '../store.js';
 import {
@@ -14,20 +15,14 @@ import {
   Menu,
   notify,
   problemOf,
-  quorumOf,
   Since,
   works,
 } from '../parts.jsx';
 import { Fragment, h, useState } from '../preact.js';
 import { replace } from '../route.js';
 import { events, mayManage, now, poll, useResult, v3 } from '../server.js';
-import { hostOf, Todo } from './overview.jsx';
+import { hostOf } from './overview.jsx';
 
-/** How many more members the cluster can lose; negative without a quorum. */
-const spareOf = members => {
-  const { answering, needed } = quorumOf(members);
-  return answering - needed;
-};
 const survives = spare =>
   spare < 1
     ? 'does not survive the loss of a member'
@@ -50,8 +45,7 @@ export function Cluster({ route, cluster }) {
     if (location.hash.includes('?')) replace('cluster');
   };
   const happened = useResult(events, [cluster.leader, cluster.members.length, cluster.answering]).value ?? [];
-  const { voters, needed } = quorumOf(cluster.members);
-  const spare = Math.min(spareOf(cluster.members), cluster.tolerance ?? Infinity);
+  const { voters, needed, tolerance } = cluster;
   const manages = mayManage();
   const here = cluster.member === cluster.leader;
   const members = cluster.members.toSorted((a, b) => b.voter - a.voter || works(b) - works(a));
@@ -61,13 +55,13 @@ export function Cluster({ route, cluster }) {
   const lead = m =>
     attempt(async () => {
       await v3('maintenance/transfer-leadership', { targetID: memberNumber(m.id) });
-      notify(`${m.name} is the leader now.`);
+      notify(`${m.name} is now the leader.`);
       poll();
     });
   const promote = m =>
     attempt(async () => {
       await memberCall('promote', m.id);
-      notify(`${m.name} votes now.`);
+      notify(`${m.name} is now a voter.`);
       poll();
     });
   return (
@@ -76,10 +70,10 @@ export function Cluster({ route, cluster }) {
         <div>
           <h1>
             {voters === 1 ? 'One member' : `${number(voters)} members`}
-            {spare < 0 && ', no quorum'}
+            {tolerance < 0 && ', no quorum'}
           </h1>
           <p>
-            {spare >= 0 && `The cluster ${survives(spare)}. `}
+            {tolerance >= 0 && `The cluster ${survives(tolerance)}. `}
             {needed} of {voters} must respond for writes to succeed.
           </p>
         </div>
@@ -93,13 +87,13 @@ export function Cluster({ route, cluster }) {
             <tr>
               <th>Member</th>
               <th>Role</th>
-              <th class="n">Behind</th>
+              <th class="n">Entries behind</th>
               <th class="n less">Round trip</th>
               <th class="n less">Disk sync</th>
               <th class="n less">Data</th>
               <th class="less">Version</th>
-              <th class="less">Runs for</th>
-              <th class="less">Certificate</th>
+              <th class="less">Uptime</th>
+              <th class="less">Certificate expires in</th>
               <th>
                 <span class="unseen">Actions</span>
               </th>
@@ -123,7 +117,7 @@ export function Cluster({ route, cluster }) {
                 <td class="less">{m.version ?? '–'}</td>
                 <td class="less">{m.answers && m.started ? <Since time={m.started} /> : '–'}</td>
                 <td class="less">
-                  <Certificate expires={m.certificate_expires} />
+                  <Certificate expires={m.certificate_expires} level={m.certificate_level} />
                 </td>
                 <td class="do">
                   <Menu plain name={`Actions for ${m.name}`} label={<Icon name="more" />}>
@@ -135,11 +129,11 @@ export function Cluster({ route, cluster }) {
                     )}
                     <Items label={`Actions for ${m.name}`}>
                       {here && works(m) && m.voter && !m.witness && m !== leader && manages && (
-                        <Item onClick={() => lead(m)}>Make it the leader</Item>
+                        <Item onClick={() => lead(m)}>Transfer leadership here</Item>
                       )}
                       {!m.voter && !m.replica && manages && <Item onClick={() => promote(m)}>Promote to voter</Item>}
                       <Item hint={m.id} onClick={async () => notify((await copyText(m.id)) ? 'Copied' : m.id)}>
-                        Copy its ID
+                        Copy ID
                       </Item>
                       {manages && (
                         <Item danger onClick={() => setDialog({ remove: m })}>
@@ -154,7 +148,7 @@ export function Cluster({ route, cluster }) {
           </tbody>
         </table>
       </div>
-      {problems.length > 0 && <Todo list={problems} />}
+      <Findings list={problems} label="Needs attention" />
       <dl class="aside">
         <div>
           <dt>Cluster ID</dt>
@@ -175,7 +169,7 @@ export function Cluster({ route, cluster }) {
       </dl>
       {happened.length > 0 && (
         <section class="events-of-cluster">
-          <h2>What happened</h2>
+          <h2>Events</h2>
           <ul>
             {happened.slice(0, 30).map(e => (
               <li>
@@ -193,10 +187,9 @@ export function Cluster({ route, cluster }) {
   );
 }
 
-const SOON = 21 * 864e5;
-function Certificate({ expires }) {
+function Certificate({ expires, level }) {
   const left = expires && new Date(expires) - now();
-  return expires ? <span class={left < SOON ? 'warn-text' : ''}>{left < 0 ? 'expired' : inWords(left)}</span> : 'none';
+  return expires ? <span class={level && 'warn-text'}>{left < 0 ? 'expired' : inWords(left)}</span> : '–';
 }
 
 const known = (value, format) => (value === null || value === undefined ? '–' : format(value));
@@ -205,7 +198,7 @@ function role(m, cluster) {
   if (!m.answers)
     return (
       <>
-        <b class="bad-text">silent</b>
+        <b class="bad-text">unreachable</b>
         {m.last_answer && (
           <small>
             for <Since time={m.last_answer} />
@@ -238,12 +231,12 @@ const Effect = ({ now, then }) => (
     {[
       ['Now', now],
       ['Afterwards', then],
-    ].map(([when, members]) => (
+    ].map(([when, quorum]) => (
       <div>
         <small>{when}</small>
-        <Mark members={members} height={32} />
-        <b class={spareOf(members) < 0 ? 'bad-text' : ''}>
-          {spareOf(members) < 0 ? 'no quorum' : survives(spareOf(members))}
+        <Mark quorum={quorum} height={32} />
+        <b class={quorum.tolerance < 0 ? 'bad-text' : ''}>
+          {quorum.tolerance < 0 ? 'no quorum' : survives(quorum.tolerance)}
         </b>
       </div>
     ))}
@@ -255,14 +248,14 @@ function Add({ cluster, instead, close }) {
   const [before] = useState(() => new Set(cluster.members.map(m => m.id)));
   const [name, setName] = useState(() => `m${cluster.members.length + 1}`);
   const joined = cluster.members.find(m => !before.has(m.id) && !m.replica);
-  const votes = quorumOf(cluster.members).voters + (joined?.voter ? 0 : 1);
+  const votes = cluster.voters + (joined?.voter ? 0 : 1);
   const peer = cluster.members.find(m => m.answers && m.peer_urls[0])?.peer_urls[0] ?? '';
   const secure = peer.startsWith('https');
   const command = `kvorum server --name ${name || 'NAME'} --join ${peer.replace(/^http:\/\//, '')}`;
   if (cluster.members.find(m => m.name === instead)?.witness)
     return (
       <Dialog title={`Replace ${instead}`} close={close}>
-        <p>A cluster has one witness at most. Remove this one:</p>
+        <p>A cluster has at most one witness. Remove this one:</p>
         <Command command={kvorum(`member remove ${instead}`)} />
         <p>
           Then start another one, or the same one without its data.
@@ -288,7 +281,7 @@ function Add({ cluster, instead, close }) {
       ) : (
         <>
           <label>
-            Its name
+            Name
             <input
               value={name}
               onInput={e => setName(e.target.value)}
@@ -344,7 +337,7 @@ function Joining({ member }) {
   return (
     <>
       <i style={{ '--part': progress }} />
-      {member.name || 'The new member'} copies the data: {Math.round(progress * 100)} %
+      {member.name || 'The new member'} is copying the data: {Math.round(progress * 100)} %
     </>
   );
 }
@@ -352,8 +345,8 @@ function Joining({ member }) {
 /** Refuses what would end the quorum, and says which removal is possible. */
 function Remove({ cluster, member, close }) {
   const [typed, setTyped] = useState('');
-  const then = cluster.members.filter(m => m.id !== member.id);
-  const impossible = !cluster.leader || !then.some(m => m.voter) || spareOf(then) < 0;
+  const then = (cluster.members.find(m => m.id === member.id) ?? member).after_removal;
+  const impossible = !cluster.leader || then.tolerance < 0;
   const silent = cluster.members.find(m => !works(m) && m.id !== member.id);
   const write = async () => {
     await memberCall('remove', member.id);
@@ -377,7 +370,7 @@ function Remove({ cluster, member, close }) {
       write={write}
       close={close}
     >
-      <Effect now={cluster.members} then={then} />
+      <Effect now={cluster} then={then} />
       {impossible ? (
         <p>
           <b>This is not possible.</b> {reason()}
@@ -390,7 +383,7 @@ function Remove({ cluster, member, close }) {
           </p>
           <Command command={kvorum(`member remove ${member.id}`)} />
           <label>
-            To confirm, type its name: {member.name}
+            To confirm, type the member’s name: {member.name}
             <input
               value={typed}
               onInput={e => setTyped(e.target.value)}

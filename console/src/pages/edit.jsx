@@ -97,7 +97,7 @@ export function Edit({ name, entry, reload }) {
     return (
       <section class="pane">
         <Empty title="This value cannot be edited here">
-          <p>It holds bytes that an editor would change.</p>
+          <p>It contains bytes that an editor would change.</p>
           <a class="button" href={link('key', name)}>
             Back
           </a>

@@ -94,7 +94,7 @@ export function Import({ folder, close }) {
       )}
       <label class="check">
         <input type="checkbox" name="prune" disabled={!folder} />
-        Delete the keys that the document does not have
+        Delete keys that are not in the document
       </label>
       <details>
         <summary>Options</summary>
@@ -142,7 +142,7 @@ export function Upload({ name, close }) {
           File
           <input type="file" onChange={choose} />
         </label>
-        <small>You see the difference before it is saved.</small>
+        <small>You review the difference before saving.</small>
       </div>
     </Dialog>
   );
@@ -174,15 +174,7 @@ export function Transfer({ path, keys, move: moving, close }) {
     const done = () => go(folder ? 'keys' : 'key', target);
     const note = move ? 'The old keys are deleted as soon as the new ones exist.' : '';
     return (
-      <Review
-        title={title}
-        request={request}
-        action={verb}
-        note={note}
-        command={command}
-        close={close}
-        done={done}
-      />
+      <Review title={title} request={request} action={verb} note={note} command={command} close={close} done={done} />
     );
   }
   return (

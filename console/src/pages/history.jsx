@@ -50,7 +50,7 @@ export function History({ name, route }) {
       <section class="pane">
         <Empty title="No history">
           <p>
-            There is no such key, and there was none
+            This key has not existed
             {cluster.history_since ? (
               <>
                 {' '}
@@ -74,7 +74,7 @@ export function History({ name, route }) {
         {past.more && limit < LIMIT_MAX ? (
           <p>
             <button type="button" onClick={() => setLimit(Math.min(LIMIT_MAX, limit * 2))}>
-              Show older ones
+              Show older versions
             </button>
           </p>
         ) : (
@@ -94,13 +94,13 @@ export function History({ name, route }) {
                   'Deleted'
                 )
               ) : selected === latest ? (
-                'As it is now'
+                'Current version'
               ) : selected.time ? (
                 <>
-                  As it was <Ago time={selected.time} />
+                  Version from <Ago time={selected.time} />
                 </>
               ) : (
-                'As it was'
+                'Earlier version'
               )}
             </h2>
             <p>{title(selected)}</p>

@@ -54,10 +54,10 @@ export function Key({ name, revision, editing }) {
   const complete = useRef();
   if (past && (!current || value !== null)) complete.current = { entry: current && { ...current, value } };
   if (editing && complete.current) return <Edit name={name} entry={complete.current.entry} reload={reload} />;
-  if (error?.code === 7) {
+  if (error?.denied) {
     return (
       <section class="pane">
-        <Empty title={`${shared.session?.user} may not read this key`}>
+        <Empty title={`${shared.session?.user} does not have permission to read this key`}>
           <p class="mono">
             <Text text={name} />
           </p>
@@ -65,7 +65,7 @@ export function Key({ name, revision, editing }) {
             class="button"
             href={`#/access?user=${encodeURIComponent(shared.session?.user)}&key=${encodeURIComponent(name)}`}
           >
-            See why
+            Show your permissions
           </a>
         </Empty>
       </section>
@@ -93,7 +93,7 @@ export function Key({ name, revision, editing }) {
 const Missing = ({ name, versions, revision }) =>
   versions.length ? (
     <Empty title={versions[0].type === 'expired' ? 'This key expired with its lease' : 'This key was deleted'}>
-      <p>Its history is still there.</p>
+      <p>Its history is still available.</p>
       <a class="button first" href={link('key', name, { view: 'history' })}>
         View or restore it
       </a>
@@ -122,7 +122,7 @@ function Present({ name, entry, value, versions, revision, load }) {
   const editor = value !== null && editable(value);
   const allowed = mayWrite(name);
   const reason = !allowed
-    ? `${shared.session?.user || 'This console'} may read this key, not change it`
+    ? `${shared.session?.user || 'This console'} has read-only access to this key`
     : value !== null && !editor
       ? 'Binary: upload a file to change it'
       : '';
@@ -218,7 +218,7 @@ function Present({ name, entry, value, versions, revision, load }) {
           {value !== null ? (
             <Value key={shown} value={value} as={shown} />
           ) : entry.size > LARGE ? (
-            <Empty title={`The value has ${bytes(entry.size)}`}>
+            <Empty title={`The value is large: ${bytes(entry.size)}`}>
               <button type="button" onClick={load}>
                 Load it
               </button>
@@ -237,13 +237,13 @@ function Present({ name, entry, value, versions, revision, load }) {
         ))}
         <span class="grow" />
         {value === '' && isFolder(name)
-          ? 'An empty key with a slash at its end marks a directory of the v2 API.'
+          ? 'An empty key that ends in a slash marks a v2 directory.'
           : shown === 'text' && value?.endsWith('\n')
             ? 'Ends with a line break.'
             : shown === 'json' && editor?.line
-              ? 'With line breaks for reading. Stored on one line.'
+              ? 'Formatted for reading; stored on one line.'
               : shown === 'outline'
-                ? 'Decoded without definitions: fields without a name have their number.'
+                ? 'Decoded without a schema: unknown fields are shown by number.'
                 : ''}
       </footer>
       {dialog === 'delete' && <Delete path={name} keys={[name]} close={close} />}
@@ -255,8 +255,8 @@ function Present({ name, entry, value, versions, revision, load }) {
 
 /** How the value came to be, in few words for each change. */
 const LastChanges = ({ name, versions }) => (
-  <aside class="story" aria-label="Last changes">
-    <h2>Last changes</h2>
+  <aside class="story" aria-label="Recent changes">
+    <h2>Recent changes</h2>
     <ol>
       {versions.slice(0, VERSIONS - 1).map((v, i) => {
         const before = versions[i + 1];

@@ -1,5 +1,5 @@
 import { ago, bytes, count, date, clock, dateAndClock, kvorum, number, rounded, since } from '../format.js';
-import { list, listDeep, positionOf, revisionAt, search, timeOf } from '../store.js';
+import { INTERNAL, isHidden, list, listDeep, positionOf, revisionAt, search, timeOf } from '../store.js';
 import { List, usePages } from '../list.jsx';
 import {
   Ago,
@@ -69,6 +69,7 @@ export function Keys({ route }) {
         <Path path={key} page={page} slashOnly={slashOnly} revision={revision} />
         {view !== 'history' && (
           <>
+            {route.isFolder && <InternalKeys folder={key} revision={revision} />}
             <AsOf revision={revision} path={key} page={page} />
             <button type="button" onClick={() => setDialog('new')} disabled={isReadOnly() || !!revision}>
               New key
@@ -86,6 +87,7 @@ export function Keys({ route }) {
                 prefix={prefix}
                 selected={columns[i + 1] ?? (route.isFolder ? null : key)}
                 revision={revision}
+                hide={!key.startsWith(INTERNAL)}
               />
             ))}
           </div>
@@ -135,6 +137,22 @@ function Path({ path, page, slashOnly, revision }) {
   );
 }
 
+/**
+ * The link to the internal keys that a folder hides, if the user may read any.
+ * @param {{ folder: string, revision: number | null }} props
+ */
+function InternalKeys({ folder, revision }) {
+  const hides = INTERNAL.startsWith(folder) && isHidden(INTERNAL, folder);
+  const newest = useChanges();
+  const { value } = useResult(() => hides && list(INTERNAL, 0, 1, revision), [hides, revision, revision ?? newest]);
+  if (!hides || !value?.keys) return null;
+  return (
+    <a class="internal" href={link('keys', INTERNAL, { rev: revision })}>
+      Show {count(value.keys, 'internal key')}
+    </a>
+  );
+}
+
 const times = [
   ['10 minutes ago', '10m'],
   ['1 hour ago', '1h'],
@@ -164,7 +182,7 @@ function AsOf({ revision, path, page }) {
       }
     >
       <p>
-        The whole store as it was.
+        View the store at an earlier time.
         {cluster.history_since && (
           <>
             {' '}
@@ -227,22 +245,25 @@ const pageOf = entry => (entry.folder ? 'keys' : 'key');
 const steps = { ArrowDown: 1, ArrowUp: -1, PageDown: 20, PageUp: -20, Home: -Infinity, End: Infinity };
 
 /** One folder. The arrow keys move along it, into folders and out of them. */
-function Column({ prefix, selected, revision }) {
+function Column({ prefix, selected, revision, hide }) {
   const newest = useChanges();
   const query = { rev: revision };
-  const pages = usePages((offset, limit) => list(prefix, offset, limit, revision), [revision, revision ?? newest]);
+  const pages = usePages(
+    (offset, limit) => list(prefix, offset, limit, revision, hide),
+    [revision, revision ?? newest, hide],
+  );
   const position =
-    useResult(() => (selected ? positionOf(prefix, selected, revision) : -1), [selected, revision, pages.total])
+    useResult(() => (selected ? positionOf(prefix, selected, revision, hide) : -1), [selected, revision, pages.total])
       .value ?? -1;
   const id = columnId(prefix);
   const open = i =>
     attempt(async () => {
-      const entry = pages.at(i) ?? (await list(prefix, i, 1, revision)).entries[0];
+      const entry = pages.at(i) ?? (await list(prefix, i, 1, revision, hide)).entries[0];
       if (entry) go(pageOf(entry), entry.key, query);
     });
   const enter = folder =>
     attempt(async () => {
-      const [first] = (await list(folder, 0, 1, revision)).entries;
+      const [first] = (await list(folder, 0, 1, revision, hide)).entries;
       if (first) {
         go(pageOf(first), first.key, query);
         focusOn(folder);
@@ -329,7 +350,10 @@ function Folder({ folder, revision, find }) {
   };
   const choose = key => setChosen(new Set(chosen.has(key) ? [...chosen].filter(k => k !== key) : [...chosen, key]));
   const newest = useChanges();
-  const pages = usePages((offset, limit) => listDeep(folder, offset, limit, revision), [revision, revision ?? newest]);
+  const pages = usePages(
+    (offset, limit) => listDeep(folder, offset, limit, revision, true),
+    [revision, revision ?? newest],
+  );
   const found = useSearch(folder, text);
   const { total } = pages;
   const { cluster } = useShared();
@@ -343,7 +367,7 @@ function Folder({ folder, revision, find }) {
     return (
       <section class="pane">
         <Empty title="The store is empty">
-          <p>Put a first key into it:</p>
+          <p>Add a key:</p>
           <Command command={kvorum('put /config/colour blue')} />
         </Empty>
       </section>
@@ -369,9 +393,7 @@ function Folder({ folder, revision, find }) {
       <span class="name">
         <Text text={entry.key.slice(folder.length) || '(the folder itself)'} />
       </span>
-      <span class="value">
-        {isMarker(entry) ? 'marks a directory of the v2 API' : <Text text={preview(entry.value ?? '')} />}
-      </span>
+      <span class="value">{isMarker(entry) ? 'v2 directory marker' : <Text text={preview(entry.value ?? '')} />}</span>
       <small>{entry.time ? ago(entry.time) : bytes(entry.size)}</small>
     </a>
   );
@@ -427,7 +449,7 @@ function Folder({ folder, revision, find }) {
                   Import …
                 </Item>
                 <Item disabled={!total} onClick={() => setChosen(chosen ? null : new Set())}>
-                  {chosen ? 'Select no keys' : 'Select keys'}
+                  {chosen ? 'Cancel selection' : 'Select keys'}
                 </Item>
                 <Item disabled={!total || isReadOnly()} onClick={() => setDialog('copy')}>
                   Copy …
@@ -482,7 +504,7 @@ function Folder({ folder, revision, find }) {
                     <>
                       {' '}
                       <button type="button" class="quiet" onClick={found.more}>
-                        Search on
+                        Continue searching
                       </button>
                     </>
                   )}

@@ -1,19 +1,33 @@
 import { Ask } from '../ask.jsx';
 import { fromBase64 } from '../bytes.js';
+import { useCurrent } from '../current.js';
 import { duration, kvorum, number } from '../format.js';
-import { hexadecimal, leaseNumber, read } from '../store.js';
+import { hexadecimal, leaseNumber, listDeep, read } from '../store.js';
 import { Bar, Command, Failure, Text } from '../parts.jsx';
-import { Fragment, h, useEffect, useState } from '../preact.js';
+import { Fragment, h, useState } from '../preact.js';
 import { link } from '../route.js';
-import { api, isReadOnly, useResult, v3 } from '../server.js';
-import { Client, Locks } from './locks.jsx';
+import { isReadOnly, mayWrite, v3 } from '../server.js';
+import { Title } from '../title.jsx';
 
 const MOST = 100;
+const KEYS_SEARCHED = 1000;
 const REFRESH_MS = 5000;
 
-/** A lease with its keys, or null if it does not exist. */
-async function leaseOf(id) {
-  const l = await v3('lease/timetolive', { ID: leaseNumber(id), keys: true });
+/**
+ * Returns a function that replaces the error of a missing permission with a value.
+ * @param {any} value
+ */
+const ifDenied = value => error => {
+  if (!error.denied) throw error;
+  return value;
+};
+
+/**
+ * A lease with its keys, or null if it does not exist or the user may not read all of its keys.
+ * @param {string} id
+ */
+export async function leaseOf(id) {
+  const l = await v3('lease/timetolive', { ID: leaseNumber(id), keys: true }).catch(ifDenied({}));
   if (!(Number(l.TTL) > 0)) return null;
   const granted = Number(l.grantedTTL) * 1000;
   const left = Number(l.TTL) * 1000;
@@ -21,49 +35,49 @@ async function leaseOf(id) {
   return { id, granted, left, late: left < granted * 0.5, keys: (l.keys ?? []).map(fromBase64) };
 }
 
-/** Up to MOST leases, or the one with an id or key, and all locks. */
+/**
+ * The IDs of the leases. Listing them requires the permission to read the keys of all leases. Other users get the
+ * leases of the first keys that they may read.
+ * @returns {Promise<{ all: string[], partial: boolean }>}
+ */
+async function listLeases() {
+  const listing = await v3('lease/leases').catch(ifDenied(null));
+  if (listing) return { all: (listing.leases ?? []).map(l => hexadecimal(l.ID)), partial: false };
+  const { entries } = await listDeep('', 0, KEYS_SEARCHED);
+  return { all: [...new Set(entries.map(e => e.lease).filter(Boolean))], partial: true };
+}
+
+/**
+ * Up to MOST leases, or the one with an ID or key.
+ * @param {string} text
+ */
 async function load(text) {
-  const all = ((await v3('lease/leases')).leases ?? []).map(l => hexadecimal(l.ID));
+  const { all, partial } = await listLeases();
   let ids = all.filter(id => id.includes(text));
-  if (text.includes('/')) ids = [(await read(text))?.lease].filter(Boolean);
+  if (text.includes('/')) ids = [(await read(text).catch(ifDenied(null)))?.lease].filter(Boolean);
+  else if (partial && !ids.length && /^[0-9a-f]{1,16}$/.test(text)) ids = [text];
   const leases = (await Promise.all(ids.slice(0, MOST).map(leaseOf))).filter(Boolean);
-  return { total: all.length, found: ids.length, leases, locks: await api('locks') };
+  return { found: ids.length, leases, partial };
 }
 
 export function Leases({ route }) {
   const [text, setText] = useState(route.query.get('id') ?? '');
   const [ending, setEnding] = useState(null);
-  const { value, error, reload } = useResult(() => load(text.trim()), [text]);
-  useEffect(() => {
-    const timer = setInterval(() => document.hidden || reload(), REFRESH_MS);
-    return () => clearInterval(timer);
-  }, []);
-  const allowed = !isReadOnly();
-  const { leases = [], found = 0, total = 0 } = value ?? {};
-  const release = (lock, holder) =>
-    setEnding({
-      id: holder.id,
-      keys: leases.find(l => l.id === holder.id)?.keys ?? [holder.key],
-      lock: lock.name,
-      holder,
-      next: lock.waiters[0],
-    });
+  const { value, error, reload } = useCurrent(() => load(text.trim()), [text], REFRESH_MS);
+  const { leases = [], found = 0, partial = false } = value ?? {};
   // Not by the time left, which would move rows all the time.
   const rows = leases.toSorted((a, b) => b.late - a.late || (a.id < b.id ? -1 : 1));
+  const about = (
+    <>
+      When a lease is not renewed, its keys are deleted and its <a href="#/locks">locks</a> are released.
+    </>
+  );
 
   return (
     <>
-      <header class="title">
-        <div>
-          <h1>Locks and leases</h1>
-          <p>A lock is released, and keys on a lease are deleted, when the lease is not renewed.</p>
-        </div>
-      </header>
+      <Title name="Leases" text={about} />
       {error && !value && <Failure error={error} />}
-      <h2>Locks and elections</h2>
-      {value && <Locks {...value.locks} release={release} />}
-      <header class="title second">
-        <h2>Leases</h2>
+      <div class="filter">
         <input
           type="search"
           aria-label="Find leases"
@@ -71,7 +85,7 @@ export function Leases({ route }) {
           value={text}
           onInput={e => setText(e.target.value)}
         />
-      </header>
+      </div>
       {rows.length ? (
         <>
           <div class="scroll" tabindex="0" role="region" aria-label="Leases">
@@ -81,7 +95,7 @@ export function Leases({ route }) {
                   <th>Lease</th>
                   <th>Expires in</th>
                   <th>Renewed</th>
-                  <th class="wide">Keys that expire with it</th>
+                  <th class="wide">Attached keys</th>
                   <th>
                     <span class="unseen">Actions</span>
                   </th>
@@ -91,10 +105,12 @@ export function Leases({ route }) {
                 {rows.map(l => (
                   <tr key={l.id}>
                     <td class="mono">{l.id}</td>
-                    <td>
+                    <td data-label="Expires in">
                       <Left lease={l} />
                     </td>
-                    <td class={l.late ? 'warn-text' : ''}>{duration(l.granted - l.left)} ago</td>
+                    <td class={l.late ? 'warn-text' : ''} data-label="Renewed">
+                      {duration(l.granted - l.left)} ago
+                    </td>
                     <td class="wide">
                       {l.keys.slice(0, 5).map(key => (
                         <a class="mono block" href={link('key', key)}>
@@ -102,10 +118,14 @@ export function Leases({ route }) {
                         </a>
                       ))}
                       {l.keys.length > 5 && <small>and {number(l.keys.length - 5)} more</small>}
-                      {!l.keys.length && <span class="faint">none</span>}
+                      {!l.keys.length && <span class="faint">no keys</span>}
                     </td>
                     <td class="do">
-                      <button type="button" disabled={!allowed} onClick={() => setEnding(l)}>
+                      <button
+                        type="button"
+                        disabled={isReadOnly() || !l.keys.every(mayWrite)}
+                        onClick={() => setEnding(l)}
+                      >
                         Revoke …
                       </button>
                     </td>
@@ -114,7 +134,7 @@ export function Leases({ route }) {
               </tbody>
             </table>
           </div>
-          {found > rows.length && (
+          {found > MOST && (
             <p class="faint">
               {number(rows.length)} of {number(found)} leases. Enter an ID or a key to find others.
             </p>
@@ -123,17 +143,31 @@ export function Leases({ route }) {
       ) : (
         value && (
           <p class="faint">
-            {total ? (
+            {text ? (
               'No lease has this ID or key.'
             ) : (
               <>
-                There are no leases. Try: <code>{kvorum('lease grant 60')}</code>
+                {partial ? 'No leases were found.' : 'There are no leases.'} Try:{' '}
+                <code>{kvorum('lease grant 60')}</code>
               </>
             )}
           </p>
         )
       )}
-      {ending && <Revoke {...ending} close={() => setEnding(null)} reload={reload} />}
+      {partial && (
+        <p class="faint">Only the leases of the first {number(KEYS_SEARCHED)} keys that you may read are listed.</p>
+      )}
+      {ending && (
+        <Revoke
+          {...ending}
+          title={`Revoke lease ${ending.id}?`}
+          action="Revoke"
+          close={() => setEnding(null)}
+          reload={reload}
+        >
+          {ending.keys.length ? 'These keys are deleted immediately:' : 'The lease has no keys.'}
+        </Revoke>
+      )}
     </>
   );
 }
@@ -146,40 +180,20 @@ const Left = ({ lease }) => (
   </div>
 );
 
-function Revoke({ id, keys, lock, holder, next, close, reload }) {
+/**
+ * The dialog that revokes a lease. children explain the consequence.
+ * @param {{ id: string, keys: string[], title: string, action: string, close: () => void, reload: () => void,
+ *   children?: any }} props
+ */
+export function Revoke({ id, keys, title, action, close, reload, children }) {
   const write = async () => {
     await v3('lease/revoke', { ID: leaseNumber(id) });
     reload();
     return `Lease ${id} was revoked.`;
   };
   return (
-    <Ask
-      title={lock ? `Release ${lock}?` : `Revoke lease ${id}?`}
-      action={lock ? 'Release' : 'Revoke'}
-      danger
-      write={write}
-      close={close}
-    >
-      <p>
-        {lock ? (
-          <>
-            <Client entry={holder} />{' '}
-            loses it at once and may not notice: if it is still working, two programs may work at the same time.
-            {next && (
-              <>
-                {' '}
-                Then{' '}
-                <Client entry={next} />{' '}
-                has it.
-              </>
-            )}
-          </>
-        ) : keys.length ? (
-          'These keys are deleted at once:'
-        ) : (
-          'It has no keys.'
-        )}
-      </p>
+    <Ask title={title} action={action} danger write={write} close={close}>
+      <p>{children}</p>
       {keys.length > 0 && (
         <ul class="doomed">
           {keys.slice(0, 8).map(key => (

@@ -1,6 +1,6 @@
-import { fromBase64 } from '../bytes.js';
+import { endOf, fromBase64 } from '../bytes.js';
 import { clock, count, kvorum, number, quote, rounded } from '../format.js';
-import { deleted, rare, read, watch, write } from '../store.js';
+import { deleted, isHidden, rare, read, watch, write } from '../store.js';
 import { Ago, attempt, Changes, Command, Empty, Failure, Icon, notify, Switch, Text } from '../parts.jsx';
 import { Fragment, h, useEffect, useReducer, useRef, useState } from '../preact.js';
 import { go, link, replace, useShortcuts } from '../route.js';
@@ -26,6 +26,7 @@ class Feed {
 
   receive(events, matches) {
     for (const event of events) {
+      if (isHidden(event.key, this.prefix)) continue;
       this.rates[59]++;
       if (matches ? !matches(event) : this.isFolded(event.key)) continue;
       event.time = now();
@@ -91,6 +92,7 @@ export function Live({ route }) {
 
   useEffect(() => {
     const current = feed.current;
+    setError(null);
     const from = shared.cluster.revision + 1;
     let users = new Map();
     let asked = 0;
@@ -130,21 +132,10 @@ export function Live({ route }) {
   const rate = rates.slice(49, 59).reduce((a, b) => a + b, 0) / 10;
   const folded = show === 'all' && !text ? busy : [];
   const scrolled = list.current?.scrollTop > 0;
-  const state = error ? (
-    <>
-      <b class="warn-text">
-        {error.code === 7 ? 'You may not read all keys here.' : 'The connection was lost. Retrying …'}
-      </b>
-      {error.code === 7 &&
-        shared.rights
-          .filter(r => r.read)
-          .map(r => fromBase64(btoa(r.from)))
-          .map(key => (
-            <a href={link('live', key)}>
-              <Text text={key} />
-            </a>
-          ))}
-    </>
+  const state = error?.denied ? (
+    'Select a prefix.'
+  ) : error ? (
+    <b class="warn-text">The connection was lost. Retrying …</b>
   ) : show === 'deleted' ? (
     'Deleted keys that were not written again, as far back as history goes.'
   ) : still || scrolled ? (
@@ -164,7 +155,7 @@ export function Live({ route }) {
       <h1 class="unseen">Live</h1>
       <div class="place">
         <label class="field">
-          <span>Below</span>
+          <span>Prefix</span>
           <input
             class="mono"
             value={prefix}
@@ -175,7 +166,7 @@ export function Live({ route }) {
           />
         </label>
         <label class="field">
-          <span>With</span>
+          <span>Filter</span>
           <input ref={filter} placeholder="any text" value={text} onInput={e => setText(e.target.value)} />
         </label>
         <Switch
@@ -220,6 +211,8 @@ export function Live({ route }) {
       </div>
       {show === 'deleted' ? (
         <Deleted prefix={prefix} text={text} />
+      ) : error?.denied ? (
+        <ReadablePrefixes />
       ) : (
         <div
           ref={list}
@@ -236,7 +229,7 @@ export function Live({ route }) {
             <Event key={`${e.revision} ${e.key}`} event={e} above={rows[i - 1]} below={rows[i + 1]} />
           ))}
           {!rows.length && (
-            <Empty title={folded.length ? 'Too many changes to show individually' : 'Nothing has happened yet'}>
+            <Empty title={folded.length ? 'Too many changes to show individually' : 'No changes yet'}>
               <p>
                 {folded.length ? (
                   'Select a folder above.'
@@ -259,6 +252,26 @@ export function Live({ route }) {
         </div>
       )}
     </>
+  );
+}
+
+/** Offers what the user may watch: a watch is rejected unless the user may read all keys with its prefix. */
+function ReadablePrefixes() {
+  const prefixes = shared.rights
+    .filter(r => r.read)
+    .map(r => ({ prefix: fromBase64(btoa(r.from)), end: r.to }))
+    .filter(({ prefix, end }) => end === '\0' || end >= atob(endOf(prefix)))
+    .map(({ prefix }) => prefix)
+    .filter(prefix => !isHidden(prefix, ''));
+  return (
+    <Empty title="You may not read all keys here.">
+      <p>{prefixes.length ? 'Watch one of your prefixes:' : 'Your roles do not permit reading any prefix.'}</p>
+      {[...new Set(prefixes)].map(prefix => (
+        <a class="mono" href={link('live', prefix)}>
+          <Text text={prefix} />
+        </a>
+      ))}
+    </Empty>
   );
 }
 
@@ -306,7 +319,7 @@ function Event({ event, above, below }) {
   );
 }
 
-/** What was deleted, and the way back. */
+/** Deleted keys, which can be restored. */
 function Deleted({ prefix, text }) {
   const newest = useChanges();
   const { value, error, reload } = useResult(() => deleted(prefix), [prefix, newest]);
@@ -319,7 +332,7 @@ function Deleted({ prefix, text }) {
         notify('Another client has created this key. Nothing was changed.', { bad: true });
         return;
       }
-      notify(`${e.key} is back`, {
+      notify(`Restored ${e.key}`, {
         undo: async () => {
           await write(e.key, null, result.revision);
           reload();

@@ -1,9 +1,14 @@
+import { useCurrent } from '../current.js';
 import { kvorum, number } from '../format.js';
-import { Since, Text } from '../parts.jsx';
-import { Fragment, h } from '../preact.js';
+import { Failure, Since, Text } from '../parts.jsx';
+import { Fragment, h, useState } from '../preact.js';
 import { link } from '../route.js';
-import { isReadOnly, shared, useResult } from '../server.js';
+import { api, isAdmin, mayWrite, shared, useResult } from '../server.js';
 import { timeOf } from '../store.js';
+import { Title, Unavailable } from '../title.jsx';
+import { leaseOf, Revoke } from './leases.jsx';
+
+const REFRESH_MS = 5000;
 
 /**
  * @typedef {{ key: string, id?: string, value?: string, foreign?: boolean, owner?: string, host?: string,
@@ -15,7 +20,7 @@ import { timeOf } from '../store.js';
  * A holder or waiter. Clients such as etcdctl do not describe themselves, and are shown by their lease.
  * @param {{ entry: Entry }} props
  */
-export function Client({ entry }) {
+function Client({ entry }) {
   if (entry.foreign) {
     return (
       <span class="warn-text">
@@ -42,10 +47,16 @@ export function Client({ entry }) {
   );
 }
 
-/** @param {{ locks: Lock[], complete: boolean, release: (lock: Lock, holder: Entry) => void }} props */
-export function Locks({ locks, complete, release }) {
+export function Locks() {
+  const { value, error, reload } = useCurrent(() => api('locks'), [], REFRESH_MS);
+  const [releasing, setReleasing] = useState(/** @type {{ lock: Lock, holder: Entry } | null} */ (null));
+  if (!value) return <Unavailable name="Locks and elections" subject="locks" error={error} />;
+  /** @type {Lock[]} */
+  const locks = value.locks;
   return (
     <>
+      <Title name="Locks and elections" text="A lock is released when its holder stops renewing the lease." />
+      {error && <Failure error={error} />}
       {locks.length ? (
         <div class="scroll" tabindex={0} role="region" aria-label="Locks and elections">
           <table class="stack">
@@ -74,16 +85,22 @@ export function Locks({ locks, complete, release }) {
                         </small>
                       )}
                     </td>
-                    <td>
+                    <td data-label="Held by">
                       <Client entry={holder} />
                     </td>
-                    <td>
+                    <td data-label="Requested">
                       <Requested key={holder.token} holder={holder} />
                     </td>
-                    <td class="wide">{i === 0 && <Waiters lock={lock} />}</td>
+                    <td class="wide" data-label="Waiting">
+                      {i === 0 && <Waiters lock={lock} />}
+                    </td>
                     <td class="do">
                       {!holder.foreign && (
-                        <button type="button" disabled={isReadOnly()} onClick={() => release(lock, holder)}>
+                        <button
+                          type="button"
+                          disabled={!mayWrite(holder.key)}
+                          onClick={() => setReleasing({ lock, holder })}
+                        >
                           Release …
                         </button>
                       )}
@@ -96,11 +113,31 @@ export function Locks({ locks, complete, release }) {
         </div>
       ) : (
         <p class="faint">
-          No lock is held. Try: <code>{kvorum('lock backup ./backup.sh')}</code>
+          {isAdmin() ? 'No lock is held.' : 'No lock that you may view is held.'} Try:{' '}
+          <code>{kvorum('lock backup ./backup.sh')}</code>
         </p>
       )}
-      {!complete && <p class="faint">There are too many leases to search all of them: locks may be missing.</p>}
+      {!value.complete && <p class="faint">Not all leases could be searched, so locks may be missing.</p>}
+      {releasing && <Release {...releasing} close={() => setReleasing(null)} reload={reload} />}
     </>
+  );
+}
+
+/** @param {{ lock: Lock, holder: Entry, close: () => void, reload: () => void }} props */
+function Release({ lock, holder, close, reload }) {
+  const id = holder.id ?? '';
+  const keys = useResult(() => leaseOf(id), []).value?.keys ?? [holder.key];
+  const [next] = lock.waiters;
+  return (
+    <Revoke id={id} keys={keys} title={`Release ${lock.name}?`} action="Release" close={close} reload={reload}>
+      <Client entry={holder} /> loses the lock immediately and may not notice. If it is still working, two programs may
+      work at the same time.{' '}
+      {next && (
+        <>
+          The next holder is <Client entry={next} />.
+        </>
+      )}
+    </Revoke>
   );
 }
 

@@ -1,9 +1,10 @@
+import { useCurrent } from '../current.js';
 import { count, kvorum, number } from '../format.js';
-import { Command, Failure, Level, Loading, Text } from '../parts.jsx';
+import { Command, Failure, Level, Text } from '../parts.jsx';
 import { Fragment, h } from '../preact.js';
 import { link } from '../route.js';
 import { api } from '../server.js';
-import { useCurrent } from './services.jsx';
+import { Title, Unavailable } from '../title.jsx';
 
 /**
  * @typedef {object} Report
@@ -22,19 +23,14 @@ const ROWS_MAX = 500;
 
 export function Machines() {
   const { value, error } = useCurrent(() => api('machines'));
-  if (!value) return error ? <Failure error={error} /> : <Loading />;
+  if (!value) return <Unavailable name="Machines" subject="the reports of machines" error={error} />;
   /** @type {Report[]} */
   const all = Object.keys(levels).flatMap(status => value.machines.filter(m => m.status === status));
   const current = all.filter(m => m.status === 'current').length;
   if (!all.length) {
     return (
       <>
-        <header class="title">
-          <div>
-            <h1>Machines</h1>
-            <p>No machine reports its configuration.</p>
-          </div>
-        </header>
+        <Title name="Machines" text="No machine reports its configuration." />
         <section class="begin">
           <h2>Keep files up to date with a folder, and report the result:</h2>
           <Command command={kvorum('sync /config/ ./config --report')} />
@@ -44,24 +40,20 @@ export function Machines() {
   }
   return (
     <>
-      <header class="title">
-        <div>
-          <h1>{count(new Set(all.map(m => m.machine)).size, 'machine')}</h1>
-          <p>
-            {number(current)} of {count(all.length, 'configuration')} current.
-          </p>
-        </div>
-      </header>
+      <Title
+        name={count(new Set(all.map(m => m.machine)).size, 'machine')}
+        text={`${number(current)} of ${count(all.length, 'configuration')} current.`}
+      />
       {error && <Failure error={error} />}
       <div class="scroll" tabindex={0} role="region" aria-label="Machines">
         <table class="stack">
           <thead>
             <tr>
               <th>Machine</th>
+              <th>Status</th>
               <th>Target</th>
               <th>Keys</th>
               <th class="n">Revision</th>
-              <th>Status</th>
               <th class="wide">Error</th>
             </tr>
           </thead>
@@ -89,10 +81,13 @@ function Row({ report: m }) {
       <td class="mono">
         <Text text={m.machine} />
       </td>
-      <td class="mono">
+      <td>
+        <Level level={levels[m.status]}>{m.status}</Level>
+      </td>
+      <td class="mono" data-label="Target">
         <Text text={m.target} />
       </td>
-      <td class="mono">
+      <td class="mono" data-label="Keys">
         {m.prefixes.map(prefix => (
           <div key={prefix}>
             <a href={link('keys', prefix)}>
@@ -101,13 +96,10 @@ function Row({ report: m }) {
           </div>
         ))}
       </td>
-      <td class="n">{m.revision || '–'}</td>
-      <td>
-        <Level level={levels[m.status]}>{m.status}</Level>
+      <td class="n" data-label="Revision">
+        {m.revision || '–'}
       </td>
-      <td class="wide">
-        <Text text={m.error ?? ''} />
-      </td>
+      <td class="wide">{m.error && <Text text={m.error} />}</td>
     </tr>
   );
 }

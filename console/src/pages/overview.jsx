@@ -1,59 +1,73 @@
 import { Strips } from '../charts.jsx';
-import { bytes, count, inWords, number } from '../format.js';
+import { useCurrent } from '../current.js';
+import { Findings, needsAttention } from '../findings.jsx';
+import { ago, bytes, count, inWords, number } from '../format.js';
 import { rare } from '../store.js';
-import { Ago, Bar, Changes, Command, problemOf, quorumOf, Since, Text, works } from '../parts.jsx';
+import { Ago, Bar, Changes, Command, problemOf, Since, Text, works } from '../parts.jsx';
 import { Fragment, h, useEffect, useRef, useState } from '../preact.js';
 import { link } from '../route.js';
-import { api, events, now, useChanges, useResult } from '../server.js';
+import { api, events, isAdmin, now, useChanges, useResult } from '../server.js';
 import { summary } from '../value.js';
+
+const FINDINGS_MS = 5000;
 
 export function Overview({ cluster }) {
   const newest = useChanges();
-  const empty = cluster.keys === 0;
-  const leader = cluster.members.find(m => m.id === cluster.leader);
   const changes = useResult(() => rare(20), [newest]).value ?? [];
+  const { value, error } = useCurrent(() => api('findings'), [], FINDINGS_MS);
+  const findings = [...cluster.todo, ...(value?.findings ?? [])];
+  const problems = findings.filter(needsAttention);
+  const suggestions = findings.filter(f => !needsAttention(f));
   return (
     <div class="two">
       <div>
-        <section class={`verdict ${cluster.status.level}`}>
-          <h1>{cluster.status.title}</h1>
-          <p>
-            {cluster.status.text ||
-              (leader && cluster.leader_since && (
-                <>
-                  {leader.name} has led for <Since time={cluster.leader_since} />.
-                </>
-              ))}
-            {leader && (
-              <>
-                {' '}
-                <span class="figures">
-                  {count(cluster.keys, 'key')} at revision {number(cluster.revision)}.
-                </span>
-              </>
-            )}
-          </p>
-        </section>
+        <Verdict cluster={cluster} problems={problems.length} />
         <Quorum cluster={cluster} />
-        {cluster.todo.length > 0 && <Todo list={cluster.todo} />}
-        {empty && <FirstSteps />}
+        <Findings list={problems} label="Needs attention" />
+        {error && <p class="notice warn">Services, queues and quotas could not be checked. {error.message}</p>}
+        {cluster.keys === 0 && <FirstSteps />}
         <Traffic changes={changes} />
         {changes.length > 0 && <RareChanges changes={changes} />}
+        <Findings list={suggestions} label="Suggestions" />
       </div>
       <Facts cluster={cluster} />
     </div>
   );
 }
 
-/** Members side by side, those that answer first. The line is after as many as are needed. */
+/**
+ * The headline. A problem of the cluster takes precedence over those of its applications.
+ * @param {{ cluster: any, problems: number }} props
+ */
+function Verdict({ cluster, problems }) {
+  const { status } = cluster;
+  const leader = cluster.members.find(m => m.id === cluster.leader);
+  const healthyWithProblems = status.level === 'good' && problems > 0;
+  const tenure = leader && cluster.leader_since && (
+    <>
+      {leader.name} has been the leader for <Since time={cluster.leader_since} />.
+    </>
+  );
+  return (
+    <section class={`verdict ${healthyWithProblems ? 'warn' : status.level}`}>
+      <h1>{healthyWithProblems ? `${count(problems, 'problem needs', 'problems need')} attention.` : status.title}</h1>
+      <p>
+        {healthyWithProblems ? `Cluster status: ${status.title}` : status.text || tenure}{' '}
+        {leader && `${count(cluster.keys, 'key')} at revision ${number(cluster.revision)}.`}
+      </p>
+    </section>
+  );
+}
+
+/** Members side by side, those that work first. The line is after as many as are needed. */
 function Quorum({ cluster }) {
-  const { voters, answering, needed } = quorumOf(cluster.members);
+  const { voters, working, needed } = cluster;
   const members = cluster.members.toSorted((a, b) => b.voter - a.voter || works(b) - works(a));
   const role = m => {
     if (!m.answers)
       return m.last_answer ? (
         <>
-          silent for <Since time={m.last_answer} />
+          unreachable for <Since time={m.last_answer} />
         </>
       ) : (
         'not responding'
@@ -84,8 +98,8 @@ function Quorum({ cluster }) {
   );
   return (
     <ol
-      class={`quorum ${answering < needed ? 'lost' : ''}`}
-      aria-label={`${answering} of ${voters} members respond, ${needed} are needed`}
+      class={`quorum ${working < needed ? 'lost' : ''}`}
+      aria-label={`${working} of ${voters} members work, ${needed} are needed`}
     >
       {members.slice(0, needed).map(item)}
       <li class="line">
@@ -106,39 +120,6 @@ export function hostOf(member) {
     return '';
   }
 }
-
-export const Todo = ({ list }) => (
-  <section class="todo" aria-label="To do">
-    <ul>
-      {list.map(item => (
-        <li class={item.level}>
-          <div>
-            <h2>
-              {item.title}
-              {item.since && (
-                <>
-                  {' '}
-                  <Since time={item.since} />
-                </>
-              )}
-            </h2>
-            <p>{item.text}</p>
-          </div>
-          <div class="remedy">
-            {item.commands?.map(command => (
-              <Command command={command} />
-            ))}
-            {item.page && (
-              <a class="button" href={`#/${item.page}`}>
-                {item.page_title ?? 'Open'}
-              </a>
-            )}
-          </div>
-        </li>
-      ))}
-    </ul>
-  </section>
-);
 
 const SECONDS = 900;
 const names = ['writes', 'reads', 'write_p50_ms', 'write_p99_ms', 'sync_ms', 'events'];
@@ -210,15 +191,14 @@ function daysInWords(days) {
 }
 
 function Facts({ cluster }) {
-  const { used, free, growth_per_day: growth } = cluster.space;
+  const { used, free, level, growth_per_day: growth } = cluster.space;
   const quota = cluster.space.quota ?? Infinity;
   const left = quota - used;
   const { backup } = cluster;
   const days = growth > 0 ? left / growth : Infinity;
-  const level = used / quota > 0.95 ? 'bad' : used / quota > 0.8 ? 'warn' : '';
   const first = cluster.members
     .filter(m => m.certificate_expires)
-    .sort((a, b) => new Date(a.certificate_expires) - new Date(b.certificate_expires))[0];
+    .sort((a, b) => Date.parse(a.certificate_expires) - Date.parse(b.certificate_expires))[0];
   return (
     <dl class="facts">
       <dt>Space</dt>
@@ -240,34 +220,31 @@ function Facts({ cluster }) {
       <dd>
         {cluster.history_since ? (
           <>
-            Kept for{' '}
+            Goes back{' '}
             <b>
               <Since time={cluster.history_since} />
             </b>
-            <small>Every change since then can be seen and undone</small>
           </>
         ) : (
           <>
-            From revision <b>{number(Math.max(1, cluster.compacted))}</b> on
+            Starts at revision <b>{number(Math.max(1, cluster.compacted))}</b>
           </>
         )}
+        <small>Automatic compaction is {cluster.auto_compaction ? 'on' : 'off'}</small>
       </dd>
-      <dt>Backup</dt>
+      <dt>Newest restorable state</dt>
       <dd>
         {backup ? (
           <>
-            <b>{backup.last ? <Ago time={backup.last} /> : 'None yet'}</b>
-            {backup.verified && ', verified'}
+            <b>{backup.restorable ? <Ago time={backup.restorable} /> : 'None yet'}</b>
             <small class={backup.error && 'bad-text'}>
-              {backup.error || (backup.next && `Next in ${inWords(new Date(backup.next) - now())}`)}
+              {backup.error || (backup.last && `Last full backup: ${ago(backup.last)}`)}
             </small>
           </>
         ) : (
           <>
-            <b>Not scheduled</b>
-            <small>
-              <a href="#/backups">Set up backups</a>
-            </small>
+            <b>No automatic backups</b>
+            <small>{isAdmin() && <a href="#/backups">Set up backups</a>}</small>
           </>
         )}
       </dd>
@@ -275,8 +252,8 @@ function Facts({ cluster }) {
       <dd>
         {first ? (
           <>
-            Valid for <b>{inWords(new Date(first.certificate_expires) - now())}</b>
-            <small>That of {first.name} expires first</small>
+            <Validity member={first} />
+            <small>Earliest expiry, on {first.name}</small>
           </>
         ) : (
           <>
@@ -293,6 +270,17 @@ function Facts({ cluster }) {
         </small>
       </dd>
     </dl>
+  );
+}
+
+/** @param {{ member: { certificate_expires: string, certificate_level?: string } }} props */
+function Validity({ member }) {
+  const left = +new Date(member.certificate_expires) - now();
+  if (left < 0) return <b class="bad-text">Expired</b>;
+  return (
+    <>
+      Valid for <b class={member.certificate_level && 'warn-text'}>{inWords(left)}</b>
+    </>
   );
 }
 
@@ -314,7 +302,7 @@ function RareChanges({ changes }) {
   };
   return (
     <section class="rare">
-      <h2>What people changed</h2>
+      <h2>Recent configuration changes</h2>
       <ul>
         {changes.slice(0, 6).map(c => (
           <li key={c.revision + c.key}>
@@ -335,13 +323,13 @@ function RareChanges({ changes }) {
 
 const FirstSteps = () => (
   <section class="begin">
-    <h2>The store is empty. Put a first key into it:</h2>
+    <h2>The store is empty. Add a key:</h2>
     <Command command="kvorum put /config/colour blue" />
     <Command command={`curl ${location.origin}/v2/keys/config/colour -XPUT -d value=blue`} />
     <Command command={`etcdctl --endpoints=${location.host} put /config/colour blue`} />
     <p>
-      Or <a href={link('keys', '/', { new: 1 })}>write it here</a>. Open <a href="#/live">Live</a> in a second window to
-      see it arrive.
+      Or <a href={link('keys', '/', { new: 1 })}>create it here</a>. Open <a href="#/live">Live</a> in a second window
+      to see it arrive.
     </p>
   </section>
 );

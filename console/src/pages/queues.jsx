@@ -1,8 +1,10 @@
 import { Ask } from '../ask.jsx';
+import { useCurrent } from '../current.js';
 import { bytes, count, kvorum, number } from '../format.js';
-import { Command, Failure, Level, Since, Text } from '../parts.jsx';
-import { Fragment, h, useEffect, useState } from '../preact.js';
-import { api, isReadOnly, useResult } from '../server.js';
+import { Ago, Command, Failure, Since, Text } from '../parts.jsx';
+import { Fragment, h, useState } from '../preact.js';
+import { api, isAdmin, mayWrite } from '../server.js';
+import { Title, Unavailable } from '../title.jsx';
 
 const REFRESH_MS = 3000;
 
@@ -24,30 +26,25 @@ async function load(name) {
 export function Queues() {
   const [chosen, setChosen] = useState('');
   const [retrying, setRetrying] = useState(/** @type {Queue | null} */ (null));
-  const { value, error, reload } = useResult(() => load(chosen), [chosen]);
-  useEffect(() => {
-    const timer = setInterval(() => document.hidden || reload(), REFRESH_MS);
-    return () => clearInterval(timer);
-  }, []);
+  const { value, error, reload } = useCurrent(() => load(chosen), [chosen], REFRESH_MS);
+  if (!value) return <Unavailable name="Queues" subject="queues" error={error} />;
   /** @type {Queue[]} */
-  const queues = value?.queues ?? [];
+  const queues = value.queues;
   return (
     <>
-      <header class="title">
-        <div>
-          <h1>Queues</h1>
-          <p>A job is delivered until a worker acknowledges it. After its last attempt it is dead.</p>
-        </div>
-      </header>
-      {error && !value && <Failure error={error} />}
-      {value?.warning && (
-        <p role="status">
-          <Level level="warn">Queues are filling the store:</Level> {value.warning}.
+      <Title
+        name="Queues"
+        text="A job is delivered until a worker acknowledges it. After its last attempt it is dead."
+      />
+      {error && <Failure error={error} />}
+      {value.warning && (
+        <p class="notice warn" role="status">
+          Queues are filling the store: {value.warning}.
         </p>
       )}
       {queues.length > 0 && (
         <div class="scroll" tabindex={0} role="region" aria-label="Queues">
-          <table class="counts">
+          <table class="stack counts">
             <thead>
               <tr>
                 <th>Name</th>
@@ -65,11 +62,21 @@ export function Queues() {
               {queues.map(q => (
                 <tr key={q.name}>
                   <td class="mono">{q.name}</td>
-                  <td class="n">{number(q.waiting)}</td>
-                  <td class="n">{number(q.claimed)}</td>
-                  <td class="n">{number(q.delayed)}</td>
-                  <td class={q.dead ? 'n warn-text' : 'n'}>{number(q.dead)}</td>
-                  <td class="n">{q.oldest ? <Since time={q.oldest} /> : '–'}</td>
+                  <td class="n" data-label="Waiting">
+                    {number(q.waiting)}
+                  </td>
+                  <td class="n" data-label="Claimed">
+                    {number(q.claimed)}
+                  </td>
+                  <td class="n" data-label="Delayed">
+                    {number(q.delayed)}
+                  </td>
+                  <td class={q.dead ? 'n bad-text' : 'n'} data-label="Dead">
+                    {number(q.dead)}
+                  </td>
+                  <td class="n" data-label="Longest wait">
+                    {q.oldest ? <Since time={q.oldest} /> : '–'}
+                  </td>
                   <td class="do">
                     <button
                       type="button"
@@ -78,7 +85,11 @@ export function Queues() {
                     >
                       {q.name === chosen ? 'Hide jobs' : 'Show jobs'}
                     </button>{' '}
-                    <button type="button" disabled={isReadOnly() || !q.dead} onClick={() => setRetrying(q)}>
+                    <button
+                      type="button"
+                      disabled={!q.dead || !mayWrite(`/kvorum/queues/${q.name}/`)}
+                      onClick={() => setRetrying(q)}
+                    >
                       Retry dead jobs …
                     </button>
                   </td>
@@ -88,16 +99,17 @@ export function Queues() {
           </table>
         </div>
       )}
-      {value && !value.complete && <p class="faint">Only the first {number(queues.length)} queues are shown.</p>}
-      {value && !queues.length && (
+      {!value.complete && <p class="faint">Only the first {number(queues.length)} queues are shown.</p>}
+      {!queues.length && (
         <p class="faint">
-          There are no queues. Try: <code>{kvorum('enqueue mail hello')}</code>
+          {isAdmin() ? 'There are no queues.' : 'There are no queues that you may view.'} Try:{' '}
+          <code>{kvorum('enqueue mail hello')}</code>
         </p>
       )}
-      {value?.name && (
+      {value.name && (
         <>
-          <JobList title={`Claimed in ${value.name}`} page={value.claims} />
-          <JobList title={`Dead in ${value.name}`} page={value.dead} />
+          <JobList title={`Claimed jobs in ${value.name}`} page={value.claims} />
+          <JobList title={`Dead jobs in ${value.name}`} page={value.dead} />
         </>
       )}
       {retrying && <Retry queue={retrying} close={() => setRetrying(null)} reload={reload} />}
@@ -114,13 +126,13 @@ function JobList({ title, page }) {
       </header>
       {page.jobs.length ? (
         <div class="scroll" tabindex={0} role="region" aria-label={title}>
-          <table>
+          <table class="stack">
             <thead>
               <tr>
                 <th>Job</th>
                 <th class="n">Size</th>
                 <th>Attempt</th>
-                <th>Since</th>
+                <th>Claimed</th>
                 <th>Worker</th>
                 <th class="wide">Error</th>
               </tr>
@@ -128,18 +140,22 @@ function JobList({ title, page }) {
             <tbody>
               {page.jobs.map(j => (
                 <tr key={j.id}>
-                  <td class="mono">{j.id}</td>
-                  <td class="n">{bytes(j.size)}</td>
-                  <td>
+                  <td class="mono" data-label="Job">
+                    {j.id}
+                  </td>
+                  <td class="n" data-label="Size">
+                    {bytes(j.size)}
+                  </td>
+                  <td data-label="Attempt">
                     {j.attempts} of {j.max_attempts}
                   </td>
-                  <td>{j.taken ? <Since time={j.taken} /> : '–'}</td>
-                  <td>
-                    <Text text={j.worker ?? ''} />
+                  <td data-label="Claimed">
+                    <Ago time={j.taken} />
                   </td>
-                  <td class="wide">
-                    <Text text={j.error ?? ''} />
+                  <td data-label="Worker">
+                    <Text text={j.worker ?? '–'} />
                   </td>
+                  <td class="wide">{j.error && <Text text={j.error} />}</td>
                 </tr>
               ))}
             </tbody>

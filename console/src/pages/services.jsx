@@ -1,12 +1,14 @@
 import { Ask } from '../ask.jsx';
+import { useCurrent } from '../current.js';
 import { count, inWords, kvorum, number } from '../format.js';
-import { attempt, Command, Failure, Level, Loading, notify, Since, Text } from '../parts.jsx';
-import { Fragment, h, useEffect, useState } from '../preact.js';
-import { link } from '../route.js';
-import { api, mayWrite, send, useResult } from '../server.js';
+import { attempt, Command, Failure, Level, notify, Since, Text } from '../parts.jsx';
+import { Fragment, h, useState } from '../preact.js';
+import { link, replace } from '../route.js';
+import { api, isAdmin, mayWrite, send } from '../server.js';
+import { Title, Unavailable } from '../title.jsx';
 
 /** @typedef {'passing' | 'failing' | 'silent' | 'drained' | 'standby'} Status */
-/** @typedef {{ name: string, instances: Record<Status, number>, down: boolean }} Summary */
+/** @typedef {{ name: string, instances: Record<Status, number>, down: boolean, tags: string[] }} Summary */
 /**
  * @typedef {object} Instance
  * @property {string} id
@@ -15,58 +17,107 @@ import { api, mayWrite, send, useResult } from '../server.js';
  * @property {string} addr
  * @property {number} weight
  * @property {string[]} tags
+ * @property {Record<string, string>} meta
  * @property {string} [reason]
  * @property {string} [note]
  * @property {boolean} [foreign]
  */
+/** @typedef {ReturnType<typeof useFilter>} Filter */
 
 /** The levels of the statuses, in the order of the rows: what needs attention comes first. */
 const levels = { failing: 'bad', silent: 'warn', drained: 'soon', passing: 'good', standby: 'good' };
 const statuses = /** @type {Status[]} */ (Object.keys(levels));
 const ROWS_MAX = 200;
-const REFRESH_MS = 2000;
+const TAGS_SHOWN = 12;
 
-/** Like useResult, and reloads periodically: a list can become stale without a new revision. */
-export function useCurrent(load) {
-  const result = useResult(load, []);
-  useEffect(() => {
-    const timer = setInterval(() => document.hidden || result.reload(), REFRESH_MS);
-    return () => clearInterval(timer);
-  }, []);
-  return result;
-}
+/** The instances of this service are the reports of "kvorum sync", which the page Machines shows. */
+const REPORTS = 'kvorum-sync';
 
+/** @param {{ route: { key: string, query: URLSearchParams } }} props */
 export function Services({ route }) {
   // Both #/services:web and #/services/web name a service. Names contain no slashes.
   const name = route.key.replace(/^\/|\/$/g, '');
-  return name ? <Service key={name} name={name} /> : <AllServices />;
+  const tag = route.query.get('tag') ?? '';
+  return name ? <Service key={name} name={name} tag={tag} /> : <AllServices tag={tag} />;
+}
+
+/**
+ * A search text, and a selected tag, which is part of the address.
+ * @param {string} service empty in the list of all services
+ * @param {string} tag
+ */
+function useFilter(service, tag) {
+  const [text, setText] = useState('');
+  const words = text.toLowerCase().split(/\s+/);
+  return {
+    text,
+    setText,
+    tag,
+    /** @param {string} chosen */
+    toggle: chosen => replace('services', service, { tag: chosen === tag ? '' : chosen }),
+    /** @type {(tags: string[], texts: string[]) => boolean} */
+    matches: (tags, texts) => {
+      const searched = [...tags, ...texts].join(' ').toLowerCase();
+      return (!tag || tags.includes(tag)) && words.every(word => searched.includes(word));
+    },
+  };
+}
+
+/** @param {{ filter: Filter, label: string, placeholder: string }} props */
+function Search({ filter, label, placeholder }) {
+  return (
+    <div class="filter">
+      <input
+        type="search"
+        aria-label={label}
+        placeholder={placeholder}
+        value={filter.text}
+        onInput={e => filter.setText(e.target.value)}
+      />
+      {filter.tag && (
+        <button type="button" onClick={() => filter.toggle('')}>
+          Clear the tag <Text text={filter.tag} />
+        </button>
+      )}
+    </div>
+  );
+}
+
+/** @param {{ tags: string[], filter: Filter }} props */
+function Tags({ tags, filter }) {
+  if (!tags.length) return null;
+  return (
+    <div class="tags">
+      {tags.slice(0, TAGS_SHOWN).map(tag => (
+        <button type="button" aria-pressed={tag === filter.tag} onClick={() => filter.toggle(tag)}>
+          <Text text={tag} />
+        </button>
+      ))}
+      {tags.length > TAGS_SHOWN && <small>and {number(tags.length - TAGS_SHOWN)} more</small>}
+    </div>
+  );
 }
 
 /** @param {{ list: { stale: boolean, age_seconds?: number } }} props */
 const Stale = ({ list }) =>
   list.stale && (
-    <p role="status">
-      <Level level="warn">
-        This list is {inWords((list.age_seconds ?? 0) * 1000)} old: the member cannot reach a quorum.
-      </Level>
+    <p class="notice warn" role="status">
+      This list is {inWords((list.age_seconds ?? 0) * 1000)} old: the server cannot reach a quorum.
     </p>
   );
 
-function AllServices() {
+/** @param {{ tag: string }} props */
+function AllServices({ tag }) {
   const { value, error } = useCurrent(() => api('services'));
-  if (!value) return error ? <Failure error={error} /> : <Loading />;
+  const filter = useFilter('', tag);
+  if (!value) return <Unavailable name="Services" subject="services" error={error} />;
   /** @type {Summary[]} */
-  const all = value.services;
-  const down = all.filter(s => s.down);
+  const all = value.services.filter(s => s.name !== REPORTS);
   if (!all.length) {
+    const text = isAdmin() ? 'No service is registered.' : 'No service that you may view is registered.';
     return (
       <>
-        <header class="title">
-          <div>
-            <h1>Services</h1>
-            <p>No service is registered.</p>
-          </div>
-        </header>
+        <Title name="Services" text={text} />
         <section class="begin">
           <h2>Run a server, and register it while it is healthy:</h2>
           <Command command={`${kvorum('register web :8000')} -- python3 -m http.server`} />
@@ -74,65 +125,82 @@ function AllServices() {
       </>
     );
   }
+  const down = all.filter(s => s.down);
+  const rows = [...down, ...all.filter(s => !s.down)].filter(s => filter.matches(s.tags, [s.name]));
   return (
     <>
-      <header class="title">
-        <div>
-          <h1>{count(all.length, 'service')}</h1>
-          <p>{down.length > 0 && `${count(down.length, 'service has', 'services have')} no passing instance.`}</p>
-        </div>
-      </header>
+      <Title name={count(all.length, 'service')} text={!isAdmin() && 'Only services that you may view are listed.'} />
+      {down.length > 0 && (
+        <p class="notice bad">{count(down.length, 'service has', 'services have')} no passing instance.</p>
+      )}
       <Stale list={value} />
       {error && <Failure error={error} />}
+      <Search filter={filter} label="Search services" placeholder="Name or tag" />
       <div class="scroll" tabindex="0" role="region" aria-label="Services">
         <table class="stack">
           <thead>
             <tr>
               <th>Service</th>
-              <th>Passing</th>
-              <th class="wide">Out of traffic</th>
+              <th>Status</th>
+              <th>Instances</th>
+              <th class="wide">Tags</th>
             </tr>
           </thead>
           <tbody>
-            {[...down, ...all.filter(s => !s.down)].map(s => (
-              <SummaryRow key={s.name} summary={s} />
+            {rows.map(s => (
+              <SummaryRow key={s.name} summary={s} filter={filter} />
             ))}
           </tbody>
         </table>
       </div>
+      {!rows.length && <p class="faint">No service matches.</p>}
     </>
   );
 }
 
-/** @param {{ key?: string, summary: Summary }} props */
-function SummaryRow({ summary: { name, instances, down } }) {
-  const total = statuses.reduce((sum, status) => sum + instances[status], 0);
-  const out = statuses.filter(status => status !== 'passing' && instances[status] > 0);
+/** @param {Summary} summary */
+function statusOf({ instances, down }) {
+  if (down) return { level: 'bad', text: 'no passing instance' };
+  if (instances.failing + instances.silent > 0) return { level: 'warn', text: 'degraded' };
+  return instances.passing > 0 ? { level: 'good', text: 'passing' } : { level: 'soon', text: 'drained' };
+}
+
+/** @param {{ key?: string, summary: Summary, filter: Filter }} props */
+function SummaryRow({ summary, filter }) {
+  const { name, instances, tags } = summary;
+  const { level, text } = statusOf(summary);
+  const counts = statuses.filter(status => instances[status] > 0).map(s => `${number(instances[s])} ${s}`);
   return (
     <tr>
       <td>
-        <a class="mono" href={link('services', name)}>
+        <a class="mono" href={link('services', name, { tag: filter.tag })}>
           {name}
         </a>
       </td>
       <td>
-        <Level level={down ? 'bad' : levels[out[0] ?? 'passing'].replace('bad', 'warn')}>
-          {number(instances.passing)} of {number(total)}
-        </Level>
+        <Level level={level}>{text}</Level>
       </td>
-      <td class="wide faint">{out.map(status => `${number(instances[status])} ${status}`).join(', ')}</td>
+      <td>{counts.join(', ')}</td>
+      <td class="wide">
+        <Tags tags={tags} filter={filter} />
+      </td>
     </tr>
   );
 }
 
-/** @param {{ key?: string, name: string }} props */
-function Service({ name }) {
+/** @param {Instance} instance */
+const pairsOf = instance => Object.entries(instance.meta).map(([key, value]) => `${key}=${value}`);
+
+/** @param {{ key?: string, name: string, tag: string }} props */
+function Service({ name, tag }) {
   const path = `services/${encodeURIComponent(name)}`;
   const { value, error, reload } = useCurrent(() => api(path, { all: true }));
   const [draining, setDraining] = useState(null);
-  if (!value) return error ? <Failure error={error} /> : <Loading />;
+  const filter = useFilter(name, tag);
+  if (!value) return <Unavailable name={name} subject="this service" error={error} />;
   /** @type {Instance[]} */
   const all = statuses.flatMap(status => value.instances.filter(i => i.status === status));
+  const rows = all.filter(i => filter.matches(i.tags, [i.id, i.addr, i.status, ...pairsOf(i)]));
   const passing = all.filter(i => i.status === 'passing').length;
   const change = async (id, options) => {
     await send(`/api/v1/${path}/${id}/drain`, options);
@@ -141,7 +209,7 @@ function Service({ name }) {
   const undrain = id =>
     attempt(async () => {
       await change(id, { method: 'DELETE' });
-      notify(`${name}/${id} gets traffic again with its next heartbeat.`);
+      notify(`${name}/${id} receives traffic again after its next heartbeat.`);
     });
   const drain = async fields => {
     await change(draining.id, { method: 'PUT', body: { reason: fields.reason.value } });
@@ -149,40 +217,43 @@ function Service({ name }) {
   };
   return (
     <>
-      <header class="title">
-        <div>
-          <h1>{name}</h1>
-          <p>
-            {number(passing)} of {count(all.length, 'instance')} passing.{' '}
-            {!passing && all.some(i => i.status === 'silent') && 'The silent ones get traffic as a last resort.'}
-          </p>
-        </div>
+      <Title name={name} text={`${number(passing)} of ${count(all.length, 'instance')} passing.`}>
         <a class="button" href={link('services')}>
           All services
         </a>
-      </header>
+      </Title>
+      {all.length > 0 && !passing && (
+        <p class="notice bad">
+          No instance is passing.{' '}
+          {all.some(i => i.status === 'silent') && 'Silent instances receive traffic as a last resort.'}
+        </p>
+      )}
       <Stale list={value} />
       {error && <Failure error={error} />}
+      <Search filter={filter} label="Search instances" placeholder="ID, address, status, tag or metadata" />
       <div class="scroll" tabindex="0" role="region" aria-label="Instances">
-        <table class="stack">
+        <table class="stack instances">
           <thead>
             <tr>
               <th>Instance</th>
-              <th>Address</th>
               <th>Status</th>
-              <th>For</th>
-              <th class="n less">Weight</th>
-              <th class="wide">Remarks</th>
+              <th>Address</th>
+              <th>Duration</th>
+              <th class="n">Weight</th>
+              <th class="wide">Details</th>
+              <th class="wide">Tags</th>
+              <th class="wide">Metadata</th>
               <th>
                 <span class="unseen">Actions</span>
               </th>
             </tr>
           </thead>
           <tbody>
-            {all.slice(0, ROWS_MAX).map(i => (
+            {rows.slice(0, ROWS_MAX).map(i => (
               <InstanceRow
                 key={i.id}
                 instance={i}
+                filter={filter}
                 allowed={!i.foreign && mayWrite(`/kvorum/services/${name}.drained/${i.id}`)}
                 toggle={() => (i.status === 'drained' ? undrain(i.id) : setDraining(i))}
               />
@@ -190,7 +261,8 @@ function Service({ name }) {
           </tbody>
         </table>
       </div>
-      {all.length > ROWS_MAX && (
+      {all.length > 0 && !rows.length && <p class="faint">No instance matches.</p>}
+      {rows.length > ROWS_MAX && (
         <>
           <p class="faint">The first {ROWS_MAX} are shown. To list all:</p>
           <Command command={kvorum(`services ${name}`)} />
@@ -199,7 +271,7 @@ function Service({ name }) {
       {draining && (
         <Ask title={`Drain ${name}/${draining.id}?`} action="Drain" write={drain} close={() => setDraining(null)}>
           <p>
-            It keeps running, and gets no traffic until you return it, even if it restarts.{' '}
+            The instance keeps running, but receives no traffic until you undrain it, even if it restarts.{' '}
             {passing === 1 && draining.status === 'passing' && <b>It is the last passing instance.</b>}
           </p>
           <label>
@@ -212,27 +284,36 @@ function Service({ name }) {
   );
 }
 
-/** @param {{ key?: string, instance: Instance, allowed: boolean, toggle: () => void }} props */
-function InstanceRow({ instance: i, allowed, toggle }) {
-  const tags = i.tags.length > 0 && `tags: ${i.tags.join(', ')}`;
-  const remarks = [i.reason, i.note, i.foreign && 'registered by another program', tags].filter(Boolean);
+/** @param {{ key?: string, instance: Instance, filter: Filter, allowed: boolean, toggle: () => void }} props */
+function InstanceRow({ instance: i, filter, allowed, toggle }) {
+  const details = [i.reason, i.note, i.foreign && 'registered by another program'].filter(Boolean);
   return (
     <tr>
       <td class="mono">
         <Text text={i.id} />
       </td>
-      <td class="mono">{i.addr || '–'}</td>
       <td>
         <Level level={levels[i.status]}>{i.status}</Level>
       </td>
-      <td>{i.since ? <Since time={i.since} /> : '–'}</td>
-      <td class="n less">{number(i.weight)}</td>
+      <td class="mono">{i.addr || '–'}</td>
+      <td data-label="For">{i.since ? <Since time={i.since} /> : '–'}</td>
+      <td class="n" data-label="Weight">
+        {number(i.weight)}
+      </td>
+      <td class="wide">{details.length > 0 && <Text text={details.join(' · ')} />}</td>
       <td class="wide">
-        <Text text={remarks.join(' · ')} />
+        <Tags tags={i.tags} filter={filter} />
+      </td>
+      <td class="wide mono">
+        {pairsOf(i).map(pair => (
+          <div>
+            <Text text={pair} />
+          </div>
+        ))}
       </td>
       <td class="do">
         <button type="button" disabled={!allowed} onClick={toggle}>
-          {i.status === 'drained' ? 'Return' : 'Drain …'}
+          {i.status === 'drained' ? 'Undrain' : 'Drain …'}
         </button>
       </td>
     </tr>

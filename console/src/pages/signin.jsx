@@ -34,7 +34,7 @@ export function SignIn() {
           </>
         )}
         <Form />
-        <small>A client certificate signs in without a password.</small>
+        <small>With a client certificate, no password is needed.</small>
       </div>
     </main>
   );
@@ -43,7 +43,7 @@ export function SignIn() {
 /** The session is over while a page is open: what was typed in it stays. */
 export const SignInAgain = () => (
   <Dialog title="Sign in again">
-    <p>The session has expired. What you wrote is still here.</p>
+    <p>The session has expired. Your unsaved changes are kept.</p>
     <Form />
   </Dialog>
 );
@@ -63,7 +63,7 @@ function Form() {
         failure.uncertain
           ? 'The member did not respond in time. Try again.'
           : /authentication failed|invalid user/.test(failure.message)
-            ? 'Name or password is wrong.'
+            ? 'Incorrect name or password.'
             : failure.message.replace(/^etcdserver: /, ''),
       );
       setBusy(false);

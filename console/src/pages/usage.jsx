@@ -1,14 +1,14 @@
 import { fromBase64 } from '../bytes.js';
+import { useCurrent } from '../current.js';
 import { bytes, count, kvorum, number, rounded } from '../format.js';
-import { Command, Failure, Level, Loading, Text } from '../parts.jsx';
+import { Bar, Command, Failure, Level, Text } from '../parts.jsx';
 import { Fragment, h, useState } from '../preact.js';
 import { link } from '../route.js';
 import { api } from '../server.js';
-import { useCurrent } from './services.jsx';
+import { Title, Unavailable } from '../title.jsx';
 
 const SECONDS = 10;
 const ROWS_SHOWN = 20;
-const PERMISSION_DENIED = 7;
 
 /**
  * @typedef {{ user?: string, address?: string }} Client
@@ -51,38 +51,95 @@ const prefixColumns = [
 
 export function Usage() {
   const { value, error } = useCurrent(() => api('top', { seconds: SECONDS }));
-  if (error?.code === PERMISSION_DENIED) return <Title>This page requires the role system:monitor.</Title>;
-  if (!value) return error ? <Failure error={error} /> : <Loading />;
+  if (error?.denied) {
+    return (
+      <>
+        <Title name="Usage" text="These are your quotas. Viewing the traffic requires the role system:monitor." />
+        <Quotas />
+      </>
+    );
+  }
+  if (!value) return <Unavailable name="Usage" subject="the usage" error={error} />;
+  const stored = value.bytes_max > 0 ? `${bytes(value.bytes)} of ${bytes(value.bytes_max)}` : bytes(value.bytes);
   return (
     <>
-      <Title>
-        {count(value.members, 'member')}, last {value.seconds} seconds. The store holds {bytes(value.bytes)}
-        {value.bytes_max > 0 && ` of ${bytes(value.bytes_max)}`}.
-      </Title>
+      <Title
+        name="Usage"
+        text={`${count(value.members, 'member')}, last ${value.seconds} seconds. The store holds ${stored}.`}
+      />
       {error && <Failure error={error} />}
       {value.notes.map((/** @type {string} */ note) => (
-        <p role="status" key={note}>
-          <Level level="warn">
-            <Text text={note} />
-          </Level>
+        <p class="notice warn" role="status" key={note}>
+          <Text text={note} />
         </p>
       ))}
       <Table title="Users" first="User or address" rows={value.clients} columns={clientColumns} Name={ClientName} />
       <Table title="Prefixes" first="Prefix" rows={value.prefixes} columns={prefixColumns} Name={PrefixName} />
       <Command command={kvorum('top')} />
+      <Quotas />
     </>
   );
 }
 
-/** @param {{ children?: any }} props */
-function Title({ children }) {
+/** The quotas that the user may view, with one row for each limit. */
+function Quotas() {
+  const { value, error } = useCurrent(() => api('quotas'));
+  if (!value) return error && <Failure error={error} />;
+  const limits = [
+    ...value.prefixes.flatMap(q => {
+      const name = q.prefix_base64 ? fromBase64(q.prefix_base64) : q.prefix;
+      return [
+        { name, what: 'Size, with history', used: q.bytes, limit: q.bytes_max, format: bytes },
+        { name, what: 'Keys', used: q.keys, limit: q.keys_max, format: number },
+      ];
+    }),
+    ...value.users.flatMap(q => [
+      { name: q.user, what: 'Leases', used: q.leases, limit: q.leases_max, format: number },
+      { name: q.user, what: 'Watchers per member', used: null, limit: q.watchers_max, format: number },
+    ]),
+  ].filter(l => l.limit > 0);
+  const shown = limits.toSorted((a, b) => b.used / b.limit - a.used / a.limit).slice(0, ROWS_SHOWN);
   return (
-    <header class="title">
-      <div>
-        <h1>Usage</h1>
-        <p>{children}</p>
-      </div>
-    </header>
+    <>
+      <header class="title second">
+        <h2>Quotas</h2>
+      </header>
+      {shown.length ? (
+        <div class="scroll" tabindex={0} role="region" aria-label="Quotas">
+          <table class="stack quotas">
+            <thead>
+              <tr>
+                <th>Prefix or user</th>
+                <th>Limit</th>
+                <th class="n">Used</th>
+                <th class="wide">
+                  <span class="unseen">Share</span>
+                </th>
+              </tr>
+            </thead>
+            <tbody>
+              {shown.map(({ name, what, used, limit, format }) => (
+                <tr>
+                  <td class="mono">
+                    <Text text={name} />
+                  </td>
+                  <td>{what}</td>
+                  <td class="n">
+                    {used === null ? `at most ${format(limit)}` : `${format(used)} of ${format(limit)}`}
+                  </td>
+                  <td class="wide">
+                    {used !== null && <Bar part={used / limit} level={used >= limit ? 'bad' : ''} />}
+                  </td>
+                </tr>
+              ))}
+            </tbody>
+          </table>
+        </div>
+      ) : (
+        <p class="faint">None.</p>
+      )}
+      {limits.length > ROWS_SHOWN && <p class="faint">The {ROWS_SHOWN} most used limits are shown.</p>}
+    </>
   );
 }
 
@@ -126,7 +183,7 @@ function Table({ title, first, rows, columns, Name }) {
         <h2>{title}</h2>
       </header>
       <div class="scroll" tabindex={0} role="region" aria-label={title}>
-        <table class="usage">
+        <table class="stack usage">
           <thead>
             <tr>
               <th class="wide">{first}</th>
@@ -147,7 +204,7 @@ function Table({ title, first, rows, columns, Name }) {
                   <Name row={row} />
                 </td>
                 {columns.map(c => (
-                  <td class={row[c.field] ? 'n' : 'n faint'} key={c.field}>
+                  <td class={row[c.field] ? 'n' : 'n faint less'} data-label={c.title} key={c.field}>
                     {c.format(row[c.field])}
                     {row[`${c.field}_max`] > 0 && <span class="faint"> of {c.format(row[`${c.field}_max`])}</span>}
                   </td>
