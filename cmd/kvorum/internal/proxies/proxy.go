@@ -43,7 +43,8 @@ JSON, the v2 API and /api/v1.
 
 A proxy stores no data. It can be started before the cluster, killed at any time,
 and run on every machine. It distributes calls over the healthy members, and follows
-membership changes.
+membership changes. Without --endpoints and --discovery-srv, it reads KVORUM_ENDPOINTS
+and KVORUM_CACERT.
 
 Watches on the same keys share one watch at a member, and all keep-alives share one
 stream. With --namespace, clients see only the keys below a prefix, without the
@@ -205,8 +206,15 @@ var (
 func (f *proxyFlags) run(cmd *cobra.Command, _ []string) error {
 	o := f.o
 	o.SRV = f.srv.SRV
-	if err := chooseEndpoints(cmd, &o.Endpoints, o.SRV.Domain); err != nil {
-		return err
+	if len(o.Endpoints) == 0 && o.SRV.Domain == "" {
+		var err error
+		if o.Endpoints, err = defaultEndpoints(cmd, o.Listen); err != nil {
+			return err
+		}
+		if !underEtcdName(cmd) {
+			// KVORUM_CERT is not read: all clients of the proxy would act as that certificate's user.
+			o.Upstream.TrustedCAFile = cmp.Or(o.Upstream.TrustedCAFile, os.Getenv("KVORUM_CACERT"))
+		}
 	}
 	o.Logger = proxyLogger(cmd, f.debug)
 	tuning.LimitHeap()
@@ -287,8 +295,11 @@ func (f *gatewayFlags) register(fs *pflag.FlagSet) {
 
 func (f *gatewayFlags) run(cmd *cobra.Command, _ []string) error {
 	o := f.o
-	if err := chooseEndpoints(cmd, &o.Endpoints, f.srv.Domain); err != nil {
-		return err
+	if len(o.Endpoints) == 0 && f.srv.Domain == "" {
+		var err error
+		if o.Endpoints, err = defaultEndpoints(cmd, o.Listen); err != nil {
+			return err
+		}
 	}
 	if f.srv.Domain != "" {
 		o.Lookup = f.srv.Lookup
@@ -303,17 +314,48 @@ func (f *gatewayFlags) run(cmd *cobra.Command, _ []string) error {
 	return proxy.RunTCP(ctx, o)
 }
 
-// chooseEndpoints applies etcd's default endpoint if the command was started under
-// etcd's name. Otherwise endpoints are required.
-func chooseEndpoints(cmd *cobra.Command, endpoints *[]string, domain string) error {
-	switch {
-	case len(*endpoints) > 0 || domain != "":
-	case cmd.Root().Name() == "etcd":
-		*endpoints = []string{cli.DefaultEndpoint}
-	default:
-		return fmt.Errorf("--endpoints is required, for example: %s --endpoints 10.0.0.1:2379,10.0.0.2:2379", cmd.CommandPath())
+// underEtcdName reports whether the command was started as a subcommand of etcd.
+func underEtcdName(cmd *cobra.Command) bool { return cmd.Root().Name() == "etcd" }
+
+// defaultEndpoints returns the endpoints of a command line that names none: etcd's default under etcd's name, and
+// otherwise those of KVORUM_ENDPOINTS. That variable may be meant for the proxy's clients, and name the proxy itself.
+func defaultEndpoints(cmd *cobra.Command, listen string) ([]string, error) {
+	if underEtcdName(cmd) {
+		return []string{cli.DefaultEndpoint}, nil
 	}
-	return nil
+	example := cmd.CommandPath() + " --endpoints 10.0.0.1:2379,10.0.0.2:2379"
+	variable := os.Getenv("KVORUM_ENDPOINTS")
+	if variable == "" {
+		return nil, fmt.Errorf("--endpoints is required unless KVORUM_ENDPOINTS is set, for example: %s", example)
+	}
+	endpoints := strings.Split(variable, ",")
+	for _, endpoint := range endpoints {
+		if reaches(endpoint, listen) {
+			return nil, fmt.Errorf("KVORUM_ENDPOINTS names %s, where this command listens: name the members, for example: %s",
+				endpoint, example)
+		}
+	}
+	return endpoints, nil
+}
+
+// reaches reports whether an endpoint is a listen address, or a loopback address with its port. It resolves no names.
+func reaches(endpoint, listen string) bool {
+	split := func(address string) (host, port string) {
+		if _, rest, ok := strings.Cut(address, "://"); ok {
+			address = rest
+		}
+		host, port, err := net.SplitHostPort(strings.TrimSpace(address))
+		switch {
+		case err != nil:
+			return address, ""
+		case slices.Contains([]string{"", "0.0.0.0", "::", "::1", "127.0.0.1"}, host):
+			return "localhost", port
+		}
+		return host, port
+	}
+	host, port := split(endpoint)
+	listenHost, listenPort := split(listen)
+	return host == listenHost && port == listenPort
 }
 
 func tlsVersion(flag, name string) (uint16, error) {
@@ -333,7 +375,7 @@ func proxyLogger(cmd *cobra.Command, debug bool) *slog.Logger {
 	if debug {
 		level = slog.LevelDebug
 	}
-	if cmd.Root().Name() != "etcd" && term.IsTerminal(int(os.Stderr.Fd())) {
+	if !underEtcdName(cmd) && term.IsTerminal(int(os.Stderr.Fd())) {
 		return logging.NewTerminal(os.Stderr, level)
 	}
 	return logging.New(os.Stderr, level)
