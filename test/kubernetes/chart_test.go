@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -128,6 +129,16 @@ func (k tools) reportReady(pods int) {
 		fmt.Sprintf(`--patch={"status": {"replicas": %d, "readyReplicas": %[1]d}}`, pods))
 }
 
+// wantCompaction checks the compaction flags that an upgrade with these values would give the members.
+func (k tools) wantCompaction(want string, values ...string) {
+	k.t.Helper()
+	flags := regexp.MustCompile(`--auto-compaction-(retention|when-full)\S*`)
+	got := flags.FindAllString(k.must("helm", helm(renderUpgrade, values...)...), -1)
+	if strings.Join(got, " ") != want {
+		k.t.Errorf("%v: got %v, want %s", values, got, want)
+	}
+}
+
 // TestChart installs the chart, runs its pods as processes, and scales it up and down.
 func TestChart(t *testing.T) {
 	k := newTools(t)
@@ -146,6 +157,15 @@ func TestChart(t *testing.T) {
 	objects := k.render(backups)
 	k.must("helm", helm("install", backups)...)
 	k.must("kubectl", "get", "service/kvorum", "service/kvorum-members", "pdb/kvorum", "networkpolicy/kvorum")
+
+	// A new release keeps days of history. Other releases, and those that helm cannot see, keep an hour.
+	k.wantCompaction("--auto-compaction-retention=72h --auto-compaction-when-full")
+	k.wantCompaction("--auto-compaction-retention=0", "compaction.retention=0")
+	k.must("kubectl", "annotate", "statefulset/kvorum", "default-retention-")
+	k.wantCompaction("--auto-compaction-retention=1h")
+	if out := k.must("helm", helm("template")...); !strings.Contains(out, "--auto-compaction-retention=1h") {
+		t.Errorf("without a connection, the chart does not keep an hour of history:\n%s", out)
+	}
 
 	s := newStatefulSetOf(t, objects["StatefulSet"])
 	writeFile(t, filepath.Join(s.secrets, "root-password"), rootPassword+"\n")

@@ -11,7 +11,7 @@ deb=$(echo ./kvorum_*"_$arch.deb")
 
 step "install: the server does not start by itself"
 userdel etcd 2>/dev/null || true
-rm -rf /var/lib/kvorum # this machine may have run a server
+rm -rf /var/lib/kvorum /var/lib/etcd # this machine may have run a server
 groupadd --force --system etcd # an etcd that was removed may have left it
 files >/tmp/before
 apt install "$deb"
@@ -19,6 +19,15 @@ grep 'systemctl enable --now kvorum' /tmp/apt
 never systemctl --quiet is-active kvorum
 systemd-analyze verify kvorum.service kvorum-witness.service
 man --where etcd etcdctl kvorum-server >/dev/null
+
+step "only a new installation compacts its history"
+grep 'RETENTION="72h"' /etc/etcd/etcd.conf
+kvorum config check /etc/etcd/etcd.conf
+cp /etc/etcd/etcd.conf /tmp/new.conf
+sed -i /COMPACTION/d /etc/etcd/etcd.conf # as an earlier version left it
+apt install --reinstall "$deb"
+never grep COMPACTION /etc/etcd/etcd.conf
+cp /tmp/new.conf /etc/etcd/etcd.conf
 
 step "start with the defaults: the data of another etcd keep their owner"
 chown daemon /var/lib/etcd

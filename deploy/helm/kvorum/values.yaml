@@ -23,7 +23,10 @@ auth:
 
 compaction:
   mode: periodic # or revision
-  retention: 1h # "0" keeps all history, for clients that compact it themselves, such as kube-apiserver
+  # "0" keeps all history, for clients that compact it themselves, such as kube-apiserver. If empty, a release keeps
+  # the default with which it was installed: 72h, or less if the history would fill the quota. It is 1h with
+  # "helm template", which cannot tell a new release from an existing one.
+  retention: ""
 
 quota: 2GiB
 

@@ -12,5 +12,5 @@ and disruption budgets do not apply to it.
 {{- fail (printf "only %d of %d members are ready, and this upgrade would stop another one: repair them first. If the upgrade is the repair, add --set restartWhileUnready=true" $ready $members) }}
 {{- end }}
 {{- if and (eq .Values.compaction.mode "revision") (not (regexMatch "^[0-9.e+]+$" (toString .Values.compaction.retention))) }}
-{{- fail (printf "with compaction.mode=revision, compaction.retention must be a number of revisions, not %v" .Values.compaction.retention) }}
+{{- fail (printf "with compaction.mode=revision, compaction.retention must be a number of revisions, not %q" (toString .Values.compaction.retention)) }}
 {{- end }}
