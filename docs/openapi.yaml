@@ -91,7 +91,7 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/DocumentRequest'}}}
       responses:
         "200":
-          description: The keys in the JSON format of kvorum export, which folders.md describes.
+          description: The keys in the JSON format of kvorum export, which file-formats.md describes.
           content: {application/json: {schema: {}}}
         default: {$ref: '#/components/responses/Error'}
   /events:

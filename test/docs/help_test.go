@@ -76,14 +76,18 @@ func TestCommandReference(t *testing.T) {
 	checkGenerated(t, "../../docs/commands.md", "exit codes", table(rows.String(), "code", "meaning"))
 }
 
-// commandRows returns a row for each command and for each of its subcommands.
+// commandRows returns a row for each command, and for each of its subcommands that its description does not list.
 func commandRows(t *testing.T, parent string, commands []helpEntry) string {
 	t.Helper()
 	var rows strings.Builder
 	for _, c := range commands {
 		name := parent + c.name
 		fmt.Fprintf(&rows, "| `%s` | %s |\n", name, cell(c.text))
-		rows.WriteString(commandRows(t, name+" ", entries(help(t, name+" --help"), "Available Commands")))
+		_, listed, _ := strings.Cut(c.text, ": ")
+		unlisted := slices.DeleteFunc(entries(help(t, name+" --help"), "Available Commands"), func(sub helpEntry) bool {
+			return slices.Contains(strings.Split(listed, ", "), sub.name)
+		})
+		rows.WriteString(commandRows(t, name+" ", unlisted))
 	}
 	return rows.String()
 }

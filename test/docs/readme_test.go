@@ -12,6 +12,7 @@ import (
 // with the real curl.
 func TestReadme_ExamplesRun(t *testing.T) {
 	r := newReader(t, "sh")
+	r.addExampleData(t)
 	ran := 0
 	for _, c := range commands(t, "../../README.md") {
 		switch {

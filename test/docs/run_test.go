@@ -3,15 +3,19 @@ package docs
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
 )
@@ -24,18 +28,12 @@ type omission struct{ begin, reason string }
 var notRun = []omission{
 	{"kvorum server", "checked by config check; other tests start servers in every way"},
 	{"kvorum dev", "runs until it is interrupted"},
-	{"kvorum proxy", "runs until it is interrupted"},
 	{"kvorum witness", "runs until it is interrupted"},
-	{"kvorum sync", "runs until it is interrupted"},
-	{"kvorum register", "runs until it is interrupted"},
-	{"dig", "needs dig; test/services queries DNS"},
 	{"kvorum watch", "runs until it is interrupted"},
-	{"kvorum make-mirror", "runs until it is interrupted"},
 	{"curl -N", "runs until it is interrupted"},
 	{"kvorum member add", "a member that does not start stops the others' changes; test/crash adds members"},
 	{"kvorum member promote", "needs a member that joins"},
 	{"kvorum member remove", "needs several members"},
-	{"kvorum move-leader", "needs several members"},
 	{"kvorum cert rotate --join", "needs several members; test/crash rotates a CA with the printed commands"},
 	{"kvorum follow", "needs a cluster that follows another one"},
 	{"kvorum import", "needs the data of an etcd; server/etcdimport has some"},
@@ -43,8 +41,6 @@ var notRun = []omission{
 	{"kvorum restore --", "needs backups of the time or revision in the document"},
 	{"kvorum --endpoints https", "needs a second cluster"},
 	{"kvorum --user shop put /other", "fails, as the document says"},
-	{"kvorum get /config/<TAB>", "is a key on the keyboard"},
-	{"etcdctl --endpoints http://10.0.0.9", "needs a second cluster"},
 
 	{"export", "the test sets these variables itself"},
 	{"CGO_ENABLED=0 go", "the test has built the program"},
@@ -61,48 +57,15 @@ var notRun = []omission{
 	{"chown", "needs the user of the packages"},
 	{"echo", "changes the configuration of the packages"},
 	{"printf", "changes the configuration of the packages"},
-	{"man", "needs man"},
 	{"docker", "needs containers; make packages-test runs the image"},
 	{"skopeo", "needs a registry"},
 	{"kubectl", "needs Kubernetes; make kubernetes tests the manifests"},
 	{"mv", "needs the data of an etcd; test/compat starts etcd on the files that a swap has kept"},
 	{"aws", "needs a bucket of AWS"},
-	{"editor", "is for people"},
 }
 
-var (
-	block   = regexp.MustCompile("(?ms)^```(console|sh)\n(.*?)^```$")
-	prompt  = regexp.MustCompile(`^\w*[$#] `)
-	comment = regexp.MustCompile(`(?m)\s+# .*$`)
-
-	// own finds kvorum's commands, also behind sudo or within other commands.
-	own = regexp.MustCompile(`(?:^|&& |-- |sudo |\()(kvorum|etcdctl|etcdutl)((?: "[^"]*"| '[^']*'| [^&|<>)\s'"]+)+)`)
-)
-
-// commands returns the commands in the blocks of a document, each with the lines that continue it.
-func commands(t *testing.T, document string) (all []string) {
-	t.Helper()
-	text, err := os.ReadFile(document)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range block.FindAllStringSubmatch(string(text), -1) {
-		for line := range strings.Lines(strings.ReplaceAll(m[2], "\\\n", " ")) {
-			if line = strings.TrimSpace(line); m[1] == "console" {
-				typed := prompt.FindString(line)
-				if typed == "" {
-					continue // what the command prints
-				}
-				line = strings.TrimPrefix(line, typed)
-			}
-			line = strings.TrimPrefix(comment.ReplaceAllString(line, ""), "./")
-			if line != "" && !strings.HasPrefix(line, "#") {
-				all = append(all, line)
-			}
-		}
-	}
-	return all
-}
+// own finds kvorum's commands, also behind sudo or within other commands.
+var own = regexp.MustCompile(`(?:^|&& |-- |sudo |\()(kvorum|etcdctl|etcdutl)((?: "[^"]*"| '[^']*'| [^&|<>)\s'"]+)+)`)
 
 // TestCommands_Run runs the commands in README.md and docs/*.md, those of each document in their order, on one server.
 func TestCommands_Run(t *testing.T) {
@@ -112,10 +75,11 @@ func TestCommands_Run(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := newReader(t, "bash")
+	r.addExampleData(t)
 	used := make([]bool, len(notRun))
 	for _, document := range append(documents, "../../README.md") {
-		if name := filepath.Base(document); name == "curl.md" || name == "concepts.md" {
-			continue // TestCurl and TestTutorial compare what their commands print
+		if name := filepath.Base(document); name == "v2-api.md" || name == "concepts.md" || slices.Contains(guides, name) {
+			continue // TestCurl, TestTutorial and TestGuides compare what their commands print
 		}
 		all, skip := commands(t, document), map[string]bool{}
 		for _, c := range all {
@@ -152,7 +116,9 @@ func TestCommands_Run(t *testing.T) {
 type reader struct {
 	shell     string
 	dir, work string
-	env       []string
+	server    *process.Server
+	env       []string          // of the shell: at first that of root on the server's machine
+	clientEnv []string          // of a machine on which nothing is configured
 	here      *strings.Replacer // from the places and numbers in the documents to those of the test
 }
 
@@ -161,22 +127,14 @@ func newReader(t *testing.T, shell string) *reader {
 	r := &reader{shell: shell, dir: t.TempDir()}
 	peer := "https://" + port.Free(t) // https: it makes its own certificates
 	data := filepath.Join(r.dir, "var/lib/kvorum/m1")
-	server := process.Start(t, process.Options{DataDir: data, Flags: []string{
+	server := process.Start(t, process.Options{DataDir: data, TLS: true, Flags: []string{
 		"--enable-v2=true", "--bcrypt-cost=4", "--backup-to=" + filepath.Join(r.dir, "mnt/backups"),
 		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer, "--initial-cluster=m1=" + peer,
 	}})
 
+	r.server = server
+
 	bin := filepath.Join(r.dir, "bin")
-	files := map[string]string{"etc/kvorum.yaml": "name: m1\n"}
-	for name, content := range files {
-		name = filepath.Join(r.dir, name)
-		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(name, []byte(content), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
 	if err := os.MkdirAll(bin, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -185,16 +143,39 @@ func newReader(t *testing.T, shell string) *reader {
 			t.Fatal(err)
 		}
 	}
-	r.env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "HOME="+r.dir, "XDG_STATE_HOME="+filepath.Join(r.dir, "var/lib"),
+	r.clientEnv = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "HOME="+r.dir,
+		"KVORUM_COMMAND_TIMEOUT=1m", "KVORUM_DIAL_TIMEOUT=1m")
+	r.env = append(slices.Clone(r.clientEnv), "XDG_STATE_HOME="+filepath.Join(r.dir, "var/lib"),
 		"KVORUM_ENDPOINTS="+server.ClientURL(), "ETCDCTL_ENDPOINTS="+server.ClientURL(), "KVORUM_BACKUP_TO="+filepath.Join(r.dir, "mnt/backups"),
-		"KVORUM_COMMAND_TIMEOUT=1m", "KVORUM_DIAL_TIMEOUT=1m", "KVORUM_USER=root", "KVORUM_PASSWORD=secret", "ETCDCTL_USER=root", "ETCDCTL_PASSWORD=secret")
+		"KVORUM_USER=root", "KVORUM_PASSWORD=secret", "ETCDCTL_USER=root", "ETCDCTL_PASSWORD=secret")
 	r.here = strings.NewReplacer(
 		"localhost:2379", server.ClientAddr, "127.0.0.1:2379", server.ClientAddr,
 		"/mnt/", r.dir+"/mnt/", "/var/lib/", r.dir+"/var/lib/", "/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/",
 		"10 minutes ago", "3", "1 minute ago", "3", "4711", "2", "sleep 5", "true")
 	r.work = r.dir
-	r.run(t, "kvorum put /config/colour blue && kvorum put /shop/colour blue && kvorum backup now")
 	return r
+}
+
+// addExampleData creates the keys, backup and files that the documents take for granted.
+func (r *reader) addExampleData(t *testing.T) {
+	t.Helper()
+	r.write(t, "etc/kvorum.yaml", "name: m1\n")
+	r.run(t, "kvorum put /config/colour blue && kvorum put /shop/colour blue && kvorum backup now")
+}
+
+// write creates an executable file below the reader's directory.
+func (r *reader) write(t *testing.T, name, content string) {
+	t.Helper()
+	name = filepath.Join(r.dir, name)
+	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	// A concurrent fork would inherit the open file, which then could not be executed.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	if err := os.WriteFile(name, []byte(content), 0o755); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // begin makes a new working directory, and removes the users of the document before.
@@ -207,16 +188,38 @@ func (r *reader) begin(t *testing.T) {
 		for role in $(kvorum role list); do kvorum role delete $role; done`)
 }
 
-// run runs a command, which must succeed. If it asks, the answer is "secret".
+// run runs a command, which must succeed.
 func (r *reader) run(t *testing.T, text string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, r.shell, "-c", r.here.Replace(text))
-	cmd.Dir, cmd.Env, cmd.Stdin = r.work, r.env, strings.NewReader("secret\nsecret\n")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Errorf("%s\n%v: %s", text, err, out)
+	if _, err := r.try(t.Context(), r.env, text); err != nil {
+		t.Error(err)
 	}
+}
+
+// try runs a command, and returns its standard output. If it asks, the answer is "secret".
+func (r *reader) try(ctx context.Context, env []string, text string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	var problems strings.Builder
+	cmd := r.command(ctx, env, text)
+	cmd.Stdin, cmd.Stderr = strings.NewReader("secret\nsecret\n"), &problems
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("%s\n%w: %s%s", text, err, out, &problems)
+	}
+	return string(out), err
+}
+
+// start starts a command that runs until the test ends.
+func (r *reader) start(t *testing.T, env []string, text string) *launch.Child {
+	t.Helper()
+	return launch.Start(t, r.command(context.Background(), env, "exec "+text))
+}
+
+func (r *reader) command(ctx context.Context, env []string, text string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, r.shell, "-c", r.here.Replace(text))
+	cmd.Dir, cmd.Env = r.work, env
+	return cmd
 }
 
 // check asks the program whether it knows the subcommand and flags of a command.

@@ -72,10 +72,11 @@ func TestSettings_Deprecated(t *testing.T) {
 			continue
 		}
 		reason := strings.TrimSuffix(strings.TrimPrefix(p.Description, "Removed: "), ".")
-		if current, ok := strings.CutPrefix(reason, "replaced by "); ok {
-			fmt.Fprintf(&aliases, "| `%s` | `%s` |\n", name, current)
-		} else {
+		switch current, isAlias := strings.CutPrefix(reason, "replaced by "); {
+		case !isAlias:
 			byReason[reason] = append(byReason[reason], quoted(name))
+		case name != "experimental-"+current: // the page states that rule
+			fmt.Fprintf(&aliases, "| `%s` | `%s` |\n", name, current)
 		}
 	}
 	for _, reason := range slices.Sorted(maps.Keys(byReason)) {

@@ -174,7 +174,7 @@ func (a *API) documentRoutes() []route {
 					Type: apiclient.DocumentRequest{}, Example: `{"text": "…", "format": "yaml"}`, Lenient: true,
 					BytesMax: 2 * documentBytesMax, TooLarge: errDocumentTooLarge, // JSON has escapes
 				},
-				Statuses: map[int]string{200: "The keys in the JSON format of kvorum export, which folders.md describes."},
+				Statuses: map[int]string{200: "The keys in the JSON format of kvorum export, which file-formats.md describes."},
 			},
 			handler: handle(a.document), right: anyUser,
 		},

@@ -53,6 +53,9 @@ type Options struct {
 	// Files of a certificate for 127.0.0.1. If set, the server also accepts TLS
 	// on the same port.
 	Cert, Key string
+
+	// TLS does the same with a certificate of the cluster's own CA. Flags must then give an https peer URL.
+	TLS bool
 }
 
 // Server is a running process, with its data in a temporary directory of the
@@ -127,8 +130,10 @@ func newServer(t testing.TB, name string, o Options) *Server {
 		s.DataDir = o.DataDir
 	}
 	if o.Cert != "" {
-		s.flags = append(slices.Clone(s.flags), "--cert-file="+o.Cert, "--key-file="+o.Key,
-			"--listen-client-urls="+s.ClientURL()+",https://"+s.ClientAddr)
+		s.flags = append(slices.Clone(s.flags), "--cert-file="+o.Cert, "--key-file="+o.Key)
+	}
+	if o.Cert != "" || o.TLS {
+		s.flags = append(slices.Clone(s.flags), "--listen-client-urls="+s.ClientURL()+",https://"+s.ClientAddr)
 	}
 	return s
 }

@@ -1,0 +1,177 @@
+package docs
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/launch"
+	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/test/wait"
+)
+
+// guides are the pages whose commands all run, with TLS and users.
+var guides = []string{"services.md", "configuration.md", "locks.md", "queues.md", "proxy.md", "consul.md"}
+
+// TestGuides follows each guide on a new server, and compares what its commands print.
+func TestGuides(t *testing.T) {
+	testenv.Full(t)
+	for _, program := range []string{"curl", "dig", "nginx", "python3"} {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skipf("NOT TESTED: %s is not installed", program)
+		}
+	}
+	for _, name := range guides {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			text, r := read(t, "../../docs/"+name), newSecuredReader(t)
+			if strings.Contains(text, "nginx -s reload") {
+				r.startNginx(t)
+			}
+			ran := r.follow(t, steps(text))
+			if len(ran) < 5 {
+				t.Errorf("ran only %q", ran)
+			}
+			for _, command := range missed(text, ran) {
+				t.Errorf("no test runs %q: move it to a console block", command)
+			}
+		})
+	}
+}
+
+// newSecuredReader returns a reader whose server requires a user. Its working directory contains ca.crt.
+func newSecuredReader(t *testing.T) *reader {
+	t.Helper()
+	r := newReader(t, "bash")
+	r.run(t, "kvorum user add root && kvorum auth enable && cp /var/lib/kvorum/m1/tls/ca.crt .")
+
+	// These stand for the reader's own programs.
+	r.write(t, "bin/systemctl", "#!/bin/sh\n")
+	r.write(t, "usr/local/bin/report", "#!/bin/sh\n")
+
+	number := func() string { return strings.TrimPrefix(port.Free(t), "127.0.0.1:") }
+	member, balancer, dns := r.server.ClientAddr, port.Free(t), number()
+	r.here = strings.NewReplacer(
+		"10.0.0.1:2379", member, "10.0.0.2:2379", member, "10.0.0.3:2379", member, "127.0.0.1:23790", port.Free(t),
+		"localhost:8080", balancer, "8080", balancer, "8000", number(), "8001", number(),
+		"127.0.0.1:8053", "127.0.0.2:"+dns, "8053 @127.0.0.1", dns+" @127.0.0.2", // port.Free holds the UDP port of 127.0.0.1
+		"http.server", "http.server --bind 127.0.0.1", "/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/",
+		":PASSWORD", ":secret", "--min-hold 1m", "--min-hold 1s")
+	return r
+}
+
+// startNginx starts an nginx that includes the reader's /etc/nginx/conf.d, and that the command nginx refers to.
+func (r *reader) startNginx(t *testing.T) {
+	t.Helper()
+	program, err := exec.LookPath("nginx")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := filepath.Join(r.dir, "etc/nginx")
+	r.write(t, "bin/nginx", fmt.Sprintf("#!/bin/sh\nexec %s -e stderr -p %s -c nginx.conf \"$@\"\n", program, dir))
+	r.write(t, "etc/nginx/conf.d/empty.conf", "")
+	r.write(t, "etc/nginx/nginx.conf", `daemon off; pid pid; events {}
+		http {
+			access_log off; include conf.d/*.conf;
+			client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; scgi_temp_path tmp; uwsgi_temp_path tmp;
+		}`)
+	t.Cleanup(r.start(t, r.env, "nginx").Stop) // SIGKILL would leave its workers
+	wait.For(t, "nginx to start", func() bool {
+		pid, _ := os.ReadFile(filepath.Join(dir, "pid"))
+		return len(pid) > 0
+	})
+}
+
+// follow performs the steps of a guide, and returns the commands that it has run.
+//
+// All hosts share one directory, but each has its own variables. m1 is root on the server's machine, and the others
+// start with the variables of the host without a name. A command that ends in & must keep running. An inline command
+// runs on m1, unless it is the beginning of a command in a block.
+func (r *reader) follow(t *testing.T, all []step) (ran []string) {
+	t.Helper()
+	envs := map[string][]string{"m1": r.env, "": r.clientEnv}
+	var background []*launch.Child
+	for _, s := range all {
+		if s.inline {
+			s.host = "m1"
+		}
+		if envs[s.host] == nil {
+			envs[s.host] = envs[""]
+		}
+		switch env := envs[s.host]; {
+		case s.file != "":
+			r.write(t, s.file, r.here.Replace(s.content))
+			continue
+		case s.inline && slices.ContainsFunc(all, func(o step) bool { return !o.inline && strings.HasPrefix(o.command, s.command+" ") }):
+			continue
+		case strings.HasSuffix(s.command, " &"):
+			background = append(background, r.start(t, env, strings.TrimSuffix(s.command, " &")))
+		case strings.HasPrefix(s.command, "export "):
+			out, err := r.try(t.Context(), env, s.command+" && env -0")
+			if err != nil {
+				t.Fatal(err)
+			}
+			envs[s.host] = strings.Split(strings.TrimSuffix(out, "\x00"), "\x00")
+		default:
+			r.expect(t, env, s, len(background) > 0 && s.prints != "")
+		}
+		ran = append(ran, s.command)
+	}
+	for _, child := range background {
+		if !child.Running() {
+			t.Errorf("%q has ended", child.Args)
+		}
+	}
+	return ran
+}
+
+// expect runs a command, whose output must contain the documented one; "…" stands for any text. With retry, it repeats
+// the command until the commands in the background have had their effect.
+func (r *reader) expect(t *testing.T, env []string, s step, retry bool) {
+	t.Helper()
+	want := regexp.MustCompile(`(^| )` + strings.ReplaceAll(regexp.QuoteMeta(oneLine(s.prints)), "…", ".*") + `( |$)`)
+	patience, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for {
+		out, err := r.try(t.Context(), env, s.command)
+		if err == nil && (s.prints == "" || want.MatchString(oneLine(out))) {
+			return
+		}
+		if !retry || patience.Err() != nil {
+			t.Fatalf("%s\nerror: %v\nprinted:\n%s\ndocumented:\n%s", s.command, err, out, s.prints)
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+var mentionedCommand = regexp.MustCompile(`\b(kvorum|curl) .*`)
+
+// missed returns the commands that occur in any block or quotation of a document, but in no command that has run.
+func missed(text string, ran []string) (all []string) {
+	for _, m := range blockOrSpan.FindAllStringSubmatch(text, -1) {
+		lines := comment.ReplaceAllString(strings.ReplaceAll(m[2], "\\\n", " "), "") + oneLine(m[3])
+		for _, command := range mentionedCommand.FindAllString(lines, -1) {
+			command = oneLine(command)
+			if !slices.ContainsFunc(ran, func(c string) bool { return strings.Contains(oneLine(c), command) }) {
+				all = append(all, command)
+			}
+		}
+	}
+	return all
+}
+
+func TestGuides_ReportCommandsThatDoNotRun(t *testing.T) {
+	text := "Use `kvorum put` or `sudo kvorum\nlock a`.\n\n```console\n$ kvorum put a b  # c\n```\n\n```ini\nExecStart=curl x\n```\n"
+	got, want := missed(text, []string{"kvorum put a b"}), []string{"kvorum lock a", "curl x"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -1,0 +1,95 @@
+package docs
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// A step is something that a document tells the reader to do: run a command, or save a file.
+type step struct {
+	command string
+	host    string // the name in the prompt: m1 for "m1# ", and empty for "$ "
+	prints  string // the documented output
+	inline  bool   // the command is quoted in prose or in a table
+
+	file, content string
+}
+
+var (
+	blockOrSpan = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$|`([^`]+)`")
+	prompt      = regexp.MustCompile(`^(\w*)[$#] `)
+	comment     = regexp.MustCompile(`(?m)\s+# .*$`)
+)
+
+func read(t *testing.T, document string) string {
+	t.Helper()
+	text, err := os.ReadFile(document)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// steps returns the steps of a document in their order. Commands are in blocks of the languages console, sh and crontab,
+// or are quoted and begin with kvorum or curl. Any other block is a file if the text before it ends with "`NAME`:".
+func steps(text string) (all []step) {
+	span, spanEnd := "", 0
+	for _, m := range blockOrSpan.FindAllStringSubmatchIndex(text, -1) {
+		if m[6] >= 0 {
+			span, spanEnd = oneLine(text[m[6]:m[7]]), m[1]
+			if strings.HasPrefix(span, "kvorum ") || strings.HasPrefix(span, "curl ") {
+				all = append(all, step{command: span, inline: true})
+			}
+			continue
+		}
+		switch language, body := text[m[2]:m[3]], text[m[4]:m[5]]; {
+		case language == "console" || language == "sh" || language == "crontab":
+			all = append(all, blockSteps(language, body)...)
+		case text[spanEnd:m[0]] == ":\n\n":
+			all = append(all, step{file: span, content: body})
+		}
+	}
+	return all
+}
+
+// blockSteps returns the commands of a block, each with the lines that continue it.
+func blockSteps(language, body string) (all []step) {
+	for line := range strings.Lines(strings.ReplaceAll(body, "\\\n", " ")) {
+		var s step
+		line = strings.TrimSpace(line)
+		switch language {
+		case "console":
+			typed := prompt.FindStringSubmatch(line)
+			if typed == nil {
+				if len(all) > 0 {
+					all[len(all)-1].prints += line + "\n"
+				}
+				continue
+			}
+			s.host, line = typed[1], strings.TrimPrefix(line, typed[0])
+		case "crontab":
+			line = strings.Join(strings.Fields(line)[5:], " ")
+		}
+		s.command = strings.TrimPrefix(comment.ReplaceAllString(line, ""), "./")
+		if s.command != "" && !strings.HasPrefix(s.command, "#") {
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+// commands returns the commands in the blocks of a document.
+func commands(t *testing.T, document string) (all []string) {
+	t.Helper()
+	for _, s := range steps(read(t, document)) {
+		if s.command != "" && !s.inline {
+			all = append(all, s.command)
+		}
+	}
+	return all
+}
+
+// oneLine replaces each run of white space with one space.
+func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
