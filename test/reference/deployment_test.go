@@ -63,7 +63,7 @@ type member struct {
 func (d *deployment) backups() string { return filepath.Join(d.dir, "backups") }
 func (d *deployment) caFile() string  { return filepath.Join(d.dir, "ca.crt") }
 
-// deploy follows docs/first-hour.md and docs/sharing.md. The members run the latest release, and everything else runs
+// deploy follows docs/cluster-setup.md and docs/sharing.md. The members run the latest release, and everything else runs
 // this source.
 func deploy(t *testing.T, timing timing) *deployment {
 	d := &deployment{
