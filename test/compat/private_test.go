@@ -39,7 +39,7 @@ func TestFilesArePrivate(t *testing.T) {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
-		if err == nil && info.Mode().Perm()&0o077 != 0 {
+		if err == nil && entry.Type() != fs.ModeSymlink && info.Mode().Perm()&0o077 != 0 { // the mode of a link has no effect
 			t.Errorf("%s: %v", name, info.Mode())
 		}
 		files++

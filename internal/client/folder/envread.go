@@ -35,8 +35,8 @@ func (d *Document) readEnv(text string, titled bool, doubts *doubts) error {
 		var err error
 		if first = strings.TrimSpace(first); first != "" && first[0] != '#' {
 			after, err = d.readVariable(rest, &notes, func(applies bool, d doubt) { doubts.addIf(applies, d, line) })
-		} else if err = d.readEnvComment(first, &notes); !titled {
-			err = nil // elsewhere than in an export, it is an ordinary comment
+		} else if commentErr := d.readEnvComment(first, &notes); titled {
+			err = commentErr // elsewhere than in an export, it is an ordinary comment
 		}
 		if err != nil {
 			return fmt.Errorf("line %d: %w", line, err)

@@ -154,7 +154,8 @@ func TestAlarms_AreKnown(t *testing.T) {
 	}
 	c := scene("vvv")
 	c.Alarms = []Alarm{{Alarm: "FIRE"}}
-	if c.Judge(time.Now()); c.Status.Healthy() || len(c.Todo) != 1 {
+	c.Judge(time.Now())
+	if c.Status.Healthy() || len(c.Todo) != 1 {
 		t.Errorf("an alarm of a newer version: %+v, %+v", c.Status, c.Todo)
 	}
 }
@@ -180,7 +181,8 @@ func TestAlarms_RaisedByHand(t *testing.T) {
 		t.Errorf("%+v, %+v", c.Status, c.Todo)
 	}
 	c.Alarms = []Alarm{{1, "CORRUPT", "client"}}
-	if c.Judge(time.Now()); c.Status.Short != "data differ" {
+	c.Judge(time.Now())
+	if c.Status.Short != "data differ" {
 		t.Errorf("%+v", c.Status)
 	}
 }

@@ -221,7 +221,8 @@ func TestVerdict_NoticesLeadersThatStepDownInTurn(t *testing.T) {
 		})
 	}
 	failTerm(2)
-	if r.run(1, nil); !r.judge(1, nil).Status.Healthy() {
+	r.run(1, nil)
+	if !r.judge(1, nil).Status.Healthy() {
 		t.Errorf("after one such term: %+v", r.judge(1, nil).Status)
 	}
 	r.run(2, func(r *replay) { r.samples[2].Waiting = true })
@@ -229,10 +230,12 @@ func TestVerdict_NoticesLeadersThatStepDownInTurn(t *testing.T) {
 		t.Errorf("while writes wait in the next term too: %+v", c.Status)
 	}
 	failTerm(3)
-	if r.run(1, nil); !slices.Equal(findings(r.judge(1, nil)), []string{"leaders-step-down"}) {
+	r.run(1, nil)
+	if !slices.Equal(findings(r.judge(1, nil)), []string{"leaders-step-down"}) {
 		t.Errorf("after two: %+v", r.judge(1, nil).Todo)
 	}
-	if r.run(10, nil); !r.judge(1, nil).Status.Healthy() {
+	r.run(10, nil)
+	if !r.judge(1, nil).Status.Healthy() {
 		t.Errorf("with a leader that has lasted: %+v", r.judge(1, nil).Status)
 	}
 }
