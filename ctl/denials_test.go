@@ -144,12 +144,12 @@ func TestDenials_NameOnlyWhatIsMissing(t *testing.T) {
 	c := startSecured(t, "put /mine/a 1", "put /seen/a 1", "put /seen/a 2")
 	c.addUser("ann", "readwrite /mine/ --prefix", "write /drop", "read /seen/ --prefix")
 	for line, want := range map[string]string{
-		"cp /mine/ /theirs/":           "ROLE readwrite /theirs/ --prefix",
-		"restore-prefix /seen/ --at=3": "ROLE readwrite /seen/ --prefix",
-		"restore-prefix /not/ --at=3":  "ROLE readwrite /not/ --prefix",
-		"get /drop":                    "ROLE readwrite /drop",
-		"watch /theirs/ --prefix":      "ROLE read /theirs/ --prefix",
-		"apply - /mine/ --wait < b: 1": "ROLE read --service kvorum-sync",
+		"cp /mine/ /theirs/":           "ann readwrite /theirs/ --prefix",
+		"restore-prefix /seen/ --at=3": "ann readwrite /seen/ --prefix",
+		"restore-prefix /not/ --at=3":  "ann readwrite /not/ --prefix",
+		"get /drop":                    "ann readwrite /drop",
+		"watch /theirs/ --prefix":      "ann read /theirs/ --prefix",
+		"apply - /mine/ --wait < b: 1": "ann read --service kvorum-sync",
 	} {
 		code, _, stderr := c.run(t.Context(), "ann", line)
 		grants := printedGrant.FindAllStringSubmatch(stderr, -1)
@@ -192,8 +192,14 @@ func TestLists_ShowWhatTheUserMayRead(t *testing.T) {
 
 	for _, line := range []string{"queues", "services", "ls"} {
 		code, _, stderr := c.run(t.Context(), "ann", line)
-		if code != 0 || c.grant("ann", stderr) != 1 || !strings.Contains(c.must("ann", line), "theirs") {
-			t.Errorf("%s: exit code %d, and the list is not complete after: %s", line, code, stderr)
+		if code != 0 || !strings.Contains(stderr, "Only the ") || printedGrant.MatchString(stderr) {
+			t.Errorf("%s: exit code %d, want a note without a grant for the items of others: %s", line, code, stderr)
+		}
+	}
+	c.must("root", "role grant-permission ann read '' --prefix")
+	for _, line := range []string{"queues", "services", "ls"} {
+		if list := c.must("ann", line); !strings.Contains(list, "theirs") {
+			t.Errorf("%s is not complete for a user that may read everything: %s", line, list)
 		}
 	}
 }

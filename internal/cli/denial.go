@@ -2,7 +2,9 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -47,18 +49,20 @@ func (s *Session) Grants(ctx context.Context, needs ...rights.Need) (advice []st
 		held, _ = rights.HeldBy(ctx, pb.NewAuthClient(s.Store.Conn), user)
 	}
 	for _, need := range held.Missing(needs) {
-		advice = append(advice, fmt.Sprintf("To grant %v:\n  %s", need, s.GrantCommand(need, user)))
+		advice = append(advice, fmt.Sprintf("To grant %v:\n  %s", need, need.Command(s.program(), user, held.OnlyRole())))
 	}
 	return advice
 }
 
-// GrantCommand returns the command that grants a need to a user, whose name may be unknown.
-func (s *Session) GrantCommand(need rights.Need, user string) string {
-	program := s.app.Called
-	if !slices.Equal(s.Config.Endpoints, s.app.Endpoints) {
-		program += " --endpoints " + shell.Quote(strings.Join(s.Config.Endpoints, ","))
+// GrantCommand returns the command that grants a need, with placeholders for the user and its role. It sends no request.
+func (s *Session) GrantCommand(need rights.Need) string { return need.Command(s.program(), "", "") }
+
+// program returns the beginning of a command line for the cluster of the session.
+func (s *Session) program() string {
+	if slices.Equal(s.Config.Endpoints, s.app.Endpoints) {
+		return s.app.Called
 	}
-	return need.Command(program, user)
+	return s.app.Called + " --endpoints " + shell.Quote(strings.Join(s.Config.Endpoints, ","))
 }
 
 // User returns the name of the user, or "". Only the server knows that of a token or a certificate.
@@ -75,20 +79,20 @@ func (s *Session) User(ctx context.Context) string {
 func (s *Session) Need(needs ...rights.Need) { s.options.needs = append(s.options.needs, needs...) }
 
 // ListVisible is for a user that may not read all the keys of a list. Only a server can tell which items that user may
-// see, so it decodes the list at a path of the HTTP API, and reports whether that has succeeded. It then says on standard
-// error that items may be missing, and how to grant all of them.
-func (s *Session) ListVisible(ctx context.Context, cmd *cobra.Command, path string, all rights.Need, into any) bool {
-	if _, err := s.Request(ctx, apiclient.Request{Path: path}, into); err != nil {
-		return false
+// see, so it decodes the list at a path of the HTTP API, and reports whether that has succeeded.
+func (s *Session) ListVisible(ctx context.Context, cmd *cobra.Command, path string, into any) bool {
+	_, err := s.Request(ctx, apiclient.Request{Path: path}, into)
+	if err == nil {
+		NotePartialList(cmd, path)
+	} else if response, ok := errors.AsType[*apiclient.Error](err); ok && response.Status == http.StatusForbidden {
+		cmd.PrintErrf("If this is a proxy, grant the permission below to a role of the proxy's own user instead. "+
+			"It then lists for each client only the %s that the client may read.\n", path)
 	}
-	s.NotePartialList(ctx, cmd, path, all)
-	return true
+	return err == nil
 }
 
-// NotePartialList says on standard error that a list omits the items that the user may not read, and how to grant them.
-func (s *Session) NotePartialList(ctx context.Context, cmd *cobra.Command, items string, all rights.Need) {
+// NotePartialList says on standard error that a list omits the items that the user may not read. It suggests no grant,
+// which would expose the items of other teams.
+func NotePartialList(cmd *cobra.Command, items string) {
 	cmd.PrintErrf("Only the %s that this user may read are listed.\n", items)
-	for _, advice := range s.Grants(ctx, all) {
-		cmd.PrintErrln(advice)
-	}
 }

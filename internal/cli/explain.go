@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -49,6 +50,9 @@ func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit
 	case errors.Is(err, rpctypes.ErrAuthFailed):
 		f.Code = exit.Permission
 		f.Hint = fmt.Sprintf("Check the name and password of user %q.", cfg.Username)
+		if cfg.Password != "" && cfg.Password == os.Getenv("KVORUM_PASSWORD") {
+			f.Hint += " The password is that of KVORUM_PASSWORD: unset it to be prompted, or use --user NAME:PASSWORD."
+		}
 	case errors.Is(err, rpctypes.ErrInvalidAuthToken), errors.Is(err, rpctypes.ErrAuthOldRevision):
 		f.Code = exit.Permission
 		f.Hint = "The token is invalid or has expired. Set another --auth-jwt-token, or log in with --user."

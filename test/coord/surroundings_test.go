@@ -41,11 +41,11 @@ func TestUsers_ThroughProxy(t *testing.T) {
 	ann.expect("PUT locks/mine/"+held.field("id"), 200, "")
 	ann.expect("DELETE locks/mine/"+held.field("id"), 204, "")
 	waiter.ends(0, "^runs\n$")
-	eve.start("kvorum lock mine echo never").ends(10, "(?s)permission denied\n.* ROLE readwrite --lock mine\n")
+	eve.start("kvorum lock mine echo never").ends(10, "(?s)permission denied\n.*grant-permission \\S+ readwrite --lock mine\n")
 	for _, line := range []string{"enqueue mine job", "queues show mine"} {
 		eve.start("kvorum "+line).ends(10, "(?s)permission denied\n.* --queue mine\n")
 	}
-	eve.start("kvorum queues").ends(10, "(?s)permission denied\n.* ROLE read /kvorum/queues/ --prefix\n")
+	eve.start("kvorum queues").ends(10, "(?s)the proxy's own user.*permission denied\n.*grant-permission \\S+ read /kvorum/queues/ --prefix\n")
 
 	taken := ann.later("POST queues/mine/take?wait=2m&ttl=600")
 	eve.expect("POST queues/mine/take", 403, "")

@@ -54,7 +54,7 @@ func TestGrants_InHintsWork(t *testing.T) {
 		return n.start(append([]string{strings.Fields(command)[0], "--user=ann:pw", "--command-timeout=1m"},
 			strings.Fields(command)[1:]...)...)
 	}
-	grant := regexp.MustCompile(`grant-permission ROLE ([^"\n]*)`)
+	grant := regexp.MustCompile(`grant-permission (?:ROLE|team) ([^"\n]*)`)
 	for _, command := range []string{
 		"services a", "drain b/n1", "register d --also=/lb/{id}=x --id=n1 -- sleep 1",
 		"sync /c/ --once --template=" + writeFile(t, dir, "t", `{{service "c"}}`) + ":" + dir + "/out",

@@ -263,7 +263,7 @@ func TestSync_PrintsGrantsThatWork(t *testing.T) {
 	for _, subject := range []string{"the prefix /c/", "the service db"} {
 		p := n.start(args...)
 		code := p.exit()
-		grant := regexp.MustCompile(`role grant-permission ROLE ([^"\n]*)`).FindStringSubmatch(p.text())
+		grant := regexp.MustCompile(`role grant-permission (?:ROLE|web) ([^"\n]*)`).FindStringSubmatch(p.text())
 		if code == 0 || grant == nil || !strings.Contains(p.text(), subject) || strings.Contains(p.text(), "rpc") {
 			t.Fatalf("without access to %s: exit code %d and %q", subject, code, p.text())
 		}

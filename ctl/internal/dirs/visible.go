@@ -34,7 +34,7 @@ func show(a *cli.App, cmd *cobra.Command, args []string, recursive bool, output 
 			if listErr != nil || len(nodes) == 0 {
 				return err
 			}
-			s.NotePartialList(ctx, cmd, "paths", need)
+			cli.NotePartialList(cmd, "paths")
 			found = response{Action: "get", Node: node{Key: path, Dir: true, Nodes: nodes}}
 			found.raw, err = json.Marshal(found)
 		}

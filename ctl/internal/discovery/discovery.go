@@ -69,7 +69,7 @@ func listServices(a *cli.App, cmd *cobra.Command) error {
 			return a.Print(cmd, summaries(services.Summarize(all)))
 		}
 		var visible struct{ Services []services.Summary }
-		if !cli.IsDenial(err) || !s.ListVisible(ctx, cmd, "services", need, &visible) {
+		if !cli.IsDenial(err) || !s.ListVisible(ctx, cmd, "services", &visible) {
 			return err
 		}
 		return a.Print(cmd, summaries(visible.Services))

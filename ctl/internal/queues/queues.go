@@ -70,7 +70,7 @@ func list(a *cli.App, cmd *cobra.Command) error {
 	need := rights.Read(rights.Prefix(queue.Prefix))
 	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 		all, err := queue.List(ctx, s.Store, queue.ListMax)
-		if cli.IsDenial(err) && s.ListVisible(ctx, cmd, "queues", need, &all) {
+		if cli.IsDenial(err) && s.ListVisible(ctx, cmd, "queues", &all) {
 			err = nil
 		}
 		if err != nil {

@@ -109,7 +109,7 @@ func (r *reporter) run(ctx context.Context, session *cli.Session) {
 		case err != nil:
 			logged = text + conflict
 			if cli.IsDenial(err) {
-				text += ". To allow it, run: " + session.GrantCommand(reportNeed, "")
+				text += ". To allow it, run: " + session.GrantCommand(reportNeed)
 			}
 			r.logf("Cannot report: %s", text)
 		default:

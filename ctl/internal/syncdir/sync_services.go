@@ -37,7 +37,7 @@ func (t *templateServices) instances(name string, tags ...string) (found []servi
 	if catalog == nil {
 		catalog, err = services.Read(t.ctx, t.session.Store, name, t.session.Timeout)
 		if cli.IsDenial(err) {
-			return nil, serviceDenied{name, t.session.GrantCommand(rights.Read(rights.Service(name)), "")}
+			return nil, serviceDenied{name, t.session.GrantCommand(rights.Read(rights.Service(name)))}
 		}
 		if err != nil {
 			return nil, fmt.Errorf("reading the service %s: %w", name, err)

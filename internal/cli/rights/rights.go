@@ -118,17 +118,21 @@ func (n Need) permission() string {
 
 // String continues the sentence "To grant".
 func (n Need) String() string {
-	if n.role != "" {
+	switch n.role {
+	case "":
+	case RootName:
+		return "the role root, which permits everything (or repeat the command with --user root)"
+	default:
 		return "the role " + n.role
 	}
 	return fmt.Sprintf("%s permission on the %s to one of the user's roles", n.permission(), printer.Escape(n.subject.Title))
 }
 
-// Command returns the command line that grants the need. ROLE stands for a role of the user, and USER for a user whose
-// name is empty.
-func (n Need) Command(program, user string) string {
+// Command returns the command line that grants the need to a user, or to its role. If the name of either is empty, a
+// placeholder stands for it.
+func (n Need) Command(program, user, role string) string {
 	if n.role != "" {
 		return fmt.Sprintf("%s --user %s user grant-role %s %s", program, RootName, shell.Quote(cmp.Or(user, "USER")), n.role)
 	}
-	return grant.Command(program, n.permission(), n.subject.arguments)
+	return grant.Command(program, cmp.Or(role, grant.AnyRole), n.permission(), n.subject.arguments)
 }

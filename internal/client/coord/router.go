@@ -99,7 +99,7 @@ func (ro Router) grantsFor(r *Request, err error) (commands []string) {
 		return nil
 	}
 	for _, g := range r.route.Needs(r) {
-		commands = append(commands, grant.Command("kvorum", g.Permission, g.Subject.Arguments(ro.Namespace)))
+		commands = append(commands, grant.Command("kvorum", grant.AnyRole, g.Permission, g.Subject.Arguments(ro.Namespace)))
 	}
 	return commands
 }

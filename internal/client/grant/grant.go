@@ -16,9 +16,12 @@ const (
 	ReadWrite = "readwrite"
 )
 
-// Command returns the command that grants a permission. arguments select the keys; see Subject.Arguments.
-func Command(program, permission, arguments string) string {
-	return fmt.Sprintf("%s --user root role grant-permission ROLE %s %s", program, permission, arguments)
+// AnyRole stands for a role in a command, if it is not known which one should get a permission.
+const AnyRole = "ROLE"
+
+// Command returns the command that grants a permission to a role. arguments select the keys; see Subject.Arguments.
+func Command(program, role, permission, arguments string) string {
+	return fmt.Sprintf("%s --user root role grant-permission %s %s %s", program, shell.Quote(role), permission, arguments)
 }
 
 // Grant is a permission on a subject.

@@ -64,7 +64,7 @@ kvorum proxy --endpoints https://10.0.0.1:2379 --cacert ca.pem --cert proxy.pem 
 kvorum proxy --endpoints 10.0.0.1:2379 --listen-addr 0.0.0.0:2379 \
     --cert-file proxy.pem --key-file proxy.key --trusted-ca-file ca.pem
 
-kvorum put a b --endpoints 127.0.0.1:23790`,
+kvorum put a b --endpoints http://127.0.0.1:23790`,
 		Args: cobra.NoArgs,
 		RunE: f.run,
 	}
