@@ -310,8 +310,12 @@ func TestTop_CountsAllAPIsBehindAProxy(t *testing.T) {
 			t.Errorf("%s names a user", path)
 		}
 	}
-	if out, _ := ann.command("kvorum doctor").Output(); strings.Contains(string(out), "/v3/nested/") {
-		t.Errorf("doctor tells ann:\n%s", out)
+	if out, _ := ann.command("kvorum doctor").Output(); !strings.Contains(string(out), "/v3/nested/") || regexp.MustCompile(`\bann\b`).Match(out) {
+		t.Errorf("doctor must show ann her quota, but not whose traffic fills it:\n%s", out)
+	}
+	root.run("kvorum user add eve:p")
+	if out, _ := root.as("eve").command("kvorum doctor").Output(); len(out) == 0 || strings.Contains(string(out), "/v3/nested/") {
+		t.Errorf("doctor tells eve, who may not read the prefix:\n%s", out)
 	}
 
 	// The remedy of doctor works as printed.
