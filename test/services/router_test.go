@@ -140,7 +140,7 @@ func TestRouter_NamesGrantsThatWork(t *testing.T) {
 		must(t, json.Unmarshal([]byte(n.as("root").want("POST locks/fence?ttl=1h", "", 200, "").body), &held))
 		for _, request := range []string{
 			"GET services/db", "PUT services/web/n1", "GET machines", "GET locks/a", "POST locks/b",
-			"PUT fenced?key=f&fence=" + held.Fence, "GET queues/a", "POST queues/b", "POST queues/c/take", "GET queues",
+			"PUT fenced?key=f&fence=" + held.Fence, "GET queues/a", "POST queues/b", "POST queues/c/take",
 			"PUT kv?key=-k", "DELETE kv?key=d", "GET kv?key=missing", "GET folder?prefix=/config/",
 		} {
 			var denial coord.ErrorBody
@@ -159,6 +159,10 @@ func TestRouter_NamesGrantsThatWork(t *testing.T) {
 				status := n.as("ann").send(request, "").status
 				return status/100 == 2 || status == 404
 			})
+		}
+		// The only grant for a list would expose the queues of other teams.
+		if r := n.as("ann").send("GET queues", ""); strings.Contains(r.body, "grant") || r.status != 200 && r.status != 403 {
+			t.Errorf("GET queues: %d %s", r.status, r.body)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func (m *Module) Routes() []coord.Route {
 	return coord.Tagged("queues", []coord.Route{
 		{
 			Pattern: "GET /api/v1/queues", Name: "listQueues", Summary: "List the queues",
-			Serve: m.serveList, Needs: listNeeds, Returns: Listing{},
+			Serve: m.serveList, Returns: Listing{},
 		},
 		{
 			Pattern: "POST " + path, Name: "enqueue", Summary: "Add a job",
@@ -180,10 +180,6 @@ func needs(permission string) func(*coord.Request) []grant.Grant {
 	return func(r *coord.Request) []grant.Grant {
 		return []grant.Grant{{Permission: permission, Subject: Subject(r.PathValue("name"))}}
 	}
-}
-
-func listNeeds(*coord.Request) []grant.Grant {
-	return []grant.Grant{{Permission: grant.Read, Subject: grant.Prefix(Prefix)}}
 }
 
 func callerOf(r *coord.Request) Caller { return Caller{r.Store, r.Caller} }

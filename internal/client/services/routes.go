@@ -36,7 +36,7 @@ func (m *Module) Routes() []coord.Route {
 		{
 			Pattern: "GET /api/v1/services", Name: "listServices", Summary: "List the services",
 			Parameters: []coord.Parameter{coord.Since, coord.Wait, coord.Text("format", "json or prometheus."), tag},
-			Serve:      m.getServices, Needs: reads, Returns: summaryList{}, Headers: listHeaders, Statuses: listStatuses,
+			Serve:      m.getServices, Returns: summaryList{}, Headers: listHeaders, Statuses: listStatuses,
 		},
 		{
 			Pattern: "GET /api/v1/services/{name}", Name: "getService", Summary: "List the instances of a service",
