@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/grant"
 )
 
 // IsDenial reports whether a request has failed because its user lacks a permission.
@@ -49,7 +50,12 @@ func (s *Session) Grants(ctx context.Context, needs ...rights.Need) (advice []st
 		held, _ = rights.HeldBy(ctx, pb.NewAuthClient(s.Store.Conn), user)
 	}
 	for _, need := range held.Missing(needs) {
-		advice = append(advice, fmt.Sprintf("To grant %v:\n  %s", need, need.Command(s.program(), user, held.OnlyRole())))
+		command := need.Command(s.program(), user, held.OnlyRole())
+		replace := ""
+		if strings.Contains(command, " grant-permission "+grant.AnyRole+" ") {
+			replace = ", which takes the place of " + grant.AnyRole
+		}
+		advice = append(advice, fmt.Sprintf("To grant %v%s:\n  %s", need, replace, command))
 	}
 	return advice
 }

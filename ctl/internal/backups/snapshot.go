@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
@@ -131,7 +132,11 @@ func saveSnapshot(a *cli.App, cmd *cobra.Command, name string) error {
 		return err
 	}
 	if len(cfg.Endpoints) > 1 {
-		return exit.BadArgsf("snapshot must be requested to one selected node, not multiple %v", cfg.Endpoints)
+		return &exit.Failure{
+			Code: exit.BadArgs,
+			Err:  fmt.Errorf("snapshot must be requested to one selected node, not multiple %v", cfg.Endpoints),
+			Hint: "Name one member: add --endpoints " + shell.Quote(cfg.Endpoints[0]),
+		}
 	}
 	var version string
 	err = a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {

@@ -183,6 +183,10 @@ kvorum restore /mnt/backups --at 10m          # ten minutes ago`,
 			if location == "" {
 				return errors.New("the backup location is missing: pass it as an argument, or set KVORUM_BACKUP_TO")
 			}
+			if info, err := os.Stat(location); err == nil && info.Mode().IsRegular() {
+				return fmt.Errorf("%s is a file, not a backup destination; to restore a snapshot, run: kvorum snapshot restore %s",
+					location, shell.Quote(location))
+			}
 			if at != "" {
 				if o.At, err = ctl.ParseTime(at, time.Now()); err != nil {
 					return fmt.Errorf("--at: %w", err)
