@@ -225,8 +225,9 @@ func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 	if !due || ctx.Err() != nil {
 		return err
 	}
-	// Also after a failure: if there is no space left, this makes room for the next attempt.
-	return errors.Join(err, a.o.Archive.PruneFor(ctx, a.claim, a.o.Keep, now))
+	// Also after a failure: if there is no space left, this makes room for the next attempt. The time must
+	// be read again: with an earlier one, the new backup would count as one from the future, and could be deleted first.
+	return errors.Join(err, a.o.Archive.PruneFor(ctx, a.claim, a.o.Keep, time.Now()))
 }
 
 // checkRival reports a second writer in the history of the cluster.
