@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -132,7 +133,7 @@ func (d *directory) put(ctx context.Context, name string, from io.Reader) error 
 		})
 		return len(b), err
 	}), readerFunc(from.Read), make([]byte, copyBytes))
-	if err != nil {
+	if err = cmp.Or(err, context.Cause(ctx)); err != nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), discardTimeout)
 		defer cancel()

@@ -201,7 +201,9 @@ func (a *Archive) addPieces(ctx context.Context, b *Backup, file *etcdfile.Write
 			}
 			k = knownPiece{p.name(), int64(len(stored)), true}
 			b.Added += k.size
-			running.Go(func() error { return a.putPiece(uploads, p, stored) })
+			// The failure of another upload does not cancel this one. A canceled upload can still leave a file after
+			// it has returned, which the cleanup of a full store would miss.
+			running.Go(func() error { return a.putPiece(ctx, p, stored) })
 		} else if !k.checked {
 			running.Go(func() error { return a.checkPiece(uploads, k.name) })
 			k.checked = true
