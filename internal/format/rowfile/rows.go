@@ -3,6 +3,7 @@ package rowfile
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -19,7 +20,11 @@ func OpenScan(fs vfs.FS, name string) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("rowfile: open: %w", err)
 	}
-	return open(&window{File: file}, readerOptions(fs, name))
+	info, err := file.Stat()
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("rowfile: open: %w", err), file.Close())
+	}
+	return open(&window{File: file, bytes: make([]byte, 0, min(info.Size(), windowBytes))}, readerOptions(fs, name))
 }
 
 // window reads a file in large pieces. To read each block by itself takes four times as long as to
@@ -39,10 +44,7 @@ func (w *window) ReadAt(p []byte, from int64) (int, error) {
 	if len(p) > windowBytes/4 {
 		return w.File.ReadAt(p, from)
 	}
-	if w.bytes == nil {
-		w.bytes = make([]byte, windowBytes)
-	}
-	n, err := w.File.ReadAt(w.bytes[:windowBytes], from)
+	n, err := w.File.ReadAt(w.bytes[:cap(w.bytes)], from)
 	w.from, w.bytes = from, w.bytes[:n]
 	if n < len(p) {
 		return copy(p, w.bytes), cmp.Or(err, io.ErrUnexpectedEOF)
