@@ -484,6 +484,13 @@ func (o *powerTest) run() error {
 	return g.Wait()
 }
 
+// openRecovering opens a member with small memtables. A test recovers hundreds of times, and large allocations are slow
+// under the race detector.
+func openRecovering(o Options) (*Member, error) {
+	o.State.MemtableBytes = 32 << 10
+	return Open(o)
+}
+
 // recover starts a member from the disk of a crash and checks it.
 func (o *powerTest) recover(k crash, h *history, depth int) error {
 	o.mu.Lock()
@@ -513,7 +520,7 @@ func (o *powerTest) recover(k crash, h *history, depth int) error {
 		fs = c.fs()
 	}
 
-	m, err := Open(o.options(fs, k.last == 1))
+	m, err := openRecovering(o.options(fs, k.last == 1))
 	if err != nil {
 		return fmt.Errorf("open: %w", err)
 	}
@@ -581,7 +588,7 @@ func (o *powerTest) check(r *running, k crash, f *history) error {
 
 // replay compares the state after a replay of the whole log with the history.
 func (o *powerTest) replay(mem *vfs.MemFS, f *history) error {
-	m, err := Open(testOptions(mem, true, keepAll))
+	m, err := openRecovering(testOptions(mem, true, keepAll))
 	if err != nil {
 		return err
 	}
