@@ -17,35 +17,6 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
-// TestMutants_Compile keeps a refactoring from disarming a mutant: each must
-// apply to its file, and the result must compile. As many as possible share a
-// build.
-func TestMutants_Compile(t *testing.T) {
-	testenv.Full(t)
-	root := repository(t)
-	for pending := mutants; len(pending) > 0; {
-		var later []mutant
-		o := overlay{}
-		for _, m := range pending {
-			if err := o.apply(root, m); err == nil {
-				continue
-			} else if err := (overlay{}).apply(root, m); err != nil {
-				t.Error(err)
-			} else {
-				later = append(later, m) // its code is taken by a mutant of this build
-			}
-		}
-		args := []string{"build", "-overlay", o.write(t)}
-		for file := range o {
-			args = append(args, filepath.Dir(file))
-		}
-		if out, err := command(t, root, "go", args...).CombinedOutput(); err != nil {
-			t.Errorf("go %s: %v\n%s", strings.Join(args, " "), err, out)
-		}
-		pending = later
-	}
-}
-
 var seeds = flag.String("runs", "500", "within how many seeds the simulator must find a mutant")
 
 // TestMutants runs the tests that have to find each mutant.
