@@ -4,7 +4,6 @@ package monitoring
 
 import (
 	"bufio"
-	"crypto/tls"
 	"encoding/json"
 	"log/slog"
 	"net/http"
@@ -22,8 +21,7 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum"
-	"github.com/kvorum/kvorum/kvorumtest"
+	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 const (
@@ -97,27 +95,23 @@ func alertQueries(t *testing.T) (all []query) {
 }
 
 // TestQueries_UseWhatMembersExport runs a cluster, and compares the metrics and labels of all queries
-// with what its members export.
+// with what its members export. They are processes, since this module selects other versions of the server's
+// dependencies.
 func TestQueries_UseWhatMembersExport(t *testing.T) {
 	exported := map[string][]string{"up": {}} // labels of each metric
-	cluster := kvorumtest.Start(t, 3, "--backup-to="+t.TempDir())
-	id := cluster.Server(0).Client()
-	members, err := id.MemberList(t.Context())
+	cluster := process.StartCluster(t, 3, process.Options{Flags: []string{"--backup-to=" + t.TempDir()}})
+	conn := cluster[0].Dial(t)
+	members, err := pb.NewClusterClient(conn).MemberList(t.Context(), &pb.MemberListRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: members.Members[0].ID}
-	if _, err := pb.NewMaintenanceClient(id.ActiveConnection()).Alarm(t.Context(), alarm); err != nil {
+	if _, err := pb.NewMaintenanceClient(conn).Alarm(t.Context(), alarm); err != nil {
 		t.Fatal(err)
 	}
-	secure, err := kvorum.Start(t.Context(), kvorum.Config{ListenClientURLs: []string{"https://127.0.0.1:0"}, Flags: []string{"--auto-tls"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer secure.Close()
-	<-secure.Ready()
-	for _, url := range append(cluster.Endpoints(), secure.ClientURLs()[0]) {
-		scrape(t, url, exported)
+	secure := process.Start(t, process.Options{TLS: true, Flags: []string{"--auto-tls"}})
+	for _, s := range append(cluster, secure) {
+		scrape(t, s.ClientURL(), exported)
 	}
 
 	for _, q := range append(dashboardQueries(t), alertQueries(t)...) {
@@ -159,8 +153,7 @@ func TestQueries_UseWhatMembersExport(t *testing.T) {
 }
 
 func scrape(t *testing.T, url string, exported map[string][]string) {
-	client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
-	response, err := client.Get(url + "/metrics")
+	response, err := http.Get(url + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
