@@ -138,6 +138,7 @@ func testSwapKilled(t *testing.T, etcd, step string, victim int) {
 	load.awaitWrites()
 	before := len(order[0].Log.String())
 	c.start(order[1], c.kvorum)
+	// A step may last less than the interval of wait.For.
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Microsecond) {
 		if strings.Contains(order[1].Log.String()+order[0].Log.String()[before:], step) {
 			break

@@ -122,7 +122,6 @@ func (c *swapCluster) awaitHealthy(members ...*swapMember) {
 			}
 			r, err := probe.Get(m.probes + "/health")
 			if err != nil {
-				time.Sleep(20 * time.Millisecond)
 				return false
 			}
 			r.Body.Close()
