@@ -8,7 +8,8 @@
 //
 //   - TestReference runs the probes on this source. It fails if a line of a reference is missing. New lines are free.
 //   - TestReleases builds the releases from their commits and runs the same probes on them. It fails unless each
-//     reference is exactly what its release produces, so editing a reference never hides a break.
+//     reference is exactly what its release produces, so editing a reference never hides a break. The full tier skips
+//     it while the probes, scripts, exceptions and references are those of the last complete recording.
 //
 // To check only some scripts, name them:
 //
@@ -38,7 +39,8 @@
 // # Recording
 //
 // After adding a probe, a script or a release (program.Releases), or changing the generator, let the releases write
-// their references. With -scripts, the lines of other scripts stay.
+// their references. With -scripts, the lines of other scripts stay. Only a complete recording updates
+// testdata/recorded.sha256; until then, the full tier runs TestReleases.
 //
 //	KVORUM_TIER=full go test ./test/promises -run TestReleases -record
 package promises
