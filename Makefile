@@ -14,19 +14,27 @@ SHORT    ?= -short
 COVER    ?= -fuzz .
 KUBE     ?= bin/kube/bin
 
-.PHONY: build check test full campaign race fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim mutants bench run cluster packages packages-test
+# The race detector needs cgo; pebblegozstd leaves out the C library that would come with it.
+RACE = -race -tags invariants,pebblegozstd ./state/... ./replica/... ./wal ./listen ./rpc ./web ./watch ./leader ./api/... ./member ./server/... ./proxy/...
+
+.PHONY: build check vet tools-test test full campaign race race-compile invariants fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim mutants bench run cluster packages packages-test
 
 build: ## the binary, with links named etcd, etcdctl and etcdutl
 	$(GO) build -o bin/kvorum ./cmd/kvorum
 	ln -sf kvorum bin/etcd && ln -sf kvorum bin/etcdctl && ln -sf kvorum bin/etcdutl
 
-check: bin/staticcheck ## required for every commit: format, vet, staticcheck, import rules
+check: vet tools-test ## required for every commit: format, vet, staticcheck, import rules
+	$(GO) test .
+
+# For another system and processor, vet compiles all dependencies again, which takes half as long without optimization.
+vet: bin/staticcheck ## format, vet and staticcheck
 	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$unformatted" || { echo "run gofmt -w on:" $$unformatted; exit 1; }
 	$(GO) vet ./...
-	$(GO) vet -tags invariants ./...
-	GOOS=darwin GOARCH=arm64 $(GO) vet $$($(GO) list ./... | grep -v /test/) # another system and another processor at once
+	$(GO) vet -tags invariants $$(git grep -l '^//go:build.*invariants' -- '*.go' | sed 's|\(.*\)/.*|./\1|' | sort -u)
+	GOOS=darwin GOARCH=arm64 $(GO) vet -gcflags='all=-N -l -dwarf=false' $$($(GO) list ./... | grep -v /test/)
 	bin/staticcheck ./...
-	$(GO) test .
+
+tools-test:
 	$(GO) test -C tools -count=1 ./bundle ./fulltier ./release
 
 bin/staticcheck: tools/go.mod
@@ -46,8 +54,14 @@ campaign: ## all tests at their full length, which takes hours; the targets belo
 	$(CAMPAIGN) -p 1 ./...
 	$(MAKE) race SHORT=
 
-race: ## the race detector, for the packages with concurrency; SHORT= runs random and exhaustive tests at full size. It needs cgo; pebblegozstd leaves out the C library that would come with it
-	CGO_ENABLED=1 KVORUM_TIER=full $(GO) test -race $(SHORT) -vet=off -timeout 1h -tags invariants,pebblegozstd ./state/... ./replica/... ./wal ./listen ./rpc ./web ./watch ./leader ./api/... ./member ./server/... ./proxy/...
+race: ## the race detector, for the packages with concurrency; SHORT= adds the tests without concurrency, and uses full sizes
+	CGO_ENABLED=1 KVORUM_TIER=full $(GO) test $(SHORT) -vet=off -timeout 1h $(RACE)
+
+race-compile: ## fills the build cache for race
+	CGO_ENABLED=1 $(GO) list -export -test $(RACE) >/dev/null
+
+invariants: ## the consistency checks of the store and of Pebble's file system, for the tests that race omits or shortens
+	$(GO) test -vet=off -tags invariants ./state ./state/internal/mvcc ./replica ./wal ./watch
 
 fuzz: ## each fuzz target for FUZZTIME: a duration, or a number of inputs such as 1000x. COVER selects the code whose coverage guides it
 	@mkdir -p bin; cache=$$($(GO) env GOCACHE)/fuzz/$$($(GO) list -m); \
@@ -123,7 +137,7 @@ helm: ## the chart: rendered by helm, checked by a real kube-apiserver, and its 
 	PATH="$(abspath $(KUBE)):$$PATH" $(CAMPAIGN) ./test/kubernetes -run TestChart
 
 promises: ## checks that the references of test/promises are what the releases produce; RECORD=1 writes them
-	KVORUM_TIER=full $(GO) test ./test/promises -count=1 -timeout 0 -run TestReleases $(if $(RECORD),-record)
+	$(CAMPAIGN) ./test/promises -run TestReleases $(if $(RECORD),-record)
 
 crash: ## real processes that are killed, for CRASH seconds
 	KVORUM_TIER=full $(GO) test ./test/crash -count=1 -timeout 0 -v -duration $(CRASH)s

@@ -12,6 +12,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // newTarget returns a cluster of three in which member 1 leads in term 2, has
@@ -148,6 +150,7 @@ func TestMessages_ThatNoCorrectMemberSends(t *testing.T) {
 
 // Each field of the messages is near the expected value, or far from it.
 func TestMessages_Random(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	const seeds, messages = 200, 60
 	for seed := range uint64(seeds) {
 		c := newTarget(t)

@@ -51,6 +51,7 @@ type op struct {
 // everything that was acknowledged before it, and a refused command must never be
 // executed.
 func TestRandomFaults(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	first, n := uint64(1), cmp.Or(*simRuns, testenv.ByTier[uint64](8, 40, 400))
 	if *simSeed != 0 {
 		first, n = *simSeed, 1

@@ -143,6 +143,7 @@ func (r generator) permissions(m *accessModel, users []string) (changes []*comma
 // it does without users: the second machine applies only the permitted commands, as the
 // cluster's. Reads, and the early check of commands, decide alike.
 func TestRandomAccess_MatchesModel(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	runs := testenv.ByTier(10, 100, 1000)
 	denials := []*fault.Fault{fault.PermissionRefused, fault.UserEmpty, fault.UserNotFound}
 	for range runs {

@@ -8,10 +8,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
 
 func TestTxn_CostIsLimited(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	const keys = 1000
 	var beds []*testMachine // by format, from 1
 	for format := uint32(1); format <= 2; format++ {

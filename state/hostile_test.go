@@ -151,6 +151,7 @@ func checkEntries(t testing.TB, r generator, entries [][][]byte) {
 }
 
 func TestApply_SurvivesRandomEntries(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	runs := testenv.ByTier(15, 150, 1500)
 	for range runs {
 		seed := rand.Uint64()

@@ -201,6 +201,7 @@ func TestApply_OneLogGivesOneState(t *testing.T) {
 
 // Every bit of a snapshot is flipped, and it is truncated at every byte. The state stays as it was.
 func TestRestore_RefusesDamagedSnapshot(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	r := generator{rand.New(rand.NewPCG(1, 2))}
 	from := newTestMachine(t, false)
 	log := makeLog(t, r, 40)
@@ -586,7 +587,10 @@ func readWhileApplying(t *testing.T, disk bool) {
 // One key is put, and another created and deleted, very often, while their history is read, compacted
 // and swept. Quadratic time would be hours.
 func TestHotKey_TakesLinearTime(t *testing.T) {
-	const versions = 200_000
+	versions := 200_000
+	if testing.Short() {
+		versions = 20_000
+	}
 	b := newTestMachine(t, true)
 	defer b.Close()
 	b.options.MemtableBytes = 0

@@ -188,9 +188,7 @@ func places(data []byte) (bits [][2]int) {
 // corruption.
 func TestBitFlips(t *testing.T) {
 	testenv.Full(t)
-	if testing.Short() {
-		t.Skip("the race detector runs it only in campaigns")
-	}
+	testenv.SingleGoroutine(t)
 	sp := newSpecimen(t, true, 3)
 	got := map[string]int{}
 	for _, name := range sp.segments() {
@@ -210,6 +208,7 @@ func TestBitFlips(t *testing.T) {
 // TestBitFlipsInLastSync flips bits where nothing was written after the last
 // sync. Only the floor shows that this damage is a loss.
 func TestBitFlipsInLastSync(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	sp := newSpecimen(t, false, 0)
 	got := map[string]int{}
 	for _, at := range places(sp.files[sp.last]) {
@@ -227,6 +226,7 @@ func TestBitFlipsInLastSync(t *testing.T) {
 }
 
 func TestDamagedSectors(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	sp := newSpecimen(t, true, 2)
 	got := map[string]int{}
 	try := func(what, name string, at int, change func([]byte) []byte) {
@@ -293,6 +293,7 @@ func frames(data []byte) (all [][2]int) {
 // TestDamageAfterOpen damages what Open wrote, before anything was written
 // behind it.
 func TestDamageAfterOpen(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	sp := newSpecimen(t, false, 4)
 	mem := newMem(sp.files)
 	s := story{released: 12} // by newSpecimen

@@ -426,6 +426,7 @@ func (c crash) disk() *disk {
 // TestPowerLoss cuts the power at every change to the disk, recovers, cuts it
 // again during the recovery, continues, and verifies the log again.
 func TestPowerLoss(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	rounds, seed := testenv.ByTier(1, 3, 100), testenv.Seed(t)
 	states := 0
 	for round := range rounds {

@@ -132,7 +132,11 @@ func (w *replicas) recordEvents(outcomes []state.Outcome) {
 // them slowly, with a random history that is written meanwhile.
 func TestStream_ReceivesRandomHistory(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
-	for i := range uint64(6) {
+	runs := uint64(6)
+	if testing.Short() {
+		runs = 2
+	}
+	for i := range runs {
 		t.Run(fmt.Sprint("seed=", seed+i), func(t *testing.T) {
 			t.Parallel()
 			testRandom(t, rand.New(rand.NewPCG(seed+i, 1)))

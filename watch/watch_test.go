@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/test/leak"
@@ -36,6 +37,7 @@ func next(t *testing.T, s *Stream) (Message, bool) {
 }
 
 func TestIndex_MatchesLinearSearch(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	seed := uint64(time.Now().UnixNano())
 	t.Log("seed", seed)
 	r := rand.New(rand.NewPCG(seed, 1))

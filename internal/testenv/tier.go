@@ -64,6 +64,15 @@ func Campaign(t testing.TB) {
 	}
 }
 
+// SingleGoroutine skips a slow test in which the race detector cannot find anything. Like ByTier, it recognizes
+// "make race" by -short.
+func SingleGoroutine(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("has no concurrency, so it runs only without -short")
+	}
+}
+
 // ByTier returns the argument for the selected tier, such as a number of rounds or a duration. With -short,
 // it returns the quick tier's: "make race" runs the tests of the full tier with those sizes.
 func ByTier[T any](ofQuick, ofFull, ofCampaign T) T {

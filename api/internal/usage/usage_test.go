@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 type fixture struct {
@@ -95,6 +97,7 @@ func TestLedger_ForgetsLeasesThatHaveEnded(t *testing.T) {
 }
 
 func TestLedger_IsBoundedAndKeepsTotalsAndLeaders(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	var f fixture
 	for i := range 3 * accountMetersMax {
 		f.put("random", fmt.Sprint(i, "/"), 1)

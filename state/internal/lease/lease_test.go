@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state/internal/table"
 )
 
@@ -19,6 +20,7 @@ func (discardRows) Delete(key []byte)     {}
 
 // Sets are made from other sets. Each equals a map and never changes.
 func TestSet_MatchesMap(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	seed := rand.Uint64()
 	t.Log("seed", seed)
 	r := rand.New(rand.NewPCG(seed, 0))

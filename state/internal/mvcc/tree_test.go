@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 func testRecord(key string) *record {
@@ -54,6 +56,7 @@ func check(t *testing.T, root node, want map[string]bool) {
 
 // The tree is changed at random, and all earlier roots are compared with copies.
 func TestTree_RootsNeverChange(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
