@@ -1,5 +1,5 @@
 # Alerting rules for Prometheus. The job of the members must contain "kvorum" or "etcd".
-# docs/monitoring.md describes how to install them, and each alert.
+# docs/monitoring.md describes how to install them, and each alert. runbook_url names the copy that the packages install.
 groups:
   - name: kvorum
     rules:
@@ -13,7 +13,7 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} has no quorum or no leader
           description: Writes and linearizable reads wait. Start the members that are down. "kvorum doctor" names them.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#members-and-quorum
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
 
       - alert: KvorumMemberDown
         expr: up{job=~".*(kvorum|etcd).*"} == 0
@@ -22,7 +22,7 @@ groups:
         annotations:
           summary: The member {{ $labels.instance }} does not respond
           description: The others continue, but fewer of them may fail. Start it again; if its machine is lost, replace it.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#members-and-quorum
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
 
       - alert: KvorumWritesStalled
         expr: |
@@ -33,7 +33,7 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} has a leader, but writes do not complete
           description: Look for a hung disk, or a link that drops large packets. "kvorum doctor" names the members.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#members-and-quorum
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
 
       - alert: KvorumMemberNotWorking
         expr: |
@@ -44,7 +44,7 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} cannot rely on the member {{ $labels.member }}
           description: It is cut off, stores no new entries, or disagrees with the leader. "kvorum doctor" names the cause.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#members-and-quorum
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
 
       - alert: KvorumLeaderChanges
         expr: max by (job) (increase(etcd_server_leader_changes_seen_total[15m])) > 3
@@ -52,7 +52,7 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} has elected {{ $value | printf "%.0f" }} leaders in 15 minutes
           description: Writes wait during elections. Look for slow disks, an overloaded machine or a bad network.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#members-and-quorum
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
 
       - alert: KvorumWritesSlow
         expr: histogram_quantile(0.99, sum by (job, le) (rate(kvorum_write_duration_seconds_bucket[5m]))) > 0.5
@@ -61,7 +61,7 @@ groups:
         annotations:
           summary: The p99 write latency of {{ $labels.job }} is {{ $value | humanizeDuration }}
           description: The dashboard shows whether disks, the network or the load is the reason.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#slow-writes
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#slow-writes
 
       - alert: KvorumDiskSlow
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m]))) > 0.2
@@ -70,7 +70,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to sync
           description: Look for other programs that write to it, or give the log a faster, dedicated disk (--wal-dir).
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#slow-writes
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#slow-writes
 
       - alert: KvorumAlarm
         expr: max by (job, alarm_type) (etcd_debugging_server_alarms) > 0
@@ -78,7 +78,7 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} has the alarm {{ $labels.alarm_type }}
           description: With NOSPACE, the quota is reached or disks are almost full, and writes are rejected. With CORRUPT, a member holds different data and has to be replaced.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#space
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumQuotaAlmostUsed
         expr: max by (job) (etcd_mvcc_db_total_size_in_bytes / (etcd_server_quota_backend_bytes > 0)) > 0.8
@@ -87,7 +87,7 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota
           description: At the quota, writes are rejected. Delete keys that are not needed, compact the history, or raise --quota-backend-bytes.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#space
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumDiskAlmostFull
         expr: kvorum_disk_free_bytes < clamp_max(kvorum_disk_size_bytes / 10, 10 * 1024^3)
@@ -96,7 +96,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B free
           description: A member stops when its disk is full. Delete unrelated files, or enlarge the disk.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#space
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumInodesAlmostUsed
         expr: kvorum_disk_free_inodes < clamp_max(kvorum_disk_inodes / 10, 10000)
@@ -105,7 +105,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} has only {{ $value }} free inodes
           description: A member stops when it cannot create a file. Delete unrelated small files.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#space
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumConnectionsAlmostUsed
         expr: kvorum_connections / kvorum_connections_limit > 0.8
@@ -114,7 +114,7 @@ groups:
         annotations:
           summary: The member {{ $labels.instance }} has {{ $value | humanizePercentage }} of its connections open
           description: At the limit it rejects clients. "kvorum doctor" names the address that holds the most.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#space
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumFilesAlmostUsed
         expr: os_fd_used / os_fd_limit > 0.8
@@ -123,7 +123,7 @@ groups:
         annotations:
           summary: The member {{ $labels.instance }} has {{ $value | humanizePercentage }} of its files and connections open
           description: At the limit it rejects connections. Raise its open file limit.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#space
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumServiceDown
         expr: min by (job) (kvorum_services_down) > 0
@@ -132,7 +132,7 @@ groups:
         annotations:
           summary: In the cluster {{ $labels.job }}, {{ $value }} registered services have no passing instance
           description: '"kvorum services" names them, and "kvorum services NAME" shows why each instance is out.'
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#services
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#services
 
       - alert: KvorumCertificateExpires
         expr: kvorum_certificate_expiry_timestamp_seconds - time() < 21 * 86400
@@ -141,7 +141,7 @@ groups:
         annotations:
           summary: A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: It may be a CA certificate; "kvorum doctor" names the file. Members reload it without a restart.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#certificates-and-backups
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#certificates-and-backups
 
       - alert: KvorumNoRecentBackup
         expr: time() - max by (job) (kvorum_backup_newest_timestamp_seconds) > 86400
@@ -150,4 +150,4 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} has made no backup for a day
           description: The log of the leader contains the reason. "kvorum backup now" retries immediately.
-          runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#certificates-and-backups
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#certificates-and-backups

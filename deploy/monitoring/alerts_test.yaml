@@ -65,7 +65,7 @@ tests:
             exp_annotations:
               summary: The cluster kvorum has no quorum or no leader
               description: Writes and linearizable reads wait. Start the members that are down. "kvorum doctor" names them.
-              runbook_url: https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md#members-and-quorum
+              runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
 
   - name: all members run without a leader, and have elected many
     interval: 1m

@@ -6,7 +6,6 @@ release: 1
 section: net
 priority: optional
 maintainer: The kvorum authors
-homepage: https://github.com/kvorum/kvorum
 license: Apache-2.0
 description: |-
   Strongly consistent key-value store that speaks etcd's API

@@ -191,7 +191,7 @@ func TestAlerts_HaveRemedies(t *testing.T) {
 	}
 	for _, r := range rules(t) {
 		page, anchor, _ := strings.Cut(r.Annotations["runbook_url"], "#")
-		if page != "https://github.com/kvorum/kvorum/blob/main/docs/monitoring.md" || !headings[anchor] {
+		if page != "file:///usr/share/doc/kvorum/docs/monitoring.md" || !headings[anchor] {
 			t.Errorf("%s links to %s#%s, which does not exist", r.Alert, page, anchor)
 		}
 		if r.Annotations["summary"] == "" || r.Annotations["description"] == "" || r.Labels["severity"] == "" {

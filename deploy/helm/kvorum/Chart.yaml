@@ -5,4 +5,3 @@ type: application
 version: 0.5.0
 appVersion: v0.5.0
 kubeVersion: ">=1.30.0-0"
-home: https://github.com/kvorum/kvorum
