@@ -10,6 +10,21 @@ import (
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
+func TestSync_LogsTheRevisionOfAService(t *testing.T) {
+	c := startSecured(t, "put /lb/a 1")
+	template := filepath.Join(t.TempDir(), "web")
+	if err := os.WriteFile(template, []byte(`{{range service "web"}}{{.Addr}}{{else}}none{{end}}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s := start(t, &process.Server{ClientAddr: c.endpoint}, "kvorum", "sync", "/lb/", "--template="+template+":"+template+".conf",
+		"--user=root:pw", "--dial-timeout=1m", "--command-timeout=1m")
+	s.prints("written, revision 2$")
+	c.addInstance("web/n1")
+	s.prints("written, revision 3$")
+	s.interrupt()
+	s.ends(int(exit.Interrupted))
+}
+
 // TestSync_FollowsChanges stops the only member in between: the files stay, and the changes
 // that follow arrive.
 func TestSync_FollowsChanges(t *testing.T) {

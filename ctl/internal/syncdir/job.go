@@ -115,7 +115,7 @@ func (j *job) update(ctx context.Context, s *syncer, keys *snapshot) error {
 	u := update{
 		keys: keys.Folder, first: !j.attempted, reset: !j.current, orphaned: j.presence == orphaned,
 		from: j.from(), logf: s.logf,
-		service: func(name string, tags ...string) ([]services.Instance, error) {
+		service: func(name string, tags ...string) ([]services.Instance, int64, error) {
 			j.usesServices.Store(true)
 			return s.services.instances(name, tags...)
 		},

@@ -41,7 +41,7 @@ type update struct {
 	reset    bool   // the keys were read again since the files were written
 	orphaned bool   // the keys have disappeared with their store, which must not change existing files
 	from     string // the prefixes of the keys, for messages
-	service  func(name string, tags ...string) ([]services.Instance, error)
+	service  func(name string, tags ...string) (found []services.Instance, revision int64, err error)
 	check    func(src, dest string) error // nil: none
 	logf     logFunc
 }
@@ -146,11 +146,14 @@ func (f *file) prepare(u update) (change, error) {
 		durable.RemovePrepared(f.name)
 	}
 	suspect := u.unexpectedlyEmpty()
+	revision := u.keys.Revision // or that of a service, if it has changed later
 	content, err := f.template.Execute(render.Input{
 		Keys: u.keys,
 		Service: func(name string, tags ...string) ([]services.Instance, error) {
 			suspect = false // such a template may need no keys
-			return u.service(name, tags...)
+			found, changed, err := u.service(name, tags...)
+			revision = max(revision, changed)
+			return found, err
 		},
 	})
 	if denied, ok := errors.AsType[serviceDenied](err); ok {
@@ -160,7 +163,7 @@ func (f *file) prepare(u update) (change, error) {
 		return nil, err
 	}
 	if f.noop {
-		u.logf("%s: differs from revision %d, and is not written because of noop", f.name, u.keys.Revision)
+		u.logf("%s: differs from revision %d, and is not written because of noop", f.name, revision)
 		return nil, nil
 	}
 	old, err := os.Stat(f.name)
@@ -186,7 +189,7 @@ func (f *file) prepare(u update) (change, error) {
 		}
 	}
 	return fileChange{r, func() {
-		u.logf("%s: written, revision %d", f.name, u.keys.Revision)
+		u.logf("%s: written, revision %d", f.name, revision)
 		if suspect && u.from != "" {
 			u.logf("Warning: there are no keys below %s. Check the name of the folder and the cluster.", u.from)
 		}

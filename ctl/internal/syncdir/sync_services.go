@@ -28,24 +28,26 @@ type templateServices struct {
 	warned   map[string]bool              // tags
 }
 
-// instances returns the instances of a service that have an address and all the tags, and should get traffic.
-func (t *templateServices) instances(name string, tags ...string) (found []services.Instance, err error) {
+// instances returns the instances of a service that have an address and all the tags, and should get traffic. It
+// also returns the revision of the service.
+func (t *templateServices) instances(name string, tags ...string) (found []services.Instance, revision int64, err error) {
 	if err := services.CheckName("the service name", name); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	catalog := t.catalogs[name]
 	if catalog == nil {
 		catalog, err = services.Read(t.ctx, t.session.Store, name, t.session.Timeout)
 		if cli.IsDenial(err) {
-			return nil, serviceDenied{name, t.session.GrantCommand(rights.Read(rights.Service(name)))}
+			return nil, 0, serviceDenied{name, t.session.GrantCommand(rights.Read(rights.Service(name)))}
 		}
 		if err != nil {
-			return nil, fmt.Errorf("reading the service %s: %w", name, err)
+			return nil, 0, fmt.Errorf("reading the service %s: %w", name, err)
 		}
 		t.catalogs[name] = catalog
 		t.running.Go(func() { t.follow(name, catalog) })
 	}
-	for _, in := range services.Tagged(catalog.Service(name).Routed, tags...) {
+	service := catalog.Service(name)
+	for _, in := range services.Tagged(service.Routed, tags...) {
 		if in.Addr != "" {
 			found = append(found, in)
 		}
@@ -57,7 +59,7 @@ func (t *templateServices) instances(name string, tags ...string) (found []servi
 				"are tags, and it lists only instances that should get traffic.", name, tag)
 		}
 	}
-	return found, nil
+	return found, service.Revision, nil
 }
 
 // serviceDenied is the error for a service that the user may not read. It includes the remedy, because it is logged.
