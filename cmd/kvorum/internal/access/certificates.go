@@ -49,9 +49,9 @@ new member.`,
 				return err
 			}
 			expiry := time.Now().Add(validity)
-			command := local.JoinCommand
+			command, ifLoopback := local.JoinCommand, loopbackAdvice
 			if rejoin {
-				command = local.RejoinTokenCommand
+				command, ifLoopback = local.RejoinTokenCommand, loopbackRejoinAdvice
 				fmt.Fprintln(c.ErrOrStderr(), "Stop the server of the member that must rejoin. Run this on its "+
 					"machine, with the --name or --data-dir\nof that server if it has one, and start it as before:")
 			} else if local.Packaged() {
@@ -64,7 +64,7 @@ new member.`,
 			fmt.Fprintf(c.OutOrStdout(), command+"\n", hosts(member.PeerURLs), a.NewJoinToken(expiry))
 			fmt.Fprintf(c.ErrOrStderr(), "The token is valid until %s.\n", expiry.Format(time.DateTime))
 			if loopback.Only(member.PeerURLs...) {
-				fmt.Fprintln(c.ErrOrStderr(), loopbackAdvice)
+				fmt.Fprintln(c.ErrOrStderr(), ifLoopback)
 			}
 			return nil
 		},
@@ -76,6 +76,8 @@ new member.`,
 	c.MarkFlagsMutuallyExclusive("rejoin", "replica")
 	return c
 }
+
+const loopbackRejoinAdvice = "This member has a loopback address, so the command works only on this machine."
 
 const loopbackAdvice = `This member has a loopback address, so the command works only on this machine, where the new
 member also needs its own --name, --listen-peer-urls and URLs for clients. To add another
