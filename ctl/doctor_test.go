@@ -87,6 +87,10 @@ func TestDoctor_Users(t *testing.T) {
 		_, out, _ := runCommand("kvorum", "", "doctor", "--user=watcher:w", endpoints)
 		return strings.HasPrefix(out, "m0 is down. The cluster does not survive the loss of another member.")
 	})
+	stoppedLast := "--endpoints=" + cluster.Endpoints()[1] + "," + cluster.Endpoints()[0]
+	if code, _, errs := runCommand("kvorum", "", "doctor", stoppedLast); code != int(exit.Permission) || !strings.Contains(errs, "add --user") {
+		t.Errorf("without a user: exit code %d: %s", code, errs)
+	}
 	cluster.Kill(1)
 	wait.For(t, "the lost quorum", func() bool {
 		_, out, _ := runCommand("kvorum", "", "doctor", "--user=watcher:w", "--command-timeout=100ms", "--dial-timeout=100ms", endpoints)

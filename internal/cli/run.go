@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,7 +38,7 @@ func Run(ctx context.Context, root *cobra.Command) int {
 	for _, advice := range f.Grants {
 		fmt.Fprintln(cmd.ErrOrStderr(), advice)
 	}
-	return int(exitCode(f, root.Name()))
+	return int(cmp.Or(exitCode(f, root.Name()), exit.Error)) // a failure without a code is not a success
 }
 
 func usageHint(cmd *cobra.Command) string {

@@ -142,7 +142,7 @@ func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string
 		workload.Go(func() { d.workload = workloadFindings(ctx, s) })
 		asked, answered, err := askCluster(ctx, a, cfg, &report)
 		if cli.IsDialError(err) {
-			return a.ExplainNoResponse(ctx, cfg, &exit.Failure{Err: err})
+			return a.ExplainNoResponse(ctx, cfg, &exit.Failure{Code: exit.BadConnection, Err: err})
 		}
 		if err != nil {
 			return err
@@ -197,7 +197,7 @@ func silence(ctx context.Context, a *cli.App, cfg clientv3.Config) string {
 	var session apiclient.Session
 	err := getFrom(ctx, a, cfg, "session", &session)
 	if err != nil || session.Silent == 0 {
-		return "Without a quorum, users cannot log in: start the members that are down."
+		return "If members are down, start them: without a quorum, users cannot log in."
 	}
 	return fmt.Sprintf("%d of %d members do not respond to it either: start them. Without a quorum, users cannot log in.\n"+
 		"If they are running, see this member's log. If they are permanently lost, see kvorum recover --help.", session.Silent, session.Members)
@@ -215,13 +215,16 @@ func getFrom(ctx context.Context, a *cli.App, cfg clientv3.Config, path string, 
 }
 
 // askCluster sends GET cluster to the endpoints until one answers, and returns when it was asked
-// and when it had answered.
+// and when it had answered. If all fail, a member's rejection takes precedence over the failure to reach another one.
 func askCluster(
 	ctx context.Context, a *cli.App, cfg clientv3.Config, report *health.Cluster,
 ) (asked, answered time.Time, err error) {
 	for _, endpoint := range cfg.Endpoints {
 		asked = time.Now()
-		err = getFrom(ctx, a, a.Only(cfg, endpoint), "cluster", report)
+		last := getFrom(ctx, a, a.Only(cfg, endpoint), "cluster", report)
+		if last == nil || !errors.As(err, new(*apiclient.Error)) {
+			err = last
+		}
 		if err == nil || ctx.Err() != nil {
 			break
 		}
