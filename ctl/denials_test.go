@@ -123,7 +123,6 @@ func TestDenials_NameGrantsThatWork(t *testing.T) {
 		"enqueue mail y", "queues show mail", "queues retry mail", "work mail --drain -- true",
 		"bench put --total=1 --keys=1 --clients=1",
 		"top", "endpoint hashkv", "snapshot save DIR/snapshot", "backup now DIR/backups", "defrag", "compaction 2",
-		"user list", "quota set /c/ --keys=100", "auth rotate --grace=0",
 	} {
 		user := fmt.Sprint("u", i)
 		c.addUser(user)
@@ -136,6 +135,20 @@ func TestDenials_NameGrantsThatWork(t *testing.T) {
 		if code, _, again := c.run(t.Context(), user, line); code != 0 {
 			t.Errorf("%s: exit code %d: %safter the grants in: %s", line, code, again, stderr)
 		}
+	}
+}
+
+func TestDenials_NeverAdviseToMakeAUserRoot(t *testing.T) {
+	c := startSecured(t)
+	c.addUser("ann")
+	for _, line := range []string{
+		"user list", "quota set /c/ --keys=100", "auth rotate --grace=0", "user passwd ann --interactive=false < pw",
+	} {
+		code, _, stderr := c.run(t.Context(), "ann", line)
+		if code != int(exit.Permission) || printedGrant.MatchString(stderr) || !strings.Contains(stderr, "with --user root") {
+			t.Errorf("%s: exit code %d, want a denial without a grant: %s", line, code, stderr)
+		}
+		c.must("root", line)
 	}
 }
 

@@ -2,9 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -37,7 +34,7 @@ func (s *Session) addGrants(ctx context.Context, f *exit.Failure) {
 	}
 }
 
-// Grants returns, for each of the needs that the user lacks, a sentence and the command that grants it.
+// Grants returns, for each of the needs that the user lacks, how to get it: see rights.Need.Advice.
 //
 // A grant replaces the permission of a role for the same keys. Printing one that the user already has could therefore
 // take a permission away: "read" would replace "readwrite".
@@ -50,18 +47,13 @@ func (s *Session) Grants(ctx context.Context, needs ...rights.Need) (advice []st
 		held, _ = rights.HeldBy(ctx, pb.NewAuthClient(s.Store.Conn), user)
 	}
 	for _, need := range held.Missing(needs) {
-		command := need.Command(s.program(), user, held.OnlyRole())
-		replace := ""
-		if strings.Contains(command, " grant-permission "+grant.AnyRole+" ") {
-			replace = ", which takes the place of " + grant.AnyRole
-		}
-		advice = append(advice, fmt.Sprintf("To grant %v%s:\n  %s", need, replace, command))
+		advice = append(advice, need.Advice(s.program(), user, grant.OnlyRole(held.Roles)))
 	}
 	return advice
 }
 
-// GrantCommand returns the command that grants a need, with placeholders for the user and its role. It sends no request.
-func (s *Session) GrantCommand(need rights.Need) string { return need.Command(s.program(), "", "") }
+// GrantCommand returns the command that grants a permission, with a placeholder for the role. It sends no request.
+func (s *Session) GrantCommand(need rights.Need) string { return need.Command(s.program(), "") }
 
 // program returns the beginning of a command line for the cluster of the session.
 func (s *Session) program() string {
@@ -90,9 +82,6 @@ func (s *Session) ListVisible(ctx context.Context, cmd *cobra.Command, path stri
 	_, err := s.Request(ctx, apiclient.Request{Path: path}, into)
 	if err == nil {
 		NotePartialList(cmd, path)
-	} else if response, ok := errors.AsType[*apiclient.Error](err); ok && response.Status == http.StatusForbidden {
-		cmd.PrintErrf("If this is a proxy, grant the permission below to a role of the proxy's own user instead. "+
-			"It then lists for each client only the %s that the client may read.\n", path)
 	}
 	return err == nil
 }

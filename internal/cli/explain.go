@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
 // Explain adds an exit code and, if there is a remedy, a hint to the error of a request. It returns a failure unchanged.
@@ -74,6 +75,18 @@ func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit
 	case errors.Is(err, rpctypes.ErrCompacted):
 		f.Hint = "That revision was deleted by a compaction. Use a later one; older data is only in backups.\n" +
 			"To resume a watch without missing changes, read the keys again, and watch from the revision after that read."
+		if oldest := a.oldestRevision(ctx, cfg); oldest > 0 {
+			f.Hint += fmt.Sprintf("\nThe oldest possible revision is %d.", oldest)
+		}
+	case own && s.Code() == codes.OutOfRange: // a time before the history
+		if oldest := a.oldestRevision(ctx, cfg); oldest > 0 {
+			f.Hint = fmt.Sprintf("For the oldest state in the history, replace the time with this revision: %d\n%s", oldest, OlderStateHint)
+		}
+	case coord.Is(err, rpctypes.ErrTooManyRequests):
+		f.Hint = "The server is overloaded: retry later. To see the busiest clients: kvorum top"
+		if cfg.Username != "" {
+			f.Hint = failedLoginsHint + "\nOtherwise the server is overloaded: retry later."
+		}
 	case errors.Is(err, rpctypes.ErrTooManyOps):
 		f.Hint = "Split the transaction, or restart the servers with a larger --max-txn-ops."
 	case errors.Is(err, rpctypes.ErrRequestTooLarge):
@@ -148,19 +161,27 @@ const noAPIHint = "This command requires a kvorum server that was started withou
 // UserNotFoundHint is the hint for a user that does not exist.
 const UserNotFoundHint = "To list the users that exist: {{program}} user list"
 
+// OlderStateHint says how to get keys back whose history was compacted.
+const OlderStateHint = `An older state is only in backups: see "Restore one prefix" in the manual (docs/backup.md).`
+
+const failedLoginsHint = "After failed logins of a user, its logins from the same address are delayed or rejected, " +
+	"even with the correct password: stop the clients that use an old password, and retry."
+
 const unhealthyHint = `Members can be changed only while enough of them are connected, and for at least five seconds. To see which one is down: kvorum doctor
 Start it. If it is permanently lost, remove it before you add another one: {{program}} member remove NAME`
 
 const noSpaceHint = `The store accepts only reads and deletes: it has reached its quota, or disks are almost full. To see which: kvorum doctor
 For a disk, delete other files on it, or enlarge it. For the quota, or if there are no other files:
   {{program}} del KEY              # delete what is not needed
-  rev=$({{program}} get x -w fields | sed -n 's/"Revision" : //p')
-  {{program}} compaction "$rev"    # delete old versions
+  ` + health.CompactCommand + `
+` + health.CompactionCaveat + `
 Writes are accepted again within seconds. If the quota was reached, a larger --quota-backend-bytes on all servers helps, too.
 An alarm that was raised manually, or with --autopilot=false, stays until: {{program}} alarm disarm`
 
 const prefixQuotaHint = `The write exceeds a quota, probably that of its prefix. To see the usage: kvorum quota list
-Delete keys below the prefix, or have its quota raised. History counts toward its bytes until it is compacted.
+Have root raise the quota, or delete keys below the prefix. Deleted keys and old values count toward its bytes until this is run:
+  ` + health.CompactCommand + `
+` + health.CompactionCaveat + `
 If no prefix is near its quota, the store or a disk is full: kvorum doctor`
 
 // hasSpaceAlarm reports whether a server confirms a NOSPACE alarm. The quota of a prefix causes the same error, but no
@@ -177,6 +198,16 @@ func (a *App) hasSpaceAlarm(ctx context.Context, cfg clientv3.Config) bool {
 	return err == nil && strings.Contains(string(r.Body), "NOSPACE")
 }
 
+// oldestRevision returns the revision of the last compaction, or 0 if there was none or no server reports it.
+func (a *App) oldestRevision(ctx context.Context, cfg clientv3.Config) int64 {
+	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+	defer cancel()
+	api := a.apiClient(cfg)
+	defer api.Close()
+	cluster, _ := apiclient.Call[health.Cluster](ctx, api, apiclient.Request{Path: "cluster"})
+	return cluster.Compacted
+}
+
 // NoResponse reports whether a request failed without a response from a server.
 func NoResponse(err error) bool {
 	if errors.Is(err, errRefused) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, clientv3.ErrNoAvailableEndpoints) {
@@ -189,17 +220,20 @@ func NoResponse(err error) bool {
 // ExplainNoResponse probes each endpoint to find out why none has responded.
 func (a *App) ExplainNoResponse(ctx context.Context, cfg clientv3.Config, f *exit.Failure) *exit.Failure {
 	var hints []string
-	reached := false
+	reached, silent := false, false
 	for _, endpoint := range cfg.Endpoints {
 		hint, open := Probe(ctx, endpoint, cfg.TLS, ProbeTimeout)
 		if hint == "" {
-			hint = a.silenceHint(endpoint, cfg.Username != "")
+			hint, silent = a.silenceHint(endpoint, cfg.Username != ""), true
 		}
 		reached = reached || open
 		hints = append(hints, hint)
 	}
 	if !reached {
 		f.Code = exit.BadConnection
+	}
+	if silent && cfg.Username != "" {
+		hints = append(hints, failedLoginsHint)
 	}
 	f.Hint = strings.Join(hints, "\n")
 	return f

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 func TestExplain_NamesTheTimeoutOfALogin(t *testing.T) {
@@ -22,5 +24,11 @@ func TestExplain_NamesTheTimeoutOfALogin(t *testing.T) {
 	hint := a.Explain(t.Context(), cfg, context.DeadlineExceeded).Hint
 	if !strings.Contains(hint, "requires a quorum") || !strings.Contains(hint, "--dial-timeout (2s)") || strings.Contains(hint, "within 20s") {
 		t.Error(hint)
+	}
+	rejected := a.Explain(t.Context(), cfg, status.Error(codes.Unknown, "etcdserver: too many requests")).Hint
+	for _, text := range []string{hint, rejected} {
+		if !strings.Contains(text, "failed logins") {
+			t.Errorf("failed logins are not named as a cause: %s", text)
+		}
 	}
 }

@@ -85,7 +85,7 @@ func probeTLS(ctx context.Context, endpoint, address string, conn net.Conn, conf
 	case errors.As(err, &plain), errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
 		// An HTTP/2 server without TLS closes the connection: it expects a
 		// preface.
-		return fmt.Sprintf("The server at %s does not use TLS: use http://%s without --cacert, --cert and --key.", endpoint, address), false
+		return fmt.Sprintf("The server at %s does not use TLS: use http://%s as the endpoint.", endpoint, address), false
 	case errors.As(err, &authority) && config.RootCAs != nil:
 		return fmt.Sprintf("The certificate of %s is not signed by a CA in --cacert. Either another CA signed it, or the server does not send its intermediate certificates: append them to its --cert-file.", endpoint), false
 	case errors.As(err, &authority):

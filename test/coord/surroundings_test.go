@@ -45,7 +45,7 @@ func TestUsers_ThroughProxy(t *testing.T) {
 	for _, line := range []string{"enqueue mine job", "queues show mine"} {
 		eve.start("kvorum "+line).ends(10, "(?s)permission denied\n.* --queue mine\n")
 	}
-	eve.start("kvorum queues").ends(10, "(?s)the proxy's own user.*permission denied\n.*grant-permission \\S+ read /kvorum/queues/ --prefix\n")
+	eve.start("kvorum queues").ends(10, "(?s)permission denied\n.*the proxy's own user needs read permission on the prefix /kvorum/queues/.\n$")
 
 	taken := ann.later("POST queues/mine/take?wait=2m&ttl=600")
 	eve.expect("POST queues/mine/take", 403, "")

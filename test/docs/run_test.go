@@ -39,7 +39,8 @@ var notRun = []omission{
 	{"kvorum import", "needs the data of an etcd; server/etcdimport has some"},
 	{"kvorum recover", "needs the data of stopped members"},
 	{"kvorum restore --", "needs backups of the time or revision in the document"},
-	{"kvorum --endpoints https", "needs a second cluster"},
+	{"kvorum --endpoints http", "needs a second cluster"},
+	{"kvorum apply old.yaml", "TestGuides_RestoreOnePrefix runs it"},
 	{"kvorum --user shop put /other", "fails, as the document says"},
 
 	{"export", "the test sets these variables itself"},

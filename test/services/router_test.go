@@ -130,7 +130,7 @@ func TestRouter_NamesGrantsThatWork(t *testing.T) {
 	t.Parallel()
 	_, member := startMember(t)
 	for _, args := range []string{
-		"user add root:pw", "user add ann:pw", "role add ROLE", "user grant-role ann ROLE", "auth enable",
+		"user add root:pw", "user add ann:pw", "role add team", "user grant-role ann team", "auth enable",
 	} {
 		member.run(args)
 	}

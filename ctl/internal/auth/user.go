@@ -183,7 +183,10 @@ func userPasswdCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "passwd <name>",
 		Short: "Change the password of a user",
-		Long:  `Change the password of a user. Its clients have to log in again.`,
+		Long: `Change the password of a user. This requires the role root, even for your own password.
+
+The tokens of the user become invalid. Restart its clients with the new password: their
+failed logins delay other logins of the user from the same address.`,
 		Example: `
 {{program}} user passwd alice
 {{program}} user passwd alice --interactive=false < password.txt`,

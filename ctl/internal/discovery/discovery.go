@@ -61,7 +61,7 @@ func ServicesCommand(a *cli.App) *cobra.Command {
 
 // listServices prints the services that the user may read.
 func listServices(a *cli.App, cmd *cobra.Command) error {
-	need := rights.Read(rights.Prefix(services.Prefix))
+	need := rights.List(rights.Prefix(services.Prefix))
 	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 		catalog, err := services.Read(ctx, s.Store, "", s.Timeout)
 		if err == nil {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/ctl/internal/check"
 	"github.com/kvorum/kvorum/ctl/internal/child"
@@ -50,7 +51,8 @@ host, the address is the one from which this machine reaches the members.
 
 With a command, run it, and exit with its exit code. On SIGTERM, take the instance out of traffic,
 wait for --drain-wait, and only then forward the signal; a second signal ends the wait. Other signals
-are forwarded immediately. An outage of the cluster never stops the command.
+are forwarded immediately. An outage of the cluster never stops the command. A rejected first
+registration does, and then determines the exit code, unless the command has already ended.
 
 If another running process uses the same ID, both log that. The first keeps the instance, and the
 second waits until the first stops.
@@ -303,14 +305,18 @@ func (a *agent) finish(result error, requested bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), a.session.Timeout)
 	defer cancel()
 	var err error
-	if r, ok := a.registration(); ok && (result == nil || requested) {
+	r, ok := a.registration()
+	if ok && (result == nil || requested) {
 		_, err = services.Deregister(ctx, a.session.Store, &r)
 	} else if ok {
 		r.Failing = services.Line(fmt.Sprintf("%s: %v", services.Exited, result))
 		_, err = services.Heartbeat(ctx, a.session.Store, &r)
 	}
 	if err != nil {
-		a.logf("cannot record that the instance has stopped: %v", err)
+		a.logf("cannot record that the instance has stopped: %s", status.Convert(err).Message())
+	}
+	if cli.IsDenial(err) { // the command may have ended before the first registration was rejected
+		a.cmd.PrintErrln(strings.Join(a.session.Grants(ctx, needs(r)...), "\n"))
 	}
 	a.resign(ctx)
 	if exited != nil {

@@ -115,8 +115,7 @@ func explainCompacted(ctx context.Context, a *cli.App, c *clientv3.Client, prefi
 	if r := <-c.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(at)); r.CompactRevision > 0 {
 		hint += fmt.Sprintf(" The oldest possible --at is %d.", r.CompactRevision)
 	}
-	hint += "\nFor an older state, restore a backup into a separate directory, and copy the keys from a server " +
-		"on it: see \"kvorum restore --help\"."
+	hint += "\n" + cli.OlderStateHint
 	return &exit.Failure{Code: exit.Error, Err: rpctypes.ErrCompacted, Hint: hint}
 }
 

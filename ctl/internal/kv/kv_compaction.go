@@ -21,7 +21,8 @@ func CompactionCommand(a *cli.App) *cobra.Command {
 		Aliases: []string{"compact"},
 		Short:   "Compact the history: delete old versions of keys",
 		Long: `Delete the history before a revision. The state at that revision and everything
-later is kept. Reads and watches of earlier revisions fail afterwards.`,
+later is kept. Reads and watches of earlier revisions fail afterwards, for all keys
+and users. The command requires the role system:maintain.`,
 		Example: `
 {{program}} compaction 4711
 {{program}} compaction --physical 4711   # wait until the versions are deleted`,

@@ -67,7 +67,7 @@ func Command(a *cli.App) *cobra.Command {
 
 // list prints the queues that the user may read.
 func list(a *cli.App, cmd *cobra.Command) error {
-	need := rights.Read(rights.Prefix(queue.Prefix))
+	need := rights.List(rights.Prefix(queue.Prefix))
 	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 		all, err := queue.List(ctx, s.Store, queue.ListMax)
 		if cli.IsDenial(err) && s.ListVisible(ctx, cmd, "queues", &all) {

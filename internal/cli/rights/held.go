@@ -3,7 +3,6 @@ package rights
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -45,17 +44,6 @@ func HeldBy(ctx context.Context, auth pb.AuthClient, user string) (Held, error) 
 
 // IsRoot reports whether the user may do everything.
 func (h Held) IsRoot() bool { return slices.Contains(h.Roles, RootName) }
-
-// OnlyRole returns the one role of the user that is not built in, or "" if there are none or several.
-func (h Held) OnlyRole() string {
-	own := slices.DeleteFunc(slices.Clone(h.Roles), func(name string) bool {
-		return name == RootName || strings.HasPrefix(name, "system:")
-	})
-	if len(own) != 1 || strings.HasPrefix(own[0], "-") { // such a name would be taken for a flag
-		return ""
-	}
-	return own[0]
-}
 
 // Missing returns what has to be granted for some needs. Granting them in order takes no permission away.
 func (h Held) Missing(needs []Need) (missing []Need) {

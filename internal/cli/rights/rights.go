@@ -82,10 +82,11 @@ type Need struct {
 	subject Subject
 	write   bool
 	role    string
+	listing bool // only the server that lists the subject needs to read all of it
 }
 
 // RootName is the name of the user that authentication requires, and of the role that permits everything.
-const RootName = "root"
+const RootName = grant.RootName
 
 // The built-in roles.
 var (
@@ -100,6 +101,9 @@ func Read(s Subject) Need { return Need{subject: s} }
 
 // Write returns the need to read and write a subject.
 func Write(s Subject) Need { return Need{subject: s, write: true} }
+
+// List returns the need to list the items of a subject, such as all queues.
+func List(s Subject) Need { return Need{subject: s, listing: true} }
 
 // ForOps returns the needs of requests, other than transactions.
 func ForOps(ops ...clientv3.Op) (needs []Need) {
@@ -116,23 +120,32 @@ func (n Need) permission() string {
 	return grant.Read
 }
 
-// String continues the sentence "To grant".
-func (n Need) String() string {
-	switch n.role {
-	case "":
-	case RootName:
-		return "the role root, which permits everything (or repeat the command with --user root)"
-	default:
-		return "the role " + n.role
+// Advice says how a user gets what it needs, usually with a command line that begins with program. If the name of the
+// user or of its role is empty, a placeholder stands for it.
+//
+// It contains no command that would grant far more than the user has asked for: the role root, or the items of other
+// teams.
+func (n Need) Advice(program, user, role string) string {
+	title := printer.Escape(n.subject.Title)
+	switch {
+	case n.role == RootName:
+		return "This command requires the role root: ask an administrator, or repeat it with --user root."
+	case n.listing:
+		return "Only a server with the HTTP API can list the items that this user may read. If the server is a proxy, " +
+			"the proxy's own user needs read permission on the " + title + "."
+	case n.role != "":
+		return fmt.Sprintf("To grant the role %s:\n  %s --user %s user grant-role %s %s",
+			n.role, program, RootName, shell.Quote(cmp.Or(user, "USER")), n.role)
 	}
-	return fmt.Sprintf("%s permission on the %s to one of the user's roles", n.permission(), printer.Escape(n.subject.Title))
+	placeholder := ""
+	if role == "" {
+		placeholder = ", which takes the place of " + grant.AnyRole
+	}
+	return fmt.Sprintf("To grant %s permission on the %s to one of the user's roles%s:\n  %s",
+		n.permission(), title, placeholder, n.Command(program, role))
 }
 
-// Command returns the command line that grants the need to a user, or to its role. If the name of either is empty, a
-// placeholder stands for it.
-func (n Need) Command(program, user, role string) string {
-	if n.role != "" {
-		return fmt.Sprintf("%s --user %s user grant-role %s %s", program, RootName, shell.Quote(cmp.Or(user, "USER")), n.role)
-	}
+// Command returns the command line that grants a need of Read or Write to a role, or to a placeholder if role is empty.
+func (n Need) Command(program, role string) string {
 	return grant.Command(program, cmp.Or(role, grant.AnyRole), n.permission(), n.subject.arguments)
 }

@@ -10,12 +10,14 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/client/grant"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -29,7 +31,8 @@ type caller struct {
 
 	logins         *logins // nil unless the client has sent a password
 	user, password string
-	digest         string // of user and password
+	digest         string        // of user and password
+	backoff        *loginBackoff // nil for the caller of an HTTP request
 }
 
 func callerOf(r *http.Request, conn grpc.ClientConnInterface, logins *logins) *caller {
@@ -57,9 +60,10 @@ func WithToken(conn grpc.ClientConnInterface, token string) grpc.ClientConnInter
 	return &caller{conn: conn, token: token}
 }
 
-// WithPassword returns a connection that logs in as a user, and again whenever its token has expired.
+// WithPassword returns a connection that logs in as a user, and again whenever its token has expired. While the password
+// is rejected, it logs in at growing intervals, and calls in between fail with that rejection.
 func WithPassword(conn grpc.ClientConnInterface, user, password string) grpc.ClientConnInterface {
-	return &caller{conn: conn, logins: newLogins(), user: user, password: password}
+	return &caller{conn: conn, logins: newLogins(), user: user, password: password, backoff: &loginBackoff{}}
 }
 
 func (c *caller) key() string {
@@ -85,8 +89,15 @@ func (c *caller) currentToken(ctx context.Context) (string, error) {
 	if token, ok := c.logins.get(c.digest); ok {
 		return token, nil
 	}
+	if err := c.backoff.admit(time.Now()); err != nil {
+		return "", err
+	}
 	token, err := c.login(ctx, c.user, c.password)
-	if err != nil && !Is(err, rpctypes.ErrAuthNotEnabled) {
+	if Is(err, rpctypes.ErrAuthNotEnabled) {
+		err = nil
+	}
+	c.backoff.record(time.Now(), err)
+	if err != nil {
 		return "", err
 	}
 	c.logins.set(c.digest, token)
@@ -97,6 +108,18 @@ func (c *caller) login(ctx context.Context, user, password string) (token string
 	request := &pb.AuthenticateRequest{Name: user, Password: password}
 	response, err := pb.NewAuthClient(c.conn).Authenticate(c.outgoing(ctx, ""), request)
 	return response.GetToken(), err
+}
+
+// onlyRole returns the role to which the caller's permissions are granted, or "" if that is unknown. The name of the user
+// is known only if it has sent a password.
+func (c *caller) onlyRole(ctx context.Context) string {
+	if c.user == "" {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // a proxy also denies requests during an outage
+	defer cancel()
+	user, _ := pb.NewAuthClient(c).UserGet(ctx, &pb.AuthUserGetRequest{Name: c.user})
+	return grant.OnlyRole(user.GetRoles())
 }
 
 // Login returns a new token for a user, whatever credentials the request has.

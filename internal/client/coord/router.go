@@ -98,8 +98,9 @@ func (ro Router) grantsFor(r *Request, err error) (commands []string) {
 	if r.route.Needs == nil || !Is(err, rpctypes.ErrPermissionDenied) {
 		return nil
 	}
+	role := cmp.Or(r.caller.onlyRole(r.Context()), grant.AnyRole)
 	for _, g := range r.route.Needs(r) {
-		commands = append(commands, grant.Command("kvorum", grant.AnyRole, g.Permission, g.Subject.Arguments(ro.Namespace)))
+		commands = append(commands, grant.Command("kvorum", role, g.Permission, g.Subject.Arguments(ro.Namespace)))
 	}
 	return commands
 }

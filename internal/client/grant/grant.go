@@ -4,6 +4,7 @@ package grant
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/kvorum/kvorum/internal/base/shell"
@@ -19,9 +20,23 @@ const (
 // AnyRole stands for a role in a command, if it is not known which one should get a permission.
 const AnyRole = "ROLE"
 
+// RootName is the name of the user that may grant permissions, and of its role.
+const RootName = "root"
+
+// OnlyRole returns the one of a user's roles that is not built in, or "" if there are none or several.
+func OnlyRole(roles []string) string {
+	own := slices.DeleteFunc(slices.Clone(roles), func(name string) bool {
+		return name == RootName || strings.HasPrefix(name, "system:")
+	})
+	if len(own) != 1 || strings.HasPrefix(own[0], "-") { // such a name would be taken for a flag
+		return ""
+	}
+	return own[0]
+}
+
 // Command returns the command that grants a permission to a role. arguments select the keys; see Subject.Arguments.
 func Command(program, role, permission, arguments string) string {
-	return fmt.Sprintf("%s --user root role grant-permission %s %s %s", program, shell.Quote(role), permission, arguments)
+	return fmt.Sprintf("%s --user %s role grant-permission %s %s %s", program, RootName, shell.Quote(role), permission, arguments)
 }
 
 // Grant is a permission on a subject.

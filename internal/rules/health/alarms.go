@@ -60,7 +60,8 @@ func (c *Cluster) endAlarm(raised Alarm) Todo {
 func makeSpace(c *Cluster, _ Alarm) Todo {
 	return c.untilSpace(Todo{
 		ID: "quota-reached", Level: Bad, Title: "The store has reached its quota",
-		Text:     "Delete keys that are not needed and compact the history, or " + raiseQuota + " ",
+		Text: "Delete keys that are not needed and compact the history, or " + raiseQuota + " " + CompactionCaveat +
+			" The command below frees only keys that are already deleted. ",
 		Commands: []string{fmt.Sprintf("kvorum compaction %d", c.Revision)},
 		Page:     "keys/", PageTitle: "Look for large folders",
 	})
@@ -75,7 +76,7 @@ func makeSpaceOnDisks(c *Cluster, _ Alarm) Todo {
 	}
 	return c.untilSpace(Todo{
 		ID: "disks-full", Level: Bad, Title: "Disks are almost full: " + strings.Join(names, ", "),
-		Text:     "Delete other files there, or enlarge them. If they contain only this store, delete keys that are not needed, and compact the history. ",
+		Text:     "Delete other files there, or enlarge them. If they contain only this store, delete keys that are not needed, and compact the history. " + CompactionCaveat + " ",
 		Commands: []string{"du -xh -d 2 / | sort -h | tail"},
 		Page:     "keys/", PageTitle: "Look for large folders",
 	})

@@ -21,6 +21,16 @@ const (
 	teamQuotaSoon = 0.9    // of the quota of a prefix or a user
 )
 
+// Advice to compact the history, without which deleting keys frees no space.
+const (
+	// CompactCommand looks up the revision when it runs, so it also frees keys that were deleted after it was printed.
+	CompactCommand = `kvorum compaction "$(kvorum status | sed -n 's/^revision *//p')"`
+
+	// CompactionCaveat says who may compact, and what is lost.
+	CompactionCaveat = "Compaction requires the role system:maintain, and erases the history of all keys in the " +
+		"cluster: earlier changes can then be undone only from a backup."
+)
+
 // Usage is the size of a store, and its most significant clients and prefixes. A limit of 0 is none.
 type Usage struct {
 	Bytes, BytesMax int64
@@ -117,12 +127,15 @@ func (p PrefixUsage) describe() string {
 // aboutQuota returns the finding for a prefix whose quota is almost used.
 func (u Usage) aboutQuota(p PrefixUsage) (_ Todo, found bool) {
 	var raise string
+	remedy, commands := "Delete keys, or have root raise the quota.", []string{"kvorum quota list"}
 	if reaches(p.Bytes, p.BytesMax, teamQuotaSoon) {
 		bytes := 2 * max(p.Bytes, p.BytesMax)
 		if u.BytesMax > p.BytesMax {
 			bytes = min(bytes, u.BytesMax) // the store holds no more
 		}
 		raise += " --bytes " + roundBytes(bytes)
+		remedy = "Delete keys and then compact the history, or have root raise the quota. " + CompactionCaveat
+		commands = append(commands, CompactCommand)
 	}
 	if reaches(p.Keys, p.KeysMax, teamQuotaSoon) {
 		raise += fmt.Sprint(" --keys ", 2*max(p.Keys, p.KeysMax))
@@ -132,10 +145,9 @@ func (u Usage) aboutQuota(p PrefixUsage) (_ Todo, found bool) {
 	}
 	return Todo{
 		ID: "prefix-quota-almost-used", Level: Soon,
-		Title: "The quota of " + showName(p.Prefix) + " is almost or fully used",
-		Text: p.describe() +
-			" At the quota, its writes are rejected. Delete keys and compact the history, or raise the quota.",
-		Commands: append([]string{"kvorum quota list"}, commandFor("kvorum quota set", p.Prefix, raise)...),
+		Title:    "The quota of " + showName(p.Prefix) + " is almost or fully used",
+		Text:     p.describe() + " At the quota, its writes are rejected. " + remedy,
+		Commands: append(commands, commandFor("kvorum quota set", p.Prefix, raise)...),
 		Page:     "usage", PageTitle: "Show the quotas",
 	}, true
 }

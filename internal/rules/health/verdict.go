@@ -209,7 +209,8 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 	if level := c.Space.level(); level != Good && !c.alarm("NOSPACE") {
 		add(Todo{
 			ID: "quota-almost-used", Level: level, Title: fmt.Sprintf("%.0f %% of the quota is used", c.Space.part()*100),
-			Text: "At the quota, writes are rejected. Delete keys that are not needed, or " + raiseQuota,
+			Text: "At the quota, writes are rejected. Delete keys that are not needed and compact the history, or " +
+				raiseQuota + " " + CompactionCaveat,
 			Page: "keys/", PageTitle: "Look for large folders",
 		})
 	}

@@ -45,7 +45,7 @@ func TestUsage_NamesTheClientAndTheRemedy(t *testing.T) {
 	want := []string{
 		`prefix-fills-store; /shop/ uses 66 % of the store; kvorum quota set "/shop/" --bytes 512MiB`,
 		`prefix-fills-store; /teams/ uses 33 % of the store`,
-		`prefix-quota-almost-used; The quota of /teams/a b/ is almost or fully used; ` +
+		`prefix-quota-almost-used; The quota of /teams/a b/ is almost or fully used; ` + CompactCommand + `; ` +
 			`kvorum quota set "/teams/a b/" --bytes 200MiB`,
 		`client-throttled; Requests of user "-\x1b$x" are being throttled; kvorum user suspend -- $'-\033$x'`,
 		`client-throttled; Requests of user root are being throttled`,

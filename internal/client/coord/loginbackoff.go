@@ -1,0 +1,61 @@
+package coord
+
+import (
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+)
+
+// The intervals between logins with a rejected password.
+const (
+	loginIntervalMin = time.Second
+	loginIntervalMax = 30 * time.Second
+)
+
+// loginBackoff spaces out the logins of a program whose password was rejected.
+//
+// After repeated failures, a member verifies only one password of a user from one address every five seconds. A program
+// that logged in for each of its calls would take all these turns, and lock out clients with the correct password.
+//
+// A nil loginBackoff admits every login.
+type loginBackoff struct {
+	mu        sync.Mutex
+	rejection error // nil unless the password was rejected since the last successful login
+	interval  time.Duration
+	next      time.Time // of the next login
+}
+
+// admit returns nil if a login may be attempted, and otherwise the last rejection.
+func (b *loginBackoff) admit(now time.Time) error {
+	if b == nil {
+		return nil
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.rejection == nil {
+		return nil
+	}
+	if now.Before(b.next) {
+		return b.rejection
+	}
+	// The attempt counts whatever its result is, because one that times out has also taken a turn.
+	b.interval = min(2*b.interval, loginIntervalMax)
+	b.next = now.Add(b.interval)
+	return nil
+}
+
+// record notes the result of a login.
+func (b *loginBackoff) record(now time.Time, err error) {
+	if b == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case err == nil:
+		b.rejection = nil
+	case b.rejection == nil && Is(err, rpctypes.ErrAuthFailed):
+		b.rejection, b.interval, b.next = err, loginIntervalMin, now.Add(loginIntervalMin)
+	}
+}
