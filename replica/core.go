@@ -52,6 +52,9 @@ type CoreOptions struct {
 	// From Options.
 	campaignEarly bool
 	connected     func(id uint64) bool
+
+	// differsFromDropped is the log's method of that name. It may be nil.
+	differsFromDropped func(*pb.Entry) bool
 }
 
 // Core is the deterministic part of a member, a step function around raft's
@@ -101,6 +104,7 @@ type Core struct {
 	snapshotIndex   uint64 // The newest snapshot that raft has accepted ends here.
 	confChangeIndex uint64 // The newest membership change in the log. Raft refuses another one until it is applied.
 	removalIndex    uint64 // The membership change in the log that removes this member.
+	replicated      uint64 // Every member has the entries up to here; see replicated.go.
 	termStart       uint64 // The first entry of the current term, while this member leads. It answers no reads before that is committed.
 
 	// Messages from other members that raft cannot process yet. Their senders would
@@ -217,6 +221,7 @@ func (c *Core) Tick() {
 	c.election.tick()
 	c.tickReads()
 	c.tickCommitNotices()
+	c.tickReplicated()
 }
 
 // isOnlyVoter reports whether this member is the only voter.
@@ -295,6 +300,7 @@ func (c *Core) Step(m *pb.Message) {
 		m = proto.Clone(m).(*pb.Message)
 		m.LogTerm = proto.Uint64(c.node.BasicStatus().GetTerm() + 1) // newer than any entry here
 	}
+	c.receiveReplicated(m)
 	_ = c.node.Step(m)
 	if c.o.Witness {
 		c.election.stepWitness(m)
@@ -495,6 +501,7 @@ func (c *Core) handleReady(w *Work, ready raft.Ready) {
 		case raft.LocalApplyThread:
 			w.Applies = append(w.Applies, m)
 		default:
+			c.sendReplicated(m)
 			if m.GetType() == pb.MsgHeartbeat && len(m.Context) > 0 {
 				c.heartbeatRead = binary.LittleEndian.Uint64(m.Context)
 			}

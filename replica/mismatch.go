@@ -116,8 +116,11 @@ func (c *Core) replacesApplied(index, term uint64) bool {
 // differsFromLog reports whether the log has other data at the index of an applied entry. The terms may be equal,
 // because voters that were rolled back use their terms a second time.
 func (c *Core) differsFromLog(e *pb.Entry) bool {
-	own, err := c.o.Storage.Entries(e.GetIndex(), e.GetIndex()+1, math.MaxUint64) // fails if it was released
-	return err == nil && len(own) == 1 && !bytes.Equal(own[0].Data, e.Data)
+	own, err := c.o.Storage.Entries(e.GetIndex(), e.GetIndex()+1, math.MaxUint64)
+	if err != nil {
+		return c.o.differsFromDropped != nil && c.o.differsFromDropped(e)
+	}
+	return len(own) == 1 && !bytes.Equal(own[0].Data, e.Data)
 }
 
 // doubtsLog reports whether a recent message has contradicted this member's log.

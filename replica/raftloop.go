@@ -91,6 +91,7 @@ func (r *Replica[R]) tick(now time.Time) {
 	}
 	l.ticked = now
 	r.core.Tick()
+	r.log.Replicated(r.core.replicated)
 	l.recovery.tick(r.core)
 	n := r.ticks.Add(1)
 	r.expireRequests(n)

@@ -259,6 +259,7 @@ func open[R any](machine Machine[R], o Options[R], log *raftlog.Log, applied uin
 
 	o.Core.ID, o.Core.Incarnation = o.ID, log.Incarnation()
 	o.Core.Storage, o.Core.Applied = withCommit{log, r.commits.read(log)}, at.Index
+	o.Core.differsFromDropped = log.DiffersFromDropped
 	if r.core, err = NewCore(o.Core); err != nil {
 		return nil, fmt.Errorf("replica: start raft: %w", err)
 	}

@@ -123,11 +123,13 @@ type Log struct {
 
 	mu struct {
 		sync.Mutex
-		prev    entryID     // the entry before entries[0]
-		entries []*pb.Entry // shared with readers, so elements are never overwritten
-		bytes   int64
-		applied Mark   // of a snapshot taken now
-		awaited uint64 // see Await
+		prev       entryID     // the entry before entries[0]
+		entries    []*pb.Entry // shared with readers, so elements are never overwritten
+		dropped    []digest    // of the retained entries up to prev; see drop.go
+		bytes      int64       // of entries and dropped
+		applied    Mark        // of a snapshot taken now
+		awaited    uint64      // see Await
+		replicated uint64      // see Replicated
 	}
 
 	back struct {
@@ -319,7 +321,7 @@ func (l *Log) keepInMemory(messages []*pb.Message) {
 		if snapshot := m.GetSnapshot(); !raft.IsEmptySnap(snapshot) {
 			meta := snapshot.GetMetadata()
 			l.mu.prev = entryID{meta.GetIndex(), meta.GetTerm()}
-			l.mu.entries, l.mu.bytes = nil, 0
+			l.mu.entries, l.mu.dropped, l.mu.bytes = nil, nil, 0
 			l.mu.applied = Mark{meta.GetIndex(), meta.GetTerm(), meta.GetConfState()}
 		}
 		if len(m.Entries) == 0 {
@@ -373,37 +375,39 @@ func (l *Log) Await(index uint64) {
 // to be kept. Removing half of them at a time makes the copying cheap for each
 // append.
 func (l *Log) trim() {
-	n, size := len(l.mu.entries), l.mu.bytes
+	n, size := len(l.mu.dropped)+len(l.mu.entries), l.mu.bytes
 	if n <= 2*l.keepEntries && size <= 2*l.keepBytes {
 		return
 	}
 	end := l.mu.applied.Index
 	if l.mu.awaited >= l.mu.prev.index && l.mu.awaited < end && size <= l.awaitedBytes {
 		end = l.mu.awaited
-		if end-l.mu.prev.index < uint64(n/2) {
+		if end-l.beforeRetained() < uint64(n/2) {
 			return
 		}
 	}
+	exceeds := func() bool { return n > l.keepEntries || size > l.keepBytes }
+	for len(l.mu.dropped) > 0 && exceeds() {
+		size -= int64(l.mu.dropped[0].bytes)
+		l.mu.dropped, n = l.mu.dropped[1:], n-1
+	}
 	drop := 0
-	for drop < len(l.mu.entries) && (n > l.keepEntries || size > l.keepBytes) && l.mu.entries[drop].GetIndex() <= end {
+	for drop < len(l.mu.entries) && exceeds() && l.mu.entries[drop].GetIndex() <= end {
 		size -= entryBytes(l.mu.entries[drop])
 		drop, n = drop+1, n-1
 	}
-	if drop == 0 {
-		return
+	if drop > 0 {
+		l.removeOldest(drop)
 	}
-	e := l.mu.entries[drop-1]
-	l.mu.prev = entryID{e.GetIndex(), e.GetTerm()}
-	l.mu.entries = slices.Clone(l.mu.entries[drop:])
 	l.mu.bytes = size
 }
 
 // Release removes files whose entries are all durable in the machine and no
-// longer in memory. The last such entry stays, because the term before the next
+// longer retained. The last such entry stays, because the term before the next
 // one must be known.
 func (l *Log) Release(durable uint64) error {
 	l.mu.Lock()
-	needed := min(durable, l.mu.prev.index)
+	needed := min(durable, l.beforeRetained())
 	l.mu.Unlock()
 	if l.keepOnDisk > 0 {
 		return l.releaseBeyond(needed)
