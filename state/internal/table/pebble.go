@@ -58,8 +58,9 @@ type disk struct {
 	name string // of the folder in opts.Dir
 	db   *pebble.DB
 
-	files *files
-	heads heads
+	files  *files
+	heads  heads
+	growth memtableGrowth
 
 	opened map[uint64]bool // numbers of files; owned by the caller of KeepOpen
 
@@ -449,6 +450,7 @@ func (t *disk) Flush() error {
 	if err := t.failed.get(); err != nil {
 		return err
 	}
+	t.growth.used.Store(0)
 	if err := t.db.Flush(); err != nil {
 		return fmt.Errorf("table: flush: %w", err)
 	}
@@ -556,6 +558,9 @@ func (b *diskBatch) Commit() error {
 	defer b.table.release()
 	if err := b.table.failed.get(); err != nil {
 		return err
+	}
+	if err := b.table.makeRoom(b.b); err != nil {
+		return fmt.Errorf("table: flush: %w", err)
 	}
 	b.table.changed.Store(true)
 	if err := b.table.db.Apply(b.b, pebble.NoSync); err != nil {
