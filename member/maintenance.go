@@ -8,7 +8,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// maintenance removes compacted versions from the table, makes it durable, and defragments it.
+// maintenance removes compacted versions from the table, makes it durable, defragments it, and frees memory.
 type maintenance struct {
 	*node
 	applied    *applied

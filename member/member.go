@@ -68,10 +68,11 @@ func (m *Member) run(ctx context.Context) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return m.replica.Run(ctx) })
-	g.Go(func() error { return m.storage.Run(ctx, m.applied.requestFlush) })
+	g.Go(func() error { return m.storage.Run(ctx, m.applied) })
 	g.Go(func() error { m.storage.verifyTable(ctx); return nil })
 	g.Go(func() error { return m.maintenance.sweep(ctx) })
 	g.Go(func() error { return m.maintenance.flush(ctx) })
+	g.Go(func() error { m.maintenance.dropRecent(ctx, m.storage.recentAge); return nil })
 	g.Go(func() error { m.scrubber.Run(ctx); return nil })
 	g.Go(func() error { return m.membership.awaitRemoval(ctx) })
 	go m.disks.Run(ctx) // which may hang with its file system

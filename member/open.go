@@ -81,7 +81,7 @@ type Options struct {
 	Tracer  *tracing.Tracer   // default: none
 	Log     *slog.Logger
 
-	flushInterval, stopTimeout time.Duration // for tests; default: the constants
+	flushInterval, recentAge, stopTimeout time.Duration // for tests; default: the constants
 }
 
 // flushBytes is how many bytes of commands may be applied before the table is

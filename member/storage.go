@@ -37,13 +37,13 @@ const (
 //     writes, but keeps its state readable until it is stopped: the open files may be the last copy.
 type storage struct {
 	// Immutable after Open.
-	log                        *slog.Logger
-	machine                    *state.Machine
-	tableFailed                tableFailure
-	markSuspect                func(cause error) error // makes the next start verify the whole table
-	flushInterval, stopTimeout time.Duration
-	directory                  atomic.Pointer[directory] // nil: not watched
-	newFiles                   chan struct{}             // capacity 1: the table may have written files
+	log                                   *slog.Logger
+	machine                               *state.Machine
+	tableFailed                           tableFailure
+	markSuspect                           func(cause error) error // makes the next start verify the whole table
+	flushInterval, recentAge, stopTimeout time.Duration
+	directory                             atomic.Pointer[directory] // nil: not watched
+	newFiles                              chan struct{}             // capacity 1: the table may have written files
 
 	// failure ends with the first damage or loss as its cause.
 	failure context.Context
@@ -63,7 +63,8 @@ type storage struct {
 func newStorage(o *Options, failed tableFailure) *storage {
 	s := &storage{
 		log: o.Log, tableFailed: failed, markSuspect: o.markSuspect, newFiles: make(chan struct{}, 1),
-		flushInterval: cmp.Or(o.flushInterval, flushInterval), stopTimeout: cmp.Or(o.stopTimeout, stopTimeout),
+		flushInterval: cmp.Or(o.flushInterval, flushInterval), recentAge: cmp.Or(o.recentAge, recentAge),
+		stopTimeout: cmp.Or(o.stopTimeout, stopTimeout),
 	}
 	s.failure, s.fail = context.WithCancelCause(context.Background())
 	s.stopping, s.stop = context.WithCancelCause(context.Background())
@@ -160,9 +161,9 @@ func (s *storage) stopped(err error, endReaders func()) error {
 
 // Run returns an error when the files fail. Until then it checks every second that they
 // exist, and flushes the table of a store that is too quiet to reach the other limits.
-func (s *storage) Run(ctx context.Context, requestFlush func()) error {
+func (s *storage) Run(ctx context.Context, a *applied) error {
 	context.AfterFunc(ctx, func() { s.stop(context.Cause(ctx)) })
-	tick := time.NewTicker(min(time.Second, s.flushInterval))
+	tick := time.NewTicker(min(time.Second, s.flushInterval, s.recentAge))
 	defer tick.Stop()
 	_, flushed := s.machine.Applied()
 	flushedAt := time.Now()
@@ -174,10 +175,11 @@ func (s *storage) Run(ctx context.Context, requestFlush func()) error {
 		switch applied, durable := s.machine.Applied(); {
 		case applied == durable || durable != flushed:
 			flushed, flushedAt = durable, time.Now()
-		case time.Since(flushedAt) >= s.flushInterval:
+		case time.Since(flushedAt) >= s.flushInterval,
+			time.Since(flushedAt) >= s.recentAge && a.unflushed.Load() >= recentFlushBytes:
 			flushedAt = time.Now()
 			_ = s.machine.ExtendLastFile() // the flush fails too
-			requestFlush()
+			a.requestFlush()
 		}
 		select {
 		case <-s.failure.Done():

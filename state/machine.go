@@ -335,6 +335,10 @@ func (m *Machine) Sweep(budget int) (more bool, err error) {
 	return v.core.keys.Sweep(v.Compacted, budget)
 }
 
+// DropRecent frees the memory that the writes up to a revision occupy only because they are recent. It may
+// run concurrently with Apply, and does not change the result of any request.
+func (m *Machine) DropRecent(upto Revision) { m.View().core.keys.DropRecent(upto) }
+
 // Swept returns the compacted revision up to which versions have been removed.
 func (m *Machine) Swept() Revision { return m.View().core.keys.Swept() }
 

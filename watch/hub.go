@@ -144,6 +144,13 @@ func (h *Hub) Restore(head state.Revision) {
 	h.head.Store(int64(head))
 }
 
+// DropRecent frees the memory of the events up to a revision. Cursors that need them read the table.
+func (h *Hub) DropRecent(upto state.Revision) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.mu.recent.drop(upto)
+}
+
 // Recheck cancels all watchers that their streams no longer permit. It must be called
 // after the view has moved to one with other users or roles, and before the events of
 // that view are published: those that followed a revocation are not for its user.

@@ -16,6 +16,8 @@ type recent struct {
 	bytes int64
 }
 
+const ringMin = 64
+
 // run is all events of one revision. Its revision and size are stored here
 // because the events have left the processor's cache when the run is dropped.
 type run struct {
@@ -34,11 +36,7 @@ func (r *recent) restart(from state.Revision) {
 // push adds the events of one revision.
 func (r *recent) push(events []state.Event) {
 	if int(r.next-r.first) == len(r.ring) {
-		larger := make([]run, max(64, 2*len(r.ring)))
-		for i := r.first; i != r.next; i++ {
-			larger[i&uint(len(larger)-1)] = *r.at(i)
-		}
-		r.ring = larger
+		r.resize(max(ringMin, 2*len(r.ring)))
 	}
 	one := run{revision: events[0].Revision, events: events}
 	for i := range events {
@@ -48,12 +46,35 @@ func (r *recent) push(events []state.Event) {
 	r.next++
 	r.bytes += one.bytes
 	for r.bytes > r.limit {
-		oldest := r.at(r.first)
-		r.bytes -= oldest.bytes
-		r.from = oldest.revision + 1
-		*oldest = run{}
-		r.first++
+		r.pop()
 	}
+}
+
+// pop drops the oldest run.
+func (r *recent) pop() {
+	oldest := r.at(r.first)
+	r.bytes -= oldest.bytes
+	r.from = oldest.revision + 1
+	*oldest = run{}
+	r.first++
+}
+
+// drop drops the runs up to a revision, and shrinks a ring that is mostly empty.
+func (r *recent) drop(upto state.Revision) {
+	for r.first != r.next && r.at(r.first).revision <= upto {
+		r.pop()
+	}
+	if len(r.ring) > ringMin && int(r.next-r.first) <= len(r.ring)/4 {
+		r.resize(len(r.ring) / 2)
+	}
+}
+
+func (r *recent) resize(length int) {
+	ring := make([]run, length)
+	for i := r.first; i != r.next; i++ {
+		ring[i&uint(length-1)] = *r.at(i)
+	}
+	r.ring = ring
 }
 
 // since appends the runs of the revisions [from, to] to dst until they exceed

@@ -83,7 +83,7 @@ func (s *Store) dropPair(v *version) {
 	}
 }
 
-// recentBytes is the size of the recent writes that stay in memory although they have not
+// recentBytes limits the recent writes that stay in memory although they have not
 // been read. Most first reads come soon or never.
 const recentBytes = 32 << 20
 
@@ -100,21 +100,29 @@ type recentWrite struct {
 	version *version
 }
 
+const ringMin = 64
+
+func (q *recent) at(i int) *recentWrite { return &q.ring[i&(len(q.ring)-1)] }
+
+func (q *recent) resize(length int) {
+	ring := make([]recentWrite, length)
+	for i := q.first; i < q.next; i++ {
+		ring[i&(length-1)] = *q.at(i)
+	}
+	q.ring = ring
+}
+
 func (q *recent) push(x recentWrite) {
 	if q.next-q.first == len(q.ring) {
-		ring := make([]recentWrite, max(64, 2*len(q.ring)))
-		for i := q.first; i < q.next; i++ {
-			ring[i&(len(ring)-1)] = q.ring[i&(len(q.ring)-1)]
-		}
-		q.ring = ring
+		q.resize(max(ringMin, 2*len(q.ring)))
 	}
-	q.ring[q.next&(len(q.ring)-1)] = x
+	*q.at(q.next) = x
 	q.next++
 	q.bytes += int64(x.version.size)
 }
 
 func (q *recent) pop() recentWrite {
-	place := &q.ring[q.first&(len(q.ring)-1)]
+	place := q.at(q.first)
 	x := *place
 	*place = recentWrite{}
 	q.first++
@@ -122,17 +130,48 @@ func (q *recent) pop() recentWrite {
 	return x
 }
 
-// dropUnread drops pairs from the cache that left the queue of recent writes and were
+// dropUnread shortens the queue of recent writes to its limit.
+func (s *Store) dropUnread() {
+	for s.writer.recent.bytes > min(recentBytes, s.options.ValueCacheBytes/4) {
+		s.popRecent()
+	}
+}
+
+// popRecent removes the oldest write from the queue, and drops its pair from the cache if it was
 // replaced or never read. All pairs in the queue are committed, so they can be loaded from
 // the table.
-func (s *Store) dropUnread() {
-	q := &s.writer.recent
-	for q.bytes > min(recentBytes, s.options.ValueCacheBytes/4) {
-		x := q.pop()
-		if x.record.head.Load() != x.version || x.record.marks.Load()&markRead == 0 {
-			s.dropPair(x.version)
-		}
+func (s *Store) popRecent() {
+	x := s.writer.recent.pop()
+	if x.record.head.Load() != x.version || x.record.marks.Load()&markRead == 0 {
+		s.dropPair(x.version)
 	}
+}
+
+// DropRecent frees what is in memory only because it was written recently, up to a revision: pairs
+// that were not read, and replaced roots. It does not change the result of any read.
+func (s *Store) DropRecent(upto Revision) {
+	for s.dropSomeRecent(upto) {
+	}
+}
+
+// dropSomeRecent is a step of DropRecent, which is short because the writer waits for it. It reports
+// whether there may be more to do.
+func (s *Store) dropSomeRecent(upto Revision) (more bool) {
+	const most = 512
+	s.writer.Lock()
+	defer s.writer.Unlock()
+	q := &s.writer.recent
+	for n := 0; q.first < q.next && q.at(q.first).version.main <= upto; n++ {
+		if n == most {
+			return true
+		}
+		s.popRecent()
+	}
+	if len(q.ring) > ringMin && q.next-q.first <= len(q.ring)/4 {
+		q.resize(len(q.ring) / 2)
+	}
+	s.oldRoots.drop(upto)
+	return false
 }
 
 // evict drops pairs from the cache while it exceeds its limit. It is a clock: it visits the

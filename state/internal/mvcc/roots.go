@@ -27,13 +27,23 @@ func (p *oldRoots) push(r *oldRoot, limit int64) {
 	n := p.next.Load()
 	p.bytes += r.bytes
 	for first := p.first.Load(); first < n && (n-first == oldRootsMax || p.bytes > limit); first++ {
-		place := &p.ring[first%oldRootsMax]
-		p.bytes -= place.Load().bytes
-		place.Store(nil)
-		p.first.Store(first + 1)
+		p.pop()
 	}
 	p.ring[n%oldRootsMax].Store(r)
 	p.next.Store(n + 1)
+}
+
+// drop removes the roots that were replaced up to a revision.
+func (p *oldRoots) drop(upto Revision) {
+	for first := p.first.Load(); first < p.next.Load() && p.ring[first%oldRootsMax].Load().to < upto; first++ {
+		p.pop()
+	}
+}
+
+// pop removes the oldest root.
+func (p *oldRoots) pop() {
+	p.bytes -= p.ring[p.first.Load()%oldRootsMax].Swap(nil).bytes
+	p.first.Add(1)
 }
 
 // at returns the root that is exact at a revision, if there is one.

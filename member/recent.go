@@ -1,0 +1,46 @@
+package member
+
+import (
+	"context"
+	"time"
+
+	"github.com/kvorum/kvorum/state"
+)
+
+// A write stays in memory in several places, each with a limit that suits the highest load: the log, the value cache,
+// the roots of older revisions, the events for watchers, and the table's memtable. It also leaves them when it is
+// older than recentAge. So their size follows the rate of writes, and shrinks after a burst.
+const (
+	// recentAge exceeds the ten seconds after which Kubernetes replaces the lease of a node, because its watchers
+	// receive the previous value.
+	recentAge = 12 * time.Second
+
+	// recentSteps is how often dropRecent runs within recentAge.
+	recentSteps = 12
+
+	// recentFlushBytes of commands are worth a flush after recentAge. Fewer wait for flushInterval.
+	recentFlushBytes = 1 << 20
+)
+
+// dropRecent frees the memory of writes that are older than age, until ctx ends. For the memtable, see storage.Run.
+func (t *maintenance) dropRecent(ctx context.Context, age time.Duration) {
+	type position struct {
+		index    state.Index
+		revision state.Revision
+	}
+	var past [recentSteps]position // a ring buffer
+	tick := time.NewTicker(age / recentSteps)
+	defer tick.Stop()
+	for i := 0; ; i = (i + 1) % recentSteps {
+		old, now := past[i], t.view()
+		past[i] = position{now.Index, now.Revision}
+		t.replica.DropRecent(uint64(old.index))
+		t.machine.DropRecent(old.revision)
+		t.applied.hub.DropRecent(old.revision)
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}

@@ -1,0 +1,63 @@
+package mvcc
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/state/internal/table"
+)
+
+type batchRows struct{ table.Batch }
+
+func (b batchRows) Append(key, head, tail []byte) { b.Set(key, append(bytes.Clone(head), tail...)) }
+
+func TestDropRecent_KeepsOnlyNewerAndReadPairs(t *testing.T) {
+	const keys, newer = 3000, 10
+	s, value := emptyStore(t), bytes.Repeat([]byte("v"), 100)
+	key := func(i int) []byte { return fmt.Appendf(nil, "%04d", i) }
+	var view View
+	for i := range keys {
+		b := s.rows.Batch()
+		w := s.Begin(batchRows{b})
+		w.Put(key(i), value, 0)
+		w.Seal(nil)
+		if err := b.Commit(); err != nil {
+			t.Fatal(err)
+		}
+		view = w.Publish()
+	}
+	cached := func() (n int) {
+		for i := range keys {
+			if s.index.find(key(i)).head.Load().cached() != nil {
+				n++
+			}
+		}
+		return n
+	}
+	read := func(q *pb.RangeRequest, want int) {
+		t.Helper()
+		r, err := view.Range(q, nil)
+		if err != nil || len(r.Pairs) != want || !bytes.HasSuffix(r.Pairs[0], value) {
+			t.Fatalf("%v: %d pairs, want %d; %v", q, len(r.Pairs), want, err)
+		}
+	}
+	read(&pb.RangeRequest{Key: key(7)}, 1)
+	if n := cached(); n != keys {
+		t.Fatalf("%d of %d pairs are cached after a burst", n, keys)
+	}
+
+	for range 10 { // each call halves the ring
+		s.DropRecent(view.Revision - newer)
+	}
+	if n, ring := cached(), len(s.writer.recent.ring); n != newer+1 || ring != ringMin {
+		t.Errorf("%d pairs are cached, with a ring of %d", n, ring)
+	}
+	if roots := s.oldRoots.next.Load() - s.oldRoots.first.Load(); roots != newer {
+		t.Errorf("%d old roots remain", roots)
+	}
+	read(&pb.RangeRequest{Key: key(0), RangeEnd: []byte{0}}, keys)
+	read(&pb.RangeRequest{Key: key(0), RangeEnd: []byte{0}, Revision: int64(view.Revision) - 1000}, keys-1000)
+}
