@@ -11,8 +11,8 @@ const (
 	markSeconds = 0.002 / (1 << 20)
 
 	// busyMin is the part of a processor that the process counts as using at least. Otherwise a single request to
-	// an idle server would look like a load.
-	busyMin = 0.1
+	// an idle server would look like a load, and a light load would pay much memory for very little CPU time.
+	busyMin = 0.25
 
 	// The demand can rise after riseInterval, and falls by a quarter after each fallInterval.
 	riseInterval = 100 * time.Millisecond

@@ -17,12 +17,12 @@ func TestDemand_FollowsTheLoad(t *testing.T) {
 		allocated    uint64
 		from, to     uint64
 	}{
-		{"one request to an idle server", 1, time.Second, time.Millisecond, mib, 9 * mib, 11 * mib},
-		{"a light load", 10, time.Second, 200 * time.Millisecond, 2 * mib, 9 * mib, 11 * mib},
+		{"one request to an idle server", 1, time.Second, time.Millisecond, mib, 3 * mib, 5 * mib},
+		{"a light load", 10, time.Second, 200 * time.Millisecond, 2 * mib, 7 * mib, 9 * mib},
 		{"a burst", 1, riseInterval, riseInterval, 100 * mib, burstBytes, burstBytes},
 		{"a pause within it", 1, riseInterval, 0, 0, burstBytes, burstBytes},
 		{"saturation of a fifth of a processor", 10, time.Second, 200 * time.Millisecond, 40 * mib, burstBytes, burstBytes},
-		{"a light load again", 10, time.Second, 200 * time.Millisecond, 2 * mib, 9 * mib, 20 * mib},
+		{"a light load again", 10, time.Second, 200 * time.Millisecond, 2 * mib, 7 * mib, 16 * mib},
 		{"no load", 10, time.Second, 0, 0, 0, 2 * mib},
 	} {
 		for range step.times {

@@ -14,13 +14,14 @@ import (
 
 // The garbage collector runs when the garbage has grown to a percentage (GOGC) of the live heap. No fixed percentage
 // suits a server: with Go's default of 100, a busy one with few keys would collect all the time, and a quiet one would
-// waste memory, since most of its heap lives long. So garbagePercent of the live heap may always pile up, and more
-// only while the load needs it (see demand): up to burstBytes or, where there is much memory, as much as is live but
-// no more than a part of all. Marking a million keys takes the time of many requests.
+// waste memory, since most of its heap lives long. So quietPercent of the live heap may always pile up, and more
+// only while the load needs it (see demand): up to burstBytes or busyPercent or, where there is much memory, as much as
+// is live but no more than a part of all. Marking a million keys takes the time of many requests.
 const (
-	garbagePercent = 40
-	burstBytes     = 160 << 20
-	plentyPart     = 8
+	quietPercent = 10
+	busyPercent  = 40
+	burstBytes   = 160 << 20
+	plentyPart   = 8
 )
 
 // liveMin is the smallest live heap that Go's collector assumes.
@@ -33,14 +34,6 @@ const memoryPercent = 85
 
 // garbagePart is the largest part of the memory that garbage may take when little of it is live.
 const garbagePart = 5
-
-// Memory is returned to the operating system when the process has allocated
-// less than quietBytes per second for quietSeconds.
-const (
-	quietBytes   = 4 << 20
-	quietSeconds = 3
-	idleBytes    = 16 << 20 // the minimum to return
-)
 
 // With fewer than four threads, Go reserves none for the garbage collector. Its work then
 // runs between the requests, for up to 10 ms at a time, and they all wait. With four it has one
@@ -159,32 +152,26 @@ func (p *pacer) percentOf(live uint64) int {
 
 // garbageOf returns how much garbage may pile up beside a number of live bytes.
 func (p *pacer) garbageOf(live uint64) uint64 {
-	return min(max(liveMin, live*garbagePercent/100, p.demand.bytes), p.garbageMax(live))
+	return min(max(liveMin, live*quietPercent/100, p.demand.bytes), p.garbageMax(live))
 }
 
 // garbageMax returns the result of garbageOf under the highest load.
 func (p *pacer) garbageMax(live uint64) uint64 {
-	return max(p.burst, live*garbagePercent/100, min(live, p.plenty))
+	return max(p.burst, live*busyPercent/100, min(live, p.plenty))
 }
 
 // returnMemory returns memory after a burst of requests, until ctx ends, and calls limit once a second.
 func returnMemory(ctx context.Context, limit func()) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
-	for quiet, before := 0, uint64(0); ; {
+	for q := new(quiet); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
 		}
 		limit()
-		h := readHeap()
-		quiet++
-		if h.allocated-before > quietBytes {
-			quiet = 0
-		}
-		before = h.allocated
-		if quiet == quietSeconds && h.idle+h.objects-min(h.live, h.objects) > idleBytes {
+		if q.shouldFree(readHeap()) {
 			debug.FreeOSMemory()
 		}
 	}

@@ -82,7 +82,7 @@ func TestPacer_FollowsTheLiveHeap(t *testing.T) {
 		}
 	}
 	p.demand.bytes = 10 * mib
-	for live, want := range map[uint64]int{0: 250, 20 * mib: 50, 400 * mib: 40} {
+	for live, want := range map[uint64]int{0: 250, 20 * mib: 50, 400 * mib: 10} {
 		if got := p.percentOf(live); got != want {
 			t.Errorf("with %d MiB and little load, %d %% of garbage may pile up, want %d", live/mib, got, want)
 		}
@@ -116,7 +116,7 @@ func TestTuneHeap_AdjustsAfterEachCollection(t *testing.T) {
 	})
 	runtime.KeepAlive(pointers)
 	live := make([]byte, 512<<20)
-	wait.For(t, "one for a large heap", func() bool { runtime.GC(); return percent() == garbagePercent })
+	wait.For(t, "one for a large heap", func() bool { runtime.GC(); return percent() <= busyPercent })
 	runtime.KeepAlive(live)
 	live = nil
 	wait.For(t, "one for an empty heap", func() bool { runtime.GC(); return percent() >= 100 })

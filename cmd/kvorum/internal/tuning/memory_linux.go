@@ -39,10 +39,20 @@ func processTime() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// ReleaseProgram gives back the memory that contains the program file. The kernel reads again what the process still uses:
-// after the start, that is a third of it. Files written lately are in memory in huge pages, which are mapped as a whole.
-// So they have to leave the page cache, too.
+// ReleaseProgram is UnmapProgram, and also removes the program file from the page cache. The kernel reads again what the
+// process still uses.
 func ReleaseProgram() {
+	UnmapProgram()
+	if program, err := os.Open("/proc/self/exe"); err == nil {
+		_ = unix.Fadvise(int(program.Fd()), 0, 0, unix.FADV_DONTNEED)
+		program.Close()
+	}
+}
+
+// UnmapProgram removes the pages of the program file from the process. Package initializers touch most of them, and a
+// server never uses those again. They stay in the page cache until the kernel needs the memory, so a page that is
+// used later costs a minor fault, and no disk access.
+func UnmapProgram() {
 	maps, _ := os.ReadFile("/proc/self/smaps")
 	var from, to uintptr // of a mapping of a file that is not written to
 	for line := range strings.Lines(string(maps)) {
@@ -58,9 +68,5 @@ func ReleaseProgram() {
 				_, _, _ = unix.Syscall(unix.SYS_MADVISE, from, to-from, advice) // or the memory remains
 			}
 		}
-	}
-	if program, err := os.Open("/proc/self/exe"); err == nil {
-		_ = unix.Fadvise(int(program.Fd()), 0, 0, unix.FADV_DONTNEED)
-		program.Close()
 	}
 }

@@ -14,3 +14,5 @@ func residentMemory() int64 { return 0 }
 func processTime() time.Duration { return 0 }
 
 func ReleaseProgram() {}
+
+func UnmapProgram() {}
