@@ -445,10 +445,25 @@ func TestParseName(t *testing.T) {
 	}
 }
 
+func TestOpen_ErrorsContainNoPassword(t *testing.T) {
+	for _, location := range []string{
+		"s3://me:secret@bucket?colour=red",
+		"s3://me:secret@bucket?endpoint=https://me:secret@s3.invalid",
+		"s3://me:secret@bucket:port",
+		"s3://bucket?endpoint=https://me:secret@s3.invalid&colour=red",
+		"s3://bucket?endpoint=ftp://me:secret@s3.invalid",
+	} {
+		if _, _, err := openStores(location); err == nil || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: %v", location, err)
+		}
+	}
+}
+
 func TestRedacted(t *testing.T) {
 	for location, want := range map[string]string{
 		"/var/backups/etcd": "/var/backups/etcd",
 		"s3://bucket/prefix?endpoint=https://s3.example.com":    "s3://bucket/prefix?endpoint=https://s3.example.com",
+		"s3://me:secret@bucket":                                 "s3://me:xxxxx@bucket",
 		"s3://bucket?endpoint=https://me:secret@s3.example.com": "s3://bucket?endpoint=https%3A%2F%2Fme%3Axxxxx%40s3.example.com",
 	} {
 		if got := Redacted(location); got != want {

@@ -22,20 +22,29 @@ type bucket struct {
 	prefix  string // begins the key of every file; "" or it ends with a slash
 }
 
-// Redacted returns a location without the password that its endpoint may contain although it has no effect.
+// Redacted returns a location without the passwords that it and its endpoint may contain although they have no effect.
 func Redacted(location string) string {
 	u, err := url.Parse(location)
-	if err != nil || !u.Query().Has("endpoint") {
+	if err != nil {
 		return location
 	}
 	query := u.Query()
-	if e, err := url.Parse(query.Get("endpoint")); err != nil || e.User == nil {
-		return location
-	} else {
-		query.Set("endpoint", e.Redacted())
+	endpoint := query.Get("endpoint")
+	if redacted := withoutPassword(endpoint); redacted != endpoint {
+		query.Set("endpoint", redacted)
+		u.RawQuery = query.Encode()
+		location = u.String()
 	}
-	u.RawQuery = query.Encode()
-	return u.String()
+	return withoutPassword(location)
+}
+
+// withoutPassword hides the password of a URL, and returns any other text unchanged.
+func withoutPassword(text string) string {
+	u, err := url.Parse(text)
+	if err != nil || u.User == nil {
+		return text
+	}
+	return u.Redacted()
 }
 
 // openBucket opens s3://BUCKET/PREFIX?endpoint=URL&region=REGION. What the location does not
@@ -43,15 +52,15 @@ func Redacted(location string) string {
 func openBucket(location string) (files, pieces store, err error) {
 	u, err := url.Parse(location)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, fmt.Errorf("the backup destination is not a valid URL: %w", errors.Unwrap(err)) // err quotes it
 	}
 	for key := range u.Query() {
 		if key != "endpoint" && key != "region" {
-			return nil, nil, fmt.Errorf("%s: unknown parameter %q: expected endpoint or region", location, key)
+			return nil, nil, fmt.Errorf("%s: unknown parameter %q: expected endpoint or region", Redacted(location), key)
 		}
 	}
 	if u.Host == "" || u.User != nil {
-		return nil, nil, fmt.Errorf("%s: must be s3://BUCKET/PREFIX, without a user name", u.Redacted())
+		return nil, nil, fmt.Errorf("%s: must be s3://BUCKET/PREFIX, without a user name", Redacted(location))
 	}
 	session, err := newS3Session(u)
 	if err != nil {

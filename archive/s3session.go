@@ -62,7 +62,8 @@ func (s *s3Session) endpoint(settings awsSettings) (*url.URL, error) {
 	text := cmp.Or(s.location.Query().Get("endpoint"), settings.endpoint())
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" {
-		return nil, fmt.Errorf("the endpoint for %s must be a URL such as https://s3.example.com, not %q", s.location, text)
+		return nil, fmt.Errorf("the endpoint for %s must be a URL such as https://s3.example.com, not %q",
+			Redacted(s.location.String()), withoutPassword(text))
 	}
 	return u, nil
 }

@@ -97,7 +97,7 @@ func FromArchive(ctx context.Context, o ArchiveOptions) (r Restored, err error) 
 // choose returns the newest backup that contains nothing newer than wanted.
 func (o *ArchiveOptions) choose(backups []archive.Backup) (archive.Backup, error) {
 	if len(backups) == 0 {
-		return archive.Backup{}, fmt.Errorf("there is no backup in %s", o.From.Location)
+		return archive.Backup{}, fmt.Errorf("there is no backup in %s", archive.Redacted(o.From.Location))
 	}
 	for _, b := range slices.Backward(backups) {
 		if (o.At.IsZero() || !b.Time.After(o.At)) && (o.Revision == 0 || b.Revision <= o.Revision) {
