@@ -80,11 +80,14 @@ type batch struct {
 	putResponses []putResponse
 }
 
-func (m *Machine) begin() *batch {
+func (m *Machine) begin() *batch { return m.beginWith(m.View().core.table.Batch()) }
+
+// beginWith begins a batch that writes to an empty batch of the table.
+func (m *Machine) beginWith(changes table.Batch) *batch {
 	old := m.View()
 	next := *old
 	b := &batch{machine: m, next: &next}
-	b.rows = rows{batch: old.core.table.Batch(), checksum: old.Checksum}
+	b.rows = rows{batch: changes, checksum: old.Checksum}
 	b.keys = old.core.keys.Begin(&b.rows)
 	return b
 }

@@ -49,6 +49,11 @@ type Loader struct {
 	// revision may get further records.
 	last Position
 	open bool
+
+	// The first batch with records is a bulk batch, which writes them straight to the table's files and caches no
+	// values. Commands could not read those, and a file for each later batch would be too small. So incremental is
+	// set by the first command, or when that batch is committed.
+	incremental bool
 }
 
 // loadBytes is the size of the batches that a Loader commits.
@@ -77,11 +82,20 @@ func (l *Loader) begin() (*batch, error) {
 		return nil, l.failed
 	}
 	if l.b == nil {
-		l.b = l.machine.begin()
+		l.b = l.newBatch()
 		l.b.next.Format = Format
 		l.b.unlimited = true
 	}
 	return l.b, nil
+}
+
+func (l *Loader) newBatch() *batch {
+	if l.incremental {
+		return l.machine.begin()
+	}
+	b := l.machine.beginWith(l.machine.View().core.table.BulkBatch())
+	b.keys.SkipCache()
+	return b
 }
 
 // fail ends the loading with an error.
@@ -111,6 +125,7 @@ func (l *Loader) Commit() error {
 	l.seal()
 	l.failed = l.b.commit()
 	l.b = nil
+	l.incremental = l.incremental || l.last != Position{}
 	return l.failed
 }
 
@@ -294,6 +309,10 @@ func (l *Loader) Compact(at Revision) error {
 // The cost of a transaction is not limited, since the other store has accepted it.
 // The command is no entry: the index remains 0.
 func (l *Loader) Apply(c Command) (Outcome, error) {
+	if !l.incremental {
+		_ = l.Commit() // sets l.failed
+		l.incremental = true
+	}
 	l.seal()
 	b, err := l.begin()
 	if err != nil {

@@ -307,7 +307,7 @@ func (m *Machine) Restore(r io.Reader) error {
 
 // stage writes a snapshot into a second table and returns its view.
 func (m *Machine) stage(stage table.Stage, r io.Reader, old *View) (*View, error) {
-	batch := stage.Batch()
+	batch := stage.BulkBatch()
 	defer batch.Close()
 	set := batch.Set
 	if m.options.Witness {
@@ -317,7 +317,16 @@ func (m *Machine) stage(stage table.Stage, r io.Reader, old *View) (*View, error
 			}
 		}
 	}
-	if err := m.readRows(r, old, set, batch.Commit); err != nil {
+	commitLarge := func() error {
+		if batch.Bytes() < frameBytes {
+			return nil
+		}
+		return batch.Commit()
+	}
+	if err := m.readRows(r, old, set, commitLarge); err != nil {
+		return nil, err
+	}
+	if err := batch.Commit(); err != nil {
 		return nil, err
 	}
 	if m.member != 0 {

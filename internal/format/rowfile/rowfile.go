@@ -2,6 +2,8 @@
 // for the newest version of a row on all levels of its tree, with iterators that read through a
 // cache of blocks. If a row is written only once, its file is enough: a File has the index of its
 // blocks in memory and reads a row with one system call, in half the CPU time of Get.
+//
+// The package also scans such files, and writes them for Pebble to ingest.
 package rowfile
 
 import (

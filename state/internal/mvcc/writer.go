@@ -17,6 +17,9 @@ type Writer struct {
 	pending    []pending
 	note       string // of the next change
 
+	skipCache bool
+	pairs     []byte // if skipCache is set: a buffer for the pairs of pending
+
 	keyBuf  [rowKeyBytes]byte // buffers for the current row
 	headBuf [rowHeadBytes]byte
 }
@@ -41,6 +44,23 @@ func (s *Store) Begin(rows Rows) *Writer {
 	s.writer.Lock()
 	s.writer.tree.begin()
 	return &Writer{store: s, rows: rows, root: s.writer.tree.root, exactSince: s.writer.exactSince}
+}
+
+// SkipCache makes the batch keep no pairs in memory, and Seal return no events. It must be called before the first
+// change. The pairs of the batch can then be read only after its rows are committed.
+func (w *Writer) SkipCache() { w.skipCache = true }
+
+// newPair returns an empty slice with room for a pair.
+func (w *Writer) newPair(size uint32) []byte {
+	if !w.skipCache {
+		return make([]byte, 0, size)
+	}
+	if cap(w.pairs)-len(w.pairs) < int(size) { // pending keeps the old buffer
+		w.pairs = make([]byte, 0, max(2*cap(w.pairs), int(size)))
+	}
+	from := len(w.pairs)
+	w.pairs = w.pairs[:from+int(size)]
+	return w.pairs[from:from]
 }
 
 // Revision returns the last revision that was sealed.
@@ -167,7 +187,7 @@ func (w *Writer) put(r *record, before *version, at Position, m meta, key, value
 	}
 	v.metaSize = uint32(metaBytes(len(key), main, m))
 	v.size = v.metaSize + uint32(valueBytes(len(value)))
-	pair := make([]byte, 0, v.size)
+	pair := w.newPair(v.size)
 	pair = appendMeta(pair, key, main, m)
 	pair = appendValue(pair, value)
 
@@ -224,7 +244,7 @@ func (w *Writer) delete(r *record) {
 func (w *Writer) addDeletion(r *record, before, v *version) {
 	v.metaSize = uint32(metaBytes(len(r.key()), v.main, meta{}))
 	v.size = v.metaSize
-	pair := appendMeta(make([]byte, 0, v.size), r.key(), v.main, meta{})
+	pair := appendMeta(w.newPair(v.size), r.key(), v.main, meta{})
 	if before != nil {
 		w.store.writer.tree.set(r.key(), false)
 	}
@@ -252,7 +272,9 @@ func (w *Writer) treeChanged(main Revision) {
 }
 
 func (w *Writer) add(p pending) {
-	p.version.pair.Store(&p.pair[0])
+	if !w.skipCache {
+		p.version.pair.Store(&p.pair[0])
+	}
 	w.pending = append(w.pending, p)
 }
 
@@ -268,16 +290,45 @@ func (w *Writer) Seal(events []Event) []Event {
 		flags = rowSingle
 		w.pending[0].version.single = true
 	}
-	var bytes, cached int64
+	var bytes int64
+	for _, p := range w.pending {
+		w.writeRow(p, flags)
+		if m := s.meterOf(p.record); m != nil {
+			m.add(p.version, p.before)
+		}
+		bytes += p.version.bytes()
+	}
+	s.bytes.Add(bytes)
+	if !w.skipCache {
+		events = w.cachePending(events)
+	}
+	s.writer.revision++
+	clear(w.pending)
+	w.pending, w.pairs = w.pending[:0], w.pairs[:0]
+	return events
+}
+
+func (w *Writer) writeRow(p pending, flags byte) {
+	v := p.version
+	if v.deleted {
+		flags |= rowDeleted
+	}
+	var before Position
+	if p.before != nil {
+		before = p.before.at()
+	}
+	w.rows.Append(appendRowKey(w.keyBuf[:0], v.at()), appendRowHead(w.headBuf[:0], flags, before, v.note()), p.pair)
+}
+
+// cachePending accounts for the pairs of the current revision in the cache, and appends its events to events.
+func (w *Writer) cachePending(events []Event) []Event {
+	s := w.store
+	var cached int64
 	events = slices.Grow(events, len(w.pending)) // in steps, a large revision would take five times the memory
 	for _, p := range w.pending {
 		v := p.version
 		e := Event{Revision: v.main, Sub: v.sub, Deleted: v.deleted, Pair: p.pair}
 		e.Key = keyOf(p.pair, len(p.record.key()))
-		f := flags
-		if e.Deleted {
-			f |= rowDeleted
-		}
 		if p.before != nil {
 			e.Before = p.before.at()
 			if e.Previous = p.before.cached(); e.Previous != nil {
@@ -285,19 +336,10 @@ func (w *Writer) Seal(events []Event) []Event {
 			}
 		}
 		s.writer.recent.push(recentWrite{p.record, v})
-		w.rows.Append(appendRowKey(w.keyBuf[:0], v.at()), appendRowHead(w.headBuf[:0], f, e.Before, v.note()), p.pair)
-		if m := s.meterOf(p.record); m != nil {
-			m.add(v, p.before)
-		}
-		bytes += v.bytes()
 		cached += int64(v.size)
 		events = append(events, e)
 	}
-	s.bytes.Add(bytes)
 	s.cachedBytes.Add(cached)
-	s.writer.revision++
-	clear(w.pending)
-	w.pending = w.pending[:0]
 	return events
 }
 

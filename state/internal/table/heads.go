@@ -181,7 +181,7 @@ func (t *disk) makeHeads(info pebble.TableInfo, onlyLarge bool) ([]byte, error) 
 	if err != nil {
 		return nil, t.unreadable(path, err)
 	}
-	large := average >= headsValueBytes && t.hasSpace()
+	large := t.worthHeads(average)
 	if onlyLarge && !large {
 		return nil, nil
 	}
@@ -193,14 +193,20 @@ func (t *disk) makeHeads(info pebble.TableInfo, onlyLarge bool) ([]byte, error) 
 	if err != nil {
 		return nil, t.unreadable(path, err)
 	}
-	end := len(b)
 	if large {
-		b = binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
-		if err := t.writeHeads(t.headsPath(info), bytes.Clone(b)); err != nil { // Write may change its argument
+		if err := t.sealHeads(info, bytes.Clone(b)); err != nil {
 			return nil, err
 		}
 	}
-	return b[headsHeadBytes:end], nil
+	return b[headsHeadBytes:], nil
+}
+
+// worthHeads reports whether a file whose values have this average size gets a file of heads.
+func (t *disk) worthHeads(valueBytes int) bool { return valueBytes >= headsValueBytes && t.hasSpace() }
+
+// sealHeads appends the checksum to the content of a file of heads, and writes it. It takes ownership of b.
+func (t *disk) sealHeads(info pebble.TableInfo, b []byte) error {
+	return t.writeHeads(t.headsPath(info), binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)))
 }
 
 // writeHeads writes a file of heads, or leaves that to Activate.

@@ -165,6 +165,8 @@ func (m *Memory) Close() error {
 
 func (m *Memory) Batch() Batch { return &memoryBatch{table: m} }
 
+func (m *Memory) BulkBatch() Batch { return m.Batch() }
+
 type memoryBatch struct {
 	table    *Memory
 	changes  []change

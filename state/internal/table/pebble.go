@@ -223,7 +223,7 @@ func (t *disk) pebbleOptions() *pebble.Options {
 	}
 	const flush, compaction, stall = "storage engine flush", "storage engine compaction", "storage engine write stall"
 	p := &pebble.Options{
-		FS:                 o.FS,
+		FS:                 &engineFS{o.FS},
 		Logger:             logger{t},
 		FormatMajorVersion: pebbleFormat,
 		CacheSize:          o.CacheBytes,
@@ -266,6 +266,7 @@ func (t *disk) pebbleOptions() *pebble.Options {
 				t.addHeads(info.Output.Tables)
 				working(compaction, false)
 			},
+			TableIngested: t.ingested,
 			TableDeleted: func(info pebble.TableDeleteInfo) {
 				t.files.remove(info)
 				t.removeHeads(info.FileNum.String())

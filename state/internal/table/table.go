@@ -52,6 +52,14 @@ type Table interface {
 	// batch may be used by only one.
 	Batch() Batch
 
+	// BulkBatch returns a batch that fills a new table faster, and in constant memory. Its rows from
+	// Options.SplitKey on must ascend and be above all rows of the table, and Reserve is only for those.
+	//
+	// They may become visible and durable before Commit, so T1 and T2 do not hold: after an error or a crash, the
+	// table must be discarded. Bytes does not count them. After an error it returns the highest int, so that the
+	// caller commits soon and receives the error. Only one such batch may be open.
+	BulkBatch() Batch
+
 	// Snapshot returns a snapshot of the current rows.
 	Snapshot() (Snapshot, error)
 
