@@ -77,6 +77,7 @@ func (s *partialSnapshot) receive(ctx context.Context, conn *connection, m *pb.M
 				}
 			}
 			if s.bytes/confirmBytes > before/confirmBytes {
+				startWriteBack(s.file)
 				if err := s.confirm(conn); err != nil {
 					return true, err
 				}

@@ -42,6 +42,7 @@ type transfer struct {
 	sum         *xxhash.Digest // of these bytes
 	confirmed   int64          // bytes that need not be kept
 	unconfirmed [][]byte       // the chunks from confirmed to end
+	spare       [][]byte       // buffers of chunks that were confirmed
 
 	link      *link // nil: not connected
 	resumable bool  // the other member keeps what it has received
@@ -73,7 +74,7 @@ func (t *transfer) Write(b []byte) (int, error) {
 	n := len(b)
 	for len(b) > 0 {
 		if t.chunk == nil {
-			t.chunk = make([]byte, 0, chunkBytes)
+			t.chunk = t.emptyChunk()
 		}
 		fits := min(len(b), chunkBytes-len(t.chunk))
 		t.chunk = append(t.chunk, b[:fits]...)
@@ -86,6 +87,17 @@ func (t *transfer) Write(b []byte) (int, error) {
 		}
 	}
 	return n, nil
+}
+
+// emptyChunk returns a buffer for the next chunk.
+func (t *transfer) emptyChunk() []byte {
+	last := len(t.spare) - 1
+	if last < 0 {
+		return make([]byte, 0, chunkBytes)
+	}
+	chunk := t.spare[last]
+	t.spare = t.spare[:last]
+	return chunk[:0]
 }
 
 // cutChunk ends the chunk that is being filled. Only the last one is shorter than chunkBytes.
@@ -212,7 +224,7 @@ func (t *transfer) awaitConfirmation(l *link) error {
 func (t *transfer) confirm(offset int64) error {
 	for len(t.unconfirmed) > 0 && t.confirmed+int64(len(t.unconfirmed[0])) <= offset {
 		t.confirmed += int64(len(t.unconfirmed[0]))
-		t.unconfirmed[0] = nil
+		t.spare = append(t.spare, t.unconfirmed[0])
 		t.unconfirmed = t.unconfirmed[1:]
 	}
 	if offset != t.confirmed {
