@@ -51,6 +51,7 @@ type CoreOptions struct {
 
 	// From Options.
 	campaignEarly bool
+	campaignFirst bool
 	connected     func(id uint64) bool
 
 	// differsFromDropped is the log's method of that name. It may be nil.

@@ -115,7 +115,7 @@ func (e *election) tickStart() {
 	}
 	if waited := c.tick - e.startTick; waited > e.timeout() {
 		e.started = true
-	} else if e.hasTurn(waited, delay, raft.None) {
+	} else if c.o.campaignFirst && !c.o.NoPreVote || e.hasTurn(waited, delay, raft.None) {
 		e.askForVotes()
 	}
 }

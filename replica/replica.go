@@ -77,6 +77,9 @@ type Options[R any] struct {
 	// instead of after an election timeout.
 	CampaignEarly bool
 
+	// CampaignFirst makes CampaignEarly skip the turns of the other voters, which have no log yet.
+	CampaignFirst bool
+
 	// Connected reports whether a member can be reached. It is used to choose the
 	// text of a timeout, and by CampaignEarly. Default: all members can.
 	Connected func(id uint64) bool
@@ -110,6 +113,7 @@ func (o Options[R]) withDefaults() Options[R] {
 	}
 	o.Core = o.Core.withDefaults()
 	o.Core.campaignEarly, o.Core.connected = o.CampaignEarly, o.Connected
+	o.Core.campaignFirst = o.CampaignFirst
 	if o.Core.Logger == nil {
 		o.Core.Logger = o.Logger
 	}

@@ -94,6 +94,21 @@ func TestCampaignEarly_ElectsTheFirstVoter(t *testing.T) {
 	}
 }
 
+func TestCampaignFirst_SkipsTheTurnsOfOtherVoters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		board, _, stop := startThree(t, func(o *Options[uint64]) {
+			o.CampaignEarly, o.CampaignFirst = true, o.ID == 3
+		})
+		defer stop()
+		if err := board.members[2].Barrier(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if status := board.members[2].Status(); status.Leader != 3 || status.Term != 2 {
+			t.Errorf("%d leads in term %d", status.Leader, status.Term)
+		}
+	})
+}
+
 func TestThreeMembers_ApplyAllProposals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		board, machines, stop := startThree(t)

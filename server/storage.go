@@ -27,6 +27,7 @@ func (s *Server) openStorage(ctx context.Context, o member.Options) (*member.Mem
 		return s.dir.OldData(logDir(s.Settings, s.dir))
 	}
 	o.Restored = s.dir.Identity.Restored
+	o.Replica.CampaignFirst = s.dir.Identity.Converted && s.dir.Identity.Others == "" // it has taken over from etcd
 	if o.Restored && !s.dir.Identity.Converted {
 		next := o.Check
 		o.Check = func(v *state.View) error {

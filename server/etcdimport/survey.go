@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
@@ -22,7 +23,8 @@ const (
 )
 
 const (
-	pollInterval     = 50 * time.Millisecond // adds to the pause in writes about three times
+	pollInterval     = 50 * time.Millisecond
+	hurriedInterval  = 10 * time.Millisecond // during the takeover; adds to the pause in writes about four times
 	pollTimeout      = 3 * time.Second
 	responseBytesMax = 1 << 20
 )
@@ -54,6 +56,8 @@ type survey struct {
 	cancel       context.CancelFunc
 	dial         DialFunc
 	cluster, own uint64
+
+	hurried atomic.Bool // the takeover has begun, so the polls of swapped members use hurriedInterval
 
 	polls    sync.WaitGroup
 	received chan response
@@ -157,6 +161,7 @@ func (s *survey) poll(address string) {
 		},
 	}
 	defer transport.CloseIdleConnections()
+	swapped := false // at the last response
 	for {
 		asked := time.Now()
 		r := s.ask(transport, address)
@@ -165,7 +170,14 @@ func (s *survey) poll(address string) {
 		case s.received <- r:
 		case <-s.ctx.Done():
 		}
-		if !pause.For(s.ctx, pollInterval) {
+		if r.program != nothing {
+			swapped = r.program == swappedMember
+		}
+		interval := pollInterval
+		if swapped && s.hurried.Load() {
+			interval = hurriedInterval
+		}
+		if !pause.For(s.ctx, interval) {
 			return
 		}
 	}

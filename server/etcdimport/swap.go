@@ -130,6 +130,7 @@ func (s *swap) enterPhase(ctx context.Context, clients *clientPorts, others *sur
 	default:
 		err = clients.hold()
 	}
+	others.hurried.Store(phase == phaseTakingOver)
 	if err != nil || s.phase.Swap(phase) == phase {
 		return err
 	}

@@ -184,9 +184,15 @@ type v2Request struct {
 // only the former have a second field, which is the method.
 func parseV2Request(entry []byte) (q v2Request, ok bool) {
 	ok = etcdfile.Fields(entry, func(f etcdfile.Field) {
-		switch f.Number {
-		case 2:
+		if f.Number == 2 {
 			q.method = string(f.Bytes)
+		}
+	})
+	if !ok || !slices.Contains([]string{"PUT", "POST", "DELETE", "QGET", "SYNC"}, q.method) {
+		return v2Request{}, false // before the other fields are copied, which hold the whole of a v3 request
+	}
+	etcdfile.Fields(entry, func(f etcdfile.Field) {
+		switch f.Number {
 		case 3:
 			q.path = string(f.Bytes)
 		case 4:
@@ -209,7 +215,7 @@ func parseV2Request(entry []byte) (q v2Request, ok bool) {
 			q.refresh = f.Uint != 0
 		}
 	})
-	return q, ok && slices.Contains([]string{"PUT", "POST", "DELETE", "QGET", "SYNC"}, q.method)
+	return q, true
 }
 
 // change returns the change of the tree that a request stands for.
