@@ -48,6 +48,7 @@ func restoreSnapshot(ctx context.Context, o cli.RestoreOptions, etcdLayout bool)
 	if err != nil {
 		return err
 	}
+	tuning.PrepareLoad()
 	run := func() error {
 		return restore.Run(ctx, restore.Options{
 			Snapshot: o.Snapshot, DataDir: o.DataDir, WALDir: o.WALDir, EtcdLayout: etcdLayout,

@@ -14,3 +14,14 @@ func LimitHeap() {
 		debug.SetMemoryLimit(host.Memory() / 100 * memoryPercent)
 	}
 }
+
+// PrepareLoad makes the garbage collector run rarely, within the limit of LimitHeap. It is for a process that loads a
+// store and exits. Nearly all of its heap stays live, so collections free little: with the default of 100 %, they take
+// a fifth of the CPU time of a restore. A small restore ends before PrepareProcess has adapted to it.
+func PrepareLoad() {
+	const loadPercent = 400
+	LimitHeap()
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(loadPercent)
+	}
+}
