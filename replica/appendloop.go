@@ -14,10 +14,12 @@ import (
 // appendLoop owns the log's files. Everything that is queued becomes one write
 // and one sync.
 func (r *Replica[R]) appendLoop(ctx context.Context) error {
+	bell := r.newBell()
+	defer bell.Close()
 	var jobs []*pb.Message
 	for {
 		var ok bool
-		if jobs, ok = r.appends.take(jobs); !ok {
+		if jobs, ok = r.appends.take(jobs, bell); !ok {
 			return nil
 		}
 		err := r.runLogTask()

@@ -2,6 +2,8 @@ package replica
 
 import (
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/kvorum/kvorum/internal/base/wake"
 )
 
 // applyJob is work for the apply loop: entries, or a snapshot to restore.
@@ -12,16 +14,28 @@ type applyJob struct {
 
 // applyLoop owns the machine.
 func (r *Replica[R]) applyLoop() error {
+	bell := r.newBell()
+	defer bell.Close()
 	var jobs []applyJob
 	for {
 		var ok bool
-		if jobs, ok = r.applies.take(jobs); !ok {
+		if jobs, ok = r.applies.take(jobs, r.applyBell(bell)); !ok {
 			return nil
 		}
 		if err := r.apply(jobs); err != nil {
 			return err
 		}
 	}
+}
+
+// applyBell returns the bell unless this member is the only voter. After a bell, no thread watches the network during a
+// long apply, until the monitor of the Go runtime notices that. It takes about 10 ms if the system call of recordCommit
+// has woken it, but otherwise up to a tick.
+func (r *Replica[R]) applyBell(bell *wake.Bell) *wake.Bell {
+	if isOnlyVoter(r.applier.at.Configuration, r.o.ID) {
+		return nil
+	}
+	return bell
 }
 
 // recordCommit records that the entries of m are committed, before any client can see them.

@@ -1,6 +1,11 @@
 package replica
 
-import "sync"
+import (
+	"sync"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/wake"
+)
 
 // queue passes work from one loop to another. take returns everything that is
 // queued, so that it is done together.
@@ -9,6 +14,18 @@ type queue[T any] struct {
 	notEmpty sync.Cond
 	items    []T
 	closed   bool
+
+	bell *wake.Bell // The loop waits for it, and not for notEmpty. It is nil once it has rung.
+	rung time.Time  // When a bell rang last.
+}
+
+// newBell returns a bell for a loop, or nil without a disk thread: the thread that has rung a bell runs the loop, and
+// would not watch the network during a sync.
+func (r *Replica[R]) newBell() *wake.Bell {
+	if !r.o.Log.WAL.DiskThread {
+		return nil
+	}
+	return wake.NewBell()
 }
 
 func newQueue[T any]() *queue[T] {
@@ -28,27 +45,50 @@ func (q *queue[T]) put(items ...T) bool {
 		return false
 	}
 	q.items = append(q.items, items...)
-	q.notEmpty.Signal()
+	q.notify()
 	return true
+}
+
+// notify ends a wait. q.mu is held.
+func (q *queue[T]) notify() {
+	if q.bell != nil {
+		q.bell.Ring()
+		q.bell, q.rung = nil, time.Now()
+	}
+	q.notEmpty.Signal()
 }
 
 // take waits for items and returns all of them. used is an array to fill next;
 // its items are gone. It returns false once the queue is closed and empty.
-func (q *queue[T]) take(used []T) ([]T, bool) {
+// It waits for the bell, which may be nil, if that is prompt.
+func (q *queue[T]) take(used []T, bell *wake.Bell) ([]T, bool) {
 	clear(used)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for len(q.items) == 0 && !q.closed {
-		q.notEmpty.Wait()
+		q.wait(bell)
 	}
 	items := q.items
 	q.items = used[:0]
 	return items, len(items) > 0
 }
 
+// wait releases q.mu until notify is called.
+func (q *queue[T]) wait(bell *wake.Bell) {
+	if !bell.Prompt() {
+		q.notEmpty.Wait()
+		return
+	}
+	q.bell = bell
+	q.mu.Unlock()
+	bell.Wait()
+	q.mu.Lock()
+	bell.Woken(time.Since(q.rung))
+}
+
 func (q *queue[T]) close() {
 	q.mu.Lock()
+	defer q.mu.Unlock()
 	q.closed = true
-	q.mu.Unlock()
-	q.notEmpty.Broadcast()
+	q.notify()
 }

@@ -52,7 +52,7 @@ func (s *Stepper[R]) Queued() (appends, applies bool) {
 // the disk. What is queued later waits for another round.
 func (s *Stepper[R]) BeginAppend() {
 	if q := s.r.appends; !s.begun && len(q.items) > 0 {
-		s.appends, _ = q.take(s.appends)
+		s.appends, _ = q.take(s.appends, nil)
 		s.begun = true
 	}
 }
@@ -86,7 +86,7 @@ func (s *Stepper[R]) Apply() (bool, error) {
 	if len(q.items) == 0 {
 		return false, nil
 	}
-	s.applies, _ = q.take(s.applies)
+	s.applies, _ = q.take(s.applies, nil)
 	return true, s.r.apply(s.applies)
 }
 

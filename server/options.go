@@ -84,7 +84,7 @@ func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genes
 			Log: replica.LogOptions{
 				KeepEntries:  int(min(s.SnapshotCatchUpEntries, math.MaxInt32)),
 				AwaitedBytes: awaitedBytes(host.Memory(), host.Look(logDir(s, dir)).DiskFree),
-				WAL:          wal.Options{Dir: logDir(s, dir), UnsafeNoSync: s.UnsafeNoFsync},
+				WAL:          wal.Options{Dir: logDir(s, dir), UnsafeNoSync: s.UnsafeNoFsync, DiskThread: true},
 			},
 		},
 		PeerListener: l.peers.Matching(),

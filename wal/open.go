@@ -56,6 +56,9 @@ func Open(o Options, replay func(Position, Record) error) (*Log, error) {
 		l.closeFiles() // err is more important
 		return nil, err
 	}
+	if o.DiskThread && !o.UnsafeNoSync {
+		l.thread = startDiskThread()
+	}
 	return l, nil
 }
 

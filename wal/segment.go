@@ -109,6 +109,40 @@ func (l *Log) write() error {
 	return nil
 }
 
+// step is the result of a system call of the disk thread.
+type step struct {
+	took time.Duration
+	err  error
+}
+
+// writeAndSync appends the frame in l.buf to the last segment, and syncs it.
+func (l *Log) writeAndSync() error {
+	w := l.last
+	size := int64(len(l.buf))
+	// The disk thread only overwrites. When the file grows, write and Sync also fill it and record its size.
+	grows := w.end+size+pageBytes > w.filled || w.zeros != 0 || w.filled != l.floor.size
+	if grows || !l.thread.isPrompt() {
+		if err := l.write(); err != nil {
+			return err
+		}
+		return l.Sync()
+	}
+	l.buf = pad(l.buf, w.end)
+	write, sync := l.thread.writeAndSync(w.file.Fd(), l.buf, w.end)
+	if write.err != nil {
+		return fmt.Errorf("wal: write segment %d: %w", w.number, write.err)
+	}
+	if sync.err != nil {
+		return fmt.Errorf("wal: sync segment %d: %w", w.number, sync.err)
+	}
+	w.end += size
+	w.synced = w.end
+	l.metrics.writeSeconds.Observe(write.took.Seconds())
+	l.metrics.writtenBytes.Add(size)
+	l.metrics.syncSeconds.Observe(sync.took.Seconds())
+	return nil
+}
+
 // pad appends zeros up to the end of the page that b, written at offset, ends
 // in.
 func pad(b []byte, offset int64) []byte {

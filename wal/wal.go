@@ -83,6 +83,11 @@ type Options struct {
 	// created and sealed with syncs, so that their headers remain true.
 	UnsafeNoSync bool
 
+	// DiskThread lets AppendAndSync make its system calls in a thread of its own, where
+	// the system supports that. These calls use the descriptor of a file, so FS must
+	// return files of the operating system, and cannot observe them.
+	DiskThread bool
+
 	// Head returns records to write at the start of each new segment, so that
 	// older segments can be released. Open calls it after the replay, and
 	// Append when it starts a segment. It must describe only records that were
@@ -100,9 +105,10 @@ type Options struct {
 // Log is an open log.
 type Log struct {
 	// Immutable after Open.
-	o    Options
-	lock io.Closer
-	dir  vfs.File
+	o      Options
+	lock   io.Closer
+	dir    vfs.File
+	thread *diskThread // nil: the goroutine that appends makes all system calls
 
 	metrics metrics
 
@@ -151,7 +157,18 @@ func (o Options) withDefaults() Options {
 // Append writes the records as one batch and returns the position of the first.
 // After a crash, the next Open returns all of them or none; after Sync, all.
 // Append copies the records.
-func (l *Log) Append(records ...Record) (Position, error) {
+func (l *Log) Append(records ...Record) (Position, error) { return l.append(records, l.write) }
+
+// AppendAndSync is Append followed by Sync. With Options.DiskThread, it takes less CPU time than the two.
+func (l *Log) AppendAndSync(records ...Record) (Position, error) {
+	if len(records) == 0 {
+		return l.last.next, l.Sync()
+	}
+	return l.append(records, l.writeAndSync)
+}
+
+// append encodes records as a frame in l.buf, and calls write.
+func (l *Log) append(records []Record, write func() error) (Position, error) {
 	if l.err != nil {
 		return 0, l.err
 	}
@@ -174,7 +191,7 @@ func (l *Log) Append(records ...Record) (Position, error) {
 	l.buf = slices.Grow(l.buf[:0], int(frameBytes(payload))+pageBytes) // append would copy a large batch several times
 	l.buf = appendRecords(reserve(l.buf), records)
 	l.buf = l.last.frame(l.buf, 0, kindBatch, len(records))
-	if err := l.write(); err != nil {
+	if err := write(); err != nil {
 		return 0, l.fail(err)
 	}
 	if cap(l.buf) > bufferMax {
@@ -299,6 +316,7 @@ func (l *Log) Close() error {
 }
 
 func (l *Log) closeFiles() error {
+	l.thread.stop()
 	var errs []error
 	if l.last != nil {
 		errs = append(errs, l.last.file.Close())

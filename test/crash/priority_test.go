@@ -1,11 +1,15 @@
 package crash
 
 import (
+	"context"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
@@ -67,12 +71,12 @@ func TestMoveLeader_OutranksPriority(t *testing.T) {
 }
 
 // TestHangingDisk_MovesLeadershipOnce freezes the file system of the leader. Another member takes over, and leadership
-// does not return before the disk works.
+// does not return before the disk works. Meanwhile the member collects garbage and serves reads.
 func TestHangingDisk_MovesLeadershipOnce(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	disk := newDisk(t)
-	c, first := preferring(t, nil, func(m *clusterMember) { m.dir = filepath.Join(disk, "data") })
+	c, first := preferring(t, []string{"--enable-pprof"}, func(m *clusterMember) { m.dir = filepath.Join(disk, "data") })
 	term := c.status(first).RaftTerm
 
 	run(t, "fsfreeze", "--freeze", disk)
@@ -89,6 +93,19 @@ func TestHangingDisk_MovesLeadershipOnce(t *testing.T) {
 	t.Logf("writes paused for %v", pause)
 	if now := c.status(c.members[1]); now.RaftTerm != term+1 || now.Leader == first.id {
 		t.Errorf("term %d, leader %x; the disk of %x hangs since term %d\n%s", now.RaftTerm, now.Leader, first.id, term, c.members[1].output)
+	}
+	profile, err := (&http.Client{Timeout: timeout}).Get(first.site.url() + "/debug/pprof/heap?gc=1")
+	if err != nil {
+		t.Fatalf("a garbage collection waits for the disk: %v", err)
+	}
+	profile.Body.Close()
+	if profile.StatusCode != http.StatusOK {
+		t.Errorf("the heap profile has the status %s", profile.Status)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	if _, err := first.client.Get(ctx, "key", clientv3.WithSerializable()); err != nil {
+		t.Errorf("a serializable read waits for the disk: %v", err)
 	}
 	thaw()
 	wait.For(t, "the preferred member to lead again", func() bool { return first.leads(t.Context()) })

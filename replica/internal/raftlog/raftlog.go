@@ -277,14 +277,12 @@ func (l *Log) Append(messages []*pb.Message) error {
 		l.addHard()
 		l.unsynced = l.unsynced || promised
 	}
-	if err := l.write(); err != nil {
-		return err
-	}
+	add := l.wal.Append
 	if awaited && l.unsynced {
-		if err := l.wal.Sync(); err != nil {
-			return err
-		}
-		l.unsynced = false
+		add, l.unsynced = l.wal.AppendAndSync, false
+	}
+	if err := l.writeWith(add); err != nil {
+		return err
 	}
 	l.keepInMemory(messages)
 	return nil

@@ -82,17 +82,16 @@ func (l *Log) addIncarnation() {
 }
 
 // write writes the collected records and notes the positions of entries.
-func (l *Log) write() error {
-	if len(l.ends) == 0 {
-		l.written = l.state
-		return nil
-	}
+func (l *Log) write() error { return l.writeWith(l.wal.Append) }
+
+// writeWith is write with a method of the log that appends.
+func (l *Log) writeWith(add func(...wal.Record) (wal.Position, error)) error {
 	start := 0
 	for i, end := range l.ends {
 		l.records[i].Data = l.scratch[start:end]
 		start = end
 	}
-	position, err := l.wal.Append(l.records...)
+	position, err := add(l.records...)
 	if err != nil {
 		return err
 	}
