@@ -26,7 +26,8 @@ var requests = map[state.Kind]proto.Message{
 	state.LeaseGrant: &pb.LeaseGrantRequest{}, state.LeaseRevoke: &pb.LeaseRevokeRequest{},
 	state.LeaseExpire: &commandpb.LeaseExpireRequest{}, state.LeaseCheckpoint: &pb.LeaseCheckpointRequest{},
 	state.FollowSource: &commandpb.FollowRequest{}, state.Timestamp: &commandpb.TimestampRequest{},
-	state.Downgrade: &pb.DowngradeRequest{},
+	state.Downgrade: &pb.DowngradeRequest{}, state.Auth: &commandpb.AuthRequest{}, state.Administer: &commandpb.AdminRequest{},
+	state.WitnessAdd: &commandpb.MemberAddRequest{}, state.ReplicaAdd: &commandpb.MemberAddRequest{},
 }
 
 // fill sets the fields of a message to random values, most of them invalid.
@@ -66,6 +67,8 @@ func (r generator) value(f protoreflect.FieldDescriptor) protoreflect.Value {
 		return protoreflect.ValueOfInt32(int32(n))
 	case protoreflect.Int64Kind:
 		return protoreflect.ValueOfInt64(n)
+	case protoreflect.Uint32Kind:
+		return protoreflect.ValueOfUint32(uint32(n))
 	case protoreflect.Uint64Kind:
 		return protoreflect.ValueOfUint64(uint64(n))
 	case protoreflect.StringKind:
@@ -77,7 +80,7 @@ func (r generator) value(f protoreflect.FieldDescriptor) protoreflect.Value {
 // invalidCommand returns a command with random fields or damaged bytes. Most are
 // invalid.
 func (r generator) invalidCommand(t testing.TB) (b []byte) {
-	kind := state.Kind(1 + r.IntN(int(state.Timestamp)))
+	kind := state.Kind(1 + r.IntN(int(state.ReplicaAdd)))
 	c := r.command(r.Int64N(50), r.Int64N(10))
 	switch m := requests[kind]; {
 	case r.IntN(3) == 0:
@@ -153,8 +156,7 @@ func checkEntries(t testing.TB, r generator, entries [][][]byte) {
 func TestApply_SurvivesRandomEntries(t *testing.T) {
 	testenv.SingleGoroutine(t)
 	runs := testenv.ByTier(15, 150, 1500)
-	for range runs {
-		seed := rand.Uint64()
+	for seed := range uint64(runs) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := generator{rand.New(rand.NewPCG(seed, 0))}
 			entries := make([][][]byte, 60)
