@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -47,7 +48,7 @@ func overWire(t *testing.T, a *API) caller {
 // TestKV_AnswersAlikeInBatches sends the same requests to two members, of which one
 // serves each call on a goroutine of its own.
 func TestKV_AnswersAlikeInBatches(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	options := Options{TxnOpsMax: 3, RequestBytesMax: 300}
 	plain, batched := directly(New(options, newSequencer(t))), overWire(t, New(options, newSequencer(t)))

@@ -197,8 +197,7 @@ func TestFollow_SurvivesMembers(t *testing.T) {
 // changed before the source was compacted.
 func TestFollow_SurvivesKillsDuringCopies(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	source := kvorumtest.Start(t, 1)
 	from := source.Client()

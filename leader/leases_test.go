@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
 )
@@ -531,8 +532,9 @@ func TestSortByEnd(t *testing.T) {
 // Random grants, renewals, revocations and elections: each lease must live as
 // long as it was promised, and not much longer.
 func TestRandomLeases(t *testing.T) {
-	for range 20 {
-		seed := rand.Uint64()
+	first := testenv.Seed(t)
+	for run := range 20 {
+		seed := first + uint64(run)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { randomLeases(t, seed) }) })
 	}
 }

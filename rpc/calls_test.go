@@ -28,6 +28,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/rpc"
 )
@@ -321,8 +322,7 @@ func TestHandler_BlocksOnlyOnWorkers(t *testing.T) {
 
 // TestCalls_Concurrent makes all kinds of calls from many clients.
 func TestCalls_Concurrent(t *testing.T) {
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := testenv.Seed(t)
 	s := rpc.New(rpc.Options{GrantBytesMax: 8 << 20})
 	addr := start(t, s, testService(&service{}))
 	ctx := within(t, testTimeout)

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 	"google.golang.org/grpc/interop/grpc_testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -27,7 +28,7 @@ func TestHeaderCache_TablesChange(t *testing.T) {
 	s.Handle(unaryCall, echo("unary "))
 	s.Handle(emptyCall, echo("empty "))
 	w := dialFrames(t, start(t, s))
-	seed := rand.Uint64()
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	for i := range 3000 {
 		id := uint32(2*i + 1)

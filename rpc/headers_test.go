@@ -11,12 +11,13 @@ import (
 
 	"golang.org/x/net/http2/hpack"
 	"google.golang.org/grpc/encoding/proto"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // TestEncoder writes random header blocks, which x/net decodes.
 func TestEncoder(t *testing.T) {
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := testenv.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	for range 200 {
 		var e encoder

@@ -14,14 +14,14 @@ import (
 	"google.golang.org/grpc/interop/grpc_testing"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/rpc"
 )
 
 // TestMessages_KeepOrder checks that a handler of Messages and its client receive all
 // messages in order, however they were divided into frames.
 func TestMessages_KeepOrder(t *testing.T) {
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := testenv.Seed(t)
 	server := rpc.New(rpc.Options{})
 	grpc_testing.RegisterTestServiceServer(server, messagesService{&service{}})
 	client := grpc_testing.NewTestServiceClient(dial(t, start(t, server)))

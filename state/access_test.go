@@ -146,8 +146,9 @@ func TestRandomAccess_MatchesModel(t *testing.T) {
 	testenv.SingleGoroutine(t)
 	runs := testenv.ByTier(10, 100, 1000)
 	denials := []*fault.Fault{fault.PermissionRefused, fault.UserEmpty, fault.UserNotFound}
-	for range runs {
-		seed := rand.Uint64()
+	first := testenv.Seed(t)
+	for run := range runs {
+		seed := first + uint64(run)
 		r := generator{rand.New(rand.NewPCG(seed, 0))}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			users := []string{"a", "b", "c", "d"}

@@ -4,13 +4,13 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
 
 // One machine is ahead of another: there must be an index whose checksum both remember.
 func TestChecksums_HaveCommonIndex(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	ahead, behind := newTestMachine(t, false), newTestMachine(t, false)
 	apply := func(b *testMachine, to state.Index) {

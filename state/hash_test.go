@@ -7,13 +7,14 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
 
 // HashPairs stays the same after compactions, and both hashes do after sweeps, defragmentation
 // and a snapshot.
 func TestHashes_StayTheSame(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	b, other := newTestMachine(t, true), newTestMachine(t, true)
 	defer b.Close()

@@ -156,7 +156,9 @@ func checkEntries(t testing.TB, r generator, entries [][][]byte) {
 func TestApply_SurvivesRandomEntries(t *testing.T) {
 	testenv.SingleGoroutine(t)
 	runs := testenv.ByTier(15, 150, 1500)
-	for seed := range uint64(runs) {
+	first := testenv.Seed(t)
+	for run := range runs {
+		seed := first + uint64(run)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := generator{rand.New(rand.NewPCG(seed, 0))}
 			entries := make([][][]byte, 60)

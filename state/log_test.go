@@ -101,8 +101,9 @@ func (r generator) principal() state.Principal {
 // state in the end, and the same checksums on the way.
 func TestApply_OneLogGivesOneState(t *testing.T) {
 	runs := testenv.ByTier(2, 12, 120)
-	for range runs {
-		seed := rand.Uint64()
+	first := testenv.Seed(t)
+	for run := range runs {
+		seed := first + uint64(run)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := generator{rand.New(rand.NewPCG(seed, 0))}
 			log := makeLog(t, r, 300)
@@ -459,8 +460,7 @@ func TestView_NeverChanges(t *testing.T) {
 }
 
 func readWhileApplying(t *testing.T, disk bool) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	b := newTestMachine(t, disk)
 	defer b.Close()
 	log := makeLog(t, generator{rand.New(rand.NewPCG(seed, 0))}, 4000)

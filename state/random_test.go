@@ -275,8 +275,9 @@ func diff(want, got proto.Message) string {
 // The machine is swept, restarted and restored meanwhile, and its cache is emptied.
 func TestRandomCommands_MatchModel(t *testing.T) {
 	runs := testenv.ByTier(5, 60, 600)
+	first := testenv.Seed(t)
 	for run := range runs {
-		seed := rand.Uint64()
+		seed := first + uint64(run)
 		r := generator{rand.New(rand.NewPCG(seed, 0))}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			b := newTestMachine(t, run%6 == 0)

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/format/commandpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -131,7 +132,7 @@ func (w *replicas) recordEvents(outcomes []state.Outcome) {
 // TestStream_ReceivesRandomHistory compares what many watchers receive, some of
 // them slowly, with a random history that is written meanwhile.
 func TestStream_ReceivesRandomHistory(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := testenv.Seed(t)
 	runs := uint64(6)
 	if testing.Short() {
 		runs = 2

@@ -38,8 +38,7 @@ func next(t *testing.T, s *Stream) (Message, bool) {
 
 func TestIndex_MatchesLinearSearch(t *testing.T) {
 	testenv.SingleGoroutine(t)
-	seed := uint64(time.Now().UnixNano())
-	t.Log("seed", seed)
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 1))
 	word := func() string { return string([]byte{'a' + byte(r.IntN(6)), 'a' + byte(r.IntN(6))}[:1+r.IntN(2)]) }
 	var streams [20]*Stream

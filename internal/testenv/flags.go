@@ -20,10 +20,15 @@ func registerFlags() {
 	flag.DurationVar(&durationFlag, "duration", 0, "how long tests with a time limit run; default: depends on the tier")
 }
 
-// Seed returns the value of -seed, or else a new seed. It logs the flag that repeats the run.
+// Seed returns the value of -seed. Without it, campaigns get a new seed and the other tiers a fixed one, so that they
+// fail only because of a change. It logs the flag that repeats the run.
 func Seed(t testing.TB) uint64 {
 	t.Helper()
-	seed := cmp.Or(*SeedFlag, 1+rand.Uint64N(1<<32))
+	seed := uint64(1)
+	if InCampaign() {
+		seed += rand.Uint64N(1 << 32)
+	}
+	seed = cmp.Or(*SeedFlag, seed)
 	t.Logf("-seed %d", seed)
 	return seed
 }

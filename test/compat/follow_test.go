@@ -3,12 +3,12 @@ package compat
 import (
 	"encoding/json"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -21,8 +21,7 @@ func TestFollow_Etcd(t *testing.T) {
 }
 
 func testFollow(t *testing.T, binary string) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	etcd := process.Start(t, process.Options{Binary: binary, Flags: []string{"--bcrypt-cost=4"}})
 	own := process.Start(t, process.Options{Flags: []string{"--follow=" + etcd.ClientURL(), "--follow-user=root:root"}})
 	churn(t, etcd, seed)

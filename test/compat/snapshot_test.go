@@ -2,20 +2,19 @@ package compat
 
 import (
 	"bytes"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
 // TestSnapshot_RoundTrips moves data from this program to real servers of etcd and back, with
 // the tools of etcd and with ours.
 func TestSnapshot_RoundTrips(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	dir := t.TempDir()
 	etcdctl34, etcdutl37 := etcd34(t)+"ctl", buildEtcd(t, "etcdutl")
 

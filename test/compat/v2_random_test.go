@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
@@ -18,8 +19,7 @@ func TestV2Random(t *testing.T) {
 	}
 	etcd := process.Options{Binary: etcd34(t), Flags: []string{"--enable-v2"}}
 	const requests = 3000
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	r := v2Generator{rand.New(rand.NewPCG(seed, 0))}
 
 	var servers []*v2Script

@@ -6,11 +6,12 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 func TestQuantilesAreNearTheTruth(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 
 	var whole, left, right Histogram

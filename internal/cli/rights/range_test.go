@@ -5,11 +5,13 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // TestCoveredBy compares the response with one for each key of a small key space.
 func TestCoveredBy(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	var keys []string
 	for c := 'a'; c < 'i'; c++ {

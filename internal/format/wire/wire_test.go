@@ -52,7 +52,7 @@ func FuzzDecode(f *testing.F) {
 }
 
 func TestDecode_MatchesPackageProto(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 1))
 	defer func() {
 		if t.Failed() {
@@ -101,7 +101,7 @@ func TestTxn_LimitsNesting(t *testing.T) {
 }
 
 func TestAppend_MatchesPackageProto(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 2))
 	for i := range 20000 {
 		m := randomResponse(r, i, 3)
@@ -118,7 +118,7 @@ func TestAppend_MatchesPackageProto(t *testing.T) {
 
 // Events whose pairs are encoded make the same response as those that are not.
 func TestAppendEvent_MatchesAppendWatch(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 3))
 	encoded := func(m *mvccpb.KeyValue) []byte {
 		if m == nil {

@@ -8,13 +8,14 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state/internal/table"
 )
 
 // A range is covered if each key in it is, also those between the keys that a test
 // can list. So ranges have ends of one letter, and keys one or two.
 func TestCover_ContainsWhatEachKeyAllows(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	letter := func() string { return string(rune('a' + r.IntN(6))) }
 	random := func() Range {
@@ -131,7 +132,7 @@ func (c *changes) must(change func(*Change) *fault.Fault) {
 }
 
 func TestSet_IsStored(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	c := &changes{t: t, table: table.NewMemory()}
 	name := func() string { return []string{"root", "a", "b", "c"}[r.IntN(4)] }

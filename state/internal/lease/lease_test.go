@@ -21,8 +21,7 @@ func (discardRows) Delete(key []byte)     {}
 // Sets are made from other sets. Each equals a map and never changes.
 func TestSet_MatchesMap(t *testing.T) {
 	testenv.SingleGoroutine(t)
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	type held struct {
 		leases map[ID]Lease

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state/internal/table"
 )
 
@@ -70,8 +71,7 @@ func levelEntries(t *testing.T, l *Level, page int) (entries []string) {
 }
 
 func TestLevel_EqualsKeys(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	names := []string{"a", "a!", "b", "cc", "\xff", "", "d\xff"}
 	s := emptyStore(t)

@@ -57,8 +57,7 @@ func check(t *testing.T, root node, want map[string]bool) {
 // The tree is changed at random, and all earlier roots are compared with copies.
 func TestTree_RootsNeverChange(t *testing.T) {
 	testenv.SingleGoroutine(t)
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	for _, keys := range []int{10, 100, 5000} {
 		var tr tree
@@ -159,8 +158,7 @@ func TestTreeBuild(t *testing.T) {
 }
 
 func TestSortRecords(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	for _, alphabet := range []string{"a", "ab", "\x00\x01", "\x00\xff"} {
 		keys := map[string]bool{}
@@ -186,8 +184,7 @@ func TestSortRecords(t *testing.T) {
 // TestIndex inserts and removes records while shards grow.
 func TestIndex(t *testing.T) {
 	x := index{seed: maphash.MakeSeed()}
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	want := map[string]*record{}
 	for range 200_000 {

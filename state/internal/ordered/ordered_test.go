@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 type number int
@@ -38,8 +40,7 @@ func checkBalance[T Element[T]](t *testing.T, n *Set[T]) {
 
 // Sets are made from other sets. Each equals a slice and never changes.
 func TestSet_MatchesSlice(t *testing.T) {
-	seed := rand.Uint64()
-	t.Log("seed", seed)
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	type version struct {
 		want []number

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state/internal/table"
 )
 
@@ -230,8 +231,7 @@ func TestStage_InstallSurvivesCrash(t *testing.T) {
 
 // Both implementations receive the same random calls and have the same rows.
 func TestTables_BehaveAlike(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	twins := []fixture{memory(table.NewMemory()), disk(t, vfs.NewCrashableMem())}
 	key := func() []byte { return []byte(fmt.Sprintf("%c%02d", "ahm"[r.IntN(3)], r.IntN(40))) }
