@@ -324,10 +324,22 @@ func (m *member) tick(n int) {
 		m.step.Tick()
 		m.observeRecovery()
 	}
+	m.dropRecent()
 	m.observeStatus()
 	m.scheduleLoops()
 	m.updateMembership()
 	m.stopIfRemoved()
+}
+
+// dropRecent does what maintenance.dropRecent does in package member, with the age 0. Only every second run of a member
+// does so, so that full caches are tested too.
+func (m *member) dropRecent() {
+	if m.run%2 == 0 {
+		view := m.state.View()
+		m.r.DropRecent(uint64(view.Index))
+		m.state.DropRecent(view.Revision)
+		m.hub.DropRecent(view.Revision)
+	}
 }
 
 // updateMembership does what membership.updateMembership does in package member: the
