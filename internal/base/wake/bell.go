@@ -6,10 +6,12 @@ import (
 	"time"
 )
 
-// A Bell whose average delay has exceeded delayMax is not Prompt for lateFor.
+// A Bell whose average delay has exceeded delayMax is not Prompt for a pause. Each attempt to use it under load delays
+// some requests, so the pause doubles if the attempt fails within pauseMin.
 const (
 	delayMax = time.Millisecond / 2
-	lateFor  = 100 * time.Millisecond
+	pauseMin = 100 * time.Millisecond
+	pauseMax = 32 * pauseMin
 )
 
 // Bell wakes a goroutine without waking a thread.
@@ -27,16 +29,23 @@ type Bell struct {
 	poller syscall.RawConn
 
 	delay time.Duration // The moving average of the delays.
-	late  time.Time     // When that last exceeded delayMax.
+	pause time.Duration // The length of the last pause.
+	until time.Time     // Its end.
 }
 
 // Prompt reports whether the recent delays were short. It is false for a nil Bell.
-func (b *Bell) Prompt() bool { return b != nil && time.Since(b.late) > lateFor }
+func (b *Bell) Prompt() bool { return b != nil && time.Since(b.until) >= 0 }
 
 // Woken records the time from a call of Ring to the return of Wait.
 func (b *Bell) Woken(delay time.Duration) {
 	b.delay += (delay - b.delay) / 8
-	if b.delay > delayMax {
-		b.delay, b.late = delayMax/2, time.Now()
+	if b.delay <= delayMax {
+		return
 	}
+	if time.Since(b.until) < pauseMin {
+		b.pause = min(2*b.pause, pauseMax)
+	} else {
+		b.pause = pauseMin
+	}
+	b.delay, b.until = delayMax/2, time.Now().Add(b.pause)
 }

@@ -49,15 +49,23 @@ func TestBell_IsNotPromptAfterLongDelays(t *testing.T) {
 		if !b.Prompt() {
 			t.Error("not prompt after a single delay")
 		}
-		for range 8 {
-			b.Woken(2 * delayMax)
+		wantPause := func(want time.Duration) {
+			t.Helper()
+			for b.Prompt() {
+				b.Woken(2 * delayMax)
+			}
+			began := time.Now()
+			for !b.Prompt() {
+				time.Sleep(time.Millisecond)
+			}
+			if got := time.Since(began); got != want {
+				t.Errorf("not prompt for %v, want %v", got, want)
+			}
 		}
-		if b.Prompt() {
-			t.Error("prompt after many delays")
+		for pause := pauseMin; pause <= 4*pauseMax; pause *= 2 {
+			wantPause(min(pause, pauseMax))
 		}
-		time.Sleep(lateFor + 1)
-		if !b.Prompt() {
-			t.Error("still not prompt later")
-		}
+		time.Sleep(pauseMin)
+		wantPause(pauseMin)
 	})
 }
