@@ -32,7 +32,7 @@ func (r *Replica[R]) applyLoop() error {
 // long apply, until the monitor of the Go runtime notices that. It takes about 10 ms if the system call of recordCommit
 // has woken it, but otherwise up to a tick.
 func (r *Replica[R]) applyBell(bell *wake.Bell) *wake.Bell {
-	if isOnlyVoter(r.applier.at.Configuration, r.o.ID) {
+	if members := r.applier.at.Configuration; isOnlyVoter(members, r.o.ID) {
 		return nil
 	}
 	return bell
