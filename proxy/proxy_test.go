@@ -32,6 +32,7 @@ import (
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/leak"
+	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -508,6 +509,30 @@ func TestRunTCP_SkipsUnreachableEndpoints(t *testing.T) {
 	cancel()
 	if err := <-ended; err != nil {
 		t.Error(err)
+	}
+}
+
+// A member that replaces etcd listens on the same port as soon as RunTCP returns.
+func TestRunTCP_ReleasesItsPortBeforeItReturns(t *testing.T) {
+	address := port.Free(t)
+	for range 200 {
+		ctx, cancel := context.WithCancel(t.Context())
+		err := proxy.RunTCP(ctx, proxy.TCPOptions{
+			Endpoints: []string{address}, Listen: address,
+			Listening: func(net.Addr) {
+				// With a pending connection, Accept returns although the listener is still open.
+				c, err := net.Dial("tcp", address)
+				if err != nil {
+					t.Fatal(err)
+				}
+				c.Close()
+				cancel()
+			},
+		})
+		cancel()
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

@@ -30,7 +30,7 @@ const dialTimeout = 5 * time.Second
 
 // RunTCP forwards TCP connections to the endpoints in turn until ctx ends. It
 // does not interpret them: TLS and authentication are between client and
-// member.
+// member. The port is free when it returns.
 func RunTCP(ctx context.Context, o TCPOptions) error {
 	if o.Listen == "" {
 		o.Listen = DefaultListen
@@ -62,8 +62,10 @@ func RunTCP(ctx context.Context, o TCPOptions) error {
 	if o.Lookup != nil {
 		running.Go(func() { p.refresh(ctx) })
 	}
-	stop := context.AfterFunc(ctx, func() { l.Close() })
-	defer stop()
+	running.Go(func() {
+		<-ctx.Done()
+		l.Close()
+	})
 	for backoff := time.Duration(0); ; {
 		c, err := l.Accept()
 		if ctx.Err() != nil {
