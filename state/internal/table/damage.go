@@ -35,7 +35,7 @@ type OnDisk interface {
 	ExtendLastFile() error
 
 	// Scrub prepares the removal of deleted rows from all files.
-	Scrub() *Scrub
+	Scrub() Scrub
 }
 
 // File is a file of rows.

@@ -24,7 +24,14 @@ import (
 //
 // Pebble's manifest is not rewritten. It contains the first and last key of each file, but no values, and the keys of
 // events are revisions.
-type Scrub struct {
+type Scrub interface {
+	// Step does the next part of the work. It returns ErrClosed if the table was replaced.
+	Step(Canceler) (ScrubStatus, error)
+}
+
+// diskScrub is not exported, because it refers to Pebble's types. The compiler would otherwise instantiate Pebble's
+// generic code again in every package that imports state, which takes a second each time.
+type diskScrub struct {
 	table *disk
 	next  func(Canceler) (Wait, error) // nil: done
 
@@ -52,14 +59,13 @@ type ScrubStatus struct {
 	Files, Rewritten int
 }
 
-func (t *disk) Scrub() *Scrub {
-	s := &Scrub{table: t}
+func (t *disk) Scrub() Scrub {
+	s := &diskScrub{table: t}
 	s.next = s.begin
 	return s
 }
 
-// Step does the next part of the work. It returns ErrClosed if the table was replaced.
-func (s *Scrub) Step(ctx Canceler) (status ScrubStatus, err error) {
+func (s *diskScrub) Step(ctx Canceler) (status ScrubStatus, err error) {
 	if err := s.table.acquire(); err != nil {
 		return status, err
 	}
@@ -71,7 +77,7 @@ func (s *Scrub) Step(ctx Canceler) (status ScrubStatus, err error) {
 	return status, err
 }
 
-func (s *Scrub) begin(Canceler) (Wait, error) {
+func (s *diskScrub) begin(Canceler) (Wait, error) {
 	if err := s.table.Flush(); err != nil {
 		return NoWait, err
 	}
@@ -83,7 +89,7 @@ func (s *Scrub) begin(Canceler) (Wait, error) {
 	return NoWait, err
 }
 
-func (s *Scrub) awaitSnapshots(Canceler) (Wait, error) {
+func (s *diskScrub) awaitSnapshots(Canceler) (Wait, error) {
 	m := s.table.db.Metrics()
 	if m.Snapshots.Count > 0 && m.Snapshots.EarliestSeqNum <= s.sequence {
 		return ForReaders, nil
@@ -100,12 +106,12 @@ func (s *Scrub) awaitSnapshots(Canceler) (Wait, error) {
 }
 
 // writtenOnce reports whether a file contains only rows that are never overwritten.
-func (s *Scrub) writtenOnce(info pebble.SSTableInfo) bool {
+func (s *diskScrub) writtenOnce(info pebble.SSTableInfo) bool {
 	return bytes.Compare(info.Smallest.UserKey, []byte{History}) >= 0
 }
 
 // overlap deletes keys that are not rows at the files, so that a compaction has to merge each of them.
-func (s *Scrub) overlap(Canceler) (Wait, error) {
+func (s *diskScrub) overlap(Canceler) (Wait, error) {
 	b := s.table.Batch()
 	defer b.Close()
 	for _, info := range s.files {
@@ -121,7 +127,7 @@ func (s *Scrub) overlap(Canceler) (Wait, error) {
 }
 
 // unusedKeys returns two keys that no row has, on either side of the last key of a file.
-func (s *Scrub) unusedKeys(info pebble.SSTableInfo) (below, above []byte) {
+func (s *diskScrub) unusedKeys(info pebble.SSTableInfo) (below, above []byte) {
 	if !s.writtenOnce(info) {
 		return []byte{Local - 1}, []byte{History - 1}
 	}
@@ -132,7 +138,7 @@ func (s *Scrub) unusedKeys(info pebble.SSTableInfo) (below, above []byte) {
 
 // compact compacts the range of one file. That is needed even if the file is gone: its deletions may not have reached
 // the level of their rows.
-func (s *Scrub) compact(ctx Canceler) (Wait, error) {
+func (s *diskScrub) compact(ctx Canceler) (Wait, error) {
 	if s.done == len(s.files) {
 		return NoWait, s.endRound()
 	}
@@ -151,7 +157,7 @@ func (s *Scrub) compact(ctx Canceler) (Wait, error) {
 }
 
 // endRound begins another round for the files that Pebble has only moved, or else lists the obsolete ones.
-func (s *Scrub) endRound() error {
+func (s *diskScrub) endRound() error {
 	const roundsMax = 10
 	obsolete, live, err := s.list()
 	if err != nil {
@@ -173,7 +179,7 @@ func (s *Scrub) endRound() error {
 
 // list returns the names of the files of rows that are part of the table, and of the other ones on disk. Those include
 // files that are still being written.
-func (s *Scrub) list() (others []string, live map[string]bool, err error) {
+func (s *diskScrub) list() (others []string, live map[string]bool, err error) {
 	tables, err := s.table.tables()
 	if err != nil {
 		return nil, nil, err
@@ -192,7 +198,7 @@ func (s *Scrub) list() (others []string, live map[string]bool, err error) {
 	}), live, nil
 }
 
-func (s *Scrub) awaitRemoval(Canceler) (Wait, error) {
+func (s *diskScrub) awaitRemoval(Canceler) (Wait, error) {
 	t := s.table
 	others, _, err := s.list()
 	folders, listErr := t.opts.FS.List(t.opts.Dir)
