@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
+
+	"github.com/kvorum/kvorum/internal/base/readahead"
 )
 
 // File is an opened database file. Its methods may be called concurrently.
@@ -148,7 +150,7 @@ func (f *File) Pairs(bucket string, visit func(key, value []byte) error) error {
 
 // walk calls visit for all pairs below a root.
 func (f *File) walk(r root, visit func(flags uint32, key, value []byte) error) error {
-	w := walker{file: f, visit: visit, budget: f.meta.pages}
+	w := walker{file: f, from: readahead.Reader{File: f.from}, visit: visit, budget: f.meta.pages}
 	if r.page == 0 {
 		return w.elements(r.inline, 0, levelsMax)
 	}
@@ -159,6 +161,7 @@ func (f *File) walk(r root, visit func(flags uint32, key, value []byte) error) e
 // except if it is empty. budget limits that.
 type walker struct {
 	file   *File
+	from   readahead.Reader
 	visit  func(flags uint32, key, value []byte) error
 	budget uint64
 	last   []byte
@@ -171,7 +174,7 @@ func (w *walker) page(number uint64, level int) error {
 		return damaged("page %d is below itself", number)
 	}
 	w.budget--
-	b, err := w.file.read(number, &w.levels[level])
+	b, err := w.read(number, &w.levels[level])
 	if err != nil {
 		return err
 	}
@@ -221,13 +224,14 @@ func (w *walker) pair(b []byte) error {
 }
 
 // read reads a page, and those that belong to it, into a buffer.
-func (f *File) read(number uint64, buffer *[]byte) ([]byte, error) {
+func (w *walker) read(number uint64, buffer *[]byte) ([]byte, error) {
+	f := w.file
 	size := uint64(f.meta.pageBytes)
 	if number < 2 || number >= f.meta.pages {
 		return nil, damaged("there is no page %d", number)
 	}
 	b := slices.Grow((*buffer)[:0], int(size))[:size]
-	if _, err := f.from.ReadAt(b, int64(number*size)); err != nil {
+	if _, err := w.from.ReadAt(b, int64(number*size)); err != nil {
 		return nil, fmt.Errorf("read page %d: %w", number, err)
 	}
 	if id := little.Uint64(b); id != number {
@@ -238,7 +242,7 @@ func (f *File) read(number uint64, buffer *[]byte) ([]byte, error) {
 			return nil, damaged("page %d continues on %d more", number, more)
 		}
 		b = slices.Grow(b, int(more*size))[:(more+1)*size]
-		if _, err := f.from.ReadAt(b[size:], int64((number+1)*size)); err != nil {
+		if _, err := w.from.ReadAt(b[size:], int64((number+1)*size)); err != nil {
 			return nil, fmt.Errorf("read page %d: %w", number, err)
 		}
 	}

@@ -1,17 +1,16 @@
 package rowfile
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/sstable/block/blockkind"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/kvorum/kvorum/internal/base/readahead"
 )
 
 // OpenScan opens a file to read all of its rows. Only one goroutine may use it.
@@ -20,36 +19,19 @@ func OpenScan(fs vfs.FS, name string) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("rowfile: open: %w", err)
 	}
-	info, err := file.Stat()
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("rowfile: open: %w", err), file.Close())
-	}
-	return open(&window{File: file, bytes: make([]byte, 0, min(info.Size(), windowBytes))}, readerOptions(fs, name))
+	return open(ReadAhead(file), readerOptions(fs, name))
 }
 
-// window reads a file in large pieces. To read each block by itself takes four times as long as to
-// decode it.
-type window struct {
+// ReadAhead returns a file that combines consecutive calls of ReadAt. Only one goroutine at a time may use it.
+func ReadAhead(file vfs.File) vfs.File { return &sequentialFile{file, readahead.Reader{File: file}} }
+
+type sequentialFile struct {
 	vfs.File
-	from  int64
-	bytes []byte
+	ahead readahead.Reader
 }
 
-const windowBytes = 1 << 20
-
-func (w *window) ReadAt(p []byte, from int64) (int, error) {
-	if from >= w.from && from+int64(len(p)) <= w.from+int64(len(w.bytes)) {
-		return copy(p, w.bytes[from-w.from:]), nil
-	}
-	if len(p) > windowBytes/4 {
-		return w.File.ReadAt(p, from)
-	}
-	n, err := w.File.ReadAt(w.bytes[:cap(w.bytes)], from)
-	w.from, w.bytes = from, w.bytes[:n]
-	if n < len(p) {
-		return copy(p, w.bytes), cmp.Or(err, io.ErrUnexpectedEOF)
-	}
-	return copy(p, w.bytes), nil
+func (f *sequentialFile) ReadAt(p []byte, offset int64) (int, error) {
+	return f.ahead.ReadAt(p, offset)
 }
 
 // ValueBytes returns the average size of the values in the file.

@@ -2,9 +2,7 @@ package table
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
-	"io/fs"
 	"math"
 	"slices"
 
@@ -15,20 +13,6 @@ import (
 
 // bulkFile is the name of the file that a bulkBatch is writing. Pebble deletes files with such names when it opens.
 const bulkFile = "temporary.000000.dbtmp"
-
-// engineFS is the file system that Pebble uses. Pebble ingests a file by linking it and removing the old name, but not
-// all file systems have hard links, so engineFS renames it. It is used as a pointer, because Pebble compares it.
-type engineFS struct{ FS }
-
-func (e *engineFS) Link(from, to string) error { return e.Rename(from, to) }
-
-func (e *engineFS) Remove(name string) error {
-	err := e.FS.Remove(name)
-	if errors.Is(err, fs.ErrNotExist) && e.PathBase(name) == bulkFile {
-		return nil
-	}
-	return err
-}
 
 // sampleRows is the number of rows after which a bulkBatch stops collecting the heads of a file with small values.
 const sampleRows = 1024

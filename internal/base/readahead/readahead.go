@@ -1,0 +1,50 @@
+// Package readahead combines small consecutive reads of a file. A system call for each block of 4 KiB takes longer than
+// decoding the block.
+package readahead
+
+import "io"
+
+// windowMax is small enough for the processor's cache.
+const windowMax = 256 << 10
+
+// Reader reads ahead while its caller reads in order. Its window doubles with each refill, so it reads at most about
+// twice as much as the caller needs. Other reads bypass the window and leave it intact.
+//
+// The file must not change, and only one goroutine at a time may use a Reader.
+type Reader struct {
+	File io.ReaderAt
+
+	window []byte
+	start  int64 // offset of the window
+	next   int64 // end of the last read that has bypassed the window
+}
+
+// ReadAt implements io.ReaderAt.
+func (r *Reader) ReadAt(p []byte, offset int64) (int, error) {
+	switch {
+	case r.contains(offset, len(p)), len(p) > windowMax/4:
+	case r.contains(offset, 0):
+		r.fill(offset, 2*max(len(r.window), len(p)))
+	case offset == r.next:
+		r.fill(offset, 2*len(p))
+	}
+	if r.contains(offset, len(p)) {
+		return copy(p, r.window[offset-r.start:]), nil
+	}
+	r.next = offset + int64(len(p))
+	return r.File.ReadAt(p, offset)
+}
+
+func (r *Reader) contains(offset int64, size int) bool {
+	return offset >= r.start && offset-r.start <= int64(len(r.window)-size)
+}
+
+// fill moves the window. An error only shortens it, since the error may concern bytes that the caller never reads.
+func (r *Reader) fill(offset int64, size int) {
+	size = min(size, windowMax)
+	if cap(r.window) < size {
+		r.window = make([]byte, size)
+	}
+	n, _ := r.File.ReadAt(r.window[:size], offset)
+	r.start, r.window = offset, r.window[:n]
+}
