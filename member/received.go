@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/kvorum/kvorum/internal/base/pagecache"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
@@ -47,7 +48,7 @@ func (r receivedSnapshots) restore(machine *state.Machine, m replica.Mark) error
 	if err != nil {
 		return fmt.Errorf("open received snapshot: %w: this member was to be rebuilt from it; %s", err, rejoinAdvice)
 	}
-	if err := errors.Join(machine.Restore(file), file.Close()); err != nil {
+	if err := errors.Join(machine.Restore(pagecache.ReadOnce(file)), file.Close()); err != nil {
 		return err
 	}
 	return r.drop(state.Index(m.Index))

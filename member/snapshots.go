@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/writebehind"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/state"
@@ -36,7 +37,7 @@ func (sn *snapshots) write(ctx context.Context, index uint64, w io.Writer) (*raf
 	err = proto.Unmarshal(s.Configuration, members)
 	if err == nil {
 		began := time.Now()
-		err = s.Write(w)
+		err = writebehind.Copy(w, s.Write)
 		sn.seconds.Observe(time.Since(began).Seconds())
 	}
 	if err := errors.Join(err, s.Close()); err != nil {

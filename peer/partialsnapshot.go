@@ -11,6 +11,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/kvorum/kvorum/internal/base/pagecache"
 )
 
 const (
@@ -77,7 +79,7 @@ func (s *partialSnapshot) receive(ctx context.Context, conn *connection, m *pb.M
 				}
 			}
 			if s.bytes/confirmBytes > before/confirmBytes {
-				startWriteBack(s.file)
+				pagecache.StartWriteBack(s.file)
 				if err := s.confirm(conn); err != nil {
 					return true, err
 				}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/kvorum/kvorum/internal/base/pagecache"
 )
 
 // fillStep is how far a new segment is filled with zeros at a time. fdatasync
@@ -66,7 +68,9 @@ func (w *writer) sync() error {
 	}
 	w.synced = w.end
 	if w.zeros != 0 {
-		evict(w.file, w.zeros, w.filled)
+		// Linux caches one large write as large folios, and a later write of one page then marks a whole folio as
+		// dirty: 300 kB instead of 4 kB for each small batch, measured on ext4.
+		pagecache.Evict(w.file, w.zeros, w.filled)
 		w.zeros = 0
 	}
 	return nil

@@ -5,12 +5,14 @@ import (
 	"crypto/sha256"
 	"errors"
 	"hash"
+	"io"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/backup"
+	"github.com/kvorum/kvorum/internal/base/writebehind"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 )
 
@@ -53,7 +55,11 @@ func (s maintenance) sendSnapshot(ctx context.Context, stream grpc.ServerStreami
 		return err
 	}
 	sender := snapshotSender{stream: stream, hash: sha256.New(), remaining: file.Size()}
-	if _, err := file.WriteTo(&sender); err != nil {
+	err = writebehind.Copy(&sender, func(w io.Writer) error {
+		_, err := file.WriteTo(w)
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	if err := sender.flush(); err != nil {

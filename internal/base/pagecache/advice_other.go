@@ -1,0 +1,9 @@
+//go:build !linux
+
+package pagecache
+
+// Evict does nothing on this system.
+func Evict(File, int64, int64) {}
+
+// StartWriteBack does nothing on this system.
+func StartWriteBack(File) {}
