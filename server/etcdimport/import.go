@@ -298,7 +298,7 @@ func (s *source) replay(ctx context.Context, o Options, r *replay) error {
 	if first+1 < s.log.First() {
 		r.v2.after, first = math.MaxUint64, r.after // there is no v2 store: etcd 3.7 keeps no snapshot of it
 	}
-	for e, err := range s.log.Entries(first, last) {
+	for e, err := range s.log.EntriesBeside(r.after, first, last) {
 		if err == nil {
 			err = ctx.Err()
 		}

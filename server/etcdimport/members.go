@@ -88,7 +88,7 @@ func (s *source) readMembership(snapDir string) (*membership, error) {
 	}
 
 	m.voters = [][]uint64{m.currentVoters()}
-	for e, err := range s.log.Entries(after, last) {
+	for e, err := range s.log.EntriesBeside(s.facts.applied, after, last) {
 		if err != nil {
 			return nil, err
 		}

@@ -75,6 +75,7 @@ type place struct {
 	file   int32
 	length uint32
 	offset int64
+	writes bool // see writesKeys
 }
 
 // Open reads the log in a directory. progress receives now and then how many bytes of all
@@ -184,6 +185,12 @@ func (l *Log) Snapshot() uint64 {
 // Entries yields the entries with an index above after, up to last. It ends with an error
 // if one of them is missing or cannot be read. The data is valid until the next entry.
 func (l *Log) Entries(after, last uint64) iter.Seq2[Entry, error] {
+	return l.EntriesBeside(0, after, last)
+}
+
+// EntriesBeside is Entries without the puts, deletions and transactions of the v3 API up to the index applied, which a
+// database contains. It does not read them, and they are most of a log.
+func (l *Log) EntriesBeside(applied, after, last uint64) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		if last <= after {
 			return
@@ -194,7 +201,10 @@ func (l *Log) Entries(after, last uint64) iter.Seq2[Entry, error] {
 			return
 		}
 		var buffer []byte
-		for _, at := range l.entries[after+1-l.first : last+1-l.first] {
+		for i, at := range l.entries[after+1-l.first : last+1-l.first] {
+			if at.writes && after+1+uint64(i) <= applied {
+				continue
+			}
 			buffer = slices.Grow(buffer[:0], int(at.length))[:at.length]
 			f := l.files[at.file]
 			if _, err := f.content.ReadAt(buffer, at.offset); err != nil {

@@ -136,6 +136,29 @@ func TestOpen_ContinuesOverFilesAndReplacesEntries(t *testing.T) {
 	}
 }
 
+func TestEntriesBeside_OmitsOnlyAppliedWrites(t *testing.T) {
+	const put, txn, leaseGrant, v2Put = "\x22\x00", "\x32\x00", "\x42\x00", "\x12\x03PUT\x22\x00"
+	w := new(writer)
+	w.cut()
+	for i, data := range []string{put, v2Put, leaseGrant, "", txn, put} {
+		w.entry(1, i+1, data)
+	}
+	l, err := w.inMemory()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var indexes []uint64
+	for e, err := range l.EntriesBeside(5, 0, 6) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		indexes = append(indexes, e.Index)
+	}
+	if got, want := fmt.Sprint(indexes), "[2 3 4 6]"; got != want {
+		t.Errorf("got the entries %s, want %s", got, want)
+	}
+}
+
 func TestOpen_SnapshotReplacesEntries(t *testing.T) {
 	w := new(writer)
 	w.cut()

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/kvorum/kvorum/internal/base/pagecache"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
 )
 
@@ -77,6 +78,9 @@ func (l *Log) read(progress func(read, total int64) error) error {
 		}
 		if err != nil {
 			return &Damage{f.name, offset, err.Error()}
+		}
+		if cached, ok := f.content.(pagecache.File); ok && i < len(l.files)-1 {
+			pagecache.Evict(cached, 0, f.size) // little of it is read again, and the database needs the memory
 		}
 		done += f.size
 	}
@@ -190,7 +194,7 @@ func (s *scan) record(b []byte, number int, offset int64) error {
 	case typeMetadata:
 		return s.owner(data)
 	case typeEntry:
-		return s.entry(data, place{int32(number), uint32(len(data)), offset + dataAt})
+		return s.entry(data, place{file: int32(number), length: uint32(len(data)), offset: offset + dataAt})
 	case typeState:
 		return numbers(data, map[protowire.Number]*uint64{3: &s.log.Commit})
 	case typeSnapshot:
@@ -229,8 +233,21 @@ func (s *scan) entry(data []byte, at place) error {
 	default:
 		return fmt.Errorf("entry %d follows entry %d", e.Index, next-1)
 	}
+	at.writes = writesKeys(e)
 	l.entries, l.lastTerm = append(l.entries, at), e.Term
 	return nil
+}
+
+// writesKeys reports whether an entry is a put, a deletion or a transaction of the v3 API. A v2 request has fields with
+// the same numbers, but also a method.
+func writesKeys(e Entry) bool {
+	const v2Method, put, deleteRange, txn = 2, 4, 5, 6
+	var v2, writes bool
+	valid := etcdfile.Fields(e.Data, func(f etcdfile.Field) {
+		v2 = v2 || f.Number == v2Method
+		writes = writes || f.Number == put || f.Number == deleteRange || f.Number == txn
+	})
+	return valid && writes && !v2 && !e.Membership
 }
 
 func parseEntry(b []byte) (e Entry, ok bool) {
