@@ -39,3 +39,23 @@ func (t *disk) makeRoom(b *pebble.Batch) error {
 	_, err := t.db.AsyncFlush()
 	return err
 }
+
+// runningFlush lets Flush wait for a flush that Pebble has started, and so reuse its memtable. Otherwise Pebble
+// allocates a third memtable, and all writes wait while that is cleared. Pebble runs one flush at a time.
+type runningFlush struct{ ended atomic.Pointer[chan struct{}] }
+
+func (f *runningFlush) begin() { f.replace(new(make(chan struct{}))) }
+
+func (f *runningFlush) end() { f.replace(nil) }
+
+func (f *runningFlush) replace(next *chan struct{}) {
+	if ended := f.ended.Swap(next); ended != nil {
+		close(*ended)
+	}
+}
+
+func (f *runningFlush) wait() {
+	if ended := f.ended.Load(); ended != nil {
+		<-*ended
+	}
+}

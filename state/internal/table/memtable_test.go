@@ -3,6 +3,7 @@ package table
 import (
 	"encoding/binary"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -41,4 +42,24 @@ func TestMemtable_GrowsOnlyAfterManyWrites(t *testing.T) {
 	if size := write(50 << 20); size != full {
 		t.Errorf("after a long burst, the memtable has %d bytes", size)
 	}
+}
+
+func TestRunningFlush_WaitsOnlyForTheCurrentFlush(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var f runningFlush
+		f.wait()
+		f.begin()
+		ended := make(chan bool, 1)
+		go func() {
+			f.wait()
+			ended <- true
+		}()
+		synctest.Wait()
+		if len(ended) > 0 {
+			t.Error("wait has returned during the flush")
+		}
+		f.end()
+		f.begin()
+		<-ended
+	})
 }

@@ -58,9 +58,10 @@ type disk struct {
 	name string // of the folder in opts.Dir
 	db   *pebble.DB
 
-	files  *files
-	heads  heads
-	growth memtableGrowth
+	files    *files
+	heads    heads
+	growth   memtableGrowth
+	flushing runningFlush
 
 	opened map[uint64]bool // numbers of files; owned by the caller of KeepOpen
 
@@ -254,11 +255,15 @@ func (t *disk) pebbleOptions() *pebble.Options {
 				t.failed.set(fmt.Errorf("table: background: %w", err))
 			},
 			DataCorruption: t.corrupt,
-			FlushBegin:     func(pebble.FlushInfo) { working(flush, true) },
+			FlushBegin: func(pebble.FlushInfo) {
+				t.flushing.begin()
+				working(flush, true)
+			},
 			FlushEnd: func(info pebble.FlushInfo) {
 				t.files.add(info.Output)
 				t.addHeads(info.Output)
 				working(flush, false)
+				t.flushing.end()
 			},
 			CompactionBegin: func(pebble.CompactionInfo) { working(compaction, true) },
 			CompactionEnd: func(info pebble.CompactionInfo) {
@@ -451,6 +456,7 @@ func (t *disk) Flush() error {
 	if err := t.failed.get(); err != nil {
 		return err
 	}
+	t.flushing.wait()
 	t.growth.used.Store(0)
 	if err := t.db.Flush(); err != nil {
 		return fmt.Errorf("table: flush: %w", err)
