@@ -277,6 +277,7 @@ func loadChanges(ctx context.Context, f *etcdfile.File, l Target, after, to stat
 		return err
 	}
 	n := 0
+	var r state.Record // reused, since it escapes to the heap
 	err = f.Pairs(etcdfile.KeyBucket, func(key, value []byte) error {
 		if n++; n%1024 == 0 && ctx.Err() != nil {
 			return ctx.Err()
@@ -285,7 +286,7 @@ func loadChanges(ctx context.Context, f *etcdfile.File, l Target, after, to stat
 		if err != nil || state.Revision(at.Main) <= after || state.Revision(at.Main) > to {
 			return err
 		}
-		return addRecord(l, own, at, key, value)
+		return addRecord(l, &r, own, at, key, value)
 	})
 	if history, ok := l.(HistoryTarget); ok && err == nil {
 		err = loadHistory(f, history, after, to)
@@ -293,7 +294,7 @@ func loadChanges(ctx context.Context, f *etcdfile.File, l Target, after, to stat
 	return err
 }
 
-func addRecord(l Target, own *ownRows, at etcdfile.Revision, key, value []byte) error {
+func addRecord(l Target, r *state.Record, own *ownRows, at etcdfile.Revision, key, value []byte) error {
 	pair, err := etcdfile.ParsePair(value)
 	if err != nil {
 		return err
@@ -304,12 +305,12 @@ func addRecord(l Target, own *ownRows, at etcdfile.Revision, key, value []byte) 
 	if at.Sub > math.MaxInt32 || !at.Deleted && (pair.Mod != at.Main || pair.Version == 0) {
 		return fmt.Errorf("%w: revision %d does not match its pair", etcdfile.ErrDamaged, at.Main)
 	}
-	r := state.Record{Revision: state.Revision(at.Main), Sub: int32(at.Sub), Key: pair.Key}
+	*r = state.Record{Revision: state.Revision(at.Main), Sub: int32(at.Sub), Key: pair.Key}
 	if !at.Deleted {
 		r.Value, r.Create, r.Version, r.Lease = pair.Value, state.Revision(pair.Create), pair.Version, pair.Lease
 	}
 	r.Note = own.noteAt(key)
-	return l.Add(&r)
+	return l.Add(r)
 }
 
 // LoadUsers passes the users, roles and administrative records of a file to a target, if there are

@@ -94,7 +94,7 @@ func (l *Loader) newBatch() *batch {
 		return l.machine.begin()
 	}
 	b := l.machine.beginWith(l.machine.View().core.table.BulkBatch())
-	b.keys.SkipCache()
+	b.keys.Bulk()
 	return b
 }
 

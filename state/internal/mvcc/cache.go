@@ -98,6 +98,7 @@ type recent struct {
 type recentWrite struct {
 	record  *record
 	version *version
+	at      Revision // at which the version was written or replaced
 }
 
 const ringMin = 64
@@ -142,8 +143,18 @@ func (s *Store) dropUnread() {
 // the table.
 func (s *Store) popRecent() {
 	x := s.writer.recent.pop()
+	s.popped.Store(int64(x.at))
 	if x.record.head.Load() != x.version || x.record.marks.Load()&markRead == 0 {
 		s.dropPair(x.version)
+	}
+}
+
+// cacheReplaced caches the pair of a version that was replaced at a revision, so that all watchers of that event share
+// one read. It does so only while the version is in the queue of recent writes, which will drop the pair.
+func (s *Store) cacheReplaced(v *version, pair []byte, at Revision) {
+	queued := func() bool { return Revision(s.popped.Load()) < at }
+	if len(pair) == int(v.size) && queued() && s.cachePair(v, pair) && !queued() {
+		s.dropPair(v)
 	}
 }
 
@@ -161,7 +172,7 @@ func (s *Store) dropSomeRecent(upto Revision) (more bool) {
 	s.writer.Lock()
 	defer s.writer.Unlock()
 	q := &s.writer.recent
-	for n := 0; q.first < q.next && q.at(q.first).version.main <= upto; n++ {
+	for n := 0; q.first < q.next && q.at(q.first).at <= upto; n++ {
 		if n == most {
 			return true
 		}

@@ -61,3 +61,39 @@ func TestDropRecent_KeepsOnlyNewerAndReadPairs(t *testing.T) {
 	read(&pb.RangeRequest{Key: key(0), RangeEnd: []byte{0}}, keys)
 	read(&pb.RangeRequest{Key: key(0), RangeEnd: []byte{0}, Revision: int64(view.Revision) - 1000}, keys-1000)
 }
+
+func TestPrevious_IsCachedOnlyWhileItsEventIsRecent(t *testing.T) {
+	s := emptyStore(t)
+	put := func(value string) Event {
+		b := s.rows.Batch()
+		w := s.Begin(batchRows{b})
+		w.Put([]byte("key"), []byte(value), 0)
+		events := w.Seal(nil)
+		if err := b.Commit(); err != nil {
+			t.Fatal(err)
+		}
+		w.Publish()
+		return events[0]
+	}
+	s.DropRecent(put("old").Revision)
+	e := put("new")
+	shared := func() bool {
+		var pairs [2][]byte
+		for i := range pairs {
+			var err error
+			pairs[i], err = s.View().Previous(e)
+			if err != nil || !bytes.HasSuffix(pairs[i], []byte("old")) {
+				t.Fatalf("the previous pair is %q: %v", pairs[i], err)
+			}
+		}
+		return &pairs[0][0] == &pairs[1][0]
+	}
+
+	if !shared() {
+		t.Error("two watchers of a new event have each read the previous pair")
+	}
+	s.DropRecent(e.Revision)
+	if shared() || s.cachedBytes.Load() != 0 {
+		t.Errorf("%d bytes are cached for an old event", s.cachedBytes.Load())
+	}
+}

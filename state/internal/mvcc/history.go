@@ -103,11 +103,13 @@ func (v View) Previous(e Event) ([]byte, error) {
 	if e.Previous != nil {
 		return e.Previous, nil
 	}
+	var replaced *version
 	if r := v.store.index.find(e.Key); r != nil {
 		if x := r.visible(e.Before.Main); x != nil && x.at() == e.Before {
 			if pair := x.cached(); pair != nil {
 				return pair, nil
 			}
+			replaced = x
 		}
 	}
 	key := appendRowKey(nil, e.Before)
@@ -116,6 +118,9 @@ func (v View) Previous(e Event) ([]byte, error) {
 		return nil, err
 	}
 	r, err := parseRow(key, value)
+	if err == nil && replaced != nil {
+		v.store.cacheReplaced(replaced, r.pair, e.Revision)
+	}
 	return r.pair, err
 }
 

@@ -170,7 +170,7 @@ func (d *numbered) add(r *record) uint32 {
 	}
 	if int(number/chunkRecords) == len(chunks) {
 		chunks = append(chunks, new(recordChunk))
-		d.chunks.Store(&chunks)
+		d.chunks.Store(new(chunks)) // &chunks would allocate in every call
 	}
 	chunks[number/chunkRecords][number%chunkRecords].Store(r)
 	return number

@@ -26,6 +26,7 @@ func Open(rows table.Table, revision, compacted Revision, o Options) (*Store, er
 	}
 	s.index.seed, s.pages.seed = maphash.MakeSeed(), maphash.MakeSeed()
 	s.writer.revision, s.writer.compacted, s.writer.exactSince = revision, compacted, revision
+	s.popped.Store(int64(revision))
 	if err := s.readSwept(); err != nil {
 		return nil, err
 	}

@@ -35,6 +35,7 @@ type Store struct {
 	meters      atomic.Pointer[Meters]      // nil: there are none
 	floor       atomic.Int64                // versions below this revision may be missing
 	cachedBytes atomic.Int64                // size of the pairs in memory
+	popped      atomic.Int64                // the newest revision of which a write has left writer.recent
 	bytes       atomic.Int64                // size of the rows
 	swept       atomic.Int64                // compacted revision of the last sweep that has finished
 	options     Options

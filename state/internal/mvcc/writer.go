@@ -17,8 +17,10 @@ type Writer struct {
 	pending    []pending
 	note       string // of the next change
 
-	skipCache bool
-	pairs     []byte // if skipCache is set: a buffer for the pairs of pending
+	// See Bulk.
+	bulk    bool
+	pairs   []byte    // a buffer for the pairs of pending
+	records []*record // all records, from which Publish builds the tree
 
 	keyBuf  [rowKeyBytes]byte // buffers for the current row
 	headBuf [rowHeadBytes]byte
@@ -46,13 +48,16 @@ func (s *Store) Begin(rows Rows) *Writer {
 	return &Writer{store: s, rows: rows, root: s.writer.tree.root, exactSince: s.writer.exactSince}
 }
 
-// SkipCache makes the batch keep no pairs in memory, and Seal return no events. It must be called before the first
-// change. The pairs of the batch can then be read only after its rows are committed.
-func (w *Writer) SkipCache() { w.skipCache = true }
+// Bulk prepares the batch to fill an empty store with Add. It then keeps no pairs in memory, Seal returns no events, and
+// Publish sorts all keys at once. The keys can be read only after that.
+func (w *Writer) Bulk() {
+	must(w.store.writer.tree.root == nil, "a bulk batch begins with an empty store")
+	w.bulk = true
+}
 
 // newPair returns an empty slice with room for a pair.
 func (w *Writer) newPair(size uint32) []byte {
-	if !w.skipCache {
+	if !w.bulk {
 		return make([]byte, 0, size)
 	}
 	if cap(w.pairs)-len(w.pairs) < int(size) { // pending keeps the old buffer
@@ -143,9 +148,8 @@ func (w *Writer) Add(c Record) (stored string, was Replaced) {
 	var v *version
 	if r == nil { // the versions before the deletion are compacted
 		r, v = newRecord(c.Key, at, m, w.takeNote())
-		w.store.index.insert(r)
-		w.store.writer.tree.insert(r)
-		w.store.writer.tree.set(r.key(), false)
+		w.insert(r)
+		w.setExists(r, false)
 		w.markDirty(r)
 	} else {
 		v = newVersion(at, m, w.takeNote())
@@ -177,7 +181,7 @@ func (w *Writer) find(key []byte) (*record, *version) {
 
 // put adds a version with a value. r and before are the results of find.
 func (w *Writer) put(r *record, before *version, at Position, m meta, key, value []byte) (stored string, was Replaced) {
-	s, main := w.store, at.Main
+	main := at.Main
 	var v *version
 	created := r == nil
 	if created {
@@ -193,12 +197,11 @@ func (w *Writer) put(r *record, before *version, at Position, m meta, key, value
 
 	switch {
 	case created:
-		s.index.insert(r)
-		s.writer.tree.insert(r)
+		w.insert(r)
 		w.treeChanged(main)
 	case before == nil:
 		w.push(r, v)
-		s.writer.tree.set(r.key(), true)
+		w.setExists(r, true)
 		w.treeChanged(main)
 	default:
 		w.push(r, v)
@@ -246,10 +249,26 @@ func (w *Writer) addDeletion(r *record, before, v *version) {
 	v.size = v.metaSize
 	pair := appendMeta(w.newPair(v.size), r.key(), v.main, meta{})
 	if before != nil {
-		w.store.writer.tree.set(r.key(), false)
+		w.setExists(r, false)
 	}
 	w.treeChanged(v.main)
 	w.add(pending{r, v, before, pair})
+}
+
+// insert adds the record of a new key.
+func (w *Writer) insert(r *record) {
+	w.store.index.insert(r)
+	if w.bulk {
+		w.records = append(w.records, r)
+	} else {
+		w.store.writer.tree.insert(r)
+	}
+}
+
+func (w *Writer) setExists(r *record, exists bool) {
+	if !w.bulk {
+		w.store.writer.tree.set(r.key(), exists)
+	}
 }
 
 func (w *Writer) push(r *record, v *version) {
@@ -272,7 +291,7 @@ func (w *Writer) treeChanged(main Revision) {
 }
 
 func (w *Writer) add(p pending) {
-	if !w.skipCache {
+	if !w.bulk {
 		p.version.pair.Store(&p.pair[0])
 	}
 	w.pending = append(w.pending, p)
@@ -299,7 +318,7 @@ func (w *Writer) Seal(events []Event) []Event {
 		bytes += p.version.bytes()
 	}
 	s.bytes.Add(bytes)
-	if !w.skipCache {
+	if !w.bulk {
 		events = w.cachePending(events)
 	}
 	s.writer.revision++
@@ -331,11 +350,10 @@ func (w *Writer) cachePending(events []Event) []Event {
 		e.Key = keyOf(p.pair, len(p.record.key()))
 		if p.before != nil {
 			e.Before = p.before.at()
-			if e.Previous = p.before.cached(); e.Previous != nil {
-				s.writer.recent.push(recentWrite{p.record, p.before})
-			}
+			e.Previous = p.before.cached()
+			s.writer.recent.push(recentWrite{p.record, p.before, v.main}) // a watcher may still cache it: see cacheReplaced
 		}
-		s.writer.recent.push(recentWrite{p.record, v})
+		s.writer.recent.push(recentWrite{p.record, v, v.main})
 		cached += int64(v.size)
 		events = append(events, e)
 	}
@@ -356,6 +374,10 @@ func (w *Writer) Compact(at Revision) { w.store.writer.compacted = at }
 func (w *Writer) Publish() View {
 	must(len(w.pending) == 0, "changes are sealed before they are published")
 	s := w.store
+	if w.bulk {
+		sortRecords(w.records)
+		s.writer.tree.build(w.records, s.writer.revision)
+	}
 	if to := w.changed - 1; w.changed != 0 && w.exactSince <= to {
 		s.oldRoots.push(&oldRoot{root: w.root, from: w.exactSince, to: to, bytes: s.writer.tree.cost}, s.options.HistoryCacheBytes)
 	}
