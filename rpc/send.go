@@ -38,12 +38,12 @@ const (
 // output holds what will be sent to the client. It is guarded by c.mu.
 type output struct {
 	encoder encoder
-	ready   []byte // complete frames
-	spare   []byte // a small buffer that will be the next ready
-	taken   []byte // is being written
-	rest    []byte // the part of taken that the socket has not accepted yet
-	writing bool   // a goroutine writes
-	failed  bool   // nothing can be written any more
+	ready   []byte    // complete frames
+	spare   [2][]byte // the small buffers that are not in use; the first will be the next ready
+	taken   []byte    // is being written
+	rest    []byte    // the part of taken that the socket has not accepted yet
+	writing bool      // a goroutine writes
+	failed  bool      // nothing can be written any more
 
 	window        int // of the connection
 	streamWindow  int // of a new stream
@@ -419,19 +419,22 @@ func (c *conn) flushSoon() {
 func (c *conn) canWrite() bool { return len(c.out.ready) > 0 && !c.out.failed }
 
 func (o *output) takeReady() []byte {
-	o.taken, o.ready, o.spare = o.ready, o.spare[:0], nil
+	o.taken, o.ready, o.spare = o.ready, o.spare[0], [2][]byte{o.spare[1]}
 	return o.taken
 }
 
 // grow reserves space in ready, which needs a large buffer beyond smallBytes.
 func (o *output) grow(bytes int) {
 	after := len(o.ready) + bytes
-	if after <= cap(o.ready) || after <= smallBytes || after > largeBytes {
-		return
+	switch {
+	case after <= cap(o.ready) || after > largeBytes:
+	case after <= smallBytes: // append could exceed smallBytes, and keep would then drop the buffer
+		o.ready = append(make([]byte, 0, min(max(after, 2*cap(o.ready)), smallBytes)), o.ready...)
+	default:
+		small := o.ready
+		o.ready = append(largeBuffers.Get().(*largeBuffer)[:0], small...)
+		o.keep(small)
 	}
-	small := o.ready
-	o.ready = append(largeBuffers.Get().(*largeBuffer)[:0], small...)
-	o.keep(small)
 }
 
 // keep reuses a buffer: a small one in this connection, a large one in any.
@@ -439,8 +442,8 @@ func (o *output) keep(b []byte) {
 	switch {
 	case cap(b) == largeBytes:
 		largeBuffers.Put((*largeBuffer)(b[:largeBytes]))
-	case cap(b) <= smallBytes && o.spare == nil:
-		o.spare = b[:0]
+	case 0 < cap(b) && cap(b) <= smallBytes:
+		o.spare = [2][]byte{b[:0], o.spare[0]}
 	}
 }
 
