@@ -3,6 +3,7 @@ package gate
 import (
 	"context"
 	"slices"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -98,12 +99,19 @@ func (a *Admission) AwaitRecovery(ctx context.Context, isDiagnostic bool) error 
 	}
 	limited, cancel := a.limiter.Limited(ctx)
 	defer cancel()
+
+	// A member that has just started usually finds a leader within a moment, and clients do not retry a watch that
+	// fails for lack of one. So that error is delayed for a quarter of the call's time.
+	end, _ := limited.Deadline()
+	grace := time.After(time.Until(end) / 4)
 	for ; s.Recovery != nil && !(s.Isolated && isDiagnostic); s = a.backend.Status() {
-		if s.Leader == 0 && requiresLeader(ctx) {
+		if (grace == nil || s.Isolated) && s.Leader == 0 && requiresLeader(ctx) {
 			return fault.NoLeader
 		}
 		select {
 		case <-s.Recovery:
+		case <-grace:
+			grace = nil
 		case <-limited.Done():
 			if err := ctx.Err(); err != nil {
 				return err
