@@ -22,6 +22,9 @@ const (
 	clusterHeader = "X-Etcd-Cluster-ID"
 )
 
+// surveyAgent distinguishes the requests of a survey from those of etcd.
+const surveyAgent = "kvorum-swap"
+
 const (
 	pollInterval     = 50 * time.Millisecond
 	hurriedInterval  = 10 * time.Millisecond // during the takeover; adds to the pause in writes about four times
@@ -195,6 +198,7 @@ func (s *survey) ask(transport http.RoundTripper, address string) response {
 	if err != nil {
 		return response{}
 	}
+	request.Header.Set("User-Agent", surveyAgent)
 	answer, err := transport.RoundTrip(request)
 	if err != nil {
 		return response{}

@@ -154,9 +154,10 @@ func (s *swap) join(r response) error {
 	return s.stageEmpty(r.members)
 }
 
-// servePeer answers the other members. etcd treats the status code as that of a member that is starting.
+// servePeer answers the other swapped members. A joining etcd member gets no list, which may be out of date: it
+// would ignore the status code and use that list, instead of asking the next member.
 func (s *swap) servePeer(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path != membersPath {
+	if r.URL.Path != membersPath || r.UserAgent() != surveyAgent {
 		http.Error(w, "this member is replacing etcd", http.StatusServiceUnavailable)
 		return
 	}
