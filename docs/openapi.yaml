@@ -1249,6 +1249,7 @@ components:
       properties:
         after_removal: {$ref: '#/components/schemas/HealthQuorum'}
         answers: {type: boolean}
+        awaits_swap: {type: boolean}
         behind_witness: {type: boolean}
         certificate_expires: {type: string, format: date-time, nullable: true}
         certificate_level: {type: string}

@@ -156,7 +156,8 @@ func libraryError(err error) error {
 // isOwn reports whether an error comes from a kvorum server and has no counterpart in etcd.
 func isOwn(err error) bool { return strings.HasPrefix(status.Convert(err).Message(), "kvorum: ") }
 
-const noAPIHint = "This command requires a kvorum server that was started without --console=off."
+const noAPIHint = "This command requires a kvorum server that was started without --console=off.\n" +
+	"While etcd serves the cluster, as before the takeover in a swap, use: {{program}} status"
 
 // UserNotFoundHint is the hint for a user that does not exist.
 const UserNotFoundHint = "To list the users that exist: {{program}} user list"

@@ -121,6 +121,7 @@ func (h *Handler) Start(o HandlerOptions) {
 			respond(w, infoOf(added))
 		})))
 	}
+	mux.HandleFunc("GET /raft/stream/", o.stopEtcd)
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, r *http.Request) {
 		respond(w, map[string]string{"etcdserver": api.ServerVersion, "etcdcluster": api.ClusterVersion})
 	})
@@ -136,6 +137,23 @@ func (o HandlerOptions) afterRecovery(next http.HandlerFunc) http.HandlerFunc {
 		}
 		next(w, r)
 	}
+}
+
+// stopEtcd makes an etcd member exit that has missed the takeover. It can never have a leader again, but its clients
+// would stay connected, miss all events and lose their leases. etcd requests a stream of messages from each peer, and
+// exits without changing its data if that is gone.
+func (o HandlerOptions) stopEtcd(w http.ResponseWriter, r *http.Request) {
+	const versionHeader = "X-Server-Version"
+	id, err := strconv.ParseUint(r.Header.Get("X-Server-From"), 16, 64)
+	ours := err == nil && r.Header.Get(clusterHeader) == strconv.FormatUint(o.Cluster, 16)
+	if !ours || !o.View().AwaitsSwap(state.MemberID(id)) {
+		http.NotFound(w, r)
+		return
+	}
+	o.Logger.Warn("stopping etcd on a member, so that its clients move to the others; start kvorum there, "+
+		"with the same data directory", "peer-id", strconv.FormatUint(id, 16))
+	w.Header().Set(versionHeader, r.Header.Get(versionHeader)) // etcd ignores the status of an older version
+	http.Error(w, "kvorum has taken over this cluster", http.StatusGone)
 }
 
 // awaited returns the value of takeover.AwaitedHeader: in a cluster that continues the data of another one, the members

@@ -133,6 +133,25 @@ func (c *storedCluster) mustServeLastWrite(m *storedMember, id uint64) {
 	}
 }
 
+// mustAnswerEtcd requests the Raft messages of the second member, as an etcd member does.
+func (c *storedCluster) mustAnswerEtcd(cluster, member uint64, code int) {
+	c.t.Helper()
+	request, err := http.NewRequest(http.MethodGet, fmt.Sprintf("http://%s/raft/stream/message/%x", recordedAddress(2), member), nil)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	request.Header.Set("X-Etcd-Cluster-ID", fmt.Sprintf("%x", cluster))
+	request.Header.Set("X-Server-From", fmt.Sprintf("%x", member))
+	r, err := (&http.Transport{DialContext: c.dial, DisableKeepAlives: true}).RoundTrip(request)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	r.Body.Close()
+	if r.StatusCode != code {
+		c.t.Errorf("member %x of cluster %x gets %s, want %d", member, cluster, r.Status, code)
+	}
+}
+
 func TestSwap(t *testing.T) {
 	c := &storedCluster{t: t, dir: etcdimport.UnpackCluster(t)}
 	stopEtcd := c.fakeEtcd()
@@ -141,6 +160,8 @@ func TestSwap(t *testing.T) {
 	m1 := c.start(1)
 	c.awaitBody(m1.probes+"/readyz", http.StatusOK, "forwarding")
 	c.awaitBody(m1.clients+"/version", http.StatusOK, "etcd")
+	peers, _ := c.routes.Load(recordedAddress(1))
+	c.awaitBody(fmt.Sprint("http://", peers, "/members"), http.StatusServiceUnavailable, "is replacing etcd")
 	<-m1.ready
 	stopEtcd()
 	c.awaitBody(m1.probes+"/readyz", http.StatusServiceUnavailable, "waiting")
@@ -153,6 +174,10 @@ func TestSwap(t *testing.T) {
 	m2 := c.start(2)
 	c.mustServeLastWrite(m1, 0x579f67ee087fb94b)
 	c.mustServeLastWrite(m2, 0x931318539a8e95a)
+	c.awaitBody(m1.clients+"/api/v1/cluster", http.StatusOK, "member-not-swapped")
+	c.mustAnswerEtcd(storedClusterID, 0x77769c382927b516, http.StatusGone)
+	c.mustAnswerEtcd(storedClusterID+1, 0x77769c382927b516, http.StatusNotFound)
+	c.mustAnswerEtcd(storedClusterID, 7, http.StatusNotFound)
 	m3 := c.start(3)
 	c.mustServeLastWrite(m3, 0x77769c382927b516)
 

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -89,7 +90,7 @@ func testSwap(t *testing.T, etcd string, size int) {
 		}
 		load.awaitWrites()
 		if i == size/2 && size > 1 { // the last revision that an etcd member has
-			last := order[size-1]
+			last := c.copyOfStoppedEtcd(order[size-1])
 			r, err := c.connect("root", last).Status(ctx, last.clients)
 			want(t, err)
 			if got, want := c.hash(m, r.Header.Revision), c.hash(last, r.Header.Revision); got != want {
@@ -112,6 +113,59 @@ func testSwap(t *testing.T, etcd string, size int) {
 	}
 	c.mustRefuseEtcd(order[0])
 	c.run(c.kvorum, order[0])
+}
+
+// copyOfStoppedEtcd waits until the takeover has stopped an etcd member, and starts etcd alone on a copy of its data.
+func (c *swapCluster) copyOfStoppedEtcd(m *swapMember) *swapMember {
+	wait.For(c.t, "etcd to stop on "+m.name, func() bool { return !m.Running() })
+	clone := c.addMember()
+	c.members = c.members[:len(c.members)-1]
+	want(c.t, os.CopyFS(clone.dir, os.DirFS(m.dir)))
+	// Without a peer certificate that the others trust, it cannot reach them.
+	cert, key := authority.New(c.t, "other").Issue("other").Files(c.t)
+	c.start(clone, c.etcd, "--force-new-cluster", "--peer-cert-file="+cert, "--peer-key-file="+key)
+	c.awaitHealthy(clone)
+	return clone
+}
+
+// Clients of all members keep their leases and watches, even if the last member is never swapped.
+func TestSwap_ClientsLeaveTheLastEtcd(t *testing.T) {
+	testenv.Campaign(t)
+	forEachEtcd(t, func(t *testing.T, etcd string) {
+		const clients, ttl = 30, 10
+		c, ctx := startEtcd(t, etcd, 3), t.Context()
+		c.run(c.kvorum, c.members[0])
+		var watches []clientv3.WatchChan
+		for i := range clients {
+			client := c.connect("alice")
+			lease, err := client.Grant(ctx, ttl)
+			want(t, err)
+			put, err := client.Put(ctx, fmt.Sprint("/app/leased/", i), "", clientv3.WithLease(lease.ID))
+			want(t, err)
+			_, err = client.KeepAlive(ctx, lease.ID)
+			want(t, err)
+			watches = append(watches, client.Watch(clientv3.WithRequireLeader(ctx), "/app/timer",
+				clientv3.WithRev(put.Header.Revision), clientv3.WithFilterPut()))
+		}
+		c.members[1].Kill() // while etcd shuts down, it ends some watches with errors that clients do not retry
+		c.run(c.kvorum, c.members[1])
+
+		alice := c.connect("alice", c.members[1])
+		timer, err := alice.Grant(ctx, ttl+3)
+		want(t, err)
+		_, err = alice.Put(ctx, "/app/timer", "", clientv3.WithLease(timer.ID))
+		want(t, err)
+		for i, events := range watches {
+			if r := <-events; len(r.Events) != 1 {
+				t.Errorf("watch %d has ended: %v", i, r.Err())
+			}
+		}
+		r, err := alice.Get(ctx, "/app/leased/", clientv3.WithPrefix())
+		want(t, err)
+		if r.Count != clients {
+			t.Errorf("%d of %d leases have survived", r.Count, clients)
+		}
+	})
 }
 
 // A member is killed at each step of the takeover, and then etcd is started in its place. Either that works and undoes

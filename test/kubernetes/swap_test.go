@@ -59,10 +59,8 @@ func TestKubeAPIServer_Swap(t *testing.T) {
 		before := changes()
 		wait.For(t, "more changes", func() bool { return changes() >= before+40 })
 	}
-	for i, m := range members {
-		if i < 2 { // the last etcd member has no leader, and delays the requests that it receives
-			awaitChanges()
-		}
+	for _, m := range members {
+		awaitChanges()
 		m.Stop()
 		m.SetBinary(process.Binary(t))
 		m.Run(t)

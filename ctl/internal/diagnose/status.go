@@ -179,8 +179,10 @@ func readClusterStatus(ctx context.Context, a *cli.App, c *clientv3.Client, cfg 
 		if m.Witness && unknown == nil && !m.Answers {
 			s.Errors = append(s.Errors, "does not respond to the other members")
 		}
-		if unknown == nil && !m.Answers && responses[i] != nil && responses[i].GetLeader() == 0 {
-			s.Errors = append(s.Errors, "is cut off from the other members; if it still runs etcd, replace that by kvorum")
+		if m.AwaitsSwap {
+			s.Errors = append(s.Errors, "has not been swapped yet: start kvorum in place of etcd")
+		} else if unknown == nil && !m.Answers && responses[i] != nil && responses[i].GetLeader() == 0 {
+			s.Errors = append(s.Errors, "is cut off from the other members")
 		}
 		if m.Problem != "" {
 			s.Errors = append(s.Errors, "does not work: "+string(m.Problem))
@@ -235,6 +237,9 @@ func readMemberStatus(ctx context.Context, a *cli.App, cfg clientv3.Config, m *p
 		return nil, s
 	}
 	endpoints := append(append([]string{}, cfg.Endpoints...), m.GetClientURLs()...)
+	if i := slices.IndexFunc(cfg.Endpoints, func(endpoint string) bool { return advertises(m, endpoint) }); i > 0 {
+		endpoints[0], endpoints[i] = endpoints[i], endpoints[0] // another endpoint may hang, or forward to this member
+	}
 	var last error
 	forwards := false
 	for _, endpoint := range endpoints {
@@ -244,7 +249,7 @@ func readMemberStatus(ctx context.Context, a *cli.App, cfg clientv3.Config, m *p
 			continue
 		}
 		if r.GetHeader().GetMemberId() != m.GetID() {
-			forwards = forwards || slices.Contains(m.GetClientURLs(), endpoint)
+			forwards = forwards || advertises(m, endpoint)
 			continue // the endpoint of another member
 		}
 		s.Endpoint, s.Version = endpoint, r.GetVersion()
@@ -270,6 +275,13 @@ func readMemberStatus(ctx context.Context, a *cli.App, cfg clientv3.Config, m *p
 	}
 	s.Errors = append(s.Errors, whyNoResponse(ctx, a, cfg, m.GetClientURLs(), last))
 	return nil, s
+}
+
+// advertises reports whether an endpoint, with or without a scheme, is a client URL of a member.
+func advertises(m *pb.Member, endpoint string) bool {
+	return slices.ContainsFunc(m.GetClientURLs(), func(u string) bool {
+		return u == endpoint || strings.HasSuffix(u, "://"+endpoint)
+	})
 }
 
 // whyNoResponse returns the reason of an error of the last of these endpoints, in one sentence or two.

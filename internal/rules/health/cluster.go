@@ -101,8 +101,9 @@ type Member struct {
 	ClientURLs []string `json:"client_urls"`
 	PeerURLs   []string `json:"peer_urls"`
 	Voter      bool     `json:"voter"`
-	Witness    bool     `json:"witness,omitempty"` // a voter without data
-	Replica    bool     `json:"replica,omitempty"` // serves clients, and never gets a vote
+	Witness    bool     `json:"witness,omitempty"`     // a voter without data
+	Replica    bool     `json:"replica,omitempty"`     // serves clients, and never gets a vote
+	AwaitsSwap bool     `json:"awaits_swap,omitempty"` // has run only etcd, from which the cluster has taken over
 
 	Answers       bool     `json:"answers"`
 	Problem       Problem  `json:"problem,omitempty"` // why it does not work although it responds
@@ -168,6 +169,7 @@ type Record struct {
 	ClientURLs, PeerURLs []string
 	Learner, Witness     bool
 	Replica              bool
+	AwaitsSwap           bool
 
 	Answers              bool
 	Rejects              bool          // it is connected, but does not know the reporting member
@@ -263,7 +265,7 @@ func (r Record) member() Member {
 	m := Member{
 		ID: ID(r.ID), Name: r.Name, ClientURLs: append([]string{}, r.ClientURLs...), PeerURLs: append([]string{}, r.PeerURLs...), Voter: !r.Learner, Witness: r.Witness,
 		Answers: r.Answers, LastAnswer: Time{r.LastAnswer}, founder: r.Founder,
-		Replica: r.Replica, facts: r.Facts, rejects: r.Rejects,
+		Replica: r.Replica, facts: r.Facts, rejects: r.Rejects, AwaitsSwap: r.AwaitsSwap && !r.Answers,
 	}
 	if r.RoundTrip > 0 && r.Answers {
 		trip := Number(r.RoundTrip.Seconds() * 1000)

@@ -22,6 +22,9 @@ func silentMember(c *Cluster, m *Member, quorum bool) Todo {
 	case failure != "":
 		t.ID, t.Text = "member-tls-failed", "It is running, but TLS between the members fails: "+failure+
 			". Check the files of --peer-cert-file and --peer-trusted-ca-file on both sides, and the clocks."
+	case m.AwaitsSwap:
+		t.ID, t.Text = "member-not-swapped", "kvorum has taken over this cluster from etcd, but this member has not been "+
+			"swapped. Start kvorum in place of etcd"+m.place()+", with the same flags and data directory."
 	case !quorum && !m.Replica:
 		t.Text = "Start it again" + m.place() + ". With a quorum, the cluster recovers automatically."
 	case m.Name == "" && m.LastAnswer.IsZero():
