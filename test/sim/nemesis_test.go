@@ -310,6 +310,10 @@ func (n *nemesis) configure() {
 			q.ID = any
 		case 1:
 			q.PeerURLs = []string{peerURL(any)}
+		case 2, 3, 4:
+			if removed := w.oracle.model.removed; len(removed) > 0 {
+				q.ID = removed[0]
+			}
 		}
 		q.LearnersMax = proto.Uint64(uint64(1 + w.fate.IntN(3)))
 		n.propose(m, opAdd, q)
