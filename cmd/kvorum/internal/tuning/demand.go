@@ -29,6 +29,10 @@ type demand struct {
 	changed time.Time // when bytes was last found to be needed, or lowered
 }
 
+// newDemand returns the demand of a process that has just started. It will load its keys before observe can notice:
+// with no demand, a member with 100,000 keys collects nine times, and takes a quarter longer to start.
+func newDemand(now time.Time) demand { return demand{bytes: 32 << 20, changed: now} }
+
 // usage is what the process has used until a time.
 type usage struct {
 	at        time.Time

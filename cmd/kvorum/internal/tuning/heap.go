@@ -61,7 +61,7 @@ func tuneHeap(ctx context.Context) {
 	}
 	p := &pacer{limit: limit()}
 	if os.Getenv("GOGC") == "" {
-		p.burst = burstBytes
+		p.burst, p.demand = burstBytes, newDemand(time.Now())
 		runtime.SetFinalizer(&collection{pacer: p}, (*collection).finished)
 	}
 	p.setMemory(memory, limit())
