@@ -277,7 +277,8 @@ func loadChanges(ctx context.Context, f *etcdfile.File, l Target, after, to stat
 		return err
 	}
 	n := 0
-	var r state.Record // reused, since it escapes to the heap
+	var r *state.Record
+	_, reuse := l.(*state.Loader) // other targets may keep a record
 	err = f.Pairs(etcdfile.KeyBucket, func(key, value []byte) error {
 		if n++; n%1024 == 0 && ctx.Err() != nil {
 			return ctx.Err()
@@ -286,7 +287,10 @@ func loadChanges(ctx context.Context, f *etcdfile.File, l Target, after, to stat
 		if err != nil || state.Revision(at.Main) <= after || state.Revision(at.Main) > to {
 			return err
 		}
-		return addRecord(l, &r, own, at, key, value)
+		if r == nil || !reuse {
+			r = new(state.Record)
+		}
+		return addRecord(l, r, own, at, key, value)
 	})
 	if history, ok := l.(HistoryTarget); ok && err == nil {
 		err = loadHistory(f, history, after, to)

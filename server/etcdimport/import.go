@@ -175,7 +175,7 @@ func (s *source) openDatabase(ctx context.Context, o Options, name string) (err 
 		return err
 	}
 	from := &etcdfile.Observed{From: s.database, Report: func(read int64) error {
-		o.Progress("Loading the database", read, info.Size())
+		o.Progress("Loading the database", min(read, info.Size()), info.Size())
 		return ctx.Err()
 	}}
 	if s.file, err = etcdfile.Open(from, info.Size()); err == nil {

@@ -64,7 +64,7 @@ func Run(ctx context.Context, o Options) error {
 		return err
 	}
 	f, err := etcdfile.Open(&etcdfile.Observed{From: file, Report: func(read int64) error {
-		o.Progress("Restoring", read, info.Size())
+		o.Progress("Restoring", min(read, info.Size()), info.Size())
 		return ctx.Err()
 	}}, info.Size())
 	if err == nil && !o.SkipHashCheck && !f.Hashed() {
