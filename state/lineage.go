@@ -50,13 +50,6 @@ func (v *View) Published() bool {
 	return len(v.RemovedMembers()) > 0 || slices.ContainsFunc(v.Members(), func(m Member) bool { return m.Name != "" })
 }
 
-// AwaitsSwap reports whether the cluster has taken over from etcd, and a member has run only etcd so far. Such a member
-// has the name that it published in etcd, but no recorded start. After a restore, members have neither.
-func (v *View) AwaitsSwap(id MemberID) bool {
-	m, _ := v.Member(id)
-	return v.Lineage.Origin == lineage.Restored && v.Supports(SetHistory) && m.Name != "" && v.Run(id) == (Run{})
-}
-
 // AwaitsHistory reports whether the history ID is unknown but is about to be committed. If it is unknown otherwise,
 // the cluster has been upgraded and gets it only when the format is raised.
 func (v *View) AwaitsHistory() bool {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/api"
 	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/rules/accident"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/internal/rules/takeover"
 	"github.com/kvorum/kvorum/state"
@@ -146,7 +147,7 @@ func (o HandlerOptions) stopEtcd(w http.ResponseWriter, r *http.Request) {
 	const versionHeader = "X-Server-Version"
 	id, err := strconv.ParseUint(r.Header.Get("X-Server-From"), 16, 64)
 	ours := err == nil && r.Header.Get(clusterHeader) == strconv.FormatUint(o.Cluster, 16)
-	if !ours || !o.View().AwaitsSwap(state.MemberID(id)) {
+	if !ours || !accident.MissedTakeover(o.View(), state.MemberID(id)) {
 		http.NotFound(w, r)
 		return
 	}
