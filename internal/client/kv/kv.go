@@ -97,19 +97,6 @@ func First(r *pb.RangeResponse) *mvccpb.KeyValue {
 	return r.Kvs[0]
 }
 
-// KeepAlive renews a lease once, and returns its TTL, or 0 if it does not exist.
-func KeepAlive(ctx context.Context, s coord.Store, lease int64) (time.Duration, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := s.Lease.LeaseKeepAlive(ctx)
-	if err != nil {
-		return 0, err
-	}
-	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: lease}) // Recv reports the cause of a failure
-	r, err := stream.Recv()
-	return time.Duration(max(0, r.GetTTL())) * time.Second, err
-}
-
 // Seconds rounds a duration up to whole seconds, the unit of leases.
 func Seconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
 

@@ -320,29 +320,18 @@ func renew(ctx context.Context, store coord.Store, leases []int64) error {
 	if len(leases) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := store.Lease.LeaseKeepAlive(ctx)
-	if err != nil {
-		return err
-	}
-	return renewOn(stream, leases)
+	ttls, err := kv.Renew(ctx, store, leases...)
+	clearExpired(leases, ttls)
+	return err
 }
 
-func renewOn(stream pb.Lease_LeaseKeepAliveClient, leases []int64) error {
-	for _, id := range leases {
-		_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // Recv returns the cause of an error
-	}
-	for range leases {
-		r, err := stream.Recv()
-		if err != nil {
-			return err
-		}
-		if i := slices.Index(leases, r.ID); i >= 0 && r.TTL <= 0 {
+// clearExpired replaces the IDs of the leases that the store has reported as expired with 0.
+func clearExpired(leases []int64, ttls kv.TTLs) {
+	for i, id := range leases {
+		if ttl, ok := ttls[id]; ok && ttl == 0 {
 			leases[i] = 0
 		}
 	}
-	return nil
 }
 
 func (r *Registration) status(drained bool) Status {

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/kv"
 )
 
 // renewUnchanged handles the usual heartbeat, that of a passing instance whose registration is unchanged according
@@ -77,7 +78,9 @@ func (p *streams) renew(ctx context.Context, r *coord.Request, leases []int64) (
 	}
 	stop := context.AfterFunc(ctx, s.cancel)
 	if err == nil {
-		err = renewOn(s, leases)
+		var ttls kv.TTLs
+		ttls, err = kv.RenewOn(s, leases)
+		clearExpired(leases, ttls)
 	}
 	if !stop() || err != nil || !p.put(r.Caller, s) {
 		s.cancel()

@@ -79,8 +79,20 @@ func (t *Tenure) run(ctx context.Context, renew func(context.Context) error) {
 		case <-expiring:
 		case <-tick.C:
 			t.running.Go(func() { t.renewOnce(ctx, renew) })
+			if t.overdue() {
+				// A client uses its endpoints in turn, so its other periodic calls can direct every renewal to the one
+				// endpoint that hangs. Two renewals in a row go to different endpoints.
+				t.running.Go(func() { t.renewOnce(ctx, renew) })
+			}
 		}
 	}
+}
+
+// overdue reports whether the last two renewals are unconfirmed.
+func (t *Tenure) overdue() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return time.Since(t.mu.renewed) > t.ttl/4
 }
 
 func (t *Tenure) renewOnce(ctx context.Context, renew func(context.Context) error) {

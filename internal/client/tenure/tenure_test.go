@@ -65,3 +65,25 @@ func TestTenure_EndsWhenGone(t *testing.T) {
 		}
 	})
 }
+
+// The client uses three endpoints in turn, and makes two other calls between renewals.
+func TestTenure_SurvivesOneEndpointThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var calls atomic.Int64
+		held := Keep(10*time.Second, time.Now(), func(ctx context.Context) error {
+			if calls.Add(1)%3 == 0 {
+				<-ctx.Done()
+			}
+			return ctx.Err()
+		}, nil)
+		defer held.Close()
+		time.Sleep(time.Second / 2)
+		for range 60 {
+			calls.Add(2)
+			time.Sleep(time.Second)
+		}
+		if held.Err() != nil {
+			t.Error(held.Err())
+		}
+	})
+}

@@ -1,0 +1,56 @@
+package kv
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/client/coord"
+)
+
+// TTLs holds the TTLs of renewed leases by their IDs. That of a lease that does not exist is 0.
+type TTLs map[int64]time.Duration
+
+// renewAttempts is enough to get past a minority of seven members.
+const renewAttempts = 4
+
+// KeepAlive renews a lease once, and returns its TTL, or 0 if it does not exist.
+func KeepAlive(ctx context.Context, s coord.Store, lease int64) (time.Duration, error) {
+	ttls, err := Renew(ctx, s, lease)
+	return ttls[lease], err
+}
+
+// Renew renews leases once. If a member hands the stream back, Renew opens another, which goes to the next endpoint:
+// the client library does that only for unary calls.
+func Renew(ctx context.Context, s coord.Store, leases ...int64) (TTLs, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for attempt := 1; ; attempt++ {
+		stream, err := s.Lease.LeaseKeepAlive(ctx)
+		if err != nil {
+			return nil, err
+		}
+		ttls, err := RenewOn(stream, leases)
+		if attempt == renewAttempts || !coord.Is(err, fault.HandedBack) {
+			return ttls, err
+		}
+	}
+}
+
+// RenewOn renews leases once on an open stream.
+func RenewOn(stream pb.Lease_LeaseKeepAliveClient, leases []int64) (TTLs, error) {
+	for _, id := range leases {
+		_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // Recv returns the cause of an error
+	}
+	ttls := make(TTLs, len(leases))
+	for range leases {
+		r, err := stream.Recv()
+		if err != nil {
+			return nil, err
+		}
+		ttls[r.ID] = time.Duration(max(0, r.TTL)) * time.Second
+	}
+	return ttls, nil
+}
