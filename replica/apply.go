@@ -80,8 +80,8 @@ type Applier[R any] struct {
 	size     int // bytes
 }
 
-// applyBytesMax bounds the commands given to the machine in one call.
-const applyBytesMax = 4 << 20
+// applyBytesMax bounds the commands given to the machine in one call. More would make the memtable of a small store grow.
+const applyBytesMax = 1 << 20
 
 func newApplier[R any](machine Machine[R], accepted func(R) bool, pending *pending[R], at Mark) *Applier[R] {
 	if accepted == nil {

@@ -9,33 +9,25 @@ import (
 // Pebble doubles the size of its memtable, up to Options.MemtableBytes, whenever it replaces one that is more than half
 // full. It keeps a second one for reuse, and never returns to a smaller size. So one short burst would cost a small store
 // twice MemtableBytes for good. To prevent that, a table flushes its memtable before half of smallMemtableBytes is used.
-// It does so only earlyFlushes times: a store that receives more is not small, and needs large files.
+// A burst then adds small memtables to Pebble's queue, which frees them afterwards. Only a table that already has half
+// of the files that it can keep open lets its memtable grow, because it needs larger files.
 const (
 	smallMemtableBytes = 4 << 20
-	earlyFlushes       = 32
 
 	// memtableRowBytes is what a row takes in a memtable besides its key and value, rounded up.
 	memtableRowBytes = 48
 )
 
-// memtableGrowth delays the growth of the memtable. Its counts are estimates, so races between writers do no harm.
-type memtableGrowth struct {
-	used    atomic.Int64 // bytes in the memtable
-	flushes atomic.Int64 // early flushes so far
-}
-
 // makeRoom starts an early flush if a batch would make the memtable grow.
 func (t *disk) makeRoom(b *pebble.Batch) error {
-	g := &t.growth
-	if t.opts.MemtableBytes <= smallMemtableBytes || g.flushes.Load() >= earlyFlushes {
+	if t.opts.MemtableBytes <= smallMemtableBytes || len(*t.files.list.Load()) >= t.opts.FilesMax/4 {
 		return nil
 	}
 	size := int64(b.Len()) + int64(b.Count())*memtableRowBytes
-	if g.used.Add(size) < smallMemtableBytes/2 {
+	if t.unflushed.Add(size) < smallMemtableBytes/2 {
 		return nil
 	}
-	g.used.Store(size)
-	g.flushes.Add(1)
+	t.unflushed.Store(size)
 	_, err := t.db.AsyncFlush()
 	return err
 }

@@ -2,15 +2,16 @@ package table
 
 import (
 	"encoding/binary"
+	"errors"
 	"testing"
 	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-func TestMemtable_GrowsOnlyAfterManyWrites(t *testing.T) {
+func TestMemtable_GrowsOnlyWithManyFiles(t *testing.T) {
 	const full = 16 << 20
-	opened, err := Open(Options{FS: vfs.NewMem(), Dir: "data", MemtableBytes: full, SplitKey: []byte{History}})
+	opened, err := Open(Options{FS: vfs.NewMem(), Dir: "data", MemtableBytes: full, FilesMax: 80, SplitKey: []byte{History}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,11 +37,22 @@ func TestMemtable_GrowsOnlyAfterManyWrites(t *testing.T) {
 		return opened.(*disk).db.Metrics().MemTable.Size
 	}
 
-	if size := write(40 << 20); size > smallMemtableBytes {
-		t.Errorf("after a short burst, the memtable has %d bytes", size)
+	for burst := range 4 {
+		if size := write(20 << 20); size > smallMemtableBytes {
+			t.Fatalf("after burst %d, the memtable has %d bytes", burst, size)
+		}
+		from, to := []byte{History}, []byte{History + 1}
+		b.DeleteRange(from, to)
+		if err := errors.Join(b.Commit(), opened.Compact(t.Context(), from, to)); err != nil {
+			t.Fatal(err)
+		}
+		opened.(*disk).db.TestOnlyWaitForCleaning()
 	}
-	if size := write(50 << 20); size != full {
-		t.Errorf("after a long burst, the memtable has %d bytes", size)
+	for range 20 {
+		write(1 << 20)
+	}
+	if size := write(30 << 20); size != full {
+		t.Errorf("with many files, the memtable has %d bytes", size)
 	}
 }
 

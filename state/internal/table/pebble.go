@@ -58,10 +58,10 @@ type disk struct {
 	name string // of the folder in opts.Dir
 	db   *pebble.DB
 
-	files    *files
-	heads    heads
-	growth   memtableGrowth
-	flushing runningFlush
+	files     *files
+	heads     heads
+	unflushed atomic.Int64 // estimated bytes in the memtable; see makeRoom
+	flushing  runningFlush
 
 	opened map[uint64]bool // numbers of files; owned by the caller of KeepOpen
 
@@ -457,7 +457,7 @@ func (t *disk) Flush() error {
 		return err
 	}
 	t.flushing.wait()
-	t.growth.used.Store(0)
+	t.unflushed.Store(0)
 	if err := t.db.Flush(); err != nil {
 		return fmt.Errorf("table: flush: %w", err)
 	}
