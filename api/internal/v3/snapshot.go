@@ -6,6 +6,7 @@ import (
 	"errors"
 	"hash"
 	"io"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -19,8 +20,9 @@ import (
 // snapshotsMax is the number of snapshots that are sent at a time. Others wait.
 const snapshotsMax = 4
 
-// snapshotBlobBytes is the size of the pieces in which etcd sends a snapshot.
-const snapshotBlobBytes = 32 << 10
+// snapshotBlobBytes limits the pieces of a snapshot. etcd sends 32 KiB, but for a message of more than that, gRPC's Go
+// client clears a buffer of 1 MiB, which takes a fifth of its CPU time.
+const snapshotBlobBytes = 28 << 10
 
 // Snapshot sends the state as a database file of etcd, followed by its hash. It includes
 // everything that was acknowledged before the call, unless there is no quorum: then it
@@ -62,9 +64,6 @@ func (s maintenance) sendSnapshot(ctx context.Context, stream grpc.ServerStreami
 	if err != nil {
 		return err
 	}
-	if err := sender.flush(); err != nil {
-		return err
-	}
 	return stream.Send(&pb.SnapshotResponse{Blob: sender.hash.Sum(nil), Version: backup.StorageVersion})
 }
 
@@ -73,31 +72,16 @@ type snapshotSender struct {
 	stream    grpc.ServerStreamingServer[pb.SnapshotResponse]
 	hash      hash.Hash
 	remaining int64 // bytes that are not sent yet
-	blob      []byte
 }
 
 func (s *snapshotSender) Write(b []byte) (int, error) {
-	n := len(b)
-	for len(b) > 0 {
-		part := b[:min(len(b), snapshotBlobBytes-len(s.blob))]
-		s.blob = append(s.blob, part...)
-		b = b[len(part):]
-		if len(s.blob) == snapshotBlobBytes {
-			if err := s.flush(); err != nil {
-				return 0, err
-			}
+	s.hash.Write(b)
+	for blob := range slices.Chunk(b, snapshotBlobBytes) {
+		s.remaining -= int64(len(blob))
+		err := s.stream.Send(&pb.SnapshotResponse{Blob: blob, RemainingBytes: uint64(s.remaining), Version: backup.StorageVersion})
+		if err != nil {
+			return 0, err
 		}
 	}
-	return n, nil
-}
-
-func (s *snapshotSender) flush() error {
-	if len(s.blob) == 0 {
-		return nil
-	}
-	s.hash.Write(s.blob)
-	s.remaining -= int64(len(s.blob))
-	err := s.stream.Send(&pb.SnapshotResponse{Blob: s.blob, RemainingBytes: uint64(s.remaining), Version: backup.StorageVersion})
-	s.blob = s.blob[:0]
-	return err
+	return len(b), nil
 }
