@@ -97,8 +97,8 @@ func (b *batch) abandon() {
 	b.rows.batch.Close()
 }
 
-// commit writes the changes to the table and publishes the new view.
-func (b *batch) commit() error {
+// write writes the changes to the table. If that fails, it abandons the batch.
+func (b *batch) write() error {
 	v := b.next
 	at := position{v.Index, v.Term, b.keys.Revision(), b.keys.Compacted(), b.rows.checksum}
 	b.rows.batch.Set(positionKey, at.append(nil))
@@ -106,7 +106,16 @@ func (b *batch) commit() error {
 		b.abandon()
 		return fmt.Errorf("state: apply up to entry %d: %w", v.Index, err)
 	}
+	return nil
+}
+
+// commit writes the changes to the table and publishes the new view.
+func (b *batch) commit() error {
+	if err := b.write(); err != nil {
+		return err
+	}
 	b.rows.batch.Close()
+	v := b.next
 	v.Checksum = b.rows.checksum
 	old := b.machine.View()
 	if !v.SameUsers(old) {

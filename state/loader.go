@@ -337,6 +337,32 @@ func (l *Loader) Apply(c Command) (Outcome, error) {
 // the newest one. A key whose lease does not exist, which etcd permits, gets one that
 // practically never ends: such keys do not expire in etcd either.
 func (l *Loader) Finish(g Genesis) error {
+	if err := l.addGenesis(g); err != nil {
+		return err
+	}
+	if err := l.Commit(); err != nil {
+		return err
+	}
+	l.failed = errLoaderClosed
+	return l.machine.Flush()
+}
+
+// FinishOnDisk is Finish for a caller that will only close the machine. It publishes no view, and so need not sort the
+// keys, which saves a tenth of a restore.
+func (l *Loader) FinishOnDisk(g Genesis) error {
+	if err := l.addGenesis(g); err != nil {
+		return err
+	}
+	b := l.b
+	l.b, l.failed, l.machine.broken = nil, errLoaderClosed, errLoaderClosed
+	if err := b.write(); err != nil {
+		return err
+	}
+	b.abandon()
+	return b.next.core.table.Flush()
+}
+
+func (l *Loader) addGenesis(g Genesis) error {
 	l.seal()
 	b, err := l.begin()
 	if err != nil {
@@ -356,9 +382,5 @@ func (l *Loader) Finish(g Genesis) error {
 	}
 	g.Format = Format
 	b.found(g)
-	if err := l.Commit(); err != nil {
-		return err
-	}
-	l.failed = errLoaderClosed
-	return l.machine.Flush()
+	return nil
 }

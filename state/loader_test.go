@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -113,6 +114,36 @@ func TestLoader_UnfinishedStateIsRefused(t *testing.T) {
 	}
 	if _, err := m.Load(); err == nil {
 		t.Error("Load accepts the state")
+	}
+}
+
+func TestLoader_FinishOnDiskStoresWhatFinishDoes(t *testing.T) {
+	stored := func(finish func(*state.Loader, state.Genesis) error) string {
+		o := state.Options{Dir: t.TempDir()}
+		m, err := state.Open(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		l, err := m.Load()
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = errors.Join(l.Add(record(5, 0, "b")), l.Add(record(6, 0, "a")), finish(l, state.Genesis{Cluster: 1, Index: 3}))
+		if err := errors.Join(err, m.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if m, err = state.Open(o); err != nil {
+			t.Fatal(err)
+		}
+		defer m.Close()
+		var snapshot strings.Builder
+		if index, err := m.WriteSnapshot(&snapshot); err != nil || index != 3 || m.View().Revision != 6 {
+			t.Fatalf("index %d, revision %d: %v", index, m.View().Revision, err)
+		}
+		return snapshot.String()
+	}
+	if stored((*state.Loader).FinishOnDisk) != stored((*state.Loader).Finish) {
+		t.Error("the states differ")
 	}
 }
 

@@ -86,7 +86,7 @@ func FromArchive(ctx context.Context, o ArchiveOptions) (r Restored, err error) 
 				return err
 			}
 		}
-		return l.Finish(onlyMember(id))
+		return l.FinishOnDisk(onlyMember(id))
 	})
 	if err != nil {
 		return r, errors.Join(err, undo())

@@ -172,7 +172,7 @@ func Recover(ctx context.Context, o RecoverOptions) error {
 					return err
 				}
 			}
-			return l.Finish(onlyMember(id))
+			return l.FinishOnDisk(onlyMember(id))
 		})
 	})
 }

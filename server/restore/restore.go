@@ -123,5 +123,5 @@ func (o *Options) load(ctx context.Context, id bootstrap.Identity, l *state.Load
 	for _, seed := range o.InitialCluster {
 		founders = append(founders, state.Member{ID: state.MemberID(seed.MemberID(o.Token)), PeerURLs: seed.PeerURLs})
 	}
-	return l.Finish(member.Genesis(id.Cluster, founders))
+	return l.FinishOnDisk(member.Genesis(id.Cluster, founders))
 }

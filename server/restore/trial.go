@@ -62,7 +62,7 @@ func Try(ctx context.Context, o ArchiveOptions, cluster ClusterHash) (t Trial, e
 				return err
 			}
 		}
-		return l.Finish(onlyMember(id))
+		return l.FinishOnDisk(onlyMember(id))
 	})
 	if err != nil {
 		return t, err
