@@ -386,12 +386,11 @@ var mutants = []mutant{
 		file: "state/apply.go",
 		edits: []string{
 			`b.rows.batch.Set(positionKey, at.append(nil))`,
-			``,
-			`v.Checksum = b.rows.checksum`,
-			`late := v.core.table.Batch()
-			late.Set(positionKey, at.append(nil))
-			_ = late.Commit()
-			v.Checksum = b.rows.checksum`,
+			`defer func() {
+				late := v.core.table.Batch()
+				late.Set(positionKey, at.append(nil))
+				_ = late.Commit()
+			}()`,
 		},
 		foundBy: []suite{simulation, {"state", "OneLog|Random"}},
 	},
