@@ -186,22 +186,24 @@ func TestPieces_CountAsUnread(t *testing.T) {
 	for i := range uint32(calls) {
 		w.sendHeaders(2*i+1, false, grpcHeaders(unaryCall)...)
 	}
+	// A piece counts once it is queued, which the response's header shows. So each request waits for the previous one's.
+	refused := 0
 	for i := range uint32(calls) {
 		w.WriteData(2*i+1, true, message(&grpc_testing.SimpleRequest{ResponseSize: 1 << 20}))
-	}
-	for responses, refused := 0, 0; responses < calls; {
-		f, err := w.next()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if h, ok := f.(*http2.MetaHeadersFrame); ok {
-			if responses++; h.StreamEnded() {
-				refused++
+		var header *http2.MetaHeadersFrame
+		for header == nil {
+			f, err := w.next()
+			if err != nil {
+				t.Fatal(err)
 			}
+			header, _ = f.(*http2.MetaHeadersFrame)
 		}
-		if responses == calls && (refused < calls/2 || refused > calls-5) {
-			t.Errorf("%d answers of %d were refused", refused, calls)
+		if header.StreamEnded() {
+			refused++
 		}
+	}
+	if refused < calls-10 || refused > calls-5 {
+		t.Errorf("%d responses of %d were refused", refused, calls)
 	}
 	w.nc.Close()
 	awaitZero(t, "open answers", open.Load)
