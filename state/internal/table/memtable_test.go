@@ -48,8 +48,9 @@ func TestMemtable_GrowsOnlyWithManyFiles(t *testing.T) {
 		}
 		opened.(*disk).db.TestOnlyWaitForCleaning()
 	}
-	for range 20 {
+	for len(*opened.(*disk).files.list.Load()) < 40 { // Pebble may merge the newest files
 		write(1 << 20)
+		opened.(*disk).db.TestOnlyWaitForCleaning()
 	}
 	if size := write(30 << 20); size != full {
 		t.Errorf("with many files, the memtable has %d bytes", size)
