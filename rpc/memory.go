@@ -118,3 +118,18 @@ func (s *stream) chargeMessage(bytes int) bool {
 	c.charge(s, bytes)
 	return c.mayReceive(s.urgent)
 }
+
+// countPending updates the connection's count of the memory that the unread response of a call takes. The buffer for
+// pieces also counts while it is being filled. c.mu is held.
+func (s *stream) countPending() {
+	bytes := 0
+	if s.sendingBuffer != nil {
+		bytes = cap(s.sendingBuffer.b)
+	}
+	if s.piecesHeld > 0 {
+		bytes = max(bytes, largeBytes) + s.piecesHeld
+	}
+	s.c.out.pending += bytes - s.pendingBytes
+	s.pendingBytes = bytes
+	s.c.report()
+}

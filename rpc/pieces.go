@@ -62,8 +62,12 @@ func (s *stream) piecesBytes() int {
 // the last one. After an error, the client receives no status if a part of the response was
 // sent: see fail.
 func (s *stream) sendPieces(buf *buffer) (*buffer, error) {
-	release, err := s.holdPieces()
-	defer release()
+	err := s.holdPieces()
+	if err != nil {
+		buf.free()
+		return nil, err
+	}
+	defer s.releasePieces()
 	first := buf
 	buf = newLargeBuffer()
 	buf.b = append(buf.b, first.b...)
@@ -91,25 +95,26 @@ func (s *stream) sendPieces(buf *buffer) (*buffer, error) {
 	return nil, err
 }
 
-// holdPieces charges the connection for the memory of the pieces, until release is called.
-func (s *stream) holdPieces() (release func(), err error) {
+// holdPieces charges the connection for the memory of the pieces, unless it has reached its limit.
+func (s *stream) holdPieces() error {
 	c := s.c
 	held := s.pieces.Held() + streamCallBytes
-	add := func(bytes int) {
-		c.out.pending += bytes
-		c.report()
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s.waitForClient()
 	if !c.mayGrow(c.out.pending, c.options.PendingBytesMax) {
 		c.server.metrics.refused.Inc()
-		err = errUnread
+		return errUnread
 	}
-	add(held)
-	return func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		add(-held)
-	}, err
+	s.piecesHeld = held
+	s.countPending()
+	return nil
+}
+
+// releasePieces undoes a successful holdPieces.
+func (s *stream) releasePieces() {
+	s.c.mu.Lock()
+	defer s.c.mu.Unlock()
+	s.piecesHeld = 0
+	s.countPending()
 }

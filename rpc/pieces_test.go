@@ -28,6 +28,7 @@ type numbers struct {
 	size, sent int
 	failAt     int // 0: never
 	open       *atomic.Int32
+	disk       <-chan struct{} // Next waits for it, unless it is nil
 }
 
 func (n *numbers) Bytes() int { return n.size }
@@ -35,6 +36,9 @@ func (n *numbers) Held() int  { return 1000 }
 func (n *numbers) Close()     { n.open.Add(-1) }
 
 func (n *numbers) Next(out []byte) ([]byte, error) {
+	if n.disk != nil {
+		<-n.disk
+	}
 	for n.sent < n.size && len(out) < cap(out) {
 		if n.sent == n.failAt && n.sent > 0 {
 			return out, errors.New("the disk is broken")
@@ -44,6 +48,9 @@ func (n *numbers) Next(out []byte) ([]byte, error) {
 	}
 	return out, nil
 }
+
+// stalledBytes is the size of a response whose first piece is not ready before its call ends.
+const stalledBytes = 1<<20 + 7
 
 // serveNumbers serves UnaryCall with responses in pieces of ResponseSize bytes.
 func serveNumbers(t *testing.T, o rpc.Options) (addr string, open *atomic.Int32) {
@@ -67,6 +74,9 @@ func newNumbers(o rpc.Options) (s *rpc.Server, open *atomic.Int32) {
 			return nil, rpc.Answer, err
 		}
 		n := &numbers{size: int(r.ResponseSize), open: open}
+		if r.ResponseSize == stalledBytes {
+			n.disk = ctx.Done()
+		}
 		if option(ctx, "fail") == "later" {
 			n.failAt = n.size / 2
 		}
@@ -186,20 +196,19 @@ func TestPieces_CountAsUnread(t *testing.T) {
 	for i := range uint32(calls) {
 		w.sendHeaders(2*i+1, false, grpcHeaders(unaryCall)...)
 	}
-	// A piece counts once it is queued, which the response's header shows. So each request waits for the previous one's.
-	refused := 0
 	for i := range uint32(calls) {
 		w.WriteData(2*i+1, true, message(&grpc_testing.SimpleRequest{ResponseSize: 1 << 20}))
-		var header *http2.MetaHeadersFrame
-		for header == nil {
-			f, err := w.next()
-			if err != nil {
-				t.Fatal(err)
-			}
-			header, _ = f.(*http2.MetaHeadersFrame)
+	}
+	refused := 0
+	for responses := 0; responses < calls; {
+		f, err := w.next()
+		if err != nil {
+			t.Fatal(err)
 		}
-		if header.StreamEnded() {
-			refused++
+		if header, ok := f.(*http2.MetaHeadersFrame); ok {
+			if responses++; header.StreamEnded() {
+				refused++
+			}
 		}
 	}
 	if refused < calls-10 || refused > calls-5 {
@@ -207,6 +216,28 @@ func TestPieces_CountAsUnread(t *testing.T) {
 	}
 	w.nc.Close()
 	awaitZero(t, "open answers", open.Load)
+}
+
+func TestPieces_CountWhileTheyAreEncoded(t *testing.T) {
+	addr, _ := serveNumbers(t, rpc.Options{PendingBytesMax: 1 << 20})
+	w := dialFrames(t, addr)
+	defer w.nc.Close()
+	const calls = 30
+	for i := range uint32(calls) {
+		w.sendHeaders(2*i+1, false, grpcHeaders(unaryCall)...)
+	}
+	for i := range uint32(calls) {
+		w.WriteData(2*i+1, true, message(&grpc_testing.SimpleRequest{ResponseSize: stalledBytes}))
+	}
+	for refused := 0; refused < calls-10; {
+		f, err := w.next()
+		if err != nil {
+			t.Fatalf("%d responses of %d were refused: %v", refused, calls, err)
+		}
+		if header, ok := f.(*http2.MetaHeadersFrame); ok && header.StreamEnded() {
+			refused++
+		}
+	}
 }
 
 // TestPieces_TakeTenMinutesAtMost reads fast enough to stay connected, but not for ever.

@@ -50,7 +50,7 @@ type output struct {
 	headerListMax uint32
 
 	first, last *stream // queue of streams with something to send
-	pending     int     // bytes of all streams' sendingBuffer
+	pending     int     // sum of all streams' pendingBytes
 	backlog     backlog
 
 	responses  int           // of unary calls, waiting for the client's windows
@@ -291,8 +291,7 @@ func (c *conn) send(s *stream, message []byte, buf *buffer) {
 		message = buf.b
 	}
 	s.sending, s.sendingBuffer = message, buf
-	c.out.pending += cap(buf.b)
-	c.report()
+	s.countPending()
 	if s.method.unary != nil {
 		c.watchProgress()
 	}
@@ -371,13 +370,12 @@ func (s *stream) dropSending() {
 	if s.sendingBuffer == nil {
 		return
 	}
-	s.c.out.pending -= cap(s.sendingBuffer.b)
-	s.c.report()
 	if s.method.unary != nil {
 		s.c.out.responses--
 	}
 	s.sendingBuffer.free()
 	s.sending, s.sendingBuffer = nil, nil
+	s.countPending()
 }
 
 // flush writes what is ready, unless another goroutine is writing. It never waits: a

@@ -45,6 +45,8 @@ type stream struct {
 	headerSent      bool
 	sending         []byte  // the rest of a message, waiting for windows
 	sendingBuffer   *buffer // the buffer of that message
+	piecesHeld      int     // memory of the pieces besides their buffer, while sendPieces runs
+	pendingBytes    int     // its part of output.pending; see countPending
 	sendWindow      int     // what may be sent
 	queued          bool    // in the queue of output
 	next            *stream // in that queue
