@@ -64,7 +64,7 @@ func (g *Globals) Register(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&g.Endpoints, "endpoints", []string{DefaultEndpoint}, "client addresses of the members, separated by commas")
 	fs.DurationVar(&g.DialTimeout, "dial-timeout", 2*time.Second, "timeout for connecting and logging in")
 	fs.DurationVar(&g.CommandTimeout, "command-timeout", 5*time.Second, "timeout for a request, including connecting")
-	fs.DurationVar(&g.keepaliveTime, "keepalive-time", 2*time.Second, "time without activity after which the server is pinged")
+	fs.DurationVar(&g.keepaliveTime, "keepalive-time", 2*time.Second, "time without activity after which the server is pinged; gRPC waits at least 10s")
 	fs.DurationVar(&g.keepaliveTimeout, "keepalive-timeout", 6*time.Second, "timeout for the response to a ping")
 	fs.IntVar(&g.MaxRequestBytes, "max-request-bytes", 0, "maximum size of a request, in bytes (0: 2 MiB)")
 	fs.IntVar(&g.maxRecvBytes, "max-recv-bytes", 0, "maximum size of a response, in bytes (0: 2 GiB)")
@@ -202,6 +202,7 @@ func (a *App) ClientConfig(cmd *cobra.Command) (clientv3.Config, error) {
 	}
 	cfg.Logger = logger
 	cfg.DialOptions = append(cfg.DialOptions, a.reconnectQuickly())
+	cfg.DialOptions = append(cfg.DialOptions, skipSilentEndpoints()...)
 	a.trust(cfg)
 	declineHandBack(cfg)
 	a.resolveMark(cmd, cfg)

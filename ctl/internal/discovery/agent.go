@@ -178,8 +178,8 @@ func (a *agent) beat(ctx context.Context) {
 	for {
 		r, _ := a.registration()
 		interval := r.TTL / 3
-		// A member that hangs must leave time to try another one before the lease ends.
-		attempt, cancel := context.WithTimeout(ctx, min(a.session.Timeout, max(interval, time.Second)))
+		// Two hung members must leave time to try a third before the lease ends.
+		attempt, cancel := context.WithTimeout(ctx, min(a.session.Timeout, max(r.TTL/4, time.Second)))
 		result, err := services.Heartbeat(attempt, a.session.Store, &r)
 		cancel()
 		if ctx.Err() != nil {
