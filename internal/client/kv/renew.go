@@ -10,8 +10,11 @@ import (
 	"github.com/kvorum/kvorum/internal/client/coord"
 )
 
-// TTLs holds the TTLs of renewed leases by their IDs. That of a lease that does not exist is 0.
+// TTLs holds the TTLs of renewed leases by their IDs. A lease that does not exist has the TTL 0.
 type TTLs map[int64]time.Duration
+
+// Expired reports whether a lease was not renewed.
+func (t TTLs) Expired(lease int64) bool { return t[lease] == 0 }
 
 // renewAttempts is enough to get past a minority of seven members.
 const renewAttempts = 4
@@ -25,6 +28,9 @@ func KeepAlive(ctx context.Context, s coord.Store, lease int64) (time.Duration, 
 // Renew renews leases once. If a member hands the stream back, Renew opens another, which goes to the next endpoint:
 // the client library does that only for unary calls.
 func Renew(ctx context.Context, s coord.Store, leases ...int64) (TTLs, error) {
+	if len(leases) == 0 {
+		return TTLs{}, nil
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for attempt := 1; ; attempt++ {

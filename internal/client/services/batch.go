@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/client/kv"
 )
 
 // batches combines the lease renewals of concurrent heartbeats that have the same credentials. Most of the cost of a
@@ -33,7 +34,8 @@ type caller struct {
 type batch struct {
 	leases []int64
 	joined int
-	done   chan struct{} // closed when leases and err contain the result
+	done   chan struct{} // closed when ttls and err contain the result
+	ttls   kv.TTLs
 	err    error
 }
 
@@ -44,9 +46,11 @@ const (
 	callersMax     = 10_000
 )
 
-// renew reports whether all leases were renewed. If they start a batch, it calls send, which replaces the leases that
-// do not exist with 0.
-func (s *batches) renew(ctx context.Context, credentials string, leases []int64, send func([]int64) error) bool {
+// sendBatch renews the leases of a batch.
+type sendBatch func(leases []int64) (kv.TTLs, error)
+
+// renew reports whether all leases were renewed. If they start a batch, it calls send.
+func (s *batches) renew(ctx context.Context, credentials string, leases []int64, send sendBatch) bool {
 	key := sha256.Sum256([]byte(credentials))
 	s.mu.Lock()
 	c := s.caller(key)
@@ -58,7 +62,6 @@ func (s *batches) renew(ctx context.Context, credentials string, leases []int64,
 	} else {
 		b.joined++
 	}
-	offset := len(b.leases)
 	b.leases = append(b.leases, leases...)
 	s.mu.Unlock()
 
@@ -70,7 +73,7 @@ func (s *batches) renew(ctx context.Context, credentials string, leases []int64,
 	}
 	select {
 	case <-b.done:
-		return b.err == nil && !slices.Contains(b.leases[offset:offset+len(leases)], 0)
+		return b.err == nil && !slices.ContainsFunc(leases, b.ttls.Expired)
 	case <-ctx.Done():
 		return false
 	}
@@ -90,7 +93,7 @@ func (s *batches) caller(key digest) *caller {
 }
 
 // send closes a batch and sends it.
-func (s *batches) send(c *caller, b *batch, send func([]int64) error) {
+func (s *batches) send(c *caller, b *batch, send sendBatch) {
 	s.mu.Lock()
 	if c.open == b {
 		c.open = nil
@@ -99,7 +102,7 @@ func (s *batches) send(c *caller, b *batch, send func([]int64) error) {
 	c.inFlight++
 	s.mu.Unlock()
 
-	b.err = send(b.leases)
+	b.ttls, b.err = send(b.leases)
 
 	s.mu.Lock()
 	c.inFlight--

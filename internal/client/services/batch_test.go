@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/client/kv"
 )
 
 func TestBatches_SequentialHeartbeatsDoNotWait(t *testing.T) {
@@ -15,11 +17,11 @@ func TestBatches_SequentialHeartbeatsDoNotWait(t *testing.T) {
 		var s batches
 		began := time.Now()
 		for range 100 {
-			if !s.renew(t.Context(), "a", []int64{1}, func([]int64) error { return nil }) {
+			if !s.renew(t.Context(), "a", []int64{1}, func([]int64) (kv.TTLs, error) { return kv.TTLs{1: time.Second}, nil }) {
 				t.Fatal("not renewed")
 			}
 		}
-		if s.renew(t.Context(), "a", []int64{1}, func([]int64) error { return errors.New("no leader") }) {
+		if s.renew(t.Context(), "a", []int64{1}, func([]int64) (kv.TTLs, error) { return nil, errors.New("no leader") }) {
 			t.Error("renewed despite an error")
 		}
 		if d := time.Since(began); d != 0 {
@@ -38,18 +40,17 @@ func TestBatches_ConcurrentHeartbeatsShareRequestsButNotResults(t *testing.T) {
 			time.Sleep(100 * time.Microsecond)
 			running.Go(func() {
 				began := time.Now()
-				renewed := s.renew(t.Context(), string(rune('a'+id%2)), []int64{id}, func(leases []int64) error {
+				renewed := s.renew(t.Context(), string(rune('a'+id%2)), []int64{id}, func(leases []int64) (kv.TTLs, error) {
 					requests.Add(1)
 					if slices.ContainsFunc(leases, func(other int64) bool { return other%2 != id%2 }) {
 						t.Errorf("a batch mixes credentials: %v", leases)
 					}
 					time.Sleep(roundTrip)
-					for i := range leases {
-						if leases[i]%7 == 0 {
-							leases[i] = 0
-						}
+					ttls := kv.TTLs{}
+					for _, lease := range leases {
+						ttls[lease] = time.Duration(lease%7) * time.Second
 					}
-					return nil
+					return ttls, nil
 				})
 				if d := time.Since(began); renewed != (id%7 != 0) || d > batchWaitMax+roundTrip {
 					t.Errorf("lease %d: renewed is %v after %v", id, renewed, d)

@@ -290,11 +290,16 @@ func (c *change) leases(r *Registration, next record, status Status) (recordLeas
 			keep = append(keep, old.Lease)
 		}
 	}
-	kept := make([]int64, 2)
-	if err := renew(c.ctx, c.store, keep); err != nil {
+	ttls, err := kv.Renew(c.ctx, c.store, keep...)
+	if err != nil {
 		return 0, 0, err
 	}
-	copy(kept, keep)
+	var kept [2]int64
+	for i, id := range keep {
+		if !ttls.Expired(id) {
+			kept[i] = id
+		}
+	}
 	if recordLease, endpointLease = kept[0], kept[1]; endpointLease == 0 {
 		c.releaseEndpointLease()
 	}
@@ -313,25 +318,6 @@ func (c *change) leases(r *Registration, next record, status Status) (recordLeas
 		endpointLease, err = c.grant(0, next.TTL)
 	}
 	return recordLease, endpointLease, err
-}
-
-// renew renews leases, and replaces the IDs of those that have expired with 0.
-func renew(ctx context.Context, store coord.Store, leases []int64) error {
-	if len(leases) == 0 {
-		return nil
-	}
-	ttls, err := kv.Renew(ctx, store, leases...)
-	clearExpired(leases, ttls)
-	return err
-}
-
-// clearExpired replaces the IDs of the leases that the store has reported as expired with 0.
-func clearExpired(leases []int64, ttls kv.TTLs) {
-	for i, id := range leases {
-		if ttl, ok := ttls[id]; ok && ttl == 0 {
-			leases[i] = 0
-		}
-	}
 }
 
 func (r *Registration) status(drained bool) Status {

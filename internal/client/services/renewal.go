@@ -31,7 +31,7 @@ func (m *Module) renewUnchanged(ctx context.Context, r *coord.Request, reg *Regi
 	if age := seconds - renewed.Load(); age >= recordRenewal || age < 0 {
 		leases = append(leases, s.keys[recordKey].Lease)
 	}
-	send := func(batch []int64) error { return m.streams.renew(ctx, r, batch) }
+	send := func(batch []int64) (kv.TTLs, error) { return m.streams.renew(ctx, r, batch) }
 	if !m.batches.renew(ctx, r.Caller, leases, send) {
 		return false
 	}
@@ -67,7 +67,7 @@ type stream struct {
 
 const idleStreamsMax = 256
 
-func (p *streams) renew(ctx context.Context, r *coord.Request, leases []int64) (err error) {
+func (p *streams) renew(ctx context.Context, r *coord.Request, leases []int64) (ttls kv.TTLs, err error) {
 	s := p.take(r.Caller)
 	if s.cancel == nil {
 		var streamCtx context.Context
@@ -78,14 +78,12 @@ func (p *streams) renew(ctx context.Context, r *coord.Request, leases []int64) (
 	}
 	stop := context.AfterFunc(ctx, s.cancel)
 	if err == nil {
-		var ttls kv.TTLs
 		ttls, err = kv.RenewOn(s, leases)
-		clearExpired(leases, ttls)
 	}
 	if !stop() || err != nil || !p.put(r.Caller, s) {
 		s.cancel()
 	}
-	return err
+	return ttls, err
 }
 
 // take returns an idle stream, or one that is not open yet.
