@@ -217,7 +217,6 @@ func (f *proxyFlags) run(cmd *cobra.Command, _ []string) error {
 		}
 	}
 	o.Logger = proxyLogger(cmd, f.debug)
-	tuning.LimitHeap()
 	for _, name := range append(slices.Clone(noEffect), noEffectBare...) {
 		if cmd.Flags().Changed(name) {
 			o.Logger.Warn("--" + name + " has no effect: " + withoutEffect(name))
@@ -259,6 +258,7 @@ func (f *proxyFlags) run(cmd *cobra.Command, _ []string) error {
 	o.Listening = ready
 	ctx, stop := untilStopped()
 	defer stop()
+	tuning.PrepareProxy(ctx)
 	return proxy.Run(ctx, o)
 }
 

@@ -1,26 +1,33 @@
 package tuning
 
 import (
+	"context"
 	"os"
 	"runtime/debug"
 
 	"github.com/kvorum/kvorum/internal/base/host"
 )
 
-// LimitHeap makes the garbage collector run before the process reaches its memory limit. It is for processes that do
+// limitHeap makes the garbage collector run before the process reaches its memory limit. It is for processes that do
 // not call PrepareProcess.
-func LimitHeap() {
+func limitHeap() {
 	if os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(host.Memory() / 100 * memoryPercent)
 	}
 }
 
-// PrepareLoad makes the garbage collector run rarely, within the limit of LimitHeap. It is for a process that loads a
+// PrepareProxy limits the heap, and returns the memory of bursts until ctx ends.
+func PrepareProxy(ctx context.Context) {
+	limitHeap()
+	go returnMemory(ctx, func() {})
+}
+
+// PrepareLoad makes the garbage collector run rarely, within the limit of limitHeap. It is for a process that loads a
 // store and exits. Nearly all of its heap stays live, so collections free little: with the default of 100 %, they take
 // a fifth of the CPU time of a restore. A small restore ends before PrepareProcess has adapted to it.
 func PrepareLoad() {
 	const loadPercent = 400
-	LimitHeap()
+	limitHeap()
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(loadPercent)
 	}
