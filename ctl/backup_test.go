@@ -84,6 +84,28 @@ func TestBackup(t *testing.T) {
 	if _, stdout, stderr := runCommand("kvorum", "", "snapshot", "status", file); !strings.Contains(stdout, "2") {
 		t.Errorf("what was downloaded: %s%s", stdout, stderr)
 	}
+	checkChecksumWarning(t, file)
+}
+
+// checkChecksumWarning changes a valid snapshot, and checks that only a wrong checksum causes a warning.
+func checkChecksumWarning(t *testing.T, file string) {
+	valid, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wrong := append([]byte(nil), valid...)
+	wrong[len(wrong)-1]++
+	for name, content := range map[string][]byte{"valid": valid, "missing": valid[:len(valid)-32], "wrong": wrong} {
+		if err := os.WriteFile(file, content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for _, args := range [][]string{{"snapshot", "status", file}, {"hashkv", file}} {
+			code, stdout, stderr := runCommand("kvorum", "", args...)
+			if code != 0 || stdout == "" || strings.Contains(stderr, "a restore would reject") != (name == "wrong") {
+				t.Errorf("%v with a %s checksum: exit code %d:\n%s%s", args, name, code, stdout, stderr)
+			}
+		}
+	}
 }
 
 func TestBackupNow_RespectsTheDestination(t *testing.T) {

@@ -36,7 +36,7 @@ func SnapshotCommand(a *cli.App) *cobra.Command {
 			if len(args) != 1 {
 				return exit.BadArgsf("snapshot status requires exactly one argument")
 			}
-			return withFile(args[0], func(f *etcdfile.File) error {
+			return withFile(cmd, args[0], func(f *etcdfile.File) error {
 				s, err := f.Status()
 				if err != nil {
 					return err
@@ -78,7 +78,7 @@ func HashFileCommand(a *cli.App) *cobra.Command {
 			if len(args) != 1 {
 				return &exit.Failure{Code: exit.Usage, Err: errors.New("hashkv requires exactly one argument")}
 			}
-			return withFile(args[0], func(f *etcdfile.File) error {
+			return withFile(cmd, args[0], func(f *etcdfile.File) error {
 				h, err := f.HashKV(revision)
 				if err != nil {
 					return err
@@ -91,7 +91,8 @@ func HashFileCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func withFile(name string, do func(*etcdfile.File) error) error {
+// withFile passes a database file to do. If its checksum is wrong, that is only a warning, because etcdutl accepts it.
+func withFile(cmd *cobra.Command, name string, do func(*etcdfile.File) error) error {
 	file, err := os.Open(name)
 	if err != nil {
 		return err
@@ -104,6 +105,11 @@ func withFile(name string, do func(*etcdfile.File) error) error {
 	f, err := etcdfile.Open(file, info.Size())
 	if err == nil {
 		err = do(f)
+	}
+	if err == nil {
+		if wrong := f.CheckHash(file); wrong != nil && !errors.Is(wrong, etcdfile.ErrNoHash) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "Warning: a restore would reject %s: %v\n", name, wrong)
+		}
 	}
 	if errors.Is(err, etcdfile.ErrDamaged) {
 		return fmt.Errorf("%s: %w", name, err)
@@ -135,7 +141,7 @@ func saveSnapshot(a *cli.App, cmd *cobra.Command, name string) error {
 		return &exit.Failure{
 			Code: exit.BadArgs,
 			Err:  fmt.Errorf("snapshot must be requested to one selected node, not multiple %v", cfg.Endpoints),
-			Hint: "Name one member: add --endpoints " + shell.Quote(cfg.Endpoints[0]),
+			Hint: "Name one member in place of that list: --endpoints " + shell.Quote(cfg.Endpoints[0]),
 		}
 	}
 	var version string

@@ -23,7 +23,7 @@ func (f *File) CheckHash(from io.ReaderAt) error {
 	}
 	got, err := f.hashContent(from)
 	if err == nil && !bytes.Equal(want, got) {
-		return fmt.Errorf("expected sha256 %v, got %v", want, got)
+		return fmt.Errorf("expected sha256 %v, got %v: the file is damaged, or was changed after it was saved", want, got)
 	}
 	return err
 }
