@@ -22,6 +22,7 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/proxy"
+	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -60,6 +61,7 @@ func TestCutOffMember_HandsCallsBack(t *testing.T) {
 	c, ctx := kvorumtest.Start(t, 3, "--election-timeout=3000"), within(t, 2*patience)
 	endpoint := c.Endpoints()[cutOff(ctx, t, c)]
 	kv, asGoClient := plainKV(t, endpoint), metadata.AppendToOutgoingContext(ctx, "client-api-version", "3.7")
+	asGoClient = metadata.AppendToOutgoingContext(asGoClient, rpc.HandBack, "true") // for short holds
 	want := func(what string, err error, f *fault.Fault) {
 		t.Helper()
 		if status.Convert(err).Message() != f.Text {
@@ -91,7 +93,7 @@ func TestCutOffMember_HandsCallsBack(t *testing.T) {
 	}
 	waited := make(chan error, 1)
 	go func() { _, err := alone.Put(ctx, "k", ""); waited <- err }()
-	_, err = kv.Put(asGoClient, &pb.PutRequest{Key: []byte("handed back")}) // it takes as long as an attempt of the other
+	_, err = kv.Put(asGoClient, &pb.PutRequest{Key: []byte("later")}) // meanwhile the other put arrives
 	want("a later put", err, fault.HandedBack)
 	c.Heal()
 	if err := <-waited; err != nil {

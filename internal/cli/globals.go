@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -204,7 +205,7 @@ func (a *App) ClientConfig(cmd *cobra.Command) (clientv3.Config, error) {
 	cfg.DialOptions = append(cfg.DialOptions, a.reconnectQuickly())
 	cfg.DialOptions = append(cfg.DialOptions, skipSilentEndpoints()...)
 	a.trust(cfg)
-	declineHandBack(cfg)
+	announceHandBack(cfg)
 	a.resolveMark(cmd, cfg)
 	return *cfg, nil
 }
@@ -213,22 +214,20 @@ func (a *App) ClientConfig(cmd *cobra.Command) (clientv3.Config, error) {
 func (a *App) Only(cfg clientv3.Config, endpoint string) clientv3.Config {
 	cfg.Endpoints = []string{endpoint}
 	a.trust(&cfg)
-	declineHandBack(&cfg)
+	announceHandBack(&cfg)
 	return cfg
 }
 
-// declineHandBack asks the only endpoint of a client to answer each call itself. No other member could take a call
-// that it hands back, and its own error names the cause.
-func declineHandBack(cfg *clientv3.Config) {
-	if len(cfg.Endpoints) != 1 {
-		return
-	}
-	decline := func(
+// announceHandBack tells members whether the client has another endpoint. If so, they hand calls back without delay.
+// If not, they respond themselves, with an error that names the cause.
+func announceHandBack(cfg *clientv3.Config) {
+	others := strconv.FormatBool(len(cfg.Endpoints) > 1)
+	announce := func(
 		ctx context.Context, method string, in, out any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption,
 	) error {
-		return invoke(metadata.AppendToOutgoingContext(ctx, rpc.HandBack, "false"), method, in, out, conn, o...)
+		return invoke(metadata.AppendToOutgoingContext(ctx, rpc.HandBack, others), method, in, out, conn, o...)
 	}
-	cfg.DialOptions = append(slices.Clip(cfg.DialOptions), grpc.WithChainUnaryInterceptor(decline))
+	cfg.DialOptions = append(slices.Clip(cfg.DialOptions), grpc.WithChainUnaryInterceptor(announce))
 }
 
 // trust adds the trusted CA certificates if all endpoints require TLS and no flag

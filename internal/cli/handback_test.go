@@ -24,7 +24,7 @@ func (handBackEcho) Put(ctx context.Context, _ *pb.PutRequest) (*pb.PutResponse,
 	return &pb.PutResponse{PrevKv: &mvccpb.KeyValue{Value: []byte(value)}}, nil
 }
 
-func TestDeclineHandBack_OnlyWithOneEndpoint(t *testing.T) {
+func TestAnnounceHandBack_OnlyWithSeveralEndpoints(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -35,9 +35,9 @@ func TestDeclineHandBack_OnlyWithOneEndpoint(t *testing.T) {
 	defer server.Stop()
 
 	addr := l.Addr().String()
-	for want, endpoints := range map[string][]string{"false": {addr}, "": {addr, "http://" + addr}} {
+	for want, endpoints := range map[string][]string{"false": {addr}, "true": {addr, "http://" + addr}} {
 		cfg := clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()}
-		declineHandBack(&cfg)
+		announceHandBack(&cfg)
 		c, err := clientv3.New(cfg)
 		if err != nil {
 			t.Fatal(err)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -28,8 +27,10 @@ import (
 // That is decided before the handler runs, so nothing of the call was proposed (I11). A call that was admitted is never
 // handed back: those that arrive before the member notices that it is cut off still time out.
 //
-// The client may have no other endpoint, and gives up after 100 attempts. So the member first holds the call, and serves
-// it after all if it regains contact meanwhile. Other clients do not retry, and wait as they would with etcd.
+// Each hand-back uses up one of the client's attempts, and the member cannot tell whether the others have a quorum. So it
+// first holds the call, and serves it if it regains contact meanwhile. A short hold suits a client that has a working
+// member, and a long one suits a client that must outlast the outage; attempt.hold chooses from what the client has done
+// so far. Clients that do not retry are never handed a call back, and wait as they would with etcd.
 
 // HandBack decides which calls are handed back.
 type HandBack struct {
@@ -42,7 +43,8 @@ type HandBack struct {
 	// confirmed says that this member has caught up with a leader since its start, or since a call found it cut off.
 	// Knowing a leader is not enough: a member that is far behind would forward a write, but not apply it in time.
 	confirmed atomic.Bool
-	lostAt    atomic.Pointer[time.Time] // when the first call was held; nil: none was
+	joined    atomic.Bool            // confirmed has been true since the start
+	outage    atomic.Pointer[outage] // nil until a call is held
 	barriers  singleflight.Group
 }
 
@@ -88,16 +90,54 @@ func (h *HandBack) serveOrHandBack(ctx context.Context, m *Method, request any) 
 		}
 		return nil
 	}
-	hold, cancel := context.WithTimeout(ctx, h.holdTime(ctx, reads))
+	o, call := h.currentOutage(), identify(ctx, m.name, request)
+	_, announced := rpc.Header(ctx, rpc.HandBack)
+	a := attempt{
+		left: noDeadline, outage: time.Since(o.began), history: o.historyOf(call), reads: reads, announced: announced,
+		leaderless: s.CutOff && !s.Stale, starting: !h.joined.Load(),
+	}
+	if end, ok := ctx.Deadline(); ok {
+		a.left = time.Until(end)
+	}
+	// etcd's client logs in, without a deadline, whenever it opens a stream.
+	loginForStream := m.name == pb.Auth_Authenticate_FullMethodName && a.left == noDeadline
+	a.stream = request == nil || loginForStream
+
+	hold, cancel := context.WithTimeout(ctx, a.hold(h.limiter.timeout))
 	defer cancel()
-	if need == ownState && h.admission.AwaitRecovery(hold, m.diagnostic) == nil {
+	if h.await(hold, m, need) {
 		return nil
 	}
-	if need == wholeCluster && !s.Stale && h.awaitContact(hold) {
-		return nil
+	if !a.stream && !a.announced {
+		o.handBack(call)
 	}
-	<-hold.Done()
 	return cmp.Or(ctx.Err(), error(fault.HandedBack))
+}
+
+func (h *HandBack) currentOutage() *outage {
+	for {
+		if o := h.outage.Load(); o != nil {
+			return o
+		}
+		h.outage.CompareAndSwap(nil, newOutage())
+	}
+}
+
+// await reports whether this member can serve a call before ctx ends, which may be after several request timeouts.
+func (h *HandBack) await(ctx context.Context, m *Method, n need) bool {
+	for {
+		if n == ownState && h.admission.AwaitRecovery(ctx, m.diagnostic) == nil {
+			return true
+		}
+		if n == wholeCluster && !h.backend.Status().Stale && h.awaitContact(ctx) {
+			return true
+		}
+		select {
+		case <-ctx.Done():
+			return false
+		case <-time.After(h.limiter.timeout / 64):
+		}
+	}
 }
 
 func (h *HandBack) needs(ctx context.Context, m *Method, request any) need {
@@ -152,28 +192,6 @@ func (h *HandBack) streamNeeds(ctx context.Context, m *Method) need {
 	return ownState
 }
 
-// holdTime returns how long a call waits for this member before it is handed back. With the default request timeout of
-// 7 s, the shortest hold is 109 ms and the longest 875 ms.
-func (h *HandBack) holdTime(ctx context.Context, reads bool) time.Duration {
-	shortest, longest := h.limiter.timeout/64, h.limiter.timeout/8
-	now, left := time.Now(), time.Duration(math.MaxInt64)
-	if end, ok := ctx.Deadline(); ok {
-		left = end.Sub(now)
-	}
-	// The attempts of a write last longer than the request timeout. Clients retry a read even after that timeout, so
-	// its attempts last until its deadline, or for more than a minute.
-	hold := shortest
-	if reads {
-		hold = min(max(hold, left/32), longest)
-	}
-	// Most elections are over before any call is handed back.
-	h.lostAt.CompareAndSwap(nil, &now)
-	if lost := h.lostAt.Load(); lost != nil {
-		hold = max(hold, longest-now.Sub(*lost))
-	}
-	return min(hold, left/4)
-}
-
 // awaitContact reports whether a call may be admitted before ctx ends.
 func (h *HandBack) awaitContact(ctx context.Context) bool {
 	h.confirmed.Store(false)
@@ -194,7 +212,8 @@ func (h *HandBack) confirmContact() <-chan singleflight.Result {
 		err := h.backend.Barrier(ctx)
 		if err == nil {
 			h.confirmed.Store(true)
-			h.lostAt.Store(nil)
+			h.joined.Store(true)
+			h.outage.Store(nil)
 		}
 		return nil, err
 	})
