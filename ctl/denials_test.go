@@ -118,7 +118,8 @@ func TestDenials_NameGrantsThatWork(t *testing.T) {
 		"export /c/", "apply DIR/in.yaml /applied/", "apply DIR/in.yaml /applied/ --dry-run",
 		"cp /c/ /copy/", "cp /c/a /copied", "cp /c/ /far/ --dest=ENDPOINT --dest-user=USER:pw", "mv /moved/ /there/",
 		"sync /c/ DIR/out --once", "machines",
-		"register web 10.0.0.1:80 --id=n1 --no-check --also=/lb/{id}=x -- sleep 1", "drain web/n2", "services web",
+		"register web 10.0.0.1:80 --id=n1 --no-check --also=/lb/{id}=x -- true", "register web :80 --id=n3 -- true",
+		"drain web/n2", "services web",
 		"lock cron true", "elect primary me -- true", "locks cron",
 		"enqueue mail y", "queues show mail", "queues retry mail", "work mail --drain -- true",
 		"bench put --total=1 --keys=1 --clients=1",
@@ -127,7 +128,7 @@ func TestDenials_NameGrantsThatWork(t *testing.T) {
 		user := fmt.Sprint("u", i)
 		c.addUser(user)
 		line = strings.NewReplacer("DIR", dir, "LEASE", lease, "ENDPOINT", c.endpoint, "USER", user).Replace(line)
-		code, _, stderr := c.run(t.Context(), user, strings.Replace(line, "sleep 1", "sleep 600", 1))
+		code, _, stderr := c.run(t.Context(), user, line)
 		if code != int(exit.Permission) || c.grant(user, stderr) == 0 {
 			t.Errorf("%s: exit code %d, want a denial with a grant: %s", line, code, stderr)
 			continue

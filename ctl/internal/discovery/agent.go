@@ -44,6 +44,7 @@ type agent struct {
 	wake     chan struct{} // capacity 1: a heartbeat is due
 	reelect  chan struct{} // capacity 1: eligible may have changed
 	rejected chan error    // capacity 1: the store has rejected the first registration
+	tried    chan struct{} // capacity 1: an attempt to register has ended without a rejection
 
 	mu struct {
 		sync.Mutex
@@ -63,6 +64,7 @@ func startAgent(cmd *cobra.Command, s *cli.Session, f *registerFlags) *agent {
 	a := &agent{
 		cmd: cmd, session: s, flags: f, stop: func() { cancel(); wg.Wait() },
 		wake: make(chan struct{}, 1), reelect: make(chan struct{}, 1), rejected: make(chan error, 1),
+		tried: make(chan struct{}, 1),
 	}
 	wg.Go(func() {
 		r, ok := a.complete(ctx)
@@ -129,6 +131,19 @@ func (a *agent) withdraw(wait time.Duration) <-chan time.Time {
 		a.logf("stopping the command in %v", wait)
 	}
 	return time.After(wait)
+}
+
+// awaitFirstAttempt returns the rejection of the first registration, if any. A short command can exit before it arrives.
+func (a *agent) awaitFirstAttempt() error {
+	a.mu.Lock()
+	a.mu.stopping = true // the instance must not get traffic any more
+	a.mu.Unlock()
+	select {
+	case err := <-a.rejected:
+		return err
+	case <-a.tried:
+		return nil
+	}
 }
 
 // registration returns the next heartbeat, or false if the address is not known yet.
@@ -202,6 +217,7 @@ func (a *agent) beat(ctx context.Context) {
 			a.rejected <- err
 			return
 		}
+		wake.Up(a.tried)
 		if result.Replaced != "" {
 			logged = ""
 			a.logf("replaced the registration of another process with this ID (%s); "+
@@ -292,6 +308,7 @@ func (a *agent) complete(ctx context.Context) (services.Registration, bool) {
 		case !logged:
 			a.logf("the cluster is unavailable; retrying: %s", status.Convert(err).Message())
 		}
+		wake.Up(a.tried)
 		pause.For(ctx, retryInterval)
 	}
 }

@@ -301,6 +301,11 @@ func (a *agent) finish(result error, requested bool) error {
 	if exited != nil && exited.Signal != nil && child.Terminates(exited.Signal) {
 		result, exited = nil, nil // it was asked to stop, by this process or from the terminal
 	}
+	if result == nil && !requested {
+		if err := a.awaitFirstAttempt(); err != nil {
+			return err
+		}
+	}
 	a.stop()
 	ctx, cancel := context.WithTimeout(context.Background(), a.session.Timeout)
 	defer cancel()
