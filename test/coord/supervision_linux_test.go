@@ -186,6 +186,18 @@ var supervisedCases = map[string]func(scene){
 		_ = p.Process.Signal(syscall.SIGTERM)
 		p.skipsTo("^clean$")
 	},
+	"register-guard-killed": func(s scene) {
+		p := s.supervise("kvorum register NAME -- sh -c", "("+stubborn+") & "+untilGo+"; kill -9 $PPID; wait")
+		p.skipsTo("^runs$")
+		s.touch("go")
+		p.ends(1, "its guard process had died")
+	},
+	"lock-guard-killed": func(s scene) {
+		p := s.supervise("kvorum lock NAME --ttl 60 -- sh -c", "("+stubborn+") & "+untilGo+"; kill -9 $PPID; wait")
+		p.prints("^runs$")
+		s.touch("go")
+		p.ends(1, "its guard process had died")
+	},
 	"watch": func(s scene) {
 		s.run("kvorum put " + s.name + " 1")
 		p := s.supervise("kvorum watch NAME --rev 1 -- sh -c", lingering)
@@ -232,6 +244,22 @@ func TestSupervision_ReportsProcessesOfAnotherUser(t *testing.T) {
 	s.touch("go")
 	left.ends(1, "alongside the next holder")
 	command.ends(1, "^Error: the lock was lost, .*: "+denied)
+}
+
+func TestSupervision_DaemonOutlivesSyncWithReports(t *testing.T) {
+	testenv.Full(t)
+	member, _ := start(t)
+	s := scene{member, "daemon", sharedDir(t), process.Binary(t), situations["init"]}
+	s.run("kvorum put /daemon/a 1")
+	p := s.supervise("kvorum sync /NAME/ out.json --report --exec", `setsid sh -c 'echo started; `+untilGo+`; echo survived' &`)
+	p.skipsTo("^started$")
+	_ = p.Process.Signal(syscall.SIGTERM)
+	wait.For(t, "sync to exit", func() bool {
+		_, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", p.Process.Pid))
+		return err != nil
+	})
+	s.touch("go")
+	p.skipsTo("^survived$")
 }
 
 func TestFinishWait_DelaysOnlySIGTERM(t *testing.T) {

@@ -5,7 +5,7 @@
 // Windows its job object.
 //
 //	P1: after Stop, no process of the tree runs, or the error says which do.
-//	P2: until Close, the tree is killed if this program dies, even by SIGKILL.
+//	P2: until Close, the tree is killed if this program or its guard process dies, even by SIGKILL.
 //	P3: on Unix, the tree is killed at the time given to KillAt, even if this program is suspended.
 //	P4: on Linux, only descendants receive signals, even if PIDs are reused, and none remains a zombie.
 package child

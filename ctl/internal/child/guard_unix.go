@@ -9,78 +9,105 @@ import (
 	"os/exec"
 	"os/signal"
 	"sync"
+	"sync/atomic"
 	"syscall"
-	"time"
 )
 
 // Guard starts commands. The zero value is ready for use. The caller must call Close.
 //
-// Each running command is the child of a guard process, which is a second process of this executable. This program
-// cannot be the parent itself: it may be killed or suspended (P2, P3), and it could not tell which of several commands
-// an orphan belongs to. The descendants of a guard process are exactly one tree. Starting a guard process costs more
-// than most commands do, so one whose tree has ended serves the next command.
+// All its commands are children of one guard process, which is a second process of this executable. This program
+// cannot be the parent itself, because it may be killed or suspended (P2, P3).
 type Guard struct {
-	mu   sync.Mutex
-	idle []*guardProcess
+	mu      sync.Mutex    // held throughout a start, so that the streams of only one command are in transit
+	current *guardProcess // nil if none runs
 }
 
-// NewGuard returns a Guard whose first guard process has been started in advance.
+// NewGuard returns a Guard whose guard process has been started in advance.
 func NewGuard() (*Guard, error) {
 	first, err := startGuardProcess()
 	if err != nil {
 		return nil, err
 	}
-	return &Guard{idle: []*guardProcess{first}}, nil
+	return &Guard{current: first}, nil
 }
 
-// Close ends the guard processes. Each Process must have been closed.
+// Close ends the guard process. Each Process must have been closed.
 func (g *Guard) Close() {
-	for p := g.takeIdle(); p != nil; p = g.takeIdle() {
-		p.release()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.retire()
+}
+
+// retire ends the current guard process. The caller holds mu.
+func (g *Guard) retire() {
+	if g.current != nil {
+		_ = g.current.conn.CloseWrite()
+		<-g.current.exited
+		g.current = nil
 	}
 }
 
-func (g *Guard) takeIdle() *guardProcess {
+// dispatch has the guard process start the command of p, and returns the response, or the zero event if that process
+// has died. Unless dispatch fails, the caller must call leave.
+func (g *Guard) dispatch(p *Process, r *startRequest) (started event, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.idle) == 0 {
-		return nil
-	}
-	last := g.idle[len(g.idle)-1]
-	g.idle = g.idle[:len(g.idle)-1]
-	return last
-}
-
-func (g *Guard) putIdle(p *guardProcess) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.idle = append(g.idle, p)
-}
-
-// dispatch sends a start to a guard process, and returns that.
-func (g *Guard) dispatch(r *startRequest) (*guardProcess, error) {
-	for p := g.takeIdle(); p != nil; p = g.takeIdle() {
-		if p.send(request{Start: r}, r.streams...) == nil {
-			return p, nil
+	if g.current != nil {
+		if p.events, err = g.current.start(p.id, r); err != nil {
+			g.retire() // it was killed
 		}
-		p.release() // it was killed while it was idle
 	}
-	p, err := startGuardProcess()
-	if err != nil {
-		return nil, err
+	if g.current == nil {
+		if g.current, err = startGuardProcess(); err != nil {
+			return event{}, err
+		}
+		if p.events, err = g.current.start(p.id, r); err != nil {
+			return event{}, fmt.Errorf("start the guard process: %w", err)
+		}
 	}
-	if err := p.send(request{Start: r}, r.streams...); err != nil {
-		p.release()
-		return nil, fmt.Errorf("start the guard process: %w", err)
+	p.guard = g.current
+	p.guard.users++
+	return <-p.events, nil
+}
+
+// leave ends one use of a guard process. An unused one is replaced if commands have left processes behind, so that all
+// descendants of the next belong to its command.
+func (g *Guard) leave(p *guardProcess) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	p.users--
+	if p == g.current && p.users == 0 && !p.idle.Load() {
+		g.retire()
 	}
-	return p, nil
 }
 
 // guardProcess is a guard process as this program sees it. guardState is the other side.
 type guardProcess struct {
 	*link
 	cmd    *exec.Cmd
-	events chan event // closed when the process has exited
+	exited chan struct{}
+	idle   atomic.Bool // it had no descendants when it last forgot a tree
+	users  int         // protected by Guard.mu
+
+	trees struct {
+		sync.Mutex
+		events map[treeID]chan<- event // nil once the process has exited
+	}
+}
+
+// start sends a start, and returns the events of the tree. The channel is closed if the process dies.
+func (p *guardProcess) start(id treeID, r *startRequest) (<-chan event, error) {
+	events := make(chan event, 8) // so that a slow receiver does not delay other trees
+	p.trees.Lock()
+	alive := p.trees.events != nil
+	if alive {
+		p.trees.events[id] = events
+	}
+	p.trees.Unlock()
+	if !alive {
+		return nil, os.ErrProcessDone
+	}
+	return events, p.send(request{Tree: id, Start: r}, r.streams...)
 }
 
 func startGuardProcess() (_ *guardProcess, err error) {
@@ -114,41 +141,44 @@ func startGuardProcess() (_ *guardProcess, err error) {
 	if os.Getpid() == 1 {
 		reapAsInit()
 	}
-	p := &guardProcess{link: l, cmd: cmd, events: make(chan event)}
+	p := &guardProcess{link: l, cmd: cmd, exited: make(chan struct{})}
+	p.trees.events = map[treeID]chan<- event{}
 	go p.receive()
 	return p, nil
 }
 
+// receive distributes events until the process exits.
 func (p *guardProcess) receive() {
-	defer close(p.events)
-	for {
-		var e event
-		switch err := p.decoder.Decode(&e); {
-		case err != nil:
-			return
-		case e.Received != 0:
+	defer close(p.exited)
+	for e := (event{}); p.decoder.Decode(&e) == nil; e = (event{}) {
+		if e.Received != 0 {
 			raise(e.Received)
-		default:
-			p.events <- e
+			continue
 		}
+		p.trees.Lock()
+		events := p.trees.events[e.Tree]
+		if e.isLast() {
+			delete(p.trees.events, e.Tree)
+			p.idle.Store(e.Idle)
+		}
+		p.trees.Unlock()
+		events <- e
 	}
-}
-
-// release ends the process, but not its descendants.
-func (p *guardProcess) release() {
-	_ = p.send(request{Release: true})
-	_ = p.conn.CloseWrite()
-	for range p.events {
-	}
-	_ = p.cmd.Wait() // fails if reapAsInit was faster
 	_ = p.conn.Close()
+	_ = p.cmd.Wait() // fails if reapAsInit was faster
+
+	p.trees.Lock()
+	defer p.trees.Unlock()
+	for _, events := range p.trees.events {
+		close(events)
+	}
+	p.trees.events = nil
 }
 
 // raise sends this program a signal that a guard process has received, so that "kill $PPID" works in a command.
-// pkill and service managers signal both processes, which must not count as two signals.
 func raise(s syscall.Signal) {
-	const sameSignal = 500 * time.Millisecond
-	if last, ok := lastReceived.Load(s); !ok || time.Since(last.(time.Time)) > sameSignal {
+	if !lastReceived.recent(s) {
+		lastRelayed.record(s)
 		_ = syscall.Kill(os.Getpid(), s)
 	}
 }

@@ -5,7 +5,6 @@ package child
 import (
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -28,64 +27,49 @@ func init() {
 		os.Exit(1)
 	}
 	becomeGuard()
-	(&guardState{link: l}).run()
+	(&guardState{link: l, trees: map[treeID]*tree{}}).run()
 	syscall.Exit(0) // os.Exit would take a second under the race detector
 }
 
-// never is a time of the monotonic clock.
-const never time.Duration = math.MaxInt64
-
-// guardState is the state of a guard process. One goroutine both reaps and signals, so the PID of the command, which
+// guardState is the state of a guard process. One goroutine both reaps and signals, so the PID of a command, which
 // is also the ID of its group, cannot be reused between a check and a signal.
 type guardState struct {
 	link     *link
-	tree     *tree // nil while the process is idle
-	orphaned bool  // the program has died
-
-	killAt, stopBy time.Duration // the earlier one applies
-	killed         time.Duration // when the first SIGKILL was sent, or never
-	stuck          bool          // survivors of SIGKILL were reported
-}
-
-// tree is a command and the processes that it has started. Its other methods depend on the system.
-type tree struct {
-	pid         int // of the command
-	reaped      bool
-	attached    bool
-	keepDaemons bool
-}
-
-// survivor is a process that exists after it was sent a signal.
-type survivor struct {
-	name string
-	err  error // of sending the signal
+	trees    map[treeID]*tree
+	orphaned bool // the program has died, or has closed its Guard
 }
 
 func (s *guardState) run() {
 	// Signals are caught and not ignored, because commands would inherit that.
 	received, changed := subscribe(), make(chan os.Signal, 1)
 	signal.Notify(changed, syscall.SIGCHLD)
-	requests := make(chan request)
+	requests := make(chan request, 1024)
 	go s.receive(requests)
-	for !s.orphaned || s.tree != nil && !s.tree.attached {
+	for !s.orphaned || len(s.trees) > 0 {
 		select {
 		case r, alive := <-requests:
-			switch {
-			case !alive:
-				requests, s.orphaned, s.stopBy = nil, true, 0
-			case r.Release:
-				return
-			default:
-				s.handle(r)
+			if !alive {
+				requests = nil
+				s.orphan()
+				break
+			}
+			s.handle(r)
+			for range len(requests) { // trees that stop together share one census
+				s.handle(<-requests)
 			}
 		case sig := <-received:
 			s.report(event{Received: sig.(syscall.Signal)})
 		case <-changed:
 		case <-s.timer():
 		}
-		if s.tree != nil {
-			s.update()
-		}
+		s.update()
+	}
+}
+
+func (s *guardState) orphan() {
+	s.orphaned = true
+	for _, t := range s.trees {
+		t.stopBy, t.released = 0, t.released || t.attached
 	}
 }
 
@@ -107,24 +91,29 @@ func (s *guardState) receive(requests chan<- request) {
 func (s *guardState) report(e event) { _ = s.link.send(e) }
 
 func (s *guardState) handle(r request) {
-	switch {
+	switch t := s.trees[r.Tree]; {
 	case r.Start != nil:
-		s.report(s.start(r.Start))
-	case s.tree == nil: // the tree has ended meanwhile
-	case r.Signal != 0 && !s.tree.reaped:
-		_ = syscall.Kill(-s.tree.pid, r.Signal)
+		e := s.start(r.Tree, r.Start)
+		e.Tree = r.Tree
+		s.report(e)
+	case t == nil: // the tree has ended meanwhile
+	case r.Signal != 0 && !t.reaped:
+		_ = syscall.Kill(-t.pid, r.Signal)
+		t.groupTerminated = t.groupTerminated || r.Signal == syscall.SIGTERM
+	case r.Signal != 0 && t.settling:
+		t.pending = append(t.pending, r.Signal)
 	case r.KillAt != 0:
-		s.killAt = r.KillAt
+		t.killAt = r.KillAt
+	case r.Terminate:
+		t.settling = true
 	case r.StopBy != 0:
-		if s.stopBy == never && r.StopBy > monotonic() {
-			s.tree.signal(syscall.SIGTERM)
-			s.tree.signal(syscall.SIGCONT) // a suspended process would not handle it
-		}
-		s.stopBy = min(s.stopBy, r.StopBy)
+		t.stopBy = min(t.stopBy, r.StopBy)
+	case r.Release:
+		t.released = true
 	}
 }
 
-func (s *guardState) start(r *startRequest) event {
+func (s *guardState) start(id treeID, r *startRequest) event {
 	defer closeAll(r.streams)
 	if len(r.streams) != 3 {
 		return event{Failure: "the guard process has not received the standard streams of the command"}
@@ -136,87 +125,73 @@ func (s *guardState) start(r *startRequest) event {
 	if !r.Attached {
 		dieWithParent(cmd.SysProcAttr)
 	}
+	childless := s.reap()
+	mark(id)
 	if err := cmd.Start(); err != nil {
 		errno, _ := errors.AsType[syscall.Errno](err)
 		return event{Failure: err.Error(), Errno: errno}
 	}
-	s.tree = &tree{pid: cmd.Process.Pid, attached: r.Attached, keepDaemons: r.KeepDaemons}
-	s.killAt, s.stopBy, s.killed, s.stuck = never, never, never, false
+	for _, other := range s.trees {
+		other.alone = false
+	}
+	t := &tree{
+		id: id, pid: cmd.Process.Pid, attached: r.Attached, keepDaemons: r.KeepDaemons, alone: childless,
+		killAt: never, stopBy: never, killed: never,
+	}
+	s.trees[id] = t
 	_ = cmd.Process.Release() // reap waits for it
-	return event{PID: s.tree.pid}
+	return event{PID: t.pid}
 }
 
 // timer fires when update has something to do even if no child changes.
 func (s *guardState) timer() <-chan time.Time {
-	switch {
-	case s.tree == nil:
-		return nil
-	case s.stuck:
-		return time.After(time.Second)
-	case s.killed != never, s.stopBy != never && s.tree.needsPolling():
-		return time.After(pollInterval)
+	now, next := monotonic(), never
+	for _, t := range s.trees {
+		next = min(next, t.nextUpdate(now))
 	}
-	return time.After(min(s.killAt, s.stopBy) - monotonic())
+	return time.After(next - now)
 }
 
-// update reaps, kills the tree if that is due, and reports what has changed.
+// update reaps, sends the signals that are due, and reports what has changed.
 func (s *guardState) update() {
-	e, childless := s.reap()
-	now := monotonic()
-	due := s.killed != never || now >= min(s.killAt, s.stopBy)
-	if s.tree.reaped && s.tree.ended(childless, due || s.stopBy != never) {
-		e.Ended, e.Idle = true, childless
-	} else if due && !s.tree.attached {
-		// SIGKILL is repeated, because processes may have been started since the tree was last read.
-		s.killed = min(s.killed, now)
-		remaining := hopeless(s.tree.signal(syscall.SIGKILL), now-s.killed)
-		if remaining != nil && s.orphaned {
-			fmt.Fprintf(os.Stderr, "%s: %v\n", guardName, &StopError{remaining})
-			e.Ended = true
-		} else if remaining != nil && !s.stuck {
-			e.Remaining, s.stuck = remaining, true
+	childless, now := s.reap(), monotonic()
+	c := newCensus(s.trees, childless)
+	for id, t := range s.trees {
+		e := t.update(c, now)
+		e.Tree, e.Idle = id, childless
+		if e.Remaining != nil && s.orphaned {
+			fmt.Fprintf(os.Stderr, "%s: %v\n", guardName, &StopError{e.Remaining})
+			e.Released = true
+		}
+		newlyStuck := e.Remaining != nil && !t.stuck
+		if newlyStuck {
+			t.stuck = true
+		}
+		if e.isLast() {
+			delete(s.trees, id)
+		}
+		if e.isLast() || e.Exited || e.Settled || newlyStuck {
+			s.report(e)
 		}
 	}
-	if e.Ended {
-		s.tree = nil
-	}
-	if e.Exited || e.Ended || e.Remaining != nil {
-		s.report(e)
-	}
 }
 
-// reap collects all children that have exited. The event says whether the command was one of them.
-func (s *guardState) reap() (e event, childless bool) {
+// reap collects all children that have exited, and reports whether none remains.
+func (s *guardState) reap() (childless bool) {
 	for {
 		var status syscall.WaitStatus
-		switch pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG|syscall.WUNTRACED, nil); {
-		case err == syscall.EINTR:
-		case pid <= 0:
-			return e, err == syscall.ECHILD
-		case pid != s.tree.pid || s.tree.reaped:
-		case !status.Stopped():
-			s.tree.reaped, e.Exited, e.Status = true, true, status
-		case !s.tree.attached: // otherwise the shell controls the command together with the program
-			s.report(event{Suspended: status.StopSignal()})
+		pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG|syscall.WUNTRACED, nil)
+		if pid <= 0 && err != syscall.EINTR {
+			return err == syscall.ECHILD
+		}
+		for _, t := range s.trees {
+			switch {
+			case pid != t.pid || t.reaped:
+			case !status.Stopped():
+				t.reaped, t.status = true, status
+			case !t.attached: // otherwise the shell controls the command together with the program
+				s.report(event{Tree: t.id, Suspended: status.StopSignal()})
+			}
 		}
 	}
-}
-
-// hopeless describes the survivors of SIGKILL once it is pointless to wait for them. Until then it returns nil.
-func hopeless(survivors []survivor, waited time.Duration) (remaining []string) {
-	late := waited >= killTimeout
-	for _, p := range survivors {
-		switch {
-		case p.err != nil:
-			remaining = append(remaining, fmt.Sprintf("%s: %v", p.name, p.err))
-		case late:
-			remaining = append(remaining, fmt.Sprintf("%s: still exists %v after SIGKILL", p.name, killTimeout))
-		default:
-			return nil
-		}
-	}
-	if late && remaining == nil {
-		return []string{"processes of the command that this user cannot see"}
-	}
-	return remaining
 }

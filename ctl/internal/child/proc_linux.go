@@ -53,26 +53,37 @@ func (p process) exists() bool {
 	return err == nil && now.started == p.started
 }
 
-// descendants returns the descendants of this process, parents first. It may miss some that start meanwhile.
-//
-// /proc is not a snapshot: a parent's PID may be reused while it is being read. So the listing only yields candidates.
-// Each is read again, and counts only if its parent is a known descendant both before and after that (P4).
-func descendants(self process) []process {
+func allProcesses() (all []process) {
 	entries, _ := os.ReadDir("/proc")
-	candidates := map[int][]string{} // by parent
 	for _, entry := range entries {
 		if name := entry.Name(); '0' <= name[0] && name[0] <= '9' {
 			if p, err := readProcess(name); err == nil {
-				candidates[p.parent] = append(candidates[p.parent], name)
+				all = append(all, p)
 			}
 		}
 	}
-	found := []process{self}
+	return all
+}
+
+// descendants returns the descendants of root in a listing, parents first. It may miss some that start meanwhile.
+//
+// /proc is not a snapshot: a parent's PID may be reused while it is being read. So the listing only yields candidates.
+// Each is read again, and counts only if its parent is a known descendant both before and after that (P4).
+func descendants(all []process, root process) []process {
+	candidates := map[int][]string{} // by parent
+	for _, p := range all {
+		candidates[p.parent] = append(candidates[p.parent], strconv.Itoa(p.pid))
+	}
+	found := []process{root}
 	for i := 0; i < len(found); i++ {
 		parent := found[i]
 		for _, pid := range candidates[parent.pid] {
 			p, err := readProcess(pid)
-			if err == nil && (p.parent == self.pid || p.parent == parent.pid && parent.exists()) {
+			if err != nil {
+				continue
+			}
+			isChildOf := func(q process) bool { return p.parent == q.pid && q.exists() }
+			if isChildOf(parent) || isChildOf(root) {
 				found = append(found, p)
 			}
 		}

@@ -78,6 +78,9 @@ func (g system) limit(flags uint32) error {
 // Signal does nothing: the console sends its events to all attached processes.
 func (system) Signal(os.Signal) {}
 
+// terminate does nothing: Windows has no signal that asks a process to exit.
+func (p *Process) terminate() <-chan struct{} { return p.done }
+
 // KillAt does nothing: there is no guard process that could act for a suspended program.
 func (system) KillAt(time.Time) {}
 

@@ -5,6 +5,8 @@ package child
 import (
 	"bytes"
 	"encoding/gob"
+	"math"
+	"math/rand/v2"
 	"net"
 	"os"
 	"sync"
@@ -14,13 +16,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// request is a message to a guard process. One of its fields is set.
+// treeID identifies a tree. It is random, because on Linux it also marks the tree's processes among all on the host.
+type treeID uint64
+
+func newTreeID() treeID { return math.MaxInt/2 + rand.N[treeID](math.MaxInt/2) }
+
+// request is a message to a guard process. One field is set besides Tree.
 type request struct {
-	Start   *startRequest  // comes with the three standard streams
-	Signal  syscall.Signal // for the process group of the command
-	KillAt  time.Duration  // on the monotonic clock; replaces the previous one
-	StopBy  time.Duration  // on the monotonic clock: send SIGTERM now, and SIGKILL then
-	Release bool           // exit, and let the tree run on
+	Tree treeID
+
+	Start     *startRequest  // comes with the three standard streams
+	Signal    syscall.Signal // see Process.Signal
+	KillAt    time.Duration  // on the monotonic clock; replaces the previous one
+	Terminate bool           // send SIGTERM, and report Settled
+	StopBy    time.Duration  // on the monotonic clock: send SIGTERM now, and SIGKILL then
+	Release   bool           // forget the tree, and let it run on
 }
 
 type startRequest struct {
@@ -33,8 +43,10 @@ type startRequest struct {
 	streams []*os.File
 }
 
-// event is a message from a guard process. The first after a start has PID or Failure, and the last has Ended.
+// event is a message from a guard process. The first for a tree has PID or Failure.
 type event struct {
+	Tree treeID
+
 	PID     int
 	Failure string
 	Errno   syscall.Errno // the cause of Failure, if the system has rejected the program
@@ -45,11 +57,16 @@ type event struct {
 	Exited bool // the command, with Status
 	Status syscall.WaitStatus
 
-	Remaining []string // the tree cannot be killed; see StopError. Sent once
+	Remaining []string // the tree cannot be killed; see StopError
 
-	Ended bool // the tree
-	Idle  bool // the guard process has no descendants, and can start another command
+	Settled  bool // after Terminate, only daemons and processes that cannot be signaled remain. Sent once
+	Ended    bool // no process of the tree remains
+	Released bool // confirms Release
+	Idle     bool // the guard process has no descendants
 }
+
+// isLast reports whether the guard process has forgotten the tree.
+func (e event) isLast() bool { return e.Failure != "" || e.Ended || e.Released }
 
 // link is one end of the socket between this program and a guard process. Both are the same executable, so the
 // messages need no version. Any goroutine may send, and one receives.

@@ -52,7 +52,7 @@ type Policy struct {
 type Outcome struct {
 	Err         error // of Wait
 	Lost        error // why the tenure has ended, if it has
-	Interrupted bool  // the command has received SIGINT or SIGTERM from this program
+	Interrupted bool  // both this program and the command have received SIGINT or SIGTERM
 	Remaining   error // of Stop
 }
 
@@ -64,32 +64,20 @@ func (o Outcome) Signaled() bool {
 
 // Supervise waits for the command. If the tenure is lost, or if a signal has ended the command or has asked it to
 // end, the rest of its tree is stopped too. Processes that it leaves behind on purpose are not.
+//
+// A wrapper script usually dies of a signal at once. The programs below it may then take as long to exit as the command
+// itself could have.
 func (p *Process) Supervise(policy Policy) (o Outcome) {
-	var extended, lost <-chan struct{}
+	o.Interrupted = p.await(p.Done(), policy)
 	t := policy.Tenure
-	if t != nil {
-		extended, lost = t.Extended(), t.Lost()
-		p.KillAt(t.Deadline())
-	}
-	var waited <-chan time.Time
-	for running := true; running; {
-		select {
-		case <-extended:
-			p.KillAt(t.Deadline())
-		case s := <-policy.Signals:
-			if s != syscall.SIGTERM || policy.FinishWait == 0 {
-				o.Interrupted = o.Interrupted || Terminates(s)
-				p.Signal(s)
-			} else if waited == nil {
-				waited = time.After(policy.FinishWait)
-			}
-		case <-waited:
-			o.Interrupted, policy.FinishWait = true, 0
-			p.Signal(syscall.SIGTERM)
-		case <-lost:
-			running = false
-		case <-p.Done():
-			running = false
+	if held := t == nil || t.Err() == nil; held {
+		o.Err = p.Wait()
+		if !o.Interrupted && o.Signaled() {
+			o.Interrupted = terminatesSoon(policy.Signals)
+		}
+		if o.Interrupted {
+			policy.FinishWait = 0
+			p.await(p.terminate(), policy)
 		}
 	}
 
@@ -107,6 +95,49 @@ func (p *Process) Supervise(policy Policy) (o Outcome) {
 	}
 	o.Err = p.Wait()
 	return o
+}
+
+// terminatesSoon reports whether this program is asked to exit too. A service manager signals all processes of a
+// service, so the command may die before this program has received its own signal.
+func terminatesSoon(signals <-chan os.Signal) bool {
+	select {
+	case s := <-signals:
+		return Terminates(s)
+	case <-time.After(100 * time.Millisecond):
+		return false
+	}
+}
+
+// await passes on signals and the tenure's deadlines until end is closed or the tenure is lost. It reports whether it
+// has passed on SIGINT or SIGTERM.
+func (p *Process) await(end <-chan struct{}, policy Policy) (interrupted bool) {
+	var extended, lost <-chan struct{}
+	t := policy.Tenure
+	if t != nil {
+		extended, lost = t.Extended(), t.Lost()
+		p.KillAt(t.Deadline())
+	}
+	var waited <-chan time.Time
+	for {
+		select {
+		case <-extended:
+			p.KillAt(t.Deadline())
+		case s := <-policy.Signals:
+			if s != syscall.SIGTERM || policy.FinishWait == 0 {
+				interrupted = interrupted || Terminates(s)
+				p.Signal(s)
+			} else if waited == nil {
+				waited = time.After(policy.FinishWait)
+			}
+		case <-waited:
+			interrupted, policy.FinishWait = true, 0
+			p.Signal(syscall.SIGTERM)
+		case <-lost:
+			return interrupted
+		case <-end:
+			return interrupted
+		}
+	}
 }
 
 func exitedItself(result error) bool {

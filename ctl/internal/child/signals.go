@@ -8,24 +8,47 @@ import (
 	"time"
 )
 
-// lastReceived has the time at which a subscription last received a signal, by os.Signal.
-var lastReceived sync.Map
+// pkill and service managers signal both this program and its guard process, which relays the signal. The two copies
+// must count once, in either order: raise drops a late relayed copy, and Signals drops whichever follows an early one.
+var lastReceived, lastRelayed signalTimes
+
+// sameSignal is the longest time between two copies of a signal.
+const sameSignal = 500 * time.Millisecond
+
+// signalTimes records when each signal last occurred.
+type signalTimes struct{ times sync.Map }
+
+func (t *signalTimes) record(s os.Signal) { t.times.Store(s, time.Now()) }
+
+func (t *signalTimes) recent(s os.Signal) bool {
+	last, ok := t.times.Load(s)
+	return ok && time.Since(last.(time.Time)) < sameSignal
+}
 
 // Signals returns the signals that this program should pass to Process.Signal, and a function that
 // ends the subscription. Signals that the program ignores, as under nohup, stay ignored.
 func Signals() (<-chan os.Signal, func()) {
-	received, recorded := subscribe(), subscribe()
-	var recording sync.WaitGroup
-	recording.Go(func() {
-		for s := range recorded {
-			lastReceived.Store(s, time.Now())
+	received := subscribe()
+	merged := make(chan os.Signal, cap(received))
+	var merging sync.WaitGroup
+	merging.Go(func() {
+		var delivered signalTimes
+		for s := range received {
+			if delivered.recent(s) && lastRelayed.recent(s) {
+				continue
+			}
+			delivered.record(s)
+			lastReceived.record(s)
+			select {
+			case merged <- s:
+			default: // like package os/signal, never block
+			}
 		}
 	})
-	return received, func() {
+	return merged, func() {
 		signal.Stop(received)
-		signal.Stop(recorded)
-		close(recorded)
-		recording.Wait()
+		close(received)
+		merging.Wait()
 	}
 }
 

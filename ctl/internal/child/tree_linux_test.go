@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // As "leave group SCRIPT" or "leave session SCRIPT", the test binary runs a script as timeout and setsid do.
@@ -158,20 +160,93 @@ func TestGuard_ReusesAndReplacesItsProcess(t *testing.T) {
 	if second := parent(); second != first {
 		t.Errorf("the parents are %q and %q", first, second)
 	}
-	_ = g.idle[0].cmd.Process.Kill()
-	_ = g.idle[0].cmd.Wait()
+	_ = g.current.cmd.Process.Kill()
+	<-g.current.exited
 	if parent() == first {
 		t.Error("the killed guard process has started a command")
 	}
 }
 
-func TestStop_ReportsThatTheGuardWasKilled(t *testing.T) {
-	p, out := start(t, "exec sleep 600")
-	_ = p.guard.cmd.Process.Kill()
-	if err := p.Stop(time.Minute); !errors.As(err, new(*StopError)) || p.Wait() == nil {
-		t.Errorf("Stop returned %v", err)
+func TestWait_KillsTheTreesOfAKilledGuard(t *testing.T) {
+	g := newGuard(t)
+	outputs := map[*Process]output{}
+	for _, attached := range []bool{false, true} {
+		p, out := shell(t, g, Command{Attached: attached}, "sleep 600 & "+orphan("session", "echo ready; exec env -i sleep 600")+"; wait")
+		defer p.Close()
+		out.await("ready")
+		outputs[p] = out
 	}
-	out.ends()
+	_ = g.current.cmd.Process.Kill()
+	for p, out := range outputs {
+		if err := p.Wait(); err != errGuardKilled || !p.hasEnded() {
+			t.Errorf("Wait returned %v", err)
+		}
+		out.ends()
+	}
+}
+
+func TestGuard_SharesItsProcess(t *testing.T) {
+	g := newGuard(t)
+	await, open := gate(t)
+	running, _ := shell(t, g, Command{}, "sleep 600")
+	defer running.Close()
+	finished, out := shell(t, g, Command{}, orphan("session", await+"; echo alive"))
+	if err := finished.Wait(); err != nil || finished.guard != running.guard {
+		t.Errorf("the second command has its own guard process, or has failed: %v", err)
+	}
+	finished.Close()
+	if err := running.Stop(0); err != nil {
+		t.Error(err)
+	}
+	open()
+	if out.ends() != "alive\n" {
+		t.Error("the daemon of a finished command was stopped with another command")
+	}
+}
+
+func TestSupervise_WaitsForProgramsBelowAWrapper(t *testing.T) {
+	testenv.Full(t)
+	p, out := start(t, orphan("session", `trap "" TERM; echo ready; exec sleep 600`)+
+		`; sh -c 'trap "stop=1" TERM; echo ready; until [ $stop ]; do sleep 0.05; done; sleep 3.5 && echo saved'; true`)
+	out.await("ready\nready\n")
+	signals := make(chan os.Signal, 1)
+	signals <- syscall.SIGTERM
+	o := p.Supervise(Policy{Signals: signals})
+	if rest := out.ends(); rest != "saved\n" || !o.Interrupted || o.Remaining != nil {
+		t.Errorf("%+v, with the output %q", o, rest)
+	}
+}
+
+func TestSignals_MergesARelayedCopyInEitherOrder(t *testing.T) {
+	direct := func(s syscall.Signal) { _ = syscall.Kill(os.Getpid(), s) }
+	for name, c := range map[string]struct {
+		first, second func(syscall.Signal)
+		merged        bool
+	}{
+		"relayed first": {raise, direct, true},
+		"direct first":  {direct, raise, true},
+		"two signals":   {direct, direct, false},
+	} {
+		lastReceived.times.Clear()
+		lastRelayed.times.Clear()
+		signals, stop := Signals()
+		began := time.Now()
+		c.first(syscall.SIGUSR1)
+		<-signals
+		c.second(syscall.SIGUSR1)
+		if c.merged {
+			select {
+			case <-signals:
+				if time.Since(began) < sameSignal {
+					t.Errorf("%s: the signal counts twice", name)
+				}
+			case <-time.After(100 * time.Millisecond):
+			}
+		} else {
+			<-signals
+		}
+		stop()
+	}
 }
 
 func TestRun_PassesAnyBytesAndReportsFailuresToStart(t *testing.T) {

@@ -18,10 +18,27 @@ func dieWithParent(*syscall.SysProcAttr) {}
 
 func (*tree) needsPolling() bool { return true }
 
-func (t *tree) ended(_, _ bool) bool { return syscall.Kill(-t.pid, 0) == syscall.ESRCH }
+func mark(treeID) {}
 
-// signal ignores errors, because macOS also reports EPERM for a group of zombies.
-func (t *tree) signal(s syscall.Signal) []survivor {
-	_ = syscall.Kill(-t.pid, s)
-	return []survivor{{name: fmt.Sprintf("process group %d", t.pid)}}
+type census struct{}
+
+func newCensus(map[treeID]*tree, bool) *census { return nil }
+
+func (*census) ended(t *tree, _ bool) bool { return syscall.Kill(-t.pid, 0) == syscall.ESRCH }
+
+func (*census) signal(t *tree, to part, s syscall.Signal) []survivor {
+	if to == outsideGroup {
+		return nil
+	}
+	return signalGroup(t.pid, s)
+}
+
+func killAbandoned(_ treeID, group int) []survivor { return signalGroup(group, syscall.SIGKILL) }
+
+// signalGroup reports no errors, because macOS also returns EPERM for a group of zombies.
+func signalGroup(group int, s syscall.Signal) []survivor {
+	if group == 0 || syscall.Kill(-group, s) == syscall.ESRCH {
+		return nil
+	}
+	return []survivor{{name: fmt.Sprintf("process group %d", group)}}
 }

@@ -89,16 +89,32 @@ func (s *shell) tee() (pipe io.Writer, finish func() string, err error) {
 		defer close(drained)
 		defer r.Close()
 		defer context.AfterFunc(s.closed, func() { r.Close() })()
-		_, _ = io.Copy(io.MultiWriter(&end, s.output), r) // there is nowhere to report a failure
+		_, err := io.Copy(io.MultiWriter(&end, s.output), r)
+		if errors.Is(err, os.ErrDeadlineExceeded) {
+			s.relay(r)
+		}
 	})
 	return w, func() string {
 		w.Close()
 		select {
 		case <-drained:
 		case <-time.After(time.Second):
+			if _, isFile := s.output.(*os.File); isFile && r.SetReadDeadline(time.Now()) == nil {
+				<-drained
+			}
 		}
 		return end.String()
 	}, nil
+}
+
+// relay leaves a pipe to a process that copies it to the output until its last writer exits, even if sync exits first.
+func (s *shell) relay(pipe *os.File) {
+	err := s.guard.Run(context.Background(), child.Command{
+		Args: []string{"sh", "-c", "exec 3<&0; cat <&3 &"}, Stdin: pipe, Stdout: s.output, Stderr: s.output,
+	})
+	if err != nil {
+		s.logf("cannot forward the output of the processes that the command has left running: %v", err)
+	}
 }
 
 // A tail keeps the last bytes that were written to it.
