@@ -67,9 +67,9 @@ type outage struct {
 // The lengths are not close to multiples of the request timeout, where results depend on the duration of an election.
 var outages = map[string]outage{
 	"one member is down":   {2 * time.Second, stopMembers(1)},
-	"two members are down": {15 * time.Second, stopMembers(2)},
+	"two members are down": {16 * time.Second, stopMembers(2)},
 	"short freeze":         {2 * time.Second, freezeMajority},
-	"long freeze":          {23 * time.Second, freezeMajority},
+	"long freeze":          {26 * time.Second, freezeMajority},
 	"restarted cluster": {20 * time.Second, func(c *swapCluster, program string) func() {
 		repair := stopMembers(2)(c, program)
 		c.members[0].Kill()
@@ -145,11 +145,10 @@ func (o outage) results(t *testing.T, program string, attempts ...uint) map[stri
 		}
 	}
 	repair := o.fault(c, program)
-	over := time.After(o.length)
 	for _, start := range starts {
 		start()
 	}
-	<-over
+	time.Sleep(o.length)
 	repair()
 	calling.Wait()
 	for _, m := range c.members {

@@ -153,6 +153,8 @@ func (h *HandBack) needs(ctx context.Context, m *Method, request any) need {
 		if !slices.ContainsFunc(r.Success, linear) && !slices.ContainsFunc(r.Failure, linear) {
 			return ownState
 		}
+	case *pb.AlarmRequest:
+		return wholeCluster
 	case *pb.LeaseLeasesRequest:
 		return ownState
 	case *pb.MemberListRequest:

@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"hash/maphash"
 	"math"
@@ -64,14 +65,17 @@ const (
 // callID recognizes the attempts of one call, which have the same connection, request and deadline. A mistake only
 // changes the length of a hold.
 type callID struct {
+	callKey
+	arrived  time.Time
+	deadline time.Time // zero if there is none
+}
+
+type callKey struct {
 	connection, request uint64 // hashes
-	deadline            int64  // in units of deadlineStep; 0 if there is none
+	hasDeadline         bool
 }
 
 const (
-	// deadlineStep allows for jitter: an attempt carries its remaining time, not its deadline.
-	deadlineStep = 50 * time.Millisecond
-
 	// returnTime is how soon an equal request without a deadline must arrive to count as the same call.
 	returnTime = 500 * time.Millisecond
 
@@ -88,9 +92,8 @@ func identify(ctx context.Context, method string, request any) (id callID) {
 	message, _ := request.(proto.Message)
 	encoded, _ := proto.MarshalOptions{}.MarshalAppend([]byte(method), message) // the handler rejects invalid requests
 	id.request = maphash.Bytes(callSeed, encoded)
-	if end, ok := ctx.Deadline(); ok {
-		id.deadline = end.UnixNano() / int64(deadlineStep)
-	}
+	id.arrived = time.Now()
+	id.deadline, id.hasDeadline = ctx.Deadline()
 	return id
 }
 
@@ -101,13 +104,13 @@ type outage struct {
 	mu struct {
 		sync.Mutex
 		connections map[uint64]bool
-		calls       map[callID]time.Time // when each was handed back
+		calls       map[callKey]time.Time // the latest deadline, or else arrival, that a returning call can have
 	}
 }
 
 func newOutage() *outage {
 	o := &outage{began: time.Now()}
-	o.mu.connections, o.mu.calls = map[uint64]bool{}, map[callID]time.Time{}
+	o.mu.connections, o.mu.calls = map[uint64]bool{}, map[callKey]time.Time{}
 	return o
 }
 
@@ -120,18 +123,23 @@ func (o *outage) handBack(id callID) {
 	if len(o.mu.connections) == rememberedMax {
 		clear(o.mu.connections)
 	}
-	o.mu.connections[id.connection], o.mu.calls[id] = true, time.Now()
+	o.mu.connections[id.connection] = true
+	latest := time.Now().Add(returnTime)
+	if id.hasDeadline {
+		// An attempt carries its remaining time, so delays shift its deadline. That of the client's next call is later
+		// by at least the whole hold.
+		latest = id.deadline.Add(time.Since(id.arrived) / 2)
+	}
+	if latest.After(o.mu.calls[id.callKey]) {
+		o.mu.calls[id.callKey] = latest
+	}
 }
 
 func (o *outage) historyOf(id callID) history {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, jitter := range []int64{0, -1, 1} {
-		at, found := o.mu.calls[callID{id.connection, id.request, id.deadline + jitter}]
-		expired := id.deadline == 0 && time.Since(at) > returnTime
-		if found && !expired {
-			return returned
-		}
+	if cmp.Or(id.deadline, id.arrived).Before(o.mu.calls[id.callKey]) {
+		return returned
 	}
 	if o.mu.connections[id.connection] {
 		return movedOn

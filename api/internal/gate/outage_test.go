@@ -51,14 +51,16 @@ func TestOutage_RecognizesReturningCalls(t *testing.T) {
 				t.Errorf("%s: %d, want %d", what, got, h)
 			}
 		}
-		o.handBack(call(1, "a", time.Minute))
+		held := call(1, "a", time.Minute)
+		time.Sleep(4 * time.Second)
+		o.handBack(held)
 		o.handBack(call(1, "a", noDeadline))
 		want("another connection", call(2, "a", time.Minute), untried)
 		want("another request", call(1, "b", time.Minute), movedOn)
 		want("no deadline, at once", call(1, "a", noDeadline), returned)
-		time.Sleep(10*time.Second - deadlineStep)
+		time.Sleep(7 * time.Second)
 		want("no deadline, later", call(1, "a", noDeadline), movedOn)
-		want("the same deadline", call(1, "a", 50*time.Second), returned)
+		want("the same deadline, delayed by a second", call(1, "a", 50*time.Second), returned)
 		want("a new deadline", call(1, "a", time.Minute), movedOn)
 	})
 }
