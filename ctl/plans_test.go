@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/proxy"
 )
@@ -230,7 +231,7 @@ func (c planCase) checkWarnings(t *testing.T, warnings string) {
 
 func annAt(t *testing.T, endpoint string) *apiclient.Client {
 	api := apiclient.New(apiclient.Options{
-		Endpoints: []apiclient.Endpoint{{Network: "tcp", Address: endpoint}}, User: "ann", Password: "pw",
+		Endpoints: []apiclient.Endpoint{{Network: "tcp", Address: endpoint}}, Login: coord.NewLogin("ann", "pw"),
 	})
 	t.Cleanup(api.Close)
 	return api

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,12 +18,11 @@ import (
 type Option func(*options)
 
 type options struct {
-	config      *clientv3.Config // nil: that of the global flags
-	patience    time.Duration
-	notices     io.Writer
-	noDeadline  bool
-	lazy        bool
-	singleLogin bool
+	config     *clientv3.Config // nil: that of the global flags
+	patience   time.Duration
+	notices    io.Writer
+	noDeadline bool
+	lazy       bool
 
 	needs        []rights.Need
 	exitByStatus bool
@@ -41,12 +41,8 @@ func Notices(w io.Writer) Option { return func(o *options) { o.notices = w } }
 func NoDeadline(o *options) { o.noDeadline = true }
 
 // Lazy connects and logs in only with the first request, for commands that must start during an outage or use only
-// HTTP. The session has no Client, and the command explains outages itself.
+// HTTP. The command explains outages itself.
 func Lazy(o *options) { o.lazy = true }
-
-// SingleLogin makes the Store of a session keep its token. The client library logs in again for each stream, which is too
-// costly for commands that open one for each renewal or heartbeat.
-func SingleLogin(o *options) { o.singleLogin = true }
 
 // Needs declares the permissions that a command needs. If a request is denied, its error says how to grant those that the
 // user lacks. A command without this option needs the role root.
@@ -102,18 +98,25 @@ func (a *App) options(notices io.Writer, opts []Option) options {
 }
 
 func (a *App) open(ctx context.Context, cfg clientv3.Config, o options) (_ *Session, err error) {
-	s := &Session{API: a.apiClient(cfg), Config: cfg, Timeout: a.CommandTimeout, app: a, options: o}
-	if !o.lazy {
-		if s.Client, err = a.dial(ctx, cfg, o.patience, o.notices); err != nil {
-			return nil, err
-		}
-		s.Store = storeOf(s.ActiveConnection())
-		if !o.singleLogin || cfg.Username == "" || cfg.Password == "" {
-			return s, nil
-		}
+	s := &Session{Config: cfg, Timeout: a.CommandTimeout, app: a, options: o, pool: newPool(cfg)}
+	var loginOptions []grpc.DialOption
+	anonymous := cfg.Password == "" && !o.lazy // as with etcdctl
+	if cfg.Username != "" && cfg.Token == "" && !anonymous {
+		s.login = coord.NewLogin(cfg.Username, cfg.Password)
+		loginOptions = s.login.DialOptions()
 	}
-
-	if s.anonymous, s.Store, err = dialLazily(cfg); err != nil {
+	cfg.Username, cfg.Password = "", "" // the client library would log in again for each stream
+	cfg.DialOptions = slices.Concat(cfg.DialOptions, loginOptions, s.pool.DialOptions(max(a.DialTimeout, a.CommandTimeout)))
+	if s.Client, err = clientv3.New(cfg); err != nil {
+		s.pool.Close()
+		return nil, err
+	}
+	s.pool.Attach(s.ActiveConnection())
+	s.Store, s.API = storeOf(s.ActiveConnection()), a.apiClient(s)
+	if o.lazy {
+		return s, nil
+	}
+	if err := s.connect(ctx); err != nil {
 		s.Close()
 		return nil, err
 	}

@@ -15,10 +15,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/term"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/connectivity"
 
 	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/failover"
 )
 
 // errRefused is returned if all endpoints refuse connections.
@@ -29,42 +29,54 @@ const (
 	noticeTime  = time.Second            // until a user is informed that the command waits
 )
 
-// dial returns a client that has logged in, or errRefused if all endpoints refuse connections for longer than patience:
-// scripts start a server and call this program without a pause. Meanwhile, notices get the reason.
+// connect connects and logs in. It returns errRefused if all endpoints refuse connections for longer than the option
+// Patience: scripts start a server and call this program without a pause.
 // Called as etcdctl, the program leaves the waiting to the client library, as etcd's does.
-func (a *App) dial(ctx context.Context, cfg clientv3.Config, patience time.Duration, notices io.Writer) (*clientv3.Client, error) {
-	if a.Called == Etcdctl {
-		return clientv3.New(cfg)
+func (s *Session) connect(ctx context.Context) error {
+	if s.app.Called != Etcdctl && !couldConnect(ctx, s.ActiveConnection()) {
+		if remainRefused(ctx, s.Config.Endpoints, s.options.patience, s.options.notices) {
+			return errRefused
+		}
+		s.ActiveConnection().ResetConnectBackoff()
 	}
-	if cfg.Username != "" && remainRefused(ctx, cfg.Endpoints, patience, notices) { // New would wait for the login
-		return nil, errRefused
+	if s.login == nil {
+		return nil
 	}
-	c, err := clientv3.New(cfg)
-	if err != nil || couldConnect(ctx, c.ActiveConnection()) {
-		return c, err
+	if s.Config.DialTimeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, s.Config.DialTimeout)
+		defer cancel()
 	}
-	if remainRefused(ctx, cfg.Endpoints, patience, notices) {
-		c.Close()
-		return nil, errRefused
-	}
-	c.ActiveConnection().ResetConnectBackoff()
-	return c, nil
-}
-
-// reconnectQuickly limits gRPC's delay between attempts to connect, which otherwise grows to two minutes.
-func (a *App) reconnectQuickly() grpc.DialOption {
-	return grpc.WithConnectParams(grpc.ConnectParams{
-		Backoff: backoff.Config{
-			BaseDelay: 250 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second,
-		},
-		MinConnectTimeout: max(a.DialTimeout, a.CommandTimeout),
+	_, err := s.login.Token(ctx, func(ctx context.Context, user, password string) (string, error) {
+		r, err := s.Authenticate(ctx, user, password)
+		if err != nil {
+			return "", err
+		}
+		return r.Token, nil
 	})
+	return err
 }
 
-// apiClient returns the HTTP client for the endpoints and the user of cfg.
-func (a *App) apiClient(cfg clientv3.Config) *apiclient.Client {
+// newPool returns a pool with the endpoints of cfg, under the addresses that the client library passes to gRPC.
+func newPool(cfg clientv3.Config) *failover.Pool {
+	var addresses []string
+	for _, endpoint := range cfg.Endpoints {
+		network, address, _ := Target(endpoint)
+		if network == "unix" && strings.HasPrefix(address, "/") {
+			address = "unix://" + address
+		} else if network == "unix" {
+			address = "unix:" + address
+		}
+		addresses = append(addresses, address)
+	}
+	return failover.NewPool(failover.Options{}, addresses...)
+}
+
+// apiClient returns the HTTP client of a session.
+func (a *App) apiClient(s *Session) *apiclient.Client {
+	cfg := s.Config
 	o := apiclient.Options{
-		TLS: cfg.TLS, DialTimeout: a.DialTimeout, Token: cfg.Token, User: cfg.Username, Password: cfg.Password,
+		TLS: cfg.TLS, DialTimeout: a.DialTimeout, Token: cfg.Token, Login: s.login, Pool: s.pool,
 	}
 	for _, endpoint := range cfg.Endpoints {
 		network, address, secure := Target(endpoint)
@@ -72,12 +84,6 @@ func (a *App) apiClient(cfg clientv3.Config) *apiclient.Client {
 		o.Endpoints = append(o.Endpoints, apiclient.Endpoint{Network: network, Address: address, TLS: secure})
 	}
 	return apiclient.New(o)
-}
-
-// IsDialError reports whether an HTTP request has failed because there was no connection.
-func IsDialError(err error) bool {
-	var op *net.OpError
-	return errors.As(err, &op) && op.Op == "dial"
 }
 
 // TerminalOf returns the command's standard error if that is a terminal, or else a writer that

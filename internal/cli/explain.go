@@ -188,14 +188,14 @@ If no prefix is near its quota, the store or a disk is full: kvorum doctor`
 // hasSpaceAlarm reports whether a server confirms a NOSPACE alarm. The quota of a prefix causes the same error, but no
 // alarm.
 func (a *App) hasSpaceAlarm(ctx context.Context, cfg clientv3.Config) bool {
-	if len(cfg.Endpoints) == 0 {
-		return false
-	}
 	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 	defer cancel()
-	api := a.apiClient(cfg)
-	defer api.Close()
-	r, err := api.Send(ctx, apiclient.Request{Path: "/health"})
+	s, err := a.Open(ctx, cfg, Lazy)
+	if err != nil {
+		return false
+	}
+	defer s.Close()
+	r, err := s.API.Send(ctx, apiclient.Request{Path: "/health"})
 	return err == nil && strings.Contains(string(r.Body), "NOSPACE")
 }
 
@@ -203,9 +203,12 @@ func (a *App) hasSpaceAlarm(ctx context.Context, cfg clientv3.Config) bool {
 func (a *App) oldestRevision(ctx context.Context, cfg clientv3.Config) int64 {
 	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
 	defer cancel()
-	api := a.apiClient(cfg)
-	defer api.Close()
-	cluster, _ := apiclient.Call[health.Cluster](ctx, api, apiclient.Request{Path: "cluster"})
+	s, err := a.Open(ctx, cfg, Lazy)
+	if err != nil {
+		return 0
+	}
+	defer s.Close()
+	cluster, _ := apiclient.Call[health.Cluster](ctx, s.API, apiclient.Request{Path: "cluster"})
 	return cluster.Compacted
 }
 

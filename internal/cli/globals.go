@@ -1,14 +1,12 @@
 package cli
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
 	"io"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -17,14 +15,11 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/srv"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/grpclog"
-	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/base/pemfile"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/tty"
-	"github.com/kvorum/kvorum/rpc"
 )
 
 // DefaultEndpoint is the default of --endpoints.
@@ -202,10 +197,7 @@ func (a *App) ClientConfig(cmd *cobra.Command) (clientv3.Config, error) {
 		return clientv3.Config{}, &exit.Failure{Code: exit.BadArgs, Err: err, Hint: "Check the files given as --cacert, --cert and --key."}
 	}
 	cfg.Logger = logger
-	cfg.DialOptions = append(cfg.DialOptions, a.reconnectQuickly())
-	cfg.DialOptions = append(cfg.DialOptions, skipSilentEndpoints()...)
 	a.trust(cfg)
-	announceHandBack(cfg)
 	a.resolveMark(cmd, cfg)
 	return *cfg, nil
 }
@@ -214,20 +206,7 @@ func (a *App) ClientConfig(cmd *cobra.Command) (clientv3.Config, error) {
 func (a *App) Only(cfg clientv3.Config, endpoint string) clientv3.Config {
 	cfg.Endpoints = []string{endpoint}
 	a.trust(&cfg)
-	announceHandBack(&cfg)
 	return cfg
-}
-
-// announceHandBack tells members whether the client has another endpoint. If so, they hand calls back without delay.
-// If not, they respond themselves, with an error that names the cause.
-func announceHandBack(cfg *clientv3.Config) {
-	others := strconv.FormatBool(len(cfg.Endpoints) > 1)
-	announce := func(
-		ctx context.Context, method string, in, out any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption,
-	) error {
-		return invoke(metadata.AppendToOutgoingContext(ctx, rpc.HandBack, others), method, in, out, conn, o...)
-	}
-	cfg.DialOptions = append(slices.Clip(cfg.DialOptions), grpc.WithChainUnaryInterceptor(announce))
 }
 
 // trust adds the trusted CA certificates if all endpoints require TLS and no flag

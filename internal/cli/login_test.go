@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -29,14 +30,14 @@ func (s *firstTokenRejecter) Authenticate(context.Context, *pb.AuthenticateReque
 }
 
 func (s *firstTokenRejecter) Range(ctx context.Context, _ *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if slices.Contains(metadata.ValueFromIncomingContext(ctx, "authorization"), "token-1") {
+	if slices.Contains(metadata.ValueFromIncomingContext(ctx, "token"), "token-1") {
 		s.rejected.Add(1)
 		return nil, s.rejection
 	}
 	return &pb.RangeResponse{}, nil
 }
 
-func TestDialLazily_LogsInAfterTheFirstRejection(t *testing.T) {
+func TestSession_LogsInAfterTheFirstRejection(t *testing.T) {
 	for _, rejection := range []error{rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -48,16 +49,21 @@ func TestDialLazily_LogsInAfterTheFirstRejection(t *testing.T) {
 		go server.Serve(l)
 		defer server.Stop()
 
-		c, store, err := dialLazily(clientv3.Config{
+		a := App{Globals: Globals{CommandTimeout: time.Minute}}
+		c, err := a.Open(t.Context(), clientv3.Config{
 			Endpoints: []string{l.Addr().String()}, Username: "alice", Password: "secret", Logger: zap.NewNop(),
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		_, err = store.KV.Range(t.Context(), &pb.RangeRequest{Key: []byte("a")})
+		_, err = c.Store.KV.Range(t.Context(), &pb.RangeRequest{Key: []byte("a")})
 		if rejected := member.rejected.Load(); err != nil || rejected != 1 {
 			t.Errorf("%v: the call returned %v after %d rejections, want success after 1", rejection, err, rejected)
+		}
+		_, err = c.Get(t.Context(), "a")
+		if token, _ := c.API.Token(t.Context(), 0); err != nil || token != "token-2" {
+			t.Errorf("the clients of a session do not share the token: %q, %v", token, err)
 		}
 	}
 }

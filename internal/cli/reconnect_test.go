@@ -52,15 +52,15 @@ func TestView_ReconnectsWithinTwoSeconds(t *testing.T) {
 				return listener.Dial()
 			})
 			a := App{Globals: Globals{CommandTimeout: 5 * time.Second}}
-			c, err := clientv3.New(clientv3.Config{
-				Endpoints: []string{"simulated:1"}, DialOptions: []grpc.DialOption{dial, a.reconnectQuickly()},
+			c, err := a.Open(t.Context(), clientv3.Config{
+				Endpoints: []string{"simulated:1"}, DialOptions: []grpc.DialOption{dial},
 				Logger: zap.NewNop(),
-			})
+			}, Lazy)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer c.Close()
-			_ = view.Follow(t.Context(), storeOf(c.ActiveConnection()), view.Options{
+			_ = view.Follow(t.Context(), c.Store, view.Options{
 				Key: "k", Timeout: a.CommandTimeout, Apply: func(view.Update) error { return context.Canceled },
 			})
 			if late := time.Since(back); late < 0 || late > 2*time.Second {

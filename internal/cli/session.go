@@ -13,31 +13,30 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/failover"
 )
 
-// Session is the connections of a command to one cluster, as one user. They log in again when a token expires, and
-// reconnect within two seconds after an outage.
+// Session is the connections of a command to one cluster, as one user. They share one endpoint pool and one token,
+// log in again when that expires, and reconnect within two seconds after an outage.
 type Session struct {
-	*clientv3.Client // nil with the option Lazy
+	*clientv3.Client
 
 	Store   coord.Store       // its calls wait for a connection, so give them a deadline
 	API     *apiclient.Client // requires a server that serves /api/v1, unlike Client and Store
 	Config  clientv3.Config
 	Timeout time.Duration // for one request: --command-timeout
 
-	app       *App
-	options   options
-	anonymous *clientv3.Client // the connection of Store, if that logs in itself
+	app     *App
+	options options
+	pool    *failover.Pool
+	login   *coord.Login // nil without a password
 }
 
 // Close closes the connections.
 func (s *Session) Close() {
 	s.API.Close()
-	for _, c := range []*clientv3.Client{s.Client, s.anonymous} {
-		if c != nil {
-			c.Close()
-		}
-	}
+	s.pool.Close()
+	s.Client.Close()
 }
 
 // Request sends a request to the HTTP API, with Timeout as its deadline. It decodes the response, and also returns it

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -15,7 +16,7 @@ func TestAccess_ShowsASuspension(t *testing.T) {
 	url := cluster.Endpoints()[0]
 	api := apiclient.New(apiclient.Options{
 		Endpoints: []apiclient.Endpoint{{Network: "tcp", Address: strings.TrimPrefix(url, "http://")}},
-		User:      "root", Password: "rootpw",
+		Login:     coord.NewLogin("root", "rootpw"),
 	})
 	defer api.Close()
 	wait.For(t, "the suspension", func() bool {

@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -268,6 +269,7 @@ Instead of the ID, kvorum also accepts the name of the member.`,
 			if err != nil {
 				return err
 			}
+			var failure error // the first at an endpoint that may be the leader
 			for _, endpoint := range cfg.Endpoints {
 				one := a.Only(cfg, endpoint)
 				found := false
@@ -287,9 +289,14 @@ Instead of the ID, kvorum also accepts the name of the member.`,
 					}
 					return a.Print(cmd, moveLeaderOutput((*pb.MoveLeaderResponse)(r), status.Leader, to))
 				}, cli.Needs(rights.Maintain), cli.To(one))
-				if err != nil || found {
+				rejected := err != nil && !cli.NoResponse(err)
+				if found || rejected {
 					return err
 				}
+				failure = cmp.Or(failure, err)
+			}
+			if failure != nil {
+				return failure
 			}
 			return exit.BadArgsf("no leader endpoint given at %v", cfg.Endpoints)
 		},

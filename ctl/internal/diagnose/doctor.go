@@ -24,6 +24,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
@@ -141,7 +142,7 @@ func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string
 		defer workload.Wait()
 		workload.Go(func() { d.workload = workloadFindings(ctx, s) })
 		asked, answered, err := askCluster(ctx, a, cfg, &report)
-		if cli.IsDialError(err) {
+		if failover.IsDialError(err) {
 			return a.ExplainNoResponse(ctx, cfg, &exit.Failure{Code: exit.BadConnection, Err: err})
 		}
 		if err != nil {

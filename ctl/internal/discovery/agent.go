@@ -20,11 +20,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/ctl/internal/check"
-	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/client/lock"
 	"github.com/kvorum/kvorum/internal/client/services"
 	"github.com/kvorum/kvorum/internal/client/view"
@@ -293,6 +293,7 @@ func (a *agent) complete(ctx context.Context) (services.Registration, bool) {
 	if !strings.HasPrefix(r.Addr, ":") {
 		return withHost(r, ""), true
 	}
+	var retry failover.Backoff
 	for logged := false; ; logged = true {
 		attempt, cancel := context.WithTimeout(ctx, a.session.Timeout)
 		list, err := pb.NewClusterClient(a.session.Store.Conn).MemberList(attempt, &pb.MemberListRequest{})
@@ -309,7 +310,7 @@ func (a *agent) complete(ctx context.Context) (services.Registration, bool) {
 			a.logf("the cluster is unavailable; retrying: %s", status.Convert(err).Message())
 		}
 		wake.Up(a.tried)
-		pause.For(ctx, retryInterval)
+		retry.Wait(ctx)
 	}
 }
 

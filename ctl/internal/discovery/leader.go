@@ -5,7 +5,7 @@ import (
 	"os"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/client/kv"
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/client/lock"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
@@ -53,7 +53,7 @@ func (a *agent) campaign(ctx context.Context, r services.Registration) {
 			case <-term.Done():
 			}
 		} else if term.Err() == nil {
-			if !kv.Transient(err) && err.Error() != logged { // the heartbeat reports outages
+			if !failover.Transient(err) && err.Error() != logged { // the heartbeat reports outages
 				logged = err.Error()
 				a.logf("cannot take part in the election; retrying: %v", err)
 			}

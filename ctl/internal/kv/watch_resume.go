@@ -5,21 +5,17 @@ import (
 	"errors"
 	"iter"
 	"slices"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/client/failover"
 )
 
 // A member without a leader ends the watches that require one, and the client library does not resume those. But that
 // member may only be starting or cut off, so the watch must continue on another one while the cluster has a quorum.
-
-// resumeInterval is the pause before a watch is resumed. The next attempt may reach the same member.
-const resumeInterval = 100 * time.Millisecond
 
 // resumableWatch starts a watch, and returns its responses. If it ends with rpctypes.ErrNoLeader and mayResume returns
 // true, it continues without missing or repeating an event.
@@ -33,13 +29,14 @@ func resumableWatch(
 	}
 	responses := open()
 	return func(yield func(clientv3.WatchResponse) bool) {
+		var retry failover.Backoff
 		for {
 			r, more := <-responses
 			if !more {
 				return
 			}
 			if errors.Is(r.Err(), rpctypes.ErrNoLeader) && mayResume() {
-				pause.For(ctx, resumeInterval)
+				retry.Wait(ctx)
 				responses = open()
 				continue
 			}

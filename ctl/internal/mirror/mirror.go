@@ -23,7 +23,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/client/kv"
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/client/view"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
@@ -166,7 +166,7 @@ func (m *mirror) run(ctx context.Context, timeout time.Duration) error {
 		return m.copyEvents(ctx, u.Events)
 	}
 	o.Failed = func(err error) error {
-		if !kv.Transient(err) && status.Code(err) != codes.Unknown { // the view's own errors have no code
+		if !failover.Transient(err) && status.Code(err) != codes.Unknown { // the view's own errors have no code
 			return rpctypes.Error(err)
 		}
 		if !failing && !errors.Is(err, view.ErrReplaced) {

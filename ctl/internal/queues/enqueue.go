@@ -13,13 +13,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
-	"github.com/kvorum/kvorum/internal/client/kv"
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/client/queue"
 )
 
@@ -63,11 +62,12 @@ func EnqueueCommand(a *cli.App) *cobra.Command {
 					Timeout: s.Timeout / 2,
 				}
 				added, err := apiclient.Call[queue.Added](ctx, s.API, request)
-				for transient(err) && ctx.Err() == nil {
-					pause.For(ctx, kv.RetryPause)
+				var retry failover.Backoff
+				for failover.Transient(err) && ctx.Err() == nil {
+					retry.Wait(ctx)
 					added, err = apiclient.Call[queue.Added](ctx, s.API, request)
 				}
-				if transient(err) {
+				if failover.Transient(err) {
 					hint := "The job may have been added. With --id, it is safe to retry the command."
 					return &exit.Failure{Code: exit.Error, Err: err, Hint: hint}
 				}
@@ -122,17 +122,4 @@ func statusOf(err error) int {
 		return rejected.Status
 	}
 	return 0
-}
-
-// transient reports whether a request has failed because of the network or an outage.
-func transient(err error) bool {
-	const canceled = 499 // by a server that shuts down
-	switch statusOf(err) {
-	case 0:
-		return err != nil
-	case canceled, http.StatusRequestTimeout, http.StatusBadGateway,
-		http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		return true
-	}
-	return kv.Transient(err)
 }

@@ -20,11 +20,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
-	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/client/kv"
 	"github.com/kvorum/kvorum/internal/client/queue"
 	"github.com/kvorum/kvorum/internal/client/tenure"
@@ -135,6 +135,7 @@ type job struct {
 }
 
 func (w *worker) loop(ctx context.Context) error {
+	var retry failover.Backoff
 	for ctx.Err() == nil {
 		j, err := w.take(ctx)
 		switch {
@@ -144,11 +145,11 @@ func (w *worker) loop(ctx context.Context) error {
 				return err
 			}
 		case ctx.Err() != nil:
-		case transient(err) && !w.drain:
+		case failover.Transient(err) && !w.drain:
 			if !w.failing.Swap(true) {
 				cli.Logf(w.cmd, "cannot take jobs, retrying: %v", err)
 			}
-			pause.For(ctx, 5*kv.RetryPause)
+			retry.Wait(ctx)
 		case statusOf(err) == http.StatusUnauthorized, statusOf(err) == http.StatusForbidden:
 			f := w.session.Explain(ctx, err)
 			f.Code = exit.Permission // also if a load balancer has responded
@@ -176,7 +177,8 @@ func (w *worker) take(ctx context.Context) (*job, error) {
 	}
 	r, err := w.session.API.Do(ctx, apiclient.Request{
 		Method: http.MethodPost, Path: "queues/" + w.queue + "/take", Timeout: wait + w.session.Timeout,
-		Query: url.Values{"ttl": {itoa(w.ttl)}, "wait": {wait.String()}, "worker": {w.name}},
+		Query:      url.Values{"ttl": {itoa(w.ttl)}, "wait": {wait.String()}, "worker": {w.name}},
+		Idempotent: !w.drain, // the loop would take again anyway; a claim whose response is lost expires
 	})
 	if err != nil || r.Status == http.StatusNoContent {
 		return nil, err
@@ -246,9 +248,10 @@ func (w *worker) process(ctx context.Context, j *job) error {
 
 // report repeats a request that ends a claim until the server responds, or until ctx ends.
 func (w *worker) report(ctx context.Context, j *job, method, suffix string, query url.Values) (apiclient.Response, error) {
+	var retry failover.Backoff
 	for {
 		r, err := w.onClaim(ctx, j, method, suffix, query)
-		if errors.Is(err, tenure.ErrGone) || !transient(err) || !pause.For(ctx, kv.RetryPause) {
+		if errors.Is(err, tenure.ErrGone) || !failover.Transient(err) || !retry.Wait(ctx) {
 			return r, err
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/client/kv"
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
@@ -103,7 +103,7 @@ func (r *reporter) run(ctx context.Context, session *cli.Session) {
 		}
 		pause := machines.Interval
 		switch text := status.Convert(err).Message(); {
-		case kv.Transient(err) || ctx.Err() != nil: // the views log outages
+		case failover.Transient(err) || ctx.Err() != nil: // the views log outages
 			pause = time.Second / 2
 		case text+conflict == logged:
 		case err != nil:

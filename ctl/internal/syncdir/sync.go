@@ -78,16 +78,12 @@ func Command(a *cli.App) *cobra.Command {
 			if err := s.configure(args); err != nil {
 				return err
 			}
-			options := []cli.Option{cli.NoDeadline, cli.Needs(s.needs()...)}
-			if s.report {
-				options = append(options, cli.SingleLogin)
-			}
 			err := a.Connect(cmd, func(ctx context.Context, session *cli.Session) error {
 				if s.report {
 					defer s.reporter.start(ctx, session)()
 				}
 				return s.follow(ctx, session)
-			}, options...)
+			}, cli.NoDeadline, cli.Needs(s.needs()...))
 			if cmd.Context().Err() != nil {
 				return exit.ByInterrupt()
 			}

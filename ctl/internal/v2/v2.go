@@ -25,6 +25,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/failover"
 )
 
 // The commands in the files v2*.go are those of etcdctl 3.4 for the v2 API, with its flags,
@@ -171,7 +172,7 @@ func (c *v2) exchange(ctx context.Context, cfg clientv3.Config, q apiclient.Requ
 }
 
 func (c *v2) unavailable(ctx context.Context, cfg clientv3.Config, err error) error {
-	if ctx.Err() == nil && !cli.IsDialError(err) {
+	if ctx.Err() == nil && !failover.IsDialError(err) {
 		return &exit.Failure{Code: exit.Error, Etcdctl: v2Refused, Err: err}
 	}
 	var op *net.OpError

@@ -1,8 +1,6 @@
 // Package apiclient is the client of the HTTP API below /api/v1, and declares the JSON types that the server encodes.
 // The client logs in, and fails over between endpoints. The types of locks, queues and services are in their packages,
 // and that of the cluster's status is in package health. The tag "doc" describes a field in the OpenAPI description.
-//
-//	A1: a request that may have been executed is sent to another endpoint only if it is safe to repeat.
 package apiclient
 
 import (
@@ -18,9 +16,8 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -28,6 +25,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/failover"
 )
 
 // Endpoint is the address of a member or proxy.
@@ -38,28 +36,25 @@ type Endpoint struct {
 
 // Options of a Client. Endpoints is required.
 type Options struct {
-	Endpoints      []Endpoint
-	TLS            *tls.Config   // default: the system's CAs
-	DialTimeout    time.Duration // default: none
-	Token          string        // wins over User
-	User, Password string
+	Endpoints   []Endpoint
+	TLS         *tls.Config    // default: the system's CAs
+	DialTimeout time.Duration  // default: none
+	Token       string         // wins over Login
+	Login       *coord.Login   // default: none
+	Pool        *failover.Pool // has the same endpoints in the same order; default: one without probes
 }
 
 // Client is safe for concurrent use.
 type Client struct {
 	options    Options
 	transports []*http.Transport // by endpoint
-	preferred  atomic.Int64      // the endpoint that is tried first
-
-	mu struct {
-		sync.Mutex
-		token    string
-		loggedIn bool
-	}
 }
 
 // New returns a client, which connects with its first request.
 func New(o Options) *Client {
+	if o.Pool == nil {
+		o.Pool = failover.NewPool(failover.Options{}, make([]string, len(o.Endpoints))...)
+	}
 	c := &Client{options: o}
 	for _, e := range o.Endpoints {
 		c.transports = append(c.transports, &http.Transport{
@@ -88,8 +83,8 @@ type Request struct {
 	Header http.Header
 	Body   []byte
 
-	Idempotent bool          // may be repeated, like a GET (A1)
-	Timeout    time.Duration // for each endpoint, so that one that hangs leaves time for the others; default: none
+	Idempotent bool          // may be repeated, like a GET
+	Timeout    time.Duration // for each endpoint; default: none
 }
 
 // Response is a complete HTTP response.
@@ -115,6 +110,9 @@ func (e *Error) Error() string {
 	}
 	return e.Message
 }
+
+// HTTPStatus returns the status, for failover.Transient.
+func (e *Error) HTTPStatus() int { return e.Status }
 
 func (e *Error) Unwrap() error {
 	if e.Message == "" {
@@ -147,7 +145,7 @@ func (c *Client) Do(ctx context.Context, q Request) (Response, error) {
 	}
 	q.Header = header
 	for again := false; ; again = true {
-		token, err := c.token(ctx, q.Timeout, again)
+		token, err := c.Token(ctx, q.Timeout)
 		if err != nil {
 			return Response{}, err
 		}
@@ -158,9 +156,10 @@ func (c *Client) Do(ctx context.Context, q Request) (Response, error) {
 		if err != nil {
 			return r, err
 		}
-		if r.Status != http.StatusUnauthorized || c.options.User == "" {
+		if r.Status != http.StatusUnauthorized || c.options.Login == nil {
 			return r, rejection(q, r)
 		}
+		c.options.Login.Forget(token)
 		wait, _ := coord.ParseDuration(q.Query.Get("wait"))
 		if waited := time.Since(r.Sent); wait > 0 && waited > expiryDelay {
 			q.Query = maps.Clone(q.Query)
@@ -183,20 +182,17 @@ func rejection(q Request, r Response) error {
 // Token logs in if necessary, and returns the token for requests by other clients. It is empty if none is needed.
 // The timeout applies to each endpoint.
 func (c *Client) Token(ctx context.Context, timeout time.Duration) (string, error) {
-	return c.token(ctx, timeout, false)
-}
-
-// token returns the token of the client, or "" if it needs none.
-func (c *Client) token(ctx context.Context, timeout time.Duration, renew bool) (string, error) {
-	if c.options.Token != "" || c.options.User == "" {
+	if c.options.Token != "" || c.options.Login == nil {
 		return c.options.Token, nil
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.mu.loggedIn && !renew {
-		return c.mu.token, nil
-	}
-	body, _ := json.Marshal(Login{Name: c.options.User, Password: c.options.Password})
+	return c.options.Login.Token(ctx, func(ctx context.Context, user, password string) (string, error) {
+		return c.authenticate(ctx, Login{Name: user, Password: password}, timeout)
+	})
+}
+
+// authenticate logs in over HTTP, since a load balancer may not forward gRPC.
+func (c *Client) authenticate(ctx context.Context, login Login, timeout time.Duration) (token string, _ error) {
+	body, _ := json.Marshal(login)
 	q := Request{Method: http.MethodPost, Path: "session", Body: body, Idempotent: true, Timeout: timeout}
 	r, err := c.send(ctx, q, true)
 	if err == nil {
@@ -205,16 +201,15 @@ func (c *Client) token(ctx context.Context, timeout time.Duration, renew bool) (
 	if e := (*Error)(nil); errors.As(err, &e) && e.Message == rpctypes.ErrAuthFailed.Error() {
 		e.Code = codes.InvalidArgument // the code by which rpctypes knows it
 	}
-	if err != nil && !errors.Is(err, rpctypes.ErrAuthNotEnabled) {
+	if err != nil {
 		return "", err
 	}
-	c.mu.token, c.mu.loggedIn = "", true
 	for _, cookie := range (&http.Response{Header: r.Header}).Cookies() {
 		if strings.Contains(cookie.Name, "kvorum-") { // a load balancer may add others
-			c.mu.token = cookie.Value
+			token = cookie.Value
 		}
 	}
-	return c.mu.token, nil
+	return token, nil
 }
 
 // Send sends a request as it is, and returns the first response, whatever its status.
@@ -223,25 +218,28 @@ func (c *Client) Send(ctx context.Context, q Request) (Response, error) { return
 // send tries each endpoint at most once. With skipUnavailable, status 503 counts as a failure of the endpoint.
 func (c *Client) send(ctx context.Context, q Request, skipUnavailable bool) (r Response, err error) {
 	q.Method = cmp.Or(q.Method, http.MethodGet)
-	repeatable := q.Idempotent || q.Method == http.MethodGet
-	err = errors.New("there are no endpoints")
-	first := int(c.preferred.Load())
-	for n := range c.transports {
-		i := (first + n) % len(c.transports)
-		r, err = c.sendTo(ctx, i, q)
-		if err == nil && (r.Status != http.StatusServiceUnavailable || !skipUnavailable) {
-			return r, nil
+	pool, safety := c.options.Pool, failover.SafetyOf(q.Method, q.Query)
+	if q.Idempotent {
+		safety = failover.Always
+	}
+	err = pool.Send(ctx, safety, func(ctx context.Context, e *failover.Endpoint) (err error) {
+		r, err = c.sendTo(ctx, slices.Index(pool.Endpoints(), e), q)
+		if err == nil && r.Status == http.StatusServiceUnavailable && skipUnavailable {
+			return rejection(q, r)
 		}
-		if !errors.Is(ctx.Err(), context.Canceled) {
-			c.preferred.Store(int64((i + 1) % len(c.transports)))
-		}
-		var op *net.OpError
-		if unsent := errors.As(err, &op) && op.Op == "dial"; ctx.Err() != nil || !repeatable && !unsent {
-			break
-		}
+		return err
+	})
+	if err != nil && !errors.As(err, new(*Error)) {
+		err = noResponse{err}
 	}
 	return r, err
 }
+
+// noResponse is the error of a request without a complete response.
+type noResponse struct{ error }
+
+func (e noResponse) Unwrap() error { return e.error }
+func (noResponse) HTTPStatus() int { return 0 }
 
 func (q Request) path() string {
 	if strings.HasPrefix(q.Path, "/") {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
@@ -50,7 +51,7 @@ func TestClient_LogsInAgain(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 	})
-	c := New(Options{User: "ann", Password: "pw", Endpoints: []Endpoint{server}})
+	c := New(Options{Login: coord.NewLogin("ann", "pw"), Endpoints: []Endpoint{server}})
 	defer c.Close()
 	for range 2 {
 		if _, err := c.Do(t.Context(), Request{Path: "ls"}); err != nil || logins.Load() != 2 {
@@ -73,7 +74,7 @@ func TestClient_ContinuesALongPollWhoseTokenExpires(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 	})
-	c := New(Options{User: "ann", Password: "pw", Endpoints: []Endpoint{server}})
+	c := New(Options{Login: coord.NewLogin("ann", "pw"), Endpoints: []Endpoint{server}})
 	defer c.Close()
 	began, query := time.Now(), url.Values{"wait": {"1h"}}
 	r, err := c.Do(t.Context(), Request{Method: http.MethodPost, Path: "queues/q/take", Query: query})

@@ -31,8 +31,9 @@ type caller struct {
 
 	logins         *logins // nil unless the client has sent a password
 	user, password string
-	digest         string        // of user and password
-	backoff        *loginBackoff // nil for the caller of an HTTP request
+	digest         string // of user and password
+
+	own *Login // replaces the fields above if the client is this program
 }
 
 func callerOf(r *http.Request, conn grpc.ClientConnInterface, logins *logins) *caller {
@@ -60,12 +61,6 @@ func WithToken(conn grpc.ClientConnInterface, token string) grpc.ClientConnInter
 	return &caller{conn: conn, token: token}
 }
 
-// WithPassword returns a connection that logs in as a user, and again whenever its token has expired. While the password
-// is rejected, it logs in at growing intervals, and calls in between fail with that rejection.
-func WithPassword(conn grpc.ClientConnInterface, user, password string) grpc.ClientConnInterface {
-	return &caller{conn: conn, logins: newLogins(), user: user, password: password, backoff: &loginBackoff{}}
-}
-
 func (c *caller) key() string {
 	if c.logins != nil {
 		return "p" + c.digest
@@ -74,6 +69,9 @@ func (c *caller) key() string {
 }
 
 func (c *caller) outgoing(ctx context.Context, token string) context.Context {
+	if c.own != nil && token != "" {
+		return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token) // etcd's proxy forwards no other field
+	}
 	pairs := []string{rpc.ForwardedFor, c.address, rpc.ForwardedCertificate, c.certificate}
 	if token != "" {
 		pairs = append(pairs, "authorization", token)
@@ -83,25 +81,34 @@ func (c *caller) outgoing(ctx context.Context, token string) context.Context {
 
 // currentToken returns the token for a call. It logs in if the client has sent a password that has no token yet.
 func (c *caller) currentToken(ctx context.Context) (string, error) {
+	if c.own != nil {
+		return c.own.Token(ctx, c.login)
+	}
 	if c.logins == nil {
 		return c.token, nil
 	}
 	if token, ok := c.logins.get(c.digest); ok {
 		return token, nil
 	}
-	if err := c.backoff.admit(time.Now()); err != nil {
-		return "", err
-	}
 	token, err := c.login(ctx, c.user, c.password)
 	if Is(err, rpctypes.ErrAuthNotEnabled) {
 		err = nil
 	}
-	c.backoff.record(time.Now(), err)
 	if err != nil {
 		return "", err
 	}
 	c.logins.set(c.digest, token)
 	return token, nil
+}
+
+func (c *caller) hasPassword() bool { return c.own != nil || c.logins != nil }
+
+func (c *caller) forget(token string) {
+	if c.own != nil {
+		c.own.Forget(token)
+	} else {
+		c.logins.forget(c.digest, token)
+	}
 }
 
 func (c *caller) login(ctx context.Context, user, password string) (token string, err error) {
@@ -152,10 +159,10 @@ func (c *caller) Invoke(ctx context.Context, method string, in, out any, o ...gr
 			return err
 		}
 		err = c.conn.Invoke(c.outgoing(ctx, token), method, in, out, o...)
-		if c.logins == nil || !NeedsLogin(err) {
+		if !c.hasPassword() || !NeedsLogin(err) {
 			return err
 		}
-		c.logins.forget(c.digest, token)
+		c.forget(token)
 		if retried {
 			return err
 		}
@@ -166,7 +173,7 @@ func (c *caller) Invoke(ctx context.Context, method string, in, out any, o ...gr
 func (c *caller) NewStream(
 	ctx context.Context, desc *grpc.StreamDesc, method string, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	if c.logins == nil {
+	if !c.hasPassword() {
 		return c.conn.NewStream(c.outgoing(ctx, c.token), desc, method, o...)
 	}
 	s := &loginStream{caller: c, ctx: ctx, desc: desc, method: method, options: o}

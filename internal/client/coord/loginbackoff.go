@@ -1,7 +1,6 @@
 package coord
 
 import (
-	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -17,10 +16,7 @@ const (
 //
 // After repeated failures, a member verifies only one password of a user from one address every five seconds. A program
 // that logged in for each of its calls would take all these turns, and lock out clients with the correct password.
-//
-// A nil loginBackoff admits every login.
 type loginBackoff struct {
-	mu        sync.Mutex
 	rejection error // nil unless the password was rejected since the last successful login
 	interval  time.Duration
 	next      time.Time // of the next login
@@ -28,11 +24,6 @@ type loginBackoff struct {
 
 // admit returns nil if a login may be attempted, and otherwise the last rejection.
 func (b *loginBackoff) admit(now time.Time) error {
-	if b == nil {
-		return nil
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
 	if b.rejection == nil {
 		return nil
 	}
@@ -47,11 +38,6 @@ func (b *loginBackoff) admit(now time.Time) error {
 
 // record notes the result of a login.
 func (b *loginBackoff) record(now time.Time, err error) {
-	if b == nil {
-		return
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
 	switch {
 	case err == nil:
 		b.rejection = nil

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
@@ -93,8 +94,8 @@ func (s *loginStream) CloseSend() error {
 func (s *loginStream) RecvMsg(m any) error {
 	a := s.current()
 	err := a.stream.RecvMsg(m)
-	if rejectsToken(m, err) {
-		s.caller.logins.forget(s.caller.digest, a.token)
+	if s.rejectsToken(m, err) {
+		s.caller.forget(a.token)
 		if !s.isSettled() {
 			return s.reopen(a, m)
 		}
@@ -155,10 +156,13 @@ func (s *loginStream) Context() context.Context     { return s.ctx }
 
 // rejectsToken reports whether the result of RecvMsg asks for a login. A watch stream stays open in that case, and
 // cancels the watcher with the text of the error.
-func rejectsToken(response any, err error) bool {
+func (s *loginStream) rejectsToken(response any, err error) bool {
 	if r, ok := response.(*pb.WatchResponse); ok && err == nil && r.Canceled {
 		_, text, _ := strings.Cut(r.CancelReason, "desc = ")
 		err = errors.New(text)
+		if s.caller.own != nil && Is(err, rpctypes.ErrPermissionDenied) {
+			return true // etcd 3.4 reports an expired token in this way
+		}
 	}
 	return NeedsLogin(err)
 }

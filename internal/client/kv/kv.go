@@ -3,15 +3,12 @@ package kv
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/client/coord"
@@ -100,17 +97,7 @@ func First(r *pb.RangeResponse) *mvccpb.KeyValue {
 // Seconds rounds a duration up to whole seconds, the unit of leases.
 func Seconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
 
-// Transient reports whether a call may succeed when it is repeated. It may have been executed.
-func Transient(err error) bool {
-	switch status.Code(err) {
-	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
-		return true
-	}
-	return errors.Is(err, context.DeadlineExceeded) || coord.Is(err, rpctypes.ErrTooManyRequests) ||
-		coord.Is(err, rpctypes.ErrNotLeader)
-}
-
-// RetryPause is the time between a failed call and the next attempt.
+// RetryPause is the time that Await waits after its watch has failed.
 const RetryPause = 100 * time.Millisecond
 
 // awaitMax limits the time that Await trusts a watch. A watch stays silent if its member is cut off, or

@@ -6,8 +6,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/failover"
 )
 
 // TTLs holds the TTLs of renewed leases by their IDs. A lease that does not exist has the TTL 0.
@@ -25,8 +25,8 @@ func KeepAlive(ctx context.Context, s coord.Store, lease int64) (time.Duration, 
 	return ttls[lease], err
 }
 
-// Renew renews leases once. If a member hands the stream back, Renew opens another, which goes to the next endpoint:
-// the client library does that only for unary calls.
+// Renew renews leases once. If the stream is handed back or abandoned, Renew opens another, which goes to the
+// next endpoint: the client library does that only for unary calls.
 func Renew(ctx context.Context, s coord.Store, leases ...int64) (TTLs, error) {
 	if len(leases) == 0 {
 		return TTLs{}, nil
@@ -39,7 +39,7 @@ func Renew(ctx context.Context, s coord.Store, leases ...int64) (TTLs, error) {
 			return nil, err
 		}
 		ttls, err := RenewOn(stream, leases)
-		if attempt == renewAttempts || !coord.Is(err, fault.HandedBack) {
+		if attempt == renewAttempts || !failover.Moved(err) {
 			return ttls, err
 		}
 	}

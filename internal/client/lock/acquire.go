@@ -17,8 +17,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/client/kv"
 )
 
@@ -255,14 +255,15 @@ func (c *contender) step(ctx context.Context) (ahead []*mvccpb.KeyValue, err err
 func (c *contender) wait(ctx context.Context) error {
 	began, reported := time.Now(), false
 	var foreign string // the last one that was reported
+	var retry failover.Backoff
 	for {
 		ahead, err := c.step(ctx)
 		left := c.Wait - time.Since(began)
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case kv.Transient(err) && left > 0:
-			pause.For(ctx, kv.RetryPause)
+		case failover.Transient(err) && left > 0:
+			retry.Wait(ctx)
 			continue
 		case err != nil:
 			return err

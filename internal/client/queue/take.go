@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/client/kv"
 	"github.com/kvorum/kvorum/internal/format/reserve"
 )
@@ -79,7 +80,7 @@ func (q *queue) takeRound(untilArrival context.Context, workers []*takeCall) []*
 	var err error
 	q.cursor, err = f.find(ctx, q.cursor)
 	switch {
-	case kv.Transient(err):
+	case failover.Transient(err):
 		return finishAll(workers, err) // another member may be able to serve them
 	case err != nil:
 		failed, others := split(workers, func(r *takeCall) bool { return r.Key == first.Key })

@@ -27,12 +27,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 const (
 	progressInterval = 50 * time.Millisecond // between progress requests; a watch that is behind ignores them
-	retryInterval    = 250 * time.Millisecond
 
 	// historyProbes is how many probes there are to one comparison of the history ID. It matters only if a restored
 	// store has caught up with the old revision between two probes, behind a proxy.
@@ -104,6 +104,7 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 	if o.Current == nil {
 		o.Current = func(time.Time) {}
 	}
+	var retry failover.Backoff
 	for at := new(position); ; {
 		err := session(ctx, store, o, at)
 		if s := (stop{}); errors.As(err, &s) {
@@ -115,6 +116,7 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 		case coord.Is(err, rpctypes.ErrCompacted):
 			at.lost = rpctypes.ErrCompacted
 			continue
+		case errors.Is(err, failover.ErrAbandoned): // another member works
 		case o.Failed != nil:
 			if err := o.Failed(err); err != nil {
 				return err
@@ -122,10 +124,8 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 		case coord.Is(err, rpctypes.ErrPermissionDenied):
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !retry.Wait(ctx) {
 			return ctx.Err()
-		case <-time.After(retryInterval):
 		}
 	}
 }

@@ -13,14 +13,13 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/client/failover"
 )
 
 const (
 	progressTimeout  = time.Second      // a progress request without a response is repeated after this time
 	progressInterval = 10 * time.Second // between progress requests if there are no others
-	backoffMin       = 20 * time.Millisecond
-	backoffMax       = time.Second
-	leaderTimeout    = 5 * time.Second // for clients that require a leader
+	leaderTimeout    = 5 * time.Second  // for clients that require a leader
 )
 
 // memberStream is a watch stream to a member. It is opened again when it
@@ -138,7 +137,7 @@ func (s *memberStream) run() {
 // retry calls serve with a backoff until ctx ends. An error that every member would
 // return ends it, and is returned.
 func retry(ctx context.Context, log *slog.Logger, serve func() (received bool, err error)) error {
-	backoff := backoffMin
+	var pauses failover.Backoff
 	for {
 		received, err := serve()
 		if ctx.Err() != nil {
@@ -149,14 +148,11 @@ func retry(ctx context.Context, log *slog.Logger, serve func() (received bool, e
 		}
 		log.Debug("a stream to a member broke and is opened again", "error", err)
 		if received {
-			backoff = backoffMin
+			pauses = failover.Backoff{}
 		}
-		select {
-		case <-time.After(backoff):
-		case <-ctx.Done():
+		if !pauses.Wait(ctx) {
 			return nil
 		}
-		backoff = min(2*backoff, backoffMax)
 	}
 }
 

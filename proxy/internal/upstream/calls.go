@@ -4,28 +4,15 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/rpc"
+	"github.com/kvorum/kvorum/internal/client/failover"
 )
-
-// readOnly lists methods that may be repeated on another member (U1).
-var readOnly = map[string]bool{
-	pb.KV_Range_FullMethodName:              true,
-	pb.Lease_LeaseTimeToLive_FullMethodName: true,
-	pb.Lease_LeaseLeases_FullMethodName:     true,
-	pb.Cluster_MemberList_FullMethodName:    true,
-	pb.Maintenance_Status_FullMethodName:    true,
-	pb.Maintenance_HashKV_FullMethodName:    true,
-}
 
 // Invoke calls a healthy member. It waits up to ConnectTimeout for a
 // connection.
@@ -33,53 +20,16 @@ func (u *Upstream) Invoke(ctx context.Context, method string, args, reply any, o
 	if err := u.waitReady(ctx); err != nil {
 		return err
 	}
-	began, rest := time.Now(), retryDelay
-	for tried := 1; ; tried++ {
-		err := u.invokeServing(ctx, method, args, reply, opts...)
-		if status.Code(err) != codes.Unavailable || !readOnly[method] || tried == attemptsMax || time.Since(began) > retryTimeout {
+	var retry failover.Backoff
+	for began, tried := time.Now(), 1; ; tried++ {
+		err := u.conn.Invoke(ctx, method, args, reply, opts...)
+		if status.Code(err) != codes.Unavailable || !failover.Repeatable(method, args) {
 			return err
 		}
-		select {
-		case <-time.After(rest):
-			rest *= retryDelayFactor
-		case <-ctx.Done():
+		if tried == attemptsMax || time.Since(began) > retryTimeout || !retry.Wait(ctx) {
 			return err
 		}
 	}
-}
-
-// invokeServing calls one healthy member after the other while they hand the call back (U1). A member may have been cut
-// off since its last check. The last one is asked to keep the call, so that it waits for an election.
-func (u *Upstream) invokeServing(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
-	chosen, pinned := ctx.Value(routeKey{}).(*route)
-	if !pinned {
-		chosen = new(route)
-		ctx = context.WithValue(ctx, routeKey{}, chosen)
-	}
-	for {
-		others := !pinned && u.hasChoice(chosen)
-		attempt := metadata.AppendToOutgoingContext(ctx, rpc.HandBack, strconv.FormatBool(others))
-		chosen.member.Store(nil)
-		err := u.conn.Invoke(attempt, method, args, reply, opts...)
-		m := chosen.member.Load()
-		if !others || m == nil || !errors.Is(err, ErrUnavailable) || slices.Contains(chosen.avoid, m) {
-			return err
-		}
-		chosen.avoid = append(chosen.avoid, m)
-	}
-}
-
-// hasChoice reports whether a call can still go to more than one healthy member.
-func (u *Upstream) hasChoice(r *route) bool {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	n := 0
-	for _, m := range u.mu.members {
-		if r.prefers(m) {
-			n++
-		}
-	}
-	return n > 1
 }
 
 // NewStream opens a stream to a healthy member. It waits like Invoke.
@@ -94,7 +44,7 @@ func (u *Upstream) NewStream(ctx context.Context, desc *grpc.StreamDesc, method 
 // to that member, until ask returns false.
 func (u *Upstream) EachHealthy(ctx context.Context, ask func(context.Context) bool) {
 	for _, m := range u.all() {
-		if m.is(healthy) && !ask(onMember(ctx, m)) {
+		if m.is(healthy) && !ask(failover.Pin(ctx, m.Endpoint)) {
 			return
 		}
 	}
@@ -105,7 +55,7 @@ func (u *Upstream) EachHealthy(ctx context.Context, ask func(context.Context) bo
 func (u *Upstream) OnMember(ctx context.Context, id uint64) (_ context.Context, ok bool) {
 	for _, m := range u.all() {
 		if m.is(healthy) && u.memberID(m) == id {
-			return onMember(ctx, m), true
+			return failover.Pin(ctx, m.Endpoint), true
 		}
 	}
 	return ctx, false
@@ -121,13 +71,13 @@ func (u *Upstream) waitReady(ctx context.Context) error {
 	defer cancel()
 	for ; state != connectivity.Ready; state = u.conn.GetState() {
 		if state == connectivity.Shutdown {
-			return ErrUnavailable
+			return failover.ErrUnavailable
 		}
 		if !u.conn.WaitForStateChange(waiting, state) {
 			if ctx.Err() != nil {
 				return status.FromContextError(ctx.Err()).Err()
 			}
-			return ErrUnavailable
+			return failover.ErrUnavailable
 		}
 	}
 	return nil
@@ -162,17 +112,20 @@ func (u healthyStreams) NewStream(ctx context.Context, desc *grpc.StreamDesc, me
 
 func (u healthyStreams) open(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	chosen := new(route)
-	stream, err := u.Upstream.NewStream(context.WithValue(ctx, routeKey{}, chosen), desc, method, opts...)
-	m := chosen.member.Load()
+	stream, err := u.Upstream.NewStream(ctx, desc, method, opts...)
 	if err != nil {
 		cancel(nil)
 		return nil, err
 	}
+	chosen := failover.EndpointOf(stream)
 	u.mu.Lock()
-	healthy := m.ctx
-	u.mu.Unlock()
-	stop := context.AfterFunc(healthy, func() { cancel(errUnhealthy) })
+	defer u.mu.Unlock()
+	i := slices.IndexFunc(u.mu.members, func(m *member) bool { return m.Endpoint == chosen })
+	if i < 0 { // its address was removed meanwhile
+		cancel(errUnhealthy)
+		return stream, nil
+	}
+	stop := context.AfterFunc(u.mu.members[i].ctx, func() { cancel(errUnhealthy) })
 	context.AfterFunc(ctx, func() { stop() })
 	return stream, nil
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -49,7 +50,7 @@ func (u *Upstream) check(ctx context.Context, m *member) {
 	busy := u.askBusy(timed, m)
 	observe := u.BeginRead()
 	// The member must not seem unhealthy because the calls of clients fill the connection.
-	urgent := metadata.AppendToOutgoingContext(onMember(timed, m), rpc.Urgent, "true")
+	urgent := metadata.AppendToOutgoingContext(failover.Pin(timed, m.Endpoint), rpc.Urgent, "true")
 	resp, err := pb.NewKVClient(u.conn).Range(urgent, &pb.RangeRequest{Key: []byte("health"), KeysOnly: true}, grpc.WaitForReady(true))
 	applying := busy() && status.Code(err) == codes.DeadlineExceeded
 	if ctx.Err() != nil {
@@ -92,6 +93,7 @@ func (u *Upstream) check(ctx context.Context, m *member) {
 	}
 	was := condition(m.condition.Swap(int32(now)))
 	m.reason = reason
+	u.pool.SetStanding(m.Endpoint, m.standing())
 	if was == now {
 		return
 	}
@@ -136,7 +138,7 @@ func (u *Upstream) logHealth(members []*member) {
 		var names []string
 		for _, m := range members {
 			if m.is(healthy) {
-				names = append(names, m.address)
+				names = append(names, m.Address)
 			}
 		}
 		u.options.Logger.Info("connected to members", "endpoints", names)
@@ -169,7 +171,7 @@ func (u *Upstream) reasonsLocked() string {
 	}
 	var all []string
 	for _, m := range u.mu.members {
-		all = append(all, m.address+": "+m.reason)
+		all = append(all, m.Address+": "+m.reason)
 	}
 	return strings.Join(all, "; ")
 }

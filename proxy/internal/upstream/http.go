@@ -9,14 +9,15 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
-	"sync/atomic"
+	"slices"
+
+	"github.com/kvorum/kvorum/internal/client/failover"
 )
 
 // httpForwarder forwards HTTP requests other than gRPC.
 type httpForwarder struct {
 	up        *Upstream
 	transport *http.Transport
-	turn      atomic.Uint32
 }
 
 func (h *httpForwarder) init(u *Upstream) {
@@ -29,7 +30,7 @@ func (h *httpForwarder) init(u *Upstream) {
 			}
 			conn, err := dial(ctx, address, "http/1.1", u.options.TLS)
 			if err != nil {
-				err = dialError{err}
+				err = failover.DialError{Err: err}
 			}
 			return conn, err
 		},
@@ -37,9 +38,6 @@ func (h *httpForwarder) init(u *Upstream) {
 		DisableCompression:  true,
 	}
 }
-
-// dialError is an error from before anything was sent.
-type dialError struct{ error }
 
 // http.Transport keeps idle connections by host, but an address also has a
 // scheme or a path. So the whole address is encoded as the host.
@@ -73,32 +71,39 @@ func (u *Upstream) HTTP() http.Handler {
 	}
 }
 
-// RoundTrip sends a request to the next healthy member, and to another one only
-// if the connection fails (U1).
-func (h *httpForwarder) RoundTrip(r *http.Request) (*http.Response, error) {
-	candidates := h.up.candidates()
-	if len(candidates) == 0 || h.up.waitReady(r.Context()) != nil {
+// RoundTrip sends a request to the next healthy member, and to another one if that is safe (U1).
+func (h *httpForwarder) RoundTrip(r *http.Request) (response *http.Response, err error) {
+	usable := func(m *member) bool { return m.standing() != failover.Excluded }
+	if !slices.ContainsFunc(h.up.all(), usable) || h.up.waitReady(r.Context()) != nil {
 		return nil, errors.New(h.up.reasons())
 	}
-	body := r.Body
-	turn := int(h.turn.Add(1) % uint32(len(candidates)))
-	for i := 0; ; i++ {
-		out := r.Clone(r.Context())
-		direct(out, candidates[(turn+i)%len(candidates)])
-		if body != nil {
-			out.Body = io.NopCloser(body) // the transport closes it even if the connection fails
-		}
-		resp, err := h.transport.RoundTrip(out)
-		if !errors.As(err, new(dialError)) || i+1 == len(candidates) {
-			return resp, err
-		}
+	safety := failover.SafetyOf(r.Method, r.URL.Query())
+	if r.Body != nil {
+		safety = failover.Never // a body can be read only once
 	}
+	err = h.up.pool.Send(r.Context(), safety, func(attempt context.Context, e *failover.Endpoint) (err error) {
+		// The body of the response outlives the attempt, and ends with the context of the request.
+		ctx, cancel := context.WithCancel(r.Context())
+		detach := context.AfterFunc(attempt, cancel)
+		out := r.Clone(ctx)
+		direct(out, e)
+		if r.Body != nil {
+			out.Body = io.NopCloser(r.Body) // the transport closes it even if the connection fails
+		}
+		response, err = h.transport.RoundTrip(out)
+		if !detach() && err == nil {
+			response.Body.Close()
+			response, err = nil, attempt.Err()
+		}
+		return err
+	})
+	return response, err
 }
 
 // direct addresses a request to a member.
-func direct(r *http.Request, m *member) {
-	r.URL.Host = hostOf(m.address)
-	if u, err := url.Parse(m.address); err == nil {
+func direct(r *http.Request, e *failover.Endpoint) {
+	r.URL.Host = hostOf(e.Address)
+	if u, err := url.Parse(e.Address); err == nil {
 		r.Host = u.Host
 	}
 }
@@ -109,31 +114,13 @@ func (h *httpForwarder) ready(ctx context.Context, m *member) bool {
 	if err != nil {
 		return false
 	}
-	direct(r, m)
+	direct(r, m.Endpoint)
 	response, err := h.transport.RoundTrip(r)
 	if err != nil {
 		return false
 	}
 	defer response.Body.Close()
 	return response.StatusCode == http.StatusOK
-}
-
-// candidates returns the healthy members. If there are none, it returns the
-// configured ones, which can at least explain the failure.
-func (u *Upstream) candidates() (all []*member) {
-	var others []*member
-	for _, m := range u.all() {
-		switch {
-		case m.is(healthy):
-			all = append(all, m)
-		case m.configured.Load() && !m.is(foreign):
-			others = append(others, m)
-		}
-	}
-	if len(all) == 0 {
-		return others
-	}
-	return all
 }
 
 // Transport sends the proxy's own HTTP requests to a member. It ignores the host in their URLs.

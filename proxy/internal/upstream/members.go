@@ -6,11 +6,11 @@ import (
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 )
 
@@ -27,8 +27,7 @@ const (
 // member is the member at one address.
 type member struct {
 	// Immutable.
-	of      *Upstream
-	address string
+	*failover.Endpoint
 
 	condition  atomic.Int32
 	configured atomic.Bool // by the operator, or found by Lookup
@@ -42,6 +41,16 @@ type member struct {
 }
 
 func (m *member) is(c condition) bool { return condition(m.condition.Load()) == c }
+
+func (m *member) standing() failover.Standing {
+	switch {
+	case m.is(healthy):
+		return failover.Preferred
+	case m.configured.Load() && !m.is(foreign):
+		return failover.LastResort
+	}
+	return failover.Excluded // U2
+}
 
 func (u *Upstream) all() []*member {
 	u.mu.Lock()
@@ -57,12 +66,13 @@ func (u *Upstream) setMembers(configured, found []string) resolver.State {
 	former := u.mu.members
 	u.mu.members = nil
 	var state resolver.State
+	var endpoints []*failover.Endpoint
 	for i, address := range append(slices.Clone(configured), found...) {
-		if slices.ContainsFunc(u.mu.members, func(m *member) bool { return m.address == address }) {
+		if slices.ContainsFunc(u.mu.members, func(m *member) bool { return m.Address == address }) {
 			continue
 		}
-		m := &member{of: u, address: address, reason: "not checked yet"}
-		if at := slices.IndexFunc(former, func(m *member) bool { return m.address == address }); at >= 0 {
+		m := &member{Endpoint: &failover.Endpoint{Address: address}, reason: "not checked yet"}
+		if at := slices.IndexFunc(former, func(m *member) bool { return m.Address == address }); at >= 0 {
 			m = former[at]
 		} else {
 			m.ctx, m.cancel = context.WithCancel(context.Background())
@@ -70,10 +80,11 @@ func (u *Upstream) setMembers(configured, found []string) resolver.State {
 		}
 		m.configured.Store(i < len(configured))
 		u.mu.members = append(u.mu.members, m)
-		state.Addresses = append(state.Addresses, resolver.Address{
-			Addr: address, Attributes: attributes.New(memberKey{}, m),
-		})
+		u.pool.SetStanding(m.Endpoint, m.standing())
+		endpoints = append(endpoints, m.Endpoint)
+		state.Addresses = append(state.Addresses, resolver.Address{Addr: address})
 	}
+	u.pool.SetEndpoints(endpoints)
 	for _, m := range former {
 		if !slices.Contains(u.mu.members, m) {
 			m.cancel()
@@ -130,7 +141,7 @@ func (u *Upstream) advertised(ctx context.Context, configured []string) (found [
 	}
 	known := map[uint64]bool{}
 	for _, m := range u.all() {
-		if slices.Contains(configured, m.address) && m.is(healthy) {
+		if slices.Contains(configured, m.Address) && m.is(healthy) {
 			known[u.memberID(m)] = true
 		}
 	}
@@ -159,7 +170,7 @@ func (u *Upstream) memberID(m *member) uint64 {
 func (u *Upstream) list(configured bool) (addresses []string) {
 	for _, m := range u.all() {
 		if m.configured.Load() == configured {
-			addresses = append(addresses, m.address)
+			addresses = append(addresses, m.Address)
 		}
 	}
 	return addresses
@@ -174,7 +185,7 @@ type Member struct {
 // Members returns all addresses in use.
 func (u *Upstream) Members() (all []Member) {
 	for _, m := range u.all() {
-		all = append(all, Member{m.address, m.is(healthy)})
+		all = append(all, Member{m.Address, m.is(healthy)})
 	}
 	return all
 }

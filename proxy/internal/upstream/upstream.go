@@ -1,5 +1,5 @@
 // Package upstream connects a proxy to the members of a cluster. It keeps one
-// connection to each member, and distributes calls over the healthy ones. Once a
+// connection to each member, and a failover.Pool distributes calls over the healthy ones. Once a
 // second it checks whether each member can answer for the cluster. It updates the
 // addresses from the cluster's member list, and needs no running member to start.
 //
@@ -20,14 +20,11 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver/manual"
-	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/client/failover"
 )
 
 // Options of an Upstream. Endpoints or Lookup is required.
@@ -74,6 +71,7 @@ type Upstream struct {
 
 	// Immutable after New.
 	options  Options
+	pool     *failover.Pool
 	conn     *grpc.ClientConn
 	resolver *manual.Resolver
 	http     httpForwarder
@@ -87,17 +85,9 @@ type Upstream struct {
 	}
 }
 
-// ErrUnavailable is the error of a call that reached no member. Clients
-// recognize by its text that the call was not executed and can be retried.
-var ErrUnavailable = status.Error(codes.Unavailable, fault.HandedBack.Text)
-
-const roundRobin = `{"loadBalancingConfig": [{"kvorum_members": {}}]}`
-
 const (
-	attemptsMax      = 4                     // of a read
-	retryTimeout     = 2 * time.Second       // after the first attempt
-	retryDelay       = 10 * time.Millisecond // before the second attempt
-	retryDelayFactor = 3                     // growth of the delay
+	attemptsMax  = 4               // of a read
+	retryTimeout = 2 * time.Second // after the first attempt
 )
 
 // New returns an Upstream that connects at once. The caller runs and closes it.
@@ -105,6 +95,7 @@ func New(o Options) (*Upstream, error) {
 	o = o.withDefaults()
 	u := &Upstream{options: o, resolver: manual.NewBuilderWithScheme("kvorum")}
 	u.BeginRead = func() func(uint64, int64) { return func(uint64, int64) {} }
+	u.pool = failover.NewPool(failover.Options{Proxy: true})
 	u.http.init(u)
 	u.mu.changed = make(chan struct{})
 	configured, err := addresses(o.Endpoints, o.TLS != nil)
@@ -119,15 +110,10 @@ func New(o Options) (*Upstream, error) {
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // dial does the TLS handshake
 		grpc.WithNoProxy(),
 		grpc.WithIdleTimeout(0),
-		grpc.WithDisableServiceConfig(),
 		grpc.WithDisableRetry(), // it would change members' error texts
-		grpc.WithDefaultServiceConfig(roundRobin),
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second},
-			MinConnectTimeout: 3 * time.Second,
-		}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallSendMsgSize(o.SendBytesMax), grpc.MaxCallRecvMsgSize(o.ReceiveBytesMax)),
 	}
+	dialOptions = append(dialOptions, u.pool.DialOptions(3*time.Second)...)
 	if o.KeepaliveInterval > 0 {
 		dialOptions = append(dialOptions, grpc.WithKeepaliveParams(keepalive.ClientParameters{
 			Time: o.KeepaliveInterval, Timeout: o.KeepaliveTimeout, PermitWithoutStream: true,
@@ -137,6 +123,7 @@ func New(o Options) (*Upstream, error) {
 	if err != nil {
 		return nil, fmt.Errorf("upstream: %w", err)
 	}
+	u.pool.Attach(u.conn)
 	u.conn.Connect()
 	return u, nil
 }
@@ -144,6 +131,7 @@ func New(o Options) (*Upstream, error) {
 // Close ends all connections and calls. Run must have returned.
 func (u *Upstream) Close() error {
 	u.http.transport.CloseIdleConnections()
+	u.pool.Close()
 	return u.conn.Close()
 }
 
@@ -174,7 +162,7 @@ func (u *Upstream) dial(ctx context.Context, address string) (net.Conn, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for _, m := range u.mu.members {
-		if m.address == address {
+		if m.Address == address {
 			m.dialErr = err
 		}
 	}

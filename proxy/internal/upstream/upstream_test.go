@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/test/leak"
 	"github.com/kvorum/kvorum/test/wait"
@@ -200,7 +201,7 @@ func TestUpstream_WithoutMembers(t *testing.T) {
 	}
 	l.Close()
 	u := run(t, Options{Endpoints: []string{l.Addr().String()}, ConnectTimeout: 50 * time.Millisecond})
-	if _, err := pb.NewKVClient(u).Put(t.Context(), &pb.PutRequest{Key: []byte("a")}); err != ErrUnavailable {
+	if _, err := pb.NewKVClient(u).Put(t.Context(), &pb.PutRequest{Key: []byte("a")}); err != failover.ErrUnavailable {
 		t.Errorf("received %v", err)
 	}
 }

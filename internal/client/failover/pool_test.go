@@ -1,0 +1,296 @@
+package failover
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/kvorum/kvorum/rpc"
+)
+
+// member is a server that responds to each call with an empty message, except to watches.
+type member struct {
+	server *grpc.Server
+	end    <-chan struct{}
+
+	frozen, cutOff atomic.Bool
+	hungDisk       atomic.Bool  // only probes get a response
+	distance, work atomic.Int64 // delays of all calls, and of all but probes
+
+	probes, calls atomic.Int64
+	handBack      atomic.Value // the header field of the last call
+}
+
+func (m *member) serve(_ any, s grpc.ServerStream) error {
+	method, _ := grpc.MethodFromServerStream(s)
+	var response any = &emptypb.Empty{}
+	delay, isProbe := time.Duration(m.distance.Load()), method == healthpb.Health_Check_FullMethodName
+	if isProbe {
+		m.probes.Add(1)
+		response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}
+	} else {
+		m.calls.Add(1)
+		m.handBack.Store(fmt.Sprint(metadata.ValueFromIncomingContext(s.Context(), rpc.HandBack)))
+		delay += time.Duration(m.work.Load())
+	}
+	switch {
+	case isProbe && m.cutOff.Load():
+		return rpctypes.ErrGRPCNoLeader
+	case m.frozen.Load(), m.cutOff.Load(), !isProbe && m.hungDisk.Load(), resumable[method]:
+		delay = time.Hour
+	}
+	select {
+	case <-time.After(delay):
+	case <-m.end:
+	}
+	return s.SendMsg(response)
+}
+
+type cluster struct {
+	*clientv3.Client
+	t       *testing.T
+	pool    *Pool
+	members []*member
+}
+
+// simulate runs a test with a simulated clock. Its first call goes to the first member.
+func simulate(t *testing.T, size int, test func(*testing.T, *cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		var serving sync.WaitGroup
+		t.Cleanup(serving.Wait)
+		c, cfg := &cluster{t: t}, clientv3.Config{Logger: zap.NewNop()}
+		listeners := map[string]*bufconn.Listener{}
+		for i := range size {
+			m := &member{end: t.Context().Done()}
+			m.server = grpc.NewServer(grpc.UnknownServiceHandler(m.serve))
+			address, listener := fmt.Sprint("simulated:", i+1), bufconn.Listen(1<<16)
+			serving.Go(func() { _ = m.server.Serve(listener) })
+			t.Cleanup(m.server.Stop)
+			c.members, cfg.Endpoints, listeners[address] = append(c.members, m), append(cfg.Endpoints, address), listener
+		}
+		c.pool = NewPool(Options{}, cfg.Endpoints...)
+		c.pool.mu.turn = 0
+		defer c.pool.Close()
+		dial := func(_ context.Context, address string) (net.Conn, error) { return listeners[address].Dial() }
+		cfg.DialOptions = append(c.pool.DialOptions(time.Second), grpc.WithContextDialer(dial))
+		var err error
+		if c.Client, err = clientv3.New(cfg); err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		c.pool.Attach(c.ActiveConnection())
+		c.ActiveConnection().Connect()
+		synctest.Wait()
+		test(t, c)
+	})
+}
+
+var get, put = clientv3.OpGet("k"), clientv3.OpPut("k", "")
+
+// failures makes 30 calls, and counts those that fail.
+func (c *cluster) failures(op clientv3.Op) (failed int) {
+	for range 30 {
+		ctx, cancel := context.WithTimeout(c.t.Context(), 3*time.Second)
+		if _, err := c.Do(ctx, op); err != nil {
+			failed++
+		}
+		cancel()
+		synctest.Wait()
+	}
+	return failed
+}
+
+func (c *cluster) received() (calls, probes int64) {
+	for _, m := range c.members {
+		calls, probes = calls+m.calls.Load(), probes+m.probes.Load()
+	}
+	return calls, probes
+}
+
+// watch opens a stream, and returns a channel for its error.
+func (c *cluster) watch() <-chan error {
+	s, err := pb.NewWatchClient(c.ActiveConnection()).Watch(c.t.Context())
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- s.RecvMsg(new(pb.WatchResponse)) }()
+	return ended
+}
+
+func eachFault(t *testing.T, size int, test func(t *testing.T, c *cluster, fault func(int) *atomic.Bool)) {
+	t.Run("frozen", func(t *testing.T) {
+		simulate(t, size, func(t *testing.T, c *cluster) { test(t, c, func(i int) *atomic.Bool { return &c.members[i].frozen }) })
+	})
+	t.Run("cut off", func(t *testing.T) {
+		simulate(t, size, func(t *testing.T, c *cluster) { test(t, c, func(i int) *atomic.Bool { return &c.members[i].cutOff }) })
+	})
+}
+
+func TestReads_LeaveAFailedMinorityAndReturn(t *testing.T) {
+	eachFault(t, 5, func(t *testing.T, c *cluster, fault func(int) *atomic.Bool) {
+		fault(0).Store(true)
+		fault(1).Store(true)
+		began := time.Now()
+		if n := c.failures(get); n > 0 || time.Since(began) > 2*time.Second {
+			t.Errorf("%d reads failed in %v", n, time.Since(began))
+		}
+		fault(0).Store(false)
+		time.Sleep(probeTimeout)
+		before := c.members[0].calls.Load()
+		if c.failures(get) > 0 || c.members[0].calls.Load() == before {
+			t.Error("the recovered member is not used")
+		}
+	})
+}
+
+func TestWrites_AreNeverRepeated(t *testing.T) {
+	eachFault(t, 3, func(t *testing.T, c *cluster, fault func(int) *atomic.Bool) {
+		fault(0).Store(true)
+		failed := c.failures(put)
+		if calls, _ := c.received(); failed != 1 || calls != 30 {
+			t.Errorf("%d of 30 writes failed, and the members received %d", failed, calls)
+		}
+		if a, b := c.members[1].calls.Load(), c.members[2].calls.Load(); min(a, b) < 10 {
+			t.Errorf("the working members received %d and %d", a, b)
+		}
+	})
+}
+
+func TestWatch_EndsOnlyIfAnotherMemberWorks(t *testing.T) {
+	eachFault(t, 2, func(t *testing.T, c *cluster, fault func(int) *atomic.Bool) {
+		ended := c.watch()
+		time.Sleep(time.Minute)
+		fault(0).Store(true)
+		began := time.Now()
+		if err := <-ended; err != ErrAbandoned || time.Since(began) > 1100*time.Millisecond {
+			t.Errorf("the watch ended after %v with %v", time.Since(began), err)
+		}
+		ended = c.watch()
+		fault(1).Store(true)
+		time.Sleep(time.Minute)
+		if len(ended) > 0 {
+			t.Errorf("without a working member: %v", <-ended)
+		}
+	})
+}
+
+func TestSlowCallsAndDistantMembers_AreNotAbandoned(t *testing.T) {
+	const ms = time.Millisecond
+	for _, distances := range [][]time.Duration{{0, 0}, {400 * ms, 0}, {1500 * ms, 900 * ms}} {
+		simulate(t, 2, func(t *testing.T, c *cluster) {
+			for i, m := range c.members {
+				m.distance.Store(int64(distances[i]))
+				m.work.Store(int64(time.Minute))
+			}
+			_, err := c.Do(t.Context(), get)
+			if calls, _ := c.received(); err != nil || calls != 1 {
+				t.Errorf("round trips of %v: %d attempts, %v", distances, calls, err)
+			}
+		})
+	}
+}
+
+func TestPool_ProbesAndAnnouncesOnlyIfUseful(t *testing.T) {
+	for size, handBack := range map[int]string{1: "[false]", 3: "[true]"} {
+		simulate(t, size, func(t *testing.T, c *cluster) {
+			c.failures(get)
+			if got := c.members[0].handBack.Load(); got != handBack {
+				t.Errorf("%d endpoints: %s is %s", size, rpc.HandBack, got)
+			}
+			if size == 1 {
+				c.watch()
+			}
+			time.Sleep(time.Minute)
+			if _, probes := c.received(); probes > 0 {
+				t.Errorf("%d endpoints: %d probes", size, probes)
+			}
+		})
+	}
+}
+
+func TestSend_AvoidsAFailedMember(t *testing.T) {
+	for safety, want := range map[Safety][]int{Never: {1}, AfterError: {1, 2}, Always: {0, 1, 2}} {
+		eachFault(t, 3, func(t *testing.T, c *cluster, fault func(int) *atomic.Bool) {
+			fault(0).Store(true)
+			var sent []int
+			began := time.Now()
+			err := c.pool.Send(t.Context(), safety, func(ctx context.Context, e *Endpoint) error {
+				i := slices.Index(c.pool.Endpoints(), e)
+				sent = append(sent, i)
+				if i == 0 {
+					<-ctx.Done()
+				}
+				return io.EOF
+			})
+			if err != io.EOF || !slices.Equal(sent, want) || time.Since(began) > time.Second {
+				t.Errorf("safety %d: sent to %v in %v: %v", safety, sent, time.Since(began), err)
+			}
+		})
+	}
+}
+
+func TestTimeouts_SkipMembersTemporarily(t *testing.T) {
+	for _, n := range []int{2, 3, 5} {
+		simulate(t, n, func(t *testing.T, c *cluster) {
+			hung := c.members[:n/2]
+			for _, m := range hung {
+				m.hungDisk.Store(true)
+			}
+			if got := c.failures(get); got != len(hung) {
+				t.Errorf("%d calls failed while %d of %d members hung", got, len(hung), n)
+			}
+			for _, m := range hung {
+				m.hungDisk.Store(false)
+			}
+			time.Sleep(skipTime)
+			if c.failures(get) > 0 || hung[0].calls.Load() == 1 {
+				t.Errorf("%d members: the recovered member is not used", n)
+			}
+		})
+	}
+}
+
+func TestTimeouts_FindTheHungMemberAfterAnOutage(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		for _, m := range c.members {
+			m.hungDisk.Store(true)
+		}
+		c.failures(get)
+		c.members[0].hungDisk.Store(false)
+		c.members[1].hungDisk.Store(false)
+		if got := c.failures(get); got > 1 {
+			t.Errorf("%d calls failed", got)
+		}
+	})
+}
+
+func TestPool_UsesASilentMemberIfNoOtherIsConnected(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, c *cluster) {
+		c.members[0].frozen.Store(true)
+		c.failures(put)
+		c.members[0].frozen.Store(false)
+		c.members[1].server.Stop()
+		synctest.Wait()
+		if got := c.failures(put); got > 0 {
+			t.Errorf("%d calls failed", got)
+		}
+	})
+}

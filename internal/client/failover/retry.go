@@ -1,0 +1,103 @@
+package failover
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/pause"
+)
+
+// ErrUnavailable is the error of a call that reached no member, or was handed back. Clients recognize by its text that
+// the call was not executed.
+var ErrUnavailable = status.Error(codes.Unavailable, fault.HandedBack.Text)
+
+// ErrAbandoned ends a stream or an attempt at an endpoint that has failed, while another one works.
+var ErrAbandoned = status.Error(codes.Unavailable, "the member has stopped responding or has lost its leader")
+
+// resumable lists the streams that callers open again after an error.
+var resumable = map[string]bool{
+	pb.Watch_Watch_FullMethodName:          true,
+	pb.Lease_LeaseKeepAlive_FullMethodName: true,
+}
+
+var repeatable = map[string]bool{
+	pb.KV_Range_FullMethodName:              true,
+	pb.Lease_LeaseTimeToLive_FullMethodName: true,
+	pb.Lease_LeaseLeases_FullMethodName:     true,
+	pb.Cluster_MemberList_FullMethodName:    true,
+	pb.Maintenance_Status_FullMethodName:    true,
+	pb.Maintenance_HashKV_FullMethodName:    true,
+	pb.Auth_Authenticate_FullMethodName:     true,
+	pb.Auth_AuthStatus_FullMethodName:       true,
+	pb.Auth_UserGet_FullMethodName:          true,
+	pb.Auth_UserList_FullMethodName:         true,
+	pb.Auth_RoleGet_FullMethodName:          true,
+	pb.Auth_RoleList_FullMethodName:         true,
+}
+
+// Repeatable reports whether a unary call may be sent again although it may have been executed.
+func Repeatable(method string, request any) bool {
+	if txn, ok := request.(*pb.TxnRequest); ok {
+		mayWrite := func(op *pb.RequestOp) bool { return op.GetRequestRange() == nil }
+		return !slices.ContainsFunc(txn.Success, mayWrite) && !slices.ContainsFunc(txn.Failure, mayWrite)
+	}
+	return repeatable[method]
+}
+
+// Moved reports whether a stream has ended only because it belongs at another endpoint. It may be reopened at once.
+func Moved(err error) bool { return errors.Is(err, ErrUnavailable) || errors.Is(err, ErrAbandoned) }
+
+// Transient reports whether a gRPC call or an HTTP request may succeed when it is repeated. It may have been executed.
+func Transient(err error) bool {
+	var response interface{ HTTPStatus() int }
+	if errors.As(err, &response) {
+		const noResponse, canceled = 0, 499 // a server that shuts down cancels its requests
+		switch response.HTTPStatus() {
+		case noResponse, canceled, http.StatusRequestTimeout, http.StatusBadGateway,
+			http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+			return true
+		}
+	}
+	s := status.Convert(err)
+	is := func(target error) bool { return errors.Is(err, target) || s.Message() == target.Error() }
+	return s.Code() == codes.Unavailable || s.Code() == codes.Canceled || isTimeout(err) ||
+		is(rpctypes.ErrTooManyRequests) || is(rpctypes.ErrNotLeader)
+}
+
+func isTimeout(err error) bool {
+	return status.Code(err) == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded)
+}
+
+// The pauses of a Backoff. The longest is short enough to renew a lease soon after an outage.
+const (
+	pauseMin = 25 * time.Millisecond
+	pauseMax = 500 * time.Millisecond
+)
+
+// Backoff spaces out the attempts of one operation. The zero value is ready for use.
+type Backoff struct {
+	pause time.Duration
+	ended time.Time // when the last pause ended
+}
+
+// Wait pauses before the next attempt, and reports whether ctx is still active. Pauses double, with jitter so that
+// clients do not retry in step. They start over after an attempt that has lasted for a while, such as a working watch.
+func (b *Backoff) Wait(ctx context.Context) bool {
+	if time.Since(b.ended) > 2*pauseMax {
+		b.pause = 0
+	}
+	b.pause = min(max(2*b.pause, pauseMin), pauseMax)
+	active := pause.For(ctx, b.pause-rand.N(b.pause/4))
+	b.ended = time.Now()
+	return active
+}
