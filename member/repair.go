@@ -64,12 +64,14 @@ func (d *damagedTable) Unwrap() []error { return []error{ErrTableDamaged, d.err}
 // OpenOrRepair is like Open, but first replaces a damaged table by that of another member. The other
 // members connect to this one; if they cannot, it finds them through founders and o.Others.
 func OpenOrRepair(ctx context.Context, o Options, founders []state.Member) (*Member, error) {
+	unregisterMetrics := o.Metrics.Checkpoint()
 	m, err := Open(o)
 	var damaged *damagedTable
 	if errors.As(err, &damaged) && o.Peers != nil {
 		r := repair{o: &o, damaged: damaged, failed: make(tableFailure, 1), reasons: map[uint64]error{}}
 		switch repairErr := r.failed.run(func() error { return r.run(ctx, founders) }); {
 		case repairErr == nil:
+			unregisterMetrics()
 			m, err = Open(o)
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
@@ -96,7 +98,7 @@ type repair struct {
 	damaged *damagedTable
 	failed  tableFailure
 	log     replica.LogSummary
-	lineage lineage.Lineage // of the log
+	lineage lineage.Lineage // The lineage of the log. Its ID is zero if it is unknown.
 	peers   *peer.Peers
 	reasons map[uint64]error // why members could not help
 }
@@ -111,9 +113,6 @@ func (r *repair) run(ctx context.Context, founders []state.Member) (err error) {
 	}
 	if r.lineage = lineageFile(o.logOptions().WAL).read(); r.lineage.ID.IsZero() && r.damaged.view != nil {
 		r.lineage = r.damaged.view.Lineage
-	}
-	if r.lineage.ID.IsZero() {
-		return errors.New("its history ID is unknown, so it cannot verify that another member has the same data")
 	}
 	o.Log.Warn("the storage engine is damaged; looking for a member to copy the data from", "error", r.damaged.err)
 	stop, err := r.connect(ctx, founders)
@@ -206,10 +205,35 @@ func (r *repair) copyFrom(ctx context.Context, id uint64) (err error) {
 		return err
 	}
 	v := machine.View()
-	if relation := v.Lineage.Compare(r.lineage); relation != lineage.Same {
-		return fmt.Errorf("its data is not of the history %v (%v)", r.lineage.ID, relation)
+	if err := r.checkHistory(v.Lineage, v.Run(state.MemberID(r.o.ID))); err != nil {
+		return err
 	}
 	return replica.RebaseLog(r.o.logOptions(), uint64(v.Index), uint64(v.Term), v.Configuration)
+}
+
+// checkHistory returns an error unless a copy belongs to the same history as the log. recorded is the last start of
+// this member that the copy contains.
+//
+// The history ID of the log is unknown if a version up to 0.4.0 wrote it, or if the member has never had data. The
+// recorded start is then the evidence: a cluster that was bootstrapped again with the same member IDs has never
+// admitted this data directory, so it has recorded none of its starts.
+func (r *repair) checkHistory(copied lineage.Lineage, recorded state.Run) error {
+	if !r.lineage.ID.IsZero() {
+		if relation := copied.Compare(r.lineage); relation != lineage.Same {
+			return fmt.Errorf("its data is not of the history %v (%v)", r.lineage.ID, relation)
+		}
+		return nil
+	}
+	if recorded.Incarnation > r.log.Incarnation {
+		return errors.New("it has recorded a later start of this member than this member's log contains")
+	}
+	predatesRecords := copied.ID.IsZero() || copied.Origin == lineage.Upgraded
+	view := r.damaged.view
+	firstSnapshotInterrupted := view != nil && view.Index <= 1 && r.log.Mark.Index > 1
+	if recorded.Incarnation == 0 && !predatesRecords && !firstSnapshotInterrupted {
+		return errors.New("it has recorded no start of this member, so it may belong to another cluster")
+	}
+	return nil
 }
 
 // install moves the damaged table aside, and the copy into its place.

@@ -94,6 +94,26 @@ func (r *Registry) GaugesFunc(name, help string, read func(yield func(value floa
 	register(r, name, help, KindGauge, labels, &function{read})
 }
 
+// CounterFunc registers a counter whose value is read when the registry is. The name
+// must be new.
+func (r *Registry) CounterFunc(name, help string, read func() float64) {
+	register(r, name, help, KindCounter, nil, &function{func(yield func(float64, ...string)) { yield(read()) }})
+}
+
+// Checkpoint returns a function that unregisters all metrics registered after this call.
+// A component that fails to open calls it, so that the next attempt can use the same names.
+func (r *Registry) Checkpoint() (rollBack func()) {
+	if r == nil {
+		return func() {}
+	}
+	count := len(r.Series())
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.mu.series = slices.Delete(r.mu.series, count, len(r.mu.series))
+	}
+}
+
 // register returns the metric that has the name. It is m if there was none.
 func register[M source](r *Registry, name, help string, kind Kind, labels []string, m M) M {
 	if r == nil {

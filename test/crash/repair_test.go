@@ -290,3 +290,58 @@ func TestLostDirectory_AllowsALoginForTheSnapshot(t *testing.T) {
 		t.Errorf("%s\n%s", save.output, p.output)
 	}
 }
+
+// Versions up to 0.4.0 store the history ID only in the table.
+func TestDamagedTable_IsRepairedWithoutAHistoryFile(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	c := newCluster(t, 3, repairFlags)
+	m := c.members[0]
+	all := writeRandom(t, m.client, nil, 10, 10)
+	damage := func() {
+		c.stop(m)
+		must(t, os.Remove(filepath.Join(m.dir, "wal", "history")))
+		must(t, os.RemoveAll(filepath.Join(m.dir, "table")))
+	}
+	damage()
+	c.start(m, "new")
+	c.wantRepaired(t, m, all)
+
+	// The other members bootstrap a new cluster with the same IDs.
+	damage()
+	for _, other := range c.others(m) {
+		c.kill(other)
+		must(t, os.RemoveAll(other.dir))
+	}
+	for _, other := range c.others(m) {
+		c.start(other, "new")
+	}
+	other := c.others(m)[0]
+	other.ready(t, other.client)
+	writeRandom(t, other.client, nil, 50, 10)
+	c.start(m, "new")
+	if code := m.code(t); code != 1 || !strings.Contains(m.output.String(), "may belong to another cluster") {
+		t.Errorf("beside another cluster, the member exited with %d:\n%s", code, m.output)
+	}
+}
+
+// This damage is found only when the log is opened, after the member has registered its metrics.
+func TestOutdatedTable_IsRepaired(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	c := newCluster(t, 3, clusterFlags)
+	m := c.members[0]
+	c.stop(m)
+	table, outdated := filepath.Join(m.dir, "table"), filepath.Join(t.TempDir(), "table")
+	must(t, os.CopyFS(outdated, os.DirFS(table)))
+	all := writeRandom(t, c.others(m)[0].client, nil, 60, 10)
+	c.start(m, "new")
+	c.awaitLog(m, "received snapshot")
+	c.wantEqual()
+	c.stop(m)
+
+	must(t, os.RemoveAll(table))
+	must(t, os.Rename(outdated, table))
+	c.start(m, "new")
+	c.wantRepaired(t, m, all)
+}
