@@ -1,8 +1,9 @@
-//go:build !linux || !(amd64 || arm64)
+//go:build !linux || !(amd64 || arm64) || race
 
 package wal
 
-// diskThread is not available on this system.
+// diskThread is not available on this system. Race builds do not use it either: their coverage counters call the race
+// detector, which crashes on a thread that has no processor.
 type diskThread struct{}
 
 func startDiskThread() *diskThread { return nil }
