@@ -50,7 +50,7 @@ const TakesSettings = "takes-settings"
 // shutdown, 1 for a failure, 2 for an invalid command line.
 func Run(args []string, called string) int {
 	return process{
-		called: called, command: command(called), parse: new(sharedVariables).parse, prepare: tuning.PrepareProcess, ready: tuning.UnmapProgram,
+		called: called, command: command(called), parse: new(sharedVariables).parse, prepare: tuning.PrepareProcess,
 		help: func() error { return config.Usage(os.Stdout, command(called)) },
 	}.serve(args)
 }

@@ -39,20 +39,19 @@ func processTime() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// ReleaseProgram is UnmapProgram, and also removes the program file from the page cache. The kernel reads again what the
-// process still uses.
+// ReleaseProgram removes the program file from the process and from the page cache. A witness calls it, because it
+// uses only a small part of the program. The kernel reads that part again.
 func ReleaseProgram() {
-	UnmapProgram()
+	unmapProgram()
 	if program, err := os.Open("/proc/self/exe"); err == nil {
 		_ = unix.Fadvise(int(program.Fd()), 0, 0, unix.FADV_DONTNEED)
 		program.Close()
 	}
 }
 
-// UnmapProgram removes the pages of the program file from the process. Package initializers touch most of them, and a
-// server never uses those again. They stay in the page cache until the kernel needs the memory, so a page that is
-// used later costs a minor fault, and no disk access.
-func UnmapProgram() {
+// unmapProgram removes the pages of the program file from the process. It skips mappings with pages that the dynamic
+// linker or a debugger has modified, whether these are resident or swapped out.
+func unmapProgram() {
 	maps, _ := os.ReadFile("/proc/self/smaps")
 	var from, to uintptr // of a mapping of a file that is not written to
 	for line := range strings.Lines(string(maps)) {
@@ -63,7 +62,9 @@ func UnmapProgram() {
 			if strings.HasPrefix(fields[1], "r-") && fields[4] != "0" {
 				_, _ = fmt.Sscanf(fields[0], "%x-%x", &from, &to)
 			}
-		case fields[0] == "Anonymous:" && fields[1] == "0" && from < to: // the linker, and debuggers, change others
+		case fields[0] == "Anonymous:" && fields[1] != "0":
+			from, to = 0, 0
+		case fields[0] == "Swap:" && fields[1] == "0" && from < to: // this line follows "Anonymous:"
 			for _, advice := range []uintptr{unix.MADV_NOHUGEPAGE, unix.MADV_DONTNEED} {
 				_, _, _ = unix.Syscall(unix.SYS_MADVISE, from, to-from, advice) // or the memory remains
 			}

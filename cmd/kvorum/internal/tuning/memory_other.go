@@ -14,5 +14,3 @@ func residentMemory() int64 { return 0 }
 func processTime() time.Duration { return 0 }
 
 func ReleaseProgram() {}
-
-func UnmapProgram() {}
