@@ -49,6 +49,8 @@ etcd_server_request_duration_seconds etcd_server_range_duration_seconds etcd_ser
 etcd_server_client_requests_total grpc_server_started_total grpc_server_handled_total grpc_server_msg_received_total grpc_server_msg_sent_total
 grpc_server_handling_seconds
 etcd_network_client_grpc_received_bytes_total etcd_network_client_grpc_sent_bytes_total
+kvorum_value_cache_hits_total kvorum_value_cache_misses_total kvorum_block_cache_hits_total kvorum_block_cache_misses_total
+kvorum_history_cache_misses_total
 kvorum_connections_limit kvorum_cluster_member_working
 kvorum_connections kvorum_client_connections kvorum_write_duration_seconds kvorum_write_stage_seconds kvorum_web_pages_refused_total kvorum_audit_records_total
 kvorum_backup_newest_timestamp_seconds kvorum_backup_changes_timestamp_seconds
@@ -63,6 +65,7 @@ etcd_network_snapshot_receive_success etcd_network_snapshot_receive_total_durati
 // still are the metrics that it need not change, each with the reason.
 var still = map[string]string{
 	"etcd_server_is_learner":                        "it is 1 only until the member that joins is promoted",
+	"kvorum_history_cache_hits_total":               "the indexes of older revisions may already have expired",
 	"kvorum_server_stalled":                         "both members make progress",
 	"kvorum_cluster_failure_tolerance":              "two members survive no failure",
 	"kvorum_disk_inodes":                            "some file systems have no fixed number",
@@ -159,7 +162,16 @@ func TestMetrics(t *testing.T) {
 	}
 	request(t, clients, "/v3/kv/range", "http://page.example")
 
-	second := startMember(t, port.Free(t), port.Free(t), "--name=second", "--join="+peers)
+	// The second member starts from a snapshot, so it has no older revisions in its caches.
+	secondClients := port.Free(t)
+	second := startMember(t, secondClients, port.Free(t), "--name=second", "--join="+peers)
+	for _, endpoint := range []string{clients, secondClients} {
+		reader, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}})
+		must(t, err)
+		defer reader.Close()
+		_, err = reader.Get(ctx, "a", clientv3.WithPrefix(), clientv3.WithRev(15), clientv3.WithSerializable())
+		must(t, err)
+	}
 	_, err = pb.NewMaintenanceClient(c.ActiveConnection()).Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: revoked.MemberId})
 	must(t, err)
 

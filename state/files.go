@@ -9,6 +9,10 @@ import (
 // File is a file of rows of a machine's table.
 type File = table.File
 
+// ErrNoRoom is wrapped by an Options.FS that rejects a write of a compaction for lack of space. The machine remains
+// usable.
+var ErrNoRoom = table.ErrNoRoom
+
 // onDisk calls f with the table, unless that is in memory. It is not an error if Restore replaces
 // the table in the meantime.
 func (m *Machine) onDisk(f func(table.OnDisk) error) error {
@@ -58,3 +62,11 @@ func (m *Machine) KeepFilesOpen() error { return m.onDisk(table.OnDisk.KeepOpen)
 
 // ExtendLastFile prepares a Flush of few changes, so that it does not add another small file.
 func (m *Machine) ExtendLastFile() error { return m.onDisk(table.OnDisk.ExtendLastFile) }
+
+// blockLookups returns the counters of the table's block cache. Restore resets them.
+func (m *Machine) blockLookups() (hits, misses int64) {
+	if t, ok := m.View().core.table.(table.OnDisk); ok {
+		return t.CacheLookups()
+	}
+	return 0, 0
+}

@@ -30,6 +30,14 @@ func (m *Machine) registerMetrics(r *metric.Registry) {
 	r.GaugeFunc("etcd_debugging_mvcc_compact_revision", "Revision of the last compaction; -1 if there was no compaction.", func() float64 {
 		return float64(m.View().Compacted)
 	})
+	r.CounterFunc("kvorum_block_cache_hits_total", "Blocks that the storage engine found in its cache.", func() float64 {
+		hits, _ := m.blockLookups()
+		return float64(hits)
+	})
+	r.CounterFunc("kvorum_block_cache_misses_total", "Blocks that the storage engine read from a file.", func() float64 {
+		_, misses := m.blockLookups()
+		return float64(misses)
+	})
 	r.GaugesFunc("etcd_debugging_server_alarms", "1 for each active alarm.", func(yield func(float64, ...string)) {
 		for _, a := range m.View().Alarms(pb.AlarmType_NONE) {
 			yield(1, fmt.Sprintf("%x", a.MemberID), a.Alarm.String())

@@ -12,8 +12,10 @@ func (s *Store) load(v *version, at Revision) ([]byte, error) { return s.loadFro
 // loadFrom is load with a table or a snapshot of it.
 func (s *Store) loadFrom(rows table.Reader, v *version, at Revision) ([]byte, error) {
 	if pair := v.cached(); pair != nil {
+		s.valueHits.Inc()
 		return pair, nil
 	}
+	s.valueMisses.Inc()
 	var buf [rowKeyBytes]byte
 	value, found, err := rows.GetWritten(appendRowKey(buf[:0], v.at()))
 	if err != nil {

@@ -23,6 +23,11 @@ func Open(rows table.Table, revision, compacted Revision, o Options) (*Store, er
 	s := &Store{
 		rows: rows, options: o,
 		removed: o.Metrics.Counter("etcd_debugging_mvcc_db_compaction_keys_total", "Versions removed by compaction."),
+
+		valueHits:     o.Metrics.Counter("kvorum_value_cache_hits_total", "Values that reads found in memory."),
+		valueMisses:   o.Metrics.Counter("kvorum_value_cache_misses_total", "Values that reads loaded from the storage engine."),
+		historyHits:   o.Metrics.Counter("kvorum_history_cache_hits_total", "Lookups that found the key index of an older revision."),
+		historyMisses: o.Metrics.Counter("kvorum_history_cache_misses_total", "Lookups that did not find the key index of an older revision."),
 	}
 	s.index.seed, s.pages.seed = maphash.MakeSeed(), maphash.MakeSeed()
 	s.writer.revision, s.writer.compacted, s.writer.exactSince = revision, compacted, revision

@@ -27,6 +27,8 @@ type Store struct {
 	rows    table.Table
 	removed *metric.Counter // versions that sweeps have removed
 
+	valueHits, valueMisses, historyHits, historyMisses *metric.Counter
+
 	// Shared without locks.
 	index       index
 	oldRoots    oldRoots

@@ -373,7 +373,13 @@ func (v View) rootAt(at Revision) (node, bool) {
 	if at >= v.exactSince {
 		return v.root, true
 	}
-	return v.store.oldRoots.at(at)
+	root, found := v.store.oldRoots.at(at)
+	if found {
+		v.store.historyHits.Inc()
+	} else {
+		v.store.historyMisses.Inc()
+	}
+	return root, found
 }
 
 // bounds returns the first rank and the number of keys of a span under a root.

@@ -36,6 +36,9 @@ type OnDisk interface {
 
 	// Scrub prepares the removal of deleted rows from all files.
 	Scrub() Scrub
+
+	// CacheLookups returns how often the block cache did and did not contain a block.
+	CacheLookups() (hits, misses int64)
 }
 
 // File is a file of rows.

@@ -1,7 +1,6 @@
 package table
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -54,9 +53,10 @@ type Options struct {
 // disk is a table on Pebble.
 type disk struct {
 	// Immutable after open and Activate.
-	opts Options
-	name string // of the folder in opts.Dir
-	db   *pebble.DB
+	opts   Options
+	name   string // of the folder in opts.Dir
+	db     *pebble.DB
+	blocks *blockCache
 
 	files     *files
 	heads     heads
@@ -190,6 +190,9 @@ func (t *disk) openDB() error {
 	if o.ReadOnly {
 		options.ReadOnly, options.FS = true, unlocked{o.FS}
 	}
+	t.blocks = newBlockCache(o)
+	options.Cache = t.blocks.cache
+	defer options.Cache.Unref() // Pebble holds its own reference
 	db, err := pebble.Open(t.path(""), options)
 	if err != nil {
 		return t.openError(err)
@@ -227,7 +230,6 @@ func (t *disk) pebbleOptions() *pebble.Options {
 		FS:                 &engineFS{o.FS},
 		Logger:             logger{t},
 		FormatMajorVersion: pebbleFormat,
-		CacheSize:          o.CacheBytes,
 		MaxOpenFiles:       o.FilesMax - o.FilesMax/2, // see newFiles
 
 		// The raft log contains all writes.
@@ -252,7 +254,9 @@ func (t *disk) pebbleOptions() *pebble.Options {
 		CompactionConcurrencyRange: func() (int, int) { return 1, 2 },
 		EventListener: &pebble.EventListener{
 			BackgroundError: func(err error) {
-				t.failed.set(fmt.Errorf("table: background: %w", err))
+				if !errors.Is(err, ErrNoRoom) {
+					t.failed.set(fmt.Errorf("table: background: %w", err))
+				}
 			},
 			DataCorruption: t.corrupt,
 			FlushBegin: func(pebble.FlushInfo) {
@@ -280,8 +284,9 @@ func (t *disk) pebbleOptions() *pebble.Options {
 			WriteStallEnd:   func() { working(stall, false) },
 		},
 	}
+	fileBytes := t.fileBytes()
 	for i := range p.TargetFileSizes {
-		p.TargetFileSizes[i] = 16 << 20
+		p.TargetFileSizes[i] = fileBytes
 	}
 	// Reading a value that is not cached reads a whole block, so those of small values have at
 	// most 5 KiB. Larger values share one of up to 40 KiB: the objects of Kubernetes have much text
@@ -296,14 +301,7 @@ func (t *disk) pebbleOptions() *pebble.Options {
 		p.Levels[i].FilterPolicy = pebble.NoFilterPolicy
 	}
 	p.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionFastest })
-	if splitKey := o.SplitKey; splitKey != nil {
-		p.Experimental.SpanPolicyFunc = func(start []byte) (pebble.SpanPolicy, []byte, error) {
-			if bytes.Compare(start, splitKey) < 0 {
-				return pebble.SpanPolicy{}, splitKey, nil
-			}
-			return pebble.SpanPolicy{}, nil, nil
-		}
-	}
+	p.Experimental.SpanPolicyFunc = t.spanPolicy
 	p.Experimental.ReadSamplingMultiplier = -1 // no compactions because of reads: random reads are rare
 	return p
 }
@@ -461,31 +459,11 @@ func (t *disk) Flush() error {
 	if err := t.db.Flush(); err != nil {
 		return fmt.Errorf("table: flush: %w", err)
 	}
+	t.blocks.adjust(t.db)
 	if err := t.saveHeads(); err != nil {
 		return err
 	}
 	return t.failed.get()
-}
-
-func (t *disk) Compact(ctx Canceler, from, to []byte) error {
-	if err := t.acquire(); err != nil {
-		return err
-	}
-	defer t.release()
-	if err := compact(t.db.Compact, ctx, from, to); err != nil {
-		return fmt.Errorf("table: compact: %w", err)
-	}
-	return nil
-}
-
-// compact calls run with a context.Context. Its type parameter stands for that type, which this
-// package must not import.
-func compact[Context any](run func(Context, []byte, []byte, bool) error, ctx any, from, to []byte) error {
-	c, ok := ctx.(Context)
-	if !ok {
-		return errors.New("not a context")
-	}
-	return run(c, from, to, false)
 }
 
 func (t *disk) DiskBytes() int64 {
