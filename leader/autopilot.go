@@ -116,6 +116,11 @@ func (a *Autopilot) plan(action Action, member state.MemberID, text string) {
 // every calls check once in each interval until ctx ends, unless the autopilot is off. check plans some
 // actions, which are withdrawn afterwards.
 func (a *Autopilot) every(ctx context.Context, interval time.Duration, check func(), actions ...Action) error {
+	return a.everyOrWhen(ctx, interval, nil, check, actions...)
+}
+
+// everyOrWhen is like every, but also calls check when it receives from wake.
+func (a *Autopilot) everyOrWhen(ctx context.Context, interval time.Duration, wake <-chan struct{}, check func(), actions ...Action) error {
 	withdraw := func() {
 		for _, action := range actions {
 			a.plan(action, 0, "")
@@ -123,7 +128,7 @@ func (a *Autopilot) every(ctx context.Context, interval time.Duration, check fun
 	}
 	defer withdraw()
 	for {
-		a.Clock.Wait(ctx, interval, nil)
+		a.Clock.Wait(ctx, interval, wake)
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()

@@ -28,6 +28,9 @@ type Space struct {
 	// FullDisks returns the voters whose disks are almost full, if the cluster would stop with them. now is false if it
 	// only would because other voters do not answer.
 	FullDisks func(ctx context.Context) (full []state.MemberID, now bool)
+
+	// Wake causes a check before the next periodic one. It may be nil.
+	Wake <-chan struct{}
 }
 
 const (
@@ -121,7 +124,7 @@ func (s Space) Run(ctx context.Context, term state.Term) error {
 	var p pressure
 	var fullSince time.Time
 	wasFull := false // since the alarm, if its cause is not stored
-	return s.every(ctx, spaceInterval, func() {
+	return s.everyOrWhen(ctx, spaceInterval, s.Wake, func() {
 		settings, size := s.Settings(), s.Size()
 		quota := settings.QuotaBytes
 		used := 0.0

@@ -32,6 +32,7 @@ type applied struct {
 	onSlow    func(took time.Duration, entries int)
 
 	observeLineage func(before *state.View) // see identity.observe
+	countApplied   func(bytes int64)        // see disks.countApplied
 	usersChanged   func(*state.View)        // may be nil; see ObserveUsers
 
 	// Each has the capacity 1.
@@ -42,6 +43,9 @@ type applied struct {
 	flushBytes   int64        // of commands that are not durable
 	flushEntries state.Index  // that are not durable
 	unflushed    atomic.Int64 // bytes of commands that are not durable
+	flushing     atomic.Int64 // the bytes that the current flush has taken from unflushed
+
+	lastSnapshot atomic.Pointer[time.Time] // when one was last received or restored
 
 	expiredNodes atomic.Uint64 // of the v2 API
 	ownEntries   atomic.Uint64 // applied entries that a caller on this member was waiting for
@@ -89,6 +93,7 @@ func (a *applied) Apply(entries []replica.Entry) ([]state.Outcome, error) {
 	if a.unflushed.Add(size) >= a.flushBytes || index-durable >= a.flushEntries {
 		a.requestFlush()
 	}
+	a.countApplied(size)
 	ended := time.Now()
 	for _, e := range entries {
 		if e.Index <= uint64(index) {
@@ -201,6 +206,7 @@ func (a *applied) Configuration() []byte { return a.machine.View().Configuration
 func (a *applied) Restore(m replica.Mark) error {
 	a.metrics.restoring.Set(1)
 	defer a.metrics.restoring.Set(0)
+	defer a.noteSnapshot()
 	before := a.machine.View()
 	if err := a.received.restore(a.machine, m); err != nil {
 		return err
@@ -216,6 +222,17 @@ func (a *applied) Restore(m replica.Mark) error {
 	a.endWatchesIfCorrupt(before)
 	wake.Up(a.compacted)
 	return nil
+}
+
+// noteSnapshot records that a snapshot was just received or restored.
+func (a *applied) noteSnapshot() { a.lastSnapshot.Store(new(time.Now())) }
+
+// restoring reports whether a snapshot is being restored. That includes a short time before the restore begins and
+// after it ends, in which the leader does not see any progress either.
+func (a *applied) restoring() bool {
+	const margin = 3 * time.Second
+	last := a.lastSnapshot.Load()
+	return a.metrics.restoring.Value() == 1 || (last != nil && time.Since(*last) < margin)
 }
 
 // observeMembers notifies a change of the members.

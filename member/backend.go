@@ -88,6 +88,9 @@ func (m *Member) Snapshot() (*state.Snapshot, error) {
 // Size returns the size of the stored data in bytes, and how much of it is in use.
 func (m *Member) Size() (total, used int64) { return m.machine.Size() }
 
+// WritableBytes returns how much data clients may add before the disk of this member is exhausted. It does not block.
+func (m *Member) WritableBytes() int64 { return m.disks.writableBytes() }
+
 // Defragment rewrites the table, so that its files shrink.
 func (m *Member) Defragment(ctx context.Context) error { return m.maintenance.defragment(ctx) }
 

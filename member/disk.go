@@ -2,93 +2,206 @@ package member
 
 import (
 	"context"
-	"errors"
-	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/kvorum/kvorum/internal/base/wake"
 )
 
-// A disk is almost full if less is free than a part of it, or than this. Deletions and compactions, which make space, need some first.
 const (
-	fullDiskPart  = 8
-	fullDiskBytes = 256 << 20
+	// entryCopies is how often an entry is written: to the log, and to the table.
+	entryCopies = 2
+
+	// The disks are measured every second, and whenever entries have used this fraction of the room.
+	measurePart = 32
+
+	// criticalBytes is the most room at which a disk counts as critical.
+	criticalBytes = 32 << 20
 )
 
-// reclaimPause is how long a member with a full disk waits before it looks again whether it can shrink its files.
-const reclaimPause = 5 * time.Second
-
-// disks knows whether the disk of the table or that of the log is almost full.
+// disks observes the disks of the log and the table, and keeps entries from filling them. The room of a member is
+// its free space minus what accepted entries will still take. As it shrinks:
+//
+//  1. The disk is almost full. The leader raises the NOSPACE alarm if the cluster needs this member (diskAlarm), and
+//     the member frees what it can (reclaimer).
+//  2. If the cluster continues without the alarm, the room reaches floorBytes. The member then suspends itself: it
+//     exchanges no Raft messages until there is room again. To the cluster and to clients this is a network partition,
+//     which they already handle, whereas a member that only rejected entries would keep clients on outdated data.
 type disks struct {
+	// Immutable.
 	*node
-	fs               vfs.FS
-	logDir, tableDir string
-	flushBytes       uint64 // the space that a flush of the table needs
-	requestFlush     func()
-	defragment       func(context.Context) error
+	budget        *diskBudget
+	alarm         *diskAlarm
+	logDir        string
+	applied       *applied
+	guards        func() bool   // reports whether the autopilot is enabled
+	adjustReserve func()        // see Options.AdjustReserve; may be nil
+	due           chan struct{} // capacity 1: a measurement is due
+	short         chan struct{} // capacity 1: wakes the reclaimer
 
-	full atomic.Bool // written only by Run
+	// The results of the last measurement.
+	full, critical atomic.Bool
+	measured       atomic.Int64 // the room
+
+	// The space that entries have taken since then. A follower counts each entry in both.
+	receivedSince, appliedSince atomic.Int64
+
+	backlog backlog
+	needed  atomic.Int64 // the room at which a suspended member resumes; 0: it is not suspended
 }
 
 // Run observes the free space until ctx ends.
 func (d *disks) Run(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	reclaimed := time.Now()
-	for {
-		free := d.observe()
-		if d.full.Load() && time.Since(reclaimed) > reclaimPause {
-			d.shrink(ctx, free)
-			reclaimed = time.Now()
-		}
+	for writing := false; ; {
+		d.observe(writing)
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
+			writing = false
+		case <-d.due:
+			writing = true
 		}
 	}
 }
 
-// observe sets full, and returns the free space on the disk of the table. A disk that was almost full needs
-// half as much again.
-func (d *disks) observe() (free uint64) {
-	full := false
-	for _, dir := range []string{d.logDir, d.tableDir} {
-		disk, err := d.fs.GetDiskUsage(dir)
-		free = disk.AvailBytes
-		needed := min(disk.TotalBytes/fullDiskPart, fullDiskBytes)
+// observe measures the disks and acts on the result. writing means that entries have caused the measurement.
+func (d *disks) observe(writing bool) {
+	wasFull := d.full.Load()
+	free := d.measure()
+	room, full := d.measured.Load(), d.full.Load()
+
+	// This member's own entries stop at the floor. Its reserve is for the next start, unless another program has taken
+	// the floor.
+	floorTaken, recovered := free < floorBytes/2 && d.guards(), wasFull && !full
+	if (floorTaken || recovered) && d.adjustReserve != nil {
+		d.adjustReserve()
+		d.measure()
+		room = d.measured.Load()
+	}
+	if room > 0 && d.applied.unflushed.Load() > room/4 {
+		d.applied.requestFlush() // Until then, it is unknown how much space these entries take.
+	}
+	if full && (writing || !wasFull) {
+		d.alarm.report(writing && d.critical.Load())
+	}
+
+	needed := d.needed.Load()
+	if needed > 0 && room >= needed && d.needed.CompareAndSwap(needed, 0) {
+		d.log.Info("there is disk space again: this member resumes its work in the cluster")
+	}
+	if room < floorBytes && d.maySuspend() {
+		d.suspend(2 * floorBytes)
+	}
+	if full || d.suspended() {
+		wake.Up(d.short)
+	}
+}
+
+// measure updates the results of the last measurement, and returns the free space on the disk of the table.
+func (d *disks) measure() (free int64) {
+	d.receivedSince.Store(0)
+	d.appliedSince.Store(0)
+	unapplied := d.backlog.after(uint64(d.view().Index))
+	owed := unapplied
+	if !d.witness {
+		owed += unapplied + d.applied.unflushed.Load() + d.applied.flushing.Load()
+	}
+	d.budget.owed.Store(owed)
+
+	room, full, critical := int64(unlimitedBytes), false, false
+	include := func(disk diskUsage, owed int64) {
+		room = min(room, disk.free-owed)
+		critical = critical || disk.free-owed < min(disk.fullBelow/2, criticalBytes)
 		if d.full.Load() {
-			needed += needed / 2
+			disk.fullBelow += disk.fullBelow / 2 // so that the alarm does not flap
 		}
-		full = full || err == nil && free < needed
+		full = full || disk.free < disk.fullBelow
 	}
-	d.full.Store(full)
-	return free
+	table := d.budget.usage(d.budget.dir)
+	include(table, owed)
+	include(d.budget.usage(d.logDir), unapplied)
+	d.measured.Store(room)
+	d.full.Store(full || critical)
+	d.critical.Store(critical)
+	return table.free
 }
 
-// shrink makes the files smaller if there is enough space for that: usually this happens while data are written, but now there
-// are only deletions.
-func (d *disks) shrink(ctx context.Context, free uint64) {
-	if free < d.flushBytes {
-		return
+// room estimates the current room. It does not block.
+func (d *disks) room() int64 {
+	return d.measured.Load() - max(d.receivedSince.Load(), d.appliedSince.Load())
+}
+
+// writableBytes returns how much data clients may add through this member. A member of a cluster suspends itself
+// before that is exhausted.
+func (d *disks) writableBytes() int64 {
+	const ample = 4 << 30 // Above it, writes are spared the lock that guards takes.
+	room := d.room()
+	if room > ample || !d.guards() {
+		return unlimitedBytes
 	}
-	d.requestFlush() // shortens the log
-	if data, _ := d.machine.Size(); uint64(data) < free/2 && d.machine.DiskBytes() > 2*data {
-		if err := d.defragment(ctx); err != nil && ctx.Err() == nil {
-			d.log.Warn("could not defragment the store on a disk that is almost full", "error", err)
-		}
+	return (room - floorBytes/2) / entryCopies
+}
+
+// countApplied accounts for applied commands.
+func (d *disks) countApplied(bytes int64) { d.count(&d.appliedSince, bytes) }
+
+func (d *disks) count(since *atomic.Int64, bytes int64) {
+	if since.Add(entryCopies*bytes) > max(d.measured.Load(), floorBytes)/measurePart {
+		wake.Up(d.due)
 	}
 }
 
-// checkSpace returns an error unless the table's disk has some free bytes, and no disk is almost full.
-func (d *disks) checkSpace(needed uint64) error {
-	if disk, err := d.fs.GetDiskUsage(d.tableDir); err == nil && disk.AvailBytes < needed {
-		return fmt.Errorf("it needs %d MiB of free disk space and has %d MiB: free some space",
-			needed>>20, disk.AvailBytes>>20)
+// admit accounts for a message of another member, and reports whether Raft may process it. It does not block.
+func (d *disks) admit(m *raftpb.Message) bool {
+	if d.suspended() {
+		return false
 	}
-	if d.full.Load() {
-		return errors.New("its disk is almost full: free some space")
+	appends := m.GetType() == raftpb.MsgApp && len(m.Entries) > 0
+	if !appends && m.GetType() != raftpb.MsgProp {
+		return true
 	}
-	return nil
+	var bytes int64
+	for _, e := range m.Entries {
+		bytes += int64(len(e.GetData()))
+	}
+	if needed := floorBytes + entryCopies*bytes; d.room() < needed && d.maySuspend() {
+		d.suspend(needed + floorBytes)
+		return false
+	}
+	if appends {
+		d.backlog.add(m.GetIndex()+1, m.GetIndex()+uint64(len(m.Entries)), bytes)
+	}
+	d.count(&d.receivedSince, bytes)
+	return true
+}
+
+// maySuspend reports whether a lack of room suspends this member. Without the autopilot there is no alarm, so all
+// members could suspend themselves, and nobody could delete keys.
+func (d *disks) maySuspend() bool {
+	return d.guards() && !slices.Equal(d.replica.Status().Voters, []uint64{d.id})
+}
+
+func (d *disks) suspended() bool { return d.needed.Load() > 0 }
+
+// suspend takes this member out of the consensus until it has the needed room.
+func (d *disks) suspend(needed int64) {
+	if d.needed.CompareAndSwap(0, needed) {
+		d.log.Warn("out of disk space: this member suspends its work in the cluster until there is space; "+
+			"run 'kvorum doctor'", "needed-free-bytes", needed)
+		wake.Up(d.due)
+	}
+}
+
+// missingBytes returns how much space must be freed for a suspended member, or 0 if it is not suspended.
+func (d *disks) missingBytes() int64 {
+	if needed := d.needed.Load(); needed > 0 {
+		return max(needed-d.measured.Load(), 1)
+	}
+	return 0
 }

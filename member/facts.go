@@ -30,6 +30,7 @@ type facts struct {
 	disks       *disks
 	settings    func() leader.AutopilotSettings
 	lost        func() error        // see storage.lost
+	restoring   func() bool         // see applied.restoring
 	describe    func(*health.Facts) // see Member.Describe; nil: nothing to add
 
 	asker health.Asker
@@ -44,6 +45,7 @@ func (fs *facts) brief() health.Facts {
 		Term: s.Term, Committed: s.Commit, Total: total, Used: used,
 		Watchers: fs.hub.Watchers(), Events: fs.hub.Events(), Writes: fs.metrics.puts.Value() + fs.metrics.deletes.Value(),
 		Syncs: &health.Syncs{Count: syncs, Seconds: seconds}, DiskFull: fs.disks.full.Load(),
+		DiskMissing: fs.disks.missingBytes(), Restoring: fs.restoring(),
 		Spare: fs.spare, Priority: fs.priority, Quota: fs.settings().QuotaBytes,
 		HoldsFormat: fs.hold.holds(), InheritsHold: inheritsHold(fs.view()),
 		Progress: fs.progress.current(), History: fs.view().Lineage.ID,

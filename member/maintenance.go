@@ -2,9 +2,11 @@ package member
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -12,6 +14,7 @@ import (
 type maintenance struct {
 	*node
 	applied    *applied
+	budget     *diskBudget
 	metrics    *metrics
 	sweepBatch int           // revisions removed in one step
 	sweepRest  time.Duration // pause between these steps
@@ -77,11 +80,12 @@ func (t *maintenance) flush(ctx context.Context) error {
 			return nil
 		case <-t.applied.flush:
 		}
-		t.applied.unflushed.Store(0)
+		t.applied.flushing.Store(t.applied.unflushed.Swap(0))
 		began := time.Now()
 		if err := t.machine.Flush(); err != nil {
 			return fmt.Errorf("flush: %w", err)
 		}
+		t.applied.flushing.Store(0)
 		t.metrics.commitSeconds.Observe(time.Since(began).Seconds())
 	}
 }
@@ -96,6 +100,13 @@ func (t *maintenance) defragment(ctx context.Context) error {
 	defer t.metrics.defragmenting.Add(-1)
 	err := t.machine.Defragment(ctx)
 	t.metrics.defragSeconds.Observe(time.Since(began).Seconds())
+	if errors.Is(err, state.ErrNoRoom) {
+		// No step writes more than the live data.
+		data, _ := t.machine.Size()
+		missing := max(min(data, t.machine.DiskBytes())-t.budget.spare(), floorBytes)
+		return &fault.Fault{Code: fault.ResourceExhausted, Text: fmt.Sprintf(
+			"kvorum: not enough disk space to finish the defragmentation: free up to %d MiB, and try again", mebibytes(missing))}
+	}
 	return err
 }
 
@@ -108,5 +119,10 @@ func (t *maintenance) reclaim(ctx context.Context, threshold int64) error {
 		return nil
 	}
 	t.log.Info("defragmenting", "free-bytes", free, "threshold-bytes", threshold)
-	return t.defragment(ctx)
+	err := t.defragment(ctx)
+	if f := fault.Of(err); f != nil && f.Code == fault.ResourceExhausted { // must not prevent the start
+		t.log.Warn("could not defragment the store", "error", err)
+		return nil
+	}
+	return err
 }

@@ -30,6 +30,7 @@ type Member struct {
 	storage     *storage
 	maintenance *maintenance
 	disks       *disks
+	reclaimer   *reclaimer
 	scrubber    *scrubber
 	snapshots   *snapshots
 	checksums   checksums
@@ -76,6 +77,9 @@ func (m *Member) run(ctx context.Context) error {
 	g.Go(func() error { m.scrubber.Run(ctx); return nil })
 	g.Go(func() error { return m.membership.awaitRemoval(ctx) })
 	go m.disks.Run(ctx) // which may hang with its file system
+	g.Go(func() error { m.disks.alarm.Run(ctx); return nil })
+	g.Go(func() error { m.reclaimer.Run(ctx); return nil })
+	g.Go(func() error { m.snapshots.space.Run(ctx); return nil })
 	g.Go(func() error {
 		if m.awaitReplay(ctx) != nil { // the tasks decide by the state
 			return nil

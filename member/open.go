@@ -47,6 +47,10 @@ type Options struct {
 	// OldData returns the paths of data that the member no longer uses, which a scrub reports. Default: none.
 	OldData func() ([]string, error)
 
+	// AdjustReserve is called when the disk has no space left, and when it has enough again. It may delete or create a
+	// file that reserves space. Default: none.
+	AdjustReserve func()
+
 	// Restored means that the table exists although the member may be Fresh.
 	Restored bool
 
@@ -195,6 +199,9 @@ func (m *Member) replicaOptions() replica.Options[state.Outcome] {
 	r.Log.WAL.FS, r.Log.WAL.Metrics = guardedFS{o.FS, m.storage.lost}, o.Metrics
 	if o.Witness {
 		limitReplica(&r)
+		if disk, err := o.FS.GetDiskUsage(o.FS.PathDir(r.Log.WAL.Dir)); err == nil && disk.TotalBytes > 0 {
+			r.Log.KeepOnDisk = int64(min(witnessLogBytes, disk.TotalBytes/4*3)) // Nothing else would free its disk.
+		}
 	}
 	r.Core.Supported, r.Core.Traits = state.Supported, m.handover.Traits
 	r.Transport, r.Connected = m.transport, m.connected

@@ -3,12 +3,14 @@ package member
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/kvorum/kvorum/internal/base/pagecache"
+	"github.com/kvorum/kvorum/internal/base/sparse"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
@@ -16,10 +18,11 @@ import (
 
 // receivedSnapshots are the files of snapshots from other members. A file is kept
 // until it was restored or is out of date, so that after a crash the next start
-// can restore it.
+// can restore it; but see open.
 type receivedSnapshots struct {
-	fs  vfs.FS
-	dir string // "": this member receives none
+	fs     vfs.FS
+	dir    string      // "": this member receives none
+	budget *diskBudget // nil: space is unlimited
 }
 
 // check returns an error unless the file contains the snapshot that at describes.
@@ -44,14 +47,38 @@ func (r receivedSnapshots) restore(machine *state.Machine, m replica.Mark) error
 		return errors.New("this member keeps no snapshots of others")
 	}
 	name := peer.SnapshotFile(&raftpb.SnapshotMetadata{Term: &m.Term, Index: &m.Index})
-	file, err := r.fs.Open(r.fs.PathJoin(r.dir, name))
+	file, err := r.open(r.fs.PathJoin(r.dir, name))
 	if err != nil {
 		return fmt.Errorf("open received snapshot: %w: this member was to be rebuilt from it; %s", err, rejoinAdvice)
 	}
-	if err := errors.Join(machine.Restore(pagecache.ReadOnce(file)), file.Close()); err != nil {
+	if err := errors.Join(machine.Restore(file), file.Close()); err != nil {
 		return err
 	}
 	return r.drop(state.Index(m.Index))
+}
+
+// open opens a snapshot for its restore. If the disk cannot hold the old table, the snapshot and the new table without
+// becoming almost full, reading consumes the file. After a crash, the table is then behind the log, and the next start
+// repairs it. Nothing is lost, because the member acknowledges a snapshot only after the restore.
+func (r receivedSnapshots) open(name string) (io.ReadCloser, error) {
+	info, err := r.fs.Stat(name)
+	if err != nil {
+		return nil, err
+	}
+	if b := r.budget; b != nil {
+		needed := info.Size() + restoreMargin(info.Size()) + b.usage(b.dir).fullBelow
+		if b.claim(needed) != nil && sparse.Supported(name) {
+			return sparse.Consume(name)
+		}
+	}
+	file, err := r.fs.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{pagecache.ReadOnce(file), file}, nil
 }
 
 // drop removes the snapshots up to an index that the state has passed.

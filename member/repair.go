@@ -22,6 +22,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/durable"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/replica"
@@ -101,10 +102,15 @@ type repair struct {
 	lineage lineage.Lineage // The lineage of the log. Its ID is zero if it is unknown.
 	peers   *peer.Peers
 	reasons map[uint64]error // why members could not help
+	budget  diskBudget
+
+	// interrupted means that the table is not damaged: a crash has interrupted the restore of a snapshot.
+	interrupted bool
 }
 
 func (r *repair) run(ctx context.Context, founders []state.Member) (err error) {
 	o := r.o
+	r.budget.fs, r.budget.dir = o.FS, o.FS.PathDir(o.State.Dir)
 	if r.log, err = replica.InspectLog(o.logOptions()); err != nil {
 		return fmt.Errorf("the log cannot be used either: %w", err)
 	}
@@ -130,6 +136,9 @@ func (r *repair) run(ctx context.Context, founders []state.Member) (err error) {
 			if r.reasons[p.ID] = r.copyFrom(ctx, p.ID); r.reasons[p.ID] == nil {
 				return r.install(p.ID)
 			}
+			if errors.Is(r.reasons[p.ID], state.ErrNoRoom) {
+				return r.explainNoRoom(ctx, p.ID)
+			}
 		}
 	}
 	for id, rejection := range r.peers.Rejections() {
@@ -140,6 +149,21 @@ func (r *repair) run(ctx context.Context, founders []state.Member) (err error) {
 		fmt.Fprintf(&reasons, " (%x: %v)", id, r.reasons[id])
 	}
 	return fmt.Errorf("no other member provided its data within %v%s; each start tries again", wait, &reasons)
+}
+
+// explainNoRoom returns the error for a copy from a member that has not fit on the disk.
+func (r *repair) explainNoRoom(ctx context.Context, id uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, briefTimeout)
+	defer cancel()
+	f, err := health.AskBriefly(ctx, func(ctx context.Context, method string, request []byte) ([]byte, error) {
+		return r.peers.Call(ctx, id, method, request)
+	})
+	amount := "some space"
+	if missing := f.Total + restoreMargin(f.Total) + copyChunkBytes - r.budget.spare(); err == nil && missing > 0 {
+		amount = fmt.Sprintf("%d MiB", mebibytes(missing))
+	}
+	return fmt.Errorf("the disk has no room for a copy of the data: free %s, or move %s to another disk, and start again",
+		amount, r.o.State.Dir)
 }
 
 // alone reports whether the cluster certainly has no other member.
@@ -191,6 +215,11 @@ func (r *repair) copyFrom(ctx context.Context, id uint64) (err error) {
 	options.Dir, options.Metrics = options.Dir+copySuffix, nil
 	if err := r.o.FS.RemoveAll(options.Dir); err != nil {
 		return err
+	}
+	if v := r.damaged.view; v != nil && uint64(v.Index) < r.log.Mark.Index && !r.interrupted {
+		if r.interrupted, err = state.DiscardRestore(r.o.FS, r.o.State.Dir); err != nil {
+			return err
+		}
 	}
 	defer func() {
 		if err != nil {
@@ -254,6 +283,10 @@ func (r *repair) install(from uint64) error {
 	if err != nil {
 		return fmt.Errorf("the copy could not be installed: %w", err)
 	}
+	if r.interrupted {
+		r.o.Log.Info("repaired the storage engine after an interrupted snapshot", "peer-id", fmt.Sprintf("%x", from))
+		return files.RemoveAll(dir + damagedSuffix)
+	}
 	r.o.Log.Warn("repaired the storage engine from another member; check the disk, then delete the damaged files",
 		"peer-id", fmt.Sprintf("%x", from), "damaged-files", dir+damagedSuffix)
 	return nil
@@ -283,6 +316,11 @@ func (t *remoteTable) Read(p []byte) (int, error) {
 // fetch gets the next chunk. Once the copy has begun, it outlasts a broken connection.
 func (t *remoteTable) fetch() (err error) {
 	const retries = 10
+	if t.offset > 0 { // The first chunk is fetched before the leftovers of earlier attempts are removed.
+		if err := t.r.budget.claim(copyChunkBytes); err != nil {
+			return err
+		}
+	}
 	var request []byte
 	for _, n := range []uint64{t.id, t.offset, t.r.log.Base} {
 		request = binary.BigEndian.AppendUint64(request, n)

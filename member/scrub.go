@@ -132,9 +132,10 @@ func (s *scrubber) readyToScrub(ctx context.Context) error {
 	if err := s.replica.Barrier(ctx); err != nil {
 		return errors.New("it is behind the cluster, or has no leader: wait until 'kvorum status' reports it healthy")
 	}
-	// In the worst case, the whole table is written again before its old files are deleted.
-	needed := uint64(s.machine.DiskBytes()) + memtableBytes
-	return s.disks.checkSpace(needed)
+	if s.disks.full.Load() { // Otherwise the steps in which the table is rewritten fit.
+		return errors.New("its disk is almost full: free some space")
+	}
+	return nil
 }
 
 func (s *scrubber) scrubTable(ctx context.Context) error {
@@ -147,6 +148,7 @@ func (s *scrubber) scrubTable(ctx context.Context) error {
 		case err != nil || status.Done:
 			return err
 		case status.Wait == state.ScrubWaitsForReaders:
+			s.disks.budget.removeDeferred()
 			if waited := time.Since(progressed); waited > scrubPatience {
 				return errors.New("its old data is in use: wait until backups, snapshots and large reads have ended")
 			} else if waited > time.Second {

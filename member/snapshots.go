@@ -21,9 +21,11 @@ import (
 // snapshots sends the state to other members, and receives theirs.
 type snapshots struct {
 	*node
-	received receivedSnapshots
-	seconds  *metric.Histogram // to write a snapshot
-	copies   tableCopies       // for members that repair their tables
+	received     receivedSnapshots
+	space        *snapshotSpace
+	noteSnapshot func()            // see applied.noteSnapshot
+	seconds      *metric.Histogram // to write a snapshot
+	copies       tableCopies       // for members that repair their tables
 }
 
 // write writes a snapshot for a member that is behind the log.
@@ -51,12 +53,20 @@ func (sn *snapshots) write(ctx context.Context, index uint64, w io.Writer) (*raf
 // take passes a received snapshot to the replica if it is valid. It also
 // removes snapshots that were never restored and are out of date.
 func (sn *snapshots) take(message *raftpb.Message, file string) error {
+	at := message.GetSnapshot().GetMetadata()
+	outdated := func() bool { return at.GetIndex() <= uint64(sn.view().Index) }
 	if err := sn.received.drop(sn.view().Index); err != nil {
 		return err
 	}
-	if err := sn.received.check(sn.machine, message.GetSnapshot().GetMetadata(), file); err != nil {
+	err := sn.received.check(sn.machine, at, file)
+	if err == nil {
+		err = sn.space.admitFile(file)
+	}
+	// If this member has caught up meanwhile, the file may be gone. Raft then only reports its position to the leader.
+	if err != nil && !outdated() {
 		return errors.Join(err, sn.received.fs.Remove(file))
 	}
+	sn.noteSnapshot()
 	sn.replica.Step(message)
 	return nil
 }

@@ -39,6 +39,7 @@ type storage struct {
 	// Immutable after Open.
 	log                                   *slog.Logger
 	machine                               *state.Machine
+	budget                                *diskBudget
 	tableFailed                           tableFailure
 	markSuspect                           func(cause error) error // makes the next start verify the whole table
 	flushInterval, recentAge, stopTimeout time.Duration
@@ -64,6 +65,7 @@ func newStorage(o *Options, failed tableFailure) *storage {
 	s := &storage{
 		log: o.Log, tableFailed: failed, markSuspect: o.markSuspect, newFiles: make(chan struct{}, 1),
 		flushInterval: cmp.Or(o.flushInterval, flushInterval), recentAge: cmp.Or(o.recentAge, recentAge),
+		budget:      &diskBudget{fs: o.FS, dir: o.State.Dir},
 		stopTimeout: cmp.Or(o.stopTimeout, stopTimeout),
 	}
 	s.failure, s.fail = context.WithCancelCause(context.Background())

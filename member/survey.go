@@ -69,11 +69,13 @@ func (s survey) quota(ctx context.Context, id state.MemberID) (quota, size int64
 }
 
 // fullDisks returns the voters whose disks are almost full, if the others are not a majority. now reports whether
-// that would be so even if all of them responded and were caught up.
+// that would be so even if all of them responded and were caught up, or whether a disk cannot wait for that.
 func (s survey) fullDisks(ctx context.Context) (full []state.MemberID, now bool) {
 	view, status := s.view(), s.replica.Status()
 	caughtUp := func(id state.MemberID) bool { return s.caughtUp(view, status, id) }
-	return judgeFullDisks(view.Members(), s.facts.askAll(ctx, view), caughtUp)
+	critical := s.facts.disks.alarm.incoming.critical.Swap(false)
+	full, now = judgeFullDisks(view.Members(), s.facts.askAll(ctx, view), caughtUp)
+	return full, now || critical
 }
 
 // judgeFullDisks is fullDisks for given members and their facts.

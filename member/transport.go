@@ -1,6 +1,7 @@
 package member
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 // transport passes the replica's messages to and from the peers, and counts them. There are none before Run.
 type transport struct {
 	*node
+	disks          *disks
 	sent, received atomic.Uint64 // MsgApp messages
 }
 
@@ -20,6 +22,10 @@ type transport struct {
 func (t *transport) Send(messages []*raftpb.Message) {
 	if t.peers == nil {
 		return
+	}
+	if t.disks.suspended() {
+		// Raft tolerates the loss of any message but a snapshot, for whose result it waits.
+		messages = slices.DeleteFunc(slices.Clone(messages), func(m *raftpb.Message) bool { return m.GetType() != raftpb.MsgSnap })
 	}
 	for _, message := range messages {
 		if message.GetType() == raftpb.MsgApp {
@@ -34,7 +40,9 @@ func (t *transport) receive(message *raftpb.Message) {
 	if message.GetType() == raftpb.MsgApp {
 		t.received.Add(1)
 	}
-	t.replica.Receive(message)
+	if t.disks.admit(message) {
+		t.replica.Receive(message)
+	}
 }
 
 // traffic returns the counts, and the condition of each connection.

@@ -47,7 +47,8 @@ func (m *Member) wireData() {
 	watchOptions.Metrics = o.Metrics
 	m.hub = watch.New(watchOptions)
 
-	received := receivedSnapshots{fs: o.FS}
+	budget := m.storage.budget
+	received := receivedSnapshots{fs: o.FS, budget: budget}
 	if o.Peers != nil {
 		received.dir = o.Peers.Dir
 	}
@@ -63,19 +64,22 @@ func (m *Member) wireData() {
 		},
 	}
 	m.maintenance = &maintenance{
-		node: n, applied: m.applied, metrics: &m.metrics,
+		node: n, applied: m.applied, budget: budget, metrics: &m.metrics,
 		sweepBatch: o.SweepBatch, sweepRest: o.SweepRest, swept: newNotifier(),
 	}
 	m.disks = &disks{
-		node: n, fs: o.FS, logDir: o.Replica.Log.WAL.Dir, tableDir: o.State.Dir,
-		flushBytes:   cmp.Or(uint64(o.State.MemtableBytes), memtableBytes),
-		requestFlush: m.applied.requestFlush, defragment: m.maintenance.defragment,
+		node: n, budget: budget, alarm: newDiskAlarm(n), logDir: o.Replica.Log.WAL.Dir, applied: m.applied,
+		guards: func() bool { return !m.autopilot.Settings().Off }, adjustReserve: o.AdjustReserve,
+		due: make(chan struct{}, 1), short: make(chan struct{}, 1),
 	}
+	m.disks.measure()
+	m.applied.countApplied = m.disks.countApplied
+	m.reclaimer = &reclaimer{node: n, disks: m.disks, defragment: m.maintenance.defragment}
 	m.scrubber = &scrubber{
 		node: n, disks: m.disks, received: received, waitSwept: m.maintenance.waitSwept, oldData: o.OldData,
 		wanted: make(chan struct{}, 1), status: backend.Scrub{State: backend.ScrubIdle},
 	}
-	m.snapshots = &snapshots{node: n, received: received, seconds: m.metrics.snapshotSeconds}
+	m.snapshots = &snapshots{node: n, received: received, noteSnapshot: m.applied.noteSnapshot, seconds: m.metrics.snapshotSeconds}
 	m.checksums = checksums{n, m.metrics.hashSeconds}
 	m.freshness = newFreshness(n, o.ReplicaStaleness, o.Metrics)
 }
@@ -83,7 +87,7 @@ func (m *Member) wireData() {
 // wireCluster creates the parts that observe and change the cluster.
 func (m *Member) wireCluster() {
 	o, n := &m.o, &m.node
-	m.transport = &transport{node: n}
+	m.transport = &transport{node: n, disks: m.disks}
 	m.changes = changes{n}
 	m.membership = &membership{
 		node: n, forceNew: o.ForceNew, changed: m.applied.membersChanged, removalReported: make(chan struct{}, 1),
@@ -96,8 +100,9 @@ func (m *Member) wireCluster() {
 	m.facts = &facts{
 		node: n, spare: o.Spare, priority: o.Priority, metrics: &m.metrics, syncSeconds: wal.SyncSeconds(o.Metrics),
 		hub: m.hub, progress: m.progress, hold: m.hold, disks: m.disks,
-		settings: m.autopilot.Settings, lost: m.storage.lost,
+		settings: m.autopilot.Settings, lost: m.storage.lost, restoring: m.applied.restoring,
 	}
+	m.snapshots.space = &snapshotSpace{node: n, disks: m.disks, facts: m.facts, rejected: make(chan int64, 1)}
 	m.upgrades = &upgrades{node: n, hold: m.hold, facts: m.facts}
 	if m.hold.bootstraps && m.view().Format < state.Format {
 		m.upgrades.firstRaise = make(chan struct{})
@@ -119,6 +124,7 @@ func (m *Member) openPeers() (err error) {
 	o.SnapshotSent = m.replica.ReportSnapshot
 	o.WriteSnapshot = m.snapshots.write
 	o.SnapshotReceived = m.snapshots.take
+	o.AdmitSnapshotChunk = m.snapshots.space.admitChunk
 	o.Leader = func() uint64 {
 		if s := m.replica.Status(); s.LeaderActive {
 			return s.Leader
@@ -147,6 +153,7 @@ func (m *Member) openPeers() (err error) {
 func (m *Member) handleCalls() {
 	m.handle(callCaughtUp, m.changes.handleCaughtUp)
 	m.handle(callHasData, m.changes.handleHasData)
+	m.handle(callDiskFull, m.disks.alarm.handleDiskFull)
 	m.handle(callScrub, m.scrubber.handleScrub)
 	m.handle(health.CallFacts, m.facts.handleFacts)
 	m.handle(health.CallCondition, m.facts.handleCondition)

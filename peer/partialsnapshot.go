@@ -67,6 +67,9 @@ func (s *partialSnapshot) receive(ctx context.Context, conn *connection, m *pb.M
 				return true, err
 			}
 		case frameChunk:
+			if err := s.p.o.AdmitSnapshotChunk(s.bytes, int64(len(payload))); err != nil {
+				return false, failure("receive snapshot", err)
+			}
 			if _, err := s.file.Write(payload); err != nil {
 				return false, failure("receive snapshot", err)
 			}

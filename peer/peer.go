@@ -95,6 +95,10 @@ type Options struct {
 	// whom. Default: no snapshots are sent.
 	WriteSnapshot func(ctx context.Context, index uint64, w io.Writer) (*pb.SnapshotMetadata, error)
 
+	// AdmitSnapshotChunk is called before a chunk of a snapshot is written, with the bytes
+	// received so far and its size. An error ends the transfer. Default: all are admitted.
+	AdmitSnapshotChunk func(received, chunk int64) error
+
 	// SnapshotReceived receives a MsgSnap whose data is durable in file. The file
 	// belongs to the callee. Default: Deliver; SnapshotFile returns the file's name.
 	SnapshotReceived func(m *pb.Message, file string) error
@@ -180,6 +184,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.SnapshotSent == nil {
 		o.SnapshotSent = func(uint64, bool) {}
+	}
+	if o.AdmitSnapshotChunk == nil {
+		o.AdmitSnapshotChunk = func(int64, int64) error { return nil }
 	}
 	if o.SnapshotReceived == nil {
 		o.SnapshotReceived = func(m *pb.Message, _ string) error { o.Deliver(m); return nil }

@@ -144,6 +144,9 @@ func (g *copyGuard) removeDeferred() {
 	}
 }
 
+// RemoveDeferred is called by the member when it needs the space, and during a scrub.
+func (g *copyGuard) RemoveDeferred() { g.removeDeferred() }
+
 // close must be called after the member is closed.
 func (g *copyGuard) close() {
 	g.removeDeferred()

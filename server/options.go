@@ -66,7 +66,7 @@ func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genes
 	return member.Options{
 		FS: privateFS{vfs.Default}, Cluster: dir.Identity.Cluster, ID: dir.Identity.Member,
 		Fresh: !dir.Identity.Started, Genesis: genesis, Others: dir.Identity.OtherMembers(),
-		Witness:  s.Witness,
+		Witness: s.Witness, AdjustReserve: dir.KeepReserve,
 		ForceNew: s.ForceNewCluster && dir.Identity.Started && !dir.Identity.Forced,
 		Expected: member.ExpectedIdentity{Dir: dir.Path, Name: s.Name, PeerURLs: s.InitialAdvertisePeerURLs.Strings()},
 

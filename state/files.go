@@ -70,3 +70,7 @@ func (m *Machine) blockLookups() (hits, misses int64) {
 	}
 	return 0, 0
 }
+
+// DiscardRestore removes the files of an interrupted Restore from the directory of a closed machine, and reports
+// whether there were any. Open does that too, unless it is read-only.
+func DiscardRestore(fs FS, dir string) (found bool, err error) { return table.RemoveStage(fs, dir) }

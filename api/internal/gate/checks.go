@@ -181,7 +181,7 @@ func (ws *Writes) awaitTurn(ctx context.Context, w *Write) error {
 	return nil
 }
 
-// checkSpace rejects a write that an alarm forbids, and compares it with the storage quota.
+// checkSpace rejects a write that an alarm forbids, and compares it with the free disk space and the storage quota.
 func (ws *Writes) checkSpace(w *Write) error {
 	if w.command.Kind.Class() == state.Repairs {
 		return nil
@@ -189,6 +189,12 @@ func (ws *Writes) checkSpace(w *Write) error {
 	adds := w.estimate.DiskBytes
 	if err := ws.space.checkAlarms(adds); err != nil {
 		return err
+	}
+	switch ws.space.diskRoomFor(adds) {
+	case reservedRoom:
+		return ws.reject(w, quotaUnderWay)
+	case noRoom:
+		return fault.NoSpace
 	}
 	switch ws.space.roomFor(adds, ws.limiter.Limits().QuotaBytes) {
 	case reservedRoom:

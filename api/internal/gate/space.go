@@ -15,8 +15,15 @@ type space struct {
 	// Immutable.
 	backend Backend
 	follow  string // see Options.Follow
+	disk    disk   // nil: the backend does not know its free space
 
 	reserved atomic.Int64 // the most that the writes in progress add to the disk
+}
+
+// disk is an optional part of a Backend.
+type disk interface {
+	// WritableBytes returns how much data clients may add before the disk is exhausted. It does not block.
+	WritableBytes() int64
 }
 
 // checkAlarms returns the refusal of a write that adds some bytes to the disk. Deletions and compactions are admitted
@@ -57,6 +64,22 @@ func (s *space) roomFor(adds, quota int64) room {
 	case total+adds >= quota:
 		return noRoom
 	case total+adds+s.reserved.Load() >= quota:
+		return reservedRoom
+	}
+	return enoughRoom
+}
+
+// diskRoomFor is roomFor for the free space of this member's disk. The writes in progress precede an alarm in the log,
+// so they may use only half of it.
+func (s *space) diskRoomFor(adds int64) room {
+	if adds == 0 || s.disk == nil {
+		return enoughRoom
+	}
+	writable, reserved := s.disk.WritableBytes(), s.reserved.Load()
+	switch {
+	case adds > writable:
+		return noRoom
+	case reserved > 0 && reserved+adds > writable/2:
 		return reservedRoom
 	}
 	return enoughRoom

@@ -47,6 +47,7 @@ func newWrites(o Options, gate *Gate) *Writes {
 		writeSeconds: o.Metrics.Histogram("kvorum_write_duration_seconds",
 			"Time from a write's admission to its response, with finer buckets than etcd's.", writeBounds()),
 	}
+	ws.space.disk, _ = gate.backend.(disk)
 	ws.batches.Start = gate.backend.ProposeAll
 	if o.Latency != nil {
 		ws.batches.Answered = o.Latency.Answered

@@ -76,8 +76,9 @@ func makeSpaceOnDisks(c *Cluster, _ Alarm) Todo {
 	}
 	return c.untilSpace(Todo{
 		ID: "disks-full", Level: Bad, Title: "Disks are almost full: " + strings.Join(names, ", "),
-		Text:     "Delete other files there, or enlarge them. If they contain only this store, delete keys that are not needed, and compact the history. " + CompactionCaveat + " ",
-		Commands: []string{"du -xh -d 2 / | sort -h | tail"},
+		Text: "Delete other files there, or enlarge them. If they contain only this store, delete keys that are not needed, and compact the history. " + CompactionCaveat +
+			" The compaction below frees only keys that are already deleted. ",
+		Commands: []string{"du -xh -d 2 / | sort -h | tail", fmt.Sprintf("kvorum compaction %d", c.Revision)},
 		Page:     "keys/", PageTitle: "Look for large folders",
 	})
 }

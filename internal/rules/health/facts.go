@@ -28,6 +28,12 @@ type Facts struct {
 	Quota    int64 `json:"quota,omitempty"`     // of the state on disk, in bytes; below 0: none; 0: unknown
 	DiskFull bool  `json:"disk_full,omitempty"` // almost
 
+	// DiskMissing is the space, in bytes, for lack of which the member has suspended its work in the cluster.
+	DiskMissing int64 `json:"disk_missing,omitempty"`
+
+	// Restoring means that the member is installing a snapshot that it has received.
+	Restoring bool `json:"restoring,omitempty"`
+
 	HoldsFormat  bool `json:"holds_format,omitempty"`  // it does not let the format of the state rise
 	InheritsHold bool `json:"inherits_hold,omitempty"` // the member keeps the format for a removed member
 	Priority     int  `json:"priority,omitempty"`      // to lead

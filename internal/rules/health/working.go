@@ -14,11 +14,12 @@ import (
 type Problem string
 
 const (
-	Diverged   Problem = "member-diverged"    // it has another leader, member list or history
-	Leaderless Problem = "member-leaderless"  // it does not follow the leader
-	CatchingUp Problem = "member-catching-up" // it is receiving a snapshot
-	LogStalled Problem = "member-log-stalled" // it does not store the leader's entries
-	Blocked    Problem = "member-blocked"     // see Stall
+	Diverged   Problem = "member-diverged"     // it has another leader, member list or history
+	Leaderless Problem = "member-leaderless"   // it does not follow the leader
+	CatchingUp Problem = "member-catching-up"  // it is receiving a snapshot
+	LogStalled Problem = "member-log-stalled"  // it does not store the leader's entries
+	Blocked    Problem = "member-blocked"      // see Stall
+	OutOfSpace Problem = "member-out-of-space" // see Facts.DiskMissing
 )
 
 // Works reports whether the cluster can rely on a member.
@@ -69,7 +70,11 @@ func (c *Cluster) findProblems() {
 		leader = m.facts
 	}
 	for i := range c.Members {
-		if m := &c.Members[i]; m.Answers && c.Leader != 0 {
+		switch m := &c.Members[i]; {
+		case !m.Answers:
+		case m.facts != nil && m.facts.DiskMissing > 0: // This may be why there is no leader.
+			m.Problem, m.reason = OutOfSpace, "is out of disk space"
+		case c.Leader != 0:
 			m.Problem, m.reason = c.problemOf(m, leader)
 		}
 	}
@@ -92,6 +97,9 @@ func (c *Cluster) problemOf(m *Member, leader *Facts) (_ Problem, reason string)
 		case slices.Contains(p.Snapshots, uint64(m.ID)):
 			return CatchingUp, "is catching up from a snapshot"
 		case position < p.Settled && slices.Contains(p.Idle, uint64(m.ID)):
+			if m.facts != nil && m.facts.Restoring {
+				return CatchingUp, "is catching up from a snapshot"
+			}
 			return LogStalled, "does not store new entries"
 		}
 	}
@@ -99,6 +107,8 @@ func (c *Cluster) problemOf(m *Member, leader *Facts) (_ Problem, reason string)
 	case m.rejects, own != nil && own.leaderless():
 		return Leaderless, "does not follow the leader"
 	case own == nil:
+	case own.Stall != "" && m.facts.Restoring:
+		return CatchingUp, "is catching up from a snapshot"
 	case own.Stall == StallApply:
 		return Blocked, "does not apply committed entries"
 	case own.Stall != "":
@@ -276,6 +286,9 @@ func aboutProgress(c *Cluster) (all []Todo) {
 func (c *Cluster) remedy(m *Member) (text string, commands []string) {
 	leader := c.member(c.Leader)
 	switch {
+	case m.Problem == OutOfSpace:
+		text = fmt.Sprintf("Free at least %d MiB on its disk, or enlarge the disk. The member then resumes automatically.",
+			(m.facts.DiskMissing+1<<20-1)>>20)
 	case m.Problem == Diverged:
 		text, commands = c.rejoin(m)
 		return fmt.Sprintf("It does not belong to the cluster that %s leads. It was probably started with an empty or "+

@@ -132,6 +132,10 @@ func TestVerdict_CountsOnlyWorkingVoters(t *testing.T) {
 		{name: "old leader", seconds: 9, by: 2, edit: oldVersion(1), verdict: "healthy", tolerance: 1},
 
 		{name: "stalled log", seconds: 6, fault: stuck, verdict: "degraded", todo: "member-log-stalled", text: "MTU"},
+		{name: "restoring a snapshot", seconds: 6, fault: stuck, verdict: "degraded", todo: "member-catching-up",
+			edit: func(r []Record) { r[2].Facts.Restoring = true }},
+		{name: "out of space", seconds: 6, fault: stuck, verdict: "degraded", todo: "member-out-of-space", text: "5 MiB",
+			edit: func(r []Record) { r[2].Facts.DiskMissing = 5 << 20 }},
 		{name: "stalled old follower", seconds: 6, fault: stuck, edit: oldVersion(3), verdict: "degraded",
 			todo: "member-log-stalled"},
 		{name: "rolled back while idle", idle: true, seconds: 6, verdict: "degraded", todo: "member-log-stalled",

@@ -601,3 +601,17 @@ func (s *diskStage) Discard() error {
 	s.retire()
 	return s.Close()
 }
+
+// RemoveStage removes the stage that a crash has left in the directory of a closed table, and reports whether there
+// was one.
+func RemoveStage(fs FS, dir string) (found bool, err error) {
+	current, err := atomicfs.ReadMarker(fs, dir, markerName)
+	if err != nil || current == "" {
+		return false, err
+	}
+	err = removeFolders(Options{FS: fs, Dir: dir}, func(folder string) bool {
+		found = found || folder > current
+		return folder > current
+	})
+	return found, err
+}

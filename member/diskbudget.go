@@ -1,0 +1,136 @@
+package member
+
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/kvorum/kvorum/state"
+)
+
+const (
+	// A disk is almost full if less than this fraction of it, and less than fullDiskBytes, is free.
+	fullDiskPart  = 8
+	fullDiskBytes = 256 << 20
+
+	// floorBytes stay free for votes, manifests and the next start.
+	floorBytes = 4 << 20
+
+	// entryMarginBytes above the floor are for log entries only, so that maintenance cannot block a deletion.
+	entryMarginBytes = 2 << 20
+
+	// unlimitedBytes is the free space of a file system that does not report any.
+	unlimitedBytes = 1 << 60
+)
+
+// diskBudget decides whether work that needs temporary space may continue: compactions of the table, which also carry
+// out defragmentations and scrubs, received snapshots, and repairs. Each calls claim before every write, and removes
+// its output if that fails. Space is not reserved in advance, because other programs may use the same disk.
+//
+// Appends to the log and flushes of the table cannot be abandoned, so they never ask. Instead, disks limits the entries
+// that cause them.
+type diskBudget struct {
+	fs  vfs.FS
+	dir string // The directory of the table.
+
+	// owed is the space that the entries which this member has accepted will still take.
+	owed atomic.Int64
+}
+
+// diskUsage is a measurement of one file system.
+type diskUsage struct {
+	free      int64
+	fullBelow int64
+}
+
+func (b *diskBudget) usage(dir string) diskUsage {
+	disk, err := b.fs.GetDiskUsage(dir)
+	if err != nil || disk.TotalBytes == 0 {
+		return diskUsage{free: unlimitedBytes}
+	}
+	return diskUsage{int64(min(disk.AvailBytes, unlimitedBytes)), int64(min(disk.TotalBytes/fullDiskPart, fullDiskBytes))}
+}
+
+// spare returns the space that temporary work may use. It may be negative.
+func (b *diskBudget) spare() int64 {
+	return b.usage(b.dir).free - b.owed.Load() - floorBytes - entryMarginBytes
+}
+
+// claim returns an error that wraps state.ErrNoRoom unless temporary work may write some more bytes.
+func (b *diskBudget) claim(bytes int64) error {
+	if b.spare() >= bytes {
+		return nil
+	}
+	b.removeDeferred()
+	if b.spare() >= bytes {
+		return nil
+	}
+	return fmt.Errorf("%w in %s", state.ErrNoRoom, b.dir)
+}
+
+// await is claim for a compaction. It waits briefly, because the storage engine deletes the input of the previous
+// compaction in the background, and because it may retry a failed compaction without a pause.
+func (b *diskBudget) await(bytes int64) error {
+	const attempts, interval = 10, 50 * time.Millisecond
+	for range attempts {
+		if b.claim(bytes) == nil {
+			return nil
+		}
+		time.Sleep(interval)
+	}
+	return b.claim(bytes)
+}
+
+// removeDeferred carries out the deletions that the file system has delayed, if it does that.
+func (b *diskBudget) removeDeferred() {
+	if fs, ok := b.fs.(interface{ RemoveDeferred() }); ok {
+		fs.RemoveDeferred()
+	}
+}
+
+// mebibytes converts a size for a message, rounding up.
+func mebibytes(bytes int64) int64 { return (bytes + 1<<20 - 1) >> 20 }
+
+// budgetedFS makes the compactions of the table claim their space. It wraps tableFS, for which every error is fatal.
+type budgetedFS struct {
+	vfs.FS
+	budget *diskBudget
+}
+
+// compactionCategory is how the storage engine labels the files that compactions write.
+const compactionCategory = "pebble-compaction"
+
+func (fs budgetedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	file, err := fs.FS.Create(name, category)
+	if err != nil || category != compactionCategory {
+		return file, err
+	}
+	return &budgetedFile{File: file, budget: fs.budget, claimed: unclaimedBytes}, nil
+}
+
+const (
+	claimBytes = 256 << 10 // claimed at a time
+
+	// unclaimedBytes of each file come from the floor. Tiny compactions must always succeed: the storage engine blocks
+	// all writes, including deletions, when too many flushed files have not been merged.
+	unclaimedBytes = 64 << 10
+)
+
+type budgetedFile struct {
+	vfs.File
+	budget  *diskBudget
+	claimed int64 // but not yet written
+}
+
+func (f *budgetedFile) Write(b []byte) (int, error) {
+	if size := int64(len(b)); size > f.claimed {
+		if err := f.budget.await(size + claimBytes); err != nil {
+			return 0, err
+		}
+		f.claimed = size + claimBytes
+	}
+	f.claimed -= int64(len(b))
+	return f.File.Write(b)
+}

@@ -1,0 +1,89 @@
+package member
+
+import (
+	"context"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/state"
+)
+
+const (
+	reclaimRetry = 15 * time.Second // after a defragmentation has not fit
+	eraseTimeout = 2 * time.Second  // for the last entries of the log to be applied
+)
+
+// reclaimer frees space while a disk is almost full. The log and the table usually shrink as a side effect of further
+// writes, but those are rejected now.
+type reclaimer struct {
+	*node
+	disks      *disks
+	defragment func(context.Context) error
+
+	// Owned by Run.
+	swept   state.Revision // the last compaction whose space was reclaimed
+	erased  state.Index    // the applied index when the log was last erased
+	retryAt time.Time
+}
+
+// Run reclaims space until ctx ends.
+func (r *reclaimer) Run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-r.disks.short:
+		}
+		if err := r.reclaim(ctx); err != nil && ctx.Err() == nil {
+			r.log.Warn("could not free space on a disk that is almost full", "error", err)
+			r.retryAt = time.Now().Add(reclaimRetry)
+		}
+		pause.For(ctx, 100*time.Millisecond)
+	}
+}
+
+func (r *reclaimer) reclaim(ctx context.Context) error {
+	d := r.disks
+	d.budget.removeDeferred()
+	// The log of a witness may be the only other copy of a write. And the steps below begin by writing.
+	if r.witness || d.room() < floorBytes/4 {
+		return nil
+	}
+	swept := r.machine.Swept()
+	compacted := swept > r.swept && time.Now().After(r.retryAt)
+	if compacted || d.critical.Load() || d.suspended() {
+		if err := r.eraseLog(ctx); err != nil {
+			return err
+		}
+	}
+	if !compacted {
+		return nil
+	}
+	if err := r.defragment(ctx); err != nil {
+		return err
+	}
+	r.swept = swept
+	return nil
+}
+
+// eraseLog removes the files of the log, including those kept for reuse. Entries that followers need stay in memory.
+func (r *reclaimer) eraseLog(ctx context.Context) error {
+	applied := r.view().Index
+	if applied == r.erased {
+		return nil
+	}
+	r.erased = applied
+	cut, err := r.replica.CutLog(ctx)
+	if err != nil {
+		return err
+	}
+	isApplied := func() bool { return uint64(r.view().Index) >= cut.Last }
+	pause.Until(ctx, 5*time.Millisecond, eraseTimeout, isApplied)
+	if !isApplied() {
+		return nil
+	}
+	if err := r.machine.Flush(); err != nil {
+		return err
+	}
+	return r.replica.EraseLog(ctx, cut)
+}

@@ -1,0 +1,94 @@
+package member
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/base/sparse"
+	"github.com/kvorum/kvorum/state"
+)
+
+// snapshotSpace rejects snapshots that this member has no room to receive and restore. It then suspends the member,
+// so that the leader does not fill the disk again and again.
+type snapshotSpace struct {
+	*node
+	disks    *disks
+	facts    *facts
+	rejected chan int64 // capacity 1: the room that the last snapshot needed at least
+}
+
+// restoreMargin returns by how much a table may be larger than the snapshot that it is restored from.
+func restoreMargin(snapshotBytes int64) int64 { return snapshotBytes/16 + sparse.StepBytes }
+
+// admitChunk is called before each write of a snapshot, whose final size is unknown.
+func (s *snapshotSpace) admitChunk(received, chunk int64) error {
+	return s.claim(received, chunk+restoreMargin(received))
+}
+
+// admitFile is called before Raft accepts a complete snapshot, after which the restore must not fail.
+func (s *snapshotSpace) admitFile(name string) error {
+	info, err := s.disks.budget.fs.Stat(name)
+	if err != nil || sparse.Supported(name) {
+		return err
+	}
+	return s.claim(info.Size(), info.Size()+restoreMargin(info.Size()))
+}
+
+func (s *snapshotSpace) claim(written, more int64) error {
+	err := s.disks.budget.claim(more)
+	if err == nil {
+		return nil
+	}
+	needed := written + more + 2*floorBytes
+	s.disks.suspend(needed)
+	select {
+	case s.rejected <- needed:
+	default:
+	}
+	return fmt.Errorf("%w: the snapshot needs at least %d MiB", err, mebibytes(needed))
+}
+
+// Run updates the room that a member needs after it has rejected a snapshot. That follows the size of the cluster's
+// data, so deleting keys can also end the suspension.
+func (s *snapshotSpace) Run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case atLeast := <-s.rejected:
+			s.followSize(ctx, atLeast)
+		}
+	}
+}
+
+func (s *snapshotSpace) followSize(ctx context.Context, atLeast int64) {
+	var sizeAtRejection int64
+	for current := s.disks.needed.Load(); current > 0 && !s.witness; current = s.disks.needed.Load() {
+		if size := s.clusterSize(ctx); size > 0 {
+			if sizeAtRejection == 0 {
+				sizeAtRejection = size
+			}
+			// The size of the data only approximates that of a snapshot, so the rejected one is a lower bound.
+			needed := max(size+restoreMargin(size)+2*floorBytes, atLeast+size-sizeAtRejection)
+			s.disks.needed.CompareAndSwap(current, needed)
+		}
+		if !pause.For(ctx, time.Second) {
+			return
+		}
+	}
+}
+
+// clusterSize returns the size of the data of the most advanced other member, or 0 if none responds.
+func (s *snapshotSpace) clusterSize(ctx context.Context) (size int64) {
+	var committed uint64
+	for _, p := range s.peers.Status() { // A member without data does not know the others from its state.
+		f, err := s.facts.askBriefly(ctx, state.MemberID(p.ID))
+		isWitness := f.LogFrom > 0
+		if err == nil && !isWitness && f.Committed > committed {
+			committed, size = f.Committed, f.Total
+		}
+	}
+	return size
+}
