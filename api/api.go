@@ -36,6 +36,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/build"
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/rules/memoryshare"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/modules"
 	"github.com/kvorum/kvorum/latency"
@@ -182,16 +183,6 @@ type Options struct {
 // DefaultQuotaBytes is the quota unless there is another one. The help of --quota-backend-bytes names it too.
 const DefaultQuotaBytes = 2 << 30
 
-// budgetPart is the part of the memory for all concurrent requests that grow with the stored data.
-const budgetPart = 3
-
-// defaultRequestMemory returns the memory that one request may need on a host: what the value cache and the program
-// leave, and at least half. A lower limit would reject requests that a member can serve.
-func defaultRequestMemory(memory int64) int64 {
-	const programBytes = 128 << 20
-	return max(memory-memory/4-programBytes, memory/2)
-}
-
 const (
 	// A server derives these options from its election timeout, so the defaults apply only without a server. Options
 	// that are settings have their defaults in package config.
@@ -207,7 +198,7 @@ const (
 func (o Options) withDefaults() Options {
 	settings := config.Defaults()
 	o.Requests = cmp.Or(o.Requests, settings.Requests)
-	o.Requests.MemoryBytes = cmp.Or(o.Requests.MemoryBytes, defaultRequestMemory(host.HardMemory()))
+	o.Requests.MemoryBytes = cmp.Or(o.Requests.MemoryBytes, memoryshare.OfMember().OneRequest)
 	o.RequestBytesMax = cmp.Or(o.RequestBytesMax, int(settings.MaxRequestBytes))
 	o.TxnOpsMax = cmp.Or(o.TxnOpsMax, settings.MaxTxnOps)
 	o.LearnersMax = cmp.Or(o.LearnersMax, settings.MaxLearners)
@@ -290,7 +281,7 @@ func New(o Options, backend Backend) *API {
 		Requests:        o.Requests,
 		RequestBytesMax: o.RequestBytesMax,
 		LargeReadsMax:   o.LargeReadsMax,
-		BudgetBytes:     host.Memory() / budgetPart,
+		BudgetBytes:     memoryshare.OfMember().LargeRequests,
 		Timeout:         o.RequestTimeout,
 		LeaderTimeout:   o.LeaderTimeout,
 		Follow:          o.Follow,

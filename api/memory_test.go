@@ -19,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/responselimit"
+	"github.com/kvorum/kvorum/internal/rules/memoryshare"
 )
 
 var wholeFolder = &pb.DeleteRangeRequest{Key: []byte("/a/"), RangeEnd: []byte("/a0"), PrevKv: true}
@@ -122,7 +123,7 @@ func TestRequestMemory_IsASetting(t *testing.T) {
 // With 512 MiB, version 0.2.0 served these requests, and was within a tenth of exhausting the memory.
 func TestDefaultRequestMemory_AdmitsWhatEarlierReleasesServed(t *testing.T) {
 	const memory = 512 << 20
-	limit := defaultRequestMemory(memory)
+	limit := memoryshare.ForMember(memory, memory).OneRequest
 	text := New(Options{Requests: config.Requests{MemoryBytes: limit}}, newSequencer(t)).gate.Memory.TextLimit()
 	if !text.Allows(60, 60e6) {
 		t.Errorf("a JSON response of 60 MB exceeds %d bytes", text)

@@ -174,14 +174,12 @@ func forwardMetadata(ctx context.Context) metadata.MD {
 
 // forward calls a member and appends the response to out.
 func (f *forwarder) forward(ctx context.Context, m *method, in, out []byte) ([]byte, error) {
-	if m.rewrite {
-		return f.forwardRewritten(f.up.outgoing(ctx), m, in, out)
-	}
 	if m.path == pb.KV_Range_FullMethodName {
-		// Its response is not decoded, so it takes less memory than a member would estimate. Invoke limits its size.
-		ctx = metadata.NewOutgoingContext(ctx, forwardMetadata(ctx))
-	} else {
-		ctx = f.up.outgoing(ctx)
+		return f.forwardRange(ctx, in, out)
+	}
+	ctx = f.up.outgoing(ctx)
+	if m.rewrite {
+		return f.forwardRewritten(ctx, m, in, out)
 	}
 	if f.namespace != "" && m.path == pb.Lease_LeaseRevoke_FullMethodName {
 		if err := f.checkRevoke(ctx, in); err != nil {
@@ -350,7 +348,7 @@ func (f *forwarder) observeRevision(response []byte) {
 // raw is an encoded message.
 type raw []byte
 
-// codec passes raw messages through.
+// codec passes raw messages through. It can also return a response in its original buffers, which the caller frees.
 type codec struct{}
 
 func (codec) Name() string { return grpcproto.Name }
@@ -360,6 +358,11 @@ func (codec) Marshal(v any) (mem.BufferSlice, error) {
 }
 
 func (codec) Unmarshal(data mem.BufferSlice, v any) error {
+	if buffers, ok := v.(*mem.BufferSlice); ok {
+		data.Ref()
+		*buffers = slices.Clone(data)
+		return nil
+	}
 	out := v.(*raw)
 	*out = slices.Grow(*out, data.Len())
 	for _, part := range data {

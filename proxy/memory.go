@@ -4,69 +4,82 @@ import (
 	"cmp"
 	"context"
 	"math"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/format/responselimit"
+	"github.com/kvorum/kvorum/internal/rules/memoryshare"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
 )
 
-// A proxy holds each response whole, so it divides its memory.
-const (
-	responsePercent = 60 // the share of one response, unless Options.RequestMemory is set
-	heldPart        = 4  // for requests, watchers and unread responses of all clients, unless Options.ClientMemory is set
-	largePart       = 64 // a larger range waits for the others
-)
+// memoryLimits returns the default limits of this host, overridden by the options.
+func memoryLimits(o Options) memoryshare.Proxy {
+	limits := memoryshare.OfProxy()
+	limits.Clients = min(cmp.Or(o.ClientMemory, limits.Clients), math.MaxInt)
+	limits.OneResponse = cmp.Or(o.RequestMemory, limits.OneResponse)
+	return limits
+}
 
 // textLimit returns the limit for a response that is converted to JSON, which takes more memory.
 func textLimit(limit responselimit.Limit) responselimit.Limit { return limit / 3 * 2 }
 
-// heldBytesMax returns the memory for the requests, watchers and unread responses of all clients.
-func heldBytesMax(memory int64, o Options) int {
-	return int(min(cmp.Or(o.ClientMemory, min(memory/heldPart, 1<<30)), math.MaxInt))
-}
-
 // members makes the calls of clients, within the proxy's memory.
 type members struct {
 	*upstream.Upstream
+	memory          memoryshare.Proxy
 	limit           responselimit.Limit
-	receiveBytesMax int           // the operator's limit
-	largeBytes      int           // of a range
-	large           chan struct{} // holds a value while a large range is received
+	receiveBytesMax int                 // the operator's limit
+	large           *semaphore.Weighted // counts the bytes of large ranges
 }
 
-func newMembers(up *upstream.Upstream, memory int64, o Options) members {
-	limit := cmp.Or(o.RequestMemory, host.HardMemory()/100*responsePercent)
+func newMembers(up *upstream.Upstream, memory memoryshare.Proxy, o Options) members {
 	return members{
-		Upstream: up, limit: responselimit.Limit(limit), receiveBytesMax: o.ReceiveBytesMax,
-		largeBytes: int(min(memory/largePart, 1<<30)), large: make(chan struct{}, 1),
+		Upstream: up, memory: memory, limit: responselimit.Limit(memory.OneResponse), receiveBytesMax: o.ReceiveBytesMax,
+		large: semaphore.NewWeighted(memory.LargeRanges),
 	}
 }
 
-// Invoke calls a member. The size of a response is unknown until it arrives, so a range is first tried with a small
-// limit, and repeated in its turn if it is large.
+// Invoke calls a member. Ranges use invokeRange instead.
 func (m members) Invoke(ctx context.Context, method string, in, out any, o ...grpc.CallOption) error {
-	most := m.limit.MessageBytes()
+	o = append(o, grpc.MaxCallRecvMsgSize(m.messageBytes()))
+	return m.limit.Explain(method, m.Upstream.Invoke(ctx, method, in, out, o...))
+}
+
+func (m members) messageBytes() int {
 	if m.receiveBytesMax > 0 {
-		most = min(most, m.receiveBytesMax)
+		return min(m.limit.MessageBytes(), m.receiveBytesMax)
 	}
-	if method == pb.KV_Range_FullMethodName && m.largeBytes < most {
-		err := m.Upstream.Invoke(ctx, method, in, out, append(o, grpc.MaxCallRecvMsgSize(m.largeBytes))...)
-		if err == nil || !responselimit.Exceeded(err, m.largeBytes) {
-			return err
-		}
-		select {
-		case m.large <- struct{}{}:
-			defer func() { <-m.large }()
-		case <-ctx.Done():
-			return status.FromContextError(ctx.Err()).Err()
-		}
+	return m.limit.MessageBytes()
+}
+
+// invokeRange reads a range. Its size is unknown until the response begins, so it is first tried with a small limit. A
+// large range is repeated once there is memory for it. Only then is release not nil, and the caller must call it when
+// it no longer holds the response.
+func (m members) invokeRange(ctx context.Context, in, out any, o ...grpc.CallOption) (release func(), err error) {
+	const method = pb.KV_Range_FullMethodName
+	small := int(m.memory.LargeRange)
+	if small >= m.messageBytes() {
+		return nil, m.Invoke(ctx, method, in, out, o...)
 	}
-	return m.limit.Explain(method, m.Upstream.Invoke(ctx, method, in, out, append(o, grpc.MaxCallRecvMsgSize(most))...))
+	err = m.Upstream.Invoke(ctx, method, in, out, append(o, grpc.MaxCallRecvMsgSize(small))...)
+	if err == nil || !responselimit.Exceeded(err, small) {
+		return nil, err
+	}
+	bytes := min(responselimit.ExceededSize(err), m.memory.LargeRanges)
+	if err := m.large.Acquire(ctx, bytes); err != nil {
+		return nil, status.FromContextError(err).Err()
+	}
+	release = sync.OnceFunc(func() { m.large.Release(bytes) })
+	if err := m.Invoke(ctx, method, in, out, o...); err != nil {
+		release()
+		return nil, err
+	}
+	return release, nil
 }
 
 // outgoing returns the context of a call to a member.

@@ -10,7 +10,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/modules"
@@ -27,7 +26,7 @@ import (
 func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) error {
 	registry := new(metric.Registry)
 	ns := namespace.Prefix(o.Namespace)
-	memory := host.Memory()
+	memory := memoryLimits(o)
 	calls := newMembers(up, memory, o)
 	watches := merge.NewWatches(merge.WatchOptions{
 		Upstream: up.HealthyStreams(), Limit: calls.limit, Namespace: ns, Metrics: registry, Logger: o.Logger,
@@ -69,7 +68,7 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) 
 		TLS:                  listen.ConnectionState,
 		Requested:            listen.Keep,
 		ReceiveBytesMax:      o.SendBytesMax + frameOverhead,
-		HeldBytesMax:         heldBytesMax(memory, o),
+		HeldBytesMax:         int(memory.Clients),
 		UrgentMethods:        []string{pb.Lease_LeaseKeepAlive_FullMethodName},
 		ConcurrentStreamsMax: o.ConcurrentStreamsMax,
 		PingIntervalMin:      o.KeepAliveMinTime,

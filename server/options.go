@@ -45,10 +45,7 @@ func logDir(s *config.Server, dir *bootstrap.DataDir) string {
 }
 
 func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genesis, l *listeners, metrics *metric.Registry, log *slog.Logger) member.Options {
-	cache := s.ValueCacheBytes
-	if cache == 0 {
-		cache = valueCacheBytes(host.Memory())
-	}
+	memory := memoryLimits(s)
 	var compactHashCheck time.Duration
 	if s.FeatureGates.Enabled(config.CompactHashCheck) {
 		compactHashCheck = s.CompactHashCheckTime
@@ -70,20 +67,20 @@ func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genes
 		ForceNew: s.ForceNewCluster && dir.Identity.Started && !dir.Identity.Forced,
 		Expected: member.ExpectedIdentity{Dir: dir.Path, Name: s.Name, PeerURLs: s.InitialAdvertisePeerURLs.Strings()},
 
-		State: state.Options{Dir: filepath.Join(dir.Path, datadir.Table), ValueCacheBytes: cache, MemtableBytes: memtableBytes(host.Memory()), FilesMax: tableFiles},
+		State: state.Options{Dir: filepath.Join(dir.Path, datadir.Table), ValueCacheBytes: memory.ValueCache, MemtableBytes: uint64(memory.Memtable), FilesMax: tableFiles},
 		Replica: replica.Options[state.Outcome]{
 			Tick:          s.HeartbeatInterval,
 			CampaignEarly: s.InitialElectionTickAdvance,
 			TimeoutTicks:  uint64(requestTimeout(s) / s.HeartbeatInterval),
 			WaitingMax:    s.MaxWaitingRequests,
-			WaitingBytes:  waitingBytesMax(s.MaxWaitingBytes, host.Memory()),
+			WaitingBytes:  memory.PendingWrites,
 			Core: replica.CoreOptions{
 				ElectionTicks: int(s.ElectionTimeout / s.HeartbeatInterval), NoPreVote: !s.PreVote,
 				NoSuspicion: s.ElectionTimeout > time.Second, // raised above the default, to tolerate pauses
 			},
 			Log: replica.LogOptions{
 				KeepEntries:  int(min(s.SnapshotCatchUpEntries, math.MaxInt32)),
-				AwaitedBytes: awaitedBytes(host.Memory(), host.Look(logDir(s, dir)).DiskFree),
+				AwaitedBytes: awaitedBytes(memory.AwaitedLog, host.Look(logDir(s, dir)).DiskFree),
 				WAL:          wal.Options{Dir: logDir(s, dir), UnsafeNoSync: s.UnsafeNoFsync, DiskThread: true},
 			},
 		},
@@ -308,7 +305,7 @@ func rpcOptions(s *config.Server, messageBytesMax int, metrics *metric.Registry)
 		PingWithoutStream:    true,
 		KeepaliveInterval:    zeroMeansNever(s.KeepAliveInterval),
 		KeepaliveTimeout:     zeroMeansNever(s.KeepAliveTimeout),
-		HeldBytesMax:         cmp.Or(int(min(s.MaxClientMemory, math.MaxInt)), heldBytesMax(host.Memory())),
+		HeldBytesMax:         int(min(memoryLimits(s).Clients, math.MaxInt)),
 		Metrics:              metrics,
 	}
 }

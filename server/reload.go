@@ -7,7 +7,6 @@ import (
 
 	"github.com/kvorum/kvorum/api"
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/listen"
 )
 
@@ -41,7 +40,7 @@ func (s *Server) apply(start, from, to *config.Server) {
 	s.api.SetLimits(api.Options{
 		QuotaBytes: to.QuotaBackendBytes, TxnOpsMax: to.MaxTxnOps, LearnersMax: to.MaxLearners, SlowRequest: to.Log.SlowRequest,
 	})
-	s.member.SetWaiting(to.MaxWaitingRequests, waitingBytesMax(to.MaxWaitingBytes, host.Memory()))
+	s.member.SetWaiting(to.MaxWaitingRequests, memoryLimits(to).PendingWrites)
 	s.member.SetAutopilot(autopilotSettings(to))
 	s.member.SetHoldFormat(to.HoldFormat)
 

@@ -120,7 +120,12 @@ func (v *target) mark() {
 
 // memory returns a size from the status of a process.
 func memory(t *testing.T, s *process.Server, field string) int {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.PID()))
+	t.Helper()
+	return memoryOfProcess(t, s.PID(), field)
+}
+
+func memoryOfProcess(t *testing.T, pid int, field string) int {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0 // the process has ended, which is reported elsewhere
 	}

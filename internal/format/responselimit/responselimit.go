@@ -78,6 +78,16 @@ func Exceeded(err error, messageBytes int) bool {
 		strings.HasSuffix(text, fmt.Sprintf(" %d)", messageBytes))
 }
 
+// ExceededSize returns the size of the response in an error for which Exceeded is true. If the error does not state
+// it, the result is the largest possible size.
+func ExceededSize(err error) (bytes int64) {
+	_, sizes, _ := strings.Cut(status.Convert(err).Message(), tooLargeText)
+	if _, err := fmt.Sscanf(sizes, " (%d vs.", &bytes); err != nil {
+		return math.MaxInt32
+	}
+	return bytes
+}
+
 // Explain replaces gRPC's error for a response above MessageBytes, which looks like a rejection even for a write.
 func (l Limit) Explain(method string, err error) error {
 	if err == nil || !Exceeded(err, l.MessageBytes()) {

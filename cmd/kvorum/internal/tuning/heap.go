@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/rules/memoryshare"
 )
 
 // The garbage collector runs when the garbage has grown to a percentage (GOGC) of the live heap. No fixed percentage
@@ -26,11 +27,6 @@ const (
 
 // liveMin is the smallest live heap that Go's collector assumes.
 const liveMin = 4 << 20
-
-// memoryPercent of the memory that the process may use, less what the libraries in C have taken, is the limit for Go's runtime,
-// which collects earlier when it is near. The rest is for the program itself and for what the kernel counts, such as
-// buffers of sockets.
-const memoryPercent = 85
 
 // garbagePart is the largest part of the memory that garbage may take when little of it is live.
 const garbagePart = 5
@@ -54,7 +50,8 @@ func useThreads() {
 // ctx ends. What the user has set with GOMEMLIMIT or GOGC remains.
 func tuneHeap(ctx context.Context) {
 	memory, read := host.Memory(), time.Now()
-	limit := func() int64 { return memory/100*memoryPercent - foreignMemory() }
+	// The runtime collects garbage more often as it approaches this limit. It does not count what C libraries allocate.
+	limit := func() int64 { return memoryshare.Heap(memory) - foreignMemory() }
 	if os.Getenv("GOMEMLIMIT") != "" {
 		users := debug.SetMemoryLimit(-1)
 		limit = func() int64 { return users }

@@ -6,13 +6,14 @@ import (
 	"runtime/debug"
 
 	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/rules/memoryshare"
 )
 
 // limitHeap makes the garbage collector run before the process reaches its memory limit. It is for processes that do
 // not call PrepareProcess.
 func limitHeap() {
 	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(host.Memory() / 100 * memoryPercent)
+		debug.SetMemoryLimit(memoryshare.Heap(host.Memory()))
 	}
 }
 
