@@ -25,7 +25,9 @@ import (
 // fill writes until the server has ended, and returns what was acknowledged.
 func fill(t *testing.T, c *clientv3.Client, size int, gone func() bool) map[string]int64 {
 	t.Helper()
-	value := strings.Repeat("v", size)
+	random := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(random) // it cannot be compressed
+	value := string(random)
 	acknowledged := map[string]int64{}
 	n := 0
 	wait.For(t, "the disk to fail", func() bool {
@@ -94,7 +96,7 @@ func TestFullDisk_StopsServer(t *testing.T) {
 	t.Logf("%d writes of 100 KiB acknowledged on 24 MiB", len(acknowledged))
 }
 
-// TestFullDisk_RefusesWrites fills a small disk slowly. Before it is full, writes are refused, and they are accepted again after
+// TestFullDisk_RefusesWrites fills a small disk. Before it is full, writes are refused, and they are accepted again after
 // keys were deleted.
 func TestFullDisk_RefusesWrites(t *testing.T) {
 	testenv.Full(t)
@@ -102,12 +104,12 @@ func TestFullDisk_RefusesWrites(t *testing.T) {
 	p, c := startOnDisk(t, "300m", `
 		fallocate -l 180m "$disk/other"
 		exec "$@"`)
-	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 50_000)
+	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 200_000)
 	put := func() error {
 		select {
 		case <-p.ended:
 			t.Fatalf("the server has ended:\n%s", p.output)
-		case <-time.After(20 * time.Millisecond): // the space is observed once a second
+		default:
 		}
 		_, _ = random.Read(value) // it cannot be compressed
 		attempt, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -129,7 +131,7 @@ func TestFullDisk_RefusesWrites(t *testing.T) {
 		}
 	}()
 	wait.For(t, "writes to be accepted", func() bool { return put() == nil })
-	t.Logf("%d writes of 50 kB accepted on 120 MiB", r.Deleted)
+	t.Logf("%d writes of 200 kB accepted on 120 MiB", r.Deleted)
 }
 
 // TestFullDisk_LeavesNoHalfFile saves and restores on a small disk. Each command ends with the reason and a remedy, and
