@@ -10,11 +10,9 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// mayForce decides whether --force-new-cluster takes effect on a member with data. If it does not, the start fails:
-// the data may be a copy, which would otherwise take the place of its original in the running cluster.
-//
-// There are two exceptions for a member at its own address. The flag may have been applied already. And with
-// --initial-cluster-state=auto all members get the flag, so those that have a quorum among them must continue.
+// mayForce decides whether --force-new-cluster takes effect on a member with data. If it does not, a member at its own
+// address continues in its cluster. At another address the start fails: the data may be a copy, which would take the
+// place of its original.
 func (s *Server) mayForce(ctx context.Context, o bootstrap.Options, v *state.View) (bool, error) {
 	id, urls := s.dir.Identity, s.Settings.InitialAdvertisePeerURLs.Strings()
 	own, _ := v.Member(state.MemberID(id.Member))
@@ -33,7 +31,7 @@ func (s *Server) mayForce(ctx context.Context, o bootstrap.Options, v *state.Vie
 		return false, ctx.Err()
 	case err == nil:
 		return true, nil
-	case s.Settings.InitialClusterState != "auto" || moved:
+	case moved:
 		return false, fmt.Errorf("--force-new-cluster was refused, because there could be two clusters: %w. To create "+
 			"a separate cluster with this data, run `%s`. To run as a member again, remove the flag",
 			err, s.dir.RecoverCommand())

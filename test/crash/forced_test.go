@@ -34,9 +34,10 @@ func TestForceNewCluster_KeepsData(t *testing.T) {
 	forced := []string{"--force-new-cluster", "--strict-reconfig-check=false"}
 	// While the others run, it would be a second cluster.
 	c.kill(last)
-	c.join(last, forced...)
+	c.join(last, append(forced, "--initial-advertise-peer-urls=http://"+newSite(t).peer)...)
 	last.refused(t, "form a quorum without this member", "`kvorum recover "+last.dir+"`")
-	c.join(last)
+	c.join(last, forced...)
+	c.awaitLog(last, "--force-new-cluster has no effect, because there could be two clusters")
 	last.ready(t, last.client)
 	if list := last.list(t); len(list) != 3 {
 		t.Errorf("members %v", list)
