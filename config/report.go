@@ -58,6 +58,12 @@ func (s *Server) Effective() (all []Effective) {
 	return all
 }
 
+// IsSet reports whether a flag, a variable or a file gives a setting, even if it repeats the default.
+func (s *Server) IsSet(name string) bool {
+	_, ok := s.given[name]
+	return ok
+}
+
 // Source returns where a setting is given: FILE:LINE, or the name of the variable or flag.
 func (s *Server) Source(name string) string {
 	if g, ok := s.given[name]; ok {

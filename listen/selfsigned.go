@@ -10,16 +10,13 @@ import (
 	"github.com/kvorum/kvorum/internal/base/certificate"
 )
 
-// autoFile contains both the certificate and its key, so that they change together.
-const autoFile = "self-signed.pem"
-
 // A certificate is renewed when less than this part of its validity is left.
 const renewPart = 10
 
 // renewSelfSigned makes Renew create the self-signed certificate, unless there is a
 // valid one.
 func (t *TLS) renewSelfSigned() {
-	name, hosts, validity := filepath.Join(t.AutoDir, autoFile), t.AutoHosts, t.AutoValidity
+	name, hosts, validity := filepath.Join(t.AutoDir, certificate.SelfSignedName), t.AutoHosts, t.AutoValidity
 	t.CertFile, t.KeyFile = name, name
 	t.Renew = func() error {
 		now := time.Now()

@@ -134,6 +134,11 @@ func open(o Options, failed tableFailure) (_ *Member, err error) {
 			return nil, err
 		}
 	}
+	if v := machine.View(); o.Fresh && o.Restored {
+		if continued, ok := v.Lineage.Etcd(); ok && uint64(v.Index) == continued.GenesisIndex() {
+			o.Replica.Log.GenesisTerm = uint64(v.Term)
+		}
+	}
 	if err := o.Expected.check(o.ID, machine.View()); err != nil {
 		return nil, err
 	}

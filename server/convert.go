@@ -1,75 +1,96 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"io/fs"
 	"net/http"
+	"os"
 	"path/filepath"
+	"slices"
 
+	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/datadir"
-	"github.com/kvorum/kvorum/listen"
-	"github.com/kvorum/kvorum/metric"
+	"github.com/kvorum/kvorum/internal/rules/accident"
+	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/etcdimport"
+	"github.com/kvorum/kvorum/state"
 )
 
-// swapConnectionsMax limits the connections to the peer and metrics ports while a cluster is swapped.
-const swapConnectionsMax = 256
+var errSwapNeedsPeerFlags = errors.New("the cluster has several members: start this one with the peer URLs and " +
+	"certificates that etcd had")
 
 // convertEtcdData replaces the data of etcd in the data directory by that of the same member.
 func (s *Server) convertEtcdData(ctx context.Context, dial DialFunc) error {
+	settings := *s.Settings
+	settings.DataDir = filepath.Join(settings.DataDir, datadir.Member) // for self-signed certificates
+	if err := keepSelfSigned(s.Settings.DataDir, &settings); err != nil {
+		return fmt.Errorf("copy the self-signed certificates of etcd: %w", err)
+	}
 	return etcdimport.Convert(ctx, etcdimport.ConvertOptions{
-		Settings: s.Settings, Ready: s.ready, Logger: s.log,
-		Listen: func(peers, metrics http.Handler) (etcdimport.DialFunc, func(), error) {
-			return s.listenForSwap(ctx, dial, peers, metrics)
+		Settings: s.Settings, Ready: s.ready, Progress: s.progress, Logger: s.log,
+		Probes: func(probes http.Handler) (func(), error) {
+			urls := settings.ListenMetricsURLs
+			if len(urls) == 0 {
+				urls = slices.Concat(settings.ListenClientURLs, settings.ListenClientHTTPURLs)
+			}
+			p := newSwapPorts(settings, dial, s.log)
+			return p.close, p.serveProbes(ctx, urls, probes)
+		},
+		Listen: func(peers, probes http.Handler) (etcdimport.DialFunc, func(), error) {
+			p := newSwapPorts(settings, dial, s.log)
+			if err := cmp.Or(p.servePeers(ctx, peers), p.serveProbes(ctx, settings.ListenMetricsURLs, probes)); err != nil {
+				p.close()
+				return nil, nil, err
+			}
+			return etcdimport.DialFunc(newPeerDialer(p.settings, p.listeners)), p.close, nil
 		},
 	})
 }
 
-// listenForSwap is etcdimport.ConvertOptions.Listen. The ports have the same TLS settings as those of the member.
-func (s *Server) listenForSwap(
-	ctx context.Context, dial DialFunc, peers, metrics http.Handler,
-) (_ etcdimport.DialFunc, _ func(), err error) {
-	settings := *s.Settings
-	if settings.PeerTLS.Cluster {
-		return nil, nil, errors.New("the cluster has several members: start this one with the peer URLs and " +
-			"certificates that etcd had")
-	}
-	settings.DataDir = filepath.Join(settings.DataDir, datadir.Member) // for self-signed certificates
-	l := &listeners{dial: dial, foreignCallers: newForeignCallers(&settings, s.log)}
-	var servers []*httpServer
-	stop := func() {
-		for _, h := range servers {
-			h.stop()
-		}
-		l.close()
-	}
-	defer func() {
-		if err != nil {
-			stop()
-		}
-	}()
+// etcdSelfSigned returns the files that etcd has generated for --auto-tls or --peer-auto-tls.
+func etcdSelfSigned(dataDir, port string) (cert, key string) {
+	dir := filepath.Join(dataDir, "fixtures", port)
+	return filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
+}
 
-	unexported := new(metric.Registry) // the member registers the same metrics later
-	web := listen.NewHTTP(listen.Access{Origins: settings.CORS, Hosts: settings.HostWhitelist}, unexported)
-	options := listen.Options{
-		Limit: &listen.Limit{Max: swapConnectionsMax}, KeepAll: true,
-		ReusePort: settings.ReusePort, ReuseAddress: settings.ReuseAddress,
-	}
-	if l.peers, err = listenForPeers(ctx, &settings, l, options.Limit, s.log); err != nil {
-		return nil, nil, err
-	}
-	l.peers.Matching().Close() // of members that have taken over already
-	servers = append(servers, serveHTTP(web.Server(peers), web.Listener(l.peers.Others())))
-	if len(settings.ListenMetricsURLs) > 0 {
-		if options.Credentials, err = clientCredentials(&settings, l, s.log); err != nil {
-			return nil, nil, err
+// keepSelfSigned makes the member use the self-signed certificates of etcd, which clients may have pinned.
+func keepSelfSigned(etcdDir string, s *config.Server) error {
+	for port, t := range map[string]config.TLS{"client": s.ClientTLS, "peer": s.PeerTLS} {
+		if !t.Auto || t.CertFile != "" {
+			continue
 		}
-		monitoring, err := listen.Listen(ctx, settings.ListenMetricsURLs, options)
-		if err != nil {
-			return nil, nil, err
+		certFile, keyFile := etcdSelfSigned(etcdDir, port)
+		cert, certErr := os.ReadFile(certFile)
+		key, keyErr := os.ReadFile(keyFile)
+		err := cmp.Or(certErr, keyErr)
+		if err == nil {
+			err = certificate.WriteFile(filepath.Join(selfSignedDir(s, port), certificate.SelfSignedName), append(cert, key...))
 		}
-		l.metrics = monitoring
-		servers = append(servers, serveHTTP(web.Server(metrics), web.Listener(monitoring)))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
 	}
-	return etcdimport.DialFunc(newPeerDialer(&settings, l)), stop, nil
+	return nil
+}
+
+// reportUnfinishedSwap logs how to continue if this member waits for a quorum, and the swap has not finished.
+func (s *Server) reportUnfinishedSwap() {
+	id, v := s.dir.Identity, s.member.View()
+	missed := slices.ContainsFunc(v.Members(), func(m state.Member) bool { return accident.MissedTakeover(v, m.ID) })
+	rollback := bootstrap.RollbackCommand(s.configured.DataDir, s.Settings.WALDir)
+	switch {
+	case !id.Converted && !missed:
+	case s.hasLeader(): // A snapshot is in transit.
+		s.progress()
+	case v.Index == 0:
+		s.log.Warn("the member that has taken over from etcd has not sent its data", "peer-url", id.Source, "remedy",
+			fmt.Sprintf("Start that member. If it is lost, stop this one, run `%s`, and start etcd or kvorum again", rollback))
+	default:
+		s.log.Warn("this member has replaced etcd, but has no quorum", "remedy", fmt.Sprintf("Start kvorum on the other "+
+			"members. If they were rolled back to etcd, stop this one, run `%s`, and start etcd", rollback))
+	}
 }

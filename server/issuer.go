@@ -35,11 +35,7 @@ type issuer struct {
 
 // openAuthority returns the authority of this member's cluster, or nil if the settings
 // name certificates for all ports. A member that joins gets it from the cluster.
-func openAuthority(ctx context.Context, s *config.Server, dial DialFunc, log *slog.Logger) (*issuer, error) {
-	id, err := bootstrap.ReadIdentity(s.DataDir)
-	if err != nil {
-		return nil, err
-	}
+func openAuthority(ctx context.Context, s *config.Server, id bootstrap.Identity, dial DialFunc, log *slog.Logger) (*issuer, error) {
 	dir, hasData := certificate.Dir(s.DataDir), id != bootstrap.Identity{}
 	opened, err := certificate.OpenAuthority(dir)
 	missing := errors.Is(err, fs.ErrNotExist)

@@ -22,6 +22,7 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/peer"
+	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -174,7 +175,9 @@ func TestOwnCertificates_JoinWithToken(t *testing.T) {
 
 	// A member with data stays in its cluster, and the log says so.
 	var log bytes.Buffer
-	_, err = openAuthority(ctx, parse(t, other, peerPort, join, token(time.Minute)), nil, slog.New(slog.NewTextHandler(&log, nil)))
+	id, err := bootstrap.ReadIdentity(other)
+	must(t, err)
+	_, err = openAuthority(ctx, parse(t, other, peerPort, join, token(time.Minute)), id, nil, slog.New(slog.NewTextHandler(&log, nil)))
 	must(t, err)
 	if !strings.Contains(log.String(), "does not join, because it has data of another cluster") {
 		t.Errorf("the log of a member with data of another cluster: %s", &log)

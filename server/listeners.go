@@ -20,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/peer"
+	"github.com/kvorum/kvorum/server/bootstrap"
 )
 
 // listeners are the sockets of a server.
@@ -47,9 +48,9 @@ type listeners struct {
 
 // openListeners replaces port 0 in the settings by the port that the system has
 // chosen.
-func openListeners(ctx context.Context, s *config.Server, dial DialFunc, metrics *metric.Registry, log *slog.Logger) (_ *listeners, err error) {
+func openListeners(ctx context.Context, s *config.Server, id bootstrap.Identity, dial DialFunc, metrics *metric.Registry, log *slog.Logger) (_ *listeners, err error) {
 	foreignCallers := newForeignCallers(s, log)
-	authority, err := openAuthority(ctx, s, dial, log)
+	authority, err := openAuthority(ctx, s, id, dial, log)
 	if err != nil {
 		return nil, err
 	}
@@ -221,7 +222,7 @@ func peerCredentials(s *config.Server, a *issuer, log *slog.Logger) (*listen.Cre
 
 // tlsRules returns the TLS settings of one port, if it has any.
 func tlsRules(s *config.Server, t config.TLS, port string, listening config.URLs, a *issuer, log *slog.Logger) (rules listen.TLS, any bool) {
-	if t.CertFile == "" && !t.Auto && !t.Cluster {
+	if !hasCertificate(t) {
 		return rules, false
 	}
 	rules = listen.TLS{
@@ -237,11 +238,17 @@ func tlsRules(s *config.Server, t config.TLS, port string, listening config.URLs
 		a.issue(&rules)
 	}
 	if t.Auto && t.CertFile == "" {
-		rules.AutoDir = filepath.Join(s.DataDir, "auto-tls", port)
+		rules.AutoDir = selfSignedDir(s, port)
 		rules.AutoValidity = s.SelfSignedValidity
 		for _, u := range listening {
 			rules.AutoHosts = append(rules.AutoHosts, u.Hostname())
 		}
 	}
 	return rules, true
+}
+
+func hasCertificate(t config.TLS) bool { return t.CertFile != "" || t.Auto || t.Cluster }
+
+func selfSignedDir(s *config.Server, port string) string {
+	return filepath.Join(s.DataDir, "auto-tls", port)
 }

@@ -140,31 +140,39 @@ func bootstrapOptions(s *config.Server, l *listeners, joining *bootstrap.Handler
 
 // newFollower returns what follows another cluster while this member leads.
 func newFollower(s *config.Server, dir *bootstrap.DataDir, m *member.Member, metrics *metric.Registry, log *slog.Logger) (*follow.Follower, error) {
-	o := follow.Options{Dir: dir.Path, Metrics: metrics, Log: log}
-	if len(s.Follow.Endpoints) > 0 {
-		spec := &clientv3.ConfigSpec{Endpoints: s.Follow.Endpoints, Secure: &clientv3.SecureConfig{InsecureTransport: true}} // unless the URLs say https
-		if s.Follow.User != "" {
-			user, password, both := strings.Cut(s.Follow.User, ":")
-			if !both {
-				password = s.Follow.Password
-			}
-			spec.Auth = &clientv3.AuthConfig{Username: user, Password: password}
-		}
-		source, err := clientv3.NewClientConfig(spec, zap.NewNop())
-		if err != nil {
-			return nil, fmt.Errorf("--follow: %w", err)
-		}
-		warn := func(problem error) { log.Warn("a file for --follow is damaged", "error", problem) }
-		if source.TLS, err = pemfile.Client(source.TLS, s.Follow.CertFile, s.Follow.KeyFile, s.Follow.CAFile, warn); err != nil {
-			return nil, fmt.Errorf("--follow: %w", err)
-		}
-		o.Source = *source
+	source, err := followSource(s, log)
+	if err != nil {
+		return nil, err
 	}
-	f := follow.New(o, m)
+	f := follow.New(follow.Options{Source: *source, Dir: dir.Path, Metrics: metrics, Log: log}, m)
 	m.Handle(follow.CallStatus, f.HandleStatus)
 	m.Handle(follow.CallPromote, f.HandlePromote)
 	m.AddLeaderTask(f.Run)
 	return f, nil
+}
+
+// followSource returns the connection settings of --follow, which are zero if it is not set.
+func followSource(s *config.Server, log *slog.Logger) (*clientv3.Config, error) {
+	if len(s.Follow.Endpoints) == 0 {
+		return new(clientv3.Config), nil
+	}
+	spec := &clientv3.ConfigSpec{Endpoints: s.Follow.Endpoints, Secure: &clientv3.SecureConfig{InsecureTransport: true}} // unless the URLs say https
+	if s.Follow.User != "" {
+		user, password, both := strings.Cut(s.Follow.User, ":")
+		if !both {
+			password = s.Follow.Password
+		}
+		spec.Auth = &clientv3.AuthConfig{Username: user, Password: password}
+	}
+	source, err := clientv3.NewClientConfig(spec, zap.NewNop())
+	if err != nil {
+		return nil, fmt.Errorf("--follow: %w", err)
+	}
+	warn := func(problem error) { log.Warn("a file for --follow is damaged", "error", problem) }
+	if source.TLS, err = pemfile.Client(source.TLS, s.Follow.CertFile, s.Follow.KeyFile, s.Follow.CAFile, warn); err != nil {
+		return nil, fmt.Errorf("--follow: %w", err)
+	}
+	return source, nil
 }
 
 // newTracer returns nil if tracing is off. It is off, too, if its settings are wrong: they must not stop a database.

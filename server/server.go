@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"net"
 	"slices"
 	"sync"
@@ -23,7 +22,6 @@ import (
 	"github.com/kvorum/kvorum/audit"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/latency"
@@ -60,6 +58,10 @@ type Options struct {
 	Logger   *slog.Logger     // default: none
 	Ready    func()           // called once, when the member serves client requests or forwards them to etcd
 
+	// Progress is called every few seconds while a conversion of etcd's data advances, so that a supervisor can extend
+	// its timeout for the start. Default: none.
+	Progress func()
+
 	// Reloads delivers changed settings to a server that serves. It applies those that can be changed
 	// then, and reads its certificates again.
 	Reloads <-chan *config.Server
@@ -82,6 +84,7 @@ type Server struct {
 
 	log       *slog.Logger
 	ready     func()
+	progress  func()
 	metrics   *metric.Registry
 	latency   *latency.Recorder
 	tracer    *tracing.Tracer // nil: off
@@ -95,7 +98,7 @@ type Server struct {
 	peerHTTP  *httpServer // answers members that have no identity yet
 
 	stopping context.Context // ends when the shutdown begins
-	stop     context.CancelFunc
+	stop     context.CancelCauseFunc
 }
 
 // Run opens a server and runs it until ctx ends, and returns nil then, or until it
@@ -130,15 +133,18 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	if o.Ready == nil {
 		o.Ready = func() {}
 	}
+	if o.Progress == nil {
+		o.Progress = func() {}
+	}
 	if o.DialPeer == nil {
 		o.DialPeer = new(net.Dialer).DialContext
 	}
 	recent := logging.NewRecent(o.Logger.Handler())
 	o.Logger = slog.New(recent)
 	s := &Server{Settings: &settings, Pipe: rpc.NewPipe(), log: o.Logger, ready: sync.OnceFunc(o.Ready), metrics: o.Metrics,
-		latency: latency.New(o.Metrics), configured: o.Settings, reloads: o.Reloads, level: o.Level}
+		latency: latency.New(o.Metrics), configured: o.Settings, reloads: o.Reloads, level: o.Level, progress: o.Progress}
 	s.reloaded.Store(o.Settings)
-	s.stopping, s.stop = context.WithCancel(context.Background())
+	s.stopping, s.stop = context.WithCancelCause(context.Background())
 	defer func() {
 		if err != nil {
 			s.close()
@@ -156,47 +162,30 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 		}
 	}
 
-	dataDir := settings.DataDir
-	if settings.ConvertEtcdData && datadir.HasEtcdData(dataDir) {
-		if err := s.convertEtcdData(ctx, o.DialPeer); err != nil {
-			return nil, err
-		}
-	}
-	if settings.DataDir, err = bootstrap.Locate(s.Settings); err != nil {
+	start, err := s.planStart(ctx, o.DialPeer)
+	if err != nil {
 		return nil, err
 	}
-	if err := bootstrap.Prepare(s.Settings, s.log); err != nil {
+	if err := start.Prepare(s.Settings, s.log); err != nil {
 		return nil, err
 	}
-
-	// The listeners come before the data directory: a server that cannot start
-	// changes nothing on disk.
-	if s.listeners, err = openListeners(ctx, s.Settings, o.DialPeer, s.metrics, s.log); err != nil {
+	if s.listeners, err = openListeners(ctx, s.Settings, start.Identity, o.DialPeer, s.metrics, s.log); err != nil {
 		return nil, err
 	}
 	joining := &bootstrap.Handler{}
 	s.peerHTTP = serveHTTP(s.listeners.web.Server(joining), s.listeners.web.Listener(s.listeners.peers.Others()))
 
-	if s.dir, err = bootstrap.OpenDataDir(settings.DataDir); err != nil {
-		return nil, err
-	}
-	if err := s.dir.CheckWitness(settings.Witness); err != nil {
-		return nil, err
-	}
-	if err := s.dir.CheckReplica(settings.Replica); err != nil {
+	if s.dir, err = start.Open(); err != nil {
 		return nil, err
 	}
 	if s.audit, err = audit.Open(auditOptions(s.Settings.Audit, s.dir, s.metrics, s.log)); err != nil {
 		return nil, fmt.Errorf("--audit-log-file: %w", err)
 	}
 	options.Audit, options.Latency, options.Tracer = s.audit, s.latency, s.tracer
-	if s.member, err = s.openMember(ctx, joining); err != nil {
+	if s.member, err = s.openMember(ctx, start, joining); err != nil {
 		return nil, err
 	}
-	if err := s.dir.KeepEtcdLayout(dataDir, settings.DataDirLinks); err != nil {
-		s.log.Warn("could not complete etcd's layout: never start etcd or an earlier version on this data directory",
-			"data-dir", dataDir, "error", err)
-	}
+	s.keepEtcdLayout()
 	follower, err := newFollower(s.Settings, s.dir, s.member, s.metrics, s.log)
 	if err != nil {
 		return nil, errors.Join(err, s.member.Close())
@@ -214,10 +203,12 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	joining.Start(bootstrap.HandlerOptions{
 		Cluster: s.dir.Identity.Cluster, View: s.member.View, Members: s.api.Members(), Token: settings.InitialClusterToken,
 		CertificateDir: certificateDir(s.Settings), TrustLocal: trustsLocal(s.Settings), Logger: s.log,
-		Recovered: s.member.Recovered, Rotation: s.listeners,
+		Recovered: s.member.Recovered, Rotation: s.listeners, HasLeader: s.hasLeader, Barrier: s.member.Barrier,
 	})
 	return s, nil
 }
+
+func (s *Server) hasLeader() bool { return s.member.Status().Leader != 0 }
 
 func (s *Server) close() {
 	if s.peerHTTP != nil {
@@ -259,77 +250,11 @@ func (s *Server) run(ctx context.Context) error {
 		s.log.Info("stopped: this member was removed from the cluster; it can return only as a new member with an empty data directory, as 'kvorum rejoin --help' describes", "data-dir", s.dir.Path)
 		return nil
 	}
-	return s.dir.Remedy(s.Settings, err)
-}
-
-// openMember opens the member that the data directory belongs to. If the directory
-// is new, it first founds or joins a cluster.
-func (s *Server) openMember(ctx context.Context, joining *bootstrap.Handler) (*member.Member, error) {
-	o, removed := bootstrapOptions(s.Settings, s.listeners, joining, s.log), s.dir.Identity.Removed
-	if removed && !bootstrap.AddedAgain(ctx, o, s.dir.Identity) {
-		return nil, fmt.Errorf("%w and cannot return: replace it with a new one, as 'kvorum rejoin --help' describes", member.ErrRemoved)
+	if errors.As(err, new(*member.AccidentError)) {
+		err = s.dir.Remedy(s.Settings, err)
+		s.keepEtcdLayout() // links the file that keeps the member from starting again
 	}
-	var genesis state.Genesis
-	if removed || !s.dir.Identity.Started && !s.dir.Identity.Restored {
-		if err := s.checkBootstrap(ctx); err != nil {
-			return nil, err
-		}
-		// Until the first log and table are on disk, the member has promised nothing
-		// and can be founded again.
-		id, first, err := bootstrap.Begin(ctx, o)
-		if err != nil {
-			return nil, err
-		}
-		if err := s.dir.Adopt(o, id); err != nil {
-			return nil, err
-		}
-		genesis = first
-	} else if len(s.Settings.Join) > 0 {
-		s.log.Info("this member already belongs to a cluster; --join has no effect", "data-dir", s.dir.Path)
-	}
-
-	if err := s.identifyWitness(ctx); err != nil {
-		return nil, err
-	}
-	s.listeners.identify(s.Settings, s.dir.Identity.Member)
-	options := memberOptions(s.Settings, s.dir, genesis, s.listeners, s.metrics, s.log)
-	options.Latency, options.Tracer = s.latency, s.tracer
-	forced := s.Settings.ForceNewCluster // now, earlier, or needlessly
-	if forced && s.dir.Identity.Started {
-		options.Check = func(v *state.View) error {
-			now, err := s.mayForce(ctx, o, v)
-			forced = now || s.dir.Identity.Forced
-			return err
-		}
-		options.MayForce = func([]state.Member) bool { return forced }
-	}
-	m, err := s.openStorage(ctx, options)
-	if err != nil {
-		return nil, err
-	}
-	if forced && !options.ForceNew {
-		s.log.Warn("--force-new-cluster has no effect: it was applied already, or there was no data. Remove the flag. It takes effect again only after one start without it", "data-dir", s.dir.Path)
-	}
-	// Recorded afterwards: after a crash in between, opening again does no harm.
-	id := s.dir.Identity
-	id.Started, id.Forced, id.ForcedAt, id.Certified = true, forced, "", s.Settings.PeerTLS.Cluster
-	if forced {
-		id.ForcedAt = addressList(s.Settings.InitialAdvertisePeerURLs.Strings())
-	}
-	if id != s.dir.Identity {
-		if err := s.dir.SaveIdentity(id); err != nil {
-			return nil, errors.Join(err, m.Close())
-		}
-	}
-	if err := s.dir.Joined(); err != nil {
-		return nil, errors.Join(err, m.Close())
-	}
-	if threshold := s.Settings.BootstrapDefragMegabytes; threshold > 0 {
-		if err := m.ReclaimDisk(ctx, int64(min(threshold<<20, math.MaxInt64))); err != nil {
-			return nil, errors.Join(err, m.Close())
-		}
-	}
-	return m, nil
+	return err
 }
 
 // serve runs the member and its services until ctx ends or one of them fails, and
@@ -339,7 +264,7 @@ func (s *Server) serve(ctx context.Context) error {
 	g, failed := errgroup.WithContext(context.WithoutCancel(ctx))
 	memberCtx, stopMember := context.WithCancel(failed)
 	defer stopMember()
-	context.AfterFunc(failed, s.stop)
+	context.AfterFunc(failed, func() { s.stop(context.Cause(failed)) })
 	g.Go(func() error { return s.member.Run(memberCtx) })
 	g.Go(func() error { s.copies.run(memberCtx); return nil })
 
@@ -457,7 +382,7 @@ func (s *Server) publish(ctx context.Context) error {
 	}
 	if s.dir.Identity.Restored && ctx.Err() == nil {
 		started := s.dir.Identity
-		started.Restored, started.Converted = false, false
+		started.Restored, started.Converted, started.Source = false, false, ""
 		return s.dir.SaveIdentity(started)
 	}
 	return nil
@@ -479,6 +404,7 @@ func (s *Server) propose(ctx context.Context, kind state.Kind, request proto.Mes
 			return nil
 		case err != nil:
 			s.log.Warn("still waiting to publish this member to the cluster", "error", err)
+			s.reportUnfinishedSwap()
 		case out.Refusal == nil, out.Refusal == fault.MemberNotFound: // removed: the member is about to stop
 			return nil
 		default:

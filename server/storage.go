@@ -75,13 +75,18 @@ func (e *damagedWhileServing) Unwrap() error { return e.error }
 
 // runToEnd calls run, which must return within shutdownTimeout once the server begins to stop.
 func (s *Server) runToEnd(ctx context.Context, run func(context.Context) error) error {
-	defer context.AfterFunc(ctx, s.stop)()
+	defer context.AfterFunc(ctx, func() { s.stop(nil) })()
 	err := withDeadline(s.stopping.Done(), shutdownTimeout, func() error { return run(ctx) })
+	if cause := context.Cause(s.stopping); errors.Is(err, errDiskHangs) && !errors.Is(cause, context.Canceled) {
+		return fmt.Errorf("%v; then %w", cause, err)
+	}
 	if errors.Is(err, member.ErrTableDamaged) {
 		return &damagedWhileServing{err, s.reloaded.Load()}
 	}
 	return err
 }
+
+var errDiskHangs = errors.New("probably because a disk hangs")
 
 // withDeadline returns the result of run, or an error if that takes longer than timeout after stopping
 // was closed. Then the goroutines of run remain, and the process should end.
@@ -97,6 +102,6 @@ func withDeadline(stopping <-chan struct{}, timeout time.Duration, run func() er
 	case err := <-done:
 		return err
 	case <-time.After(timeout):
-		return fmt.Errorf("the server did not stop within %v, probably because a disk hangs", timeout)
+		return fmt.Errorf("the server did not stop within %v, %w", timeout, errDiskHangs)
 	}
 }

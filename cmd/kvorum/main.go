@@ -79,6 +79,7 @@ var entries = []cli.Entry{
 	{New: recovery.RecoverCommand, Group: cli.GroupBackups, Places: cli.InKvorum},
 	{New: recovery.RejoinCommand, Group: cli.GroupBackups, Places: cli.InKvorum},
 	{New: recovery.ImportCommand, Group: cli.GroupBackups, Places: cli.InKvorum},
+	{New: recovery.RollbackCommand, Group: cli.GroupBackups, Places: cli.InKvorum},
 
 	{New: man.Command, Group: cli.GroupUtility, Places: cli.InKvorum},
 }

@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/member"
@@ -60,17 +58,6 @@ func (d *DataDir) RefuseBootstrap(hosts string) error {
 // recordStop makes later starts fail with an error, and returns it.
 func (d *DataDir) recordStop(err error) error {
 	return errors.Join(err, writeDurably(filepath.Join(d.Path, stoppedName), []byte(err.Error()+"\n")))
-}
-
-// checkStopped returns the error that recordStop has recorded.
-func checkStopped(dataDir string) error {
-	name := filepath.Join(dataDir, stoppedName)
-	text, err := os.ReadFile(name)
-	if err != nil {
-		return nil // what is wrong with the directory is reported when it is opened
-	}
-	return fmt.Errorf("%s. This was found at an earlier start; to start with this data anyway, delete %s",
-		strings.TrimSpace(string(text)), name)
 }
 
 // AddedAgain reports whether the cluster expects a new member at the peer URLs of one that was removed. Scripts for

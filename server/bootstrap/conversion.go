@@ -2,6 +2,7 @@ package bootstrap
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/durable"
 	"github.com/kvorum/kvorum/internal/format/etcdwal"
+	"github.com/kvorum/kvorum/internal/rules/takeover"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -30,15 +32,21 @@ type Conversion struct {
 }
 
 const (
-	stagingName  = "converting" // the directory that Stage writes
-	supportsName = "supports"   // a file within the fence with a member ID in hexadecimal
+	stagingName   = "converting" // the directory that Stage writes
+	supportsName  = "supports"   // a file within the fence with a member ID in hexadecimal
+	candidacyName = "candidacy"  // a file within the fence with the takeover.Report of the staged files
 )
+
+func newConversion(dataDir, walDir string) *Conversion {
+	member := filepath.Join(dataDir, datadir.Member)
+	logDir := cmp.Or(walDir, filepath.Join(member, datadir.Log))
+	return &Conversion{dataDir: dataDir, dir: &DataDir{Path: member}, logDir: logDir}
+}
 
 // OpenConversion locks a data directory with the data of etcd. walDir is the --wal-dir of etcd, or "".
 func OpenConversion(dataDir, walDir string) (*Conversion, error) {
-	member := filepath.Join(dataDir, datadir.Member)
-	c := &Conversion{dataDir: dataDir, dir: &DataDir{Path: member}}
-	c.logDir = cmp.Or(walDir, filepath.Join(member, datadir.Log))
+	c := newConversion(dataDir, walDir)
+	member := c.dir.Path
 	if !c.Committed() {
 		for _, dir := range []string{dataDir, member} {
 			if datadir.HasOwn(dir, datadir.Identity) || datadir.HasOwn(dir, datadir.Table) {
@@ -57,14 +65,28 @@ func OpenConversion(dataDir, walDir string) (*Conversion, error) {
 	return c, nil
 }
 
-// Close deletes staged files unless they are committed, and releases the lock.
-func (c *Conversion) Close() error { return errors.Join(os.RemoveAll(c.staging()), c.dir.Close()) }
+// Close releases the lock. It deletes staged files, unless Stand or Commit was called.
+func (c *Conversion) Close() error {
+	_, keep, err := c.Candidacy()
+	if err == nil && !keep {
+		err = c.Discard()
+	}
+	return errors.Join(err, c.dir.Close())
+}
+
+// Discard deletes the staged files. The identity goes first, so that a part is never taken for the whole.
+func (c *Conversion) Discard() error {
+	if err := removeIfExists(filepath.Join(c.staging(), datadir.Identity)); err != nil {
+		return err
+	}
+	return os.RemoveAll(c.staging())
+}
 
 func (c *Conversion) staging() string { return filepath.Join(c.dir.Path, stagingName) }
 
 // Stage is Fill for the files that Commit is to use. It replaces those of an earlier call.
 func (c *Conversion) Stage(id Identity, load func(*state.Machine, *state.Loader) error) error {
-	if err := os.RemoveAll(c.staging()); err != nil {
+	if err := c.Discard(); err != nil {
 		return err
 	}
 	id.Converted = true
@@ -103,6 +125,35 @@ func (c *Conversion) Fenced() (fenced bool, supports uint64, err error) {
 	return true, supports, errors.Join(durable.SyncDir(fence), durable.SyncDir(c.logDir))
 }
 
+// Stand fences etcd, and records the report with which the member asks for votes. The staged files then outlive the
+// process, because they may contain entries that the member's own log lacks.
+func (c *Conversion) Stand(r takeover.Report) error {
+	text, err := json.Marshal(r)
+	if err := cmp.Or(err, durable.SyncDir(c.dir.Path)); err != nil {
+		return err
+	}
+	if err := c.Fence(0); err != nil {
+		return err
+	}
+	return writeDurably(filepath.Join(c.logDir, etcdwal.Fence, candidacyName), append(text, '\n'))
+}
+
+// Candidacy returns the report that Stand has recorded, or nil. staged reports whether its files are still staged.
+func (c *Conversion) Candidacy() (r *takeover.Report, staged bool, err error) {
+	fence := filepath.Join(c.logDir, etcdwal.Fence)
+	text, exists, err := readMarker(fence, candidacyName)
+	if !exists {
+		return nil, false, err
+	}
+	r = new(takeover.Report)
+	if err := json.Unmarshal(text, r); err != nil {
+		return nil, false, fmt.Errorf("read %s: %w", filepath.Join(fence, candidacyName), err)
+	}
+	d := DataDir{Path: c.staging()}
+	staged = d.read() == nil && d.Identity.Member == r.Member && d.Identity.Others == ""
+	return r, staged, nil
+}
+
 // Commit fences etcd, and decides for the staged files.
 func (c *Conversion) Commit() error {
 	if err := c.Fence(0); err != nil {
@@ -118,12 +169,20 @@ func (c *Conversion) Committed() bool { return datadir.UnfinishedConversion(c.da
 func (c *Conversion) Finish() (kept string, err error) {
 	converted := datadir.UnfinishedConversion(c.dataDir)
 	kept = keptFor(converted)
-	for _, step := range c.finishSteps(converted, kept) {
+	if err := c.run(c.finishSteps(converted, kept)); err != nil {
+		return "", fmt.Errorf("put the converted data in place: %w", err)
+	}
+	return kept, nil
+}
+
+// run makes each step durable before it takes the next.
+func (c *Conversion) run(steps []func() error) error {
+	for _, step := range steps {
 		if err := errors.Join(durable.SyncDir(c.dir.Path), step()); err != nil {
-			return "", fmt.Errorf("put the converted data in place: %w", err)
+			return err
 		}
 	}
-	return kept, durable.SyncDir(c.dir.Path)
+	return durable.SyncDir(c.dir.Path)
 }
 
 // keptFor returns the directory for the files of etcd that belongs to one with committed files.
@@ -143,13 +202,13 @@ func (c *Conversion) finishSteps(converted, kept string) []func() error {
 			if datadir.IsMarked(member) {
 				return nil
 			}
-			return moveIfExists(member, keptMember, datadir.Snap)
+			return moveEntries(member, keptMember, only(datadir.Snap))
 		},
 		func() error { return mark(member) },
 		func() error { return c.moveLog(kept) },
 		func() error { return os.RemoveAll(filepath.Join(keptMember, datadir.Log, etcdwal.Fence)) },
-		func() error { return moveIfExists(converted, member, datadir.Table) },
-		func() error { return moveIfExists(converted, member, datadir.Identity) },
+		func() error { return moveEntries(converted, member, only(datadir.Table)) },
+		func() error { return moveEntries(converted, member, only(datadir.Identity)) },
 		func() error { return os.RemoveAll(converted) },
 	}
 }
@@ -159,9 +218,9 @@ func (c *Conversion) finishSteps(converted, kept string) []func() error {
 func (c *Conversion) moveLog(kept string) error {
 	keptMember := filepath.Join(kept, datadir.Member)
 	if c.logDir == filepath.Join(c.dir.Path, datadir.Log) && !separateVolume(c.logDir) {
-		return moveIfExists(c.dir.Path, keptMember, datadir.Log)
+		return moveEntries(c.dir.Path, keptMember, only(datadir.Log))
 	}
-	if err := moveContent(c.logDir, filepath.Base(kept), false, func(string) bool { return false }); err != nil {
+	if err := moveEntries(c.logDir, filepath.Join(c.logDir, filepath.Base(kept)), everything); err != nil {
 		return err
 	}
 	target, err := filepath.Abs(filepath.Join(c.logDir, filepath.Base(kept)))
@@ -172,15 +231,4 @@ func (c *Conversion) moveLog(kept string) error {
 		return nil
 	}
 	return err
-}
-
-// moveIfExists durably moves a name from one directory to another.
-func moveIfExists(from, to, name string) error {
-	if _, err := os.Lstat(filepath.Join(from, name)); errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err := os.Rename(filepath.Join(from, name), filepath.Join(to, name)); err != nil {
-		return err
-	}
-	return errors.Join(durable.SyncDir(to), durable.SyncDir(from))
 }

@@ -72,6 +72,10 @@ type Identity struct {
 	// empty if another member has taken over the cluster.
 	Converted bool `json:"converted,omitempty"`
 
+	// Source is set while Converted is, if the table is empty. It is the peer URL of the member that was found running
+	// after the takeover.
+	Source string `json:"source,omitempty"`
+
 	// Joined is set if the member has added itself to its cluster. Such a member
 	// requests its promotion once it has all data, unless it is a spare or a read replica.
 	Joined bool `json:"joined,omitempty"`
@@ -121,21 +125,29 @@ func ReadIdentity(path string) (Identity, error) {
 		return Identity{}, etcdDataError(path)
 	}
 	path = datadir.Find(path)
-	if info, err := os.Stat(path); err == nil && !info.IsDir() {
-		return Identity{}, fmt.Errorf("data directory %s is a file: choose another --data-dir", path)
-	}
-	switch err := mayWrite(path); {
-	case err == nil, errors.Is(err, fs.ErrNotExist):
-	case errors.Is(err, syscall.EROFS):
-		return Identity{}, readOnly(path)
-	case errors.Is(err, syscall.ENOTDIR):
-		return Identity{}, fmt.Errorf("data directory %s is below a file: choose another --data-dir", path)
-	default:
-		return Identity{}, fmt.Errorf("data directory %s is not writable (%w): %s, or choose another --data-dir", path, err, takeOver(path))
+	if err := checkWritable(path); err != nil {
+		return Identity{}, err
 	}
 	d := DataDir{Path: path}
 	err := d.readUnlessReplaced()
 	return d.Identity, err
+}
+
+// checkWritable returns an error unless a data directory is missing or this process may write to it.
+func checkWritable(path string) error {
+	if info, err := os.Stat(path); err == nil && !info.IsDir() {
+		return fmt.Errorf("data directory %s is a file: choose another --data-dir", path)
+	}
+	switch err := mayWrite(path); {
+	case err == nil, errors.Is(err, fs.ErrNotExist):
+	case errors.Is(err, syscall.EROFS):
+		return readOnly(path)
+	case errors.Is(err, syscall.ENOTDIR):
+		return fmt.Errorf("data directory %s is below a file: choose another --data-dir", path)
+	default:
+		return fmt.Errorf("data directory %s is not writable (%w): %s, or choose another --data-dir", path, err, chownAdvice(path))
+	}
+	return nil
 }
 
 func readOnly(path string) error {
@@ -147,7 +159,10 @@ func OpenDataDir(path string) (*DataDir, error) {
 	if _, err := ReadIdentity(path); err != nil {
 		return nil, err
 	}
-	path = datadir.Find(path)
+	return lockDataDir(datadir.Find(path))
+}
+
+func lockDataDir(path string) (*DataDir, error) {
 	if err := os.MkdirAll(path, 0o700); errors.Is(err, syscall.EROFS) {
 		return nil, readOnly(path)
 	} else if err != nil {
@@ -301,23 +316,31 @@ func describeProcess(holder, lock string) string {
 
 func (d *DataDir) identityFile() string { return filepath.Join(d.Path, datadir.Identity) }
 
-// takeOver says how to give a directory to the user of this process.
-func takeOver(path string) string {
+// chownAdvice says how to give a directory to the user of this process.
+func chownAdvice(path string) string {
 	return fmt.Sprintf("as root, run \"chown -R %d %s\"", os.Geteuid(), path)
+}
+
+func otherOwner(path string, err error) error {
+	return fmt.Errorf("the data belongs to another user (%w): %s", err, chownAdvice(path))
 }
 
 func (d *DataDir) read() error {
 	text, err := os.ReadFile(d.identityFile())
 	if errors.Is(err, fs.ErrNotExist) {
 		for _, name := range []string{datadir.Log, datadir.Table} {
-			if entries, err := os.ReadDir(filepath.Join(d.Path, name)); err == nil && len(entries) > 0 {
+			entries, err := os.ReadDir(filepath.Join(d.Path, name))
+			if err != nil && !isAbsent(err) {
+				return fmt.Errorf("read the data directory: %w", err)
+			}
+			if len(entries) > 0 {
 				return d.damaged("missing although " + filepath.Join(d.Path, name) + " holds data: restore the file")
 			}
 		}
 		return nil
 	}
 	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("the data belongs to another user (%w): %s", err, takeOver(d.Path))
+		return otherOwner(d.Path, err)
 	}
 	if err != nil {
 		return fmt.Errorf("read the identity in the data directory: %w", err)
@@ -350,7 +373,8 @@ func (d *DataDir) damaged(how string) error {
 
 // SaveIdentity replaces the identity durably.
 func (d *DataDir) SaveIdentity(id Identity) error {
-	if id.Format = 1; id.Unfinished || id.Restored {
+	id.Format = 1
+	if id.Unfinished || id.Restored {
 		id.Format = 2
 	}
 	if id.Witness {

@@ -3,6 +3,7 @@ package bootstrap
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -21,6 +22,7 @@ const markText = "This directory has the data of kvorum, which etcd cannot read.
 // look for them in the data directory itself.
 var linkedNames = []string{
 	datadir.Identity, datadir.Table, datadir.Log, datadir.Received, floorName, datadir.Certificates, "audit.log",
+	lockName, stoppedName,
 }
 
 // Locate returns the directory for the files of a server: datadir.Find, or the subdirectory of etcd's layout if a
@@ -29,14 +31,35 @@ func Locate(s *config.Server) (string, error) {
 	if datadir.HasEtcdData(s.DataDir) {
 		return "", etcdDataError(s.DataDir)
 	}
+	dir := memberDir(s)
+	return dir, moveRejoin(s.DataDir, dir)
+}
+
+func memberDir(s *config.Server) string {
 	dir := datadir.Find(s.DataDir)
 	if dir == s.DataDir && s.EtcdLayout && isUnused(s) {
-		dir = filepath.Join(dir, datadir.Member)
+		return filepath.Join(dir, datadir.Member)
 	}
-	if dir == s.DataDir {
-		return dir, nil
+	return dir
+}
+
+// readLayout reports whether a data directory has the data of etcd. It returns an error if that cannot be determined,
+// or if a rollback was interrupted.
+func readLayout(dataDir string) (etcdData bool, err error) {
+	member := filepath.Join(dataDir, datadir.Member)
+	if isDir(filepath.Join(member, rollbackName)) {
+		return false, fmt.Errorf("a rollback to etcd was interrupted: run `%s` again", RollbackCommand(dataDir, ""))
 	}
-	return dir, moveRejoin(s.DataDir, dir)
+	_, err = os.Stat(filepath.Join(member, datadir.Snap, "db"))
+	switch {
+	case err == nil:
+		return true, nil
+	case isAbsent(err), datadir.HasOwn(dataDir, datadir.Identity): // Such a member does not use the subdirectory.
+		return datadir.UnfinishedConversion(dataDir) != "", nil
+	case errors.Is(err, fs.ErrPermission):
+		return false, otherOwner(dataDir, err)
+	}
+	return false, fmt.Errorf("read the data directory: %w", err)
 }
 
 func etcdDataError(dataDir string) error {
@@ -66,7 +89,7 @@ func isUnused(s *config.Server) bool {
 // moveRejoin moves a request to rejoin that was made before the data directory had etcd's layout.
 func moveRejoin(dataDir, member string) error {
 	r, err := readRejoin(dataDir)
-	if r == nil {
+	if r == nil || dataDir == member {
 		return err
 	}
 	if err := os.MkdirAll(member, 0o700); err != nil {

@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"context"
 	"encoding/json"
 	"log/slog"
 	"net/http"
@@ -81,6 +82,11 @@ type HandlerOptions struct {
 
 	// Recovered reports whether View is recent enough to decide who may join. nil: it is.
 	Recovered func() bool
+
+	// HasLeader reports whether the member knows a leader. Barrier returns nil once a quorum has confirmed that leader.
+	// If they are nil, the member is assumed to have a quorum.
+	HasLeader func() bool
+	Barrier   func(context.Context) error
 }
 
 // Start makes h answer for the member that runs now.
@@ -110,6 +116,11 @@ func (h *Handler) Start(o HandlerOptions) {
 			all = append(all, infoOf(m))
 		}
 		w.Header().Set(takeover.AwaitedHeader, awaited(view))
+		if continued, ok := view.Lineage.Etcd(); ok {
+			outcome := takeover.Outcome{Log: continued, HasLeader: o.HasLeader == nil || o.HasLeader()}
+			text, _ := json.Marshal(outcome) // Numbers and booleans can always be encoded.
+			w.Header().Set(takeover.OutcomeHeader, string(text))
+		}
 		respond(w, all)
 	}))
 	for _, path := range []string{memberPath, witnessPath, replicaPath} {
@@ -143,18 +154,26 @@ func (o HandlerOptions) afterRecovery(next http.HandlerFunc) http.HandlerFunc {
 // stopEtcd makes an etcd member exit that has missed the takeover. It can never have a leader again, but its clients
 // would stay connected, miss all events and lose their leases. etcd requests a stream of messages from each peer, and
 // exits without changing its data if that is gone.
+//
+// A member without a quorum never does so: the others may have been rolled back, and etcd may be serving again.
 func (o HandlerOptions) stopEtcd(w http.ResponseWriter, r *http.Request) {
 	const versionHeader = "X-Server-Version"
 	id, err := strconv.ParseUint(r.Header.Get("X-Server-From"), 16, 64)
 	ours := err == nil && r.Header.Get(clusterHeader) == strconv.FormatUint(o.Cluster, 16)
-	if !ours || !accident.MissedTakeover(o.View(), state.MemberID(id)) {
+	if !ours || !accident.MissedTakeover(o.View(), state.MemberID(id)) || !o.hasQuorum(r.Context()) {
 		http.NotFound(w, r)
 		return
 	}
 	o.Logger.Warn("stopping etcd on a member, so that its clients move to the others; start kvorum there, "+
-		"with the same data directory", "peer-id", strconv.FormatUint(id, 16))
+		"and keep its data directory although etcd asks you to delete it", "peer-id", strconv.FormatUint(id, 16))
 	w.Header().Set(versionHeader, r.Header.Get(versionHeader)) // etcd ignores the status of an older version
 	http.Error(w, "kvorum has taken over this cluster", http.StatusGone)
+}
+
+func (o HandlerOptions) hasQuorum(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	return o.Barrier == nil || o.Barrier(ctx) == nil
 }
 
 // awaited returns the value of takeover.AwaitedHeader: in a cluster that continues the data of another one, the members

@@ -9,10 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
-	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/durable"
 	"github.com/kvorum/kvorum/internal/base/shell"
@@ -111,9 +108,9 @@ func (r rejoinRequest) save(dataDir string) error {
 // readRejoin returns the request in a data directory, or nil.
 func readRejoin(dataDir string) (*rejoinRequest, error) {
 	name := filepath.Join(dataDir, rejoinName)
-	text, err := os.ReadFile(name)
-	if err != nil {
-		return nil, nil // what is wrong with the directory is reported when it is opened
+	text, exists, err := readMarker(dataDir, rejoinName)
+	if !exists {
+		return nil, err
 	}
 	var r rejoinRequest
 	if json.Unmarshal(text, &r) != nil || len(r.Join) == 0 || !strings.HasPrefix(r.Kept, replacedPrefix) ||
@@ -137,60 +134,6 @@ func (d *DataDir) readUnlessReplaced() error {
 	return d.read()
 }
 
-// Prepare comes before any other use of the data directory. It returns an error if the server must not start. If
-// a rejoin was requested, it changes the settings so that the server joins.
-func Prepare(s *config.Server, log *slog.Logger) error {
-	if err := checkEtcdLayout(s.DataDir, log); err != nil {
-		return err
-	}
-	r, err := readRejoin(s.DataDir)
-	if err != nil {
-		return err
-	}
-	d := &DataDir{Path: s.DataDir}
-	if d.read() != nil {
-		d.Identity = Identity{} // what is wrong with the directory is reported when it is opened
-	}
-	id, auto := d.Identity, s.InitialClusterState == "auto"
-	if r == nil && !(id.Removed && auto) {
-		if id.Restored && !id.Converted && len(s.InitialCluster) <= 1 && !s.PeerTLS.Cluster {
-			log.Info("this member bootstraps a restored cluster; run this command on each former member",
-				"command", "kvorum rejoin --join "+shell.Quote(strings.Join(s.InitialAdvertisePeerURLs.Strings(), ",")))
-		}
-		return checkStopped(s.DataDir)
-	}
-	if err := d.acquire(); err != nil {
-		return err
-	}
-	defer d.Close()
-	switch {
-	case r == nil:
-		log.Info("this member was removed from the cluster; it joins again as a new one", "data-dir", d.Path)
-		request, err := d.requestRejoin(s.Join, "")
-		r = &request
-		if err != nil {
-			return err
-		}
-	case r.Emptied && id.Started: // the last start ended just before Joined
-		return d.Joined()
-	case r.Emptied:
-	case isDir(filepath.Join(d.Path, r.Kept)) || s.WALDir != "" && isDir(filepath.Join(s.WALDir, r.Kept)):
-		if err := d.empty(r, s.WALDir, log); err != nil { // the last start ended within Adopt
-			return err
-		}
-	case s.ForceNewCluster && id.Started && !id.Forced && !auto:
-		return fmt.Errorf("--force-new-cluster continues with the data in %s, but 'kvorum rejoin' has requested to "+
-			"replace it: remove the flag, or delete %s", d.Path, filepath.Join(d.Path, rejoinName))
-	}
-	s.Join = r.Join
-	if r.Token != "" {
-		s.JoinToken = r.Token
-	} else if a, err := certificate.OpenAuthority(certificate.Dir(d.Path)); err == nil {
-		s.JoinToken = a.NewJoinToken(time.Now()).String() // says that the CA is the right one; it is never sent
-	}
-	return nil
-}
-
 // Adopt gives the directory the identity that Begin has returned. If the directory has the data of a former member,
 // the cluster has replaced that one by now, so Adopt sets the data aside.
 func (d *DataDir) Adopt(o Options, id Identity) error {
@@ -200,7 +143,7 @@ func (d *DataDir) Adopt(o Options, id Identity) error {
 	case r != nil && !r.Emptied:
 		err = d.empty(r, o.Settings.WALDir, o.Logger)
 	case d.Identity.Removed:
-		err = d.giveUp(newName(replacedPrefix), o.Settings.WALDir, o.Logger)
+		err = d.moveDataAside(newName(replacedPrefix), o.Settings.WALDir, o.Logger)
 	}
 	if err != nil {
 		return err
@@ -210,7 +153,7 @@ func (d *DataDir) Adopt(o Options, id Identity) error {
 
 // empty gives up the data for a request, and records that.
 func (d *DataDir) empty(r *rejoinRequest, walDir string, log *slog.Logger) error {
-	if err := d.giveUp(r.Kept, walDir, log); err != nil {
+	if err := d.moveDataAside(r.Kept, walDir, log); err != nil {
 		return err
 	}
 	r.Emptied = true

@@ -25,16 +25,16 @@ const (
 // newName returns the name of a new directory for earlier content.
 func newName(prefix string) string { return prefix + time.Now().UTC().Format("20060102T150405.000Z") }
 
-// giveUp moves everything but the certificates and the audit log to the subdirectory kept. Data on other volumes move
+// moveDataAside moves everything but the certificates and the audit log to the subdirectory kept. Data on other volumes move
 // to such a subdirectory there. It can be repeated after a crash.
-func (d *DataDir) giveUp(kept, walDir string, log *slog.Logger) (err error) {
+func (d *DataDir) moveDataAside(kept, walDir string, log *slog.Logger) (err error) {
 	if walDir != "" && !within(d.Path, walDir) {
-		err = moveContent(walDir, kept, true, func(string) bool { return false })
+		err = setAside(walDir, kept, everything)
 	}
 	if err == nil {
-		err = moveContent(d.Path, kept, true, func(name string) bool {
-			return slices.Contains([]string{lockName, reserveName, rejoinName, datadir.Certificates, datadir.Member}, name) ||
-				strings.HasPrefix(name, "audit") || d.isMark(name)
+		stays := only(lockName, reserveName, rejoinName, datadir.Certificates, datadir.Member)
+		err = setAside(d.Path, kept, func(name string) bool {
+			return !stays(name) && !strings.HasPrefix(name, "audit") && !d.isMark(name)
 		})
 	}
 	if err != nil {
@@ -51,7 +51,7 @@ func (d *DataDir) giveUp(kept, walDir string, log *slog.Logger) (err error) {
 //
 // Deprecated: use Adopt, which waits until the cluster has accepted the new member.
 func (d *DataDir) Forget() error {
-	return d.giveUp(newName(replacedPrefix), "", slog.New(slog.DiscardHandler))
+	return d.moveDataAside(newName(replacedPrefix), "", slog.New(slog.DiscardHandler))
 }
 
 // within reports whether path is dir or is below it.
@@ -62,43 +62,67 @@ func within(dir, path string) bool {
 	return err == nil && filepath.IsLocal(relative)
 }
 
-// moveContent moves the entries of a directory into a subdirectory, except those that stay. The identity moves last,
-// so that the data are never without it. If keepVolumes is set, an entry that is a separate volume stays in use, and
-// its content moves instead.
-func moveContent(dir, subdirectory string, keepVolumes bool, stays func(name string) bool) error {
+// setAside moves the selected entries of a directory into its subdirectory kept. An entry that is a separate volume
+// stays in use, and its content moves into such a subdirectory there.
+func setAside(dir, kept string, selected func(name string) bool) error {
+	names, err := movable(dir, selected)
+	if err != nil {
+		return err
+	}
+	var plain []string
+	for _, name := range names {
+		if path := filepath.Join(dir, name); !separateVolume(path) {
+			plain = append(plain, name)
+		} else if err := setAside(path, kept, everything); err != nil {
+			return err
+		}
+	}
+	return moveEntries(dir, filepath.Join(dir, kept), only(plain...))
+}
+
+// moveEntries durably moves the selected entries of one directory to another, which it creates if there are any. It
+// deletes nothing, and a second call completes an interrupted one. Rejoins, restores, conversions and rollbacks all
+// move data with it.
+func moveEntries(from, to string, selected func(name string) bool) error {
+	names, err := movable(from, selected)
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	if err := os.MkdirAll(to, 0o700); err != nil {
+		return err
+	}
+	for _, name := range names {
+		if err := os.Rename(filepath.Join(from, name), filepath.Join(to, name)); err != nil {
+			return err
+		}
+	}
+	return errors.Join(durable.SyncDir(to), durable.SyncDir(from))
+}
+
+// movable returns the selected names in a directory, which need not exist, except those of data that is already set
+// aside. The identity comes last, so that a directory has it for as long as it has data.
+func movable(dir string, selected func(name string) bool) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return nil, nil
 	}
 	var names, last []string
 	for _, e := range entries {
 		switch name := e.Name(); {
-		case stays(name), datadir.IsEarlierContent(name), name == "lost+found":
+		case !selected(name), datadir.IsEarlierContent(name), name == "lost+found":
 		case isIdentity(name):
 			last = append(last, name)
 		default:
 			names = append(names, name)
 		}
 	}
-	if names = append(names, last...); err != nil || len(names) == 0 {
-		return err
-	}
-	to := filepath.Join(dir, subdirectory)
-	if err := os.MkdirAll(to, 0o700); err != nil {
-		return err
-	}
-	for _, name := range names {
-		from := filepath.Join(dir, name)
-		if keepVolumes && separateVolume(from) {
-			err = moveContent(from, subdirectory, true, func(string) bool { return false })
-		} else {
-			err = os.Rename(from, filepath.Join(to, name))
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return errors.Join(durable.SyncDir(to), durable.SyncDir(dir))
+	return append(names, last...), err
+}
+
+func everything(string) bool { return true }
+
+func only(names ...string) func(string) bool {
+	return func(name string) bool { return slices.Contains(names, name) }
 }
 
 // CheckStopped returns an error if a server uses a data directory, which must exist.
@@ -186,10 +210,8 @@ func (d *DataDir) moveTo(dir, finally string) error {
 			return err
 		}
 	}
-	err := moveContent(d.Path, filepath.Base(dir), false, func(name string) bool {
-		return slices.Contains([]string{lockName, reserveName, datadir.Identity, datadir.Identity + newSuffix}, name) ||
-			d.isMark(name)
-	})
+	stays := only(lockName, reserveName, datadir.Identity, datadir.Identity+newSuffix)
+	err := moveEntries(d.Path, dir, func(name string) bool { return !stays(name) && !d.isMark(name) })
 	if err != nil {
 		return err
 	}
@@ -198,24 +220,16 @@ func (d *DataDir) moveTo(dir, finally string) error {
 
 // moveBack reverses moveTo. The identity comes last.
 func (d *DataDir) moveBack(dir string) error {
-	entries, err := os.ReadDir(dir)
+	hadIdentity := datadir.HasOwn(dir, datadir.Identity)
+	_, err := os.Stat(dir)
+	if err == nil {
+		err = moveEntries(dir, d.Path, everything)
+	}
 	if err != nil {
 		return err
 	}
-	hasIdentity := false
-	for _, e := range entries {
-		if isIdentity(e.Name()) {
-			hasIdentity = true
-		} else if err := os.Rename(filepath.Join(dir, e.Name()), filepath.Join(d.Path, e.Name())); err != nil {
-			return err
-		}
-	}
-	if hasIdentity {
-		err = os.Rename(filepath.Join(dir, datadir.Identity), d.identityFile())
-	} else if d.Identity.Unfinished { // there was none
-		if err = os.Remove(d.identityFile()); errors.Is(err, fs.ErrNotExist) {
-			err = nil
-		}
+	if !hadIdentity && d.Identity.Unfinished {
+		err = removeIfExists(d.identityFile())
 	}
 	return errors.Join(err, os.Remove(dir), durable.SyncDir(d.Path))
 }

@@ -1,8 +1,8 @@
 package bootstrap
 
 import (
-	"errors"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/rules/startup"
 )
 
 // startDirectory creates a data directory with the properties that the words name.
@@ -89,6 +89,9 @@ func TestStart_Outcomes(t *testing.T) {
 		{"table", "", "identity.json is missing"},
 		{"unfinished", "", "was interrupted"},
 		{"unreadable:identity.json", "", "is a directory"},
+		{"started unreadable:STOPPED", "", "STOPPED: is a directory"},
+		{"started unreadable:rejoin.json", "", "rejoin.json: is a directory"},
+		{"etcd", "convert replica", "cannot become a witness or a read replica"},
 		{"etcd", "", "data of an etcd server"},
 		{"etcd", "convert", "convert"},
 		{"etcd", "convert force", "convert"},
@@ -112,38 +115,21 @@ func TestStart_Outcomes(t *testing.T) {
 	}
 }
 
-// startOutcome takes the steps of a starting server.
-func startOutcome(t *testing.T, s *config.Server) (_ string, err error) {
-	if s.ConvertEtcdData && datadir.HasEtcdData(s.DataDir) {
-		return "convert", nil
+// startOutcome takes the steps of a starting server that need no other member.
+func startOutcome(t *testing.T, s *config.Server) (string, error) {
+	log, before := slog.New(slog.DiscardHandler), contentOf(t, s.DataDir)
+	p, err := Inspect(s, log)
+	if !maps.Equal(before, contentOf(t, s.DataDir)) {
+		t.Errorf("Inspect has changed %v", before)
 	}
-	if s.DataDir, err = Locate(s); err != nil {
-		return "", err
-	}
-	if err := Prepare(s, slog.New(slog.DiscardHandler)); err != nil {
-		return "", err
-	}
-	d, err := OpenDataDir(s.DataDir)
 	if err != nil {
 		return "", err
 	}
-	defer d.Close()
-	if err := errors.Join(d.CheckWitness(s.Witness), d.CheckReplica(s.Replica)); err != nil {
-		return "", err
+	if p.Action != startup.Convert {
+		must(t, p.Prepare(s, log))
+		d, err := p.Open()
+		must(t, err)
+		must(t, d.Close())
 	}
-	switch id, existing := d.Identity, s.InitialClusterState == "existing"; {
-	case id.Removed && !existing:
-		return "", errors.New("cannot return")
-	case id.Removed:
-		return "join", nil
-	case id.Started && s.ForceNewCluster:
-		return "force", nil
-	case id.Started || id.Restored:
-		return "resume", nil
-	case rejoins(s.DataDir):
-		return "rejoin", nil
-	case existing || len(s.Join) > 0:
-		return "join", nil
-	}
-	return "bootstrap", nil
+	return string(p.Action), nil
 }

@@ -1,14 +1,13 @@
 package etcdimport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strings"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
-
+	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
 	"github.com/kvorum/kvorum/internal/format/etcdwal"
@@ -26,40 +25,46 @@ type Checked struct {
 	NeededBytes   int64 // of free disk space, at most
 	FreeBytes     int64 // 0: unknown
 
+	V2Keys           bool // The store of the v2 API has keys.
+	V2Authentication bool // The v2 API requires passwords.
+
 	Problems []string // that prevent the conversion, as sentences
 }
 
-const (
-	// peekAttempts is how often Check reads the files of a running server, which may change meanwhile.
-	peekAttempts = 5
-
-	// spareBytes is the disk space for the first log files and the reserve of a member.
-	spareBytes = 128 << 20
-)
+// peekAttempts is how often Check reads the files of a running server, which may change meanwhile.
+const peekAttempts = 5
 
 // Check examines the data directory o.From of a stopped or running etcd member, and changes nothing in it. It returns
 // an error if the directory cannot be read.
 func Check(ctx context.Context, o Options) (Checked, error) {
-	c, err := check(ctx, o)
+	return CheckSwap(ctx, o, &config.Server{EtcdLayout: true}, nil)
+}
+
+// CheckSwap is Check for a server with these settings. Unless dial is nil, it also compares the keys with those of the
+// other voters.
+func CheckSwap(ctx context.Context, o Options, settings *config.Server, dial DialFunc) (Checked, error) {
+	c, err := check(ctx, o, settings, dial)
 	if !errors.Is(err, etcdwal.ErrInUse) {
 		return c, err
 	}
 	o.peek = true
 	for attempt := 0; attempt < peekAttempts && err != nil && ctx.Err() == nil; attempt++ {
-		c, err = check(ctx, o)
+		c, err = check(ctx, o, settings, dial)
 	}
 	return c, err
 }
 
-func check(ctx context.Context, o Options) (c Checked, err error) {
+func check(ctx context.Context, o Options, settings *config.Server, dial DialFunc) (c Checked, err error) {
 	s, err := open(ctx, o)
 	if err != nil {
 		return c, err
 	}
 	defer s.close()
-	if err := s.checkRequests(); err != nil {
+	r := new(replay)
+	if err := s.replay(ctx, o, r, s.log.Last()); err != nil {
 		return c, err
 	}
+	defer r.v2.close()
 	if !o.peek {
 		if err := s.checkKeys(); err != nil {
 			return c, fmt.Errorf("read %s: %w", s.database.Name(), err)
@@ -72,8 +77,14 @@ func check(ctx context.Context, o Options) (c Checked, err error) {
 		Voters: voters, Learners: len(s.members.all) - voters, Running: o.peek,
 		DatabaseBytes: s.file.Size(), NeededBytes: s.neededBytes(), FreeBytes: host.Look(snapDir(o.From)).DiskFree,
 	}
-	if c.FreeBytes > 0 && c.FreeBytes < c.NeededBytes {
-		c.Problems = append(c.Problems, "The disk may be too small: free some space, or defragment etcd.")
+	if c.V2Keys, c.V2Authentication, err = r.v2.describe(); err != nil {
+		return c, err
+	}
+	c.addProblem(checkSpace(o, c.NeededBytes))
+	c.addProblem(s.checkName(settings))
+	c.addProblem(s.checkContent(settings, r))
+	if dial != nil {
+		c.addProblem(s.compareWithVoters(ctx, o.peek, dial))
 	}
 	if !s.members.has(s.log.Member) {
 		c.Problems = append(c.Problems, "This member was removed, or has not received the data of its cluster yet.")
@@ -90,33 +101,37 @@ func check(ctx context.Context, o Options) (c Checked, err error) {
 	return c, nil
 }
 
-// neededBytes estimates the disk space that a conversion needs. In a cluster, a member may have to store both a
-// snapshot from another member and the data that it restores from it.
-func (s *source) neededBytes() int64 {
-	if len(s.members.all) == 1 {
-		return s.file.Size() + spareBytes
+// compareWithVoters compares the keys of this member with those of the other voters, as a rehearsal does.
+func (s *source) compareWithVoters(ctx context.Context, running bool, dial DialFunc) error {
+	remote := func(m etcdMember) hasher { return remoteHasher(dial, s.log.Cluster, cmp.Or(m.PeerURLs...)) }
+	own := remote(s.member())
+	if !running {
+		own = func(_ context.Context, want keyHash) (keyHash, error) {
+			h, err := s.file.HashKV(want.Revision)
+			if errors.Is(err, etcdfile.ErrCompacted) || errors.Is(err, etcdfile.ErrFuture) {
+				err = errIncomparable
+			}
+			return keyHash{h.Revision, h.Compacted, h.Hash}, err
+		}
 	}
-	return 2*s.file.Size() + spareBytes
+	var results []compared
+	for _, m := range s.otherVoters() {
+		c, err := compare(ctx, own, remote(m))
+		results = append(results, compared{c, m, err})
+	}
+	return s.verify(results)
 }
 
-// checkRequests returns an error if the log has a request that cannot be applied to the database.
-func (s *source) checkRequests() error {
-	for e, err := range s.log.Entries(s.facts.applied, s.log.Last()) {
-		if err != nil {
-			return err
-		}
-		if _, v2 := parseV2Request(e.Data); v2 || e.Membership || len(e.Data) == 0 {
-			continue
-		}
-		q := new(pb.InternalRaftRequest)
-		if err = proto.Unmarshal(e.Data, q); err == nil && q.Alarm == nil {
-			_, err = commandOf(q)
-		}
-		if err != nil {
-			return fmt.Errorf("entry %d of the log: %w", e.Index, err)
-		}
+// addProblem adds an error to Problems, unless it is nil.
+func (c *Checked) addProblem(err error) {
+	if err == nil {
+		return
 	}
-	return nil
+	text := err.Error()
+	if !strings.HasPrefix(text, "etcd") {
+		text = strings.ToUpper(text[:1]) + text[1:]
+	}
+	c.Problems = append(c.Problems, text+".")
 }
 
 // checkKeys decodes all versions of all keys in the database.

@@ -1,6 +1,7 @@
 package etcdimport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,10 +10,12 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/format/etcdwal"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"
@@ -26,8 +29,14 @@ type ConvertOptions struct {
 	// URLs of other members. It is called only if there are other members.
 	Listen func(peers, metrics http.Handler) (dial DialFunc, stop func(), err error)
 
-	// Ready is called when the member forwards its clients to etcd. It may be called repeatedly.
+	// Probes serves health checks until stop is called, which happens before Listen. It may be nil.
+	Probes func(http.Handler) (stop func(), err error)
+
+	// Ready is called when the member has rehearsed, and forwards its clients to etcd. It may be called repeatedly.
 	Ready func()
+
+	// Progress is called every few seconds while the conversion advances. It may be nil.
+	Progress func()
 
 	Logger *slog.Logger
 }
@@ -48,19 +57,22 @@ func Convert(ctx context.Context, o ConvertOptions) error {
 	}
 	defer files.Close()
 	if !files.Committed() {
-		err := commit(ctx, o, files)
+		c := newConversion(o, files)
+		err := c.commit(ctx)
 		if errors.Is(err, etcdwal.ErrInUse) {
 			return fmt.Errorf("%w: stop it first", err)
 		}
 		if err != nil {
-			return fmt.Errorf("convert the data of etcd in %s, which is unchanged: %w", o.Settings.DataDir, err)
+			return fmt.Errorf("convert the data of etcd in %s, which is unchanged: %w. %s", o.Settings.DataDir, err,
+				c.wayBack())
 		}
 	}
 	kept, err := files.Finish()
 	if err != nil {
 		return err
 	}
-	o.Logger.Info("replaced etcd; delete its files when you no longer need them for a rollback", "etcd-data-dir", kept)
+	o.Logger.Info("replaced etcd; delete its files when you no longer need them for a rollback", "etcd-data-dir", kept,
+		"rollback", bootstrap.RollbackCommand(o.Settings.DataDir, o.Settings.WALDir))
 	return nil
 }
 
@@ -69,27 +81,56 @@ type conversion struct {
 	ConvertOptions
 	files  *bootstrap.Conversion
 	source *source
-	read   Options // of source
-	staged bool    // files has the converted log of this member
+	read   Options // how source is read
+
+	phase      phase
+	stopProbes func() // may be called repeatedly
+}
+
+func newConversion(o ConvertOptions, files *bootstrap.Conversion) *conversion {
+	c := &conversion{ConvertOptions: o, files: files, stopProbes: func() {}}
+	c.phase.Store(phaseConverting)
+	var notified atomic.Int64 // in Unix nanoseconds
+	c.Progress = func() {
+		if now := time.Now(); o.Progress != nil && now.Sub(time.Unix(0, notified.Load())).Abs() >= progressInterval {
+			notified.Store(now.UnixNano())
+			o.Progress()
+		}
+	}
+	log := logProgress(o.Logger)
+	c.read = Options{From: o.Settings.DataDir, WAL: o.Settings.WALDir, Progress: func(step string, done, total int64) {
+		c.Progress()
+		log(step, done, total)
+	}}
+	return c
 }
 
 // commit commits the files with which the member continues.
-func commit(ctx context.Context, o ConvertOptions, files *bootstrap.Conversion) (err error) {
-	c := &conversion{ConvertOptions: o, files: files}
-	c.read = Options{From: o.Settings.DataDir, WAL: o.Settings.WALDir, Progress: logProgress(o.Logger)}
+func (c *conversion) commit(ctx context.Context) (err error) {
+	if datadir.HasOwn(c.read.From, datadir.Rejoin) {
+		return c.commitRejoin(ctx)
+	}
+	if c.Probes != nil {
+		stop, err := c.Probes(&c.phase)
+		if err != nil {
+			return err
+		}
+		c.stopProbes = sync.OnceFunc(stop)
+		defer c.stopProbes()
+	}
 	if c.source, err = open(ctx, c.read); err != nil {
-		return err
+		return c.adviseRejoin(ctx, err)
 	}
 	defer c.source.close()
 	s := c.source
-	o.Logger.Info("found the data of etcd", "data-dir", c.read.From, "version", s.facts.version,
+	c.Logger.Info("found the data of etcd", "data-dir", c.read.From, "version", s.facts.version,
 		"cluster-id", hex(s.log.Cluster), "member-id", hex(s.log.Member), "members", len(s.members.all),
 		"last-term", s.log.LastTerm(), "last-entry", s.log.Last())
 	if s.lostEntries() {
-		o.Logger.Warn("the log of etcd ends before its database, so its last changes may be missing")
+		c.Logger.Warn("the log of etcd ends before its database, so its last changes may be missing")
 	}
-	if free, needed := host.Look(c.read.From).DiskFree, s.neededBytes(); free > 0 && free < needed {
-		o.Logger.Warn("the disk may be too small for the converted data", "free-bytes", free, "needed-bytes", needed)
+	if err := s.checkName(c.Settings); err != nil {
+		return err
 	}
 
 	if len(s.members.all) == 1 && s.isOnlyVoter() {
@@ -100,8 +141,51 @@ func commit(ctx context.Context, o ConvertOptions, files *bootstrap.Conversion) 
 	if err != nil {
 		return err
 	}
-	return files.Commit()
+	return c.files.Commit()
 }
+
+// adviseRejoin adds to an error in reading etcd's files how the member of a cluster continues without them.
+func (c *conversion) adviseRejoin(ctx context.Context, err error) error {
+	var urls []string
+	for _, seed := range c.Settings.InitialCluster {
+		if seed.Name != c.Settings.Name {
+			urls = append(urls, seed.PeerURLs...)
+		}
+	}
+	if len(urls) == 0 || ctx.Err() != nil || errors.Is(err, etcdwal.ErrInUse) {
+		return err
+	}
+	return fmt.Errorf("%w. If the files are damaged and the other members have taken over, run `%s`, and start the "+
+		"server as before", err, bootstrap.RejoinCommand(c.Settings.DataDir, urls))
+}
+
+// commitRejoin commits an empty member, which the server then replaces by a new one. The operator has given up etcd's
+// data with "kvorum rejoin", so it may be damaged.
+func (c *conversion) commitRejoin(ctx context.Context) error {
+	if s, err := open(ctx, c.read); err == nil {
+		defer s.close()
+	} else if errors.Is(err, etcdwal.ErrInUse) || ctx.Err() != nil {
+		return err
+	}
+	if err := c.files.Stage(bootstrap.NewIdentity(), loadNothing); err != nil {
+		return err
+	}
+	return c.files.Commit()
+}
+
+func (c *conversion) rollbackCommand() string {
+	return bootstrap.RollbackCommand(c.Settings.DataDir, c.Settings.WALDir)
+}
+
+// wayBack says how this member returns to etcd.
+func (c *conversion) wayBack() string {
+	if fenced, _, err := c.files.Fenced(); fenced || err != nil {
+		return fmt.Sprintf("To undo the swap of this member, stop it, run `%s`, and start etcd", c.rollbackCommand())
+	}
+	return "To undo the swap of this member, put etcd back"
+}
+
+func (c *conversion) checkRoomToRun() error { return checkSpace(c.read, runBytes) }
 
 // isOnlyVoter reports whether no other member can have committed an entry that the log lacks.
 func (s *source) isOnlyVoter() bool {
@@ -110,43 +194,28 @@ func (s *source) isOnlyVoter() bool {
 	})
 }
 
-// stage converts the data for a cluster with these members, unless that has been done.
+// stage converts the data and the whole log for a cluster with these members.
 func (c *conversion) stage(ctx context.Context, members []etcdMember) error {
-	if c.staged {
-		return nil
-	}
-	began, log := time.Now(), c.source.log
-	c.Logger.Info("converting the data of etcd")
-	var s Summary
-	id := bootstrap.Identity{Cluster: log.Cluster, Member: log.Member}
-	err := c.files.Stage(id, func(m *state.Machine, l *state.Loader) (err error) {
-		s, err = c.source.load(ctx, c.read, genesis(log.Cluster, members), m, l)
-		return err
-	})
-	if err != nil {
+	r := c.rehearse(ctx)
+	defer r.stop()
+	if err := r.finish(c.source.ownEnding(members)); err != nil {
 		return err
 	}
-	c.staged = true
-	c.Logger.Info("converted the data of etcd", "revision", s.Revision, "keys", s.Keys, "leases", s.Leases,
-		"users", s.Users, "v2-keys", s.V2Nodes, "took", time.Since(began))
-	if len(s.V2Conflicts) > 0 {
-		c.Logger.Warn("v2 keys were not converted, because v3 keys have the same names", "keys", s.V2Conflicts)
-	}
-	if len(s.Alarms) > 0 {
-		c.Logger.Warn("the alarms of etcd were cleared", "alarms", s.Alarms)
-	}
-	return nil
+	return c.checkRoomToRun()
 }
 
-// stageEmpty stages a member without data, which it receives from these members.
-func (c *conversion) stageEmpty(members []etcdMember) error {
+// stageEmpty stages a member without data, which it receives from the cluster of a running member.
+func (c *conversion) stageEmpty(running response) error {
 	var others config.InitialCluster
-	for _, m := range members {
+	for _, m := range running.members {
 		others = append(others, config.Seed{Name: hex(m.ID), PeerURLs: m.PeerURLs})
 	}
-	id := bootstrap.Identity{Cluster: c.source.log.Cluster, Member: c.source.log.Member, Others: others.String()}
-	return c.files.Stage(id, func(*state.Machine, *state.Loader) error { return nil })
+	log := c.source.log
+	id := bootstrap.Identity{Cluster: log.Cluster, Member: log.Member, Others: others.String(), Source: running.from}
+	return c.files.Stage(id, loadNothing)
 }
+
+func loadNothing(*state.Machine, *state.Loader) error { return nil }
 
 // stageAlone stages a cluster of one for --force-new-cluster, unless the others could continue without it.
 func (c *conversion) stageAlone(ctx context.Context, dial DialFunc) error {
@@ -155,6 +224,9 @@ func (c *conversion) stageAlone(ctx context.Context, dial DialFunc) error {
 	id := bootstrap.Identity{Cluster: log.Cluster, Member: log.Member}
 	if err := bootstrap.MayContinueAlone(ctx, o, id, genesis(log.Cluster, c.source.members.list()).Members); err != nil {
 		return fmt.Errorf("--force-new-cluster was refused, because there could be two clusters: %w", err)
+	}
+	if candidacy, _, err := c.files.Candidacy(); err != nil || candidacy != nil {
+		return cmp.Or(err, errors.New("this member has asked for votes, so --force-new-cluster requires a rollback first"))
 	}
 	own := c.source.member()
 	own.ID, own.IsLearner = log.Member, false

@@ -8,11 +8,13 @@
 package etcdimport
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -26,6 +28,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/filelock"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
 	"github.com/kvorum/kvorum/internal/format/etcdwal"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/member"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"
@@ -43,6 +46,10 @@ type Options struct {
 	Progress func(step string, done, total int64)
 
 	peek bool // etcd may be running, so no file is locked
+}
+
+func (o Options) logDir() string {
+	return cmp.Or(o.WAL, filepath.Join(o.From, datadir.Member, datadir.Log))
 }
 
 // Summary says what was imported.
@@ -64,6 +71,9 @@ type Summary struct {
 	V2Nodes     int      // files and directories of the v2 API
 	V2Conflicts []string // paths that were not imported because a v3 key is in their place
 	Alarms      []string // that were active in etcd; they are not imported
+
+	// V2Authentication is set if the v2 API required passwords. Its users are not imported.
+	V2Authentication bool
 }
 
 // source is what is read from etcd.
@@ -94,7 +104,7 @@ func Run(ctx context.Context, o Options) (summary Summary, err error) {
 	err = bootstrap.Fill(o.To, id, func(m *state.Machine, l *state.Loader) error {
 		own := s.member()
 		own.ID, own.IsLearner = id.Member, false
-		summary, err = s.load(ctx, o, genesis(id.Cluster, []etcdMember{own}), m, l)
+		summary, err = s.importAll(ctx, o, genesis(id.Cluster, []etcdMember{own}), m, l)
 		return err
 	})
 	return summary, err
@@ -119,14 +129,11 @@ func open(ctx context.Context, o Options) (_ *source, err error) {
 			s.close()
 		}
 	}()
-	if o.WAL == "" {
-		o.WAL = filepath.Join(o.From, datadir.Member, datadir.Log)
-	}
 	openLog := etcdwal.Open
 	if o.peek {
 		openLog = etcdwal.Peek
 	}
-	s.log, err = openLog(o.WAL, func(read, total int64) error {
+	s.log, err = openLog(o.logDir(), func(read, total int64) error {
 		o.Progress("Checking the log", read, total)
 		return ctx.Err()
 	})
@@ -226,32 +233,51 @@ func readFacts(f *etcdfile.File) (all facts, err error) {
 	return all, nil
 }
 
-// load loads the database, then what is only in the log or in the store of the v2 API.
-func (s *source) load(ctx context.Context, o Options, first state.Genesis, machine *state.Machine, loader *state.Loader) (summary Summary, err error) {
-	if err := backup.Load(ctx, s.file, loader); err != nil {
-		return summary, fmt.Errorf("read %s: %w", s.database.Name(), err)
-	}
-
-	r := &replay{machine: machine, loader: loader, alarms: s.facts.alarms, after: s.facts.applied, lenient: olderThan(s.facts.version, 7)}
-	if err := r.readUsers(); err != nil {
-		return summary, err
-	}
-	if r.v2, err = openV2Store(snapDir(o.From), s.log.Last()); err != nil {
-		return summary, err
+// importAll loads the database, the whole log and the store of the v2 API.
+//
+// That includes entries that are not known to be committed. A single member has committed all that it has written. In
+// a cluster, a client may have received a response before this member recorded the commit.
+func (s *source) importAll(
+	ctx context.Context, o Options, first state.Genesis, machine *state.Machine, loader *state.Loader,
+) (Summary, error) {
+	r, err := s.load(ctx, o, s.log.Last(), machine, loader)
+	if err != nil {
+		return Summary{}, err
 	}
 	defer r.v2.close()
-	if err := s.replay(ctx, o, r); err != nil {
-		return summary, err
+	_, authenticates, err := r.v2.describe()
+	if err != nil {
+		return Summary{}, err
 	}
 	nodes, conflicts, err := r.v2.copyTo(loader)
 	if err != nil {
-		return summary, err
+		return Summary{}, err
 	}
+	summary, err := s.finish(r, first)
+	summary.V2Nodes, summary.V2Conflicts, summary.V2Authentication = nodes, conflicts, authenticates
+	return summary, err
+}
 
-	if err := loader.Finish(first); err != nil {
+// load loads the database, and applies the log up to an index. The caller must close the v2 store of the result.
+func (s *source) load(
+	ctx context.Context, o Options, last uint64, machine *state.Machine, loader *state.Loader,
+) (*replay, error) {
+	if err := backup.Load(ctx, s.file, loader); err != nil {
+		return nil, fmt.Errorf("read %s: %w", s.database.Name(), err)
+	}
+	r := &replay{machine: machine, loader: loader}
+	if err := r.readUsers(); err != nil {
+		return nil, err
+	}
+	return r, s.replay(ctx, o, r, last)
+}
+
+// finish writes the first state of the cluster.
+func (s *source) finish(r *replay, first state.Genesis) (summary Summary, err error) {
+	if err := r.loader.Finish(first); err != nil {
 		return summary, err
 	}
-	view := machine.View()
+	view := r.machine.View()
 	keys, err := view.Range(&pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true})
 	if err != nil {
 		return summary, err
@@ -262,7 +288,6 @@ func (s *source) load(ctx context.Context, o Options, first state.Genesis, machi
 		Users: len(view.Users().Users()), Authentication: view.Users().Enabled(),
 		Requests: r.changes, LastEntry: s.log.Last(), LastTerm: s.log.LastTerm(),
 		Incomplete: s.log.Incomplete, LogTooShort: s.lostEntries(),
-		V2Nodes: nodes, V2Conflicts: conflicts,
 	}
 	for range view.Leases() {
 		summary.Leases++
@@ -276,6 +301,13 @@ func (s *source) load(ctx context.Context, o Options, first state.Genesis, machi
 // member returns the member itself, or the zero value if it is not in its own membership.
 func (s *source) member() etcdMember { return s.members.all[s.log.Member] }
 
+// committed returns the index of the last entry in the log that is known to be committed.
+func (s *source) committed() uint64 { return min(max(s.log.Commit, s.facts.applied), s.log.Last()) }
+
+func (s *source) position(index uint64) lineage.EtcdPosition {
+	return lineage.EtcdPosition{Term: s.log.TermAt(index), Index: index}
+}
+
 // lostEntries reports whether the log ends before the database, so that it may lack acknowledged entries.
 func (s *source) lostEntries() bool { return s.log.Last() < s.facts.applied }
 
@@ -288,27 +320,18 @@ func genesis(cluster uint64, members []etcdMember) state.Genesis {
 	return member.Genesis(cluster, all)
 }
 
-// replay applies the log behind the database and behind the snapshot of the v2 store.
-//
-// It includes the last entries, also those that are not known to be agreed. A cluster of one
-// has agreed to all that is written. In a larger one, a client may have received a response
-// before the member has written that the entry is agreed.
-func (s *source) replay(ctx context.Context, o Options, r *replay) error {
-	first, last := min(r.after, r.v2.after), s.log.Last()
+// replay opens the v2 store of r, and applies the entries up to an index that it or the database lacks.
+func (s *source) replay(ctx context.Context, o Options, r *replay, last uint64) (err error) {
+	r.alarms, r.after, r.lenient = maps.Clone(s.facts.alarms), s.facts.applied, olderThan(s.facts.version, 7)
+	if r.v2, err = openV2Store(snapDir(o.From), s.log.Last()); err != nil {
+		return err
+	}
+	first := min(r.after, r.v2.after)
 	if first+1 < s.log.First() {
 		r.v2.after, first = math.MaxUint64, r.after // there is no v2 store: etcd 3.7 keeps no snapshot of it
 	}
-	for e, err := range s.log.EntriesBeside(r.after, first, last) {
-		if err == nil {
-			err = ctx.Err()
-		}
-		if err == nil {
-			err = r.entry(e)
-		}
-		if err != nil {
-			return err
-		}
-		o.Progress("Applying the log", int64(e.Index-first), int64(last-first))
+	if err := r.entries(ctx, o, s.log.EntriesBeside(r.after, first, last), first, last); err != nil {
+		return errors.Join(err, r.v2.close())
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package etcdimport
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,6 +26,10 @@ type etcdMember struct {
 	ClientURLs []string `json:"clientURLs,omitempty"`
 	IsLearner  bool     `json:"isLearner,omitempty"`
 }
+
+func (m etcdMember) hasStarted() bool { return m.Name != "" }
+
+func (m etcdMember) label() string { return cmp.Or(m.Name, hex(m.ID)) }
 
 func (m etcdMember) state() state.Member {
 	return state.Member{

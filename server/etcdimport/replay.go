@@ -1,6 +1,8 @@
 package etcdimport
 
 import (
+	"cmp"
+	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -22,8 +24,8 @@ import (
 // applies the entry, from the keys, alarms, users and roles at that point.
 type replay struct {
 	machine *state.Machine
-	loader  *state.Loader
-	users   *state.Users // as of the last change
+	loader  *state.Loader // If it is nil, v3 requests other than alarms are only decoded.
+	users   *state.Users  // as of the last change
 	alarms  map[alarm]bool
 	after   uint64 // index of the last entry that the state contains
 	v2      *v2Store
@@ -42,6 +44,20 @@ type alarm struct {
 
 // leaseSecondsMin is the shortest TTL that etcd grants with its default settings.
 const leaseSecondsMin = 2
+
+// entries applies entries whose indexes lie in (first, last].
+func (r *replay) entries(ctx context.Context, o Options, all iter.Seq2[etcdwal.Entry, error], first, last uint64) error {
+	for e, err := range all {
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return err
+		}
+		if err := r.entry(e); err != nil {
+			return err
+		}
+		o.Progress("Applying the log", int64(e.Index-first), int64(last-first))
+	}
+	return nil
+}
 
 // entry applies an entry to the stores that do not contain it yet.
 func (r *replay) entry(e etcdwal.Entry) error {
@@ -80,7 +96,7 @@ func (r *replay) request(q *pb.InternalRaftRequest) error {
 		return nil
 	}
 	c, err := commandOf(q)
-	if err != nil || c.Request == nil {
+	if err != nil || c.Request == nil || r.loader == nil {
 		return err
 	}
 	principal, permitted, err := r.principal(q, c.Kind)

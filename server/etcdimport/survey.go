@@ -4,9 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"net"
+	"maps"
 	"net/http"
-	"net/url"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -48,9 +47,14 @@ type response struct {
 	asked   time.Time // when the request began
 	program program
 	members []etcdMember
-	report  takeover.Report // of a swappedMember
-	awaited string          // takeover.AwaitedHeader of a kvorum member
+	report  takeover.Report   // of a swappedMember
+	awaited string            // takeover.AwaitedHeader of a kvorum member
+	outcome *takeover.Outcome // nil unless a kvorum member has recorded its takeover
+	err     error             // why nothing responds, if that is known
 }
+
+// servesHashes reports whether the member responds at hashPath. Version 0.5.0 does not, and reports no current term.
+func (r response) servesHashes() bool { return r.program == etcd || r.report.CurrentTerm > 0 }
 
 // survey polls the peer URLs of the other members, and of all members that those list. Only one goroutine may call
 // its methods.
@@ -95,7 +99,7 @@ func (s *survey) add(members []etcdMember) {
 	}
 }
 
-// next waits for the next response.
+// next waits for the next response, but no longer than pollInterval.
 func (s *survey) next() error {
 	select {
 	case r := <-s.received:
@@ -103,6 +107,8 @@ func (s *survey) next() error {
 			s.latest[r.from] = r
 			s.add(r.members)
 		}
+		return nil
+	case <-time.After(pollInterval):
 		return nil
 	case <-s.ctx.Done():
 		return s.ctx.Err()
@@ -118,14 +124,44 @@ func (s *survey) forget() {
 // complete reports whether a request to each peer URL has ended.
 func (s *survey) complete() bool { return len(s.latest) == len(s.polled) }
 
-// running returns the response of a running kvorum member, if there is one.
-func (s *survey) running() (response, bool) {
+// running returns the responses of running kvorum members.
+func (s *survey) running() (all []response) {
 	for _, r := range s.latest {
 		if r.program == kvorum {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// find returns the response of a member, and whether it runs.
+func (s *survey) find(m etcdMember) (response, bool) {
+	for _, address := range m.PeerURLs {
+		if r := s.latest[address]; r.program != nothing {
 			return r, true
 		}
 	}
 	return response{}, false
+}
+
+// swapped returns the response with the report of a member.
+func (s *survey) swapped(id uint64) response {
+	for _, r := range s.latest {
+		if r.program == swappedMember && r.report.Member == id {
+			return r
+		}
+	}
+	return response{}
+}
+
+// failures returns the peer URLs that cannot be reached, with the errors.
+func (s *survey) failures() (all []string) {
+	for _, address := range slices.Sorted(maps.Keys(s.latest)) {
+		if err := s.latest[address].err; err != nil {
+			all = append(all, address+": "+err.Error())
+		}
+	}
+	return all
 }
 
 // reports returns those of the other swapped members.
@@ -147,7 +183,9 @@ func (s *survey) etcdQuorum() []etcdMember {
 		running := slices.DeleteFunc(slices.Clone(voters), func(m etcdMember) bool {
 			return !slices.ContainsFunc(m.PeerURLs, runsEtcd)
 		})
-		if r.program == etcd && len(running) > len(voters)/2 {
+		// An etcd that has lost its data directory may have bootstrapped another cluster with the same ID.
+		listsUs := slices.ContainsFunc(r.members, func(m etcdMember) bool { return m.ID == s.own })
+		if r.program == etcd && listsUs && len(running) > len(voters)/2 {
 			return running
 		}
 	}
@@ -156,18 +194,12 @@ func (s *survey) etcdQuorum() []etcdMember {
 
 // poll sends requests to a peer URL until the survey is closed.
 func (s *survey) poll(address string) {
-	transport := &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			ctx, cancel := context.WithTimeout(ctx, pollTimeout) // the transport does not end it with the request
-			defer cancel()
-			return s.dial(ctx, address)
-		},
-	}
-	defer transport.CloseIdleConnections()
+	peer := newPeerClient(s.dial, s.cluster, address)
+	defer peer.close()
 	swapped := false // at the last response
 	for {
 		asked := time.Now()
-		r := s.ask(transport, address)
+		r := s.ask(peer)
 		r.from, r.asked = address, asked
 		select {
 		case s.received <- r:
@@ -186,22 +218,13 @@ func (s *survey) poll(address string) {
 	}
 }
 
-// ask returns the zero value unless a member of the cluster responds.
-func (s *survey) ask(transport http.RoundTripper, address string) response {
+// ask returns a response without a program unless a member of the cluster responds.
+func (s *survey) ask(peer peerClient) response {
 	ctx, cancel := context.WithTimeout(s.ctx, pollTimeout)
 	defer cancel()
-	host := "member"
-	if u, err := url.Parse(address); err == nil && u.Host != "" {
-		host = u.Host
-	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+host+membersPath, nil)
+	answer, err := peer.get(ctx, membersPath, nil)
 	if err != nil {
-		return response{}
-	}
-	request.Header.Set("User-Agent", surveyAgent)
-	answer, err := transport.RoundTrip(request)
-	if err != nil {
-		return response{}
+		return response{err: err}
 	}
 	defer answer.Body.Close()
 	var r response
@@ -215,8 +238,15 @@ func (s *survey) ask(transport http.RoundTripper, address string) response {
 		r.program = swappedMember
 	case answer.StatusCode != http.StatusOK:
 		return response{}
+	case slices.Equal(awaited, []string{""}) && !slices.ContainsFunc(r.members, etcdMember.hasStarted):
+		return response{} // A member has lost its data directory, and waits for the others to bootstrap.
 	case len(awaited) > 0:
 		r.program, r.awaited = kvorum, awaited[0]
+		if text := answer.Header.Get(takeover.OutcomeHeader); text != "" {
+			if err := json.Unmarshal([]byte(text), &r.outcome); err != nil {
+				return response{err: err}
+			}
+		}
 	default:
 		r.program = etcd
 	}

@@ -1,57 +1,60 @@
 package etcdimport
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"net/http"
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
-	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/format/etcdwal"
 	"github.com/kvorum/kvorum/internal/rules/takeover"
 	"github.com/kvorum/kvorum/server/bootstrap"
-)
-
-// Phases of a swap, as the log and the health checks name them.
-const (
-	phaseForwarding = "forwarding clients to etcd until most voters are swapped"
-	phaseWaiting    = "waiting until most voters are swapped: too few etcd members run for a quorum"
-	phaseTakingOver = "taking over from etcd"
 )
 
 // swap is a member of a cluster between the start of kvorum and the takeover. Package takeover makes its decisions.
 type swap struct {
 	*conversion
 
-	// Written by run, and read by the HTTP handlers.
-	report atomic.Pointer[takeover.Report] // what is durable
-	phase  atomic.Value                    // a string
+	// Shared by run and the HTTP handlers.
+	report     atomic.Pointer[takeover.Report]
+	rehearsal  atomic.Pointer[rehearsal] // nil until it is needed
+	hashWanted atomic.Bool               // Another member waits for the hash of the rehearsal.
+
+	// Owned by run.
+	clients     *clientPorts
+	others      *survey
+	comparisons comparisons
+	staged      bool  // The files for a takeover with the reported log are complete.
+	verified    bool  // Most voters have confirmed the converted keys.
+	problem     error // Why the keys are not verified; nil while that is undecided.
+	cannotAdopt bool  // An attempt to adopt a log has failed since etcd last served.
+	remindAt    time.Time
 }
 
-// swap returns when it has staged the files with which the member continues: its own converted log if it takes
-// over, or none of its data if another member has.
+// swap returns when it has staged the files with which the member continues: the converted data if it takes over, or
+// none if another member has.
 func (c *conversion) swap(ctx context.Context) error {
-	log := c.source.log
-	own := takeover.Report{
-		Member: log.Member, Term: log.LastTerm(), Index: log.Last(), Voters: c.source.members.voters,
-		Abstains: c.source.lostEntries() && !c.source.isOnlyVoter(),
-	}
-	var err error
-	if own.Fenced, own.Supports, err = c.files.Fenced(); err != nil {
+	s := &swap{conversion: c, comparisons: comparisons{log: c.Logger, pending: map[uint64]chan compared{}}}
+	if err := s.loadReport(); err != nil {
 		return err
 	}
-	s := &swap{conversion: c}
-	s.report.Store(&own)
-	s.phase.Store("")
-
+	if !s.staged {
+		if err := s.makeRoom(); err != nil {
+			return err
+		}
+	}
 	peers := http.Handler(http.HandlerFunc(s.servePeer))
-	if c.Settings.ForceNewCluster { // the others must not count on a member that leaves them
+	if c.Settings.ForceNewCluster { // The others must not count on a member that leaves them.
 		peers = new(bootstrap.Handler)
 	}
-	dial, stop, err := c.Listen(peers, http.HandlerFunc(s.serveHealth))
+	c.stopProbes()
+	dial, stop, err := c.Listen(peers, &c.phase)
 	if err != nil {
 		return err
 	}
@@ -62,128 +65,276 @@ func (c *conversion) swap(ctx context.Context) error {
 	return s.run(ctx, dial)
 }
 
-// run takes a step whenever a member has responded or failed to.
-func (s *swap) run(ctx context.Context, dial DialFunc) error {
-	clients := &clientPorts{urls: s.Settings.ListenClientURLs, log: s.Logger}
-	defer clients.close()
-	if err := clients.hold(); err != nil {
+// loadReport sets the report to what is durable.
+func (s *swap) loadReport() (err error) {
+	var own *takeover.Report
+	if own, s.staged, err = s.files.Candidacy(); err != nil {
 		return err
 	}
-	others := newSurvey(ctx, dial, s.source.log.Cluster, s.source.log.Member)
-	defer others.close()
-	others.add(s.source.members.list())
-	for _, seed := range s.Settings.InitialCluster { // the log of a new member may be empty
-		if seed.Name != s.Settings.Name {
-			others.add([]etcdMember{{PeerURLs: seed.PeerURLs}})
+	if log := s.source.log; own == nil {
+		own = &takeover.Report{
+			Member: log.Member, Term: log.LastTerm(), Index: log.Last(), Voters: s.source.members.voters,
+			CurrentTerm: max(log.Term, 1), Abstains: s.source.lostEntries() && !s.source.isOnlyVoter(),
 		}
 	}
+	own.Fenced, own.Supports, err = s.files.Fenced()
+	s.report.Store(own)
+	return err
+}
 
+func (s *swap) updateReport(change func(*takeover.Report)) {
+	r := *s.report.Load()
+	change(&r)
+	s.report.Store(&r)
+}
+
+// run takes a step whenever a member has responded or failed to.
+func (s *swap) run(ctx context.Context, dial DialFunc) error {
+	s.clients = &clientPorts{urls: s.Settings.ListenClientURLs, log: s.Logger}
+	defer s.clients.close()
+	if err := s.clients.hold(); err != nil {
+		return err
+	}
+	s.others = newSurvey(ctx, dial, s.source.log.Cluster, s.source.log.Member)
+	defer func() {
+		s.others.close()
+		s.comparisons.running.Wait()
+		s.rehearsal.Load().stop()
+	}()
+	s.others.add(s.source.members.list())
+	for _, seed := range s.Settings.InitialCluster { // The log of a new member may be empty.
+		if seed.Name != s.Settings.Name {
+			s.others.add([]etcdMember{{PeerURLs: seed.PeerURLs}})
+		}
+	}
 	for {
-		if r, found := others.running(); found {
-			return s.join(r)
-		}
-		own := *s.report.Load()
-		action, candidate := takeover.Decide(own, others.reports())
-		if err := s.enterPhase(ctx, clients, others, candidate); err != nil {
+		if done, err := s.step(ctx); done || err != nil {
 			return err
 		}
-		switch action {
-		case takeover.Wait:
-			if err := others.next(); err != nil {
-				return err
-			}
-			continue
-		case takeover.TakeOver:
-			return s.stage(ctx, s.source.members.list()) // staged already, unless the process has restarted
-		case takeover.Stand:
-			// The fence is irreversible. So the data must first prove to be convertible, and the others must still
-			// be there afterwards.
-			if !s.staged {
-				if err := s.stage(ctx, s.source.members.list()); err != nil {
-					return err
-				}
-				others.forget()
-				continue
-			}
-		case takeover.Support:
-			own.Supports = candidate
-		}
-		if err := s.files.Fence(own.Supports); err != nil {
+		if err := s.others.next(); err != nil {
 			return err
 		}
-		own.Fenced = true
-		s.report.Store(&own)
-		s.Logger.Info("etcd can no longer start on this member", "voted-for", hex(candidate))
 	}
 }
 
-// enterPhase forwards clients or makes them wait, and logs a new phase.
-func (s *swap) enterPhase(ctx context.Context, clients *clientPorts, others *survey, candidate uint64) (err error) {
-	phase := phaseWaiting
-	switch voters := others.etcdQuorum(); {
-	case len(voters) > 0:
-		phase, err = phaseForwarding, clients.forward(ctx, voters)
-	case candidate != 0 || s.report.Load().Supports != 0:
-		phase, err = phaseTakingOver, clients.hold()
-	case !others.complete():
-		return nil // too early to tell
-	default:
-		err = clients.hold()
+// step reports whether the member can continue with the staged files.
+func (s *swap) step(ctx context.Context) (done bool, err error) {
+	if running := s.others.running(); len(running) > 0 {
+		return s.join(running)
 	}
-	others.hurried.Store(phase == phaseTakingOver)
-	if err != nil || s.phase.Swap(phase) == phase {
+	s.checkRehearsal()
+	if voters := s.others.etcdQuorum(); len(voters) > 0 {
+		return false, s.forward(ctx, voters)
+	}
+
+	action, candidate := takeover.Decide(*s.report.Load(), s.others.reports())
+	if err := s.holdClients(candidate); err != nil {
+		return false, err
+	}
+	idle := candidate == 0 && s.others.complete()
+	if idle || action == takeover.Stand || s.hashWanted.Load() {
+		s.startRehearsal(ctx)
+	}
+	switch action {
+	case takeover.Adopt:
+		s.adopt(ctx, candidate)
+	case takeover.Stand:
+		return false, s.stand()
+	case takeover.Support:
+		return false, s.support(candidate)
+	case takeover.TakeOver:
+		return true, s.takeOver(ctx)
+	}
+	return false, nil
+}
+
+// forward is the step while etcd has a quorum. Any problem is fatal then, so that an installer stops in time.
+func (s *swap) forward(ctx context.Context, voters []etcdMember) error {
+	s.others.hurried.Store(false)
+	if err := cmp.Or(s.problem, s.checkRoomToRun(), s.clients.forward(ctx, voters)); err != nil {
 		return err
 	}
-	s.Logger.Info(phase, "swapped-members", 1+len(others.reports()), "members", len(s.source.members.all))
-	if phase == phaseForwarding {
+	fenced := s.report.Load().Fenced
+	if s.staged && !fenced { // Another member was reverted, so etcd's log will grow beyond the staged one.
+		s.rehearsal.Store(nil)
+		if err := s.loadReport(); err != nil {
+			return err
+		}
+	}
+	s.cannotAdopt = false
+	s.startRehearsal(ctx)
+	if !s.verified && !fenced {
+		s.enter(phaseRehearsing, 0)
+	} else if s.enter(phaseForwarding, 0) {
 		s.Ready()
 	}
 	return nil
 }
 
-// join stages a member without data for the cluster that has taken over.
-func (s *swap) join(r response) error {
-	own := s.source.log.Member
-	if !slices.Contains(strings.Split(r.awaited, ","), hex(own)) {
-		return fmt.Errorf("kvorum already runs cluster %x at %s, but does not wait for member %x, which was removed, "+
-			"has run since, or has other data. To join that cluster, move the subdirectory %q away, run `%s`, and "+
-			"start the server as before", s.source.log.Cluster, r.from, own, datadir.Member,
-			bootstrap.RejoinCommand(s.Settings.DataDir, []string{r.from}))
+func (s *swap) startRehearsal(ctx context.Context) {
+	if s.rehearsal.Load() == nil && !s.report.Load().Fenced {
+		s.rehearsal.Store(s.rehearse(ctx))
 	}
-	s.Logger.Info("joining the members that have taken over from etcd", "peer-url", r.from)
-	return s.stageEmpty(r.members)
 }
 
-// servePeer answers the other swapped members. A joining etcd member gets no list, which may be out of date: it
-// would ignore the status code and use that list, instead of asking the next member.
-func (s *swap) servePeer(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path != membersPath || r.UserAgent() != surveyAgent {
-		http.Error(w, "this member is replacing etcd", http.StatusServiceUnavailable)
+// checkRehearsal compares a completed rehearsal with the other voters, and reports its state to them.
+func (s *swap) checkRehearsal() {
+	r := s.rehearsal.Load()
+	if r == nil || s.report.Load().Fenced {
 		return
 	}
-	report, reportErr := json.Marshal(s.report.Load())
-	members, membersErr := json.Marshal(s.source.members.list())
-	if err := errors.Join(reportErr, membersErr); err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
+	switch {
+	case isClosed(r.done):
+		s.problem = r.err
+	case s.verified, !isClosed(r.converted):
+	case !s.comparisons.update(s.others, s.source.otherVoters(), r.hash):
+		s.problem = nil
+		s.Progress()
+	default:
+		if s.problem = s.source.verify(s.comparisons.results); s.problem == nil {
+			s.verified = true
+			s.Logger.Info("compared the converted keys with the other voters")
+		}
 	}
-	w.Header().Set(clusterHeader, hex(s.source.log.Cluster))
-	w.Header().Set(takeover.ReportHeader, string(report))
-	w.WriteHeader(http.StatusServiceUnavailable)
-	_, _ = w.Write(members) // fails only if the client is gone
+	open := isClosed(r.converted) && !isClosed(r.done)
+	s.updateReport(func(own *takeover.Report) { own.Rehearsed = s.verified && open && !s.cannotAdopt })
 }
 
-// serveHealth answers probes on the metrics ports. The member is ready while it forwards its clients.
-func (s *swap) serveHealth(w http.ResponseWriter, r *http.Request) {
-	phase := s.phase.Load().(string)
-	liveness := r.URL.Path == "/livez" || r.URL.Path == "/health" && r.URL.Query().Get("serializable") == "true"
-	healthy := liveness || phase == phaseForwarding
-	if r.URL.Path != "/health" && r.URL.Path != "/livez" && r.URL.Path != "/readyz" || !healthy {
-		w.WriteHeader(http.StatusServiceUnavailable)
+// adopt completes the rehearsal with the newer log of another member. If that fails, the other one converts its data.
+func (s *swap) adopt(ctx context.Context, candidate uint64) {
+	from, r := s.others.swapped(candidate), s.rehearsal.Load()
+	peer := newPeerClient(s.others.dial, s.source.log.Cluster, from.from)
+	defer peer.close()
+	q := entriesRequest{After: s.source.position(s.source.committed()), Last: from.report.Log()}
+	err := fetchEntries(ctx, peer, q, func(entries iter.Seq2[etcdwal.Entry, error]) error {
+		return s.finish(ending{entries: entries, last: q.Last, members: from.members})
+	})
+	if err != nil {
+		s.Logger.Warn("could not continue the rehearsal with the log of another member, which converts its own data "+
+			"instead", "member", s.name(candidate), "error", err)
+		s.cannotAdopt = true
+		if isClosed(r.done) {
+			s.rehearsal.Store(nil)
+		}
 	}
-	if r.URL.Path == "/health" {
-		fmt.Fprintf(w, `{"health":"%t","reason":%q}`, healthy, phase)
-	} else {
-		fmt.Fprintln(w, phase)
+	s.updateReport(func(own *takeover.Report) {
+		own.Rehearsed = false
+		if err == nil {
+			own.Term, own.Index, own.Voters, own.Adopted = q.Last.Term, q.Last.Index, from.report.Voters, true
+		}
+	})
+}
+
+// finish stages the files for a takeover. That takes time, so the other members must then be surveyed again.
+func (s *swap) finish(e ending) error {
+	for _, r := range append(s.others.reports(), *s.report.Load()) {
+		e.term = max(e.term, r.CurrentTerm)
 	}
+	err := s.rehearsal.Load().finish(e)
+	s.staged = err == nil
+	s.others.forget()
+	return err
+}
+
+// stand takes the next step towards asking for votes. The fence comes last, because only an operator can remove it.
+func (s *swap) stand() error {
+	if !s.staged {
+		switch {
+		case errors.Is(s.problem, errUnconfirmed): // etcd has no quorum, so waiting would only prolong the outage.
+			s.Logger.Warn("no voter has different keys, but too few could confirm those of this member")
+		case !s.verified || s.problem != nil:
+			return nil
+		}
+		return s.finish(s.source.ownEnding(s.source.members.list()))
+	}
+	if err := s.checkRoomToRun(); err != nil {
+		return err
+	}
+	if err := s.files.Stand(*s.report.Load()); err != nil {
+		return err
+	}
+	s.fenced(0)
+	return nil
+}
+
+// support votes for a candidate, if this member will be able to store its data.
+func (s *swap) support(candidate uint64) error {
+	if !s.report.Load().Fenced { // A former candidate needs its files until its vote is durable.
+		if err := s.makeRoom(); err != nil {
+			return err
+		}
+	}
+	if err := s.files.Fence(candidate); err != nil {
+		return err
+	}
+	s.fenced(candidate)
+	return nil
+}
+
+func (s *swap) fenced(supports uint64) {
+	s.problem = nil
+	s.updateReport(func(own *takeover.Report) { own.Fenced, own.Supports, own.Rehearsed = true, supports, false })
+	s.Logger.Info("etcd can no longer start on this member", "voted-for", hex(cmp.Or(supports, s.source.log.Member)),
+		"rollback", s.rollbackCommand())
+}
+
+// takeOver makes sure that the files of the winner are staged. Version 0.5.0 did not keep them across a restart.
+func (s *swap) takeOver(ctx context.Context) error {
+	switch {
+	case s.staged:
+		return nil
+	case s.report.Load().Adopted:
+		return errors.New("this member has won the takeover, but its converted files were deleted")
+	}
+	return s.stage(ctx, s.source.members.list())
+}
+
+// makeRoom deletes converted files, and checks that the disk has room for a conversion or another member's data.
+func (s *swap) makeRoom() error {
+	s.rehearsal.Swap(nil).stop()
+	s.staged = false
+	if err := s.files.Discard(); err != nil {
+		return err
+	}
+	if s.Settings.ForceNewCluster {
+		return s.checkRoomToRun()
+	}
+	return checkSpace(s.read, s.source.neededBytes())
+}
+
+// join stages a member without data for the cluster that has taken over. It fails if no running member may be joined.
+func (s *swap) join(running []response) (done bool, err error) {
+	for _, r := range running {
+		if err = s.checkJoin(r); err == nil {
+			if err := s.makeRoom(); err != nil {
+				return false, err
+			}
+			s.Logger.Info("joining the members that have taken over from etcd", "peer-url", r.from)
+			return true, s.stageEmpty(r)
+		}
+	}
+	if !s.others.complete() {
+		return false, nil
+	}
+	return false, err
+}
+
+// checkJoin returns why this member must not set etcd's data aside to join the cluster of a running member.
+func (s *swap) checkJoin(r response) error {
+	log := s.source.log
+	committed, last := s.source.position(s.source.committed()), s.source.position(log.Last())
+	var reason string
+	switch {
+	case r.outcome != nil && !r.outcome.Covers(committed, last):
+		reason = fmt.Sprintf("it took over at entry %d of term %d, and etcd has continued here up to entry %d of "+
+			"term %d", r.outcome.Log.Index, r.outcome.Log.Term, last.Index, last.Term)
+	case !slices.Contains(strings.Split(r.awaited, ","), hex(log.Member)):
+		reason = fmt.Sprintf("does not wait for member %x, which was removed, has run since, or has other data", log.Member)
+	default:
+		return nil
+	}
+	return fmt.Errorf("kvorum already runs cluster %x at %s, but %s. If that member has missed a rollback, stop it and "+
+		"run 'kvorum rollback-to-etcd' on its data directory. To join its cluster instead, and give up the changes that "+
+		"only etcd has, run `%s`, and start the server as before", log.Cluster, r.from, reason,
+		bootstrap.RejoinCommand(s.Settings.DataDir, []string{r.from}))
 }

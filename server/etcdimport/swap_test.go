@@ -83,13 +83,17 @@ func (c *storedCluster) start(number int) *storedMember {
 // fakeEtcd answers as the etcd members 2 and 3 do on their peer ports, and with "etcd" on their client port.
 func (c *storedCluster) fakeEtcd() (stop func()) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/members/hashkv" { // as before etcd 3.4.4; test/compat compares with real ones
+			http.NotFound(w, r)
+			return
+		}
 		if r.URL.Path != "/members" {
 			fmt.Fprint(w, "etcd")
 			return
 		}
 		own := r.Context().Value(http.LocalAddrContextKey)
 		w.Header().Set("X-Etcd-Cluster-ID", fmt.Sprintf("%x", uint64(storedClusterID)))
-		fmt.Fprintf(w, `[{"id":1,"peerURLs":["http://127.0.0.1:27121"]},
+		fmt.Fprintf(w, `[{"id":6313879474639190347,"peerURLs":["http://127.0.0.1:27121"]},
 			{"id":2,"peerURLs":["http://127.0.0.1:27122"],"clientURLs":["http://%s"]},
 			{"id":3,"peerURLs":["http://127.0.0.1:27123"],"clientURLs":["http://%[1]s"]}]`, own)
 	}))
@@ -170,7 +174,7 @@ func TestSwap(t *testing.T) {
 		t.Fatal("etcd cannot start on the first member")
 	}
 
-	// The second one takes over, since it has more entries. The third joins.
+	// It takes over with the longer log of the second member. The third joins.
 	m2 := c.start(2)
 	c.mustServeLastWrite(m1, 0x579f67ee087fb94b)
 	c.mustServeLastWrite(m2, 0x931318539a8e95a)

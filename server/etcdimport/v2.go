@@ -24,6 +24,9 @@ import (
 // directories contain members and users.
 const v2Keys = "/1"
 
+// v2AuthEnabled is the node that says whether the v2 API requires authentication.
+const v2AuthEnabled = "/2/enabled"
+
 // v2Store is the store of the v2 API in etcd 3.4 and 3.5. It is in no database: etcd writes
 // it to a snapshot file now and then, and has the changes since then in its log. They are
 // applied to a machine of their own, whose revision is always one above the index that the
@@ -298,6 +301,22 @@ func (s *v2Store) apply(c state.Command) error {
 	out, err := s.loader.Apply(c)
 	s.next = uint64(out.Revision)
 	return err
+}
+
+// describe reports whether clients have stored keys, and whether they must authenticate.
+func (s *v2Store) describe() (hasKeys, authenticates bool, err error) {
+	if err := s.loader.Commit(); err != nil {
+		return false, false, err
+	}
+	read := func(path string) state.Node {
+		n, _, failed := s.machine.View().Node(path, false)
+		if !errors.As(failed, new(*state.TreeError)) {
+			err = errors.Join(err, failed)
+		}
+		return n
+	}
+	hasKeys, authenticates = len(read(v2Keys).Nodes) > 0, read(v2AuthEnabled).Value == "true"
+	return hasKeys, authenticates, err
 }
 
 // copyTo creates the keys in another state. It returns how many there were, and the paths of

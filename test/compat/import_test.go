@@ -22,6 +22,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
+	builds "github.com/kvorum/kvorum/test/internal/program"
 )
 
 var etcdsFlag = flag.String("etcds", "", "further servers for TestImport and TestSwap, separated by colons")
@@ -36,13 +37,7 @@ func etcd37(t *testing.T) string { return buildEtcd(t, "server") }
 func buildEtcd(t *testing.T, name string) string {
 	t.Helper()
 	testenv.Campaign(t)
-	path := filepath.Join(t.TempDir(), name)
-	build := exec.Command("go", "build", "-o", path, "go.etcd.io/etcd/"+name+"/v3")
-	build.Dir, build.Env = filepath.Join("..", "bench", "etcd"), testenv.CallerEnviron()
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("go build %s: %v\n%s", name, err, out)
-	}
-	return path
+	return builds.Etcd(t, name)
 }
 
 func testImport(t *testing.T, binary string) {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/authority"
+	builds "github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -60,6 +61,12 @@ func TestSwap_RunningCluster(t *testing.T) {
 	})
 }
 
+func TestSwap_ThreeMembers(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	testSwap(t, builds.Etcd(t, "server"), 3)
+}
+
 func testSwap(t *testing.T, etcd string, size int) {
 	c, ctx := startEtcd(t, etcd, size), t.Context()
 	order := c.shuffled(mathrand.New(mathrand.NewPCG(testenv.Seed(t), 0)))
@@ -70,18 +77,27 @@ func testSwap(t *testing.T, etcd string, size int) {
 	want(t, err)
 	identity := c.identity(order[0])
 	load := c.startLoad()
-	if out, err := exec.Command(c.kvorum, "import", "--check", order[0].dir).CombinedOutput(); err != nil {
+	if out, err := c.check(order[0]); err != nil {
 		t.Errorf("import --check: %v\n%s", err, out)
 	}
 
 	var revision int64
 	var hash uint32
 	for i, m := range order {
+		before := c.status(order[0])
 		if i == size/2 {
 			revision = load.acknowledged()
 			hash = c.hash(m, revision)
 		}
 		c.run(c.kvorum, m)
+		if i == size/2 {
+			if after := c.status(m); after.RaftTerm <= before.RaftTerm || after.RaftIndex <= before.RaftIndex {
+				t.Errorf("the status has gone back from %v to %v", before, after)
+			}
+			if size > 1 && strings.Contains(m.Log.String(), logConverting) {
+				t.Errorf("%s has converted its data during the pause", m.name)
+			}
+		}
 		if i < size/2 {
 			m.AwaitOutput(t, logForwarding)
 		}
@@ -172,7 +188,7 @@ func TestSwap_ClientsLeaveTheLastEtcd(t *testing.T) {
 // the swap, or it fails.
 func TestSwap_KilledAndReverted(t *testing.T) {
 	testenv.Campaign(t)
-	steps := []string{"found the data of etcd", logConverting, "converted the data", logFenced, logReplaced, logReady}
+	steps := []string{"found the data of etcd", "taking over from etcd", "applied the last entries", logFenced, logReplaced, logReady}
 	forEachEtcd(t, func(t *testing.T, etcd string) {
 		for _, step := range steps {
 			for _, victim := range []int{0, 1} {
@@ -304,8 +320,8 @@ func TestSwap_Pause(t *testing.T) {
 		load.awaitWrites()
 		c.run(c.kvorum, c.members[2])
 		load.check()
-		for line := range strings.Lines(c.members[1].Log.String()) {
-			if strings.Contains(line, "of etcd") || strings.Contains(line, logReady) {
+		for line := range strings.Lines(c.members[0].Log.String() + c.members[1].Log.String()) {
+			if strings.Contains(line, " etcd") || strings.Contains(line, "snapshot") || strings.Contains(line, logReady) {
 				t.Log(strings.TrimSpace(line))
 			}
 		}

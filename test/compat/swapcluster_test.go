@@ -36,6 +36,7 @@ type swapCluster struct {
 
 type swapMember struct {
 	*launch.Child
+	program                string // the one that was started last
 	name, dir              string
 	clients, peers, probes string // URLs
 	flags                  []string
@@ -96,11 +97,36 @@ func (c *swapCluster) start(m *swapMember, program string, flags ...string) {
 	if m.Child != nil {
 		m.Stop()
 	}
-	m.Child = launch.Start(c.t, &exec.Cmd{Path: program, Args: slices.Concat([]string{
-		"etcd", "--name=" + m.name, "--data-dir=" + m.dir,
+	m.program = program
+	m.Child = launch.Start(c.t, &exec.Cmd{Path: program, Args: slices.Concat([]string{"etcd"}, c.flagsOf(m), flags)})
+}
+
+// check runs "kvorum import --check" with the flags of a member.
+func (c *swapCluster) check(m *swapMember, flags ...string) (string, error) {
+	return c.command(slices.Concat([]string{"import", "--check", m.dir, "--"}, c.flagsOf(m), flags)...)
+}
+
+func (c *swapCluster) command(args ...string) (string, error) {
+	out, err := (&exec.Cmd{Path: c.kvorum, Args: append([]string{"kvorum"}, args...)}).CombinedOutput()
+	return string(out), err
+}
+
+func (c *swapCluster) status(m *swapMember) (r *clientv3.StatusResponse) {
+	c.t.Helper()
+	client := c.connect("root", m)
+	wait.For(c.t, "the status of "+m.name, func() bool {
+		r, _ = client.Status(c.t.Context(), m.clients)
+		return r != nil
+	})
+	return r
+}
+
+func (c *swapCluster) flagsOf(m *swapMember) []string {
+	return slices.Concat([]string{
+		"--name=" + m.name, "--data-dir=" + m.dir,
 		"--listen-client-urls=" + m.clients, "--advertise-client-urls=" + m.clients,
 		"--listen-peer-urls=" + m.peers, "--initial-advertise-peer-urls=" + m.peers, "--listen-metrics-urls=" + m.probes,
-	}, c.flags, m.flags, flags)})
+	}, c.flags, m.flags)
 }
 
 // run starts a program as some members, and waits until they are healthy.

@@ -84,6 +84,10 @@ func encode(kind string, der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 }
 
+// SelfSignedName is the file for the result of SelfSigned. It contains both the certificate and its key, so that they
+// change together.
+const SelfSignedName = "self-signed.pem"
+
 // SelfSigned returns a certificate for hosts that no authority has signed, followed by
 // its key, both in PEM.
 func SelfSigned(hosts []string, now time.Time, validity time.Duration) ([]byte, error) {

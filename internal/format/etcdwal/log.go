@@ -28,6 +28,9 @@ type Log struct {
 	// written, but other members need not have them.
 	Commit uint64
 
+	// Term is the newest term that the member has seen. It may be above that of the last entry.
+	Term uint64
+
 	// Incomplete is set if the log ended with an incomplete record.
 	Incomplete bool
 
@@ -160,6 +163,16 @@ func (l *Log) LastTerm() uint64 {
 		return l.snapshots[index]
 	}
 	return l.lastTerm
+}
+
+// TermAt returns the term of an entry, or 0 if the log does not have it.
+func (l *Log) TermAt(index uint64) uint64 {
+	if index > 0 && l.Has(index) {
+		for e := range l.Entries(index-1, index) {
+			return e.Term
+		}
+	}
+	return l.snapshots[index]
 }
 
 func (l *Log) lastEntry() uint64 {

@@ -196,7 +196,7 @@ func (s *scan) record(b []byte, number int, offset int64) error {
 	case typeEntry:
 		return s.entry(data, place{file: int32(number), length: uint32(len(data)), offset: offset + dataAt})
 	case typeState:
-		return numbers(data, map[protowire.Number]*uint64{3: &s.log.Commit})
+		return numbers(data, map[protowire.Number]*uint64{1: &s.log.Term, 3: &s.log.Commit})
 	case typeSnapshot:
 		var index, term uint64
 		err := numbers(data, map[protowire.Number]*uint64{1: &index, 2: &term})

@@ -107,11 +107,19 @@ func (e Evidence) Judge() *Verdict {
 		return &Verdict{Ahead, "it has recorded later starts of most voters", urls}
 	case len(rejecting) > voters/2:
 		return &Verdict{Outvoted, rejecting[0], urls}
-	case f != nil && len(v.Members()) == 1 && v.Lineage.Origin == lineage.Bootstrapped &&
-		(f.HasLeader || v.Revision <= 1):
-		// A leftover of a cluster that was abandoned on purpose has no leader, and cannot stop a member that has data.
+	case f != nil && isSecondCluster(v, *f):
 		calls := fmt.Sprintf("its member at %s connects to this one", strings.Join(f.URLs, ","))
 		return &Verdict{SecondCluster, calls, f.URLs}
 	}
 	return nil
+}
+
+// isSecondCluster reports whether a call from another history shows that this cluster was bootstrapped by mistake,
+// either by kvorum or by the etcd whose data it has converted.
+func isSecondCluster(v *state.View, caller Foreigner) bool {
+	_, converted := v.Lineage.Etcd()
+	bootstrapped := converted || v.Lineage.Origin == lineage.Bootstrapped
+	// A leftover of a cluster that was abandoned on purpose has no leader, and cannot stop a member that has data.
+	callerPrevails := caller.HasLeader || v.Revision <= 1
+	return len(v.Members()) == 1 && bootstrapped && callerPrevails
 }

@@ -25,6 +25,12 @@ func silentMember(c *Cluster, m *Member, quorum bool) Todo {
 	case m.AwaitsSwap:
 		t.ID, t.Text = "member-not-swapped", "kvorum has taken over this cluster from etcd, but this member has not been "+
 			"swapped. Start kvorum in place of etcd"+m.place()+", with the same flags and data directory."
+		if quorum {
+			t.Text += fmt.Sprintf(` If that directory was deleted, first run "%s" there, with its --data-dir.`, c.rejoinCommand(m))
+		} else {
+			t.Text += ` If the cluster was rolled back and etcd serves again, stop kvorum instead, and run "kvorum ` +
+				`rollback-to-etcd" with its data directory.`
+		}
 	case !quorum && !m.Replica:
 		t.Text = "Start it again" + m.place() + ". With a quorum, the cluster recovers automatically."
 	case m.Name == "" && m.LastAnswer.IsZero():

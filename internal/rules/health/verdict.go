@@ -49,6 +49,10 @@ func (v Verdict) Healthy() bool { return v.Level == Good }
 func judge(c *Cluster) Verdict {
 	silent, answering := c.names(true, false), c.names(true, true)
 	spare, troubled := c.tolerance(), c.troubled()
+	if len(c.Members) == 0 {
+		return Verdict{Warn, "waits for data", "This member has not received the data of its cluster.",
+			"It serves no requests until a leader has sent it.", "bootstrapping"}
+	}
 	if c.begins() {
 		return Verdict{Warn, "waits for members", fmt.Sprintf("This new cluster waits for %s: start %s.", and(silent), them(silent)),
 			fmt.Sprintf("It works as soon as %s run.", plural(c.Needed, "member")), "bootstrapping"}
@@ -160,6 +164,13 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 			t.Commands = []string{}
 		}
 		list = append(list, t)
+	}
+	if len(c.Members) == 0 {
+		add(Todo{
+			ID: "waiting-for-data", Level: Warn, Title: "This member waits for its first data",
+			Text: "Make sure that the other members run. If this one has just replaced etcd, its log names the member " +
+				`that has taken over, and the "kvorum rollback-to-etcd" command to run if that member is lost.`,
+		})
 	}
 	quorum := c.Answering >= c.Needed
 	awaited, _ := c.awaited()

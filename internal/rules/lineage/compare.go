@@ -38,10 +38,17 @@ func (l Lineage) Compare(other Lineage) Relation {
 		return AncestorOf
 	case descendant:
 		return Descendant
-	case slices.ContainsFunc(l.Ancestors, func(a Ancestor) bool { _, ok := other.Shares(a.ID); return ok }):
+	case slices.ContainsFunc(l.Ancestors, other.descendsFrom):
 		return Diverged
 	}
 	return Foreign
+}
+
+// descendsFrom reports whether a is certainly an ancestor of l. Unrelated etcd clusters can have equal positions.
+func (l Lineage) descendsFrom(a Ancestor) bool {
+	_, shared := l.Shares(a.ID)
+	_, position := a.ID.etcd()
+	return shared && !position
 }
 
 // mayBecome reports whether l has no ID yet, and may get that of other. Restored data can only get the ID of a

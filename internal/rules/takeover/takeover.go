@@ -6,13 +6,12 @@
 package takeover
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
-// Headers of the response to GET /members on the peer port. etcd sends neither.
+// Headers of the response to GET /members on the peer port. etcd sends none of them.
 const (
 	// ReportHeader has the Report of a swapped member that still has etcd's data, in JSON.
 	ReportHeader = "Kvorum-Swap"
@@ -20,6 +19,9 @@ const (
 	// AwaitedHeader is sent by every running kvorum member. It lists the IDs of the members that may join with an
 	// empty log, in hexadecimal and separated by commas.
 	AwaitedHeader = "Kvorum-Awaited"
+
+	// OutcomeHeader has the Outcome of the takeover that a running member belongs to, in JSON.
+	OutcomeHeader = "Kvorum-Takeover"
 )
 
 // Report describes etcd's log on a member that runs kvorum.
@@ -31,10 +33,20 @@ type Report struct {
 	// Voters are those of each membership from the last entry that is known to be committed to the end of the log.
 	Voters [][]uint64 `json:"voters"`
 
+	// CurrentTerm is the newest term that the member has seen.
+	CurrentTerm uint64 `json:"current_term,omitempty"`
+
+	// Rehearsed is set if the member has converted its committed entries, most voters have confirmed the result, and it
+	// can still add the entries of a newer log.
+	Rehearsed bool `json:"rehearsed,omitempty"`
+
+	// Adopted is set if it has added them. Term, Index and Voters then describe that log.
+	Adopted bool `json:"adopted,omitempty"`
+
 	// Abstains is set if the log may lack entries that the member has acknowledged.
 	Abstains bool `json:"abstains,omitempty"`
 
-	// Fenced is set if etcd can no longer start on the log. It is durable, and is never cleared.
+	// Fenced is set if etcd can no longer start on the log. It is durable, and only a rollback clears it.
 	Fenced bool `json:"fenced,omitempty"`
 
 	// Supports is the member to which a fenced member has given its vote, with all votes that it has received or
@@ -47,7 +59,8 @@ type Action int
 
 const (
 	Wait     Action = iota
-	Stand           // convert the log, and then set Fenced
+	Stand           // convert and verify the log, and then set Fenced
+	Adopt           // add the entries of the candidate's log to the rehearsal, and then set Adopted
 	Support         // set Fenced and Supports
 	TakeOver        // start the cluster with the converted log
 )
@@ -67,9 +80,13 @@ func Decide(own Report, others []Report) (action Action, candidate uint64) {
 		}
 	}
 
+	adopter := all.adopter(best)
 	hasVoted := func(root Report) bool { return root.Member == own.Member }
 	switch {
 	case best.Member == 0 || own.Abstains || own.Supports != 0:
+	case adopter == own.Member:
+		return Adopt, best.Member
+	case adopter != 0:
 	case best.Member == own.Member && !own.Fenced:
 		return Stand, best.Member
 	case best.Member == own.Member && all.majority(own, hasVoted):
@@ -80,17 +97,19 @@ func Decide(own Report, others []Report) (action Action, candidate uint64) {
 	return Wait, best.Member
 }
 
-// ahead orders all members: by Raft's rule for elections, and equal logs by member ID.
+// ahead orders all members: by Raft's rule for elections, then an adopted log before its original, then by member ID.
 func (r Report) ahead(other Report) bool {
-	_, ahead := r.log().Compare(other.log())
-	return cmp.Or(ahead, cmp.Compare(r.Member, other.Member)) > 0
+	if order := r.Log().Compare(other.Log()); order != 0 {
+		return order > 0
+	}
+	if r.Adopted != other.Adopted {
+		return r.Adopted
+	}
+	return r.Member > other.Member
 }
 
-// log describes the log for a comparison. The logs of one cluster have the same history.
-func (r Report) log() lineage.Copy {
-	history := lineage.Lineage{ID: lineage.ID{1}}
-	return lineage.Copy{Lineage: history, Term: r.Term, Index: r.Index, Revision: int64(r.Index)}
-}
+// Log returns the end of the member's log.
+func (r Report) Log() lineage.EtcdPosition { return lineage.EtcdPosition{Term: r.Term, Index: r.Index} }
 
 // reports are indexed by member ID.
 type reports map[uint64]Report
@@ -122,4 +141,35 @@ func (all reports) majority(candidate Report, counts func(root Report) bool) boo
 	}
 	last := len(candidate.Voters) - 1
 	return last >= 0 && slices.Contains(candidate.Voters[last], candidate.Member) && !candidate.Abstains
+}
+
+// adopter returns the member that should stand with the log of a candidate that has not converted it, or 0.
+func (all reports) adopter(candidate Report) uint64 {
+	if candidate.Member == 0 || candidate.Rehearsed || candidate.Adopted || candidate.Fenced {
+		return 0
+	}
+	var best Report
+	for _, id := range candidate.Voters[len(candidate.Voters)-1] {
+		r := all[id]
+		if r.Rehearsed && !r.Fenced && !r.Abstains && candidate.ahead(r) && r.ahead(best) {
+			best = r
+		}
+	}
+	return best.Member
+}
+
+// Outcome describes a takeover to the members that have not joined it yet.
+type Outcome struct {
+	Log       lineage.EtcdPosition `json:"log"` // the end of the log that it continues
+	HasLeader bool                 `json:"has_leader"`
+}
+
+// Covers reports whether the takeover has every entry of a member's log that etcd may have committed. By T2 that holds
+// unless members were rolled back, and etcd has run again. committed is the last entry that the member knows to be
+// committed, and last is the end of its log.
+func (o Outcome) Covers(committed, last lineage.EtcdPosition) bool {
+	// After a rollback, etcd elects a new leader. Its entries may be committed without this member's knowledge, but
+	// not while most voters follow the takeover.
+	laterLeader := last.Term > o.Log.Term && !o.HasLeader
+	return committed.Compare(o.Log) <= 0 && !laterLeader
 }

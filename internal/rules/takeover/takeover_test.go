@@ -1,6 +1,7 @@
 package takeover
 
 import (
+	"cmp"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -20,6 +21,8 @@ func TestDecide(t *testing.T) {
 	}
 	fenced := func(r *Report) { r.Fenced = true }
 	abstains := func(r *Report) { r.Abstains = true }
+	rehearsed := func(r *Report) { r.Rehearsed = true }
+	adopted := func(r *Report) { r.Adopted = true }
 	growing := func(r *Report) { r.Voters = [][]uint64{{1, 2, 3}, {1, 2, 3, 4}} }
 	supports := func(id uint64) func(*Report) { return func(r *Report) { r.Fenced, r.Supports = true, id } }
 	for name, c := range map[string]struct {
@@ -38,6 +41,10 @@ func TestDecide(t *testing.T) {
 		"a vote for a lost member": {report(3, 2, 3), []Report{report(1, 2, 1, supports(2))}, Wait, 0},
 		"a log with lost entries":  {report(1, 3, 13), []Report{report(2, 2, 9, abstains)}, Wait, 0},
 		"a voter may be added":     {report(1, 3, 13, growing), []Report{report(2, 2, 9)}, Wait, 0},
+		"a rehearsal is reused":    {report(1, 2, 9, rehearsed), []Report{report(2, 3, 13)}, Adopt, 2},
+		"the newest log waits":     {report(2, 3, 13), []Report{report(1, 2, 9, rehearsed)}, Wait, 2},
+		"the adopter stands":       {report(1, 3, 13, adopted), []Report{report(2, 3, 13)}, Stand, 1},
+		"both have rehearsed":      {report(2, 3, 13, rehearsed), []Report{report(1, 2, 9, rehearsed)}, Stand, 2},
 		"a removed member":         {report(1, 3, 13), []Report{report(7, 2, 9)}, Wait, 0},
 	} {
 		if action, candidate := Decide(c.own, c.others); action != c.action || candidate != c.candidate {
@@ -92,17 +99,24 @@ type node struct {
 	commit   int // number of entries
 	fenced   bool
 	supports uint64
+	stood    *node // The log that it had adopted when it became a candidate.
 
 	// Lost when the program ends.
-	matched map[uint64]int    // of a leader
-	heard   map[uint64]Report // of a swapped member
+	matched   map[uint64]int    // of a leader
+	heard     map[uint64]Report // of a swapped member
+	rehearsed bool
+	adopted   *node // a copy of the member whose log it has adopted
 }
 
 func (n *node) last() entry { return n.log[len(n.log)-1] }
 
 func (n *node) report() Report {
-	r := Report{Member: n.id, Term: n.last().term, Index: uint64(len(n.log)), Fenced: n.fenced, Supports: n.supports}
-	for _, e := range n.log[n.commit-1:] {
+	from := cmp.Or(n.adopted, n)
+	r := Report{
+		Member: n.id, Term: from.last().term, Index: uint64(len(from.log)), Fenced: n.fenced, Supports: n.supports,
+		Rehearsed: n.rehearsed, Adopted: n.adopted != nil,
+	}
+	for _, e := range from.log[from.commit-1:] {
 		r.Voters = append(r.Voters, e.voters)
 	}
 	return r
@@ -133,6 +147,7 @@ func (s *simulation) start(n *node, p program) {
 		p = down
 	}
 	n.runs, n.matched, n.heard = p, nil, map[uint64]Report{}
+	n.adopted, n.rehearsed = n.stood, !n.fenced && s.random.IntN(2) == 0
 }
 
 func (s *simulation) step() {
@@ -222,15 +237,24 @@ func (s *simulation) poll(n, other *node) {
 
 func (s *simulation) decide(n *node) {
 	switch action, candidate := Decide(n.report(), slices.Collect(maps.Values(n.heard))); action {
+	case Adopt:
+		from := *s.nodes[candidate-1]
+		from.adopted, n.rehearsed = nil, false
+		if from.runs == kvorum && from.report().Log() == n.heard[candidate].Log() {
+			n.adopted = &from
+			if !hasPrefix(from.log, n.log[:n.commit]) {
+				s.t.Errorf("member %d adopts a log that does not continue its rehearsal", n.id)
+			}
+		}
 	case Stand:
-		n.fenced = true
+		n.fenced, n.stood = true, n.adopted
 	case Support:
 		n.fenced, n.supports = true, candidate
 	case TakeOver:
 		if s.winner != nil && s.winner != n {
 			s.t.Errorf("T1: members %d and %d have taken over", s.winner.id, n.id)
 		}
-		s.winner = n
+		s.winner, n.log = n, cmp.Or(n.adopted, n).log
 	}
 	if s.winner == n { // it no longer reports, and never votes
 		n.runs = down

@@ -38,6 +38,10 @@ type Options struct {
 	// error.
 	Fresh bool
 
+	// GenesisTerm is set for a fresh member whose state at Applied is a genesis that continues the log of another
+	// program. The log then begins after that index and term, instead of after GenesisIndex and term 1.
+	GenesisTerm uint64
+
 	Applied       uint64        // last index that the machine holds durably
 	Configuration *pb.ConfState // as of Applied; default: no members
 	Committed     uint64        // an entry that the log is known to have contained, or 0
@@ -187,8 +191,9 @@ func load(o Options, check func(*Log, replay) error) (*Log, replay, error) {
 
 // checkEnd returns an error if the replayed log lacks entries that it must have contained (RL3).
 func (l *Log) checkEnd(o Options, p replay) error {
+	appliedEntries := o.Applied > GenesisIndex && o.GenesisTerm == 0
 	switch commit := max(l.hard.commit, o.Committed); {
-	case !p.hasRecords && (!o.Fresh || o.Applied > GenesisIndex):
+	case !p.hasRecords && (!o.Fresh || appliedEntries):
 		return fmt.Errorf("no record in the log, but the state has applied index %d: %w", o.Applied, ErrLost)
 	case !p.hasRecords:
 	case l.last.index < o.Applied:
@@ -202,7 +207,7 @@ func (l *Log) checkEnd(o Options, p replay) error {
 // start starts a new incarnation.
 func (l *Log) start(o Options, p replay) error {
 	if !p.hasRecords {
-		l.mark = Mark{Index: o.Applied, Term: min(o.Applied, 1), Configuration: o.Configuration}
+		l.mark = Mark{Index: o.Applied, Term: cmp.Or(o.GenesisTerm, min(o.Applied, 1)), Configuration: o.Configuration}
 		l.last = entryID{l.mark.Index, l.mark.Term}
 		l.mu.prev = l.last
 		l.hard = hardState{term: l.mark.Term, commit: l.mark.Index}

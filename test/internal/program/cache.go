@@ -86,6 +86,11 @@ var statSources = sync.OnceValue(func() error {
 
 // build builds the program of a source directory into the cache, unless it is up to date there.
 func build(source, name string) (string, error) {
+	return buildPackage(source, "./cmd/kvorum", name, "kvorum")
+}
+
+// buildPackage builds a main package into a file of the cache directory with a name.
+func buildPackage(source, path, name, file string) (string, error) {
 	dir := cacheDir(filepath.Join("bin", name))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
@@ -103,8 +108,8 @@ func build(source, name string) (string, error) {
 	}
 
 	// Without debug information, the program is linked faster.
-	binary := filepath.Join(dir, "kvorum")
-	cmd := Go(context.Background(), source, "build", "-buildvcs=false", "-ldflags=-s -w", "-o", binary, "./cmd/kvorum")
+	binary := filepath.Join(dir, file)
+	cmd := Go(context.Background(), source, "build", "-buildvcs=false", "-ldflags=-s -w", "-o", binary, path)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("%v: %w\n%s", cmd, err, out)
 	}

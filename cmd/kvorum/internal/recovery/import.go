@@ -37,13 +37,19 @@ name all their directories, or copies of them: the most up-to-date one is import
 
 A server can instead convert the directory in place, and keep the cluster: see
 docs/replace-etcd.md. With --check, this command only reports whether that will work and
-how much disk space it needs. etcd may be running then.`,
+how much disk space it needs. etcd may be running then. Add "--" and the flags of etcd to
+check them too, and to compare the keys with those of the other members. After "--", the
+ETCD_* variables apply as well.`,
 		Example: `
 kvorum import /var/lib/etcd
 kvorum import /var/lib/etcd --data-dir /var/lib/kvorum
 kvorum import /mnt/m1 /mnt/m2 /mnt/m3 --data-dir /var/lib/kvorum
-kvorum import --check /var/lib/etcd`,
-		Args: func(_ *cobra.Command, args []string) error {
+kvorum import --check /var/lib/etcd
+kvorum import --check /var/lib/etcd -- --config-file /etc/etcd/etcd.yaml`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if dash := cmd.ArgsLenAtDash(); check && dash > 0 {
+				args = args[:dash]
+			}
 			if len(args) == 0 {
 				return errors.New("import needs the data directory of etcd, such as /var/lib/etcd")
 			}
@@ -59,7 +65,7 @@ kvorum import --check /var/lib/etcd`,
 			tuning.PrepareProcess(cmd.Context())
 			if check {
 				o.From = args[0]
-				return checkImport(cmd, o)
+				return checkImport(cmd, o, args[1:])
 			}
 			flag := o.To
 			o.From = args[0]
@@ -156,6 +162,10 @@ func printSummary(w io.Writer, o etcdimport.Options, s etcdimport.Summary, compa
 	}
 	if len(s.V2Conflicts) > 0 {
 		fmt.Fprintf(w, "Not imported, because v3 keys have the same names: %s\n", strings.Join(s.V2Conflicts, " "))
+	}
+	if s.V2Authentication {
+		fmt.Fprintln(w, "Warning: the users of the v2 API were not imported. The v3 users apply to both APIs: unless their\n"+
+			"authentication is enabled, any client can read and write the v2 keys.")
 	}
 	if len(s.Alarms) > 0 {
 		slices.Sort(s.Alarms)

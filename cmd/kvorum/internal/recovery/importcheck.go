@@ -1,32 +1,65 @@
 package recovery
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/server"
 	"github.com/kvorum/kvorum/server/etcdimport"
 )
 
 // checkImport implements "import --check".
-func checkImport(cmd *cobra.Command, o etcdimport.Options) error {
+func checkImport(cmd *cobra.Command, o etcdimport.Options, serverFlags []string) error {
 	progress := tty.NewProgress(cmd)
 	o.Progress = progress.Set
-	c, err := etcdimport.Check(cmd.Context(), o)
+	check, withSettings := etcdimport.Check, cmd.ArgsLenAtDash() > 0
+	if withSettings {
+		check = func(ctx context.Context, o etcdimport.Options) (etcdimport.Checked, error) {
+			return checkWithSettings(ctx, o, serverFlags)
+		}
+	}
+	c, err := check(cmd.Context(), o)
 	progress.Finish()
 	if err != nil {
 		return err
 	}
 	printChecked(cmd.OutOrStdout(), c)
+	if !withSettings {
+		if c.Running {
+			fmt.Fprintln(cmd.OutOrStdout(), "etcd is running, so the keys in its database were not verified.")
+		}
+		fmt.Fprintln(cmd.ErrOrStderr(), `To also check the settings and compare the members, add "--" and the flags of etcd.`)
+	}
 	if len(c.Problems) > 0 {
 		return errors.New("this member is not ready for the swap. " + strings.Join(c.Problems, " "))
 	}
 	fmt.Fprintln(cmd.OutOrStdout(), "This member is ready for the swap.")
 	return nil
+}
+
+// checkWithSettings makes the checks of a server that is started under the name etcd with these flags.
+func checkWithSettings(ctx context.Context, o etcdimport.Options, flags []string) (etcdimport.Checked, error) {
+	s, _, err := config.Parse(flags, os.Environ(), "etcd")
+	if err != nil {
+		return etcdimport.Checked{}, err
+	}
+	named, namedErr := os.Stat(s.DataDir)
+	checked, err := os.Stat(o.From)
+	sameDir := namedErr == nil && os.SameFile(named, checked)
+	if err == nil && s.IsSet("data-dir") && !sameDir {
+		return etcdimport.Checked{}, fmt.Errorf("%s is %s, not %s: correct one of them", s.Source("data-dir"), s.DataDir, o.From)
+	}
+	s.DataDir, s.WALDir = o.From, cmp.Or(o.WAL, s.WALDir)
+	return server.CheckConversion(ctx, s, o.Progress)
 }
 
 func printChecked(w io.Writer, c etcdimport.Checked) {
@@ -35,8 +68,12 @@ func printChecked(w io.Writer, c etcdimport.Checked) {
 	fmt.Fprintf(w, "  cluster    voters: %d, learners: %d\n", c.Voters, c.Learners)
 	fmt.Fprintf(w, "  database   %d MiB\n", c.DatabaseBytes/mebibyte)
 	fmt.Fprintf(w, "  disk       needs up to %d MiB, has %d MiB\n\n", c.NeededBytes/mebibyte, c.FreeBytes/mebibyte)
-	if c.Running {
-		fmt.Fprintln(w, "etcd is running, so the keys in its database were not verified.")
+	if c.V2Keys {
+		fmt.Fprintln(w, "The v2 store has keys. With --enable-v2, they become visible in the v3 API too; otherwise they "+
+			"are left out.")
+	}
+	if c.V2Authentication {
+		fmt.Fprintln(w, "The v2 API has users of its own, which prevent a swap with --enable-v2.")
 	}
 	switch majority := c.Voters/2 + 1; {
 	case c.Voters%2 == 0:

@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"runtime"
 	"syscall"
+	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
@@ -140,6 +141,7 @@ func (p process) serve(args []string) int {
 			}
 		},
 		Reloads: reload.settings, Level: level,
+		Progress: func() { notifySystemd(fmt.Sprint("EXTEND_TIMEOUT_USEC=", startExtension.Microseconds())) },
 	})
 	if err != nil {
 		log.Error("server failed", "error", err)
@@ -147,6 +149,9 @@ func (p process) serve(args []string) int {
 	}
 	return 0
 }
+
+// startExtension is how long systemd waits for a starting server after each sign of progress.
+const startExtension = 90 * time.Second
 
 // notifySystemd reports a state to systemd if it has started the process.
 func notifySystemd(state string) { _, _ = daemon.SdNotify(false, state) }

@@ -1,0 +1,61 @@
+package etcdimport
+
+import (
+	"encoding/json"
+	"errors"
+	"net/http"
+
+	"github.com/kvorum/kvorum/internal/rules/takeover"
+)
+
+// servePeer responds to the other swapped members. A joining etcd member gets no list, which may be out of date: it
+// would ignore the status code and use that list, instead of asking the next member.
+func (s *swap) servePeer(w http.ResponseWriter, r *http.Request) {
+	swapped := r.UserAgent() == surveyAgent
+	ours := swapped && r.Header.Get(clusterHeader) == hex(s.source.log.Cluster)
+	switch {
+	case swapped && r.URL.Path == membersPath:
+		s.serveReport(w)
+	case ours && r.URL.Path == hashPath:
+		s.serveHash(w, r)
+	case ours && r.URL.Path == entriesPath:
+		s.source.serveEntries(w, r)
+	default:
+		http.Error(w, "this member is replacing etcd", http.StatusServiceUnavailable)
+	}
+}
+
+func (s *swap) serveReport(w http.ResponseWriter) {
+	report, reportErr := json.Marshal(s.report.Load())
+	members, membersErr := json.Marshal(s.source.members.list())
+	if err := errors.Join(reportErr, membersErr); err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	w.Header().Set(clusterHeader, hex(s.source.log.Cluster))
+	w.Header().Set(takeover.ReportHeader, string(report))
+	w.WriteHeader(http.StatusServiceUnavailable)
+	_, _ = w.Write(members) // fails only if the client is gone
+}
+
+// serveHash responds with a hash of the rehearsal. The first request makes the member rehearse, if it has not yet.
+func (s *swap) serveHash(w http.ResponseWriter, r *http.Request) {
+	var want keyHash
+	if !decodeRequest(w, r, &want) {
+		return
+	}
+	s.hashWanted.Store(true)
+	switch own := s.rehearsal.Load(); {
+	case s.report.Load().Fenced, own != nil && isClosed(own.done):
+		http.Error(w, "this member has no converted keys to compare", http.StatusGone)
+	case own == nil || !isClosed(own.converted):
+		http.Error(w, phaseConverting, http.StatusServiceUnavailable)
+	default:
+		h, err := own.hash(r.Context(), want)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		_ = json.NewEncoder(w).Encode(h) // fails only if the client is gone
+	}
+}

@@ -1,0 +1,98 @@
+package etcdimport
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync/atomic"
+	"time"
+)
+
+// Phases of a conversion, as the log and the health checks name them.
+const (
+	phaseConverting = "converting the data of etcd"
+	phaseRehearsing = "rehearsing the takeover while etcd serves the clients of this member"
+	phaseForwarding = "forwarding clients to etcd until most voters are swapped"
+	phaseWaiting    = "waiting until most voters are swapped: too few etcd members run for a quorum"
+	phaseTakingOver = "taking over from etcd"
+)
+
+// remindInterval is the time between two warnings about a phase in which clients wait.
+const remindInterval = 5 * time.Second
+
+// phase holds the current phase, and responds to probes. The member is always live, and ready in phaseForwarding.
+type phase struct{ atomic.Value }
+
+func (p *phase) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	name := p.Load().(string)
+	healthy := false
+	switch r.URL.Path {
+	case "/livez":
+		healthy = true
+	case "/readyz":
+		healthy = name == phaseForwarding
+	case "/health":
+		healthy = name == phaseForwarding || r.URL.Query().Get("serializable") == "true"
+	}
+	if !healthy {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	if r.URL.Path == "/health" {
+		fmt.Fprintf(w, `{"health":"%t","reason":%q}`, healthy, name)
+	} else {
+		fmt.Fprintln(w, name)
+	}
+}
+
+// holdClients makes clients wait while etcd has no quorum. candidate is the result of takeover.Decide.
+func (s *swap) holdClients(candidate uint64) error {
+	name := phaseWaiting
+	if candidate = cmp.Or(candidate, s.report.Load().Supports); candidate != 0 {
+		name = phaseTakingOver
+	} else if !s.others.complete() {
+		return nil // It is too early to tell.
+	}
+	s.others.hurried.Store(name == phaseTakingOver)
+	if !s.enter(name, candidate) && time.Now().After(s.remindAt) {
+		s.remindAt = time.Now().Add(remindInterval)
+		attrs := []any{"phase", name, "remedy", s.remedy(name, candidate)}
+		if s.problem != nil && !errors.Is(s.problem, errUnconfirmed) {
+			attrs = append(attrs, "error", s.problem)
+		}
+		s.Logger.Warn("clients are waiting for the takeover", append(attrs, "unreachable", s.others.failures())...)
+	}
+	return s.clients.hold()
+}
+
+// enter logs a phase with the ways out of it, and reports whether it is a new one.
+func (s *swap) enter(name string, candidate uint64) bool {
+	if s.phase.Swap(name) == name {
+		return false
+	}
+	s.remindAt = time.Now().Add(remindInterval)
+	s.Logger.Info(name, "swapped-members", 1+len(s.others.reports()), "members", len(s.source.members.all),
+		"next", s.remedy(name, candidate))
+	return true
+}
+
+// remedy says how to continue from a phase, and how to return to etcd.
+func (s *swap) remedy(name string, candidate uint64) string {
+	var next string
+	switch {
+	case name == phaseRehearsing:
+		next = "Wait until this member is ready"
+	case name == phaseForwarding:
+		next = "Swap the next member"
+	case name == phaseWaiting:
+		next = "Swap the next member now, and check the logs of those that are swapped"
+	case s.problem != nil:
+		next = "Swap another member, so that most voters can confirm one copy of the data"
+	default:
+		next = "Wait for " + s.name(candidate) + ", which has the newest log, and start it again if it has stopped"
+	}
+	return next + ". " + s.wayBack()
+}
+
+// name returns the name of a member, or its ID.
+func (s *swap) name(id uint64) string { return cmp.Or(s.source.members.all[id].Name, hex(id)) }

@@ -1,0 +1,105 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+
+	"github.com/kvorum/kvorum/internal/rules/startup"
+	"github.com/kvorum/kvorum/member"
+	"github.com/kvorum/kvorum/server/bootstrap"
+	"github.com/kvorum/kvorum/state"
+)
+
+// planStart decides how the server starts, and validates its settings before any file changes. If the data directory
+// belongs to etcd, it converts that and returns the plan for the result.
+func (s *Server) planStart(ctx context.Context, dial DialFunc) (*bootstrap.Start, error) {
+	start, err := bootstrap.Inspect(s.Settings, s.log)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkFiles(s.Settings); err != nil {
+		return nil, err
+	}
+	if start.HasData() { // Nothing changes before the listeners are open.
+		return start, nil
+	}
+	if err := cmp.Or(checkPorts(ctx, s.Settings)...); err != nil || start.Action != startup.Convert {
+		return start, err
+	}
+	if err := s.convertEtcdData(ctx, dial); err != nil {
+		return nil, err
+	}
+	return bootstrap.Inspect(s.Settings, s.log)
+}
+
+// openMember carries out the plan of the start, and opens the member.
+func (s *Server) openMember(
+	ctx context.Context, start *bootstrap.Start, joining *bootstrap.Handler,
+) (_ *member.Member, err error) {
+	o := bootstrapOptions(s.Settings, s.listeners, joining, s.log)
+	var genesis state.Genesis
+	if !start.HasData() {
+		if err := s.checkBootstrap(ctx); err != nil {
+			return nil, err
+		}
+		if genesis, err = start.Identify(ctx, o, s.dir); err != nil {
+			return nil, err
+		}
+	} else if len(s.Settings.Join) > 0 {
+		s.log.Info("this member already belongs to a cluster; --join has no effect", "data-dir", s.dir.Path)
+	}
+
+	if err := s.identifyWitness(ctx); err != nil {
+		return nil, err
+	}
+	s.listeners.identify(s.Settings, s.dir.Identity.Member)
+	options := memberOptions(s.Settings, s.dir, genesis, s.listeners, s.metrics, s.log)
+	options.Latency, options.Tracer = s.latency, s.tracer
+	forced := s.Settings.ForceNewCluster // The flag is recorded also if there is nothing to force.
+	if start.Action == startup.Force {
+		options.Check = func(v *state.View) error {
+			now, err := s.mayForce(ctx, o, v)
+			forced = now || s.dir.Identity.Forced
+			return err
+		}
+		options.MayForce = func([]state.Member) bool { return forced }
+	}
+	m, err := s.openStorage(ctx, options)
+	if err != nil {
+		return nil, err
+	}
+	if forced && !options.ForceNew {
+		s.log.Warn("--force-new-cluster has no effect: it was applied already, or there was no data. Remove the flag. It takes effect again only after one start without it", "data-dir", s.dir.Path)
+	}
+	// Recorded afterwards: after a crash in between, opening again does no harm.
+	id := s.dir.Identity
+	id.Started, id.Forced, id.ForcedAt, id.Certified = true, forced, "", s.Settings.PeerTLS.Cluster
+	if forced {
+		id.ForcedAt = addressList(s.Settings.InitialAdvertisePeerURLs.Strings())
+	}
+	if id != s.dir.Identity {
+		if err := s.dir.SaveIdentity(id); err != nil {
+			return nil, errors.Join(err, m.Close())
+		}
+	}
+	if err := s.dir.Joined(); err != nil {
+		return nil, errors.Join(err, m.Close())
+	}
+	if threshold := s.Settings.BootstrapDefragMegabytes; threshold > 0 {
+		if err := m.ReclaimDisk(ctx, int64(min(threshold<<20, math.MaxInt64))); err != nil {
+			return nil, errors.Join(err, m.Close())
+		}
+	}
+	return m, nil
+}
+
+// keepEtcdLayout updates the links of a data directory with etcd's layout.
+func (s *Server) keepEtcdLayout() {
+	dataDir := s.configured.DataDir
+	if err := s.dir.KeepEtcdLayout(dataDir, s.Settings.DataDirLinks); err != nil {
+		s.log.Warn("could not complete etcd's layout: never start etcd or an earlier version on this data directory",
+			"data-dir", dataDir, "error", err)
+	}
+}

@@ -1,0 +1,279 @@
+package compat
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/authority"
+	builds "github.com/kvorum/kvorum/test/internal/program"
+	"github.com/kvorum/kvorum/test/wait"
+)
+
+// The first member finds each problem while etcd has a quorum, and "import --check" finds it too.
+func TestSwap_RefusesInTime(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	d := &swapDrill{swapCluster: newSwapCluster(t, builds.Etcd(t, "server"), 3)}
+	m := d.members[0]
+	d.mountDisk(m)
+	d.startWithData()
+	refuses := func(text string, flags ...string) {
+		t.Helper()
+		if out, err := d.check(m, flags...); err == nil || !strings.Contains(out, text) {
+			t.Errorf("import --check: %v, want %q in:\n%s", err, text, out)
+		}
+		d.mustRefuseSwap(m, text, flags...)
+	}
+
+	refuses("missing.pem", "--cert-file=missing.pem")
+	refuses("--audit-log-file", "--audit-log=all", "--audit-log-file="+m.dir+"/missing/audit.log")
+	if out, err := d.check(m, "--peer-trusted-ca-file="+authority.New(t, "other").File()); err == nil {
+		t.Errorf("import --check accepts a wrong CA:\n%s", out)
+	}
+	m.Stop()
+	refuses("address already in use", "--listen-client-http-urls="+d.members[1].clients)
+	m.Stop()
+	d.fillDisk(m)
+	refuses("disk may be too small")
+	m.Stop()
+	d.damage(m)
+	d.run(d.etcd, m)
+	refuses("differ from those of m")
+
+	d.write(m)
+	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_CORRUPT, MemberID: d.status(m).Header.MemberId}
+	_, err := pb.NewMaintenanceClient(d.connect("root", m).ActiveConnection()).Alarm(t.Context(), alarm)
+	want(t, err)
+	refuses("CORRUPT alarm for member m1")
+}
+
+// All members are stopped, and the one with the newest log is damaged. Two copies that differ must wait for the third.
+func TestSwap_DamagedDataNeverWins(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	d := &swapDrill{swapCluster: newSwapCluster(t, builds.Etcd(t, "server"), 3)}
+	d.startWithData()
+	intact, damaged := d.members[0], d.members[1]
+	intact.Stop()
+	d.write(damaged)
+	d.members[2].Kill()
+	damaged.Kill()
+	d.damage(damaged)
+	d.start(intact, d.kvorum)
+	d.start(damaged, d.kvorum)
+	damaged.AwaitOutput(t, "Swap another member")
+	d.finishSwap(d.members)
+	d.verify(d.members)
+}
+
+// etcd compacts while the first member is down.
+func TestSwap_ComparesAcrossCompactions(t *testing.T) {
+	testenv.Campaign(t)
+	forEachEtcd(t, func(t *testing.T, etcd string) {
+		d := &swapDrill{swapCluster: newSwapCluster(t, etcd, 3)}
+		d.startWithData()
+		m, other := d.members[0], d.members[1]
+		compactWithout := func(revision int64) {
+			d.write(m)
+			d.write(m) // The log now says that the previous write is committed.
+			m.Stop()
+			d.write(other)
+			d.write(other)
+			_, err := d.connect("root", other).Compact(t.Context(), cmp.Or(revision, d.revision))
+			want(t, err)
+			d.write(d.members[2])
+		}
+		compactWithout(0)
+		d.mustRefuseSwap(m, "has caught up")
+		d.fill(1) // overwrites keys
+		d.write(m)
+		compactWithout(d.revision)
+		d.run(d.kvorum, m)
+		d.finishSwap(d.members)
+		d.verify(d.members)
+	})
+}
+
+// The cluster has grown from its first member, as with kubeadm. That member loses its directory after the takeover, and
+// etcd bootstraps an empty store with the same cluster ID there.
+func TestSwap_StopsASecondCluster(t *testing.T) {
+	testenv.Campaign(t)
+	d := &swapDrill{swapCluster: newSwapCluster(t, builds.Etcd(t, "server"), 1, "--strict-reconfig-check=false")}
+	d.startWithData()
+	first := d.members[0]
+	for range 2 {
+		m := d.addMember()
+		m.flags = []string{"--initial-cluster=" + d.initialCluster(), "--initial-cluster-state=existing"}
+		_, err := d.connect("root", first).MemberAdd(t.Context(), []string{m.peers})
+		want(t, err)
+		d.run(d.etcd, m)
+	}
+	d.finishSwap(d.members[1:])
+	first.Kill()
+	want(t, os.RemoveAll(first.dir))
+	d.run(d.etcd, first)
+	d.start(first, d.kvorum)
+	if first.ExitCode(t) != 1 || !strings.Contains(first.Log.String(), "bootstrapped a second cluster") {
+		t.Fatal("the empty member was not stopped")
+	}
+	if _, err := os.Stat(first.dir + "/STOPPED"); err != nil {
+		t.Errorf("an earlier version would start: %v", err)
+	}
+	d.finishSwap(d.members)
+	d.verify(d.members)
+}
+
+// The operator gives up the unreadable data of the last member.
+func TestSwap_RejoinsWithEtcdData(t *testing.T) {
+	testenv.Campaign(t)
+	d := &swapDrill{swapCluster: newSwapCluster(t, builds.Etcd(t, "server"), 3)}
+	d.startWithData()
+	d.finishSwap(d.members[:2])
+	last := d.members[2]
+	last.Kill()
+	want(t, os.Truncate(last.dir+"/member/snap/db", 100))
+	d.finishSwap(d.members)
+	d.verify(d.members)
+}
+
+// A single member keeps the meaning of the v2 API and its self-signed certificate, and tells systemd of its progress.
+func TestSwap_V2AndAutoTLS(t *testing.T) {
+	testenv.Campaign(t)
+	c := newSwapCluster(t, etcd34(t), 1)
+	c.flags = []string{"--auto-tls", "--peer-auto-tls", "--enable-v2"}
+	m := c.members[0]
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}}
+	call := func(method, path, body string) *http.Response {
+		t.Helper()
+		request, err := http.NewRequest(method, m.clients+path, strings.NewReader(body))
+		want(t, err)
+		if method == "DELETE" {
+			request.SetBasicAuth("root", "secret")
+		}
+		r, err := client.Do(request)
+		want(t, err)
+		r.Body.Close()
+		return r
+	}
+	index := func(r *http.Response) int {
+		n, err := strconv.Atoi(r.Header.Get("X-Etcd-Index"))
+		want(t, err)
+		return n
+	}
+	c.run(c.etcd, m)
+	for range 50 {
+		call("PUT", "/v2/keys/old?value=1", "")
+	}
+	call("PUT", "/v2/auth/users/root", `{"user":"root","password":"secret"}`)
+	call("PUT", "/v2/auth/enable", "")
+	c.mustRefuseSwap(m, "authentication of the v2 API")
+	call("DELETE", "/v2/auth/enable", "")
+	before := call("GET", "/v2/keys/old", "")
+
+	m.Stop()
+	socket := filepath.Join(t.TempDir(), "notify")
+	systemd, err := net.ListenPacket("unixgram", socket)
+	want(t, err)
+	defer systemd.Close()
+	t.Setenv("NOTIFY_SOCKET", socket)
+	c.run(c.kvorum, m)
+	t.Setenv("NOTIFY_SOCKET", "")
+	message := make([]byte, 100)
+	if n, _, _ := systemd.ReadFrom(message); !bytes.HasPrefix(message, []byte("EXTEND_TIMEOUT_USEC=")) {
+		t.Errorf("systemd receives %q first", message[:n])
+	}
+	after := call("GET", "/v2/keys/old", "")
+	if after.StatusCode != http.StatusOK || index(after) < index(before) {
+		t.Errorf("got %s at index %d, after %d in etcd", after.Status, index(after), index(before))
+	}
+	if !after.TLS.PeerCertificates[0].Equal(before.TLS.PeerCertificates[0]) {
+		t.Error("the certificate has changed")
+	}
+
+	m.Stop()
+	_, err = c.command("rollback-to-etcd", m.dir, "--discard-changes")
+	want(t, err)
+	c.flags = c.flags[:2]
+	c.run(c.kvorum, m)
+	if r := call("GET", "/v2/keys/old", ""); r.StatusCode != http.StatusNotFound {
+		t.Errorf("a key of the disabled store is back: %s", r.Status)
+	}
+}
+
+// Patroni keeps its primary. From version 4.0.6 on it rejects a term below one that it has seen, so the test does too.
+func TestSwap_UnderPatroni(t *testing.T) {
+	testenv.Campaign(t)
+	patroni := program(t, "patroni")
+	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
+	if len(found) == 0 {
+		t.Skip("PostgreSQL is not installed: apt-get install postgresql")
+	}
+	c := newSwapCluster(t, builds.Etcd(t, "server"), 3)
+	c.run(c.etcd, c.members...)
+	var hosts []string
+	for _, m := range slices.Concat(c.members, c.members) { // raises the term
+		c.run(c.etcd, m)
+		hosts = append(hosts, strings.TrimPrefix(m.clients, "https://"))
+	}
+	public, err := os.MkdirTemp("", "patroni-tls-")
+	want(t, errors.Join(err, os.Chmod(public, 0o755)))
+	t.Cleanup(func() { os.RemoveAll(public) })
+	pair := c.ca.Issue("")
+	for name, content := range map[string][]byte{"ca": c.ca.PEM, "cert": pair.Cert, "key": pair.Key} {
+		want(t, errors.Join(os.WriteFile(public+"/"+name, content, 0o644), os.Chmod(public+"/"+name, 0o644)))
+	}
+	store := fmt.Sprintf("etcd3: {hosts: %q, protocol: https, cacert: %s/ca, cert: %[2]s/cert, key: %[2]s/key}",
+		strings.Join(hosts[:3], ","), public)
+	nodes := &databases{t: t, patroni: patroni, programs: filepath.Dir(found[0]), owner: unprivileged(t), store: store}
+	primary, standby := nodes.elect(nodes.start("p1"), nodes.start("p2"))
+	const uptime = "select pg_postmaster_start_time(), pg_is_in_recovery()"
+	started, root := nodes.sql(primary, uptime), c.connect("root")
+	leader, err := root.Get(t.Context(), "/service/kept/leader")
+	want(t, err)
+
+	ctx, stop := context.WithCancel(t.Context())
+	var observer sync.WaitGroup
+	defer observer.Wait()
+	defer stop()
+	observer.Go(func() {
+		for term := leader.Header.RaftTerm; pause.For(ctx, 10*time.Millisecond); {
+			if r, err := root.Get(ctx, "/service/kept/leader"); err == nil {
+				if r.Header.RaftTerm < term || r.Count != 1 || r.Kvs[0].CreateRevision != leader.Kvs[0].CreateRevision {
+					t.Errorf("after term %d and %v, a member responds with %v", term, leader.Kvs, r)
+					return
+				}
+				term = r.Header.RaftTerm
+			}
+		}
+	})
+	for _, m := range c.members {
+		c.run(c.kvorum, m)
+	}
+	timer, err := root.Grant(ctx, 25) // longer than Patroni's TTL
+	want(t, err)
+	wait.For(t, "the TTL to pass", func() bool {
+		r, err := root.TimeToLive(ctx, timer.ID)
+		return err == nil && r.TTL < 0
+	})
+	if now, _ := nodes.elect(primary, standby); now != primary || nodes.sql(primary, uptime) != started {
+		t.Error("the primary was demoted")
+	}
+}
