@@ -26,6 +26,13 @@ func UnpackCluster(t testing.TB) string {
 	return dir
 }
 
+// UnpackTakeover returns the cluster of UnpackCluster as a commit has left it, when m1 and m2 were killed during the
+// takeover.
+func UnpackTakeover(t testing.TB, commit string) string {
+	dir, _ := unpack(t, "takeover-"+commit+".tar.gz")
+	return dir
+}
+
 func convertOptions(dir string) ConvertOptions {
 	return ConvertOptions{Settings: &config.Server{DataDir: dir}, Logger: slog.New(slog.DiscardHandler)}
 }

@@ -60,6 +60,10 @@ func unpack(t testing.TB, name string) (dir string, want contents) {
 			must(t, json.Unmarshal(b, &want))
 			continue
 		}
+		if h.Typeflag == tar.TypeDir {
+			must(t, os.MkdirAll(filepath.Join(dir, h.Name), 0o700))
+			continue
+		}
 		size, err := strconv.ParseInt(h.PAXRecords["KVORUM.size"], 10, 64)
 		must(t, err)
 		path := filepath.Join(dir, h.Name)

@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/server"
 	"github.com/kvorum/kvorum/server/etcdimport"
+	"github.com/kvorum/kvorum/server/restore"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -194,5 +195,27 @@ func TestSwap(t *testing.T) {
 	}
 	if err := <-c.start(1).ended; err == nil || !strings.Contains(err.Error(), "kvorum rejoin") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestSwap_ContinuesAStoredTakeover(t *testing.T) {
+	for commit, hasPosition := range map[string]bool{
+		"f27ee17": false, // fences, a vote, and committed files that are not in place yet
+		"a5f5363": true,  // a candidacy with its staged files, whose history has etcd's position as its parent
+	} {
+		t.Run(commit, func(t *testing.T) {
+			c := &storedCluster{t: t, dir: etcdimport.UnpackTakeover(t, commit)}
+			m1, m2 := c.start(1), c.start(2)
+			c.mustServeLastWrite(m1, 0x579f67ee087fb94b)
+			c.mustServeLastWrite(m2, 0x931318539a8e95a)
+			c.mustServeLastWrite(c.start(3), 0x77769c382927b516)
+			m2.stop()
+			kept := etcdimport.Options{From: datadir.SetAside(m2.dir)[0], Progress: func(string, int64, int64) {}}
+			log := etcdimport.Examine(t.Context(), kept)
+			position, _ := restore.Examine([]string{m2.dir})[0].History.Etcd()
+			if matches := position.Term == log.Term && position.Index == log.Index; matches != hasPosition {
+				t.Errorf("the history continues %+v, and etcd's log ends at entry %d of term %d", position, log.Index, log.Term)
+			}
+		})
 	}
 }
