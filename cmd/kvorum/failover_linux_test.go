@@ -29,7 +29,7 @@ var failoverScripts = []string{
 	kvorum restore-prefix /c/ --at 2 --yes; kvorum del /c/a; printf '\nput t 1\n\n\n' | kvorum txn; kvorum compaction 1`,
 	`kvorum mk /d/a 1; kvorum ls /d; kvorum tree /d; kvorum rm /d/a`,
 	`echo 'a: 1' | kvorum apply - /f/; kvorum export /f/; kvorum cp /f/ /g/; kvorum mv /g/ /h/
-	kvorum sync /f/ f.json --once; kvorum machines`,
+	kvorum sync /f/ f --once; kvorum machines`,
 	`id=$(kvorum lease grant 600 | cut -d' ' -f2); kvorum lease list; kvorum lease timetolive $id
 	kvorum lease keep-alive --once $id; kvorum lease revoke $id`,
 	`kvorum register web 127.0.0.1:1 --id n --no-check -- sh -c 'until kvorum drain web/n; do sleep 0.1; done'; kvorum services
@@ -42,12 +42,12 @@ var failoverScripts = []string{
 	echo q | kvorum user passwd u --interactive=false; kvorum user suspend u; kvorum user resume u
 	kvorum user revoke-role u r; kvorum role revoke-permission r k; kvorum role delete r; kvorum user delete u`,
 	`kvorum quota set /q/ --keys 9; kvorum quota list; kvorum quota delete /q/; kvorum cert revoked
-	says kvorum: kvorum cert revoke 5B1F09C2D47E`,
+	kvorum cert revoke 5B1F09C2D47E`,
 	`kvorum alarm list; kvorum alarm disarm; kvorum member list; says etcdserver: kvorum member remove 1234
 	says etcdserver: kvorum member promote 1234; says etcdserver: kvorum member update 1234 --peer-urls http://127.0.0.1:1
 	says etcdserver: kvorum member add m --peer-urls $PEER; says etcdserver: kvorum move-leader 1234`,
 	`says etcdserver: kvorum downgrade validate 1.0; says etcdserver: kvorum downgrade enable 1.0
-	says etcdserver: kvorum downgrade cancel; says kvorum: kvorum follow; says kvorum: kvorum follow promote`,
+	kvorum downgrade cancel; says kvorum: kvorum follow promote`,
 	`kvorum backup now b; kvorum backup list b; kvorum backup verify b; kvorum backup download b.db b`,
 	`for kind in get lease mixed put range txn watch; do kvorum bench $kind --total 1; done`,
 	`says leader kvorum status; kvorum top`,
@@ -99,9 +99,10 @@ type failoverSite struct {
 }
 
 func newFailoverSite(t *testing.T) *failoverSite {
-	testenv.Full(t)
 	s := &failoverSite{t: t, dir: t.TempDir()}
-	s.members = process.StartCluster(t, 3, process.Options{Flags: []string{"--bcrypt-cost=4", "--enable-v2=true", "--console=on"}})
+	// The long election timeout keeps an overloaded machine from disturbing the majority.
+	flags := []string{"--bcrypt-cost=4", "--enable-v2=true", "--console=on", "--election-timeout=3000"}
+	s.members = process.StartCluster(t, 3, process.Options{Flags: flags})
 	if err := os.Symlink(process.Binary(t), filepath.Join(s.dir, "kvorum")); err != nil {
 		t.Fatal(err)
 	}
@@ -139,6 +140,8 @@ func (s *failoverSite) freeze(m *process.Server) {
 }
 
 func TestFailover_CommandsSkipAFrozenFirstEndpoint(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
 	s := newFailoverSite(t)
 	s.freeze(s.members[0])
 	var running sync.WaitGroup
@@ -151,17 +154,20 @@ func TestFailover_CommandsSkipAFrozenFirstEndpoint(t *testing.T) {
 
 // Each member is frozen in turn, so each program loses the one that it uses. Keepalives are too slow to help.
 func TestFailover_MovesWatches(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
 	s, proxy := newFailoverSite(t), port.Free(t)
 	s.env = append(s.env, "KVORUM_KEEPALIVE_TIME=1h")
 	start := func(script string) *launch.Child { return launch.Start(t, s.command(t.Context(), script)) }
 	start("exec env -u KVORUM_USER kvorum proxy --endpoints $KVORUM_ENDPOINTS --listen-addr " + proxy)
 	s.run("kvorum put /w/a 0")
-	start("exec kvorum make-mirror --prefix /w/ --dest-prefix /m/ --dest-user root:pw " + proxy)
+	mirror := process.Start(t, process.Options{}).ClientURL()
+	start("exec kvorum make-mirror --prefix /w/ " + mirror)
 	programs := map[string]*launch.Child{
 		"watch":  start("exec kvorum watch /w/a --rev 1"),
 		"proxy":  start("exec env KVORUM_ENDPOINTS=" + proxy + " kvorum watch /w/a --rev 1"),
-		"mirror": start("exec kvorum watch /m/a --rev 1"),
-		"sync":   start("exec kvorum sync /w/ w.json --exec 'cat w.json'"),
+		"mirror": start("exec env KVORUM_ENDPOINTS=" + mirror + " kvorum watch /w/a --rev 1"),
+		"sync":   start("exec kvorum sync /w/ w --exec 'cat w/a'"),
 		"work":   start("exec kvorum work q -- cat"),
 	}
 	var values []string

@@ -62,7 +62,8 @@ func (p *Pool) invoke(
 			c.abandon(nil)
 		}
 		handedBack := hasNext && e != nil && errors.Is(err, ErrUnavailable)
-		if !handedBack && err != ErrAbandoned {
+		abandoned := err == ErrAbandoned && ctx.Err() == nil // a caller may cancel ctx with the error of its stream
+		if !handedBack && !abandoned {
 			return err
 		}
 		tried = append(tried, e)

@@ -192,6 +192,16 @@ func TestWatch_EndsOnlyIfAnotherMemberWorks(t *testing.T) {
 	})
 }
 
+func TestCall_EndsIfCanceledWithTheErrorOfAStream(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, c *cluster) {
+		ctx, cancel := context.WithCancelCause(t.Context())
+		cancel(ErrAbandoned)
+		if _, err := c.Do(ctx, get); err == nil {
+			t.Error("the call has succeeded")
+		}
+	})
+}
+
 func TestSlowCallsAndDistantMembers_AreNotAbandoned(t *testing.T) {
 	const ms = time.Millisecond
 	for _, distances := range [][]time.Duration{{0, 0}, {400 * ms, 0}, {1500 * ms, 900 * ms}} {
