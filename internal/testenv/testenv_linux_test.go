@@ -53,3 +53,14 @@ func TestTiers(t *testing.T) {
 		}
 	}
 }
+
+func TestMissing_FailsOnlyInCI(t *testing.T) {
+	if os.Getenv(reportVariable) != "" {
+		Missing(t, "a program is not installed")
+	}
+	for variable, want := range map[string]string{"CI=true": "--- FAIL", "CI=": "--- SKIP"} {
+		if out, _ := report(t, variable); !strings.Contains(out, want) {
+			t.Errorf("with %s: %s", variable, out)
+		}
+	}
+}

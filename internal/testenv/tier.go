@@ -84,3 +84,13 @@ func ByTier[T any](ofQuick, ofFull, ofCampaign T) T {
 
 // InCampaign reports whether the campaign tier is selected. Campaigns may check times, since they run alone.
 func InCampaign() bool { return selected() == campaign }
+
+// Missing ends a test that lacks a program. It skips the test, except in the quick and full tiers with CI=true: CI must
+// install what those need.
+func Missing(t testing.TB, format string, args ...any) {
+	t.Helper()
+	if os.Getenv("CI") == "true" && !InCampaign() {
+		t.Fatalf("CI must not skip this test: "+format, args...)
+	}
+	t.Skipf("NOT TESTED: "+format, args...)
+}

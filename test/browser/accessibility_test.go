@@ -9,6 +9,7 @@ import (
 	"github.com/chromedp/chromedp"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 
@@ -24,7 +25,7 @@ type violation struct {
 func TestAccessibility(t *testing.T) {
 	axe, err := os.ReadFile(axeFile)
 	if err != nil {
-		t.Skip("axe-core is not installed: run make browser")
+		testenv.Missing(t, "axe-core is not installed: run make browser")
 	}
 	cluster := kvorumtest.Start(t, 3, "--backup-to="+t.TempDir())
 	c := cluster.Client()

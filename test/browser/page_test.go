@@ -14,6 +14,8 @@ import (
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // patience is for what takes less than a second on an idle machine.
@@ -67,7 +69,7 @@ func open(t *testing.T, member, address string) *page {
 	t.Helper()
 	parent, err := browser()
 	if err != nil {
-		t.Skip(err)
+		testenv.Missing(t, "%v", err)
 	}
 	ctx, cancel := chromedp.NewContext(parent, chromedp.WithNewBrowserContext())
 	t.Cleanup(cancel)

@@ -28,7 +28,7 @@ import (
 func TestCampaign_HoldersNeverOverlap(t *testing.T) {
 	testenv.Full(t)
 	if _, err := exec.LookPath("flock"); err != nil {
-		t.Skip(err)
+		testenv.Missing(t, "%v", err)
 	}
 	member, _ := start(t)
 	rounds, ttl := 3, 5*time.Second

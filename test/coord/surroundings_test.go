@@ -113,7 +113,7 @@ func TestExamples_InOtherLanguages(t *testing.T) {
 		t.Run(interpreter, func(t *testing.T) {
 			for _, program := range []string{interpreter, "curl"} {
 				if _, err := exec.LookPath(program); err != nil {
-					t.Skip(err)
+					testenv.Missing(t, "%v", err)
 				}
 			}
 			s, server := start(t)

@@ -213,7 +213,7 @@ func TestFailedSync_StopsServer(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	if err := exec.Command("strace", "-f", "-o", os.DevNull, "true").Run(); err != nil {
-		t.Skipf("strace cannot be run here: %v", err)
+		testenv.Missing(t, "strace cannot be run here: %v", err)
 	}
 	for _, call := range []string{"fdatasync", "fsync", "pwrite64"} {
 		t.Run(call, func(t *testing.T) {

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/internal/testenv"
 )
 
 // lan is a network of machines, each of which is a network namespace.
@@ -31,7 +33,7 @@ func newLAN(t testing.TB) *lan {
 	}
 	for _, program := range []string{"ip", "nft"} {
 		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("%s is not installed: install the packages iproute2 and nftables", program)
+			testenv.Missing(t, "%s is not installed: install the packages iproute2 and nftables", program)
 		}
 	}
 	// No name is used twice: the kernel removes namespaces late, and a killed test leaves them behind.

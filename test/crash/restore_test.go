@@ -74,7 +74,7 @@ func TestRestore_KilledAtEachStep(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	if err := exec.Command("strace", "-f", "-o", os.DevNull, "true").Run(); err != nil {
-		t.Skipf("strace cannot be run here: %v", err)
+		testenv.Missing(t, "strace cannot be run here: %v", err)
 	}
 	from := newSite(t)
 	p, c := from.start(t), from.client(t)

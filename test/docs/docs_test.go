@@ -50,7 +50,7 @@ var varying = regexp.MustCompile(`(Index"|index"|ttl"|expiration"|clientURLs"):(
 func TestCurl(t *testing.T) {
 	testenv.Full(t)
 	if _, err := exec.LookPath("curl"); err != nil {
-		t.Skip("curl is not installed")
+		testenv.Missing(t, "curl is not installed")
 	}
 	server := process.Start(t, process.Options{Flags: []string{"--enable-v2=true"}})
 	all := scripts(t, "../../docs/v2-api.md")

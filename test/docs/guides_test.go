@@ -26,7 +26,7 @@ func TestGuides(t *testing.T) {
 	testenv.Full(t)
 	for _, program := range []string{"curl", "dig", "nginx", "python3"} {
 		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("NOT TESTED: %s is not installed", program)
+			testenv.Missing(t, "%s is not installed", program)
 		}
 	}
 	for _, name := range guides {

@@ -18,7 +18,7 @@ func TestSync_SyncsBeforeItRenames(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	if err := exec.Command("strace", "-f", "-o", os.DevNull, "true").Run(); err != nil {
-		t.Skipf("strace cannot be run here: %v", err)
+		testenv.Missing(t, "strace cannot be run here: %v", err)
 	}
 	_, n := startMember(t)
 	dir := t.TempDir()

@@ -11,7 +11,7 @@ import (
 func TestWord_SurvivesPasting(t *testing.T) {
 	testenv.Full(t)
 	if _, err := exec.LookPath("bash"); err != nil {
-		t.Skip(err)
+		testenv.Missing(t, "%v", err)
 	}
 	for _, key := range []string{"", "/a b/", "/$prod/", "`echo x`", `it's "a\b"!`, "配置/", "a\n\x1b[2K'\\1\xff"} {
 		word := Word(key)

@@ -151,7 +151,7 @@ type peer func(t *testing.T, files []string) []values
 func need(t *testing.T, program, debianPackage string) string {
 	path, err := exec.LookPath(program)
 	if err != nil {
-		t.Skipf("NOT TESTED: %s is missing; on Debian, install %s", program, debianPackage)
+		testenv.Missing(t, "%s is missing; on Debian, install %s", program, debianPackage)
 	}
 	return path
 }
@@ -180,7 +180,7 @@ func python(mode string) peer {
 				return readLines(t, files, program, "testdata/read.py", mode)
 			}
 		}
-		t.Skip("NOT TESTED: Python 3.11 or later with PyYAML is missing; on Debian, install python3-yaml")
+		testenv.Missing(t, "Python 3.11 or later with PyYAML is missing; on Debian, install python3-yaml")
 		return nil
 	}
 }
