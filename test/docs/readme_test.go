@@ -3,6 +3,7 @@ package docs
 import (
 	"io"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -59,5 +60,15 @@ func sendLikeCurl(t *testing.T, command string) {
 	defer response.Body.Close()
 	if body, err := io.ReadAll(response.Body); err != nil || response.StatusCode != http.StatusOK || len(body) == 0 {
 		t.Errorf("%s: %s %q (%v)", command, response.Status, body, err)
+	}
+}
+
+func TestReadme_TranslationHasTheSameCommands(t *testing.T) {
+	code := func(name string) string {
+		all := regexp.MustCompile("(?s)```.*?```|`(?:CGO_ENABLED|make)[^`]*`").FindAllString(read(t, "../../"+name), -1)
+		return regexp.MustCompile(` +# .*`).ReplaceAllString(strings.Join(all, "\n"), "")
+	}
+	if english, chinese := code("README.md"), code("README.zh-CN.md"); english == "" || chinese != english {
+		t.Errorf("README.zh-CN.md has\n%s\nand README.md has\n%s", chinese, english)
 	}
 }
