@@ -3,6 +3,8 @@ package proxy
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
+	"errors"
 	"slices"
 	"time"
 
@@ -12,8 +14,10 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/proxy/internal/namespace"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -63,23 +67,78 @@ func (f *forwarder) readRange(ctx context.Context, in []byte) (response mem.Buff
 
 // readRewrittenRange is readRange within a namespace.
 func (f *forwarder) readRewrittenRange(ctx context.Context, in []byte) (mem.BufferSlice, func(), error) {
-	request, response := new(pb.RangeRequest), new(pb.RangeResponse)
+	request := new(pb.RangeRequest)
 	if err := proto.Unmarshal(in, request); err != nil {
 		return nil, nil, status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 	}
 	if err := f.namespace.Request(request); err != nil {
 		return nil, nil, err
 	}
-	release, err := f.up.invokeRange(f.up.outgoing(ctx), request, response)
+	encoded, err := proto.Marshal(request)
 	if err != nil {
 		return nil, nil, err
 	}
-	f.namespace.Response(response)
-	encoded, err := proto.Marshal(response)
-	if err != nil && release != nil {
-		release()
+	var response mem.BufferSlice
+	release, err := f.up.invokeRange(f.up.outgoing(ctx), raw(encoded), &response, grpc.ForceCodecV2(codec{}))
+	if err != nil {
+		return nil, nil, err
 	}
-	return mem.BufferSlice{mem.SliceBuffer(encoded)}, release, err
+	if response, err = rewriteRange(f.namespace, response); err != nil {
+		if release != nil {
+			release()
+		}
+		return nil, nil, status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
+	}
+	return response, release, nil
+}
+
+// frameBytes is the size of the buffers in which gRPC receives a message.
+const frameBytes = 16 << 10
+
+// rewriteRange removes a namespace from the keys of an encoded range response, which it frees. Any sequence of whole
+// fields is a valid message, so it decodes a few at a time, and the result reuses the buffers that it has read.
+func rewriteRange(ns namespace.Prefix, response mem.BufferSlice) (rewritten mem.BufferSlice, err error) {
+	r := response.Reader()
+	defer r.Close()
+	response.Free()
+	var fields []byte
+	for r.Remaining() > 0 {
+		for fields = fields[:0]; r.Remaining() > 0 && len(fields) < 16*frameBytes; {
+			if fields, err = appendField(fields, r); err != nil {
+				return nil, err
+			}
+		}
+		var part pb.RangeResponse
+		if err := proto.Unmarshal(fields, &part); err != nil {
+			return nil, err
+		}
+		ns.Response(&part)
+		if fields, err = (proto.MarshalOptions{}).MarshalAppend(fields[:0], &part); err != nil {
+			return nil, err
+		}
+		for frame := range slices.Chunk(fields, frameBytes) {
+			rewritten = append(rewritten, mem.Copy(frame, mem.DefaultBufferPool()))
+		}
+	}
+	return rewritten, nil
+}
+
+// appendField appends the next field of a message. Only fields with a length can be large, and they come first in a
+// range response. So at any other field, it appends the rest of the message.
+func appendField(out []byte, r *mem.Reader) ([]byte, error) {
+	tag, err := binary.ReadUvarint(r)
+	if err != nil {
+		return nil, err
+	}
+	out = protowire.AppendVarint(out, tag)
+	if _, kind := protowire.DecodeTag(tag); kind != protowire.BytesType {
+		return appendFrom(out, r, r.Remaining()), nil
+	}
+	length, err := binary.ReadUvarint(r)
+	if err != nil || length > uint64(r.Remaining()) {
+		return nil, errors.New("a field has an invalid length")
+	}
+	return appendFrom(protowire.AppendVarint(out, length), r, int(length)), nil
 }
 
 // appendFrom appends the next n bytes of r, which must have that many.

@@ -74,7 +74,7 @@ func TestLargeRanges_TakeNoMoreMemoryInAProxy(t *testing.T) {
 	ofMember := memory(t, member, "VmHWM")
 	plain, namespaced := throughProxy("", "/a"), throughProxy("/a", "")
 	t.Logf("peak memory: member %d MiB, proxy %d MiB, proxy with a namespace %d MiB", ofMember>>20, plain>>20, namespaced>>20)
-	if campaign && plain > ofMember {
+	if campaign && max(plain, namespaced) > ofMember {
 		t.Error("the proxy needs more memory than the member")
 	}
 }
