@@ -84,11 +84,14 @@ func (s *Server) reportUnfinishedSwap() {
 	rollback := bootstrap.RollbackCommand(s.configured.DataDir, s.Settings.WALDir)
 	switch {
 	case !id.Converted && !missed:
+	case s.member.BriefFacts().DiskMissing > 0:
+		s.log.Warn("this member needs more free space to finish the swap, and continues once it has that",
+			"data-dir", s.dir.Path, "missing-bytes", s.member.BriefFacts().DiskMissing)
 	case s.hasLeader(): // A snapshot is in transit.
 		s.progress()
 	case v.Index == 0:
 		s.log.Warn("the member that has taken over from etcd has not sent its data", "peer-url", id.Source, "remedy",
-			fmt.Sprintf("Start that member. If it is lost, stop this one, run `%s`, and start etcd or kvorum again", rollback))
+			fmt.Sprintf("Check the log of that member, or start it. If it is lost, stop this one, run `%s`, and start etcd or kvorum again", rollback))
 	default:
 		s.log.Warn("this member has replaced etcd, but has no quorum", "remedy", fmt.Sprintf("Start kvorum on the other "+
 			"members. If they were rolled back to etcd, stop this one, run `%s`, and start etcd", rollback))

@@ -2,7 +2,6 @@ package server
 
 import (
 	"cmp"
-	"slices"
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/rules/memoryshare"
@@ -22,8 +21,7 @@ func memoryLimits(s *config.Server) memoryshare.Member {
 // setsWaitingBytes reports whether --max-waiting-bytes was given, even with its default value, or whether an
 // embedding program has changed the field.
 func setsWaitingBytes(s *config.Server) bool {
-	given := func(e config.Effective) bool { return e.Name == "max-waiting-bytes" && e.Source != "default" }
-	return s.MaxWaitingBytes != config.Defaults().MaxWaitingBytes || slices.ContainsFunc(s.Effective(), given)
+	return s.MaxWaitingBytes != config.Defaults().MaxWaitingBytes || s.IsSet("max-waiting-bytes")
 }
 
 // awaitedBytes reduces the limit AwaitedLog for a small disk, because those entries also stay in the log's files.

@@ -88,6 +88,8 @@ func (s *swap) remedy(name string, candidate uint64) string {
 		next = "Swap the next member now, and check the logs of those that are swapped"
 	case s.problem != nil:
 		next = "Swap another member, so that most voters can confirm one copy of the data"
+	case candidate == s.source.log.Member:
+		next = "Wait, and check the logs of the other swapped members"
 	default:
 		next = "Wait for " + s.name(candidate) + ", which has the newest log, and start it again if it has stopped"
 	}

@@ -282,7 +282,7 @@ func (s *swap) fenced(supports uint64) {
 func (s *swap) takeOver(ctx context.Context) error {
 	switch {
 	case s.staged:
-		return nil
+		return s.checkRoomToRun()
 	case s.report.Load().Adopted:
 		return errors.New("this member has won the takeover, but its converted files were deleted")
 	}
