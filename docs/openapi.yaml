@@ -221,10 +221,15 @@ paths:
       summary: Delete a key, if it exists
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: The key. Write any byte as %XX.}
+        - {name: If-Match, in: header, schema: {type: string}, description: 'The key must have one of these ETags, or with * must exist.'}
+        - {name: If-None-Match, in: header, schema: {type: string}, description: 'The key must have none of these ETags, or with * must not exist.'}
       responses:
         "200":
           description: Success.
           content: {application/json: {schema: {$ref: '#/components/schemas/Deletion'}}}
+        "412":
+          description: A condition is false.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
     get:
       operationId: getKey
@@ -232,14 +237,22 @@ paths:
       summary: Read the value of a key
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: The key. Write any byte as %XX.}
+        - {name: If-Match, in: header, schema: {type: string}, description: 'The key must have one of these ETags, or with * must exist.'}
+        - {name: If-None-Match, in: header, schema: {type: string}, description: 'The key must have none of these ETags, or with * must not exist.'}
       responses:
         "200":
           description: The value.
           headers:
+            ETag: {schema: {type: string}, description: Identifies this version of the key.}
             Kvorum-Revision: {schema: {type: integer, format: int64}, description: Revision of the last change of the key.}
           content: {application/octet-stream: {schema: {type: string, format: binary}}}
+        "304":
+          description: If-None-Match has the ETag.
         "404":
           description: There is no such key.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "412":
+          description: A condition is false.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
     put:
@@ -248,12 +261,19 @@ paths:
       summary: Write the body as the value of a key
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: The key. Write any byte as %XX.}
+        - {name: If-Match, in: header, schema: {type: string}, description: 'The key must have one of these ETags, or with * must exist.'}
+        - {name: If-None-Match, in: header, schema: {type: string}, description: 'The key must have none of these ETags, or with * must not exist.'}
       requestBody:
         content: {application/octet-stream: {schema: {type: string, format: binary}}}
       responses:
         "200":
           description: Success.
+          headers:
+            ETag: {schema: {type: string}, description: Identifies this version of the key.}
           content: {application/json: {schema: {$ref: '#/components/schemas/Written'}}}
+        "412":
+          description: A condition is false.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         "413":
           description: The request is too large.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}

@@ -35,12 +35,13 @@ type Route struct {
 
 	// The remaining fields are only for the OpenAPI description.
 
-	Name, Summary string
-	Tag           string         // groups related routes; see Tagged
-	Returns       any            // a value of the response's type; []byte for any bytes; nil if the status is 204
-	Headers       []Parameter    // of a successful response
-	Statuses      map[int]string // the meaning of each status that is specific to the route
-	Details       any            // a value of the type of Error.Details, if its errors have any
+	Name, Summary  string
+	Tag            string         // groups related routes; see Tagged
+	RequestHeaders []Parameter    // optional headers that Serve reads
+	Returns        any            // a value of the response's type; []byte for any bytes; nil if the status is 204
+	Headers        []Parameter    // of a successful response
+	Statuses       map[int]string // the meaning of each status that is specific to the route
+	Details        any            // a value of the type of Error.Details, if its errors have any
 }
 
 // Method returns the HTTP method of the route.

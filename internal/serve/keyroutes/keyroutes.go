@@ -12,6 +12,7 @@ import (
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/grant"
+	"github.com/kvorum/kvorum/internal/client/kv"
 	"github.com/kvorum/kvorum/internal/client/view"
 )
 
@@ -33,24 +34,32 @@ func (Module) Run(context.Context) {}
 func (m Module) Routes() []coord.Route {
 	// The key is not part of the path, where clients and servers would change "//", "." and "..".
 	key := []coord.Parameter{coord.Text("key", "The key. Write any byte as %XX.").Required()}
+	conditions := []coord.Parameter{
+		coord.Text(ifMatch, "The key must have one of these ETags, or with * must exist."),
+		coord.Text(ifNoneMatch, "The key must have none of these ETags, or with * must not exist."),
+	}
+	version := coord.Text("ETag", "Identifies this version of the key.")
+	const unmet = "A condition is false."
 	return coord.Tagged("keys", []coord.Route{
 		{
 			Pattern: "GET /api/v1/kv", Name: "getKey", Summary: "Read the value of a key",
-			Parameters: key,
-			Serve:      withKey(get), Needs: needs(grant.Read), Returns: []byte{},
-			Headers:  []coord.Parameter{coord.Integer(coord.RevisionHeader, "Revision of the last change of the key.")},
-			Statuses: map[int]string{200: "The value.", 404: "There is no such key."},
+			Parameters: key, RequestHeaders: conditions,
+			Serve: withKey(get), Needs: needs(grant.Read), Returns: []byte{},
+			Headers:  []coord.Parameter{coord.Integer(coord.RevisionHeader, "Revision of the last change of the key."), version},
+			Statuses: map[int]string{200: "The value.", 304: "If-None-Match has the ETag.", 404: "There is no such key.", 412: unmet},
 		},
 		{
 			Pattern: "PUT /api/v1/kv", Name: "putKey", Summary: "Write the body as the value of a key",
-			Parameters: key, Body: coord.RawBody(m.valueBytesMax),
+			Parameters: key, RequestHeaders: conditions, Body: coord.RawBody(m.valueBytesMax),
 			Serve: withKey(put), Needs: needs(grant.Write), Returns: apiclient.Written{},
-			Statuses: map[int]string{413: "The request is too large.", 429: "A quota is reached."},
+			Headers:  []coord.Parameter{version},
+			Statuses: map[int]string{412: unmet, 413: "The request is too large.", 429: "A quota is reached."},
 		},
 		{
 			Pattern: "DELETE /api/v1/kv", Name: "deleteKey", Summary: "Delete a key, if it exists",
-			Parameters: key,
-			Serve:      withKey(remove), Needs: needs(grant.Write), Returns: apiclient.Deletion{},
+			Parameters: key, RequestHeaders: conditions,
+			Serve: withKey(remove), Needs: needs(grant.Write), Returns: apiclient.Deletion{},
+			Statuses: map[int]string{412: unmet},
 		},
 		{
 			Pattern: "GET /api/v1/folder", Name: "getFolder", Summary: "Read a folder, or wait until it changes",
@@ -64,7 +73,11 @@ func (m Module) Routes() []coord.Route {
 
 func needs(permission string) func(*coord.Request) []grant.Grant {
 	return func(r *coord.Request) []grant.Grant {
-		return []grant.Grant{{Permission: permission, Subject: grant.Key(r.Params.Get("key"))}}
+		needed := permission
+		if needed == grant.Write && isConditional(r.Header) {
+			needed = grant.ReadWrite
+		}
+		return []grant.Grant{{Permission: needed, Subject: grant.Key(r.Params.Get("key"))}}
 	}
 }
 
@@ -89,6 +102,13 @@ func get(r *coord.Request, key []byte) (any, error) {
 	}
 	pair, h := found.Kvs[0], r.Writer.Header()
 	h.Set(coord.RevisionHeader, strconv.FormatInt(pair.ModRevision, 10))
+	h.Set("ETag", etagOf(pair.ModRevision))
+	switch failedCondition(r.Header, pair.ModRevision) {
+	case ifMatch:
+		return nil, conditionError(ifMatch, pair.ModRevision)
+	case ifNoneMatch:
+		return coord.Response{Status: http.StatusNotModified}, nil
+	}
 	h.Set("Content-Length", strconv.Itoa(len(pair.Value)))
 	return coord.Response{Body: pair.Value}, nil
 }
@@ -98,11 +118,29 @@ func put(r *coord.Request, key []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	written, err := r.Store.KV.Put(r.Context(), &pb.PutRequest{Key: key, Value: value})
-	return apiclient.Written{Revision: written.GetHeader().GetRevision()}, err
+	var written interface{ GetHeader() *pb.ResponseHeader }
+	if isConditional(r.Header) {
+		written, err = writeIf(r, key, kv.Put(string(key), value, 0))
+	} else {
+		written, err = r.Store.KV.Put(r.Context(), &pb.PutRequest{Key: key, Value: value})
+	}
+	if err != nil {
+		return nil, err
+	}
+	revision := written.GetHeader().GetRevision()
+	r.Writer.Header().Set("ETag", etagOf(revision))
+	return apiclient.Written{Revision: revision}, nil
 }
 
 func remove(r *coord.Request, key []byte) (any, error) {
+	if isConditional(r.Header) {
+		result, err := writeIf(r, key, kv.Delete(string(key)))
+		if err != nil {
+			return nil, err
+		}
+		count := result.Responses[0].GetResponseDeleteRange().GetDeleted()
+		return apiclient.Deletion{Revision: result.Header.GetRevision(), Deleted: count > 0}, nil
+	}
 	deleted, err := r.Store.KV.DeleteRange(r.Context(), &pb.DeleteRangeRequest{Key: key})
 	return apiclient.Deletion{Revision: deleted.GetHeader().GetRevision(), Deleted: deleted.GetDeleted() > 0}, err
 }

@@ -129,6 +129,11 @@ func operationOf(types *schemas, r *coord.Route) operation {
 		}
 		o.Parameters = append(o.Parameters, described)
 	}
+	for _, p := range r.RequestHeaders {
+		o.Parameters = append(o.Parameters, parameter{
+			Name: p.Name, In: "header", Schema: parameterSchemas[p.Kind], Description: p.Description,
+		})
+	}
 	if r.Body != nil && r.Body.Type != nil {
 		o.RequestBody = object{"content": contentOf(types, r.Body.Type)}
 	}
@@ -146,7 +151,7 @@ func operationOf(types *schemas, r *coord.Route) operation {
 func responseOf(types *schemas, r *coord.Route, status int, meaning string) response {
 	described := response{Description: meaning, Headers: map[string]parameter{}}
 	switch {
-	case status == http.StatusNoContent:
+	case status == http.StatusNoContent, status == http.StatusNotModified:
 	case status < http.StatusBadRequest:
 		described.Content = contentOf(types, r.Returns)
 		for _, h := range r.Headers {
