@@ -2,8 +2,10 @@ package archive
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -47,14 +49,34 @@ func (d *download) request() error {
 	if err != nil {
 		return err
 	}
-	d.body = object.Body
 	if d.offset == 0 {
 		d.size, d.version = -1, object.ETag
 		if object.ContentLength != nil {
 			d.size = *object.ContentLength
 		}
+	} else if err := d.seek(object); err != nil {
+		object.Body.Close()
+		return err
 	}
+	d.body = object.Body
 	return nil
+}
+
+// seek makes sure that a response continues at the offset. A server may ignore Range and If-Match.
+func (d *download) seek(object *s3.GetObjectOutput) error {
+	sent := aws.ToString(object.ContentRange)
+	switch {
+	case d.version != nil && object.ETag != nil && *object.ETag != *d.version:
+		return errors.New("the file was replaced during the download")
+	case strings.HasPrefix(sent, fmt.Sprintf("bytes %d-", d.offset)):
+		return nil
+	case sent != "":
+		return fmt.Errorf("the server sent the range %q instead of the bytes from %d on", sent, d.offset)
+	case aws.ToInt64(object.ContentLength) == d.size-d.offset:
+		return nil
+	}
+	_, err := io.CopyN(io.Discard, object.Body, d.offset)
+	return err
 }
 
 func (d *download) Read(b []byte) (int, error) {

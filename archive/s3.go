@@ -153,6 +153,7 @@ func (b *bucket) putParts(ctx context.Context, key *string, from io.Reader) (err
 		}
 	}()
 
+	var size int64
 	var parts []types.CompletedPart
 	buffer := bytes.NewBuffer(make([]byte, 0, partBytes+bytes.MinRead))
 	for number := int32(1); ; number++ {
@@ -170,12 +171,20 @@ func (b *bucket) putParts(ctx context.Context, key *string, from io.Reader) (err
 		if err != nil {
 			return err
 		}
+		size += int64(buffer.Len())
 		parts = append(parts, types.CompletedPart{PartNumber: aws.Int32(number), ETag: part.ETag})
 	}
 	_, err = call(ctx, b.session, (*s3.Client).CompleteMultipartUpload, &s3.CompleteMultipartUploadInput{
 		Bucket: &b.name, Key: key, UploadId: upload.UploadId,
 		MultipartUpload: &types.CompletedMultipartUpload{Parts: parts},
 	})
+	if e, ok := errors.AsType[*s3Error](err); ok && e.code == "NoSuchUpload" {
+		// The SDK may have retried a completion whose response was lost.
+		head, headErr := call(ctx, b.session, (*s3.Client).HeadObject, &s3.HeadObjectInput{Bucket: &b.name, Key: key})
+		if headErr == nil && aws.ToInt64(head.ContentLength) == size {
+			return nil
+		}
+	}
 	return err
 }
 

@@ -43,6 +43,9 @@ var (
 type s3Endpoint struct {
 	url    *url.URL
 	region atomic.Pointer[string] // configured or guessed at first; corrected by followRegion
+
+	guessed  atomic.Bool // neither the settings nor GetBucketLocation have named the region
+	location func(context.Context) (*s3.GetBucketLocationOutput, error)
 }
 
 // newS3Endpoint returns an endpoint whose region is the given one, unless that is "".
@@ -52,6 +55,7 @@ func newS3Endpoint(u *url.URL, region string) *s3Endpoint {
 	}
 	e := &s3Endpoint{url: u}
 	e.region.Store(aws.String(cmp.Or(region, defaultRegion)))
+	e.guessed.Store(region == "")
 	return e
 }
 
@@ -116,9 +120,34 @@ func (e *s3Endpoint) followRegion(request *http.Request, response *http.Response
 	if region == "" && response.Header.Get("Server") == "AmazonSnowball" {
 		region = "snowball"
 	}
+	mayBeMissigned := response.StatusCode == http.StatusBadRequest || response.StatusCode == http.StatusForbidden
+	signed := request.Header.Get("Authorization") != ""
+	if region == "" && signed && mayBeMissigned && !request.URL.Query().Has("location") {
+		e.locate(request.Context())
+		region = *e.region.Load()
+	}
 	if region == "" || strings.Contains(request.Header.Get("Authorization"), "/"+region+"/s3") {
 		return nil
 	}
 	e.region.Store(&region)
 	return fmt.Errorf("the bucket is in the region %q", region)
+}
+
+// locate replaces a guessed region with the result of GetBucketLocation. Some servers name their region only there.
+func (e *s3Endpoint) locate(ctx context.Context) {
+	if !e.guessed.Load() {
+		return
+	}
+	out, err := e.location(ctx)
+	if err != nil {
+		return // the caller reports the error of its own request
+	}
+	switch region := strings.TrimSpace(string(out.LocationConstraint)); region {
+	case "":
+	case "EU": // the name of eu-west-1 in old buckets
+		e.region.Store(aws.String("eu-west-1"))
+	default:
+		e.region.Store(&region)
+	}
+	e.guessed.Store(false)
 }

@@ -1,14 +1,17 @@
 package archive
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/cookiejar"
 	"net/url"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -95,7 +98,7 @@ func (s *s3Session) client() (*s3.Client, error) {
 }
 
 func (s *s3Session) newClient(settings awsSettings, endpoint *s3Endpoint) *s3.Client {
-	return s3.New(s3.Options{
+	client := s3.New(s3.Options{
 		AppID:              "kvorum",
 		Credentials:        aws.CredentialsProviderFunc(settings.credentials),
 		Region:             defaultRegion, // required, but endpoint decides
@@ -110,6 +113,10 @@ func (s *s3Session) newClient(settings awsSettings, endpoint *s3Endpoint) *s3.Cl
 		ContinueHeaderThresholdBytes: -1, // never send Expect: 100-continue
 		APIOptions:                   []func(*middleware.Stack) error{usePortableRequests},
 	})
+	endpoint.location = func(ctx context.Context) (*s3.GetBucketLocationOutput, error) {
+		return client.GetBucketLocation(ctx, &s3.GetBucketLocationInput{Bucket: &s.location.Host})
+	}
+	return client
 }
 
 // usePortableRequests removes what the SDK adds for AWS, and S3-compatible servers may reject.
@@ -161,8 +168,25 @@ func (s *s3Session) newHTTPClient(settings awsSettings, endpoint *s3Endpoint) s3
 				return nil, err
 			}
 		}
+		if err := dropModificationTimes(request, response); err != nil {
+			return nil, err
+		}
 		return response, nil
 	})
+}
+
+var lastModified = regexp.MustCompile(`<LastModified\s*/>|<LastModified>[^<]*</LastModified>`)
+
+// dropModificationTimes removes dates that nothing here uses. The SDK rejects the formats of some servers.
+func dropModificationTimes(request *http.Request, response *http.Response) error {
+	response.Header.Del("Last-Modified")
+	if awsmiddleware.GetOperationName(request.Context()) != "ListObjectsV2" {
+		return nil
+	}
+	body, err := io.ReadAll(response.Body)
+	response.Body.Close()
+	response.Body = io.NopCloser(bytes.NewReader(lastModified.ReplaceAll(body, nil)))
+	return err
 }
 
 // s3Method is a method of the SDK's client, such as (*s3.Client).GetObject.
