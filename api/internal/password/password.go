@@ -6,7 +6,9 @@
 //   - a password that was verified is remembered for a while, as a keyed hash;
 //   - a wrong password, an unknown user and a user without a password take the same
 //     time and have the same response;
-//   - after some failures, attempts for a user from one address are spaced out.
+//   - after some failures, attempts for a user from one address are spaced out, even those with a remembered
+//     password, whose quick success would confirm a guess;
+//   - repeating a wrong password guesses nothing, so it counts once.
 package password
 
 import (
@@ -37,6 +39,7 @@ const (
 	lastInterval  = 5 * time.Second
 	waitMax       = 10 * time.Second // of an attempt; beyond that it is refused
 	forgetAfter   = 10 * time.Minute // without failures
+	attemptsMax   = 10_000
 	sourcesMax    = 100_000
 )
 
@@ -48,12 +51,12 @@ type Passwords struct {
 	running chan struct{}
 	waiting atomic.Int64
 	same    singleflight.Group
-	now     func() time.Time
 
 	mu struct {
 		sync.Mutex
 		remembered map[digest]time.Time // until when
 		failures   map[source]failures
+		attempts   map[attemptKey]*attempt // pending or wrong
 	}
 }
 
@@ -61,10 +64,25 @@ type digest [sha256.Size]byte
 
 // source is what attempts are counted by. If it were the user alone, any client could
 // lock a user out.
-type source struct{ user, address string }
+type source struct {
+	user    digest // a name may be as large as a request
+	address string
+}
+
+type attemptKey struct {
+	password digest
+	address  string
+}
+
+// An attempt is the verification of one password for all clients at one address.
+type attempt struct {
+	began time.Time
+	done  chan struct{} // closed once err is set
+	err   error
+}
 
 type failures struct {
-	count int
+	count int // includes pending attempts
 	last  time.Time
 	next  time.Time // before which no further attempt is verified
 }
@@ -75,7 +93,7 @@ func New(cost int) *Passwords {
 	if cost < bcrypt.MinCost || cost > bcrypt.MaxCost {
 		cost = bcrypt.DefaultCost
 	}
-	p := &Passwords{cost: cost, running: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/4)), now: time.Now}
+	p := &Passwords{cost: cost, running: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/4))}
 	rand.Read(p.secret[:])
 	p.dummy = sync.OnceValue(func() []byte {
 		hash, err := bcrypt.GenerateFromPassword(p.secret[:16], cost)
@@ -86,6 +104,7 @@ func New(cost int) *Passwords {
 	})
 	p.mu.remembered = map[digest]time.Time{}
 	p.mu.failures = map[source]failures{}
+	p.mu.attempts = map[attemptKey]*attempt{}
 	return p
 }
 
@@ -106,29 +125,81 @@ func (p *Passwords) Hash(ctx context.Context, password string) (string, error) {
 // Verify returns nil if the password of a user is right, given the hash that is
 // stored for it. The hash is empty if the user does not exist or has no password.
 func (p *Passwords) Verify(ctx context.Context, user, address, hash, password string) error {
-	key := p.digest(user, hash, password)
-	if p.remembers(key) {
-		return nil
-	}
-	from := source{user, address}
-	if err := p.waitForTurn(ctx, from); err != nil {
+	key := attemptKey{p.digest(user, hash, password), address}
+	a, err := p.admit(key, source{sha256.Sum256([]byte(user)), address}, hash, password)
+	if a == nil {
 		return err
 	}
-	result := p.same.DoChan(string(key[:]), func() (any, error) {
-		// Attempts share the result, so the end of one of them does not matter.
-		return nil, p.compare(context.WithoutCancel(ctx), hash, password)
-	})
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case r := <-result:
-		switch {
-		case r.Err == nil:
-			p.remember(key, from)
-		case errors.Is(r.Err, fault.AuthFailed):
-			p.failed(from)
+	case <-a.done:
+		return a.err
+	}
+}
+
+// admit returns the attempt to wait for, or else the result. An attempt counts as a failure from its start, so that
+// concurrent and canceled guesses are limited too.
+func (p *Passwords) admit(key attemptKey, from source, hash, password string) (*attempt, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if a := p.mu.attempts[key]; a != nil {
+		return a, nil
+	}
+	now, f := time.Now(), p.mu.failures[from]
+	wait := max(0, f.next.Sub(now))
+	remembered := now.Before(p.mu.remembered[key.password])
+	switch {
+	case wait > waitMax:
+		return nil, fault.TooManyRequests
+	case remembered && wait == 0:
+		return nil, nil
+	case !remembered:
+		trim(p.mu.failures, sourcesMax, func(f failures) bool { return now.Sub(f.last) > forgetAfter })
+		p.mu.failures[from] = f.add(now.Add(wait))
+	}
+
+	a := &attempt{began: now, done: make(chan struct{})}
+	trim(p.mu.attempts, attemptsMax, func(a *attempt) bool { return now.Sub(a.began) > forgetAfter })
+	p.mu.attempts[key] = a
+	time.AfterFunc(wait, func() { // clients share the attempt, so it does not end with one of them
+		defer close(a.done)
+		if !remembered {
+			_, a.err, _ = p.same.Do(string(key.password[:]), func() (any, error) {
+				return nil, p.compare(context.Background(), hash, password)
+			})
 		}
-		return r.Err
+		if !errors.Is(a.err, fault.AuthFailed) {
+			p.finish(key, from, a.err == nil && !remembered)
+		}
+	})
+	return a, nil
+}
+
+// add counts an attempt whose turn is at the given time.
+func (f failures) add(turn time.Time) failures {
+	if turn.Sub(f.last) > forgetAfter {
+		f.count = 0
+	}
+	if f.count >= freeFailures {
+		f.next = turn.Add(min(firstInterval<<min(f.count-freeFailures, 10), lastInterval))
+	}
+	f.count++
+	f.last = turn
+	return f
+}
+
+// finish forgets an attempt that was not wrong. Only a newly verified password resets the failures: otherwise each
+// login of a busy client would permit more guesses from its address.
+func (p *Passwords) finish(key attemptKey, from source, verified bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.mu.attempts, key)
+	if verified {
+		now := time.Now()
+		trim(p.mu.remembered, rememberedMax, now.After)
+		p.mu.remembered[key.password] = now.Add(rememberedFor)
+		delete(p.mu.failures, from)
 	}
 }
 
@@ -173,70 +244,8 @@ func (p *Passwords) digest(user, hash, password string) (d digest) {
 	return d
 }
 
-func (p *Passwords) remembers(key digest) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	until, ok := p.mu.remembered[key]
-	return ok && p.now().Before(until)
-}
-
-func (p *Passwords) remember(key digest, from source) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	now := p.now()
-	trim(p.mu.remembered, rememberedMax, func(until time.Time) bool { return now.After(until) })
-	p.mu.remembered[key] = now.Add(rememberedFor)
-	delete(p.mu.failures, from)
-}
-
-func (p *Passwords) failed(from source) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	now := p.now()
-	trim(p.mu.failures, sourcesMax, func(f failures) bool { return now.Sub(f.last) > forgetAfter })
-	f := p.mu.failures[from]
-	f.count++
-	f.last = now
-	p.mu.failures[from] = f
-}
-
-// waitForTurn spaces out attempts after failures.
-func (p *Passwords) waitForTurn(ctx context.Context, from source) error {
-	p.mu.Lock()
-	f, ok := p.mu.failures[from]
-	if !ok || f.count < freeFailures {
-		p.mu.Unlock()
-		return nil
-	}
-	now := p.now()
-	interval := min(firstInterval<<min(f.count-freeFailures, 10), lastInterval)
-	turn := now
-	if f.next.After(now) {
-		turn = f.next
-	}
-	wait := turn.Sub(now)
-	if wait <= waitMax {
-		f.next = turn.Add(interval)
-		p.mu.failures[from] = f
-	}
-	p.mu.Unlock()
-	if wait > waitMax {
-		return fault.TooManyRequests
-	}
-	if wait <= 0 {
-		return nil
-	}
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// trim makes room in a map that is full: it removes what is old, or else any element.
+// trim makes room in a map that is full: it removes what is old, and then any elements until a tenth is free, so that
+// the scan is rare.
 func trim[K comparable, V any](m map[K]V, most int, old func(V) bool) {
 	if len(m) < most {
 		return
@@ -247,7 +256,7 @@ func trim[K comparable, V any](m map[K]V, most int, old func(V) bool) {
 		}
 	}
 	for k := range m {
-		if len(m) < most {
+		if len(m) < most-most/10 {
 			return
 		}
 		delete(m, k)

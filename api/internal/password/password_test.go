@@ -3,9 +3,11 @@ package password
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
@@ -49,51 +51,68 @@ func TestVerify(t *testing.T) {
 // A password is remembered together with the hash that it matched, so that a changed
 // password ends that.
 func TestVerify_RemembersOnlyForTheSameHash(t *testing.T) {
-	p, hash := newPasswords(t)
-	if err := p.Verify(t.Context(), "u", "addr", hash, "secret"); err != nil {
-		t.Fatal(err)
-	}
-	if !p.remembers(p.digest("u", hash, "secret")) {
-		t.Error("a verified password is not remembered")
-	}
-	other, err := p.Hash(t.Context(), "other")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := p.Verify(t.Context(), "u", "addr", other, "secret"); !errors.Is(err, fault.AuthFailed) {
-		t.Errorf("the old password: %v", err)
-	}
-	start := p.now()
-	p.now = func() time.Time { return start.Add(rememberedFor + time.Minute) }
-	if p.remembers(p.digest("u", hash, "secret")) {
-		t.Error("a password is remembered for ever")
+	synctest.Test(t, func(t *testing.T) {
+		p, hash := newPasswords(t)
+		_, other := newPasswords(t)
+		expect(t, p, "addr", hash, "secret", nil)
+		p.waiting.Store(waitingMax) // only remembered passwords can succeed
+		expect(t, p, "addr", hash, "secret", nil)
+		expect(t, p, "addr", other, "secret", fault.TooManyRequests)
+		time.Sleep(rememberedFor + time.Minute)
+		expect(t, p, "addr", hash, "secret", fault.TooManyRequests)
+	})
+}
+
+func expect(t *testing.T, p *Passwords, address, hash, password string, want error) {
+	t.Helper()
+	if err := p.Verify(t.Context(), "u", address, hash, password); !errors.Is(err, want) {
+		t.Fatalf("%q from %s: %v, want %v", password, address, err, want)
 	}
 }
 
 func TestVerify_SpacesOutAttemptsAfterFailures(t *testing.T) {
-	p, hash := newPasswords(t)
-	now := time.Now()
-	p.now = func() time.Time { return now }
-	for range 30 {
-		p.failed(source{"u", "attacker"})
-	}
-	if err := p.Verify(t.Context(), "u", "attacker", hash, "guess"); !errors.Is(err, fault.AuthFailed) {
-		t.Fatal(err)
-	}
-	canceled, cancel := context.WithCancel(t.Context())
-	cancel()
-	if err := p.Verify(canceled, "u", "attacker", hash, "guess"); !errors.Is(err, context.Canceled) {
-		t.Errorf("the next attempt does not wait: %v", err)
-	}
-	for range 3 {
-		p.Verify(canceled, "u", "attacker", hash, "guess")
-	}
-	if err := p.Verify(t.Context(), "u", "attacker", hash, "guess"); !errors.Is(err, fault.TooManyRequests) {
-		t.Errorf("attempts pile up: %v", err)
-	}
-	if err := p.Verify(t.Context(), "u", "elsewhere", hash, "secret"); err != nil {
-		t.Errorf("the user is locked out: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		p, hash := newPasswords(t)
+		began := time.Now()
+		for i := range 30 {
+			expect(t, p, "shared", hash, "secret", nil) // does not reset the failures
+			expect(t, p, "shared", hash, fmt.Sprint("guess", i), fault.AuthFailed)
+		}
+		if took := time.Since(began); took < 18*lastInterval {
+			t.Errorf("30 guesses took %v", took)
+		}
+	})
+}
+
+func TestVerify_LimitsGuessesAtARememberedPassword(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, hash := newPasswords(t)
+		expect(t, p, "elsewhere", hash, "secret", nil)
+		canceled, cancel := context.WithCancel(t.Context())
+		cancel()
+		for i := range 30 {
+			_ = p.Verify(canceled, "u", "guesser", hash, fmt.Sprint("guess", i))
+		}
+		expect(t, p, "guesser", hash, "another guess", fault.TooManyRequests)
+		expect(t, p, "guesser", hash, "secret", fault.TooManyRequests)
+		expect(t, p, "elsewhere", hash, "secret", nil)
+		time.Sleep(waitMax)
+		expect(t, p, "guesser", hash, "secret", nil)
+	})
+}
+
+func TestVerify_AnOutdatedPasswordDelaysNoLogin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, hash := newPasswords(t)
+		began := time.Now()
+		for range 100 {
+			expect(t, p, "proxy", hash, "outdated", fault.AuthFailed)
+		}
+		expect(t, p, "proxy", hash, "secret", nil)
+		if took := time.Since(began); took > 0 {
+			t.Errorf("the logins waited for %v", took)
+		}
+	})
 }
 
 func TestVerify_EqualAttemptsShareAResult(t *testing.T) {

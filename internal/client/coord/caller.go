@@ -41,6 +41,9 @@ func callerOf(r *http.Request, conn grpc.ClientConnInterface, logins *logins) *c
 	c.address, _, _ = net.SplitHostPort(r.RemoteAddr) // empty for a Unix socket
 	if user, password, ok := r.BasicAuth(); ok {
 		c.logins, c.user, c.password, c.digest = logins, user, password, logins.digest(user, password)
+		if _, cached := logins.get(c.digest); !logins.guesses.admit(sourceOf(user, c.address), c.digest, cached) {
+			c.digest = rand.Text() // matches no cached token or permission
+		}
 		return c
 	}
 	c.token = r.Header.Get("Authorization")
@@ -98,6 +101,7 @@ func (c *caller) currentToken(ctx context.Context) (string, error) {
 		return "", err
 	}
 	c.logins.set(c.digest, token)
+	c.logins.guesses.confirm(sourceOf(c.user, c.address))
 	return token, nil
 }
 
@@ -186,7 +190,8 @@ func (c *caller) NewStream(
 // logins caches the tokens of passwords, so that a client that sends its password with each heartbeat logs in
 // once. The store invalidates a token when its password changes.
 type logins struct {
-	secret string
+	secret  string
+	guesses guesses
 
 	mu     sync.Mutex
 	tokens map[string]string // by digest; "" while authentication is disabled
