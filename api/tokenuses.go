@@ -21,9 +21,10 @@ func (a *API) handleTokenUses(context.Context, []byte) ([]byte, error) {
 }
 
 // collectTokenUses keeps the tokens valid here that clients use on other members, until ctx ends. A member that starts
-// asks while it recovers, so that it knows them when it begins to serve.
+// asks while it recovers, so that it knows them when it begins to serve. It also frees expired sessions.
 func (a *API) collectTokenUses(ctx context.Context) {
 	for a.signed != nil && ctx.Err() == nil {
+		a.signed.Sweep(time.Now())
 		recovery, next := a.backend.Status().Recovery, a.options.TokenTTL/tokenUsesPerTTL
 		if !a.askForTokenUses(ctx) {
 			next = min(next, tokenUsesTimeout)

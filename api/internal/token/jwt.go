@@ -144,7 +144,11 @@ func parsePrivate(text []byte) (crypto.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return key.(crypto.Signer), nil // all private keys of x509 are
+	signer, ok := key.(crypto.Signer)
+	if !ok {
+		return nil, errors.New("the key cannot sign: use an RSA, ECDSA or Ed25519 key")
+	}
+	return signer, nil
 }
 
 // parsePublic returns the key of the first block, and those of all further public keys. Further certificates are

@@ -40,7 +40,7 @@ var ErrInvalid = errors.New("token: invalid")
 // use on another member depends on that time, which is compared with the clock that is furthest
 // behind: any member may have issued the token. From then on, a session measures the time since
 // the last use by the monotonic clock, so that corrections of the clock neither end tokens nor
-// extend them. An ended session is kept, because its token may still look new. Members exchange
+// extend them. An ended session is kept while its token still looks new. Members exchange
 // the times of their last uses: see uses.go.
 type Signed struct {
 	// Immutable.
@@ -51,7 +51,12 @@ type Signed struct {
 	opened      time.Time
 
 	sessions sync.Map // of tokens that were issued or used here: text → *session
-	count    atomic.Int64
+
+	mu struct { // held to add or delete a session
+		sync.Mutex
+		count  int
+		byUser map[string]int
+	}
 
 	elsewhere uses
 }
@@ -59,6 +64,7 @@ type Signed struct {
 type session struct {
 	claims Claims
 	key    uint64
+	issued int64        // Unix time in nanoseconds
 	used   atomic.Int64 // nanoseconds since Signed.opened
 }
 
@@ -66,10 +72,15 @@ type session struct {
 // for its time after the login.
 const sessionsMax = 200_000
 
+// sessionsReserved is how many sessions each user may have even beyond sessionsMax, so that one cannot take all.
+const sessionsReserved = 1000
+
 // NewSigned returns tokens whose validity is extended by ttl with each use. clocksAhead returns by
 // how much the clocks of the other members are ahead of this one's, as far as that is known.
 func NewSigned(ttl time.Duration, keys func() []state.TokenKey, clocksAhead func() []time.Duration) *Signed {
-	return &Signed{ttl: ttl, keys: keys, clocksAhead: clocksAhead, opened: time.Now()}
+	s := &Signed{ttl: ttl, keys: keys, clocksAhead: clocksAhead, opened: time.Now()}
+	s.mu.byUser = map[string]int{}
+	return s
 }
 
 // Enable returns the changes that enable authentication. Unless members sign with their own
@@ -118,7 +129,7 @@ func (s *Signed) issue(version byte, key uint64, c Claims, now time.Time, sign f
 	b = binary.BigEndian.AppendUint64(b, c.Revision)
 	b = append(b, c.User...)
 	text := encoding.EncodeToString(append(b, sign(b)...))
-	s.add(text, &session{claims: c, key: key}, now)
+	s.add(text, &session{claims: c, key: key, issued: now.UnixNano()}, now)
 	return text
 }
 
@@ -174,7 +185,7 @@ func (s *Signed) Read(text string, now time.Time) (Claims, error) {
 		return Claims{}, ErrInvalid
 	}
 	c := Claims{User: string(body[headBytes:]), Revision: binary.BigEndian.Uint64(body[17:])}
-	s.add(text, &session{claims: c, key: id}, now)
+	s.add(text, &session{claims: c, key: id, issued: issued.UnixNano()}, now)
 	return c, nil
 }
 
@@ -184,9 +195,11 @@ func (s *Signed) isOld(issued, now time.Time) bool {
 	if age <= s.ttl {
 		return false
 	}
-	furthestBehind := slices.Min(append(s.clocksAhead(), 0))
-	return age+furthestBehind > s.ttl
+	return age+s.furthestBehind() > s.ttl
 }
+
+// furthestBehind returns the offset of the slowest clock from this member's, which is never positive.
+func (s *Signed) furthestBehind() time.Duration { return slices.Min(append(s.clocksAhead(), 0)) }
 
 // idle returns the time since the last use.
 func (s *Signed) idle(used *session, now time.Time) time.Duration {
@@ -208,19 +221,43 @@ func (s *Signed) valid(id uint64) bool {
 }
 
 func (s *Signed) add(text string, new *session, now time.Time) {
-	if s.count.Load() >= sessionsMax {
-		s.sessions.Range(func(text, old any) bool {
-			if s.idle(old.(*session), now) > s.ttl && s.sessions.CompareAndDelete(text, old) {
-				s.count.Add(-1)
-			}
-			return true
-		})
-		if s.count.Load() >= sessionsMax {
-			return
-		}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.count >= sessionsMax && s.mu.byUser[new.claims.User] >= sessionsReserved {
+		return
 	}
 	new.used.Store(int64(now.Sub(s.opened)))
 	if _, loaded := s.sessions.LoadOrStore(text, new); !loaded {
-		s.count.Add(1)
+		s.mu.count++
+		s.mu.byUser[new.claims.User]++
+	}
+}
+
+// Sweep frees the sessions of tokens that are invalid even without one. It visits all sessions, so requests do not
+// call it.
+func (s *Signed) Sweep(now time.Time) {
+	oldBefore := now.Add(s.furthestBehind() - s.ttl).UnixNano()
+	s.sessions.Range(func(text, value any) bool {
+		known := value.(*session)
+		if s.idle(known, now) <= s.ttl {
+			return true
+		}
+		if known.issued < oldBefore || !s.valid(known.key) {
+			s.remove(text.(string), known)
+		}
+		return true
+	})
+}
+
+func (s *Signed) remove(text string, old *session) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.sessions.CompareAndDelete(text, old) {
+		return
+	}
+	s.mu.count--
+	s.mu.byUser[old.claims.User]--
+	if s.mu.byUser[old.claims.User] == 0 {
+		delete(s.mu.byUser, old.claims.User)
 	}
 }

@@ -1,6 +1,7 @@
 package token
 
 import (
+	"crypto/ecdh"
 	"crypto/ecdsa"
 	"crypto/ed25519"
 	"crypto/elliptic"
@@ -104,6 +105,7 @@ func TestSigned_ClockJumps(t *testing.T) {
 			t.Errorf("after a jump by %v: %v", jump, err)
 		}
 		for range 2 { // it stays invalid, even if it was issued in the future
+			s.Sweep(s.opened.Add(2 * time.Minute))
 			if _, err := s.Read(text, s.opened.Add(2*time.Minute)); !errors.Is(err, ErrInvalid) {
 				t.Errorf("after a jump by %v and its time: %v", jump, err)
 			}
@@ -113,7 +115,7 @@ func TestSigned_ClockJumps(t *testing.T) {
 
 func TestSigned_BoundsItsMemory(t *testing.T) {
 	s := NewSigned(time.Minute, func() []state.TokenKey { return []state.TokenKey{{ID: 1, Secret: "key"}} }, sameClocks)
-	s.count.Store(sessionsMax)
+	s.mu.count, s.mu.byUser["u"] = sessionsMax, sessionsMax
 	now := time.Now()
 	text, err := s.Issue(Claims{User: "u"}, now)
 	if err != nil {
@@ -123,6 +125,35 @@ func TestSigned_BoundsItsMemory(t *testing.T) {
 		t.Error(err)
 	}
 	s.sessions.Range(func(any, any) bool { t.Error("a session beyond the limit"); return false })
+
+	// Each use still extends the token of another user.
+	if text, err = s.Issue(Claims{User: "other"}, now); err != nil {
+		t.Fatal(err)
+	}
+	for range 3 {
+		now = now.Add(50 * time.Second)
+		s.Sweep(now)
+		if _, err := s.Read(text, now); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.Sweep(now.Add(2 * time.Minute))
+	s.sessions.Range(func(any, any) bool { t.Error("an expired session is kept"); return false })
+	if s.mu.count != sessionsMax || len(s.mu.byUser) != 1 {
+		t.Errorf("%d sessions are counted: %v", s.mu.count, s.mu.byUser)
+	}
+}
+
+func TestJWT_RejectsAKeyThatCannotSign(t *testing.T) {
+	key, err := ecdh.X25519().GenerateKey(rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	_, err = NewJWT(JWTOptions{Method: "EdDSA", PrivateKeyFile: writePEM(t, "PRIVATE KEY", der, err), TTL: time.Minute})
+	if err == nil || !strings.Contains(err.Error(), "cannot sign") {
+		t.Errorf("got %v", err)
+	}
 }
 
 func writePEM(t *testing.T, kind string, der []byte, err error) string {
