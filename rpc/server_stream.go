@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 
+	"golang.org/x/net/http2"
 	"google.golang.org/grpc/metadata"
 )
 
@@ -275,4 +276,21 @@ func (s *stream) awaitData() {
 		return
 	}
 	s.cond.toReceive.Wait()
+}
+
+// ResetUnread ends a streaming call whose client has stopped reading, and unblocks its SendMsg. The other calls of the
+// connection, which may belong to other clients of a proxy, continue. Any goroutine may call it.
+func ResetUnread(ctx context.Context) {
+	t, ok := ctx.Value(callKey{}).(*transportStream)
+	if !ok {
+		return
+	}
+	s, c := (*stream)(t), t.c
+	c.mu.Lock()
+	if !s.closed {
+		c.server.metrics.refused.Inc()
+		c.resetCall(s, http2.ErrCodeEnhanceYourCalm)
+	}
+	c.mu.Unlock()
+	c.flush()
 }

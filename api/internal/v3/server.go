@@ -8,6 +8,7 @@ package v3
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -99,7 +100,8 @@ type server struct {
 	gate    *gate.Gate
 	backend Backend
 
-	snapshots chan struct{} // holds an element for each snapshot that is being sent
+	snapshots        chan struct{} // holds an element for each snapshot that is being sent
+	snapshotsWaiting atomic.Int64
 }
 
 // Register registers all services with r.

@@ -7,14 +7,19 @@ import (
 	"hash"
 	"io"
 	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/backup"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/writebehind"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
+	"github.com/kvorum/kvorum/rpc"
 )
 
 // snapshotsMax is the number of snapshots that are sent at a time. Others wait.
@@ -29,10 +34,13 @@ const snapshotBlobBytes = 28 << 10
 // is what this member has.
 func (s maintenance) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
 	ctx := stream.Context()
+	s.snapshotsWaiting.Add(1)
 	select {
 	case s.snapshots <- struct{}{}:
+		s.snapshotsWaiting.Add(-1)
 		defer func() { <-s.snapshots }()
 	case <-ctx.Done():
+		s.snapshotsWaiting.Add(-1)
 		return ctx.Err()
 	}
 	if s.backend.Status().Leader != 0 {
@@ -40,7 +48,58 @@ func (s maintenance) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerStreaming
 		_ = s.backend.Barrier(limited) // without a quorum, the local state is sent
 		cancel()
 	}
-	return s.sendSnapshot(ctx, stream)
+
+	d := &download{ServerStreamingServer: stream}
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	sending, stop := context.WithCancel(ctx)
+	defer stop()
+	watching.Go(func() {
+		if d.awaitStall(sending, s.snapshotsContended) {
+			rpc.ResetUnread(ctx)
+		}
+	})
+	return s.sendSnapshot(ctx, d)
+}
+
+// snapshotsContended reports whether others need what a download holds: its slot, or the files of deleted data.
+func (s maintenance) snapshotsContended() bool {
+	queued := s.snapshotsWaiting.Load() > 0 && len(s.snapshots) == snapshotsMax
+	return queued || s.backend.View().Alarmed(pb.AlarmType_NOSPACE)
+}
+
+// How long the client of a snapshot may stop reading. It may have a good reason, such as a slow upload of what it has
+// received, so the limit of other responses applies only if the pause is at the expense of other clients.
+const (
+	stallContended = 20 * time.Second
+	stallMax       = 10 * time.Minute
+)
+
+// A download is the stream of a snapshot, whose progress can be observed.
+type download struct {
+	grpc.ServerStreamingServer[pb.SnapshotResponse]
+	blockedSince atomic.Pointer[time.Time] // nil outside Send
+}
+
+func (d *download) Send(r *pb.SnapshotResponse) error {
+	now := time.Now()
+	d.blockedSince.Store(&now)
+	defer d.blockedSince.Store(nil)
+	return d.ServerStreamingServer.Send(r)
+}
+
+// awaitStall returns true once the client has not read for too long, or false when ctx ends.
+func (d *download) awaitStall(ctx context.Context, contended func() bool) bool {
+	for pause.For(ctx, time.Second) {
+		limit := stallMax
+		if contended() {
+			limit = stallContended
+		}
+		if since := d.blockedSince.Load(); since != nil && time.Since(*since) >= limit {
+			return true
+		}
+	}
+	return false
 }
 
 func (s maintenance) sendSnapshot(ctx context.Context, stream grpc.ServerStreamingServer[pb.SnapshotResponse]) (err error) {
