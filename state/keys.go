@@ -175,7 +175,7 @@ func (b *batch) compact(q *pb.CompactionRequest) (Outcome, error) {
 
 	// Readers may still have a view from before this compaction, so the timeline ends at the previous one.
 	if b.next.Format >= timelineFormat {
-		b.next.timeline.Compact(&b.rows, b.keys.Compacted())
+		b.next.timeline.Compact(&b.rows, b.rows.batch, b.keys.Compacted())
 	}
 	b.keys.Compact(at)
 

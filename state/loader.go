@@ -266,7 +266,7 @@ func (l *Loader) SetTime(until Revision, time int64) error {
 	if until < 0 || until > revisionMax || time < 0 {
 		return l.fail(fmt.Errorf("the time %d of revision %d is out of range", time, until))
 	}
-	set, err := b.next.timeline.Stamp(&b.rows, until, time, nil)
+	set, err := b.next.timeline.Stamp(&b.rows, b.rows.batch, until, time, nil)
 	if err != nil {
 		return l.fail(err)
 	}
@@ -373,7 +373,7 @@ func (l *Loader) addGenesis(g Genesis) error {
 	}
 	// What has no time was made shortly after the last revision that has one, or at an unknown time.
 	// Without this it would get the time of the first start.
-	b.next.timeline, err = b.next.timeline.Stamp(&b.rows, b.keys.Revision(), 0, nil)
+	b.next.timeline, err = b.next.timeline.Stamp(&b.rows, b.rows.batch, b.keys.Revision(), 0, nil)
 	if err != nil {
 		return l.fail(err)
 	}

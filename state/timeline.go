@@ -1,6 +1,8 @@
 package state
 
 import (
+	"math"
+
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/state/internal/timeline"
@@ -35,14 +37,14 @@ func (b *batch) timestamp(q *commandpb.TimestampRequest) (Outcome, error) {
 	}
 
 	var err error
-	b.next.timeline, err = b.next.timeline.Stamp(&b.rows, b.keys.Revision(), q.Time, q.Events)
+	b.next.timeline, err = b.next.timeline.Stamp(&b.rows, b.rows.batch, b.keys.Revision(), q.Time, q.Events)
 
 	return Outcome{}, err
 }
 
 // Timestamp returns the newest time that the leader has recorded, in milliseconds since 1970, and the revision at that
 // time. Both are 0 if there is none.
-func (v *View) Timestamp() (time int64, at Revision) { return v.timeline.Time, v.timeline.Stamped }
+func (v *View) Timestamp() (time int64, at Revision) { return v.timeline.Reading, v.timeline.Stamped }
 
 // TimeOf returns the time before which a revision was made, in milliseconds since 1970, or 0 if it is not known. Usually it
 // was made less than a second before. The revisions that follow up to until have the same time.
@@ -65,10 +67,38 @@ func (v *View) AuthorOf(r Revision) (author Author, until Revision, err error) {
 }
 
 // RevisionAt returns the last revision that is known to have been made before a time in milliseconds since 1970, or 0 if that
-// is not known.
+// is not known. If the time is ambiguous, it returns the earliest candidate: see Clock.RevisionsAt.
 func (v *View) RevisionAt(time int64) (Revision, error) {
-	return Newest(v, func(v *View) (Revision, error) { return v.timeline.RevisionAt(v.core.table, time) })
+	earliest, _, err := Clock{View: v, Now: math.MaxInt64}.RevisionsAt(time)
+	return earliest, err
 }
+
+// Clock interprets the times in a view, some of which a wrong clock may have recorded.
+type Clock struct {
+	View *View
+	Now  int64 // the caller's time, in milliseconds since 1970
+}
+
+// A Setback is a step back of the leader's clock.
+type Setback = timeline.Setback
+
+// RevisionsAt returns the bounds of the last revision that was made before a time; 0 means that none is known. The
+// bounds differ if a setback has made the time ambiguous.
+func (c Clock) RevisionsAt(time int64) (earliest, latest Revision, err error) {
+	earliest, err = Newest(c.View, func(v *View) (r Revision, err error) {
+		r, latest, err = v.timeline.RevisionsAt(v.core.table, time, c.Now)
+		return r, err
+	})
+	return earliest, latest, err
+}
+
+// Setbacks returns the setbacks in the retained history, oldest first.
+func (c Clock) Setbacks() ([]Setback, error) {
+	return Newest(c.View, func(v *View) ([]Setback, error) { return v.timeline.Setbacks(v.core.table, c.Now) })
+}
+
+// WentBack reports whether a timestamp with the time Now would record a setback.
+func (c Clock) WentBack() bool { return c.Now < c.View.timeline.Reading-timeline.SkewMax }
 
 // ClusterEvents returns the last things that happened to the cluster, oldest first. The caller must not change them.
 func (v *View) ClusterEvents() []*ClusterEvent { return v.timeline.Events() }

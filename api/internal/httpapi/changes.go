@@ -339,12 +339,16 @@ func (a *API) revision(r *request) (*apiclient.Moment, error) {
 		if err != nil {
 			return nil, err
 		}
-		found, err := view.RevisionAt(moment.UnixMilli())
+		earliest, found, err := state.Clock{View: view, Now: time.Now().UnixMilli()}.RevisionsAt(moment.UnixMilli())
 		if err != nil {
 			return nil, err
 		}
 		if found == 0 || found < view.Compacted {
 			return nil, tooEarly(view)
+		}
+		if earliest != found {
+			return nil, status.Errorf(codes.OutOfRange, "kvorum: that time is ambiguous, because the leader's clock was "+
+				"set back: choose a revision from %d to %d instead", max(earliest, view.Compacted, 1), found)
 		}
 		of = int64(found)
 	} else if err := view.Check(of); err != nil {

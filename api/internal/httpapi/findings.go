@@ -39,7 +39,25 @@ func (a *API) findings(r *request) (*apiclient.Findings, error) {
 		return nil, err
 	}
 	w.DeadJobs = *dead
+	if w.Setback, err = recentSetback(view, time.Now()); err != nil {
+		return nil, err
+	}
 	return &apiclient.Findings{Findings: w.Findings()}, nil
+}
+
+// recentSetback returns the last step back of the leader's clock, or nil if it is compacted or older than a day.
+func recentSetback(view *state.View, now time.Time) (*health.Setback, error) {
+	all, err := state.Clock{View: view, Now: now.UnixMilli()}.Setbacks()
+	if err != nil || len(all) == 0 {
+		return nil, err
+	}
+	last := all[len(all)-1]
+	from, to := milliseconds(last.From), milliseconds(last.To)
+	age := min(now.Sub(from).Abs(), now.Sub(to).Abs()) // either may be the right time
+	if age > 24*time.Hour || last.After < view.Compacted {
+		return nil, nil
+	}
+	return &health.Setback{After: int64(last.After), From: from, To: to}, nil
 }
 
 // uncompactedHistory returns nil if the history is compacted automatically, or has not been counted yet.

@@ -16,6 +16,7 @@ import (
 type Workload struct {
 	Usage   Usage    // has rows only for a user with the role system:monitor
 	History *History // nil if it is compacted automatically, or unknown
+	Setback *Setback // nil unless the leader's clock went back recently
 
 	PrefixQuotas []PrefixUsage
 	UserQuotas   []ClientUsage
@@ -47,7 +48,7 @@ type DeadJobs struct {
 // may have another level, and the others are hints that need attention.
 func (w Workload) Findings() []Todo {
 	all := slices.Concat(aboutServices(w.DownServices), aboutRejections(w.Rejections),
-		aboutDeadJobs(w.DeadJobs), w.aboutQuotas(), w.aboutHistory(), w.Usage.findings())
+		aboutDeadJobs(w.DeadJobs), w.aboutQuotas(), w.aboutHistory(), w.Setback.findings(), w.Usage.findings())
 	return append([]Todo{}, all...) // an empty list in JSON, not null
 }
 

@@ -2,10 +2,8 @@
 // clock: the leader proposes the time about once a second while there are changes.
 //
 // M1: a set never changes; a change returns another set.
-// M2: times never decrease. All revisions up to the one of a row were made before its time, or at an
-//
-//	unknown one if it is 0.
-//
+// M2: the times in the rows that the checksum covers never decrease; clock.go corrects them after a clock was set
+// back. All revisions up to the one of a row were made before its time, or at an unknown one if it is 0.
 // M3: an author is stored in a row once another author follows, at the last revision before that.
 package timeline
 
@@ -34,9 +32,13 @@ type Author struct {
 
 // Set is the timeline up to one revision. The nil set is empty.
 type Set struct {
-	Time    int64         // of the newest timestamp, in milliseconds since 1970; 0 if there is none
-	Stamped mvcc.Revision // the revision of that timestamp
+	Time    int64         // the highest timestamp, in milliseconds since 1970; 0 if there is none
+	Stamped mvcc.Revision // the revision of the newest timestamp
 	Author  Author        // of the newest revision
+
+	// Reading is the leader's clock at the newest timestamp. It is below Time after a clock was set back.
+	Reading   int64
+	corrected bool // the table has rows of clock.go
 
 	first  uint64 // number of the oldest event
 	events []*commandpb.ClusterEvent
@@ -93,6 +95,9 @@ func Load(t table.Reader) (*Set, error) {
 	if s.Author, err = parseAuthor(b[16:]); err != nil {
 		return nil, err
 	}
+	if err := s.loadReading(t); err != nil {
+		return nil, err
+	}
 	var damaged error
 	err = t.Scan(rowKey(events, 0), []byte{table.Timeline, events + 1}, func(key, value []byte) bool {
 		e := new(commandpb.ClusterEvent)
@@ -126,10 +131,14 @@ func (s *Set) write(rows Rows) *Set {
 	return s
 }
 
-// Stamp records that all revisions up to one were made before a time.
-func (s *Set) Stamp(rows Rows, revision mvcc.Revision, time int64, happened []*commandpb.ClusterEvent) (*Set, error) {
+// Stamp records that all revisions up to one were made before a time. unchecked receives the rows that are not part of
+// the checksum.
+func (s *Set) Stamp(
+	rows, unchecked Rows, revision mvcc.Revision, time int64, happened []*commandpb.ClusterEvent,
+) (*Set, error) {
 	next := s.orEmpty()
 	next.Time = max(next.Time, time)
+	next.recordReading(unchecked, revision, time)
 	if revision > next.Stamped {
 		next.Stamped = revision
 		rows.Set(rowKey(times, uint64(revision)), binary.BigEndian.AppendUint64(nil, uint64(next.Time)))
@@ -159,9 +168,14 @@ func (s *Set) Wrote(rows Rows, a Author, last mvcc.Revision) *Set {
 }
 
 // Compact removes what concerns only revisions below the given one.
-func (s *Set) Compact(rows Rows, at mvcc.Revision) {
+func (s *Set) Compact(rows, unchecked Rows, at mvcc.Revision) {
 	for _, kind := range []byte{times, authors} {
 		rows.DeleteRange(rowKey(kind, 0), rowKey(kind, uint64(max(at, 0))))
+	}
+	if s.orEmpty().corrected {
+		for _, kind := range []byte{readings, setbacks} {
+			unchecked.DeleteRange(rowKey(kind, 0), rowKey(kind, uint64(max(at, 0))))
+		}
 	}
 }
 
@@ -187,6 +201,15 @@ func (s *Set) TimeOf(t table.Reader, revision mvcc.Revision) (time int64, until 
 	if err != nil || b == nil {
 		return 0, revision, err
 	}
+	if s.orEmpty().corrected {
+		reading, found, err := t.Get(rowKey(readings, uint64(until)))
+		if err != nil {
+			return 0, 0, err
+		}
+		if found {
+			b = reading
+		}
+	}
 	if len(b) != 8 {
 		return 0, 0, errRow(b)
 	}
@@ -207,8 +230,36 @@ func (s *Set) AuthorOf(t table.Reader, revision mvcc.Revision) (a Author, until 
 // Times calls visit for the times after a revision, in order, until it returns false. All revisions up to until were made
 // before the time, or at an unknown one if it is 0.
 func Times(t table.Reader, after mvcc.Revision, visit func(until mvcc.Revision, time int64) bool) error {
+	const pageRows = 4096 // bounds the readings in memory
+	for more := true; more; {
+		page, last := map[mvcc.Revision]int64{}, mvcc.Revision(math.MaxInt64)
+		err := scanTimes(t, readings, after, func(until mvcc.Revision, time int64) bool {
+			page[until] = time
+			if len(page) == pageRows {
+				last = until
+			}
+			return until < last
+		})
+		if err != nil {
+			return err
+		}
+		more = false
+		err = scanTimes(t, times, after, func(until mvcc.Revision, time int64) bool {
+			more = until > last
+			return !more && visit(until, cmp.Or(page[until], time))
+		})
+		if err != nil {
+			return err
+		}
+		after = last
+	}
+	return nil
+}
+
+// scanTimes visits the rows of the kind times or readings after a revision.
+func scanTimes(t table.Reader, kind byte, after mvcc.Revision, visit func(mvcc.Revision, int64) bool) error {
 	var damaged error
-	err := t.Scan(rowKey(times, uint64(after+1)), []byte{table.Timeline, times + 1}, func(key, b []byte) bool {
+	err := t.Scan(rowKey(kind, uint64(after+1)), []byte{table.Timeline, kind + 1}, func(key, b []byte) bool {
 		if len(key) != 10 || len(b) != 8 {
 			damaged = errRow(b)
 			return false
@@ -238,34 +289,4 @@ func (s *Set) Authors(t table.Reader, after mvcc.Revision, visit func(since mvcc
 		visit(since, s.orEmpty().Author)
 	}
 	return err
-}
-
-// RevisionAt returns the last revision that is known to have been made before a time, or 0 if there is none.
-func (s *Set) RevisionAt(t table.Reader, time int64) (mvcc.Revision, error) {
-	if now := s.orEmpty(); now.Time <= time {
-		if now.Time == 0 {
-			return 0, nil
-		}
-		return now.Stamped, nil
-	}
-	// The rows are sparse. Each step looks at the first row from the middle on.
-	var found mvcc.Revision
-	for lo, hi := mvcc.Revision(0), s.orEmpty().Stamped; lo <= hi; {
-		mid := lo + (hi-lo)/2
-		at, b, err := firstRow(t, times, mid)
-		switch {
-		case err != nil:
-			return 0, err
-		case b != nil && len(b) != 8:
-			return 0, errRow(b)
-		case b == nil || int64(binary.BigEndian.Uint64(b)) > time:
-			hi = mid - 1
-		default:
-			// Only the first row may have the time 0, which is not known.
-			if lo = at + 1; binary.BigEndian.Uint64(b) != 0 {
-				found = at
-			}
-		}
-	}
-	return found, nil
 }
