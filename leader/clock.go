@@ -40,3 +40,9 @@ func (systemClock) Wait(ctx context.Context, d time.Duration, wake <-chan struct
 	case <-timer.C:
 	}
 }
+
+// untilScheduled returns the time until the next multiple of an interval. Periodic work that leaves no trace in the
+// state follows this schedule, which is the same for all leaders, so that elections and restarts do not postpone it.
+func untilScheduled(now time.Time, interval time.Duration) time.Duration {
+	return now.Truncate(interval).Add(interval).Sub(now)
+}

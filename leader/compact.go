@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -38,22 +39,33 @@ func (c Compaction) Run(ctx context.Context, term state.Term) error {
 }
 
 func (c Compaction) byRevisions(ctx context.Context, term state.Term) error {
-	ticker := time.NewTicker(revisionsInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-ticker.C:
-		}
+	// The first revision after the previous compaction shows when that ran, whichever member led.
+	view, delay := c.View(), revisionsInterval
+	previous, _, err := view.TimeOf(max(view.Compacted, 1) + state.Revision(c.Revisions) + 1)
+	if err != nil {
+		return err
+	}
+	if previous != 0 {
+		delay -= time.Since(time.UnixMilli(previous)).Abs()
+	}
+	for ; pause.For(ctx, delay); delay = revisionsInterval {
 		c.compact(ctx, term, c.View().Revision-state.Revision(c.Revisions))
 	}
+	return ctx.Err()
 }
 
+// byTime compacts once per interval. A compaction cannot be undone, so it does not rely on a single reading of the
+// clock: see overdue and jumpSince.
 func (c Compaction) byTime(ctx context.Context, term state.Term) error {
 	interval := min(c.Period, periodIntervalMax)
 	ticker := time.NewTicker(max(interval/periodRetries, 1))
 	defer ticker.Stop()
+	previous := time.Now()
+	at, err := c.overdue(previous, interval)
+	if err != nil {
+		return err
+	}
+	c.compact(ctx, term, at)
 	for due := periodRetries; ; {
 		select {
 		case <-ctx.Done():
@@ -63,14 +75,50 @@ func (c Compaction) byTime(ctx context.Context, term state.Term) error {
 		if due--; due > 0 {
 			continue
 		}
-		at, err := c.View().RevisionAt(time.Now().Add(-c.Period).UnixMilli())
+		now := time.Now()
+		at, err := revisionOlderThan(c.View(), now, c.Period+jumpSince(previous, now))
 		if err != nil {
 			return err
 		}
 		if c.compact(ctx, term, at) {
-			due = periodRetries
+			due, previous = periodRetries, now
 		}
 	}
+}
+
+// jumpSince returns how far the time of day was set forward between two readings.
+func jumpSince(previous, now time.Time) time.Duration {
+	return max(0, now.Round(0).Sub(previous)-now.Sub(previous)) // Round strips the monotonic clock
+}
+
+// overdue returns the revision at which a new leader compacts at once, because history has outlived the retention by a
+// whole interval. Otherwise it returns 0.
+//
+// The clock of a new leader may be wrong, so the age counts only up to the last timestamp of its predecessor. In case
+// that is wrong too, at most two intervals of history are removed, which still outpaces terms shorter than an interval.
+func (c Compaction) overdue(now time.Time, interval time.Duration) (state.Revision, error) {
+	view := c.View()
+	stamped, _ := view.Timestamp()
+	age := c.Period + max(0, now.Sub(time.UnixMilli(stamped)))
+	expired, err := revisionOlderThan(view, now, age+interval)
+	if err != nil || expired <= max(view.Compacted, 1) {
+		return 0, err
+	}
+	oldest, until, err := view.TimeOf(max(view.Compacted, 1) + 1)
+	if err != nil {
+		return 0, err
+	}
+	at, err := revisionOlderThan(view, now, max(age, now.Sub(time.UnixMilli(oldest))-2*interval))
+	return max(at, min(until, expired)), err
+}
+
+// revisionOlderThan returns the last revision that certainly has a given age, or 0.
+func revisionOlderThan(view *state.View, now time.Time, age time.Duration) (state.Revision, error) {
+	if age < 0 { // a sum has overflowed
+		return 0, nil
+	}
+	earliest, _, err := state.Clock{View: view, Now: now.UnixMilli()}.RevisionsAt(now.Add(-age).UnixMilli())
+	return earliest, err
 }
 
 // compact compacts the history at a revision. It returns false if that has to be

@@ -106,3 +106,51 @@ func TestCompaction_ByRevisions(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// shortTerms runs a task in terms of a minute. Each term adds a revision, with a timestamp of a clock that is ahead.
+func shortTerms(t *testing.T, c *cluster, task Task, terms int, ahead time.Duration) {
+	for range terms {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		_ = task(ctx, c.term)
+		cancel()
+		put := state.Command{Kind: state.Put, Request: &pb.PutRequest{Key: []byte("k")}}
+		stamp := state.Command{Kind: state.Timestamp, Request: &commandpb.TimestampRequest{Time: time.Now().Add(ahead).UnixMilli()}}
+		if err := errors.Join(c.propose(t.Context(), put), c.propose(t.Context(), stamp)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestCompaction_SurvivesElectionsAndWrongClocks(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	for _, task := range []Compaction{{Period: 10 * time.Minute}, {Revisions: 10}} {
+		for _, ahead := range []time.Duration{0, year, -year} {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 1)
+				c.raiseFormat()
+				task.View, task.Propose, task.Log = c.machine.View, c.propose, slog.New(slog.DiscardHandler)
+				shortTerms(t, c, task.Run, 30, 0)
+				shortTerms(t, c, task.Run, 1, ahead)
+				for minute := range 60 {
+					shortTerms(t, c, task.Run, 1, 0)
+					if v := c.machine.View(); v.Revision-v.Compacted < 10 || v.Revision-v.Compacted > 25 {
+						t.Fatalf("retention %v, %d minutes after an error of %v: revision %d, compacted at %d",
+							task.Period, minute, ahead, v.Revision, v.Compacted)
+					}
+				}
+			})
+		}
+	}
+}
+
+func TestCompaction_DistrustsTheClockOfANewLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		c.raiseFormat()
+		task := Compaction{Period: time.Hour, View: c.machine.View, Propose: c.propose, Log: slog.New(slog.DiscardHandler)}
+		shortTerms(t, c, task.Run, 30, 0)
+		if at, err := task.overdue(time.Now().AddDate(1, 0, 0), time.Hour); at != 0 || err != nil {
+			t.Errorf("it compacts at %d: %v", at, err)
+		}
+	})
+}

@@ -53,7 +53,7 @@ const undecidedMax = 3
 func (c Comparison) Run(ctx context.Context, term state.Term) error {
 	c.Interval = cmp.Or(c.Interval, 2*time.Second)
 	c.Timeout = cmp.Or(c.Timeout, c.Interval)
-	ticker := time.NewTicker(c.Interval)
+	ticker := time.NewTicker(untilScheduled(time.Now(), c.Interval))
 	defer ticker.Stop()
 	for undecided := 0; ; {
 		select {
@@ -61,6 +61,7 @@ func (c Comparison) Run(ctx context.Context, term state.Term) error {
 			return ctx.Err()
 		case <-ticker.C:
 		}
+		ticker.Reset(c.Interval)
 		var at state.Revision
 		if c.At != nil {
 			if at = c.At(); at == 0 {
@@ -100,8 +101,6 @@ func (c Comparison) round(ctx context.Context, at state.Revision) (wrong []state
 }
 
 // raiseAlarm raises a CORRUPT alarm unless there is one for this member.
-
-// raiseAlarm tells the cluster, unless it knows.
 func (c Comparison) raiseAlarm(ctx context.Context, term state.Term, id state.MemberID) {
 	if c.View().Corrupt(id) {
 		return

@@ -228,3 +228,17 @@ func TestComparison_RetriesTheAlarm(t *testing.T) {
 		c.wantAlarms(3)
 	})
 }
+
+func TestComparison_IsNotPostponedByElections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		c.raiseFormat()
+		time.Sleep(time.Second) // so that no term ends exactly on schedule
+		rounds := 0
+		task := Comparison{Interval: 10 * time.Minute, At: func() state.Revision { rounds++; return 0 }}
+		shortTerms(t, c, task.Run, 30, 0)
+		if rounds != 3 {
+			t.Errorf("%d rounds in three intervals", rounds)
+		}
+	})
+}

@@ -39,6 +39,9 @@ type MemberHealth struct {
 	Answers  bool          // any member can reach it
 	CaughtUp bool          // it has enough of the leader's log to be promoted, and its data is right
 	Spare    time.Duration // a learner that replaces a voter which has not answered for that long; 0: none
+
+	// Unreached is how long no member has reached it, also under earlier leaders; 0 if that is unknown.
+	Unreached time.Duration
 }
 
 const (
@@ -87,7 +90,7 @@ func observeMembers(before []observedMember, now []MemberHealth, passed time.Dur
 	for _, h := range now {
 		m := observedMember{MemberHealth: h}
 		if !h.Answers {
-			m.silent = known[h.ID].silent + passed
+			m.silent = max(known[h.ID].silent+passed, h.Unreached)
 		}
 		if h.Learner && h.Answers && h.CaughtUp && h.Spare > 0 {
 			m.ready = known[h.ID].ready + passed

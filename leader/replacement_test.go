@@ -202,3 +202,17 @@ func TestReplacement_ReplacesAtOnceAndRecordsIt(t *testing.T) {
 		}
 	})
 }
+
+func TestReplacement_CountsSilenceUnderEarlierLeaders(t *testing.T) {
+	for unreached, due := range map[time.Duration]bool{0: false, time.Minute: false, time.Hour: true} {
+		members := observeMembers(nil, []MemberHealth{
+			{ID: 1, Name: "m1", Answers: true},
+			{ID: 2, Name: "m2", Answers: true},
+			{ID: 3, Name: "m3", Unreached: unreached},
+			{ID: 4, Name: "m4", Answers: true, Learner: true, CaughtUp: true, Spare: time.Hour},
+		}, steadyTime)
+		if step := nextReplacement(members, 1); step.due != due {
+			t.Errorf("after %v: %+v", unreached, step)
+		}
+	}
+}

@@ -188,7 +188,7 @@ func (s Space) clear(ctx context.Context, term state.Term, alarms []*pb.AlarmMem
 // compact gives up the older half of the history, except for the last minutes.
 func (s Space) compact(ctx context.Context, term state.Term, used float64) {
 	view := s.View()
-	recent, err := view.RevisionAt(s.Clock.Now().Add(-keptHistory).UnixMilli())
+	recent, err := revisionOlderThan(view, s.Clock.Now(), keptHistory)
 	from := max(view.Compacted, 0)
 	at := min(recent, from+(view.Revision-from+1)/2)
 	if err == nil && at > max(from, 1) {

@@ -76,10 +76,12 @@ func (t Timeline) Run(ctx context.Context, term state.Term) error {
 		last = view
 
 		_, stamped := view.Timestamp()
-		if !view.Supports(state.Timestamp) || stamped == view.Revision && len(events) == 0 {
+		clock := state.Clock{View: view, Now: time.Now().UnixMilli()}
+		unchanged := stamped == view.Revision && len(events) == 0 && !clock.WentBack()
+		if unchanged || !view.Supports(state.Timestamp) {
 			continue
 		}
-		q := &commandpb.TimestampRequest{Time: time.Now().UnixMilli(), Events: events}
+		q := &commandpb.TimestampRequest{Time: clock.Now, Events: events}
 		if err := t.Propose(ctx, state.Command{Kind: state.Timestamp, Term: term, Request: q}); err != nil {
 			if ctx.Err() == nil {
 				t.Log.Debug("could not record a timestamp", "error", err)

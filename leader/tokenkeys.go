@@ -28,13 +28,12 @@ const (
 func (k TokenKeys) Run(ctx context.Context, term state.Term) error {
 	ticker := time.NewTicker(tokenKeyInterval)
 	defer ticker.Stop()
-	leading := time.Now()
 	for {
 		var err error
 		if view := k.View(); !view.SupportsPublicTokenKeys() {
 			// After a restore, or when the users of a followed cluster arrive, there is no key.
 			err = k.replace(ctx, term, time.Now())
-		} else if q := view.DropTokenKeys(isExpired(view, leading, time.Now())); q != nil {
+		} else if q := view.DropTokenKeys(isExpired(view, time.Now())); q != nil {
 			err = k.Propose(ctx, state.Command{Kind: state.Auth, Term: term, Request: q})
 		}
 		if err != nil && ctx.Err() == nil {
@@ -64,9 +63,9 @@ func (k TokenKeys) replace(ctx context.Context, term state.Term, now time.Time) 
 // isExpired selects the keys to drop once members sign with their own. A secret key is in the log, so it is dropped
 // as soon as there is a witness. Other keys last three days. They are checked only once an hour, so that a member
 // whose clock is wrong does not lose each key at once.
-func isExpired(view *state.View, leading, now time.Time) func(state.TokenKey) bool {
+func isExpired(view *state.View, now time.Time) func(state.TokenKey) bool {
 	_, witness := view.Witness()
-	due := now.Sub(leading)%time.Hour >= time.Hour-2*tokenKeyInterval
+	due := untilScheduled(now, time.Hour) <= 2*tokenKeyInterval
 	return func(key state.TokenKey) bool {
 		return witness && !key.Public || due && now.Sub(time.Unix(key.Created, 0)).Abs() > 3*tokenKeyAge
 	}
