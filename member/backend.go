@@ -67,6 +67,7 @@ func (m *Member) Status() backend.Status {
 		Committed: state.Index(s.Commit),
 		Applied:   state.Index(s.Applied),
 		Stall:     m.progress.stall(),
+		Stuck:     m.progress.watchdog.stuck.Load(),
 	}
 	if s.Recovery != replica.Recovered {
 		status.Recovery, status.Isolated = s.RecoveryChanged(), s.Recovery == replica.Isolated

@@ -53,6 +53,7 @@ func (fs *facts) brief() health.Facts {
 	if fs.witness {
 		f.LogFrom = fs.replica.FirstIndex()
 	}
+	f.Unreached = fs.progress.unreached()
 	f.Leaderless = time.Duration(fs.replica.TicksWithoutLeader()) * fs.tick
 	for _, one := range fs.view().Members() {
 		if fs.connected(uint64(one.ID)) {

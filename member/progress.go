@@ -18,10 +18,12 @@ type progress struct {
 	*node
 	completed *atomic.Uint64 // applied entries that a caller on this member was waiting for
 	stalled   atomic.Bool    // at the last sample; spares requests the lock
+	watchdog  watchdog
 
 	mu struct {
 		sync.Mutex
-		tracker health.Tracker
+		tracker   health.Tracker
+		unreached map[uint64]time.Duration // replaced by each sample
 	}
 }
 
@@ -35,6 +37,10 @@ func newProgress(n *node, completed *atomic.Uint64, r *metric.Registry) *progres
 
 // Run samples the progress of this member until ctx ends.
 func (p *progress) Run(ctx context.Context) {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	watching.Go(func() { p.watchdog.run(ctx, max(health.SampleInterval, p.tick), p.replica.Ticks) })
+
 	tick := time.NewTicker(health.SampleInterval)
 	defer tick.Stop()
 	for {
@@ -44,12 +50,36 @@ func (p *progress) Run(ctx context.Context) {
 		case <-tick.C:
 		}
 		s := p.sample()
+		unreached := p.countUnreached(s.Leader != 0)
 		p.mu.Lock()
+		p.mu.unreached = unreached
 		p.mu.tracker.Observe(s)
 		stall := p.mu.tracker.Progress(s).Stall
 		p.mu.Unlock()
 		p.stalled.Store(stall != "")
 	}
+}
+
+// unreached returns how long this member has had no connection to others. The caller must not change the map.
+func (p *progress) unreached() map[uint64]time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.unreached
+}
+
+// countUnreached returns unreached with one more sample. Time without a leader does not count, because this member
+// may be the one that is cut off.
+func (p *progress) countUnreached(hasLeader bool) map[uint64]time.Duration {
+	before, next := p.unreached(), map[uint64]time.Duration{}
+	for _, one := range p.view().Members() {
+		if id := uint64(one.ID); id != p.id && !p.connected(id) {
+			next[id] = before[id]
+			if hasLeader {
+				next[id] += health.SampleInterval
+			}
+		}
+	}
+	return next
 }
 
 func (p *progress) sample() health.Sample {

@@ -54,12 +54,27 @@ func (s survey) members(ctx context.Context) (all []leader.MemberHealth) {
 		id := uint64(one.ID)
 		p := progressOf(status, id)
 		all = append(all, leader.MemberHealth{
-			ID: one.ID, Name: one.Name, Learner: one.Learner, Spare: facts[i].Spare,
+			ID: one.ID, Name: one.Name, Learner: one.Learner, Spare: facts[i].Spare, Unreached: unreachedByAll(facts, id),
 			Answers:  slices.ContainsFunc(facts, func(f health.Facts) bool { return slices.Contains(f.Reaches, id) }),
 			CaughtUp: p.ID == id && s.sound(view, one.ID) && learnerPosition(status, p).ReadyAsSpare(),
 		})
 	}
 	return all
+}
+
+// unreachedByAll returns how long none of the responding members has reached a member. One that has restarted, or
+// runs an earlier version, shortens that time.
+func unreachedByAll(facts []health.Facts, id uint64) time.Duration {
+	var times []time.Duration
+	for _, f := range facts {
+		if f.Term > 0 { // it has responded
+			times = append(times, f.Unreached[id])
+		}
+	}
+	if len(times) == 0 {
+		return 0
+	}
+	return slices.Min(times)
 }
 
 // quota returns the quota of a member and the size of its data. Both are 0 if it does not report them.

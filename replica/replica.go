@@ -276,6 +276,9 @@ func open[R any](machine Machine[R], o Options[R], log *raftlog.Log, applied uin
 // Status returns the current status.
 func (r *Replica[R]) Status() *Status { return r.status.Load() }
 
+// Ticks returns how many ticks the Raft loop has processed.
+func (r *Replica[R]) Ticks() uint64 { return r.ticks.Load() }
+
 // TicksSinceElection returns for how many ticks the current leader has been known.
 func (r *Replica[R]) TicksSinceElection() uint64 { return r.ticks.Load() - r.leaderSince.Load() }
 

@@ -25,6 +25,7 @@ type Status struct {
 	Applied   state.Index
 
 	Stall health.Stall // work that has made no progress for several seconds; empty: none
+	Stuck bool         // the Raft loop has stopped processing ticks
 
 	// Recovery is nil once the member may serve its state after a start. Until then it is a
 	// channel that is closed when this field or Isolated changes.

@@ -42,6 +42,12 @@ var (
 		}
 		return nil
 	}}
+	raftLoop = check{"raft_loop", func(_ context.Context, m Member) error {
+		if m.Status().Stuck {
+			return errors.New("the Raft loop is stuck")
+		}
+		return nil
+	}}
 	nonLearner = check{"non_learner", func(_ context.Context, m Member) error {
 		if s := m.Status(); s.Learner && !s.Replica {
 			return errors.New("not supported for learner")
@@ -62,7 +68,7 @@ func registerHealth(mux *http.ServeMux, m Member, counts *healthMetrics) {
 		counts.healthy.Inc()
 		_, _ = w.Write([]byte(health("true", "")))
 	}))
-	registerProbe(mux, m, counts, "livez", serializableRead)
+	registerProbe(mux, m, counts, "livez", serializableRead, raftLoop)
 	registerProbe(mux, m, counts, "readyz", dataCorruption, serializableRead, linearizableRead, nonLearner, progress)
 }
 
@@ -118,7 +124,8 @@ func registerProbe(mux *http.ServeMux, m Member, counts *healthMetrics, kind str
 				counts.check.With(kind, c.name).Set(0)
 				counts.checks.With(kind, c.name, "error").Inc()
 			} else {
-				if c.name != progress.name || len(checks) == 1 { // scripts compare the report with etcd's
+				inEtcd := c.name != progress.name && c.name != raftLoop.name
+				if inEtcd || len(checks) == 1 { // scripts compare the report with etcd's
 					fmt.Fprintf(&report, "[+]%s ok\n", c.name)
 				}
 				counts.check.With(kind, c.name).Set(1)

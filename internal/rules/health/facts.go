@@ -42,6 +42,9 @@ type Facts struct {
 
 	Logs map[uint64]uint64 `json:"logs,omitempty"` // last entry of each member, if it leads
 
+	// Unreached is how long it has had a leader, but no connection to each of these members.
+	Unreached map[uint64]time.Duration `json:"unreached,omitempty"`
+
 	Progress *Progress  `json:"progress,omitempty"` // nil: the member has an older version
 	History  lineage.ID `json:"history,omitzero"`   // zero: unknown
 
