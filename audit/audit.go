@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -27,9 +28,6 @@ const (
 	// flushBytes is how many bytes are written before that: enough that the cost of a system
 	// call is small.
 	flushBytes = 256 << 10
-
-	// waitingBytesMax is the size of the waiting lines beyond which further ones are lost.
-	waitingBytesMax = 8 << 20
 )
 
 // Options of a Log. Only Metrics and Logger have defaults: none.
@@ -66,8 +64,7 @@ type Log struct {
 
 	mu struct {
 		sync.Mutex
-		waiting []byte
-		lost    uint64 // lines that did not fit into waiting
+		waiting logging.Buffer
 	}
 }
 
@@ -160,14 +157,12 @@ func (l *Log) Add(line []byte) {
 	if !l.Enabled() {
 		return
 	}
-	if len(l.mu.waiting) >= waitingBytesMax {
-		l.mu.lost++
+	if !l.mu.waiting.Add(line) {
 		l.lost.Inc()
 		return
 	}
 	l.records.Inc()
-	l.mu.waiting = append(l.mu.waiting, line...)
-	if len(l.mu.waiting) >= flushBytes {
+	if l.mu.waiting.Len() >= flushBytes {
 		select {
 		case l.wake <- struct{}{}:
 		default:
@@ -209,7 +204,7 @@ func (l *Log) run() {
 
 func (l *Log) end() {
 	l.mu.Lock()
-	n := len(l.lines) + len(l.mu.waiting)
+	n := len(l.lines) + l.mu.waiting.Len()
 	l.mu.Unlock()
 	if n > 0 {
 		l.log.Error("the last records of the audit log are lost: its file cannot be written", "bytes", n)
@@ -255,10 +250,9 @@ func (l *Log) take() {
 		free = nil
 	}
 	l.mu.Lock()
-	l.buffer, l.mu.waiting = l.mu.waiting, free
-	lost := l.mu.lost
-	l.mu.lost = 0
+	lines, lost := l.mu.waiting.Take(free)
 	l.mu.Unlock()
+	l.buffer = lines
 	if lost > 0 { // after the last line that waited
 		l.log.Error("records are missing in the audit log: its file could not be written in time", "records", lost)
 		l.buffer = time.Now().UTC().AppendFormat(append(l.buffer, `{"time":"`...), time.RFC3339Nano)

@@ -119,7 +119,7 @@ func (p *Peers) logOnce(caller, what string, err error) {
 	a.mu.logged[caller] = text
 	a.mu.Unlock()
 	if !repeated {
-		p.o.Logger.Warn(what, errorAttrs("caller", caller, err)...)
+		p.o.Logger.Warn(what, errorAttrs("remote", caller, err)...)
 	}
 }
 

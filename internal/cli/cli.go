@@ -12,10 +12,13 @@ package cli
 
 import (
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/kvorum/kvorum/internal/base/logging"
 )
 
 // App holds what the commands of one root share.
@@ -69,7 +72,15 @@ func Of(root *cobra.Command) *App {
 	panic(fmt.Sprintf("ctl: %s is not a root that New has returned", root.Name()))
 }
 
+// Diagnostics returns the standard error of a long-running command, which keeps working if the reader blocks or exits.
+func Diagnostics(cmd *cobra.Command) io.Writer {
+	if w := cmd.ErrOrStderr(); !logging.Stderr.Wraps(w) {
+		return w
+	}
+	return logging.Stderr
+}
+
 // Logf writes a line with the time to the standard error of a long-running command.
 func Logf(cmd *cobra.Command, format string, args ...any) {
-	fmt.Fprintf(cmd.ErrOrStderr(), "%s %s\n", time.Now().Format(time.DateTime), fmt.Sprintf(format, args...))
+	fmt.Fprintf(Diagnostics(cmd), "%s %s\n", time.Now().Format(time.DateTime), fmt.Sprintf(format, args...))
 }

@@ -187,12 +187,12 @@ func (a *App) ClientConfig(cmd *cobra.Command) (clientv3.Config, error) {
 	if !a.InsecureDiscovery {
 		spec.Secure.ServerName = a.DiscoverySrv
 	}
-	logger := a.logger(cmd.ErrOrStderr())
+	logger := a.logger(Diagnostics(cmd))
 	cfg, err := clientv3.NewClientConfig(spec, logger)
 	if err != nil {
 		return clientv3.Config{}, &exit.Failure{Code: exit.BadArgs, Err: err}
 	}
-	warn := func(problem error) { fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", problem) }
+	warn := func(problem error) { fmt.Fprintln(Diagnostics(cmd), "Warning:", problem) }
 	if cfg.TLS, err = pemfile.Client(cfg.TLS, a.Cert, a.Key, a.CACert, warn); err != nil {
 		return clientv3.Config{}, &exit.Failure{Code: exit.BadArgs, Err: err, Hint: "Check the files given as --cacert, --cert and --key."}
 	}

@@ -10,21 +10,27 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 )
 
 // Run executes root, prints its error, if any, and returns the exit code.
 func Run(ctx context.Context, root *cobra.Command) int {
+	defer logging.Stderr.Flush()
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		return int(exit.OK)
+	}
+	stderr := cmd.ErrOrStderr()
+	if logging.Stderr.Used() {
+		stderr = Diagnostics(cmd) // the error follows the buffered lines, and must not block the exit either
 	}
 	f := asFailure(err)
 	if f == nil {
 		f = &exit.Failure{Code: exit.Error, Err: err}
 	}
 	if f.Err != nil {
-		fmt.Fprintln(cmd.ErrOrStderr(), "Error:", f.Err)
+		fmt.Fprintln(stderr, "Error:", f.Err)
 	}
 	if f.Hint == "" && f.Code == exit.BadArgs && cmd.HasParent() {
 		f.Hint = usageHint(cmd)
@@ -33,10 +39,10 @@ func Run(ctx context.Context, root *cobra.Command) int {
 		f.Hint = "The disk is full. Free space on it, or choose a path on another disk, and run the command again."
 	}
 	if f.Hint != "" {
-		fmt.Fprintln(cmd.ErrOrStderr(), strings.ReplaceAll(f.Hint, Program, root.Name()))
+		fmt.Fprintln(stderr, strings.ReplaceAll(f.Hint, Program, root.Name()))
 	}
 	for _, advice := range f.Grants {
-		fmt.Fprintln(cmd.ErrOrStderr(), advice)
+		fmt.Fprintln(stderr, advice)
 	}
 	return int(cmp.Or(exitCode(f, root.Name()), exit.Error)) // a failure without a code is not a success
 }

@@ -119,7 +119,7 @@ its arguments, or "progress" to request a progress notification.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			// The command waits for a server as it does after a lost connection. Without the notice, a wrong address
 			// would never show.
-			patience, notices := cli.Patience(math.MaxInt64), cli.Notices(cmd.ErrOrStderr())
+			patience, notices := cli.Patience(math.MaxInt64), cli.Notices(cli.Diagnostics(cmd))
 			if interactive {
 				return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 					return inOneCluster(ctx, a, s.Client, func(ctx context.Context) error {
@@ -214,7 +214,7 @@ func (w *watcher) show(ctx context.Context, r clientv3.WatchResponse, command []
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if r.Canceled {
-		fmt.Fprintf(w.cmd.ErrOrStderr(), "watch was canceled (%v)\n", r.Err())
+		fmt.Fprintf(cli.Diagnostics(w.cmd), "watch was canceled (%v)\n", r.Err())
 	}
 	if r.IsProgressNotify() {
 		fmt.Fprintf(w.cmd.OutOrStdout(), "progress notify: %d\n", r.Header.Revision)
@@ -234,7 +234,7 @@ func (w *watcher) show(ctx context.Context, r clientv3.WatchResponse, command []
 			Stdout: w.cmd.OutOrStdout(), Stderr: w.cmd.ErrOrStderr(), KeepDaemons: true,
 		})
 		if err != nil && err != context.Cause(ctx) {
-			fmt.Fprintf(w.cmd.ErrOrStderr(), "command %q error (%v)\n", command, err)
+			fmt.Fprintf(cli.Diagnostics(w.cmd), "command %q error (%v)\n", command, err)
 			return &exit.Failure{Code: exit.Error} // already printed
 		}
 	}
@@ -249,7 +249,7 @@ func watchLines(ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Sess
 	var following sync.WaitGroup
 	defer following.Wait()
 	defer cancel(nil)
-	invalid := func(line, why string) { fmt.Fprintf(cmd.ErrOrStderr(), "Invalid command %s (%s)\n", line, why) }
+	invalid := func(line, why string) { fmt.Fprintf(cli.Diagnostics(cmd), "Invalid command %s (%s)\n", line, why) }
 
 	lines := readLines(ctx, cmd.InOrStdin())
 	for {
@@ -272,7 +272,7 @@ func watchLines(ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Sess
 			invalid(line, err.Error())
 			continue
 		case len(words) == 0:
-			fmt.Fprintf(cmd.ErrOrStderr(), "Invalid command: %s (watch and progress supported)\n", line)
+			fmt.Fprintf(cli.Diagnostics(cmd), "Invalid command: %s (watch and progress supported)\n", line)
 			continue
 		case words[0] == "progress":
 			if err := s.RequestProgress(ctx); err != nil {

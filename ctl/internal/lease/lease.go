@@ -216,14 +216,14 @@ func keepAlive(ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Sessi
 		case errors.Is(err, rpctypes.ErrLeaseNotFound):
 			return nil
 		case coord.Denied(err): // etcdctl reports this as an expiry, with exit code 0
-			fmt.Fprintf(cmd.ErrOrStderr(), "The lease cannot be renewed: %v.\n", err)
+			fmt.Fprintf(cli.Diagnostics(cmd), "The lease cannot be renewed: %v.\n", err)
 			if cli.IsDenial(err) {
 				cmd.PrintErrln(strings.Join(s.Grants(ctx, rights.Write(rights.LeaseKeys())), "\n"))
 			}
 			return nil
 		case err != nil && ctx.Err() == nil && !unavailable:
 			unavailable = true
-			fmt.Fprintf(cmd.ErrOrStderr(), "The lease cannot be renewed: %v. Retrying.\n", err)
+			fmt.Fprintf(cli.Diagnostics(cmd), "The lease cannot be renewed: %v. Retrying.\n", err)
 		}
 		pause.For(ctx, kv.RetryPause)
 	}

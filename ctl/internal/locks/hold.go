@@ -121,7 +121,7 @@ func (h *Holder) acquire(ctx context.Context, cmd *cobra.Command, s coord.Store)
 		Waiting: func(busy *lock.BusyError) {
 			notices := h.Notices
 			if _, foreign := busy.Foreign(); foreign {
-				notices = cmd.ErrOrStderr() // this wait may never end, so logs must show it too
+				notices = cli.Diagnostics(cmd) // this wait may never end, so logs must show it too
 			}
 			fmt.Fprintf(notices, "Waiting: %v.\n", busy)
 		},
@@ -191,7 +191,7 @@ func (h *Holder) runCommand(ctx context.Context, cmd *cobra.Command, guard *chil
 	policy := child.Policy{
 		Signals: signals, FinishWait: time.Duration(h.finishWait),
 		Stuck: func(err error) {
-			fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %v. Waiting for the command to exit.\n", err)
+			fmt.Fprintf(cli.Diagnostics(cmd), "Warning: %v. Waiting for the command to exit.\n", err)
 		},
 	}
 	if !h.keepRunning {

@@ -1,5 +1,5 @@
 // Package logging formats log records: as the JSON lines that tools for etcd read, or
-// as text for a terminal.
+// as text for a terminal. Its Output keeps a process independent of the reader of those lines.
 package logging
 
 import (

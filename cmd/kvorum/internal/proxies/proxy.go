@@ -376,9 +376,9 @@ func proxyLogger(cmd *cobra.Command, debug bool) *slog.Logger {
 		level = slog.LevelDebug
 	}
 	if !underEtcdName(cmd) && term.IsTerminal(int(os.Stderr.Fd())) {
-		return logging.NewTerminal(os.Stderr, level)
+		return logging.NewTerminal(logging.Stderr, level)
 	}
-	return logging.New(os.Stderr, level)
+	return logging.New(logging.Stderr, level)
 }
 
 // ready notifies systemd.

@@ -8,38 +8,38 @@ import (
 	"gopkg.in/natefinch/lumberjack.v2"
 
 	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/base/logging"
 )
 
 // outputs opens the destinations in --log-outputs. Under systemd the journal
-// reads standard error.
+// reads standard error. Each has its own buffer, so that one that blocks or fails does not affect the others.
 func outputs(settings config.Log) (w io.Writer, closeAll func(), err error) {
 	var all []io.Writer
-	var files []io.Closer
+	var closers []func()
 	closeAll = func() {
-		for _, f := range files {
-			f.Close()
+		for _, closeOne := range closers {
+			closeOne()
 		}
 	}
+	add := func(o *logging.Output) { all, closers = append(all, o), append(closers, o.Flush) }
 	for _, name := range settings.Outputs {
 		switch name {
 		case "default", "stderr", "systemd/journal":
-			all = append(all, os.Stderr)
+			add(logging.Stderr)
 		case "stdout":
-			all = append(all, os.Stdout)
+			add(logging.NewOutput(os.Stdout))
 		default:
 			f, err := openLog(name, settings)
 			if err != nil {
 				closeAll()
 				return nil, nil, fmt.Errorf("--log-outputs: %w", err)
 			}
-			all, files = append(all, f), append(files, f)
+			add(logging.NewOutput(f))
+			closers = append(closers, func() { go f.Close() }) // Close may wait for a blocked write
 		}
 	}
-	switch len(all) {
-	case 0:
-		return os.Stderr, closeAll, nil
-	case 1:
-		return all[0], closeAll, nil
+	if len(all) == 0 {
+		add(logging.Stderr)
 	}
 	return io.MultiWriter(all...), closeAll, nil
 }

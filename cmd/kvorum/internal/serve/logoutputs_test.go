@@ -28,13 +28,13 @@ func TestOutputs_RotatesFilesButNotLinks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closeAll()
 	const lines, lineBytes = 4500, 1 << 10
 	for range lines {
 		if _, err := fmt.Fprintln(out, strings.Repeat("x", lineBytes-1)); err != nil {
 			t.Fatal(err)
 		}
 	}
+	closeAll()
 	wait.For(t, "two compressed files, and no other rotated one", func() bool {
 		rotated, _ := filepath.Glob(filepath.Join(dir, "server-*"))
 		compressed, _ := filepath.Glob(filepath.Join(dir, "server-*.log.gz"))
@@ -45,5 +45,21 @@ func TestOutputs_RotatesFilesButNotLinks(t *testing.T) {
 	}
 	if info, err := os.Stat(link); err != nil || info.Size() != lines*lineBytes {
 		t.Errorf("the file behind the link: %v, %v", info, err)
+	}
+}
+
+func TestOutputs_SurviveOneThatFails(t *testing.T) {
+	if _, err := os.Stat("/dev/full"); err != nil {
+		t.Skip(err)
+	}
+	file := filepath.Join(t.TempDir(), "server.log")
+	out, closeAll, err := outputs(config.Log{Outputs: []string{"/dev/full", file}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprintln(out, "line")
+	closeAll()
+	if got, err := os.ReadFile(file); string(got) != "line\n" {
+		t.Errorf("got %q, %v", got, err)
 	}
 }
