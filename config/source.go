@@ -14,6 +14,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/resolve"
 )
 
 // given is the value of a setting as a flag, a variable or the file gives it.
@@ -237,4 +239,4 @@ func distance(a, b string, most int) int {
 }
 
 // lookupTimeout bounds DNS lookups.
-const lookupTimeout = 5 * time.Second
+const lookupTimeout = resolve.Timeout

@@ -12,9 +12,11 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/base/resolve/grpcdial"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
 	"github.com/kvorum/kvorum/state"
 )
@@ -28,6 +30,7 @@ type source struct {
 // connect returns a client that ends with ctx. It logs in, which may take requestTimeout.
 func (f *Follower) connect(ctx context.Context, c clientv3.Config) (*source, error) {
 	c.Context, c.Logger = ctx, zap.NewNop()
+	c.DialOptions = append([]grpc.DialOption{grpcdial.Option()}, c.DialOptions...)
 	c.DialTimeout = requestTimeout
 	c.DialKeepAliveTime, c.DialKeepAliveTimeout = 10*time.Second, requestTimeout // without it, a lost machine is noticed after minutes
 	client, err := f.o.NewClient(c)

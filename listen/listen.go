@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pending"
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -156,7 +157,7 @@ func Dial(ctx context.Context, address string, secured func(ctx context.Context,
 	case secure:
 		return secured(ctx, network, name)
 	}
-	return new(net.Dialer).DialContext(ctx, network, name)
+	return resolve.Dial(ctx, network, name)
 }
 
 // Address returns the network and address of u, to listen on or to dial. For unix

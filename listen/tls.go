@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pemfile"
+	"github.com/kvorum/kvorum/internal/base/resolve"
 )
 
 // TLS names the files and rules for one port. Changed files are read again: a new
@@ -189,8 +190,7 @@ func (c *Credentials) Client() *tls.Config {
 // Dial connects to a TLS listener with the present contents of the files. It can be the
 // DialTLSContext of an http.Transport.
 func (c *Credentials) Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	d := tls.Dialer{Config: c.Client()}
-	return d.DialContext(ctx, network, address)
+	return resolve.DialTLS(ctx, network, address, c.Client())
 }
 
 // Expiry returns the end of validity of the server certificate.
@@ -458,7 +458,7 @@ func checkAddress(ctx context.Context, leaf *x509.Certificate, remote net.Addr) 
 	for _, name := range leaf.DNSNames {
 		if strings.HasPrefix(name, "*.") {
 			if own == nil {
-				own, _ = net.DefaultResolver.LookupAddr(ctx, tcp.IP.String())
+				own, _ = resolve.Names(ctx, tcp.IP.String())
 			}
 			if slices.ContainsFunc(own, func(host string) bool {
 				_, domain, _ := strings.Cut(strings.TrimSuffix(host, "."), ".")
@@ -468,7 +468,7 @@ func checkAddress(ctx context.Context, leaf *x509.Certificate, remote net.Addr) 
 			}
 			continue
 		}
-		addrs, err := net.DefaultResolver.LookupIPAddr(ctx, name)
+		addrs, err := resolve.Addresses(ctx, name)
 		if err == nil && slices.ContainsFunc(addrs, func(a net.IPAddr) bool { return a.IP.Equal(tcp.IP) }) {
 			return nil
 		}

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/kvorum/kvorum/internal/base/resolve"
 )
 
 // member holds what this process knows about another member, and the senders of
@@ -311,6 +313,5 @@ func dialPlain(ctx context.Context, address string) (net.Conn, error) {
 	if u.Scheme != "http" {
 		return nil, fmt.Errorf("%s: the scheme must be http", address)
 	}
-	var d net.Dialer
-	return d.DialContext(ctx, "tcp", u.Host)
+	return resolve.Dial(ctx, "tcp", u.Host)
 }

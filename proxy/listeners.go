@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
@@ -48,8 +48,7 @@ func newDialer(o Options) (upstream.Dialer, error) {
 		config := credentials.Client()
 		config.NextProtos = []string{protocol}
 		config.InsecureSkipVerify = o.Upstream.Insecure
-		d := tls.Dialer{Config: config}
-		return d.DialContext(ctx, network, address)
+		return resolve.DialTLS(ctx, network, address, config)
 	}, nil
 }
 

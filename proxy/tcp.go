@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/resolve"
 )
 
 // TCPOptions configure RunTCP. Endpoints or Lookup is required.
@@ -181,10 +183,7 @@ func (p *tcpProxy) next() []*endpoint {
 func (p *tcpProxy) dial(ctx context.Context) (net.Conn, error) {
 	var errs []error
 	for _, e := range p.next() {
-		timed, cancel := context.WithTimeout(ctx, dialTimeout)
-		var dialer net.Dialer
-		c, err := dialer.DialContext(timed, "tcp", e.address)
-		cancel()
+		c, err := resolve.DialTimeout(ctx, "tcp", e.address, dialTimeout)
 		p.mu.Lock()
 		if err != nil {
 			e.retryAt = time.Now().Add(p.options.RetryDelay)

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -24,6 +23,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/internal/base/loopback"
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/latency"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/member"
@@ -137,7 +137,7 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 		o.Progress = func() {}
 	}
 	if o.DialPeer == nil {
-		o.DialPeer = new(net.Dialer).DialContext
+		o.DialPeer = resolve.Dial
 	}
 	recent := logging.NewRecent(o.Logger.Handler())
 	o.Logger = slog.New(recent)

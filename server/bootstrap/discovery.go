@@ -17,6 +17,7 @@ import (
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/pemfile"
+	"github.com/kvorum/kvorum/internal/base/resolve/grpcdial"
 )
 
 // The founders of a cluster can find each other through another cluster, below a token:
@@ -92,6 +93,7 @@ func registryClient(d config.Discovery, log *slog.Logger) (*clientv3.Client, err
 	if o.TLS, err = pemfile.Client(o.TLS, d.CertFile, d.KeyFile, d.CAFile, warn); err != nil {
 		return nil, err
 	}
+	o.DialOptions = append(o.DialOptions, grpcdial.Option())
 	return clientv3.New(*o)
 }
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/base/resolve"
 )
 
 // "kvorum cert rotate" surveys the members on their peer ports, and finishes a rotation there. The key of the new CA
@@ -99,7 +100,7 @@ func SurveyMembers(ctx context.Context, a *certificate.Authority, peerURLs []str
 	if s.config, err = memberTLS(own, a.Trusted()); err != nil {
 		return nil, err
 	}
-	dial := dialTLS(new(net.Dialer).DialContext, s.config)
+	dial := dialTLS(resolve.Dial, s.config)
 	replies, err := peerClient{dial, peerURLs}.clusters(ctx)
 	if len(replies) == 0 {
 		return nil, fmt.Errorf("the member on this machine must be running: %w", err)
@@ -120,7 +121,7 @@ var errClearText = errors.New("it uses no TLS")
 func (s *Survey) ask(ctx context.Context, m memberInfo) (found Surveyed) {
 	found.Name, found.Err = cmp.Or(m.Name, fmt.Sprintf("%x", m.ID)), errors.New("it has no address")
 	dial := func(ctx context.Context, address string) (net.Conn, error) {
-		conn, err := dialTLS(new(net.Dialer).DialContext, s.config)(ctx, address)
+		conn, err := dialTLS(resolve.Dial, s.config)(ctx, address)
 		if err == nil {
 			found.Certificate = conn.(*tls.Conn).ConnectionState().PeerCertificates[0]
 		}
@@ -160,7 +161,7 @@ func (s *Survey) Finish(ctx context.Context) (err error) {
 	}
 	for _, m := range s.Members {
 		one, cancel := context.WithTimeout(ctx, ownTimeout)
-		dial := dialTLS(new(net.Dialer).DialContext, s.config)
+		dial := dialTLS(resolve.Dial, s.config)
 		if _, _, failed := exchange(one, dial, m.address, http.MethodPost, rotationPath, q); failed != nil {
 			err = errors.Join(err, fmt.Errorf("%s: %w", m.Name, failed))
 		}

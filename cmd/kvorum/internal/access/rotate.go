@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/durable"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
@@ -191,7 +191,7 @@ func (r *rotation) follow(ctx context.Context, log *slog.Logger) error {
 		return err
 	}
 	dir := certificate.Dir(dataDir)
-	o := bootstrap.EnrollOptions{Dir: dir, Join: r.join, Token: r.token, Dial: new(net.Dialer).DialContext, Logger: log}
+	o := bootstrap.EnrollOptions{Dir: dir, Join: r.join, Token: r.token, Dial: resolve.Dial, Logger: log}
 	if id.Witness {
 		err := local.KeepOwner(dir, func() error { return bootstrap.CertifyWitness(ctx, o, id.Member, nil, true) })
 		if err == nil {

@@ -1,0 +1,95 @@
+package resolve
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"net"
+	"net/netip"
+	"time"
+)
+
+// nextAddressDelay is how long an address of a host may be silent before the next one is tried too (RFC 8305).
+const nextAddressDelay = 250 * time.Millisecond
+
+// Dial is net.Dialer.DialContext with the lookups of this package.
+func Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return DialTimeout(ctx, network, address, 0)
+}
+
+// DialTimeout is Dial with a timeout for each address of the host, which starts after the lookup. 0 means none.
+func DialTimeout(ctx context.Context, network, address string, timeout time.Duration) (net.Conn, error) {
+	dialer := net.Dialer{Timeout: timeout}
+	host, port, _ := net.SplitHostPort(address) // the dialer reports a malformed address
+	if _, err := netip.ParseAddr(host); err == nil || host == "" || network != "tcp" {
+		return dialer.DialContext(ctx, network, address)
+	}
+	ips, err := Addresses(ctx, host)
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
+	}
+	return dialAny(ctx, ips, func(ctx context.Context, ip net.IPAddr) (net.Conn, error) {
+		return dialer.DialContext(ctx, network, net.JoinHostPort(ip.String(), port))
+	})
+}
+
+// dialAny returns the first connection to one of the addresses, or else the first error.
+func dialAny(
+	ctx context.Context, ips []net.IPAddr, dial func(context.Context, net.IPAddr) (net.Conn, error),
+) (conn net.Conn, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type result struct {
+		conn net.Conn
+		err  error
+	}
+	results := make(chan result)
+	for pending := 0; pending > 0 || len(ips) > 0; {
+		var next <-chan time.Time
+		if len(ips) > 0 {
+			ip := ips[0]
+			ips, pending, next = ips[1:], pending+1, time.After(nextAddressDelay)
+			go func() {
+				conn, err := dial(ctx, ip)
+				results <- result{conn, err}
+			}()
+		}
+		select {
+		case <-next:
+		case r := <-results:
+			pending--
+			switch {
+			case r.err != nil:
+				err = cmp.Or(err, r.err)
+			case conn != nil:
+				r.conn.Close()
+			default:
+				conn, ips = r.conn, nil
+				cancel()
+			}
+		}
+	}
+	if conn == nil {
+		return nil, cmp.Or[error](err, &net.AddrError{Err: "the host has no address"})
+	}
+	return conn, nil
+}
+
+// DialTLS is tls.Dialer.DialContext with the lookups of this package.
+func DialTLS(ctx context.Context, network, address string, config *tls.Config) (net.Conn, error) {
+	raw, err := Dial(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	if config.ServerName == "" {
+		host, _, _ := net.SplitHostPort(address) // the name of a Unix socket may have no port
+		config = config.Clone()
+		config.ServerName = cmp.Or(host, address)
+	}
+	conn := tls.Client(raw, config)
+	if err := conn.HandshakeContext(ctx); err != nil {
+		raw.Close()
+		return nil, err
+	}
+	return conn, nil
+}
