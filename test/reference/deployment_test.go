@@ -30,6 +30,8 @@ type deployment struct {
 	random  *rand.Rand
 	monitor *monitor
 
+	canMount bool
+
 	dir     string // contains the backups, the clients' copy of ca.crt, and other files of the operators
 	network *network.Network
 	members []*member
@@ -75,6 +77,7 @@ func deploy(t *testing.T, timing timing) *deployment {
 		d.addMember(number+1, release)
 	}
 	d.root, d.operator = d.session("root"), d.session("operator")
+	d.mountDisk()
 	d.bootstrap()
 
 	d.addUser("operator", "system:monitor", "system:maintain", "system:backup")
@@ -110,7 +113,7 @@ func (d *deployment) addMember(number uint64, program string) {
 	m.args = []string{
 		"server", "--name=" + m.name, "--data-dir=" + m.dataDir,
 		"--listen-client-urls=" + m.url, "--advertise-client-urls=" + m.url,
-		"--listen-peer-urls=https://" + peer, "--initial-advertise-peer-urls=https://" + advertised,
+		"--listen-peer-urls=https://" + peer, "--initial-advertise-peer-urls=https://" + byName(advertised),
 		"--backup-to=" + d.backups(), "--auto-compaction-retention=1h",
 	}
 	if !d.timing.defaults {

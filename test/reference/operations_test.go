@@ -38,8 +38,6 @@ func (d *deployment) restartMembers() {
 	}
 }
 
-func (d *deployment) restartAnyMember() { d.restartMember(d.members[d.random.IntN(len(d.members))]) }
-
 // restartMember also waits for the effects on leases if there is time for that, which is in the campaign.
 func (d *deployment) restartMember(m *member) {
 	d.restart(&m.server)

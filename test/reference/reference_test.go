@@ -21,6 +21,7 @@ var features = []struct {
 	{"queue", startQueue},
 	{"watch", startWatch},
 	{"clientv3", startApplication},
+	{"outdated-password", startStraggler},
 }
 
 // An operation is something that happens to the cluster while the features are in use.
@@ -41,14 +42,17 @@ var migration = []operation{
 // routine is repeated until the time is up. It never restarts all members in a row, because some faults show only while
 // one member lacks what the others have in memory.
 var routine = []operation{
+	{"set a clock ahead", (*deployment).setClockAhead}, // the compaction below ends the finding of doctor
 	{"rotate the token keys", (*deployment).rotateTokenKeys},
 	{"compact the history", (*deployment).compact},
 	{"restart the proxy", (*deployment).restartProxy},
 	{"let the tokens age", (*deployment).outliveTokens},
-	{"restart a member", (*deployment).restartAnyMember},
+	{"restart a member with a blocked log", (*deployment).blockLog},
 	{"kill the leader", (*deployment).killLeader},
 	{"cut a follower off", (*deployment).cutOffFollower},
-	{"let the leases age", (*deployment).outliveLeases},
+	{"silence a name server", (*deployment).silenceNameServer},
+	{"fill a disk", (*deployment).fillDisk},
+	{"freeze downloads, and let the leases age", (*deployment).freezeDownloads},
 }
 
 // timing holds the TTLs of a run.

@@ -18,6 +18,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
@@ -178,13 +179,18 @@ func (s *session) tlsConfig() *tls.Config {
 	return config
 }
 
-// connect returns a new instance of etcd's Go client.
-func (s *session) connect() (c *clientv3.Client) {
-	s.t.Helper()
-	config := clientv3.Config{
+func (s *session) clientConfig() clientv3.Config {
+	return clientv3.Config{
 		Endpoints: s.endpoints, TLS: s.tlsConfig(), Username: s.user, Password: passwordOf(s.user),
 		DialTimeout: requestTimeout, Logger: zap.NewNop(),
 	}
+}
+
+// connect returns a new instance of etcd's Go client.
+func (s *session) connect(options ...grpc.DialOption) (c *clientv3.Client) {
+	s.t.Helper()
+	config := s.clientConfig()
+	config.DialOptions = options
 	s.retry("log in", func(context.Context) (err error) {
 		c, err = clientv3.New(config)
 		return err
@@ -205,28 +211,37 @@ func (s *session) get(c *clientv3.Client, key string, options ...clientv3.OpOpti
 
 // request sends a request such as "GET services/web" to the next endpoint, and decodes the response into result.
 func (s *session) request(ctx context.Context, line string, result any) error {
+	method, path, _ := strings.Cut(line, " ")
+	_, body, err := s.send(ctx, method, "/api/v1/"+path)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(body, result)
+}
+
+// send sends a request without a body to the next endpoint, and returns a successful response.
+func (s *session) send(ctx context.Context, method, path string) (http.Header, []byte, error) {
 	if s.web == nil {
 		s.web = &http.Client{Transport: &http.Transport{TLSClientConfig: s.tlsConfig()}}
 		s.t.Cleanup(s.web.CloseIdleConnections)
 	}
 	s.requests++
-	method, path, _ := strings.Cut(line, " ")
-	request, err := http.NewRequestWithContext(ctx, method, s.endpoints[s.requests%len(s.endpoints)]+"/api/v1/"+path, nil)
+	request, err := http.NewRequestWithContext(ctx, method, s.endpoints[s.requests%len(s.endpoints)]+path, nil)
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	request.SetBasicAuth(s.user, passwordOf(s.user))
 	response, err := s.web.Do(request)
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	if response.StatusCode >= http.StatusMultipleChoices {
-		return fmt.Errorf("%s: %s: %s", request.URL, response.Status, body)
+		return nil, nil, fmt.Errorf("%s: %s: %s", request.URL, response.Status, body)
 	}
-	return json.Unmarshal(body, result)
+	return response.Header, body, nil
 }
