@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/internal/serve/exposition"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/modules"
@@ -21,6 +22,8 @@ func newHandler(
 	up *upstream.Upstream, r *metric.Registry, json, api http.Handler, ns namespace.Prefix, profiled bool,
 ) http.Handler {
 	all := http.NewServeMux()
+	r.CounterFunc("kvorum_log_dropped_lines_total", "Log lines dropped because an output was blocked or failed.",
+		func() float64 { return float64(logging.DroppedLines()) })
 	monitoring(all, up, r)
 	for _, path := range gateway.Paths {
 		all.Handle(path, json)

@@ -91,6 +91,7 @@ var still = map[string]string{
 	"kvorum_queue_oldest_job_seconds":               "there are no queues",
 	"etcd_debugging_mvcc_slow_watcher_total":        "all watchers are synced",
 	"kvorum_limited_requests_total":                 "no request is beyond a limit",
+	"kvorum_log_dropped_lines_total":                "the log can be written",
 	"kvorum_large_reads":                            "there is no large read",
 	"kvorum_audit_lost_records_total":               "the file can be written",
 	"kvorum_backup_failures_total":                  "the directory can be written",

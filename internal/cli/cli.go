@@ -73,12 +73,7 @@ func Of(root *cobra.Command) *App {
 }
 
 // Diagnostics returns the standard error of a long-running command, which keeps working if the reader blocks or exits.
-func Diagnostics(cmd *cobra.Command) io.Writer {
-	if w := cmd.ErrOrStderr(); !logging.Stderr.Wraps(w) {
-		return w
-	}
-	return logging.Stderr
-}
+func Diagnostics(cmd *cobra.Command) io.Writer { return logging.Buffered(cmd.ErrOrStderr()) }
 
 // Logf writes a line with the time to the standard error of a long-running command.
 func Logf(cmd *cobra.Command, format string, args ...any) {

@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/internal/base/resolve/grpcdial"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/coord"
 )
@@ -106,6 +107,7 @@ func (a *App) open(ctx context.Context, cfg clientv3.Config, o options) (_ *Sess
 		loginOptions = s.login.DialOptions()
 	}
 	cfg.Username, cfg.Password = "", "" // the client library would log in again for each stream
+	cfg.DialOptions = append([]grpc.DialOption{grpcdial.Option()}, cfg.DialOptions...)
 	cfg.DialOptions = slices.Concat(cfg.DialOptions, loginOptions, s.pool.DialOptions(max(a.DialTimeout, a.CommandTimeout)))
 	if s.Client, err = clientv3.New(cfg); err != nil {
 		s.pool.Close()

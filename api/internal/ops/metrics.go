@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/build"
 	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/internal/serve/exposition"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
@@ -47,6 +48,8 @@ func Metrics(r *metric.Registry, id Identity) http.Handler {
 		_, limit := host.OpenFiles()
 		return float64(limit)
 	})
+	r.CounterFunc("kvorum_log_dropped_lines_total", "Log lines dropped because an output was blocked or failed.",
+		func() float64 { return float64(logging.DroppedLines()) })
 	to := exposition.New(r)
 	return promhttp.InstrumentMetricHandler(to, promhttp.HandlerFor(to, promhttp.HandlerOpts{}))
 }

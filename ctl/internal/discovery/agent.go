@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/ctl/internal/check"
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/rights"
@@ -323,7 +324,7 @@ func localAddress(ctx context.Context, members []*pb.Member) netip.Addr {
 			if err != nil || u.Port() == "" {
 				continue
 			}
-			conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "udp", u.Host)
+			conn, err := resolve.Dial(ctx, "udp", u.Host)
 			if err != nil {
 				continue
 			}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
+	"github.com/kvorum/kvorum/internal/base/logging"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
 
@@ -89,7 +90,7 @@ func (s *shell) tee() (pipe io.Writer, finish func() string, err error) {
 		defer close(drained)
 		defer r.Close()
 		defer context.AfterFunc(s.closed, func() { r.Close() })()
-		_, err := io.Copy(io.MultiWriter(&end, s.output), r)
+		_, err := io.Copy(io.MultiWriter(&end, logging.Buffered(s.output)), r)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			s.relay(r)
 		}

@@ -56,8 +56,13 @@ type Output struct {
 // NewOutput returns an Output for a destination. Call Flush before the process exits.
 func NewOutput(to io.Writer) *Output { return &Output{to: to} }
 
-// Wraps reports whether w is the destination.
-func (o *Output) Wraps(w io.Writer) bool { return o.to == w }
+// Buffered returns Stderr if w is the standard error of this process, and otherwise w.
+func Buffered(w io.Writer) io.Writer {
+	if w == Stderr.to {
+		return Stderr
+	}
+	return w
+}
 
 // Used reports whether Write has been called.
 func (o *Output) Used() bool {

@@ -21,7 +21,8 @@ func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 func DialTimeout(ctx context.Context, network, address string, timeout time.Duration) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: timeout}
 	host, port, _ := net.SplitHostPort(address) // the dialer reports a malformed address
-	if _, err := netip.ParseAddr(host); err == nil || host == "" || network != "tcp" {
+	anyFamily := network == "tcp" || network == "udp"
+	if _, err := netip.ParseAddr(host); err == nil || host == "" || !anyFamily {
 		return dialer.DialContext(ctx, network, address)
 	}
 	ips, err := Addresses(ctx, host)

@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/failover"
 )
@@ -61,7 +62,7 @@ func New(o Options) *Client {
 			TLSClientConfig:     o.TLS,
 			MaxIdleConnsPerHost: 64,
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				return (&net.Dialer{Timeout: o.DialTimeout}).DialContext(ctx, e.Network, e.Address)
+				return resolve.DialTimeout(ctx, e.Network, e.Address, o.DialTimeout)
 			},
 		})
 	}
