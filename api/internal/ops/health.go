@@ -125,7 +125,7 @@ func registerProbe(mux *http.ServeMux, m Member, counts *healthMetrics, kind str
 				counts.checks.With(kind, c.name, "error").Inc()
 			} else {
 				inEtcd := c.name != progress.name && c.name != raftLoop.name
-				if inEtcd || len(checks) == 1 { // scripts compare the report with etcd's
+				if inEtcd || r.URL.Path != "/"+kind { // scripts compare the report with etcd's
 					fmt.Fprintf(&report, "[+]%s ok\n", c.name)
 				}
 				counts.check.With(kind, c.name).Set(1)
