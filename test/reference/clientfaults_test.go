@@ -3,45 +3,46 @@ package reference
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 )
 
-// straggler is a client that retries an outdated password of its team. It must never use up the team's login attempts.
-type straggler struct {
-	*client
-	auth pb.AuthClient
-}
-
-func startStraggler(c *client) feature {
-	return &straggler{c, pb.NewAuthClient(c.connect().ActiveConnection())}
-}
-
-func (f *straggler) check(int) {
-	for range 5 {
-		f.logIn("outdated", rpctypes.ErrAuthFailed)
-	}
-	f.logIn(passwordOf(f.user), nil)
-}
-
-func (f *straggler) logIn(password string, want error) {
-	f.retry("log in with "+password, func(ctx context.Context) error {
-		_, err := f.auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: f.user, Password: password})
-		switch err = rpctypes.Error(err); {
-		case errors.Is(err, want):
-			return nil
-		case err == nil, errors.Is(err, rpctypes.ErrTooManyRequests):
-			f.t.Fatalf("a login with %q returns %v, want %v", password, err, want)
+// retryOutdatedPasswords lets a client of each team repeat an outdated password, which must not use up the team's login
+// attempts.
+func (d *deployment) retryOutdatedPasswords() {
+	for _, team := range d.teams {
+		s := team.session
+		c := s.connect()
+		for range 10 {
+			s.logIn(c, "outdated", rpctypes.ErrAuthFailed)
 		}
-		return err
+		s.logIn(c, passwordOf(s.user), nil)
+		c.Close()
+	}
+}
+
+// logIn sends several logins at once, which would exceed the limit if each took a turn.
+func (s *session) logIn(c *clientv3.Client, password string, want error) {
+	s.retry("log in with "+password, func(ctx context.Context) error {
+		var logins errgroup.Group
+		for range 10 {
+			logins.Go(func() error {
+				if _, err := c.Authenticate(ctx, s.user, password); !errors.Is(err, want) {
+					return fmt.Errorf("got %v, want %v", err, want)
+				}
+				return nil
+			})
+		}
+		return logins.Wait()
 	})
 }
-
-func (f *straggler) finish() {}
 
 // freezeDownloads occupies all snapshot slots of a member with clients that stop reading, while the leases age. Another
 // snapshot must succeed nevertheless.

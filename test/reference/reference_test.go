@@ -21,7 +21,6 @@ var features = []struct {
 	{"queue", startQueue},
 	{"watch", startWatch},
 	{"clientv3", startApplication},
-	{"outdated-password", startStraggler},
 }
 
 // An operation is something that happens to the cluster while the features are in use.
@@ -45,6 +44,7 @@ var routine = []operation{
 	{"set a clock ahead", (*deployment).setClockAhead}, // the compaction below ends the finding of doctor
 	{"rotate the token keys", (*deployment).rotateTokenKeys},
 	{"compact the history", (*deployment).compact},
+	{"retry outdated passwords", (*deployment).retryOutdatedPasswords},
 	{"restart the proxy", (*deployment).restartProxy},
 	{"let the tokens age", (*deployment).outliveTokens},
 	{"restart a member with a blocked log", (*deployment).blockLog},
