@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/server/bootstrap"
@@ -154,7 +155,7 @@ func checkDialer(s config.Server) (_ etcdimport.DialFunc, cleanUp func(), err er
 		}
 		cleanUp = func() { os.RemoveAll(s.DataDir) }
 	}
-	l := &listeners{dial: new(net.Dialer).DialContext}
+	l := &listeners{dial: resolve.Dial}
 	if l.peerCredentials, err = peerCredentials(&s, nil, discardLog); err != nil {
 		cleanUp()
 		return nil, nil, err
