@@ -106,7 +106,7 @@ func (p *parser) suggestVariable(prefix, name string) string {
 var clientVariables = []string{
 	"ENDPOINTS", "DIAL_TIMEOUT", "COMMAND_TIMEOUT", "KEEPALIVE_TIME", "KEEPALIVE_TIMEOUT", "MAX_RECV_BYTES",
 	"CERT", "KEY", "CACERT", "INSECURE_TRANSPORT", "INSECURE_SKIP_TLS_VERIFY", "INSECURE_DISCOVERY",
-	"USER", "PASSWORD", "AUTH_JWT_TOKEN", "WRITE_OUT", "HEX",
+	"USER", "PASSWORD", "AUTH_JWT_TOKEN", "WRITE_OUT", "HEX", "CONFIRM",
 }
 
 // isForeign reports whether a variable is not meant as a setting: Kubernetes sets

@@ -106,13 +106,10 @@ func TestDenials_NameGrantsThatWork(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "in.yaml"), []byte("a: 1\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	lease := strings.Fields(c.must("root", "lease grant 600"))[1]
-	c.must("root", "put /leased 1 --lease="+lease)
 
 	for i, line := range []string{
 		"get /c/a", "get /c/ --prefix", "get /a /d", "get /c --from-key", "get '' --prefix", "get /c/a --at=2",
 		"put /p 1", "put -- -dash 1", "del /d/ --prefix", "txn < ver(\"/x\") = \"0\"\n\nput /y 1\nget /y\n\nget /z\n\n",
-		"lease timetolive --keys LEASE", "lease list", "lease keep-alive --once LEASE",
 		"history /c/a", "diff /c/ /gone/",
 		"ls /c/", "ls /one", "tree /c", "ls", "mk /m/file 1", "mk /m/dir/", "mk --in-order /m/q 1", "rm /one", "rm -r /gone",
 		"export /c/", "apply DIR/in.yaml /applied/", "apply DIR/in.yaml /applied/ --dry-run",
@@ -127,7 +124,7 @@ func TestDenials_NameGrantsThatWork(t *testing.T) {
 	} {
 		user := fmt.Sprint("u", i)
 		c.addUser(user)
-		line = strings.NewReplacer("DIR", dir, "LEASE", lease, "ENDPOINT", c.endpoint, "USER", user).Replace(line)
+		line = strings.NewReplacer("DIR", dir, "ENDPOINT", c.endpoint, "USER", user).Replace(line)
 		code, _, stderr := c.run(t.Context(), user, line)
 		if code != int(exit.Permission) || c.grant(user, stderr) == 0 {
 			t.Errorf("%s: exit code %d, want a denial with a grant: %s", line, code, stderr)
@@ -150,6 +147,44 @@ func TestDenials_NeverAdviseToMakeAUserRoot(t *testing.T) {
 			t.Errorf("%s: exit code %d, want a denial without a grant: %s", line, code, stderr)
 		}
 		c.must("root", line)
+	}
+}
+
+func TestDenials_OfLeasesNeverAdviseToGrantTheStore(t *testing.T) {
+	c := startSecured(t)
+	c.addUser("ann", "readwrite /mine/ --prefix")
+	lease := strings.Fields(c.must("root", "lease grant 600"))[1]
+	c.must("root", "put /theirs 1 --lease="+lease)
+	denied := func(line, advice string) {
+		t.Helper()
+		code, _, stderr := c.run(t.Context(), "ann", line)
+		if code != int(exit.Permission) || printedGrant.MatchString(stderr) || !strings.Contains(stderr, advice) {
+			t.Errorf("%s: exit code %d, want a denial with %q and no grant: %s", line, code, advice, stderr)
+		}
+	}
+	denied("lease list", "get --prefix PREFIX -w fields --hex")
+	own := strings.Fields(c.must("ann", "lease grant 600"))[1]
+	c.must("ann", "put /mine/a 1 --lease="+own)
+	if out := c.must("ann", "get --prefix /mine/ -w fields --hex"); !strings.Contains(out, own) {
+		t.Errorf("the advised command does not show the lease %s: %s", own, out)
+	}
+
+	lines := []string{"lease timetolive --keys ", "lease keep-alive --once ", "put /mine/b 1 --lease=", "lease revoke "}
+	for _, line := range lines {
+		denied(line+lease, "lease timetolive --keys ID")
+	}
+	c.must("root", "role grant-permission ann readwrite /theirs")
+	for _, line := range lines {
+		c.must("ann", line+lease)
+	}
+}
+
+func TestRestorePrefix_AcceptsAnOwnFolderWithoutItsSlash(t *testing.T) {
+	c := startSecured(t, "put /app/a old", "put /app/a new", "put /apple kept")
+	c.addUser("ann", "readwrite /app/ --prefix")
+	c.must("ann", "restore-prefix /app --at=2")
+	if got := c.must("root", "get /app --prefix --print-value-only"); got != "old\nkept\n" {
+		t.Errorf("the values are %q", got)
 	}
 }
 

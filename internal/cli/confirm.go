@@ -1,19 +1,20 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
+	"os"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/tty"
 )
 
 // A Confirmation is the flag --yes of a command that deletes many things at once, or whose effect cannot be undone.
 type Confirmation struct {
-	// InScripts also asks in a script whose standard input is a terminal. By default, only a typed command asks.
-	InScripts bool
-
 	yes bool
 }
 
@@ -24,7 +25,7 @@ func (c *Confirmation) Register(cmd *cobra.Command) {
 
 // Asks reports whether Ask would prompt.
 func (c *Confirmation) Asks(cmd *cobra.Command) bool {
-	return !c.yes && (tty.Typed(cmd) || c.InScripts && tty.TerminalInput(cmd) != nil)
+	return !c.yes && tty.TerminalInput(cmd) != nil
 }
 
 // Ask returns an error if the command prompts, and the user declines.
@@ -62,15 +63,24 @@ func (q Question) If(flag *bool) Question {
 	}
 }
 
-// Confirm makes a command ask the first of the questions that applies before it runs, and returns the command. etcdctl
-// never asks.
+// Confirm makes a command ask the first of the questions that applies before it runs, and returns the command. It asks
+// only if the user has set KVORUM_CONFIRM, because scripts run on terminals too. etcdctl never asks.
 func (a *App) Confirm(cmd *cobra.Command, questions ...Question) *cobra.Command {
 	if a.Called == Etcdctl {
 		return cmd
 	}
 	var c Confirmation
 	c.Register(cmd)
+	cmd.Flag("yes").Usage += ", even with KVORUM_CONFIRM=true"
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
+		value := cmp.Or(os.Getenv("KVORUM_CONFIRM"), "false")
+		enabled, err := strconv.ParseBool(value)
+		if err != nil {
+			return exit.BadArgsf("KVORUM_CONFIRM must be true or false, not %q", value)
+		}
+		if !enabled {
+			return nil
+		}
 		for _, q := range questions {
 			if text := q(args); text != "" {
 				return c.Ask(cmd, text)

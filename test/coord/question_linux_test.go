@@ -16,15 +16,15 @@ import (
 	"github.com/kvorum/kvorum/test/terminal"
 )
 
-func TestDestructiveCommands_AskOnlyIfTyped(t *testing.T) {
+func TestDestructiveCommands_AskOnlyIfEnabled(t *testing.T) {
 	testenv.Full(t)
 	s, _ := start(t)
-	for _, queue := range []string{"typed", "script", "yes", "session"} {
+	for _, queue := range []string{"typed", "piped", "yes", "default"} {
 		s.send("POST queues/"+queue, "job", 201, "")
 	}
 	user, device := terminal.Open(t)
 	shell := exec.Command("sh", "-i")
-	shell.Env = append(s.command("kvorum").Env, "PS1=prompt>", "ENV=")
+	shell.Env = append(s.command("kvorum").Env, "PS1=prompt>", "ENV=", "KVORUM_CONFIRM=true")
 	shell.Stdin, shell.Stdout, shell.Stderr = device, device, device
 	shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	launch.Start(t, shell)
@@ -65,7 +65,8 @@ func TestDestructiveCommands_AskOnlyIfTyped(t *testing.T) {
 	fmt.Fprintln(user, "y")
 	await("Deleted 1 job.")
 	enter(`"$KV" queues delete yes --yes`, "Deleted 1 job.")
-	enter(`sh -c '"$KV" queues delete script; true'`, "Deleted 1 job.")
+	enter(`echo n | "$KV" queues delete piped`, "Deleted 1 job.")
 	enter(`"$KV" del single`, "0\r\n")
-	enter(`exec "$KV" queues delete session`, "Deleted 1 job.") // leads the session, as under ssh -t
+	enter(`KVORUM_CONFIRM=maybe "$KV" queues delete default`, "must be true or false")
+	enter(`unset KVORUM_CONFIRM; "$KV" queues delete default`, "Deleted 1 job.")
 }

@@ -41,7 +41,7 @@ type applyFlags struct {
 
 // ApplyCommand returns the command apply.
 func ApplyCommand(a *cli.App) *cobra.Command {
-	flags := applyFlags{confirmation: cli.Confirmation{InScripts: true}}
+	var flags applyFlags
 	cmd := &cobra.Command{
 		Use:   "apply <directory|file|-> <folder>",
 		Short: "Update a folder of keys from a document or a directory of files",

@@ -28,7 +28,7 @@ type restoreFlags struct {
 
 // RestorePrefixCommand returns the command restore-prefix.
 func RestorePrefixCommand(a *cli.App) *cobra.Command {
-	flags := restoreFlags{confirmation: cli.Confirmation{InScripts: true}}
+	var flags restoreFlags
 	cmd := &cobra.Command{
 		Use:   "restore-prefix <prefix>",
 		Short: "Restore the keys with a prefix to an earlier revision or time",
@@ -61,7 +61,7 @@ they exceed the limits of a transaction.`,
 				if err := restorePrefix(ctx, a, cmd, s.Client, s.Getter(ctx), args[0], flags); err != nil {
 					return err
 				}
-				return checkReadable(ctx, s, args[0])
+				return checkReadable(ctx, cmd, s, args[0])
 			}, cli.Needs(need), cli.NoDeadline)
 		},
 	}
@@ -74,13 +74,21 @@ they exceed the limits of a transaction.`,
 }
 
 // checkReadable returns an error if the user may not read the whole prefix: the server omits such keys from the
-// differences.
-func checkReadable(ctx context.Context, s *cli.Session, prefix string) error {
+// differences. The owner of the folder /app/ may call it /app, and only gets a note.
+func checkReadable(ctx context.Context, cmd *cobra.Command, s *cli.Session, prefix string) error {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
-	_, err := s.Client.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly(), clientv3.WithSerializable())
+	read := func(prefix string) error {
+		_, err := s.Client.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly(), clientv3.WithSerializable())
+		return err
+	}
+	err := read(prefix)
 	if !cli.IsDenial(err) {
 		return nil // any other failure does not affect the result
+	}
+	if folder := FolderPrefix(prefix); read(folder) == nil {
+		cmd.PrintErrf("Outside the folder %q, any keys that this user may not read were left out.\n", folder)
+		return nil
 	}
 	return &exit.Failure{Code: exit.Permission, Err: err, Hint: "The keys that this user may not read were left out."}
 }

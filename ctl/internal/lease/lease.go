@@ -135,7 +135,7 @@ func leaseListCommand(a *cli.App) *cobra.Command {
 		Short:   "List all leases",
 		Example: "{{program}} lease list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return callLeases(a, cmd, rights.Read(rights.LeaseKeys()), func(ctx context.Context, s *cli.Session) error {
+			return callLeases(a, cmd, rights.AllLeases, func(ctx context.Context, s *cli.Session) error {
 				r, err := s.Leases(ctx)
 				if err != nil {
 					return err

@@ -73,9 +73,12 @@ func Keys(r Range) Subject {
 // LeaseKeys returns the subject for the keys of a lease, which a user without the permission cannot list.
 func LeaseKeys() Subject {
 	s := Prefix("")
-	s.Title, s.guess = "keys of leases (a prefix that includes them all is enough)", true
+	s.Title, s.guess = "keys of the lease", true
 	return s
 }
+
+// AllLeases is the need to list the leases of all users.
+var AllLeases = Need{subject: LeaseKeys(), listing: true}
 
 // A Need is a permission on a subject, or a built-in role.
 type Need struct {
@@ -130,6 +133,12 @@ func (n Need) Advice(program, user, role string) string {
 	switch {
 	case n.role == RootName:
 		return "This command requires the role root: ask an administrator, or repeat it with --user root."
+	case n.subject.guess && n.listing:
+		return "Listing leases requires read permission on the keys of all of them: ask an administrator. " +
+			"To see the leases of your own keys:\n  " + program + " get --prefix PREFIX -w fields --hex"
+	case n.subject.guess:
+		return fmt.Sprintf("This command requires %s permission on all %s. An administrator can list them with "+
+			"\"%s lease timetolive --keys ID\", and grant only those.", n.permission(), title, program)
 	case n.listing:
 		return "Only a server with the HTTP API can list the items that this user may read. If the server is a proxy, " +
 			"the proxy's own user needs read permission on the " + title + "."

@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
 )
@@ -31,12 +29,4 @@ func Confirm(cmd *cobra.Command, question string) error {
 		return &exit.Failure{Code: exit.Error, Err: errors.New("nothing was changed")}
 	}
 	return nil
-}
-
-// Typed reports whether a user has typed the command at the prompt of a shell, and would see a question. A terminal
-// alone does not show that: a script inherits one, and "ssh -t" or "docker run -t" in a script creates one.
-func Typed(cmd *cobra.Command) bool {
-	in := TerminalInput(cmd)
-	messages, ok := cmd.ErrOrStderr().(*os.File)
-	return in != nil && ok && term.IsTerminal(int(messages.Fd())) && isForegroundJob(in)
 }
