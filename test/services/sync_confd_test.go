@@ -53,10 +53,11 @@ func TestSync_HonorsOrRejectsSettingsOfConfd(t *testing.T) {
 	}
 	run(t.TempDir(), "confdir='"+dir+"'", 0, "reloaded", "new")
 	run(dir, "colour='blue'", 0, "ignoring colour", "new")
-	run(dir, "backend='consul'", 3, `backend = "consul" is not supported`, "old")
+	run(dir, "", 0, "Using the nodes in confd.toml: http://"+n.addr, "new")
 	run(dir, "srv_domain='example.com'", 3, "srv_domain", "old")
 	run(dir, "client_cakeys='"+dir+"/missing.crt'", 128, "missing.crt", "old")
-	run(dir, "backend='consul'", 0, "ignoring nodes, backend", "new", "--endpoints="+n.addr, "--user=root:pw")
+	run(dir, "", 0, "ignoring nodes", "new", "--endpoints="+n.addr, "--user=root:pw")
+	run(dir, "backend='consul'", 0, `ignoring the backend "consul"`, "new", "--endpoints="+n.addr, "--user=root:pw")
 
 	resource("broken", `{{cgetv "/lb/a"}}`)
 	run(dir, "", 3, `"cgetv" not defined`, "new")

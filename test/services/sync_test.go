@@ -143,7 +143,8 @@ func TestSync_RendersEmptyFolder(t *testing.T) {
 	dir := t.TempDir()
 	conf := writeFile(t, dir, "conf", "server dead;")
 	template := "--template=" + writeFile(t, dir, "t", `{{range keys ""}}server {{.Value}};{{end}}`) + ":" + conf
-	n.fails(0, `Warning: there are no keys below "/lb/"`, "sync", "/lb/", "--once", template)
+	n.fails(7, "add --allow-empty", "sync", "/lb/", "--once", template)
+	n.fails(0, `Warning: there are no keys below "/lb/"`, "sync", "/lb/", "--once", template, "--allow-empty")
 	awaitFile(t, conf, "")
 
 	// A template that is itself a key takes effect in the same run.

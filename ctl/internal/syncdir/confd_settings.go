@@ -36,7 +36,7 @@ type confdSettings struct {
 }
 
 // inertSettings cannot change a result: they concern only the log, or backends, SRV records and template functions
-// that are rejected.
+// that are not supported.
 var inertSettings = []string{
 	"log-level", "scheme", "secret_keyring", "auth_token", "auth_type", "app_id", "user_id", "role", "role_id",
 	"secret_id", "path", "table", "separator", "file", "filter",
@@ -59,7 +59,7 @@ func (s *syncer) configureConfd(prefix string) error {
 	if s.report && (c.Noop || c.Onetime) {
 		return fmt.Errorf("%s: noop and onetime cannot be combined with --report", name)
 	}
-	if err := c.setFlags(s.cmd.Root().PersistentFlags(), warnf); err != nil {
+	if err := c.setFlags(s.cmd.Root().PersistentFlags(), s.logf, warnf); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	if !s.cmd.Flags().Changed("once") {
@@ -82,7 +82,11 @@ func (s *syncer) configureConfd(prefix string) error {
 
 // setFlags sets the flags for the connection that are not yet set. Endpoints from elsewhere may be those of another
 // cluster, to which neither the credentials nor the CA of the file apply.
-func (c confdSettings) setFlags(flags *pflag.FlagSet, warnf logFunc) error {
+func (c confdSettings) setFlags(flags *pflag.FlagSet, logf, warnf logFunc) error {
+	if c.Backend != "" && c.Backend != "etcd" && c.Backend != "etcdv3" {
+		warnf("ignoring the backend %q with its nodes and credentials, because sync reads only etcd's API", c.Backend)
+		return nil
+	}
 	type setting struct{ name, flag, value string } // without a flag, it is not supported
 	settings := []setting{
 		{"nodes", "endpoints", strings.Join(c.Nodes, ",")},
@@ -91,9 +95,6 @@ func (c confdSettings) setFlags(flags *pflag.FlagSet, warnf logFunc) error {
 		{"client_key", "key", cmp.Or(c.Key, os.Getenv("CONFD_CLIENT_KEY"))},
 		{"srv_domain", "", c.SRVDomain},
 		{"srv_record", "", c.SRVRecord},
-	}
-	if c.Backend != "etcd" && c.Backend != "etcdv3" {
-		settings = append(settings, setting{"backend", "", c.Backend})
 	}
 	if c.Insecure {
 		settings = append(settings, setting{"client_insecure", "insecure-skip-tls-verify", "true"})
@@ -124,6 +125,9 @@ func (c confdSettings) setFlags(flags *pflag.FlagSet, warnf logFunc) error {
 		if err := flags.Set(s.flag, s.value); err != nil {
 			return fmt.Errorf("%s: %w", s.name, err)
 		}
+	}
+	if len(c.Nodes) > 0 {
+		logf("Using the nodes in confd.toml: %s. --endpoints overrides them.", strings.Join(c.Nodes, ", "))
 	}
 	return nil
 }

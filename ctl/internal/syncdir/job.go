@@ -113,8 +113,9 @@ func (j *job) update(ctx context.Context, s *syncer, keys *snapshot) error {
 	j.presence = j.presence.after(keys)
 	j.repair.suspended = false
 	u := update{
-		keys: keys.Folder, first: !j.attempted, reset: !j.current, orphaned: j.presence == orphaned,
-		from: j.from(), logf: s.logf,
+		keys: keys.Folder, first: !j.attempted, reset: !j.current, from: j.from(), logf: s.logf,
+		presence: j.presence, origin: originOf(keys, j.prefixes), allowEmpty: s.allowEmpty,
+		hadKeys: func() (bool, error) { return s.hadKeys(ctx, j) },
 		service: func(name string, tags ...string) ([]services.Instance, int64, error) {
 			j.usesServices.Store(true)
 			return s.services.instances(name, tags...)
@@ -218,10 +219,14 @@ func (e commandError) Error() string { return e.text }
 func (j *job) failure() error {
 	switch d, _ := j.outputs[0].(*directory); {
 	case errors.Is(j.err, folder.ErrNoKeys):
+		remedy := "add --allow-empty"
+		if d != nil {
+			remedy = "delete the files yourself"
+		}
 		return &exit.Failure{
 			Code: exit.NotFound,
 			Err:  fmt.Errorf("there are no keys below %s, so %s stays unchanged", j.from(), j.target()),
-			Hint: "If the folder and the cluster are the right ones, delete the files yourself.",
+			Hint: "If the folder and the cluster are the right ones, " + remedy + ".",
 		}
 	case errors.As(j.err, new(commandError)):
 		return &exit.Failure{Code: exit.Error, Err: j.err}

@@ -36,14 +36,19 @@ type change interface {
 
 // An update is what outputs are made from.
 type update struct {
-	keys     folder.Folder
-	first    bool   // of this process
-	reset    bool   // the keys were read again since the files were written
-	orphaned bool   // the keys have disappeared with their store, which must not change existing files
-	from     string // the prefixes of the keys, for messages
-	service  func(name string, tags ...string) (found []services.Instance, revision int64, err error)
-	check    func(src, dest string) error // nil: none
-	logf     logFunc
+	keys    folder.Folder
+	first   bool   // of this process
+	reset   bool   // the keys were read again since the files were written
+	from    string // the prefixes of the keys, for messages
+	service func(name string, tags ...string) (found []services.Instance, revision int64, err error)
+	check   func(src, dest string) error // nil: none
+	logf    logFunc
+
+	// These decide whether an empty folder may change a rendered file.
+	presence   presence
+	origin     origin
+	allowEmpty bool
+	hadKeys    func() (bool, error)
 }
 
 // unexpectedlyEmpty reports whether there are no keys, although this process has not seen their deletion. The name
@@ -145,12 +150,12 @@ func (f *file) prepare(u update) (change, error) {
 	if u.first && !f.noop {
 		durable.RemovePrepared(f.name)
 	}
-	suspect := u.unexpectedlyEmpty()
+	var usesKeys, usesServices bool
 	revision := u.keys.Revision // or that of a service, if it has changed later
 	content, err := f.template.Execute(render.Input{
-		Keys: u.keys,
+		Keys: u.keys, OnKeyAccess: func() { usesKeys = true },
 		Service: func(name string, tags ...string) ([]services.Instance, error) {
-			suspect = false // such a template may need no keys
+			usesServices = true
 			found, changed, err := u.service(name, tags...)
 			revision = max(revision, changed)
 			return found, err
@@ -159,17 +164,26 @@ func (f *file) prepare(u update) (change, error) {
 	if denied, ok := errors.AsType[serviceDenied](err); ok {
 		return nil, fmt.Errorf("%s: %w", f.template.File, denied)
 	}
-	if err != nil || f.access.Holds(f.name, content) {
+	if err != nil {
 		return nil, err
+	}
+	if f.access.Holds(f.name, content) {
+		if !f.noop {
+			u.recordOrigin(f.name)
+		}
+		return nil, nil
 	}
 	if f.noop {
 		u.logf("%s: differs from revision %d, and is not written because of noop", f.name, revision)
 		return nil, nil
 	}
 	old, err := os.Stat(f.name)
-	suspect = suspect && err == nil && old.Size() > 0 && !(durable.Replacer{}).Holds(f.name, content)
-	if suspect && u.orphaned {
-		return nil, folder.ErrNoKeys
+	lacksKeys := usesKeys && u.from != "" && u.unexpectedlyEmpty()
+	suspect := lacksKeys && err == nil && old.Size() > 0 && !(durable.Replacer{}).Holds(f.name, content)
+	if suspect {
+		if err := u.checkEmptied(f.name, usesServices); err != nil {
+			return nil, err
+		}
 	}
 	if err := os.MkdirAll(filepath.Dir(f.name), 0o755); err != nil {
 		return nil, err
@@ -178,6 +192,7 @@ func (f *file) prepare(u update) (change, error) {
 	if err != nil {
 		return nil, fmt.Errorf("writing %s: %w", f.name, err)
 	}
+	u.recordOrigin(r.Path())
 	if u.check != nil {
 		if r.Path() == "" {
 			return nil, fmt.Errorf("%s cannot be checked, because it is not a regular file", f.name)
@@ -190,8 +205,8 @@ func (f *file) prepare(u update) (change, error) {
 	}
 	return fileChange{r, func() {
 		u.logf("%s: written, revision %d", f.name, revision)
-		if suspect && u.from != "" {
-			u.logf("Warning: there are no keys below %s. Check the name of the folder and the cluster.", u.from)
+		if suspect && !usesServices {
+			u.logf("Warning: there are no keys below %s.", u.from)
 		}
 	}}, nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/internal/client/view"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // gatherTime is how long a job waits for further changes if it does not wait for the keys to settle.
@@ -62,6 +63,7 @@ type prefixView struct {
 	keys     map[string][]byte
 	revision int64 // 0: not read yet
 	cluster  uint64
+	history  lineage.ID
 	failed   bool
 	current  time.Time     // keys has all changes that were made before it
 	probe    chan struct{} // capacity 1: requests a later time for current
@@ -89,6 +91,7 @@ type snapshot struct {
 	count    int64 // of all keys with the job's prefixes
 	reset    bool  // the keys were read again since the last snapshot
 	replaced bool  // they were read from another cluster, or from a restored one
+	history  lineage.ID
 }
 
 // outermost returns the prefixes that do not begin with another one.
@@ -167,7 +170,8 @@ func (s *source) apply(v *prefixView, u view.Update) {
 	defer s.mu.Unlock()
 	defer wake.Up(s.wake)
 	startup := v.revision == 0 && !v.failed
-	replaced := u.Reset && v.revision != 0 && (u.Revision < v.revision || u.Header.GetClusterId() != v.cluster)
+	otherStore := u.Revision < v.revision || u.Header.GetClusterId() != v.cluster || u.History.Differs(v.history)
+	replaced := u.Reset && v.revision != 0 && otherStore
 	v.revision, v.failed = u.Revision, false
 	if s.outage != "" && !slices.ContainsFunc(s.views, func(v *prefixView) bool { return v.failed }) {
 		s.outage = ""
@@ -175,7 +179,8 @@ func (s *source) apply(v *prefixView, u view.Update) {
 	}
 	var old map[string][]byte // the keys before a reset that it has not yet repeated
 	if u.Reset {
-		old, v.keys, v.cluster = v.keys, map[string][]byte{}, u.Header.GetClusterId()
+		old, v.keys = v.keys, map[string][]byte{}
+		v.cluster, v.history = u.Header.GetClusterId(), u.History
 	}
 	var changed []*mvccpb.KeyValue
 	for _, e := range u.Events {
@@ -288,6 +293,7 @@ func (s *source) take(j *job) (*snapshot, time.Time) {
 	taken := &snapshot{reset: r.reset, replaced: r.replaced}
 	taken.Folder = folder.Folder{Revision: revision, Prefix: j.root, Keys: map[string]folder.Entry{}}
 	for _, in := range r.inputs {
+		taken.history = in.view.history
 		for key, value := range in.view.keys {
 			if !strings.HasPrefix(key, in.prefix) {
 				continue

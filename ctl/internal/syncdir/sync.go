@@ -31,7 +31,8 @@ startup, because its name may be wrong.
 key NAME is the value of a key, which must exist, and keys NAME all keys with that prefix, each with
 Key, Name (its last part) and Value. There are also exists, split, join, trim and json.
 service NAME [TAG...] lists the instances of a service that should get traffic, each with ID, Addr,
-Host, Port, Weight, Tags and Meta. Templates written for confd work too.
+Host, Port, Weight, Tags and Meta. Templates written for confd work too. If the folder has no keys, a
+template that reads keys replaces a file only if that folder was emptied, or with --allow-empty.
 
 --check runs before files are replaced, with {{.src}} as the path of the new file or directory.
 If it fails, the old files stay. --exec runs after files have changed, once for each batch of
@@ -52,6 +53,7 @@ type options struct {
 	settle, refresh time.Duration
 	alwaysSettle    bool // after every change, not only after large transactions
 	legacyTemplates bool
+	allowEmpty      bool
 }
 
 // Command returns the command sync.
@@ -103,6 +105,8 @@ func Command(a *cli.App) *cobra.Command {
 		"wait until the keys have not changed for this time; without the flag, only after large transactions")
 	fs.BoolVar(&o.legacyTemplates, "legacy-templates", false,
 		"as in version 0.2: JSON numbers are floats, lists are sorted as text, and a leading / is part of a name")
+	fs.BoolVar(&o.allowEmpty, "allow-empty", false,
+		"render templates without keys, even over files that were made from another folder or store")
 	fs.DurationVar(&o.refresh, "refresh", 0, "also render the templates at this interval, for DNS lookups")
 	fs.BoolVar(&o.report, "report", false, "report the revision and the result; see the command machines")
 	fs.StringVar(&o.machine, "machine", "", "name of this machine in reports (default: the host name)")
@@ -133,6 +137,8 @@ func (s *syncer) configure(args []string) (err error) {
 		return exit.BadArgsf("--machine requires --report")
 	case s.legacyTemplates && len(s.templates) == 0:
 		return exit.BadArgsf("--legacy-templates requires --template")
+	case s.allowEmpty && len(s.templates) == 0 && s.confd == "":
+		return exit.BadArgsf("--allow-empty requires --template or --confd")
 	case s.confd == "":
 		s.jobs = make([]*job, 1)
 		s.jobs[0], err = s.jobOfFlags(args)

@@ -29,6 +29,7 @@ type syncer struct {
 	reporter  *reporter         // nil without --report
 	resources map[string]string // with --confd: the files from which the jobs were made
 
+	session  *cli.Session
 	source   *source
 	services *templateServices
 	shell    *shell
@@ -38,6 +39,7 @@ func (s *syncer) logf(format string, args ...any) { cli.Logf(s.cmd, format, args
 
 // follow updates the files, and again after each change.
 func (s *syncer) follow(ctx context.Context, session *cli.Session) error {
+	s.session = session
 	s.shell = &shell{output: s.cmd.ErrOrStderr(), logf: s.logf, timeout: s.timeout, capture: s.report}
 	defer s.shell.close()
 	var wg sync.WaitGroup
@@ -112,13 +114,13 @@ func (s *syncer) round(ctx context.Context) (next time.Time, err error) {
 
 // update updates a job, and schedules its next attempt. It returns only errors that end the command.
 func (s *syncer) update(ctx context.Context, j *job, keys *snapshot) error {
-	first := !j.attempted
+	endsIfEmpty := !j.attempted && len(s.jobs) == 1 // one resource of confd must not stop the others
 	j.err, j.attempted, j.again = j.update(ctx, s, keys), true, time.Time{}
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case s.once:
-	case errors.Is(j.err, folder.ErrForeign), errors.Is(j.err, folder.ErrNoKeys) && first:
+	case errors.Is(j.err, folder.ErrForeign), errors.Is(j.err, folder.ErrNoKeys) && endsIfEmpty:
 		return j.failure()
 	case errors.Is(j.err, folder.ErrNoKeys):
 		s.logf("There are no keys below %s. %s stays unchanged until there are some.", j.from(), j.target())

@@ -27,7 +27,7 @@ func (p *position) restart(ctx context.Context, store coord.Store, o Options, hi
 		return err
 	}
 	reset := ResetTo(kvs, header.Revision)
-	reset.Header = header
+	reset.Header, reset.History = header, history
 	if err := o.Apply(reset); err != nil {
 		return stop{err}
 	}

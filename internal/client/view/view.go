@@ -54,6 +54,9 @@ type Update struct {
 
 	// Header is that of the response with the events. Follow sets it for resets and events.
 	Header *pb.ResponseHeader
+
+	// History is the store's history ID, or zero if that is unknown. Follow sets it for resets.
+	History lineage.ID
 }
 
 // ResetTo returns the Update that replaces a copy with the keys at a revision.
@@ -222,6 +225,10 @@ func createRequest(key, end string, from int64) *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
 }
 
+func progressRequest() *pb.WatchRequest {
+	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
+}
+
 // follower is one watch, and the checks that it is current.
 type follower struct {
 	// Immutable once the goroutines that use them have started.
@@ -336,9 +343,7 @@ func (f *follower) apply(ctx context.Context) error {
 			}
 			again = time.After(progressInterval)
 			if created {
-				_ = f.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{
-					ProgressRequest: &pb.WatchProgressRequest{},
-				}})
+				_ = f.stream.Send(progressRequest())
 			}
 		case r := <-f.responses:
 			switch {

@@ -31,9 +31,10 @@ type matches []entry
 
 func rooted(name string) string { return path.Join("/", name) }
 
-func confdFuncs(f folder.Folder, exact bool) template.FuncMap {
+func confdFuncs(in Input, exact bool) template.FuncMap {
+	f := in.Keys
 	t := tree{exact: exact, index: sync.OnceValue(func() *index {
-		x := &index{keys: make(map[string]folder.Entry, len(f.Keys))}
+		x := &index{keys: make(map[string]folder.Entry, len(f.Keys)), onAccess: in.OnKeyAccess}
 		for _, name := range f.Names() { // in order, so that the same key wins if two have one path
 			if e := f.Keys[name]; !isMarker(name) || len(e.Value) > 0 {
 				x.keys[rooted(name)] = e
@@ -51,7 +52,7 @@ func confdFuncs(f folder.Folder, exact bool) template.FuncMap {
 }
 
 func (t tree) exists(name string) bool {
-	_, exists := t.index().keys[rooted(name)]
+	_, exists := t.index().value(rooted(name))
 	return exists && (!t.exact || name == rooted(name))
 }
 

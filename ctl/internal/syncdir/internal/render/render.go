@@ -25,6 +25,9 @@ import (
 type Input struct {
 	Keys    folder.Folder // by name, without Keys.Prefix
 	Service func(name string, tags ...string) ([]services.Instance, error)
+
+	// OnKeyAccess, if not nil, is called whenever the template looks up or lists keys.
+	OnKeyAccess func()
 }
 
 // Template is a template file, which is read again for each execution.
@@ -65,7 +68,7 @@ func (t Template) parse(in Input) (*template.Template, error) {
 		}
 		return parsed
 	}
-	native, confd := nativeFuncs(in.Keys, t.Legacy), confdFuncs(in.Keys, t.Confd)
+	native, confd := nativeFuncs(in, t.Legacy), confdFuncs(in, t.Confd)
 	dialects := []*template.Template{with(native).Option("missingkey=error"), with(confd)}
 	if t.Confd {
 		slices.Reverse(dialects)
@@ -86,11 +89,19 @@ type Pair struct{ Key, Name, Value string }
 
 // index finds keys by name. It sorts the names once, on first use.
 type index struct {
-	keys  map[string]folder.Entry
-	names []string
+	keys     map[string]folder.Entry
+	names    []string
+	onAccess func() // may be nil
+}
+
+func (x *index) noteAccess() {
+	if x.onAccess != nil {
+		x.onAccess()
+	}
 }
 
 func (x *index) value(name string) (string, bool) {
+	x.noteAccess()
 	e, exists := x.keys[name]
 	return string(e.Value), exists
 }
@@ -101,6 +112,7 @@ func (x *index) pair(name string) Pair {
 
 // below returns the sorted names that begin with a prefix.
 func (x *index) below(prefix string) []string {
+	x.noteAccess()
 	if x.names == nil {
 		x.names = slices.Sorted(maps.Keys(x.keys))
 	}
@@ -117,8 +129,9 @@ func (x *index) below(prefix string) []string {
 // isMarker reports whether a key marks a directory of the v2 API.
 func isMarker(name string) bool { return strings.HasSuffix(name, "/") }
 
-func nativeFuncs(f folder.Folder, legacy bool) template.FuncMap {
-	x := &index{keys: f.Keys}
+func nativeFuncs(in Input, legacy bool) template.FuncMap {
+	f := in.Keys
+	x := &index{keys: f.Keys, onAccess: in.OnKeyAccess}
 	// relative accepts "/lb/a" and "/a" for the key a in the folder /lb/, unless real names begin with a slash.
 	relative := func(name string) string {
 		if legacy || f.Prefix == "" || !strings.HasPrefix(name, "/") || len(x.below("/")) > 0 {
@@ -151,7 +164,7 @@ func nativeFuncs(f folder.Folder, legacy bool) template.FuncMap {
 			return other
 		},
 		"exists": func(name string) bool {
-			_, exists := x.keys[relative(name)]
+			_, exists := x.value(relative(name))
 			return exists
 		},
 		"keys": func(prefix string) (all []Pair) {
