@@ -101,7 +101,7 @@ func openStores(location string) (files, pieces store, err error) {
 		failing := newUnsupported(location, err)
 		return failing, failing, nil
 	}
-	return openers[scheme](location)
+	return openers[scheme](backupurl.Path(location))
 }
 
 // Open returns an archive. It does not access it yet.

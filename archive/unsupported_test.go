@@ -25,6 +25,16 @@ func TestArchive_RejectsUnknownSchemes(t *testing.T) {
 	}
 }
 
+func TestArchive_AcceptsFileURLs(t *testing.T) {
+	dir := t.TempDir()
+	a := open(t, Options{Location: "file://" + dir + "/my%20backups"})
+	_, err := a.Save(t.Context(), Backup{Time: noon, Revision: 1}, writes([]byte("content")))
+	must(t, err)
+	if all, err := open(t, Options{Location: dir + "/my backups"}).List(t.Context()); err != nil || len(all.Backups) != 1 {
+		t.Errorf("the directory has %v, %v", all, err)
+	}
+}
+
 func TestOpeners_CoverAllSchemes(t *testing.T) {
 	for _, u := range backupurl.URLs {
 		if openers[u.Scheme] == nil {

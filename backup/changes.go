@@ -140,3 +140,15 @@ func RevisionAt(f *etcdfile.File, at time.Time) (reached state.Revision, err err
 	})
 	return reached, err
 }
+
+// TimeOf returns the first time at which a file of changes is known to have reached a revision, or the zero time.
+func TimeOf(f *etcdfile.File, revision state.Revision) (reached time.Time, err error) {
+	err = f.Pairs(timesBucket, func(key, value []byte) error {
+		isMark := len(key) == 8 && len(value) == 8
+		if isMark && reached.IsZero() && state.Revision(binary.BigEndian.Uint64(value)) >= revision {
+			reached = time.UnixMilli(int64(binary.BigEndian.Uint64(key)))
+		}
+		return nil
+	})
+	return reached, err
+}

@@ -23,7 +23,7 @@ func TestParse_RejectsUnmetSettingsOfNewMembers(t *testing.T) {
 		"--config=/etc/etcd.yml":             true,
 		"ETCD_CONFIG=/etc/etcd.yml":          false,
 		"--backup-to=gs://bucket/prod":       true,
-		"KVORUM_BACKUP_TO=file:///mnt":       true,
+		"KVORUM_BACKUP_TO=file://nas/mnt":    true,
 		"ETCD_BACKUP_TO=gs://bucket/another": false,
 	} {
 		home := t.TempDir()

@@ -25,6 +25,13 @@ type download struct {
 	file    *os.File
 	size    int64
 
+	// base is the backup at the beginning of the file.
+	base struct {
+		name    archive.Backup
+		content *etcdfile.File // nil: none
+		size    int64
+	}
+
 	read, total int64 // bytes in the archive, for the progress
 }
 
@@ -73,6 +80,20 @@ func (d *download) add(b archive.Backup) (*etcdfile.File, error) {
 	return f, err
 }
 
+// startWith reduces the file to the content of a backup. It does not read the same backup again: that may take longer
+// than a running server keeps its newest file of changes, so that every attempt would fail.
+func (d *download) startWith(b archive.Backup) (content *etcdfile.File, err error) {
+	if d.base.content == nil || d.base.name != b {
+		d.size, d.read, d.base.content = 0, 0, nil
+		if content, err = d.add(b); err != nil {
+			return nil, err
+		}
+		d.base.name, d.base.content, d.base.size = b, content, d.size
+	}
+	d.size, d.read = d.base.size, b.Size
+	return d.base.content, nil
+}
+
 // plan is what has to be loaded.
 type plan struct {
 	base    *etcdfile.File
@@ -110,7 +131,6 @@ func (d *download) chooseRetrying(ctx context.Context) (all archive.Content, p *
 // choose lists the archive, and fetches the backup and the changes that the options ask for. It
 // replaces what an earlier call has fetched.
 func (d *download) choose(ctx context.Context) (archive.Content, *plan, error) {
-	d.size, d.read = 0, 0
 	all, err := d.archive.List(ctx)
 	if err != nil {
 		return all, nil, err
@@ -143,7 +163,7 @@ func (d *download) fetch(base archive.Backup, changes []archive.Backup) (*plan, 
 	for _, x := range changes {
 		d.total += x.Size
 	}
-	from, err := d.add(base)
+	from, err := d.startWith(base)
 	if err != nil {
 		return nil, err
 	}
@@ -165,8 +185,13 @@ func (d *download) fetch(base archive.Backup, changes []archive.Backup) (*plan, 
 			}
 			to, reached = int64(r), at
 		}
-		if d.o.Revision > 0 {
-			to = min(to, d.o.Revision)
+		if 0 < d.o.Revision && d.o.Revision < to {
+			to = d.o.Revision
+			written, err := backup.TimeOf(from, state.Revision(to))
+			if err != nil {
+				return nil, err
+			}
+			reached = cmp.Or(written, reached)
 		}
 		if to > p.revision {
 			p.changes = append(p.changes, step{x, from, p.revision, to})

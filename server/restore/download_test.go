@@ -6,8 +6,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/kvorum/kvorum"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/server/restore"
 	"github.com/kvorum/kvorum/test/s3server"
 )
@@ -51,5 +53,40 @@ func TestFromArchive_ReadsAgainAfterHalfABackup(t *testing.T) {
 	})
 	if _, err := restore.FromArchive(t.Context(), fromArchive(bucket.Location, t.TempDir())); err != nil || requests.Load() != 3 {
 		t.Errorf("after %d requests: %v", requests.Load(), err)
+	}
+}
+
+func TestFromArchive_ReportsTheTimeOfARevisionAndReadsTheBackupOnce(t *testing.T) {
+	testenv.Full(t)
+	bucket := s3server.New(t)
+	s := start(t, kvorum.Config{Flags: []string{"--backup-to=" + bucket.Location, "--backup-changes-interval=1s"}})
+	a := archiveIn(t, bucket.Location)
+	awaitSaved(t, a, 1)
+	o := fromArchive(bucket.Location, t.TempDir())
+	before := time.Now().Truncate(time.Millisecond)
+	o.Revision = put(t, s.Client(), "a")
+	awaitSaved(t, a, put(t, s.Client(), "b"))
+	after := awaitSaved(t, a, put(t, s.Client(), "c")).Latest().Time
+	awaitSaved(t, a, put(t, s.Client(), "d")) // replaces the file with the revision
+	must(t, s.Close())
+
+	var backups, changes atomic.Int32
+	bucket.Filter(func(w http.ResponseWriter, r *http.Request) bool {
+		if strings.HasSuffix(r.URL.Path, ".db.zst") {
+			backups.Add(1)
+		}
+		replaced := strings.HasSuffix(r.URL.Path, ".changes.zst") && changes.Add(1) == 1
+		if replaced {
+			w.WriteHeader(http.StatusNotFound)
+		}
+		return replaced
+	})
+	r, err := restore.FromArchive(t.Context(), o)
+	must(t, err)
+	if r.Time.Before(before) || r.Time.After(after) {
+		t.Errorf("the time is %v, want one from %v to %v", r.Time, before, after)
+	}
+	if backups.Load() != 1 {
+		t.Errorf("the backup was read %d times", backups.Load())
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -212,107 +211,6 @@ func backupsOutput(all archive.Content) printer.Output {
 			}
 		},
 	}
-}
-
-// verifyArchive verifies the newest backup and the changes since, of one history or of each branch. With o.CheckOnce it
-// verifies all files.
-func verifyArchive(cmd *cobra.Command, o archive.Options, history string) error {
-	from, err := archive.Open(o)
-	if err != nil {
-		return err
-	}
-	all, err := from.List(cmd.Context())
-	if err != nil {
-		return err
-	}
-	branches := all.Branches()
-	if history != "" {
-		if all, err = all.Select(history); err != nil {
-			return err
-		}
-		branches = []archive.Branch{{Content: all}}
-	}
-	if len(all.Backups) == 0 {
-		return &exit.Failure{Code: exit.NotFound, Err: errors.New("there is no backup")}
-	}
-	var wanted, newest []archive.Backup
-	for _, branch := range branches {
-		b, _ := branch.Newest(time.Time{})
-		newest = append(newest, b)
-		wanted = append(append(wanted, b), branch.Continue(b)...)
-	}
-	if o.CheckOnce {
-		wanted = slices.Concat(all.Backups, all.Changes)
-	}
-	if err := verifyBackups(cmd, from, wanted, newest); err != nil {
-		return err
-	}
-	return checkForks(branches)
-}
-
-// checkForks returns an error if several writers have saved different changes in one history.
-func checkForks(branches []archive.Branch) error {
-	var forks []string
-	for _, b := range branches {
-		if b.ForkOf != "" {
-			forks = append(forks, "  --history "+b.String()+"\n")
-		}
-	}
-	if len(forks) < 2 {
-		return nil
-	}
-	return fmt.Errorf("the backups have forked, because a clone or a reverted copy of the cluster has written "+
-		"here:\n%sChoose one with --history", strings.Join(forks, ""))
-}
-
-// verifyBackups prints a line for each backup, and returns an error if something is damaged or could not be read.
-// Changes are mentioned only then.
-func verifyBackups(cmd *cobra.Command, from *archive.Archive, all, newest []archive.Backup) error {
-	damaged, unread, changes := 0, 0, 0
-	for _, b := range all {
-		result := "complete and undamaged"
-		var err error
-		if b.Pieces && !slices.Contains(newest, b) { // it shares most pieces, which need not be read again
-			result = "matches its checksums"
-			err = from.Check(cmd.Context(), b)
-		} else {
-			content := etcdfile.NewStreamHash()
-			if err = from.Read(cmd.Context(), b, content); err == nil {
-				err = content.Check()
-			}
-		}
-		if errors.Is(err, archive.ErrNoIdentity) {
-			result = "matches its checksum; to read its content, its private key is needed (--identity)"
-			err = from.Check(cmd.Context(), b)
-		}
-		if cmd.Context().Err() != nil {
-			return exit.ByInterrupt()
-		}
-		switch {
-		case errors.Is(err, archive.ErrUnreadable):
-			unread++
-			result = "Error: " + err.Error()
-		case err != nil:
-			damaged++
-			result = "Error: " + err.Error()
-		case b.IsChanges():
-			changes++
-			continue
-		}
-		fmt.Fprintf(cmd.OutOrStdout(), "%s  revision %d: %s\n", b.Time.Local().Format(time.DateTime), b.Revision, result)
-	}
-	if changes > 0 {
-		fmt.Fprintf(cmd.OutOrStdout(), "%d files with changes between backups are undamaged\n", changes)
-	}
-	switch {
-	case damaged > 0 && unread > 0:
-		return fmt.Errorf("%d of %d files are damaged, and %d could not be read", damaged, len(all), unread)
-	case damaged > 0:
-		return fmt.Errorf("%d of %d files are damaged", damaged, len(all))
-	case unread > 0:
-		return fmt.Errorf("%d of %d files could not be read, so they were not verified", unread, len(all))
-	}
-	return nil
 }
 
 // temporaryFile creates a file that ends with the process. Containers may have no directory for temporary files, or one

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/archive"
+	"github.com/kvorum/kvorum/internal/base/backupurl"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
@@ -66,7 +67,7 @@ func backupByServer(a *cli.App, cmd *cobra.Command, to *archive.Archive, locatio
 // sameLocation reports whether two names of a destination are equal, apart from the spelling of a path.
 func sameLocation(a, b string) bool {
 	absolute := func(path string) string {
-		path, _ = filepath.Abs(path)
+		path, _ = filepath.Abs(backupurl.Path(path))
 		return path
 	}
 	return a != "" && absolute(a) == absolute(b)

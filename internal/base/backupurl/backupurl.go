@@ -3,7 +3,9 @@
 package backupurl
 
 import (
+	"errors"
 	"fmt"
+	"net/url"
 	"path/filepath"
 	"strings"
 )
@@ -11,7 +13,7 @@ import (
 // A Scheme is a kind of backup destination.
 type Scheme string
 
-// Directory is the scheme of a location that is not a URL. The others are the text before "://".
+// Directory is the scheme of a path or a file URL. The others are the text before "://".
 const (
 	Directory Scheme = ""
 	S3        Scheme = "s3"
@@ -35,12 +37,32 @@ func Forms() string {
 	return strings.Join(forms, ", or ")
 }
 
+// Path returns the directory that a file URL of this host refers to, and any other location unchanged.
+func Path(location string) string {
+	u, err := url.Parse(location)
+	if err != nil || !strings.HasPrefix(location, "file://") || strings.ContainsAny(location, "?#") {
+		return location
+	}
+	isLocal := u.Host == "" || u.Host == "localhost"
+	if !isLocal || u.Path == "" {
+		return location
+	}
+	if filepath.VolumeName(u.Path[1:]) != "" { // file:///C:/backups
+		return u.Path[1:]
+	}
+	return u.Path
+}
+
 // SchemeOf returns the scheme of a location, or an error for a URL that is not supported. The error omits all but the
 // scheme, because the rest may contain a password.
 func SchemeOf(location string) (Scheme, error) {
+	location = Path(location)
 	scheme, _, isURL := strings.Cut(location, "://")
 	if !isURL || strings.Contains(scheme, "/") || filepath.VolumeName(location) != "" {
 		return Directory, nil
+	}
+	if scheme == "file" {
+		return "", errors.New("a file URL must have the form file:///ABSOLUTE/PATH, without a host, query or fragment")
 	}
 	remedy := "use the path of a directory"
 	for _, u := range URLs {

@@ -13,7 +13,11 @@ func TestCheck(t *testing.T) {
 		"gs:/bucket":                  true,
 		"s3://b/p?endpoint=http://s3": true,
 		"gs://bucket/prod":            false,
-		"file:///mnt/backups":         false,
+		"file:///mnt/backups":         true,
+		"file://localhost/mnt":        true,
+		"file://mnt/backups":          false,
+		"file:///mnt?a":               false,
+		"file://":                     false,
 		"S3://bucket":                 false,
 		`"s3://bucket"`:               false,
 		"sftp://me:secret@host/dir":   false,
@@ -27,6 +31,9 @@ func TestCheck(t *testing.T) {
 func FuzzCheck(f *testing.F) {
 	f.Add("gs://bucket/prod")
 	f.Fuzz(func(t *testing.T, location string) {
+		if path := Path("file://" + location); path == "" {
+			t.Error("a file URL has an empty path")
+		}
 		if err := Check("./" + location); err != nil {
 			t.Errorf("a relative path is rejected: %v", err)
 		}
