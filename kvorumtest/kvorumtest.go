@@ -1,13 +1,6 @@
 // Package kvorumtest runs clusters for tests. Their members are real servers in the
 // process of the test, which can kill them, start them again, and cut the
-// connections between them.
-//
-//	func TestRegistry(t *testing.T) {
-//		cluster := kvorumtest.Start(t, 3)
-//		registry := NewRegistry(devcluster.Client())
-//		devcluster.Kill(devcluster.Leader())
-//		// ... does the registry still work?
-//	}
+// connections between them. The example of [Start] shows a test that kills the leader.
 //
 // A test that needs a single server, or other settings for each of them, can also use
 // kvorum.Start.
