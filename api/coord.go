@@ -26,8 +26,9 @@ func (a *API) host() coord.Host {
 		Metrics: a.options.Metrics,
 		Logger:  a.options.Logger,
 
-		MemoryBytes:     host.Memory(),
-		RequestBytesMax: a.options.RequestBytesMax,
+		MemoryBytes:      host.Memory(),
+		RequestBytesMax:  a.options.RequestBytesMax,
+		ConsulDatacenter: a.options.Requests.ConsulDatacenter,
 		HasKeys: func(prefix string) bool {
 			keys := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(coord.PrefixEnd(prefix)), CountOnly: true}
 			answer, err := a.backend.View().Range(keys)

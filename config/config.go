@@ -74,6 +74,7 @@ type Server struct {
 	Console                    string // "on", "readonly", "api" or "off"
 	ListenDNS                  string // empty: no DNS
 	DNSDomain                  string
+	DNSUnscaledWeights         bool
 	DNSRole                    string
 	RaftReadTimeout            time.Duration
 	RaftWriteTimeout           time.Duration
@@ -299,6 +300,8 @@ var (
 // here: it then needs only its row, which has its only default.
 type Requests struct {
 	MemoryBytes int64 // --max-request-memory; 0: depends on the memory
+
+	ConsulDatacenter string // empty: requests may name any datacenter
 }
 
 // Defaults returns the default of each setting. Unlike Parse, it derives nothing from the host or from other settings.

@@ -24,7 +24,7 @@ func newModules(o Options, inside grpc.ClientConnInterface, metrics *metric.Regi
 	}
 	return modules.New(coord.Host{
 		Store: coord.NewStore(inside), Namespace: o.Namespace, MemoryBytes: host.Memory(),
-		RequestBytesMax: o.SendBytesMax, Metrics: metrics, Logger: o.Logger,
+		RequestBytesMax: o.SendBytesMax, Metrics: metrics, Logger: o.Logger, ConsulDatacenter: o.ConsulDatacenter,
 	})
 }
 

@@ -112,7 +112,9 @@ func openListeners(ctx context.Context, o Options) (_ *listeners, err error) {
 		}
 	}
 	if o.ListenDNS != "" {
-		l.dns, err = dnsserver.Listen(dnsserver.Options{Address: o.ListenDNS, Domain: o.DNSDomain, Role: o.DNSRole})
+		l.dns, err = dnsserver.Listen(dnsserver.Options{
+			Address: o.ListenDNS, Domain: o.DNSDomain, Role: o.DNSRole, UnscaledWeights: o.DNSUnscaledWeights,
+		})
 		if err != nil {
 			return nil, err
 		}

@@ -51,6 +51,9 @@ type Options struct {
 	DNSDomain string // default kvorum.internal
 	DNSRole   string // with authentication, DNS shows the services that this role may read; default dns
 
+	DNSUnscaledWeights bool   // SRV records contain the registered weights
+	ConsulDatacenter   string // the only datacenter that Consul's routes accept; default: any
+
 	// With authentication, the proxy follows the services as this user, for DNS and for its cache of lists.
 	ServicesUser, ServicesPassword string
 

@@ -14,7 +14,9 @@ func listenForDNS(s *config.Server) (*dnsserver.Server, error) {
 	if s.ListenDNS == "" || s.Witness {
 		return nil, nil
 	}
-	server, err := dnsserver.Listen(dnsserver.Options{Address: s.ListenDNS, Domain: s.DNSDomain, Role: s.DNSRole})
+	server, err := dnsserver.Listen(dnsserver.Options{
+		Address: s.ListenDNS, Domain: s.DNSDomain, Role: s.DNSRole, UnscaledWeights: s.DNSUnscaledWeights,
+	})
 	if err == nil {
 		s.ListenDNS = server.Addr()
 	}

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/miekg/dns"
+
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
@@ -29,14 +31,14 @@ func TestConsul_HonorsOrRejectsEachRequest(t *testing.T) {
 
 			"agent/self": `"NodeName":"kvorum"`, "status/peers": n.addr, "catalog/datacenters": `["dc1"]`,
 			"catalog/nodes?index=&wait=": `"Node":"10.0.0.2"}]`, "health/state/warning": "[]",
-			"health/checks/web?dc=dc1&ns=default&filter=&stale&cached&near=_agent&max_stale=1s": "service:web-n1",
+			"health/checks/web?dc=prod&ns=default&filter=&stale&cached&near=_agent&max_stale=1s": "service:web-n1",
 		} {
 			n.want("GET /v1/"+path, "", 200, want)
 		}
 		if r := n.want("GET /v1/health/service/web?passing", "", 200, "n1"); strings.Contains(r.body, "n2") {
 			t.Errorf("a failing instance is passing: %s", r.body)
 		}
-		for _, name := range strings.Fields("dc ns partition peer sameness-group filter node-meta hash index max_stale") {
+		for _, name := range strings.Fields("ns partition peer sameness-group filter node-meta hash index max_stale") {
 			n.want("GET /v1/health/service/web?"+name+"=x", "", 400, name)
 		}
 		n.with("X-Consul-Namespace", "team").want("GET /v1/catalog/services", "", 400, "team")
@@ -53,4 +55,31 @@ func TestConsul_HonorsOrRejectsEachRequest(t *testing.T) {
 	proxy.awaits("GET /v1/health/service/web?max_stale=1ms", "max_stale")
 	proxy.want("GET /v1/health/service/web?stale", "", 200, "web-n1")
 	proxy.want("GET /v1/status/leader", "", 200, `""`)
+}
+
+func TestSettings_SelectTheDatacenterAndUnscaledWeights(t *testing.T) {
+	t.Parallel()
+	flags := []string{"--consul-datacenter=prod", "--dns-unscaled-weights"}
+	_, member := startMember(t, flags...)
+	member.want("PUT services/web/n1", "addr=10.0.0.1:80&ttl=600&weight=10", 200, "")
+	member.want("PUT services/web/n2", "addr=10.0.0.2:80&ttl=600&weight=100", 200, "")
+	wantWeights := func(n node, want uint16) {
+		t.Helper()
+		n.resolves("web", "NOERROR 10.0.0.1 10.0.0.2")
+		var sum uint16
+		for _, record := range n.query("web.service", dns.TypeSRV).Answer {
+			sum += record.(*dns.SRV).Weight
+		}
+		if sum != want {
+			t.Errorf("the weights add up to %d, want %d", sum, want)
+		}
+	}
+	wantWeights(member.startProxy(), 110*256)
+	for _, n := range []node{member, member.startProxy(flags...)} {
+		wantWeights(n, 110)
+		for _, path := range []string{"agent/self", "catalog/datacenters", "catalog/nodes", "health/service/web?dc=prod"} {
+			n.want("GET /v1/"+path, "", 200, `"prod"`)
+		}
+		n.want("GET /v1/health/service/web?dc=dc1", "", 400, "use prod")
+	}
 }

@@ -180,7 +180,7 @@ func TestPrograms_ConsulCLI(t *testing.T) {
 		"watch -type=services": `"web"`, "watch -type=nodes": "10.0.0.2", "watch -type=checks -state=critical": "full",
 		"watch -type=checks -service=web": "service:web-n1", "catalog datacenters": "dc1", "catalog nodes": "10.0.0.1",
 		"catalog services -tags": "Prod,prod", "catalog nodes -service=web": "10.0.0.2",
-		"kv get a": "response code: 501", "catalog services -datacenter=dc2": "response code: 400",
+		"kv get a": "response code: 501", "catalog services -datacenter=dc2": "web",
 	} {
 		p := consul(strings.Fields(args)...)
 		if code := p.exit(); !strings.Contains(p.text(), want) || (code != 0) != strings.HasPrefix(want, "response") {

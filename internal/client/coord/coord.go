@@ -40,6 +40,9 @@ type Host struct {
 
 	Namespace string // that a proxy puts before all keys; the permissions of roles include it
 
+	// ConsulDatacenter is the only datacenter that Consul's routes accept. If it is empty, they accept any.
+	ConsulDatacenter string
+
 	MemoryBytes     int64 // of the process, from which limits follow
 	RequestBytesMax int   // of a request to the store
 

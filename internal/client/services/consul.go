@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"net/http"
@@ -18,8 +19,8 @@ import (
 const ConsulPrefix = "/v1/"
 
 const (
-	consulDatacenter = "dc1"
-	consulAgent      = "kvorum" // the name of the agent's node
+	defaultDatacenter = "dc1"
+	consulAgent       = "kvorum" // the name of the agent's node
 )
 
 // consulParameters returns the parameters of all routes. checkConsul rejects the values that would select other data.
@@ -42,17 +43,17 @@ func (m *Module) consulRoutes() (routes []coord.Route) {
 		routes = append(routes, coord.Route{
 			Pattern: "GET " + ConsulPrefix + path, Parameters: append(consulParameters(), parameters...),
 			Serve: func(r *coord.Request) (any, error) {
-				if err := checkConsul(r); err != nil {
+				if err := m.checkConsul(r); err != nil {
 					return nil, err
 				}
 				return serve(r)
 			},
 		})
 	}
-	add("agent/self", consulSelf)
+	add("agent/self", m.consulSelf)
 	add("status/leader", m.consulLeader)
 	add("status/peers", func(r *coord.Request) (any, error) { return []string{r.Host}, nil })
-	add("catalog/datacenters", func(*coord.Request) (any, error) { return []string{consulDatacenter}, nil })
+	add("catalog/datacenters", func(*coord.Request) (any, error) { return []string{m.datacenter()}, nil })
 	add("catalog/nodes", m.consulList(consulNodes))
 	add("catalog/services", m.consulList(consulServices))
 	add("catalog/service/{name}", m.consulList(consulCatalog), tag)
@@ -82,14 +83,17 @@ func consulOther(r *coord.Request) (any, error) {
 
 // consulScopes are the parameters that select data which does not exist here, with their only supported value.
 var consulScopes = []struct{ parameter, header, only string }{
-	{parameter: "dc", only: consulDatacenter},
 	{parameter: "ns", header: "X-Consul-Namespace", only: "default"},
 	{parameter: "partition", header: "X-Consul-Partition", only: "default"},
 	{parameter: "peer"}, {parameter: "sameness-group"}, {parameter: "filter"}, {parameter: "node-meta"},
 }
 
 // checkConsul rejects what cannot be honored. It removes empty parameters, which Consul treats as missing.
-func checkConsul(r *coord.Request) error {
+func (m *Module) checkConsul(r *coord.Request) error {
+	requested, configured := r.Params.Get("dc"), m.host.ConsulDatacenter
+	if requested != "" && configured != "" && !strings.EqualFold(requested, configured) {
+		return coord.Invalid("dc", "%.70q does not exist; omit it, or use %s", requested, configured)
+	}
 	for _, s := range consulScopes {
 		for _, value := range slices.Concat(r.Params[s.parameter], r.Header.Values(s.header)) {
 			switch {
@@ -109,8 +113,11 @@ func checkConsul(r *coord.Request) error {
 	return nil
 }
 
-func consulSelf(*coord.Request) (any, error) {
-	return map[string]any{"Config": map[string]string{"Datacenter": consulDatacenter, "NodeName": consulAgent}}, nil
+// datacenter returns the name that responses contain.
+func (m *Module) datacenter() string { return cmp.Or(m.host.ConsulDatacenter, defaultDatacenter) }
+
+func (m *Module) consulSelf(*coord.Request) (any, error) {
+	return map[string]any{"Config": map[string]string{"Datacenter": m.datacenter(), "NodeName": consulAgent}}, nil
 }
 
 // consulLeader returns an empty string unless the cluster has a leader. Health checks call it without a token, so it
@@ -132,12 +139,14 @@ func (m *Module) consulLeader(r *coord.Request) (any, error) {
 type consulFilter struct {
 	tags  []string
 	state string // of the check; empty: any
+
+	datacenter string // to which the instances belong
 }
 
 // consulList returns the handler of a blocking query, whose response format builds from the services.
 func (m *Module) consulList(format func([]*Service, consulFilter) any) func(*coord.Request) (any, error) {
 	return func(r *coord.Request) (any, error) {
-		filter, err := consulFilterOf(r)
+		filter, err := m.consulFilterOf(r)
 		if err != nil {
 			return nil, err
 		}
@@ -149,8 +158,8 @@ func (m *Module) consulList(format func([]*Service, consulFilter) any) func(*coo
 	}
 }
 
-func consulFilterOf(r *coord.Request) (consulFilter, error) {
-	f := consulFilter{tags: r.Params["tag"]}
+func (m *Module) consulFilterOf(r *coord.Request) (consulFilter, error) {
+	f := consulFilter{tags: r.Params["tag"], datacenter: m.datacenter()}
 	switch state := r.PathValue("state"); state {
 	case "", "any":
 	case consulPassing, "warning", consulCritical:

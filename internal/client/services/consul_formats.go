@@ -18,8 +18,8 @@ type consulNode struct {
 	Address, Datacenter, ID, Node string
 }
 
-func consulNodeOf(host string) consulNode {
-	return consulNode{Address: host, Datacenter: consulDatacenter, ID: host, Node: host}
+func (f consulFilter) node(host string) consulNode {
+	return consulNode{Address: host, Datacenter: f.datacenter, ID: host, Node: host}
 }
 
 type consulWeights struct{ Passing, Warning int }
@@ -71,7 +71,7 @@ func consulNodes(all []*Service, f consulFilter) any {
 	}
 	nodes := []consulNode{}
 	for _, host := range slices.Sorted(maps.Keys(hosts)) {
-		nodes = append(nodes, consulNodeOf(host))
+		nodes = append(nodes, f.node(host))
 	}
 	return nodes
 }
@@ -102,7 +102,7 @@ func consulCatalog(all []*Service, f consulFilter) any {
 	entries := []entry{}
 	for in, check := range f.instances(all) {
 		entries = append(entries, entry{
-			consulNode: consulNodeOf(in.Host), ServiceID: check.ServiceID, ServiceName: check.ServiceName,
+			consulNode: f.node(in.Host), ServiceID: check.ServiceID, ServiceName: check.ServiceName,
 			ServiceAddress: in.Host, ServicePort: in.Port, ServiceTags: in.Tags, ServiceMeta: in.Meta,
 			ServiceWeights: consulWeights{Passing: in.Weight, Warning: 1},
 		})
@@ -127,7 +127,7 @@ func consulHealth(all []*Service, f consulFilter) any {
 	entries := []entry{}
 	for in, check := range f.instances(all) {
 		entries = append(entries, entry{
-			Checks: [1]consulCheck{check}, Node: consulNodeOf(in.Host),
+			Checks: [1]consulCheck{check}, Node: f.node(in.Host),
 			Service: service{
 				Address: in.Host, ID: check.ServiceID, Meta: in.Meta, Port: in.Port, Service: check.ServiceName,
 				Tags: in.Tags, Weights: consulWeights{Passing: in.Weight, Warning: 1},

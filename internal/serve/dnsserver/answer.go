@@ -38,6 +38,8 @@ type handler struct {
 	zone    string // in lower case, with the final dot
 	source  Source
 	queries map[int]*metric.Counter // by response code
+
+	unscaledWeights bool
 }
 
 func newHandler(zone string, source Source, metrics *metric.Registry) *handler {
@@ -241,12 +243,16 @@ func (r *response) addAddresses(v4, v6 []netip.Addr) {
 }
 
 func (h *handler) addSRV(r *response, service string, targets *services.Targets) {
+	factor := targets.WeightFactor
+	if h.unscaledWeights {
+		factor = 1
+	}
 	named := map[string]bool{} // instances with the same host name and port have the same record
 	for _, i := range sample(len(targets.Instances), r.size/srvBytesMin) {
 		in := targets.Instances[i]
 		srv := &dns.SRV{
 			Hdr:      header(r.question.Name, dns.TypeSRV),
-			Priority: 1, Weight: uint16(in.Weight * targets.WeightFactor), Port: in.Port,
+			Priority: 1, Weight: uint16(in.Weight * factor), Port: in.Port,
 		}
 		if ip := in.IP(); ip.IsValid() {
 			srv.Target = instanceLabel(in.ID) + "." + service + ".instance." + h.zone

@@ -148,6 +148,10 @@ func (f *proxyFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.o.DNSDomain, "dns-domain", dnsserver.DefaultDomain, "domain of the DNS names of services")
 	fs.StringVar(&f.o.DNSRole, "dns-role", dnsserver.DefaultRole,
 		"with authentication, DNS shows the services that this role may read")
+	fs.BoolVar(&f.o.DNSUnscaledWeights, "dns-unscaled-weights", false,
+		"put the registered weights into SRV records, without scaling them for HAProxy")
+	fs.StringVar(&f.o.ConsulDatacenter, "consul-datacenter", "",
+		"the only datacenter that Consul's routes accept (default: any)")
 	fs.StringVar(&f.user, "services-user", "",
 		"NAME:PASSWORD of the user that follows services for DNS and lists (default: $KVORUM_SERVICES_USER)")
 
