@@ -41,6 +41,7 @@ var releases = []release{
 	{"1881f7d58af6513edf9452378fb860cb7860c232", 8, false},
 	{"8a61c0c97aba7c60c48f52c926d820fa3f0d4389", 9, false},
 	{"396267ef90d31b3959fc5a65d24471cc4773ef73", 9, true},
+	{"f27ee17baf1bd243e588e305a14ae3c5226604c7", 9, true},
 }
 
 // program returns the server of the release.

@@ -24,6 +24,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/build"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -152,6 +153,14 @@ func TestChart(t *testing.T) {
 	k.wantRejected("set only one of", "backup.to=s3://a/b", "backup.existingClaim=backups")
 	k.render("tls.clients=false", "auth.enabled=false", "networkPolicy.enabled=false", "disruptionBudget.enabled=false",
 		"backup.to=s3://a/b", "backup.existingSecret=aws", "persistence.storageClass=fast", "extraArgs={--console=off}")
+
+	t.Run("an upgrade keeps the retention that the chart of 0.5.0 has stored", func(t *testing.T) {
+		k, install := tools{t, k.env}, helm("install")
+		install[slices.Index(install, chart)] = program.Source(t, program.CommitOf("0.5.0")) + "/deploy/helm/kvorum"
+		k.must("helm", install...)
+		k.wantCompaction("--auto-compaction-retention=72h --auto-compaction-when-full")
+		k.must("helm", "uninstall", "kvorum")
+	})
 
 	const backups = "backup.existingClaim=backups"
 	objects := k.render(backups)

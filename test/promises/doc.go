@@ -3,13 +3,13 @@
 //
 // A probe describes a version as a set of lines: its flags and defaults, for example, or what the commands of a
 // script print, how they exit and which files they create. The probe "generated" runs seeded
-// combinations of stores, documents and command lines; each of its lines names the whole input. testdata/reference
-// holds the lines of each release.
+// combinations of stores, documents and command lines, and repeats some on a terminal, under sudo, with a replaced store
+// and during an outage. Each of its lines names the whole input. testdata/reference holds the lines of each release.
 //
 //   - TestReference runs the probes on this source. It fails if a line of a reference is missing. New lines are free.
 //   - TestReleases builds the releases from their commits and runs the same probes on them. It fails unless each
 //     reference is exactly what its release produces, so editing a reference never hides a break. The full tier skips
-//     it while the probes, scripts, exceptions and references are those of the last complete recording.
+//     each probe whose code, scripts and reference are unchanged since it was recorded.
 //
 // To check only some scripts, name them:
 //
@@ -20,8 +20,8 @@
 // Restore it, unless one of these two cases applies. Neither requires a new recording.
 //
 // Releases disagree, and this source behaves like one of them. If one rejects, skips, delays or loops where an earlier
-// one did what was asked, the earlier one prevails; if both succeed, the later one. Add an entry to
-// testdata/contradictions.txt, with a regular expression for the missing lines:
+// one did what was asked, the earlier one prevails; if both succeed, the later one. A release that destroys data
+// never prevails. Add an entry to testdata/contradictions.txt, with a regular expression for the missing lines:
 //
 //	copy-over-lease: 0.2.0 overrides 0.4.0: an equal value is not a conflict
 //	  : kvorum cp /a /leased => exit code 1$
@@ -39,8 +39,8 @@
 // # Recording
 //
 // After adding a probe, a script or a release (program.Releases), or changing the generator, let the releases write
-// their references. With -scripts, the lines of other scripts stay. Only a complete recording updates
-// testdata/recorded.sha256; until then, the full tier runs TestReleases.
+// their references. Only the probes whose inputs differ from testdata/recorded.sha256 run. With -scripts, the lines of
+// other scripts stay, and that file is not updated, so the full tier still runs those probes.
 //
 //	KVORUM_TIER=full go test ./test/promises -run TestReleases -record
 package promises

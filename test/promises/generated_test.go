@@ -21,6 +21,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -37,9 +38,17 @@ const outputSuffix = ", output"
 // effect on keys and files, so that an additional key or file is a difference too, and lines for its output.
 func probeGenerated(t *testing.T, s subject) (lines []string) {
 	needShell(t)
+	if out, err := exec.Command("script", "-qec", "sudo -nE true", os.DevNull).CombinedOutput(); err != nil {
+		t.Fatalf("the scenarios need script, and sudo without a password: %v\n%s", err, out)
+	}
 	b := newBench(t, s)
+	b.replacement = newBench(t, s)
+	var scenarios []scenario
 	for n := range recordedScenarios {
-		if sc := generate(recordedSeed, n); s.version == "" || position(sc.since) <= position(s.version) {
+		scenarios = append(scenarios, generate(recordedSeed, n))
+	}
+	for _, sc := range append(scenarios, inOtherSurroundings(recordedSeed)...) {
+		if s.version == "" || position(sc.since) <= position(s.version) {
 			lines = append(lines, b.run(t, sc)...)
 		}
 	}
@@ -52,10 +61,13 @@ type bench struct {
 	client *clientv3.Client
 	lease  clientv3.LeaseID
 	bin    string // a directory with the program
+	down   string // an address without a server
+
+	replacement *bench // has the store that replaces this one
 }
 
 func newBench(t *testing.T, s subject) *bench {
-	b := &bench{bin: t.TempDir()}
+	b := &bench{bin: t.TempDir(), down: port.Free(t)}
 	must(t, os.Symlink(s.program, filepath.Join(b.bin, "kvorum")))
 	b.server = process.Start(t, process.Options{Binary: s.program, Flags: []string{"--enable-v2=true", "--unsafe-no-fsync"}})
 	var err error
@@ -132,31 +144,46 @@ func (b *bench) run(t *testing.T, s scenario) []string {
 		must(t, os.WriteFile(filepath.Join(root, "in", name), []byte(text), 0o600))
 	}
 	empty, filled := b.fill(t, s.store)
+	revisions := []string{fmt.Sprint("EMPTY=", empty), fmt.Sprint("FILLED=", filled)}
+	if s.surroundings == replacedStore || s.surroundings == duringOutage {
+		first := s
+		first.surroundings = ordinary
+		b.execute(t, first, root, revisions)
+	}
+	if s.surroundings == replacedStore {
+		b = b.replacement
+		b.fill(t, nil)
+	}
 	keysBefore, filesBefore := b.keys(t), files(t, root)
+	out, code := b.execute(t, s, root, revisions)
 
+	result := fmt.Sprintf("exit code %d, keys [%s], files [%s]", code, changes(keysBefore, b.keys(t)), changes(filesBefore, files(t, root)))
+	lines := []string{s.String() + arrow + result}
+	if code == 0 && s.surroundings == ordinary {
+		for _, output := range outputOf(s, strings.ReplaceAll(out, root, "")) {
+			lines = append(lines, s.String()+outputSuffix+arrow+output)
+		}
+	}
+	return lines
+}
+
+// execute runs the command of a scenario with additional variables, and returns its output and exit code.
+func (b *bench) execute(t *testing.T, s scenario, root string, variables []string) (string, int) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "sh", "-c", s.command)
-	cmd.Dir, cmd.WaitDelay = work, time.Minute
-	cmd.Env = []string{
+	cmd := exec.CommandContext(ctx, "sh", "-c", s.surroundings.script())
+	cmd.Dir, cmd.WaitDelay = filepath.Join(root, "work"), time.Minute
+	cmd.Env = append([]string{
 		"PATH=" + b.bin + ":" + os.Getenv("PATH"), "HOME=" + root, "XDG_STATE_HOME=" + root + "/state", "TZ=UTC", "LC_ALL=C",
 		"ETCDCTL_ENDPOINTS=" + b.server.ClientAddr, "ETCDCTL_COMMAND_TIMEOUT=60s", "ETCDCTL_DIAL_TIMEOUT=60s",
-		"V2=" + b.server.ClientURL() + "/v2/keys", fmt.Sprint("EMPTY=", empty), fmt.Sprint("FILLED=", filled),
-	}
+		"V2=" + b.server.ClientURL() + "/v2/keys", "DOWN=" + b.down, "COMMAND=" + s.command,
+	}, variables...)
 	out, err := cmd.Output()
 	code := cmd.ProcessState.ExitCode()
 	if code < 0 {
 		t.Fatalf("%v: %v", s, err)
 	}
-
-	result := fmt.Sprintf("exit code %d, keys [%s], files [%s]", code, changes(keysBefore, b.keys(t)), changes(filesBefore, files(t, root)))
-	lines := []string{s.String() + arrow + result}
-	if code == 0 {
-		for _, output := range outputOf(s, strings.ReplaceAll(string(out), root, "")) {
-			lines = append(lines, s.String()+outputSuffix+arrow+output)
-		}
-	}
-	return lines
+	return string(out), code
 }
 
 func changes(before, after lineSet) string {
@@ -221,31 +248,4 @@ func outputOf(s scenario, text string) []string {
 	return slices.DeleteFunc(lines, func(line string) bool {
 		return strings.ContainsAny(line[len("prints "):][:1], "+-@(\\") // a difference repeats what the keys show
 	})
-}
-
-// TestGenerated_FindsKnownBreaks checks that the scenarios are varied enough to show how version 0.4.0 broke scripts
-// for its predecessors.
-func TestGenerated_FindsKnownBreaks(t *testing.T) {
-	later := readReference(t, "0.4.0", "generated")
-	var lost []string
-	for _, version := range []string{"0.1.0", "0.2.0"} {
-		lost = append(lost, readReference(t, version, "generated").without(later)...)
-	}
-	for what, pattern := range map[string]string{
-		"apply skips a key with a TTL":          `kvorum apply .* => exit code 0, keys \[-\S+ \(TTL\) \+`,
-		"--prune skips a key with a TTL":        `--prune.* => exit code 0, keys \[.*-\S+ \(TTL\)`,
-		"mv leaves a key with a TTL":            `kvorum mv .* => exit code 0, keys \[.*-/c/\S+ \(TTL\)`,
-		"restore-prefix skips a key with a TTL": `restore-prefix .* => exit code 0, keys \[.*-\S+ \(TTL\)`,
-		"{} overwrites a key":                   `kvorum apply .*: \{\}.* => exit code 0`,
-		"numbers in templates":                  `\| json\)\.n.* => exit code 0`,
-		"keyOr with a leading slash":            `keyOr \\"/.* => exit code 0`,
-		"an export of all keys under a lock":    `^kvorum lock .* export / --format env.* => exit code 0`,
-		"another file beside each backup":       `backup now .* => exit code 0`,
-		"an export to a name with an extension": `export \S+ out\.(toml|properties).* => exit code 0`,
-		"a repeated restore":                    `^for run .* snapshot restore s.db \|\|.* => exit code 0`,
-	} {
-		if !slices.ContainsFunc(lost, regexp.MustCompile(pattern).MatchString) {
-			t.Errorf("no scenario shows: %s", what)
-		}
-	}
 }

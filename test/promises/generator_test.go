@@ -19,6 +19,8 @@ type scenario struct {
 	command string
 	since   string // the first release that has the command and its flags
 	isData  bool   // the output is data, not a report for people
+
+	surroundings surroundings
 }
 
 type keyKind string
@@ -43,7 +45,7 @@ func (s scenario) String() string {
 	for _, name := range slices.Sorted(maps.Keys(s.inputs)) {
 		text += fmt.Sprintf(", %s %q", name, s.inputs[name])
 	}
-	return text
+	return text + string(s.surroundings)
 }
 
 type generator struct {

@@ -1,10 +1,7 @@
 package promises
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"flag"
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -158,58 +155,6 @@ func instead(line string, now lineSet) (text string) {
 		}
 	}
 	return text
-}
-
-// TestReleases checks that each reference is what its release produces, and that each exception is a result that the
-// release gets wrong. The releases never change, so the full tier repeats this only if another input has changed.
-func TestReleases(t *testing.T) {
-	testenv.Full(t)
-	if !*record && !testenv.InCampaign() && readLines(t, digestFile)[0] == inputsDigest(t) {
-		t.Skip("no input has changed since the last recording")
-	}
-	completed := 0
-	for _, r := range program.Releases {
-		t.Run(r.Version, func(t *testing.T) {
-			s := subject{r.Version, program.Build(t, r.Commit), program.Source(t, r.Commit)}
-			if *record {
-				makeSamples(t, s)
-			}
-			names := append(slices.Sorted(maps.Keys(probes)), "exceptions")
-			concurrently(t, names, func(t *testing.T, name string) {
-				if name == "exceptions" {
-					runExceptions(t, s)
-				} else if produced := setOf(probes[name](t, s)); !t.Failed() {
-					wantUnedited(t, r.Version, name, produced)
-				}
-			})
-			completed++
-		})
-	}
-	partial := *only != "" || strings.Contains(flag.Lookup("test.run").Value.String(), "/") || completed < len(program.Releases)
-	if *record && !partial && !t.Failed() {
-		must(t, os.WriteFile(digestFile, []byte(inputsDigest(t)+"\n"), 0o644))
-	}
-}
-
-// digestFile holds the inputsDigest of the last complete recording.
-const digestFile = "testdata/recorded.sha256"
-
-// inputsDigest returns a hash of the releases' commits, and of the code and data that TestReleases uses.
-func inputsDigest(t *testing.T) string {
-	hash := sha256.New()
-	fmt.Fprintln(hash, program.Releases)
-	for _, pattern := range []string{
-		"*_test.go", "testdata/lib.sh", "testdata/exceptions/*", "testdata/reference/*/*", "testdata/samples/*", "testdata/scripts/*/*",
-	} {
-		names, err := filepath.Glob(pattern)
-		must(t, err)
-		for _, name := range names {
-			content, err := os.ReadFile(name)
-			must(t, err)
-			fmt.Fprintf(hash, "%s %x\n", name, sha256.Sum256(content))
-		}
-	}
-	return hex.EncodeToString(hash.Sum(nil))
 }
 
 func wantUnedited(t *testing.T, version, probe string, produced lineSet) {

@@ -75,7 +75,11 @@ func scriptsIn(t *testing.T, dir string) (names []string) {
 
 // makeSamples lets a release store its samples, unless they exist: stored data never changes.
 func makeSamples(t *testing.T, s subject) {
-	for _, kind := range []string{"", "-records"} {
+	kinds := []string{"", "-records"}
+	if s.version == "0.5.0" {
+		kinds = append(kinds, "-markers")
+	}
+	for _, kind := range kinds {
 		if _, err := os.Stat(filepath.Join("testdata", "samples", s.version+kind+".tar.gz")); err != nil {
 			runScript(t, s, "samples/make"+kind, 0)
 		}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -20,6 +21,12 @@ var Releases = []Release{
 	{"0.1.0", "0b320a4eab262dc26cd5271a9eb1007a38841511"},
 	{"0.2.0", "c5150a4613e5f1f8dbebf020496347afb95d2027"},
 	{"0.4.0", "396267ef90d31b3959fc5a65d24471cc4773ef73"},
+	{"0.5.0", "f27ee17baf1bd243e588e305a14ae3c5226604c7"},
+}
+
+// CommitOf returns the commit of a release, which must exist.
+func CommitOf(version string) string {
+	return Releases[slices.IndexFunc(Releases, func(r Release) bool { return r.Version == version })].Commit
 }
 
 // Go returns a go command that runs in dir, with the build configuration of the packages: without cgo.

@@ -14,7 +14,7 @@ for user in alice bob; do
 done
 kvorum put /config/db/port 5432
 
-if [ "$VERSION" = 0.4.0 ]; then
+if [[ $VERSION != 0.[12].0 ]]; then
 	await 'kvorum quota set /config/ --keys 2'
 	kvorum user suspend bob
 	kvorum cert revoke 5B1F09C2D47E
@@ -41,7 +41,7 @@ curl -fs "${client[records]}/v3/auth/authenticate" -d '{"name":"alice","password
 kvorum --user root:secret snapshot save "$samples/snapshot.db"
 finish records
 
-if [ "$VERSION" = 0.4.0 ]; then
+if [[ $VERSION != 0.[12].0 ]]; then
 	# m2 starts with an outdated copy of its data, stops, and is then asked to rejoin.
 	place m1 m2
 	export ETCDCTL_ENDPOINTS=${client[m1]}

@@ -15,7 +15,7 @@ records() {
 	exact 'kvorum get /config/db/port --user alice:secret'
 	exits 'kvorum get /other --user alice:secret'
 	exact 'kvorum user list'
-	[ "$version" = 0.4.0 ] || return 0
+	[[ $version != 0.[12].0 ]] || return 0
 	exits 'kvorum get /config/db/port --user bob:secret'
 	exact 'kvorum put /config/second 1 && kvorum put /config/third 1'
 	kvorum del /config/second
@@ -43,7 +43,7 @@ kvorum snapshot restore "$samples/snapshot.db" --data-dir "$samples/restored" --
 secured restored
 records
 finish restored
-[ "$version" = 0.4.0 ] || return 0
+[[ $version != 0.[12].0 ]] || return 0
 
 section "a member that has stopped, and one that is to rejoin"
 unset ETCDCTL_USER
