@@ -114,7 +114,7 @@ func TestDenials_NameGrantsThatWork(t *testing.T) {
 		"ls /c/", "ls /one", "tree /c", "ls", "mk /m/file 1", "mk /m/dir/", "mk --in-order /m/q 1", "rm /one", "rm -r /gone",
 		"export /c/", "apply DIR/in.yaml /applied/", "apply DIR/in.yaml /applied/ --dry-run",
 		"cp /c/ /copy/", "cp /c/a /copied", "cp /c/ /far/ --dest=ENDPOINT --dest-user=USER:pw", "mv /moved/ /there/",
-		"sync /c/ DIR/out --once", "machines",
+		"sync /c/ DIR/out --once", "machines /c/",
 		"register web 10.0.0.1:80 --id=n1 --no-check --also=/lb/{id}=x -- true", "register web :80 --id=n3 -- true",
 		"drain web/n2", "services web",
 		"lock cron true", "elect primary me -- true", "locks cron",
@@ -198,7 +198,7 @@ func TestDenials_NameOnlyWhatIsMissing(t *testing.T) {
 		"restore-prefix /not/ --at=3":  "ann readwrite /not/ --prefix",
 		"get /drop":                    "ann readwrite /drop",
 		"watch /theirs/ --prefix":      "ann read /theirs/ --prefix",
-		"apply - /mine/ --wait < b: 1": "ann read --service kvorum-sync",
+		"apply - /mine/ --wait < b: 1": "ann read --reports /mine/",
 	} {
 		code, _, stderr := c.run(t.Context(), "ann", line)
 		grants := printedGrant.FindAllStringSubmatch(stderr, -1)

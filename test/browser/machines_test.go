@@ -21,8 +21,9 @@ func TestMachines_ShowsWhyAChangeWasRejected(t *testing.T) {
 	for name, reason := range map[string]string{"web1": "", "web2": "unexpected <b>"} {
 		r := machines.Report{Machine: name, Target: "/etc/shop", Prefixes: []string{"/c/"}, Seen: 1, Error: reason}
 		heartbeats.Go(func() {
+			var sender machines.Sender
 			for ctx := t.Context(); ctx.Err() == nil; pause.For(ctx, time.Second) {
-				_ = r.Send(ctx, store) // the page shows whether it has succeeded
+				_ = sender.Send(ctx, store, r) // the page shows whether it has succeeded
 			}
 		})
 	}

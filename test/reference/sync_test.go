@@ -9,9 +9,6 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv/launch"
 )
 
-// reportService is the service whose instances are the reports of "sync --report".
-const reportService = "kvorum-sync"
-
 // syncedFile runs "kvorum sync" with a template of one key and the team's service, and changes the key with
 // "kvorum apply --wait".
 type syncedFile struct {
@@ -66,14 +63,8 @@ func (f *syncedFile) check(round int) {
 
 // checkReport requires that the machine has not gone silent.
 func (f *syncedFile) checkReport() {
-	var list serviceList
-	f.retry("read the reports", func(ctx context.Context) error {
-		return f.request(ctx, "GET services/"+reportService+"?all=true", &list)
-	})
-	for _, report := range list.Instances {
-		if report.Meta["machine"] == f.team.name && report.Status != "passing" {
-			f.t.Fatalf("the report is %s", report.Status)
-		}
+	if list := f.run("machines %s", f.folder()); !strings.Contains(list, " current") {
+		f.t.Fatalf("the report is not current:\n%s", list)
 	}
 }
 

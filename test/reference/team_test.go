@@ -28,7 +28,7 @@ func (t *team) grants() []string {
 		"--prefix " + t.prefix(),
 		"--service " + t.service(),
 		"--service " + t.canary(),
-		"--service " + reportService,
+		"--reports " + t.prefix(),
 		"--queue " + t.queue(),
 		"--lock " + t.lock(),
 		"--lock " + t.election(),

@@ -4,11 +4,16 @@ package services
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"syscall"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/client/machines"
+	"github.com/kvorum/kvorum/internal/testenv"
+	releases "github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -29,7 +34,7 @@ func (n node) enableUsers(users map[string][]string) {
 
 func TestMachines_AreListedAndConfirmChanges(t *testing.T) {
 	t.Parallel()
-	const reports = "/kvorum/services/kvorum-sync"
+	const reports = "/kvorum/reports//c/"
 	_, member := startMember(t)
 	member.run("put /c/app/a 1")
 	member.run("put /c/app/b 1")
@@ -54,7 +59,7 @@ func TestMachines_AreListedAndConfirmChanges(t *testing.T) {
 		t.Helper()
 		for _, n := range []node{member, proxy} {
 			wait.For(t, "the machines "+want, func() bool {
-				return regexp.MustCompile(want).MatchString(n.as(user).send("GET machines", "").body)
+				return regexp.MustCompile(want).MatchString(n.as(user).send("GET machines?prefix=/c/", "").body)
 			})
 		}
 	}
@@ -85,4 +90,113 @@ func TestMachines_AreListedAndConfirmChanges(t *testing.T) {
 	one.signal(syscall.SIGINT)
 	one.exit()
 	lists("web", `\[\{"machine":"two"`)
+}
+
+const sharedReports = "/kvorum/services/kvorum-sync"
+
+// hides fails if the output of any of the commands contains a text.
+func (n node) hides(text, user string, commands ...string) {
+	n.t.Helper()
+	for _, command := range commands {
+		p := n.start(strings.Fields(command + " --command-timeout=1m --dial-timeout=1m --user=" + user + ":pw")...)
+		p.exit()
+		if strings.Contains(p.text(), text) {
+			n.t.Errorf("%s shows %s to %s: %s", command, text, user, p.text())
+		}
+	}
+}
+
+func TestReports_HaveThePermissionsOfTheirFolder(t *testing.T) {
+	t.Parallel()
+	_, n := startMember(t)
+	n.run("put /pay/app/db SECRET")
+	n.enableUsers(map[string][]string{
+		"pay":     {"readwrite /pay/", "readwrite " + machines.Root + "/pay/", "readwrite " + sharedReports},
+		"shop":    {"readwrite /shop/", "readwrite " + machines.Root + "/shop/", "readwrite " + sharedReports},
+		"earlier": {"read /pay/", "readwrite " + sharedReports},
+	})
+	dir, pay, shop := t.TempDir(), n.as("pay"), n.as("shop")
+	sync := func(user string) (p *program, id string) {
+		p = n.start("sync", "/pay/app/", dir+"/"+user, "--report", "--machine="+user, "--user="+user+":pw", "--check=! cat {{.src}}/db")
+		return p, machines.Report{Machine: user, Target: dir + "/" + user}.ID()
+	}
+	_, id := sync("pay")
+	earlier, earlierID := sync("earlier")
+	earlier.prints("readwrite --reports /pay/app/")
+	pay.awaits("GET machines", "SECRET")
+	for _, id := range []string{id, earlierID} {
+		shop.awaits("GET machines", id+`","status":"failed"`)
+		n.fails(10, "--reports FOLDER", "drain", "kvorum-sync/"+id, "--user=shop:pw")
+		shop.want("PUT services/kvorum-sync/"+id+"/drain", "", 403, "")
+	}
+	n.hides("SECRET", "shop", "machines", "doctor", "services kvorum-sync", "get --prefix "+sharedReports, "get --prefix "+machines.Root+"/pay/")
+	n.fails(0, "SECRET", "machines", "--user=pay:pw")
+	pay.want("GET findings", "", 200, "SECRET")
+	n.as("root").want("GET findings", "", 200, `reports to shop"`)
+
+	// Changing the shared copy by its keys has no effect on the private one.
+	n.run("put --user=shop:pw " + sharedReports + ".drained/" + id + ` {"drained":"2026-01-01T00:00:00Z"}`)
+	pay.want("GET machines", "", 200, id+`","status":"failed"`)
+	for _, id := range []string{id, earlierID} {
+		n.run("drain --user=pay:pw kvorum-sync/" + id)
+		pay.want("GET machines", "", 200, id+`","status":"drained"`)
+		pay.want("DELETE services/kvorum-sync/"+id+"/drain", "", 204, "")
+		pay.want("GET machines", "", 200, id+`","status":"failed"`)
+	}
+
+	n.run("role revoke-permission shop --user=root:pw --prefix " + sharedReports)
+	n.hides("kvorum-sync", "root", "doctor")
+	n.fails(0, "No machine reports", "machines", "--user=shop:pw")
+}
+
+func TestReports_WorkWithVersion050(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	binary := releases.Build(t, releases.CommitOf("0.5.0"))
+	_, n := startMember(t)
+	n.run("put /c/a 1")
+	n.enableUsers(map[string][]string{"team": {"readwrite /c/", "readwrite " + sharedReports}})
+	old := func(args ...string) *program {
+		cmd := exec.Command(binary, append(args, "--endpoints="+n.addr, "--command-timeout=1m", "--dial-timeout=1m")...)
+		cmd.Args[0] = "kvorum"
+		return start(t, cmd)
+	}
+	dir := t.TempDir()
+	template := "--template=" + writeFile(t, dir, "t", `{{key "c/a"}}`) + ":" + dir
+	old("sync", "/", template+"/old", "--report", "--machine=old", "--user=root:pw") // its keys include the reports
+	n.start("sync", "/", template+"/all", "--report", "--machine=all", "--user=root:pw")
+	n.start("sync", "/c/", dir+"/new", "--report", "--machine=new", "--user=team:pw")
+	wait.For(t, "three current machines", func() bool {
+		return strings.Count(n.as("root").send("GET machines", "").body, `"current"`) == 3
+	})
+	const confirmed = "Confirmed by 3 machine reports"
+	for _, user := range []string{"root", "team"} {
+		n.fails(0, confirmed, "apply", writeFile(t, dir, "c.yaml", "a: "+user), "/c/", "--wait", "--user="+user+":pw")
+	}
+	old("apply", writeFile(t, dir, "c.yaml", "a: 2"), "/c/", "--wait", "--user=team:pw").prints(confirmed)
+}
+
+func TestApplyWait_ListsTheOutcomeOfEachMachine(t *testing.T) {
+	t.Parallel()
+	_, n := startMember(t)
+	n.run("put /c/a good")
+	dir := t.TempDir()
+	agents := map[string]*program{}
+	for name, flag := range map[string]string{
+		"plain": "--exec=true", "gone": "--exec=true", "checks": "--check=grep good {{.src}}/a",
+		"slow": "--exec=grep good " + dir + "/slow/a || ! until [ -e " + dir + "/go ]; do sleep 0.1; done",
+	} {
+		agents[name] = n.start("sync", "/c/", dir+"/"+name, "--report", "--machine="+name, flag)
+	}
+	wait.For(t, "all machines", func() bool { return strings.Count(n.send("GET machines", "").body, `"current"`) == 4 })
+	agents["gone"].signal(syscall.SIGKILL)
+	agents["gone"].exit()
+	apply := n.start("apply", writeFile(t, dir, "c.yaml", "a: bad"), "/c/", "--wait=1h", "--command-timeout=1m", "--dial-timeout=1m")
+	n.awaits("GET machines", `"failed"`)
+	writeFile(t, dir, "go", "")
+	n.run("del --prefix " + sharedReports + "/gone-") // as its expiry would
+	const want = "1 applied: plain\n1 rejected: checks\n1 broken (files were replaced): slow\n1 pending: gone\n"
+	if code := apply.exit(); code != 1 || !strings.Contains(apply.text(), want) {
+		t.Errorf("exit code %d: %s", code, apply.text())
+	}
 }

@@ -139,7 +139,7 @@ func TestRouter_NamesGrantsThatWork(t *testing.T) {
 		var held struct{ Fence string }
 		must(t, json.Unmarshal([]byte(n.as("root").want("POST locks/fence?ttl=1h", "", 200, "").body), &held))
 		for _, request := range []string{
-			"GET services/db", "PUT services/web/n1", "GET machines", "GET locks/a", "POST locks/b",
+			"GET services/db", "PUT services/web/n1", "GET machines?prefix=/c/", "GET locks/a", "POST locks/b",
 			"PUT fenced?key=f&fence=" + held.Fence, "GET queues/a", "POST queues/b", "POST queues/c/take",
 			"PUT kv?key=-k", "DELETE kv?key=d", "GET kv?key=missing", "GET folder?prefix=/config/",
 		} {

@@ -34,6 +34,14 @@ func (a *API) findings(r *request) (*apiclient.Findings, error) {
 	}
 	w.PrefixQuotas, w.UserQuotas = a.visibleQuotas(view, access).Usage()
 	addServices(&w, a.options.Services.All(), access)
+	reports, err := read(a, r, (*reader).reports)
+	if err != nil {
+		return nil, err
+	}
+	w.Rejections = rejections(*reports, access)
+	if view.Users().Enabled() && access.Root() == nil {
+		w.SharedReportRoles = sharedReportRoles(view, *reports)
+	}
 	dead, err := read(a, r, (*reader).deadJobs)
 	if err != nil {
 		return nil, err
@@ -81,17 +89,11 @@ func (a *API) uncompactedHistory(ctx context.Context, view *state.View, diskByte
 	return &health.History{Bytes: int64(history), Age: time.Since(milliseconds(since)), Compacted: view.Compacted > 0}, nil
 }
 
-// addServices adds the services that are down and the rejected configurations.
+// addServices adds the services that are down.
 func addServices(w *health.Workload, all []*services.Service, access state.Access) {
 	for _, s := range all {
 		key, end := services.Range(s.Name)
-		switch {
-		case access.Read([]byte(key), []byte(end)) != nil:
-		case s.Name == machines.Service:
-			for _, r := range machines.Rejections(s) {
-				w.Rejections = append(w.Rejections, health.Rejection{Host: r.Machine, Target: r.Target, Error: r.Error})
-			}
-		case s.Down():
+		if s.Name != machines.Service && access.Read([]byte(key), []byte(end)) == nil && s.Down() {
 			w.DownServices = append(w.DownServices, s.Name)
 		}
 	}

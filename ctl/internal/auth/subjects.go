@@ -16,25 +16,27 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/internal/client/queue"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
 
-// subjects are the flags that name services, queues and locks instead of keys.
-type subjects struct{ services, queues, locks []string }
+// subjects are the flags that name services, queues, locks and reports instead of keys.
+type subjects struct{ services, queues, locks, reports []string }
 
 func (s *subjects) register(fs *pflag.FlagSet) {
 	fs.StringArrayVar(&s.services, "service", nil, "the keys of a service, instead of <key>; can be repeated")
 	fs.StringArrayVar(&s.queues, "queue", nil, "the keys of a queue, instead of <key>; can be repeated")
 	fs.StringArrayVar(&s.locks, "lock", nil, "the keys of a lock or election, instead of <key>; can be repeated")
+	fs.StringArrayVar(&s.reports, "reports", nil, "the sync reports of a folder, instead of <key>; can be repeated")
 }
 
-func (s *subjects) given() bool { return len(s.services)+len(s.queues)+len(s.locks) > 0 }
+func (s *subjects) given() bool { return len(s.services)+len(s.queues)+len(s.locks)+len(s.reports) > 0 }
 
 // parse returns the subjects that the flags name. keys are the arguments after the role and the permission.
 func (s *subjects) parse(keys []string, flags keyArgs) (all []rights.Subject, err error) {
 	if len(keys) > 0 || flags != (keyArgs{}) {
-		return nil, exit.BadArgsf("--service, --queue and --lock cannot be combined with a key, --prefix or --from-key")
+		return nil, exit.BadArgsf("--reports, --service, --queue and --lock cannot be combined with a key, --prefix or --from-key")
 	}
 	for _, name := range s.services {
 		if err := services.CheckName("--service", name); err != nil {
@@ -53,6 +55,12 @@ func (s *subjects) parse(keys []string, flags keyArgs) (all []rights.Subject, er
 			return nil, exit.BadArgsf("--lock is empty")
 		}
 		all = append(all, rights.Lock(name))
+	}
+	for _, folder := range s.reports {
+		if folder == "" {
+			return nil, exit.BadArgsf("--reports is empty")
+		}
+		all = append(all, rights.Reports(machines.AsFolder(folder)))
 	}
 	return all, nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
 
@@ -135,16 +136,21 @@ DNS clients may use its address for another five seconds.`,
 				text := fmt.Sprintf("%s is drained. To return it: %s drain %[1]s --undo", args[0], cmd.Root().Name())
 				if undo {
 					text = args[0] + " gets traffic again with its next heartbeat, if its checks pass."
-					_, err = services.Undrain(ctx, s.Store, name, id)
+				}
+				d := services.Drain{Service: name, ID: id, Reason: reason, Undo: undo}
+				if name == machines.Service {
+					s.Need(rights.Write(rights.SomeReports()))
+					_, err = s.Machines().Drain(ctx, d)
 				} else {
-					_, err = services.Drain(ctx, s.Store, name, id, reason)
+					s.Need(rights.Write(rights.Service(name)))
+					_, err = d.Apply(ctx, s.Store)
 				}
 				if err != nil {
 					return err
 				}
 				result.Simple = func(p *printer.Printer) { p.Linef("%s", text) }
 				return a.Print(cmd, result)
-			}, cli.Needs(rights.Write(rights.Service(name))))
+			})
 		},
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "why the instance is drained, for other operators")

@@ -22,7 +22,6 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/folder"
-	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
@@ -84,7 +83,7 @@ store since then, nothing is written without --force.`,
 				get := s.Getter(ctx)
 				waits := flags.wait != 0 && !flags.dryRun
 				if waits {
-					if err := checkReports(ctx, a, s.Client); err != nil {
+					if err := checkReports(ctx, s, FolderPrefix(target)); err != nil {
 						return err
 					}
 				}
@@ -92,7 +91,7 @@ store since then, nothing is written without --force.`,
 				if err != nil || !waits {
 					return err
 				}
-				return awaitMachines(ctx, a, cmd, s.Client, FolderPrefix(target), revision, flags.wait)
+				return awaitMachines(ctx, cmd, s, FolderPrefix(target), revision, flags.wait)
 			}, cli.Needs(flags.needs(FolderPrefix(target))...), cli.NoDeadline)
 		},
 	}
@@ -122,7 +121,7 @@ func (f applyFlags) needs(prefix string) []rights.Need {
 	}
 	needs := []rights.Need{rights.Write(rights.Prefix(prefix))}
 	if f.wait != 0 {
-		needs = append(needs, rights.Read(rights.Service(machines.Service)))
+		needs = append(needs, rights.Read(rights.Reports(prefix)))
 	}
 	return needs
 }

@@ -16,19 +16,15 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/machines"
-	"github.com/kvorum/kvorum/internal/client/services"
 )
 
 // checkReports returns an error if the user may not read the reports that awaitMachines needs.
-func checkReports(ctx context.Context, a *cli.App, c *clientv3.Client) error {
-	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
-	defer cancel()
-	key, end := services.Range(machines.Service)
-	_, err := c.Get(ctx, key, clientv3.WithRange(end), clientv3.WithCountOnly())
-	if errors.Is(err, rpctypes.ErrPermissionDenied) {
+func checkReports(ctx context.Context, s *cli.Session, prefix string) error {
+	err := s.Machines().CheckAccess(ctx, prefix)
+	if coord.Is(err, rpctypes.ErrPermissionDenied) {
 		return reportsDenied("Nothing was changed.")
 	}
-	return err
+	return clientv3.ContextError(ctx, err)
 }
 
 func reportsDenied(outcome string) error {
@@ -41,13 +37,12 @@ func reportsDenied(outcome string) error {
 // awaitMachines waits until the machines that follow a folder have applied a revision, or its current state if the
 // revision is 0.
 func awaitMachines(
-	ctx context.Context, a *cli.App, cmd *cobra.Command, c *clientv3.Client, prefix string, revision int64,
-	limit time.Duration,
+	ctx context.Context, cmd *cobra.Command, s *cli.Session, prefix string, revision int64, limit time.Duration,
 ) (err error) {
 	progress := tty.NewProgress(cmd)
-	total, err := machines.Wait(ctx, coord.NewStore(c.ActiveConnection()), machines.Change{
-		Prefix: prefix, Revision: revision, Limit: limit, Timeout: a.CommandTimeout,
-		Progress: func(applied, total int) { progress.Set("Waiting for machines", int64(applied), int64(total)) },
+	total, err := s.Machines().Wait(ctx, machines.Change{
+		Prefix: prefix, Revision: revision, Limit: limit,
+		Progress: func(done, total int) { progress.Set("Waiting for machines", int64(done), int64(total)) },
 	})
 	progress.Finish()
 	if errors.As(err, new(*machines.WaitError)) {

@@ -34,12 +34,13 @@ type job struct {
 	usesServices atomic.Bool
 
 	// Owned by the loop.
-	attempted bool
-	err       error     // of the last update
-	again     time.Time // the time of the next retry or refresh; zero: none
-	current   bool      // it has written its files since the keys were last read in full
-	presence  presence
-	repair    repair
+	attempted  bool
+	err        error     // of the last update
+	again      time.Time // the time of the next retry or refresh; zero: none
+	current    bool      // it has written its files since the keys were last read in full
+	unfinished bool      // it has replaced files or failed to reload them since its last successful update
+	presence   presence
+	repair     repair
 }
 
 // presence is what a job has seen of the existence of its keys.
@@ -147,6 +148,7 @@ func (j *job) update(ctx context.Context, s *syncer, keys *snapshot) error {
 		return nil
 	}
 	if err := s.shell.run(ctx, j.reload, j.reload); err != nil {
+		j.unfinished = true
 		return commandError{err.Error()}
 	}
 	j.repair.suspended = j.missing()
@@ -187,7 +189,7 @@ func (j *job) commit(changes []change) error {
 	for _, c := range changes {
 		var changed bool
 		changed, err = c.commit()
-		due = due || changed
+		due, j.unfinished = due || changed, j.unfinished || changed
 		if err != nil {
 			break
 		}

@@ -13,7 +13,6 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/client/machines"
 )
 
 // MachinesCommand returns the command machines.
@@ -29,14 +28,20 @@ The revision is the last one that the machine has written and reloaded. The stat
   failed    a template, the check or the reload has failed
   silent    its heartbeats have stopped; it is removed after five minutes
   drained   "apply --wait" ignores it
-  unknown   you lack the permission to read its keys`,
+  unknown   you lack the permission to read its keys
+
+To drain a machine, run "drain kvorum-sync/ID" with the ID that -w json shows.`,
 		Example: `
 {{program}} machines
 {{program}} machines /config/ -w json`,
 		Args: cli.AtMost(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			prefix, subject := folders.FolderPrefix(cmp.Or(args...)), rights.SomeReports()
+			if prefix != "" {
+				subject = rights.Reports(prefix)
+			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				all, err := machines.List(ctx, s.Store, folders.FolderPrefix(cmp.Or(args...)), s.Timeout)
+				all, err := s.Machines().List(ctx, prefix)
 				if err != nil {
 					return err
 				}
@@ -55,7 +60,7 @@ The revision is the last one that the machine has written and reloaded. The stat
 					})
 				}
 				return a.Print(cmd, printer.Tabular(all, []string{"machine", "target", "keys", "revision", "status", "error"}, rows))
-			}, cli.NoDeadline, cli.Needs(rights.Read(rights.Service(machines.Service))))
+			}, cli.NoDeadline, cli.Needs(rights.Read(subject)))
 		},
 	}
 }

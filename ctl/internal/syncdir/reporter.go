@@ -11,42 +11,41 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/cli"
-	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
-
-// reportNeed is the permission for --report.
-var reportNeed = rights.Write(rights.Service(machines.Service))
 
 // A reporter keeps one report for each job in the store. A failure to report never delays the files.
 type reporter struct {
 	logf logFunc
 	wake chan struct{} // capacity 1
 
+	senders map[string]*machines.Sender // by target; owned by run
+
 	mu      sync.Mutex
 	reports []machines.Report // by job
 }
 
 func newReporter(machine string, jobs []*job, logf logFunc) (*reporter, error) {
-	r := &reporter{logf: logf, wake: make(chan struct{}, 1)}
+	r := &reporter{logf: logf, wake: make(chan struct{}, 1), senders: map[string]*machines.Sender{}}
 	for _, j := range jobs {
 		target, err := filepath.Abs(j.target())
 		if err != nil {
 			return nil, err
 		}
-		report := machines.Report{Machine: machine, Target: target, Prefixes: j.prefixes, Claim: services.NewClaim()}
+		report := machines.Report{Machine: machine, Target: target, Prefixes: j.prefixes}
 		if err := report.Check(); err != nil {
 			return nil, err
 		}
 		r.reports = append(r.reports, report)
+		r.senders[target] = new(machines.Sender)
 	}
 	return r, nil
 }
 
 // set records the result of an update. It does nothing for a nil reporter.
-func (r *reporter) set(job int, keys *snapshot, err error) {
+func (r *reporter) set(job int, keys *snapshot, err error, broken bool) {
 	if r == nil {
 		return
 	}
@@ -59,7 +58,7 @@ func (r *reporter) set(job int, keys *snapshot, err error) {
 	case report.Error == "" || report.Seen != keys.Revision: // the output of a retry may differ only in its time
 		report.Error = err.Error()
 	}
-	report.Seen, report.Keys = keys.Revision, keys.count
+	report.Seen, report.Keys, report.Broken = keys.Revision, keys.count, broken
 	wake.Up(r.wake)
 }
 
@@ -80,43 +79,26 @@ func (r *reporter) start(ctx context.Context, session *cli.Session) (stop func()
 		wg.Wait()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(session.Timeout, machines.Interval))
 		defer cancel()
-		for _, report := range r.current() {
-			_ = report.Withdraw(ctx, session.Store) // otherwise it expires
+		for _, sender := range r.senders {
+			_ = sender.Withdraw(ctx, session.Store) // otherwise it expires
 		}
 	}
 }
 
 func (r *reporter) run(ctx context.Context, session *cli.Session) {
-	for logged := ""; ; {
-		var err error
-		var conflict string
+	logged := map[string]string{} // the last problem of each target
+	for {
+		pause := machines.Interval
 		for _, report := range r.current() {
-			// A member that hangs must leave time to try another one before the report expires.
-			limited, cancel := context.WithTimeout(ctx, min(session.Timeout, machines.Interval))
-			err = report.Send(limited, session.Store)
-			cancel()
-			if services.InUse(err) {
-				conflict, err = report.Target, nil
-			} else if err != nil {
+			problem, isOutage := r.send(ctx, session, report)
+			if isOutage { // the views log it
+				pause = time.Second / 2
 				break
 			}
-		}
-		pause := machines.Interval
-		switch text := status.Convert(err).Message(); {
-		case failover.Transient(err) || ctx.Err() != nil: // the views log outages
-			pause = time.Second / 2
-		case text+conflict == logged:
-		case err != nil:
-			logged = text + conflict
-			if cli.IsDenial(err) {
-				text += ". To allow it, run: " + session.GrantCommand(reportNeed)
+			if problem != "" && problem != logged[report.Target] {
+				r.logf("%s", problem)
 			}
-			r.logf("Cannot report: %s", text)
-		default:
-			logged = conflict
-			if conflict != "" {
-				r.logf("Cannot report %s: another process reports it with the same machine name.", conflict)
-			}
+			logged[report.Target] = problem
 		}
 		select {
 		case <-ctx.Done():
@@ -125,4 +107,27 @@ func (r *reporter) run(ctx context.Context, session *cli.Session) {
 		case <-time.After(pause):
 		}
 	}
+}
+
+// send sends one report, and returns a message if the operator should act.
+func (r *reporter) send(ctx context.Context, session *cli.Session, report machines.Report) (problem string, isOutage bool) {
+	// A member that hangs must leave time to try another one before the report expires.
+	limited, cancel := context.WithTimeout(ctx, min(session.Timeout, machines.Interval))
+	defer cancel()
+	sender := r.senders[report.Target]
+	err := sender.Send(limited, session.Store, report)
+	switch text := status.Convert(err).Message(); {
+	case services.InUse(err):
+		problem = "Cannot report " + report.Target + ": another process reports it with the same machine name."
+	case failover.Transient(err) || ctx.Err() != nil:
+		return "", true
+	case cli.IsDenial(err):
+		problem = "Cannot report: " + text + ". To allow it, run: " + session.ReportGrantCommand(report)
+	case err != nil:
+		problem = "Cannot report: " + text
+	case sender.OnlyShared():
+		problem = "Reports omit the text of errors, because other teams may be able to read the service " +
+			machines.Service + ". To include it, run: " + session.ReportGrantCommand(report)
+	}
+	return problem, false
 }

@@ -119,9 +119,9 @@ func (s *syncer) needs() (needs []rights.Need) {
 		for _, prefix := range j.prefixes {
 			needs = append(needs, rights.Read(rights.Prefix(prefix)))
 		}
-	}
-	if s.report {
-		needs = append(needs, reportNeed)
+		if s.report && len(j.prefixes) == 1 { // otherwise the reporter names the grant
+			needs = append(needs, rights.Write(rights.Reports(folders.FolderPrefix(j.prefixes[0]))))
+		}
 	}
 	return needs
 }

@@ -98,7 +98,7 @@ func (s *syncer) round(ctx context.Context) (next time.Time, err error) {
 			if err := s.update(ctx, j, keys); err != nil {
 				return next, err
 			}
-			s.reporter.set(i, keys, j.err)
+			s.reporter.set(i, keys, j.err, j.unfinished)
 		}
 		for _, t := range []time.Time{due, j.again} {
 			if !t.IsZero() && t.Before(next) {
@@ -116,6 +116,7 @@ func (s *syncer) round(ctx context.Context) (next time.Time, err error) {
 func (s *syncer) update(ctx context.Context, j *job, keys *snapshot) error {
 	endsIfEmpty := !j.attempted && len(s.jobs) == 1 // one resource of confd must not stop the others
 	j.err, j.attempted, j.again = j.update(ctx, s, keys), true, time.Time{}
+	j.unfinished = j.unfinished && j.err != nil
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()

@@ -11,6 +11,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/grant"
 	"github.com/kvorum/kvorum/internal/client/lock"
+	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/internal/client/queue"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
@@ -40,6 +41,21 @@ func Lock(name string) Subject {
 		return Prefix(entries)
 	}
 	return named("lock", name, PrefixRange(entries), PrefixRange(clients))
+}
+
+// Reports returns the subject for the reports of the machines that follow a folder, or one below it.
+func Reports(folder string) Subject {
+	return Subject{
+		Title: "reports of " + cmp.Or(folder, "all folders"), Ranges: []Range{PrefixRange(machines.Root + folder)},
+		arguments: machines.Subject(folder).Arguments(""),
+	}
+}
+
+// SomeReports returns the subject for the reports of a folder that the command does not know.
+func SomeReports() Subject {
+	s := Reports("")
+	s.Title, s.arguments = "reports of a FOLDER that the user may read", "--reports FOLDER"
+	return s
 }
 
 func named(kind, name string, ranges ...Range) Subject {

@@ -11,9 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/client/grant"
 	"github.com/kvorum/kvorum/internal/client/kv"
-	"github.com/kvorum/kvorum/internal/client/services"
 	"github.com/kvorum/kvorum/internal/client/view"
 )
 
@@ -45,18 +43,17 @@ type Listing struct {
 	Machines []Machine `json:"machines"`
 }
 
-// List returns the machines that follow any key with a prefix. The timeout applies to each request.
-func List(ctx context.Context, store coord.Store, prefix string, timeout time.Duration) (Listing, error) {
-	key, end := services.Range(Service)
-	kvs, header, err := view.Read(ctx, store, key, end, timeout)
+// identity is the same for both copies of a report. Machines of different teams may have the same ID.
+func (m Machine) identity() string { return m.ID + " " + m.folder() }
+
+// List returns the machines that follow any key with a prefix.
+func (c Client) List(ctx context.Context, prefix string) (Listing, error) {
+	reports, revision, err := c.read(ctx, prefix)
 	if err != nil {
 		return Listing{}, err
 	}
-	var catalog services.Catalog
-	catalog.Apply(view.ResetTo(kvs, header.Revision))
-	c := comparer{store: store, timeout: timeout, tips: map[string]tip{}}
-	all, err := c.machines(ctx, &catalog, prefix, header.Revision)
-	return Listing{Revision: header.Revision, Machines: all}, err
+	all, err := c.comparer().machines(ctx, reports, prefix, revision)
+	return Listing{Revision: revision, Machines: all}, err
 }
 
 // A tip is the state of the keys with one prefix.
@@ -71,36 +68,38 @@ type tip struct {
 type comparer struct {
 	store   coord.Store
 	timeout time.Duration
-	tips    map[string]tip
+	tips    map[tipKey]tip
 }
 
+// A tipKey is a prefix, and whether a machine ignores the private copies among its keys.
+type tipKey struct {
+	prefix    string
+	protected bool
+}
+
+func (c Client) comparer() *comparer { return &comparer{c.Store, c.Timeout, map[tipKey]tip{}} }
+
 // machines returns the reports of a catalog that concern a prefix. revision is that of the catalog.
-func (c *comparer) machines(
-	ctx context.Context, catalog *services.Catalog, prefix string, revision int64,
-) ([]Machine, error) {
-	overlaps := func(p string) bool { return strings.HasPrefix(p, prefix) || strings.HasPrefix(prefix, p) }
+func (c *comparer) machines(ctx context.Context, reports catalog, prefix string, revision int64) ([]Machine, error) {
 	all := []Machine{}
-	for _, in := range catalog.Service(Service).Instances {
-		r, ok := reportOf(in)
-		if !ok || !slices.ContainsFunc(r.Prefixes, overlaps) {
+	for _, m := range reports.machines() {
+		r := m.Report
+		if !slices.ContainsFunc(r.Prefixes, func(p string) bool { return overlap(p, prefix) }) {
 			continue
 		}
-		t, err := c.tipOfAll(ctx, r.Prefixes)
+		t, err := c.tipOf(ctx, r)
 		if err != nil {
 			return nil, err
 		}
-		m := Machine{Report: r, ID: in.ID, Status: Behind}
+		if t.denied {
+			m.Report = r.Redacted()
+		}
 		// If no key is newer than Seen, only deletions are possible, and they change the count. That needs no
 		// history, which may be compacted. A Seen above the store's revision is from before a restore.
 		m.caughtUp = !t.denied && r.Seen > 0 && r.Seen <= revision &&
 			(r.Seen >= t.revision || r.Seen >= t.newest && r.Keys == t.count)
 		switch {
-		case in.Status == services.Drained:
-			m.Status = Drained
-		case in.Status == services.Failing:
-			m.Status = Failed
-		case in.Status == services.Silent:
-			m.Status = Silent
+		case m.Status != Behind:
 		case t.denied:
 			m.Status = Unknown
 		case m.caughtUp:
@@ -114,14 +113,15 @@ func (c *comparer) machines(
 	return all, nil
 }
 
-func (c *comparer) tipOfAll(ctx context.Context, prefixes []string) (sum tip, err error) {
-	for _, prefix := range prefixes {
-		t, known := c.tips[prefix]
+func (c *comparer) tipOf(ctx context.Context, r Report) (sum tip, err error) {
+	for _, prefix := range r.Prefixes {
+		k := tipKey{prefix, r.protected}
+		t, known := c.tips[k]
 		if !known {
-			if t, err = c.read(ctx, prefix); err != nil {
+			if t, err = c.read(ctx, k); err != nil {
 				return sum, err
 			}
-			c.tips[prefix] = t
+			c.tips[k] = t
 		}
 		sum = tip{max(sum.revision, t.revision), max(sum.newest, t.newest), sum.count + t.count, sum.denied || t.denied}
 	}
@@ -129,18 +129,25 @@ func (c *comparer) tipOfAll(ctx context.Context, prefixes []string) (sum tip, er
 }
 
 // read returns the tip of a prefix, without the keys of reports.
-func (c *comparer) read(ctx context.Context, prefix string) (t tip, err error) {
+func (c *comparer) read(ctx context.Context, k tipKey) (t tip, err error) {
 	newest := func(key, end string) kv.Op {
 		return kv.Range(&pb.RangeRequest{
 			Key: []byte(key), RangeEnd: []byte(end), KeysOnly: true, Limit: 1,
 			SortTarget: pb.RangeRequest_MOD, SortOrder: pb.RangeRequest_DESCEND,
 		})
 	}
-	key, end := view.Prefix(prefix)
-	ranges := []kv.Op{newest(key, end)}
-	if from, to := services.Range(Service); strings.HasPrefix(from, prefix) {
-		ranges = []kv.Op{newest(key, from), newest(to, end)}
+	ignored := []scope{sharedScope}
+	if k.protected {
+		ignored = []scope{treeScope(""), sharedScope}
 	}
+	var ranges []kv.Op
+	key, end := view.Prefix(k.prefix)
+	for _, s := range ignored {
+		if strings.HasPrefix(s.key, k.prefix) {
+			ranges, key = append(ranges, newest(key, s.key)), s.end
+		}
+	}
+	ranges = append(ranges, newest(key, end))
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	results, revision, err := kv.Read(ctx, c.store, ranges...)
@@ -152,27 +159,4 @@ func (c *comparer) read(ctx context.Context, prefix string) (t tip, err error) {
 		t.newest, t.count = max(t.newest, kv.First(r).GetModRevision()), t.count+r.Count
 	}
 	return t, err
-}
-
-// Module is a coord.Module that serves the list.
-type Module struct{}
-
-// Run returns at once: there is no background work.
-func (Module) Run(context.Context) {}
-
-// Routes returns the route of the list.
-func (Module) Routes() []coord.Route {
-	const timeout = 7 * time.Second
-	return []coord.Route{{
-		Pattern: "GET /api/v1/machines", Name: "listMachines", Tag: "services",
-		Summary:    "List the machines that run sync with --report",
-		Parameters: []coord.Parameter{coord.Text("prefix", "Only machines that follow a key with this prefix.")},
-		Serve: func(r *coord.Request) (any, error) {
-			return List(r.Context(), r.Store, r.Params.Get("prefix"), timeout)
-		},
-		Needs: func(*coord.Request) []grant.Grant {
-			return []grant.Grant{{Permission: grant.Read, Subject: services.Subject(Service)}}
-		},
-		Returns: Listing{},
-	}}
 }

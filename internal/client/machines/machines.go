@@ -1,15 +1,24 @@
 // Package machines records which revision of their configuration the machines that run "kvorum sync" have applied.
 //
-// A report is an instance of the service named Service, without an address. It therefore has the keys, leases and
-// permissions of any other instance, and remains listed for five minutes after its heartbeats stop.
+// A report is an instance of the service named Service, without an address. It therefore has the keys and leases of
+// any other instance, and remains listed for five minutes after its heartbeats stop. It may have two copies:
+//
+//   - The private copy is below Root and the name of its folder, so that it can be granted with that folder. It is
+//     written only while authentication is enabled.
+//   - The shared copy is among the other services, where one grant covers the reports of all folders. Versions up to
+//     0.5.0 know only this one.
+//
+// Writers and readers use the copies that their permissions allow.
 //
 //	M1: a report is not rewritten while its keys are unchanged; readers compare it with the store.
+//	M2: with authentication, the shared copy does not contain the text of an error, which may quote values.
+//	M3: a reader that sees the private copy ignores the shared one, which other teams may be able to change.
 package machines
 
 import (
-	"context"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -33,15 +42,21 @@ type Report struct {
 	Seen     int64  `json:"seen" doc:"The last revision that was attempted."`
 	Keys     int64  `json:"keys"` // the number of keys at Seen
 	Error    string `json:"error,omitempty"`
+	Broken   bool   `json:"broken,omitempty" doc:"The error occurred after files were replaced."`
 
-	Claim *services.Claim `json:"-"` // of the process that sends it
+	protected bool // its writer follows M2, and does not count private copies among its keys
 }
+
+// The tags of an instance.
+const (
+	brokenTag    = "broken"
+	protectedTag = "protected"
+)
 
 // IsReport reports whether a key belongs to a report. A machine that reports must ignore these keys, or else each
 // report would cause another one.
 func IsReport(key string) bool {
-	from, end := services.Range(Service)
-	return from <= key && key < end
+	return sharedScope.contains(key) || strings.HasPrefix(key, Root)
 }
 
 // ID returns the ID of the report's instance, which stays the same across restarts.
@@ -66,9 +81,16 @@ func (r Report) registration() *services.Registration {
 	for i, prefix := range r.Prefixes {
 		meta[prefixField(i)] = strconv.Quote(prefix)
 	}
+	var tags []string
+	if r.Broken {
+		tags = append(tags, brokenTag)
+	}
+	if r.protected {
+		tags = append(tags, protectedTag)
+	}
 	return &services.Registration{
 		Service: Service, ID: r.ID(), Weight: services.DefaultWeight, TTL: services.DefaultTTL,
-		Meta: meta, Failing: services.Line(r.Error), Claim: r.Claim,
+		Meta: meta, Failing: services.Line(r.Error), Tags: tags,
 	}
 }
 
@@ -81,6 +103,7 @@ func reportOf(in services.Instance) (Report, bool) {
 	r := Report{
 		Machine: in.Meta["machine"], Target: in.Meta["target"],
 		Revision: number("revision"), Seen: number("seen"), Keys: number("keys"),
+		Broken: slices.Contains(in.Tags, brokenTag), protected: slices.Contains(in.Tags, protectedTag),
 	}
 	if in.Status == services.Failing {
 		r.Error = in.Reason
@@ -94,14 +117,13 @@ func reportOf(in services.Instance) (Report, bool) {
 	}
 }
 
-// Rejections returns the reports of failures among the instances of Service.
-func Rejections(s *services.Service) (all []Report) {
-	for _, in := range s.Instances {
-		if r, ok := reportOf(in); ok && in.Status == services.Failing {
-			all = append(all, r)
-		}
+// Redacted returns the report without the text of its error.
+func (r Report) Redacted() Report {
+	if r.Error != "" {
+		r.Error = "the update failed; the cause is in the machine's log, and is shown here if both its user and you " +
+			"may read the keys and have a grant on " + r.Subject().Arguments("")
 	}
-	return all
+	return r
 }
 
 // Check returns an error if the report cannot be stored.
@@ -113,16 +135,4 @@ func (r Report) Check() error {
 		return coord.Invalid("report", "of %s has too many prefixes, or one that is too long", r.Target)
 	}
 	return nil
-}
-
-// Send stores or renews the report. The caller repeats it every Interval.
-func (r Report) Send(ctx context.Context, store coord.Store) error {
-	_, err := services.Heartbeat(ctx, store, r.registration())
-	return err
-}
-
-// Withdraw deletes the report.
-func (r Report) Withdraw(ctx context.Context, store coord.Store) error {
-	_, err := services.Deregister(ctx, store, r.registration())
-	return err
 }

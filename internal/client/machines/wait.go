@@ -7,9 +7,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/client/services"
 	"github.com/kvorum/kvorum/internal/client/view"
 )
@@ -19,19 +20,42 @@ type Change struct {
 	Prefix   string
 	Revision int64         // of the last write, or 0; used for machines whose keys the caller may not all read
 	Limit    time.Duration // of the whole wait
-	Timeout  time.Duration // of each request
 
 	// Progress, if not nil, is called whenever one of the numbers changes.
-	Progress func(applied, total int)
+	Progress func(done, total int)
 }
 
 // WaitError says why a change is not in effect on all machines.
 type WaitError struct {
 	Summary  string
 	Machines []Machine // that have rejected the change, or have not confirmed it
+
+	outcomes map[outcome][]Machine // of all machines
 }
 
-// namedMax limits the machines that a WaitError names.
+// An outcome is what a change has done to a machine.
+type outcome string
+
+const (
+	applied  outcome = "applied"
+	rejected outcome = "rejected"
+	broken   outcome = "broken (files were replaced)"
+	pending  outcome = "pending"
+)
+
+func (m Machine) outcome() outcome {
+	switch {
+	case !m.caughtUp:
+		return pending
+	case m.Error == "":
+		return applied
+	case m.Broken:
+		return broken
+	}
+	return rejected
+}
+
+// namedMax limits the machines whose reasons a WaitError shows.
 const namedMax = 20
 
 func (e *WaitError) Error() string {
@@ -47,83 +71,137 @@ func (e *WaitError) Error() string {
 	if more := len(e.Machines) - namedMax; more > 0 {
 		lines = append(lines, fmt.Sprintf("  and %d more", more))
 	}
+	for _, o := range []outcome{applied, rejected, broken, pending} {
+		var names []string
+		for _, m := range e.outcomes[o] {
+			names = append(names, services.Line(m.Machine))
+		}
+		if len(names) > 0 {
+			lines = append(lines, fmt.Sprintf("%d %s: %s", len(names), o, strings.Join(names, ", ")))
+		}
+	}
 	return strings.Join(lines, "\n")
 }
 
-var errApplied = errors.New("all machines have applied the change")
+var errSettled = errors.New("no further report is expected")
 
 // Wait waits until all machines that follow keys with the prefix have applied their current state, and returns the
-// number of reports. It returns a *WaitError as soon as a machine rejects that state, if no machine reports, and
-// when the limit expires.
-func Wait(ctx context.Context, store coord.Store, change Change) (total int, err error) {
+// number of reports. It returns a *WaitError if no machine reports, if the limit expires, or if a machine fails. After a
+// failure it still waits for the other machines, except silent ones, so that the error shows the outcome of each.
+func (c Client) Wait(ctx context.Context, change Change) (total int, err error) {
 	limited, cancel := context.WithTimeout(ctx, change.Limit)
 	defer cancel()
 	w := waiter{
-		Change:   change,
-		comparer: comparer{store: store, timeout: change.Timeout, tips: map[string]tip{}},
-		known:    map[string]Machine{},
+		Change: change, comparer: c.comparer(),
+		catalog: catalog{}, revisions: map[scope]int64{}, known: map[string]Machine{},
 	}
-	o := view.Options{Timeout: change.Timeout, Apply: func(u view.Update) error { return w.apply(limited, u) }}
-	o.Key, o.End = services.Range(Service)
-	err = view.Follow(limited, store, o)
+	err = w.follow(limited, c)
+	settled, expired := err == errSettled, limited.Err() != nil && ctx.Err() == nil
+	failure := &WaitError{outcomes: w.outcomes}
 	switch {
-	case err == errApplied:
-		return w.total, nil
-	case ctx.Err() != nil, limited.Err() == nil, errors.As(err, new(*WaitError)):
-		return w.total, err
-	case len(w.pending) == 0:
-		return 0, &WaitError{Summary: fmt.Sprintf("the reports of the machines could not be read in %v", change.Limit)}
+	case !settled && !expired:
+		return len(w.known), err
+	case w.outcomes == nil:
+		failure.Summary = fmt.Sprintf("the reports of the machines could not be read in %v", change.Limit)
+	case len(w.known) == 0:
+		failure.Summary = fmt.Sprintf("no machine reports on %q: run sync with --report", w.Prefix)
+	case len(w.failed()) > 0:
+		failure.Summary, failure.Machines = "the change was rejected by:", w.failed()
+	case len(w.outcomes[pending]) > 0:
+		failure.Summary = fmt.Sprintf("the change was not confirmed in %v by:", change.Limit)
+		failure.Machines = w.outcomes[pending]
+	default:
+		return len(w.known), nil
 	}
-	return w.total, &WaitError{fmt.Sprintf("the change was not confirmed in %v by:", change.Limit), w.pending}
+	return len(w.known), failure
 }
 
 type waiter struct {
 	Change
-	comparer comparer
-	catalog  services.Catalog
+	scopes []scope // immutable once the views have started
 
-	known   map[string]Machine // by ID, including those that were withdrawn during the wait
-	pending []Machine
-	total   int
+	mu        sync.Mutex // protects all below while the views run
+	comparer  *comparer
+	catalog   catalog
+	revisions map[scope]int64    // of the views that have been read
+	known     map[string]Machine // by identity, including those that were withdrawn during the wait
+	outcomes  map[outcome][]Machine
+	settled   bool
 }
 
-func (w *waiter) apply(ctx context.Context, u view.Update) error {
-	w.catalog.Apply(u)
-	all, err := w.comparer.machines(ctx, &w.catalog, w.Prefix, u.Revision)
+func (w *waiter) failed() []Machine { return slices.Concat(w.outcomes[broken], w.outcomes[rejected]) }
+
+// follow runs a view of each readable scope, and returns the error of the first that ends.
+func (w *waiter) follow(ctx context.Context, c Client) (err error) {
+	for {
+		w.scopes, err = c.scopes(ctx, w.Prefix)
+		if err == nil {
+			break
+		}
+		if isDenial(err) || ctx.Err() != nil {
+			return err
+		}
+		pause.For(ctx, time.Second/4) // like a view, it outlasts an outage
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var wg sync.WaitGroup
+	for _, s := range w.scopes {
+		o := view.Options{Key: s.key, End: s.end, Timeout: c.Timeout}
+		o.Apply = func(u view.Update) error { return w.apply(ctx, s, u) }
+		wg.Go(func() { cancel(view.Follow(ctx, c.Store, o)) })
+	}
+	wg.Wait()
+	return context.Cause(ctx)
+}
+
+func (w *waiter) apply(ctx context.Context, s scope, u view.Update) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.catalog.apply(s, u)
+	w.revisions[s] = u.Revision
+	if w.settled || len(w.revisions) < len(w.scopes) {
+		return nil
+	}
+	all, err := w.comparer.machines(ctx, w.catalog, w.Prefix, slices.Max(slices.Collect(maps.Values(w.revisions))))
 	if err != nil {
 		return nil // the view sends an update every second, which retries
 	}
+	pendingBefore, totalBefore := len(w.outcomes[pending]), len(w.known)
+	w.classify(ctx, all)
+
+	waiting, hasFailed := w.outcomes[pending], len(w.failed()) > 0
+	isAwaited := func(m Machine) bool { return m.Status != Silent || !hasFailed }
+	w.settled = !slices.ContainsFunc(waiting, isAwaited)
+	if w.settled {
+		return errSettled
+	}
+	changed := len(waiting) != pendingBefore || len(w.known) != totalBefore
+	if changed && w.Progress != nil {
+		w.Progress(len(w.known)-len(waiting), len(w.known))
+	}
+	return nil
+}
+
+// classify updates known and outcomes from the machines that are listed now.
+func (w *waiter) classify(ctx context.Context, listed []Machine) {
 	for id, m := range w.known {
 		m.Status = Silent // unless it is still listed
 		w.known[id] = m
 	}
-	for _, m := range all {
-		if t, _ := w.comparer.tipOfAll(ctx, m.Prefixes); t.denied { // it is cached
+	for _, m := range listed {
+		if t, _ := w.comparer.tipOf(ctx, m.Report); t.denied { // it is cached
 			m.caughtUp = m.Seen >= max(w.Revision, 1)
 		}
-		if w.known[m.ID] = m; m.Status == Drained {
-			delete(w.known, m.ID)
+		if m.Status == Drained {
+			delete(w.known, m.identity())
+		} else {
+			w.known[m.identity()] = m
 		}
 	}
-	var pending, rejected []Machine
+	w.outcomes = map[outcome][]Machine{}
 	for _, id := range slices.Sorted(maps.Keys(w.known)) {
-		if m := w.known[id]; !m.caughtUp {
-			pending = append(pending, m)
-		} else if m.Error != "" {
-			rejected = append(rejected, m)
-		}
+		m := w.known[id]
+		w.outcomes[m.outcome()] = append(w.outcomes[m.outcome()], m)
 	}
-	changed := len(pending) != len(w.pending) || len(w.known) != w.total
-	w.pending, w.total = pending, len(w.known)
-	switch {
-	case w.total == 0:
-		return &WaitError{Summary: fmt.Sprintf("no machine reports on %q: run sync with --report", w.Prefix)}
-	case len(rejected) > 0:
-		return &WaitError{"the change was rejected by:", rejected}
-	case len(pending) == 0:
-		return errApplied
-	case changed && w.Progress != nil:
-		w.Progress(w.total-len(pending), w.total)
-	}
-	return nil
 }

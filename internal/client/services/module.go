@@ -19,6 +19,9 @@ import (
 // catalog to callers who may read it, also while the cluster is down. Until the catalog is loaded, and at a proxy
 // that may not read all services, each request reads the store itself.
 type Module struct {
+	// Drains replace Drain.Apply for some services, by name. Set it before serving the routes.
+	Drains map[string]DrainFunc
+
 	// Immutable after New.
 	host      coord.Host
 	used      chan struct{} // capacity 1: Run should start
@@ -40,6 +43,9 @@ type Module struct {
 	streams streams
 	batches batches
 }
+
+// A DrainFunc executes a Drain with the identity of a store.
+type DrainFunc func(context.Context, coord.Store, Drain) (Result, error)
 
 // New returns the module of a host.
 func New(host coord.Host) *Module {

@@ -26,6 +26,7 @@ const (
 
 // Registration is what an instance reports with each heartbeat.
 type Registration struct {
+	Root        string // replaces Prefix in the keys, which hides the instance from service discovery; usually empty
 	Service, ID string
 	Claim       *Claim // of the process; nil for a client without state, whose heartbeats always take effect
 
@@ -46,6 +47,8 @@ type Registration struct {
 	Leader      bool
 	LeaderLease int64
 }
+
+func (r *Registration) address() address { return address{r.Root, r.Service, r.ID} }
 
 // IsLabel reports whether text is a DNS label in lower case.
 func IsLabel(text string) bool {

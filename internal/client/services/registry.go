@@ -34,7 +34,7 @@ func Heartbeat(ctx context.Context, store coord.Store, r *Registration) (Result,
 	}
 	var last *change
 	also := slices.Sorted(maps.Keys(r.Also))
-	result, err := update(ctx, store, r.Service, r.ID, also, func(c *change) (Status, error) {
+	result, err := update(ctx, store, r.address(), also, func(c *change) (Status, error) {
 		last = c
 		return c.heartbeat(r)
 	})
@@ -52,7 +52,7 @@ func Heartbeat(ctx context.Context, store coord.Store, r *Registration) (Result,
 
 // Deregister removes an instance. A drain mark stays. With a claim, so does another process's registration (S4).
 func Deregister(ctx context.Context, store coord.Store, r *Registration) (Result, error) {
-	return update(ctx, store, r.Service, r.ID, nil, func(c *change) (Status, error) {
+	return update(ctx, store, r.address(), nil, func(c *change) (Status, error) {
 		if err := c.checkOwned(endpointKey, recordKey); err != nil {
 			return "", err
 		}
@@ -67,12 +67,27 @@ func Deregister(ctx context.Context, store coord.Store, r *Registration) (Result
 	})
 }
 
-// Drain takes an instance out of traffic until Undrain, also across its restarts.
-func Drain(ctx context.Context, store coord.Store, service, id, reason string) (Result, error) {
+// A Drain is a request to take an instance out of traffic, also across its restarts, or to undo that.
+type Drain struct {
+	Root, Service, ID string // as in a Registration
+	Reason            string
+	Undo              bool
+}
+
+// Apply executes the request.
+func (d Drain) Apply(ctx context.Context, store coord.Store) (Result, error) {
+	at := address{d.Root, d.Service, d.ID}
+	if d.Undo {
+		return undrain(ctx, store, at)
+	}
+	return drain(ctx, store, at, d.Reason)
+}
+
+func drain(ctx context.Context, store coord.Store, at address, reason string) (Result, error) {
 	if err := checkText("reason", reason); err != nil {
 		return Result{}, err
 	}
-	return update(ctx, store, service, id, nil, func(c *change) (Status, error) {
+	return update(ctx, store, at, nil, func(c *change) (Status, error) {
 		if err := c.checkKnown(endpointKey, markKey); err != nil {
 			return "", err
 		}
@@ -86,9 +101,9 @@ func Drain(ctx context.Context, store coord.Store, service, id, reason string) (
 	})
 }
 
-// Undrain removes the mark of Drain. The instance gets traffic again with its next heartbeat.
-func Undrain(ctx context.Context, store coord.Store, service, id string) (Result, error) {
-	return update(ctx, store, service, id, nil, func(c *change) (Status, error) {
+// undrain removes the mark of drain. The instance gets traffic again with its next heartbeat.
+func undrain(ctx context.Context, store coord.Store, at address) (Result, error) {
+	return update(ctx, store, at, nil, func(c *change) (Status, error) {
 		if err := c.checkKnown(markKey); err != nil {
 			return "", err
 		}
@@ -99,9 +114,9 @@ func Undrain(ctx context.Context, store coord.Store, service, id string) (Result
 
 // change is one attempt to change an instance: the keys that it has read, and the writes that it plans.
 type change struct {
-	ctx         context.Context
-	store       coord.Store
-	service, id string
+	ctx   context.Context
+	store coord.Store
+	address
 
 	stored
 	also  map[string]*mvccpb.KeyValue // nil values: missing
@@ -117,13 +132,13 @@ const attemptsMax = 8
 
 // update reads the keys of an instance, and commits what plan makes of them, unless they have changed meanwhile.
 func update(
-	ctx context.Context, store coord.Store, service, id string, also []string, plan func(*change) (Status, error),
+	ctx context.Context, store coord.Store, at address, also []string, plan func(*change) (Status, error),
 ) (Result, error) {
-	if err := checkNames(service, id); err != nil {
+	if err := checkNames(at.service, at.id); err != nil {
 		return Result{}, err
 	}
 	for range attemptsMax {
-		c := &change{ctx: ctx, store: store, service: service, id: id}
+		c := &change{ctx: ctx, store: store, address: at}
 		if err := c.read(also); err != nil {
 			return Result{}, err
 		}
@@ -147,10 +162,8 @@ func update(
 		}
 	}
 	return Result{}, coord.Errorf(http.StatusConflict,
-		"other clients keep changing %s/%s; is its ID unique?", service, id)
+		"other clients keep changing %s/%s; is its ID unique?", at.service, at.id)
 }
-
-func (c *change) key(k kind) string { return keyOf(k, c.service, c.id) }
 
 // read reads the keys of the instance and some others, and makes the transaction depend on them.
 func (c *change) read(also []string) error {

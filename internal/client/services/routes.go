@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -77,7 +78,7 @@ func (m *Module) Routes() []coord.Route {
 		{
 			Pattern: "DELETE " + instance + "/drain", Name: "undrain", Summary: "Return a drained instance to traffic",
 			Parameters: []coord.Parameter{name, id},
-			Serve:      m.undrain, Needs: writes,
+			Serve:      m.drain, Needs: writes,
 			Statuses: map[int]string{409: foreign},
 		},
 	}), m.consulRoutes()...)
@@ -128,14 +129,15 @@ func (m *Module) put(r *coord.Request) (_ any, err error) {
 }
 
 func (m *Module) drain(r *coord.Request) (any, error) {
+	d := Drain{
+		Service: r.PathValue("name"), ID: r.PathValue("id"), Reason: r.Params.Get("reason"),
+		Undo: r.Method == http.MethodDelete,
+	}
 	return m.write(r, func(ctx context.Context) (Result, error) {
-		return Drain(ctx, r.Store, r.PathValue("name"), r.PathValue("id"), r.Params.Get("reason"))
-	})
-}
-
-func (m *Module) undrain(r *coord.Request) (any, error) {
-	return m.write(r, func(ctx context.Context) (Result, error) {
-		return Undrain(ctx, r.Store, r.PathValue("name"), r.PathValue("id"))
+		if special := m.Drains[d.Service]; special != nil {
+			return special(ctx, r.Store, d)
+		}
+		return d.Apply(ctx, r.Store)
 	})
 }
 

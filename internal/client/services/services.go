@@ -14,6 +14,7 @@
 package services
 
 import (
+	"cmp"
 	"encoding/json"
 	"net"
 	"net/netip"
@@ -111,9 +112,14 @@ const (
 
 var suffixes = [...]string{endpointKey: "", recordKey: ".state", markKey: ".drained"}
 
-func keyOf(k kind, service, id string) string {
-	return Prefix + service + suffixes[k] + "/" + id
+// An address locates the keys of an instance. An empty root means Prefix.
+type address struct{ root, service, id string }
+
+func (a address) key(k kind) string {
+	return cmp.Or(a.root, Prefix) + a.service + suffixes[k] + "/" + a.id
 }
+
+func keyOf(k kind, service, id string) string { return address{service: service, id: id}.key(k) }
 
 // parseKey returns the parts of a key, or false if it does not belong to an instance.
 func parseKey(key []byte) (k kind, service, id string, ok bool) {

@@ -24,6 +24,8 @@ type Workload struct {
 	DownServices []string // services without a passing instance
 	Rejections   []Rejection
 	DeadJobs     []DeadJobs
+
+	SharedReportRoles []string // roles that expose the sync reports of other teams; only for root
 }
 
 // History is the old versions of keys that a store retains.
@@ -47,7 +49,7 @@ type DeadJobs struct {
 // Scripts rely on the exit code of doctor, which counts every level except Hint. Therefore only the findings of Usage
 // may have another level, and the others are hints that need attention.
 func (w Workload) Findings() []Todo {
-	all := slices.Concat(aboutServices(w.DownServices), aboutRejections(w.Rejections),
+	all := slices.Concat(aboutServices(w.DownServices), aboutRejections(w.Rejections), aboutSharedReports(w.SharedReportRoles),
 		aboutDeadJobs(w.DeadJobs), w.aboutQuotas(), w.aboutHistory(), w.Setback.findings(), w.Usage.findings())
 	return append([]Todo{}, all...) // an empty list in JSON, not null
 }
@@ -86,6 +88,23 @@ func aboutRejections(all []Rejection) []Todo {
 		Text: fmt.Sprintf("Correct the keys, or undo their last change. For %s, %s reports: %s",
 			showName(r.Target), showName(r.Host), show(r.Error, errorMax)),
 		Commands: []string{"kvorum machines"}, Page: "machines", PageTitle: "Show the machines",
+	}}
+}
+
+func aboutSharedReports(roles []string) []Todo {
+	if len(roles) == 0 {
+		return nil
+	}
+	var names []string
+	for _, role := range roles {
+		names = append(names, showName(role))
+	}
+	return []Todo{{
+		ID: "shared-reports", Level: Hint,
+		Title: "A grant on the service kvorum-sync exposes other teams' reports to " + firstNames(names),
+		Text: "That grant covers the machines of all folders. Grant each role --reports with its own folders, " +
+			"upgrade the machines that run sync or apply, and then revoke the grant on the service.",
+		Commands: commandFor("kvorum role get", roles[0], ""),
 	}}
 }
 

@@ -25,8 +25,10 @@ type Set struct {
 // New returns the modules of a host.
 func New(host coord.Host) *Set {
 	s := &Set{Services: services.New(host)}
+	reports := machines.Module{Host: host}
+	s.Services.Drains = map[string]services.DrainFunc{machines.Service: reports.Drain}
 	s.all = []coord.Module{
-		s.Services, keyroutes.New(host), machines.Module{}, lock.NewModule(host), queue.NewModule(host),
+		s.Services, keyroutes.New(host), reports, lock.NewModule(host), queue.NewModule(host),
 	}
 	return s
 }

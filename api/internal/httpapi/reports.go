@@ -1,0 +1,91 @@
+package httpapi
+
+import (
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/internal/client/machines"
+	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/client/view"
+	"github.com/kvorum/kvorum/internal/format/subject"
+	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/state"
+)
+
+const (
+	reportBytesMax = 32 << 20 // that one request for findings reads
+	reportPageKeys = 16       // small, because any client with a grant can store large values among the reports
+)
+
+// reports returns the reports of sync that the user may read, up to reportBytesMax.
+func (r *reader) reports() (*[]machines.Report, error) {
+	var kvs []*mvccpb.KeyValue
+	size := 0
+	for _, prefix := range append([]string{machines.Root}, subject.ServicePrefixes(machines.Service)...) {
+		for _, span := range r.spans {
+			for rest, more := span.Below(prefix); more && size < reportBytesMax; {
+				page, err := r.view.Range(&pb.RangeRequest{Key: rest.Key, RangeEnd: rest.End, Limit: reportPageKeys})
+				if err != nil {
+					return nil, err
+				}
+				for _, pair := range page.Pairs {
+					kv := new(mvccpb.KeyValue)
+					if err := proto.Unmarshal(pair, kv); err != nil {
+						return nil, err
+					}
+					kvs, size = append(kvs, kv), size+len(pair)
+					rest.Key = slices.Concat(kv.Key, []byte{0})
+				}
+				more = page.More
+			}
+		}
+	}
+	all := machines.Decode(kvs)
+	return &all, nil
+}
+
+func mayReadPrefixes(access state.Access, prefixes []string) bool {
+	return !slices.ContainsFunc(prefixes, func(prefix string) bool {
+		key, end := view.Prefix(prefix)
+		return access.Read([]byte(key), []byte(end)) != nil
+	})
+}
+
+// rejections returns the failures of the machines whose keys the user may read.
+func rejections(reports []machines.Report, access state.Access) (all []health.Rejection) {
+	for _, r := range reports {
+		if r.Error != "" && mayReadPrefixes(access, r.Prefixes) {
+			all = append(all, health.Rejection{Host: r.Machine, Target: r.Target, Error: r.Error})
+		}
+	}
+	return all
+}
+
+// sharedReportRoles returns the roles that grant the shared reports to a user who may not read all reported folders.
+// A grant on all services does not count, because DNS requires it.
+func sharedReportRoles(v *state.View, reports []machines.Report) (roles []string) {
+	var prefixes []string
+	for _, r := range reports {
+		prefixes = append(prefixes, r.Prefixes...)
+	}
+	prefixes = slices.Compact(slices.Sorted(slices.Values(prefixes)))
+	key, end := services.Range(machines.Service)
+	isShared := func(p state.Permission) bool {
+		return services.Prefix < p.Range.From && p.Range.From <= key && end <= p.Range.To
+	}
+	users := v.Users()
+	for _, user := range users.Users() {
+		principal := state.Principal{User: user.Name, Revision: uint64(users.Revision())}
+		for _, name := range user.Roles {
+			role, _ := users.Role(name)
+			isGranted := slices.ContainsFunc(role.Permissions, isShared) && !users.Suspended(user.Name)
+			if isGranted && !mayReadPrefixes(v.Access(principal), prefixes) {
+				roles = append(roles, name)
+			}
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(roles)))
+}
