@@ -1436,6 +1436,7 @@ components:
     MachinesMachine:
       type: object
       properties:
+        broken: {type: boolean, description: The error occurred after files were replaced.}
         error: {type: string}
         id: {type: string}
         keys: {type: integer, format: int64}
