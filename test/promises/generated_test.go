@@ -178,12 +178,19 @@ func (b *bench) execute(t *testing.T, s scenario, root string, variables []strin
 		"ETCDCTL_ENDPOINTS=" + b.server.ClientAddr, "ETCDCTL_COMMAND_TIMEOUT=60s", "ETCDCTL_DIAL_TIMEOUT=60s",
 		"V2=" + b.server.ClientURL() + "/v2/keys", "DOWN=" + b.down, "COMMAND=" + s.command,
 	}, variables...)
-	out, err := cmd.Output()
+	out := new(screen)
+	if s.surroundings == onTerminal || s.surroundings == underSudo {
+		keyboard, err := cmd.StdinPipe()
+		must(t, err)
+		out.keyboard = keyboard
+	}
+	cmd.Stdout = out
+	err := cmd.Run()
 	code := cmd.ProcessState.ExitCode()
 	if code < 0 {
 		t.Fatalf("%v: %v", s, err)
 	}
-	return string(out), code
+	return out.text, code
 }
 
 func changes(before, after lineSet) string {

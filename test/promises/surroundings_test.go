@@ -1,6 +1,7 @@
 package promises
 
 import (
+	"io"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,7 +19,7 @@ const (
 )
 
 // terminalScript runs $COMMAND on a terminal. The final exit prevents the shell from replacing itself with the command.
-const terminalScript = `while echo n; do sleep 0.05; done | script -qec "$COMMAND; exit" /dev/null`
+const terminalScript = `script -qec "$COMMAND; exit" /dev/null`
 
 // script returns a shell script that runs $COMMAND in the surroundings.
 func (s surroundings) script() string {
@@ -32,6 +33,23 @@ func (s surroundings) script() string {
 		return `ETCDCTL_ENDPOINTS=$DOWN ETCDCTL_COMMAND_TIMEOUT=50ms ETCDCTL_DIAL_TIMEOUT=50ms sh -c "$COMMAND" || exit 1`
 	}
 	return `eval "$COMMAND"`
+}
+
+// A screen collects the output of a command. With a keyboard, it declines each question. It never types ahead, because
+// sudo may hang if input is pending when its command exits.
+type screen struct {
+	keyboard io.Writer
+	text     string
+	answered int
+}
+
+func (s *screen) Write(p []byte) (n int, err error) {
+	s.text += string(p)
+	if s.keyboard != nil && strings.Count(s.text, "[y/N]") > s.answered {
+		s.answered++
+		_, err = io.WriteString(s.keyboard, "n\n")
+	}
+	return len(p), err
 }
 
 var (
