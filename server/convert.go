@@ -14,10 +14,8 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/datadir"
-	"github.com/kvorum/kvorum/internal/rules/accident"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/etcdimport"
-	"github.com/kvorum/kvorum/state"
 )
 
 var errSwapNeedsPeerFlags = errors.New("the cluster has several members: start this one with the peer URLs and " +
@@ -77,13 +75,12 @@ func keepSelfSigned(etcdDir string, s *config.Server) error {
 	return nil
 }
 
-// reportUnfinishedSwap logs how to continue if this member waits for a quorum, and the swap has not finished.
+// reportUnfinishedSwap logs how to continue if this member waits for a quorum, and can still be rolled back.
 func (s *Server) reportUnfinishedSwap() {
 	id, v := s.dir.Identity, s.member.View()
-	missed := slices.ContainsFunc(v.Members(), func(m state.Member) bool { return accident.MissedTakeover(v, m.ID) })
 	rollback := bootstrap.RollbackCommand(s.configured.DataDir, s.Settings.WALDir)
 	switch {
-	case !id.Converted && !missed:
+	case !id.Converted && !slices.ContainsFunc(datadir.SetAside(s.dir.Path), datadir.HasEtcdData):
 	case s.member.BriefFacts().DiskMissing > 0:
 		s.log.Warn("this member needs more free space to finish the swap, and continues once it has that",
 			"data-dir", s.dir.Path, "missing-bytes", s.member.BriefFacts().DiskMissing)

@@ -84,7 +84,7 @@ func check(ctx context.Context, o Options, settings *config.Server, dial DialFun
 	c.addProblem(s.checkName(settings))
 	c.addProblem(s.checkContent(settings, r))
 	if dial != nil {
-		c.addProblem(s.compareWithVoters(ctx, o.peek, dial))
+		c.addProblem(s.checkVoters(ctx, o, dial))
 	}
 	if !s.members.has(s.log.Member) {
 		c.Problems = append(c.Problems, "This member was removed, or has not received the data of its cluster yet.")
@@ -99,6 +99,27 @@ func check(ctx context.Context, o Options, settings *config.Server, dial DialFun
 		}
 	}
 	return c, nil
+}
+
+// checkVoters returns an error unless this member may join a takeover, or all other voters respond and most confirm its
+// keys.
+func (s *source) checkVoters(ctx context.Context, o Options, dial DialFunc) error {
+	others := newSurvey(ctx, dial, s.log.Cluster, s.log.Member)
+	others.add(s.otherVoters())
+	for !others.complete() && ctx.Err() == nil {
+		_ = others.next() // It fails only when ctx ends.
+	}
+	others.close()
+	if running := others.running(); len(running) > 0 {
+		return s.checkJoin(o.From, running[0])
+	}
+	for _, m := range s.otherVoters() {
+		if _, responds := others.find(m); !responds {
+			return fmt.Errorf("voter %s cannot be reached (%s). Start it, or correct the peer certificates", m.label(),
+				cmp.Or(strings.Join(others.failures(), "; "), "it is starting, or belongs to another cluster"))
+		}
+	}
+	return s.compareWithVoters(ctx, o.peek, dial)
 }
 
 // compareWithVoters compares the keys of this member with those of the other voters, as a rehearsal does.
@@ -128,7 +149,7 @@ func (c *Checked) addProblem(err error) {
 		return
 	}
 	text := err.Error()
-	if !strings.HasPrefix(text, "etcd") {
+	if !strings.HasPrefix(text, "etcd") && !strings.HasPrefix(text, "kvorum") {
 		text = strings.ToUpper(text[:1]) + text[1:]
 	}
 	c.Problems = append(c.Problems, text+".")

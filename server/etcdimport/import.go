@@ -14,6 +14,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"math"
 	"os"
@@ -137,6 +138,9 @@ func open(ctx context.Context, o Options) (_ *source, err error) {
 		o.Progress("Checking the log", read, total)
 		return ctx.Err()
 	})
+	if errors.Is(err, fs.ErrNotExist) && o.WAL == "" {
+		return nil, fmt.Errorf("%w: add the --wal-dir of etcd, if it had one", err)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -60,7 +61,7 @@ func (s *swap) holdClients(candidate uint64) error {
 		if s.problem != nil && !errors.Is(s.problem, errUnconfirmed) {
 			attrs = append(attrs, "error", s.problem)
 		}
-		s.Logger.Warn("clients are waiting for the takeover", append(attrs, "unreachable", s.others.failures())...)
+		s.Logger.Warn("clients are waiting for the takeover", attrs...)
 	}
 	return s.clients.hold()
 }
@@ -85,7 +86,11 @@ func (s *swap) remedy(name string, candidate uint64) string {
 	case name == phaseForwarding:
 		next = "Swap the next member"
 	case name == phaseWaiting:
-		next = "Swap the next member now, and check the logs of those that are swapped"
+		next = "If etcd has lost its quorum, swap the next member now, and check the logs of those that are swapped. " +
+			"If etcd still serves, do not: correct the peer certificates or the network of this member"
+		if failures := s.others.failures(); len(failures) > 0 {
+			next += " (" + strings.Join(failures, "; ") + ")"
+		}
 	case s.problem != nil:
 		next = "Swap another member, so that most voters can confirm one copy of the data"
 	case candidate == s.source.log.Member:

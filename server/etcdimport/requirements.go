@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/server/bootstrap"
 )
 
 // This file has the conditions for a conversion that both Convert and Check test.
@@ -71,4 +73,24 @@ func (s *source) checkContent(settings *config.Server, r *replay) error {
 			"uses the v2 API, set --enable-v2=false instead")
 	}
 	return err
+}
+
+// checkJoin returns why this member must not set etcd's data aside to join the cluster of a running member.
+func (s *source) checkJoin(dataDir string, r response) error {
+	log := s.log
+	committed, last := s.position(s.committed()), s.position(log.Last())
+	var reason string
+	switch {
+	case r.outcome != nil && !r.outcome.Covers(committed, last):
+		reason = fmt.Sprintf("it took over at entry %d of term %d, and etcd has continued here up to entry %d of "+
+			"term %d", r.outcome.Log.Index, r.outcome.Log.Term, last.Index, last.Term)
+	case !slices.Contains(strings.Split(r.awaited, ","), hex(log.Member)):
+		reason = fmt.Sprintf("does not wait for member %x, which was removed, has run since, or has other data", log.Member)
+	default:
+		return nil
+	}
+	return fmt.Errorf("kvorum already runs cluster %x at %s, but %s. If that member has missed a rollback, stop it and "+
+		"run 'kvorum rollback-to-etcd' on its data directory. To join its cluster instead, and give up the changes that "+
+		"only etcd has, run `%s`, and start the server as before", log.Cluster, r.from, reason,
+		bootstrap.RejoinCommand(dataDir, []string{r.from}))
 }

@@ -4,11 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"net/http"
-	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -305,7 +302,7 @@ func (s *swap) makeRoom() error {
 // join stages a member without data for the cluster that has taken over. It fails if no running member may be joined.
 func (s *swap) join(running []response) (done bool, err error) {
 	for _, r := range running {
-		if err = s.checkJoin(r); err == nil {
+		if err = s.source.checkJoin(s.Settings.DataDir, r); err == nil {
 			if err := s.makeRoom(); err != nil {
 				return false, err
 			}
@@ -317,24 +314,4 @@ func (s *swap) join(running []response) (done bool, err error) {
 		return false, nil
 	}
 	return false, err
-}
-
-// checkJoin returns why this member must not set etcd's data aside to join the cluster of a running member.
-func (s *swap) checkJoin(r response) error {
-	log := s.source.log
-	committed, last := s.source.position(s.source.committed()), s.source.position(log.Last())
-	var reason string
-	switch {
-	case r.outcome != nil && !r.outcome.Covers(committed, last):
-		reason = fmt.Sprintf("it took over at entry %d of term %d, and etcd has continued here up to entry %d of "+
-			"term %d", r.outcome.Log.Index, r.outcome.Log.Term, last.Index, last.Term)
-	case !slices.Contains(strings.Split(r.awaited, ","), hex(log.Member)):
-		reason = fmt.Sprintf("does not wait for member %x, which was removed, has run since, or has other data", log.Member)
-	default:
-		return nil
-	}
-	return fmt.Errorf("kvorum already runs cluster %x at %s, but %s. If that member has missed a rollback, stop it and "+
-		"run 'kvorum rollback-to-etcd' on its data directory. To join its cluster instead, and give up the changes that "+
-		"only etcd has, run `%s`, and start the server as before", log.Cluster, r.from, reason,
-		bootstrap.RejoinCommand(s.Settings.DataDir, []string{r.from}))
 }

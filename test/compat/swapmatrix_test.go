@@ -173,7 +173,7 @@ func (d *swapDrill) inject(fault string, m *swapMember) {
 // restart starts the previous program of a member, and waits until it has read its data directory or exited.
 func (d *swapDrill) restart(m *swapMember) {
 	d.start(m, m.program)
-	started := regexp.MustCompile(`serving peer traffic|"next"|"remedy"|still waiting|` + logReady)
+	started := regexp.MustCompile(`serving peer traffic|"next"|"remedy"|free space|` + logReady)
 	wait.For(d.t, m.name+" to start or fail", func() bool { return !m.Running() || started.MatchString(m.Log.String()) })
 }
 
@@ -288,7 +288,10 @@ func (d *swapDrill) returnLate(m *swapMember, others []*swapMember) {
 	d.awaitHealthy(others...)
 
 	// Swapping a member again must not lose what etcd has committed since the rollback.
-	if last := others[1]; last.program == d.etcd && strings.Contains(m.Log.String(), "has no quorum") {
+	if last := others[1]; last.program == d.etcd && strings.Contains(m.Log.String(), "has replaced etcd, but") {
+		if out, _ := d.check(last); !strings.Contains(out, "has missed a rollback") {
+			d.t.Errorf("import --check does not notice %s:\n%s", m.name, out)
+		}
 		d.mustRefuseSwap(last, "has missed a rollback")
 	}
 }

@@ -48,6 +48,9 @@ restore it with etcd's tools instead.`,
 				aside, err = bootstrap.RollBack(dir, walDir, check)
 				return err
 			})
+			if err == nil && walDir != "" {
+				err = local.KeepOwner(walDir, func() error { return nil }) // The log of kvorum was set aside there.
+			}
 			if err != nil {
 				return err
 			}
