@@ -145,9 +145,9 @@ func (v *View) HashKV(revision int64) (*pb.HashKVResponse, error) {
 	})
 }
 
-// HashCompacted returns the hash that HashKV would return after a compaction, which must lie between the view's own
+// HashCompacted returns the hash that v.HashKV would return after a compaction, which must lie between the view's own
 // and the revision. No sweep may run meanwhile.
-func (v *View) HashCompacted(revision, compacted Revision) (uint32, error) {
+func HashCompacted(v *View, revision, compacted Revision) (uint32, error) {
 	keys := v.keys
 	keys.Compacted = compacted
 	hash, _, err := keys.HashKV(int64(revision))

@@ -119,7 +119,7 @@ func (r *rehearsal) hash(_ context.Context, want keyHash) (h keyHash, err error)
 	case h.coversSame(r.mu.last):
 		return r.mu.last, nil
 	}
-	if h.Sum, err = v.HashCompacted(state.Revision(h.Revision), state.Revision(h.Compacted)); err == nil {
+	if h.Sum, err = state.HashCompacted(v, state.Revision(h.Revision), state.Revision(h.Compacted)); err == nil {
 		r.mu.last = h
 	}
 	return h, err
