@@ -62,7 +62,7 @@ var withoutFailover = map[string][]string{
 	"use no cluster, or the local member": {
 		"dev", "server", "witness", "config", "join-token", "reset-root-password", "restore", "recover", "rejoin", "import",
 		"cert authority", "cert client", "cert rotate", "snapshot restore", "snapshot status", "hashkv",
-		"completion", "options", "version", "man", "help",
+		"rollback-to-etcd", "completion", "options", "version", "man", "help",
 	},
 	"ask about the frozen member":        {"endpoint", "defrag", "scrub", "support-bundle", "snapshot save", "check datascale"},
 	"run in TestFailover_MovesWatches":   {"watch", "proxy", "make-mirror"},
