@@ -95,6 +95,9 @@ func (s *swap) remedy(name string, candidate uint64) string {
 		next = "Swap another member, so that most voters can confirm one copy of the data"
 	case candidate == s.source.log.Member:
 		next = "Wait, and check the logs of the other swapped members"
+	case s.report.Load().Fenced:
+		next = "Wait for " + s.name(candidate) + ", which is taking over, and start it again if it has stopped. If it is " +
+			"lost, undo the swap of this member, and then swap it again together with the remaining members"
 	default:
 		next = "Wait for " + s.name(candidate) + ", which has the newest log, and start it again if it has stopped"
 	}
