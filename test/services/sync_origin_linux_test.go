@@ -48,7 +48,7 @@ func TestSync_EmptiesAFileOnlyIfItsFolderWasEmptied(t *testing.T) {
 				sync(n, "/lb/", 0, "servers [1]")
 				return durable.Attribute(conf, "user.kvorum.origin") != ""
 			})
-			// Later versions must compute the same record.
+			// Later versions must compute the record that commit 6257a79a introduced.
 			hash := map[string]string{"template": "9ee7180056a1de8f", "confd": "40c3743cdc95f351"}[mode]
 			if got := durable.Attribute(conf, "user.kvorum.origin"); !strings.HasSuffix(got, " "+hash) {
 				t.Errorf("the origin is %q, want the hash %s", got, hash)

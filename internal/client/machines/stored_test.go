@@ -1,0 +1,26 @@
+package machines
+
+import (
+	"reflect"
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+)
+
+// The sample has the format of commit 64ba5be3, which every later version must read.
+func TestDecode_ReadsAStoredPrivateReport(t *testing.T) {
+	got := Decode([]*mvccpb.KeyValue{{
+		Key: []byte("/kvorum/reports//shop/kvorum-sync.state/web1-2cbb8bd9ffda"),
+		Value: []byte(`{"weight":100,"tags":["broken","protected"],"meta":{"keys":"1","machine":"web1",` +
+			`"prefix-0":"\"/shop/\"","revision":"0","seen":"2","target":"/tmp/shop"},"failing":"false: exit status 1",` +
+			`"heartbeat_ttl":10,"lease":"0","since":"2026-12-28T08:19:43.733Z"}`),
+		Lease: 1, ModRevision: 3,
+	}})
+	want := []Report{{
+		Machine: "web1", Target: "/tmp/shop", Prefixes: []string{"/shop/"}, Seen: 2, Keys: 1,
+		Error: "false: exit status 1", Broken: true, protected: true,
+	}}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
