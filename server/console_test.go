@@ -345,8 +345,9 @@ func TestConsole_LoginsAreLimited(t *testing.T) {
 	address, _ := secured(t)
 	b := &browser{t: t, address: address}
 	began := time.Now()
-	for range 10 {
-		if status, _ := b.do("POST", "/api/v1/session", `{"name": "alice", "password": "wrong"}`); status != http.StatusUnauthorized {
+	for i := range 10 { // A repeated password is only one guess.
+		guess := fmt.Sprintf(`{"name": "alice", "password": "wrong%d"}`, i)
+		if status, _ := b.do("POST", "/api/v1/session", guess); status != http.StatusUnauthorized {
 			t.Fatalf("a wrong password: %d", status)
 		}
 	}
