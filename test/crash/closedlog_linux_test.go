@@ -58,8 +58,9 @@ func TestDiagnostics_NeedNoReader(t *testing.T) {
 			for _, p := range all {
 				p.Signal(syscall.SIGTERM)
 			}
-			for _, p := range all {
-				if code := p.ExitCode(t); code != 0 {
+			for i, want := range []int{0, 0, 5} { // sync reports the interruption
+				p := all[i]
+				if code := p.ExitCode(t); code != want {
 					t.Errorf("%q exits with %d", p.Args[1:], code)
 				}
 			}
