@@ -29,7 +29,7 @@ func (c *Core) acceptable(m *pb.Message) bool {
 	if m.GetType() == pb.MsgProp || m.GetType() == pb.MsgReadIndex {
 		return m.GetTerm() == 0 && len(m.Entries) == 1 && c.isMember(m.GetFrom()) && (m.GetType() == pb.MsgReadIndex || c.checkProposal(m))
 	}
-	if m.GetTerm() == 0 || m.GetTerm() > c.term && m.GetTerm()-c.term > termsAhead {
+	if m.GetTerm() == 0 || (m.GetTerm() > c.term && m.GetTerm()-c.term > termsAhead) {
 		return false
 	}
 	switch m.GetType() {
@@ -75,7 +75,7 @@ func (c *Core) mayLead(m *pb.Message) bool {
 // leaderActive reports whether this member leads or has received a message from the
 // leader within an election timeout.
 func (c *Core) leaderActive() bool {
-	return c.role == raft.StateLeader || c.lead != raft.None && c.tick-c.election.failover.tick < uint64(c.o.ElectionTicks)
+	return c.role == raft.StateLeader || (c.lead != raft.None && c.tick-c.election.failover.tick < uint64(c.o.ElectionTicks))
 }
 
 // consecutive reports whether the entries of m follow each other and the entry that
@@ -132,13 +132,13 @@ func (c *Core) canAppend(entries []*pb.Entry) bool {
 	for _, e := range entries {
 		_, commands, _, err := decodeEntry(e, c.commands[:0])
 		c.commands = commands
-		ok := err != nil && uint32(e.GetType()) <= math.MaxUint8 || err == nil && c.allSupported(commands)
+		ok := (err != nil && uint32(e.GetType()) <= math.MaxUint8) || (err == nil && c.allSupported(commands))
 		clear(commands)
 		if ok {
 			continue
 		}
 		if !c.unsupportedLogged {
-			c.unsupportedLogged = true // once: the leader repeats the entry
+			c.unsupportedLogged = true // log only once, since the leader resends the entry
 			raftLogger{c.o.Logger}.Errorf("entry %d: %v", e.GetIndex(), errUnsupported)
 		}
 		return false

@@ -75,9 +75,9 @@ type Applier[R any] struct {
 
 	// Entries that are ready for the machine.
 	entries  []Entry
-	batches  []*batch[R] // by entry; nil if no caller waits
+	batches  []*batch[R] // parallel to entries; an element is nil if no caller waits
 	commands [][]byte
-	size     int // bytes
+	size     int // total size of the entries' data, in bytes
 }
 
 // applyBytesMax bounds the commands given to the machine in one call. More would make the memtable of a small store grow.

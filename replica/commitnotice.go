@@ -14,8 +14,8 @@ import (
 // If that acknowledgement was lost, the leader probes again at its next heartbeat. That probe does not
 // advance the commit index, so it gets its response.
 type commitNotices struct {
-	term, vote        uint64      // of the last hard state
-	ackTerm, ackIndex uint64      // of the last acknowledgement
+	term, vote        uint64      // term and vote of the last hard state
+	ackTerm, ackIndex uint64      // term and index of the last acknowledgement
 	deferred          *pb.Message // an append with only a commit index
 }
 

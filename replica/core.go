@@ -19,19 +19,19 @@ import (
 // default.
 type CoreOptions struct {
 	ID          uint64
-	Incarnation uint64 // of this run; never used before by this member
+	Incarnation uint64 // identifies this run; a member never reuses one
 	Storage     raft.Storage
 	Applied     uint64 // index that the machine holds durably
 
 	ElectionTicks  int // default 10
 	HeartbeatTicks int // default 1
-	RetryTicks     int // after which a ReadIndex request without response is repeated; default 5
+	RetryTicks     int // ticks before an unanswered ReadIndex request is resent; default 5
 
-	MessageBytes  uint64 // entries in one message; default 1 MiB
-	InflightBytes uint64 // unacknowledged entries sent to one follower; default 64 MiB
-	Inflight      int    // unacknowledged messages sent to one follower; default 512
-	ApplyBytes    uint64 // committed entries handed out but not yet applied; default 64 MiB
-	PendingBytes  uint64 // uncommitted entries of a leader; default 256 MiB
+	MessageBytes  uint64 // maximum size of the entries in one message; default 1 MiB
+	InflightBytes uint64 // maximum size of unacknowledged entries per follower; default 64 MiB
+	Inflight      int    // maximum number of unacknowledged messages per follower; default 512
+	ApplyBytes    uint64 // maximum size of the entries waiting in the apply loop; default 64 MiB
+	PendingBytes  uint64 // maximum size of a leader's uncommitted entries; default 256 MiB
 
 	// Supported reports whether the machine can apply a command. Entries from
 	// other members are checked before they enter the log, so that none of them
@@ -99,7 +99,7 @@ type Core struct {
 	applied   uint64
 	commit    uint64
 	lastIndex uint64
-	lastTerm  uint64 // of the entry at lastIndex
+	lastTerm  uint64 // term of the entry at lastIndex
 
 	// Indexes of single entries, 0 if there is none.
 	snapshotIndex   uint64 // The newest snapshot that raft has accepted ends here.
@@ -110,8 +110,8 @@ type Core struct {
 
 	// Messages from other members that raft cannot process yet. Their senders would
 	// not notice the loss, or only late.
-	heldReads     []*pb.Message // They wait until an entry of this term is committed.
-	heldProposals []*pb.Message // They wait until raft accepts proposals again.
+	heldReads     []*pb.Message // Reads that wait until an entry of this term is committed.
+	heldProposals []*pb.Message // Proposals that wait until raft accepts proposals again.
 	heldBytes     int           // The size of heldProposals.
 
 	lastBatch         uint64      // The number of the last batch that raft has accepted.
@@ -331,7 +331,7 @@ func (c *Core) stepProposal(m *pb.Message) {
 	if status.RaftState != raft.StateLeader || status.GetTerm() != m.GetLogTerm() || c.o.Witness {
 		return
 	}
-	if changes && c.ConfChangePending() || c.node.Step(m) != nil {
+	if (changes && c.ConfChangePending()) || c.node.Step(m) != nil {
 		const heldMax, heldBytesMax = 1 << 16, 64 << 20
 		if len(c.heldProposals) < heldMax && c.heldBytes < heldBytesMax {
 			c.heldProposals = append(c.heldProposals, m)
@@ -454,7 +454,7 @@ func (c *Core) Transferee() uint64 { return c.node.BasicStatus().LeadTransferee 
 // leader must have applied all entries of earlier terms.
 func (c *Core) ConfChangePending() bool {
 	return c.confChangeIndex > c.applied || len(c.members.GetVotersOutgoing()) > 0 ||
-		c.role == raft.StateLeader && (c.termStart == 0 || c.applied+1 < c.termStart)
+		(c.role == raft.StateLeader && (c.termStart == 0 || c.applied+1 < c.termStart))
 }
 
 // CanPropose reports whether a leader is known that accepts proposals.

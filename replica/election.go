@@ -23,9 +23,9 @@ import (
 type election struct {
 	c *Core
 
-	startTick  uint64 // since when a quorum can be reached for the first election; 0: it cannot
-	started    bool   // the first election needs no more help
-	restTick   uint64 // until then this member does not ask for votes
+	startTick  uint64 // when a quorum became reachable for the first election; 0 while it is not
+	started    bool   // tickStart has finished, and raft's timers take over
+	restTick   uint64 // this member does not ask for votes before this tick
 	voteWrites int    // how many appends in flight hold back vote requests
 
 	failover failover
@@ -42,7 +42,7 @@ func (e *election) tick() {
 	case c.role == raft.StateLeader:
 		c.node.Tick()
 	case c.o.Witness, e.resting() && c.lead == raft.None:
-		// It has no election timer.
+		// A witness has no election timer, and that of a leader that has just stepped down is paused.
 	case c.role == raft.StateCandidate && e.voteWrites > 0:
 		// The election timeout runs from when the vote requests are sent.
 	case !c.isOnlyVoter():
@@ -115,7 +115,7 @@ func (e *election) tickStart() {
 	}
 	if waited := c.tick - e.startTick; waited > e.timeout() {
 		e.started = true
-	} else if c.o.campaignFirst && !c.o.NoPreVote || e.hasTurn(waited, delay, raft.None) {
+	} else if (c.o.campaignFirst && !c.o.NoPreVote) || e.hasTurn(waited, delay, raft.None) {
 		e.askForVotes()
 	}
 }

@@ -35,7 +35,7 @@ type failover struct {
 	yielded   bool   // a member that outranks this one has this member's pre-vote
 }
 
-// silences are the two longest ones, in ticks, the longest first.
+// silences holds the two longest gaps between a leader's messages, in ticks, the longest first.
 type silences [2]uint64
 
 func (s *silences) add(ticks uint64) {
@@ -44,7 +44,7 @@ func (s *silences) add(ticks uint64) {
 }
 
 const (
-	// windowTicks is how long a silence counts, at least: ten minutes by default.
+	// windowTicks is the minimum time for which a silence is remembered: ten minutes by default.
 	windowTicks = 6000
 
 	// learnTicks is how long leaders are observed before their silence means anything.
@@ -91,7 +91,7 @@ func (e *election) suspicionTimeout() uint64 {
 	return min(e.timeout(), max(suspicionMin*heartbeat, 2*all[1]+heartbeat))
 }
 
-// silent reports whether a follower has not responded to this leader for as long as makes a leader suspect.
+// silent reports whether a follower has not responded to this leader for at least suspicionTimeout.
 func (e *election) silent(id uint64) bool {
 	heard := e.stall.termTick
 	if f := e.handover.followers[id]; f != nil {

@@ -11,14 +11,14 @@ import (
 // handover is what a leader knows in order to pass leadership on.
 type handover struct {
 	followers    map[uint64]*follower // the other members, in this term
-	commits      successor.Commits    // of this term
+	commits      successor.Commits    // recent commit indexes in this term
 	transferTick uint64               // when maybeTransfer last started a transfer; 0 if it never has
 }
 
 // follower is the progress of another member.
 type follower struct {
-	heardTick uint64 // of its last response; 0: none
-	match     uint64 // at the last tick
+	heardTick uint64 // tick of its last response; 0 if there was none
+	match     uint64 // its match index as of the last tick
 	movedTick uint64 // when it last had all entries, or was working on them
 }
 
@@ -107,12 +107,12 @@ func (e *election) successor() (successor.Candidate, bool) {
 func (e *election) maybeTransfer() {
 	c, h := e.c, &e.handover
 	leaves := c.o.Witness || !c.isVoter()
-	if c.role != raft.StateLeader || !leaves && len(c.appending) == 0 {
+	if c.role != raft.StateLeader || (!leaves && len(c.appending) == 0) {
 		return
 	}
 	to, ok := e.successor()
 	hangs := e.diskHangs(to.Match)
-	if !hangs && !leaves || !ok || h.transferTick != 0 && c.tick-h.transferTick < e.timeout() {
+	if !hangs && !leaves || !ok || (h.transferTick != 0 && c.tick-h.transferTick < e.timeout()) {
 		return
 	}
 	if hangs {
@@ -122,10 +122,9 @@ func (e *election) maybeTransfer() {
 	c.TransferLeader(to.ID)
 }
 
-// diskHangs reports whether the disk of this member hangs, and that of its successor
-// does not: a write has taken longer than an election timeout, and the successor has
-// needed at most half as long for the same entries. If all disks are slow, for example because
-// they are one, another leader has no advantage.
+// diskHangs reports whether the disk of this member hangs, and that of its successor does not: a write has taken longer
+// than an election timeout, and the successor has needed at most half as long for the same entries. If all disks are
+// slow, for example because the members share a device, another leader has no advantage.
 func (e *election) diskHangs(match uint64) bool {
 	c := e.c
 	if len(c.appending) == 0 {
@@ -147,7 +146,7 @@ type tenures struct {
 
 type losses struct {
 	count int    // successive tenures that ended, all but the first of them within windowTicks
-	tick  uint64 // of the last one
+	tick  uint64 // when the last tenure ended
 }
 
 // lossTicks is how long losses are remembered: an hour by default.

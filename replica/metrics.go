@@ -8,10 +8,10 @@ import (
 
 type metrics struct {
 	pending        *metric.Gauge   // commands without result
-	failed         *metric.Counter // commands that timed out
+	failed         *metric.Counter // commands that timed out or were canceled
 	leaderChanges  *metric.Counter
 	slowReads      *metric.Counter // ReadIndex rounds that were repeated
-	failedReads    *metric.Counter // reads that timed out
+	failedReads    *metric.Counter // reads that timed out or were canceled
 	dropped        *metric.Counter // messages that raft must not see
 	lateHeartbeats *metric.Counter
 	entryCommands  *metric.Histogram

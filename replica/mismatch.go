@@ -29,15 +29,16 @@ const (
 	ahead
 )
 
-// mismatchTicks is in how many ticks such messages must arrive.
+// mismatchTicks is the number of distinct ticks in which contradicting messages must arrive to prove a mismatch.
+// checkLog requires more if the member is ahead.
 const mismatchTicks = 5
 
-// mismatch is the evidence so far.
+// mismatch accumulates evidence that this member's log contradicts its leader's.
 type mismatch struct {
 	side   side
-	term   uint64 // of the messages
-	ticks  int    // in which they have arrived
-	tick   uint64 // the last of them
+	term   uint64 // term of the contradicting messages
+	ticks  int    // number of ticks in which one arrived
+	tick   uint64 // when the last one arrived
 	proven bool
 }
 
@@ -51,7 +52,7 @@ func (c *Core) checkLog(m *pb.Message) bool {
 		if e.side == behind && m.GetType() == pb.MsgHeartbeat {
 			*e = mismatch{}
 		}
-	case found != e.side || m.GetTerm() != e.term || found == ahead && !c.doubtsLog():
+	case found != e.side || m.GetTerm() != e.term || (found == ahead && !c.doubtsLog()):
 		*e = mismatch{side: found, term: m.GetTerm(), ticks: 1, tick: c.tick}
 	case c.tick != e.tick:
 		e.ticks, e.tick = e.ticks+1, c.tick
@@ -110,7 +111,7 @@ func (c *Core) replacesApplied(index, term uint64) bool {
 		return false
 	}
 	last, err := c.o.Storage.Term(c.applied) // fails while a snapshot replaces the log
-	return err == nil && (term > last || index == c.applied && term != last)
+	return err == nil && (term > last || (index == c.applied && term != last))
 }
 
 // differsFromLog reports whether the log has other data at the index of an applied entry. The terms may be equal,
@@ -128,8 +129,8 @@ func (c *Core) doubtsLog() bool {
 	return c.mismatch.ticks > 0 && c.tick-c.mismatch.tick < uint64(c.o.ElectionTicks)
 }
 
-// checkAcknowledgement reports whether a follower acknowledges an entry that this member has. A leader names a follower
-// that does not, once in a term.
+// checkAcknowledgement reports whether a follower acknowledges an entry that this member has. A leader logs an invalid
+// acknowledgement at most once per term.
 func (c *Core) checkAcknowledgement(m *pb.Message) bool {
 	valid := m.GetReject() || m.GetIndex() <= c.lastIndex
 	if !valid && c.lead == c.o.ID && m.GetTerm() == c.term && c.aheadLogged != c.term {

@@ -36,9 +36,9 @@ type Waiter[R any] interface {
 type request[R any] struct {
 	// Immutable.
 	waiter     Waiter[R]
-	count      int // calls
+	count      int // number of calls
 	startTick  uint64
-	queued     latency.Moment   // of the first proposal in the inbox; 0 for the others
+	queued     latency.Moment   // when it was queued; set only for the first proposal in the inbox
 	commands   [][]byte         // one for each proposal
 	bytes      int              // size of the commands
 	change     *pb.ConfChangeV2 // the command belongs to this membership change
@@ -49,7 +49,7 @@ type request[R any] struct {
 	mu struct {
 		sync.Mutex
 		open   int    // calls without result
-		failed []bool // by call; nil: none
+		failed []bool // indexed by call; nil until one fails
 	}
 }
 
@@ -154,10 +154,10 @@ type batch[R any] struct {
 	id        BatchID
 	requests  []*request[R]
 	tick      uint64 // when it was proposed
-	term      uint64 // in which it was proposed (C4)
+	term      uint64 // term in which it was proposed (C4)
 	uncertain bool   // a snapshot restored since may contain it
 
-	queued, proposed latency.Moment // the oldest request, and the entry
+	queued, proposed latency.Moment // when the oldest request was queued, and when the entry was proposed
 }
 
 // pending holds the batches that may still commit. A batch that was lost on the
@@ -166,7 +166,7 @@ type batch[R any] struct {
 type pending[R any] struct {
 	origin, incarnation uint64
 
-	commands atomic.Int64 // without result, including those that are not proposed yet
+	commands atomic.Int64 // number of commands awaiting a result, including those not yet proposed
 	bytes    atomic.Int64 // size of these commands
 
 	mu struct {
@@ -307,7 +307,7 @@ func (p *pending[R]) admit(commands [][]byte, commandsMax, bytesMax int64) (n, s
 		size += len(c)
 	}
 	many, much := p.commands.Add(int64(n)), p.bytes.Add(int64(size))
-	for n > 0 && (many > commandsMax || much > bytesMax && many > 1) {
+	for n > 0 && (many > commandsMax || (much > bytesMax && many > 1)) {
 		n--
 		many, much, size = many-1, much-int64(len(commands[n])), size-len(commands[n])
 		p.subtract(1, len(commands[n]))
@@ -320,8 +320,8 @@ func (p *pending[R]) subtract(commands, size int) {
 	p.commands.Add(-int64(commands))
 }
 
-// release uncounts the commands of requests. It is called before the requests
-// end, so that a caller that has its result can propose again.
+// release subtracts the commands of requests from the pending totals. It is called before the requests end, so that a
+// caller that has its result can propose again.
 func (p *pending[R]) release(requests ...*request[R]) {
 	commands, size := 0, 0
 	for _, q := range requests {

@@ -58,9 +58,9 @@ func (q *queue[T]) notify() {
 	q.notEmpty.Signal()
 }
 
-// take waits for items and returns all of them. used is an array to fill next;
-// its items are gone. It returns false once the queue is closed and empty.
-// It waits for the bell, which may be nil, if that is prompt.
+// take waits for items and returns all of them. It clears used and reuses it as the queue's buffer. It returns false
+// once the queue is closed and empty. It waits on bell, which may be nil, if bell.Prompt is true, and otherwise on
+// notEmpty.
 func (q *queue[T]) take(used []T, bell *wake.Bell) ([]T, bool) {
 	clear(used)
 	q.mu.Lock()

@@ -24,23 +24,23 @@ const appendsInFlightMax = 2
 
 // loopState is the state of the raft loop between its rounds.
 type loopState[R any] struct {
-	in       inbox[R] // of this round
+	in       inbox[R] // input of the current round
 	work     Work
 	commands [][]byte  // reused
 	ticked   time.Time // last tick
 
-	term           uint64        // of the newest entry applied
+	term           uint64        // term of the last applied entry
 	backlog        []*request[R] // proposals that were lost and have to be proposed again
 	confChanges    []*request[R] // not proposed yet
 	confChangeTick uint64        // when the next one may be proposed
 	transfers      []*request[R]
-	openReads      []readRound[R] // without an index, oldest first
-	answeredReads  []readRound[R] // with an index that may not be applied yet
+	openReads      []readRound[R] // rounds awaiting their read index, oldest first
+	answeredReads  []readRound[R] // rounds waiting for their read index to be applied
 
 	recovery recovery
 	hasTurn  bool // the disk has finished an append since this member last proposed
 
-	appendTick uint64 // of the last append
+	appendTick uint64 // tick of the last append
 	unmarked   bool   // no idleMarker has followed the last append
 }
 

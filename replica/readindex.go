@@ -10,7 +10,7 @@ import (
 
 // reads are the read rounds of a Core. DESIGN.md explains why their answers are safe.
 type reads struct {
-	open []round // They wait for a response, the oldest first.
+	open []round // The rounds that await a response, oldest first.
 	next uint64  // The round that collects reads until it may be opened; 0: none.
 
 	lastRound   uint64 // The number of the last round.
@@ -28,7 +28,7 @@ type round struct {
 	number  uint64
 	tick    uint64 // when it was opened
 	attempt uint64 // the first request to the current leader since then; 0: none yet
-	term    uint64 // of that request
+	term    uint64 // term in which that request was sent
 	commit  uint64 // this member's commit index when it was opened
 }
 
@@ -86,7 +86,7 @@ func (c *Core) tickReads() {
 func (c *Core) requestIndex() {
 	c.reads.requestTick = c.tick
 	status := c.node.BasicStatus()
-	if status.Lead == raft.None || status.RaftState == raft.StateLeader && !c.canServeReads() {
+	if status.Lead == raft.None || (status.RaftState == raft.StateLeader && !c.canServeReads()) {
 		return // retryReads repeats it when there is a leader that can answer
 	}
 	c.reads.lastAttempt++

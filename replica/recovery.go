@@ -20,7 +20,7 @@ const (
 	Isolated
 )
 
-// recoveryTimeouts is for how many election timeouts a starting member waits for a leader.
+// recoveryTimeouts is the number of election timeouts that a starting member waits for a leader.
 const recoveryTimeouts = 2
 
 // recovery decides when a member that has started may serve reads without a barrier (I12).

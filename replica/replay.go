@@ -12,7 +12,7 @@ import (
 
 // Tail describes the end of a log.
 type Tail struct {
-	Index, Term uint64 // of the last entry
+	Index, Term uint64 // index and term of the last entry
 	Commit      uint64 // the last entry that the log knows to be committed
 
 	// Memberships are those that were in force when the entries after the durable state of

@@ -87,10 +87,10 @@ type Options[R any] struct {
 	// TimeoutTicks is how long a call may wait. Default: until its context ends.
 	TimeoutTicks uint64
 
-	BatchBytes   int               // commands in one entry; default 1 MiB; a larger command has its own entry
-	WaitingMax   int               // commands without result, and as many reads; default 65536
-	WaitingBytes int64             // commands without result; default 256 MiB
-	UnappliedMax uint64            // committed entries that are not applied; beyond this, commands are refused; default 5000
+	BatchBytes   int               // size limit of an entry, unless a single request is larger; default 1 MiB
+	WaitingMax   int               // maximum number of pending commands, and of pending reads; default 65536
+	WaitingBytes int64             // maximum total size of pending commands; default 256 MiB
+	UnappliedMax uint64            // commands are refused while more committed entries await apply; default 5000
 	Metrics      *metric.Registry  // default: not exported
 	Latency      *latency.Recorder // default: none
 	Logger       *slog.Logger      // default: none
@@ -144,7 +144,7 @@ type Replica[R any] struct {
 	leaderSince atomic.Uint64 // tick at which the current leader became known
 	leaderless  atomic.Uint64 // see TicksWithoutLeader
 	durable     atomic.Uint64 // index that the machine holds durably
-	reads       atomic.Int64  // pending
+	reads       atomic.Int64  // number of pending reads
 
 	waitingMax, waitingBytes atomic.Int64 // see SetWaiting
 
@@ -567,7 +567,7 @@ func (r *Replica[R]) publish(all bool) {
 	}
 
 	r.metrics.pending.Set(r.pending.commands.Load())
-	if prev == nil && next.Leader != 0 || prev != nil && prev.Leader != next.Leader {
+	if (prev == nil && next.Leader != 0) || (prev != nil && prev.Leader != next.Leader) {
 		switch {
 		case r.o.Logger == nil:
 		case next.Leader == 0:
@@ -581,7 +581,7 @@ func (r *Replica[R]) publish(all bool) {
 			r.lostAt = now
 			r.leaderless.Store(0)
 		case prev != nil && prev.Leader != 0:
-			r.leaderless.Store(1) // at most
+			r.leaderless.Store(1) // no gap was observed, so count a single tick
 		case r.lostAt > 0:
 			r.leaderless.Store(max(1, now-r.lostAt))
 		}

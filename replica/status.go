@@ -42,7 +42,7 @@ type Status struct {
 	LostLog        bool // this member has lost entries that it had acknowledged: see mismatch.go
 	Ahead          bool // this member has committed entries that its leader lacks: see mismatch.go
 
-	Progress []Progress // of the other members, by id; only while leading
+	Progress []Progress // the other members' progress, sorted by ID; set only on the leader
 
 	SlowReads uint64 // ReadIndex requests that were repeated
 	Dropped   uint64 // messages from other members that were not acceptable
@@ -98,7 +98,7 @@ type Progress struct {
 	ID      uint64
 	Match   uint64 // last index at which its log agrees with the leader's
 	Next    uint64
-	State   string // of raft's flow control: StateProbe, StateReplicate, StateSnapshot
+	State   string // raft's flow control state: StateProbe, StateReplicate or StateSnapshot
 	Active  bool   // a message from it was received within an election timeout
 	Learner bool
 	Losses  int // how often in succession it has lost leadership recently

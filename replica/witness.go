@@ -22,9 +22,8 @@ type witness struct {
 	leadTick  uint64 // when it began to lead, or a follower last received entries from it
 }
 
-// handoverTimeouts is for how many election timeouts a witness leads without progress. If no
-// member that it reaches can take over by then, others must be able to elect a leader
-// among themselves.
+// handoverTimeouts is the number of election timeouts that a witness may lead without progress. If no member that it
+// reaches can take over by then, others must be able to elect a leader among themselves.
 const handoverTimeouts = 5
 
 // withoutSnapshots is the storage of a witness.
@@ -34,7 +33,7 @@ func (withoutSnapshots) Snapshot() (*pb.Snapshot, error) {
 	return nil, raft.ErrSnapshotTemporarilyUnavailable
 }
 
-// tickWitness makes a witness step down that has led for too long.
+// tickWitness makes a witness step down if it has led for too long without progress.
 func (e *election) tickWitness() {
 	if e.c.o.Witness && e.c.tick-e.witness.leadTick > handoverTimeouts*e.timeout() {
 		e.stepDown(2)

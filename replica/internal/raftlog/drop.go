@@ -13,7 +13,7 @@ import (
 // digest stands for an entry that DropReplicated has removed.
 type digest struct {
 	bytes    uint32 // see entryBytes
-	checksum uint32 // of the data
+	checksum uint32 // CRC-32C of the entry's data
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

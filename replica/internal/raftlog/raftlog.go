@@ -115,23 +115,23 @@ type Log struct {
 
 	// Owned by the goroutine that appends.
 	wal           *wal.Log
-	state                         // including what is being appended
-	written       state           // without that
+	state                         // the state including the records being appended
+	written       state           // the state excluding them
 	hardUnwritten bool            // hard is newer than the last one that was written
 	unsynced      bool            // something that raft waits for was written since the last sync
-	positions     []entryPosition // of some entries, ascending; changed with mu held, because readBack reads them
+	positions     []entryPosition // sparse index, ascending; changed with mu held, because readBack reads it
 	sincePosition int             // bytes of entries since the last position
-	records       []wal.Record    // being appended
+	records       []wal.Record    // records being appended
 	scratch       []byte          // their data
-	ends          []int           // of each record in scratch
+	ends          []int           // end offset of each record in scratch
 
 	mu struct {
 		sync.Mutex
 		prev       entryID     // the entry before entries[0]
 		entries    []*pb.Entry // shared with readers, so elements are never overwritten
-		dropped    []digest    // of the retained entries up to prev; see drop.go
-		bytes      int64       // of entries and dropped
-		applied    Mark        // of a snapshot taken now
+		dropped    []digest    // digests of the retained entries up to prev; see drop.go
+		bytes      int64       // total size of entries and dropped
+		applied    Mark        // the mark that a snapshot taken now would have
 		awaited    uint64      // see Await
 		replicated uint64      // see Replicated
 	}

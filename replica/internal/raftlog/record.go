@@ -84,7 +84,7 @@ func (l *Log) addIncarnation() {
 // write writes the collected records and notes the positions of entries.
 func (l *Log) write() error { return l.writeWith(l.wal.Append) }
 
-// writeWith is write with a method of the log that appends.
+// writeWith is like write, but appends the records by calling add.
 func (l *Log) writeWith(add func(...wal.Record) (wal.Position, error)) error {
 	start := 0
 	for i, end := range l.ends {
@@ -109,8 +109,7 @@ func (l *Log) writeWith(add func(...wal.Record) (wal.Position, error)) error {
 	return nil
 }
 
-// notePosition notes the position of a mark or an entry of some bytes, unless the last
-// one is near.
+// notePosition records the position of a mark or entry of size bytes, unless the last recorded position is close to it.
 func (l *Log) notePosition(index uint64, at wal.Position, size int) {
 	for n := len(l.positions); n > 0 && l.positions[n-1].index >= index; n-- {
 		l.positions, l.sincePosition = l.positions[:n-1], positionBytes // the replacement is noted in its place
@@ -140,7 +139,8 @@ func (l *Log) head() []wal.Record {
 	return []wal.Record{{Type: recordHead, Data: b}}
 }
 
-// lastBefore returns the last entry before the segment of a head, which has a headHeader at least.
+// lastBefore decodes the ID of the last entry before a segment from its head record, which must have at least
+// headHeader bytes.
 func lastBefore(head []byte) entryID {
 	return entryID{binary.LittleEndian.Uint64(head[32:]), binary.LittleEndian.Uint64(head[40:])}
 }
@@ -251,7 +251,7 @@ func (p *replay) restartAfter(id entryID) {
 func (p *replay) entry(at wal.Position, b []byte) error {
 	l := p.log
 	id := entryID{binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:])}
-	if id.index <= l.mark.Index || id.index <= l.hard.commit || p.anchored && id.index > l.last.index+1 {
+	if id.index <= l.mark.Index || id.index <= l.hard.commit || (p.anchored && id.index > l.last.index+1) {
 		return fmt.Errorf("entry %d behind entry %d, mark %d and commit index %d: %w",
 			id.index, l.last.index, l.mark.Index, l.hard.commit, ErrCorrupt)
 	}
@@ -271,7 +271,7 @@ func (p *replay) entry(at wal.Position, b []byte) error {
 	return nil
 }
 
-// decodeEntry returns the entry in a record, which has an entryHeader at least.
+// decodeEntry decodes an entry record, which must have at least entryHeader bytes.
 func decodeEntry(b []byte) *pb.Entry {
 	// One allocation for the entry and the fields that it points to.
 	e := &struct {

@@ -13,7 +13,7 @@ import (
 type Summary struct {
 	Mark        Mark   // the newest snapshot, or the genesis
 	Base        uint64 // the log can continue a state at this index or a later one
-	Incarnation uint64 // of the last run
+	Incarnation uint64 // number of the member's last run
 	LastChange  uint64 // the newest membership change in memory; 0: none
 }
 
@@ -55,7 +55,7 @@ func Rebase(o Options, at Mark) error {
 	l, _, err := load(o, func(l *Log, p replay) error {
 		term, err := l.Term(at.Index)
 		contained = err == nil && term == at.Term
-		if at.Index < l.summary().Base || !contained && at.Index <= l.hard.commit {
+		if at.Index < l.summary().Base || (!contained && at.Index <= l.hard.commit) {
 			return fmt.Errorf("the log cannot continue a state at entry %d of term %d", at.Index, at.Term)
 		}
 		return l.checkEnd(o, p)

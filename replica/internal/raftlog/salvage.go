@@ -10,8 +10,8 @@ import (
 
 // Salvaged is what a damaged log can add to a machine.
 type Salvaged struct {
-	Entries []*pb.Entry   // follow the applied index without a gap
-	Genesis *pb.ConfState // the founders; nil if unknown, or if a snapshot has replaced the genesis
+	Entries []*pb.Entry   // consecutive entries after the applied index
+	Genesis *pb.ConfState // the initial members; nil if unknown, or if a snapshot has replaced the genesis
 	Commit  uint64        // the last entry that is known to be committed
 	Last    uint64        // the last entry that is known to have existed
 
@@ -45,7 +45,7 @@ func (s *salvager) end() uint64 { return s.base + uint64(len(s.Entries)) }
 
 // has reports whether an entry is the one that the machine or Entries have at its index.
 func (s *salvager) has(id entryID) bool {
-	return id.index <= s.base || id.index <= s.end() && s.Entries[id.index-s.base-1].GetTerm() == id.term
+	return id.index <= s.base || (id.index <= s.end() && s.Entries[id.index-s.base-1].GetTerm() == id.term)
 }
 
 // endsAt notes that the log ended with an entry at this point.
@@ -96,7 +96,7 @@ func (s *salvager) entry(e *pb.Entry) {
 	}
 	// After a gap, the entry before must be the right one: it was committed, or the same leader wrote both.
 	before := e.GetIndex() - 1
-	if s.gap = before > s.end() || s.gap && before > s.certain && !s.has(entryID{before, e.GetTerm()}); !s.gap {
+	if s.gap = before > s.end() || (s.gap && before > s.certain && !s.has(entryID{before, e.GetTerm()})); !s.gap {
 		s.Entries = append(s.Entries[:before-s.base], e)
 	}
 }
