@@ -23,7 +23,7 @@ type Access struct {
 	view       *View
 	user       string
 	rights     *auth.Rights // nil if the user does not exist
-	refusal    *fault.Fault // of every request that needs a user
+	refusal    *fault.Fault // if set, returned for every request that needs a user
 }
 
 // Access returns the access of a principal.
@@ -165,10 +165,10 @@ func (a Access) Readable() ([]Span, error) {
 	return spans, nil
 }
 
-// ReadWrite does the same for reading and writing.
+// ReadWrite is like Read, but requires both read and write permission.
 func (a Access) ReadWrite(key, end []byte) error { return a.keys(auth.ReadWrite, key, end) }
 
-// Write does the same for writing.
+// Write is like Read, but requires write permission.
 func (a Access) Write(key, end []byte) error { return a.keys(auth.Write, key, end) }
 
 func (a Access) put(p putFields) error {
@@ -197,8 +197,8 @@ func (a Access) deleteRange(q *pb.DeleteRangeRequest) error {
 	return a.keys(right, q.Key, q.RangeEnd)
 }
 
-// Txn refuses a transaction unless the principal may do all that stands in it, also in
-// the branch that will not be executed: which one it is tells something about keys.
+// Txn refuses a transaction unless the principal may perform all its comparisons and the operations of both branches.
+// Checking only the branch that runs would reveal information about keys.
 func (a Access) Txn(q *pb.TxnRequest) error {
 	if !a.restricted && a.incomplete == nil {
 		return nil
@@ -233,7 +233,7 @@ func (a Access) Txn(q *pb.TxnRequest) error {
 // lease. A lease without keys is open to every user.
 func (a Access) WriteLease(id LeaseID) error { return a.lease(auth.Write, id) }
 
-// ReadLease does the same for reading.
+// ReadLease is like WriteLease, but requires read permission.
 func (a Access) ReadLease(id LeaseID) error { return a.lease(auth.Read, id) }
 
 func (a Access) lease(right auth.Right, id LeaseID) error {
@@ -255,7 +255,7 @@ func (a Access) ReadPath(path string, recursive bool) error {
 	return a.path(auth.Read, path, recursive)
 }
 
-// WritePath does the same for writing. The nodes are checked when the command is applied.
+// WritePath is like ReadPath, but requires write permission. The nodes are checked when the command is applied.
 func (a Access) WritePath(path string, recursive bool) error {
 	return a.path(auth.Write, path, recursive)
 }
@@ -284,9 +284,9 @@ func (a Access) below(right auth.Right, path string) error {
 	return a.keys(right, []byte(path+"/"), []byte(path+"0"))
 }
 
-// treeRequest refuses a change of the tree unless the principal may write the node or
-// what is below it. Only then does the reason for refusing it tell nothing new. A
-// comparison tells the value of a file, so it needs the right for that.
+// treeRequest refuses a change of the tree unless the principal may write the node or everything below it. It runs
+// before planning, whose errors reveal information about the node. A comparison reveals a file's value, so it requires
+// permission on the file itself.
 func (a Access) treeRequest(q *TreeRequest) error {
 	if q.Op != TreeCompareAndSwap && q.Op != TreeCompareAndDelete && a.below(auth.Write, q.Path) == nil {
 		return nil

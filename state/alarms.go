@@ -36,7 +36,9 @@ type AlarmCause = alarm.Cause
 // The causes of alarms.
 const (
 	AlarmByUnknown AlarmCause = alarm.Unknown // raised before format 6
-	AlarmByCluster AlarmCause = alarm.Cluster // of an alarm NOSPACE: the store had reached its quota, or if it names no member, disks were almost full
+	// Raised by a member; NOSPACE then means that the quota was reached or, if the alarm names no member, that disks
+	// were almost full.
+	AlarmByCluster AlarmCause = alarm.Cluster
 	AlarmByClient  AlarmCause = alarm.Client
 )
 
@@ -45,7 +47,7 @@ func (v *View) AlarmCause(a *pb.AlarmMember) AlarmCause {
 	return v.alarms.Cause(alarm.Alarm{Type: a.Alarm, Member: a.MemberID})
 }
 
-// strayAlarmsMax is how many alarms there may be when one is raised that names no member.
+// strayAlarmsMax is the number of active alarms at which new ones for nonexistent members are refused.
 const strayAlarmsMax = 100
 
 // CheckAlarm returns an error if an alarm cannot be raised: its type is unknown, or there are
@@ -57,7 +59,7 @@ func (v *View) CheckAlarm(q *pb.AlarmRequest) error {
 		return fault.Malformed
 	}
 	_, member := v.Member(MemberID(q.MemberID))
-	if member || q.Alarm == pb.AlarmType_NONE || q.Alarm == pb.AlarmType_CORRUPT && q.MemberID == 0 {
+	if member || q.Alarm == pb.AlarmType_NONE || (q.Alarm == pb.AlarmType_CORRUPT && q.MemberID == 0) {
 		return nil
 	}
 	if v.Format < originsFormat || q.Alarm == pb.AlarmType_CORRUPT || len(v.alarms.All(pb.AlarmType_NONE)) >= strayAlarmsMax {

@@ -67,9 +67,9 @@ type batch struct {
 	next    *View // becomes the machine's view
 	rows    rows
 	keys    *mvcc.Writer
-	events  []Event // of all commands; outcomes contain parts of it
+	events  []Event // events of all commands; each outcome holds a subslice
 
-	needsOutcomes bool // of the current entry
+	needsOutcomes bool // Entry.NeedsOutcomes of the current entry
 	unlimited     bool // transactions may cost more than TxnKeysMax and TxnBytesMax
 
 	// The proposer of the current command, and its rights.

@@ -40,10 +40,10 @@ func (v *View) SameUsers(other *View) bool { return v.auth == other.auth }
 // UsersChanged returns a channel that is closed once the machine has a newer view for which SameUsers is false.
 func (v *View) UsersChanged() <-chan struct{} { return v.usersChanged }
 
-// Users returns the users and roles. It is never nil to its methods.
+// Users returns the users and roles. Its methods are safe to call even if it is nil.
 func (v *View) Users() *Users { return v.auth }
 
-// changeAuth changes users and roles. Which of them may do that is checked before.
+// changeAuth changes users and roles. The caller has already authorized the command.
 func (b *batch) changeAuth(q *commandpb.AuthRequest) (Outcome, error) {
 	change := b.next.auth.Begin()
 	for _, c := range q.Changes {

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Genesis is the first state of a cluster. It is the same on all founding members.
+// Genesis is the first state of a cluster. It is the same on all initial members.
 type Genesis struct {
 	Cluster       ClusterID
 	Format        uint32 // default 1, which every version supports
@@ -44,7 +44,7 @@ func (m *Machine) checkEmpty() error {
 	return nil
 }
 
-// found adds the first state to a batch.
+// found adds the genesis state to a batch.
 func (b *batch) found(g Genesis) {
 	b.next.Index, b.next.Term = g.Index, g.Term
 	b.rows.mix(uint64(g.Index))

@@ -229,7 +229,7 @@ func (s *spans) join(b spans) {
 	all := make(spans, 0, len(a)+len(b))
 	for len(a)+len(b) > 0 {
 		from := &a
-		if len(a) == 0 || len(b) > 0 && bytes.Compare(b[0].from, a[0].from) < 0 {
+		if len(a) == 0 || (len(b) > 0 && bytes.Compare(b[0].from, a[0].from) < 0) {
 			from = &b
 		}
 		next := (*from)[0]

@@ -63,7 +63,7 @@ const kindTerm Kind = 255
 // client without a user.
 type Principal struct {
 	User     string
-	Revision uint64 // of users and roles when the user was authenticated
+	Revision uint64 // auth revision at which the user was authenticated
 }
 
 // Cluster is the principal of the commands that members propose by themselves. No

@@ -117,7 +117,7 @@ func (b *budget) op(op *pb.RequestOp, v mvcc.View) bool {
 		if p.IgnoreValue {
 			b.rewrites++
 		}
-		return !p.PrevKv && !p.IgnoreValue || b.read(&pb.RangeRequest{Key: p.Key}, v)
+		return (!p.PrevKv && !p.IgnoreValue) || b.read(&pb.RangeRequest{Key: p.Key}, v)
 	case *pb.RequestOp_RequestTxn:
 		return b.txn(op.RequestTxn, v)
 	}

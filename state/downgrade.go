@@ -9,7 +9,7 @@ import (
 
 var downgradeKey = []byte{table.Meta, 'd'}
 
-// versionBytesMax is the longest version that clients can be shown.
+// versionBytesMax is the maximum length of the version string in a downgrade request.
 const versionBytesMax = 32
 
 // downgrade changes the version that clients see, and nothing else: package api checks

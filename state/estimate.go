@@ -26,7 +26,7 @@ type Estimate struct {
 	Large  bool
 	Memory int64
 
-	OverfillsLease bool // it attaches a key to a lease whose end already needs more than the given memory
+	OverfillsLease bool // it attaches a key to a lease whose revocation already needs more than the given memory
 	MayExceedQuota bool // View.CheckQuota must decide
 }
 
@@ -63,8 +63,8 @@ const (
 // fewPairs is how many single pairs a request may return without being Large.
 const fewPairs = 8
 
-// Estimate returns the estimate of a command. leaseMemory is the memory that the end of a lease may take. Estimate
-// visits no range of keys and does not block.
+// Estimate returns the estimate of a command. leaseMemory is the memory that revoking a lease may take. Estimate visits
+// no range of keys and does not block.
 func (v *View) Estimate(c Command, leaseMemory int64) Estimate {
 	e := estimator{view: v, leaseMemory: leaseMemory}
 	e.command(c)
@@ -191,8 +191,8 @@ func (e *estimator) put(q *pb.PutRequest) {
 	e.puts = append(e.puts, q)
 }
 
-// overfillsLease reports whether a key is new to a lease whose end takes too much memory already. It assumes that the
-// keys of a lease have similar lengths.
+// overfillsLease reports whether a key is new to a lease whose revocation would already take too much memory. It
+// assumes that the keys of a lease have similar lengths.
 func (e *estimator) overfillsLease(key []byte, id LeaseID) bool {
 	v := e.view
 	if leaseEndMemory(v.leases.Attached(), len(key)) <= e.leaseMemory {

@@ -30,7 +30,7 @@ type Follow struct {
 	// continues an interrupted one must not have an older one.
 	ExactFrom Revision
 
-	Promoted bool // the cluster has stopped to follow
+	Promoted bool // the cluster has stopped following
 
 	readOnly, incomplete *fault.Fault // refusals of writes and reads
 }
@@ -121,7 +121,7 @@ func (v *View) ReadOnly() *fault.Fault {
 // checkReadOnly returns the refusal of a command by ReadOnly. Up to format 3, only the gate
 // and the leader checked that, so that commands could still be under way.
 func (b *batch) checkReadOnly(rule readOnlyRule, by Principal) *fault.Fault {
-	if b.next.Format < followFormat || rule == readOnlyApplies || rule == readOnlyAppliesOwn && by == Cluster {
+	if b.next.Format < followFormat || rule == readOnlyApplies || (rule == readOnlyAppliesOwn && by == Cluster) {
 		return nil
 	}
 	return b.next.ReadOnly()
@@ -167,7 +167,7 @@ func (b *batch) applyFollow(q *commandpb.FollowRequest) (Outcome, error) {
 	return o, nil
 }
 
-// checkFollow returns the refusal of a request whose users are not checked.
+// checkFollow validates a request, except for its users, and returns its refusal or nil.
 func (b *batch) checkFollow(q *commandpb.FollowRequest) *fault.Fault {
 	now := b.next.Follow()
 	last := b.keys.Revision()

@@ -62,7 +62,7 @@ func (b *batch) proposeHistory(l lineage.Lineage) {
 		return
 	}
 	b.next.Lineage.ID = l.ID
-	if l.Origin == lineage.Restored { // by an earlier version, which has not recorded that
+	if l.Origin == lineage.Restored { // an earlier version restored the data without recording the origin
 		b.next.Lineage.Origin = l.Origin
 	}
 	b.rows.batch.Set(lineageKey, appendLineage(nil, b.next.Lineage, false))
@@ -93,7 +93,7 @@ func (b *batch) setHistory(encoded []byte) (Outcome, error) {
 	}
 	q := HistoryRequest{lineage.ID(encoded), lineage.ID(encoded[idBytes:]), lineage.Origin(encoded[2*idBytes])}
 	v, renews := b.next, !q.Replaces.IsZero()
-	if renews != v.LineageConfirmed || renews && (q.Replaces != v.Lineage.ID || len(v.Members()) != 1) {
+	if renews != v.LineageConfirmed || (renews && (q.Replaces != v.Lineage.ID || len(v.Members()) != 1)) {
 		return refuse(fault.NotCapable), nil
 	}
 

@@ -225,7 +225,7 @@ func checkRecord(r *Record, last Position) error {
 	switch {
 	case r.Revision < 1 || r.Revision > revisionMax || r.Sub < 0:
 		return errors.New("the revision is out of range")
-	case r.Revision < last.Main || r.Revision == last.Main && r.Sub <= last.Sub:
+	case r.Revision < last.Main || (r.Revision == last.Main && r.Sub <= last.Sub):
 		return fmt.Errorf("it comes after revision %d, change %d", last.Main, last.Sub)
 	case len(r.Key) == 0:
 		return errors.New("there is no key")
@@ -305,9 +305,8 @@ func (l *Loader) Compact(at Revision) error {
 	return nil
 }
 
-// Apply applies a command as Machine.Apply does, and returns its outcome without a response.
-// The cost of a transaction is not limited, since the other store has accepted it.
-// The command is no entry: the index remains 0.
+// Apply applies a command as Machine.Apply does, and returns its outcome without a response. The cost of a transaction
+// is not limited, since the other store has accepted it. The command is not a log entry: the index remains 0.
 func (l *Loader) Apply(c Command) (Outcome, error) {
 	if !l.incremental {
 		_ = l.Commit() // sets l.failed
@@ -371,8 +370,8 @@ func (l *Loader) addGenesis(g Genesis) error {
 	for id := range b.next.leases.Missing() {
 		b.next.leases = b.next.leases.Put(&b.rows, Lease{ID: id, Granted: lease.SecondsMax})
 	}
-	// What has no time was made shortly after the last revision that has one, or at an unknown time.
-	// Without this it would get the time of the first start.
+	// Revisions without a timestamp were made shortly after the last revision that has one, or at an unknown time.
+	// Without this they would get the time of the first start.
 	b.next.timeline, err = b.next.timeline.Stamp(&b.rows, b.rows.batch, b.keys.Revision(), 0, nil)
 	if err != nil {
 		return l.fail(err)

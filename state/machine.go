@@ -21,7 +21,7 @@ import (
 // Options of a Machine.
 type Options struct {
 	FS     FS      // default: the operating system's
-	Dir    string  // of the table; created if it does not exist
+	Dir    string  // directory of the table; created if it does not exist
 	Memory *Memory // if set, the table is in memory and not on disk
 
 	// ReadOnly opens an existing table without changing any file, until Activate is called.
@@ -31,7 +31,7 @@ type Options struct {
 	HistoryCacheBytes int64  // cached indexes of older revisions, see mvcc/DESIGN.md; default 64 MiB
 	MemtableBytes     uint64 // size at which the table writes a file; default 64 MiB
 	FilesMax          int    // open files of the table; default 1000
-	NoCompactions     bool   // of the table's files, because they will be discarded soon
+	NoCompactions     bool   // do not merge the table's files, since they will be discarded soon
 	Witness           bool   // the machine contains no data: see witness.go
 
 	// Cluster and Member are the expected ids. Open fails if the table belongs to

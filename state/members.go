@@ -130,8 +130,7 @@ func (b *batch) updateMember(q *pb.MemberUpdateRequest) (Outcome, error) {
 	}
 
 	if taken {
-		// Both may have moved, each to the other's machine. If this one only took the place of the other, that one is
-		// gone or will say where it is.
+		// The two members may have swapped hosts. If not, the other one is gone or will report its new address.
 		other.PeerURLs = m.PeerURLs
 		b.next.members = b.next.members.Put(&b.rows, other)
 	}

@@ -21,7 +21,7 @@ import (
 
 // Kinds of administrative records. A value consists of two limits, 8 bytes each.
 const (
-	quotaKind     = "quota" // by prefix
+	quotaKind     = "quota" // the record's name is the prefix
 	userQuotaKind = auth.UserQuotaKind
 )
 
@@ -38,8 +38,8 @@ type Quota struct {
 // UserQuota limits what a user keeps open. A limit of 0 is none.
 type UserQuota struct {
 	User     string
-	Leases   int64 // in the cluster
-	Watchers int64 // on each member
+	Leases   int64 // maximum number of leases in the cluster
+	Watchers int64 // maximum number of watchers on each member
 }
 
 // Request returns the request of an Administer command that sets the quota, or deletes it if it has no limit.
@@ -84,7 +84,7 @@ func checkQuotas(records iter.Seq2[string, string]) *fault.Fault {
 // quotas are the decoded quotas of prefixes. They never change.
 type quotas struct {
 	limits []Quota
-	meters mvcc.Meters // of the limits with the same index
+	meters mvcc.Meters // meters[i] measures the prefix of limits[i]
 }
 
 // loadQuotas decodes the quotas of prefixes and gives their meters to the store. It keeps the meters of
@@ -277,7 +277,7 @@ func (g growth) fits(v *View, mode quotaMode) bool {
 		if mode == withReserve {
 			used.Bytes, used.Keys = used.Bytes-max(limit.Bytes/10, 1<<20), used.Keys-max(limit.Keys/10, 1000)
 		}
-		if limit.Bytes > 0 && used.Bytes+adds.Bytes > limit.Bytes || adds.Keys > 0 && used.Keys+adds.Keys > limit.Keys {
+		if (limit.Bytes > 0 && used.Bytes+adds.Bytes > limit.Bytes) || (adds.Keys > 0 && used.Keys+adds.Keys > limit.Keys) {
 			return false
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/kvorum/kvorum/state/internal/table"
 )
 
-// Loss is what a table lacks that Salvage has rebuilt.
+// Loss describes what is missing from a table that Salvage has rebuilt.
 type Loss struct {
 	// Revisions are ranges in which changes are lost, first and last revision, in order.
 	Revisions [][2]Revision

@@ -128,9 +128,9 @@ func (s *Snapshot) Lease(id LeaseID) (l Lease, exists bool, err error) { return 
 // Users returns the users and roles.
 func (s *Snapshot) Users() (*Users, error) { return auth.Load(s.rows) }
 
-// Times calls visit for the times of the revisions after one, in order, until it returns false. All revisions up to until,
-// and after the until before, were made shortly before a time in milliseconds since 1970, or at an unknown one if it is 0.
-// The last revisions may have no time yet.
+// Times calls visit for the times of the revisions after one, in order, until it returns false. All revisions up to
+// until, and after the previous call's until, were made shortly before a time in milliseconds since 1970, or at an
+// unknown one if it is 0. The last revisions may have no time yet.
 func (s *Snapshot) Times(after Revision, visit func(until Revision, time int64) bool) error {
 	return timeline.Times(s.rows, after, visit)
 }

@@ -17,7 +17,6 @@
 // sweeps, or on what is in memory.
 //
 // Each command has a Kind (command.go), exists from a certain format on
-// (format.go), and is applied by one method of batch (apply.go).
 package state
 
 import (
@@ -49,7 +48,7 @@ type (
 	Pair = mvcc.Pair
 	// Version is a key from one revision until its next version.
 	Version = mvcc.Version
-	// Difference is a key that differs between two revisions.
+	// Difference is a key with its versions at two revisions.
 	Difference = mvcc.Difference
 	// Span is a range of keys as requests encode it.
 	Span = mvcc.Span
@@ -99,8 +98,8 @@ type Entry struct {
 type Outcome struct {
 	Response proto.Message // nil if refused or not needed; its header contains only the revision
 	Refusal  *fault.Fault  // nil if the command was applied
-	Revision Revision      // of the store after the command
-	Index    Index         // of the entry
+	Revision Revision      // revision of the store after the command
+	Index    Index         // index of the command's entry
 	Events   []Event       // in order; the command may have used several revisions
 	Leases   []LeaseChange // in the order in which they were changed
 

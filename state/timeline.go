@@ -16,7 +16,7 @@ type ClusterEvent = commandpb.ClusterEvent
 
 // author returns the author of the revisions that a command makes.
 func (c *Command) author() Author {
-	expires := c.Kind == LeaseExpire || c.Kind == Tree && c.Principal == Cluster
+	expires := c.Kind == LeaseExpire || (c.Kind == Tree && c.Principal == Cluster)
 	return Author{User: c.Principal.User, Expired: expires}
 }
 

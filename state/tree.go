@@ -117,7 +117,7 @@ func (v *View) SameDeadlines(other *View) bool { return v.deadlines == other.dea
 
 func (b *batch) changeTree(encoded []byte) (Outcome, error) {
 	q, ok := tree.ParseRequest(encoded)
-	if !ok || q.NoMarkers && b.next.Format < adminFormat {
+	if !ok || (q.NoMarkers && b.next.Format < adminFormat) {
 		return refuse(fault.Malformed), nil
 	}
 	q.KeepImplied = b.next.Format >= adminFormat

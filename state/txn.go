@@ -15,7 +15,7 @@ import (
 type plan struct {
 	succeeded bool
 	ops       []*pb.RequestOp
-	nested    []*plan // nested[i] is the plan of ops[i], nil if that is no transaction
+	nested    []*plan // nested[i] is the plan of ops[i], nil if that is not a transaction
 }
 
 func makePlan(q *pb.TxnRequest, v mvcc.View) (*plan, error) {

@@ -40,8 +40,8 @@ func (v *View) metered(m *mvcc.Meter) Usage {
 }
 
 const (
-	topLevelMax      = 1000 // prefixes that TopLevelUsage distinguishes
-	topLevelBytesMax = 256  // of one of them
+	topLevelMax      = 1000 // maximum number of prefixes that TopLevelUsage distinguishes
+	topLevelBytesMax = 256  // maximum length of a top-level prefix
 )
 
 // TopLevel returns the top-level prefix of a key, such as /shop/ or shop/. It is empty if the key has none.

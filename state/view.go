@@ -25,8 +25,8 @@ import (
 // changes, and may be used by several goroutines. A view that is kept for long keeps
 // old data in memory.
 type View struct {
-	Index         Index // of the last entry that was applied
-	Term          Term  // of that entry
+	Index         Index // index of the last applied entry
+	Term          Term  // term of the last applied entry
 	Revision      Revision
 	Compacted     Revision // -1 before the first compaction
 	Cluster       ClusterID
@@ -38,7 +38,7 @@ type View struct {
 	// other members know it: see lineage.go.
 	Lineage          lineage.Lineage
 	LineageConfirmed bool
-	FollowedHistory  lineage.ID // of the cluster that this one follows; zero: unknown
+	FollowedHistory  lineage.ID // history ID of the cluster that this one follows; zero if unknown
 
 	// Checksum covers everything that was replicated up to Index. If it differs
 	// between two members at the same index, their states differ.

@@ -27,8 +27,8 @@ type Cause byte
 
 const (
 	Unknown Cause = iota
-	Cluster       // a member: of an alarm NOSPACE, the store has reached its quota
-	Client        // such an alarm is active until a client clears it
+	Cluster       // raised by a member, for example because the store has reached its quota
+	Client        // raised by a client; stays active until a client clears it
 )
 
 func (c Cause) String() string { return [...]string{"unknown", "cluster", "client"}[min(c, Client)] }

@@ -44,7 +44,7 @@ type Revision uint64
 // User is a user without its permissions.
 type User struct {
 	Name         string
-	PasswordHash string // of bcrypt; empty: it cannot log in with a password
+	PasswordHash string // bcrypt hash; if empty, the user cannot log in with a password
 	NoPassword   bool   // it can use client certificates only
 	Roles        []string
 
@@ -75,7 +75,7 @@ type Role struct {
 // Compare orders roles by name.
 func (r Role) Compare(s Role) int { return strings.Compare(r.Name, s.Name) }
 
-// Permission allows to read or write the keys of a range.
+// Permission grants read or write access to a range of keys.
 type Permission struct {
 	Range Range
 	Right Right
@@ -103,15 +103,14 @@ type TokenKey struct {
 	Retired bool  // it must not sign any more
 }
 
-// tokenKeysMax is how many keys are valid at a time: the tokens that a key has
-// signed last are valid until it is replaced twice.
+// tokenKeysMax is the number of shared token keys that are valid at a time: the current one and its two predecessors.
 const tokenKeysMax = 3
 
 // Set holds the users and roles of a cluster. The nil Set is empty and disabled.
 type Set struct {
 	enabled  bool
 	revision Revision // at least 1
-	disabled Revision // at which authentication was last disabled
+	disabled Revision // revision at which authentication was last disabled
 	keys     []TokenKey
 	users    *ordered.Set[User]
 	roles    *ordered.Set[Role]
@@ -119,7 +118,7 @@ type Set struct {
 	records     *ordered.Set[Record]
 	recordBytes int // the sum of their sizes
 
-	rights sync.Map // of users and guests that made requests: name → *Rights
+	rights sync.Map // cache of *Rights by user name, filled on first use; also holds the guest's
 }
 
 var empty = &Set{revision: 1}
@@ -134,7 +133,7 @@ func (s *Set) orEmpty() *Set {
 // Enabled reports whether requests need credentials.
 func (s *Set) Enabled() bool { return s != nil && s.enabled }
 
-// Revision returns the number of changes so far, and one.
+// Revision returns the auth revision, which starts at 1 and increases with each change.
 func (s *Set) Revision() Revision { return s.orEmpty().revision }
 
 // TokenKeys returns the keys that verify tokens, the newest first.
@@ -165,8 +164,8 @@ func all[T ordered.Element[T]](s *ordered.Set[T]) []T {
 // caller discards the whole Change.
 type Change struct {
 	set  *Set
-	next Revision // of the set, once something has changed
-	rows []row    // to be written
+	next Revision // revision that the set gets if anything changes
+	rows []row    // rows that Done will write
 }
 
 type row struct{ key, value []byte } // a nil value deletes

@@ -12,7 +12,7 @@ import (
 // therefore the log of a witness, contains only the public keys.
 
 const (
-	publicKeyBytes = 32 // of Ed25519
+	publicKeyBytes = 32 // size of an Ed25519 public key
 	publicKeysMax  = 256
 )
 

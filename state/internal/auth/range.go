@@ -73,13 +73,13 @@ func compareEnds(a, b string) int {
 
 // cover is a union of ranges: sorted, and with a gap between each two.
 //
-// Every request looks for its key in one. To find it among a thousand ranges, it is
-// compared with ten strings from different places in memory. Numbers that lie side by side
-// replace most of them, which saves 40 of 105 ns.
+// Every request looks up its key in a cover. A binary search of a thousand ranges compares ten strings that are
+// scattered in memory. Searching the contiguous integers in heads avoids most of those comparisons, which saves 40 of
+// 105 ns.
 type cover struct {
 	ranges []Range
-	prefix string   // which all ranges begin with
-	heads  []uint64 // the bytes that follow it in each From
+	prefix string   // common prefix of all From keys
+	heads  []uint64 // for each range, the eight bytes of From that follow prefix
 }
 
 func newCover(ranges []Range) (c cover) {
@@ -110,8 +110,8 @@ func commonPrefix(a, b string) string {
 	return a[:n]
 }
 
-// head returns the first eight bytes of a text as a number. A text with a smaller head is
-// smaller; those with the same head may differ.
+// head returns the first eight bytes of text as a big-endian integer, padded with zeros. A smaller result implies a
+// smaller text, but equal results do not imply equal texts.
 func head(text []byte) uint64 {
 	if len(text) >= 8 {
 		return binary.BigEndian.Uint64(text)

@@ -158,7 +158,7 @@ func (s *Set) Replace(enabled bool, revision Revision, users []User, roles []Rol
 	slices.SortFunc(users, User.Compare)
 	slices.SortFunc(roles, Role.Compare)
 	for i, u := range users {
-		if u.Name == "" || i > 0 && u.Name == users[i-1].Name {
+		if u.Name == "" || (i > 0 && u.Name == users[i-1].Name) {
 			return nil, fmt.Errorf("auth: user %q has no name or exists twice", u.Name)
 		}
 		if old, ok := s.User(u.Name); ok {
@@ -169,7 +169,7 @@ func (s *Set) Replace(enabled bool, revision Revision, users []User, roles []Rol
 		}
 	}
 	for i, r := range roles {
-		if r.Name == "" || i > 0 && r.Name == roles[i-1].Name {
+		if r.Name == "" || (i > 0 && r.Name == roles[i-1].Name) {
 			return nil, fmt.Errorf("auth: role %q has no name or exists twice", r.Name)
 		}
 	}
@@ -186,7 +186,7 @@ func (s *Set) Replace(enabled bool, revision Revision, users []User, roles []Rol
 	return next, nil
 }
 
-// Write writes all users and roles instead of those of the Set before.
+// Write writes all users and roles, and deletes the rows of those that exist only in before.
 func (s *Set) Write(rows Rows, before *Set) {
 	for _, u := range before.Users() {
 		if _, ok := s.User(u.Name); !ok {

@@ -36,8 +36,8 @@ type Lease struct {
 	// from it.
 	Remaining int64
 
-	// Since is the index of the entry that granted the lease, or 0: by a format before 6, or in another cluster. It
-	// distinguishes the lease from an earlier one with the same id.
+	// Since is the index of the entry that granted the lease, or 0 if it was granted before format 6 or in another
+	// cluster. It distinguishes the lease from an earlier one with the same id.
 	Since uint64
 
 	// Owner is the user that granted the lease, or "". It counts for quotas, and gives no rights.
@@ -120,7 +120,7 @@ func (s *Set) Missing() iter.Seq[ID] {
 	}
 }
 
-// Size returns the size of all rows in bytes, without Since: it was the same before that existed.
+// Size returns the size of all lease rows in bytes. It excludes Since and Owner, so it is the same in all formats.
 func (s *Set) Size() int64 { return int64(s.Len()) * (rowKeyBytes + rowValueBytes) }
 
 // Put adds or replaces a lease. Its keys stay attached.
@@ -194,7 +194,7 @@ func rowValue(l Lease) []byte {
 }
 
 func parseRow(key, value []byte) (Lease, error) {
-	if len(key) != rowKeyBytes || len(value) != rowValueBytes && len(value) < rowValueBytes+8 {
+	if len(key) != rowKeyBytes || (len(value) != rowValueBytes && len(value) < rowValueBytes+8) {
 		return Lease{}, fmt.Errorf("lease: damaged row %x: %x", key, value)
 	}
 	l := Lease{

@@ -100,7 +100,7 @@ type recent struct {
 type recentWrite struct {
 	record  *record
 	version *version
-	at      Revision // at which the version was written or replaced
+	at      Revision // revision at which the version was written or replaced
 }
 
 const ringMin = 64
@@ -187,9 +187,8 @@ func (s *Store) dropSomeRecent(upto Revision) (more bool) {
 	return false
 }
 
-// evict drops pairs from the cache while it exceeds its limit. It is a clock: it visits the
-// keys in order, again and again, and drops pairs that were not read since its last visit.
-// Each call does a limited number of steps.
+// evict drops pairs from the cache while it exceeds its limit. It uses the CLOCK algorithm: it cycles through the keys
+// in order, and drops pairs that were not read since its last visit. Each call does a limited number of steps.
 func (s *Store) evict() {
 	const steps = 512
 	low := s.options.ValueCacheBytes - s.options.ValueCacheBytes/16

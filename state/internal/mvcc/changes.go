@@ -11,8 +11,8 @@ type Version struct {
 	Key      string
 	Revision Revision
 	Deleted  bool
-	Pair     Pair // of a version that is not a deletion
-	Size     int  // of the value
+	Pair     Pair // zero for a deletion
+	Size     int  // size of the value in bytes
 }
 
 func (v View) version(r *record, x *version) Version {
@@ -33,7 +33,7 @@ func (v View) Versions(key []byte) iter.Seq[Version] {
 		}
 		for x := r.visible(v.Revision); x != nil; x = x.prev() {
 			compacted := x.main <= v.Compacted
-			if compacted && x.deleted || !yield(v.version(r, x)) || compacted {
+			if (compacted && x.deleted) || !yield(v.version(r, x)) || compacted {
 				return
 			}
 		}
@@ -67,8 +67,9 @@ type Difference struct {
 	From, To Version
 }
 
-// Differences calls visit for the keys of a span behind a given one, in order, with their versions at the revision from and
-// at that of the view. The versions of a key that is the same at both have the same revision. from must not be compacted.
+// Differences calls visit for the keys of a span after a given one, in order, with their versions at the revision from
+// and at that of the view. The versions of a key that is the same at both have the same revision. from must not be
+// compacted.
 func (v View) Differences(span Span, after string, from Revision, visit func(*Difference) bool) {
 	alive := func(r *record, at Revision) (made Version) {
 		if x := r.alive(at); x != nil {
@@ -82,7 +83,7 @@ func (v View) Differences(span Span, after string, from Revision, visit func(*Di
 	})
 }
 
-// records calls visit for the records in a span behind a given key, also those of deleted keys.
+// records calls visit for the records in a span after a given key, including those of deleted keys.
 func (v View) records(span Span, after string, visit func(*record) bool) {
 	if v.root == nil {
 		return

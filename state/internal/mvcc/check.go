@@ -19,7 +19,7 @@ func (s *Store) check() {
 		}
 		must(head.main <= w.revision, "no version is newer than the store")
 		dirty := r.marks.Load()&markDirty != 0
-		must(dirty || !head.deleted && head.prev() == nil, "records with several versions or a deletion are marked dirty")
+		must(dirty || (!head.deleted && head.prev() == nil), "records with several versions or a deletion are marked dirty")
 		for v := head; v != nil; v = v.prev() {
 			j := v.jump() // before prev: a sweep may cut the chain at the same time
 			if p := v.prev(); p != nil {

@@ -13,7 +13,7 @@ func (v View) VisitsMore(q *pb.RangeRequest, n int) bool {
 		_, known = v.store.pages.count(v.revisionOf(q), span)
 		root = v.root // without a page before it, the range has to visit all current keys
 	}
-	if known && (q.CountOnly || most > 0 && most <= n) {
+	if known && (q.CountOnly || (most > 0 && most <= n)) {
 		return false
 	}
 	_, keys := bounds(root, span)
@@ -22,10 +22,10 @@ func (v View) VisitsMore(q *pb.RangeRequest, n int) bool {
 
 // Extent is what a range reads.
 type Extent struct {
-	Visited     int   // keys
-	Pairs       int   // in the response
-	Bytes       int64 // of these pairs; an upper bound if the range has a limit and another order than by key
-	SortedBytes int64 // of the pairs that it loads to sort by value
+	Visited     int   // number of keys visited
+	Pairs       int   // number of pairs in the response
+	Bytes       int64 // size of those pairs; an upper bound for a limited range not sorted by key
+	SortedBytes int64 // size of the pairs that are loaded to sort by value
 }
 
 // Extent returns the extent of a range whose revision was checked. It reads no values.

@@ -197,7 +197,7 @@ func (v View) HashKV(revision int64) (hash uint32, at Revision, err error) {
 		if r.at.Main <= v.Compacted {
 			// etcd removes what is not visible at the compacted revision. If keys exist, it
 			// also leaves out what was replaced since.
-			if r.deleted || any && !newest {
+			if r.deleted || (any && !newest) {
 				return nil
 			}
 			if !any && !v.visibleAt(r.at, f.key, v.Compacted) {

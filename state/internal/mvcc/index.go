@@ -25,7 +25,7 @@ type index struct {
 const (
 	shardBits  = 10
 	shardCount = 1 << shardBits
-	shardSlots = 8 // of a new shard
+	shardSlots = 8 // initial number of slots in a shard
 )
 
 type shard struct {
@@ -143,7 +143,7 @@ type numbered struct {
 	chunks atomic.Pointer[[]*recordChunk]
 
 	// Owned by the writer.
-	given uint32   // how many different numbers records had
+	given uint32   // count of distinct record numbers allocated so far
 	free  []uint32 // numbers of removed records
 }
 

@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-// Level is what a folder contains: keys, and folders with keys below them. A folder is the part that keys
-// have in common up to a slash. To list a level that begins with /a/, a search in the tree finds each folder, but
-// no single key: a million keys beside each other take as long as one.
+// Level lists the direct children of a folder: keys and subfolders. A folder is a key prefix that ends with a slash.
+// Building a level searches the tree for each subfolder but not for individual keys, so a million sibling keys take as
+// long as one.
 //
 // A level keeps the index of its revision in memory.
 type Level struct {
 	Revision Revision
-	Keys     int // below the folder, at any depth
+	Keys     int // number of keys below the folder, at any depth
 
 	view  View
 	root  node
@@ -24,21 +24,21 @@ type Level struct {
 // run is one entry that is a folder, or several that are keys.
 type run struct {
 	entry  int    // number of entries before it
-	rank   int    // of the first key
-	keys   int    // below the folder, or beside each other
+	rank   int    // rank of its first key in the tree
+	keys   int    // number of keys that it covers
 	folder string // "" for keys
 }
 
 // LevelEntry is a key or a folder.
 type LevelEntry struct {
-	Key    string // of a folder, up to and including the slash
+	Key    string // the key, or a folder's prefix including the final slash
 	Folder bool
-	Keys   int  // below a folder
-	Pair   Pair // of a key
+	Keys   int  // number of keys below it; set only for a folder
+	Pair   Pair // set only for a key
 }
 
-// Level returns what stands below a folder, which is a prefix that is empty or ends with a slash, as far as it is in
-// one of the spans. These are in order and do not overlap.
+// Level lists the contents of a folder, restricted to spans. The folder is empty or ends with a slash. The spans must
+// be sorted and must not overlap.
 func (v View) Level(folder string, spans []Span) (*Level, error) {
 	return v.level(folder, spans, (*Level).add)
 }
@@ -88,7 +88,7 @@ func (s Span) below(prefix string) (from, to string, some bool) {
 	return from, to, to == "" || from < to
 }
 
-// prefixEnd returns the first key behind all that begin with a prefix, or "" if there is none.
+// prefixEnd returns the first key after all keys that begin with a prefix, or "" if there is none.
 func prefixEnd(prefix string) string {
 	for i := len(prefix) - 1; i >= 0; i-- {
 		if prefix[i] < math.MaxUint8 {
@@ -113,7 +113,7 @@ func (l *Level) add(folder, from, to string) {
 	l.Keys += last - at
 	for at < last {
 		next := deeper(l.root, from, to, depth)
-		if next == nil || to != "" && next.key() >= to {
+		if next == nil || (to != "" && next.key() >= to) {
 			break
 		}
 		if n := rank(l.root, next.key()) - at; n > 0 {

@@ -8,8 +8,8 @@ import (
 
 // Usage is what the keys with some prefix occupy. Sizes are those of rows, as in Store.Size.
 type Usage struct {
-	Keys         int64 // that exist
-	Bytes        int64 // of all stored versions
+	Keys         int64 // number of live keys
+	Bytes        int64 // size of all stored versions
 	HistoryBytes int64 // the part of Bytes that a compaction can free
 }
 

@@ -57,7 +57,7 @@ type Record struct {
 	Sub      int32 // order within the revision
 	Key      []byte
 	Value    []byte
-	Create   Revision // at which the key came into existence
+	Create   Revision // revision at which the key was created
 	Version  int64    // counts from 1; 0 is a deletion, which has no value, create revision and lease
 	Lease    int64
 	Note     []byte // see K4

@@ -10,17 +10,17 @@ import (
 // whole range can count what is left, which the response has to say. But the number of keys at a revision
 // never changes, so it follows from the page before.
 //
-// Readers share the places without locks, and a later page may take the place of another one.
+// Readers share the slots without locks, and a new page may evict an older one.
 type pages struct {
 	seed   maphash.Seed
 	places [1 << 10]atomic.Pointer[page]
 }
 
-// page is a range that begins behind a page.
+// page is the remainder of a range after a page of it was returned.
 type page struct {
 	at       Revision
 	key, end string
-	count    int // of keys in it
+	count    int // number of keys in the remainder
 }
 
 func (p *pages) place(at Revision, key, end string) *atomic.Pointer[page] {
@@ -33,7 +33,7 @@ func (p *pages) place(at Revision, key, end string) *atomic.Pointer[page] {
 	return &p.places[h.Sum64()%uint64(len(p.places))]
 }
 
-// add remembers the range that is left behind the last key of a page.
+// add remembers the range that remains after the last key of a page.
 func (p *pages) add(at Revision, last string, end []byte, count int) {
 	next := &page{at, last + "\x00", string(end), count}
 	p.place(at, next.key, next.end).Store(next)

@@ -195,7 +195,7 @@ func valueOf(pair []byte, metaSize int) []byte {
 	return pair[metaSize+1+n:]
 }
 
-// parsePair decodes a pair that was written by appendLead and appendValue.
+// parsePair decodes a pair that was written by appendMeta and appendValue.
 func parsePair(b []byte) (pairMeta, error) {
 	var f pairMeta
 	if len(b) == 0 || b[0] != tagKey {

@@ -17,10 +17,10 @@ import (
 // that hides them. Otherwise a key could exist again after a crash.
 type sweep struct {
 	target  Revision   // compacted revision; 0 between sweeps
-	work    []*record  // to visit
-	visited []visited  // for finishVisited
-	cut     []cutChain // for collectRows
-	rows    []sweptRow // to delete once all are collected
+	work    []*record  // records that remain to be visited
+	visited []visited  // records that await finishVisited
+	cut     []cutChain // removed versions that await collectRows
+	rows    []sweptRow // rows to delete once all are collected
 	sorted  bool       // all rows are collected and sorted
 }
 
@@ -32,7 +32,7 @@ type visited struct {
 // cutChain is the removed versions of one key.
 type cutChain struct {
 	newest *version
-	meter  *Meter // that counts them, or nil
+	meter  *Meter // the meter that counts these versions, or nil
 }
 
 type sweptRow struct {
@@ -71,7 +71,7 @@ func (s *Store) Sweep(compacted Revision, budget int) (more bool, err error) {
 		switch {
 		case len(sw.cut) > 0:
 			budget -= s.collectRows(budget)
-		case len(sw.visited) >= visitedMax || len(sw.work) == 0 && len(sw.visited) > 0:
+		case len(sw.visited) >= visitedMax || (len(sw.work) == 0 && len(sw.visited) > 0):
 			s.finishVisited()
 		case len(sw.work) > 0:
 			last := len(sw.work) - 1

@@ -524,7 +524,7 @@ func (t *tree) build(records []*record, at Revision) {
 		return
 	}
 	var level []node
-	var firsts, lasts []string // keys of what each node holds
+	var firsts, lasts []string // first and last key of each node in level
 	for chunk := range slices.Chunk(records, leafMax*3/4) {
 		l := &leaf{edit: t.edit, n: len(chunk)}
 		for i, r := range chunk {

@@ -39,12 +39,12 @@ func (s Span) Contains(key []byte) bool {
 	return bytes.Compare(key, s.Key) >= 0 && (s.open() || bytes.Compare(key, s.End) < 0)
 }
 
-// Answer is the result of a range request. The caller must not change the pairs.
+// Response is the result of a range request. The caller must not change the pairs.
 type Response struct {
 	Pairs    [][]byte // encoded; without values if the request has KeysOnly
 	Count    int64    // number of keys in the range before the limit and filters are applied
 	More     bool     // the limit has cut off keys
-	Revision Revision // of the view
+	Revision Revision // revision of the view that was read
 }
 
 // Get returns the pair of a key.
@@ -291,7 +291,7 @@ func (v View) Large(q *pb.RangeRequest) bool {
 // many reports whether a range visits more than LargeKeys keys. It takes O(log n).
 func (v View) many(q *pb.RangeRequest) bool { return v.VisitsMore(q, LargeKeys) }
 
-// answer returns the pair of a hit as the response contains it.
+// respond returns the pair of a hit as the response contains it.
 func (s *Store) respond(rows table.Reader, h hit, at Revision, keysOnly bool) ([]byte, error) {
 	if keysOnly {
 		return h.meta(), nil

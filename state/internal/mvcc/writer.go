@@ -11,11 +11,11 @@ type Writer struct {
 	store *Store
 	rows  Rows
 
-	root       node // at Begin
+	root       node // root of the tree when Begin was called
 	exactSince Revision
 	changed    Revision // first revision that changed the tree, or 0
 	pending    []pending
-	note       string // of the next change
+	note       string // note to store with the next change
 
 	// See Bulk.
 	bulk    bool
@@ -96,7 +96,7 @@ func (w *Writer) next() Position {
 	return Position{w.store.writer.revision + 1, int32(len(w.pending))}
 }
 
-// takeNote returns the note of the next change, which is none from then on.
+// takeNote returns the note of the next change and clears it.
 func (w *Writer) takeNote() string {
 	note := w.note
 	w.note = ""
@@ -343,7 +343,8 @@ func (w *Writer) writeRow(p pending, flags byte) {
 func (w *Writer) cachePending(events []Event) []Event {
 	s := w.store
 	var cached int64
-	events = slices.Grow(events, len(w.pending)) // in steps, a large revision would take five times the memory
+	// Growing in steps would take five times the memory for a large revision.
+	events = slices.Grow(events, len(w.pending))
 	for _, p := range w.pending {
 		v := p.version
 		e := Event{Revision: v.main, Sub: v.sub, Deleted: v.deleted, Pair: p.pair}

@@ -162,7 +162,7 @@ func (n *Set[T]) From(item T, visit func(T) bool) bool {
 
 // Each calls visit for all elements, in order, until it returns false.
 func (n *Set[T]) Each(visit func(T) bool) bool {
-	return n == nil || n.left.Each(visit) && visit(n.item) && n.right.Each(visit)
+	return n == nil || (n.left.Each(visit) && visit(n.item) && n.right.Each(visit))
 }
 
 // Build returns a set of sorted elements.

@@ -27,7 +27,7 @@ type bulkBatch struct {
 	// The current file. While it is open, its writer's goroutine owns the other fields.
 	file       *rowfile.Writer // nil: none
 	firstKey   []byte
-	heads      []byte // of all rows, unless noHeads is set; see appendHead
+	heads      []byte // encoded heads of all rows, unless noHeads is set; see appendHead
 	noHeads    bool
 	rows       int
 	valueBytes int
@@ -71,7 +71,7 @@ func (b *bulkBatch) written(key, value []byte) {
 	b.rows++
 	b.valueBytes += len(value)
 	head := b.table.opts.Head
-	b.noHeads = b.noHeads || head == nil || b.rows >= sampleRows && b.valueBytes < b.rows*headsValueBytes/2
+	b.noHeads = b.noHeads || head == nil || (b.rows >= sampleRows && b.valueBytes < b.rows*headsValueBytes/2)
 	if !b.noHeads {
 		b.heads = appendHead(b.heads, key, value, false, head)
 	}

@@ -33,7 +33,7 @@ type files struct {
 // file is opened when it is first read.
 type file struct {
 	name        string
-	first, last []byte // keys
+	first, last []byte // smallest and largest key
 	size        uint64
 	tried       atomic.Bool
 
@@ -142,7 +142,7 @@ func (s *files) openFile(f *file) {
 
 // get returns a copy of the value at key, if it finds the row.
 func (s *files) get(key []byte) ([]byte, bool) {
-	const most = 8 // files that are considered
+	const most = 8 // maximum number of files to consider
 	list := *s.list.Load()
 	end := sort.Search(len(list), func(i int) bool { return bytes.Compare(list[i].first, key) > 0 })
 	for i := end - 1; i >= max(end-most, 0); i-- {

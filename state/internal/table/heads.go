@@ -90,7 +90,7 @@ func (h *heads) takeMissing() (some []pebble.TableInfo) {
 func (t *disk) saveHeads() error {
 	for _, info := range t.heads.takeMissing() {
 		name := fileName(info.FileNum)
-		if _, saved := t.loadHeads(info); saved { // by ScanHeads
+		if _, saved := t.loadHeads(info); saved { // ScanHeads has already saved them
 			continue
 		}
 		_, err := t.makeHeads(info, true)

@@ -54,7 +54,7 @@ type Options struct {
 type disk struct {
 	// Immutable after open and Activate.
 	opts   Options
-	name   string // of the folder in opts.Dir
+	name   string // name of the table's folder in opts.Dir
 	db     *pebble.DB
 	blocks *blockCache
 
@@ -65,7 +65,7 @@ type disk struct {
 
 	opened map[uint64]bool // numbers of files; owned by the caller of KeepOpen
 
-	changed atomic.Bool // there are rows that no Flush of ScanHeads has made durable
+	changed atomic.Bool // rows were committed since ScanHeads last flushed
 
 	// Pebble panics if it is used after Close, but readers may still use a table that
 	// was replaced. So Close only sets closed, and db is closed when users is 0.

@@ -69,8 +69,8 @@ type salvager struct {
 	failed   error
 	gaps     []Gap
 
-	newest    map[string]rowfile.Change // below the split key
-	deletions []rowfile.Change          // of ranges, and of rows from the split key on
+	newest    map[string]rowfile.Change // latest change of each key below the split key
+	deletions []rowfile.Change          // range deletions, and deletions of rows from the split key on
 }
 
 func (s *salvager) read(files FS, path string) {

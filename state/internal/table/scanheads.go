@@ -130,7 +130,7 @@ func (m *headsMerger) run(visit func(key, head []byte, size int) bool) error {
 		for len(m.deleted) > 0 && bytes.Compare(m.deleted[0].to, row.key) <= 0 {
 			m.deleted = m.deleted[1:]
 		}
-		if row.deleted || len(m.deleted) > 0 && bytes.Compare(m.deleted[0].from, row.key) <= 0 {
+		if row.deleted || (len(m.deleted) > 0 && bytes.Compare(m.deleted[0].from, row.key) <= 0) {
 			continue
 		}
 		if bytes.Compare(row.key, m.from) >= 0 && !visit(row.key, row.head, row.size) {
@@ -168,7 +168,7 @@ func (m *headsMerger) first() (*headsReader, error) {
 	return first, nil
 }
 
-// skip moves all readers behind a row. It marks the row as deleted if one of them says so.
+// skip advances all readers past a row. It marks the row as deleted if one of them says so.
 func (m *headsMerger) skip(row *headsReader) {
 	m.open = slices.DeleteFunc(m.open, func(r *headsReader) bool {
 		for bytes.Equal(r.key, row.key) {

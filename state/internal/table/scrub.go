@@ -36,9 +36,9 @@ type diskScrub struct {
 	next  func(Canceler) (Wait, error) // nil: done
 
 	sequence pebble.SeqNum        // no deletion that the scrub covers is newer
-	files    []pebble.SSTableInfo // to be replaced
-	done     int                  // of files
-	rounds   int                  // over files
+	files    []pebble.SSTableInfo // files to be replaced
+	done     int                  // number of files compacted in this round
+	rounds   int                  // number of completed passes over files
 	obsolete []string             // names of files of rows that were not part of the table at the end of step 2
 }
 
@@ -110,7 +110,7 @@ func (s *diskScrub) writtenOnce(info pebble.SSTableInfo) bool {
 	return bytes.Compare(info.Smallest.UserKey, []byte{History}) >= 0
 }
 
-// overlap deletes keys that are not rows at the files, so that a compaction has to merge each of them.
+// overlap writes deletions of unused keys around each file's last key, which forces a compaction to rewrite the file.
 func (s *diskScrub) overlap(Canceler) (Wait, error) {
 	b := s.table.Batch()
 	defer b.Close()
@@ -194,7 +194,7 @@ func (s *diskScrub) list() (others []string, live map[string]bool, err error) {
 	}
 	return slices.DeleteFunc(names, func(name string) bool {
 		number, isHeads := strings.CutSuffix(name, headsSuffix)
-		return !isHeads && !isRowFile(name) || live[name] || live[number+".sst"]
+		return (!isHeads && !isRowFile(name)) || live[name] || live[number+".sst"]
 	}), live, nil
 }
 

@@ -34,7 +34,7 @@ type Author struct {
 type Set struct {
 	Time    int64         // the highest timestamp, in milliseconds since 1970; 0 if there is none
 	Stamped mvcc.Revision // the revision of the newest timestamp
-	Author  Author        // of the newest revision
+	Author  Author        // author of the newest revision
 
 	// Reading is the leader's clock at the newest timestamp. It is below Time after a clock was set back.
 	Reading   int64
@@ -159,7 +159,7 @@ func (s *Set) Stamp(
 	return next.write(rows), nil
 }
 
-// Wrote records the author of all revisions after the last one of the author before.
+// Wrote records that a is the author of the revisions after last, which is the previous author's final revision.
 func (s *Set) Wrote(rows Rows, a Author, last mvcc.Revision) *Set {
 	next := s.orEmpty()
 	rows.Set(rowKey(authors, uint64(last)), next.Author.append(nil))

@@ -49,7 +49,7 @@ type changeReader struct {
 	before, after mvcc.View
 	wanted        func(path string) bool
 	Page
-	bytes int // of the changes
+	bytes int // estimated memory of the collected changes
 }
 
 // readNote adds the change that the note beside an event describes.
@@ -75,18 +75,18 @@ func (r *changeReader) readNote(key, encoded []byte) error {
 // a directory without a marker may get one.
 func (r *changeReader) readEvent(key string, deleted bool) error {
 	path, marker, ok := parseKey(key)
-	if !ok || r.wanted != nil && !r.wanted(path) {
+	if !ok || (r.wanted != nil && !r.wanted(path)) {
 		return nil
 	}
 	was, is := lookupVisible(r.before, path), lookupVisible(r.after, path)
 	switch {
-	case deleted && (marker && was.dir() && !is.dir() || !marker && was.kind == file):
+	case deleted && ((marker && was.dir() && !is.dir()) || (!marker && was.kind == file)):
 		n := was.node(r.before)
 		n.Modified, n.Deadline = r.after.Revision, 0
 		return r.add(ActionDelete, false, was, n)
 	case deleted:
 		return nil
-	case marker && is.kind == directory && was.kind != implied || !marker && is.kind == file:
+	case (marker && is.kind == directory && was.kind != implied) || (!marker && is.kind == file):
 		action := ActionSet
 		n := is.node(r.after)
 		if was.kind == directory && marker {

@@ -20,7 +20,7 @@ const (
 type entry struct {
 	path string
 	kind kind
-	pair mvcc.Pair // of the file or the marker
+	pair mvcc.Pair // the file's pair, or the directory's marker
 }
 
 func (e entry) dir() bool { return e.kind == directory || e.kind == implied }

@@ -2,7 +2,7 @@ package tree
 
 import "github.com/kvorum/kvorum/state/internal/mvcc"
 
-// Record returns the change that leaves a node as it is, without its child nodes.
+// Record returns a record that recreates the node, without its children.
 func (n *Node) Record() mvcc.Record {
 	stored := note{action: actionOf(ActionSet), dir: n.Dir, path: len(n.Path), deadline: n.Deadline}
 	if n.Created != n.Modified {

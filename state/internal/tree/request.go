@@ -31,7 +31,8 @@ type Request struct {
 	// NoMarkers creates no markers for the ancestors of the node, for readers of a prefix that cannot skip them.
 	NoMarkers bool
 
-	// KeepImplied creates none for ancestors that exist without one. It is not encoded: the state's format decides.
+	// KeepImplied creates no marker for ancestors that exist without one. It is not encoded: the state's format
+	// decides.
 	KeepImplied bool
 
 	// CompareAndSwap and CompareAndDelete compare these unless they are zero.
