@@ -6,11 +6,12 @@ import (
 	"io/fs"
 )
 
-// floor is the content of Options.FloorFile: what was synced at some time. FORMAT.md defines its bytes.
+// floor is the content of Options.FloorFile: a point up to which the log is known to have been synced. FORMAT.md
+// defines its bytes.
 type floor struct {
-	position Position // of the last record
-	segment  uint64   // the last one
-	size     int64    // of its file
+	position Position // position of the last synced record
+	segment  uint64   // number of the last segment
+	size     int64    // size of that segment's file in bytes
 }
 
 const floorBytes = 44

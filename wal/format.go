@@ -116,11 +116,11 @@ func parseHeader(b []byte) (h header, version uint32, reason string) {
 // seal.
 type frameHeader struct {
 	tag     uint64
-	first   Position // of the first record; of the next one if the frame has none
+	first   Position // position of the first record, or of the next one if the frame has none
 	synced  int64    // everything before this offset of the segment was durable
 	chain   uint32   // checksum of the previous frame
-	payload int      // bytes
-	count   int      // of records
+	payload int      // payload size in bytes
+	count   int      // number of records
 	kind    byte
 }
 

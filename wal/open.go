@@ -113,8 +113,8 @@ func (l *Log) open(replay func(Position, Record) error) error {
 	if err := l.clean(leftovers); err != nil {
 		return err
 	}
-	// Always start a new segment: its header states where the previous one
-	// ends, so nothing behind that can return, and nothing is overwritten.
+	// Always start a new segment: its header states where the previous one ends, so no data after that point can
+	// reappear, and nothing is overwritten.
 	return l.start(tail)
 }
 
@@ -181,9 +181,8 @@ func (l *Log) clean(leftovers []string) error {
 	return nil
 }
 
-// replay reads all segments. It leaves the last one ready to be ended behind
-// its last frame that is known to be synced, and returns the batches behind
-// that.
+// replay reads all segments. It leaves the last one ready to be ended after its last frame that is known to be synced,
+// and returns the batches after that.
 func (l *Log) replay(numbers []uint64, replay func(Position, Record) error) (tail []batch, err error) {
 	if len(numbers) == 0 {
 		if l.o.Floor > 0 {
@@ -283,7 +282,7 @@ func (l *Log) readFile(name string, b []byte) (int, error) {
 	return n, nil
 }
 
-// batch is the payload of a frame, and the place behind the frame.
+// batch is the payload of a frame, and the position after the frame.
 type batch struct {
 	count   int
 	payload []byte
@@ -294,14 +293,14 @@ type batch struct {
 type place struct {
 	offset int64
 	chain  uint32   // checksum of the previous frame
-	next   Position // of the next record
+	next   Position // position of the next record
 }
 
 // reader replays the segments one after the other.
 type reader struct {
 	replay func(Position, Record) error
 
-	// Of the current segment.
+	// State of the current segment.
 	name   string
 	header header
 	data   []byte
@@ -415,7 +414,7 @@ func (r *reader) read() (ok bool, err error) {
 		}
 		rest = after
 	}
-	if len(rest) > 0 || h.kind != kindBatch && h.kind != kindMark || (h.kind == kindBatch) != (h.count > 0) {
+	if len(rest) > 0 || (h.kind != kindBatch && h.kind != kindMark) || (h.kind == kindBatch) != (h.count > 0) {
 		return false, r.corrupt("a frame has no valid content")
 	}
 
@@ -438,9 +437,8 @@ func (r *reader) prove(offset int64) error {
 	return nil
 }
 
-// lookAhead returns the highest synced offset in the frame headers behind the
-// reader's place. The header is enough, even if the payload is damaged: it was
-// written after that sync had returned.
+// lookAhead returns the highest synced offset in the frame headers after the reader's position. The header is enough,
+// even if the payload is damaged: it was written after that sync had returned.
 func (r *reader) lookAhead() int64 {
 	var synced int64
 	tag := le.AppendUint64(nil, r.header.tag())

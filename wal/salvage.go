@@ -101,7 +101,7 @@ func (l *Log) readAvailable(name string) []byte {
 type salvager struct {
 	visit     func(Position, Record)
 	floor     floor
-	next      Position // after the last record that was passed
+	next      Position // position after the last record passed to visit
 	limit     Position // the records of the current segment end before it
 	truncated bool     // the log is known to continue after the last valid frame
 }

@@ -28,17 +28,17 @@ type writer struct {
 	// Immutable.
 	file   vfs.File
 	number uint64
-	first  Position // of the segment
-	tag    uint64   // in every frame of the segment
+	first  Position // position of the segment's first record
+	tag    uint64   // written to every frame of the segment; see header.tag
 
 	started int64    // offset of the first batch of Append
 	end     int64    // offset of the next frame
 	synced  int64    // everything before this offset is durable
-	settled int64    // and the log proves it
+	settled int64    // the log itself records that all batches before this offset are durable
 	filled  int64    // size of the file; writes before it change no metadata
 	zeros   int64    // the zeros from here to filled are in the page cache; 0: none are
 	chain   uint32   // checksum of the last frame
-	next    Position // of the next record
+	next    Position // position of the next record
 }
 
 // frame completes the frame at b[from:], which consists of a reserved header
@@ -176,15 +176,14 @@ func (l *Log) fill(from int64) error {
 
 // roll ends the last segment and starts the next.
 func (l *Log) roll() error {
-	if err := l.last.sync(); err != nil { // the next header states it
+	if err := l.last.sync(); err != nil { // the next header declares this segment durable
 		return err
 	}
 	return l.start(nil)
 }
 
-// start creates the next segment. The previous one, if any, ends at old.end,
-// which is synced. The tail holds the batches behind that: they may never have
-// reached the disk, so they are repeated in the new segment.
+// start creates the next segment. The previous one, if any, ends at old.end, which is synced. The tail holds the
+// batches after that: they may never have reached the disk, so they are repeated in the new segment.
 func (l *Log) start(tail []batch) error {
 	old := l.last
 	h := header{identity: l.o.Identity, number: 1, first: 1, salt: l.o.Salt(), started: headerBytes}

@@ -57,7 +57,7 @@ type Record struct {
 type Options struct {
 	FS           vfs.FS   // default vfs.Default
 	Dir          string   // created if missing; its parent must be durable
-	Identity     [16]byte // of the log's owner, written to every segment; Open refuses segments of another
+	Identity     [16]byte // identifies the owner in every segment; Open refuses other owners' segments
 	SegmentBytes int64    // default 64 MiB, rounded up to whole pages; a larger batch gets a larger segment
 
 	// Floor is a position that the caller knows to be synced, or 0. Open fails
