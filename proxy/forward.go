@@ -52,7 +52,7 @@ type method struct {
 	path     string
 	request  protoreflect.MessageType
 	response protoreflect.MessageType
-	rewrite  bool // it contains keys, and there is a namespace
+	rewrite  bool // its messages contain keys, and the proxy has a namespace
 }
 
 // register registers all services with s.

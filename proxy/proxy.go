@@ -25,26 +25,26 @@ const DefaultListen = "127.0.0.1:23790"
 type Options struct {
 	Endpoints    []string
 	SRV          SRV           // used if it has a domain
-	SyncInterval time.Duration // between updates of the member list; default 10 s, negative: none
+	SyncInterval time.Duration // time between updates of the member list; default 10 s, negative: none
 	Upstream     TLS           // for connections to members
 	Namespace    string        // prefix of all keys
 
-	MemberKeepAliveInterval time.Duration // between pings on an idle connection to a member; default 10 s, negative: none
-	MemberKeepAliveTimeout  time.Duration // of such a ping; default 5 s
-	SendBytesMax            int           // of a request; default 1.5 MiB
-	ReceiveBytesMax         int           // of a response; default 2 GiB - 1
+	MemberKeepAliveInterval time.Duration // time between pings to an idle member; default 10 s, negative: none
+	MemberKeepAliveTimeout  time.Duration // how long to wait for a member's response to a ping; default 5 s
+	SendBytesMax            int           // maximum request size; default 1.5 MiB
+	ReceiveBytesMax         int           // maximum response size; default 2 GiB - 1
 	RequestMemory           int64         // estimated bytes that one response may need; default 60 % of the host's or container's memory
 	ClientMemory            int64         // bytes for open calls, requests and unread responses; default a quarter of the memory, at most 1 GiB
 
 	Listen  string // host:port or unix:name; default DefaultListen
 	Clients TLS    // for connections of clients; default: clear text
 
-	ConcurrentStreamsMax uint32        // calls of one client connection; default: no limit
+	ConcurrentStreamsMax uint32        // maximum concurrent calls per client connection; default: no limit
 	KeepAliveMinTime     time.Duration // least interval between a client's pings; default 5 s
-	KeepAliveInterval    time.Duration // between pings on an idle client connection; default 2 h, negative: none
-	KeepAliveTimeout     time.Duration // of such a ping; default 20 s, negative: none
+	KeepAliveInterval    time.Duration // time between pings to an idle client; default 2 h, negative: none
+	KeepAliveTimeout     time.Duration // timeout for a client's response to a ping; default 20 s, negative: none
 
-	Origins []string // of other web pages that may use the proxy; "*" allows all
+	Origins []string // origins of other web pages that may use the proxy; "*" allows all
 	Hosts   []string // accepted names in HTTP requests, as in listen.Access
 
 	ListenDNS string // host:port for DNS queries for services; default: none
@@ -61,7 +61,7 @@ type Options struct {
 	Profiles bool   // serve /debug/pprof/
 
 	Logger  *slog.Logger     // default: none
-	Tracing *tracing.Options // without Metrics and Logger; default: no traces
+	Tracing *tracing.Options // its Metrics and Logger are set by the proxy; default: no traces
 
 	Listening func(net.Addr) // called with the address once the proxy listens; may be nil
 }
@@ -70,13 +70,13 @@ type Options struct {
 type TLS struct {
 	CertFile, KeyFile string
 	TrustedCAFile     string
-	CRLFile           string   // of revoked client certificates
-	AutoDir           string   // for a self-signed certificate, if there is no CertFile; default: none
+	CRLFile           string   // lists revoked client certificates
+	AutoDir           string   // where to create a self-signed certificate if there is no CertFile; default: none
 	AutoYears         int      // validity of that certificate; default 1
 	CipherSuites      []string // default: Go's
 	Min, Max          uint16   // versions; default: TLS 1.2, and Go's highest
 	Insecure          bool     // do not verify members
-	ServerName        string   // of members; default: the host of the address
+	ServerName        string   // name expected in members' certificates; default: the host of the address
 }
 
 const (
@@ -87,7 +87,7 @@ const (
 	frameOverhead = 512 * 1024
 
 	drainTimeout = 600 * time.Millisecond
-	traceTimeout = 200 * time.Millisecond // to send the last spans
+	traceTimeout = 200 * time.Millisecond // time allowed at shutdown for sending the last spans
 )
 
 func (o Options) withDefaults() Options {

@@ -22,7 +22,7 @@ type TCPOptions struct {
 	Lookup    func(context.Context) ([]string, error)
 
 	Listen     string        // default DefaultListen
-	RetryDelay time.Duration // before an unreachable endpoint is tried again; default 1 min
+	RetryDelay time.Duration // time before an unreachable endpoint is tried again; default 1 min
 	Logger     *slog.Logger  // default: none
 
 	Listening func(net.Addr) // called with the address once RunTCP listens; may be nil
@@ -76,7 +76,7 @@ func RunTCP(ctx context.Context, o TCPOptions) error {
 			}
 			return nil
 		}
-		if err != nil { // usually too many open files, which passes
+		if err != nil { // usually too many open files, which is temporary
 			o.Logger.Warn("could not accept", "error", err)
 			backoff = min(max(2*backoff, 5*time.Millisecond), time.Second)
 			select {

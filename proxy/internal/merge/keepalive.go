@@ -105,7 +105,7 @@ func (c *leaseClient) endIfDone() {
 	}
 }
 
-// keepAlivesMax limits the unread answers of a client.
+// keepAlivesMax limits the unread responses of a client.
 const keepAlivesMax = 10_000
 
 // LeaseKeepAlive serves the keep-alive call of a client.

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	progressTimeout  = time.Second      // a progress request without a response is repeated after this time
-	progressInterval = 10 * time.Second // between progress requests if there are no others
-	leaderTimeout    = 5 * time.Second  // for clients that require a leader
+	progressTimeout  = time.Second      // how long to wait for a progress report before asking again
+	progressInterval = 10 * time.Second // interval between progress requests when no client asks for one
+	leaderTimeout    = 5 * time.Second  // how long a client that requires a leader waits for a healthy member
 )
 
 // memberStream is a watch stream to a member. It is opened again when it
@@ -42,7 +42,7 @@ type memberStream struct {
 	requestedAt     time.Time // the latest progress request
 	progressAt      time.Time // the latest progress report
 
-	// Of the present connection.
+	// State of the current connection.
 	connected bool
 	creating  []*cursor         // cursors whose creation is not confirmed, in the order of the requests
 	running   map[int64]*cursor // by watch ID
@@ -263,7 +263,7 @@ func (s *memberStream) writeLoop(ctx context.Context, stream pb.Watch_WatchClien
 		}
 		now := time.Now()
 		unanswered := s.progressPending && now.Sub(s.requestedAt) >= progressTimeout
-		if unanswered || !s.progressPending && now.Sub(s.progressAt) >= progressInterval {
+		if unanswered || (!s.progressPending && now.Sub(s.progressAt) >= progressInterval) {
 			s.requestProgress()
 		}
 		out := s.queue

@@ -5,8 +5,8 @@ import "github.com/kvorum/kvorum/metric"
 // Names are those of etcd's proxy where it has the same metric.
 
 type watchMetrics struct {
-	watchers *metric.Gauge   // of clients
-	upstream *metric.Gauge   // of the proxy
+	watchers *metric.Gauge   // watchers that clients hold on the proxy
+	upstream *metric.Gauge   // watchers that the proxy holds on members
 	merged   *metric.Gauge   // watchers of clients that need none upstream
 	spared   *metric.Counter // events sent to clients beyond those received
 }
@@ -21,8 +21,8 @@ func newWatchMetrics(r *metric.Registry) watchMetrics {
 }
 
 type keepAliveMetrics struct {
-	received *metric.Counter // from clients
-	sent     *metric.Counter // to members
+	received *metric.Counter // keep-alives received from clients
+	sent     *metric.Counter // keep-alives sent to members
 }
 
 func newKeepAliveMetrics(r *metric.Registry) keepAliveMetrics {

@@ -34,10 +34,10 @@ type WatchOptions struct {
 	// becomes unhealthy.
 	Upstream grpc.ClientConnInterface
 
-	Limit responselimit.Limit // for the events of a revision; default: none
+	Limit responselimit.Limit // memory limit for the events of one revision; default: none
 
 	Namespace     namespace.Prefix
-	QueueBytesMax int              // queued for one client; default 8 MiB
+	QueueBytesMax int              // maximum size of the responses queued for one client; default 8 MiB
 	ResponseMax   int              // bytes of events in a fragment; default 2 MiB
 	Metrics       *metric.Registry // default: not exported
 	Logger        *slog.Logger     // default: none
@@ -143,7 +143,7 @@ func (w *Watches) beginAnew(before *storeRevision, revision int64) {
 	for {
 		now := w.seen.Load()
 		if now.cluster != before.cluster || now.revision < before.revision {
-			return // another read has found it out
+			return // another read has already detected the reset
 		}
 		if w.seen.CompareAndSwap(now, &storeRevision{before.cluster, revision}) {
 			break
@@ -181,7 +181,7 @@ type group struct {
 	accepted      bool // a member has accepted the credentials
 	clients       map[*clientStream]struct{}
 	cursors       map[spec][]*cursor
-	main          *memberStream // for synced cursors; nil if there are none
+	main          *memberStream // the stream for synced cursors; nil if there are none
 	header        *pb.ResponseHeader
 	wantProgress  map[*clientStream]struct{} // have requested a progress report
 	awaitProgress map[*clientStream]struct{} // receive the next progress report
@@ -199,7 +199,7 @@ type clientStream struct {
 
 	// Read without the lock.
 	anyPaused atomic.Bool
-	bytes     atomic.Int64 // of the watchers
+	bytes     atomic.Int64 // estimated memory of the watchers
 }
 
 // response is a response to a client. The encoding of its events is shared between watchers.

@@ -73,8 +73,7 @@ func (p Prefix) end() []byte {
 // namespace.
 func (p Prefix) Out(key []byte) (_ []byte, ok bool) { return bytes.CutPrefix(key, []byte(p)) }
 
-// Touches reports whether Request or Answer may change or refuse this type of
-// message.
+// Touches reports whether Request or Response may change or refuse this type of message.
 func Touches(request proto.Message) bool {
 	switch request.(type) {
 	case *pb.RangeRequest, *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest, *pb.WatchRequest,

@@ -30,12 +30,12 @@ type member struct {
 	*failover.Endpoint
 
 	condition  atomic.Int32
-	configured atomic.Bool // by the operator, or found by Lookup
+	configured atomic.Bool // the address comes from Options.Endpoints or Options.Lookup
 
 	// Under Upstream.mu.
 	id      uint64
 	reason  string          // why it is not healthy
-	dialErr error           // of the latest attempt to connect
+	dialErr error           // error of the latest attempt to connect
 	ctx     context.Context // ends when it becomes unhealthy
 	cancel  context.CancelFunc
 }

@@ -33,16 +33,16 @@ type Options struct {
 	// Lookup, if set, returns the endpoints instead. It is called regularly.
 	Lookup func(context.Context) ([]string, error)
 
-	SyncInterval      time.Duration // between updates of the member list; default 10 s, negative: none
-	ProbeInterval     time.Duration // between health checks of a member; default 1 s
-	ConnectTimeout    time.Duration // for a call to find a connected member; default 5 s
-	KeepaliveInterval time.Duration // between pings on an idle connection; default 10 s, negative: none
+	SyncInterval      time.Duration // time between updates of the member list; default 10 s, negative: none
+	ProbeInterval     time.Duration // time between health checks of a member; default 1 s
+	ConnectTimeout    time.Duration // how long a call waits for a connected member; default 5 s
+	KeepaliveInterval time.Duration // time between pings on an idle connection; default 10 s, negative: none
 
-	KeepaliveTimeout time.Duration // of a ping; default 5 s
-	SendBytesMax     int           // of a request; default 2 GiB - 1
-	ReceiveBytesMax  int           // of a response; default 2 GiB - 1
+	KeepaliveTimeout time.Duration // how long to wait for the response to a ping; default 5 s
+	SendBytesMax     int           // maximum request size; default 2 GiB - 1
+	ReceiveBytesMax  int           // maximum response size; default 2 GiB - 1
 
-	TLS    Dialer       // for https endpoints; required for them
+	TLS    Dialer       // required if any endpoint uses https
 	Logger *slog.Logger // default: none
 }
 
@@ -86,8 +86,8 @@ type Upstream struct {
 }
 
 const (
-	attemptsMax  = 4               // of a read
-	retryTimeout = 2 * time.Second // after the first attempt
+	attemptsMax  = 4               // maximum number of attempts for a repeatable call
+	retryTimeout = 2 * time.Second // time since the first attempt after which a call is not retried
 )
 
 // New returns an Upstream that connects at once. The caller runs and closes it.
