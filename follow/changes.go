@@ -20,8 +20,8 @@ import (
 
 const (
 	pieceBytes    = 1 << 20  // size at which changes are proposed
-	pieceBytesMax = 48 << 20 // of one revision: a message between members holds 64 MiB
-	changeBytes   = 64       // of a change besides its key and value, at most
+	pieceBytesMax = 48 << 20 // maximum size of one command; a message between members holds 64 MiB
+	changeBytes   = 64       // upper bound on the size of a change, excluding its key and value
 )
 
 // pieces collects changes and proposes them, in commands of whole revisions (F1).
@@ -32,7 +32,7 @@ type pieces struct {
 
 	next  *commandpb.FollowRequest // After is the revision of the state
 	bytes int
-	last  state.Revision // of the last change
+	last  state.Revision // revision of the last change added
 }
 
 func (f *Follower) pieces(ctx context.Context, term state.Term) *pieces {
@@ -40,7 +40,7 @@ func (f *Follower) pieces(ctx context.Context, term state.Term) *pieces {
 	return &pieces{follower: f, ctx: ctx, term: term, last: last, next: &commandpb.FollowRequest{After: int64(last)}}
 }
 
-// add adds the next change, of which it keeps the bytes.
+// add adds the next change, and retains its bytes.
 func (p *pieces) add(c *commandpb.FollowedChange) error {
 	if at := state.Revision(c.Revision); at != p.last {
 		if p.bytes >= pieceBytes {
@@ -165,11 +165,11 @@ func (p *pieces) addLease(src *source, id state.LeaseID) error {
 
 const (
 	pollInterval = time.Second
-	stalledPolls = 10 // without changes, although there are some
+	stalledPolls = 10 // polls without progress, while behind the source, until errStalled
 	syncShare    = 10 // sync takes at most a tenth of the time
 )
 
-// poll follows what causes no events, and measures how far this cluster is behind.
+// poll replicates the changes that cause no watch events, and measures how far this cluster is behind.
 func (f *Follower) poll(ctx context.Context, term state.Term, src *source) error {
 	stalled := 0
 	var syncAt time.Time
@@ -277,7 +277,7 @@ func hasKeys(view *state.View, id state.LeaseID) bool {
 // syncUsers reads users and roles from a snapshot if they have changed: no call returns the
 // hashes of passwords.
 //
-// etcd 3.4 does not say whether they have changed, so they are read only if that is asked for.
+// etcd 3.4 does not say whether they have changed, so they are read only if unknown is set.
 func (f *Follower) syncUsers(ctx context.Context, term state.Term, src *source, unknown bool) error {
 	enabled, revision, ok, err := src.users(ctx)
 	view := f.member.View()
@@ -286,7 +286,7 @@ func (f *Follower) syncUsers(ctx context.Context, term state.Term, src *source, 
 	if withRecords && revision > 1 && f.lacksRecords.Load() {
 		same = false
 	}
-	if err != nil || !ok && !unknown || ok && same {
+	if err != nil || (!ok && !unknown) || (ok && same) {
 		return err
 	}
 	file, content, err := src.snapshot(ctx, f.o.Dir)
@@ -305,8 +305,8 @@ func (f *Follower) syncUsers(ctx context.Context, term state.Term, src *source, 
 	return err
 }
 
-// syncCompaction compacts the history where the source has done that. No call returns its
-// compacted revision, but the oldest one that can be read.
+// syncCompaction compacts the history as far as the source has. No call returns the source's compacted revision, so it
+// searches for the oldest revision that can be read.
 func (f *Follower) syncCompaction(ctx context.Context, term state.Term, src *source) error {
 	view := f.member.View()
 	oldest := max(1, view.Compacted)

@@ -66,10 +66,10 @@ func (f *Follower) copy(ctx context.Context, term state.Term, src *source) error
 // state is exact again.
 type copying struct {
 	*pieces
-	from      state.Revision  // of the state at the beginning
-	reached   state.Revision  // of the snapshot so far
-	compacted state.Revision  // of the source, or 0
-	keys      map[string]bool // that exist at the compacted revision; only filled if from is below it
+	from      state.Revision  // local revision when the copy began
+	reached   state.Revision  // last revision read from the snapshot
+	compacted state.Revision  // compacted revision of the source, or 0
+	keys      map[string]bool // keys that exist at the compacted revision; filled only if from is below it
 	exact     bool            // missing keys were deleted
 }
 

@@ -47,7 +47,7 @@ type Member interface {
 // Options of a Follower.
 type Options struct {
 	Source clientv3.Config // without endpoints, the cluster follows none
-	Dir    string          // for a snapshot of the source
+	Dir    string          // directory for a temporary snapshot of the source
 
 	NewClient func(clientv3.Config) (*clientv3.Client, error) // default clientv3.New; tests simulate one
 
@@ -68,7 +68,7 @@ type Follower struct {
 
 	mu struct {
 		sync.Mutex
-		term           state.Term // in which Run follows the source, or 0
+		term           state.Term // the term in which Run follows the source, or 0
 		sourceRevision state.Revision
 		synced         time.Time // when the state last had all changes of the source
 		failure        string    // why it does not follow
@@ -91,7 +91,7 @@ func URLs(c clientv3.Config) string { return strings.Join(c.Endpoints, ",") }
 
 const (
 	retryInterval  = time.Second
-	requestTimeout = 5 * time.Second // of a call to the source
+	requestTimeout = 5 * time.Second // timeout for one call to the source
 )
 
 var (
@@ -126,7 +126,7 @@ func (f *Follower) Run(ctx context.Context, term state.Term) error {
 		// The last revisions of a store that was restored or copied may have no changes. A
 		// watch does not show them, but a copy does.
 		again := errors.Is(err, errStalled)
-		behind = errors.Is(err, errCompacted) || stalled && again
+		behind = errors.Is(err, errCompacted) || (stalled && again)
 		stalled = again
 		if ctx.Err() == nil && !behind {
 			f.fail(err)
@@ -251,7 +251,7 @@ const (
 // Status returns what the leader knows, or without a leader what this member knows.
 func (f *Follower) Status(ctx context.Context) *followpb.StatusResponse {
 	own := f.ownStatus()
-	if own.Source == "" && len(f.o.Source.Endpoints) == 0 || own.Promoted {
+	if (own.Source == "" && len(f.o.Source.Endpoints) == 0) || own.Promoted {
 		return own
 	}
 	r, err := call(ctx, f.member, CallStatus, new(followpb.StatusRequest), new(followpb.StatusResponse), f.HandleStatus)

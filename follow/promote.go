@@ -15,8 +15,8 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// promotionTimeout is how long a promotion goes on, also without its caller: once the writes at
-// the source are stopped, it should come to an end.
+// promotionTimeout limits a promotion. It continues even if its caller leaves, because it should finish once writes at
+// the source have been stopped.
 const promotionTimeout = 30 * time.Second
 
 // Promote makes this cluster independent.
@@ -34,7 +34,7 @@ func (f *Follower) Promote(ctx context.Context, q *followpb.PromoteRequest) (*fo
 	before := f.Status(ctx)
 	next := &commandpb.FollowRequest{Promoted: true}
 	if view.Follow().Copying {
-		// The state never was like that in the source, so clients have to read everything again.
+		// The source never had this partial state, so compact it to make clients read everything again.
 		next.Complete, next.After, next.Compacted = true, int64(view.Revision), int64(view.Revision)
 	}
 	if err := f.propose(ctx, 0, next); err != nil && !errors.Is(err, errPromoted) {
@@ -55,8 +55,8 @@ func (f *Follower) HandlePromote(ctx context.Context, _ []byte) ([]byte, error) 
 	return marshal(r), nil
 }
 
-// promote stops the writes at the source, waits for the last change, and then permits writes
-// here. Everything that can fail or take long without a reason in the source is tried before.
+// promote stops the writes at the source, waits for the last change, and then permits writes here. It catches up once
+// before it stops the writes, so that most failures and delays occur while the source is still writable.
 func (f *Follower) promote(ctx context.Context) (*followpb.PromoteResponse, error) {
 	f.promoting.Lock()
 	defer f.promoting.Unlock()
