@@ -16,13 +16,13 @@ import (
 // DefaultToken is the default of --initial-cluster-token.
 const DefaultToken = "etcd-cluster"
 
-// Seed is a founding member of a cluster.
+// Seed is an initial member of a cluster.
 type Seed struct {
 	Name     string
 	PeerURLs []string // sorted
 }
 
-// InitialCluster holds the founding members of a cluster, sorted by name.
+// InitialCluster holds the initial members of a cluster, sorted by name.
 type InitialCluster []Seed
 
 // ParseInitialCluster parses NAME=URL,NAME=URL. A name may occur several times,
@@ -99,15 +99,15 @@ func (c InitialCluster) ClusterID(token string) uint64 {
 	return ClusterID(members)
 }
 
-// MemberID returns a founding member's ID. It is the same as in etcd: the first
-// eight bytes of the SHA-1 of its sorted peer URLs and the token.
+// MemberID returns an initial member's ID. It is the same as in etcd: the first eight bytes of the SHA-1 of its sorted
+// peer URLs and the token.
 func MemberID(peerURLs []string, token string) uint64 {
 	sum := sha1.Sum([]byte(strings.Join(slices.Sorted(slices.Values(peerURLs)), "") + token))
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// ClusterID returns the ID of a cluster with the given founding members. It is
-// the same as in etcd: the first eight bytes of the SHA-1 of their sorted IDs.
+// ClusterID returns the ID of a cluster with the given initial members. It is the same as in etcd: the first eight
+// bytes of the SHA-1 of their sorted IDs.
 func ClusterID(members []uint64) uint64 {
 	var b []byte
 	for _, id := range slices.Sorted(slices.Values(members)) {

@@ -86,20 +86,21 @@ type Server struct {
 	InitialClusterState      string         // "new", "existing" or "auto"
 	InitialClusterToken      string
 	AdvertiseClientURLs      URLs
-	Join                     []string      // members of a running cluster to join
-	Spare                    time.Duration // after which this member replaces a voter that is unreachable; 0: it is no spare
-	Replica                  bool          // serves clients, and never gets a vote
-	ReplicaMaxStaleness      time.Duration // how long a replica serves after it was last known to be up to date
-	JoinToken                string        // permits to join, and identifies the cluster
-	AuthorityFile            string        // of the cluster, for a member without data
-	Host                     string        // address of this machine, for URLs that are not set
-	Discovery                Discovery
-	Follow                   Follow
-	StrictReconfigCheck      bool
-	PreVote                  bool
-	LeaderPriority           int // leadership returns to the voter with the highest one
-	AutoCompaction           AutoCompaction
-	V2Deprecation            string
+	Join                     []string // members of a running cluster to join
+	// Spare is how long a voter must be unreachable before this member replaces it; 0 if this is not a spare.
+	Spare               time.Duration
+	Replica             bool          // serves clients, and never gets a vote
+	ReplicaMaxStaleness time.Duration // how long a replica serves after it was last known to be up to date
+	JoinToken           string        // authorizes joining, and identifies the cluster
+	AuthorityFile       string        // file with the cluster's CA; used by a member without data
+	Host                string        // address of this machine, for URLs that are not set
+	Discovery           Discovery
+	Follow              Follow
+	StrictReconfigCheck bool
+	PreVote             bool
+	LeaderPriority      int // leadership returns to the voter with the highest one
+	AutoCompaction      AutoCompaction
+	V2Deprecation       string
 
 	// Security
 	ClientTLS          TLS // the client port, and metrics under https
@@ -112,7 +113,7 @@ type Server struct {
 
 	// Auth
 	AuthToken    AuthToken
-	AuthTokenTTL time.Duration // of simple tokens
+	AuthTokenTTL time.Duration // lifetime of an unused simple token
 	BcryptCost   int
 
 	InitialRootPasswordFile string
@@ -162,8 +163,8 @@ type TLS struct {
 	AllowedCNs       []string
 	AllowedHostnames []string
 	Auto             bool // create a self-signed certificate if CertFile is empty
-	Cluster          bool // use a certificate of the cluster's own authority
-	ByDefault        bool // nothing asks for the https URL that makes Cluster true
+	Cluster          bool // use a certificate issued by the cluster's own CA
+	ByDefault        bool // TLS is enabled by default, not by an explicit setting
 	SkipClientSAN    bool
 }
 
@@ -250,7 +251,7 @@ type Backup struct {
 	Keep       int           // 0: no limit
 	KeepAge    time.Duration // 0: no limit
 	Recipients []string      // nil: backups are not encrypted
-	Pieces     bool          // that backups share, instead of whole files
+	Pieces     bool          // store deduplicated pieces instead of whole files
 }
 
 // Rotation is etcd's configuration of log rotation.
@@ -428,7 +429,7 @@ func (p *parser) give(g given) {
 	p.given[name] = g
 }
 
-// rows yields every setting in the order of the table.
+// setDefault sets the setting to its default. It panics if that is invalid.
 func (row setting) setDefault() {
 	if err := row.value.set(row.def); err != nil {
 		panic("config: default of --" + row.name + ": " + err.Error())

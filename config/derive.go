@@ -72,7 +72,7 @@ func (p *parser) deriveCluster(s *Server) error {
 	if strings.Contains(strings.Join(s.Follow.Endpoints, ","), "@") {
 		errs = append(errs, errors.New("config: --follow contains a user name: use --follow-user instead"))
 	}
-	var sources []string // of the initial members
+	var sources []string // flags that define the initial members
 	for _, source := range []struct {
 		flag string
 		used bool
@@ -120,9 +120,9 @@ func (p *parser) deriveCluster(s *Server) error {
 	return errors.Join(errs...)
 }
 
-// derivePeerTLS decides whether members use certificates that the cluster makes
-// itself: for https URLs without another certificate, and by default. The members that
-// found a cluster together have such certificates only if they know its authority before.
+// derivePeerTLS decides whether members use certificates that the cluster makes itself: for https URLs without another
+// certificate, and by default. The members that bootstrap a cluster together have such certificates only if they are
+// given its CA in advance.
 //
 // By default, no other machine reaches the peer port, which accepts members with and without TLS.
 func (p *parser) derivePeerTLS(s *Server) {
@@ -161,7 +161,7 @@ func secure(urls URLs) {
 // the cluster that it joins.
 func (p *parser) deriveAddresses(s *Server) error {
 	remote, err := s.remoteMembers()
-	if err != nil || len(remote) == 0 && s.Host == "" {
+	if err != nil || (len(remote) == 0 && s.Host == "") {
 		return err
 	}
 	for _, side := range []struct {
@@ -321,7 +321,7 @@ func (p *parser) checkListeners(s *Server) error {
 		urls  URLs
 		tls   TLS
 		files string
-		risk  string // of clear text on a network
+		risk  string // the consequence of serving without TLS, for the warning
 	}{
 		{"listen-peer-urls", s.ListenPeerURLs, s.PeerTLS,
 			"--peer-cert-file and --peer-key-file, bootstrap the cluster with one member and let the others --join it with a token, or start all with the same --authority-file",
@@ -335,7 +335,7 @@ func (p *parser) checkListeners(s *Server) error {
 		if len(l.urls) == 0 && l.files != "" && l.flag != "listen-client-http-urls" && !(s.Witness && l.flag == "listen-client-urls") {
 			errs = append(errs, fmt.Errorf("config: --%s is empty: set at least one URL", l.flag))
 		}
-		certified := l.tls.Auto || l.tls.Cluster || l.tls.CertFile != "" && l.tls.KeyFile != ""
+		certified := l.tls.Auto || l.tls.Cluster || (l.tls.CertFile != "" && l.tls.KeyFile != "")
 		for _, u := range l.urls {
 			secure := isSecure(u)
 			switch {
@@ -379,7 +379,7 @@ func (p *parser) checkListeners(s *Server) error {
 func (s *Server) checkTLS() error {
 	var errs []error
 	for _, side := range []struct {
-		prefix string // of the flags
+		prefix string // prefix of the flag names
 		tls    TLS
 	}{{"", s.ClientTLS}, {"peer-", s.PeerTLS}} {
 		t := side.tls

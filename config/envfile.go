@@ -16,7 +16,7 @@ type VariablesFile struct {
 	Env []string // NAME=value
 
 	lines map[string]string // FILE:LINE of a variable
-	notes []Note            // lines that mean something else than they seem to
+	notes []Note            // warnings about lines that may not do what was intended
 }
 
 var variableStart = regexp.MustCompile(`^\s*(export\s+)?(ETCD|KVORUM)[A-Z0-9_-]*\s*[=:]`)
@@ -88,13 +88,13 @@ func invalidTail(text []byte) []byte {
 
 // variableReader reads one assignment after the other.
 type variableReader struct {
-	text string // that is left
+	text string // unread input
 	line int
 
 	began       int // line of the assignment
 	name, value string
 	assigns     bool // there is a "="
-	open        bool // a quoted part has no end, or another line contains it
+	open        bool // a quoted part is unterminated or spans several lines
 	mixed       bool // text follows a quoted part
 }
 
@@ -123,7 +123,7 @@ func (r *variableReader) readTo(ends string) string {
 	return text
 }
 
-// next reads an assignment, or another line that is no comment. It returns false at the end.
+// next reads an assignment, or another line that is not a comment. It returns false at the end.
 func (r *variableReader) next() bool {
 	for {
 		for r.text != "" && strings.IndexByte(whitespace, r.text[0]) >= 0 {
@@ -217,7 +217,7 @@ func (r *variableReader) ignored() error {
 		return fmt.Errorf("delete the word \"export\" before %s", strings.TrimSpace(exported))
 	case !variableName.MatchString(r.name):
 		return fmt.Errorf("%q is not a valid variable name: use only letters, digits and _", r.name)
-	case strings.ContainsFunc(r.value, func(c rune) bool { return c < ' ' && c != '\t' && c != '\n' || c == 0x7f }):
+	case strings.ContainsFunc(r.value, func(c rune) bool { return (c < ' ' && c != '\t' && c != '\n') || c == 0x7f }):
 		return fmt.Errorf("the value of %s contains a control character", r.name)
 	}
 	return nil

@@ -173,7 +173,7 @@ func target(node *yaml.Node) *yaml.Node {
 }
 
 func isEmpty(node *yaml.Node) bool {
-	return node.Tag == "!!null" || node.Kind == yaml.ScalarNode && node.Value == ""
+	return node.Tag == "!!null" || (node.Kind == yaml.ScalarNode && node.Value == "")
 }
 
 // decimal returns the value of an integer, or "" for other nodes. YAML also has 1_000, 0x10, and 010 for 8.

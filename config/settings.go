@@ -10,7 +10,8 @@ import (
 
 // setting is one row of the table.
 type setting struct {
-	name   string // of the flag and the key in the file; KVORUM_NAME is the variable, and ETCD_NAME too unless own is true
+	// The flag's name and the key in the file. The variable is KVORUM_NAME, and also ETCD_NAME unless own is true.
+	name   string
 	def    string // default, as the flag would be written
 	value  value
 	help   string   // a value other than the default causes a note if this begins with inert

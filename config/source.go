@@ -20,9 +20,9 @@ import (
 
 // given is the value of a setting as a flag, a variable or the file gives it.
 type given struct {
-	name   string // of the setting, as written
+	name   string // name of the setting, as written
 	text   string
-	items  []string // of a list in a file; nil: text is used
+	items  []string // elements of a YAML list; if nil, text is used
 	number string   // an integer in a file, as a decimal; otherwise ""
 	from   string   // the source, for notes and errors
 	rank   int

@@ -28,7 +28,7 @@ type value struct {
 
 	largeNanos bool // as nanos, but only for a millisecond or more
 
-	types []string // in the schema of the file; nil: string
+	types []string // JSON schema types of the value; nil means string
 	words []string // the only values, if not nil
 }
 
@@ -340,7 +340,7 @@ type AuthToken struct {
 	SignMethod     string
 	PublicKeyFile  string
 	PrivateKeyFile string        // "": tokens are only verified
-	TTL            time.Duration // of a JWT
+	TTL            time.Duration // lifetime of a JWT
 }
 
 // String returns the value of the flag.

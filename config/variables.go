@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// readVariables returns the settings in KVORUM_* and ETCD_*, in ascending rank.
-// An unknown variable is no error, only noted.
+// readVariables returns the settings in KVORUM_* and ETCD_*, in ascending rank. An unknown variable causes a warning,
+// not an error.
 func (p *parser) readVariables(env []string) []given {
-	rows := make(map[string]*setting) // nil: a flag that is no setting
+	rows := make(map[string]*setting) // nil for a flag that is not in the table
 	for _, name := range p.names() {
 		rows[name] = nil
 	}
@@ -31,7 +31,7 @@ func (p *parser) readVariables(env []string) []given {
 			name := strings.ToLower(strings.ReplaceAll(key, "_", "-"))
 			row, known := rows[name]
 			switch {
-			case !known && isForeign(key) || prefix.rank == rankVariable && slices.Contains(clientVariables, key):
+			case (!known && isForeign(key)) || (prefix.rank == rankVariable && slices.Contains(clientVariables, key)):
 			case !known:
 				p.note(slog.LevelWarn, "unknown environment variable %s is ignored%s", variable, p.suggestVariable(prefix.text, name))
 			case prefix.rank == rankEtcdVariable && row != nil && row.own && !p.acceptForeign(row, variable, text):
@@ -77,7 +77,7 @@ func (p *parser) acceptForeign(row *setting, variable, text string) bool {
 	return true
 }
 
-// doubt notes what shells interpret, but systemd and containers pass on as it was typed.
+// doubt warns about shell syntax in a value, which systemd and container runtimes pass on literally.
 func (p *parser) doubt(variable, text string) {
 	what := ""
 	switch first := text[0]; {
@@ -102,7 +102,7 @@ func (p *parser) suggestVariable(prefix, name string) string {
 	return suggest(prefix+strings.ToUpper(strings.ReplaceAll(name, "-", "_")), known)
 }
 
-// clientVariables are those of the command line client that are no settings of a server.
+// clientVariables are the command-line client's variables that are not server settings.
 var clientVariables = []string{
 	"ENDPOINTS", "DIAL_TIMEOUT", "COMMAND_TIMEOUT", "KEEPALIVE_TIME", "KEEPALIVE_TIMEOUT", "MAX_RECV_BYTES",
 	"CERT", "KEY", "CACERT", "INSECURE_TRANSPORT", "INSECURE_SKIP_TLS_VERIFY", "INSECURE_DISCOVERY",
