@@ -40,9 +40,9 @@ type Archive struct {
 	pieces     store
 	recipients []age.Recipient
 	identities []age.Identity
-	nameKey    []byte // of the names of pieces
+	nameKey    []byte // HMAC key for the names of pieces
 	progress   func(read, total int64)
-	pause      time.Duration   // before a piece is read again
+	pause      time.Duration   // initial delay before a failed read of a piece is retried
 	checked    map[string]bool // pieces that Check need not read again; nil: none
 
 	piecesPruned time.Time // used only by Prune
@@ -315,7 +315,7 @@ func (a *Archive) readFile(ctx context.Context, b Backup, read func(io.Reader) e
 	defer from.Close()
 	hash := sha256.New()
 	var done int64
-	var failed error // of the store
+	var failed error // first error from the store, including io.EOF
 	observed := io.TeeReader(readerFunc(func(p []byte) (int, error) {
 		if failed != nil {
 			return 0, failed

@@ -31,9 +31,9 @@ func (cluster Cluster) compare(x Backup) (same, known bool) {
 
 // Claim is the permission of a cluster to write to an archive.
 type Claim struct {
-	id, parent lineage.ID // for tags
+	id, parent lineage.ID // history IDs to write into tags
 
-	history  lineage.ID // that its files belong to; differs from id if that is zero
+	history  lineage.ID // the history that the cluster's files belong to; equals id unless that is zero
 	restored bool       // files without an ID are an ancestor's, not its own
 
 	link    link
@@ -115,7 +115,7 @@ func (cluster Cluster) hasMade(c Content, newest Backup) bool {
 	// A cluster that was bootstrapped with an ID has tagged its files from the start. And an untagged file that does
 	// not continue the tagged ones must not open their destination to a third cluster.
 	stray := len(c.tags) > 0 && !newest.inferred
-	return cluster.Lineage.ID.IsZero() || cluster.Lineage.Origin != lineage.Bootstrapped && !stray
+	return cluster.Lineage.ID.IsZero() || (cluster.Lineage.Origin != lineage.Bootstrapped && !stray)
 }
 
 // newestFile returns the newest backup or changes of any history, or zero.
@@ -136,7 +136,7 @@ func (claim Claim) Tag(b Backup) Backup {
 
 // Owns reports whether the cluster has made a backup or changes itself.
 func (claim Claim) Owns(b Backup) bool {
-	return b.History == claim.history || b.History.IsZero() && !claim.restored
+	return b.History == claim.history || (b.History.IsZero() && !claim.restored)
 }
 
 // Select returns the files of the cluster, and those of its ancestors that precede them.
@@ -189,7 +189,7 @@ func (claim Claim) expired(c Content, keep Retention, now time.Time) []Backup {
 	own, all := claim.Select(c), c.spans()
 	old, oldest := own.expired(keep, now)
 	w, rival, forked := claim.rival(c)
-	last := func(b Backup) Backup { // of the other branch that b belongs to
+	last := func(b Backup) Backup { // returns the newest file of the other branch that b belongs to
 		if forked && b.History == claim.id {
 			return rival
 		}
@@ -198,7 +198,7 @@ func (claim Claim) expired(c Content, keep Retention, now time.Time) []Backup {
 	ended := func(b Backup) bool { return now.Sub(last(b).Time) > otherHistoryAge }
 	deleting := len(own.Backups) > 0 && oldest != own.Backups[0]
 	old = slices.DeleteFunc(old, func(b Backup) bool {
-		shared := !claim.Owns(b) || forked && w.contains(rival.link.writer, b)
+		shared := !claim.Owns(b) || (forked && w.contains(rival.link.writer, b))
 		return shared && !ended(b)
 	})
 	if !deleting {

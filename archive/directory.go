@@ -34,8 +34,8 @@ func openDirectory(path string) (files, pieces store, err error) {
 const partSuffix = ".part"
 
 const (
-	copyBytes = 256 << 10 // of a step that reads or writes
-	syncBytes = 32 << 20  // after which a file is synced, so that no sync takes long
+	copyBytes = 256 << 10 // maximum size of one read or write
+	syncBytes = 32 << 20  // bytes written between syncs, so that no sync takes long
 
 	sizesAtOnce = 1000 // files whose sizes one step reads
 )
@@ -44,7 +44,7 @@ func (d *directory) list(ctx context.Context, from string) (map[string]int64, er
 	listed := make(chan []fs.DirEntry, 1)
 	err := d.do(ctx, func() error {
 		entries, err := readDir(d.path)
-		if err == nil && len(entries) == 0 || errors.Is(err, fs.ErrNotExist) {
+		if (err == nil && len(entries) == 0) || errors.Is(err, fs.ErrNotExist) {
 			err = checkMounted(d.path)
 		}
 		listed <- entries

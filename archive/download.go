@@ -15,7 +15,7 @@ import (
 // A download that breaks off is continued where it was, unless it fails this often without progress.
 const (
 	downloadAttempts = 5
-	downloadPause    = 200 * time.Millisecond // after the first failure; then twice as long each time
+	downloadPause    = 200 * time.Millisecond // delay after the first failure; doubles with each further one
 )
 
 // download reads a file of a bucket.
@@ -28,7 +28,7 @@ type download struct {
 	offset   int64
 	size     int64   // -1 if the server has not named it
 	version  *string // the ETag: the file may be replaced meanwhile
-	failures int     // since the last progress
+	failures int     // number of failures since the last progress
 }
 
 func (b *bucket) get(ctx context.Context, name string) (io.ReadCloser, error) {

@@ -146,7 +146,7 @@ func (c Content) within(all spans, line []lineage.ID) Content {
 		if ok && b.IsChanges() && !b.History.IsZero() {
 			return false // a later file may have replaced one from before the end
 		}
-		return !ok || !end.Time.IsZero() && byAge(b, end) > 0
+		return !ok || (!end.Time.IsZero() && byAge(b, end) > 0)
 	})
 }
 

@@ -15,8 +15,8 @@ import (
 // Backup is a snapshot in an archive, or the changes that continue one.
 type Backup struct {
 	Time      time.Time `json:"time"`     // when the data was read, in whole milliseconds
-	Revision  int64     `json:"revision"` // of the last change
-	Size      int64     `json:"size"`     // in the archive
+	Revision  int64     `json:"revision"` // revision of the last change
+	Size      int64     `json:"size"`     // stored size in bytes
 	Encrypted bool      `json:"encrypted"`
 
 	// History is zero if the cluster had no history ID. See history.go.
@@ -38,11 +38,11 @@ type Backup struct {
 	// Unlocked is set by SavePieces if the backup is complete, but Object Lock may not protect all of its pieces.
 	Unlocked error `json:"-"`
 
-	// Of changes only: they begin after this revision, which is Revision if only users have
+	// After is set only for a file of changes, which begins after this revision. It equals Revision if no keys have
 	// changed.
 	After int64 `json:"-"`
 
-	// Of changes only: a hash of the changes, by which a member recognizes them as its own.
+	// Hash is set only for a file of changes. A member uses it to recognize the changes as its own.
 	Hash uint32 `json:"-"`
 
 	// Begins is set if changes do not continue what was saved before, so that a new backup is
@@ -90,7 +90,7 @@ func (b Backup) name() string {
 	return name
 }
 
-// parseName returns false for files that are no backups.
+// parseName returns false for files that are not backups.
 func parseName(name string) (b Backup, ok bool) {
 	date, rest, _ := strings.Cut(name, "-r")
 	t, err := time.Parse(timeFormat, date)
@@ -135,7 +135,7 @@ func findPlaces(all []Backup, now time.Time) {
 	slices.SortFunc(all, func(a, b Backup) int {
 		return cmp.Or(cmp.Compare(a.Revision, b.Revision), b.Time.Compare(a.Time))
 	})
-	newest := unknownPlace // of those with lower revisions
+	newest := unknownPlace // latest time among the files with lower revisions
 	for i := range all {
 		if b := &all[i]; b.Time.After(now) {
 			b.follows = newest
@@ -237,7 +237,7 @@ func (c Content) Continue(b Backup) (chain []Backup) {
 			break
 		} else if x.Begins {
 			chain = nil
-		} else if x.Revision > b.Revision || x.Revision == b.Revision && byAge(x, b) > 0 {
+		} else if x.Revision > b.Revision || (x.Revision == b.Revision && byAge(x, b) > 0) {
 			chain = append(chain, x)
 		}
 	}
@@ -293,7 +293,7 @@ func (c Content) expired(keep Retention, now time.Time) (old []Backup, oldest Ba
 	for i, b := range c.Backups {
 		newer := len(c.Backups) - 1 - i
 		tooOld := keep.Age > 0 && now.Sub(b.place()) > keep.Age && !b.place().Equal(unknownPlace)
-		if newer > 0 && (keep.Count > 0 && newer >= keep.Count || tooOld) {
+		if newer > 0 && ((keep.Count > 0 && newer >= keep.Count) || tooOld) {
 			old = append(old, b)
 		}
 	}
@@ -331,7 +331,7 @@ func (a *Archive) prune(ctx context.Context, now time.Time, expired func(Content
 	for _, b := range expired(all) {
 		err = errors.Join(err, a.Delete(ctx, b))
 	}
-	made := map[string]bool{} // in pieces
+	made := map[string]bool{} // by ID: whether a complete backup is stored in pieces
 	for _, b := range all.Backups {
 		made[b.ID()] = b.Pieces
 	}
@@ -347,7 +347,7 @@ func (a *Archive) prune(ctx context.Context, now time.Time, expired func(Content
 			continue
 		}
 		_, finished := files[b.name()+sumSuffix]
-		if !finished && (now.Sub(b.Time) > unfinishedAge || b.Pieces && made[b.ID()]) {
+		if !finished && (now.Sub(b.Time) > unfinishedAge || (b.Pieces && made[b.ID()])) {
 			err = errors.Join(err, a.store.remove(ctx, name))
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// defaultPatience is how long a store may take for a step without progress. The operation fails then, well within a
-// minute: its caller may hold a snapshot, for which the table keeps data that it would have deleted.
+// defaultPatience is the timeout for a step that makes no progress. It is well below a minute because the caller may
+// hold a snapshot, which keeps the table from freeing deleted data.
 const defaultPatience = 30 * time.Second
 
 var errStalled = errors.New("timed out without progress")
@@ -30,8 +30,8 @@ func newSteps() steps {
 	return steps{patience: defaultPatience, running: make(chan struct{}, stepsMax)}
 }
 
-// do calls a function and returns its error. It abandons the call after the patience, or soon after ctx has ended. Then the
-// function may still run: after an error, the caller must not use what it uses.
+// do calls a function and returns its error. It abandons the call after the timeout s.patience, or soon after ctx has
+// ended. Then the function may still run: after an error, the caller must not access any data that it uses.
 func (s *steps) do(ctx context.Context, function func() error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -46,18 +46,18 @@ const (
 
 	// Sizes of pieces before compression. A changed row costs a piece, so they are small: 30 GB are 30,000 pieces.
 	pieceMin  = 256 << 10
-	pieceMore = 768 << 10 // on average
+	pieceMore = 768 << 10 // average size beyond pieceMin
 	pieceMax  = 3 << 20   // so that an upload needs one request
 
-	piecesAtOnce = 4 // uploads, or downloads ahead
+	piecesAtOnce = 4 // maximum number of concurrent uploads or prefetches
 
-	savingMax     = unfinishedAge / 2  // time for a backup. The next one continues
-	youngAge      = 2 * 24 * time.Hour // of pieces that P3 permits
-	unneededAge   = 3 * 24 * time.Hour // of pieces that may be deleted
-	pruneInterval = 24 * time.Hour     // between looking for them: it reads the lists of all backups
-	checkTurns    = 29                 // backups in which all old pieces are read again. A prime: see isDue
+	savingMax     = unfinishedAge / 2  // timeout for a backup; the next one reuses the stored pieces
+	youngAge      = 2 * 24 * time.Hour // age below which P3 permits reusing a piece
+	unneededAge   = 3 * 24 * time.Hour // age from which an unused piece may be deleted
+	pruneInterval = 24 * time.Hour     // time between searches for unused pieces, which read all lists
+	checkTurns    = 29                 // number of backups over which all old pieces are verified; a prime, see isDue
 	pieceAttempts = 6
-	piecePause    = time.Second // after the first failure to read a piece; then twice as long each time
+	piecePause    = time.Second // delay after the first failed read of a piece; doubles each time
 )
 
 // piece is what the name of a piece says.
@@ -76,7 +76,7 @@ const pieceSuffix = ".zst"
 
 func (p piece) encrypted() bool { return p.suffix != pieceSuffix }
 
-// parsePiece returns false for files that are no pieces.
+// parsePiece returns false for files that are not pieces.
 func parsePiece(name string) (p piece, ok bool) {
 	base, suffix, _ := strings.Cut(name, pieceSuffix)
 	parts := strings.Split(base, "-")
@@ -112,12 +112,12 @@ type cutter struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Write receives a row. The first one changes with any other, and is a piece of its own.
+// Write receives a row. The first row changes whenever any other does, so it is a piece of its own.
 func (c *cutter) Write(row []byte) (int, error) {
 	c.piece = append(c.piece, row...)
 	// A large row ends a piece more often, so that the sizes of pieces do not depend on those of rows.
 	ends := uint64(crc32.Checksum(row, castagnoli))*pieceMore < uint64(len(row))<<32
-	if !c.begun || len(c.piece) >= pieceMax || len(c.piece) >= pieceMin && ends {
+	if !c.begun || len(c.piece) >= pieceMax || (len(c.piece) >= pieceMin && ends) {
 		c.begun = true
 		return len(row), c.finish()
 	}

@@ -118,8 +118,8 @@ func (b *bucket) list(ctx context.Context, from string) (map[string]int64, error
 }
 
 const (
-	singleBytes = 4 << 20  // of files that need one request
-	partBytes   = 16 << 20 // of the others' parts, of which there can be 10,000
+	singleBytes = 4 << 20  // smaller files are uploaded in a single request
+	partBytes   = 16 << 20 // part size of a multipart upload, which may have 10,000 parts
 )
 
 // put needs memory for one part.

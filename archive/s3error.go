@@ -75,7 +75,7 @@ func retryableStatus(err error) aws.Ternary {
 	if !ok {
 		return aws.UnknownTernary
 	}
-	const clientClosed = 499 // of nginx
+	const clientClosed = 499 // nginx's status for a request that the client has closed
 	switch status := response.HTTPStatusCode(); status {
 	case http.StatusRequestTimeout, http.StatusTooManyRequests, clientClosed:
 		return aws.TrueTernary

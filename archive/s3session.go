@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	backoffMax  = 400 * time.Millisecond // between the SDK's attempts; the caller retries later
+	backoffMax  = 400 * time.Millisecond // maximum delay between the SDK's attempts; the caller retries later
 	documentMax = 16 << 20               // bytes in an XML response; a page of 1,000 names has far fewer
 )
 
@@ -64,7 +64,7 @@ func newS3Session(location *url.URL) (*s3Session, error) {
 func (s *s3Session) endpoint(settings awsSettings) (*url.URL, error) {
 	text := cmp.Or(s.location.Query().Get("endpoint"), settings.endpoint())
 	u, err := url.Parse(text)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" {
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Trim(u.Path, "/") != "" {
 		return nil, fmt.Errorf("the endpoint for %s must be a URL such as https://s3.example.com, not %q",
 			Redacted(s.location.String()), withoutPassword(text))
 	}

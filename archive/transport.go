@@ -32,7 +32,7 @@ func (o operation) finish(err error) error {
 	return err
 }
 
-// completeTimeout is how long a bucket may put the parts of a large file together: some answer only then.
+// completeTimeout is how long a server may take to complete a multipart upload. Some send nothing until they finish.
 const completeTimeout = 5 * time.Minute
 
 // patientTransport ends operations whose requests make no progress.

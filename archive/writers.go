@@ -74,7 +74,7 @@ func (r reach) shared(other reach) (revision int64) {
 // writers is the graph of the links in one history.
 type writers struct {
 	history lineage.ID
-	changes []Backup              // that have a link, oldest first
+	changes []Backup              // files of changes that have a link, oldest first
 	last    map[lineage.ID]Backup // the changes with the highest revision of each writer
 	after   map[lineage.ID]reach  // what each writer continues directly
 	reaches map[lineage.ID]reach  // caches reachOf
