@@ -42,7 +42,7 @@ const (
 type content struct {
 	ctx      context.Context
 	snapshot *state.Snapshot
-	after    state.Revision // what is older is left out
+	after    state.Revision // changes up to this revision are omitted
 	users    *state.Users
 	notes    bool // there are notes; known once the keys were read
 	taken    time.Time
@@ -306,7 +306,7 @@ func addRecord(l Target, r *state.Record, own *ownRows, at etcdfile.Revision, ke
 	if len(pair.Key) == 0 {
 		return l.Skip(state.Revision(at.Main))
 	}
-	if at.Sub > math.MaxInt32 || !at.Deleted && (pair.Mod != at.Main || pair.Version == 0) {
+	if at.Sub > math.MaxInt32 || (!at.Deleted && (pair.Mod != at.Main || pair.Version == 0)) {
 		return fmt.Errorf("%w: revision %d does not match its pair", etcdfile.ErrDamaged, at.Main)
 	}
 	*r = state.Record{Revision: state.Revision(at.Main), Sub: int32(at.Sub), Key: pair.Key}
@@ -362,7 +362,7 @@ func LoadUsers(f *etcdfile.File, l UsersTarget) error {
 		roles = append(roles, role)
 		return nil
 	})
-	if err != nil || !enabled && revision <= 1 && len(users)+len(roles) == 0 {
+	if err != nil || (!enabled && revision <= 1 && len(users)+len(roles) == 0) {
 		return err
 	}
 	if err := l.SetUsers(enabled, revision, users, roles); err != nil {

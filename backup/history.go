@@ -96,7 +96,7 @@ type HistoryTarget interface {
 
 // loadHistory passes when and by whom the revisions in (after, to] were made.
 func loadHistory(f *etcdfile.File, l HistoryTarget, after, to state.Revision) error {
-	// What came before, and has no time yet, does not get that of the next revision.
+	// Keep earlier revisions that have no timestamp from inheriting that of the next revision.
 	if err := l.SetTime(after, 0); err != nil {
 		return err
 	}
