@@ -25,8 +25,7 @@ const (
 	// flushInterval is how long a line waits at most.
 	flushInterval = time.Second
 
-	// flushBytes is how many bytes are written before that: enough that the cost of a system
-	// call is small.
+	// flushBytes is the amount of buffered data that triggers an early flush: enough to amortize the system call.
 	flushBytes = 256 << 10
 )
 
@@ -36,8 +35,8 @@ type Options struct {
 	Path     string
 	Reads    bool // package gate records requests that only read, too
 	MaxBytes int64
-	MaxFiles int           // besides the one at Path; 0: no limit
-	MaxAge   time.Duration // of those files; 0: no limit
+	MaxFiles int           // number of rotated files to keep; 0: no limit
+	MaxAge   time.Duration // how long to keep rotated files; 0: no limit
 	Metrics  *metric.Registry
 	Logger   *slog.Logger
 }
@@ -49,7 +48,7 @@ type Log struct {
 	records  *metric.Counter
 	lost     *metric.Counter
 	changes  chan change
-	wake     chan struct{} // there are flushBytes
+	wake     chan struct{} // signaled when flushBytes are buffered
 	stop     chan struct{} // closed by Close
 	finished chan struct{} // closed when run has returned
 
@@ -253,7 +252,7 @@ func (l *Log) take() {
 	lines, lost := l.mu.waiting.Take(free)
 	l.mu.Unlock()
 	l.buffer = lines
-	if lost > 0 { // after the last line that waited
+	if lost > 0 { // they were lost after the last buffered line
 		l.log.Error("records are missing in the audit log: its file could not be written in time", "records", lost)
 		l.buffer = time.Now().UTC().AppendFormat(append(l.buffer, `{"time":"`...), time.RFC3339Nano)
 		l.buffer = strconv.AppendUint(append(l.buffer, `","lost":`...), lost, 10)
