@@ -17,19 +17,20 @@ import (
 	"github.com/kvorum/kvorum/metric"
 )
 
-// Stage is a part of the way of a write.
+// Stage is one step in the processing of a write.
 type Stage int
 
 // The stages in their order. The first begins when a write is ready to be proposed, each
 // of the others when the one before has ended.
 const (
-	Queue     Stage = iota // until it is proposed: the disk has not finished earlier entries, or there is no leader
-	Replicate              // until its entry has reached the log of this member: on a follower, the way to the leader and back
-	Sync                   // until the entry is synced here
-	Quorum                 // until it is committed: a quorum has synced it
-	ApplyWait              // until earlier entries are applied
-	Apply                  // until it is applied and watchers are notified
-	Answer                 // until the response is sent
+	Queue Stage = iota // until it is proposed: the disk has not finished earlier entries, or there is no leader
+	// Until its entry has reached the log of this member: on a follower, a round trip to the leader.
+	Replicate
+	Sync      // until the entry is synced here
+	Quorum    // until it is committed: a quorum has synced it
+	ApplyWait // until earlier entries are applied
+	Apply     // until it is applied and watchers are notified
+	Answer    // until the response is sent
 	stages
 )
 
@@ -38,14 +39,14 @@ var names = [stages]string{"queue", "replicate", "sync", "quorum", "apply_wait",
 // String returns the name of a stage in metrics, traces and the HTTP API.
 func (s Stage) String() string { return names[s] }
 
-// Moment is a time, since the Recorder was made. 0 is unknown.
+// Moment is the time elapsed since the Recorder was created. 0 means unknown.
 type Moment time.Duration
 
 // Entry is when an entry of the log passed the stages on this member.
 type Entry struct {
 	index  uint64
-	queued Moment         // the oldest of its writes; 0: another member has proposed it
-	ends   [Answer]Moment // of the stages that are measured by entry
+	queued Moment         // when its oldest write was queued; 0 if another member proposed it
+	ends   [Answer]Moment // end of each stage that is measured per entry
 }
 
 // Stage returns when an entry was in a stage. It returns false if that is unknown, as are
@@ -59,7 +60,7 @@ func (e *Entry) Stage(s Stage) (begin, end Moment, known bool) {
 	return begin, max(begin, end), begin != 0 && end != 0
 }
 
-// entriesMax is how many entries are remembered, for slow answers.
+// entriesMax is how many entries are remembered, so that a late response still finds its entry.
 const entriesMax = 4096
 
 // Recorder holds the measurements of one member. Its methods may be called from any
@@ -91,7 +92,7 @@ func New(r *metric.Registry) *Recorder {
 	return l
 }
 
-// Now returns the present.
+// Now returns the current moment.
 func (l *Recorder) Now() Moment {
 	if l == nil {
 		return 0

@@ -46,7 +46,7 @@ func (l *Recorder) WroteAs(user func() string, request string, index uint64, beg
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	slowest := &l.mu.writes[now%periodsMax]
-	if now < l.period.Load() || now == l.period.Load() && took <= slowest.Took {
+	if now < l.period.Load() || (now == l.period.Load() && took <= slowest.Took) {
 		return // another write was noted in the meantime
 	}
 	if e := l.mu.entries[index%entriesMax]; e.index == index {
