@@ -28,10 +28,10 @@ const (
 
 // Options of a Tracer.
 type Options struct {
-	Address    string           // of the collector: host:port, or a URL with https for TLS; default DefaultAddress
+	Address    string           // the collector's host:port, or an https URL for TLS; default DefaultAddress
 	Service    string           // default DefaultService
-	Instance   string           // of the service
-	PerMillion int              // sampled calls of a million that no client traces; default 0
+	Instance   string           // value of the attribute service.instance.id
+	PerMillion int              // sampling rate per million calls that no client traces; default 0
 	Metrics    *metric.Registry // default: not exported
 	Logger     *slog.Logger
 }
@@ -50,7 +50,7 @@ func New(o Options) (*Tracer, error) {
 	switch {
 	case strings.Contains(o.Address, "://"):
 		to = append(to, otlptracegrpc.WithEndpointURL(o.Address))
-	case o.Address != "" && o.Address != DefaultAddress || os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") == "" && os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") == "":
+	case (o.Address != "" && o.Address != DefaultAddress) || (os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") == "" && os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") == ""):
 		to = append(to, otlptracegrpc.WithEndpoint(cmp.Or(o.Address, DefaultAddress)), otlptracegrpc.WithInsecure())
 	}
 	collector, err := otlptracegrpc.New(context.Background(), to...)
@@ -66,7 +66,7 @@ func New(o Options) (*Tracer, error) {
 		from = append(from, resource.WithAttributes(attribute.String("service.name", o.Service)))
 	}
 	about, err := resource.New(context.Background(), from...)
-	if err != nil { // about contains all others, as OpenTelemetry demands
+	if err != nil { // about still contains the valid attributes
 		o.Logger.Warn("spans lack attributes: correct OTEL_RESOURCE_ATTRIBUTES", "error", err)
 	}
 

@@ -32,7 +32,7 @@ const (
 // StartCall starts the span of a gRPC call if the call is sampled, and returns ctx with it.
 // parent and state are the headers of the client, or "".
 func (t *Tracer) StartCall(ctx context.Context, method, parent, state string) (_ context.Context, sampled bool) {
-	if t == nil || parent == "" && t.onlyChildren {
+	if t == nil || (parent == "" && t.onlyChildren) {
 		return ctx, false
 	}
 	name := strings.TrimPrefix(method, "/")
