@@ -41,9 +41,9 @@ const (
 // Sample is the value of one metric.
 type Sample struct {
 	Labels []string // values of the labels
-	Value  float64  // of a histogram: the sum of its observations
+	Value  float64  // the metric's value; for a histogram, the sum of its observations
 
-	// Of a histogram.
+	// Set only for a histogram.
 	Count   uint64
 	Buckets map[float64]uint64 // number of observations up to each bound
 }
