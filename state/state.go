@@ -17,6 +17,7 @@
 // sweeps, or on what is in memory.
 //
 // Each command has a Kind (command.go), exists from a certain format on
+// (format.go), and is applied by one method of batch (see kinds.go).
 package state
 
 import (
