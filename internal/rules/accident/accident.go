@@ -44,7 +44,7 @@ type Evidence struct {
 	Own        state.Run
 	LostLog    bool                 // see replica.Status
 	Ahead      bool                 // see replica.Status
-	Rejections map[uint64]Rejection // by the member that rejects this one
+	Rejections map[uint64]Rejection // keyed by the ID of the rejecting member
 	Foreigner  *Foreigner           // nil: none has called
 }
 
@@ -52,7 +52,7 @@ type Evidence struct {
 type Verdict struct {
 	Kind     Kind
 	Evidence string
-	PeerURLs []string // of members that can add this one again
+	PeerURLs []string // peer URLs of the members through which this one can rejoin
 }
 
 // Judge returns why the member must stop, or nil. A member that has published this run to a quorum is part of a

@@ -10,13 +10,13 @@ import (
 	"github.com/kvorum/kvorum/internal/base/loopback"
 )
 
-// Limits from which a machine is a problem.
+// Thresholds for findings about a host.
 const (
-	clockMax     = time.Second // difference from most others
+	clockMax     = time.Second // tolerated offset from the median clock
 	tripsTimeout = 10          // round trips that the election timeout should cover
 )
 
-// aboutMachines returns what to do about the machines of the members that answer.
+// aboutMachines returns what to do about the machines of the members that respond.
 func aboutMachines(c *Cluster) (list []Todo) {
 	clock := usualClock(c)
 	for _, m := range c.Members {
@@ -46,7 +46,7 @@ func aboutMachines(c *Cluster) (list []Todo) {
 				})
 			}
 		}
-		if own := c.member(c.Member); m.Replica || own != nil && own.Replica {
+		if own := c.member(c.Member); m.Replica || (own != nil && own.Replica) {
 			continue // the distance to a read replica causes no elections
 		}
 		if timeout, err := time.ParseDuration(m.settings["election-timeout"]); err == nil && m.usualTrip*tripsTimeout > timeout {
@@ -60,8 +60,8 @@ func aboutMachines(c *Cluster) (list []Todo) {
 	return list
 }
 
-// usualClock returns by how much most clocks are ahead of the answering member's. That one may be
-// the wrong one.
+// usualClock returns the median offset of the members' clocks from that of the reporting member, which may itself be
+// wrong.
 func usualClock(c *Cluster) time.Duration {
 	var all []int64
 	for _, m := range c.Members {
@@ -82,7 +82,7 @@ func roundUp(d, unit time.Duration) time.Duration { return (d + unit - 1) / unit
 // that others depend on should have.
 func aboutSettings(c *Cluster) (list []Todo) {
 	versions := map[string][]string{}
-	values := map[string]map[string][]string{} // of a setting → members
+	values := map[string]map[string][]string{} // setting → value → members
 	for _, m := range c.Members {
 		if m.Version != nil {
 			versions[*m.Version] = append(versions[*m.Version], m.label())
@@ -115,7 +115,7 @@ func aboutSettings(c *Cluster) (list []Todo) {
 		}
 	}
 	if c.local() {
-		return list // for experiments
+		return list // a local cluster is an experiment, and needs no production advice
 	}
 	if c.Voters > 0 && c.Voters%2 == 0 {
 		list = append(list, Todo{

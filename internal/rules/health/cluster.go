@@ -15,9 +15,9 @@ type Cluster struct {
 	Name    *string `json:"name"`
 	ID      ID      `json:"id"`
 	Version string  `json:"version"`
-	Time    Time    `json:"time"` // now
+	Time    Time    `json:"time"` // when the report was made
 
-	Member      ID     `json:"member"` // that answers
+	Member      ID     `json:"member"` // the reporting member
 	Leader      ID     `json:"leader"`
 	LeaderSince Time   `json:"leader_since"`
 	Term        uint64 `json:"term"`
@@ -25,7 +25,7 @@ type Cluster struct {
 	Status Verdict `json:"status"`
 	Todo   []Todo  `json:"todo"`
 
-	// Voters are the members with a vote. Needed of them are a quorum.
+	// Voters is the number of voting members, and Needed is the size of a quorum.
 	Voters    int `json:"voters"`
 	Needed    int `json:"needed"`
 	Answering int `json:"answering"`
@@ -66,7 +66,7 @@ type Space struct {
 	Level        string `json:"level"` // good, or that of the finding quota-almost-used
 }
 
-// Clients are those of all members that answer.
+// Clients holds totals over the clients of all responding members.
 type Clients struct {
 	Connections int64 `json:"connections"`
 	Watchers    int64 `json:"watchers"`
@@ -119,10 +119,11 @@ type Member struct {
 	Certificate Time    `json:"certificate_expires"`
 	Used        *int64  `json:"used"`
 
-	CertificateLevel string `json:"certificate_level,omitempty"` // that of the finding, if it expires soon
-	AfterRemoval     Quorum `json:"after_removal"`               // of the cluster without this member
+	// Level of the finding, if the certificate expires soon.
+	CertificateLevel string `json:"certificate_level,omitempty"`
+	AfterRemoval     Quorum `json:"after_removal"` // the quorum that would remain without this member
 
-	ClockAheadMS *int64      `json:"clock_ahead_ms"` // of the answering member's clock
+	ClockAheadMS *int64      `json:"clock_ahead_ms"` // offset from the reporting member's clock
 	Machine      *host.Facts `json:"machine"`
 
 	facts       *Facts        // nil: unknown
@@ -134,7 +135,7 @@ type Member struct {
 	settings    map[string]string
 	links       []Link
 	removedBy   []uint64
-	diskFull    bool    // almost
+	diskFull    bool    // its disk is almost full
 	log         *uint64 // last entry; nil: unknown
 	logFrom     uint64  // oldest entry that a witness has; 0: unknown
 }
@@ -161,7 +162,7 @@ func (c *Cluster) without(removed *Member) Quorum {
 	return Quorum{Voters: len(rest.Members), Needed: rest.Needed, Working: len(rest.working()), Tolerance: rest.tolerance()}
 }
 
-// Record is what is known of a member: its place in the cluster, and whether and what it answers.
+// Record is what is known of a member: its role in the cluster, whether it responds, and what it reports.
 type Record struct {
 	ID                   uint64
 	Name                 string // empty: it has never started
@@ -185,7 +186,7 @@ func (c *Cluster) SetMembers(records []Record) {
 	var lastBackup LastBackup
 	leads := false
 	for _, r := range records {
-		leads = leads || r.ID == uint64(c.Leader) && r.Answers
+		leads = leads || (r.ID == uint64(c.Leader) && r.Answers)
 		if r.Facts == nil {
 			continue
 		}
@@ -200,7 +201,7 @@ func (c *Cluster) SetMembers(records []Record) {
 		}
 	}
 	if leader != nil {
-		if leader.Backup != nil { // it makes the automatic ones
+		if leader.Backup != nil { // the leader makes the automatic backups
 			lastBackup.Error, lastBackup.Fork = leader.Backup.Error, leader.Backup.Fork
 		}
 		for _, p := range leader.Plans {
@@ -210,7 +211,7 @@ func (c *Cluster) SetMembers(records []Record) {
 	c.Members = make([]Member, 0, len(records))
 	for _, r := range records {
 		m := r.member()
-		// Only this member may have no connection to it.
+		// A member also counts as responding if only other members can reach it.
 		m.Answers = m.Answers || slices.ContainsFunc(records, func(other Record) bool {
 			return other.Answers && other.Facts != nil && slices.Contains(other.Facts.Reaches, r.ID)
 		})
@@ -222,7 +223,7 @@ func (c *Cluster) SetMembers(records []Record) {
 				m.log = &last
 			}
 		} else if r.Facts != nil {
-			m.log = &r.Facts.Committed // at least
+			m.log = &r.Facts.Committed // a lower bound
 		}
 		if m.Voter {
 			c.Voters++

@@ -10,9 +10,9 @@ import (
 // Directory is a data directory whose member does not run.
 type Directory struct {
 	Path            string
-	Cluster, Member ID         // that it belongs to; 0: unknown
+	Cluster, Member ID         // IDs of the directory's owner; 0 if unknown
 	Asked           bool       // whether the user has named it; one in the default place may be an old one
-	Machine         host.Facts // about its disk
+	Machine         host.Facts // facts about the directory's disk
 	Stopped         string     // see host.StopReason
 }
 

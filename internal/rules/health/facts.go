@@ -10,23 +10,24 @@ import (
 // Facts are what a member says of itself.
 type Facts struct {
 	Term      uint64 `json:"term"`
-	Committed uint64 `json:"committed"` // last entry
+	Committed uint64 `json:"committed"` // index of the last committed entry
 	Total     int64  `json:"total"`     // bytes on disk
-	Used      int64  `json:"used"`      // of them
+	Used      int64  `json:"used"`      // the part of Total that is in use
 	Watchers  int64  `json:"watchers"`
 
 	// Since the start of the member.
 	Writes uint64 `json:"writes"` // keys put and deleted
-	Events uint64 `json:"events"` // sent to watchers
+	Events uint64 `json:"events"` // events sent to watchers
 
-	Syncs   *Syncs        `json:"syncs"` // of the log; nil: the member has an older version
-	Reaches []uint64      `json:"reaches"`
-	Links   []Link        `json:"links,omitempty"`
-	Removed []uint64      `json:"removed_by,omitempty"` // members that say that this one was removed
-	Spare   time.Duration `json:"spare,omitempty"`      // a learner that replaces a voter which has not answered for that long; 0: none
+	Syncs   *Syncs   `json:"syncs"` // syncs of the log; nil if the member runs an older version
+	Reaches []uint64 `json:"reaches"`
+	Links   []Link   `json:"links,omitempty"`
+	Removed []uint64 `json:"removed_by,omitempty"` // members that say that this one was removed
+	// Spare is how long a voter must be unreachable before this learner replaces it; 0 if it is not a spare.
+	Spare time.Duration `json:"spare,omitempty"`
 
-	Quota    int64 `json:"quota,omitempty"`     // of the state on disk, in bytes; below 0: none; 0: unknown
-	DiskFull bool  `json:"disk_full,omitempty"` // almost
+	Quota    int64 `json:"quota,omitempty"`     // storage quota in bytes; negative: none; 0: unknown
+	DiskFull bool  `json:"disk_full,omitempty"` // the disk is almost full
 
 	// DiskMissing is the space, in bytes, for lack of which the member has suspended its work in the cluster.
 	DiskMissing int64 `json:"disk_missing,omitempty"`
@@ -36,7 +37,7 @@ type Facts struct {
 
 	HoldsFormat  bool `json:"holds_format,omitempty"`  // it does not let the format of the state rise
 	InheritsHold bool `json:"inherits_hold,omitempty"` // the member keeps the format for a removed member
-	Priority     int  `json:"priority,omitempty"`      // to lead
+	Priority     int  `json:"priority,omitempty"`      // value of --leader-priority
 
 	Leaderless time.Duration `json:"leaderless,omitempty"` // for how long there was no leader before the current one; 0: unknown
 
@@ -54,16 +55,16 @@ type Facts struct {
 	Version     string            `json:"version,omitempty"` // empty: all of the following is unknown
 	Started     time.Time         `json:"started,omitzero"`
 	Certificate time.Time         `json:"certificate_expires,omitzero"` // zero: no TLS
-	Clock       time.Time         `json:"clock,omitzero"`               // now
-	Sync        *float64          `json:"sync_ms,omitempty"`            // of the log, in the last seconds
+	Clock       time.Time         `json:"clock,omitzero"`               // the member's current time
+	Sync        *float64          `json:"sync_ms,omitempty"`            // recent duration of a log sync
 	Connections int64             `json:"connections,omitempty"`
-	Plans       []Plan[uint64]    `json:"plans,omitempty"` // of the autopilot, if it leads
+	Plans       []Plan[uint64]    `json:"plans,omitempty"` // the autopilot's plans; set only by the leader
 	Machine     *host.Facts       `json:"machine,omitempty"`
-	Settings    map[string]string `json:"settings,omitempty"` // that should be the same on all members
-	Backup      *LastBackup       `json:"backup,omitempty"`   // that it knows of
+	Settings    map[string]string `json:"settings,omitempty"` // settings that should be equal on all members
+	Backup      *LastBackup       `json:"backup,omitempty"`   // the last backup that the member knows of
 
 	Refusals   Refusals      `json:"refusals,omitzero"`
-	CatalogAge time.Duration `json:"catalog_age,omitempty"` // of its catalog of services while that is stale, or 0
+	CatalogAge time.Duration `json:"catalog_age,omitempty"` // age of the service catalog if stale, or 0
 }
 
 // Syncs are totals since a member has started.
@@ -84,14 +85,14 @@ func (s Syncs) Until(next Syncs) time.Duration {
 // contain as numbers and the HTTP API as text.
 type Plan[M ~uint64] struct {
 	Action string `json:"action"`
-	Member M      `json:"member"` // that it is about; 0: none
+	Member M      `json:"member"` // the member concerned, or 0
 	Text   string `json:"text"`
 }
 
 // LastBackup is the result of the last backup.
 type LastBackup struct {
-	Time  time.Time `json:"time"`  // of the newest one; zero: none
-	Error string    `json:"error"` // of the last attempt
+	Time  time.Time `json:"time"`  // time of the newest backup; zero if there is none
+	Error string    `json:"error"` // error of the last attempt
 
 	// Restorable is the time up to which a backup and the changes after it can be restored. It is zero if no changes
 	// have been saved.

@@ -37,7 +37,7 @@ func aboutFormat(c *Cluster) []Todo {
 	remedy(older, "Upgrade %s.")
 	remedy(holding, "Once you no longer need to roll back the upgrade, remove --hold-format from the settings of %s.")
 	if len(silent)+len(older) == 0 && len(holding) > 0 {
-		t.Level = Hint // as the operator wants it
+		t.Level = Hint // the operator holds the format deliberately
 	}
 	return []Todo{t}
 }

@@ -10,14 +10,14 @@ import (
 type Link struct {
 	To        uint64    `json:"to"`
 	Since     time.Time `json:"since"`
-	Error     string    `json:"error"`     // of the latest attempt
-	Connected bool      `json:"connected"` // over connections that the other one opens
+	Error     string    `json:"error"`     // error of the latest attempt to connect
+	Connected bool      `json:"connected"` // they communicate over connections that the other member opens
 }
 
 // failingLink is a member that runs, but to which others cannot open connections.
 type failingLink struct {
 	to      *Member
-	members []string // that cannot
+	members []string // the members that cannot connect to it
 	apart   []string // those of them to which it cannot open connections either
 	Link             // the one that has failed for the longest time
 }

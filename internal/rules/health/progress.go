@@ -31,7 +31,7 @@ const (
 // Progress is a member's recent history in the consensus. Versions up to 0.2.0 do not report it.
 type Progress struct {
 	Leader    uint64        `json:"leader"`             // 0: none
-	LeaderFor time.Duration `json:"leader_for"`         // since Leader last changed
+	LeaderFor time.Duration `json:"leader_for"`         // time since Leader last changed
 	Starting  bool          `json:"starting,omitempty"` // it has not known a leader since its start
 
 	Members string `json:"members,omitempty"` // digest of its member list; empty shortly after a change
@@ -86,9 +86,9 @@ func (s Sample) stallSince(before Sample) Stall {
 type Tracker struct {
 	last      Sample
 	hadLeader bool
-	commits   []uint64 // of the samples within stallTime, oldest first
+	commits   []uint64 // commit indexes of the samples within stallTime, oldest first
 
-	now         time.Duration   // since the first sample
+	now         time.Duration   // time since the first sample
 	failedTerms []time.Duration // when they ended
 
 	// For how long each has been unchanged.

@@ -11,8 +11,8 @@ const (
 	// refusalWindow is how long a member remembers that it has refused a renewal.
 	refusalWindow = 2 * time.Minute
 
-	// refusalSecondsMin is in how many different seconds of that window renewals must have been refused for a finding.
-	// An election or an expired token causes a single burst, however many clients it affects.
+	// refusalSecondsMin is the number of distinct seconds of that window in which renewals must have been refused for a
+	// finding. An election or an expired token causes a single burst, however many clients it affects.
 	refusalSecondsMin = 5
 
 	// catalogAgeMax is the age from which a stale catalog of services is a finding. An election takes less.
@@ -43,8 +43,8 @@ var refusalRemedies = map[RefusalCause]string{
 // Refusals describes the renewals of leases that a member has refused within refusalWindow: keep-alives, heartbeats of
 // instances, and renewals of locks and claims.
 type Refusals struct {
-	Seconds int          `json:"seconds"` // in how many different seconds
-	Cause   RefusalCause `json:"cause"`   // of the last refusal
+	Seconds int          `json:"seconds"` // number of distinct seconds with a refusal
+	Cause   RefusalCause `json:"cause"`   // cause of the last refusal
 }
 
 // RefusalLog records refused renewals. It is safe for concurrent use, and works when zero.

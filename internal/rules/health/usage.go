@@ -17,8 +17,8 @@ const UsageSeconds = 60
 const (
 	waitingMin    = 1      // calls that waited for their turn, on average
 	heldMin       = 10_000 // leases or watchers of a client without a quota
-	storeShare    = 0.3    // of the store, for one prefix
-	teamQuotaSoon = 0.9    // of the quota of a prefix or a user
+	storeShare    = 0.3    // fraction of the store that one prefix uses
+	teamQuotaSoon = 0.9    // used fraction of a prefix's or user's quota
 )
 
 // Advice to compact the history, without which deleting keys frees no space.

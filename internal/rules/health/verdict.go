@@ -23,10 +23,10 @@ type Todo struct {
 	ID        string   `json:"id"`    // stable, for scripts; docs/monitoring.md lists them
 	Level     string   `json:"level"` // soon, warn, bad, or hint if the cluster works well without it
 	Title     string   `json:"title"`
-	Since     Time     `json:"since"` // if set, the title ends where its duration follows
+	Since     Time     `json:"since"` // if set, the time elapsed since then completes the title
 	Text      string   `json:"text"`
 	Commands  []string `json:"commands"`
-	Page      string   `json:"page"` // of the console
+	Page      string   `json:"page"` // the console page to link to
 	PageTitle string   `json:"page_title"`
 
 	// Attention marks a hint about something that affects applications, or soon will.
@@ -88,7 +88,7 @@ func judge(c *Cluster) Verdict {
 		return Verdict{Bad, "no leader", "No leader. Writes wait.", "Elections keep failing.", "no-leader"}
 	case c.Leader == 0:
 		return Verdict{Warn, "no leader", "No leader. Writes wait.", "The members are electing one, which takes about a second.", "no-leader"}
-	case spare < 0 || leader != nil && leader.Problem != "":
+	case spare < 0 || (leader != nil && leader.Problem != ""):
 		return Verdict{Bad, "writes stalled", "Writes do not complete.", trouble + ".", "writes-stalled"}
 	case trouble != "":
 		v := Verdict{Warn, trouble, trouble + ". " + survives(spare), "Reads and writes are served normally.", "degraded"}
@@ -270,8 +270,8 @@ func (m *Member) place() string {
 	return ""
 }
 
-// names returns the members with or without a vote that answer or do not. One that has never started
-// and has no vote is not missed.
+// names returns the labels of the members whose Voter and Answers fields match the arguments. It omits learners that
+// have never started.
 func (c *Cluster) names(voters, answering bool) (names []string) {
 	for _, m := range c.Members {
 		if m.Voter == voters && m.Answers == answering && (m.Voter || m.Name != "") {
@@ -316,5 +316,5 @@ func plural(n int, noun string) string {
 	return count(n) + " " + noun
 }
 
-// first returns a text with a capital letter.
+// first capitalizes the first letter of text.
 func first(text string) string { return strings.ToUpper(text[:1]) + text[1:] }

@@ -186,7 +186,7 @@ func (c *Cluster) tolerance() int {
 	for lost := uint(1); lost < 1<<len(voters); lost++ {
 		survives := false
 		for i, m := range voters {
-			survives = survives || lost&(1<<i) == 0 && !m.Witness && bits.OnesCount(connected[i]&^lost) >= c.Needed
+			survives = survives || (lost&(1<<i) == 0 && !m.Witness && bits.OnesCount(connected[i]&^lost) >= c.Needed)
 		}
 		if !survives {
 			spare = min(spare, bits.OnesCount(lost)-1)
@@ -231,10 +231,10 @@ func (c *Cluster) leadersFail() bool {
 	for _, m := range c.Members {
 		if p := m.progress(); p != nil && !m.Replica {
 			failed += p.FailedTerms
-			othersWait = othersWait || p.Stalling && p.FailedTerms == 0
+			othersWait = othersWait || (p.Stalling && p.FailedTerms == 0)
 		}
 	}
-	if failed == 0 || failed == 1 && !othersWait { // the election has helped
+	if failed == 0 || (failed == 1 && !othersWait) { // the election has helped
 		return false
 	}
 	leader := c.member(c.Leader).progress()
@@ -259,7 +259,7 @@ func aboutProgress(c *Cluster) (all []Todo) {
 		})
 	}
 	for _, m := range c.Members {
-		if m.Problem == "" || !m.Voter && m.Problem == CatchingUp {
+		if m.Problem == "" || (!m.Voter && m.Problem == CatchingUp) {
 			continue
 		}
 		t := Todo{ID: string(m.Problem), Level: Warn, Title: m.label() + " " + m.reason}

@@ -31,7 +31,7 @@ type Workload struct {
 // History is the old versions of keys that a store retains.
 type History struct {
 	Bytes     int64
-	Age       time.Duration // of the oldest revision; 0: unknown
+	Age       time.Duration // age of the oldest revision; 0 if unknown
 	Compacted bool          // a compaction has happened at least once
 }
 
@@ -161,8 +161,8 @@ func (w Workload) aboutQuotas() (all []Todo) {
 
 // Limits from which a history that is not compacted automatically is a finding.
 const (
-	historyShare   = 0.05                 // of the quota; a smaller history says little about its growth
-	historyHorizon = 365 * 24 * time.Hour // within which it fills the quota
+	historyShare   = 0.05                 // fraction of the quota; a smaller history says little about its growth
+	historyHorizon = 365 * 24 * time.Hour // the history must be projected to fill the quota within this time
 
 	// clientCompactionAge is the age up to which a history is taken to be compacted by a client, such as Kubernetes.
 	clientCompactionAge = 7 * 24 * time.Hour

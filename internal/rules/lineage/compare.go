@@ -55,14 +55,14 @@ func (l Lineage) descendsFrom(a Ancestor) bool {
 // cluster that was restored from the same source.
 func (l Lineage) mayBecome(other Lineage) bool {
 	return l.ID.IsZero() &&
-		(other.ID.IsZero() || l.Origin != Restored || other.Origin == Restored && l.Parent() == other.Parent())
+		(other.ID.IsZero() || l.Origin != Restored || (other.Origin == Restored && l.Parent() == other.Parent()))
 }
 
 // Copy describes a copy of a cluster's data, such as a data directory or a backup.
 type Copy struct {
 	Lineage
 	Revision    int64  // the last one that it contains
-	Term, Index uint64 // of its last log entry; both 0 if it has no log
+	Term, Index uint64 // position of its last log entry; both 0 if it has no log
 }
 
 // Compare returns how c relates to another copy. In contrast to its history, a copy is an ancestor only if it ends

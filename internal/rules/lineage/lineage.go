@@ -35,7 +35,7 @@ func (id ID) String() string {
 // ParseID is the inverse of ID.String.
 func ParseID(text string) (id ID, err error) {
 	b, err := hex.DecodeString(text)
-	if err != nil || len(b) != 0 && len(b) != len(id) {
+	if err != nil || (len(b) != 0 && len(b) != len(id)) {
 		return ID{}, fmt.Errorf("%.40q is not a valid history ID: it must have 32 hexadecimal digits", text)
 	}
 	copy(id[:], b)
@@ -64,9 +64,9 @@ const AncestorsMax = 64
 type Origin byte
 
 const (
-	Bootstrapped Origin = 0 // as an empty store
+	Bootstrapped Origin = 0 // it began as an empty store
 	Upgraded     Origin = 1 // the cluster ran without an ID before
-	Restored     Origin = 2 // from the data of another history, which is an ancestor if it had an ID
+	Restored     Origin = 2 // it began with the data of another history, which is an ancestor if it had an ID
 )
 
 // Lineage is a history and those that it continues.

@@ -21,7 +21,7 @@ type Traits struct {
 // Disk describes the recent syncs of a voter's log.
 type Disk struct {
 	Syncs uint64        // 0: the speed is unknown
-	Mean  time.Duration // of one sync
+	Mean  time.Duration // mean duration of a sync
 }
 
 // MayLead reports whether leadership may be transferred to the voter, even on request.
@@ -68,7 +68,7 @@ const (
 // Slow reports whether the disk of c is slow, and several times slower than the fastest known
 // disk of the other candidates that may lead.
 func Slow(c Candidate, all []Candidate) bool {
-	if c.Disk.Mean < slowMean || c.Disk.Syncs < fewSyncs && c.Disk.Mean < slowMeanOfFew {
+	if c.Disk.Mean < slowMean || (c.Disk.Syncs < fewSyncs && c.Disk.Mean < slowMeanOfFew) {
 		return false
 	}
 	known := false

@@ -27,8 +27,8 @@ const (
 // Report describes etcd's log on a member that runs kvorum.
 type Report struct {
 	Member uint64 `json:"member"`
-	Term   uint64 `json:"term"`  // of the last entry
-	Index  uint64 `json:"index"` // of the last entry
+	Term   uint64 `json:"term"`  // term of the last entry
+	Index  uint64 `json:"index"` // index of the last entry
 
 	// Voters are those of each membership from the last entry that is known to be committed to the end of the log.
 	Voters [][]uint64 `json:"voters"`
