@@ -28,21 +28,21 @@ const (
 	memberPrefix   = "member:"
 )
 
-// An authority is valid at any time: it cannot be replaced when the clock by which it was
-// founded is corrected. RFC 5280 defines the end for certificates without one.
+// A CA certificate is valid at any time, so that it survives a correction of the clock under which it was created.
+// neverExpires is the date that RFC 5280 defines for certificates without an expiry.
 var (
 	earliest     = time.Unix(0, 0)
 	neverExpires = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 )
 
-// Authority signs the certificates of one cluster. Each member with data has a copy of it, so
-// that it can renew its own certificate while it is alone. Only a rotation changes the copies.
+// Authority is the CA that signs the certificates of one cluster. Each member with data has a copy of it, so that it
+// can renew its own certificate while it is alone. Only a rotation changes the copies.
 type Authority struct {
 	// Immutable.
 	dir    string
 	cert   *x509.Certificate
 	key    crypto.Signer
-	text   []byte // of the file
+	text   []byte // PEM content of the CA's file
 	secret []byte // signs join tokens
 
 	cross, former *x509.Certificate // see rotation.go; may be nil
@@ -58,12 +58,12 @@ const (
 // Dir returns the directory of the certificates in a data directory.
 func Dir(dataDir string) string { return filepath.Join(datadir.Find(dataDir), datadir.Certificates) }
 
-// OpenAuthority reads the authority in dir. The error is fs.ErrNotExist if there is none.
+// OpenAuthority reads the CA in dir. The error is fs.ErrNotExist if there is none.
 func OpenAuthority(dir string) (*Authority, error) {
 	return ReadAuthority(filepath.Join(dir, authorityFile))
 }
 
-// ReadAuthority reads an authority in a file of any name, to store or to use it.
+// ReadAuthority reads a CA from a file of any name.
 func ReadAuthority(file string) (*Authority, error) {
 	cert, key, text, err := read(file)
 	if err != nil {
@@ -92,7 +92,7 @@ func authorityTemplate(now time.Time) *x509.Certificate {
 	return template
 }
 
-// CreateAuthority makes the authority of a new cluster and stores it in dir.
+// CreateAuthority creates the CA of a new cluster and stores it in dir.
 func CreateAuthority(dir string, now time.Time) (*Authority, error) {
 	cert, key, err := issue(authorityTemplate(now), nil, nil)
 	if err != nil {
@@ -101,7 +101,7 @@ func CreateAuthority(dir string, now time.Time) (*Authority, error) {
 	return StoreAuthority(dir, append(cert, key...))
 }
 
-// ParseAuthority returns the authority in a text, for the member in dir. It does not store it.
+// ParseAuthority returns the CA in PEM text, for the member in dir. It does not store it.
 func ParseAuthority(dir string, text []byte) (*Authority, error) {
 	cert, key, err := parse(text)
 	if err != nil {
@@ -110,7 +110,7 @@ func ParseAuthority(dir string, text []byte) (*Authority, error) {
 	return newAuthority(AuthorityFile(dir), cert, key, text)
 }
 
-// StoreAuthority stores the text of a member's authority in dir.
+// StoreAuthority stores a PEM-encoded CA in dir.
 func StoreAuthority(dir string, text []byte) (*Authority, error) {
 	a, err := ParseAuthority(dir, text)
 	if err != nil {
@@ -128,16 +128,16 @@ func MemberFile(dir string) string { return filepath.Join(dir, memberFile) }
 // ClientFile is the file in a directory of certificates with which clients verify members.
 func ClientFile(dir string) string { return filepath.Join(dir, clientFile) }
 
-// File contains the authority's certificate, and its key.
+// File returns the path of the file with the CA's certificate and key.
 func (a *Authority) File() string { return filepath.Join(a.dir, authorityFile) }
 
-// MemberFile contains the certificate of this member, and its key.
+// MemberFile returns the path of the file with this member's certificate and key.
 func (a *Authority) MemberFile() string { return filepath.Join(a.dir, memberFile) }
 
-// Text returns the authority's certificate and key in PEM. It gives access to everything.
+// Text returns the CA's certificate and key in PEM. It gives access to everything.
 func (a *Authority) Text() []byte { return a.text }
 
-// Certificate returns the authority's certificate in PEM, with which clients verify members.
+// Certificate returns the CA's certificate in PEM, with which clients verify members.
 func (a *Authority) Certificate() []byte { return encode("CERTIFICATE", a.cert.Raw) }
 
 // Member is what a member's certificate says about it.

@@ -1,6 +1,5 @@
-// Package certificate issues certificates: self-signed ones, and those of a cluster
-// that has an authority of its own. It decides neither when a member needs one nor
-// which certificates a port accepts.
+// Package certificate issues certificates: self-signed ones, and those of a cluster that has its own CA. It decides
+// neither when a member needs one nor which certificates a port accepts.
 package certificate
 
 import (
@@ -88,8 +87,7 @@ func encode(kind string, der []byte) []byte {
 // change together.
 const SelfSignedName = "self-signed.pem"
 
-// SelfSigned returns a certificate for hosts that no authority has signed, followed by
-// its key, both in PEM.
+// SelfSigned returns a certificate for hosts that no CA has signed, followed by its key, both in PEM.
 func SelfSigned(hosts []string, now time.Time, validity time.Duration) ([]byte, error) {
 	cert, key, err := issue(newTemplate(hosts, now, validity), nil, nil)
 	return append(cert, key...), err

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// A JoinToken lets a machine join a cluster until it expires. It also identifies the
-// cluster to the new member, by the fingerprint of its authority:
+// A JoinToken lets a machine join a cluster until it expires. It also identifies the cluster to the new member, by the
+// fingerprint of its CA:
 //
 //	kvj1_  base64url( expiry in Unix seconds (8) | fingerprint (32) | MAC of both (16) )
 type JoinToken struct {
@@ -38,13 +38,13 @@ func (a *Authority) NewJoinToken(expiry time.Time) JoinToken {
 
 func (a *Authority) fingerprint() [sha256.Size]byte { return sha256.Sum256(a.cert.Raw) }
 
-// IsNamedBy reports whether a token is for the cluster of this authority.
+// IsNamedBy reports whether a token is for the cluster of this CA.
 func (a *Authority) IsNamedBy(t JoinToken) bool { return t.fingerprint == a.fingerprint() }
 
 // Expired reports whether the token is no longer valid.
 func (t JoinToken) Expired(now time.Time) bool { return !now.Before(t.expiry) }
 
-// Check returns why a token does not permit to join now, or nil.
+// Check returns why a token does not permit joining now, or nil.
 func (a *Authority) Check(t JoinToken, now time.Time) error {
 	expected := a.macOf(t)
 	switch {

@@ -56,7 +56,7 @@ func (a *Authority) Signed(cert *x509.Certificate) bool {
 	return cert.CheckSignatureFrom(a.cert) == nil
 }
 
-// Same reports whether two authorities have the same CA.
+// Same reports whether a and other have the same CA certificate.
 func (a *Authority) Same(other *Authority) bool { return a.cert.Equal(other.cert) }
 
 // Succeeds reports whether this CA is the direct successor of another one.
@@ -85,7 +85,7 @@ func (a *Authority) Successor(now time.Time) (*Authority, error) {
 	return ParseAuthority(a.dir, slices.Concat(cert, key, cross))
 }
 
-// Rotate stores a successor in place of this authority, and keeps trusting this one.
+// Rotate stores a successor in place of this CA, and keeps trusting this one.
 func (a *Authority) Rotate(next *Authority) (*Authority, error) {
 	former := a.cert
 	if a.former != nil && next.cross != nil && next.cross.CheckSignatureFrom(a.former) == nil {

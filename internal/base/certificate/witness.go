@@ -28,7 +28,7 @@ const (
 	witnessValidity = 365 * 24 * time.Hour
 	witnessRenewal  = 30 * 24 * time.Hour
 
-	joiningValidity = time.Hour // without an ID, which would allow to reject it after a removal
+	joiningValidity = time.Hour // short, since a certificate without an ID cannot be rejected after a removal
 )
 
 // IsWitness reports whether a certificate is that of a witness.

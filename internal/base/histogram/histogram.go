@@ -19,7 +19,7 @@ type Histogram struct {
 	counts  *hdrhistogram.Histogram // nil while empty
 	total   int64
 	sum     time.Duration
-	squares float64 // of seconds
+	squares float64 // sum of the squared durations, in seconds squared
 	longest time.Duration
 }
 

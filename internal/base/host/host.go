@@ -13,24 +13,24 @@ import (
 type Facts struct {
 	DataLost bool `json:"data_lost,omitempty"` // the data directory was deleted or replaced while its member ran
 
-	FileSystem string  `json:"file_system"` // of the data directory, such as ext4
+	FileSystem string  `json:"file_system"` // file system of the data directory, such as ext4
 	DiskBytes  int64   `json:"disk_bytes"`
-	DiskFree   int64   `json:"disk_free"` // for this user
+	DiskFree   int64   `json:"disk_free"` // bytes available to this user
 	SyncMS     float64 `json:"sync_ms"`   // how long the disk usually takes to sync, in milliseconds
 	Swapped    int64   `json:"swapped"`   // bytes of the process that are not in memory
-	Files      int64   `json:"files"`     // and connections that it has open
+	Files      int64   `json:"files"`     // number of open files and connections
 	FilesMax   int64   `json:"files_max"`
 
-	Inodes     int64 `json:"inodes,omitempty"` // of the file system; zero if it has no fixed number
+	Inodes     int64 `json:"inodes,omitempty"` // total inodes; zero if the file system has no fixed number
 	InodesFree int64 `json:"inodes_free,omitempty"`
 
 	// The rest is known only to a running server.
 
-	Memory        int64 `json:"memory,omitempty"`          // that the process may use
-	MemoryAtStart int64 `json:"memory_at_start,omitempty"` // by which its caches were sized
+	Memory        int64 `json:"memory,omitempty"`          // bytes that the process may use
+	MemoryAtStart int64 `json:"memory_at_start,omitempty"` // Memory when the caches were sized
 
-	Connections     int64  `json:"connections,omitempty"`     // on all ports
-	ConnectionsMax  int64  `json:"connections_max,omitempty"` // at which clients are rejected
+	Connections     int64  `json:"connections,omitempty"`     // open connections on all ports
+	ConnectionsMax  int64  `json:"connections_max,omitempty"` // limit at which clients are rejected
 	Busiest         string `json:"busiest,omitempty"`         // address with the most connections, if they are running out
 	BusiestHolds    int64  `json:"busiest_holds,omitempty"`
 	Exposed         bool   `json:"exposed,omitempty"`          // it listens for clients on more than loopback addresses
@@ -49,7 +49,8 @@ type Problem struct {
 	Commands []string
 }
 
-// A disk is almost full if less is free than a tenth of it, or than this.
+// A disk is almost full if less than a tenth of it is free, and also less than lowDiskBytes. The same rule applies to
+// inodes, with lowInodes.
 const (
 	lowDiskPart  = 10
 	lowDiskBytes = 10 << 30

@@ -32,7 +32,7 @@ func memoryOf(root string) int64 {
 		}
 	}
 	for _, dir := range controlGroups(root, "memory") {
-		// The first two are of version 2. Above memory.high a process is not killed, but hardly gets on.
+		// The first two belong to cgroup v2. Above memory.high a process is not killed, but is throttled heavily.
 		for _, name := range []string{"memory.max", "memory.high", "memory.limit_in_bytes"} {
 			if n, err := strconv.ParseInt(strings.TrimSpace(readText(root, path.Join(dir, name))), 10, 64); err == nil && n > 0 {
 				memory = min(memory, n)

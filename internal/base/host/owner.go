@@ -9,8 +9,8 @@ import (
 	"github.com/kvorum/kvorum/internal/base/datadir"
 )
 
-// StopReason returns the accident after which no server starts on a data directory, with its remedy. It returns ""
-// if there was none, or if "kvorum rejoin" has been run since.
+// StopReason returns why no server may start on a data directory, with the remedy. It returns "" if there is no such
+// reason, or if "kvorum rejoin" has been run since.
 func StopReason(dir string) string {
 	dir = datadir.Find(dir)
 	if _, err := os.Stat(filepath.Join(dir, datadir.Rejoin)); err == nil {

@@ -14,10 +14,10 @@ type Connections struct {
 	max int
 
 	mu    sync.Mutex
-	conns list.List // of net.Conn, oldest first
+	conns list.List // net.Conn values, oldest first
 }
 
-// New returns Connections for at most max of them.
+// New returns an empty set that holds at most max connections.
 func New(max int) *Connections { return &Connections{max: max} }
 
 // Add adds c, until remove is called.
