@@ -48,7 +48,7 @@ func (c *Core) acceptable(m *pb.Message) bool {
 		return c.checkAcknowledgement(m)
 	case pb.MsgHeartbeatResp:
 		return m.GetTerm() != c.term || len(m.Context) == 0 ||
-			len(m.Context) == 8 && binary.LittleEndian.Uint64(m.Context) <= c.heartbeatRead
+			(len(m.Context) == 8 && binary.LittleEndian.Uint64(m.Context) <= c.heartbeatRead)
 	case pb.MsgTimeoutNow:
 		return m.GetFrom() == c.node.BasicStatus().Lead
 	case pb.MsgReadIndexResp:

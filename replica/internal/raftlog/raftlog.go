@@ -5,15 +5,12 @@
 //
 // Invariants:
 //
-//	RL1: when Append returns, everything that raft waits for is durable. A new
-//	    commit
-//	     index alone is not worth a sync: it is written with the next entries.
-//	RL2: an entry is removed from disk only when the machine holds it durably, and
-//	    from
-//	     memory only when raft knows that it is applied.
-//	RL3: a log that ends before the last entry that was applied or committed does
-//	    not
-//	     open, because this member has acknowledged more than the log contains.
+//	RL1: when Append returns, everything that raft waits for is durable. A new commit index alone is not worth a
+//	     sync: it is written with the next entries.
+//	RL2: an entry is removed from disk only when the machine holds it durably, and from memory only when raft
+//	     knows that it is applied.
+//	RL3: a log that ends before the last entry that was applied or committed does not open, because this member
+//	     has acknowledged more than the log contains.
 package raftlog
 
 import (
