@@ -76,7 +76,7 @@ func (r *Rights) Allow(right Right, of Range) bool {
 		return false
 	}
 	return r.Root ||
-		(right&Read == 0 || r.read.contains(of)) && (right&Write == 0 || r.write.contains(of))
+		((right&Read == 0 || r.read.contains(of)) && (right&Write == 0 || r.write.contains(of)))
 }
 
 // AllowKey is Allow for a single key.
@@ -85,7 +85,7 @@ func (r *Rights) AllowKey(right Right, key []byte) bool {
 		return false
 	}
 	return r.Root ||
-		(right&Read == 0 || r.read.containsKey(key)) && (right&Write == 0 || r.write.containsKey(key))
+		((right&Read == 0 || r.read.containsKey(key)) && (right&Write == 0 || r.write.containsKey(key)))
 }
 
 // Readable returns the ranges that the rights permit to read, in order.

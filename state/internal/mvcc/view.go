@@ -321,10 +321,10 @@ func (h hit) meta() []byte {
 
 func passes(q *pb.RangeRequest, x *version) bool {
 	mod, create := int64(x.main), int64(x.meta().create)
-	return !(q.MaxModRevision != 0 && mod > q.MaxModRevision ||
-		q.MinModRevision != 0 && mod < q.MinModRevision ||
-		q.MaxCreateRevision != 0 && create > q.MaxCreateRevision ||
-		q.MinCreateRevision != 0 && create < q.MinCreateRevision)
+	return !((q.MaxModRevision != 0 && mod > q.MaxModRevision) ||
+		(q.MinModRevision != 0 && mod < q.MinModRevision) ||
+		(q.MaxCreateRevision != 0 && create > q.MaxCreateRevision) ||
+		(q.MinCreateRevision != 0 && create < q.MinCreateRevision))
 }
 
 // sort sorts hits by another field than the key. Equal ones stay in the order of their keys.
