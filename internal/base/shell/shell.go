@@ -6,7 +6,7 @@ import "strings"
 // Quote returns a word as a POSIX shell needs it. Words without special characters are returned unchanged.
 func Quote(word string) string {
 	special := func(r rune) bool {
-		return !('a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' ||
+		return !(('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z') || ('0' <= r && r <= '9') ||
 			strings.ContainsRune("_-+=.,:/@%", r))
 	}
 	if word != "" && !strings.ContainsFunc(word, special) {

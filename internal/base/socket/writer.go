@@ -9,7 +9,7 @@ const (
 	// OfferMax is the size of the largest message for Offer: one TLS record.
 	OfferMax = 16 << 10
 
-	pieceBytes = 64 << 10       // that Write passes on before it waits for the socket
+	pieceBytes = 64 << 10       // bytes that Write passes on before it waits for the socket
 	backlogMax = 4 * pieceBytes // more can only be TLS responses to a peer that does not read
 )
 
