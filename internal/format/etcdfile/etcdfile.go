@@ -38,8 +38,8 @@ const HashBytes = sha256.Size
 
 const (
 	pageBytes    = 4096
-	headBytes    = 16 // of a page: number 8 | flags 2 | count 2 | further pages 4
-	elementBytes = 16 // of a pair or child, before all keys and values of the page
+	headBytes    = 16 // page header: number 8 | flags 2 | count 2 | overflow pages 4
+	elementBytes = 16 // descriptor of a pair or child; these precede the page's keys and values
 
 	branchPage   = 0x01
 	leafPage     = 0x02
@@ -48,8 +48,8 @@ const (
 
 	metaMagic   = 0xed0cdaed
 	metaVersion = 2
-	metaBytes   = 64 // without the head of its page
-	bucketFlag  = 1  // of a pair whose value is the root of a bucket
+	metaBytes   = 64 // size of a meta page, excluding the page header
+	bucketFlag  = 1  // marks a pair whose value is the root of a bucket
 	bucketBytes = 16 // root 8 | sequence 8
 )
 

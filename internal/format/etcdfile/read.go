@@ -17,7 +17,7 @@ type File struct {
 	hashed bool
 	meta   meta
 	bucket map[string]root
-	names  []string // of the buckets, in order
+	names  []string // bucket names, in order
 }
 
 // root is the root of a bucket. A small one is stored in the tree of buckets.
@@ -36,7 +36,7 @@ func damaged(format string, args ...any) error {
 const (
 	pageBytesMin = 1 << 9
 	pageBytesMax = 1 << 16
-	runBytesMax  = 1 << 31 // of a pair with its page, as in bbolt
+	runBytesMax  = 1 << 31 // maximum size of a page with its overflow pages, as in bbolt
 	levelsMax    = 64
 	bucketsMax   = 1 << 10
 )
@@ -120,7 +120,7 @@ func (f *File) readMeta() error {
 	return nil
 }
 
-// Size returns the size of the database, which does not include a hash behind it.
+// Size returns the size of the database, which does not include a trailing hash.
 func (f *File) Size() int64 { return f.size }
 
 // Hashed reports whether the file ends with a hash, as snapshots do.
@@ -165,7 +165,7 @@ type walker struct {
 	visit  func(flags uint32, key, value []byte) error
 	budget uint64
 	last   []byte
-	any    bool // there was a key, which is last
+	any    bool // a key has been visited, so last is valid
 	levels [levelsMax][]byte
 }
 
@@ -187,7 +187,7 @@ func (w *walker) elements(b []byte, number uint64, level int) error {
 		return damaged("a small bucket has %d bytes", len(b))
 	}
 	flags, count := little.Uint16(b[8:]), int(little.Uint16(b[10:]))
-	if flags != leafPage && flags != branchPage || headBytes+count*elementBytes > len(b) {
+	if (flags != leafPage && flags != branchPage) || headBytes+count*elementBytes > len(b) {
 		return damaged("page %d has the type %#x and %d elements", number, flags, count)
 	}
 	for i := range count {

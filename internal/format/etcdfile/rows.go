@@ -32,7 +32,7 @@ func (r Revision) Append(dst []byte) []byte {
 // ParseRevision decodes a revision.
 func ParseRevision(b []byte) (Revision, error) {
 	deleted := len(b) == revisionBytes+1 && b[revisionBytes] == deletedMark
-	if len(b) != revisionBytes && !deleted || b[8] != '_' {
+	if (len(b) != revisionBytes && !deleted) || b[8] != '_' {
 		return Revision{}, damaged("%.50x is not a valid revision", b)
 	}
 	r := Revision{int64(binary.BigEndian.Uint64(b)), int64(binary.BigEndian.Uint64(b[9:])), deleted}

@@ -9,11 +9,11 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Status describes a file as etcdutl does.
 type Status struct {
-	Hash     uint32 `json:"hash"`     // of all buckets
-	Revision int64  `json:"revision"` // of the last change
-	Keys     int    `json:"totalKey"` // that exist
+	Hash     uint32 `json:"hash"`     // CRC-32C of all buckets
+	Revision int64  `json:"revision"` // revision of the last change
+	Keys     int    `json:"totalKey"` // number of live keys
 	Size     int64  `json:"totalSize"`
-	Version  string `json:"version"` // of the storage; empty before etcd 3.6
+	Version  string `json:"version"` // storage version; empty before etcd 3.6
 }
 
 // Status reads all buckets.

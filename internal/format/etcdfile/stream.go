@@ -11,7 +11,7 @@ import (
 )
 
 // A stream of rows contains what a database file contains, but no page numbers. One more pair in a file changes all
-// pages behind it; in the stream, it is one more row. It consists of:
+// pages after it; in the stream, it is one more row. It consists of:
 //
 //	version 1 | number of pages 8 | root 8
 //	for each bucket: bucketRow, size of its name, name
@@ -100,7 +100,7 @@ func CopyRows(to io.Writer, from io.Reader) error {
 // rowReader reads a stream of rows. After an error it reads nothing more.
 type rowReader struct {
 	from *bufio.Reader
-	kind byte // of the row that is read next
+	kind byte // type of the next row
 	row  bytes.Buffer
 	err  error
 }

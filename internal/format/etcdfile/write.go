@@ -17,8 +17,8 @@ type Bucket struct {
 	Pairs func(visit func(key, value []byte) error) error
 }
 
-// Writer writes a database file from front to back. The first pages contain the number of
-// pages and the place of the root, so New runs through all pairs once to count pages.
+// Writer writes a database file from front to back. The first pages contain the number of pages and the place of the
+// root, so NewWriter runs through all pairs once to count pages.
 type Writer struct {
 	buckets iter.Seq[Bucket]
 	pages   uint64
@@ -35,7 +35,7 @@ func NewWriter(buckets []Bucket) (*Writer, error) {
 	return w, err
 }
 
-// firstPage is the first one behind the meta pages and the freelist.
+// firstPage is the first page after the meta pages and the freelist.
 const firstPage = 3
 
 // Size returns the size of the file.
@@ -130,14 +130,14 @@ var zeros [pageBytes]byte
 // passed to the level above it, so there is one unfinished page for each level.
 type treeWriter struct {
 	pager *pager
-	flags uint32 // of all pairs
+	flags uint32 // element flags, the same for all pairs
 
 	leaf struct {
 		first  []byte // its first key
 		pairs  []pairSize
-		bytes  int // of the page without its head
+		bytes  int // size of the page, excluding its header
 		data   []byte
-		number int // of leaves so far
+		number int // number of leaves finished so far
 	}
 	branches []branch // the lowest level comes first
 }

@@ -24,8 +24,8 @@ import (
 type Log struct {
 	Member, Cluster uint64
 
-	// Commit is the last entry that is known to be agreed. The entries behind it were
-	// written, but other members need not have them.
+	// Commit is the last entry that is known to be committed. The entries after it were written, but other members need
+	// not have them.
 	Commit uint64
 
 	// Term is the newest term that the member has seen. It may be above that of the last entry.
@@ -36,7 +36,7 @@ type Log struct {
 
 	files     []file
 	snapshots map[uint64]uint64 // the terms of snapshot records, by index
-	lastTerm  uint64            // of the last of entries
+	lastTerm  uint64            // term of the last element of entries
 	first     uint64            // index of entries[0]
 	entries   []place
 }
@@ -182,9 +182,8 @@ func (l *Log) lastEntry() uint64 {
 	return l.first + uint64(len(l.entries)) - 1
 }
 
-// Snapshot returns the index of the newest snapshot that is agreed, or 0. The member's
-// database has applied at least the entries up to it, or was to be replaced by one that
-// has.
+// Snapshot returns the index of the newest snapshot that is committed, or 0. The member's database has applied at least
+// the entries up to it, or was to be replaced by one that has.
 func (l *Log) Snapshot() uint64 {
 	var newest uint64
 	for index := range l.snapshots {

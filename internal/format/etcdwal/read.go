@@ -19,9 +19,8 @@ import (
 //
 //	length and padding 8, little endian | record | padding
 //
-// The low 56 bits are the length of the record. If the highest bit is set, the lowest
-// three of the top byte are the number of bytes that fill up the frame to a multiple of
-// eight. Behind the last frame there are zeros.
+// The low 56 bits are the length of the record. If the highest bit is set, the lowest three of the top byte are the
+// number of bytes that fill up the frame to a multiple of eight. After the last frame there are zeros.
 const (
 	headBytes   = 8
 	sectorBytes = 512 // a disk writes each sector completely or not at all
@@ -47,12 +46,12 @@ var errIncomplete = errors.New("incomplete record")
 // scan reads the files in order.
 type scan struct {
 	log      *Log
-	crc      uint32 // of the data of all records so far
+	crc      uint32 // running checksum of the data of all records so far
 	started  bool   // a checksum record was read
 	metadata []byte
 	buffer   bytes.Buffer
 	progress func(n int64) error
-	stopped  error // of progress
+	stopped  error // the error with which progress has aborted the scan
 }
 
 func (l *Log) read(progress func(read, total int64) error) error {
@@ -155,7 +154,7 @@ func unwritten(record []byte, offset int64) bool {
 	return false
 }
 
-// errRecord is a record whose checksum does not match, or that is none.
+// errRecord reports a record that is malformed or fails its checksum.
 var errRecord = errors.New("the checksum does not match")
 
 // record reads a record at an offset of a file.
@@ -214,8 +213,8 @@ func (s *scan) owner(data []byte) error {
 	return numbers(data, map[protowire.Number]*uint64{1: &s.log.Member, 2: &s.log.Cluster})
 }
 
-// entry adds an entry. One whose index was seen before replaces that entry, and all
-// behind it are dropped: another leader has decided otherwise.
+// entry adds an entry. One whose index was seen before replaces that entry, and all after it are dropped: another
+// leader has decided otherwise.
 func (s *scan) entry(data []byte, at place) error {
 	l := s.log
 	e, ok := parseEntry(data)

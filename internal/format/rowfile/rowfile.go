@@ -65,7 +65,7 @@ func lastOf(separator []byte) position {
 }
 
 func (p position) below(q position) bool {
-	return p.high < q.high || p.high == q.high && p.low < q.low
+	return p.high < q.high || (p.high == q.high && p.low < q.low)
 }
 
 // schema is the one that Pebble uses by default.
@@ -136,7 +136,7 @@ type cursor struct {
 	env  block.ReadEnv
 	rows colblk.DataBlockIter
 
-	sequence uint64 // of the row that blockRows is visiting
+	sequence uint64 // sequence number of the row that blockRows is visiting
 }
 
 var cursors = sync.Pool{New: func() any {

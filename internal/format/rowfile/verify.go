@@ -37,7 +37,7 @@ func Verify(fs vfs.FS, name string) error {
 type Change struct {
 	Key, End, Value []byte
 	Deleted         bool
-	Sequence        uint64 // of two changes of a row, the higher one is newer
+	Sequence        uint64 // Pebble's sequence number; higher is newer
 }
 
 // Salvage calls visit for every change in the file that can be read, and lost for each block that

@@ -27,7 +27,7 @@ const (
 type Writer struct {
 	filling *pebble.Batch // the next chunk
 	bytes   uint64        // size of the file before the chunk in progress
-	err     error         // of the chunks before the one in progress
+	err     error         // first error among the finished chunks
 
 	// Owned by the background goroutine until working is done.
 	working  sync.WaitGroup

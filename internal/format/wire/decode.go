@@ -131,7 +131,7 @@ func txn(b []byte, m *pb.TxnRequest, depth int) bool {
 	return r.ok()
 }
 
-// nested has a field decoded that is a message itself.
+// nested calls decode for a field that holds an embedded message.
 func (r *reader) nested(decode func([]byte) bool) {
 	if b := r.bytes(); !r.bad && !decode(b) {
 		r.bad = true
@@ -167,8 +167,8 @@ func compare(b []byte, m *pb.Compare) bool {
 	return r.ok()
 }
 
-// requestOp decodes one of several kinds. Of two of the same kind the second
-// adds to the first, of two kinds the last counts.
+// requestOp decodes a RequestOp. As in any oneof, repeated fields of one kind are merged, and otherwise the last kind
+// wins.
 func requestOp(b []byte, m *pb.RequestOp, depth int) bool {
 	if depth--; depth < 0 {
 		return false
@@ -272,7 +272,7 @@ func watchCreate(b []byte, m *pb.WatchCreateRequest) bool {
 			m.ProgressNotify = r.bool()
 		case field(5, varint):
 			m.Filters = append(m.Filters, pb.WatchCreateRequest_FilterType(r.uint()))
-		case field(5, block): // several of them
+		case field(5, block): // packed encoding
 			all := reader{b: r.bytes()}
 			for len(all.b) > 0 && !all.bad {
 				m.Filters = append(m.Filters, pb.WatchCreateRequest_FilterType(all.uint()))

@@ -149,7 +149,7 @@ func EventBytes(kind mvccpb.Event_EventType, pair, previous []byte) int {
 	return tagBytes + protowire.SizeBytes(eventBody(kind, pair, previous))
 }
 
-const tagBytes = 1 // of the first 15 fields
+const tagBytes = 1 // size of the tag of fields 1 to 15
 
 func eventBody(kind mvccpb.Event_EventType, pair, previous []byte) int {
 	n := tagBytes + protowire.SizeBytes(len(pair))
