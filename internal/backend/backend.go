@@ -1,5 +1,5 @@
-// Package backend has the nouns that a member and its API share: what a member says of itself and of
-// its cluster, and what the API asks it to change. It knows neither of them.
+// Package backend defines the types that a member and its API share: what a member reports about itself and its
+// cluster, and the changes that the API requests. It imports neither of them.
 package backend
 
 import (
@@ -33,13 +33,13 @@ type Status struct {
 	Isolated bool // the member has never had data and finds no leader
 }
 
-// Change is a member's new part in the cluster.
+// Change assigns a member a new role in the cluster.
 type Change struct {
 	Member state.MemberID
 	Vote   Vote
 }
 
-// Vote is a member's part in the consensus.
+// Vote is a member's role in the consensus.
 type Vote uint8
 
 const (
@@ -58,7 +58,7 @@ type Traffic struct {
 	Peers          []PeerTraffic
 }
 
-// PeerTraffic is the part of one peer. The durations are of round trips.
+// PeerTraffic holds the statistics for one peer. Last, Mean, Deviation, Min and Max are round-trip times.
 type PeerTraffic struct {
 	ID                              state.MemberID
 	Last, Mean, Deviation, Min, Max time.Duration
@@ -66,8 +66,8 @@ type PeerTraffic struct {
 
 	Connected  bool
 	LastAnswer time.Time     // zero: none in this run
-	ClockAhead time.Duration // of this member's clock, at the last response
-	Log        state.Index   // of the last entry that the leader knows to be in its log; 0 on other members
+	ClockAhead time.Duration // offset from this member's clock at the last response
+	Log        state.Index   // the peer's match index; 0 unless this member leads
 }
 
 // Plan is what the autopilot is going to do, or why it cannot.
