@@ -79,7 +79,7 @@ func (h *handler) respondPacked(message, out []byte, udp bool) []byte {
 type response struct {
 	*dns.Msg
 	question dns.Question
-	size     int // that the client accepts
+	size     int // maximum response size that the client accepts
 	stale    bool
 }
 

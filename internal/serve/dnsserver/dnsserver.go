@@ -58,7 +58,7 @@ func Listen(o Options) (*Server, error) {
 	s := &Server{zone: domain + ".", role: cmp.Or(o.Role, DefaultRole), unscaledWeights: o.UnscaledWeights}
 	var err error
 	// The port that the system chooses for TCP may be in use for UDP.
-	for attempt := 0; attempt == 0 || attempt < 10 && strings.HasSuffix(o.Address, ":0"); attempt++ {
+	for attempt := 0; attempt == 0 || (attempt < 10 && strings.HasSuffix(o.Address, ":0")); attempt++ {
 		if s.tcp, err = net.Listen("tcp", o.Address); err != nil {
 			break
 		}

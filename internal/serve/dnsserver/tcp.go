@@ -17,7 +17,7 @@ import (
 const (
 	connectionsMax = 500
 	queryBytesMax  = 4096
-	idleTimeout    = 5 * time.Second // for the next query, and for the client to read its response
+	idleTimeout    = 5 * time.Second // limits the wait for the next query, and for the client to read a response
 	acceptRetry    = 50 * time.Millisecond
 )
 
@@ -27,7 +27,7 @@ type streams struct {
 	limit int
 
 	mu   sync.Mutex
-	open list.List // of net.Conn, the most recently used first
+	open list.List // net.Conn values, most recently used first
 }
 
 // serve accepts connections until the listener is closed, and waits for them. They are closed when ctx ends.

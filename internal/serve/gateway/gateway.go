@@ -88,8 +88,7 @@ func New(conn grpc.ClientConnInterface, bodyBytesMax int64, admit Admit) (http.H
 	}), nil
 }
 
-// passesOn returns under which name the header of a request becomes one of the gRPC call: as
-// usual, and those that continue a trace as they are.
+// passesOn maps an HTTP header to gRPC metadata. Trace headers keep their names; others follow grpc-gateway's default.
 func passesOn(header string) (name string, passes bool) {
 	if name := strings.ToLower(header); name == "traceparent" || name == "tracestate" {
 		return name, true

@@ -140,7 +140,7 @@ func (ss *schemas) ofField(f reflect.StructField, options string) *schema {
 		s.Type = "string"
 	}
 	description := f.Tag.Get("doc")
-	nullable := f.Type.Kind() == reflect.Pointer && !strings.Contains(options, "omit") || f.Tag.Get("nullable") == "true"
+	nullable := (f.Type.Kind() == reflect.Pointer && !strings.Contains(options, "omit")) || f.Tag.Get("nullable") == "true"
 	if s.Ref != "" && (nullable || description != "") {
 		s = &schema{AllOf: []*schema{s}} // the siblings of a reference would be ignored
 	}
