@@ -253,18 +253,25 @@ func (l *Log) Release(before Position) error {
 		return l.err
 	}
 	for len(l.segments) > 0 && l.firstAfterOldest() <= before {
-		if l.o.Keep != nil && l.segments[0].number >= l.recycleFrom && l.o.Keep() {
+		if l.keepsOldest() {
 			return nil
 		}
 		// The records that make the old ones obsolete may not be synced yet.
 		if err := l.last.sync(); err != nil {
 			return l.fail(err)
 		}
+		if l.keepsOldest() { // a copy may have begun during the sync
+			return nil
+		}
 		if err := l.releaseOldest(); err != nil {
 			return l.fail(err)
 		}
 	}
 	return nil
+}
+
+func (l *Log) keepsOldest() bool {
+	return l.o.Keep != nil && l.segments[0].number >= l.recycleFrom && l.o.Keep()
 }
 
 func (l *Log) firstAfterOldest() Position {
