@@ -313,7 +313,9 @@ func addRecord(l Target, r *state.Record, own *ownRows, at etcdfile.Revision, ke
 	if !at.Deleted {
 		r.Value, r.Create, r.Version, r.Lease = pair.Value, state.Revision(pair.Create), pair.Version, pair.Lease
 	}
-	r.Note = own.noteAt(key)
+	if r.Note = own.noteAt(key); own.failed != nil {
+		return own.failed
+	}
 	return l.Add(r)
 }
 
