@@ -74,6 +74,12 @@ func makeSpaceOnDisks(c *Cluster, _ Alarm) Todo {
 			names = append(names, m.label())
 		}
 	}
+	if len(names) == 0 { // do not advise a compaction, which cannot be undone
+		return c.untilSpace(Todo{
+			ID: "disks-full", Level: Bad, Title: "Disks were almost full",
+			Text: "No member that responds reports a full disk now. Check the free space of all members. ",
+		})
+	}
 	return c.untilSpace(Todo{
 		ID: "disks-full", Level: Bad, Title: "Disks are almost full: " + strings.Join(names, ", "),
 		Text: "Delete other files there, or enlarge them. If they contain only this store, delete keys that are not needed, and compact the history. " + CompactionCaveat +

@@ -180,6 +180,11 @@ func TestAlarms_RaisedByHand(t *testing.T) {
 	if c.Status.Short != "out of space" || len(c.Todo) != 2 || c.Todo[0].Title != "Disks are almost full: m2" {
 		t.Errorf("%+v, %+v", c.Status, c.Todo)
 	}
+	c.Members[1].diskFull = false
+	c.Judge(time.Now())
+	if c.Todo[0].Title != "Disks were almost full" || !slices.Equal(c.Todo[0].Commands, []string{"kvorum alarm disarm"}) {
+		t.Errorf("after the disks have recovered: %+v", c.Todo)
+	}
 	c.Alarms = []Alarm{{1, "CORRUPT", "client"}}
 	c.Judge(time.Now())
 	if c.Status.Short != "data differ" {
