@@ -51,7 +51,7 @@ var failoverScripts = []string{
 	`kvorum backup now b; kvorum backup list b; kvorum backup verify b; kvorum backup download b.db b`,
 	`for kind in get lease mixed put range txn watch; do kvorum bench $kind --total 1; done`,
 	`says leader kvorum status; kvorum top`,
-	`says 'not respond' kvorum doctor`,
+	`says 'Healthy\|not respond' kvorum doctor; until says 'not respond' kvorum doctor; do sleep 0.1; done`,
 }
 
 // lastFailoverScript would disturb the others.
