@@ -6,19 +6,19 @@ import (
 	"time"
 )
 
-// backlog limits how much of large messages is on its way to the client, so that events,
-// keep-alives and other small messages on the same connection do not arrive after megabytes.
+// backlog limits the bytes of large messages in flight to the client, so that events, keep-alives and other
+// small messages on the same connection do not arrive after megabytes.
 //
-// The windows of HTTP/2 are no such limit: clients grant up to 16 MiB, and the buffers of both
-// kernels take as much. So while several calls are open, a ping follows every markBytes of
-// data. Its response says that the client has read everything before it, and how long that took. If that is
-// much longer than the fastest answer, the data wait somewhere on the way, and the limit becomes smaller. On a
-// network with long round trips the limit grows until it is used well.
+// The windows of HTTP/2 do not provide this limit: clients grant up to 16 MiB, and the buffers of both kernels
+// take as much. So while several calls are open, a ping follows every markBytes of data. Its acknowledgement
+// shows that the client has read everything before it, and how long that took. If that is much longer than the
+// fastest round trip, the data is queued somewhere on the path, and the limit shrinks. On a network with long
+// round trips the limit grows until the bandwidth is used.
 //
 // With ten readers of 5 MB on one connection, half of the events arrive within 7 ms instead of 20.
 type backlog struct {
-	limit    int // bytes
-	marked   int // bytes whose ping was not answered
+	limit    int // maximum bytes in flight
+	marked   int // bytes whose ping has not been acknowledged
 	unmarked int // bytes since the last ping
 	fastest  time.Duration
 }
@@ -35,7 +35,7 @@ func newBacklog() backlog { return backlog{limit: backlogMin, fastest: math.MaxI
 
 func (b *backlog) full() bool { return b.marked >= b.limit }
 
-// mark is called after data of large messages. c.mu is held.
+// mark counts sent bytes of large messages, and queues a ping after every markBytes. c.mu is held.
 func (c *conn) mark(bytes int) {
 	b := &c.out.backlog
 	if b.unmarked += bytes; b.unmarked < markBytes || len(c.calls) < 2 {
@@ -45,11 +45,11 @@ func (c *conn) mark(bytes int) {
 	b.marked += markBytes
 	var data [8]byte
 	binary.BigEndian.PutUint64(data[:], uint64(time.Since(c.opened)))
-	data[0] = markPing // the time is much shorter
+	data[0] = markPing // the duration never needs its most significant byte
 	c.out.ping(0, data)
 }
 
-// marked handles the response to a ping, unless it has another purpose. c.mu is held.
+// marked adjusts the limit when a ping from mark is acknowledged. It returns false for other pings. c.mu is held.
 func (c *conn) marked(data [8]byte) bool {
 	b := &c.out.backlog
 	if data[0] != markPing || b.marked == 0 {

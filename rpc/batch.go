@@ -32,16 +32,16 @@ type Batch[R any] struct {
 	batcher  *Batcher[R]
 	conn     *conn
 	calls    []Call[R]
-	messages [][]byte // of the calls
-	space    []byte   // holds messages
+	messages [][]byte // one for each call
+	space    []byte   // backing memory of messages
 
 	// Set by Finish.
 	results  []R
 	err      error
 	finished time.Time
 
-	// Calls that are not answered yet, and one for the start: the batch is used again
-	// when both have ended.
+	// unanswered counts the calls without a response, plus one until start returns. The batch is
+	// reused when it reaches zero.
 	unanswered atomic.Int64
 	state      atomic.Int32
 }
@@ -65,7 +65,7 @@ type Batcher[R any] struct {
 
 // Call is a call in a batch.
 type Call[R any] struct {
-	Context   context.Context // of the call, as its handler got it
+	Context   context.Context // the context that the call's handler received
 	Responder Responder[R]
 	Began     time.Time
 	Request   []byte
@@ -81,7 +81,7 @@ type Call[R any] struct {
 	Err    error
 
 	failed   bool
-	response []byte // with its prefix
+	response []byte // includes the message prefix
 }
 
 // Responder makes the responses to calls that have waited.
@@ -121,7 +121,7 @@ func (b *Batch[R]) Space(n int) []byte {
 
 // Add adds a call. Its message was appended to Space. The handler then returns Wait.
 func (b *Batch[R]) Add(call Call[R], message []byte) {
-	if n := len(b.space) + len(message); n <= cap(b.space) { // else it has outgrown its space and moved
+	if n := len(b.space) + len(message); n <= cap(b.space) { // otherwise append has reallocated the message
 		b.space = b.space[:n]
 	}
 	b.messages = append(b.messages, message)

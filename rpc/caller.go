@@ -2,7 +2,7 @@ package rpc
 
 import "context"
 
-// caller is the result of Caller for the calls with a head.
+// caller caches the result of Caller for calls with the same headers.
 type caller struct {
 	head  *head
 	value any

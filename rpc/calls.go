@@ -45,7 +45,7 @@ func (c *conn) processHeaders(b *block) error {
 	}
 	h := c.head
 	switch {
-	case h.malformed || b.malformed || b.path == "" || b.end && h.contentLength > 0:
+	case h.malformed || b.malformed || b.path == "" || (b.end && h.contentLength > 0):
 		c.reject(b, http2.ErrCodeProtocol)
 		return c.uselessFrame()
 	case h.refused != nil && !(h.http && c.server.http != nil):
@@ -305,8 +305,8 @@ func (c *conn) handle(s *stream) {
 	c.server.workers.start(s)
 }
 
-// answer ends a call with the result of its handler: a message, an error or both.
-// The message is copied, unless buf contains it. c.mu is held.
+// respond ends a call with the result of its handler: a message, an error or
+// both. The message is copied, unless buf contains it. c.mu is held.
 func (c *conn) respond(s *stream, message []byte, buf *buffer, err error) {
 	s.handling = false
 	c.charge(s, -s.charged)
@@ -332,7 +332,7 @@ func (c *conn) fail(s *stream, err error) {
 	if s.closed || s.answered {
 		return
 	}
-	if err != nil && (s.method.http != nil || s.pieces != nil && s.headerSent) {
+	if err != nil && (s.method.http != nil || (s.pieces != nil && s.headerSent)) {
 		c.resetCall(s, s.resetCode(err)) // an HTTP status or a part of the response may have been sent
 		return
 	}

@@ -17,20 +17,20 @@ import (
 )
 
 const (
-	tableBytes    = 4096 // of the table for compressed request headers
+	tableBytes    = 4096 // size of the HPACK dynamic table for request headers
 	lingerTimeout = time.Second
 
-	// Open calls of a connection, even if its options set no limit.
+	// streamsMax limits the open calls of a connection, even if its options set no limit.
 	streamsMax = 1 << 17
 
-	// Canceled calls whose handlers still run. While a connection has more of them,
-	// its new calls are refused.
+	// abandonedMax limits canceled calls whose handlers still run. A connection at the limit cannot
+	// open new calls.
 	abandonedMax = 1000
 
-	// Consecutive frames that carry neither a request nor a response.
+	// uselessMax limits consecutive frames that carry neither a request nor a response.
 	uselessMax = 10_000
 
-	// Settings in one frame. HTTP/2 defines fewer than ten.
+	// settingsMax limits the settings in one frame. HTTP/2 defines fewer than ten.
 	settingsMax = 100
 
 	// A new initial window changes the window of every open call. Clients do so a few
@@ -49,24 +49,24 @@ type conn struct {
 	socket nonblocking // nc, if it can read and write without waiting; or nil
 	peer   peer.Peer
 	opened time.Time
-	shared bool // by many clients: see Pipe
+	shared bool // many clients share the connection: see Pipe
 
 	// Owned by the reader.
 	in        *input // nil while the reader waits for the client
 	getBuffer func() []byte
 	putBuffer func()
-	first     [1]byte // for connections that cannot read without waiting
+	first     [1]byte // read buffer while idle, if the reader is parked or socket is nil
 	parked    bool    // the client has been silent, and the reader has a small stack
 	decoder   hpack.Decoder
 	cache     []cachedBlock
-	head      *head       // of the last request
-	batches   []openBatch // not started yet
+	head      *head       // headers of the last request
+	batches   []openBatch // batches that have not been started yet
 
 	lastRead atomic.Int64 // when the client last sent something, in ns since opened
 	handling atomic.Int32 // unary calls on workers
 	running  sync.WaitGroup
 
-	caller atomic.Pointer[caller] // of a recent call: see Caller
+	caller atomic.Pointer[caller] // cached result of Caller for a recent call
 
 	mu      sync.Mutex
 	drained sync.Cond // signals that output was written or has failed
@@ -83,9 +83,9 @@ type conn struct {
 
 	requestBytes int // charged to open calls: see memory.go
 	urgentBytes  int // the part of requestBytes that is charged to urgent calls
-	reported     int // of requestBytes and out.pending, added to the server's sum
+	reported     int // requestBytes + out.pending, as last added to the server's total
 
-	receiveWindow int // what the client may send
+	receiveWindow int // bytes that the client may send
 	grantsLeft    int
 	grantQueue    []*stream // calls that wait for a wider window, oldest first; those with wanted 0 were canceled
 	grantsQueued  int       // calls of grantQueue that were not canceled

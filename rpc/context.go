@@ -18,7 +18,7 @@ import (
 // another way, findKeys notices it, and Value builds the contexts that gRPC has functions for.
 type grpcKeys struct{ stream, metadata, peer any }
 
-var keys atomic.Pointer[grpcKeys] // nil: not known
+var keys atomic.Pointer[grpcKeys] // nil if findKeys failed
 
 func init() { keys.Store(findKeys()) }
 

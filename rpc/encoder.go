@@ -11,10 +11,10 @@ import (
 // search, and each takes one byte. All other fields are literals.
 type encoder struct {
 	off    bool // the client's table is smaller than tableBytesMin, and is not used
-	resize bool // the next block has to say so
+	resize bool // the next block must begin with a table size update
 
-	entries         int // in the dynamic table
-	contentType, ok int // numbers of the two fields, in the order of their addition, from 1; 0: not added
+	entries         int // number of fields in the dynamic table
+	contentType, ok int // insertion order of the two fields, starting at 1; 0 if not added
 }
 
 const (
@@ -43,7 +43,7 @@ func (e *encoder) limitTable(bytes uint32) {
 func (e *encoder) begin(b []byte) []byte {
 	if e.resize {
 		e.resize = false
-		b = append(b, tableSizeUpdate) // to 0
+		b = append(b, tableSizeUpdate) // the new size is 0
 	}
 	return b
 }

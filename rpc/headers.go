@@ -34,12 +34,12 @@ type block struct {
 	stream   uint32
 	end      bool // the request has no body
 	size     uint32
-	bytes    int // compressed
+	bytes    int // compressed size
 	tooLarge bool
 
 	path, timeout string
 	pathSeen      bool
-	malformed     bool                // by the fields so far; readHead checks the others
+	malformed     bool                // a field read so far is invalid; readHead does the remaining checks
 	fields        []hpack.HeaderField // all other fields, in order
 	head          *head               // interpreted fields of a cached block; otherwise nil
 }
@@ -116,25 +116,25 @@ func (b *block) add(f hpack.HeaderField, max uint32) bool {
 // regular reports whether a regular field was read, after which no pseudo field may
 // follow.
 func (b *block) regular() bool {
-	return b.timeout != "" || len(b.fields) > 0 && !b.fields[len(b.fields)-1].IsPseudo()
+	return b.timeout != "" || (len(b.fields) > 0 && !b.fields[len(b.fields)-1].IsPseudo())
 }
 
 // head is the interpretation of all header fields but path and timeout. Most requests
 // of a connection have the same fields and share one head. It is immutable.
 type head struct {
 	fields      []hpack.HeaderField
-	bytes       int // in memory, approximately
+	bytes       int // approximate size in memory
 	md          metadata.MD
 	contentType string
 	codec       encoding.CodecV2    // nil: protobuf
 	encoding    string              // compression of the client's messages
 	compressor  encoding.Compressor // nil: none, or an unknown one
 
-	contentLength int64 // below 0: unknown
+	contentLength int64 // negative if unknown
 
-	malformed bool // by the rules of HTTP/2
-	http      bool // not gRPC
-	urgent    bool // it has the field Urgent
+	malformed bool // the fields violate HTTP/2
+	http      bool // the request is not gRPC
+	urgent    bool // the request has the Urgent header
 	refused   *refusal
 }
 
@@ -153,11 +153,11 @@ func (h *head) equals(fields []hpack.HeaderField) bool {
 	return h != nil && slices.Equal(h.fields, fields)
 }
 
-// heads keeps the first heads of recent connections, since many clients send the same.
+// heads caches the headers of the first request of recent connections, since many clients send the same ones.
 type heads struct {
 	mu     sync.Mutex
 	recent [16]*head
-	next   int // the oldest
+	next   int // index of the oldest entry, which is replaced next
 }
 
 // read returns the head of the first request of a connection.
@@ -211,7 +211,7 @@ func readHead(fields []hpack.HeaderField) *head {
 		switch f.Name {
 		case "content-length":
 			n, err := strconv.ParseUint(f.Value, 10, 63)
-			h.malformed = h.malformed || err != nil || h.contentLength >= 0 && h.contentLength != int64(n)
+			h.malformed = h.malformed || err != nil || (h.contentLength >= 0 && h.contentLength != int64(n))
 			h.contentLength = int64(n)
 			h.readMetadata(f.Name, f.Value)
 		case "content-type":
@@ -259,7 +259,7 @@ func readHead(fields []hpack.HeaderField) *head {
 // readContentType reports whether a request is gRPC, and sets the codec of its messages.
 func (h *head) readContentType(s string) bool {
 	rest, ok := strings.CutPrefix(s, grpcContentType)
-	if !ok || rest != "" && rest[0] != '+' && rest[0] != ';' {
+	if !ok || (rest != "" && rest[0] != '+' && rest[0] != ';') {
 		return false
 	}
 	if len(rest) > 1 {
@@ -311,7 +311,7 @@ func validName(s string) bool {
 		return false
 	}
 	for i := range len(s) {
-		if c := s[i]; c >= 'A' && c <= 'Z' || !httpguts.IsTokenRune(rune(c)) {
+		if c := s[i]; (c >= 'A' && c <= 'Z') || !httpguts.IsTokenRune(rune(c)) {
 			return false
 		}
 	}

@@ -21,7 +21,7 @@ import (
 // same windows, limits and goroutines as a call; only its body is bytes instead of
 // messages, and its response ends without a status of gRPC.
 
-// httpMethod returns the method of all such requests.
+// httpMethod returns the method that passes non-gRPC requests to h, or nil if h is nil.
 func httpMethod(h http.Handler) *method {
 	if h == nil {
 		return nil
@@ -150,7 +150,7 @@ type response struct {
 	expectsContinue bool // the client sends the body only after "100 Continue"
 
 	status int         // 0: WriteHeader was not called
-	fields http.Header // as they were then
+	fields http.Header // copy of header, taken by WriteHeader
 	body   *buffer     // what was written but not sent; nil: nothing
 }
 

@@ -25,7 +25,7 @@ type input struct {
 	cached  block // a header block that was found in conn.cache
 	buf     [readBytes]byte
 	at, end int           // buf[at:end] was not handled yet
-	since   time.Duration // when the frame or header block began, since the connection did
+	since   time.Duration // when the frame or header block began, relative to conn.opened
 	scratch buffer        // for a response that is made on the reader
 }
 
@@ -50,7 +50,7 @@ func (in *input) Read(p []byte) (int, error) {
 			in.since = time.Since(c.opened)
 		}
 		n, err := c.nc.Read(in.buf[:])
-		for c.park(err) { // not within a frame
+		for c.park(err) { // the reader cannot be parked in the middle of a frame
 			c.unpark()
 			if time.Since(c.opened)-in.since > frameTimeout {
 				return 0, errSlowFrame
@@ -156,7 +156,7 @@ func (c *conn) returnInput() {
 // dropInput returns the input at the end of the connection.
 func (c *conn) dropInput() {
 	if c.in != nil {
-		// Both may be in the middle of a header block.
+		// The framer and the block may hold a partial header block.
 		c.in.newFramer()
 		c.in.block = block{}
 		c.returnInput()

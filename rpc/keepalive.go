@@ -18,22 +18,23 @@ const (
 	shutdownTimeout = 5 * time.Second
 
 	strikesMax       = 2
-	earlyPortion     = 10            // of the interval, by which the network may shorten it
-	idlePingsMin     = 2 * time.Hour // between pings of a client without open calls
-	ageJitterPortion = 10            // so that connections of the same age do not end together
+	earlyPortion     = 10            // a ping may arrive 1/10 of the interval early, due to network jitter
+	idlePingsMin     = 2 * time.Hour // minimum interval between pings of a client without open calls
+	ageJitterPortion = 10            // maximum ages vary by 1/10, so that connections do not end together
 
-	parkAfter = time.Second // of silence
+	parkAfter = time.Second // idle time after which the reader is parked
 )
 
 var shutdownPing = [8]byte{'k', 'v', 'l', 'e', 'a', 'v', 'i', 'n'}
 
-// keepalive decides when a connection is pinged, parked and closed. It is guarded by the connection's mu. Times are relative to conn.opened.
+// keepalive decides when a connection is pinged, parked and closed. It is guarded by the connection's mu. Times are
+// relative to conn.opened.
 type keepalive struct {
 	timer *time.Timer // nil before the handshake and after the end
 
 	answered bool          // a response was sent since the client's last ping
-	strikes  int           // early pings, less the others
-	lastPing time.Duration // from the client
+	strikes  int           // incremented by each early ping, decremented by each timely one
+	lastPing time.Duration // when the client last sent a ping
 	pinged   bool
 
 	parking bool // tick has interrupted the reader, to park it
@@ -147,7 +148,7 @@ func (c *conn) tick() {
 		c.closeCalls()
 		c.close()
 	}
-	if due(k.graceEnds, 0) || k.pinging && due(k.pingingSince, c.options.KeepaliveTimeout) {
+	if due(k.graceEnds, 0) || (k.pinging && due(k.pingingSince, c.options.KeepaliveTimeout)) {
 		c.closing = true
 		c.nc.Close()
 		return
@@ -169,7 +170,7 @@ func (c *conn) park(err error) bool {
 	if !c.keepalive.parking {
 		return false
 	}
-	if !c.closing { // otherwise it has another deadline
+	if !c.closing { // a closing connection keeps its linger deadline
 		c.nc.SetReadDeadline(time.Time{})
 	}
 	c.parked = true
@@ -244,7 +245,7 @@ func (c *conn) processPing(f *http2.PingFrame) error {
 		k.answered, k.strikes = false, 0
 	case k.pinged && now-k.lastPing < intervalMin-intervalMin/earlyPortion:
 		k.strikes++
-	case k.strikes > 0: // the ping before was late, and so this one seemed early
+	case k.strikes > 0: // forgive a ping that only seemed early because its predecessor was delayed
 		k.strikes--
 	}
 	k.pinged, k.lastPing = true, now

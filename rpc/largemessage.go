@@ -12,7 +12,7 @@ type LargeMessage struct {
 	Encode func(write func(piece []byte) error) error
 }
 
-// TakesLargeMessages reports whether SendMsg of the call with a context takes a LargeMessage.
+// TakesLargeMessages reports whether the call that ctx belongs to accepts a LargeMessage in SendMsg.
 func TakesLargeMessages(ctx context.Context) bool {
 	_, ok := ctx.Value(callKey{}).(*transportStream)
 	return ok

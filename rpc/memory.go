@@ -57,8 +57,8 @@ func (c *conn) report() {
 	}
 }
 
-// mayGrow reports whether a connection may hold more requests or answers. It holds
-// bytes of them now; limit is that of the connection.
+// mayGrow reports whether a connection may hold more requests or responses, given the bytes that it
+// holds now and its own limit.
 func (c *conn) mayGrow(bytes, limit int) bool {
 	if bytes < heldStep {
 		return true
@@ -75,7 +75,7 @@ func (c *conn) mayReceive(urgent bool) bool {
 	return c.mayGrow(c.requestBytes, c.options.RequestsBytesMax)
 }
 
-// isUrgent reports whether a call counts apart from the others of its connection.
+// isUrgent reports whether a call is accounted separately from the others of its connection.
 func (c *conn) isUrgent(path string, h *head) bool {
 	return h.urgent || slices.Contains(c.options.UrgentMethods, path)
 }

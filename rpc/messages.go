@@ -7,21 +7,21 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Messages are encoded protobuf messages of a streaming method. A handler that knows
-// the encoding passes them to RecvMsg and SendMsg in place of a message, and so receives
-// and sends many at once. They work when zero.
+// Messages are encoded protobuf messages of a streaming method. A handler that knows the
+// encoding passes them to RecvMsg and SendMsg in place of a message, and so receives and
+// sends many at once. The zero value is ready to use.
 //
 // RecvMsg waits for a message, and stores all that have arrived. SendMsg sends all, in
 // order, and removes them.
 type Messages struct {
-	buf   *buffer // of messages with their prefixes; nil: none
+	buf   *buffer // the messages with their prefixes; nil if there are none
 	count int
 }
 
 // Len returns the number of messages.
 func (m *Messages) Len() int { return m.count }
 
-// Bytes returns their size, including prefixes.
+// Bytes returns the total size of the messages, including prefixes.
 func (m *Messages) Bytes() int {
 	if m.buf == nil {
 		return 0

@@ -15,8 +15,8 @@ type inPipe struct{}
 
 func (inPipe) AuthType() string { return "pipe" }
 
-// Header fields by which a client behind a Pipe says for whom it calls. Their last value
-// counts: those before it may come from outside. From other clients they mean nothing.
+// Header fields in which a client behind a Pipe identifies the original client. Only the last value
+// is used, since earlier ones may come from outside. The fields are ignored on other connections.
 const (
 	ForwardedFor         = "x-forwarded-for"           // addresses, separated by commas
 	ForwardedCertificate = "forwarded-certificate-bin" // the common name, empty without a verified certificate
@@ -26,8 +26,8 @@ const (
 // gains no more by it than by a second connection.
 const Urgent = "kvorum-urgent"
 
-// HandBack is a header field by which a proxy says whether it repeats a call on another member if this one does not
-// execute it: "true" or "false". Its last value counts.
+// HandBack is a header field by which a proxy says whether it retries a call on another member if this one does not
+// execute it: "true" or "false". Only the last value is used.
 const HandBack = "kvorum-hand-back"
 
 // FromPipe reports whether the client of a call is behind a Pipe.
@@ -59,7 +59,7 @@ func ClientHost(ctx context.Context) string {
 	}
 	host, _, err := net.SplitHostPort(from.Addr.String())
 	if err != nil {
-		return "" // a socket of the file system
+		return "" // Unix socket
 	}
 	return host
 }

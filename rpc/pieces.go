@@ -31,7 +31,7 @@ const piecesTimeouts = 30
 var errPieces = status.Error(codes.Internal, "grpc: the response size differs from the announced size")
 
 // TakesPieces reports whether the Handler of a call, which may block, can use AnswerInPieces.
-// A compressed answer has to be complete before its length is known.
+// A compressed response has to be complete before its length is known.
 func TakesPieces(ctx context.Context) bool {
 	t, ok := ctx.Value(callKey{}).(*transportStream)
 	return ok && t.head.compressor == nil

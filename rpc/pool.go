@@ -12,7 +12,7 @@ type workers struct {
 
 	mu struct {
 		sync.Mutex
-		idle   []*worker // the last one works first
+		idle   []*worker // a stack: the most recently used worker is reused first
 		closed bool
 	}
 }
@@ -21,9 +21,9 @@ type workers struct {
 const idleMax = 512
 
 type worker struct {
-	jobs chan job // at most one
+	jobs chan job // capacity 1
 	call *stream  // the unary call in progress
-	in   []byte   // its message
+	in   []byte   // the request message of call
 
 	decode func(any) error // decodes in; allocated once
 }

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	initialWindow = 65535 // of HTTP/2, before the first settings
+	initialWindow = 65535 // HTTP/2 window size before the first SETTINGS frame
 	windowMax     = 1<<31 - 1
-	frameBytesMax = 16 << 10 // also if the client accepts larger ones, so that streams alternate
+	frameBytesMax = 16 << 10 // applies even if the client accepts larger ones, so that streams alternate
 
 	frameHeaderBytes = 9
 
@@ -30,8 +30,7 @@ const (
 	// The reader waits while more bytes than this are unread by the client.
 	unreadMax = 256 << 10
 
-	// While answers wait for a client, it must read progressBytes within
-	// Options.WriteTimeout.
+	// While responses wait for a client, it must read progressBytes within Options.WriteTimeout.
 	progressBytes = 64 << 10
 )
 
@@ -40,22 +39,22 @@ type output struct {
 	encoder encoder
 	ready   []byte    // complete frames
 	spare   [2][]byte // the small buffers that are not in use; the first will be the next ready
-	taken   []byte    // is being written
+	taken   []byte    // the buffer being written
 	rest    []byte    // the part of taken that the socket has not accepted yet
-	writing bool      // a goroutine writes
+	writing bool      // a goroutine is writing
 	failed  bool      // nothing can be written any more
 
-	window        int // of the connection
-	streamWindow  int // of a new stream
+	window        int // send window of the connection
+	streamWindow  int // initial send window of a stream
 	headerListMax uint32
 
 	first, last *stream // queue of streams with something to send
 	pending     int     // sum of all streams' pendingBytes
 	backlog     backlog
 
-	responses  int           // of unary calls, waiting for the client's windows
+	responses  int           // number of unary responses that wait for flow control
 	progressAt time.Duration // when the client had last read progressBytes, since conn.opened
-	progress   int           // bytes it has read since then
+	progress   int           // bytes sent since progressAt
 }
 
 func appendFrameHeader(b []byte, length int, t http2.FrameType, flags http2.Flags, id uint32) []byte {
@@ -210,7 +209,7 @@ func (c *conn) sendTrailer(s *stream) {
 	c.out.headers(s.id, from, true)
 	c.sent()
 	if !s.receivedAll {
-		c.out.resetStream(s.id, http2.ErrCodeNo) // it need not send the rest
+		c.out.resetStream(s.id, http2.ErrCodeNo) // the client need not send the rest of its request
 	}
 	c.closeCall(s)
 }
@@ -278,7 +277,7 @@ func (c *conn) send(s *stream, message []byte, buf *buffer) {
 		buf.free()
 		return
 	}
-	exempt := s.pieces != nil || s.urgent && len(message) <= urgentResponseBytesMax
+	exempt := s.pieces != nil || (s.urgent && len(message) <= urgentResponseBytesMax)
 	if !exempt && !c.mayGrow(c.out.pending, c.options.PendingBytesMax) {
 		buf.free()
 		c.server.metrics.refused.Inc()
@@ -458,7 +457,7 @@ func (c *conn) writeFailed() {
 	c.out.writing, c.out.failed = false, true
 	c.out.ready, c.out.taken, c.out.rest = nil, nil, nil
 	c.drained.Broadcast()
-	c.nc.Close() // which ends the reader
+	c.nc.Close() // this also ends the reader
 }
 
 // startDrain starts a worker that writes. The caller has set writing.

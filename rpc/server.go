@@ -22,7 +22,7 @@ import (
 	"github.com/kvorum/kvorum/metric"
 )
 
-// Options work when zero.
+// Options configures a Server. The zero value is valid.
 type Options struct {
 	// HTTP serves the requests that are not gRPC; default: they are refused. Their
 	// response writer supports Flush and write deadlines. A stream is reset when its
@@ -36,17 +36,17 @@ type Options struct {
 	// Requested is called when the first request of a connection has arrived.
 	Requested func(net.Conn)
 
-	ReceiveBytesMax      int    // of one message, also after decompression; default 4 MiB
-	SendBytesMax         int    // of one message; default 2 GiB - 1
-	ConcurrentStreamsMax uint32 // calls of one connection at once; default 10,000; math.MaxUint32: no limit
-	HeaderBytesMax       uint32 // of one request's headers, counted as HTTP/2 does; default 64 KiB
+	ReceiveBytesMax      int    // limit per request message, also after decompression; default 4 MiB
+	SendBytesMax         int    // limit per response message; default 2 GiB - 1
+	ConcurrentStreamsMax uint32 // limit on open calls per connection; default 10,000; math.MaxUint32: no limit
+	HeaderBytesMax       uint32 // limit on a request's header list size, as HTTP/2 defines it; default 64 KiB
 
 	// Bytes that a client may send before the server has handled them. If a message is larger
 	// than the window of its stream, the window grows as soon as the length is known,
 	// within GrantBytesMax.
-	StreamWindowBytes     uint32 // default and least 65,535
+	StreamWindowBytes     uint32 // default and minimum 65,535
 	ConnectionWindowBytes uint32 // default 16 MiB
-	GrantBytesMax         int    // of one connection; default 64 MiB, at least one message
+	GrantBytesMax         int    // limit on window growth per connection; default 64 MiB, at least one message
 	// New calls of a connection are refused while more bytes of its responses wait for
 	// the client's windows.
 	PendingBytesMax int // default 256 MiB, or a quarter of HeldBytesMax if that is more
@@ -63,18 +63,18 @@ type Options struct {
 
 	// A client that pings more often without receiving any response in between is
 	// disconnected after the third such ping.
-	PingIntervalMin   time.Duration // default 5 min, below 0 none
+	PingIntervalMin   time.Duration // default 5 min; negative: no minimum
 	PingWithoutStream bool          // allow the same rate without open calls; default: every 2 h
 
-	KeepaliveInterval time.Duration // of silence, after which the client is pinged; default 2 h, negative: never
-	KeepaliveTimeout  time.Duration // of that ping; default 20 s, negative: none
+	KeepaliveInterval time.Duration // idle time after which the client is pinged; default 2 h; negative: never
+	KeepaliveTimeout  time.Duration // timeout of a keepalive ping; default 20 s; negative: none
 
-	ConnectionAgeMax   time.Duration // after which the client has to connect again; default none
-	ConnectionAgeGrace time.Duration // for open calls at that age; default no limit
-	ConnectionIdleMax  time.Duration // without open calls; default none
+	ConnectionAgeMax   time.Duration // age at which the client must reconnect; default: no limit
+	ConnectionAgeGrace time.Duration // time for open calls to finish after ConnectionAgeMax; default: no limit
+	ConnectionIdleMax  time.Duration // how long a connection may have no open calls; default: no limit
 
-	HandshakeTimeout time.Duration // until the client has sent its settings; default 20 s
-	WriteTimeout     time.Duration // in which a client must read 64 KiB of its pending responses; default 20 s
+	HandshakeTimeout time.Duration // time limit for the client to send its settings; default 20 s
+	WriteTimeout     time.Duration // time limit for the client to read 64 KiB of pending responses; default 20 s
 
 	UnaryInterceptor  grpc.UnaryServerInterceptor  // default none
 	StreamInterceptor grpc.StreamServerInterceptor // default none
@@ -139,11 +139,11 @@ const (
 // method is the handler of a path.
 type method struct {
 	impl   any
-	unary  *grpc.MethodDesc // nil: stream
+	unary  *grpc.MethodDesc // nil unless the method is unary
 	stream *grpc.StreamDesc
-	http   http.Handler // nil: gRPC
+	http   http.Handler // nil for gRPC methods
 	info   *grpc.StreamServerInfo
-	handle Handler // of a unary method, in place of unary; or nil
+	handle Handler // if not nil, serves protobuf requests instead of unary
 }
 
 // Server serves the services that were registered with it.

@@ -41,7 +41,7 @@ func (s *stream) run(w *worker) {
 }
 
 func (s *stream) runUnary(w *worker) (*buffer, error) {
-	// No other goroutine uses it any more.
+	// The request is complete, so no other goroutine uses s.received any more.
 	in := s.received.b[s.at:]
 	defer s.dropReceived()
 

@@ -31,14 +31,14 @@ type stream struct {
 	handling     bool // a handler runs or is about to
 	ended        bool // the last frame of an HTTP response was sent
 	charged      int  // bytes that the call holds: see memory.go
-	handlerBytes int  // of them, what the handler has reported: see SetHeldBytes
+	handlerBytes int  // the part of charged that the handler has reported: see SetHeldBytes
 
 	received      *buffer // bytes that the handler has not received yet; nil: none
 	at            int     // received.b[at:] is unread
 	receivedAll   bool    // the client has ended the stream
-	receivedBytes int64   // of the body, in all
-	receiveWindow int     // what the client may send
-	granted       int     // by which the window is larger than usual, for one large message
+	receivedBytes int64   // total size of the body so far
+	receiveWindow int     // bytes that the client may send
+	granted       int     // extra window granted for one large message, in bytes
 	wanted        int     // grant that the stream waits for
 
 	header, trailer metadata.MD
@@ -46,20 +46,20 @@ type stream struct {
 	sending         []byte  // the rest of a message, waiting for windows
 	sendingBuffer   *buffer // the buffer of that message
 	piecesHeld      int     // memory of the pieces besides their buffer, while sendPieces runs
-	pendingBytes    int     // its part of output.pending; see countPending
-	sendWindow      int     // what may be sent
-	queued          bool    // in the queue of output
-	next            *stream // in that queue
+	pendingBytes    int     // the stream's part of output.pending; see countPending
+	sendWindow      int     // bytes that the server may send
+	queued          bool    // the stream is in the output queue
+	next            *stream // next stream in the output queue
 	answered        bool    // the status will follow the messages
 	status          *status.Status
-	pieces          Pieces // of the response of a unary method; nil: it is complete
+	pieces          Pieces // the rest of a unary response; nil if the handler returned all of it
 
 	cond *conditions // nil: the handler does not wait for the client
 }
 
 // conditions wake the handler of a stream.
 type conditions struct {
-	toReceive, toSend sync.Cond // both with c.mu
+	toReceive, toSend sync.Cond // both use c.mu
 }
 
 // waitForClient has to be called before a handler waits for the client. The handler need not look at
@@ -84,7 +84,7 @@ func (s *stream) wake() {
 // held.
 func (s *stream) lengthMatches() bool {
 	promised := s.head.contentLength
-	return promised < 0 || s.receivedBytes == promised || s.receivedBytes < promised && !s.receivedAll
+	return promised < 0 || s.receivedBytes == promised || (s.receivedBytes < promised && !s.receivedAll)
 }
 
 // closedStreams remembers the last closed streams. If the client had ended a stream, a
@@ -92,7 +92,7 @@ func (s *stream) lengthMatches() bool {
 // it knew of the end.
 type closedStreams struct {
 	ids  []uint32 // stream IDs, which are odd; the lowest bit is set if the client had not ended the stream
-	next int      // the oldest, once there are closedMax
+	next int      // index of the oldest ID, once ids has closedMax entries
 }
 
 const closedMax = 64

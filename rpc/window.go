@@ -16,7 +16,7 @@ func (c *conn) growWindow(s *stream, rest int) {
 	// A call is granted either nothing or enough for its whole message. So each call
 	// with a grant can complete, and then returns it for the next one in the queue.
 	if s.granted > 0 {
-		c.grant(s, more) // padding has used some of it
+		c.grant(s, more) // padding has used part of the grant
 		return
 	}
 	s.wanted = more
