@@ -52,7 +52,7 @@ type inbound struct {
 
 	releasing sync.Once
 	released  chan struct{} // closed when the connection delivers no more
-	ended     atomic.Int64  // when that was, in Unix nanoseconds; 0: not yet
+	ended     atomic.Int64  // when it was released, in Unix nanoseconds; 0: not yet
 }
 
 // release states that the connection delivers no more messages.
@@ -72,7 +72,7 @@ func (in *inbound) supersedes(h *hello, wait time.Duration) bool {
 		return false
 	}
 	last := in.hello
-	return h.incarnation < last.incarnation || h.incarnation == last.incarnation && h.attempt <= last.attempt
+	return h.incarnation < last.incarnation || (h.incarnation == last.incarnation && h.attempt <= last.attempt)
 }
 
 const (
@@ -96,7 +96,7 @@ func (p *Peers) accept(ctx context.Context, listener net.Listener) error {
 		case errors.Is(err, net.ErrClosed):
 			return failure("accept", err)
 		case err != nil:
-			// Usually too many open files, which passes.
+			// Usually too many open files, which is temporary.
 			p.logOnce("", "cannot accept peers", err)
 			pause.For(ctx, backoff)
 			backoff = min(2*backoff, acceptBackoffMax)
@@ -238,7 +238,7 @@ func (p *Peers) check(raw net.Conn, h *hello) *Refused {
 	switch {
 	case h.cluster != p.o.Cluster:
 		return &Refused{WrongCluster, fmt.Sprintf("the caller belongs to %s, this member to %s", hex(h.cluster), hex(p.o.Cluster))}
-	case h.to != p.o.ID && p.removed(h.from): // which the member that had this address before would say, too
+	case h.to != p.o.ID && p.removed(h.from): // the former member at this address would report the same
 		return &Refused{Reason: Removed}
 	case h.to != p.o.ID:
 		return &Refused{WrongMember, fmt.Sprintf("the caller expects %s, this is %s", hex(h.to), hex(p.o.ID))}
@@ -265,7 +265,7 @@ func (p *Peers) removed(id uint64) bool {
 	return p.mu.removed[id]
 }
 
-// verify returns why the other end of a connection is not taken for a member, or nil.
+// verify returns why the other end of a connection is not accepted as the member id, or nil.
 func (p *Peers) verify(raw net.Conn, id uint64) *Refused {
 	if err := p.o.Verify(raw, id); err != nil {
 		return &Refused{Unverified, err.Error()}

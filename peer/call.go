@@ -45,7 +45,7 @@ type call struct {
 	method   string
 	body     []byte
 	deadline time.Time // zero: none
-	cancels  bool      // the call with this id is canceled; nothing else is set
+	cancels  bool      // this item cancels the call with the same id, and has no method or body
 	done     chan struct{}
 	once     sync.Once
 	response []byte
@@ -219,7 +219,7 @@ type callServer struct {
 	handlers sync.WaitGroup
 
 	mu      sync.Mutex
-	running map[uint64]context.CancelFunc // under mu
+	running map[uint64]context.CancelFunc // guarded by mu
 }
 
 func (s *callServer) read(ctx context.Context) error {

@@ -90,8 +90,7 @@ func (m *member) connect(ctx context.Context, channel Channel) (*connection, err
 	return conn, err
 }
 
-// recordResponse records what the member has answered to an attempt to connect, or when it ended a
-// connection.
+// recordResponse records the member's response to a connection attempt, or its reason for ending a connection.
 func (m *member) recordResponse(conn *connection, err error) {
 	r, _ := refused(err)
 	m.mu.Lock()
@@ -113,8 +112,8 @@ func (m *member) recordResponse(conn *connection, err error) {
 	}
 }
 
-// refusedByMember reports whether dialing the member has failed because that refused it. Then a callback
-// would not help.
+// refusedByMember reports whether err is a refusal by the dialed member itself, in which case a
+// callback would not help.
 func refusedByMember(err error) bool {
 	r, ok := refused(err)
 	return ok && r != WrongMember && r != WrongCluster && r != Unverified
@@ -166,7 +165,7 @@ func (m *member) awaitCallback(ctx context.Context, channel Channel, failed <-ch
 	if m.takeCallback(channel, c.attempt) != nil {
 		return nil, errNoCallback
 	}
-	r := <-c.opened // it arrives just now
+	r := <-c.opened // acceptCallback has taken the callback and is about to send the result
 	return r.conn, r.err
 }
 
@@ -221,8 +220,8 @@ func (m *member) endFormerRuns(incarnation uint64) {
 	}
 }
 
-// requestCallback asks the other member for a connection. Its error is that of the
-// connection, which the reader finds too.
+// requestCallback asks the other member for a connection. Callers may ignore the
+// error, because the connection's reader fails too.
 func (c *connection) requestCallback(channel Channel, attempt uint64) error {
 	if !c.callsBack {
 		return nil
@@ -286,9 +285,9 @@ func (m *member) handleCallback(payload []byte) error {
 		stop := context.AfterFunc(ctx, func() { raw.Close() })
 		defer stop()
 
-		// The response says which run of the other member this is; it repeats the attempt.
+		// The response identifies the other member's run. The channel and attempt come from its request.
 		response.channel, response.attempt = channel, attempt
-		in, refusal := m.p.acceptor.occupy(response, raw, 2*m.p.o.DialTimeout, true) // it has answered at its address
+		in, refusal := m.p.acceptor.occupy(response, raw, 2*m.p.o.DialTimeout, true) // confirmed by dialing
 		if refusal != nil {
 			return
 		}
@@ -350,10 +349,10 @@ func (p *Peers) Probe(ctx context.Context, id uint64, addresses []string) (strin
 // recordDial records whether the member can be dialed, and returns true if not.
 func (m *member) recordDial(ctx context.Context, err error) (fails bool) {
 	if ctx.Err() != nil {
-		return false // that says nothing about the member
+		return false // a canceled attempt says nothing about the member
 	}
 	if refusedByMember(err) {
-		err = nil // it can be dialed
+		err = nil // a refusal proves that the member is reachable
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

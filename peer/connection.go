@@ -26,14 +26,14 @@ type connection struct {
 	p           *Peers
 	raw         net.Conn
 	channel     Channel
-	hello       *hello        // that the other member has sent
-	id          uint64        // of the other member
-	incarnation uint64        // number of its run; later ones are larger
+	hello       *hello        // the hello received from the other member
+	id          uint64        // the other member's ID
+	incarnation uint64        // the other member's run number; later runs have larger ones
 	attempt     uint64        // number of the connection on the side that sends messages
 	server      string        // version of the other member's server
 	callsBack   bool          // the other member opens connections that this one requests
 	keepsParts  bool          // the other member can continue a snapshot whose connection broke
-	ended       chan struct{} // closed after its end, if the other member uses it to call this one; see calledBy
+	ended       chan struct{} // closed when an incoming urgent connection ends; see calledBy
 	received    *metric.Counter
 	sent        *metric.Counter
 
@@ -42,7 +42,7 @@ type connection struct {
 	mu struct {
 		sync.Mutex
 		out    frameWriter
-		writer *socket.Writer // nil if the connection can only write by waiting
+		writer *socket.Writer // nil if the connection supports only blocking writes
 		owes   bool           // the socket has not accepted all of an offer
 	}
 }
@@ -101,9 +101,9 @@ func (c *connection) offer(m *pb.Message) (taken, owes bool) {
 }
 
 // flush sends the buffer in pieces, each with its own deadline, so that a slow
-// member is not taken for a dead one. Channel Snapshot has no write deadline:
-// the other member's disk may stall, and its alive frames show that it is still
-// there.
+// member is not mistaken for a dead one. Channel Snapshot has no write
+// deadline: the other member's disk may stall, and its alive frames show that
+// it is still there.
 func (c *connection) flush() error {
 	var to io.Writer = c.raw
 	if c.mu.writer != nil {

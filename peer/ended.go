@@ -6,8 +6,8 @@ import (
 	"syscall"
 )
 
-// noteEnd finds out that the process of the member has ended. The kernel then
-// closes its connections and refuses new ones. One of the two proves little:
+// noteEnd detects that the process of the member has ended. The kernel then
+// closes its connections and refuses new ones. Either sign alone proves little:
 // networks break connections, and a port may be closed for other reasons.
 //
 // connected reports whether err ended a connection, or an attempt to connect.

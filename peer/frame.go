@@ -51,11 +51,11 @@ var (
 // them together.
 type frameWriter struct {
 	channel Channel
-	number  uint32 // of the next frame
+	number  uint32 // sequence number of the next frame
 	buf     []byte
 	at      int // start of the open frame
 
-	omitsEnds bool // messages have no From and To, which are a third of the size of most
+	omitsEnds bool // omit From and To, which make up a third of most messages
 }
 
 // open starts a frame. Everything appended to buf until close is its payload.
@@ -97,7 +97,7 @@ func (w *frameWriter) addMessage(m *pb.Message, limit int) error {
 // withoutEnds removes To and From from an encoded message, in place, if they follow its Type as usual.
 func withoutEnds(b []byte) []byte {
 	const typeField, toField, fromField = 1, 2, 3
-	var ends [fromField + 1]int // of the fields
+	var ends [fromField + 1]int // end offsets, by field number
 	for want := protowire.Number(typeField); want <= fromField; want++ {
 		number, _, n := protowire.ConsumeField(b[ends[want-1]:])
 		if number != want {
@@ -124,8 +124,8 @@ func (w *frameWriter) written() {
 type frameReader struct {
 	r       *bufio.Reader
 	channel Channel
-	max     int    // of a payload
-	number  uint32 // of the next frame
+	max     int    // maximum payload size in bytes
+	number  uint32 // sequence number of the next frame
 	buf     []byte
 }
 
@@ -170,8 +170,7 @@ func (f *frameReader) next() (frameType, []byte, error) {
 	return t, payload, nil
 }
 
-// payload reads n bytes. It allocates memory as they arrive: the length may be
-// a lie.
+// payload reads n bytes. It allocates memory as they arrive, because the announced length is not trusted.
 func (f *frameReader) payload(n int) ([]byte, error) {
 	if cap(f.buf) > keptBytes {
 		f.buf = nil

@@ -26,8 +26,8 @@ const FirstByte byte = 0x8b
 
 const (
 	helloHeaderBytes = len(magic) + 4 + 4
-	helloBytesMax    = 8192 // of the body
-	textBytesMax     = 255  // of each text in it
+	helloBytesMax    = 8192 // maximum size of a hello's body
+	textBytesMax     = 255  // maximum size of each string in the body
 	addressesMax     = 16
 )
 
@@ -36,7 +36,7 @@ const (
 type hello struct {
 	min, max    uint16
 	channel     Channel
-	refusal     Reason // in a response; 0: accepted
+	refusal     Reason // why a response refuses the connection; 0 if it accepts
 	cluster     uint64
 	from, to    uint64
 	incarnation uint64
@@ -48,7 +48,7 @@ type hello struct {
 	callsBack   bool   // the sender opens connections that the receiver requests
 	keepsParts  bool   // the sender keeps the received part of a snapshot for the next connection
 	infersEnds  bool   // the sender accepts messages without From and To
-	callback    uint64 // not 0: the receiver has requested this connection, as this attempt
+	callback    uint64 // if not 0, the attempt number under which the receiver requested this connection
 	hasLeader   bool   // the sender follows a leader, or leads
 	token       uint64 // see Run
 	lineage     lineage.Lineage
@@ -114,7 +114,7 @@ func (r Reason) String() string {
 	return fmt.Sprintf("reason %d", uint8(r))
 }
 
-// remedy returns what an operator can do about it, or "".
+// remedy returns what an operator can do about the refusal, or "".
 func (r Reason) remedy() string {
 	switch r {
 	case WrongCluster:
@@ -160,7 +160,7 @@ func (r *Refused) Error() string {
 	return r.Reason.String() + ": " + r.Text
 }
 
-// SuccessorError is the refusal of a member that has the address of the one that was expected there.
+// SuccessorError is a refusal by a member that has taken over the address of the dialed member.
 type SuccessorError struct {
 	ID      uint64
 	Refused *Refused
@@ -310,13 +310,13 @@ func parseHello(b []byte) (*hello, error) {
 		}
 		h.addresses = append(h.addresses, a)
 	}
-	if len(b) >= 1+8 { // since the version that calls back
+	if len(b) >= 1+8 { // absent in versions without callbacks
 		h.callsBack, h.callback = b[0]&callsBackFlag != 0, binary.BigEndian.Uint64(b[1:])
 		h.keepsParts = b[0]&keepsPartsFlag != 0
 		h.hasLeader = b[0]&hasLeaderFlag != 0
 		h.infersEnds = b[0]&infersEndsFlag != 0
 		b = b[1+8:]
-		if len(b) > 8 { // since the version that has history IDs
+		if len(b) > 8 { // absent in versions without history IDs
 			encoded, _, _ := cutText(b[8:])
 			if l, err := lineage.Parse([]byte(encoded)); err == nil && len(l.Ancestors) <= 1 {
 				h.token, h.lineage = binary.BigEndian.Uint64(b), l

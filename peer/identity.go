@@ -18,7 +18,8 @@ type Run struct {
 	Token       uint64 // random; 0 for versions that have none
 }
 
-// Foreigner is an authenticated caller of another history that takes this member for one of its own cluster.
+// Foreigner is an authenticated caller with a different history ID that considers this member part
+// of its cluster.
 type Foreigner struct {
 	ID        uint64
 	URLs      []string

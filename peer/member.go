@@ -38,23 +38,23 @@ type member struct {
 		provisional    uint64 // index of the membership it reported in its hello; 0: it is known here
 		stopped        bool
 		active         time.Time
-		lastResponse   time.Time // to a ping
+		lastResponse   time.Time // when it last responded to a ping
 		roundTrip      time.Duration
 		roundTrips     RoundTrips
 		lost           uint64
 		clockAhead     time.Duration
 		version        string
 		err            error
-		logged         string   // what was logged of err
-		rejection      *Refused // of the latest attempt to connect: see Rejections
+		logged         string   // the last connection error that was logged
+		rejection      *Refused // rejection of the latest attempt to connect: see Rejections
 		reportsRemoval bool
-		successor      uint64 // has its address, and reports the removal in its place; 0: none
+		successor      uint64 // see Status.Successor
 
-		dialError   error     // of the latest attempt to dial it; nil: it succeeded
-		dialFailing time.Time // since when
+		dialError   error     // error of the latest attempt to dial it; nil if it succeeded
+		dialFailing time.Time // when dialing began to fail
 		caller      *connection
-		callerSince time.Time             // the member has had an urgent connection to this one, caller
-		callbacks   map[Channel]*callback // awaited
+		callerSince time.Time             // when the member opened caller, its urgent connection to this one
+		callbacks   map[Channel]*callback // callbacks that were requested and have not arrived
 	}
 }
 

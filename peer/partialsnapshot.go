@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	syncBytes    = 32 << 20 // received between two syncs, to keep the last one short
-	confirmBytes = 1 << 20  // received between two confirmations
+	syncBytes    = 32 << 20 // bytes between two syncs, which keep the final sync short
+	confirmBytes = 1 << 20  // bytes between two confirmations
 )
 
 // partialSnapshot is a snapshot that is being received. It remains when the connection breaks, so that the
@@ -26,9 +26,9 @@ type partialSnapshot struct {
 	p      *Peers
 	from   string
 	term   uint64
-	number uint64 // of the transfer; 0: it ends with this connection
+	number uint64 // transfer ID; 0 if the transfer cannot be resumed
 	began  time.Time
-	file   *os.File // nil: none yet, or none any more
+	file   *os.File // nil before the first receive, and once installSnapshot owns the file
 	sum    *xxhash.Digest
 	bytes  int64
 }
@@ -39,8 +39,8 @@ func (p *Peers) newPartialSnapshot(m *pb.Message, number uint64) *partialSnapsho
 	return &partialSnapshot{p: p, from: from, term: m.GetTerm(), number: number, began: time.Now(), sum: xxhash.New()}
 }
 
-// receive writes the data that arrives to the file, and delivers the snapshot at its end. It returns broken = true
-// if that has not come because of the connection, so that no response can be sent.
+// receive writes incoming chunks to the file, and delivers the snapshot once it is complete. broken
+// reports that the connection failed first, so that no response can be sent.
 func (s *partialSnapshot) receive(ctx context.Context, conn *connection, m *pb.Message) (broken bool, err error) {
 	if s.p.o.Dir == "" {
 		return false, errors.New("peer: this member receives no snapshots")
@@ -114,7 +114,7 @@ func (s *partialSnapshot) confirm(conn *connection) error {
 	return conn.writeFrame(frameSnapshotPart, binary.BigEndian.AppendUint64(nil, uint64(s.bytes)))
 }
 
-// finish counts the snapshot as received, or as failed, and then removes what has arrived of it.
+// finish records the result in the metrics. After a failure, it removes the partial file.
 func (s *partialSnapshot) finish(err error) {
 	m := &s.p.metrics
 	m.snapshotsReceiving.With(s.from).Add(-1)
@@ -138,9 +138,9 @@ func (s *partialSnapshot) finish(err error) {
 type snapshotSlot struct {
 	mu      sync.Mutex
 	current *incomingSnapshot
-	part    *partialSnapshot // its connection broke, and it waits for the next one
-	expiry  *time.Timer      // of part
-	stored  *partialSnapshot // the last one that is whole, which its sender may not know yet
+	part    *partialSnapshot // an interrupted snapshot that waits to be resumed
+	expiry  *time.Timer      // removes part unless it is resumed in time
+	stored  *partialSnapshot // the last complete snapshot; its sender may have missed the response
 }
 
 type incomingSnapshot struct {
@@ -169,7 +169,7 @@ func (s *snapshotSlot) acquire(a *incomingSnapshot) error {
 			return nil
 		}
 		s.mu.Unlock()
-		if a.term < before.term || a.term == before.term && a.index < before.index {
+		if a.term < before.term || (a.term == before.term && a.index < before.index) {
 			return fmt.Errorf("a newer snapshot, of term %d and index %d, is being received", before.term, before.index)
 		}
 		before.conn.raw.Close()
@@ -205,7 +205,7 @@ func (s *snapshotSlot) keep(part *partialSnapshot, pause time.Duration) {
 	})
 }
 
-// take returns what was kept of the transfer with this number, or nil. What was kept of another one is removed.
+// take returns the partial snapshot of the given transfer, or nil. It discards that of any other transfer.
 func (s *snapshotSlot) take(number uint64) *partialSnapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -221,7 +221,7 @@ func (s *snapshotSlot) take(number uint64) *partialSnapshot {
 	return part
 }
 
-// refuse removes what was kept of the transfer with this number, because it will not be continued.
+// refuse discards the partial snapshot of the given transfer, which will not be resumed.
 func (s *snapshotSlot) refuse(number uint64, why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -230,7 +230,7 @@ func (s *snapshotSlot) refuse(number uint64, why error) {
 	}
 }
 
-// close removes what was kept.
+// close discards the partial snapshot, if any.
 func (s *snapshotSlot) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -239,7 +239,7 @@ func (s *snapshotSlot) close() {
 	}
 }
 
-// remove removes what was kept. The caller holds mu.
+// remove discards the partial snapshot. The caller holds mu.
 func (s *snapshotSlot) remove(why error) {
 	part := s.part
 	s.part = nil

@@ -59,8 +59,8 @@ type Options struct {
 	Cluster     uint64
 	ID          uint64
 	Incarnation uint64 // number of this run; higher than that of any earlier run
-	Token       uint64 // of this run: see Run
-	Version     string // of the server; other members see it in Status
+	Token       uint64 // random token of this run: see Run
+	Version     string // server version, which other members see in Status
 	Dir         string // for received snapshots; if empty, snapshots are refused
 
 	// Dial connects to an address of a member. Default: plain TCP to the host
@@ -90,9 +90,9 @@ type Options struct {
 	// either.
 	SnapshotSent func(id uint64, ok bool)
 
-	// WriteSnapshot writes the state of this member at some index, which must be
-	// at least index, and returns the metadata of what it wrote. Receiver tells for
-	// whom. Default: no snapshots are sent.
+	// WriteSnapshot writes the state of this member at some index, which must be at
+	// least index, and returns the metadata of what it wrote. Receiver(ctx) returns
+	// the recipient. Default: no snapshots are sent.
 	WriteSnapshot func(ctx context.Context, index uint64, w io.Writer) (*pb.SnapshotMetadata, error)
 
 	// AdmitSnapshotChunk is called before a chunk of a snapshot is written, with the bytes
@@ -125,26 +125,27 @@ type Options struct {
 	ForeignerCalled func(Foreigner)
 
 	MessageBytes   int           // largest message or call; default 64 MiB
-	QueueMessages  int           // queued on one channel; default 4096
-	QueueBytes     int           // queued on one channel; default 128 MiB
-	BatchBytes     int           // written to a connection at once; default 256 KiB
+	QueueMessages  int           // maximum messages queued per channel; default 4096
+	QueueBytes     int           // maximum bytes queued per channel; default 128 MiB
+	BatchBytes     int           // target size of one write to a connection; default 256 KiB
 	SnapshotRate   int64         // bytes per second to one member; default 0: no limit
-	SnapshotPause  time.Duration // for which a snapshot is kept after its connection broke; default 10 min; negative: not at all
-	CallsMax       int           // concurrent calls of one member; default 64
-	DialTimeout    time.Duration // for connecting and both hellos; default 5 s
-	ReadTimeout    time.Duration // without any input; default 5 s
-	WriteTimeout   time.Duration // without any progress; default 5 s
+	SnapshotPause  time.Duration // how long an interrupted snapshot stays resumable; default 10 min; negative: off
+	CallsMax       int           // maximum concurrent calls from one member; default 64
+	DialTimeout    time.Duration // time limit for connecting and exchanging hellos; default 5 s
+	ReadTimeout    time.Duration // how long a connection may receive nothing; default 5 s
+	WriteTimeout   time.Duration // how long a write may make no progress; default 5 s
 	PingInterval   time.Duration // default 1 s, at most a quarter of ReadTimeout
-	BackoffMin     time.Duration // between attempts to connect; default 50 ms
-	BackoffMax     time.Duration // default 3 s
-	DrainTime      time.Duration // for sending what is queued when Run ends; default 200 ms
-	ConnectionsMax int           // incoming connections without a hello; default 256
+	BackoffMin     time.Duration // initial delay between connection attempts; default 50 ms
+	BackoffMax     time.Duration // maximum delay between connection attempts; default 3 s
+	DrainTime      time.Duration // time limit for sending queued messages when Run ends; default 200 ms
+	ConnectionsMax int           // maximum incoming connections that have not sent a hello; default 256
 
-	// NoCallbacks refuses to open connections that other members ask for. It is needed if more is demanded
-	// of members that connect than of those that are dialed: otherwise, a refused one could ask to be dialed.
+	// NoCallbacks refuses to open connections that other members ask for. It is needed if incoming
+	// connections are checked more strictly than outgoing ones: otherwise, a refused member could ask to be
+	// dialed.
 	NoCallbacks bool
 
-	Jitter  func() float64   // in [0,1); default math/rand
+	Jitter  func() float64   // returns a random number in [0,1); default math/rand
 	Metrics *metric.Registry // default: not exported
 	Logger  *slog.Logger     // default: none
 }
@@ -240,22 +241,22 @@ type Membership struct {
 type Status struct {
 	ID             uint64
 	URLs           []string
-	Active         time.Time     // since when it can be reached; zero if it cannot
-	LastAnswer     time.Time     // to a ping; zero: none in this run
-	RoundTrip      time.Duration // the latest
+	Active         time.Time     // when the member became reachable; zero while it is unreachable
+	LastAnswer     time.Time     // when it last responded to a ping; zero if it has not in this run
+	RoundTrip      time.Duration // latest round-trip time
 	RoundTrips     RoundTrips    // statistics of this run
 	LostMessages   uint64        // messages that were not sent, or lost with a connection
 	ClockAhead     time.Duration // difference of the wall clocks, exact to half a round trip
-	Version        string        // of its server, from the latest connection
-	Err            error         // of the latest attempt to connect; nil while active
+	Version        string        // its server version, as of the latest connection
+	Err            error         // why the latest connection or attempt failed; nil while active
 	ReportsRemoval bool          // it reports that this member was removed from the cluster
-	Successor      uint64        // the member that reports it in its place and has its address now; 0: none
-	QueuedBytes    int           // on all channels
+	Successor      uint64        // the member that now has its address and reported the removal; 0 if none
+	QueuedBytes    int           // total over all channels
 
-	// Whether connections can be opened, which one direction suffices for.
-	DialError   error     // of the latest attempt to dial its addresses; nil: it succeeded
-	DialFailing time.Time // since when; zero if it succeeded
-	Calls       time.Time // since when it has an urgent connection to this member; zero: it has none
+	// Connectivity in each direction. One direction is enough, because of callbacks.
+	DialError   error     // error of the latest attempt to dial the member; nil if it succeeded
+	DialFailing time.Time // when dialing began to fail; zero if it succeeded
+	Calls       time.Time // when the member opened its urgent connection to this one; zero if it has none
 }
 
 // Peers holds the connections to the other members. Its methods are safe for
@@ -276,7 +277,7 @@ type Peers struct {
 		membership Membership
 		removed    map[uint64]bool
 		handlers   map[string]Handler
-		added      []func(context.Context) // Run has to run them
+		added      []func(context.Context) // goroutines that Run has yet to start
 	}
 }
 
@@ -419,7 +420,7 @@ func (p *Peers) admit(h *hello) *Refused {
 	case h.from == p.o.ID || h.membership <= p.mu.membership.Index || len(members) >= provisionalMax+len(p.mu.membership.Members):
 		return &Refused{Reason: UnknownMember, Text: hex(h.from)}
 	}
-	if leader := p.o.Leader(); leader == p.o.ID || members[leader] != nil && members[leader].provisionalSince() == 0 {
+	if leader := p.o.Leader(); leader == p.o.ID || (members[leader] != nil && members[leader].provisionalSince() == 0) {
 		return &Refused{Reason: UnknownMember, Text: hex(h.from)}
 	}
 	m := newMember(p, h.from)

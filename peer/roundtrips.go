@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// RoundTrips is what the round trips to a member have taken, all of this run.
+// RoundTrips holds statistics of the round-trip times to a member since this one started.
 type RoundTrips struct {
 	Count    uint64
 	Min, Max time.Duration
 
-	mean, squares float64 // of seconds: their mean, and the squared distances from it
+	mean, squares float64 // mean in seconds, and sum of squared deviations from it
 }
 
 func (t *RoundTrips) add(d time.Duration) {
@@ -18,7 +18,7 @@ func (t *RoundTrips) add(d time.Duration) {
 		t.Min = d
 	}
 	t.Max = max(t.Max, d)
-	// Welford's way: a sum of squares would lose the small differences.
+	// Welford's algorithm: a plain sum of squares would lose the small differences.
 	off := d.Seconds() - t.mean
 	t.mean += off / float64(t.Count)
 	t.squares += off * (d.Seconds() - t.mean)

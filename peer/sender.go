@@ -33,16 +33,16 @@ type sender struct {
 	retry   chan struct{} // capacity 1: connect now
 
 	// Owned by the goroutine of run.
-	batch []item // taken from the queue
-	next  int    // the first of batch that is not written
+	batch []item // items taken from the queue
+	next  int    // index of the first unwritten item in batch
 
 	closed bool // owned by run: the other member has closed the last connection; see noteEnd
 
 	mu struct {
 		sync.Mutex
 		queue   []item
-		count   int              // in queue and batch
-		bytes   int              // in queue and batch
+		count   int              // number of unwritten items in queue and batch
+		bytes   int              // total size of those items
 		down    bool             // the last attempt to connect failed
 		conn    *connection      // nil while there is none
 		offered time.Duration    // when sendAtOnce sent last, since the epoch
@@ -63,7 +63,7 @@ func newSender(m *member, channel Channel) *sender {
 func (s *sender) enqueue(it item) bool {
 	o := &s.to.p.o
 	s.mu.Lock()
-	if s.mu.down || s.mu.count >= o.QueueMessages || s.mu.count > 0 && s.mu.bytes+it.size > o.QueueBytes {
+	if s.mu.down || s.mu.count >= o.QueueMessages || (s.mu.count > 0 && s.mu.bytes+it.size > o.QueueBytes) {
 		s.mu.Unlock()
 		return false
 	}
@@ -388,7 +388,7 @@ func (s *sender) encode(w *frameWriter, m *pb.Message) bool {
 	return true
 }
 
-// readLoop reads the other member's answers until the connection ends.
+// readLoop reads the other member's responses until the connection ends.
 func (s *sender) readLoop(conn *connection) error {
 	for {
 		t, payload, err := conn.in.next()

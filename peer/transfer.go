@@ -35,11 +35,11 @@ type transfer struct {
 	ctx      context.Context
 	to       *member
 	announce *pb.Message
-	number   uint64 // random; the other member recognizes the transfer by it
+	number   uint64 // random ID by which the receiver recognizes a resumed transfer
 
-	chunk       []byte         // the next one, being filled
-	end         int64          // bytes of all chunks before it
-	sum         *xxhash.Digest // of these bytes
+	chunk       []byte         // the chunk being filled
+	end         int64          // total size of all earlier chunks
+	sum         *xxhash.Digest // checksum of all earlier chunks
 	confirmed   int64          // bytes that need not be kept
 	unconfirmed [][]byte       // the chunks from confirmed to end
 	spare       [][]byte       // buffers of chunks that were confirmed
@@ -48,9 +48,9 @@ type transfer struct {
 	resumable bool  // the other member keeps what it has received
 	failure   error // why the transfer has failed
 
-	// Since the last connection broke that had achieved something.
+	// Retry state, which is reset when a connection breaks after making progress.
 	broken   time.Time
-	brokenAt int64 // confirmed
+	brokenAt int64 // value of confirmed at that time
 	backoff  time.Duration
 }
 
@@ -64,7 +64,7 @@ func newTransfer(ctx context.Context, to *member, m *pb.Message) *transfer {
 	}
 }
 
-// finalError is an error that another connection would not help against.
+// finalError is an error that reconnecting cannot fix.
 type finalError struct{ error }
 
 func (e finalError) Unwrap() error { return e.error }
@@ -280,7 +280,7 @@ type link struct {
 	conn    *connection
 	ctx     context.Context // ends with the connection; the cause says why
 	end     context.CancelCauseFunc
-	stop    func() bool // undoes that ctx closes conn
+	stop    func() bool // stops ctx from closing conn
 	running sync.WaitGroup
 
 	taken     chan struct{} // closed when the other member has stored the snapshot
@@ -288,9 +288,9 @@ type link struct {
 	received  atomic.Int64  // bytes of the snapshot that the other member has
 
 	// Owned by the transfer.
-	sent  int64 // all bytes before this offset were sent, here or before
+	sent  int64 // offset up to which data was sent, on this or an earlier connection
 	began time.Time
-	paced int64 // bytes that were sent here
+	paced int64 // bytes sent on this connection
 }
 
 func openLink(ctx context.Context, conn *connection) *link {
