@@ -35,24 +35,24 @@ type applied struct {
 	countApplied   func(bytes int64)        // see disks.countApplied
 	usersChanged   func(*state.View)        // may be nil; see ObserveUsers
 
-	// Each has the capacity 1.
+	// Wake-up channels, each with capacity 1.
 	membersChanged chan struct{}
 	compacted      chan struct{} // there are versions to remove
-	flush          chan struct{} // one of the next two limits is reached
+	flush          chan struct{} // flushBytes or flushEntries was reached
 
-	flushBytes   int64        // of commands that are not durable
-	flushEntries state.Index  // that are not durable
+	flushBytes   int64        // bytes of unflushed commands that trigger a flush
+	flushEntries state.Index  // number of unflushed entries that triggers a flush
 	unflushed    atomic.Int64 // bytes of commands that are not durable
 	flushing     atomic.Int64 // the bytes that the current flush has taken from unflushed
 
-	lastSnapshot atomic.Pointer[time.Time] // when one was last received or restored
+	lastSnapshot atomic.Pointer[time.Time] // when a snapshot was last received or restored
 
-	expiredNodes atomic.Uint64 // of the v2 API
+	expiredNodes atomic.Uint64 // number of v2 keys that have expired
 	ownEntries   atomic.Uint64 // applied entries that a caller on this member was waiting for
 
 	// Owned by the apply loop.
 	entries       []state.Entry  // reused
-	lastCompacted state.Revision // when compacted was last notified
+	lastCompacted state.Revision // the compacted revision at the last signal on compacted
 }
 
 // Apply applies entries. It lists every effect of an apply.

@@ -58,7 +58,7 @@ func (a *assessor) Run(ctx context.Context, _ state.Term) error {
 		}
 		a.cluster.Store(c)
 		for _, one := range c.Members {
-			// A member passes through the other two at each start.
+			// Every member is briefly leaderless and catching up when it starts.
 			serious := one.Problem != "" && one.Problem != health.Leaderless && one.Problem != health.CatchingUp
 			if serious && problems[one.ID] != one.Problem {
 				a.log.Warn(`a member responds but does not work; run "kvorum doctor"`,

@@ -115,8 +115,8 @@ func learnerPosition(s *replica.Status, p replica.Progress) successor.Learner {
 // unless the voter has everything that was committed before the call.
 const callHasData = "has-data"
 
-// keepsData returns an error if a member that is to be removed is the only one with all data. Of three voters without a
-// witness, any two that are left have them.
+// keepsData returns an error if a member that is to be removed is the only one with all data. Of three voters without
+// a witness, any two that are left have all data.
 func (c changes) keepsData(ctx context.Context, removed state.MemberID) error {
 	view := c.view()
 	own, known := view.Member(removed)

@@ -135,8 +135,8 @@ func (c checksums) own(ctx context.Context, at state.Revision) (leader.Checksums
 	return sums, nil
 }
 
-// compareWithPeers returns an error if the data of this member differ from those
-// of the other members. It skips members that do not answer or are known to be
+// compareWithPeers returns an error if the data of this member differs from that
+// of the other members. It skips members that do not respond or are known to be
 // corrupt.
 func (c checksums) compareWithPeers(ctx context.Context) error {
 	view := c.view()

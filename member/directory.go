@@ -18,7 +18,7 @@ type directory struct {
 	folders []*os.File
 	logDir  string
 
-	segment *os.File // the newest one of the log; owned by the caller of checkLog
+	segment *os.File // the newest log segment; owned by the caller of checkLog
 }
 
 func openDirectory(dataDir, tableDir, logDir string) (*directory, error) {
@@ -53,7 +53,7 @@ func checkName(f *os.File) error {
 	return nil
 }
 
-// checkFolders may be called concurrently.
+// checkFolders returns an error if a directory was deleted, moved or replaced. It is safe for concurrent use.
 func (d *directory) checkFolders() error {
 	for _, f := range d.folders {
 		if err := checkName(f); err != nil {

@@ -18,7 +18,7 @@ const (
 	// The disks are measured every second, and whenever entries have used this fraction of the room.
 	measurePart = 32
 
-	// criticalBytes is the most room at which a disk counts as critical.
+	// criticalBytes caps the threshold of room below which a disk is critical.
 	criticalBytes = 32 << 20
 )
 
@@ -44,9 +44,9 @@ type disks struct {
 
 	// The results of the last measurement.
 	full, critical atomic.Bool
-	measured       atomic.Int64 // the room
+	measured       atomic.Int64 // room in bytes
 
-	// The space that entries have taken since then. A follower counts each entry in both.
+	// The space that entries have taken since the last measurement. A follower counts each entry in both.
 	receivedSince, appliedSince atomic.Int64
 
 	backlog backlog

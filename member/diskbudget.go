@@ -111,7 +111,7 @@ func (fs budgetedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 }
 
 const (
-	claimBytes = 256 << 10 // claimed at a time
+	claimBytes = 256 << 10 // size of one claim
 
 	// unclaimedBytes of each file come from the floor. Tiny compactions must always succeed: the storage engine blocks
 	// all writes, including deletions, when too many flushed files have not been merged.
@@ -121,7 +121,7 @@ const (
 type budgetedFile struct {
 	vfs.File
 	budget  *diskBudget
-	claimed int64 // but not yet written
+	claimed int64 // bytes claimed but not yet written
 }
 
 func (f *budgetedFile) Write(b []byte) (int, error) {

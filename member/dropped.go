@@ -10,15 +10,15 @@ import (
 	"github.com/kvorum/kvorum/replica"
 )
 
-// checkDropped returns an error if another member has gone on without this one, but its removal is not confirmed, as after
-// --force-new-cluster. The dropped members may still be
-// a majority of those that they know, so they would be a second cluster, and clients would use both. A member that
-// is accepted by another voter goes on: then it belongs to a cluster that runs.
+// checkDropped returns an error if another member has continued without this one, but the removal
+// is not confirmed, as after --force-new-cluster. The dropped members may still be a majority of
+// their old membership. They would then form a second cluster, and clients would use both. The
+// check passes if any other voter accepts this member, which then belongs to a running cluster.
 func (ms *membership) checkDropped(ctx context.Context) error {
 	if ms.peers == nil || ms.replica.Incarnation() == 1 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, ms.electionTimeout) // members that answer end it early
+	ctx, cancel := context.WithTimeout(ctx, ms.electionTimeout) // responses end the wait early
 	defer cancel()
 	type response struct {
 		id   uint64
@@ -59,11 +59,12 @@ func (ms *membership) checkDropped(ctx context.Context) error {
 	return &AccidentError{Dropped, by.name + " has continued without this member", by.urls}
 }
 
-// removalConfirmed reports whether this member was certainly removed. reporters has an entry for each member that says so:
-// itself, or the one that answers at its address now.
+// removalConfirmed reports whether this member was certainly removed. reporters maps the ID of each
+// member whose address reports the removal to the ID of the responder: that member, or its
+// successor at the address.
 func removalConfirmed(s *replica.Status, reporters map[uint64]uint64) bool {
 	if len(s.Voters) == 0 {
-		return len(reporters) > 0 // it waits for its first data, so nothing is lost
+		return len(reporters) > 0 // this member has no data yet, so nothing can be lost
 	}
 	says, counted := map[uint64]bool{}, map[uint64]bool{}
 	for _, id := range s.Voters {

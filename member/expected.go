@@ -9,7 +9,7 @@ import (
 
 // ExpectedIdentity is the name and the peer URLs with which a member was started.
 type ExpectedIdentity struct {
-	Dir      string // of its data, for error messages
+	Dir      string // data directory, for error messages
 	Name     string
 	PeerURLs []string
 }

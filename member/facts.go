@@ -23,7 +23,7 @@ type facts struct {
 	spare       time.Duration // see Options
 	priority    int           // see Options
 	metrics     *metrics
-	syncSeconds *metric.Histogram // of the log
+	syncSeconds *metric.Histogram // durations of log syncs
 	hub         *watch.Hub
 	progress    *progress
 	hold        *formatHold
@@ -146,7 +146,7 @@ func (fs *facts) askAll(ctx context.Context, view *state.View) []health.Facts {
 	for i, one := range view.Members() {
 		if uint64(one.ID) == fs.id || fs.connected(uint64(one.ID)) {
 			calls.Go(func() {
-				all[i], _ = fs.askBriefly(ctx, one.ID) // it may just have been lost
+				all[i], _ = fs.askBriefly(ctx, one.ID) // the member may just have become unreachable
 			})
 		}
 	}

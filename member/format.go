@@ -53,7 +53,7 @@ func (u *upgrades) supportedFormat(ctx context.Context, id state.MemberID) (uint
 			return newest, errors.New("was started with --hold-format")
 		}
 		// A leader that ran an earlier version when the hold was published has no record of it.
-		if err == nil && f.InheritsHold || inheritsHold(u.view()) {
+		if (err == nil && f.InheritsHold) || inheritsHold(u.view()) {
 			return newest, errors.New("keeps the --hold-format of a removed member (to release it, start any member " +
 				"with that flag, and then without it)")
 		}
@@ -74,7 +74,7 @@ const (
 	// initial member is missing or runs an earlier version, and serves clients in the format that it has.
 	raiseTimeout = 2 * time.Second
 
-	raiseInterval = time.Millisecond // between looks at the format
+	raiseInterval = time.Millisecond // polling interval of awaitFirstRaise
 )
 
 // awaitFirstRaise waits until a new cluster has raised its format from the first to the newest. Clients wait

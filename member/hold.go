@@ -25,8 +25,8 @@ func (h *formatHold) set(hold bool) {
 	wake.Up(h.changed)
 }
 
-// holds reports whether this member holds the format. A new cluster has nothing to go back
-// to, and begins with the first format.
+// holds reports whether this member holds the format. A new cluster has no earlier version
+// to roll back to, and begins with the first format.
 func (h *formatHold) holds() bool { return h.wanted.Load() && !h.bootstraps }
 
 // inheritsHold reports whether a removed member still holds the format.
@@ -49,7 +49,7 @@ func (i *identity) announceHold(ctx context.Context) {
 		if !ok || recorded.Token != own.Token { // the first Publish of this run is still to come
 			continue
 		}
-		if recorded == own && (!own.HoldsFormat || slices.Equal(announced, view.Runs()) && !inheritsHold(view)) {
+		if recorded == own && (!own.HoldsFormat || (slices.Equal(announced, view.Runs()) && !inheritsHold(view))) {
 			continue
 		}
 		attempt, cancel := context.WithTimeout(ctx, i.electionTimeout)

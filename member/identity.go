@@ -29,12 +29,12 @@ type identity struct {
 	token    uint64          // see state.Run; not 0
 	origin   lineage.Origin  // Restored if the member was opened on restored data that had not been started
 
-	// The history IDs that this run proposes: in its Publish, to a cluster that has got none that way, and after
-	// --force-new-cluster.
+	// The history IDs that this run may propose: first with its Publish command, late if no Publish
+	// has given the cluster an ID, and renewed after --force-new-cluster.
 	first, late, renewed lineage.ID
 
 	lineageChanged *notifier                          // the history ID may have been committed
-	foreigner      atomic.Pointer[accident.Foreigner] // the last one that has called; nil: none since Run looked
+	foreigner      atomic.Pointer[accident.Foreigner] // the latest foreign caller; Run resets it to nil
 }
 
 func newIdentity(n *node, hold *formatHold, file lineageFile, forceNew bool, stopping <-chan struct{}) *identity {
@@ -79,8 +79,8 @@ func (i *identity) identifyPeers(o *peer.Options) {
 	}
 }
 
-// Run passes changes of the history ID and of the runs on, and returns an *AccidentError once this member
-// must stop.
+// Run rechecks the peers whenever the history ID or the recorded runs change, and returns an
+// *AccidentError once this member must stop.
 func (i *identity) Run(ctx context.Context) error {
 	ticker := time.NewTicker(min(i.tick, 100*time.Millisecond))
 	defer ticker.Stop()

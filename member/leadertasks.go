@@ -8,7 +8,7 @@ import (
 // leaderTasks returns everything that this member does only while it leads.
 func (m *Member) leaderTasks() []leader.Task {
 	if m.witness {
-		return nil // it has nothing to decide on
+		return nil // the tasks need data, which a witness lacks
 	}
 	upgrade := leader.Upgrade{
 		View: m.view, Supported: m.upgrades.supportedFormat, Propose: m.propose, Autopilot: m.autopilot, Log: m.log,

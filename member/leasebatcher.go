@@ -20,13 +20,14 @@ import (
 // path it is the one that succeeds first. A call takes the first response to any request that contains it.
 type leaseBatcher struct {
 	// Immutable.
-	send    leaseFunc
-	handle  func(ctx context.Context, from uint64, request []byte) ([]byte, error) // serves other members' requests
-	leader  func() uint64                                                          // 0: none is known
-	tick    time.Duration                                                          // between retries
-	overdue time.Duration                                                          // age of a request or call
-	cutOff  func() bool                                                            // see Member.Renew; may be nil
-	wake    chan struct{}                                                          // capacity 1: pending has changed
+	send   leaseFunc
+	handle func(ctx context.Context, from uint64, request []byte) ([]byte, error) // serves other members' requests
+	leader func() uint64                                                          // 0: none is known
+	tick   time.Duration                                                          // retry interval
+	// overdue is the age at which a request is sent again, and at which a call fails if cutOff reports true.
+	overdue time.Duration
+	cutOff  func() bool   // see Member.Renew; may be nil
+	wake    chan struct{} // capacity 1: pending has changed
 
 	mu struct {
 		sync.Mutex
@@ -35,11 +36,11 @@ type leaseBatcher struct {
 	}
 
 	// Owned by run.
-	calls    []*leaseCall    // without a result
-	requests []*leaseRequest // in flight, oldest first
+	calls    []*leaseCall    // calls that have no result yet
+	requests []*leaseRequest // requests in flight, oldest first
 
-	duration    time.Duration // of the last successful request
-	nextRequest time.Time     // none is sent earlier, so that the requests in flight are spread over a round trip
+	duration    time.Duration // latency of the last successful request
+	nextRequest time.Time     // earliest time of the next request, which spreads requests over a round trip
 }
 
 // leaseRequestsMax limits the requests in flight. At the limit, a retry replaces the newest one.
@@ -53,7 +54,7 @@ type leaseCall struct {
 	ids   []state.LeaseID
 	began time.Time
 
-	request *leaseRequest // the newest one that contains it; owned by run
+	request *leaseRequest // the newest request that contains this call; owned by run
 
 	done     chan struct{} // closed when the result is set
 	finished bool          // owned by run

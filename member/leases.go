@@ -24,7 +24,8 @@ const (
 	partialResults = 1
 )
 
-// expiry measures the time of leases and v2 keys while this member leads, and takes calls about leases to the leader.
+// expiry measures the time of leases and v2 keys while this member leads, and routes calls about leases to the
+// leader.
 type expiry struct {
 	*node
 	leases               *leader.Leases
@@ -72,11 +73,11 @@ func (e *expiry) newLeaseBatcher(route leaseRoute) *leaseBatcher {
 	}
 }
 
-// leaseRoute takes one kind of request about leases to the leader.
+// leaseRoute routes one kind of request about leases to the leader.
 type leaseRoute struct {
 	node    *node
-	method  string    // of the call to another member
-	local   leaseFunc // answers if this member leads
+	method  string    // peer method to call if another member leads
+	local   leaseFunc // serves the request if this member leads
 	partial leaseFunc // like local, but may return leader.Undecided; may be nil
 }
 
@@ -136,7 +137,7 @@ func (b leaseRoute) handle(ctx context.Context, _ uint64, request []byte) ([]byt
 		ids[i] = state.LeaseID(binary.BigEndian.Uint64(request[8*i:]))
 	}
 	if b.node.witness {
-		return nil, fault.NotLeader // not for long: the caller tries again
+		return nil, fault.NotLeader // a witness leads only briefly, and the caller retries
 	}
 	seconds, err := local(ctx, ids)
 	response := make([]byte, 0, len(request))

@@ -44,7 +44,7 @@ func (f lineageFile) read() lineage.Lineage {
 		return lineage.Lineage{}
 	}
 	defer file.Close()
-	b, _ := io.ReadAll(io.LimitReader(file, 64<<10)) // decode rejects a part
+	b, _ := io.ReadAll(io.LimitReader(file, 64<<10)) // decode rejects a partial read
 	return f.decode(b)
 }
 

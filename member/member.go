@@ -76,12 +76,12 @@ func (m *Member) run(ctx context.Context) error {
 	g.Go(func() error { m.maintenance.dropRecent(ctx, m.storage.recentAge); return nil })
 	g.Go(func() error { m.scrubber.Run(ctx); return nil })
 	g.Go(func() error { return m.membership.awaitRemoval(ctx) })
-	go m.disks.Run(ctx) // which may hang with its file system
+	go m.disks.Run(ctx) // not awaited, because it may hang in the file system
 	g.Go(func() error { m.disks.alarm.Run(ctx); return nil })
 	g.Go(func() error { m.reclaimer.Run(ctx); return nil })
 	g.Go(func() error { m.snapshots.space.Run(ctx); return nil })
 	g.Go(func() error {
-		if m.awaitReplay(ctx) != nil { // the tasks decide by the state
+		if m.awaitReplay(ctx) != nil { // the tasks need an up-to-date state
 			return nil
 		}
 		return m.leadership.Run(ctx, m.leaderTasks()...)

@@ -62,8 +62,8 @@ func (ms *membership) awaitRemoval(ctx context.Context) error {
 const handoverTimeouts = 5
 
 // updateMembership passes each change of the members to the peers, which
-// disconnect removed members for good. So it first waits until the change is
-// durable, and while a removed member leads, until that has transferred
+// disconnect removed members permanently. So it first waits until the change is
+// durable, and while a removed member leads, until it has transferred
 // leadership.
 func (ms *membership) updateMembership(ctx context.Context) error {
 	tick := time.NewTicker(ms.tick)
@@ -92,8 +92,9 @@ func (ms *membership) updateMembership(ctx context.Context) error {
 	}
 }
 
-// awaitForced returns once a member that continues alone has removed the others, which are known when it starts. Its log
-// contains entries by then that no other member has, so it must not acknowledge theirs. Members may be added meanwhile.
+// awaitForced waits until a member started with --force-new-cluster has removed the members that it
+// knew at startup. Its log has diverged from theirs, so it must not acknowledge their entries. New
+// members may be added meanwhile.
 func (ms *membership) awaitForced(ctx context.Context) {
 	if !ms.forceNew {
 		return

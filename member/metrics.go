@@ -4,7 +4,7 @@ import "github.com/kvorum/kvorum/metric"
 
 // metrics of what this member applied, and of its table.
 type metrics struct {
-	puts, deletes     *metric.Counter // of keys, those in transactions included
+	puts, deletes     *metric.Counter // keys written and deleted, including by transactions
 	txns              *metric.Counter
 	putBytes          *metric.Gauge
 	applySeconds      *metric.Family[metric.Histogram]
@@ -13,7 +13,7 @@ type metrics struct {
 	leasesRevoked     *metric.Counter
 	leaseTTL          *metric.Histogram
 	learnerPromotions *metric.Counter
-	restoring         *metric.Gauge // a snapshot
+	restoring         *metric.Gauge // 1 while a snapshot is being restored
 
 	commitSeconds   *metric.Histogram
 	defragSeconds   *metric.Histogram

@@ -20,7 +20,7 @@ type node struct {
 	id              uint64
 	witness         bool
 	tick            time.Duration
-	electionTimeout time.Duration // without a heartbeat, after which followers start an election
+	electionTimeout time.Duration // time without a heartbeat after which followers start an election
 	log             *slog.Logger
 
 	machine *state.Machine

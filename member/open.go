@@ -31,8 +31,8 @@ type Options struct {
 	Cluster  uint64
 	ID       uint64
 	Fresh    bool             // the member has never run
-	Genesis  state.Genesis    // initial state of a founding member; empty for one that joins and receives a snapshot
-	Others   []state.Member   // of the cluster that the member joins, until its first data tell them
+	Genesis  state.Genesis    // initial state when bootstrapping; empty for a joining member, which receives a snapshot
+	Others   []state.Member   // members of the cluster being joined, used until the first data arrives
 	ForceNew bool             // remove all other members from the cluster
 	Expected ExpectedIdentity // Open refuses the data of another member
 	Witness  bool             // the member votes, and has no data: see witness.go
@@ -54,16 +54,16 @@ type Options struct {
 	// Restored means that the table exists although the member may be Fresh.
 	Restored bool
 
-	// Check may refuse the data before Open changes them. Default: none.
+	// Check may refuse the data before Open changes it. Default: none.
 	Check func(*state.View) error
 
-	// MayForce receives the members that the data name, and returns whether ForceNew may take effect. Default: yes.
+	// MayForce receives the stored membership, and returns whether ForceNew may take effect. Default: yes.
 	MayForce func([]state.Member) bool
 
 	State        state.Options
-	Replica      replica.Options[state.Outcome] // of the Raft driver, which every member has
+	Replica      replica.Options[state.Outcome] // configures the Raft driver; unrelated to read replicas
 	Peers        *peer.Options                  // nil: no other members
-	PeerListener net.Listener                   // for connections of other members
+	PeerListener net.Listener                   // accepts connections from other members
 	Watch        watch.Options
 
 	FlushEntries uint64        // applied entries after which the table is made durable
@@ -73,12 +73,14 @@ type Options struct {
 
 	CorruptCheck     time.Duration     // interval between comparisons of all keys; 0: none
 	CompactHashCheck time.Duration     // interval between comparisons of the keys after a compaction; 0: none
-	Compaction       leader.Compaction // automatic; the zero value keeps all history
+	Compaction       leader.Compaction // automatic compaction; the zero value keeps all history
 
 	Autopilot  leader.AutopilotSettings // see SetAutopilot
 	HoldFormat bool                     // see SetHoldFormat
-	Spare      time.Duration            // if this member is a learner, it replaces a voter that has not answered for so long; 0: none
-	Priority   int                      // leadership returns to the voter with the highest one
+	// Spare makes this member, if it is a learner, replace a voter that has been unreachable for
+	// that long. Zero disables replacement.
+	Spare    time.Duration
+	Priority int // leadership returns to the voter with the highest priority
 
 	Metrics *metric.Registry  // default: not exported
 	Latency *latency.Recorder // default: none
@@ -159,7 +161,7 @@ func open(o Options, failed tableFailure) (_ *Member, err error) {
 	if err := m.openReplica(); err != nil {
 		return nil, err
 	}
-	m.identity.storeLineage() // an earlier version has not
+	m.identity.storeLineage() // earlier versions did not write the file
 	err = m.snapshots.received.drop(machine.View().Index)
 	if err == nil && o.Peers != nil {
 		err = m.openPeers()

@@ -13,7 +13,7 @@ import (
 // overlayFS is a file system whose changes are kept in memory: the one below it is only read.
 // So the packages that open a log and a table can be used to look at them.
 type overlayFS struct {
-	vfs.FS  // is only read
+	vfs.FS  // the underlying file system, which is never modified
 	changed *vfs.MemFS
 
 	mu   sync.Mutex

@@ -17,7 +17,7 @@ import (
 type progress struct {
 	*node
 	completed *atomic.Uint64 // applied entries that a caller on this member was waiting for
-	stalled   atomic.Bool    // at the last sample; spares requests the lock
+	stalled   atomic.Bool    // result of the last sample, which requests read without locking mu
 	watchdog  watchdog
 
 	mu struct {

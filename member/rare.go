@@ -21,7 +21,7 @@ import (
 // is kept. Above hotHeat, further changes are only counted, so that the last one sinks in the list.
 type rareChanges struct {
 	sync.Mutex
-	seen    state.Revision        // up to which the history was read
+	seen    state.Revision        // the last revision read from the history
 	changes []*backend.RareChange // oldest first
 	folders map[uint64]*folderHeat
 }
@@ -29,12 +29,12 @@ type rareChanges struct {
 type folderHeat struct {
 	heat float64
 	at   time.Time
-	last *backend.RareChange // that is kept
+	last *backend.RareChange // the folder's latest retained change
 }
 
 const (
-	rareVersions = 50  // of a key; one that changed more often is changed by a program
-	rareMax      = 500 // changes that are kept
+	rareVersions = 50  // a key with more versions is assumed to be written by a program
+	rareMax      = 500 // number of changes retained
 	foldersMax   = 4096
 	warmHeat     = 5
 	hotHeat      = 30
@@ -48,7 +48,7 @@ func isRare(e *state.Event) bool {
 	pair := e.Pair
 	if e.Deleted {
 		if pair = e.Previous; pair == nil {
-			return true // it was not in memory, so it has not changed for long
+			return true // it was not in memory, so it has not changed recently
 		}
 	}
 	version, lease := state.Metadata(pair)
@@ -104,7 +104,7 @@ func (r *rareChanges) read(v *state.View) error {
 	}
 	all := state.Span{End: []byte{0}}
 	var made int64
-	var until state.Revision // that were made at that time
+	var until state.Revision // the last revision to which the timestamp made applies
 	for e, err := range v.History(all, max(r.seen+1, v.Compacted+1, v.Revision-rareHistory, 1), v.Revision) {
 		if err != nil {
 			return err
@@ -122,8 +122,8 @@ func (r *rareChanges) read(v *state.View) error {
 	return nil
 }
 
-// folderOf identifies the folder of a key. Parts of the path that contain a digit are taken for
-// numbers or random names, and are all the same.
+// folderOf identifies the folder of a key. Parts of the path that contain a digit are treated
+// as numbers or random names, and compare equal.
 func folderOf(key []byte) uint64 {
 	var buffer [128]byte
 	folder := buffer[:0]

@@ -39,7 +39,7 @@ func (r reachability) reachedAt(ctx context.Context, addresses []string) []strin
 		}
 		calls.Go(func() {
 			if body, err := r.peers.Call(ctx, uint64(other.ID), callReach, request); err == nil {
-				_ = json.Unmarshal(body, &responses[i]) // a response that is not understood is none
+				_ = json.Unmarshal(body, &responses[i]) // a malformed response counts as empty
 			}
 		})
 	}

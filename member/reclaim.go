@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	reclaimRetry = 15 * time.Second // after a defragmentation has not fit
-	eraseTimeout = 2 * time.Second  // for the last entries of the log to be applied
+	reclaimRetry = 15 * time.Second // delay after a failure, such as a defragmentation that did not fit
+	eraseTimeout = 2 * time.Second  // time limit for applying the last entries of the log
 )
 
 // reclaimer frees space while a disk is almost full. The log and the table usually shrink as a side effect of further

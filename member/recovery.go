@@ -13,8 +13,8 @@ func (m *Member) Recovered() bool {
 	return m.replica.Status().Recovery == replica.Recovered && !m.identity.renewsLineage(m.View())
 }
 
-// AwaitRecovery returns once this member serves clients, or with the error of ctx. That is when it has applied those
-// entries, and a new cluster has raised its format.
+// AwaitRecovery returns once this member serves clients, or with the error of ctx. That is when it has replayed its
+// log (see Recovered), and a new cluster has raised its format.
 func (m *Member) AwaitRecovery(ctx context.Context) error {
 	if err := m.awaitReplay(ctx); err != nil || m.upgrades.firstRaise == nil {
 		return err

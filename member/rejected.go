@@ -31,7 +31,7 @@ const (
 type AccidentError struct {
 	Accident Accident
 	Evidence string
-	PeerURLs []string // of members that can add this one again
+	PeerURLs []string // peer URLs of members through which this one can rejoin
 }
 
 func (e *AccidentError) Error() string {

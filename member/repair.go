@@ -29,10 +29,10 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// A member promises nothing with its table: votes and acknowledged entries are in the log. So a
-// member with an intact log may replace its table by that of any other member which the log can
-// continue, provided that both are of the same history. It does so before it starts raft, and until
-// then it is like a member that is down.
+// A member's votes and acknowledged entries are in its log, not in its table. So a member with an
+// intact log may replace its table by that of any other member which the log can continue, provided
+// that both are of the same history. It does so before it starts raft, and until then it is like a
+// member that is down.
 //
 // A repair keeps no state. After a crash at any step the table is still damaged, missing or behind
 // the log, and the next start repairs it again.
@@ -63,7 +63,8 @@ func (d *damagedTable) Error() string   { return tableError(d.dir, d.err).Error(
 func (d *damagedTable) Unwrap() []error { return []error{ErrTableDamaged, d.err} }
 
 // OpenOrRepair is like Open, but first replaces a damaged table by that of another member. The other
-// members connect to this one; if they cannot, it finds them through founders and o.Others.
+// members connect to this one; if they cannot, it finds them through the initial members (founders)
+// and o.Others.
 func OpenOrRepair(ctx context.Context, o Options, founders []state.Member) (*Member, error) {
 	unregisterMetrics := o.Metrics.Checkpoint()
 	m, err := Open(o)
@@ -180,7 +181,7 @@ func (r *repair) alone() bool {
 // membership, it accepts every member of the cluster that connects, and learns its address.
 func (r *repair) connect(ctx context.Context, founders []state.Member) (stop func(), err error) {
 	o := *r.o.Peers
-	o.Cluster, o.ID, o.Incarnation = r.o.Cluster, r.o.ID, r.log.Incarnation+1 // RebaseLog uses it up
+	o.Cluster, o.ID, o.Incarnation = r.o.Cluster, r.o.ID, r.log.Incarnation+1 // RebaseLog consumes this number
 	o.Version, o.Logger, o.Dir = build.ServerVersion, r.o.Log, ""
 	o.Deliver = func(*raftpb.Message) {}
 	o.Lineage = func() lineage.Lineage { return r.lineage }
@@ -201,7 +202,8 @@ func (r *repair) connect(ctx context.Context, founders []state.Member) (stop fun
 
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
-	running.Go(func() { _ = r.peers.Run(ctx, borrowedListener{r.o.PeerListener, ctx}) }) // calls fail then
+	// If Run fails, the calls to other members report errors.
+	running.Go(func() { _ = r.peers.Run(ctx, borrowedListener{r.o.PeerListener, ctx}) })
 	return func() { cancel(); running.Wait() }, nil
 }
 
@@ -297,7 +299,7 @@ type remoteTable struct {
 	ctx        context.Context
 	r          *repair
 	member, id uint64
-	offset     uint64 // after rest
+	offset     uint64 // offset of the next chunk to fetch
 	rest       []byte
 	logged     time.Time
 }
@@ -329,7 +331,7 @@ func (t *remoteTable) fetch() (err error) {
 		ctx, cancel := context.WithTimeout(t.ctx, copyTimeout)
 		t.rest, err = t.r.peers.Call(ctx, t.member, callTableCopy, request)
 		cancel()
-		broken := errors.Is(err, peer.ErrLost) || err != nil && !t.r.peers.Connected(t.member)
+		broken := errors.Is(err, peer.ErrLost) || (err != nil && !t.r.peers.Connected(t.member))
 		if !broken || t.offset == 0 || attempt == retries || !pause.For(t.ctx, time.Second) {
 			break
 		}

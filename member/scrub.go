@@ -21,8 +21,8 @@ import (
 // a crash only ends it, and the operator starts another one. scrubcalls.go starts it on all members.
 
 const (
-	scrubInterval = 50 * time.Millisecond // between two checks of a condition
-	scrubPatience = 2 * time.Minute       // for one condition
+	scrubInterval = 50 * time.Millisecond // polling interval while waiting for a condition
+	scrubPatience = 2 * time.Minute       // timeout of each such wait
 )
 
 // scrubber runs the scrubs of this member, and knows the state of the last one.
@@ -132,7 +132,7 @@ func (s *scrubber) readyToScrub(ctx context.Context) error {
 	if err := s.replica.Barrier(ctx); err != nil {
 		return errors.New("it is behind the cluster, or has no leader: wait until 'kvorum status' reports it healthy")
 	}
-	if s.disks.full.Load() { // Otherwise the steps in which the table is rewritten fit.
+	if s.disks.full.Load() { // Any other disk has room for one step of the rewrite.
 		return errors.New("its disk is almost full: free some space")
 	}
 	return nil

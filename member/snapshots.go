@@ -24,8 +24,8 @@ type snapshots struct {
 	received     receivedSnapshots
 	space        *snapshotSpace
 	noteSnapshot func()            // see applied.noteSnapshot
-	seconds      *metric.Histogram // to write a snapshot
-	copies       tableCopies       // for members that repair their tables
+	seconds      *metric.Histogram // time taken to write a snapshot
+	copies       tableCopies       // snapshots being read by members that repair their tables
 }
 
 // write writes a snapshot for a member that is behind the log.
@@ -90,8 +90,9 @@ func (sn *snapshots) handleTableCopy(ctx context.Context, from uint64, body []by
 	return c.read(offset)
 }
 
-// snapshotForRepair returns a snapshot unless this member's own data are doubtful. It needs no
-// quorum, because there may be none without the caller. The caller's log has the later entries.
+// snapshotForRepair returns a snapshot unless this member's own data is absent, corrupt or too
+// old. It needs no quorum, because there may be none without the caller. The caller's log has
+// the later entries.
 func (sn *snapshots) snapshotForRepair(ctx context.Context, lowest state.Index) (*state.Snapshot, error) {
 	if sn.replica.Status().Leader != 0 {
 		limited, cancel := context.WithTimeout(ctx, sn.electionTimeout)

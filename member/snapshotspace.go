@@ -16,7 +16,7 @@ type snapshotSpace struct {
 	*node
 	disks    *disks
 	facts    *facts
-	rejected chan int64 // capacity 1: the room that the last snapshot needed at least
+	rejected chan int64 // capacity 1: a lower bound of the room that the rejected snapshot needs
 }
 
 // restoreMargin returns by how much a table may be larger than the snapshot that it is restored from.

@@ -17,7 +17,7 @@ import (
 type StoppedOptions struct {
 	Cluster, ID                    uint64
 	TableDir, LogDir, SnapshotsDir string
-	FloorFile                      string // of the log; default: none
+	FloorFile                      string // see wal.Options.FloorFile; default: none
 }
 
 // Stopped is the state of a stopped member after everything in its log.

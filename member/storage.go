@@ -31,7 +31,7 @@ const (
 // which they fail:
 //
 //   - A write fails. The member ends at once; see tableFS.
-//   - A file of the table cannot be read. The read fails, and the member stops in order, so that
+//   - A file of the table cannot be read. The read fails, and the member shuts down cleanly, so that
 //     OpenOrRepair can replace the table.
 //   - The data directory is deleted or replaced. The member leaves the cluster and accepts no more
 //     writes, but keeps its state readable until it is stopped: the open files may be the last copy.
@@ -57,7 +57,7 @@ type storage struct {
 	released context.Context
 	release  context.CancelFunc
 
-	opened atomic.Bool // before that, Open returns all errors itself
+	opened atomic.Bool // set at the end of Open, which returns earlier errors directly
 }
 
 // newStorage returns a storage without a machine, which the caller sets once it has opened the table.
@@ -180,7 +180,7 @@ func (s *storage) Run(ctx context.Context, a *applied) error {
 		case time.Since(flushedAt) >= s.flushInterval,
 			time.Since(flushedAt) >= s.recentAge && a.unflushed.Load() >= recentFlushBytes:
 			flushedAt = time.Now()
-			_ = s.machine.ExtendLastFile() // the flush fails too
+			_ = s.machine.ExtendLastFile() // an error here also fails the flush
 			a.requestFlush()
 		}
 		select {

@@ -18,7 +18,7 @@ type survey struct {
 	works func(state.MemberID) bool // see assessor.works
 }
 
-// sound reports whether nothing is known against a member: it is not corrupt, and it works.
+// sound reports whether a member is neither known to be corrupt nor known to have a problem.
 func (s survey) sound(view *state.View, id state.MemberID) bool {
 	return !view.Corrupt(id) && s.works(id)
 }

@@ -18,7 +18,7 @@ const callTableCopy = "table-copy"
 
 const (
 	copyChunkBytes = 2 << 20
-	copyTimeout    = time.Minute // for one chunk, and between two of them
+	copyTimeout    = time.Minute // time limit for fetching a chunk, and for the pause between two requests
 )
 
 // tableCopies are the snapshots that other members are reading, one for each member.
@@ -35,7 +35,7 @@ type tableCopy struct {
 	idle   *time.Timer // closes reader
 
 	mu     sync.Mutex
-	offset uint64 // of chunk
+	offset uint64 // position of chunk in the snapshot
 	chunk  []byte
 }
 

@@ -17,7 +17,7 @@ import (
 // A start does not read large values, and a client may not read them for months. So the checksums of
 // all files of the table are verified in the background.
 const (
-	verifyDelay          = 2 * time.Second // after the start
+	verifyDelay          = 2 * time.Second // time from startup to the first pass
 	verifyBytesPerSecond = 8 << 20
 	verifyPauseFactor    = 100 // the pause between two passes, as a multiple of the duration of one
 	verifyPauseMin       = time.Minute
@@ -68,7 +68,7 @@ func verifyFiles(machine *state.Machine, always bool) error {
 	for _, f := range files {
 		size += f.Bytes
 	}
-	if err != nil || size > verifyAtStartBytes && !always {
+	if err != nil || (size > verifyAtStartBytes && !always) {
 		return err
 	}
 	for _, f := range files {

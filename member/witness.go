@@ -17,7 +17,7 @@ const (
 	witnessKeepEntries  = 1000
 	witnessSegmentBytes = 4 << 20
 
-	witnessInflightBytes = 4 << 20 // read from disk and sent to a member that is behind, before it has answered
+	witnessInflightBytes = 4 << 20 // limit on unacknowledged entries read from disk for a lagging member
 )
 
 // limitState sets the options that make the state of a witness small.
@@ -35,7 +35,7 @@ func limitReplica(r *replica.Options[state.Outcome]) {
 	r.Log.WAL.SegmentBytes = witnessSegmentBytes
 }
 
-// checkWitness returns an error if the data are those of a witness and this member is none, or the reverse.
+// checkWitness returns an error if the data belongs to a witness and this member is not one, or vice versa.
 func checkWitness(v *state.View, self state.MemberID, witness bool) error {
 	switch m, known := v.Member(self); {
 	case !known || m.Witness == witness:
