@@ -52,8 +52,7 @@ const (
 	ClusterVersion = build.ClusterVersion
 )
 
-// OwnPaths are the beginnings of the paths that are only for the pages of the console, and for
-// programs.
+// OwnPaths are the path prefixes reserved for the console's pages and for programs.
 var OwnPaths = append([]string{console.Path}, modules.Paths...)
 
 type (
@@ -67,19 +66,19 @@ type (
 	// Traffic is statistics of the messages between a member and its peers.
 	Traffic = backend.Traffic
 
-	// PeerTraffic is the part of one peer.
+	// PeerTraffic is the part of Traffic that concerns one peer.
 	PeerTraffic = backend.PeerTraffic
 
 	// Status is what a member knows of the cluster at one moment.
 	Status = backend.Status
 
-	// Change is a member's new part in the cluster.
+	// Change is a member's new role in the cluster.
 	Change = backend.Change
 
-	// Batch is calls that are proposed or confirmed together.
+	// Batch is a group of calls that are proposed or confirmed together.
 	Batch = gate.Batch
 
-	// Vote is a member's part in the consensus.
+	// Vote is a member's role in the consensus.
 	Vote = backend.Vote
 
 	// Members serves requests of other members.
@@ -103,7 +102,7 @@ type (
 	// Backups are the automatic backups of a cluster.
 	Backups = httpapi.Backups
 
-	// Backup is one of them.
+	// Backup is one automatic backup.
 	Backup = httpapi.Backup
 
 	// LastBackup is the result of the last backup.
@@ -112,20 +111,20 @@ type (
 	// Setting is the value of a setting of this member.
 	Setting = apiclient.Setting
 
-	// Feature is one switch of the command line.
+	// Feature is a feature gate and its state.
 	Feature = ops.Feature
 )
 
-// The parts of a member.
+// The roles that a Vote can describe.
 const (
 	NoMember = backend.NoMember
 	Learner  = backend.Learner
 	Voter    = backend.Voter
 )
 
-// Options work when empty.
+// Options configures an API. The zero value is valid.
 type Options struct {
-	RequestBytesMax int           // of one proposal; default 1.5 MiB
+	RequestBytesMax int           // maximum size of one proposal; default 1.5 MiB
 	TxnOpsMax       int           // default 2048
 	RequestTimeout  time.Duration // time limit of a proposal; default 7 s
 	LeaderTimeout   time.Duration // streams of clients that require a leader end after this time without one; default 3 s
@@ -133,10 +132,10 @@ type Options struct {
 	LeaseSecondsMin int64         // the shortest TTL; default 2
 	LaxReconfig     bool          // allow changes of the members that endanger the quorum
 	PeersUseTLS     bool          // refuse peer URLs without TLS
-	LocalPeersClear bool          // but not those that only this machine can reach
-	QuotaBytes      int64         // of the table on disk; default 2 GiB, below 0 none
-	LargeReadsMax   int           // that run at a time; default 4
-	SlowRequest     time.Duration // a longer unary call is logged; default 300 ms, below 0 none
+	LocalPeersClear bool          // exempt loopback URLs from PeersUseTLS
+	QuotaBytes      int64         // limit on the table's size on disk; default 2 GiB; negative: no limit
+	LargeReadsMax   int           // maximum number of concurrent large reads; default 4
+	SlowRequest     time.Duration // slower unary calls are logged; default 300 ms; negative: none is logged
 
 	// Requests are further settings, which the API reads as the operator gave them. If all are zero, the defaults of
 	// package config apply.
@@ -154,33 +153,34 @@ type Options struct {
 	ConsoleFiles      fs.FS             // default: only the API is served
 	ClusterName       string            // default: unknown
 	Founders          map[uint64]string // names of the members in --initial-cluster, by ID; default: unknown
-	CertificateExpiry func() time.Time  // of this member; default: there is no TLS
+	CertificateExpiry func() time.Time  // when this member's certificate expires; default: there is no TLS
 	Backups           Backups           // default: there are none
 
-	// What a member says of itself, to the others and to operators. Default: nothing.
-	Connections func() int64 // of clients
+	// Sources of the facts that a member reports to other members and to operators. By default they
+	// report nothing.
+	Connections func() int64 // number of client connections
 	Machine     func() host.Facts
-	Settings    func() []Setting         // those in use
-	RecentLog   func() []json.RawMessage // its last lines
+	Settings    func() []Setting         // settings in effect
+	RecentLog   func() []json.RawMessage // the most recent log lines
 
 	Follow   string   // URLs of the cluster that this one is going to follow if it is empty; default none
-	Follower Follower // default: there is no service for it
+	Follower Follower // default: the Follow service is not registered
 
 	JWT              *JWT          // signs and reads tokens; default: a key of the cluster does
-	TokenTTL         time.Duration // since the last use of a token; default 5 min
-	BcryptCost       int           // of hashing a password; default 10
+	TokenTTL         time.Duration // how long a token stays valid after its last use; default 5 min
+	BcryptCost       int           // cost factor for hashing passwords; default 10
 	CertificateUsers bool          // the common name of a verified client certificate is a user
 
 	Audit         *audit.Log        // default none
 	Features      []Feature         // shown among the metrics
 	Metrics       *metric.Registry  // default: one that holds only the API's
-	Latency       *latency.Recorder // of the member; default none
+	Latency       *latency.Recorder // records the stages of the member's writes; default none
 	Tracer        *tracing.Tracer   // default none
 	CallDurations bool              // measure the duration of calls by method
 	Logger        *slog.Logger      // default none
 }
 
-// DefaultQuotaBytes is the quota unless there is another one. The help of --quota-backend-bytes names it too.
+// DefaultQuotaBytes is the storage quota if none is configured. The help of --quota-backend-bytes names it too.
 const DefaultQuotaBytes = 2 << 30
 
 const (
@@ -378,7 +378,7 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 			mux.Handle(path, routes)
 		}
 		if a.options.ConsoleFiles != nil {
-			mux.Handle(console.Path, console.Handler(a.options.ConsoleFiles)) // /ui leads there, too
+			mux.Handle(console.Path, console.Handler(a.options.ConsoleFiles)) // the mux redirects /ui to this path
 			mux.HandleFunc("/{$}", console.Root)
 		}
 		session = a.gatewayForConsole

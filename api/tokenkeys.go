@@ -11,7 +11,8 @@ import (
 // publishTimeout is how long a login waits for the publication of a new token key.
 const publishTimeout = 3 * time.Second
 
-// publishApplyWait is how long it waits for an apply in progress. The key is still published after that apply.
+// publishApplyWait is how long a login waits for an apply in progress. The key is still published after that
+// apply.
 const publishApplyWait = 300 * time.Millisecond
 
 // publishTokenKey lets all members verify the tokens of this one.

@@ -12,7 +12,7 @@ const callTokenUses = "token-uses"
 
 const (
 	tokenUsesPerTTL  = 10                    // how often a member asks the others during the TTL of a token
-	tokenUsesTimeout = time.Second           // for their responses; also the pause after none has responded
+	tokenUsesTimeout = time.Second           // time limit for the others' responses; also the retry delay
 	tokenUsesAtStart = 50 * time.Millisecond // the pause while the member has yet to recover
 )
 

@@ -28,7 +28,7 @@ type file struct {
 	kind      string // media type
 	immutable bool   // its name changes with its content
 	plain     []byte
-	zipped    []byte // nil if that is not smaller
+	zipped    []byte // gzip-compressed content; nil if it saves less than a tenth
 }
 
 // hashed matches names that contain a hash of the content.
@@ -67,8 +67,8 @@ func Handler(files fs.FS) http.Handler {
 	})
 }
 
-// Root leads browsers that open the address of a member to the console. All other clients
-// receive the same response as for any unknown path.
+// Root redirects browsers that open the address of a member to the console. All other
+// clients receive the same response as for any unknown path.
 func Root(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet || !strings.Contains(r.Header.Get("Accept"), "text/html") {
 		http.NotFound(w, r)
@@ -128,7 +128,7 @@ func newFile(name string, content []byte) *file {
 	if err != nil {
 		panic("console: the level of compression is valid: " + err.Error())
 	}
-	_, _ = z.Write(content) // a buffer takes everything
+	_, _ = z.Write(content) // writes to a bytes.Buffer cannot fail
 	_ = z.Close()
 	if b.Len() < len(content)*9/10 {
 		f.zipped = b.Bytes()

@@ -93,7 +93,7 @@ func (au *Auth) identify(ctx context.Context, view *state.View, now time.Time) (
 		}
 		p = state.Principal{User: claims.User, Revision: claims.Revision}
 		a = view.Access(p)
-		if stale := fault.Of(a.User()) == fault.AuthOldRevision; !a.UserExists() || stale && !au.jwt {
+		if stale := fault.Of(a.User()) == fault.AuthOldRevision; !a.UserExists() || (stale && !au.jwt) {
 			return state.Principal{}, a, fault.InvalidAuthToken
 		}
 	} else {
@@ -104,12 +104,12 @@ func (au *Auth) identify(ctx context.Context, view *state.View, now time.Time) (
 			return state.Principal{}, a, fault.UserWasDeleted
 		}
 		if p.User != "" {
-			p.Revision = math.MaxUint64 // no new password makes a certificate invalid
+			p.Revision = math.MaxUint64 // a password change does not invalidate a certificate
 		}
 		a = view.Access(p)
 	}
 	if known != nil && p.User != "" {
-		kept := p // only here does it need memory of its own
+		kept := p // copying here keeps p off the heap on the other paths
 		known.Store(&kept)
 	}
 	au.noteUser(ctx, p.User)
@@ -260,10 +260,10 @@ var (
 	hash     = state.Access.Hash
 )
 
-// What a method is for the audit log. The level "writes" leaves out what is read.
+// Values of rule.reads. The audit level "writes" omits methods that only read.
 const (
 	read  = true
-	write = false // or maintenance; onlyReads finds the requests that write nothing all the same
+	write = false // includes maintenance; onlyReads detects requests of such methods that change nothing
 )
 
 // A rule is what the gate has to know of a method.
@@ -285,8 +285,8 @@ var methods = map[string]rule{
 	pb.Lease_LeaseGrant_FullMethodName:      {user, write},
 	pb.Lease_LeaseRevoke_FullMethodName:     {keys, write},
 	pb.Lease_LeaseKeepAlive_FullMethodName:  {keys, read},
-	pb.Lease_LeaseTimeToLive_FullMethodName: {user, read}, // and keys
-	pb.Lease_LeaseLeases_FullMethodName:     {user, read}, // and keys
+	pb.Lease_LeaseTimeToLive_FullMethodName: {user, read}, // the handler also checks the lease's keys
+	pb.Lease_LeaseLeases_FullMethodName:     {user, read}, // the handler also checks the leases' keys
 
 	pb.Cluster_MemberList_FullMethodName:    {user, read},
 	pb.Cluster_MemberAdd_FullMethodName:     {root, write},
@@ -295,7 +295,7 @@ var methods = map[string]rule{
 	pb.Cluster_MemberPromote_FullMethodName: {root, write},
 
 	pb.Maintenance_Status_FullMethodName:     {user, read},
-	pb.Maintenance_Alarm_FullMethodName:      {user, write}, // and more to change them
+	pb.Maintenance_Alarm_FullMethodName:      {user, write}, // changing an alarm needs further rights
 	pb.Maintenance_Defragment_FullMethodName: {maintain, write},
 	pb.Maintenance_MoveLeader_FullMethodName: {maintain, write},
 	pb.Maintenance_Hash_FullMethodName:       {hash, write},
@@ -305,8 +305,8 @@ var methods = map[string]rule{
 
 	pb.Auth_Authenticate_FullMethodName:         {anyone, write},
 	pb.Auth_AuthStatus_FullMethodName:           {anyone, read},
-	pb.Auth_UserGet_FullMethodName:              {keys, read}, // a user may look at itself
-	pb.Auth_RoleGet_FullMethodName:              {keys, read}, // and at its roles
+	pb.Auth_UserGet_FullMethodName:              {keys, read}, // users may read their own record
+	pb.Auth_RoleGet_FullMethodName:              {keys, read}, // users may read their own roles
 	pb.Auth_AuthEnable_FullMethodName:           {root, write},
 	pb.Auth_AuthDisable_FullMethodName:          {root, write},
 	pb.Auth_UserAdd_FullMethodName:              {root, write},

@@ -21,13 +21,12 @@ type Admission struct {
 	leaderless *leaderless
 }
 
-// Enter reports whether this member may answer a request for keys. Learners answer
-// serializable reads.
+// Enter returns an error unless this member may serve a request for keys. Learners serve serializable reads.
 func (a *Admission) Enter(ctx context.Context, serializable bool) error {
 	return a.enter(ctx, serializable, false)
 }
 
-// enterUnary reports whether this member may answer the request of a unary call.
+// enterUnary returns an error unless this member may serve the request of a unary call.
 func (a *Admission) enterUnary(ctx context.Context, request any) error {
 	// A learner may be behind the cluster without knowing it. A member with an alarm
 	// for corruption still reports its state, and the alarm can be disarmed there.
@@ -43,12 +42,13 @@ func (a *Admission) enterUnary(ctx context.Context, request any) error {
 	return a.enter(ctx, learner, corrupt)
 }
 
-// enterStream reports whether this member may serve a call of a streaming method.
+// enterStream returns an error unless this member may serve a call of a streaming method.
 func (a *Admission) enterStream(ctx context.Context, method string) error {
 	return a.enter(ctx, method == pb.Maintenance_Snapshot_FullMethodName, false)
 }
 
-// enter admits a request that learners, or members whose data is corrupt, may answer.
+// enter returns an error unless this member may serve a request. learner and corrupt say whether
+// the request is also allowed on a learner, and on a member with corrupt data.
 func (a *Admission) enter(ctx context.Context, learner, corrupt bool) error {
 	s := a.backend.Status()
 	switch {

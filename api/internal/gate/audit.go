@@ -50,8 +50,8 @@ func onlyReads(request any) bool {
 	return false
 }
 
-// Records reports whether the audit log contains a request that ended with err. All that
-// are refused because of their user belong to writes.
+// Records reports whether the audit log contains a request that ended with err.
+// Unauthorized requests are recorded like writes.
 func (a *Audit) Records(reads bool, err error) bool {
 	return a.log.Enabled() && (!reads || a.log.Reads() || Unauthorized(err))
 }
@@ -81,9 +81,9 @@ type notesKey struct{}
 // The user may no longer exist when the request ends, or authentication may be disabled.
 type notes struct {
 	user    atomic.Pointer[string]
-	method  *Method     // of a stream
+	method  *Method     // the called method; set only for streams
 	noted   atomic.Bool // requests of the stream were recorded
-	request any         // of a stream with one request
+	request any         // the request of a server-streaming call
 }
 
 // WithNotes returns the context of a request that may be recorded.
@@ -100,7 +100,7 @@ func (au *Auth) noteUser(ctx context.Context, user string) {
 		return
 	}
 	if n, ok := ctx.Value(notesKey{}).(*notes); ok && n.user.Load() == nil {
-		kept := user // only here does it need memory of its own
+		kept := user // copying here keeps user off the heap on the other paths
 		n.user.Store(&kept)
 	}
 }

@@ -55,7 +55,7 @@ type Method struct {
 	started, received, sent *metric.Counter
 	handled                 [codes.Unauthenticated + 1]*metric.Counter
 	seconds                 *metric.Histogram
-	waits                   bool // for other clients, so it is never slow
+	waits                   bool // the method waits for other clients, so it is never logged as slow
 	diagnostic              bool // it describes the member rather than its data
 	rule
 }
@@ -92,8 +92,8 @@ func ruleOf(method string) rule {
 
 // Route is what the gate has to know of a route of the HTTP API.
 type Route struct {
-	Pattern    string                   // of http.ServeMux
-	Right      func(state.Access) error // that every request needs; nil: none
+	Pattern    string                   // in the syntax of http.ServeMux
+	Right      func(state.Access) error // checks the right that every request needs; nil: none
 	Reads      bool                     // its requests change nothing
 	Diagnostic bool                     // it describes the member rather than its data
 }
@@ -119,8 +119,9 @@ func (m *Method) Trace(ctx context.Context) (_ context.Context, sampled bool) {
 	return traced, sampled
 }
 
-// Begin counts a unary call, and reports whether this member may answer it. It blocks only
-// while the gate is Recovering, or if its rule requires more than the rights on keys.
+// Begin counts a unary call, and returns an error unless this member may serve it. It
+// blocks only while the gate is Recovering, or if its rule requires more than the rights
+// on keys.
 func (m *Method) Begin(ctx context.Context, request any) error { return m.begin(ctx, request, false) }
 
 // BeginOrHandBack is Begin for a gRPC call that may block.
@@ -339,7 +340,7 @@ type counted struct {
 	m      *Method
 	n      *notes
 	client atomic.Pointer[Client]
-	key    []byte // of a stream with one request, which is received before anything is sent
+	key    []byte // key of a server-streaming call's request; set before anything is sent
 }
 
 func (s *counted) Context() context.Context { return s.ctx }

@@ -27,7 +27,7 @@ type Write struct {
 	client  *Client // nil until a check needs it
 	mayWait bool
 
-	view     *state.View // the view of the estimate
+	view     *state.View // the view on which estimate is based
 	estimate state.Estimate
 	work     int64 // see workMax
 	weight   int64 // its share of the client's window: see writeWindow
@@ -40,7 +40,7 @@ type Write struct {
 		turn      time.Time // when its turn began; zero: it has none
 		diskBytes int64
 		work      int64
-		memory    func() // releases it; nil: it has none
+		memory    func() // releases the reserved memory; nil if there is none
 	}
 }
 
@@ -114,7 +114,7 @@ func (ws *Writes) estimate(w *Write) {
 
 // updateEstimate repeats the estimate of a write that has waited for long, or if the quotas have changed.
 func (ws *Writes) updateEstimate(w *Write) {
-	if w.waited || w.mayWait && !ws.backend.View().SameUsers(w.view) {
+	if w.waited || (w.mayWait && !ws.backend.View().SameUsers(w.view)) {
 		ws.estimate(w)
 	}
 }
@@ -265,7 +265,7 @@ func (ws *Writes) awaitFormat(ctx context.Context, w *Write) error {
 	return ws.awaitSupport(ctx, func(v *state.View) bool { return v.Supports(kind) })
 }
 
-// formatInterval is the time between looks at the format.
+// formatInterval is how often awaitSupport polls the format.
 const formatInterval = 20 * time.Millisecond
 
 // awaitSupport is awaitFormat for any check of the format.

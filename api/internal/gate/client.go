@@ -48,7 +48,7 @@ type Client struct {
 	// In nanoseconds since the table was created.
 	found    atomic.Int64 // the last lookup in the table
 	competed atomic.Int64 // the last read or write of keys
-	dropped  atomic.Bool  // from the table
+	dropped  atomic.Bool  // the client was removed from the table
 
 	windows [resources]window
 }

@@ -49,7 +49,7 @@ type Backend interface {
 	Size() (total, used int64)
 }
 
-// Batch is calls of one connection that are proposed or confirmed together.
+// Batch is a group of calls of one connection that are proposed or confirmed together.
 type Batch = backend.Batch
 
 // Call is a call in a Batch.
@@ -58,10 +58,10 @@ type Call = rpc.Call[state.Outcome]
 // Options have no defaults: package api sets all of them.
 type Options struct {
 	Limits
-	Requests config.Requests // with MemoryBytes above 0
+	Requests config.Requests // MemoryBytes must be positive
 
 	RequestBytesMax int
-	LargeReadsMax   int           // large reads that run at the same time
+	LargeReadsMax   int           // maximum number of concurrent large reads
 	BudgetBytes     int64         // the memory for all requests that grow with the stored data: see Memory
 	Timeout         time.Duration // the time limit of a request
 	LeaderTimeout   time.Duration // the time without a leader after which streams that require one end

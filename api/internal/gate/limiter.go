@@ -89,7 +89,7 @@ func (l *Limiter) Limits() Limits { return *l.limits.Load() }
 func (l *Limiter) SetLimits(limits Limits) { l.limits.Store(&limits) }
 
 // Limited returns ctx with the time limit of requests, for those that wait for
-// something else than the Backend, which has the limit built in.
+// something other than the Backend, which has the limit built in.
 func (l *Limiter) Limited(ctx context.Context) (context.Context, context.CancelFunc) {
 	if end, ok := ctx.Deadline(); ok && time.Until(end) < l.timeout {
 		return ctx, func() {}
@@ -103,7 +103,7 @@ func (l *Limiter) reject(exceeded *limit) error {
 	r.count.Inc()
 	last := r.logged.Load()
 	if last == nil || now.Sub(*last) >= rejectionLogInterval {
-		logged := now // only here does it need memory of its own
+		logged := now // copying here keeps now off the heap on the other paths
 		if r.logged.CompareAndSwap(last, &logged) {
 			l.log.Warn("a limit has rejected a request",
 				"limit", exceeded.name, "error", exceeded.fault.Text, "remedy", exceeded.remedy)

@@ -59,8 +59,9 @@ func (t timer) observe(began time.Time, err error) (seconds float64) {
 // grpc-prometheus, on which dashboards and alerts are built.
 type callMetrics struct {
 	started, received, sent, handled *metric.Family[metric.Counter]
-	seconds                          *metric.Family[metric.Histogram] // nil unless wanted: it is by far the largest
-	clients                          *metric.Family[metric.Counter]
+	// seconds is nil unless enabled, because it has by far the most series.
+	seconds *metric.Family[metric.Histogram]
+	clients *metric.Family[metric.Counter]
 }
 
 func newCallMetrics(r *metric.Registry, durations bool) callMetrics {

@@ -16,8 +16,8 @@ const noDeadline time.Duration = math.MaxInt64
 
 // attempt describes a call that this member cannot serve yet.
 type attempt struct {
-	left    time.Duration // until the call's deadline, or noDeadline
-	outage  time.Duration // since the member held the first call
+	left    time.Duration // time until the call's deadline, or noDeadline
+	outage  time.Duration // time since the member held the first call of this outage
 	history history
 
 	reads     bool
@@ -58,8 +58,8 @@ type history int
 
 const (
 	untried  history = iota // no call of the connection was handed back
-	movedOn                 // other calls were, so the client probably has a member that works
-	returned                // this call was, so the client probably has none
+	movedOn                 // other calls were handed back, so the client probably knows a working member
+	returned                // this call was handed back before, so the client probably knows no working member
 )
 
 // callID recognizes the attempts of one call, which have the same connection, request and deadline. A mistake only
@@ -71,7 +71,7 @@ type callID struct {
 }
 
 type callKey struct {
-	connection, request uint64 // hashes
+	connection, request uint64 // hashes of the client's address, and of the method and request
 	hasDeadline         bool
 }
 

@@ -100,8 +100,8 @@ type LargeRead struct {
 	Reads   *Reads
 	Context context.Context
 	done    func()
-	scanner *Client // has a turn for scanning; nil: none
-	release func()  // the memory of a range; nil: none is reserved
+	scanner *Client // the client whose scanning turn this read holds, or nil
+	release func()  // releases the memory reserved for a range; nil if there is none
 }
 
 // Scan waits until the client may read many keys. It must be called before Start.
@@ -151,8 +151,8 @@ func (l *LargeRead) admit(view *state.View, r *pb.RangeRequest, inPieces bool) (
 }
 
 // Range reads r from view if the client may read all of its keys. If the caller takes pieces, a large
-// answer comes as Pieces, which are read after End. Otherwise it has to be encoded before End: many that
-// are encoded at the same time would take much more memory.
+// response comes as Pieces, which are read after End. Otherwise it has to be encoded before End: many
+// that are encoded at the same time would take much more memory.
 func (l *LargeRead) Range(view *state.View, r *pb.RangeRequest, inPieces bool) (response state.Answer, pieces *state.Pieces, err error) {
 	rs, start := l.Reads, time.Now()
 	if !view.Unrestricted() {

@@ -54,7 +54,7 @@ const (
 	noRoom
 )
 
-// roomFor returns the room for a write that adds some bytes to the disk. A negative quota is none.
+// roomFor returns the room for a write that adds some bytes to the disk. A negative quota means no limit.
 func (s *space) roomFor(adds, quota int64) room {
 	if adds == 0 || quota < 0 {
 		return enoughRoom

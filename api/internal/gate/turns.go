@@ -24,7 +24,7 @@ const (
 	writing   resource = iota // commands that are not applied yet, by weight
 	scanning                  // reads of more than scanKeys keys
 	largeRead                 // reads that hold or wait for one of the member's slots
-	largeText                 // conversions to JSON, likewise
+	largeText                 // conversions to JSON that hold or wait for the member's slot
 	resources
 )
 
@@ -71,7 +71,7 @@ type window struct {
 	waiting atomic.Int64 // length of queue
 
 	mu    sync.Mutex
-	queue list.List // of *waiter
+	queue list.List // elements are *waiter
 }
 
 type waiter struct {

@@ -14,7 +14,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// The beginnings of the names of clients in a usage.Report.
+// Prefixes of the names of clients in a usage.Report.
 const (
 	userName    = "u"
 	addressName = "a"

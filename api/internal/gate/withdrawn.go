@@ -38,7 +38,7 @@ func newOpenCalls(b Backend, auth *Auth) *OpenCalls {
 type openCall struct {
 	known  *identity
 	cancel context.CancelCauseFunc
-	opened *state.Users // when the call began
+	opened *state.Users // the users as they were when the call began
 }
 
 // withdrawn returns the fault that ends the call as of a view, or nil.

@@ -162,7 +162,7 @@ func (ws *Writes) ProposeTree(ctx context.Context, q *state.TreeRequest) (state.
 			return state.Outcome{}, err
 		}
 	}
-	const fixedBytes = 40 // of the fields besides the texts
+	const fixedBytes = 40 // space for all fields except the strings
 	w := Write{began: time.Now(), view: ws.backend.View()}
 	encoded := q.Append(make([]byte, 0, fixedBytes+len(q.Path)+len(q.Value)+len(q.PrevValue)))
 	w.command, w.size, w.estimate = state.Command{Kind: state.Tree, Encoded: encoded}, len(encoded), w.view.EstimateTree(q)

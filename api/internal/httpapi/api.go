@@ -32,13 +32,13 @@ type Backend interface {
 	// RareChanges returns the last changes that are probably made by people, the newest first.
 	RareChanges() []backend.RareChange
 
-	// AutopilotPlans returns what the leader is going to do by itself, if this member leads.
+	// AutopilotPlans returns what the leader is going to do automatically, if this member leads.
 	AutopilotPlans() []backend.Plan
 
 	// BriefFacts returns what the member knows of itself. It does not block.
 	BriefFacts() health.Facts
 
-	// Facts adds what the function of Describe knows.
+	// Facts returns BriefFacts, extended by the function that was passed to Describe.
 	Facts() health.Facts
 	Describe(add func(*health.Facts))
 
@@ -56,20 +56,20 @@ type Backend interface {
 type Options struct {
 	ReadOnly    bool              // refuse changes by the console
 	JWT         bool              // tokens are signed with a key of the operator
-	Name        string            // of the cluster, or ""
+	Name        string            // the cluster's name, or ""
 	Founders    map[uint64]string // names of members in --initial-cluster, by ID
-	Version     string            // of this program
-	Certificate func() time.Time  // when that of this member expires; zero: there is no TLS
+	Version     string            // kvorum's version
+	Certificate func() time.Time  // when this member's certificate expires; zero without TLS
 	Backups     Backups           // nil: there are none
 	Follower    Follower          // nil: unknown
 	Services    *services.Module
 	Machine     func() host.Facts
-	Settings    func() []apiclient.Setting // those in use
-	Log         func() []json.RawMessage   // its last lines
-	Connections func() int64               // of clients
+	Settings    func() []apiclient.Setting // settings in effect
+	Log         func() []json.RawMessage   // the most recent log lines
+	Connections func() int64               // number of client connections
 	Latency     *latency.Recorder          // nil: nothing is known of slow writes
 
-	RequestBytesMax int // of one proposal
+	RequestBytesMax int // maximum size of one proposal
 }
 
 // Follower knows how this cluster follows another one.
@@ -101,7 +101,7 @@ func New(o Options, g *gate.Gate, calls *gate.Calls, b Backend) *API {
 	return a
 }
 
-// Run measures until ctx ends.
+// Run collects samples and usage until ctx ends.
 func (a *API) Run(ctx context.Context) {
 	var counting sync.WaitGroup
 	defer counting.Wait()

@@ -17,7 +17,7 @@ type Backups interface {
 	Location() string
 	Interval() time.Duration
 
-	// Last returns what a member knows of the last backup since it leads. It does not block.
+	// Last returns what a member knows of the last backup since it became leader. It does not block.
 	Last() LastBackup
 
 	// List returns all backups, the newest first.

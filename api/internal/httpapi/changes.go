@@ -19,7 +19,7 @@ import (
 
 const (
 	versionsDefault = 50
-	deletedMax      = 10_000 // up to which deleted keys can be listed
+	deletedMax      = 10_000 // maximum offset + limit when listing deleted keys
 	diffTime        = 500 * time.Millisecond
 )
 
@@ -184,7 +184,7 @@ func (a *API) rare(r *request) (*apiclient.RareChanges, error) {
 // deletesLeasedKey reports whether a change deletes a key that had a lease, as releasing a lock does.
 // RareChanges includes such deletions because it does not read previous versions from disk.
 func deletesLeasedKey(change apiclient.Entry) bool {
-	return change.Type == "expired" || change.Type == "deleted" && change.Previous != nil && change.Previous.Lease != "0"
+	return change.Type == "expired" || (change.Type == "deleted" && change.Previous != nil && change.Previous.Lease != "0")
 }
 
 // change returns a version with its key and the version before.
@@ -295,7 +295,7 @@ func (a *API) differences(r *reader, from state.Revision, limit int) (found []st
 			if d.From.Revision != d.To.Revision {
 				found = append(found, *d)
 			}
-			if visited++; len(found) == limit || visited%1000 == 0 && time.Now().After(end) {
+			if visited++; len(found) == limit || (visited%1000 == 0 && time.Now().After(end)) {
 				next = d.Key
 			}
 			return next == ""

@@ -8,11 +8,12 @@ import (
 )
 
 const (
-	// documentBytesMax is the size of a document that a member reads: YAML takes about a hundred times
-	// the memory.
+	// documentBytesMax is the maximum size of a document that a member reads: YAML takes about a
+	// hundred times the memory.
 	documentBytesMax = 2 << 20
 
-	// valueBytesSmall is the size up to which the syntax of several values is checked at a time. That expands nothing.
+	// valueBytesSmall is the size up to which syntax checks of values may run concurrently. A check
+	// does not expand aliases.
 	valueBytesSmall = 64 << 10
 )
 

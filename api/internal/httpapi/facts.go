@@ -56,7 +56,7 @@ type records struct {
 const (
 	recordsAge  = time.Second
 	askTimeout  = time.Second
-	silentAfter = 3 * time.Second // without a response to a ping, which members send each second
+	silentAfter = 3 * time.Second // a member is unresponsive after this long without a pong; pings are sent each second
 )
 
 // ask returns what is known of all members. It waits for the slowest one, which must begin to respond within

@@ -22,8 +22,8 @@ const (
 	entriesDefault = 200
 	previewMax     = 4 << 10
 	previewDefault = 160
-	valueMax       = 64 << 10 // of a version, unless the whole value is requested
-	pageBytesMax   = 4 << 20  // of keys and values in a response; it ends after the one that exceeds this
+	valueMax       = 64 << 10 // bytes at which a value is truncated, unless the whole value is requested
+	pageBytesMax   = 4 << 20  // a page ends with the entry that brings its keys and values to this size
 )
 
 // text returns bytes as a string if they are text, or else as they are.
@@ -39,14 +39,14 @@ type reader struct {
 	*request
 	view  *state.View
 	keys  state.Keys
-	spans []state.Span // that the user may read
+	spans []state.Span // the key ranges that the user may read
 
 	times   remembered[int64]
 	authors remembered[state.Author]
 }
 
-// remembered is what the response has needed so far of the times or authors of revisions. Looking one up
-// takes ten microseconds, and many revisions have the same.
+// remembered caches the times or authors of revisions for one response. Looking one up takes ten
+// microseconds, and many revisions have the same.
 type remembered[T any] []struct {
 	from, until state.Revision
 	value       T
@@ -156,7 +156,7 @@ func (r *reader) author(at state.Revision) (state.Author, error) {
 	return r.authors.of(at, r.view.AuthorOf)
 }
 
-// milliseconds returns a time, which is zero for 0.
+// milliseconds converts Unix milliseconds to a time. It maps 0 to the zero time.
 func milliseconds(since1970 int64) time.Time {
 	if since1970 == 0 {
 		return time.Time{}
@@ -178,7 +178,7 @@ func (r *reader) pair(key string, p state.Pair) (i apiclient.Entry, err error) {
 	return i, r.made(&i, p.Mod)
 }
 
-// addValue adds at most so many bytes of a value.
+// addValue sets the value of an entry, truncated to most bytes.
 func (r *reader) addValue(i *apiclient.Entry, p state.Pair, most int) error {
 	value, err := p.Value()
 	if err != nil {
@@ -191,7 +191,7 @@ func (r *reader) addValue(i *apiclient.Entry, p state.Pair, most int) error {
 	return r.startText(len(value))
 }
 
-// cut returns the beginning of a value, and does not divide a character.
+// cut truncates a value to most bytes or fewer, without splitting a UTF-8 character.
 func cut(value []byte, most int) []byte {
 	end := most
 	for end > max(0, most-utf8.UTFMax) && !utf8.RuneStart(value[end]) {
@@ -330,7 +330,7 @@ func (a *API) search(r *request) (*apiclient.SearchPage, error) {
 }
 
 const (
-	searchTime = 500 * time.Millisecond // of a request
+	searchTime = 500 * time.Millisecond // how long one request may search
 	searchStep = 500                    // keys that are looked up together
 )
 

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	reviewMax    = 500 // changes that a response describes
+	reviewMax    = 500 // maximum number of changes that a response describes
 	commandBytes = 256 // reserved in a request for the user's identity
 )
 
@@ -29,7 +29,7 @@ type planner struct {
 	apiclient.PlanRequest
 	response apiclient.Plan
 	limits   plan.Limits
-	bytesMax int // of a request
+	bytesMax int // maximum encoded size of one transaction
 }
 
 // plan returns the transactions of an operation on keys, without executing them.
@@ -71,7 +71,7 @@ func (p *planner) apply() error {
 		return errDocumentTooLarge
 	}
 	prefix := string(p.Prefix)
-	if p.Keys != nil || prefix == "" && p.Prune {
+	if p.Keys != nil || (prefix == "" && p.Prune) {
 		return invalid("apply takes a prefix, which must not be empty with prune")
 	}
 	format, known := folder.InputFormatOf(p.Name)
@@ -211,7 +211,7 @@ func (p *planner) delete() error {
 }
 
 func (p *planner) restore() error {
-	if p.At < 1 || p.Until != 0 && p.Until < p.At {
+	if p.At < 1 || (p.Until != 0 && p.Until < p.At) {
 		return invalid("at must be a revision, and until must not be before it")
 	}
 	then, err := p.view.Keys(p.At)

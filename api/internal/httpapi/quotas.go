@@ -71,7 +71,7 @@ func compactsAtAll(settings []apiclient.Setting) bool {
 			return s.Name == name && fmt.Sprint(s.Value) == "true"
 		})
 	}
-	return compacts(settings) || enabled("auto-compaction-when-full") && enabled("autopilot")
+	return compacts(settings) || (enabled("auto-compaction-when-full") && enabled("autopilot"))
 }
 
 func (a *API) listQuotas(r *request) (*apiclient.Quotas, error) {

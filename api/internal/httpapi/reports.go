@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	reportBytesMax = 32 << 20 // that one request for findings reads
+	reportBytesMax = 32 << 20 // limit on the reports that one request for findings reads
 	reportPageKeys = 16       // small, because any client with a grant can store large values among the reports
 )
 

@@ -23,7 +23,7 @@ type request struct {
 	ctx  context.Context // has the caller's identity and the request timeout
 	gate *gate.Gate
 
-	textBytes int    // of values in the response
+	textBytes int    // size of the keys and values added to the response so far
 	textDone  func() // releases the turn for a large response; nil: it has none
 }
 

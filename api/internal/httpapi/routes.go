@@ -172,7 +172,7 @@ func (a *API) documentRoutes() []route {
 				Summary: "Convert a document to keys, without storing them",
 				Body: &coord.Body{
 					Type: apiclient.DocumentRequest{}, Example: `{"text": "…", "format": "yaml"}`, Lenient: true,
-					BytesMax: 2 * documentBytesMax, TooLarge: errDocumentTooLarge, // JSON has escapes
+					BytesMax: 2 * documentBytesMax, TooLarge: errDocumentTooLarge, // allows for JSON escapes
 				},
 				Statuses: map[int]string{200: "The keys in the JSON format of kvorum export, which file-formats.md describes."},
 			},

@@ -12,11 +12,11 @@ import (
 
 const (
 	samplesMax = 15 * 60 // one a second
-	gapMax     = 10      // seconds without a measurement that the next one covers
+	gapMax     = 10      // longest gap, in seconds, that is filled from the next measurement
 	hoursMax   = 25
 )
 
-// sample is what was measured in a second. NaN: nothing.
+// sample holds the measurements of one second. NaN means no data.
 type sample struct {
 	writes, reads, events, p50, p99, sync float32
 }
@@ -32,7 +32,7 @@ type samples struct {
 		sync.Mutex
 		last   reading
 		end    int64 // Unix time of the last sample
-		count  int   // of samples, up to samplesMax
+		count  int   // number of samples in ring
 		ring   [samplesMax]sample
 		hourly []size // one an hour, oldest first
 	}
@@ -46,7 +46,7 @@ type size struct {
 // reading is the totals at a moment.
 type reading struct {
 	at                    time.Time
-	bytes                 int64 // of the state
+	bytes                 int64 // size of the stored data
 	writes, reads, events uint64
 	requests              distribution
 	syncs                 health.Syncs
@@ -135,7 +135,7 @@ func (d distribution) quantile(q float64) float32 {
 	return float32(low * 1000)
 }
 
-// usualMin is the number of seconds with a measurement from which there is a usual duration.
+// usualMin is how many seconds must have a sync measurement before syncTimes reports a usual duration.
 const usualMin = 30
 
 // syncTimes returns how long the log has taken to sync: the mean of the last seconds, and what is

@@ -58,7 +58,7 @@ func (a *API) sessionOf(user string) *apiclient.Session {
 
 func (a *API) getSession(r *request) (*apiclient.Session, error) {
 	p, err := a.gate.Auth.HTTPPrincipal(r.Request.Request, a.backend.View())
-	if err != nil && !gate.Unauthorized(err) { // a session that is over is none
+	if err != nil && !gate.Unauthorized(err) { // an expired session counts as no session
 		return nil, err
 	}
 	s := a.sessionOf(p.User)

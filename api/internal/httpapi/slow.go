@@ -70,7 +70,7 @@ func (a *API) slow(r *request) (*apiclient.SlowWrites, error) {
 	return response, nil
 }
 
-// response is that of another member to a call.
+// response is another member's response to a call.
 type response struct {
 	body           []byte
 	err            error

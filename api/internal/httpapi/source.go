@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	bodyBytesMax      = 8 << 20  // of a request for a plan or an export
-	smallBodyBytesMax = 4 << 10  // of a login or a revocation
-	sourceBytesMax    = 32 << 20 // of the keys that one such request loads
+	bodyBytesMax      = 8 << 20  // body limit for syntax checks, plans and exports
+	smallBodyBytesMax = 4 << 10  // body limit for logins and revocations
+	sourceBytesMax    = 32 << 20 // limit on the keys and values that one plan or export loads
 	sourceKeyBytes    = 128      // counted for each key, besides its name and value
 )
 
@@ -35,7 +35,7 @@ func namesOf(s apiclient.Selection) []string {
 // A source supplies package plan with the keys that the user may read.
 type source struct {
 	*reader
-	loaded int // bytes
+	loaded int // bytes loaded so far; see sourceBytesMax
 }
 
 // readSource calls f with a source at a revision; 0 is the newest. The read is linearizable. It holds the turn for

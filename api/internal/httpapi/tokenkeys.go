@@ -48,7 +48,7 @@ func (k tokenKeys) changeTokenKeys(r *request, change func(*state.View) (q *comm
 		return nil, fault.MembersTooOld
 	}
 	q, keys := change(view)
-	if q != nil { // by the cluster, because one that follows another has its own keys but rejects writes of users
+	if q != nil { // Propose as the cluster: a following cluster has its own keys, but rejects users' writes.
 		_, err = k.gate.Writes.Propose(gate.WithPrincipal(r.ctx, state.Cluster), state.Auth, q)
 	}
 	return &apiclient.TokenKeys{Keys: keys}, err

@@ -25,10 +25,10 @@ type Identity struct {
 	QuotaBytes func() int64
 
 	Machine     func() host.Facts // default: unknown
-	Certificate func() time.Time  // when that of this member expires; zero or nil: there is no TLS
+	Certificate func() time.Time  // when this member's certificate expires; zero or nil without TLS
 }
 
-// Feature is one switch of the command line.
+// Feature is a feature gate and its state.
 type Feature struct {
 	Name, Stage string
 	Enabled     bool
@@ -121,7 +121,7 @@ func registerUnused(r *metric.Registry) {
 		{"etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds", 0.5, 14},
 		{"etcd_debugging_snap_save_marshalling_duration_seconds", 0.001, 14},
 		{"etcd_debugging_snap_save_total_duration_seconds", 0.001, 14},
-		{"etcd_mvcc_hash_duration_seconds", 0.01, 15}, // the hash of everything is kept, not made
+		{"etcd_mvcc_hash_duration_seconds", 0.01, 15}, // the state's checksum is maintained incrementally
 		{"etcd_snap_fsync_duration_seconds", 0.001, 14},
 		{"etcd_snap_db_fsync_duration_seconds", 0.001, 14},
 		{"etcd_snap_db_save_total_duration_seconds", 0.1, 10},

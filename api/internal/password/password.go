@@ -30,23 +30,23 @@ import (
 )
 
 const (
-	rememberedMax = 100_000 // passwords
+	rememberedMax = 100_000 // maximum number of cached passwords
 	rememberedFor = time.Hour
-	waitingMax    = 1000 // verifications that wait for a processor
+	waitingMax    = 1000 // maximum number of verifications that wait for a processor
 
-	freeFailures  = 5 // before attempts are spaced out
+	freeFailures  = 5 // failures allowed before attempts are spaced out
 	firstInterval = 100 * time.Millisecond
 	lastInterval  = 5 * time.Second
-	waitMax       = 10 * time.Second // of an attempt; beyond that it is refused
-	forgetAfter   = 10 * time.Minute // without failures
+	waitMax       = 10 * time.Second // an attempt that would wait longer is refused
+	forgetAfter   = 10 * time.Minute // failures are forgotten this long after the last one
 	attemptsMax   = 10_000
 	sourcesMax    = 100_000
 )
 
-// Passwords works for one member. All methods may be called from any goroutine.
+// Passwords hashes and verifies passwords for one member. All methods may be called from any goroutine.
 type Passwords struct {
 	cost    int
-	secret  [32]byte // of this process
+	secret  [32]byte // random HMAC key for digests, which never leaves this process
 	dummy   func() []byte
 	running chan struct{}
 	waiting atomic.Int64
@@ -54,9 +54,9 @@ type Passwords struct {
 
 	mu struct {
 		sync.Mutex
-		remembered map[digest]time.Time // until when
+		remembered map[digest]time.Time // verified passwords, and when each entry expires
 		failures   map[source]failures
-		attempts   map[attemptKey]*attempt // pending or wrong
+		attempts   map[attemptKey]*attempt // attempts that are pending or had a wrong password
 	}
 }
 
@@ -65,7 +65,7 @@ type digest [sha256.Size]byte
 // source is what attempts are counted by. If it were the user alone, any client could
 // lock a user out.
 type source struct {
-	user    digest // a name may be as large as a request
+	user    digest // hashed, because a name may be as large as a request
 	address string
 }
 
@@ -84,7 +84,7 @@ type attempt struct {
 type failures struct {
 	count int // includes pending attempts
 	last  time.Time
-	next  time.Time // before which no further attempt is verified
+	next  time.Time // earliest time at which another attempt is verified
 }
 
 // New returns Passwords that hash with a cost of bcrypt. Costs that bcrypt does not

@@ -1,5 +1,5 @@
-// Package record writes requests for people: as lines of the audit log, and as text for the log of slow
-// requests. Values, passwords and tokens are never written.
+// Package record formats requests for operators: as lines of the audit log, and as text for the log of
+// slow requests. Values, passwords and tokens are never written.
 package record
 
 import (
@@ -22,7 +22,7 @@ import (
 
 // Entry is one request, after it has been served.
 type Entry struct {
-	Call     string // as the client names it
+	Call     string // the gRPC method, or the HTTP method and path
 	Began    time.Time
 	Took     time.Duration
 	From     net.Addr // nil: unknown
@@ -303,7 +303,7 @@ func (l *line) message(name string, m protoreflect.Message) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
-		if !shownFields[f.Name()] || !m.Has(f) && f.Kind() != protoreflect.EnumKind {
+		if !shownFields[f.Name()] || (!m.Has(f) && f.Kind() != protoreflect.EnumKind) {
 			continue
 		}
 		if f.Kind() == protoreflect.MessageKind {
@@ -346,6 +346,6 @@ func (l *line) value(f protoreflect.FieldDescriptor, v protoreflect.Value) {
 	case protoreflect.StringKind:
 		l.b = audit.AppendText(l.b, v.String())
 	default:
-		l.b = append(l.b, v.String()...) // a number or a truth value
+		l.b = append(l.b, v.String()...) // a number or a boolean
 	}
 }

@@ -43,7 +43,7 @@ type JWT struct {
 
 type verified struct {
 	claims Claims
-	until  time.Time // zero: for ever
+	until  time.Time // expiry time; zero if the token never expires
 }
 
 // verifiedMax bounds the memory for verified tokens.

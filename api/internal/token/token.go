@@ -27,10 +27,10 @@ import (
 // Claims are what a token says.
 type Claims struct {
 	User     string
-	Revision uint64 // of users and roles at the login
+	Revision uint64 // auth revision at the time of the login
 }
 
-// ErrInvalid is the error for what is not a valid token.
+// ErrInvalid is returned for a malformed, forged or expired token.
 var ErrInvalid = errors.New("token: invalid")
 
 // Signed are tokens that are valid until they were not used on any member for a while.
@@ -45,12 +45,12 @@ var ErrInvalid = errors.New("token: invalid")
 type Signed struct {
 	// Immutable.
 	ttl         time.Duration
-	keys        func() []state.TokenKey // it does not block
+	keys        func() []state.TokenKey // returns the cluster's token keys; must not block
 	own         *ownKeys                // nil or not supported: the first of keys signs
 	clocksAhead func() []time.Duration
 	opened      time.Time
 
-	sessions sync.Map // of tokens that were issued or used here: text → *session
+	sessions sync.Map // maps the text of each token issued or used here to its *session
 
 	mu struct { // held to add or delete a session
 		sync.Mutex
@@ -161,10 +161,10 @@ func (s *Signed) Read(text string, now time.Time) (Claims, error) {
 	if known, ok := s.sessions.Load(text); ok {
 		used := known.(*session)
 		idle := s.idle(used, now)
-		if idle > s.ttl && !s.usedElsewhere(text, now) || !s.valid(used.key) {
+		if (idle > s.ttl && !s.usedElsewhere(text, now)) || !s.valid(used.key) {
 			return Claims{}, ErrInvalid
 		}
-		// All processors read this place for each request, so few requests may write it.
+		// Every request reads this field, so it is written rarely to avoid cache line contention.
 		if idle > s.ttl/128 {
 			used.used.Store(int64(now.Sub(s.opened)))
 		}
@@ -177,7 +177,7 @@ func (s *Signed) Read(text string, now time.Time) (Claims, error) {
 	}
 	id, issued := binary.BigEndian.Uint64(b[1:]), time.Unix(0, int64(binary.BigEndian.Uint64(b[9:])))
 	key, ok := s.find(id)
-	if !ok || s.isOld(issued, now) && !s.usedElsewhere(text, now) {
+	if !ok || (s.isOld(issued, now) && !s.usedElsewhere(text, now)) {
 		return Claims{}, ErrInvalid
 	}
 	body, ok := verify(key, b)

@@ -32,7 +32,7 @@ func digestOf(text string) digest {
 // uses are the last uses that other members have reported.
 type uses struct {
 	mu   sync.Mutex
-	last map[digest]time.Duration // since Signed.opened
+	last map[digest]time.Duration // time of each token's last use, relative to Signed.opened
 }
 
 var errMalformedUses = errors.New("token: malformed report of uses")
@@ -82,7 +82,7 @@ func (s *Signed) AddUses(report []byte, asked time.Time) error {
 
 // keepLatest records a use unless a later one is known. It keeps at most sessionsMax tokens.
 func keepLatest(last map[digest]time.Duration, d digest, at time.Duration) {
-	if known, ok := last[d]; ok && at > known || !ok && len(last) < sessionsMax {
+	if known, ok := last[d]; (ok && at > known) || (!ok && len(last) < sessionsMax) {
 		last[d] = at
 	}
 }

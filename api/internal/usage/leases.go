@@ -13,7 +13,7 @@ const grantsMax = 1 << 20
 type grants struct {
 	sync.Mutex
 	ids    []int64 // including leases that have ended since the last pruning
-	pruned int     // the length of ids after that
+	pruned int     // length of ids after the last pruning
 }
 
 // Granted records a lease of a client without a user.

@@ -23,8 +23,8 @@ type Source struct {
 
 // A Ledger keeps the traffic of the last minute. The zero value is ready to use, also concurrently.
 type Ledger struct {
-	meters atomic.Int64 // with a prefix, in all accounts
-	grants atomic.Int64 // lease IDs in all accounts
+	meters atomic.Int64 // number of prefix meters in all accounts
+	grants atomic.Int64 // number of lease IDs in all accounts
 
 	mu struct {
 		sync.Mutex

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	metersMax        = 10_000 // of prefixes, for all clients together
-	accountMetersMax = 1000   // for one client, so that random keys cannot displace other clients
+	metersMax        = 10_000 // limit on prefix meters over all clients
+	accountMetersMax = 1000   // limit per client, so that random keys cannot displace other clients
 
 	// idleDrains is the number of drains without traffic after which a meter is dropped. It exceeds the request
 	// timeout, because a call holds its meter while it waits.

@@ -390,8 +390,7 @@ func newRole(name string, kv patterns) []*commandpb.AuthChange {
 	return append([]*commandpb.AuthChange{add}, patterns{}.changesTo(name, kv)...)
 }
 
-// updateRole grants and revokes patterns. Revoking one that the role does not have is no
-// error.
+// updateRole grants and revokes patterns. Revoking one that the role does not have is not an error.
 func (h *Handler) updateRole(ctx context.Context, old role, q *role) (int, any, error) {
 	if q.Grant == nil {
 		q.Grant = new(permissions)

@@ -20,7 +20,7 @@ func (h *Handler) identify(r *http.Request) (*http.Request, error) {
 	}
 	p, err := h.principal(r, view)
 	if gate.Unauthorized(err) && h.gate.Auth.CatchUp(r.Context()) {
-		// The user may have been created, or have its password, a moment ago.
+		// The user may have been created, or its password changed, a moment ago.
 		if now := h.backend.View(); !now.SameUsers(view) {
 			p, err = h.principal(r, now)
 		}

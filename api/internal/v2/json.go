@@ -94,7 +94,7 @@ func (e encoder) appendNode(b []byte, n *state.Node, gone bool) []byte {
 		b = append(b, `"expiration":"`...)
 		b = end.AppendFormat(b, time.RFC3339Nano)
 		b = append(b, '"', ',')
-		if left := secondsLeft(end.Sub(e.now)); left > 0 || left < 0 && !e.event {
+		if left := secondsLeft(end.Sub(e.now)); left > 0 || (left < 0 && !e.event) {
 			b = append(b, `"ttl":`...)
 			b = strconv.AppendInt(b, left, 10)
 			b = append(b, ',')

@@ -105,7 +105,7 @@ func (h *Handler) mayHaveValue(ctx context.Context, q request) bool {
 type reply struct {
 	status int
 	index  state.Revision
-	agreed backend.Status // zero if the request was refused
+	agreed backend.Status // source of the X-Raft headers; zero if the request was refused
 	body   []byte
 }
 
@@ -127,7 +127,7 @@ func (a *reply) indexes(header http.Header) {
 // that parse needs to reject it.
 func readBody(r *http.Request) ([]byte, *refusal) {
 	contentType := r.Header.Get("Content-Type")
-	if r.Method != http.MethodPut && r.Method != http.MethodPost || r.ContentLength == 0 {
+	if (r.Method != http.MethodPut && r.Method != http.MethodPost) || r.ContentLength == 0 {
 		return nil, nil
 	}
 	if contentType != formType {
@@ -335,7 +335,7 @@ func removes(action string) bool {
 	return false
 }
 
-// newBuffer returns a buffer that is large enough for most answers.
+// newBuffer returns a buffer that is large enough for most responses.
 func newBuffer() []byte { return make([]byte, 0, 512) }
 
 // failed returns the reply for an error.

@@ -62,7 +62,7 @@ var codes = map[code]struct {
 type refusal struct {
 	code  code
 	cause string
-	index state.Revision // of the store; 0 if the request did not reach it
+	index state.Revision // the store's revision; 0 if the request did not reach the store
 }
 
 func (r *refusal) status() int { return codes[r.code].status }

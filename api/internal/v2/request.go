@@ -15,7 +15,7 @@ import (
 
 // request holds the parameters of a request for a key, under their own names.
 type request struct {
-	path string // behind /v2/keys, as the client has sent it
+	path string // the URL path after /v2/keys, as the client sent it
 
 	value, prevValue     string
 	ttl                  uint64
@@ -151,8 +151,7 @@ func checkBody(contentType string, body []byte) error {
 	return nil
 }
 
-// readForm parses the query and, for methods that have one, the body. A body that is no
-// form is ignored.
+// readForm parses the query and, for methods that have one, the body. A body that is not a form is ignored.
 func readForm(method, query, contentType string, body []byte) (form, error) {
 	f := make(form, 0, 4)
 	var err error

@@ -25,7 +25,7 @@ func (t *tally) count(err error) {
 type counts struct {
 	get, set, remove, update, create, swap, compareRemove tally
 
-	watchers atomic.Int64 // at present
+	watchers atomic.Int64 // number of open watchers
 }
 
 func (c *counts) of(op state.TreeOp) *tally {

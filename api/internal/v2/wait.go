@@ -41,7 +41,7 @@ func (h *Handler) wait(ctx context.Context, w http.ResponseWriter, q *request) {
 			}
 			watcher.meter.Send(len(line))
 		}
-		if done || len(lines) > 0 && flush() != nil {
+		if done || (len(lines) > 0 && flush() != nil) {
 			return
 		}
 	}
@@ -50,15 +50,15 @@ func (h *Handler) wait(ctx context.Context, w http.ResponseWriter, q *request) {
 // watcher is a request that waits.
 type watcher struct {
 	h                 *Handler
-	ctx               context.Context // with the principal
+	ctx               context.Context // carries the client's principal
 	meter             *usage.Meter
 	events            *watch.Stream
-	path, key         string // as sent, and clean
+	path, key         string // the path as the client sent it, and its cleaned form
 	recursive, stream bool
 
-	last    state.Revision   // that was examined
-	pending []state.Revision // whose changes are not sent yet
-	from    int32            // the next page of the first of them
+	last    state.Revision   // the last revision that note took from a message's Events
+	pending []state.Revision // revisions whose changes have not been sent yet
+	from    int32            // start of the next page within pending[0]
 }
 
 // listen returns a watcher and the reply whose body its changes are, or nil and the
@@ -167,7 +167,7 @@ func (w *watcher) nextPage(view *state.View) (p *page, err error) {
 		p, err = w.h.recent.firstPage(view, w.pending[0])
 	} else {
 		p, err = readPage(view, w.pending[0], w.from, func(path string) bool {
-			return w.recursive && within(w.key, path) || within(path, w.key)
+			return (w.recursive && within(w.key, path)) || within(path, w.key)
 		})
 	}
 	if err != nil {

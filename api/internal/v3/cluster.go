@@ -168,7 +168,7 @@ type voter struct {
 	id      state.MemberID
 	started bool // it has published its name
 	reached bool // it is reachable now
-	settled bool // and has been for a while
+	settled bool // it has been reachable for at least the duration settled
 }
 
 // quorumHealth is all voters. It reports whether the cluster would still have a
@@ -208,8 +208,8 @@ func isSettled(v voter) bool { return v.settled }
 
 func quorum(n int) int { return n/2 + 1 }
 
-// mayAdd refuses a new member if the running voters are no quorum once it is a voter
-// too, as a learner will be later. A cluster of one member may always grow.
+// mayAdd refuses a new member if the running voters are not a quorum once it is a
+// voter too, as a learner will be later. A cluster of one member may always grow.
 func (h quorumHealth) mayAdd(learner bool) error {
 	after := len(h) + 1
 	switch {
@@ -223,9 +223,9 @@ func (h quorumHealth) mayAdd(learner bool) error {
 	return nil
 }
 
-// mayRemove refuses a removal if the running voters among the remaining ones are no
-// quorum of these. For a voter that is unreachable it is enough that they have ever
-// started: its removal makes nothing worse.
+// mayRemove refuses a removal if the running voters among the remaining ones would
+// not form a quorum. For a voter that is unreachable it is enough that they have
+// started once: its removal makes nothing worse.
 func (h quorumHealth) mayRemove(id state.MemberID) error {
 	after := len(h) - 1
 	gone := slices.IndexFunc(h, func(v voter) bool { return v.id == id })
@@ -246,7 +246,7 @@ func (h quorumHealth) mayRemove(id state.MemberID) error {
 
 // mayReplace refuses the removal of a member whose place another server claims, unless this member has
 // been connected to a majority of the others for a while. One that has just started reaches no other, and
-// would take a member that runs for a lost one.
+// would mistake a running member for a lost one.
 func (h quorumHealth) mayReplace(id state.MemberID) error {
 	rest := slices.DeleteFunc(slices.Clone(h), func(v voter) bool { return v.id == id })
 	if rest.count(isSettled) < quorum(len(rest)) {
@@ -255,7 +255,7 @@ func (h quorumHealth) mayReplace(id state.MemberID) error {
 	return nil
 }
 
-// mayPromote refuses a new voter if the running voters, with the learner, are no quorum.
+// mayPromote refuses a new voter if the running voters, with the learner, are not a quorum.
 func (h quorumHealth) mayPromote() error {
 	if h.count(isStarted)+1 < quorum(len(h)+1) {
 		return fault.NotEnoughStarted

@@ -75,7 +75,7 @@ func (s *server) checkTxn(r *pb.TxnRequest) error {
 	return state.CheckTxn(r, s.gate.Limits().TxnOpsMax)
 }
 
-// txnNeeds returns what a transaction needs: one that only reads is no command.
+// txnNeeds returns what a transaction needs: one that only reads is not proposed.
 func txnNeeds(r *pb.TxnRequest) (_ needs, blocks bool) {
 	serializable := true
 	for _, branch := range [][]*pb.RequestOp{r.Success, r.Failure} {

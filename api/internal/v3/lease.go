@@ -43,8 +43,8 @@ const keepAlivesMax = 1000
 type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
 
 // LeaseKeepAlive renews all leases together whose requests have arrived during the
-// last renewal: many clients keep all their leases alive on one stream. Answers have
-// the order of the requests.
+// last renewal: many clients keep all their leases alive on one stream. Responses
+// have the order of the requests.
 func (s lease) LeaseKeepAlive(stream keepAliveStream) error {
 	var received rpc.Messages
 	var ids []state.LeaseID
@@ -147,7 +147,7 @@ func (s lease) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest
 	}
 	resp.TTL, resp.GrantedTTL = left[0], l.Granted
 	if view.Following() {
-		resp.TTL = l.Granted // only the followed cluster knows the rest
+		resp.TTL = l.Granted // only the followed cluster knows the remaining time
 	}
 	if r.Keys {
 		done, err := s.startList(ctx, view, r, view.LeaseKeyCount(id))
@@ -192,7 +192,7 @@ func (s lease) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest) (*pb.L
 	var ids []state.LeaseID
 	for l := range view.Leases() {
 		if err := access.ReadLease(l.ID); err != nil {
-			return nil, err // of the whole list, as in etcd
+			return nil, err // one unreadable lease fails the whole request, as in etcd
 		}
 		ids = append(ids, l.ID)
 	}

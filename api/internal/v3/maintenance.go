@@ -86,10 +86,8 @@ func (s maintenance) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmRe
 	return nil, status.Errorf(codes.InvalidArgument, "kvorum: alarm action %d is unknown", r.Action)
 }
 
-// Hash returns a checksum of the replicated state. Members whose checksums differ at
-// the same applied index have diverged.
-// Hash returns the hash of the keys and their history. The checksum of the state would be cheaper, but it
-// also changes with entries that change nothing, such as those of an election.
+// Hash returns the hash of the keys and their history. The checksum of the state would be cheaper,
+// but it also changes with entries that change no keys, such as those of an election.
 func (s maintenance) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.HashResponse, error) {
 	resp, err := s.HashKV(ctx, &pb.HashKVRequest{})
 	if err != nil {

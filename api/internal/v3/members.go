@@ -39,12 +39,12 @@ func (m Members) Add(ctx context.Context, from string, addresses []string) (adde
 	return m.addAs(ctx, from, addresses, state.MemberAdd)
 }
 
-// AddWitness does the same with a witness.
+// AddWitness is like Add, but adds a witness.
 func (m Members) AddWitness(ctx context.Context, from string, addresses []string) (added state.Member, err error) {
 	return m.addAs(ctx, from, addresses, state.WitnessAdd)
 }
 
-// AddReplica does the same with a read replica.
+// AddReplica is like Add, but adds a read replica.
 func (m Members) AddReplica(ctx context.Context, from string, addresses []string) (added state.Member, err error) {
 	return m.addAs(ctx, from, addresses, state.ReplicaAdd)
 }
@@ -121,14 +121,14 @@ func (m Members) Remove(ctx context.Context, from string, id state.MemberID) err
 func (m Members) Promote(ctx context.Context, id state.MemberID) error {
 	began := time.Now()
 	_, err := m.cluster.promote(gate.WithPrincipal(ctx, state.Cluster), id)
-	if err == nil { // the member tries until it has caught up
+	if err == nil { // failures are not audited: the member retries until it has caught up
 		m.record(pb.Cluster_MemberPromote_FullMethodName, began, "", &pb.MemberPromoteRequest{ID: uint64(id)}, nil)
 	}
 	return err
 }
 
-// RecordJoinToken records that a machine has requested the authority of the cluster, which
-// permits everything, with a join token. err is why it was refused.
+// RecordJoinToken records that a host has used a join token to request the cluster's CA, which
+// grants full access. err is why the request was refused, or nil.
 func (m Members) RecordJoinToken(began time.Time, from string, err error) {
 	if err != nil {
 		err = status.Error(codes.PermissionDenied, err.Error())

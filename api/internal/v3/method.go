@@ -19,14 +19,14 @@ import (
 
 // method is a unary method that is served from bytes to bytes. M is its request.
 //
-// A request takes one of two ways. On the goroutine that reads the connection, it
+// A request takes one of two paths. On the goroutine that reads the connection, it
 // joins a batch of proposals or of reads and is answered by Respond. If it may have
 // to wait for something else too, such as memory for a large response, it has a
 // goroutine of its own.
 type method[M message] struct {
 	// The description.
 	name   string
-	kind   state.Kind // of its commands; 0: it only reads
+	kind   state.Kind // kind of the commands that it proposes; 0 if it only reads
 	decode func(in []byte, r M) (ok bool)
 	check  func(r M) error
 	needs  func(r M) (n needs, blocks bool)                                             // nil: a commit
@@ -36,7 +36,7 @@ type method[M message] struct {
 	// Set by handle.
 	*server
 	calls    *gate.Method
-	requests *sync.Pool // messages are used again: nothing keeps them
+	requests *sync.Pool // request messages are reused, so nothing may retain them
 }
 
 type message interface {
@@ -209,7 +209,7 @@ func (m *method[M]) end(c *gate.Call, err error, in []byte, call gate.Messages) 
 	return err
 }
 
-// request decodes a request. Its fields lie in the bytes of in.
+// request decodes a request. Its fields alias the bytes of in.
 func (m *method[M]) request(in []byte) (r M, ok bool) {
 	r = m.requests.Get().(M)
 	return r, m.decode(in, r)
@@ -225,7 +225,7 @@ func unreadable(in []byte, r proto.Message) error {
 	return status.Errorf(codes.Internal, "grpc: error unmarshalling request: %v", proto.Unmarshal(in, r))
 }
 
-// malformed returns the same for a message of a stream.
+// malformed is like unreadable, but for a message of a stream.
 func malformed(in []byte, r proto.Message) error {
 	return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", proto.Unmarshal(in, r))
 }

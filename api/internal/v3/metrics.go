@@ -5,7 +5,7 @@ import "github.com/kvorum/kvorum/metric"
 // watchMetrics are the seconds that it takes to send responses to watchers.
 type watchMetrics struct {
 	events   *metric.Histogram
-	event    *metric.Histogram // its share of the time of its response
+	event    *metric.Histogram // send time divided by the number of events
 	control  *metric.Histogram // responses to requests
 	progress *metric.Histogram
 }

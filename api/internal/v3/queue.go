@@ -59,7 +59,8 @@ func opDelete(r *pb.DeleteRangeRequest) []*pb.RequestOp {
 }
 
 // enter appends a key with a value to the queue for a name. If the lease has a key in
-// the queue already, enter returns the place of that key, and the key as before.
+// the queue already, enter returns the place of that key, and its key-value pair in
+// before.
 func (s *server) enter(ctx context.Context, name []byte, session int64, value []byte) (p place, before *mvccpb.KeyValue, err error) {
 	p.queue = queueOf(name)
 	err = s.gate.Auth.Allow(ctx, func(a state.Access) error { return a.ReadWrite(p.queue.Key, p.queue.End) })

@@ -44,11 +44,11 @@ func (s kv) sendPieces(stream grpc.ServerStream, view *state.View, r *pb.RangeRe
 		KeysOnly: r.KeysOnly, CountOnly: r.CountOnly,
 	}
 	if piece.Revision <= 0 {
-		piece.Revision = int64(view.Revision) // also if a compaction overtakes the stream
+		piece.Revision = int64(view.Revision) // pin the revision, even if a compaction overtakes the stream
 	}
 	read := func() (state.Answer, error) { return s.gate.Reads.Range(ctx, view, piece) }
 	if r.SortTarget != pb.RangeRequest_KEY {
-		// The order is by something else than the key, so all pairs are read first.
+		// The order is by something other than the key, so all pairs are read first.
 		whole, err := s.gate.Reads.Range(ctx, view, r)
 		if err != nil {
 			return err
@@ -83,7 +83,7 @@ func (s kv) sendPieces(stream grpc.ServerStream, view *state.View, r *pb.RangeRe
 			total = a.Count
 		}
 		got := int64(len(a.Pairs))
-		last := !a.More || left > 0 && got == left
+		last := !a.More || (left > 0 && got == left)
 		encoded = encoded[:0]
 		if last {
 			encoded, a.Count = s.appendHeader(encoded, a.Revision), total

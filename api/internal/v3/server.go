@@ -75,13 +75,13 @@ type Backend interface {
 // Options have no defaults: package api sets all of them.
 type Options struct {
 	RequestBytesMax  int
-	ResponseBytesMax int  // of a response to a watcher with fragments
+	ResponseBytesMax int  // size at which a watch response is split, if the watcher requests fragments
 	StrictReconfig   bool // refuse changes of the members that endanger the quorum
 	PeersUseTLS      bool // refuse peer URLs without TLS
-	LocalPeersClear  bool // but not those that only this machine can reach
+	LocalPeersClear  bool // exempt loopback URLs from PeersUseTLS
 	LeaseSecondsMin  int64
 	Version          string
-	ClusterVersion   string // unless a downgrade is enabled
+	ClusterVersion   string // reported unless a downgrade is enabled
 	Logins           Logins
 	Follower         Follower // nil: the service does not exist
 	Metrics          *metric.Registry
@@ -140,7 +140,7 @@ func (s *server) header(rev state.Revision) *pb.ResponseHeader {
 	return h
 }
 
-// appendHeader appends the header of an encoded answer.
+// appendHeader appends the header of an encoded response.
 func (s *server) appendHeader(out []byte, rev state.Revision) []byte {
 	h := headers.Get().(*pb.ResponseHeader)
 	h.Revision = int64(rev)
@@ -170,7 +170,7 @@ func propose[R answered](ctx context.Context, s *server, kind state.Kind, req pr
 	return complete[R](s, out, err)
 }
 
-// configure does the same with a change of the members.
+// configure is like propose, but for a membership change.
 func configure[R answered](ctx context.Context, s *server, kind state.Kind, req proto.Message, change backend.Change) (R, error) {
 	out, err := s.gate.Writes.Configure(ctx, kind, req, change)
 	return complete[R](s, out, err)

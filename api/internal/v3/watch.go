@@ -47,7 +47,7 @@ func (s watches) Watch(client watchStream) error {
 		}
 	}()
 	sender := watchSender{server: s.server, metrics: s.metrics, stream: client}
-	var sent time.Time // the last message
+	var sent time.Time // when the last message was sent
 	for {
 		m, err := stream.Next(ctx)
 		if err == nil {
@@ -164,9 +164,9 @@ type watchSender struct {
 	header    pb.ResponseHeader
 	encoded   []byte // the events of the last message, if they are in one response; part of responses
 
-	sentEvents bool // by the last call of sendAll
+	sentEvents bool // the last call of sendAll sent events
 
-	// Of the responses that are not sent yet.
+	// Statistics of the buffered responses, for the metrics.
 	since    time.Time
 	events   int
 	control  bool

@@ -14,7 +14,7 @@ import (
 // sendLarge sends a revision that is too large to hold in memory. If it is compacted meanwhile, the
 // stream ends with an error after which clients resume, and then learn of the compaction.
 func (w *watchSender) sendLarge(m watch.Message) error {
-	if err := w.send(); err != nil { // earlier messages
+	if err := w.send(); err != nil { // flush earlier messages first
 		return err
 	}
 	w.describe(m)
