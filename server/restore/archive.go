@@ -40,8 +40,8 @@ type ArchiveOptions struct {
 
 // Restored says what FromArchive has done.
 type Restored struct {
-	Revision int64     // of the last change that was restored
-	Time     time.Time // when it was the newest
+	Revision int64     // revision of the last restored change
+	Time     time.Time // a time at which Revision was the newest revision
 	Kept     string    // directory with the earlier content of DataDir, or ""
 
 	// Warning has a line for each way in which the restored users and roles may permit more than the newest saved

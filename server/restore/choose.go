@@ -82,7 +82,7 @@ func (r Remains) conflicts(other Remains) bool {
 
 // ConflictError is returned by Best for directories that do not have one history.
 type ConflictError struct {
-	Groups [][]Remains // at least two, without a conflict within each
+	Groups [][]Remains // at least two groups, each free of conflicts
 
 	text string
 }
@@ -126,7 +126,7 @@ func Best(all []Remains) (Remains, error) {
 	}
 	best := usable[0]
 	for _, r := range usable[1:] {
-		if _, ahead := r.compare(best); r.Holes == best.Holes && ahead > 0 || best.Holes && !r.Holes {
+		if _, ahead := r.compare(best); (r.Holes == best.Holes && ahead > 0) || (best.Holes && !r.Holes) {
 			best = r
 		}
 	}

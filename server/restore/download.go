@@ -103,11 +103,11 @@ type plan struct {
 
 	wholeName archive.Backup
 	users     *etcdfile.File // see users.go
-	warning   string         // about them
+	warning   string         // warning about the restored users and roles, or ""
 
-	revision int64 // that will be reached
+	revision int64 // the revision that the restore reaches
 	time     time.Time
-	history  lineage.ID // of the last file that is loaded
+	history  lineage.ID // history ID of the last file that is loaded
 }
 
 // step loads the changes with revisions in (after, to].

@@ -18,7 +18,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// Remains is what the data directory of a stopped member knows.
+// Remains describes the content of a stopped member's data directory.
 type Remains struct {
 	Dir string
 	Err error // why the directory cannot be used; the other fields may not be set then
@@ -28,9 +28,9 @@ type Remains struct {
 	PeerURLs    []string
 	ReadReplica bool
 
-	Index, Term uint64 // of the last entry in the log
+	Index, Term uint64 // position of the last entry in the log
 	Commit      uint64 // the last entry that the member knew to be committed
-	Revision    int64  // after the last entry
+	Revision    int64  // revision after applying the last entry
 	Written     time.Time
 
 	// Voters are those of each membership that may have decided about the last entries.
@@ -47,7 +47,7 @@ type Remains struct {
 
 	History lineage.Lineage // zero for etcd, and for versions up to 0.2.0
 	Sample  Sample
-	runs    map[uint64]lineage.Run // the latest of each member
+	runs    map[uint64]lineage.Run // the latest recorded run of each member
 }
 
 // ErrWitness is the Err of the directory of a witness. Nothing is missing without it.
@@ -148,7 +148,7 @@ func lastWrite(dir string) (last time.Time, err error) {
 // RecoverOptions have no defaults.
 type RecoverOptions struct {
 	From    string // data directory of a stopped member
-	DataDir string // the new one; must be empty or not exist
+	DataDir string // the new data directory; must be empty or not exist
 
 	// BumpRevision is as in ArchiveOptions.
 	BumpRevision uint64

@@ -24,10 +24,10 @@ type Options struct {
 	Snapshot       string // name of the file
 	DataDir        string // must be empty or not exist
 	WALDir         string // "": in DataDir. Otherwise it must be empty: the first start fills it
-	Name           string // of this member, in InitialCluster
+	Name           string // this member's name in InitialCluster
 	InitialCluster config.InitialCluster
-	Token          string      // "": one that follows from the file, so that members of the old cluster stay out
-	PeerURLs       config.URLs // of this member
+	Token          string      // "": derived from the file, which keeps members of the old cluster out
+	PeerURLs       config.URLs // this member's peer URLs
 
 	// EtcdLayout puts the files in the subdirectory "member" of DataDir, as etcd's tools do.
 	EtcdLayout bool
@@ -50,7 +50,7 @@ func Run(ctx context.Context, o Options) error {
 		return err
 	}
 	if o.WALDir != "" {
-		if entries, err := os.ReadDir(o.WALDir); len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if entries, err := os.ReadDir(o.WALDir); len(entries) > 0 || (err != nil && !errors.Is(err, fs.ErrNotExist)) {
 			return fmt.Errorf("wal-dir %q not empty or could not be read: choose another one", o.WALDir)
 		}
 	}
@@ -95,7 +95,7 @@ func Run(ctx context.Context, o Options) error {
 	})
 }
 
-// fill loads a file while it checks its hash. If both fail, the second error names the place.
+// fill loads a file while it checks its hash. If both fail, the second error locates the damage.
 func (o *Options) fill(ctx context.Context, id bootstrap.Identity, l *state.Loader, f *etcdfile.File, file io.ReaderAt) error {
 	checked := make(chan error, 1)
 	go func() {
