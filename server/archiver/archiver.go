@@ -23,15 +23,15 @@ import (
 // Options of an Archiver. Metrics and Check may be missing.
 type Options struct {
 	Archive  *archive.Archive
-	Location string        // of the archive, for clients
+	Location string        // the archive's location, as reported to clients
 	Pieces   bool          // backups share pieces, instead of being whole files
-	Interval time.Duration // between backups
-	Changes  time.Duration // between saving the changes since the last backup; 0: never
+	Interval time.Duration // time between backups
+	Changes  time.Duration // how often the changes since the last backup are saved; 0: never
 	Keep     archive.Retention
-	DataDir  string // of the member, to warn if the archive is on the same disk; "": unknown
+	DataDir  string // the member's data directory, to warn if the archive shares its disk; may be ""
 
-	// Check is the time between two looks at the archive, and before the next attempt
-	// after a failure. Default: a minute.
+	// Check is the interval between checks of the archive, and so the retry delay after a failure.
+	// Default: one minute.
 	Check time.Duration
 
 	Metrics *metric.Registry
@@ -48,22 +48,22 @@ type Member interface {
 // Archiver makes the backups of one member.
 type Archiver struct {
 	o            Options
-	triedChanges atomic.Bool            // since this member leads
-	failure      atomic.Pointer[string] // of the last backup; nil: it succeeded
-	unsaved      atomic.Pointer[string] // the same, of saving changes
+	triedChanges atomic.Bool            // this member has tried to save changes since it became leader
+	failure      atomic.Pointer[string] // error of the last backup; nil if it succeeded
+	unsaved      atomic.Pointer[string] // error of the last attempt to save changes; nil if it succeeded
 	rival        atomic.Pointer[string] // describes a second writer; nil: there is none
 	relink       atomic.Bool            // the next changes need a new claim: see Claim.Relinks
 	continuous   atomic.Bool            // the saved changes continue a backup, so they can be restored
 	restorable   atomic.Int64           // Unix time in milliseconds up to which such changes are saved; 0: none are
 	held         chan struct{}          // closed when Hold is released; nil without Hold
-	requests     chan chan<- result     // for backups
+	requests     chan chan<- result     // clients' requests for a backup
 	verifying    sync.Mutex             // held while a client verifies a backup
 	due          chan struct{}          // capacity 1: see checkNow
-	known        archive.Backup         // the newest backup since this member leads; used only by Run
-	claim        archive.Claim          // with which known was found; used only by Run
-	writer       writer                 // that the cluster was at that time; used only by Run
-	newest       *metric.Gauge          // Unix time
-	changesSaved *metric.Gauge          // Unix time
+	known        archive.Backup         // the newest backup seen as leader; used only by Run
+	claim        archive.Claim          // the claim under which known was found; used only by Run
+	writer       writer                 // the cluster's writer identity for claim; used only by Run
+	newest       *metric.Gauge          // Unix time of the newest backup
+	changesSaved *metric.Gauge          // Unix time up to which changes are saved
 	failures     *metric.Counter
 }
 
@@ -201,7 +201,7 @@ func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 	err = withClaim(m, all, archive.Backup{}, func(c claimant) error {
 		a.claim, a.writer = c.claim, c.writer
 		a.checkRival(all, now)
-		// A new beginning comes before its backup.
+		// Wait for the first attempt to save changes: a new chain of changes must begin before its backup.
 		if due = a.isDue(all) && (a.o.Changes == 0 || a.triedChanges.Load()); !due {
 			return nil
 		}
@@ -271,7 +271,7 @@ func (a *Archiver) isDue(all archive.Content) bool {
 	if n := len(own.Changes); a.rival.Load() != nil && n > 0 && own.Changes[n-1].Revision > own.Latest().Revision {
 		return true
 	}
-	return now.Sub(newest.Time) >= a.o.Interval || a.o.Changes > 0 && !own.Continuous() || a.claim.Superseded(all)
+	return now.Sub(newest.Time) >= a.o.Interval || (a.o.Changes > 0 && !own.Continuous()) || a.claim.Superseded(all)
 }
 
 // saveOnRequest makes a backup for a client.

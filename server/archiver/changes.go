@@ -21,10 +21,10 @@ import (
 // saved instead, which makes a backup due.
 
 const (
-	growAge   = time.Minute // of a file that may be replaced
+	growAge   = time.Minute // a file of changes is replaced only while it is younger than this
 	growBytes = 1 << 20
 
-	marksInterval = time.Second // between revisions whose time is stored
+	marksInterval = time.Second // how often the time of the current revision is recorded
 	marksMax      = 1 << 12
 )
 
@@ -34,13 +34,13 @@ type changes struct {
 	member   Member
 
 	last  archive.Backup // the newest changes in the archive; zero if that is not known
-	seen  bool           // whether the archive was listed since this member leads
-	claim archive.Claim  // found then
-	by    writer         // that the cluster was then
+	seen  bool           // the archive was listed since this member became leader
+	claim archive.Claim  // the claim from that listing
+	by    writer         // the cluster's writer identity at that listing
 	since time.Time      // when the first changes in last were saved
-	saved summary        // of last; zero if that is not known
-	index state.Index    // at which the state was last equal to saved; 0 if that is not known
-	marks []backup.Mark  // of the revisions after last.After
+	saved summary        // summary of the state that last contains; zero if unknown
+	index state.Index    // last index at which the state equaled saved; 0 if unknown
+	marks []backup.Mark  // times of the revisions after last.After
 
 	failing bool
 }
@@ -204,16 +204,16 @@ func (c *changes) save(ctx context.Context) (err error) {
 		c.archiver.checkNow()
 	}
 	if usersChanged {
-		c.since = time.Time{} // so that it is not replaced either
+		c.since = time.Time{} // keeps the new file from being replaced
 	} else if !grows {
 		c.since = now
-	} else if next.Time.After(replaced.Time) { // so it has another name
+	} else if next.Time.After(replaced.Time) { // a different time means a different file name
 		return c.archiver.o.Archive.Delete(ctx, replaced)
 	}
 	return nil
 }
 
-// trimMarks removes the marks that a file does not need which begins after a revision.
+// trimMarks drops the marks of the revisions up to and including after.
 func (c *changes) trimMarks(after state.Revision) {
 	first := slices.IndexFunc(c.marks, func(m backup.Mark) bool { return m.Revision > after })
 	if first < 0 {

@@ -19,14 +19,14 @@ type Backups struct{ *Archiver }
 
 var _ api.Backups = Backups{}
 
-// Location returns the setting, which all users may read.
+// Location returns the backup destination in redacted form, since all users may read it.
 func (b Backups) Location() string { return archive.Redacted(b.o.Location) }
 
 // Interval returns the time between two backups.
 func (b Backups) Interval() time.Duration { return b.o.Interval }
 
-// Last returns the result of the last backup, as this member saw it when it led last. The error may be that of the changes
-// since.
+// Last returns the result of the last backup, as this member saw it when it led last. The error may be that of saving
+// the later changes.
 func (b Backups) Last() api.LastBackup {
 	var last api.LastBackup
 	if n := b.newest.Value(); n > 0 {
