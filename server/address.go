@@ -12,17 +12,17 @@ import (
 )
 
 const (
-	moveInterval = time.Second     // between two questions whether this member has moved
-	moveTimeout  = 6 * time.Second // of one question: dialing may take 5 s
-	moveAnswers  = 2               // in a row that say so
+	moveInterval = time.Second     // pause between two probes of this member's addresses
+	moveTimeout  = 6 * time.Second // timeout of one probe; dialing may take 5 s
+	moveAnswers  = 2               // consecutive probes that must show that the member has moved
 )
 
 // followAddress has the cluster record the address of this member if it has moved since its last run.
 //
 // The settings may be older than the recorded address: after "member update", they often stay as they were. So
 // the recorded one is replaced only if no member reaches this one there, but one does at the address in the
-// settings. From then on that one works, so the two never alternate. An operator who records another
-// address while this member runs knows better.
+// settings. From then on that one works, so the two never alternate. An address that an operator records while
+// this member runs takes precedence.
 func (s *Server) followAddress(ctx context.Context) {
 	recorded := func() []string {
 		own, _ := s.member.View().Member(state.MemberID(s.dir.Identity.Member))

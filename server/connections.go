@@ -16,7 +16,7 @@ import (
 
 const (
 	tableFilesMax = 1000
-	otherFiles    = 150 // log, snapshots, connections to other members
+	otherFiles    = 150 // file descriptors for the log, snapshots and connections to other members
 )
 
 // shareFiles divides the files that the process may have open between the table
@@ -27,7 +27,7 @@ func shareFiles(limit int) (table, connections int) {
 	return table, limit - table - otherFiles
 }
 
-// connectionLimit is for all ports together.
+// connectionLimit returns the connection limit that all ports share.
 func connectionLimit(s *config.Server, metrics *metric.Registry, log *slog.Logger) *listen.Limit {
 	_, most := shareFiles(host.FileLimit())
 	if s.MaxConnections > most {
@@ -40,19 +40,19 @@ func connectionLimit(s *config.Server, metrics *metric.Registry, log *slog.Logge
 	return limit
 }
 
-// reserved is how many connections of a limit clients leave to members.
+// reserved returns how many connections of a limit are reserved for peers.
 func reserved(limit *listen.Limit) int { return min(limit.Max/10, 100) }
 
 // rejectionLog returns a function that logs rejected connections, but only a few
-// a second: a flood of connections must not become one of lines.
+// a second: a flood of connections must not flood the log.
 func rejectionLog(log *slog.Logger, message string) func(remote net.Addr, err error) {
-	const linesMax = 10 // a second
+	const linesMax = 10 // per second
 	var mu sync.Mutex
 	var second time.Time
 	var lines, omitted int
 	return func(remote net.Addr, err error) {
 		if errors.Is(err, io.EOF) {
-			return // it was closed without a byte, as load balancers and the doctor do to see whether the port is open
+			return // closed without sending a byte: a port check by a load balancer or "kvorum doctor"
 		}
 		mu.Lock()
 		defer mu.Unlock()

@@ -28,7 +28,7 @@ const (
 	holdDiskPart = 4
 	holdRest     = time.Minute
 
-	holdInterval = 250 * time.Millisecond // between two checks whether a hold begins or ends
+	holdInterval = 250 * time.Millisecond // how often run checks whether a hold has begun or ended
 )
 
 // copyGuard is a file system that lets "cp -r" copy the data directory of a busy member, as "kubeadm upgrade" does.
@@ -51,7 +51,7 @@ type copyGuard struct {
 	mu struct {
 		sync.Mutex
 		until     time.Time // when the hold ends; zero: there is none
-		restUntil time.Time // no hold begins before
+		restUntil time.Time // earliest start of the next hold
 		freeMin   uint64    // free disk space below which the hold ends
 		deferred  []deferredRemoval
 	}
@@ -180,7 +180,7 @@ func (g *copyGuard) Remove(name string) error {
 
 // Rename keeps the temporary names of log segments, which are never used again.
 func (g *copyGuard) Rename(from, to string) error {
-	segment := filepath.Ext(from) == ".spare" || filepath.Ext(from) == ".new" && filepath.Ext(to) == ".wal"
+	segment := filepath.Ext(from) == ".spare" || (filepath.Ext(from) == ".new" && filepath.Ext(to) == ".wal")
 	if segment && g.holds() && g.FS.Link(from, to) == nil {
 		return g.deferRemoval(from)
 	}

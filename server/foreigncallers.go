@@ -29,7 +29,7 @@ const (
 	// closed port several times within it.
 	bootstrapWait = time.Second
 
-	callerMemory = 15 * time.Second // for which a call is reported; members retry more often
+	callerMemory = 15 * time.Second // how long a caller stays in reports; members retry more often
 	callersMax   = 8
 )
 
@@ -42,7 +42,7 @@ type foreignCallers struct {
 
 	mu struct {
 		sync.Mutex
-		last map[string]time.Time // by host
+		last map[string]time.Time // time of each host's last call
 	}
 }
 

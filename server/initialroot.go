@@ -70,7 +70,7 @@ func (s *Server) requireAuth(ctx, failed context.Context) error {
 
 // readRootPassword returns the only line of a file.
 func readRootPassword(name string) (string, error) {
-	const bytesMax = 72 // of bcrypt
+	const bytesMax = 72 // bcrypt's limit on the length of a password
 	text, err := os.ReadFile(name)
 	if err != nil {
 		return "", err

@@ -20,21 +20,21 @@ import (
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
 
-// issuer keeps this member's certificate current, if its cluster makes its own. It reads the authority for each use,
-// because "kvorum cert rotate" replaces the file.
+// issuer keeps this member's certificate current, if its cluster issues its own certificates. It reads the CA for
+// each use, because "kvorum cert rotate" replaces the file.
 type issuer struct {
 	// Immutable.
 	dir     string
 	witness bool // it has the key of the CA only until members can sign its certificate
 
-	member atomic.Pointer[certificate.Member] // what the certificate says
+	member atomic.Pointer[certificate.Member] // the identity and hosts to put in the certificate
 	files  sync.Mutex                         // held while the files in dir are changed
 
 	renewed time.Time // when a member last signed the certificate of this witness; owned by maintainCertificates
 }
 
-// openAuthority returns the authority of this member's cluster, or nil if the settings
-// name certificates for all ports. A member that joins gets it from the cluster.
+// openAuthority returns the issuer for the cluster's CA, or nil if the settings name
+// certificates for all ports. A member that joins gets the CA from the cluster.
 func openAuthority(ctx context.Context, s *config.Server, id bootstrap.Identity, dial DialFunc, log *slog.Logger) (*issuer, error) {
 	dir, hasData := certificate.Dir(s.DataDir), id != bootstrap.Identity{}
 	opened, err := certificate.OpenAuthority(dir)
@@ -54,7 +54,8 @@ func openAuthority(ctx context.Context, s *config.Server, id bootstrap.Identity,
 	} else if s.AuthorityFile != "" && (missing || !hasData) {
 		missing, err = false, storeAuthorityFile(dir, s.AuthorityFile, opened)
 	} else if token, _ := certificate.ParseJoinToken(s.JoinToken); err == nil && !opened.IsNamedBy(token) {
-		// An attempt to found or join another cluster may have left it. Or the token is that of a former CA.
+		// The stored CA may be left from an attempt to bootstrap or join another cluster, or the
+		// token may name a former CA.
 		missing = !hasData && !(opened.Rotated() && s.JoinToken != "" && token.Expired(time.Now()))
 		if hasData && s.JoinToken != "" && !id.Restored && !opened.Rotated() {
 			log.Warn("this member does not join, because it has data of another cluster than the join token: to "+
@@ -95,11 +96,11 @@ func enrollOptions(s *config.Server, dial DialFunc, log *slog.Logger) bootstrap.
 	}
 }
 
-// storeAuthorityFile copies --authority-file to dir, unless the stored authority, which may be nil, has replaced it or
-// is the same. During a rotation, only the stored one trusts the former CA.
+// storeAuthorityFile copies --authority-file to dir, unless the stored CA, which may be nil, has replaced it or is
+// the same. During a rotation, only the stored one trusts the former CA.
 func storeAuthorityFile(dir, file string, stored *certificate.Authority) error {
 	given, err := certificate.ReadAuthority(file)
-	if err == nil && (stored == nil || !stored.Succeeds(given) && !stored.Same(given)) {
+	if err == nil && (stored == nil || (!stored.Succeeds(given) && !stored.Same(given))) {
 		_, err = certificate.StoreAuthority(dir, given.Text())
 	}
 	return err
@@ -126,8 +127,8 @@ func (a *issuer) describe(s *config.Server, id uint64) {
 	a.member.Store(m)
 }
 
-// issue makes a port use the member's certificate. Certificates of clients are welcome
-// but not required, unless the settings say so.
+// issue makes a port use the member's certificate. Client certificates are optional,
+// unless the settings require them.
 func (a *issuer) issue(rules *listen.TLS) {
 	rules.CertFile, rules.KeyFile = certificate.MemberFile(a.dir), certificate.MemberFile(a.dir)
 	rules.OptionalCert = rules.TrustedCAFile == ""

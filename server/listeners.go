@@ -32,18 +32,18 @@ type listeners struct {
 	dns     *dnsserver.Server // nil unless the member serves DNS
 
 	authority       *issuer             // nil: the settings name all certificates
-	credentials     *listen.Credentials // of the client port; nil: clear text
-	peerCredentials *listen.Credentials // of the peer port; nil: clear text
+	credentials     *listen.Credentials // TLS credentials of the client port; nil: clear text
+	peerCredentials *listen.Credentials // TLS credentials of the peer port; nil: clear text
 
-	foreignCallers *foreignCallers // that call the peer port
+	foreignCallers *foreignCallers // hosts that call the peer port but trust another CA
 
-	revoked atomic.Pointer[certificate.Revoked] // client certificates; nil until the member is open
+	revoked atomic.Pointer[certificate.Revoked] // revoked client certificates; nil until the member is open
 
-	limit *listen.Limit // of connections on all ports
+	limit *listen.Limit // connection limit shared by all ports
 	web   *listen.HTTP  // access rules and limits of HTTP on all ports
 
 	dial           DialFunc // connects to other members
-	peerPortChosen bool     // by the system
+	peerPortChosen bool     // the peer port was configured as 0 and chosen by the system
 }
 
 // openListeners replaces port 0 in the settings by the port that the system has
@@ -213,8 +213,7 @@ func peerCredentials(s *config.Server, a *issuer, log *slog.Logger) (*listen.Cre
 		rules.ServerName = certificate.MemberName
 		rules.ClientCertAuth = false // a new member has no certificate yet; others are refused later
 	case s.PeerTLS.TrustedCAFile == "":
-		// The system's authorities certify any domain. Members must at least be in
-		// the domain that DNS discovery names.
+		// The system's CAs certify any domain. Members must at least be in the domain that DNS discovery names.
 		rules.ServerName = s.Discovery.SRV
 	}
 	return rules.Load()

@@ -23,7 +23,7 @@ func watchListings(dir string) (*listings, error) {
 
 // occurred reports whether a process has listed the directory since the last call. It does not block.
 func (l *listings) occurred() (listed bool) {
-	const maskAt, nameLengthAt = 4, 12 // within an event
+	const maskAt, nameLengthAt = 4, 12 // byte offsets within an inotify event
 	var buffer [4096]byte
 	for {
 		n, err := unix.Read(l.inotify, buffer[:])
@@ -33,7 +33,7 @@ func (l *listings) occurred() (listed bool) {
 		for events := buffer[:n]; len(events) >= unix.SizeofInotifyEvent; {
 			mask := binary.NativeEndian.Uint32(events[maskAt:])
 			nameLength := binary.NativeEndian.Uint32(events[nameLengthAt:])
-			listed = listed || mask&unix.IN_ACCESS != 0 && nameLength == 0 // with a name, it is about an entry
+			listed = listed || (mask&unix.IN_ACCESS != 0 && nameLength == 0) // named events concern a directory entry
 			events = events[unix.SizeofInotifyEvent+nameLength:]
 		}
 	}

@@ -138,7 +138,7 @@ func bootstrapOptions(s *config.Server, l *listeners, joining *bootstrap.Handler
 	return o
 }
 
-// newFollower returns what follows another cluster while this member leads.
+// newFollower returns the follower, which replicates another cluster while this member leads.
 func newFollower(s *config.Server, dir *bootstrap.DataDir, m *member.Member, metrics *metric.Registry, log *slog.Logger) (*follow.Follower, error) {
 	source, err := followSource(s, log)
 	if err != nil {
@@ -242,7 +242,8 @@ func apiOptions(s *config.Server, metrics *metric.Registry, log *slog.Logger) (a
 		LearnersMax:     s.MaxLearners,
 		LeaseSecondsMin: leaseSecondsMin(s.ElectionTimeout),
 		LaxReconfig:     !s.StrictReconfigCheck,
-		PeersUseTLS:     s.PeerTLS.Cluster && peersUseTLS(s), // with certificates of an operator, etcd's rule holds: any URL
+		// With operator-provided certificates, any peer URL is accepted, as in etcd.
+		PeersUseTLS:     s.PeerTLS.Cluster && peersUseTLS(s),
 		LocalPeersClear: trustsLocal(s),
 		SlowRequest:     s.Log.SlowRequest,
 		NoGateway:       !s.EnableGateway,
@@ -280,8 +281,7 @@ func founderNames(s *config.Server) map[uint64]string {
 	return names
 }
 
-// effective returns the settings in use: those at the start, and of the last reload those that can be
-// changed while a server runs.
+// effective returns the settings in effect: live settings from the last reload, and all others from startup.
 func (s *Server) effective() (all []api.Setting) {
 	reloaded := s.reloaded.Load().Effective()
 	for i, one := range s.configured.Effective() {

@@ -26,7 +26,7 @@ import (
 
 var discardLog = slog.New(slog.DiscardHandler)
 
-// checkFiles loads the certificates that the settings name, and checks the place of the audit log.
+// checkFiles loads the certificates that the settings name, and checks that the audit log can be written.
 func checkFiles(s *config.Server) error {
 	if s.ClientTLS.CertFile != "" && !s.ClientTLS.Cluster {
 		if _, err := clientCredentials(s, new(listeners), discardLog); err != nil {
@@ -94,7 +94,7 @@ func checkPorts(ctx context.Context, s *config.Server) (errs []error) {
 		if len(urls) == 0 {
 			continue
 		}
-		if hasCertificate(port.tls) { // It may not exist yet. Without one, Listen rejects https.
+		if hasCertificate(port.tls) { // The certificate may not exist yet, and Listen rejects https without one.
 			urls = clearText(urls)
 		}
 		l, err := listen.Listen(ctx, urls, listen.Options{ReusePort: s.ReusePort, ReuseAddress: s.ReuseAddress})

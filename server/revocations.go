@@ -32,7 +32,7 @@ func (l *listeners) applyRevocations(view *state.View) {
 	}
 }
 
-// allCredentials returns those of the ports that use TLS.
+// allCredentials returns the credentials of the ports that use TLS.
 func (l *listeners) allCredentials() []*listen.Credentials {
 	all := []*listen.Credentials{l.credentials, l.peerCredentials}
 	return slices.DeleteFunc(all, func(c *listen.Credentials) bool { return c == nil })

@@ -10,7 +10,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// rootPasswordInterval is the time between two looks for a request of "kvorum reset-root-password".
+// rootPasswordInterval is how often the server polls for a request of "kvorum reset-root-password".
 const rootPasswordInterval = time.Second
 
 // resetRootPassword carries out the requests of "kvorum reset-root-password" until ctx ends.

@@ -23,7 +23,7 @@ func (l *listeners) RotationStatus() (status bootstrap.RotationStatus) {
 	if status.Rotating = a.Rotating(); !status.Rotating || l.credentials == nil {
 		return status
 	}
-	former := map[string]bool{} // by certificate, since many connections may share one
+	former := map[string]bool{} // caches SignedByFormer, since many connections may share a certificate
 	for _, c := range l.credentials.Connections() {
 		signed, known := former[string(c.Certificate.Raw)]
 		if !known {

@@ -38,12 +38,13 @@ import (
 // A server should stop within 1.5 s. These phases may take the time below; the
 // last messages to other members and the last flush need the rest.
 const (
-	transferTimeout = 500 * time.Millisecond // of leadership
-	drainTimeout    = 600 * time.Millisecond // of calls in progress
-	traceTimeout    = 200 * time.Millisecond // to send the last spans
+	transferTimeout = 500 * time.Millisecond // time limit of the leadership transfer
+	drainTimeout    = 600 * time.Millisecond // time limit for calls in progress to finish
+	traceTimeout    = 200 * time.Millisecond // time limit for sending the last spans
 )
 
-// writesTimeout is the time that writes in progress have in addition, on a busy machine.
+// writesTimeout is how long writes in progress may continue after drainTimeout, as they may need to
+// on a busy host.
 const writesTimeout = 5 * time.Second
 
 // ErrKilled, as the cause of the end of Run's context, stops a server as abruptly as
@@ -54,7 +55,7 @@ var ErrKilled = errors.New("killed")
 // Options of a Server. Settings has no default.
 type Options struct {
 	Settings *config.Server
-	Metrics  *metric.Registry // of this server only; default: a new one
+	Metrics  *metric.Registry // must not be shared with another server; default: a new registry
 	Logger   *slog.Logger     // default: none
 	Ready    func()           // called once, when the member serves client requests or forwards them to etcd
 
@@ -65,7 +66,7 @@ type Options struct {
 	// Reloads delivers changed settings to a server that serves. It applies those that can be changed
 	// then, and reads its certificates again.
 	Reloads <-chan *config.Server
-	Level   *slog.LevelVar // of Logger, which a reload changes; default: none
+	Level   *slog.LevelVar // the level of Logger, which a reload changes; default: none
 
 	// DialPeer connects to the address of another member. TLS, if its URL requires
 	// it, is added on top. Default: a net.Dialer.
@@ -74,11 +75,11 @@ type Options struct {
 
 // Server is one member with its listeners and services.
 type Server struct {
-	Settings *config.Server // with the ports that the system has chosen instead of 0, and the located DataDir
+	Settings *config.Server // effective settings: port 0 and DataDir are resolved
 	Pipe     rpc.Pipe       // for clients in the same process
 
-	configured *config.Server                // as Open received them, before the system has chosen ports
-	reloaded   atomic.Pointer[config.Server] // as received last
+	configured *config.Server                // the settings as Open received them
+	reloaded   atomic.Pointer[config.Server] // the settings of the last reload; initially configured
 	reloads    <-chan *config.Server
 	level      *slog.LevelVar // may be nil
 
@@ -91,7 +92,7 @@ type Server struct {
 	listeners *listeners
 	dir       *bootstrap.DataDir
 	copies    *copyGuard
-	audit     *audit.Log         // also while it is off
+	audit     *audit.Log         // non-nil even while auditing is off
 	archiver  *archiver.Archiver // nil: no automatic backups
 	member    *member.Member
 	api       *api.API
@@ -119,9 +120,9 @@ func runOnce(ctx context.Context, o Options) error {
 	return s.Run(ctx)
 }
 
-// Open opens the listeners and the member, which founds or joins a cluster if its
-// data directory is new. It returns once the member belongs to a cluster, but need
-// not wait for other founders. The caller must call Run.
+// Open opens the listeners and the member, which bootstraps or joins a cluster if
+// its data directory is new. It returns once the member belongs to a cluster, but
+// need not wait for the other initial members. The caller must call Run.
 func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	settings := *o.Settings
 	if o.Logger == nil {
@@ -231,7 +232,7 @@ func (s *Server) close() {
 }
 
 // Run runs the server until ctx ends, and returns nil then, or until it fails. It also returns nil after the member
-// was removed, unless that is to join again.
+// was removed, unless it is configured to join again.
 func (s *Server) Run(ctx context.Context) error { return s.runToEnd(ctx, s.run) }
 
 func (s *Server) run(ctx context.Context) error {
@@ -244,7 +245,7 @@ func (s *Server) run(ctx context.Context) error {
 			return err
 		}
 		if s.Settings.InitialClusterState == "auto" {
-			// An error, so that what supervises the process starts it again.
+			// Return an error, so that the process supervisor restarts the server.
 			return fmt.Errorf("%w: when it is started again, it joins as a new one", member.ErrRemoved)
 		}
 		s.log.Info("stopped: this member was removed from the cluster; it can return only as a new member with an empty data directory, as 'kvorum rejoin --help' describes", "data-dir", s.dir.Path)
@@ -368,9 +369,9 @@ func (s *Server) publish(ctx context.Context) error {
 	own, ok := s.member.View().Member(state.MemberID(id))
 	follow := s.listeners.peerPortChosen
 	if len(s.member.View().Members()) == 1 {
-		// A restore or an import does not know the addresses of its only member. A member that was started to try it out
-		// gets one that others can reach when it is to have some.
-		follow = follow || s.dir.Identity.Restored || loopback.Only(own.PeerURLs...) && !loopback.Only(peerURLs...)
+		// A restore or an import does not know the addresses of its only member. A loopback peer
+		// URL is also replaced once a routable one is configured, so that other members can join.
+		follow = follow || s.dir.Identity.Restored || (loopback.Only(own.PeerURLs...) && !loopback.Only(peerURLs...))
 	}
 	if ok && follow && !slices.Equal(own.PeerURLs, peerURLs) {
 		if err := s.propose(ctx, state.MemberUpdate, &pb.MemberUpdateRequest{ID: id, PeerURLs: peerURLs}); err != nil {

@@ -68,7 +68,7 @@ func runRepairing(ctx context.Context, o Options, run func(context.Context, Opti
 // damagedWhileServing is the error of a server that has closed all files after it found damage.
 type damagedWhileServing struct {
 	error
-	settings *config.Server // of the last reload
+	settings *config.Server // the settings of the last reload
 }
 
 func (e *damagedWhileServing) Unwrap() error { return e.error }

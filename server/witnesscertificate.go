@@ -19,7 +19,7 @@ func enrollWitness(ctx context.Context, s *config.Server, id bootstrap.Identity,
 		return bootstrap.CertifyWitness(ctx, o, id.Member, nil, true)
 	}
 	if own, err := certificate.OpenWitness(o.Dir); err == nil && own.ID == 0 && o.Token == "" {
-		return nil // from the last attempt
+		return nil // the previous attempt has already obtained the certificate
 	}
 	err := bootstrap.CertifyWitness(ctx, o, 0, s.InitialAdvertisePeerURLs.Strings(), true)
 	if errors.Is(err, bootstrap.ErrNoWitnessCertificates) && o.Token != "" {
@@ -57,7 +57,7 @@ const witnessRenewalPause = time.Hour
 func (s *Server) renewWitness(ctx context.Context) error {
 	a, view := s.listeners.authority, s.member.View()
 	own, hasKey := certificate.OpenWitness(a.dir)
-	if !view.SupportsWitnessCertificates() || hasKey == nil && !own.Due(time.Now()) {
+	if !view.SupportsWitnessCertificates() || (hasKey == nil && !own.Due(time.Now())) {
 		return nil
 	}
 	if hasKey == nil && time.Since(a.renewed) < witnessRenewalPause {
