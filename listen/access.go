@@ -24,16 +24,16 @@ import (
 // Pages cannot send gRPC. Because of its content type, a browser first asks for
 // permission with an OPTIONS request, which is answered here.
 type Access struct {
-	Origins []string // of pages that may use the API besides those of the server; "*": all
+	Origins []string // other origins whose pages may use the API; "*": all
 
 	// Hosts are names to which requests in clear text may be addressed, besides IP
 	// addresses, names without a dot, and Names; "*": all. If there are none, only
 	// requests of browsers to loopback addresses are checked.
 	Hosts []string
-	Names []string // of this server
+	Names []string // this server's own host names
 
-	// Own are the beginnings of paths that only the server's own pages may use, whatever Origins
-	// says. There, the host is checked on all addresses.
+	// Own are path prefixes that only the server's own pages may use, whatever Origins says.
+	// There, the host is checked on all addresses.
 	Own []string
 }
 
@@ -63,7 +63,7 @@ func (a Access) guard(next http.Handler, refused *metric.Counter) http.Handler {
 			a.Origins = nil
 		}
 		open := slices.ContainsFunc(monitoring, func(path string) bool { return r.URL.Path == path || strings.HasPrefix(r.URL.Path, path+"/") })
-		rebound := !a.allowsHost(r.TLS != nil, local, r.Host) || own && r.TLS == nil && !a.knows(r.Host)
+		rebound := !a.allowsHost(r.TLS != nil, local, r.Host) || (own && r.TLS == nil && !a.knows(r.Host))
 		if rebound && !open && (len(a.Hosts) > 0 || fromBrowser(r)) {
 			refused.Inc()
 			http.Error(w, fmt.Sprintf("A web page could have bound the host name %q to this address.\n"+
@@ -98,7 +98,7 @@ func (a Access) AllowsHost(conn net.Conn, host string) bool {
 	return a.allowsHost(secure, conn.LocalAddr(), host)
 }
 
-// Under TLS the certificate has proven the name.
+// allowsHost reports whether a request may be addressed to host. Under TLS, the certificate has proven the name.
 func (a Access) allowsHost(secure bool, local net.Addr, host string) bool {
 	if secure || a.knows(host) {
 		return true
@@ -133,7 +133,7 @@ func (a Access) allowsPage(r *http.Request) (origin string, ok bool) {
 		// for links, which the user may follow.
 		site := r.Header.Get("Sec-Fetch-Site")
 		link := r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Dest") == "document"
-		return "", all || link || site != "cross-site" && site != "same-site"
+		return "", all || link || (site != "cross-site" && site != "same-site")
 	case all:
 		return "*", true
 	case slices.Contains(a.Origins, origin):

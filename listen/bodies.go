@@ -31,7 +31,7 @@ var errSlow = errors.New("listen: the client is too slow")
 // bodies are the bodies in transfer of an HTTP.
 type bodies struct {
 	sync.Mutex
-	held     int // in memory
+	held     int // total bytes that the bodies hold in memory
 	all      map[*body]struct{}
 	writers  map[buffer]int // how many responses share the bytes
 	hurrying bool           // hurry is scheduled
@@ -45,15 +45,15 @@ type buffer struct {
 
 type body struct {
 	cut func() // makes current and later reads and writes fail
-	out buffer // of a response
+	out buffer // the bytes of a response; zero for a request
 
 	// Guarded by bodies.
-	held  int       // of a request
+	held  int       // bytes that a request holds; 0 for a response
 	moved time.Time // when the current step began
 	ended bool
 }
 
-// hold begins the next step of b. A request now holds so many bytes.
+// hold begins the next step of b. bytes is what a request holds now, and 0 for a response.
 func (h *HTTP) hold(b *body, bytes int) error {
 	s := &h.bodies
 	s.Lock()

@@ -17,7 +17,7 @@ type Expiry struct {
 
 // Earlier returns the earlier of two expiries.
 func (e Expiry) Earlier(other Expiry) Expiry {
-	if e.Time.IsZero() || !other.Time.IsZero() && other.Time.Before(e.Time) {
+	if e.Time.IsZero() || (!other.Time.IsZero() && other.Time.Before(e.Time)) {
 		return other
 	}
 	return e

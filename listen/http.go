@@ -13,8 +13,8 @@ import (
 )
 
 // HTTP holds what the HTTP servers of a process share: which web pages they serve,
-// and how much memory slow clients may hold. It works when zero, and must not be
-// copied.
+// and how much memory slow clients may hold. The zero value is ready to use. An
+// HTTP must not be copied.
 type HTTP struct {
 	Access  Access
 	metrics httpMetrics

@@ -28,7 +28,7 @@ type Limit struct {
 	mu     sync.Mutex
 	open   int
 	hosts  *hostSlots // see byHost; a pointer, so that Limit is comparable
-	unused list.List  // of *slot, oldest first; their clients have made no request
+	unused list.List  // the *slot of each connection without a request so far, oldest first
 }
 
 // hostSlots has a list of *slot for each address.
@@ -42,7 +42,7 @@ func (l *Limit) byHost() hostSlots {
 	return *l.hosts
 }
 
-// NewLimit returns a limit of most connections.
+// NewLimit returns a limit whose Max is most.
 func NewLimit(most int, m *metric.Registry) *Limit {
 	return &Limit{Max: most, metrics: newLimitMetrics(m)}
 }
@@ -86,7 +86,7 @@ type slot struct {
 	ofHost    *list.Element
 	client    bool         // its listener leaves a reserve, so it is not a peer's
 	active    atomic.Int64 // when it last received data, since epoch
-	displaced net.Addr     // of the silent connection that it replaced, or nil
+	displaced net.Addr     // address of the idle connection that this one replaced, or nil
 }
 
 var errFull = errors.New("listen: too many open connections: raise --max-connections, or the limit of open files")

@@ -38,7 +38,7 @@ type Pending = pending.Connections
 // NewPending returns a Pending for at most max connections.
 func NewPending(max int) *Pending { return pending.New(max) }
 
-// Options of Listen work when zero, except that TLS needs Credentials.
+// Options configures Listen. The zero value is valid, except that TLS needs Credentials.
 type Options struct {
 	// Credentials serve https and unixs addresses.
 	Credentials *Credentials
@@ -275,7 +275,7 @@ func (l *Listener) Close() error {
 }
 
 const (
-	retryMin = 5 * time.Millisecond // after accepting has failed
+	retryMin = 5 * time.Millisecond // initial backoff after Accept has failed
 	retryMax = time.Second
 )
 

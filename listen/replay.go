@@ -26,7 +26,7 @@ func (c *replay) Read(p []byte) (int, error) {
 	}
 	n := copy(p, c.head)
 	if c.head = c.head[n:]; len(c.head) == 0 {
-		c.head = nil // connections live long
+		c.head = nil // free the buffer, since connections are long-lived
 	}
 	return n, nil
 }

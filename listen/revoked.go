@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// revoked holds revoked certificates by issuer and serial number, since authorities may use
-// equal numbers.
+// revoked holds revoked certificates by issuer and serial number, since different CAs may use equal numbers.
 type revoked map[certificateID]bool
 
 type certificateID struct{ issuer, serial string }
@@ -43,8 +42,8 @@ func (r revoked) check(chains [][]*x509.Certificate) error {
 	return fmt.Errorf("tls: certificate with serial number %X is revoked", bad.SerialNumber)
 }
 
-// readRevoked reads the revocation lists in a file. Each must be signed by one of
-// the authorities, so that write access to the file does not suffice to make a revoked
+// readRevoked reads the revocation lists in a file. Each must be signed by one of the
+// given CAs, so that write access to the file does not suffice to make a revoked
 // certificate valid. An outdated list remains in force: refusing all certificates instead
 // would stop the cluster.
 func readRevoked(name string, f file, authorities []*x509.Certificate, report func(error)) (revoked, error) {

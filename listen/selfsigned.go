@@ -10,7 +10,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/certificate"
 )
 
-// A certificate is renewed when less than this part of its validity is left.
+// A certificate is renewed when less than 1/renewPart of its validity is left.
 const renewPart = 10
 
 // renewSelfSigned makes Renew create the self-signed certificate, unless there is a

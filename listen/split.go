@@ -32,8 +32,8 @@ type Splitter struct {
 }
 
 const (
-	prefixTimeout = 10 * time.Second // for the first bytes of a connection
-	headBytes     = 512              // that are read at once to find the prefix
+	prefixTimeout = 10 * time.Second // time limit for the first bytes of a connection
+	headBytes     = 512              // size of the buffer in which the prefix is read
 )
 
 // Split takes over l. Closing one side closes connections of that side only;
@@ -74,7 +74,7 @@ func (s *Splitter) accept() {
 	for {
 		c, err := s.from.Accept()
 		if err != nil {
-			s.shut() // a Listener retries by itself, so this error is final
+			s.shut() // a Listener retries temporary errors, so this error is final
 			return
 		}
 		s.running.Go(func() { s.sort(c) })

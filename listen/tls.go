@@ -21,13 +21,13 @@ import (
 	"github.com/kvorum/kvorum/internal/base/resolve"
 )
 
-// TLS names the files and rules for one port. Changed files are read again: a new
-// certificate or authority takes effect with the next handshake, and a revocation also closes connections.
+// TLS names the files and rules for one port. Changed files are read again: a new certificate or CA takes
+// effect with the next handshake, and a revocation also closes connections.
 type TLS struct {
 	CertFile, KeyFile             string
 	ClientCertFile, ClientKeyFile string // for dialing; default CertFile and KeyFile
 
-	TrustedCAFile    string   // authorities for clients, and for servers when dialing; default: the system's
+	TrustedCAFile    string   // CAs that verify clients and dialed servers; default: the system's
 	ServerName       string   // expected in the certificates of dialed servers; default: the dialed host
 	CRLFile          string   // revoked certificates; needs TrustedCAFile
 	ClientCertAuth   bool     // require client certificates; implied by TrustedCAFile and the lists below
@@ -36,7 +36,7 @@ type TLS struct {
 	Members          bool     // clients are servers too: their certificates must be valid for both, unless ClientCertFile is given
 	CheckAddress     bool     // a client certificate with names or addresses must include the client's own
 
-	// OptionalCert makes client certificates voluntary, unless a rule other than
+	// OptionalCert makes client certificates optional, unless a rule other than
 	// TrustedCAFile requires them. One that is presented is verified like any other, and the
 	// callers of ConnectionState decide what it permits.
 	OptionalCert bool
@@ -61,8 +61,8 @@ type TLS struct {
 	AutoHosts    []string
 	AutoValidity time.Duration // default a year
 
-	MinVersion, MaxVersion uint16   // by crypto/tls; default TLS 1.2 and Go's newest
-	CipherSuites           []string // of TLS 1.2, by name; default Go's
+	MinVersion, MaxVersion uint16   // constants of crypto/tls; default TLS 1.2 and Go's newest
+	CipherSuites           []string // names of TLS 1.2 cipher suites; default Go's
 
 	// Report is called once for each change that cannot be applied, for files of which a part
 	// is damaged, and for outdated revocation lists.
@@ -101,7 +101,7 @@ type material struct {
 	expiry  time.Time
 	first   Expiry
 
-	authorities []*x509.Certificate // in trusted
+	authorities []*x509.Certificate // the CA certificates in trusted
 
 	server *tls.Config
 }
@@ -175,13 +175,12 @@ func (c *Credentials) Client() *tls.Config {
 		MinVersion:   c.rules.MinVersion,
 		MaxVersion:   c.rules.MaxVersion,
 		CipherSuites: c.suites,
-		// No authority has signed the self-signed certificate of another member.
+		// No CA has signed the self-signed certificate of another member.
 		InsecureSkipVerify: c.selfSigned,
 		VerifyConnection:   func(s tls.ConnectionState) error { return m.revoked.check(s.VerifiedChains) },
 	}
 	if m.client.Certificate != nil {
-		// Sent even if the server names other authorities, so that its error message can
-		// name this one.
+		// Sent even if the server names other CAs, so that its error message can name this one.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &m.client, nil }
 	}
 	return config
@@ -369,7 +368,7 @@ func (c *Credentials) serverConfig(m *material) *tls.Config {
 // requiresCertificate reports whether clients need a certificate. Lists of allowed names imply it.
 func (c *Credentials) requiresCertificate() bool {
 	r := c.rules
-	return r.ClientCertAuth || len(r.AllowedCNs) > 0 || len(r.AllowedHostnames) > 0 || r.TrustedCAFile != "" && !r.OptionalCert
+	return r.ClientCertAuth || len(r.AllowedCNs) > 0 || len(r.AllowedHostnames) > 0 || (r.TrustedCAFile != "" && !r.OptionalCert)
 }
 
 // configFor returns the configuration of one handshake, with the present files and the rules for
@@ -400,8 +399,7 @@ func (c *Credentials) admit(ctx context.Context, m *material, s tls.ConnectionSt
 	leaf := s.PeerCertificates[0]
 	chains := s.VerifiedChains
 	if s.DidResume {
-		// The certificate may have expired since that handshake, and the authorities may
-		// have changed.
+		// The certificate may have expired since that handshake, and the trusted CAs may have changed.
 		var err error
 		if chains, err = verify(s.PeerCertificates, m.trusted, x509.ExtKeyUsageClientAuth); err != nil {
 			return err
@@ -411,8 +409,7 @@ func (c *Credentials) admit(ctx context.Context, m *material, s tls.ConnectionSt
 		return err
 	}
 	if c.rules.Members && c.rules.ClientCertFile == "" {
-		// The same authority often signs client certificates, which must not be accepted
-		// from members.
+		// The same CA often signs client certificates, which must not be accepted from members.
 		if _, err := verify(s.PeerCertificates, m.trusted, x509.ExtKeyUsageServerAuth); err != nil {
 			return fmt.Errorf("%w: the certificate of %q is not valid for servers, as a member's must be: issue it with the extended key usages serverAuth and clientAuth: %w",
 				errNotAllowed, leaf.Subject.CommonName, err)
