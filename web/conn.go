@@ -69,8 +69,8 @@ func (c *conn) closeIdle() {
 	}
 }
 
-// answer handles all requests that have begun in b. over means that no more can be read
-// here: the connection has ended or was passed on.
+// respond handles all requests that have begun in b. over means that no more can be
+// read here: the connection has ended or was passed on.
 func (c *conn) respond(b *buffer, filled int) (over, given bool) {
 	var r Request
 	limited := false // a read deadline is set
@@ -147,7 +147,7 @@ func (c *conn) limit(limited bool) error {
 type waiter struct {
 	conn  *conn
 	done  chan struct{} // closed at the end
-	state atomic.Int32  // of sending: see wake
+	state atomic.Int32  // quiet, sending or pending: see wake
 
 	mu     sync.Mutex // held while sending
 	wait   Wait       // nil: the long poll has ended
@@ -156,15 +156,15 @@ type waiter struct {
 
 const (
 	quiet   = iota
-	sending // a goroutine looks for news
-	pending // and has to look once more
+	sending // a goroutine is checking for events to send
+	pending // like sending, but the goroutine must check once more
 )
 
 func (c *conn) begin(wait Wait) *waiter {
 	w := &waiter{conn: c, done: make(chan struct{}), wait: wait}
 	c.wait.Store(w)
 	wait.Notify(w.wake)
-	w.wake() // there may be news already
+	w.wake() // events may be available already
 	return w
 }
 
@@ -198,7 +198,7 @@ func (w *waiter) send() {
 		if len(b.out) > 0 {
 			_, err = w.conn.net.Write(b.out)
 		}
-		more := len(b.out) > 0 // there may be more
+		more := len(b.out) > 0
 		b.free()
 		if done || err != nil {
 			w.end(err != nil)

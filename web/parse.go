@@ -10,9 +10,9 @@ import (
 type verdict int
 
 const (
-	complete    verdict = iota // a request
-	partial                    // it may become one
-	unsupported                // it is for another server
+	complete    verdict = iota // a whole request was parsed
+	partial                    // more bytes are needed
+	unsupported                // the request must be handed to another server
 )
 
 // parse parses the request at the beginning of b, and returns its length. The length of a
@@ -125,7 +125,7 @@ func cutLine(b []byte) (line, rest []byte, ok bool) {
 func requestLine(line []byte, ended bool) (method string, target, version []byte, v verdict) {
 	first, rest, ok := bytes.Cut(line, []byte(" "))
 	for _, known := range [...]string{"GET", "PUT", "POST", "DELETE"} {
-		if string(first) == known || !ok && !ended && strings.HasPrefix(known, string(first)) {
+		if string(first) == known || (!ok && !ended && strings.HasPrefix(known, string(first))) {
 			method = known
 			break
 		}
@@ -143,7 +143,7 @@ func requestLine(line []byte, ended bool) (method string, target, version []byte
 // clean reports whether a path has neither dots nor empty segments.
 func clean(p string) bool {
 	c := path.Clean(p)
-	return strings.HasPrefix(p, "/") && (p == c || p == c+"/" && c != "/")
+	return strings.HasPrefix(p, "/") && (p == c || (p == c+"/" && c != "/"))
 }
 
 // Classes of bytes. A path contains no escapes, and a query no fragment.
@@ -157,7 +157,7 @@ const (
 
 var class = func() (t [256]byte) {
 	for c := range t {
-		letter := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
+		letter := ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || ('0' <= c && c <= '9')
 		if letter || strings.IndexByte("!#$%&'*+-.^_`|~", byte(c)) >= 0 {
 			t[c] |= isToken
 		}
@@ -167,7 +167,7 @@ var class = func() (t [256]byte) {
 		if '!' <= c && c <= '~' && c != '#' {
 			t[c] |= isQuery
 		}
-		if c == '\t' || ' ' <= c && c != 0x7f {
+		if c == '\t' || (' ' <= c && c != 0x7f) {
 			t[c] |= isValue
 		}
 		if letter || strings.IndexByte("-._:[]", byte(c)) >= 0 {
