@@ -22,11 +22,11 @@ type assembler struct {
 	large         func(*cursor, state.Revision) iter.Seq2[Event, error]
 
 	deliveries []delivery
-	links      []int32         // by delivery: the next one of the same subscription
-	active     []*subscription // with deliveries since the last unlink
+	links      []int32         // for each delivery, the index of the next one of its subscription
+	active     []*subscription // subscriptions with deliveries since the last unlink
 	replies    []reply
 	parts      []part
-	sent       int // parts
+	sent       int // number of parts that were sent
 	events     []Event
 	shared     shared
 }
@@ -39,7 +39,7 @@ type part struct {
 	reply  *reply
 	cursor *cursor
 	at     int32          // the first delivery that is not sent
-	from   state.Revision // of the cursor when the part was added
+	from   state.Revision // the cursor's position when the part was added
 	upto   state.Revision // position of the cursor after the last message; 0: that of its last event
 	large  state.Revision // a large revision instead of deliveries; 0: none
 }

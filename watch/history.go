@@ -16,14 +16,14 @@ type history struct {
 	turn     bool // a piece was read since the queue was last taken
 
 	// The current piece.
-	group  []*cursor // that it is read for
+	group  []*cursor // the cursors for which the piece is read
 	keys   map[string]*subscription
 	ranges []*subscription
 	runs   []run
 	large  bool // it is a single large revision, and has no deliveries
 
-	took time.Duration  // reading the last piece from the table; 0: none was read, or the stream has paused since
-	head state.Revision // at the last pause
+	took time.Duration  // time taken to read the last piece from the table; reset by a pause
+	head state.Revision // the hub's head at the last pause
 }
 
 // readHistory reads a piece of history for as many unsynced cursors as can
@@ -216,7 +216,7 @@ func (s *Stream) readTable(view *state.View) (upto state.Revision, all bool, err
 	if upto-from >= s.hub.limits.pieceRevisions {
 		upto = from + s.hub.limits.pieceRevisions - 1
 	}
-	var bytes, bytesBefore int64 // the latter: before the revision last
+	var bytes, bytesBefore int64 // bytesBefore excludes the events of revision last
 	last := from
 	for e, err := range view.History(r.hull(), from, upto) {
 		if err != nil {
@@ -268,7 +268,7 @@ func (r *history) hull() state.Span {
 	return state.Span{Key: []byte(low), End: []byte(high)}
 }
 
-// advance makes the piece ready to be sent and moves the group behind it. With
+// advance makes the piece ready to be sent and moves the group past it. With
 // all events up to the head of the queue, the group is synced.
 func (s *Stream) advance(upto state.Revision, all bool) {
 	r := &s.history

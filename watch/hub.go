@@ -14,7 +14,7 @@ import (
 type Options struct {
 	View             func() *state.View // the current state, never older than what was published; required
 	RecentBytes      int64              // events kept in memory for cursors that are slightly unsynced; default 8 MiB
-	ProgressInterval time.Duration      // between progress reports to an idle watcher that requested them; default 10 min
+	ProgressInterval time.Duration      // time between requested progress reports to an idle watcher; default 10 min
 	PauseFactor      float64            // pause of a stream that reads old history during writes, as a multiple of the reading time; default 0
 	Metrics          *metric.Registry   // default: not exported
 }
@@ -39,7 +39,7 @@ type Hub struct {
 		index   index
 		recent  recent
 		streams map[*Stream]struct{}
-		touched []*Stream // with staged events of the current batch
+		touched []*Stream // streams with staged events of the current batch
 		found   []*group
 		closed  bool
 	}

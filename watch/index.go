@@ -22,9 +22,9 @@ type subscription struct {
 	overflowed state.Revision
 
 	stream   *Stream
-	key, end string // as in requests
+	key, end string // the span, with etcd's conventions for range_end
 	cursors  *cursor
-	place    int32 // in its group
+	place    int32 // index in group.subs
 	dropped  bool  // events were dropped since the queue was last taken
 
 	// Owned by Next.
@@ -35,7 +35,7 @@ type subscription struct {
 // group holds the subscriptions to one span, one for each stream.
 type group struct {
 	subs     []*subscription
-	byStream map[*Stream]*subscription // nil while there are few
+	byStream map[*Stream]*subscription // nil until the group exceeds groupScan
 }
 
 // groupScan is the size up to which a group is searched linearly.

@@ -7,7 +7,7 @@ func (h *Hub) Watchers() int64 { return h.metrics.watchers.Value() }
 func (h *Hub) Events() uint64  { return h.metrics.events.Value() }
 
 type metrics struct {
-	events   *metric.Counter // sent
+	events   *metric.Counter // events sent to watchers
 	pending  *metric.Gauge   // events in queues
 	watchers *metric.Gauge
 	slow     *metric.Gauge // unsynced watchers

@@ -13,7 +13,7 @@ type progress struct {
 	reports   []report // in the order in which they are due
 	now       time.Time
 	timer     *time.Timer // nil until the first report
-	fires     time.Time   // when the timer does
+	fires     time.Time   // when timer fires
 }
 
 // report is due when a cursor has been idle since the last one.

@@ -13,7 +13,7 @@ type delivery struct {
 // around it.
 type reply struct {
 	message Message
-	cursor  *cursor // created or canceled; may be nil
+	cursor  *cursor // the cursor that was created or canceled; may be nil
 }
 
 // gap says from which revision on events of a subscription were dropped.
@@ -26,7 +26,7 @@ type gap struct {
 // the stream protects it.
 type queue struct {
 	deliveries []delivery
-	bytes      int64 // of the events
+	bytes      int64 // estimated memory of the queued events
 	replies    []reply
 	gaps       []gap
 	full       bool           // events are dropped until the queue is taken

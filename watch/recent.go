@@ -8,7 +8,7 @@ import (
 
 // recent holds the newest events, without gaps, in a ring buffer.
 type recent struct {
-	limit int64          // bytes
+	limit int64          // maximum size of the events in bytes
 	from  state.Revision // all events from here on are held
 	ring  []run          // its length is a power of two
 	first uint           // number of the oldest run

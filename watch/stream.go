@@ -18,15 +18,15 @@ import (
 type Request struct {
 	ID   int64 // 0: the stream chooses one
 	Span state.Span
-	From state.Revision // of the first event; 0: the next one
+	From state.Revision // first revision to send; 0: the next one
 
 	NoPut    bool // omit puts
 	NoDelete bool // omit deletions
 	Previous bool // send with each event the pair that it replaced
 	Progress bool // report the watcher's position at intervals while it is idle
-	Fragment bool // the events of a revision may be sent in several answers
+	Fragment bool // the events of a revision may be sent in several responses
 
-	Count   *atomic.Int64 // is higher by one while the watcher exists; may be nil
+	Count   *atomic.Int64 // incremented while the watcher exists; may be nil
 	Refusal error         // if not nil, the stream rejects the watcher with this reason
 
 	PrefixCount *atomic.Int64 // a second counter like Count
@@ -34,8 +34,8 @@ type Request struct {
 
 // Message is the next thing to send to the client.
 type Message struct {
-	ID       int64          // of the watcher; NoID for none or all
-	Revision state.Revision // of the store; in a progress message, the position of the watcher
+	ID       int64          // the watcher's ID; NoID for a refused watcher or for all watchers
+	Revision state.Revision // the store's revision; in a progress message, the watcher's position
 
 	Created   bool
 	Canceled  bool
@@ -44,7 +44,7 @@ type Message struct {
 
 	Events   []Event // valid until the next message is requested
 	Same     bool    // the events equal those of the last message that had any
-	Fragment bool    // the events may be sent in several answers
+	Fragment bool    // the events may be sent in several responses
 
 	// Large replaces Events for one large revision: see Stream.AllowLarge. Each iteration reads the
 	// events from the table again. There may be none.
@@ -79,10 +79,10 @@ type limits struct {
 	// become unsynced and read history when the client reads again.
 	queueEvents int
 	queueBytes  int64
-	replies     int // unread; then no further request is accepted
+	replies     int // number of unread replies at which further requests block
 
 	messageBytes  int   // approximate size of a message
-	revisionBytes int64 // of the events of one revision, including previous pairs
+	revisionBytes int64 // size of a revision's events and previous pairs beyond which it is large
 
 	// One piece of history. Synced cursors receive new events between pieces.
 	pieceBytes     int64
@@ -98,7 +98,7 @@ var defaultLimits = limits{
 // cursor is the position of one watcher in history.
 type cursor struct {
 	sub        *subscription
-	next, prev *cursor // of the same subscription
+	next, prev *cursor // links in the subscription's list of cursors
 	id         int64
 	counts     [2]*atomic.Int64 // see Request.Count
 
@@ -130,9 +130,9 @@ type Stream struct {
 		sync.Mutex
 		err      error                    // why the stream has ended
 		cursors  map[int64]*cursor        // by ID; nil: canceled by compaction, the ID remains in use
-		keyBytes int                      // of the live ones
+		keyBytes int                      // total size of the live cursors' keys and range ends
 		live     int                      // cursors that are not canceled
-		nextID   int64                    // to choose
+		nextID   int64                    // next candidate for an automatically assigned ID
 		future   map[int64]state.Revision // start of the cursors that begin after the head
 		queue    queue
 		notify   func() // called with every wake; may be nil
@@ -140,7 +140,7 @@ type Stream struct {
 	}
 
 	// Owned by Next.
-	head     state.Revision // of the queue when it was last taken
+	head     state.Revision // the queue's head when it was last taken
 	out      assembler
 	history  history
 	progress progress
