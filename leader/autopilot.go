@@ -34,9 +34,9 @@ type Autopilot struct {
 // AutopilotSettings can be changed at any time.
 type AutopilotSettings struct {
 	Off             bool
-	QuotaBytes      int64 // below 0: none
+	QuotaBytes      int64 // storage quota; negative: no quota
 	RequestBytesMax int64 // size of the largest request
-	GiveUpHistory   bool  // rather than refuse writes at the quota
+	GiveUpHistory   bool  // compact history early instead of refusing writes at the quota
 }
 
 // Action is something that the autopilot does. It is also the kind of the event that records it.
@@ -59,7 +59,7 @@ const (
 // Plan is what the autopilot is going to do, or why it cannot.
 type Plan struct {
 	Action Action
-	Member state.MemberID // that it is about; 0: none
+	Member state.MemberID // the member that the plan concerns; 0: none
 	Text   string
 }
 

@@ -25,9 +25,9 @@ type Compaction struct {
 }
 
 const (
-	revisionsInterval = 5 * time.Minute // between compactions by number of revisions
-	periodIntervalMax = time.Hour       // between compactions by age
-	periodRetries     = 10              // between two of these, after a failure
+	revisionsInterval = 5 * time.Minute // time between compactions by number of revisions
+	periodIntervalMax = time.Hour       // maximum time between compactions by age
+	periodRetries     = 10              // retries per interval after a compaction by age has failed
 )
 
 // Run is the task that compacts the history.

@@ -17,7 +17,7 @@ import (
 // ComparedAt identifies data that are equal on all members: the state at an
 // index, or the keys at a revision, given what was compacted.
 type ComparedAt struct {
-	Index               state.Index // 0: it identifies keys
+	Index               state.Index // 0 if the checksum covers the keys at Revision
 	Revision, Compacted state.Revision
 }
 
@@ -28,15 +28,15 @@ type Checksums map[ComparedAt]uint64
 // agrees, it raises a CORRUPT alarm for each member that differs. Otherwise the
 // alarm names no member.
 type Comparison struct {
-	Interval time.Duration // between rounds; default 2 s
-	Timeout  time.Duration // of one round; default Interval
+	Interval time.Duration // time between rounds; default 2 s
+	Timeout  time.Duration // time limit of one round; default Interval
 
 	View func() *state.View
 
 	// At returns the revision at which keys are compared, or 0 to skip a round.
 	// Default: only checksums that members have stored are compared.
 	At   func() state.Revision
-	Name string // for the log, if At is set
+	Name string // names the check in the log, if At is set
 
 	// Checksums returns the checksums of a member, which may be this one.
 	Checksums func(ctx context.Context, id state.MemberID, at state.Revision) (Checksums, error)

@@ -11,8 +11,8 @@ import (
 
 // DeadlineOptions are the options of Deadlines.
 type DeadlineOptions struct {
-	Pause time.Duration // between two proposals, unless a batch is full; default 100 ms
-	Batch int           // keys in one command; default 500
+	Pause time.Duration // delay between two proposals, unless a batch is full; default 100 ms
+	Batch int           // maximum number of keys in one command; default 500
 	Clock Clock         // default: the system's
 
 	// AfterOutage reports whether the current term follows an outage, not just an election. Clients could not

@@ -25,7 +25,7 @@ import (
 type Handover struct {
 	*Autopilot
 	Self state.MemberID
-	Tick time.Duration // between two checks of a leader that has to leave
+	Tick time.Duration // polling interval for corruption, and for a successor in Leave
 
 	// Voters returns what this leader knows of the voters that respond, itself included.
 	Voters func(ctx context.Context) []Voter
@@ -47,7 +47,7 @@ type Handover struct {
 
 // Succession is what the replica knows for a hand-over.
 type Succession struct {
-	Term      state.Term // in which this member leads; 0: it does not lead
+	Term      state.Term // the term in which this member leads; 0 if it does not
 	Voters    []uint64
 	Successor uint64 // the best voter by successor.Best; 0: none is known to be active
 }

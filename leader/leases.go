@@ -19,8 +19,8 @@ import (
 type LeaseOptions struct {
 	Grace      time.Duration // additional time for all leases after an election; default 1 s
 	Checkpoint time.Duration // interval between checkpoints of a lease's remaining TTL; default 5 min
-	Pause      time.Duration // between two proposals, unless a batch is full; default 100 ms
-	Batch      int           // leases that expire in one command; default 500
+	Pause      time.Duration // delay between two proposals, unless a batch is full; default 100 ms
+	Batch      int           // maximum number of leases in one command; default 500
 	Clock      Clock         // default: the system's
 
 	// AfterOutage reports whether the current term follows an outage, not just an election. Clients may
@@ -28,8 +28,9 @@ type LeaseOptions struct {
 	// Default: it never does.
 	AfterOutage func() bool
 
-	// Suspension is how much too late a wait must end to show that the process or its machine was suspended. No client
-	// could renew meanwhile, so that counts as an outage. Default: no delay does.
+	// Suspension is how long a wait must overrun to show that the process or its host was
+	// suspended. No client could renew meanwhile, so that counts as an outage. Default: suspensions
+	// are not detected.
 	Suspension time.Duration
 
 	// Lookahead is a Cluster.Barrier that may return before the committed commands are applied, and then returns
@@ -86,12 +87,12 @@ type Leases struct {
 	mu struct {
 		sync.Mutex
 		term    state.Term // 0: this member does not lead, or is loading the leases
-		start   time.Time  // of the term
+		start   time.Time  // when the timers of this term were started
 		timers  *leaseTimers
 		changed chan struct{} // closed at the next change; nil: no call waits for it
 
 		loading bool                // start is reading the leases
-		missed  []state.LeaseChange // observed in the meantime
+		missed  []state.LeaseChange // changes observed while loading
 
 		// Calls of Checkpoint: how many were made, and how many of them have their checkpoints applied.
 		requested, stored uint64

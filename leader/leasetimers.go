@@ -27,9 +27,9 @@ type leaseTimers struct {
 	checkpointInterval time.Duration
 	byID               map[state.LeaseID]*leaseTimer
 	heap               timerHeap
-	staleCheckpoints   []state.LeaseID // of leases that were renewed since
+	staleCheckpoints   []state.LeaseID // leases whose checkpoints are outdated and must be removed
 	heldUntil          time.Duration   // no lease expires earlier (E4)
-	resumed            time.Duration   // after the last suspension of the process; 0: there was none
+	resumed            time.Duration   // when the process last resumed from a suspension; 0: never
 }
 
 type leaseTimer struct {
@@ -37,7 +37,7 @@ type leaseTimer struct {
 	since        uint64 // see state.Lease
 	ttl          time.Duration
 	expires      time.Duration // includes the grace of a new term
-	ends         time.Duration // excludes it, so that checkpoints do not accumulate grace
+	ends         time.Duration // excludes the grace, so that checkpoints do not accumulate it
 	checkpointAt time.Duration
 	dueAt        time.Duration // no later than expires and checkpointAt
 	heapIndex    int           // -1: not in the heap
@@ -95,7 +95,7 @@ func (c *leaseTimers) update(now time.Duration, l state.Lease) {
 // inheritance describes how a leader takes over the leases of earlier terms.
 type inheritance struct {
 	grace           time.Duration
-	firstCheckpoint time.Duration // age of the term
+	firstCheckpoint time.Duration // time of the first checkpoint, from the start of the term
 	resetUpTo       time.Duration // a lease with at most this TTL starts with all of it, regardless of its checkpoint
 }
 
@@ -192,7 +192,7 @@ type expiredLease struct {
 
 type checkpoint struct {
 	id      state.LeaseID
-	seconds int64 // remaining; 0 removes the checkpoint
+	seconds int64 // remaining TTL; 0 removes the checkpoint
 }
 
 func (d *dueLeases) len() int { return len(d.expired) + len(d.checkpoints) }

@@ -26,16 +26,16 @@ type Voter struct {
 type Syncs = health.Syncs
 
 const (
-	readingInterval = time.Second // between two readings of the voters
+	readingInterval = time.Second // time between two readings of the voters
 
 	preferredSteady = 3           // successive readings in which a preferred voter must have been ready
-	preferredPause  = time.Minute // after a transfer to a preferred voter has failed
+	preferredPause  = time.Minute // retry delay after a transfer to a preferred voter has failed
 
 	diskReadings  = 10 // readings over which the speed of a disk is measured
 	slowIntervals = 6  // successive measurements in which the leader's disk must have been slow
 	diskInterval  = diskReadings * readingInterval
 
-	moveLeaderPause = time.Hour // for which leadership stays after an operator or a slow disk has moved it
+	moveLeaderPause = time.Hour // how long leadership stays after an operator or a slow disk has moved it
 )
 
 // reason is why a working leader hands over.
@@ -66,7 +66,7 @@ type reading struct {
 	now          time.Time
 	view         *state.View
 	voters       []Voter       // the voters that respond, including the leader
-	sinceMove    time.Duration // since an operator or a slow disk last moved leadership, in any term
+	sinceMove    time.Duration // time since an operator or a slow disk last moved leadership, in any term
 	autopilotOff bool
 }
 
@@ -75,7 +75,7 @@ type reading struct {
 // condition steady.
 type placement struct {
 	self    state.MemberID
-	ignored reason // 0: none
+	ignored reason // a reason that never causes a move; 0: none
 
 	readings   int
 	earlier    [][]Voter             // the last diskReadings readings, the newest first
@@ -205,7 +205,7 @@ func addRoles(c *successor.Candidate, view *state.View) {
 
 // diskBetween describes the syncs between two readings.
 func diskBetween(before, now Syncs) successor.Disk {
-	if now.Count <= before.Count { // or the member has restarted
+	if now.Count <= before.Count { // there were no syncs, or the member has restarted
 		return successor.Disk{}
 	}
 	return successor.Disk{Syncs: now.Count - before.Count, Mean: before.Until(now)}

@@ -27,7 +27,7 @@ type Cluster interface {
 type proposer struct {
 	cluster Cluster
 	clock   Clock
-	pause   time.Duration // between attempts
+	pause   time.Duration // delay between attempts
 }
 
 // retry calls do until it succeeds or ctx ends.

@@ -10,7 +10,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// Replacement replaces voters that are lost by spares: learners that wait for that.
+// Replacement replaces lost voters with spares, which are learners on standby.
 //
 // It changes one member at a time, and never how many votes a quorum needs. An odd number of
 // voters has the same quorum as the even number below it. So with an odd number, it removes a lost
@@ -36,25 +36,25 @@ type MemberHealth struct {
 	ID       state.MemberID
 	Name     string // empty: it has never started
 	Learner  bool
-	Answers  bool          // any member can reach it
+	Answers  bool          // at least one member can reach it
 	CaughtUp bool          // it has enough of the leader's log to be promoted, and its data is right
-	Spare    time.Duration // a learner that replaces a voter which has not answered for that long; 0: none
+	Spare    time.Duration // if not 0, this learner replaces a voter that is unreachable for that long
 
 	// Unreached is how long no member has reached it, also under earlier leaders; 0 if that is unknown.
 	Unreached time.Duration
 }
 
 const (
-	replacementInterval = time.Second     // between looks at the members
-	steadyTime          = 3 * time.Second // for which a spare must have been ready
+	replacementInterval = time.Second     // time between checks of the members
+	steadyTime          = 3 * time.Second // how long a spare must have been ready before it is used
 )
 
 // observedMember is a member with how long its condition has lasted. A pause of the leader does not
 // count.
 type observedMember struct {
 	MemberHealth
-	silent time.Duration // without a response
-	ready  time.Duration // it could have been promoted
+	silent time.Duration // how long it has not responded
+	ready  time.Duration // how long it has been eligible for promotion
 }
 
 // Run is the task that replaces members.
@@ -102,9 +102,9 @@ func observeMembers(before []observedMember, now []MemberHealth, passed time.Dur
 
 // replacement is the next step to replace a member.
 type replacement struct {
-	lost  observedMember // without an ID: there is none, or its place is free
-	spare observedMember // without an ID: there is none
-	due   bool           // now
+	lost  observedMember // the voter to remove; zero if no removal is needed
+	spare observedMember // the spare to promote; zero if none is ready
+	due   bool           // the step should be taken now
 }
 
 // nextReplacement decides what to do. It depends on nothing else.

@@ -15,11 +15,11 @@ import (
 )
 
 // Space raises the NOSPACE alarm before the members stop because their disks are full, and clears it once there
-// is space again. If the operator has chosen that, it gives up history before writes are refused.
+// is space again. If the operator has chosen that, it compacts history early, before writes are refused.
 type Space struct {
 	*Autopilot
-	Size     func() int64 // of the store
-	Compacts bool         // as AutopilotSettings.GiveUpHistory, which can be changed
+	Size     func() int64 // returns the size of the store in bytes
+	Compacts bool         // like AutopilotSettings.GiveUpHistory, but fixed
 
 	// Quota returns the quota of a member, or 0 if it is not known. Members may have different ones,
 	// for example while an operator raises them.
@@ -35,14 +35,14 @@ type Space struct {
 
 const (
 	spaceInterval = time.Second
-	keptHistory   = 5 * time.Minute  // is never given up: watchers that reconnect, backups and followers need it
-	giveUpPause   = 10 * time.Second // between two compactions during an alarm: the first has to remove its versions
-	returnTime    = 30 * time.Second // within which a voter usually answers again: it was restarted
+	keptHistory   = 5 * time.Minute  // minimum history, which reconnecting watchers, backups and followers need
+	giveUpPause   = 10 * time.Second // time between compactions during an alarm, in which the first is swept
+	returnTime    = 30 * time.Second // time within which a restarted voter usually responds again
 
-	// Parts of the quota.
-	nearlyFull = 0.95 // from which history is given up
-	fullerStep = 0.01 // growth after which more is given up
-	spaceBack  = 0.90 // below which an alarm is cleared, unless the quota is small
+	// Fractions of the quota.
+	nearlyFull = 0.95 // usage at which early compaction begins
+	fullerStep = 0.01 // growth that triggers the next early compaction
+	spaceBack  = 0.90 // usage below which an alarm is cleared, unless the quota is small
 )
 
 // clearBelow returns the size below which an alarm is cleared: two more of the largest requests
@@ -52,17 +52,17 @@ func clearBelow(quota, requestMax int64) int64 {
 	return max(quota/2, min(back, quota-2*requestMax))
 }
 
-// pressure is what Space remembers of the size while it gives up history.
+// pressure tracks the size of the store between early compactions.
 type pressure struct {
-	next float64 // part of the quota at which history is given up next
+	next float64 // fraction of the quota that triggers the next compaction
 	last time.Time
 }
 
-// observe reports whether to give up history now. If there is little, that does not help. So
-// half of it goes each time that the store grows by a step, and not all at once. Writes that
-// are refused already are worth more than history.
+// observe reports whether to compact early now. Compaction does not help if history takes little
+// space, so only half of it is removed each time the store grows by a step. While writes are
+// refused, it is repeated after each giveUpPause: writes matter more than history.
 func (p *pressure) observe(now time.Time, used float64, refusing bool) bool {
-	due := used >= max(p.next, nearlyFull) || refusing && now.Sub(p.last) >= giveUpPause
+	due := used >= max(p.next, nearlyFull) || (refusing && now.Sub(p.last) >= giveUpPause)
 	if due {
 		p.next, p.last = used+fullerStep, now
 	}
@@ -70,8 +70,8 @@ func (p *pressure) observe(now time.Time, used float64, refusing bool) bool {
 	return due
 }
 
-// diskAlarm is the member of the alarm that is raised because of disks: none. Alarms because of the quota name the one that has
-// reached it.
+// diskAlarm is the member ID of the alarm for full disks. Quota alarms name the member that has
+// reached its quota.
 const diskAlarm state.MemberID = 0
 
 // watchDisks raises the alarm before too many members stop because their disks are full, and clears it when there is space. since
@@ -123,7 +123,7 @@ func (s Space) alarm(ctx context.Context, term state.Term, action pb.AlarmReques
 func (s Space) Run(ctx context.Context, term state.Term) error {
 	var p pressure
 	var fullSince time.Time
-	wasFull := false // since the alarm, if its cause is not stored
+	wasFull := false // the store was nearly full during the alarm; used if the alarm's cause is not stored
 	return s.everyOrWhen(ctx, spaceInterval, s.Wake, func() {
 		settings, size := s.Settings(), s.Size()
 		quota := settings.QuotaBytes
@@ -141,10 +141,10 @@ func (s Space) Run(ctx context.Context, term state.Term) error {
 		for _, a := range alarms {
 			// A client's alarm may be a way to stop writes.
 			cause := view.AlarmCause(a)
-			if cause == state.AlarmByClient || cause == state.AlarmByUnknown && !wasFull || a.MemberID == uint64(diskAlarm) {
+			if cause == state.AlarmByClient || (cause == state.AlarmByUnknown && !wasFull) || a.MemberID == uint64(diskAlarm) {
 				continue
 			}
-			limit, size := quota, size // of this leader; the member may differ, for example after a defragmentation
+			limit, size := quota, size // the leader's values; the member's may differ, as after a defragmentation
 			if own, its := s.Quota(ctx, state.MemberID(a.MemberID)); own != 0 {
 				limit, size = own, max(size, its)
 			}
@@ -185,7 +185,7 @@ func (s Space) clear(ctx context.Context, term state.Term, alarms []*pb.AlarmMem
 	}
 }
 
-// compact gives up the older half of the history, except for the last minutes.
+// compact removes the older half of the history, except for the last minutes.
 func (s Space) compact(ctx context.Context, term state.Term, used float64) {
 	view := s.View()
 	recent, err := revisionOlderThan(view, s.Clock.Now(), keptHistory)

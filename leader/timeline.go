@@ -17,7 +17,7 @@ import (
 // Timeline records when revisions were made, and what happens to the cluster. While there are no changes, it
 // proposes nothing.
 type Timeline struct {
-	Interval time.Duration // between two timestamps; default 1 s
+	Interval time.Duration // time between two timestamps; default 1 s
 	Self     state.MemberID
 
 	View      func() *state.View
@@ -30,17 +30,17 @@ type Timeline struct {
 	Log     *slog.Logger
 }
 
-// leaderlessMin is the time without a leader that is an event. An election takes less.
+// leaderlessMin is the shortest time without a leader that is recorded as an event. An election takes less.
 const leaderlessMin = 5 * time.Second
 
-// leaderlessAsks is for how many intervals a new leader asks for that time. The members that know it may
-// not be connected at once.
+// leaderlessAsks is for how many intervals a new leader retries Leaderless. The members that know the
+// result may not be connected at once.
 const leaderlessAsks = 30
 
 // silentIntervals is for how many intervals a member may be unreachable before that is an event.
 const silentIntervals = 5
 
-// Run is the task that records.
+// Run is the task that records timestamps and cluster events.
 func (t Timeline) Run(ctx context.Context, term state.Term) error {
 	ticker := time.NewTicker(cmp.Or(t.Interval, time.Second))
 	defer ticker.Stop()
@@ -58,7 +58,7 @@ func (t Timeline) Run(ctx context.Context, term state.Term) error {
 		case <-ticker.C:
 		}
 		view := t.View()
-		if first { // not before, because a new member has no name yet
+		if first { // deferred to the first tick, because a new member has no name yet
 			event("leader", fmt.Sprintf("Term %d", term), "%s is the leader", nameOf(view, t.Self))
 			observeInitialMembers(last, event)
 		}
@@ -150,10 +150,10 @@ func observe(before, now *state.View, event func(kind, text, title string, args 
 	}
 }
 
-// observeSilence reports members that stop to answer or answer again.
+// observeSilence reports members that stop responding, or respond again.
 func (t Timeline) observeSilence(v *state.View, silent map[state.MemberID]int, event func(kind, text, title string, args ...any)) {
 	for _, m := range v.Members() {
-		if m.ID == t.Self || m.Name == "" { // the latter has not started yet
+		if m.ID == t.Self || m.Name == "" { // a member without a name has not started yet
 			continue
 		}
 		if !t.Reachable(m.ID) {

@@ -20,7 +20,7 @@ type TokenKeys struct {
 
 const (
 	tokenKeyAge      = 24 * time.Hour
-	tokenKeyInterval = time.Second // between checks; there is no login until the first key
+	tokenKeyInterval = time.Second // time between checks; logins fail until the first key exists
 	tokenKeyBytes    = 32
 )
 
@@ -50,7 +50,7 @@ func (k TokenKeys) Run(ctx context.Context, term state.Term) error {
 func (k TokenKeys) replace(ctx context.Context, term state.Term, now time.Time) error {
 	users := k.View().Users()
 	keys := users.TokenKeys()
-	if !users.Enabled() || len(keys) > 0 && isCurrent(keys[0], now) {
+	if !users.Enabled() || (len(keys) > 0 && isCurrent(keys[0], now)) {
 		return nil
 	}
 	secret := make([]byte, tokenKeyBytes)
@@ -67,12 +67,12 @@ func isExpired(view *state.View, now time.Time) func(state.TokenKey) bool {
 	_, witness := view.Witness()
 	due := untilScheduled(now, time.Hour) <= 2*tokenKeyInterval
 	return func(key state.TokenKey) bool {
-		return witness && !key.Public || due && now.Sub(time.Unix(key.Created, 0)).Abs() > 3*tokenKeyAge
+		return (witness && !key.Public) || (due && now.Sub(time.Unix(key.Created, 0)).Abs() > 3*tokenKeyAge)
 	}
 }
 
-// isCurrent reports whether a key is still to sign. One from the future was made by a wrong clock,
-// and would sign until the right one gets there.
+// isCurrent reports whether a key should still sign tokens. A key dated far in the future was
+// created by a wrong clock, and is replaced as well.
 func isCurrent(key state.TokenKey, now time.Time) bool {
 	return now.Sub(time.Unix(key.Created, 0)).Abs() < tokenKeyAge
 }

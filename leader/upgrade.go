@@ -18,7 +18,7 @@ import (
 // learners, supports the next one. A member that does not answer counts as one
 // that does not.
 type Upgrade struct {
-	Interval time.Duration // between attempts, and the timeout of one; default 1 s
+	Interval time.Duration // maximum delay between attempts, and the timeout of each; default 1 s
 
 	View func() *state.View
 
