@@ -35,12 +35,12 @@ type Endpoint struct {
 	TLS              bool
 }
 
-// Options of a Client. Endpoints is required.
+// Options configures a Client. Endpoints is required.
 type Options struct {
 	Endpoints   []Endpoint
 	TLS         *tls.Config    // default: the system's CAs
 	DialTimeout time.Duration  // default: none
-	Token       string         // wins over Login
+	Token       string         // takes precedence over Login
 	Login       *coord.Login   // default: none
 	Pool        *failover.Pool // has the same endpoints in the same order; default: one without probes
 }
@@ -48,7 +48,7 @@ type Options struct {
 // Client is safe for concurrent use.
 type Client struct {
 	options    Options
-	transports []*http.Transport // by endpoint
+	transports []*http.Transport // one for each endpoint
 }
 
 // New returns a client, which connects with its first request.
@@ -85,7 +85,7 @@ type Request struct {
 	Body   []byte
 
 	Idempotent bool          // may be repeated, like a GET
-	Timeout    time.Duration // for each endpoint; default: none
+	Timeout    time.Duration // limits the attempt at each endpoint; default: none
 }
 
 // Response is a complete HTTP response.
@@ -93,7 +93,7 @@ type Response struct {
 	Status int
 	Header http.Header
 	Body   []byte
-	Sent   time.Time // when the attempt began that has this response
+	Sent   time.Time // start of the attempt that received this response
 }
 
 // Error is a response with a status of 400 or more. It wraps the matching error of rpctypes, if there is one.
@@ -131,7 +131,8 @@ func Call[T any](ctx context.Context, c *Client, q Request) (result T, err error
 	return result, err
 }
 
-// expiryDelay is the time after which a rejection for the token shows that the server had accepted it at first.
+// expiryDelay separates tokens that expired during a long poll from invalid ones: if the rejection takes longer than
+// this, the server had accepted the token at first.
 const expiryDelay = time.Second
 
 // Do sends a request as the client's user, and logs in again if the token has expired. A status of 400 or more is

@@ -61,7 +61,7 @@ type Setting struct {
 	Value  any    `json:"value"`
 	Source string `json:"source" doc:"default, file, environment or flag."`
 	From   string `json:"from" doc:"Its location in the source."`
-	Equal  bool   `json:"-"` // it should be the same on all members
+	Equal  bool   `json:"-"` // the setting should be the same on all members
 }
 
 // SlowWrites is the response to GET slow.
@@ -70,7 +70,7 @@ type SlowWrites struct {
 	Missing []string    `json:"missing" doc:"The members that did not respond."`
 }
 
-// SlowWrite is the slowest write of ten seconds on a member. Members also exchange it.
+// SlowWrite is a member's slowest write in a ten-second interval. Members also send it to each other.
 type SlowWrite struct {
 	Time    health.Time              `json:"time"`
 	Member  string                   `json:"member"`

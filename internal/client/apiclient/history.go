@@ -61,7 +61,7 @@ type Version struct {
 	Time        time.Time `json:"time"`
 	User        string    `json:"user"`
 	Lease       string    `json:"lease"`
-	Expires     bool      `json:"expires,omitempty"` // it has a TTL of the v2 API
+	Expires     bool      `json:"expires,omitempty"` // the key has a TTL of the v2 API
 	Size        int       `json:"size"`
 	Value       *string   `json:"value,omitempty"`
 	ValueBase64 []byte    `json:"value_base64,omitempty"`
@@ -131,7 +131,7 @@ func (get Getter) RevisionAt(at string) (int64, error) {
 type History struct {
 	Versions []Version
 	More     bool
-	Raw      json.RawMessage // the response
+	Raw      json.RawMessage // the undecoded response
 }
 
 // History returns at most limit versions of a key.

@@ -26,12 +26,12 @@ type caller struct {
 	conn    grpc.ClientConnInterface
 	address string
 
-	certificate string // its common name
+	certificate string // common name of the verified client certificate
 	token       string
 
 	logins         *logins // nil unless the client has sent a password
 	user, password string
-	digest         string // of user and password
+	digest         string // HMAC of user and password; the key in logins
 
 	own *Login // replaces the fields above if the client is this program
 }
@@ -51,7 +51,7 @@ func callerOf(r *http.Request, conn grpc.ClientConnInterface, logins *logins) *c
 		c.token = r.Header.Get("X-Consul-Token") // clients of Consul's routes know no other header
 	}
 	if c.token == "" && !strings.HasPrefix(r.URL.Path, Prefix) {
-		c.token = r.URL.Query().Get("token") // older ones use this parameter
+		c.token = r.URL.Query().Get("token") // older Consul clients use this parameter
 	}
 	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
 		c.certificate = r.TLS.VerifiedChains[0][0].Subject.CommonName

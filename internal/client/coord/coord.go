@@ -38,13 +38,13 @@ type Host struct {
 	// that do not use them. It is nil at a proxy.
 	HasKeys func(prefix string) bool
 
-	Namespace string // that a proxy puts before all keys; the permissions of roles include it
+	Namespace string // the prefix that a proxy adds to all keys; the permissions of roles include it
 
 	// ConsulDatacenter is the only datacenter that Consul's routes accept. If it is empty, they accept any.
 	ConsulDatacenter string
 
-	MemoryBytes     int64 // of the process, from which limits follow
-	RequestBytesMax int   // of a request to the store
+	MemoryBytes     int64 // memory available to the process; modules derive their limits from it
+	RequestBytesMax int   // size limit of a request to the store
 
 	Metrics *metric.Registry
 	Logger  *slog.Logger

@@ -16,7 +16,7 @@ import (
 
 // Error is the rejection of a request by a route.
 type Error struct {
-	Status   int // of HTTP
+	Status   int // HTTP status code
 	Message  string
 	Field    string // the parameter that is not valid, if any
 	Exceeded string // the name of the limit that is reached, if any

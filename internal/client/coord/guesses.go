@@ -16,7 +16,7 @@ const (
 // at an address, is not served from caches once it has sent several unconfirmed passwords. The zero value is ready to use.
 type guesses struct {
 	mu          sync.Mutex
-	unconfirmed map[guessSource][]string // digests
+	unconfirmed map[guessSource][]string // password digests
 }
 
 // guessSource is a hash, since the name of a user may be as large as a header.
@@ -46,8 +46,8 @@ func (g *guesses) admit(from guessSource, digest string, cached bool) bool {
 	return true
 }
 
-// confirm records a login that the store has accepted. It pardons one password, so that further guesses remain subject
-// to the store's limit.
+// confirm records a login that the store has accepted. It removes only one unconfirmed password, so that further
+// guesses remain subject to the store's limit.
 func (g *guesses) confirm(from guessSource) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

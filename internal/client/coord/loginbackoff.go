@@ -19,7 +19,7 @@ const (
 type loginBackoff struct {
 	rejection error // nil unless the password was rejected since the last successful login
 	interval  time.Duration
-	next      time.Time // of the next login
+	next      time.Time // earliest time of the next login
 }
 
 // admit returns nil if a login may be attempted, and otherwise the last rejection.

@@ -29,7 +29,7 @@ type loginStream struct {
 	// sending orders requests, including those that are repeated. RecvMsg locks it only to open the stream again,
 	// because a request may block until responses are received.
 	sending sync.Mutex
-	closed  bool // by CloseSend; under sending
+	closed  bool // CloseSend was called; protected by sending
 
 	mu struct {
 		sync.Mutex

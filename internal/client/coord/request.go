@@ -19,13 +19,13 @@ import (
 type Request struct {
 	*http.Request
 
-	Store  Store      // with the identity of the caller; remains usable after the request
+	Store  Store      // has the caller's identity; remains usable after the request
 	Params url.Values // from the query and the body
 
 	// Caller is equal for requests with the same credentials. It is secret: use it only as a key in memory.
 	Caller string
 
-	Writer http.ResponseWriter // only for headers
+	Writer http.ResponseWriter // only for setting response headers
 
 	route  *Route
 	caller *caller

@@ -11,7 +11,7 @@ import (
 // Route is everything about one kind of request: how the Router parses, admits and serves it, and how the OpenAPI
 // description presents it.
 type Route struct {
-	Pattern string // of http.ServeMux, with a method: "PUT /api/v1/services/{name}/{id}"
+	Pattern string // an http.ServeMux pattern with a method: "PUT /api/v1/services/{name}/{id}"
 
 	// Serve returns a Response, nil for status 204, or any other value for status 200 with that value as JSON.
 	// Errors are an *Error, or have a gRPC status.
@@ -39,7 +39,7 @@ type Route struct {
 	Tag            string         // groups related routes; see Tagged
 	RequestHeaders []Parameter    // optional headers that Serve reads
 	Returns        any            // a value of the response's type; []byte for any bytes; nil if the status is 204
-	Headers        []Parameter    // of a successful response
+	Headers        []Parameter    // headers of a successful response
 	Statuses       map[int]string // the meaning of each status that is specific to the route
 	Details        any            // a value of the type of Error.Details, if its errors have any
 }
@@ -83,7 +83,7 @@ type Body struct {
 	// reports a malformed body.
 	TooLarge error
 
-	Example string // of valid JSON, for the error about a malformed body; may be empty
+	Example string // valid JSON to show in the error for a malformed body; may be empty
 	Lenient bool   // Decode ignores unknown fields
 }
 
@@ -108,7 +108,7 @@ type Parameter struct {
 	Name        string
 	Kind        Kind
 	Description string
-	IsRequired  bool // for the description; the route checks it
+	IsRequired  bool // only for the OpenAPI description; the route itself must check it
 }
 
 // Text returns a parameter whose value is any bytes.

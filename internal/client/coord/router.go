@@ -21,7 +21,7 @@ type Router struct {
 	Conn   grpc.ClientConnInterface
 	Routes []Route
 
-	Namespace string // as in Host
+	Namespace string // see Host.Namespace
 
 	// Admit, if not nil, may reject a request before it is parsed.
 	Admit func(*http.Request, *Route) error

@@ -58,7 +58,7 @@ func (k *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 func (k *picker) choose(c *call) (balancer.Picker, error) {
 	if c.pinned != nil {
 		if k.lacks(c.pinned) {
-			return nil, balancer.ErrNoSubConnAvailable // until the resolver has reported it
+			return nil, balancer.ErrNoSubConnAvailable // wait until the resolver reports the endpoint
 		}
 		return k.connections[c.pinned.Address].Picker, nil
 	}

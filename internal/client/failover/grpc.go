@@ -16,7 +16,7 @@ import (
 // DialOptions make a gRPC connection send its calls through the pool. Its resolver must report the pool's addresses.
 func (p *Pool) DialOptions(connectTimeout time.Duration) []grpc.DialOption {
 	return []grpc.DialOption{
-		grpc.WithDisableServiceConfig(), // that of etcd's client selects round robin
+		grpc.WithDisableServiceConfig(), // the service config of etcd's client selects round robin
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"` + balancerName + `": {}}]}`),
 		grpc.WithChainUnaryInterceptor(p.invoke),
 		grpc.WithChainStreamInterceptor(p.newStream),

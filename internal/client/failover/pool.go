@@ -21,7 +21,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Options of a Pool. The zero value suits a command.
+// Options configures a Pool. The zero value suits a command.
 type Options struct {
 	// Proxy distributes HTTP requests over the endpoints; otherwise they stay with one, beginning with the first. It also
 	// asks the last candidate for a gRPC call not to hand it back, since the proxy's client may not retry.
@@ -41,8 +41,8 @@ type Pool struct {
 		conn      grpc.ClientConnInterface // for probes; nil until Attach
 		endpoints []*Endpoint
 		timeouts  []timeout // the latest comes last
-		turn      int       // where the search for a gRPC call begins
-		current   int       // where the search for an HTTP request begins
+		turn      int       // index at which the endpoint search for a gRPC call begins
+		current   int       // index at which the endpoint search for an HTTP request begins
 	}
 }
 
@@ -137,8 +137,8 @@ type call struct {
 	// Immutable.
 	pool    *Pool
 	pinned  *Endpoint               // nil: the pool chooses
-	tried   []*Endpoint             // by earlier attempts
-	write   bool                    // it would be lost at a silent endpoint
+	tried   []*Endpoint             // endpoints of earlier attempts
+	write   bool                    // the call is not repeatable, so it prefers endpoints that responded recently
 	abandon context.CancelCauseFunc // nil if it must not be abandoned
 
 	endpoint *Endpoint // nil until one is chosen; protected by Pool.mu

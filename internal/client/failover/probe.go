@@ -20,7 +20,8 @@ const (
 	probeInterval = 500 * time.Millisecond
 	probeTimeout  = 10 * time.Second
 
-	// A probe is overdue after patience and roundTrips times the usual round trip. A new connection needs that many.
+	// A probe is overdue after patience + roundTrips*Endpoint.roundTrip. A new connection needs that many round
+	// trips.
 	patience     = 500 * time.Millisecond
 	roundTrips   = 4
 	roundTripMax = 2 * time.Second

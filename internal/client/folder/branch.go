@@ -10,8 +10,8 @@ import (
 type branch struct {
 	*List
 	from, to int
-	skip     int  // bytes of each name that lead to the folder
-	leaf     bool // the key at from
+	skip     int  // length of the folder's prefix in each name, in bytes
+	leaf     bool // the branch is the single key at index from
 }
 
 func (l *List) root() branch { return branch{List: l, to: len(l.keys)} }
@@ -63,7 +63,7 @@ func (b branch) isList() bool {
 	return true
 }
 
-// children returns those of a mapping in the order of their keys, and those of a list by index.
+// children yields the children of a mapping in key order, and those of a list in index order.
 func (b branch) children(k kind) iter.Seq2[string, branch] {
 	return func(yield func(string, branch) bool) {
 		for i, index := b.from, 0; k != scalar && i < b.to; index++ {
@@ -80,7 +80,7 @@ func (b branch) children(k kind) iter.Seq2[string, branch] {
 	}
 }
 
-// weight returns at least the number of nodes in a branch, and stops counting above limit.
+// weight returns an upper bound on the number of nodes in a branch, but stops counting above limit.
 func (b branch) weight(limit int) (sum int) {
 	if b.leaf {
 		return 1

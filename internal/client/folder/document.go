@@ -12,10 +12,10 @@ import (
 // A node is a part of a document in any nested format.
 type node struct {
 	line   int
-	text   string  // of a scalar, as it was typed
-	fields []field // of a list, named by their index
+	text   string  // a scalar's value, as it was typed
+	fields []field // children of a mapping or list; list elements are named by their index
 	kind   kind
-	doubt  doubt // about this node or its name
+	doubt  doubt // an ambiguity in this node or its name
 }
 
 type field struct {
@@ -31,8 +31,8 @@ const (
 	list
 )
 
-// encodedName marks the name of a key whose bytes are no text. Names that begin with it are
-// encoded, too.
+// encodedName is the prefix of a key name that is encoded because it is not text. Names that already begin with this
+// prefix are encoded too.
 const encodedName = "base64:"
 
 // isText reports whether a document can contain b as it is: YAML and JSON read each character

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// A doubt is a reason why the program that owns a file may read one of its lines differently. The readers make a
-// choice, and report the line.
+// A doubt is an ambiguity: a reason why the program that owns a file may read one of its lines differently. The
+// readers choose one interpretation, and warn about the line.
 type doubt uint8
 
 const (
@@ -94,13 +94,13 @@ func (p places) String() string {
 	return text
 }
 
-// doubts collects the lines of each doubt, so that a file causes one warning for each.
+// doubts collects the lines with each kind of ambiguity, so that a file causes one warning per kind.
 type doubts struct {
 	lines [doubtCount]places
 	last  [doubtCount]int
 }
 
-// addIf records a doubt about a line if it applies.
+// addIf records an ambiguity on a line if applies is true.
 func (all *doubts) addIf(applies bool, d doubt, line int) {
 	if applies && d != noDoubt && all.last[d] != line {
 		all.last[d] = line

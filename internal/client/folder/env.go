@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// The lines of a file of variables that say what its names cannot.
+// Prefixes of the comment lines that hold the metadata of a .env export.
 const (
 	envRevision = "# revision: "
 	envKey      = "# key: "
@@ -32,7 +32,7 @@ func variableOf(key string) string {
 		}
 		return '_'
 	}, key)
-	if name == "" || name[0] >= '0' && name[0] <= '9' {
+	if name == "" || (name[0] >= '0' && name[0] <= '9') {
 		name = "_" + name
 	}
 	return name

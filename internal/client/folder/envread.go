@@ -20,7 +20,7 @@ var (
 // envNotes is what the comments of an export say about the variables that follow.
 type envNotes struct {
 	prefix string
-	key    *string // of the next variable
+	key    *string // the original key of the next variable, or nil
 }
 
 // readEnv reads a file of variables as a shell does, but without any expansion. titled means that it is an export.
@@ -36,7 +36,7 @@ func (d *Document) readEnv(text string, titled bool, doubts *doubts) error {
 		if first = strings.TrimSpace(first); first != "" && first[0] != '#' {
 			after, err = d.readVariable(rest, &notes, func(applies bool, d doubt) { doubts.addIf(applies, d, line) })
 		} else if commentErr := d.readEnvComment(first, &notes); titled {
-			err = commentErr // elsewhere than in an export, it is an ordinary comment
+			err = commentErr // outside an export, malformed metadata is an ordinary comment
 		}
 		if err != nil {
 			return fmt.Errorf("line %d: %w", line, err)

@@ -34,10 +34,10 @@ func (otherFolder) Is(err error) bool { return err == ErrForeign }
 // Changes counts what Write has changed in a directory.
 type Changes struct{ Written, Deleted int }
 
-// Write makes the files below dir equal to the folder. Files that are already equal stay as
-// they are, others are replaced at once, and those that an earlier Write has made are deleted if they have no key.
-// last, if not nil, is what the last call has written: a file is read only if it or its key has changed since. If keys
-// cannot be files, nothing is changed, and the error is a *LongNames.
+// Write makes the files below dir match the folder. It leaves matching files alone, replaces others atomically, and
+// deletes files of an earlier Write whose keys are gone. last, if not nil, is the folder that the previous call
+// wrote: a file is then read only if it or its key has changed since. If a key is too long for a file name, Write
+// changes nothing and returns a *LongNames.
 func Write(dir string, f Folder, last *Folder) (Changes, error) {
 	return WriteWith(durable.Replacer{}, dir, f, last)
 }
@@ -88,7 +88,7 @@ func WriteWith(r durable.Replacer, dir string, f Folder, last *Folder) (c Change
 	}
 	mine := slices.Sorted(maps.Keys(wanted))
 
-	// Until all files are written, the directory says that they are not, and which ones it may contain.
+	// Until all files are written, the state file marks the copy as incomplete, and lists all files that it may have.
 	marked := false
 	mark := func() error {
 		if marked {
@@ -160,7 +160,7 @@ func Missing(dir string, f Folder) bool {
 // that the directory has no state.
 func earlierFiles(root *os.Root, s state, first bool, f Folder, last *Folder) (files []string, err error) {
 	switch {
-	case last != nil && (first || s.Incomplete && s.Of == nil): // the state was deleted or emptied
+	case last != nil && (first || (s.Incomplete && s.Of == nil)): // the state was deleted or emptied
 		written, _ := last.files()
 		files = slices.Collect(maps.Values(written))
 	case first:
@@ -171,7 +171,7 @@ func earlierFiles(root *os.Root, s state, first bool, f Folder, last *Folder) (f
 		err = otherFolder{s.Prefix}
 	case s.Files != nil:
 		files = strings.FieldsFunc(*s.Files, func(r rune) bool { return r == '\n' })
-	default: // an earlier version has made it, to which the whole directory belonged
+	default: // written by an earlier version, which owned the whole directory
 		files, err = filesBelow(root)
 	}
 	exists := func(file string) bool {

@@ -10,19 +10,19 @@ import (
 	"slices"
 )
 
-// A Folder contains keys, by the part of their name behind the prefix.
+// A Folder contains keys, indexed by their names without the prefix.
 type Folder struct {
-	Revision int64  // of the store, of which this is a copy; 0: not known
+	Revision int64  // the store revision at which the keys were read; 0 if unknown
 	History  string // the history ID to which Revision belongs; "": not known
-	Prefix   string // of the keys in the store, which only the state of a directory notes
+	Prefix   string // the keys' prefix in the store; only a directory's state file records it
 	Keys     map[string]Entry
 }
 
 // Entry is the value of a key.
 type Entry struct {
 	Value []byte
-	Lease int64 // id of its lease; 0: none
-	TTL   int64 // for which the lease was granted, in seconds
+	Lease int64 // lease ID, or 0
+	TTL   int64 // the lease's granted TTL, in seconds
 }
 
 // Names returns the names of all keys in order.

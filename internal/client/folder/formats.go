@@ -73,12 +73,12 @@ var formats = []formatSpec{
 	},
 }
 
-// The formats of documents that support each operation.
+// The document formats that the functions named on each line accept.
 var (
-	Readable  = formatsWith(func(formatSpec) bool { return true })                          // by Parse
-	Writable  = formatsWith(func(s formatSpec) bool { return s.writable })                  // by Encode
-	Nestable  = formatsWith(func(s formatSpec) bool { return s.writable && s.tree != nil }) // by Encoder and EncodeNested
-	Checkable = formatsWith(func(s formatSpec) bool { return s.check != nil })              // by CheckSyntax
+	Readable  = formatsWith(func(formatSpec) bool { return true })                          // Parse
+	Writable  = formatsWith(func(s formatSpec) bool { return s.writable })                  // Encode
+	Nestable  = formatsWith(func(s formatSpec) bool { return s.writable && s.tree != nil }) // Encoder, EncodeNested
+	Checkable = formatsWith(func(s formatSpec) bool { return s.check != nil })              // CheckSyntax
 
 	multiDocument = formatsWith(func(s formatSpec) bool { return s.multiple })
 )
@@ -102,7 +102,7 @@ func (f Format) spec() formatSpec {
 	return formatSpec{}
 }
 
-// FormatOf returns the format that the name of a document means, if that format can be written.
+// FormatOf returns the writable format that a file name indicates.
 func FormatOf(path string) (Format, bool) { return Writable.match(filepath.Base(path)) }
 
 // InputFormatOf is like FormatOf for a file that is read. It knows more formats, and ignores case.

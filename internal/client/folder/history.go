@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// The history ID to which the revision of a document belongs is a comment, because earlier versions would take
-// another field for a key. It is one of the comments at the beginning; JSON has none.
+// historyComment matches the history ID among a document's leading comments. The ID is stored as a comment because
+// earlier versions would read a new field as a key. JSON documents therefore have none.
 var historyComment = regexp.MustCompile(`\A(?:\x{feff})?(?:#.*\n)*?# history: ([0-9a-f]{32})\r?\n`)
 
 // historyLine returns the comment with the history ID of a folder, or "".

@@ -59,7 +59,7 @@ func (r iniReader) setting(first int) (_ field, last int, err error) {
 	line, n := strings.TrimSpace(r.lines[first]), &node{line: first + 1}
 	name, value := line, ""
 	at := strings.IndexByte(line, '=')
-	if colon := strings.IndexByte(line, ':'); at < 0 || 0 <= colon && colon < at && isBlankByte(line[colon+1]) {
+	if colon := strings.IndexByte(line, ':'); at < 0 || (0 <= colon && colon < at && isBlankByte(line[colon+1])) {
 		at = colon
 	}
 	if at >= 0 {
@@ -70,7 +70,7 @@ func (r iniReader) setting(first int) (_ field, last int, err error) {
 	case strings.HasPrefix(line, "!include"):
 		return field{}, 0, n.errorf("!include and !includedir are not supported: remove the line, and apply the " +
 			"included files separately")
-	case name == "" || name[0] == '[' || at < 0 && strings.ContainsAny(name, " \t"):
+	case name == "" || name[0] == '[' || (at < 0 && strings.ContainsAny(name, " \t")):
 		return field{}, 0, n.errorf("expected [section] or name = value")
 	}
 	r.doubts.addIf(at < 0, iniFlag, n.line)
@@ -90,7 +90,7 @@ func (r iniReader) setting(first int) (_ field, last int, err error) {
 		if indentOf(r.lines[i]) <= indent {
 			break
 		}
-		if at < 0 || iniSection.MatchString(more) || n.text != "" && strings.Contains(more, "=") {
+		if at < 0 || iniSection.MatchString(more) || (n.text != "" && strings.Contains(more, "=")) {
 			return field{}, 0, (&node{line: i + 1}).errorf("this line may be a setting or continue the previous " +
 				"value: indent all settings of a section equally")
 		}

@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// jsonEntry is an Entry that is not only text.
+// jsonEntry is the JSON form of an Entry with a lease or a binary value.
 type jsonEntry struct {
 	Value  *string `json:"value,omitempty"`
 	Base64 []byte  `json:"base64,omitempty"`
@@ -109,7 +109,7 @@ func blankComments(text []byte) []byte {
 
 type jsonReader struct {
 	lines  lineCounter
-	budget *budget // is spent as by measure, but stops the parser early
+	budget *budget // charged during parsing, so that an oversized document fails early
 	*json.Decoder
 }
 
@@ -118,7 +118,7 @@ func (r *jsonReader) line() int { return r.lines.at(int(r.InputOffset())) }
 // jsonReplacement matches U+FFFD as it can be typed in a string.
 var jsonReplacement = regexp.MustCompile(`(?i)\\ufffd|\x{fffd}`)
 
-// token returns the next token, and a doubt if the decoder has replaced an invalid escape in it with U+FFFD.
+// token returns the next token, and jsonSurrogate if the decoder has replaced an invalid escape in it with U+FFFD.
 func (r *jsonReader) token() (json.Token, doubt, error) {
 	start := r.InputOffset()
 	token, err := r.Token()
@@ -166,7 +166,7 @@ func (r *jsonReader) value(nameBytes, depth int) (*node, error) {
 			v.doubt = cmp.Or(v.doubt, nameDoubt)
 			n.fields = append(n.fields, field{name, v})
 		}
-		if _, err := r.Token(); err != nil { // the end
+		if _, err := r.Token(); err != nil { // the closing delimiter
 			return nil, err
 		}
 		if n.kind == list {

@@ -17,7 +17,7 @@ type List struct {
 	History  string
 
 	keys   []listed
-	leases map[int]Entry // by index, without values
+	leases map[int]Entry // lease and TTL, by index in keys
 }
 
 // listed is a name followed by its value, in one allocation.

@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// mark ends the name of a file with the value of a key that is also a folder. It is also the
-// name of a file or directory for an empty name. All other % are the beginning of %XX.
+// mark is the suffix of the file name for a key that is also a folder. On its own, it stands for an empty path
+// segment. Any other % in a file name begins a %XX escape.
 const mark = "%"
 
 // fileOf returns the path of the file for a key, with slashes. A key that is also a folder
@@ -36,7 +36,7 @@ func fileName(part string) string {
 	var out strings.Builder
 	for i := 0; i < len(part); {
 		r, n := utf8.DecodeRuneInString(part[i:])
-		if r == utf8.RuneError && n == 1 || !unicode.IsPrint(r) || r == '%' || r == '\\' || r == '.' && i == 0 {
+		if (r == utf8.RuneError && n == 1) || !unicode.IsPrint(r) || r == '%' || r == '\\' || (r == '.' && i == 0) {
 			for _, b := range []byte(part[i : i+n]) {
 				fmt.Fprintf(&out, "%%%02X", b)
 			}
@@ -80,7 +80,7 @@ func keyOf(path string) (string, error) {
 	return strings.Join(parts, "/"), nil
 }
 
-// nameBytesMax is the size of the name of a file, on all usual file systems.
+// nameBytesMax is the maximum length of a file name on common file systems.
 const nameBytesMax = 255
 
 // LongNames is the error for keys whose names are too long for files.
@@ -118,8 +118,8 @@ func (f Folder) files() (map[string]string, error) {
 	return files, nil
 }
 
-// checkCase returns an error if two files would be one, on a file system that ignores the case of names. The directory
-// has a StateFile.
+// checkCase returns an error if two paths collide on a case-insensitive file system. StateFile must exist, because
+// checkCase uses it to detect such a file system.
 func checkCase(root *os.Root, files []string) error {
 	if _, err := root.Lstat(strings.ToUpper(StateFile)); err != nil {
 		return nil

@@ -92,7 +92,7 @@ func (l *List) checkNested() error {
 
 // outline returns the part of the tree by which Parse recognizes exports and dumps.
 func (l *List) outline() *node {
-	const ordinaryMax = 5 // more than the top level of either has
+	const ordinaryMax = 5 // more top-level fields than an export or a dump has
 	top := &node{kind: mapping}
 	for name, b := range l.root().children(mapping) {
 		if len(top.fields) >= ordinaryMax && name != "keys" && name != "revision" {
@@ -206,7 +206,7 @@ func (b branch) writeJSON(out *bufio.Writer, indent string) error {
 // isLiteral reports whether text is a boolean or a decimal number in both YAML and JSON. The nested form is meant for
 // other programs, so such values have no quotes.
 func isLiteral(text string) bool {
-	return text == "true" || text == "false" || strings.Trim(text, "-.0123456789") == "" && json.Valid([]byte(text))
+	return text == "true" || text == "false" || (strings.Trim(text, "-.0123456789") == "" && json.Valid([]byte(text)))
 }
 
 func (n *node) toYAML() *yaml.Node {

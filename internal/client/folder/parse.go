@@ -120,7 +120,7 @@ func (d *Document) Place(prefix string, strip *string) error {
 	case len(d.Keys) == 0:
 		return errors.New("there are no keys in it")
 	case strip != nil:
-		d.Revision = 0 // it belongs to other names
+		d.Revision = 0 // the revision applies only to the original names
 		return d.StripPrefix(*strip)
 	case d.Dump && d.StripPrefix(prefix) != nil:
 		return &OutsideError{Prefix: prefix, Common: d.CommonFolder()}

@@ -13,8 +13,8 @@ func Printable(text string) string {
 	var out strings.Builder
 	for len(text) > 0 {
 		r, size := utf8.DecodeRuneInString(text)
-		bidi := '\u202a' <= r && r <= '\u202e' || '\u2066' <= r && r <= '\u2069'
-		if unicode.IsControl(r) && r != '\n' && r != '\t' || bidi || r == utf8.RuneError && size == 1 {
+		bidi := ('\u202a' <= r && r <= '\u202e') || ('\u2066' <= r && r <= '\u2069')
+		if (unicode.IsControl(r) && r != '\n' && r != '\t') || bidi || (r == utf8.RuneError && size == 1) {
 			out.WriteString(strings.Trim(strconv.Quote(text[:size]), `"`))
 		} else {
 			out.WriteString(text[:size])

@@ -17,7 +17,7 @@ const propertyBlanks = " \t\f"
 // empty, counted from 1. With 0, all are merged.
 func (d *Document) readProperties(text string, chosen int, doubts *doubts) error {
 	lines := splitLines(text)
-	documents, separator := 0, 0 // the line of a separator since the last property
+	documents, separator := 0, 0 // separator is the line number of a separator since the last property, or 0
 	for i := 0; i < len(lines); i++ {
 		number, line := i+1, strings.TrimLeft(lines[i], propertyBlanks)
 		if comment := strings.TrimRight(lines[i], propertyBlanks); comment == "#---" || comment == "!---" {

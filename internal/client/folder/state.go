@@ -21,11 +21,11 @@ type state struct {
 	copyState
 }
 
-// copyState is what Write has to know of the last one. Earlier versions of the file have none of these fields.
+// copyState is what Write records for its next call. Earlier versions of the file have none of these fields.
 type copyState struct {
-	Of         *string `yaml:"folder"`               // the prefix of its keys, written like the name of a key
+	Of         *string `yaml:"folder"`               // the folder's prefix, encoded by writtenName
 	Incomplete bool    `yaml:"incomplete,omitempty"` // Write has begun, and has not ended
-	Files      *string `yaml:"files"`                // those that Write has made, one on each line
+	Files      *string `yaml:"files"`                // the files that Write has created, one per line
 }
 
 func readState(root *os.Root) (s state, err error) {
@@ -56,7 +56,7 @@ func readState(root *os.Root) (s state, err error) {
 	return s, err
 }
 
-// writeState replaces the state. Of the keys, it has those with a lease.
+// writeState replaces StateFile. It records only the keys that have a lease.
 func writeState(root *os.Root, f Folder, files []string, incomplete bool) error {
 	leased := Folder{Keys: map[string]Entry{}}
 	if !incomplete {

@@ -13,7 +13,7 @@ import (
 // decoder loses line numbers, and converts values that must be stored as typed: 1.10 becomes 1.1, and 0x1F becomes 31.
 type tomlReader struct {
 	lines    lineCounter
-	line     int // of the last key
+	line     int // line number of the last key
 	children map[tomlChild]*node
 	defined  map[*node]bool // tables that had their own header
 	inline   map[*node]bool // inline tables and arrays, which cannot be extended

@@ -36,7 +36,7 @@ func (l *List) warnOfVariables(prefix string, w *Warnings) {
 		key := l.name(i)
 		name := prefix + variableOf(key)
 		if slices.Contains(evaluatedVariables, name) || slices.Contains(shellVariables, name) ||
-			name != key && slices.Contains(systemVariables, name) {
+			(name != key && slices.Contains(systemVariables, name)) {
 			w.addf("the key %q becomes the variable %s, which has a special meaning to shells: %s",
 				key, name, prefixRemedy)
 		}

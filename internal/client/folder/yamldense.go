@@ -63,9 +63,9 @@ func densestBrackets(text []byte) (from, to, commas int) {
 			open, plain = open[:last], false
 		case c == ',':
 			seen, plain = seen+1, false
-		case c == '?', c == ':' && (!plain || i+1 < len(text) && text[i+1] <= ' '):
+		case c == '?', c == ':' && (!plain || (i+1 < len(text) && text[i+1] <= ' ')):
 			plain = false
-		case strings.IndexByte(`"'!&#`, c) >= 0 && (!plain || c == '#' && text[i-1] <= ' '):
+		case strings.IndexByte(`"'!&#`, c) >= 0 && (!plain || (c == '#' && text[i-1] <= ' ')):
 			if length := len(yamlOpaque.Find(text[i:])); length > 0 {
 				i += length - 1
 			} else { // the quote does not end, so these brackets are part of some text

@@ -18,7 +18,7 @@ import (
 
 const (
 	yamlPieceBytes = 256 << 10
-	yamlPieceDepth = 4 // levels that are cut; each one scans the text again
+	yamlPieceDepth = 4 // number of nesting levels that are cut; each one scans the text again
 )
 
 // yamlParent matches a line that has only the name of an entry, whose value must therefore follow on the next lines.

@@ -96,7 +96,7 @@ type yamlConverter struct {
 	anchors      map[*yaml.Node]*node // nil while the anchor's own content is converted
 	aliased      map[*yaml.Node]bool
 	blankAnchors []*yaml.Node
-	merges       *budget // for the fields that merge keys copy
+	merges       *budget // limits the fields that merge keys copy
 }
 
 func (c *yamlConverter) convert(y *yaml.Node) (*node, error) {

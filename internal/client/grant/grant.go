@@ -47,7 +47,7 @@ type Grant struct {
 
 // Subject is a set of keys.
 type Subject struct {
-	flag, name string // of a service, queue or lock; empty for plain keys
+	flag, name string // the flag and name that select a service, queue or lock; empty for plain keys
 	key, end   string // end is empty for one key or a prefix
 	isPrefix   bool
 }
@@ -61,7 +61,7 @@ func Prefix(prefix string) Subject { return Subject{key: prefix, isPrefix: true}
 // Range returns the subject of the keys from key up to, but excluding, end.
 func Range(key, end string) Subject { return Subject{key: key, end: end} }
 
-// Named returns the same keys as a flag selects them, such as "--service" with the name "web".
+// Named returns the subject with a flag and name that select the same keys, such as "--service" and "web".
 func (s Subject) Named(flag, name string) Subject {
 	s.flag, s.name = flag, name
 	return s

@@ -16,7 +16,7 @@ type TTLs map[int64]time.Duration
 // Expired reports whether a lease was not renewed.
 func (t TTLs) Expired(lease int64) bool { return t[lease] == 0 }
 
-// renewAttempts is enough to get past a minority of seven members.
+// renewAttempts is enough to reach a working member when three of seven have failed.
 const renewAttempts = 4
 
 // KeepAlive renews a lease once, and returns its TTL, or 0 if it does not exist.

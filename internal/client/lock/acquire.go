@@ -29,10 +29,10 @@ const Forever time.Duration = math.MaxInt64
 type Request struct {
 	Name    string
 	Value   string        // the proposal in an election; requires a Limit of 1
-	Limit   int           // of holders; default 1
+	Limit   int           // maximum number of holders; default 1
 	TTL     time.Duration // rounded up to seconds
 	Wait    time.Duration // default: try once
-	Timeout time.Duration // of each call of the store; default 5 s
+	Timeout time.Duration // limits each call to the store; default 5 s
 	Client  Client
 
 	// Ticket makes the request repeatable: requests with the same ticket share one entry. If they do not get
@@ -84,7 +84,7 @@ type Grant struct {
 
 	TTL      time.Duration // as granted, which may be more than requested
 	Renewed  time.Time     // when the last confirmed renewal was sent
-	Revision int64         // at which the entry was seen to hold
+	Revision int64         // the revision at which the entry was seen to hold the lock
 }
 
 // Fence returns a comparison that is true as long as the lock is held.
@@ -115,7 +115,7 @@ func Acquire(ctx context.Context, s coord.Store, r Request) (Grant, error) {
 		err = errDropped
 	}
 	rejected, _ := errors.AsType[*coord.Error](err)
-	if err != nil && (r.Ticket == "" || rejected != nil && rejected.Status == http.StatusConflict) {
+	if err != nil && (r.Ticket == "" || (rejected != nil && rejected.Status == http.StatusConflict)) {
 		_ = revoke(ctx, s, c.grant.Lease, r.Timeout) // otherwise the lease expires
 	}
 	return c.grant, err
@@ -254,7 +254,7 @@ func (c *contender) step(ctx context.Context) (ahead []*mvccpb.KeyValue, err err
 
 func (c *contender) wait(ctx context.Context) error {
 	began, reported := time.Now(), false
-	var foreign string // the last one that was reported
+	var foreign string // the last foreign key that was reported
 	var retry failover.Backoff
 	for {
 		ahead, err := c.step(ctx)

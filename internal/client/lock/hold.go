@@ -51,7 +51,7 @@ func (h *Held) watch(ctx context.Context) {
 		Failed: func(error) error { return nil }, // renewals decide whether an outage ends the tenure
 		Apply: func(u view.Update) error {
 			other := func(e *mvccpb.Event) bool { return e.Kv.CreateRevision != h.Token } // 0 for a deletion
-			if u.Reset && len(u.Events) == 0 || slices.ContainsFunc(u.Events, other) {
+			if (u.Reset && len(u.Events) == 0) || slices.ContainsFunc(u.Events, other) {
 				return ErrLost
 			}
 			return nil
@@ -103,7 +103,8 @@ func Release(ctx context.Context, s coord.Store, name string, lease int64) error
 	if deleted.Deleted == 0 {
 		return ErrLost
 	}
-	// Only a lease of this package serves nothing but the lock. That of another client may hold other keys.
+	// Revoke only leases that this package granted, which have a key below ClientPrefix. Another client's lease may
+	// hold other keys.
 	if r, _, err := kv.Read(ctx, s, kv.Get(ClientPrefix+key)); err == nil && kv.First(r[0]) != nil {
 		_ = revoke(ctx, s, lease, callTimeout) // otherwise it expires
 	}

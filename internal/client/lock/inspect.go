@@ -20,11 +20,11 @@ import (
 
 // Limits of what is listed.
 const (
-	waitersMax = 20   // of each lock
-	locksMax   = 1000 // with a key below ClientPrefix
-	leasesMax  = 1000 // that are searched for the locks of other clients
-	parallel   = 16   // calls at a time
-	txnOpsMax  = 128  // etcd's default
+	waitersMax = 20   // waiters listed per lock
+	locksMax   = 1000 // locks found through their keys below ClientPrefix
+	leasesMax  = 1000 // leases searched for the locks of other clients
+	parallel   = 16   // concurrent calls to the store
+	txnOpsMax  = 128  // etcd's default limit of operations per transaction
 )
 
 // Lock is the state of a lock.
@@ -146,7 +146,7 @@ func listVisible(ctx context.Context, host, caller coord.Store) (Listing, error)
 		return own, err
 	}
 	found, err := listFoundBy(ctx, host, caller)
-	if coord.Denied(err) || err == nil && len(found.Locks) < len(own.Locks) { // a proxy's user may see less
+	if coord.Denied(err) || (err == nil && len(found.Locks) < len(own.Locks)) { // a proxy's user may see less
 		return own, nil
 	}
 	return found, err

@@ -21,7 +21,7 @@ import (
 // Limits of the HTTP API.
 const (
 	textBytesMax  = 1024
-	valueBytesMax = 1 << 20 // of a fenced write
+	valueBytesMax = 1 << 20 // size limit for the value of a fenced write
 	ttlMax        = 24 * time.Hour
 	waitMax       = time.Hour
 )

@@ -17,7 +17,7 @@ import (
 // A Client reads and drains the reports that its user may read.
 type Client struct {
 	Store   coord.Store
-	Timeout time.Duration // of each request
+	Timeout time.Duration // limits each request
 
 	// Folders returns candidates for the folders whose reports the user may read. It is called only if the user may not
 	// read all reports that a request concerns.

@@ -58,7 +58,7 @@ func (c Client) List(ctx context.Context, prefix string) (Listing, error) {
 
 // A tip is the state of the keys with one prefix.
 type tip struct {
-	revision int64 // at which it was read
+	revision int64 // the revision at which the keys were read
 	newest   int64 // the highest modification revision
 	count    int64
 	denied   bool
@@ -97,7 +97,7 @@ func (c *comparer) machines(ctx context.Context, reports catalog, prefix string,
 		// If no key is newer than Seen, only deletions are possible, and they change the count. That needs no
 		// history, which may be compacted. A Seen above the store's revision is from before a restore.
 		m.caughtUp = !t.denied && r.Seen > 0 && r.Seen <= revision &&
-			(r.Seen >= t.revision || r.Seen >= t.newest && r.Keys == t.count)
+			(r.Seen >= t.revision || (r.Seen >= t.newest && r.Keys == t.count))
 		switch {
 		case m.Status != Behind:
 		case t.denied:

@@ -36,7 +36,7 @@ const Interval = services.DefaultTTL / 3
 type Report struct {
 	Machine  string   `json:"machine"`
 	Target   string   `json:"target"`   // the path of the directory or file
-	Prefixes []string `json:"prefixes"` // of the keys that it follows; they do not overlap
+	Prefixes []string `json:"prefixes"` // prefixes of the keys that the target follows; they do not overlap
 
 	Revision int64  `json:"revision" doc:"The last revision that was written and reloaded; 0: none since the start."`
 	Seen     int64  `json:"seen" doc:"The last revision that was attempted."`
@@ -62,7 +62,7 @@ func IsReport(key string) bool {
 // ID returns the ID of the report's instance, which stays the same across restarts.
 func (r Report) ID() string {
 	name := strings.Map(func(c rune) rune {
-		if 'a' <= c && c <= 'z' || '0' <= c && c <= '9' {
+		if ('a' <= c && c <= 'z') || ('0' <= c && c <= '9') {
 			return c
 		}
 		return '-'

@@ -18,8 +18,8 @@ import (
 // Change is what Wait waits for.
 type Change struct {
 	Prefix   string
-	Revision int64         // of the last write, or 0; used for machines whose keys the caller may not all read
-	Limit    time.Duration // of the whole wait
+	Revision int64         // revision of the last write, or 0; used if the caller may not read a machine's keys
+	Limit    time.Duration // timeout for the whole wait
 
 	// Progress, if not nil, is called whenever one of the numbers changes.
 	Progress func(done, total int)
@@ -28,9 +28,9 @@ type Change struct {
 // WaitError says why a change is not in effect on all machines.
 type WaitError struct {
 	Summary  string
-	Machines []Machine // that have rejected the change, or have not confirmed it
+	Machines []Machine // the machines that rejected the change or have not confirmed it
 
-	outcomes map[outcome][]Machine // of all machines
+	outcomes map[outcome][]Machine // all machines, grouped by outcome
 }
 
 // An outcome is what a change has done to a machine.
@@ -123,7 +123,7 @@ type waiter struct {
 	mu        sync.Mutex // protects all below while the views run
 	comparer  *comparer
 	catalog   catalog
-	revisions map[scope]int64    // of the views that have been read
+	revisions map[scope]int64    // the revision of each view that has been loaded
 	known     map[string]Machine // by identity, including those that were withdrawn during the wait
 	outcomes  map[outcome][]Machine
 	settled   bool
@@ -190,7 +190,7 @@ func (w *waiter) classify(ctx context.Context, listed []Machine) {
 		w.known[id] = m
 	}
 	for _, m := range listed {
-		if t, _ := w.comparer.tipOf(ctx, m.Report); t.denied { // it is cached
+		if t, _ := w.comparer.tipOf(ctx, m.Report); t.denied { // the tip is cached, so tipOf cannot fail
 			m.caughtUp = m.Seen >= max(w.Revision, 1)
 		}
 		if m.Status == Drained {

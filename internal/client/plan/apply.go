@@ -14,7 +14,7 @@ import (
 // Target is the folder to which a document is applied.
 type Target struct {
 	Folder
-	Revision int64 // at which Keys are read
+	Revision int64 // the revision at which Keys are read
 	Lineage  lineage.Lineage
 
 	// KeysAt returns the keys at an earlier revision; their values are not used.
@@ -77,7 +77,7 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 			doc.Keys[name] = want
 		}
 		// The document has no value for a stored key if it lacks the name, or has an empty mapping there.
-		surplus := !inDoc.Exists() || doc.IsEmptyMapping(name) && len(stored.Value) > 0
+		surplus := !inDoc.Exists() || (doc.IsEmptyMapping(name) && len(stored.Value) > 0)
 		switch {
 		case surplus && !o.Prune && !doc.Replaces(name):
 			p.Kept++
@@ -236,7 +236,7 @@ func (p *Applied) ReplaceLeases(resolve func(id, ttl int64) (int64, error)) (err
 func Drift(doc folder.Document, base int64, now Folder) (n int, err error) {
 	err = Join(keysOf(doc), now, func(name string, inDoc, stored Key) {
 		same := inDoc.Exists() && bytes.Equal(doc.Keys[name].Value, stored.Value)
-		if !stored.Exists() || stored.Revision > base && !same {
+		if !stored.Exists() || (stored.Revision > base && !same) {
 			n++
 		}
 	})

@@ -19,7 +19,7 @@ import (
 type Key struct {
 	Name     string
 	Value    []byte
-	Revision int64 // of the last change
+	Revision int64 // modification revision
 	Lease    int64
 	Expires  bool // the key, or a directory above it, has a TTL of the v2 API
 }
@@ -64,7 +64,7 @@ type Change struct {
 	Key       string
 	Value     []byte
 	Before    []byte // the stored value
-	Revision  int64  // of the stored key; 0: it does not exist
+	Revision  int64  // modification revision of the stored key; 0 if it does not exist
 	Lease     int64
 	KeepLease bool
 	Delete    bool
@@ -83,7 +83,7 @@ func remove(stored Key) Change {
 type Plan struct {
 	Changes  []Change
 	Owned    int // keys that are skipped because they have a lease or a TTL
-	Expiring int // those among them that have a TTL
+	Expiring int // the number of Owned keys that have a TTL
 	Warnings []string
 }
 

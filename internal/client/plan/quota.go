@@ -18,7 +18,8 @@ type Quota struct {
 	Bytes, BytesMax int64
 }
 
-// versionBytesMax is more than a store adds to the key and value of each version that it counts toward a quota.
+// versionBytesMax is an upper bound on the overhead that each version counts toward a quota, besides its key and
+// value.
 const versionBytesMax = 64
 
 // QuotaError reports changes that exceed the quota of a prefix.
@@ -64,7 +65,7 @@ func CheckQuotas(quotas []Quota, changes []Change, rejected bool) error {
 			limits = append(limits, fmt.Sprintf("%d keys, and this change needs %d", q.KeysMax, enoughKeys))
 			remedy += fmt.Sprintf(" --keys %d", enoughKeys)
 		}
-		if q.BytesMax > 0 && g.versions > 0 && (bytes > q.BytesMax || limits != nil && enoughBytes > q.BytesMax) {
+		if q.BytesMax > 0 && g.versions > 0 && (bytes > q.BytesMax || (limits != nil && enoughBytes > q.BytesMax)) {
 			limits = append(limits,
 				fmt.Sprintf("%d bytes including history, and this change needs about %d", q.BytesMax, enoughBytes))
 			remedy += fmt.Sprintf(" --bytes %dMiB", enoughBytes>>20+1)

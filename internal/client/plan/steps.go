@@ -10,7 +10,7 @@ import (
 // Step is one transaction of a plan.
 type Step struct {
 	Txn  *pb.TxnRequest
-	Keys int // that it writes or deletes
+	Keys int // number of keys that Txn writes or deletes
 }
 
 // Limits bound a transaction.

@@ -115,7 +115,7 @@ func backOff(attempts int) time.Duration {
 
 // Release ends an attempt that has not finished its job.
 type Release struct {
-	Delay time.Duration // until the next attempt, or BackOff
+	Delay time.Duration // time until the next attempt, or BackOff
 	Error string
 
 	// Interrupted says that the job is not at fault, for example because its worker restarts. The attempt does not
@@ -123,7 +123,7 @@ type Release struct {
 	Interrupted bool
 }
 
-// Released is the fate of a released job.
+// Released reports whether a released job is dead, or when it is retried.
 type Released struct {
 	Dead  bool  `json:"dead"`
 	Delay int64 `json:"delay" doc:"In seconds."`

@@ -24,16 +24,16 @@ type finder struct {
 	want  int
 
 	found    []Job
-	free     int64 // in the whole queue, at revision
-	revision int64 // of the first read
+	free     int64 // number of free jobs in the whole queue, at revision
+	revision int64 // store revision of the first read
 }
 
 // span is the IDs from lo up to, but not including, hi.
 type span struct{ lo, hi int64 }
 
 const (
-	spare   = 16  // jobs that the first read returns in addition, in case they are taken
-	scanMax = 128 // taken jobs that are read, and not avoided by splitting
+	spare   = 16  // extra jobs to read, in case some are taken
+	scanMax = 128 // a span with at most this many taken jobs is read instead of split
 	fanOut  = 32
 )
 

@@ -52,7 +52,7 @@ func Get(ctx context.Context, s coord.Store, name string) (Info, error) {
 type Listing struct {
 	Queues   []Info `json:"queues"`
 	Complete bool   `json:"complete"`          // false if there are more queues
-	Warning  string `json:"warning,omitempty"` // that the queues are going to fill the store
+	Warning  string `json:"warning,omitempty"` // set if the queues are going to fill the store
 }
 
 // List returns up to limit queues. It requires the permission to read all of them.

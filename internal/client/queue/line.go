@@ -46,7 +46,7 @@ type line[R request] struct {
 		sync.Mutex
 		arrived []R
 		running bool
-		wake    context.CancelFunc // of the current round
+		wake    context.CancelFunc // cancels the context of the current round
 	}
 }
 

@@ -57,10 +57,10 @@ type Job struct {
 	ID          int64     `json:"id,omitempty"` // not stored
 	Enqueued    time.Time `json:"enqueued"`
 	Size        int       `json:"size"`
-	Attempts    int       `json:"attempts"` // so far
+	Attempts    int       `json:"attempts"` // number of attempts so far
 	AttemptsMax int       `json:"max_attempts"`
-	Worker      string    `json:"worker,omitempty"` // of the last attempt
-	Taken       time.Time `json:"taken,omitzero"`   // for the last attempt
+	Worker      string    `json:"worker,omitempty"` // the worker of the last attempt
+	Taken       time.Time `json:"taken,omitzero"`   // start of the last attempt
 	Error       string    `json:"error,omitempty"`  // why the last attempt has failed
 
 	modified int64 // the revision of its key

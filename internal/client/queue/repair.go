@@ -13,7 +13,7 @@ import (
 // All as the ID for Retry and Discard means every dead job.
 const All = 0
 
-// Retry puts dead jobs back at their old places with all their attempts, and returns their number.
+// Retry returns dead jobs to their original positions, resets their attempts, and returns their number.
 func Retry(ctx context.Context, s coord.Store, name string, id int64) (int64, error) {
 	k := keysOf(name)
 	return changeDead(ctx, s, name, id, func(j Job) kv.Op {

@@ -16,7 +16,7 @@ import (
 // Each job stays in the history of the store until that is compacted, which by default is never. A full store
 // would reject the writes of all its other users too, so queues stop earlier.
 const (
-	warnPercent   = 50 // of the quota
+	warnPercent   = 50 // percentage of the store's quota
 	rejectPercent = 80
 
 	// uncompactedJobsMax is the number of jobs from which a store that was never compacted causes a warning.

@@ -16,9 +16,9 @@ import (
 
 // Take asks for a job. The zero value is valid.
 type Take struct {
-	TTL    time.Duration // of the claim; default TTLDefault
-	Wait   time.Duration // for a job; default: none
-	Worker string        // for operators
+	TTL    time.Duration // TTL of the claim; default TTLDefault
+	Wait   time.Duration // how long to wait for a job; default: do not wait
+	Worker string        // describes the worker to operators
 }
 
 // Claim is a job that a worker has taken.
@@ -34,7 +34,7 @@ type takeCall struct {
 	Take
 	deadline time.Time
 
-	job      Job // that the current round tries to claim
+	job      Job // the job that the current round tries to claim
 	claim    *Claim
 	finished bool
 }
@@ -48,8 +48,8 @@ func (r *takeCall) finish(err error) {
 // are served in the order of their arrival.
 func (m *Module) Take(ctx context.Context, c Caller, name string, t Take) (*Claim, error) {
 	q := m.queue(name)
-	// The line reads for all its workers as the first one. Others must not learn that the queue is empty
-	// unless they may read it.
+	// A round reads the queue with the credentials of its first worker. Check this caller's permission, so that it
+	// cannot learn that a queue is empty unless it may read it.
 	if checked := q.reader.Load(); checked == nil || *checked != c.Key {
 		if _, err := c.Store.KV.Range(ctx, &pb.RangeRequest{Key: []byte(q.last())}); err != nil {
 			return nil, err

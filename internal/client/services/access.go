@@ -23,7 +23,7 @@ const requestTimeout = 7 * time.Second
 // policy says what clients without a login may read.
 type policy struct {
 	open     bool                 // authentication is disabled
-	readable []*authpb.Permission // by the DNS role, sorted by key
+	readable []*authpb.Permission // the DNS role's read permissions, sorted by key
 	problem  string               // why the DNS role cannot be read
 }
 
@@ -122,7 +122,7 @@ func (m *Module) mayRead(r *coord.Request, name string) error {
 	}
 	key := permitKey{r.Caller, name}
 	last, known := m.permits.get(key)
-	if !known || time.Since(last.checked) > policyInterval && !m.stale.Load() {
+	if !known || (time.Since(last.checked) > policyInterval && !m.stale.Load()) {
 		timeout := requestTimeout
 		if known {
 			timeout = time.Second // an outage may have begun

@@ -19,7 +19,7 @@ import (
 // Service is an immutable list of the instances of a service.
 type Service struct {
 	Name      string
-	Revision  int64      // of its last change, or later
+	Revision  int64      // at least the revision of the service's last change
 	Instances []Instance // sorted by ID
 
 	// Routed are the instances that should get traffic: the passing ones, or else the silent ones. If all
@@ -70,8 +70,8 @@ type Catalog struct {
 	services map[string]*entries
 	revision int64
 	changed  int64               // the revision of the last change of any service
-	removed  int64               // the revision of a service without keys: it has had none since
-	asOf     time.Time           // it contains all changes that were made before
+	removed  int64               // the revision to report for a service without keys
+	asOf     time.Time           // the catalog contains all changes made before this time
 	waiting  map[string]*waiters // by the name of a service; "": for all
 }
 

@@ -36,7 +36,7 @@ type Claim struct {
 
 	grants      uint16
 	contestEnds time.Time // one TTL after it has replaced a live registration
-	waiting     bool      // for the owner to stop
+	waiting     bool      // the process waits for the current owner to stop
 }
 
 const grantBits = 16

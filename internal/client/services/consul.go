@@ -138,9 +138,9 @@ func (m *Module) consulLeader(r *coord.Request) (any, error) {
 // consulFilter selects instances.
 type consulFilter struct {
 	tags  []string
-	state string // of the check; empty: any
+	state string // required state of the check; empty: any
 
-	datacenter string // to which the instances belong
+	datacenter string // the datacenter to report for all instances
 }
 
 // consulList returns the handler of a blocking query, whose response format builds from the services.

@@ -155,10 +155,10 @@ func (m *Module) failed(ctx context.Context) func(error) error {
 // Freshness says whether a list comes from a catalog that no longer follows the store.
 type Freshness struct {
 	Stale bool  `json:"stale"`
-	Age   int64 `json:"age_seconds,omitempty"` // since a stale list was last known to be current
+	Age   int64 `json:"age_seconds,omitempty"` // seconds since a stale list was last known to be current
 }
 
-// Freshness returns that of the module's catalog.
+// Freshness reports whether the module's catalog is stale, and for how long.
 func (m *Module) Freshness() Freshness {
 	if !m.stale.Load() {
 		return Freshness{}

@@ -19,16 +19,16 @@ const (
 	DefaultTTL    = 10 * time.Second
 	TTLMin        = 2 * time.Second
 	TTLMax        = 24 * time.Hour
-	TextBytesMax  = 1024 // of a tag, a note, a reason or a value of Meta
+	TextBytesMax  = 1024 // size limit of a tag, a note, a reason or a value of Meta
 
-	itemsMax = 64 // tags, pairs of Meta, or keys of Also
+	itemsMax = 64 // maximum number of entries in each of Tags, Meta and Also
 )
 
 // Registration is what an instance reports with each heartbeat.
 type Registration struct {
 	Root        string // replaces Prefix in the keys, which hides the instance from service discovery; usually empty
 	Service, ID string
-	Claim       *Claim // of the process; nil for a client without state, whose heartbeats always take effect
+	Claim       *Claim // identifies the process; nil for a stateless client, whose heartbeats always take effect
 
 	Addr    string // HOST:PORT, or empty
 	Weight  int

@@ -24,7 +24,7 @@ const recordTTL = 5 * 60
 type Result struct {
 	Status   Status `json:"status,omitempty"`
 	Replaced string `json:"replaced,omitempty" doc:"The live registration of another process that it has replaced."`
-	Revision int64  `json:"-"` // of the write; 0: nothing has changed
+	Revision int64  `json:"-"` // revision of the write; 0 if nothing changed
 }
 
 // Heartbeat registers an instance, or renews its registration (S1).
@@ -50,13 +50,14 @@ func Heartbeat(ctx context.Context, store coord.Store, r *Registration) (Result,
 	return result, nil
 }
 
-// Deregister removes an instance. A drain mark stays. With a claim, so does another process's registration (S4).
+// Deregister removes an instance, but keeps its drain mark. If r has a claim, Deregister leaves another process's
+// registration unchanged (S4).
 func Deregister(ctx context.Context, store coord.Store, r *Registration) (Result, error) {
 	return update(ctx, store, r.address(), nil, func(c *change) (Status, error) {
 		if err := c.checkOwned(endpointKey, recordKey); err != nil {
 			return "", err
 		}
-		if c.record == nil || r.Claim != nil && !c.registeredBy(r) {
+		if c.record == nil || (r.Claim != nil && !c.registeredBy(r)) {
 			return "", nil
 		}
 		c.delete(c.keys[endpointKey])
@@ -235,7 +236,7 @@ func (c *change) releaseEndpointLease() {
 	}
 }
 
-// revoke revokes leases. Those for which that fails expire.
+// revoke revokes leases. It ignores errors, because the leases expire anyway.
 func (c *change) revoke(leases []int64) {
 	for _, id := range leases {
 		_, _ = c.store.Lease.LeaseRevoke(c.ctx, &pb.LeaseRevokeRequest{ID: id})
@@ -316,7 +317,7 @@ func (c *change) leases(r *Registration, next record, status Status) (recordLeas
 	if recordLease, endpointLease = kept[0], kept[1]; endpointLease == 0 {
 		c.releaseEndpointLease()
 	}
-	if recordLease == 0 || r.Claim != nil && !r.Claim.Granted(recordLease) {
+	if recordLease == 0 || (r.Claim != nil && !r.Claim.Granted(recordLease)) {
 		if c.record != nil {
 			c.obsolete = append(c.obsolete, c.keys[recordKey].Lease)
 		}

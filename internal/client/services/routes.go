@@ -167,9 +167,9 @@ func (m *Module) write(r *coord.Request, do func(context.Context) (Result, error
 
 // query is a request for a listing.
 type query struct {
-	name       string        // of a service; empty: all
+	name       string        // service name; empty for all services
 	since      int64         // if not 0, wait for a change after this revision
-	wait       time.Duration // for that change
+	wait       time.Duration // how long to wait for a change
 	consistent bool          // fail rather than omit a change that was made before the request
 }
 
@@ -421,7 +421,7 @@ func prometheusTargets(all []*Service, tags []string) []targetGroup {
 
 // labelRune replaces what the name of a Prometheus label must not contain.
 func labelRune(r rune) rune {
-	if 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' {
+	if ('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z') || ('0' <= r && r <= '9') {
 		return r
 	}
 	return '_'

@@ -54,7 +54,7 @@ type Instance struct {
 	ID     string     `json:"id"`
 	Status Status     `json:"status" enum:"passing,failing,silent,drained,standby"`
 	Reason string     `json:"reason,omitempty"` // why it gets no traffic
-	Since  *time.Time `json:"since"`            // it has had this status; nil: unknown
+	Since  *time.Time `json:"since"`            // when the status began; nil if unknown
 
 	Addr   string            `json:"addr"` // HOST:PORT; empty for a machine or a progress report
 	Host   string            `json:"host"`
@@ -74,7 +74,7 @@ type endpoint struct {
 	Host   string            `json:"host,omitempty"`
 	Port   uint16            `json:"port,omitempty"`
 	Weight int               `json:"weight"`
-	TTL    int               `json:"ttl"` // of DNS records
+	TTL    int               `json:"ttl"` // TTL of DNS records, in seconds
 	Tags   []string          `json:"tags,omitempty"`
 	Meta   map[string]string `json:"meta,omitempty"`
 }
@@ -91,7 +91,7 @@ type record struct {
 	Leader  bool              `json:"leader,omitempty"`
 	Also    []string          `json:"also,omitempty"` // further keys on Lease
 	TTL     int64             `json:"heartbeat_ttl"`  // in seconds
-	Lease   int64             `json:"lease,string"`   // of the endpoint; 0: the writer has withdrawn it
+	Lease   int64             `json:"lease,string"`   // the endpoint's lease; 0 if the endpoint was withdrawn
 	Since   time.Time         `json:"since"`
 }
 
@@ -156,7 +156,7 @@ func ElectionName(service string) string { return Prefix + service + ".leader" }
 type stored struct {
 	keys   [3]*mvccpb.KeyValue // by kind; nil: missing
 	record *record             // nil if the key is missing or foreign
-	mark   *mark               // likewise
+	mark   *mark               // nil if the key is missing or foreign
 }
 
 // set replaces one key. A nil kv deletes it.

@@ -11,8 +11,8 @@ import (
 // Targets are the routed instances behind one DNS name. They are computed once for each revision of a service, so
 // the cost of a query does not depend on the size of the service.
 type Targets struct {
-	Instances []*Instance  // those with an address
-	V4, V6    []netip.Addr // distinct
+	Instances []*Instance  // the routed instances that have an address
+	V4, V6    []netip.Addr // IP addresses of Instances, without duplicates
 
 	// WeightFactor converts the weight of an instance to that of its SRV record. HAProxy divides SRV weights by 256,
 	// so unequal weights are multiplied by up to that much. Their ratios, which other clients use, stay exact.

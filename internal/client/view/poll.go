@@ -19,7 +19,7 @@ import (
 type Poll struct {
 	Key, End string
 	Since    int64         // the revision of the client's copy; 0: it has none
-	Wait     time.Duration // for a change
+	Wait     time.Duration // how long to wait for a change
 }
 
 // Polls serves long polls. T is the result that it builds from the keys of a range.
@@ -43,8 +43,8 @@ type Polls[T any] struct {
 }
 
 const (
-	pollTimeout = 10 * time.Second // of each request
-	checksMax   = 64               // that run at a time
+	pollTimeout = 10 * time.Second // limits each request to the store
+	checksMax   = 64               // maximum number of concurrent checks
 
 	// A host has one watch for each memoryPerWatch of its memory, within these bounds.
 	memoryPerWatch         = 1 << 20
@@ -76,7 +76,7 @@ type sharedWatch struct {
 	cancel  context.CancelFunc
 	ended   chan struct{}
 	event   int64 // the revision of the last event that it has received, or 0; set before ended is closed
-	waiting int   // under Polls.mu
+	waiting int   // number of polls that use the watch; protected by Polls.mu
 }
 
 // Do returns the result for the keys of the range and their revision, as soon as they may differ from those at p.Since,
@@ -96,7 +96,7 @@ func (ps *Polls[T]) Do(ctx context.Context, store coord.Store, p Poll) (value T,
 func (ps *Polls[T]) await(ctx context.Context, store coord.Store, s subject, p Poll) error {
 	waiting, cancel := context.WithTimeout(ctx, p.Wait)
 	defer cancel()
-	var ahead *sharedWatch // it began after the last check
+	var ahead *sharedWatch // a watch that began after the last check
 	for {
 		revision, changed, err := ps.changed(ctx, store, s, p.Since)
 		if changed || err != nil {

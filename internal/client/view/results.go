@@ -20,7 +20,7 @@ type Results[T any] struct {
 
 	mu    sync.Mutex
 	byKey map[string]*shared[T]
-	bytes int // of all values
+	bytes int // total size of all values
 }
 
 // shared is the value for one key.
@@ -32,11 +32,11 @@ type shared[T any] struct {
 	requests int
 	value    *T // nil: there is none
 	bytes    int
-	expiry   *time.Timer // of value
+	expiry   *time.Timer // drops value after resultLife
 }
 
 const (
-	buildsMax = 4 // that run at a time
+	buildsMax = 4 // maximum number of concurrent builds
 
 	// resultLife is how long a value is shared. It is shorter than a restore, after which revisions prove nothing.
 	resultLife = 2 * time.Second
@@ -45,7 +45,7 @@ const (
 	resultBytesMax = 32 << 20
 	resultOverhead = 512 // counted for each value, besides its key and size
 
-	turnTimeout = 30 * time.Second // of the wait for a turn
+	turnTimeout = 30 * time.Second // limits the wait for a turn
 )
 
 // NewResults returns Results without values.
@@ -141,7 +141,7 @@ func (rs *Results[T]) drop(s *shared[T]) {
 	}
 }
 
-// turns limits how many requests do something at a time.
+// turns is a semaphore that limits concurrent requests.
 type turns chan struct{}
 
 func (t turns) take(ctx context.Context) error {

@@ -14,8 +14,8 @@ import (
 type position struct {
 	cluster  uint64
 	history  lineage.ID
-	revision int64 // that both the store and the copy have reached; 0: there is no copy
-	from     int64 // the watch starts no earlier; it may lie in the future
+	revision int64 // a revision that both the store and the copy have reached; 0 if there is no copy
+	from     int64 // the earliest start revision of the watch; may be in the future
 	lost     error // why the watch cannot be resumed, or nil
 }
 

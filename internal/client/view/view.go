@@ -32,10 +32,10 @@ import (
 )
 
 const (
-	progressInterval = 50 * time.Millisecond // between progress requests; a watch that is behind ignores them
+	progressInterval = 50 * time.Millisecond // time between progress requests, which a lagging watch ignores
 
-	// historyProbes is how many probes there are to one comparison of the history ID. It matters only if a restored
-	// store has caught up with the old revision between two probes, behind a proxy.
+	// historyProbes is the number of probes per comparison of the history ID. The comparison matters only behind a
+	// proxy, if a restored store has caught up with the old revision between two probes.
 	historyProbes = 5
 
 	pageBytes = 4 << 20
@@ -68,12 +68,12 @@ func ResetTo(kvs []*mvccpb.KeyValue, revision int64) Update {
 	return u
 }
 
-// Options of Follow. Key and Apply are required.
+// Options configures Follow. Key and Apply are required.
 type Options struct {
 	Key, End string        // as in a range request; see Prefix
-	Timeout  time.Duration // of a request, and for the watch to catch up; default 3 s
+	Timeout  time.Duration // limits each request, and the time for the watch to catch up; default 3 s
 
-	ProbeInterval time.Duration // between the checks that the copy is current; default 1 s
+	ProbeInterval time.Duration // time between the checks that the copy is current; default 1 s
 
 	// Current, if not nil, is called after each reset and each check, possibly on another goroutine: Apply has
 	// received all changes that were made before asOf. A value on Probe starts the next check early.
@@ -183,7 +183,7 @@ func session(ctx context.Context, store coord.Store, o Options, at *position) er
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
-	// The history is read first: if a restore comes in between, the keys are only read once too often.
+	// Read the history ID before the keys: a restore between the two then only causes a redundant reload.
 	history, err := historyOf(ctx, store, o.Timeout)
 	if err != nil {
 		return err
@@ -234,7 +234,7 @@ type follower struct {
 	// Immutable once the goroutines that use them have started.
 	options Options
 	store   coord.Store
-	first   position // at which the watch starts
+	first   position // the position at which the watch starts
 	stream  pb.Watch_WatchClient
 
 	responses chan *pb.WatchResponse
@@ -242,7 +242,7 @@ type follower struct {
 	reached   chan struct{} // the copy has reached the last target
 
 	history  lineage.ID   // owned by probe
-	revision atomic.Int64 // of the copy; written by apply
+	revision atomic.Int64 // the revision of the copy; written by apply
 }
 
 func (f *follower) receive(ctx context.Context) error {
@@ -322,8 +322,8 @@ func (f *follower) apply(ctx context.Context) error {
 	// Errors of Send are left to Recv, which knows their cause.
 	_ = f.stream.Send(createRequest(f.options.Key, f.options.End, max(f.first.revision+1, f.first.from)))
 	var (
-		target   int64            // 0: none
-		again    <-chan time.Time // while there is a target
+		target   int64            // the revision that the copy must reach, or 0
+		again    <-chan time.Time // triggers the next progress request; nil without a target
 		requests time.Duration    // unanswered progress requests since the last response
 		created  bool
 	)
