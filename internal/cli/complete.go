@@ -32,8 +32,8 @@ func (a *App) CompleteKey(position int) cobra.CompletionFunc {
 	}
 }
 
-// keysWith returns the keys that begin with a prefix, each up to the next slash behind it. There are none if the cluster
-// does not respond soon, or requires a password that would have to be typed.
+// keysWith returns the keys with a prefix, each cut after the first slash that follows the prefix. It returns none if
+// the cluster does not respond soon, or requires a password prompt.
 func (a *App) keysWith(cmd *cobra.Command, prefix string) (all []string) {
 	cmd.SetIn(strings.NewReader(""))
 	cfg, err := a.Config(cmd)
@@ -60,7 +60,7 @@ func (a *App) keysWith(cmd *cobra.Command, prefix string) (all []string) {
 		}
 		for _, kv := range page.Kvs {
 			if string(kv.Key) < from {
-				continue // in the directory that was added last
+				continue // the key is in the directory that was added last
 			}
 			key := string(kv.Key)
 			from = key + "\x00"
@@ -72,7 +72,7 @@ func (a *App) keysWith(cmd *cobra.Command, prefix string) (all []string) {
 				all = append(all, key)
 			}
 		}
-		if !page.More || end != "\x00" && from >= end {
+		if !page.More || (end != "\x00" && from >= end) {
 			return all
 		}
 	}

@@ -19,7 +19,7 @@ import (
 type Option func(*options)
 
 type options struct {
-	config     *clientv3.Config // nil: that of the global flags
+	config     *clientv3.Config // nil: use the global flags
 	patience   time.Duration
 	notices    io.Writer
 	noDeadline bool
@@ -35,7 +35,7 @@ func To(cfg clientv3.Config) Option { return func(o *options) { o.config = &cfg 
 // Patience sets how long to wait for a server that refuses connections. The default is --command-timeout.
 func Patience(d time.Duration) Option { return func(o *options) { o.patience = d } }
 
-// Notices sets where to report that wait. The default of Connect is the terminal, if there is one.
+// Notices sets where to report that the command is waiting for a server. Connect defaults to the terminal, if any.
 func Notices(w io.Writer) Option { return func(o *options) { o.notices = w } }
 
 // NoDeadline lets the function of Connect run for longer than --command-timeout.

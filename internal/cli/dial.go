@@ -25,8 +25,8 @@ import (
 var errRefused = errors.New("connection refused")
 
 const (
-	attemptTime = 300 * time.Millisecond // for one attempt to connect
-	noticeTime  = time.Second            // until a user is informed that the command waits
+	attemptTime = 300 * time.Millisecond // timeout for one connection attempt
+	noticeTime  = time.Second            // delay before the command reports that it is waiting
 )
 
 // connect connects and logs in. It returns errRefused if all endpoints refuse connections for longer than the option
@@ -80,7 +80,7 @@ func (a *App) apiClient(s *Session) *apiclient.Client {
 	}
 	for _, endpoint := range cfg.Endpoints {
 		network, address, secure := Target(endpoint)
-		secure = secure || cfg.TLS != nil && !strings.HasPrefix(endpoint, "http://")
+		secure = secure || (cfg.TLS != nil && !strings.HasPrefix(endpoint, "http://"))
 		o.Endpoints = append(o.Endpoints, apiclient.Endpoint{Network: network, Address: address, TLS: secure})
 	}
 	return apiclient.New(o)
@@ -110,7 +110,7 @@ func couldConnect(ctx context.Context, conn *grpc.ClientConn) bool {
 	}
 }
 
-// remainRefused reports whether all endpoints refuse connections, now and until patience is over.
+// remainRefused reports whether all endpoints keep refusing connections for the given duration.
 func remainRefused(ctx context.Context, endpoints []string, patience time.Duration, notices io.Writer) bool {
 	began, noticed := time.Now(), false
 	for allRefuse(ctx, endpoints) {

@@ -29,7 +29,7 @@ func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit
 	s := status.Convert(err)
 	own := isOwn(err)
 	if own {
-		f.Err = errors.New(s.Message()) // without the words of gRPC, as the client library does with errors of etcd
+		f.Err = errors.New(s.Message()) // drop gRPC's prefix, as the client library does for etcd's errors
 	}
 	if ctx.Err() != nil {
 		f.Code = exit.Interrupted

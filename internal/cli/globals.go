@@ -25,7 +25,7 @@ import (
 // DefaultEndpoint is the default of --endpoints.
 const DefaultEndpoint = "127.0.0.1:2379"
 
-// StepBytesMax is the size of a transaction that clients can send with the default of --max-request-bytes.
+// StepBytesMax is the largest transaction that clients can send with the default --max-request-bytes.
 const StepBytesMax = 2<<20 - 64<<10
 
 // Globals are the flags of all commands. Names, defaults and environment
@@ -84,7 +84,7 @@ func (g *Globals) Register(fs *pflag.FlagSet) {
 	fs.BoolVar(&g.Debug, "debug", false, "write a debug log to standard error")
 }
 
-// environments are the prefixes of the environment variables, in descending rank.
+// environments are the prefixes of the environment variables, in order of precedence.
 var environments = []string{"KVORUM_", "ETCDCTL_"}
 
 // FromEnvironment sets the flags that are not on the command line.

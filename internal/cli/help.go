@@ -95,7 +95,7 @@ func (a *App) sections(root *cobra.Command) (all []section) {
 		}
 	}
 	rest = slices.DeleteFunc(rest, func(cmd *cobra.Command) bool {
-		return cmd.Parent() != root || !cmd.IsAvailableCommand() && cmd.Name() != "help"
+		return cmd.Parent() != root || (!cmd.IsAvailableCommand() && cmd.Name() != "help")
 	})
 
 	take := func(id, title string) {

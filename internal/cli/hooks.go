@@ -32,7 +32,7 @@ type Hooks struct {
 // A Hook is a value without which a flag or subcommand does not exist.
 type Hook[T any] struct{ extend []func(T) }
 
-// WhenSet lets a command declare what it gains from the value.
+// WhenSet registers a function that Set calls, to add the flags or subcommands that need the value.
 func (h *Hook[T]) WhenSet(extend func(T)) { h.extend = append(h.extend, extend) }
 
 // Set provides the value to the commands that exist.
@@ -93,6 +93,6 @@ type Trial struct {
 	Revision int64
 	Time     time.Time
 	Hash     uint32
-	Changes  int  // the number of files of changes whose hash was compared
+	Changes  int  // the number of change files whose hash was compared
 	Cluster  bool // Hash was compared with that of the cluster
 }

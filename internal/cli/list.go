@@ -5,7 +5,7 @@ import "github.com/spf13/cobra"
 // A Group is the commands for one task in the help.
 type Group struct {
 	id, title string
-	etcd      *cobra.Group // that lists its commands under the names etcdctl and etcdutl
+	etcd      *cobra.Group // the group to use when the program runs as etcdctl or etcdutl
 }
 
 // The groups in the help of etcdctl.

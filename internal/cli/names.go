@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// Names of programs that the commands imitate. Etcdutl has only those for files.
+// The names of the programs that the commands imitate. Etcdutl has only the commands that work on files.
 const (
 	Etcdctl = "etcdctl"
 	Etcdutl = "etcdutl"

@@ -39,11 +39,10 @@ func Probe(ctx context.Context, endpoint string, config *tls.Config, timeout tim
 		return "", true
 	}
 
-	if secure || config != nil && !strings.HasPrefix(endpoint, "http://") && network == "tcp" {
+	if secure || (config != nil && !strings.HasPrefix(endpoint, "http://") && network == "tcp") {
 		return probeTLS(ctx, endpoint, address, conn, config)
 	}
-	// The client did not use TLS. A server that completes a handshake, or
-	// answers it with a TLS alert, requires TLS.
+	// The client did not use TLS. A server that completes a handshake, or responds with a TLS alert, requires TLS.
 	server := tls.Client(conn, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}}) // nothing is sent
 	if err := server.HandshakeContext(ctx); err == nil || isAlert(err) {
 		return fmt.Sprintf("The server at %s requires TLS: use --endpoints=https://%s and --cacert FILE (also --cert and --key if it requires a client certificate).", endpoint, address), false
@@ -103,8 +102,8 @@ func probeTLS(ctx context.Context, endpoint, address string, conn net.Conn, conf
 	return fmt.Sprintf("The TLS handshake with %s failed: %v.", endpoint, err), false
 }
 
-// isAlert reports whether the server has answered with a TLS alert. Its type is
-// not exported, but it is wrapped in a net.OpError with this Op.
+// isAlert reports whether the server has responded with a TLS alert. The alert's type is not exported, but it is
+// wrapped in a net.OpError with this Op.
 func isAlert(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "remote error"
@@ -114,7 +113,7 @@ func isAlert(err error) bool {
 // scheme requires TLS.
 func Target(endpoint string) (network, address string, secure bool) {
 	u, err := url.Parse(endpoint)
-	if err != nil || u.Host == "" && u.Path == "" {
+	if err != nil || (u.Host == "" && u.Path == "") {
 		return "tcp", endpoint, false
 	}
 	switch u.Scheme {

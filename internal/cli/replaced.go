@@ -46,8 +46,8 @@ func UntilReplaced(ctx context.Context, c *clientv3.Client) (_ context.Context, 
 			case now == nil:
 			case known != nil && isReplaced(ctx, c, known, now):
 				cancel(ErrReplaced)
-			case known == nil || now.GetHeader().GetRevision() >= known.GetHeader().GetRevision() &&
-				(lineage.OfStatus(known).ID.IsZero() || !lineage.OfStatus(now).ID.IsZero()):
+			case known == nil || (now.GetHeader().GetRevision() >= known.GetHeader().GetRevision() &&
+				(lineage.OfStatus(known).ID.IsZero() || !lineage.OfStatus(now).ID.IsZero())):
 				known = now
 			}
 		}

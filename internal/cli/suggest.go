@@ -149,6 +149,6 @@ func withinEdits(a, b string, n int) bool {
 		return false
 	}
 	swapped := len(a) > 1 && len(b) > 1 && a[0] == b[1] && a[1] == b[0]
-	return swapped && withinEdits(a[2:], b[2:], n-1) ||
+	return (swapped && withinEdits(a[2:], b[2:], n-1)) ||
 		withinEdits(a[1:], b[1:], n-1) || withinEdits(a[1:], b, n-1) || withinEdits(a, b[1:], n-1)
 }

@@ -14,7 +14,7 @@ const (
 	OK            Code = 0
 	Error         Code = 1
 	BadConnection Code = 2
-	InvalidInput  Code = 3 // on standard input
+	InvalidInput  Code = 3 // malformed standard input
 	BadFeature    Code = 4 // unsupported value of a flag
 	Interrupted   Code = 5
 	Unhealthy     Code = 5 // the same code, as in etcdctl
@@ -22,7 +22,7 @@ const (
 	NotFound      Code = 7 // get --must-exist, lease keep-alive --once, ls, rm, auth can
 	Differs       Code = 8 // apply --dry-run --exit-code
 	Permission    Code = 10
-	Signal        Code = 130 // as of a process that SIGINT has terminated
+	Signal        Code = 130 // what shells report for a process that SIGINT terminated
 	Usage         Code = 256 // unknown command or flag: 128, or 1 as etcdctl and etcdutl
 	BadArgs       Code = 128
 )

@@ -27,9 +27,9 @@ type Response interface {
 type Output struct {
 	Simple func(*Printer)
 	Fields func(*Printer)
-	// OwnFields is used instead of fields where etcdctl does not have that format.
+	// OwnFields replaces Fields for commands whose etcdctl counterpart lacks the fields format.
 	OwnFields func(*Printer)
-	JSON      any           // default: message
+	JSON      any           // default: Message
 	Message   proto.Message // the form for protobuf
 	Table     Table
 
@@ -70,7 +70,7 @@ func (p *Printer) JSON(out Output) error {
 	return json.NewEncoder(p).Encode(v)
 }
 
-// Finish writes what remains. If that fails, it replaces an error of nil: output that was cut off is not a success.
+// Finish flushes the output. If that fails and *err is nil, it sets *err: truncated output is not a success.
 func (p *Printer) Finish(err *error) {
 	if flushErr := p.Flush(); flushErr != nil && *err == nil {
 		*err = &exit.Failure{Code: exit.IO, Err: fmt.Errorf("writing the output: %w", flushErr)}

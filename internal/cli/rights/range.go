@@ -42,7 +42,7 @@ func RangeOf(key, end []byte) Range {
 func (r Range) CoveredBy(permitted []Permission) (roles []string, gap *Range) {
 	covered := r.From // all of r before this key is covered
 	for {
-		// Of the permissions that include the key, the one with the greatest end.
+		// Find the permission that contains the first uncovered key and extends furthest.
 		var best *Permission
 		gap := Range{covered, r.To}
 		for i, p := range permitted {
@@ -51,8 +51,8 @@ func (r Range) CoveredBy(permitted []Permission) (roles []string, gap *Range) {
 				if gap.To == "" || p.Keys.From < gap.To {
 					gap.To = p.Keys.From
 				}
-			case p.Keys.To != "" && p.Keys.To <= covered: // it ends before
-			case best == nil || best.Keys.To != "" && (p.Keys.To == "" || p.Keys.To > best.Keys.To):
+			case p.Keys.To != "" && p.Keys.To <= covered: // the permission ends before the first uncovered key
+			case best == nil || (best.Keys.To != "" && (p.Keys.To == "" || p.Keys.To > best.Keys.To)):
 				best = &permitted[i]
 			}
 		}
@@ -61,7 +61,7 @@ func (r Range) CoveredBy(permitted []Permission) (roles []string, gap *Range) {
 		}
 		roles = append(roles, best.Role)
 		covered = best.Keys.To
-		if covered == "" || r.To != "" && covered >= r.To {
+		if covered == "" || (r.To != "" && covered >= r.To) {
 			return roles, nil
 		}
 	}

@@ -21,8 +21,8 @@ type Subject struct {
 	Title  string // such as "service web"
 	Ranges []Range
 
-	arguments string // that select it in "role grant-permission"
-	guess     bool   // the needed keys are unknown, and these include them
+	arguments string // the arguments that select the subject in "role grant-permission"
+	guess     bool   // the needed keys are unknown; Ranges is a superset
 }
 
 // Service returns the subject for the keys of a service.

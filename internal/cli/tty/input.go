@@ -33,7 +33,8 @@ func UntilInterrupted[T any](cmd *cobra.Command, read func() (T, error)) (T, err
 	}
 }
 
-// Unread returns the error of a command that could not read something. An interrupt stays one.
+// Unread wraps a read error as a failure with the code exit.IO. It returns a failure, such as an interrupt,
+// unchanged.
 func Unread(what string, err error) error {
 	if exit.IsFailure(err) {
 		return err

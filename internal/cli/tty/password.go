@@ -59,7 +59,7 @@ func ReadLine(in io.Reader) (string, error) {
 		if n > 0 && b[0] != '\n' {
 			line.WriteByte(b[0])
 		}
-		if n > 0 && b[0] == '\n' || errors.Is(err, io.EOF) {
+		if (n > 0 && b[0] == '\n') || errors.Is(err, io.EOF) {
 			text := strings.TrimSuffix(line.String(), "\r")
 			if !utf8.ValidString(text) || strings.Contains(text, "\x00") {
 				return "", inputFailure(errors.New("it is not valid UTF-8: save the file in that encoding"))
