@@ -12,7 +12,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/tty"
 )
 
-// Names of programs that the commands imitate. Etcdutl has only those for files.
+// The names of the programs that the commands imitate. Etcdutl has only the commands that work on files.
 const (
 	Etcdctl = cli.Etcdctl
 	Etcdutl = cli.Etcdutl

@@ -74,7 +74,7 @@ which a permission is missing. It does not matter whether the keys exist.`,
 // verdict is the output of auth can.
 type verdict struct {
 	Allowed bool     `json:"allowed"`
-	Roles   []string `json:"roles"`             // that permit it together
+	Roles   []string `json:"roles"`             // the roles that together grant the permission
 	Missing string   `json:"missing,omitempty"` // the first permission that would be necessary
 
 	Suspended bool `json:"suspended,omitempty"`

@@ -13,8 +13,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/rights"
 )
 
-// changeOutput returns the response of a command that changes something. Its response
-// contains no more than a header.
+// changeOutput returns the output of a command whose response contains only a header.
 func changeOutput(r printer.Response, text string) printer.Output {
 	return printer.Output{
 		Message: r,
@@ -58,7 +57,7 @@ func userOutput(r *pb.AuthUserGetResponse, name string) printer.Output {
 	}
 }
 
-// userDetailOutput returns the response with the permissions of each role of a user.
+// userDetailOutput returns the output that lists the permissions of each of a user's roles.
 func userDetailOutput(name string, names []string, roles []*pb.AuthRoleGetResponse) printer.Output {
 	type role struct {
 		Role string               `json:"role"`

@@ -129,7 +129,7 @@ to inspect it, read.`,
 {{program}} role grant-permission auditor read "" --prefix    # all keys`,
 		ValidArgsFunction: a.CompleteKey(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) < 2 || len(args) > 4 || len(args) == 2 && !named.given() {
+			if len(args) < 2 || len(args) > 4 || (len(args) == 2 && !named.given()) {
 				return exit.BadArgsf("role grant command requires role name, permission type, and key [endkey] as its argument")
 			}
 			right, ok := authpb.Permission_Type_value[strings.ToUpper(args[1])]
@@ -205,8 +205,7 @@ func (k *keyArgs) register(fs *pflag.FlagSet) {
 	fs.BoolVar(&k.fromKey, "from-key", false, "all keys greater than or equal to <key>, in byte order")
 }
 
-// parse returns the range in the form of the API: without an end it is one key, and a
-// zero byte as its end means that it has none.
+// parse returns the range in the API's form: an empty end selects one key, and a zero byte makes the range unbounded.
 func (k *keyArgs) parse(args []string) (key, end []byte, err error) {
 	const lowest = "\x00"
 	switch {

@@ -159,9 +159,9 @@ func openArchive(o archive.Options, args []string) (_ *archive.Archive, err erro
 func backupsOutput(all archive.Content) printer.Output {
 	type list struct {
 		Backups []archive.Backup `json:"backups"`
-		Latest  *archive.Backup  `json:"latest,omitempty"` // state that can be restored
+		Latest  *archive.Backup  `json:"latest,omitempty"` // the newest state that can be restored
 
-		Histories []archive.Branch `json:"histories,omitempty"` // if there are several
+		Histories []archive.Branch `json:"histories,omitempty"` // set only if there are several histories
 	}
 	shown := list{Backups: append([]archive.Backup{}, all.Backups...)}
 	branches := all.Branches()
@@ -213,8 +213,8 @@ func backupsOutput(all archive.Content) printer.Output {
 	}
 }
 
-// temporaryFile creates a file that ends with the process. Containers may have no directory for temporary files, or one
-// that cannot be written to; then it is in the working directory.
+// temporaryFile creates an unlinked file. It falls back to the working directory, because a container may have no
+// writable temporary directory.
 func temporaryFile() (*os.File, error) {
 	file, err := os.CreateTemp("", "kvorum-backup-*")
 	if err != nil {
@@ -230,8 +230,8 @@ func temporaryFile() (*os.File, error) {
 	return file, nil
 }
 
-// describe sets the revision of a backup, and its time if the content says when it was read. The servers
-// name their backups by their own clocks, and that of this machine may be wrong.
+// describe sets the revision of a backup, and its time if the snapshot records one. That time is preferred because
+// servers name their backups by their own clocks, and the local clock may be wrong.
 func describe(content *etcdfile.File, b *archive.Backup) (etcdfile.Status, error) {
 	status, err := content.Status()
 	if err != nil {
@@ -241,7 +241,7 @@ func describe(content *etcdfile.File, b *archive.Backup) (etcdfile.Status, error
 	if err != nil {
 		return status, err
 	}
-	b.Revision = max(1, status.Revision, compacted) // 1: the store is empty. Saved changes continue after it
+	b.Revision = max(1, status.Revision, compacted) // an empty store has revision 1
 	return status, content.Pairs(etcdfile.FormatBucket, func(key, value []byte) error {
 		if bytes.Equal(key, etcdfile.TakenKey) && len(value) == 8 {
 			b.Time = time.UnixMilli(int64(binary.BigEndian.Uint64(value)))
@@ -274,7 +274,7 @@ func backupNow(a *cli.App, cmd *cobra.Command, o archive.Options, pieces bool) e
 		if err != nil {
 			return err
 		}
-		if _, err := stream.Header(); err != nil { // the snapshot was taken before
+		if _, err := stream.Header(); err != nil { // the server takes the snapshot before it sends the header
 			return err
 		}
 		b.Time = time.Now()

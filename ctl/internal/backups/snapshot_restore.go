@@ -44,7 +44,7 @@ snapshot.`,
 			}
 			o.Snapshot = args[0]
 			if !cmd.Flags().Changed("initial-cluster-token") {
-				o.Token = "" // it follows from the file
+				o.Token = "" // the restore derives the token from the file
 			}
 			finish := func() {}
 			if r.Prepare != nil {

@@ -35,9 +35,9 @@ type benchOptions struct {
 	keep               bool
 
 	serializable bool
-	limit        int64 // keys of a range
-	ops          int   // puts of a transaction
-	reads        int   // percent of mixed requests
+	limit        int64 // number of keys per range request
+	ops          int   // number of puts per transaction
+	reads        int   // percentage of reads in the mixed workload
 	watchers     int
 }
 
@@ -147,8 +147,8 @@ func (o *benchOptions) check() error {
 type benchmark struct {
 	*connections
 	benchOptions
-	noise []byte // contains all values
-	ours  bool   // there were no keys with the prefix
+	noise []byte // random bytes from which all values are sliced
+	ours  bool   // the prefix had no keys before the benchmark
 }
 
 // noiseStarts is the number of different values. They do not compress:

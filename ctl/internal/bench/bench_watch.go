@@ -29,7 +29,7 @@ type watchBenchmark struct {
 	*benchmark
 	epoch time.Time // stamps are relative to it
 
-	acknowledged atomic.Int64 // puts
+	acknowledged atomic.Int64 // number of successful puts
 	watching     sync.WaitGroup
 	mu           struct {
 		sync.Mutex
@@ -114,7 +114,7 @@ func (l *watchBenchmark) receive(events clientv3.WatchChan) {
 		for _, event := range response.Events {
 			value := event.Kv.GetValue()
 			if len(value) < stampBytes {
-				continue // another client's
+				continue // written by another client
 			}
 			stamp := binary.BigEndian.Uint64(value)
 			if last = stamp == lastStamp; last {

@@ -111,7 +111,7 @@ func (r benchReport) simple(p *printer.Printer) {
 	for _, row := range append([][]string{header}, rows...) {
 		fmt.Fprintf(columns, "%s\t\n", strings.Join(row[:len(row)-1], "\t"))
 	}
-	columns.Flush() // to the printer, whose Flush returns errors
+	columns.Flush() // the printer's Flush reports write errors
 	for _, k := range r.Results {
 		for _, text := range slices.Sorted(maps.Keys(k.Errors)) {
 			p.Linef("%d %s failed: %s", k.Errors[text], k.Kind, text)

@@ -32,9 +32,9 @@ type Check struct {
 
 // Options apply to the checks of URLs.
 type Options struct {
-	Header    http.Header  // of HTTP requests, and the metadata of gRPC calls
+	Header    http.Header  // headers of HTTP requests, and metadata of gRPC calls
 	Insecure  bool         // do not verify certificates
-	Redirects bool         // follow those on the same host
+	Redirects bool         // follow redirects on the same host
 	Warn      func(string) // required with Redirects
 }
 

@@ -26,7 +26,7 @@ func ParseHeaders(texts []string) (http.Header, error) {
 		}
 		value = strings.TrimSpace(value)
 		if !httpguts.ValidHeaderFieldValue(value) ||
-			strings.EqualFold(name, "Host") && (value == "" || !httpguts.ValidHostHeader(value)) {
+			(strings.EqualFold(name, "Host") && (value == "" || !httpguts.ValidHostHeader(value))) {
 			return nil, fmt.Errorf("the value of %s is not valid", name)
 		}
 		header.Add(name, value)

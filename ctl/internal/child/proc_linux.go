@@ -31,7 +31,7 @@ func readProcess(pid string) (process, error) {
 
 // parseStat parses "PID (NAME) STATE PARENT GROUP SESSION ...". The name may contain any bytes.
 func parseStat(stat []byte) (p process, _ error) {
-	const startedField = 19 // after the name
+	const startedField = 19 // index of the start time among the fields after the name
 	opening, closing := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
 	fields := strings.Fields(string(stat[closing+1:]))
 	if opening < 0 || closing < opening || len(fields) <= startedField {

@@ -38,7 +38,7 @@ type startRequest struct {
 	Args, Env   []string
 	KeepDaemons bool
 	Attached    bool
-	Group       int // that the command joins; 0 for a new one
+	Group       int // the process group to join; 0 for a new one
 
 	streams []*os.File
 }
@@ -51,10 +51,10 @@ type event struct {
 	Failure string
 	Errno   syscall.Errno // the cause of Failure, if the system has rejected the program
 
-	Suspended syscall.Signal // has suspended the command
-	Received  syscall.Signal // by the guard process
+	Suspended syscall.Signal // the signal that suspended the command
+	Received  syscall.Signal // a signal that the guard process received
 
-	Exited bool // the command, with Status
+	Exited bool // the command has exited with Status
 	Status syscall.WaitStatus
 
 	Remaining []string // the tree cannot be killed; see StopError
@@ -74,7 +74,7 @@ type link struct {
 	conn *net.UnixConn
 
 	decoder *gob.Decoder
-	files   []*os.File // that have arrived, and belong to the next start
+	files   []*os.File // received files, which belong to the next start request
 
 	mu struct {
 		sync.Mutex
@@ -83,7 +83,7 @@ type link struct {
 	}
 }
 
-// newLink closes socket.
+// newLink returns a link over a duplicate of socket, and closes the original.
 func newLink(socket *os.File) (*link, error) {
 	defer socket.Close()
 	conn, err := net.FileConn(socket)

@@ -36,10 +36,10 @@ func (g *Guard) Run(ctx context.Context, c Command) error {
 	return context.Cause(ctx)
 }
 
-// Policy is the options of Supervise.
+// Policy configures Supervise.
 type Policy struct {
-	Tenure  *tenure.Tenure   // the tree is stopped before it can end; nil for none
-	Signals <-chan os.Signal // are passed on
+	Tenure  *tenure.Tenure   // the tree is stopped before this tenure can expire; may be nil
+	Signals <-chan os.Signal // signals to forward to the command
 
 	// FinishWait delays SIGTERM, so that the command can finish. SIGINT is never delayed.
 	FinishWait time.Duration
@@ -50,10 +50,10 @@ type Policy struct {
 
 // Outcome is the result of Supervise.
 type Outcome struct {
-	Err         error // of Wait
+	Err         error // the result of Process.Wait
 	Lost        error // why the tenure has ended, if it has
 	Interrupted bool  // both this program and the command have received SIGINT or SIGTERM
-	Remaining   error // of Stop
+	Remaining   error // the result of Process.Stop, if it was called
 }
 
 // Signaled reports whether SIGINT or SIGTERM has ended the command.
@@ -142,5 +142,5 @@ func (p *Process) await(end <-chan struct{}, policy Policy) (interrupted bool) {
 
 func exitedItself(result error) bool {
 	exit, ok := errors.AsType[*ExitError](result)
-	return result == nil || ok && exit.Signal == nil
+	return result == nil || (ok && exit.Signal == nil)
 }

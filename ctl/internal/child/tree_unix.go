@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// never is a time of the monotonic clock.
+// never is a monotonic time that is never reached.
 const never time.Duration = math.MaxInt64
 
 // tree is a guard process's record of a command and the processes that it has started. A census finds those processes.

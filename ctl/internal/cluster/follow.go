@@ -101,9 +101,9 @@ type FollowStatus struct {
 func FollowStatusOf(ctx context.Context, c *clientv3.Client) (*FollowStatus, error) {
 	r, err := followpb.NewFollowClient(c.ActiveConnection()).Status(ctx, new(followpb.StatusRequest))
 	if status.Code(err) == codes.Unimplemented {
-		return nil, nil // etcd
+		return nil, nil // the server is etcd
 	}
-	if err != nil || r.Promoted || r.Source == "" && r.Error == "" {
+	if err != nil || r.Promoted || (r.Source == "" && r.Error == "") {
 		return nil, err
 	}
 	s := &FollowStatus{

@@ -211,7 +211,8 @@ func member(a *cli.App, args []string) (func(context.Context, *clientv3.Client) 
 	}, nil
 }
 
-// findMember returns the ID of the member with a name, or else the ID that the name is: db1 and cafe can be both.
+// findMember returns the ID of the member with a name, or else parses the name as a hexadecimal ID. Names take
+// precedence, because some, such as db1 and cafe, are also valid IDs.
 func findMember(all []*pb.Member, called string) (uint64, error) {
 	var named []string
 	for _, m := range all {
@@ -269,7 +270,7 @@ Instead of the ID, kvorum also accepts the name of the member.`,
 			if err != nil {
 				return err
 			}
-			var failure error // the first at an endpoint that may be the leader
+			var failure error // the first error at an endpoint that may be the leader
 			for _, endpoint := range cfg.Endpoints {
 				one := a.Only(cfg, endpoint)
 				found := false

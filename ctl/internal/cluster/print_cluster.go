@@ -33,8 +33,8 @@ type endpointHash struct {
 	HashKV   *pb.HashKVResponse `json:"HashKV"`
 }
 
-// healthOutput returns the response of endpoint health. Like etcdctl, the simple
-// format writes unhealthy endpoints to stderr.
+// healthOutput returns the output of endpoint health. As in etcdctl, the simple format writes unhealthy endpoints to
+// stderr.
 func healthOutput(all []endpointHealth, stderr io.Writer) printer.Output {
 	return printer.Output{
 		JSON: all,

@@ -28,10 +28,10 @@ import (
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
-// diagnosis is what is wrong with a cluster. Most of it is the response of a member, which knows the
-// others; the doctor adds only what a member cannot know.
+// diagnosis lists the problems of a cluster. Most come from one member's report on all members; doctor adds only what
+// a member cannot observe.
 type diagnosis struct {
-	Status   *health.Verdict `json:"status"` // null: no member answers
+	Status   *health.Verdict `json:"status"` // nil if no member responds
 	Findings []finding       `json:"findings"`
 
 	workload []finding // they name prefixes, so a support bundle omits them
@@ -63,7 +63,7 @@ func (f finding) rank() int {
 	return rank(f.Level)
 }
 
-// levels of findings, and what they mean to people.
+// levels lists the severities of findings, most urgent first, with their labels and terminal colors.
 var levels = []struct{ name, word, colour string }{
 	{health.Bad, "URGENT", "1;31"},
 	{health.Warn, "NOW", "1;33"},
@@ -130,7 +130,8 @@ func dataDirsFlag(cmd *cobra.Command) *[]string {
 	return cmd.Flags().StringSlice(dataDirFlag, nil, "data directories to examine on this machine")
 }
 
-// diagnosisPatience is short, because a member that is down is what the command has to report.
+// diagnosisPatience is how long to wait for a server that refuses connections. It is short, because the command has
+// to report members that are down.
 const diagnosisPatience = time.Second
 
 // diagnose returns an error only if the user has to change the command.
@@ -192,7 +193,7 @@ func (d diagnosis) sort() {
 	slices.SortStableFunc(d.Findings, func(a, b finding) int { return cmp.Compare(a.rank(), b.rank()) })
 }
 
-// silence returns what a member says about the others without a login.
+// silence returns advice for a failed login, with the number of unresponsive members if a member reports it.
 func silence(ctx context.Context, a *cli.App, cfg clientv3.Config) string {
 	cfg.Token, cfg.Username = "", ""
 	var session apiclient.Session
@@ -215,8 +216,8 @@ func getFrom(ctx context.Context, a *cli.App, cfg clientv3.Config, path string, 
 	return err
 }
 
-// askCluster sends GET cluster to the endpoints until one answers, and returns when it was asked
-// and when it had answered. If all fail, a member's rejection takes precedence over the failure to reach another one.
+// askCluster sends GET cluster to the endpoints until one responds, and returns the start and end times of that
+// request. If all fail, a member's rejection takes precedence over the failure to reach another one.
 func askCluster(
 	ctx context.Context, a *cli.App, cfg clientv3.Config, report *health.Cluster,
 ) (asked, answered time.Time, err error) {
@@ -232,7 +233,7 @@ func askCluster(
 	}
 	answered = time.Now()
 	if report.Time.IsZero() {
-		report.Time.Time = answered // older versions do not tell their time
+		report.Time.Time = answered // older versions do not report their time
 	}
 	return asked, answered, err
 }
@@ -260,7 +261,7 @@ func clockFindings(cluster, asked, answered time.Time) []finding {
 	}}
 }
 
-// unreachable returns the members that answer others, but cannot be reached from here.
+// unreachable returns a finding for each member that responds to its peers, but that this client cannot reach.
 func unreachable(ctx context.Context, a *cli.App, report *health.Cluster) (all []finding) {
 	var dials sync.WaitGroup
 	found := make([][]finding, len(report.Members))
@@ -290,12 +291,12 @@ func unreachable(ctx context.Context, a *cli.App, report *health.Cluster) (all [
 	return slices.Concat(found...)
 }
 
-// examine returns the problems of a data directory on this machine, unless its member runs: then the
-// cluster knows them. It is zero if no member answers.
+// examine returns the problems of a local data directory, unless its member is running and reports them itself. asked
+// means that the user named the directory. c is zero if no member responds.
 func examine(dir string, asked bool, c *health.Cluster) []finding {
 	running, err := host.IsRunning(dir)
 	switch {
-	case running || err != nil && !asked:
+	case running || (err != nil && !asked):
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
 		return []finding{{ID: "data-dir-missing", Level: health.Warn, Title: "No member has used " + dir, Text: "The log of a member that starts names its data directory. Check --data-dir.", Commands: []string{}}}
@@ -334,7 +335,7 @@ func (d diagnosis) write(p *printer.Printer, s style) {
 			p.Linef("%s", s.wrap(d.Status.Text, ""))
 		}
 	}
-	const indent = "        " // behind the longest word
+	const indent = "        " // wider than the longest label in levels
 	for i, f := range d.Findings {
 		if i > 0 || d.Status != nil {
 			p.Linef("")

@@ -14,7 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 )
 
-// slowest adds the ways of printing to the response.
+// slowest adds output formats to the response to GET slow.
 type slowest apiclient.SlowWrites
 
 // slowestShown is how many writes are printed, except as JSON.

@@ -1,4 +1,4 @@
-// Package diagnose implements the commands that examine a cluster: status, doctor and support-bundle.
+// Package diagnose implements the commands that examine a cluster: status, doctor, top and support-bundle.
 package diagnose
 
 import (
@@ -35,7 +35,7 @@ type clusterStatus struct {
 	Alarms    []string              `json:"alarms"`
 	Members   []memberStatus        `json:"members"`
 	Following *cluster.FollowStatus `json:"following,omitempty"`
-	Autopilot []string              `json:"autopilot,omitempty"` // what it is going to do
+	Autopilot []string              `json:"autopilot,omitempty"` // the autopilot's planned actions
 }
 
 type memberStatus struct {
@@ -44,7 +44,7 @@ type memberStatus struct {
 	Endpoint    string   `json:"endpoint"`
 	Role        string   `json:"role"`              // leader, follower, learner, replica, witness, or unreachable
 	Replica     bool     `json:"replica,omitempty"` // also while it is unreachable
-	Version     string   `json:"version,omitempty"` // of etcd, whose API it serves
+	Version     string   `json:"version,omitempty"` // the etcd version whose API the member serves
 	Kvorum      string   `json:"kvorum_version,omitempty"`
 	DBSize      int64    `json:"db_size"`
 	DBSizeInUse int64    `json:"db_size_in_use"`
@@ -138,7 +138,7 @@ func readClusterStatus(ctx context.Context, a *cli.App, c *clientv3.Client, cfg 
 	}
 	status.Leader = leader
 
-	// Without a quorum, the requests below take all the time there is.
+	// Request the cluster report first: without a quorum, the later requests use up the whole timeout.
 	var known health.Cluster
 	limited, cancel := context.WithTimeout(ctx, a.DialTimeout)
 	defer cancel()
@@ -197,8 +197,8 @@ func readClusterStatus(ctx context.Context, a *cli.App, c *clientv3.Client, cfg 
 	return status, nil
 }
 
-// judgeFromHere does what a member of kvorum does when it is asked for the state of the cluster: etcd
-// does not know it, nor do members that serve no HTTP API. A response is nil if the member has not sent one.
+// judgeFromHere computes the cluster's health on the client, for servers that cannot report it: etcd, and members
+// without the HTTP API. A response is nil if its member has not sent one.
 func judgeFromHere(members []*pb.Member, responses []*pb.StatusResponse, alarms *pb.AlarmResponse, following *cluster.FollowStatus) (c health.Cluster) {
 	for _, r := range responses {
 		if r.GetLeader() != 0 {
@@ -208,11 +208,11 @@ func judgeFromHere(members []*pb.Member, responses []*pb.StatusResponse, alarms 
 	records := make([]health.Record, len(members))
 	for i, m := range members {
 		r := responses[i]
-		cutOff := c.Leader != 0 && r.GetLeader() == 0 // from the others
+		cutOff := c.Leader != 0 && r.GetLeader() == 0 // this member knows no leader, although others do
 		records[i] = health.Record{ID: m.GetID(), Name: m.GetName(), Learner: m.GetIsLearner(), Witness: commandpb.IsWitness(m), Answers: r != nil && !cutOff}
 		records[i].Replica = commandpb.IsReplica(m)
 		if records[i].Witness {
-			records[i].Answers = c.Leader != 0 // it cannot be asked from here
+			records[i].Answers = c.Leader != 0 // clients cannot query a witness
 		}
 	}
 	for _, alarm := range alarms.GetAlarms() {
@@ -233,7 +233,7 @@ func readMemberStatus(ctx context.Context, a *cli.App, cfg clientv3.Config, m *p
 	s := memberStatus{ID: printer.HexID(m.GetID()), Name: m.GetName(), Role: "unreachable", Errors: []string{}}
 	s.Replica = commandpb.IsReplica(m)
 	if commandpb.IsWitness(m) {
-		s.Role = "witness" // it serves no clients; the other members say whether it answers
+		s.Role = "witness" // it serves no clients; the other members report whether it responds
 		return nil, s
 	}
 	endpoints := append(append([]string{}, cfg.Endpoints...), m.GetClientURLs()...)

@@ -79,7 +79,7 @@ tar -tzf bug.tar.gz                      # lists what it contains`,
 	return cmd
 }
 
-// bundle collects files. What cannot be collected is no error, but listed in missing.
+// bundle collects the files of a support bundle. It lists unavailable items in missing instead of failing.
 type bundle struct {
 	app     *cli.App
 	keys    bool
@@ -132,7 +132,7 @@ func (b *bundle) collect(cmd *cobra.Command, dirs []string) error {
 		if err != nil {
 			return err
 		}
-		cfg.Token, cfg.Username, cfg.Password = token, "", "" // the addresses that members name get no password
+		cfg.Token, cfg.Username, cfg.Password = token, "", "" // never send the password to advertised addresses
 		ask := asker{b, cfg}
 		var cluster health.Cluster
 		for _, one := range []struct{ path, name, about string }{
@@ -170,7 +170,7 @@ func (b *bundle) collect(cmd *cobra.Command, dirs []string) error {
 // asker sends requests of one user.
 type asker struct {
 	*bundle
-	cfg clientv3.Config // with the token of the user
+	cfg clientv3.Config // contains the user's token
 }
 
 // get returns the response of the first endpoint that has one.
@@ -195,11 +195,11 @@ func (k asker) get(ctx context.Context, endpoints []string, path string, query u
 	return nil, err
 }
 
-// tokenFor returns the token for an endpoint, which may be what a member says of itself. A login that was made
-// with TLS is never sent without.
+// tokenFor returns the token to send to an endpoint, which may be a URL that a member advertises. A token that was
+// obtained over TLS is never sent in plaintext.
 func (k asker) tokenFor(endpoint string) string {
 	plain := func(e string) bool {
-		return strings.HasPrefix(e, "http://") || k.cfg.TLS == nil && !strings.HasPrefix(e, "https://")
+		return strings.HasPrefix(e, "http://") || (k.cfg.TLS == nil && !strings.HasPrefix(e, "https://"))
 	}
 	if plain(endpoint) && !slices.ContainsFunc(k.cfg.Endpoints, plain) {
 		return ""
@@ -207,7 +207,7 @@ func (k asker) tokenFor(endpoint string) string {
 	return k.cfg.Token
 }
 
-// member adds what one member knows. Some of the endpoints may be those of others.
+// member adds the diagnostics of one member. Some of the endpoints may belong to other members.
 func (k asker) member(ctx context.Context, name, id string, endpoints []string) {
 	dir := "members/" + strings.Map(func(r rune) rune {
 		if strings.ContainsRune(`/\`, r) || r < ' ' {
@@ -269,7 +269,8 @@ func (k asker) member(ctx context.Context, name, id string, endpoints []string) 
 		case err != nil:
 			k.miss(one.about+" of "+name, err)
 		case one.binary:
-			k.files = append(k.files, bundleFile{dir + one.name, one.about, body}) // addresses and names of functions
+			// Profiles hold only addresses and function names.
+			k.files = append(k.files, bundleFile{dir + one.name, one.about, body})
 		default:
 			k.add(dir+one.name, one.about, body)
 		}
@@ -290,7 +291,7 @@ func (b *bundle) logLines(lines []json.RawMessage) []byte {
 			continue
 		}
 		for name := range attributes {
-			if secretName.MatchString(name) || name == requestContent && !b.keys {
+			if secretName.MatchString(name) || (name == requestContent && !b.keys) {
 				attributes[name] = "(left out)"
 			}
 		}
@@ -302,8 +303,8 @@ func (b *bundle) logLines(lines []json.RawMessage) []byte {
 	return out.Bytes()
 }
 
-// secrets are what must not be in any text, with what replaces it. Members hide their secrets
-// already: this is for what is in an error or a URL.
+// secrets lists the patterns to redact, with their replacements. Members already hide their secret settings; these
+// patterns catch secrets in errors and URLs.
 var secrets = []struct {
 	pattern *regexp.Regexp
 	instead string
@@ -320,7 +321,7 @@ func scrub(text []byte) []byte {
 	return text
 }
 
-// machineFacts returns what is known of the machine of this command.
+// machineFacts describes the local host and this program.
 func machineFacts(now time.Time) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "time     %s\nkvorum   %s\ngo       %s\nsystem   %s/%s\nCPUs     %d\n", now.UTC().Format(time.RFC3339), build.Version(), runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.NumCPU())
@@ -337,7 +338,7 @@ func (b *bundle) summary() string {
 	var s strings.Builder
 	s.WriteString("Contains:\n")
 	var abouts []string
-	members := map[string][]string{} // by what they have in common
+	members := map[string][]string{} // member names by file description
 	for _, f := range b.files {
 		if !slices.Contains(abouts, f.about) {
 			abouts = append(abouts, f.about)

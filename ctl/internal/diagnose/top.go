@@ -32,7 +32,7 @@ import (
 )
 
 const (
-	topRowsMax = 250 // that a member returns
+	topRowsMax = 250 // the most rows that a member returns
 	topRefresh = time.Second
 )
 
@@ -152,7 +152,7 @@ func (o topOptions) read(get apiclient.Getter) (apiclient.Top, error) {
 
 func isNotFound(err error) bool {
 	var converted interface{ Code() codes.Code }
-	return status.Code(err) == codes.NotFound || errors.As(err, &converted) && converted.Code() == codes.NotFound
+	return status.Code(err) == codes.NotFound || (errors.As(err, &converted) && converted.Code() == codes.NotFound)
 }
 
 func firstRows[T any](o topOptions, table string, rows []T, columns func(T) topRow) []T {

@@ -171,7 +171,7 @@ that create the same file, one succeeds.`,
 				return exit.BadArgsf("mk takes a path and a value")
 			}
 			form := url.Values{}
-			directory = directory || strings.HasSuffix(args[0], "/") && !inOrder
+			directory = directory || (strings.HasSuffix(args[0], "/") && !inOrder)
 			switch {
 			case directory && (len(args) == 2 || inOrder):
 				return exit.BadArgsf("a directory has no value and cannot be created with --in-order")

@@ -55,7 +55,7 @@ type agent struct {
 		status   services.Status // according to the last heartbeat
 		offered  bool            // a heartbeat that may have given it traffic has had no response
 		routed   time.Time       // when it last got traffic
-		held     *lock.Held      // the leadership
+		held     *lock.Held      // the election's lock; nil unless the instance leads
 	}
 }
 
@@ -166,7 +166,7 @@ func (a *agent) registration() (services.Registration, bool) {
 	if note != "" {
 		r.Note = note
 	}
-	a.mu.offered = a.mu.offered || r.Failing == "" && (!r.Leader || a.mu.held != nil)
+	a.mu.offered = a.mu.offered || (r.Failing == "" && (!r.Leader || a.mu.held != nil))
 	return r, true
 }
 
@@ -243,7 +243,7 @@ func (a *agent) beat(ctx context.Context) {
 func (a *agent) setStatus(status services.Status) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.mu.status == services.Passing || a.mu.offered && status == services.Failing {
+	if a.mu.status == services.Passing || (a.mu.offered && status == services.Failing) {
 		a.mu.routed = time.Now()
 	}
 	a.mu.status, a.mu.offered = status, false

@@ -29,8 +29,8 @@ func (a *agent) awaitEligible(ctx context.Context, want bool) bool {
 	return ctx.Err() == nil
 }
 
-// campaign takes part in the election of the service while the instance is eligible, until ctx ends. A leadership
-// that is held then is left to resign.
+// campaign takes part in the service's election while the instance is eligible, until ctx ends. If the instance still
+// leads then, the caller must call resign.
 func (a *agent) campaign(ctx context.Context, r services.Registration) {
 	for logged := ""; a.awaitEligible(ctx, true); {
 		term, cancel := context.WithCancel(ctx)

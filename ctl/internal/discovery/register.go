@@ -189,7 +189,7 @@ func (f *registerFlags) parseChecks(cmd *cobra.Command) (err error) {
 // machines such as web.eu and web.us differ only in their domain.
 func defaultID(host, port string) string {
 	id := strings.Map(func(r rune) rune {
-		if 'a' <= r && r <= 'z' || '0' <= r && r <= '9' {
+		if ('a' <= r && r <= 'z') || ('0' <= r && r <= '9') {
 			return r
 		}
 		return '-'

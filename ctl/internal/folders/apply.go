@@ -270,11 +270,11 @@ func showExpiring(p *printer.Printer, keys int) {
 	}
 }
 
-// revisionLine is where a document says of which revision it is.
+// revisionLine matches the line with the revision of an export.
 var revisionLine = regexp.MustCompile(`(?m)^(revision: |# revision: |\s*\{?\s*"revision":\s*)\d+`)
 
-// noteRevision writes into an export that the store is equal to it as of a revision. Otherwise, the next apply
-// would take these changes for those of another client.
+// noteRevision updates the revision and history ID in an export after it was applied. Otherwise, the next apply would
+// mistake these changes for another client's.
 func (f applyFlags) noteRevision(cmd *cobra.Command, revision int64, history string) error {
 	file := f.source
 	if isDirectory(file) {

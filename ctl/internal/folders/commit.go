@@ -22,12 +22,12 @@ import (
 	"github.com/kvorum/kvorum/internal/format/responselimit"
 )
 
-// committed is the result of changes.
+// committed is the result of commit.
 type committed struct {
-	written, deleted int      // keys
-	skipped          []string // keys that have changed meanwhile, if these are skipped
-	steps            int      // transactions
-	first, last      int64    // their revisions
+	written, deleted int      // numbers of keys
+	skipped          []string // keys that were skipped because they had changed
+	steps            int      // number of transactions
+	first, last      int64    // revisions of the first and last transaction
 }
 
 func (d *committed) changes() int { return d.written + d.deleted }
@@ -35,8 +35,9 @@ func (d *committed) changes() int { return d.written + d.deleted }
 // errChanged is returned if a key has changed since it was read.
 var errChanged = errors.New("a key was changed concurrently")
 
-// commit makes changes in one transaction, or in as few as the limits of the cluster permit. If a key has
-// changed since it was read, it is skipped, or commit ends. After an error, the first changes have been made.
+// commit writes changes in one transaction, or in as few as the cluster's limits permit. If a key has changed since
+// it was read, commit skips it if skip is set, and otherwise returns errChanged. After an error, earlier transactions
+// remain committed.
 func commit(
 	ctx context.Context, a *cli.App, cmd *cobra.Command, c *clientv3.Client, get apiclient.Getter, all []plan.Change,
 	skip bool,
@@ -54,7 +55,7 @@ func commit(
 		progress = tty.NewBar(cmd, "Writing", int64(len(all)), "keys")
 	}
 	defer progress.Finish()
-	limit := len(all) // operations that the cluster permits
+	limit := len(all) // changes per transaction; lowered when the cluster rejects a size
 	for next, step := 0, limit; next < len(all); progress.Set(int64(next)) {
 		part := all[next : next+clientLimits(a, step).Fit(all[next:])]
 		revision, err := commitStep(ctx, a, c, part)
@@ -68,7 +69,7 @@ func commit(
 			return done, explainNoSpace(ctx, a, get, all[next:], err)
 		case !skip || !errors.Is(err, errChanged):
 			return done, err
-		case len(part) > 1: // one of them has changed
+		case len(part) > 1: // bisect to find the key that has changed
 			step = half
 		default:
 			done.skipped = append(done.skipped, part[0].Key)
@@ -149,7 +150,7 @@ func unfinished(done committed, progress string, err error) error {
 	case done.changes() > 0:
 		f.Err, f.Hint = fmt.Errorf("%s: %w", progress, err), resumeHint(err)
 	case !errors.Is(err, errChanged):
-		return err // the usual explanation
+		return err // Connect explains it
 	}
 	return f
 }

@@ -86,7 +86,7 @@ func copyKeys(a *cli.App, cmd *cobra.Command, from, to string, flags copyFlags, 
 	if isFolder != strings.HasSuffix(to, "/") {
 		return exit.BadArgsf("%s takes two keys, or two folders whose names end with a slash", cmd.Name())
 	}
-	apart := func() error { // what must be true within a cluster
+	apart := func() error { // within one cluster, source and destination must not overlap
 		if err := plan.CheckApart(from, to, isFolder); err != nil {
 			return exit.BadArgsf("%w", err)
 		}
@@ -112,7 +112,7 @@ func copyKeys(a *cli.App, cmd *cobra.Command, from, to string, flags copyFlags, 
 		}
 		return a.Connect(cmd, func(ctx context.Context, other *cli.Session) error {
 			destination := other.Client
-			if move { // it deletes the original, which may be the copy
+			if move { // if both are the same cluster, deleting the original could delete the copy
 				same, err := sameCluster(ctx, a, source.Client, destination)
 				if err != nil {
 					return err

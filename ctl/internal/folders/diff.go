@@ -87,7 +87,7 @@ With two folders, compare their keys by name. --from then applies to the first, 
 				get := s.Getter(ctx)
 				first, err := from.Resolve(get)
 				if status.Code(err) == codes.OutOfRange && differsFromEmpty(get) {
-					first, err = 1, nil // the store is younger: it was empty then
+					first, err = 1, nil // the time precedes the store's creation, so compare with the empty store
 				}
 				if err != nil {
 					return err

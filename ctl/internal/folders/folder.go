@@ -60,7 +60,7 @@ func showValues(p *printer.Printer, fromKey, toKey string, from, to []byte, hide
 		return
 	}
 	text := func(value []byte) string {
-		if len(value) > 0 && p.Bytes(value) != string(value) || strings.ContainsRune(string(value), 0) {
+		if (len(value) > 0 && p.Bytes(value) != string(value)) || strings.ContainsRune(string(value), 0) {
 			return fmt.Sprintf("(binary, %d bytes)", len(value))
 		}
 		return string(value)

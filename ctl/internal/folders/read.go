@@ -18,7 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/format/expiring"
 )
 
-// pageBytes is about how much a request reads.
+// pageBytes is the target size of a range response.
 const pageBytes = 4 << 20
 
 // A reader reads a range of keys in pages, all at one revision.
@@ -29,7 +29,7 @@ type reader struct {
 
 	prefix, from, end string
 	revision          int64 // 0 until the first response, unless the caller sets it
-	count             int64 // of the keys; set by pin
+	count             int64 // number of keys in the range; set by pin
 	keysOnly          bool
 	silent            bool // show no progress, because another reader does
 }

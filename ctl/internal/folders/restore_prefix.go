@@ -144,7 +144,7 @@ func restorePrefix(ctx context.Context, a *cli.App, cmd *cobra.Command, c *clien
 		changedLater = differences(get, prefix, until, 0, nil)
 	}
 	ask := !flags.dryRun && flags.confirmation.Asks(cmd)
-	details := map[string]apiclient.Difference{} // with the times and users that are shown
+	details := map[string]apiclient.Difference{} // times and users to show, by key
 	planned, err := plan.Restore(differences(get, prefix, revision, until, func(d apiclient.Difference) {
 		if flags.dryRun || ask {
 			details[d.Name()] = d
@@ -161,7 +161,7 @@ func restorePrefix(ctx context.Context, a *cli.App, cmd *cobra.Command, c *clien
 	showWarnings(cmd, planned.Warnings)
 	all, leased, later := planned.Changes, planned.Owned-planned.Expiring, planned.Later
 	for i, change := range all {
-		if d := details[change.Key]; flags.dryRun || ask && i < shownMax {
+		if d := details[change.Key]; flags.dryRun || (ask && i < shownMax) {
 			diff(p, change.Key, d.To, d.From)
 		}
 	}

@@ -58,8 +58,8 @@ times and users.`,
 	return cmd
 }
 
-// keyEvents prints the last changes of the keys with a prefix. They are changes of those keys whose last
-// changes are the newest.
+// keyEvents prints the latest changes of the keys with a prefix. It needs to read only the histories of the most
+// recently changed keys.
 func keyEvents(ctx context.Context, a *cli.App, cmd *cobra.Command, c *clientv3.Client, get apiclient.Getter, prefix string, limit int) error {
 	last, more, err := lastChanges(ctx, a, c, get, prefix, limit)
 	if err != nil {

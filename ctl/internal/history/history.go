@@ -29,7 +29,7 @@ type (
 	ChangedKey = apiclient.Change
 )
 
-// Shown returns the value for people, or what it is instead of text.
+// Shown returns a value for display, or a placeholder if it is binary.
 func Shown(v *KeyVersion) string {
 	switch {
 	case v == nil:
@@ -195,7 +195,8 @@ func printHistory(a *cli.App, cmd *cobra.Command, raw json.RawMessage, header []
 	})
 }
 
-// times returns when versions were written. Servers know the time of a revision after a second.
+// times formats the write time of each version. Servers record the time of a revision only after a second, so the
+// newest versions are shown as "now".
 func times(get apiclient.Getter, versions []KeyVersion) (all []string) {
 	settled := int64(-1) // revision after which times are not known yet
 	for _, v := range versions {

@@ -44,7 +44,7 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 // posixUTC matches POSIX time zones without an offset, such as UTC0. Go does not parse them, but its fallback is UTC.
 var posixUTC = regexp.MustCompile(`^([A-Za-z]{3,}|<[\w+-]{3,}>)[+-]?0+(:0+){0,2}$`)
 
-// checkTimeZone returns an error if TZ names no time zone: Go uses UTC then, and would take a time for another one.
+// checkTimeZone returns an error if TZ is not a valid time zone. Go would fall back to UTC, and misread local times.
 func checkTimeZone() error {
 	name := strings.TrimPrefix(os.Getenv("TZ"), ":")
 	if strings.HasPrefix(name, "/") || posixUTC.MatchString(name) {

@@ -228,7 +228,7 @@ printed on separate lines. It is not an error if there are none, unless
 // keyOptions is the number of options of a request for one key: its order and its limit.
 const keyOptions = 2
 
-// noSuchKey returns what a person who typed a key may have meant.
+// noSuchKey returns the message for a missing key, and suggests --prefix if other keys begin with it.
 func noSuchKey(ctx context.Context, c *clientv3.Client, key string) string {
 	r, err := c.Get(ctx, key, clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil || r.Count == 0 {

@@ -92,8 +92,8 @@ func (t txnText) needs() []rights.Need {
 	return needs
 }
 
-// readTxn reads a transaction. Editors may save the last empty line without a line end, so that the last block ends with
-// the input. strict refuses that, like etcdctl: on a terminal, this would be Ctrl-D, with which people stop.
+// readTxn reads a transaction. The end of the input may terminate the last block, because editors can drop a final
+// empty line. strict rejects that, as etcdctl does: on a terminal, users press Ctrl-D to cancel.
 func readTxn(r io.Reader, strict bool, prompt func(string)) (txnText, error) {
 	var txn txnText
 	lines := bufio.NewReader(r)

@@ -29,8 +29,8 @@ func putOutput(r *pb.PutResponse) printer.Output {
 	}
 }
 
-// GetOutput returns the response of get. With countOnly the simple format is the
-// count, which etcdctl refuses to print.
+// GetOutput returns the output of get. With countOnly, the simple format is the count, which etcdctl refuses to
+// print.
 func GetOutput(r *pb.RangeResponse, countOnly bool) printer.Output {
 	return printer.Output{
 		Message: r,

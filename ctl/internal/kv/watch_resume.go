@@ -22,7 +22,7 @@ import (
 func resumableWatch(
 	ctx context.Context, watcher clientv3.Watcher, request watchRequest, mayResume func() bool,
 ) iter.Seq[clientv3.WatchResponse] {
-	next := clientv3.OpGet(request.key, request.opts...).Rev() // of the first event that has not been seen; 0: unknown
+	next := clientv3.OpGet(request.key, request.opts...).Rev() // the first unseen revision; 0 if unknown
 	open := func() clientv3.WatchChan {
 		opts := append(slices.Clip(request.opts), clientv3.WithRev(next), clientv3.WithCreatedNotify())
 		return watcher.Watch(ctx, request.key, opts...)

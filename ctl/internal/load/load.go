@@ -18,8 +18,8 @@ import (
 // ends.
 type Options struct {
 	Callers  int           // default 1
-	Total    int64         // requests; 0: no limit
-	Duration time.Duration // after which no request begins; 0: no limit
+	Total    int64         // number of requests; 0: no limit
+	Duration time.Duration // no request begins after this time; 0: no limit
 	Rate     float64       // requests per second of all callers; 0: each begins when the last one is done
 
 	// FromDue measures latencies from when a request is due according to Rate,
@@ -35,7 +35,7 @@ type Options struct {
 type Request struct {
 	Number int64
 	Caller int
-	Start  time.Time // from which its latency is measured
+	Start  time.Time // the time from which the request's latency is measured
 }
 
 // Call makes a request and returns its kind. ctx is cancelled only with the
@@ -116,7 +116,7 @@ func (r *run) runCaller(ctx context.Context, caller int) {
 			}
 		}
 		now := time.Now()
-		if ctx.Err() != nil || r.Duration > 0 && now.Sub(r.start) >= r.Duration {
+		if ctx.Err() != nil || (r.Duration > 0 && now.Sub(r.start) >= r.Duration) {
 			return
 		}
 		request := Request{Number: number, Caller: caller, Start: now}

@@ -45,9 +45,9 @@ type Holder struct {
 	Command     []string // empty: hold until interrupted
 	TTL         int64    // in seconds
 	Limit       int
-	Timeout     time.Duration // of a request
+	Timeout     time.Duration // limits each request
 
-	Notices io.Writer                     // for the reason of a wait
+	Notices io.Writer                     // receives the reason why the command is waiting
 	Print   func(*pb.RangeResponse) error // prints the key, if there is no command
 
 	wait        waitFlag
@@ -111,7 +111,7 @@ func (h *Holder) Run(ctx context.Context, cmd *cobra.Command, s coord.Store) err
 }
 
 func (h *Holder) acquire(ctx context.Context, cmd *cobra.Command, s coord.Store) (*lock.Held, error) {
-	const secondsMax = 9_000_000_000 // of a lease
+	const secondsMax = 9_000_000_000 // maximum TTL of a lease
 	if h.TTL > secondsMax {
 		return nil, exit.BadArgsf("--ttl must not exceed %d seconds", int64(secondsMax))
 	}

@@ -62,7 +62,7 @@ func runListener(a *cli.App, cmd *cobra.Command, name string) error {
 func oldest(keys map[string]*mvccpb.KeyValue) (first *mvccpb.KeyValue) {
 	for _, pair := range keys {
 		if first == nil || pair.CreateRevision < first.CreateRevision ||
-			pair.CreateRevision == first.CreateRevision && string(pair.Key) < string(first.Key) {
+			(pair.CreateRevision == first.CreateRevision && string(pair.Key) < string(first.Key)) {
 			first = pair
 		}
 	}

@@ -19,8 +19,8 @@ import (
 	"github.com/kvorum/kvorum/internal/client/lock"
 )
 
-// The commands lock and elect have two implementations. As etcdctl they use the recipes of the client library,
-// and behave like etcd's. Otherwise they use package locks, whose keys are the same.
+// The commands lock and elect have two implementations. As etcdctl, they use the client library's recipes and behave
+// like etcd's. Otherwise they use package lock, which has the same key layout.
 
 // LockCommand returns the command lock.
 func LockCommand(a *cli.App) *cobra.Command {

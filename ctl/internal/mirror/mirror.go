@@ -63,7 +63,7 @@ the destination may have the only copy of newer data: --follow-restores overwrit
 				return exit.BadArgsf("--follow-restores cannot be combined with --rev")
 			}
 			// After --rev, the keys that were copied are not all known. etcdctl fails at a compaction.
-			m.recovers = m.restores || m.rev <= 1 && a.Called != cli.Etcdctl
+			m.recovers = m.restores || (m.rev <= 1 && a.Called != cli.Etcdctl)
 			m.cmd = cmd
 			cfg, err := a.Config(cmd)
 			if err != nil {
@@ -119,15 +119,15 @@ type mirror struct {
 	cmd     *cobra.Command
 	from    *cli.Session
 	to      *clientv3.Client
-	explain func(error) error // of to
-	cluster uint64            // ID of to; 0 if it is known to be another cluster than from
+	explain func(error) error // explains an error of the destination
+	cluster uint64            // the destination's cluster ID; 0 if it is known to be another cluster
 
 	prefix, newPrefix string
-	opsMax            uint // of a transaction
+	opsMax            uint // maximum number of operations per transaction
 
 	rev      int64 // the first revision to copy; at most 1: copy the keys
-	recovers bool  // from a compaction
-	restores bool  // are followed
+	recovers bool  // read all keys again after a compaction
+	restores bool  // copy all keys again if the source is restored or replaced
 
 	// known has the modification revision of each key that the destination has from the source. It is nil unless
 	// the mirror recovers.

@@ -51,7 +51,7 @@ type worker struct {
 	session *cli.Session
 	guard   *child.Guard
 	name    string
-	failing atomic.Bool // an outage was logged, and its end not yet
+	failing atomic.Bool // an outage was logged and has not ended
 }
 
 // WorkCommand returns the command work.
@@ -302,7 +302,7 @@ func (w *worker) execute(ctx context.Context, j *job, claim *tenure.Tenure) resu
 		r.failure = fmt.Errorf("stopped: the claim was lost, because %w", o.Lost)
 	case o.Err != nil:
 		// A service manager may have signaled the command directly.
-		r.interrupted = o.Interrupted || ctx.Err() != nil && (o.Signaled() || w.finishWait == 0)
+		r.interrupted = o.Interrupted || (ctx.Err() != nil && (o.Signaled() || w.finishWait == 0))
 	}
 	switch {
 	case o.Remaining == nil, errors.Is(r.failure, o.Remaining):

@@ -77,7 +77,7 @@ for its endpoints and for its records, and each gets the limits.`,
 				own, other = other, own
 			}
 			changed := cmd.Flags().Changed
-			if changed(other[0]) || changed(other[1]) || !changed(own[0]) && !changed(own[1]) {
+			if changed(other[0]) || changed(other[1]) || (!changed(own[0]) && !changed(own[1])) {
 				return exit.BadArgsf("a prefix takes --bytes or --keys, and --for-user takes --leases or --watchers")
 			}
 			limits := url.Values{}
@@ -203,7 +203,7 @@ func (l list) warn(cmd *cobra.Command) {
 	limitsBytes, reached := false, false
 	for _, q := range l.Prefixes {
 		limitsBytes = limitsBytes || q.BytesMax > 0
-		reached = reached || q.BytesMax > 0 && q.Bytes >= q.BytesMax || q.KeysMax > 0 && q.Keys >= q.KeysMax
+		reached = reached || (q.BytesMax > 0 && q.Bytes >= q.BytesMax) || (q.KeysMax > 0 && q.Keys >= q.KeysMax)
 	}
 	if limitsBytes && !l.AutoCompaction {
 		cmd.PrintErrln("Warning: automatic compaction is off. History counts toward the quota, and deleting keys " +

@@ -24,8 +24,8 @@ import (
 // A job is files that share their keys and commands: those of the flags, or that of one resource of confd.
 type job struct {
 	// Immutable.
-	root          string   // is removed from the keys to form their names
-	prefixes      []string // that it follows; they begin with root, and do not overlap
+	root          string   // the prefix that is removed from keys to form their names
+	prefixes      []string // the prefixes to follow; they begin with root, and do not overlap
 	invalid       bool     // its template could not be parsed at the start
 	selected      []string // for confd: the paths at or below which its keys are; nil: all keys
 	outputs       []output
@@ -35,7 +35,7 @@ type job struct {
 
 	// Owned by the loop.
 	attempted  bool
-	err        error     // of the last update
+	err        error     // the result of the last update
 	again      time.Time // the time of the next retry or refresh; zero: none
 	current    bool      // it has written its files since the keys were last read in full
 	unfinished bool      // it has replaced files or failed to reload them since its last successful update

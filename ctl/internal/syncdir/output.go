@@ -37,7 +37,7 @@ type change interface {
 // An update is what outputs are made from.
 type update struct {
 	keys    folder.Folder
-	first   bool   // of this process
+	first   bool   // this is the job's first update since the process started
 	reset   bool   // the keys were read again since the files were written
 	from    string // the prefixes of the keys, for messages
 	service func(name string, tags ...string) (found []services.Instance, revision int64, err error)
@@ -67,7 +67,7 @@ type directory struct {
 	access durable.Replacer
 
 	next    update
-	written *folder.Folder // by this process; nil: the next write compares all files
+	written *folder.Folder // what this process last wrote; nil: the next write compares all files
 	left    []string       // keys that cannot be files
 }
 
@@ -80,7 +80,7 @@ func (d *directory) prepare(u update) (change, error) {
 	if d.next = u; u.reset {
 		d.written = nil
 	}
-	if u.check == nil || u.unexpectedlyEmpty() || d.written != nil && d.written.Revision == u.keys.Revision {
+	if u.check == nil || u.unexpectedlyEmpty() || (d.written != nil && d.written.Revision == u.keys.Revision) {
 		return d, nil
 	}
 	temp, err := os.MkdirTemp("", "kvorum-check-")
@@ -151,7 +151,7 @@ func (f *file) prepare(u update) (change, error) {
 		durable.RemovePrepared(f.name)
 	}
 	var usesKeys, usesServices bool
-	revision := u.keys.Revision // or that of a service, if it has changed later
+	revision := u.keys.Revision // raised below if a service has changed later
 	content, err := f.template.Execute(render.Input{
 		Keys: u.keys, OnKeyAccess: func() { usesKeys = true },
 		Service: func(name string, tags ...string) ([]services.Instance, error) {

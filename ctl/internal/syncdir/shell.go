@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	slowCommand = 10 * time.Second // is logged
-	tailBytes   = 600              // of the output, in an error
+	slowCommand = 10 * time.Second // a command that runs for longer is logged
+	tailBytes   = 600              // how much of a command's output an error includes
 )
 
 // A shell runs check and reload commands.

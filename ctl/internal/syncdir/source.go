@@ -65,7 +65,7 @@ type prefixView struct {
 	cluster  uint64
 	history  lineage.ID
 	failed   bool
-	current  time.Time     // keys has all changes that were made before it
+	current  time.Time     // keys contains all changes made before this time
 	probe    chan struct{} // capacity 1: requests a later time for current
 }
 
@@ -88,7 +88,7 @@ type input struct {
 // A snapshot is the keys of a job.
 type snapshot struct {
 	folder.Folder
-	count    int64 // of all keys with the job's prefixes
+	count    int64 // number of keys with the job's prefixes, including unselected ones
 	reset    bool  // the keys were read again since the last snapshot
 	replaced bool  // they were read from another cluster, or from a restored one
 	history  lineage.ID
@@ -143,7 +143,7 @@ func (s *source) follow(ctx context.Context, session *cli.Session, v *prefixView
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		v.failed = true
-		if text := status.Convert(err).Message(); s.outage == "" || text != s.outage && coord.Denied(err) {
+		if text := status.Convert(err).Message(); s.outage == "" || (text != s.outage && coord.Denied(err)) {
 			s.outage = text
 			s.logf("%s. The files stay unchanged until a member responds.", text)
 		}
@@ -177,7 +177,7 @@ func (s *source) apply(v *prefixView, u view.Update) {
 		s.outage = ""
 		s.logf("A member responds again, at revision %d.", u.Revision)
 	}
-	var old map[string][]byte // the keys before a reset that it has not yet repeated
+	var old map[string][]byte // after a reset, the previous keys that its events have not listed yet
 	if u.Reset {
 		old, v.keys = v.keys, map[string][]byte{}
 		v.cluster, v.history = u.Header.GetClusterId(), u.History

@@ -49,9 +49,9 @@ type options struct {
 	confd           string
 	once, report    bool
 	machine         string
-	timeout         time.Duration // of a command; 0: none
+	timeout         time.Duration // limits each check or reload command; 0: no limit
 	settle, refresh time.Duration
-	alwaysSettle    bool // after every change, not only after large transactions
+	alwaysSettle    bool // wait for keys to settle after every change, not only after large ones
 	legacyTemplates bool
 	allowEmpty      bool
 }

@@ -25,7 +25,7 @@ type templateServices struct {
 	running *sync.WaitGroup
 
 	catalogs map[string]*services.Catalog // by name
-	warned   map[string]bool              // tags
+	warned   map[string]bool              // tags for which a warning was logged
 }
 
 // instances returns the instances of a service that have an address and all the tags, and should get traffic. It

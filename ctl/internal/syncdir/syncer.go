@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	retryInterval  = 10 * time.Second // after an update has failed
-	repairInterval = 2 * time.Second  // between searches for deleted files
+	retryInterval  = 10 * time.Second // delay after a failed update
+	repairInterval = 2 * time.Second  // time between searches for deleted files
 	serviceDelay   = 100 * time.Millisecond
 )
 

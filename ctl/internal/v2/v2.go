@@ -50,7 +50,7 @@ type v2 struct {
 // Wanted reports whether the environment asks for the client of the v2 API.
 func Wanted() bool { return os.Getenv("ETCDCTL_API") == "2" }
 
-// New returns the client of the v2 API, as which etcdctl runs with ETCDCTL_API=2.
+// New returns the root command that etcdctl runs with ETCDCTL_API=2.
 func New(trusted ...string) *cobra.Command {
 	c := &v2{App: cli.App{Called: cli.Etcdctl, Trusted: trusted}}
 	var version bool
@@ -227,7 +227,7 @@ type v2Response struct {
 	Node   *v2Node `json:"node"`
 	Prev   *v2Node `json:"prevNode"`
 
-	index string // of the store
+	index string // the store's index, from the X-Etcd-Index header
 }
 
 // keys sends a request for a key.

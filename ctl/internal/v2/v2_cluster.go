@@ -356,7 +356,7 @@ func (c *v2) roleCommand() *cobra.Command {
 	var read, write, both bool
 	rights := func(grant bool) func(*cobra.Command, string) (apiclient.Request, error) {
 		return func(_ *cobra.Command, name string) (apiclient.Request, error) {
-			if keys == "" || !read && !write && !both {
+			if keys == "" || (!read && !write && !both) {
 				return apiclient.Request{}, &exit.Failure{Code: exit.Error, Err: errors.New("--path and one of --read, --write or --readwrite are required")}
 			}
 			p := &v2Permissions{}

@@ -50,7 +50,7 @@ func (c *v2) keyCommands() []*cobra.Command {
 				method, query = http.MethodPost, url.Values{}
 			}
 			r, err := c.keys(cmd, method, args[0], query, form)
-			if err != nil || r.Node.Dir && c.output == "simple" {
+			if err != nil || (r.Node.Dir && c.output == "simple") {
 				return err
 			}
 			return c.print(cmd.OutOrStdout(), r)
@@ -139,7 +139,7 @@ func (c *v2) lsCommand() *cobra.Command {
 	return cmd
 }
 
-// RmCommand returns rm, or rmdir, which is rm --dir.
+// rmCommand returns rm, or rmdir, which is rm --dir.
 func (c *v2) rmCommand(name string) *cobra.Command {
 	var directory, recursive bool
 	var value string
@@ -154,7 +154,7 @@ func (c *v2) rmCommand(name string) *cobra.Command {
 			query.Set("prevIndex", fmt.Sprint(index))
 		}
 		r, err := c.keys(cmd, http.MethodDelete, args[0], query, nil)
-		if err != nil || r.Node.Dir && c.output == "simple" {
+		if err != nil || (r.Node.Dir && c.output == "simple") {
 			return err
 		}
 		return c.print(cmd.OutOrStdout(), r)

@@ -92,7 +92,7 @@ func withLiterals(v any) any {
 func comparison(name string) func(a any, others ...any) (bool, error) {
 	builtin := template.Must(template.New(name).Parse("{{" + name + " .A .B}}"))
 	return func(a any, others ...any) (bool, error) {
-		if len(others) == 0 || len(others) > 1 && name != "eq" {
+		if len(others) == 0 || (len(others) > 1 && name != "eq") {
 			return false, errors.New("wrong number of arguments")
 		}
 		for _, b := range others {
