@@ -42,7 +42,7 @@ new member.`,
 				return err
 			}
 			member, err := a.ReadMember()
-			if errors.Is(err, fs.ErrNotExist) { // a start that failed leaves the authority
+			if errors.Is(err, fs.ErrNotExist) { // a failed start may have left only the CA
 				return fmt.Errorf("%s does not belong to a member yet: start the server first, or name another member with --name or --data-dir", filepath.Dir(filepath.Dir(a.File())))
 			}
 			if err != nil {

@@ -119,7 +119,7 @@ func firstResponding(ctx context.Context, endpoints []string) string {
 	return ""
 }
 
-// readableAuthorities returns those of the members on this machine.
+// readableAuthorities returns the CAs of the local members that this user may read.
 func readableAuthorities() (all []*certificate.Authority) {
 	for _, file := range local.Authorities() {
 		if a, err := certificate.OpenAuthority(filepath.Dir(file)); err == nil {

@@ -76,7 +76,7 @@ to the new CA when their copies of the file change.`,
 	return c
 }
 
-// survey returns the authority of the member on this machine, and the state of all members.
+// survey returns the CA of the local member, and the state of all members.
 func (r *rotation) survey(ctx context.Context) (*certificate.Authority, *bootstrap.Survey, error) {
 	a, err := r.member.Authority()
 	if err != nil {
@@ -164,12 +164,12 @@ func rotate(a, next *certificate.Authority) (rotated *certificate.Authority, err
 }
 
 const (
-	switchInterval = 100 * time.Millisecond // between two checks whether a server uses the new CA
-	switchTimeout  = 30 * time.Second       // for the server on this machine, which is known to have the files
-	surveyTimeout  = 3 * time.Second        // for other servers, which check their files every two seconds
+	switchInterval = 100 * time.Millisecond // time between checks whether a server uses the new CA
+	switchTimeout  = 30 * time.Second       // wait for the local server, which is known to have the files
+	surveyTimeout  = 3 * time.Second        // wait for other servers, which check their files every two seconds
 )
 
-// awaitSwitch waits until the server of a directory of certificates has signed its own with the new CA.
+// awaitSwitch waits until the server that uses a certificate directory has reissued its certificate with the new CA.
 func awaitSwitch(ctx context.Context, dir string) error {
 	if d, err := bootstrap.ReadStopped(filepath.Dir(dir)); err == nil {
 		return d.Close()

@@ -18,10 +18,9 @@ import (
 	"github.com/kvorum/kvorum/internal/base/datadir"
 )
 
-// The commands in this file work with the authority of a member on this machine. They
-// need no login: its files can only be read by the user that runs the server.
+// Commands that use the CA of a local member need no login: only the user that runs the server can read its files.
 
-// DataFlags say which member on this machine is meant.
+// DataFlags select a member on this machine.
 type DataFlags struct{ name, dir string }
 
 func (f *DataFlags) Add(c *cobra.Command) {
@@ -29,8 +28,8 @@ func (f *DataFlags) Add(c *cobra.Command) {
 	c.Flags().StringVar(&f.dir, "data-dir", "", "data directory of the member on this machine")
 }
 
-// Authority opens the authority in the data directory that "kvorum server" would use
-// with the same flags, or else that of the only member on this machine.
+// Authority opens the CA in the data directory that "kvorum server" would use with the same flags, or else the CA of
+// the only member on this machine.
 func (f *DataFlags) Authority() (*certificate.Authority, error) {
 	dataDir := f.dir
 	if dataDir == "" {
@@ -75,8 +74,7 @@ func DataDirs() []string {
 	return all
 }
 
-// Authorities returns the files with which clients verify members on this machine,
-// as far as this user may read them.
+// Authorities returns the paths of the CA certificates of the local members that this user may read.
 func Authorities() []string {
 	dirs, err := config.DefaultDataDir(os.Environ(), "*")
 	if err != nil {

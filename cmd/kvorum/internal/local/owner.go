@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 )
 
-// KeepOwner calls write, which changes a data directory or makes a new one. If root runs the command, what it has
-// written then belongs to the owner of the directory, or of the one around a new directory: a server
-// runs as a user of its own, and could not read the files of root.
+// KeepOwner calls write, which changes or creates a data directory. If root runs the command, KeepOwner then gives
+// all files to the owner of the directory, or of its nearest existing parent: the server runs as its own user, and
+// could not read root's files.
 func KeepOwner(dir string, write func() error) error {
 	if os.Geteuid() != 0 {
 		return write()

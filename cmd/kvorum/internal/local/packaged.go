@@ -9,9 +9,9 @@ import (
 	"github.com/kvorum/kvorum/internal/base/shell"
 )
 
-// Where the packages are installed, systemd runs the server, as a user of its own. If root started it from a
-// terminal instead, the member would have its data elsewhere, or the service could not continue with them. So the
-// commands that other commands print start the service there.
+// Paths of a package installation, where systemd runs the server as its own user. A server that root started from a
+// terminal would use another data directory, or leave files that the service cannot read. Printed commands therefore
+// start the service on such hosts.
 const (
 	packagedUnit    = "/usr/lib/systemd/system/kvorum.service"
 	packagedDataDir = "/var/lib/kvorum/default"
@@ -50,7 +50,7 @@ func serviceEnv(file string, env []string) []string {
 			all = append(all, variables.Env...)
 		}
 	}
-	return append(all, env...) // the last one of a name counts
+	return append(all, env...) // the last definition of a variable wins
 }
 
 // ServerSettings returns the settings of the server with a name on this machine, or of the only one if it is empty.
@@ -62,7 +62,8 @@ func ServerSettings(name string) (*config.Server, error) {
 	return s, err
 }
 
-// UseServiceBackups makes the variables for backups of the service those of this command, unless it has its own.
+// UseServiceBackups copies the service's backup variables into this process's environment, unless they are already
+// set.
 func UseServiceBackups() {
 	for _, pair := range serverEnv() {
 		name, value, _ := strings.Cut(pair, "=")
@@ -72,7 +73,7 @@ func UseServiceBackups() {
 	}
 }
 
-// What join-token prints, with the address of a member and the token.
+// Formats of the commands that join-token prints. Their arguments are a member's address and the token.
 const (
 	JoinCommand         = `kvorum server --name "$(hostname)" --join %s --join-token %s`
 	PackagedJoinCommand = `printf '%%s\n' "ETCD_NAME=$(hostname)" "KVORUM_JOIN=%s" "KVORUM_JOIN_TOKEN=%s" >>/etc/etcd/etcd.conf && systemctl enable kvorum && systemctl restart kvorum`

@@ -4,7 +4,7 @@ package local
 
 import "io/fs"
 
-func KeepFilesPrivate() {} // the directory decides
+func KeepFilesPrivate() {} // files inherit the directory's permissions
 
 func ReadInBackground() {}
 

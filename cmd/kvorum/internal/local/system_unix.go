@@ -11,7 +11,7 @@ import (
 // KeepFilesPrivate lets only this user read new files.
 func KeepFilesPrivate() { syscall.Umask(0o077) }
 
-// ReadInBackground has reads from the terminal fail while the process is in the background. Otherwise they stop it.
+// ReadInBackground makes terminal reads fail while the process is in the background, instead of suspending it.
 func ReadInBackground() { signal.Ignore(syscall.SIGTTIN) }
 
 func ownerIn(info fs.FileInfo) (uid, gid int) {

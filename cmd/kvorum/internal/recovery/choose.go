@@ -91,7 +91,7 @@ func printRemains(w io.Writer, all []restore.Remains) {
 		if r.Err != nil {
 			continue
 		}
-		revision := "-" // of etcd: it is known only after the import
+		revision := "-" // the revision of etcd's data is known only after the import
 		if r.Revision > 0 {
 			revision = fmt.Sprint(r.Revision)
 		}

@@ -141,7 +141,7 @@ func linkDataDir(w io.Writer, link, dataDir string) {
 	}
 }
 
-// bumpDefault is more than what a busy cluster writes in a day.
+// bumpDefault is the default of --bump-revision: more revisions than a busy cluster creates in a day.
 const bumpDefault = 1_000_000_000
 
 // RestoreCommand returns the command restore.

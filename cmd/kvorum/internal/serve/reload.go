@@ -12,7 +12,7 @@ import (
 	"github.com/kvorum/kvorum/config"
 )
 
-// A reloader reads the settings again at each SIGHUP, and sends them to a server that serves.
+// A reloader rereads the settings at each SIGHUP, and sends them to the server once it is ready.
 type reloader struct {
 	log      *slog.Logger
 	parse    func() (*config.Server, []config.Note, error)

@@ -63,7 +63,7 @@ type process struct {
 	parse   func(args, env []string, called string) (*config.Server, []config.Note, error)
 	help    func() error
 	prepare func(context.Context) // configures the process
-	ready   func()                // is called when it serves; may be nil
+	ready   func()                // called when the server is ready; may be nil
 }
 
 func (p process) serve(args []string) int {
@@ -78,7 +78,7 @@ func (p process) serve(args []string) int {
 		return 0
 	}
 
-	console := settings.Log.Format == "console" || called != "etcd" && term.IsTerminal(int(os.Stderr.Fd()))
+	console := settings.Log.Format == "console" || (called != "etcd" && term.IsTerminal(int(os.Stderr.Fd())))
 	out, closeLogs, logErr := outputs(settings.Log)
 	if logErr != nil {
 		fmt.Fprintln(os.Stderr, logErr)

@@ -23,7 +23,7 @@ import (
 // safe side: it ignores ETCD_HOST, with a warning.
 type sharedVariables struct {
 	decided, obeyed bool   // a reload keeps the decision of the start
-	warning         string // if the variables are obeyed
+	warning         string // set if the variables are obeyed
 }
 
 // ResolveShared returns env as a starting server would read it. If that server would obey ETCD_HOST or
@@ -42,7 +42,7 @@ func ResolveShared(args, env []string) (resolved []string, warning string) {
 func (v *sharedVariables) parse(args, env []string, called string) (*config.Server, []config.Note, error) {
 	ignoring, notes, err := config.Parse(args, env, called)
 	renamed, names := renameShared(env, ignoring)
-	if len(names) == 0 || v.decided && !v.obeyed {
+	if len(names) == 0 || (v.decided && !v.obeyed) {
 		return ignoring, notes, err
 	}
 	obeying, obeyingNotes, invalid := config.Parse(args, renamed, called)
@@ -69,7 +69,7 @@ func renameShared(env []string, s *config.Server) (renamed, names []string) {
 	renamed = slices.Clone(env)
 	for i, pair := range env {
 		name, value, _ := strings.Cut(pair, "=")
-		if value != "" && (name == "ETCD_HOST" && s.Host == "" || name == "ETCD_JOIN" && len(s.Join) == 0) {
+		if value != "" && ((name == "ETCD_HOST" && s.Host == "") || (name == "ETCD_JOIN" && len(s.Join) == 0)) {
 			renamed[i], names = "KVORUM_"+strings.TrimPrefix(pair, "ETCD_"), append(names, name)
 		}
 	}

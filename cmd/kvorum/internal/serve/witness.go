@@ -35,8 +35,8 @@ clients; --name is "witness" by default.`,
 	}
 }
 
-// limitWitness makes new files private, and keeps the heap small, unless the user has set GOGC. There is no limit
-// of the memory: with as much live, the collector would run all the time.
+// limitWitness makes new files private, and keeps the heap small unless the user has set GOGC. It sets no memory
+// limit, because the collector would run continuously once the live heap reached it.
 func limitWitness(context.Context) {
 	local.KeepFilesPrivate()
 	if os.Getenv("GOGC") == "" {

@@ -10,8 +10,9 @@ const (
 	// because it includes the time for which the collector's threads have waited for a processor.
 	markSeconds = 0.002 / (1 << 20)
 
-	// busyMin is the part of a processor that the process counts as using at least. Otherwise a single request to
-	// an idle server would look like a load, and a light load would pay much memory for very little CPU time.
+	// busyMin is the minimum CPU usage that the estimate assumes, as a fraction of one processor. Without it, a
+	// single request to an idle server would look like load, and a light load would spend much memory to save little
+	// CPU time.
 	busyMin = 0.25
 
 	// The demand can rise after riseInterval, and falls by a quarter after each fallInterval.
@@ -23,7 +24,7 @@ const (
 // Its result changes rarely under a steady load, because applying a change stops the program for a moment.
 type demand struct {
 	bytes   uint64
-	scanned uint64 // by the last collection
+	scanned uint64 // bytes that the last collection scanned
 
 	last    usage
 	changed time.Time // when bytes was last found to be needed, or lowered
@@ -33,7 +34,7 @@ type demand struct {
 // with no demand, a member with 100,000 keys collects nine times, and takes a quarter longer to start.
 func newDemand(now time.Time) demand { return demand{bytes: 32 << 20, changed: now} }
 
-// usage is what the process has used until a time.
+// usage is the cumulative CPU time and allocation of the process at one time.
 type usage struct {
 	at        time.Time
 	cpu       time.Duration

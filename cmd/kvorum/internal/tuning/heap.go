@@ -13,11 +13,12 @@ import (
 	"github.com/kvorum/kvorum/internal/rules/memoryshare"
 )
 
-// The garbage collector runs when the garbage has grown to a percentage (GOGC) of the live heap. No fixed percentage
-// suits a server: with Go's default of 100, a busy one with few keys would collect all the time, and a quiet one would
-// waste memory, since most of its heap lives long. So quietPercent of the live heap may always pile up, and more
-// only while the load needs it (see demand): up to burstBytes or busyPercent or, where there is much memory, as much as
-// is live but no more than a part of all. Marking a million keys takes the time of many requests.
+// The garbage collector runs when garbage reaches a percentage (GOGC) of the live heap. No fixed percentage suits a
+// server: with Go's default of 100, a busy server with few keys would collect continuously, and a quiet one would
+// waste memory, since most of its heap is long-lived. So garbage may always reach quietPercent of the live heap, and
+// more only while the load needs it (see demand). The upper bound is the largest of burstBytes, busyPercent of the
+// live heap, and the whole live heap capped at 1/plentyPart of memory. Marking a million keys takes as long as many
+// requests.
 const (
 	quietPercent = 10
 	busyPercent  = 40
@@ -28,17 +29,17 @@ const (
 // liveMin is the smallest live heap that Go's collector assumes.
 const liveMin = 4 << 20
 
-// garbagePart is the largest part of the memory that garbage may take when little of it is live.
+// garbagePart caps burstBytes at 1/garbagePart of memory.
 const garbagePart = 5
 
-// With fewer than four threads, Go reserves none for the garbage collector. Its work then
-// runs between the requests, for up to 10 ms at a time, and they all wait. With four it has one
-// thread, and the system divides the processors fairly. On two processors this makes concurrent puts a
-// fifth faster, and the slowest percent of them a seventh.
+// threadsMin is the minimum GOMAXPROCS. With fewer than four threads, Go dedicates none to the garbage collector,
+// whose work then delays all requests for up to 10 ms at a time. With four it has its own thread, and the kernel
+// shares the processors fairly. On two processors, this makes concurrent puts a fifth faster, and their 99th
+// percentile a seventh faster.
 const threadsMin = 4
 
-// useThreads sets the minimum, unless the user has set GOMAXPROCS, or the processors are limited, as in a container: with
-// more threads than Go chooses then, the limit is used up sooner, and all of them pause.
+// useThreads raises GOMAXPROCS to threadsMin, unless the user has set it or a CPU limit applies, as in a container.
+// More threads would use up that limit sooner, and then all be throttled.
 func useThreads() {
 	if n := runtime.GOMAXPROCS(0); os.Getenv("GOMAXPROCS") == "" && n < threadsMin && n == runtime.NumCPU() &&
 		!host.HasCPUQuota() {
@@ -80,20 +81,21 @@ func foreignMemory() int64 {
 	return max(0, residentMemory()-int64(s[0].Value.Uint64()-s[1].Value.Uint64()))
 }
 
-// pacer tells the garbage collector when to run: at a percentage of garbage, and at a limit of the memory. A collection
-// during a burst of requests finds much more live than the one before, and a busy machine may run adjust a good while
-// later. Until then the percentage would allow many times as much garbage as it was meant to. So the limit is near, too.
+// pacer sets the garbage collector's percentage and memory limit. A collection during a burst of requests finds a
+// much larger live heap than the previous one, and on a busy machine adjust may run much later. Until then, the old
+// percentage would allow many times the intended garbage, so pacer also keeps the memory limit close to the heap
+// size.
 type pacer struct {
 	mu      sync.Mutex
 	burst   uint64 // garbage that may pile up under load; 0: the user has set the percentage
-	plenty  uint64 // garbage that may pile up if as much is live
-	limit   int64  // of the memory of Go's runtime
+	plenty  uint64 // cap on the garbage allowance that equals the live heap, in bytes
+	limit   int64  // upper bound on the memory limit of Go's runtime, in bytes
 	demand  demand
 	percent int
-	near    int64 // the limit that is set
+	near    int64 // the memory limit that is currently set
 }
 
-// collection is garbage. Its finalizer runs after each collection, and adjusts the pacer for the next one.
+// collection is an unreachable object whose finalizer runs after each collection, and adjusts the pacer.
 type collection struct{ pacer *pacer }
 
 func (c *collection) finished() {
@@ -134,8 +136,8 @@ func (p *pacer) adjust() {
 	}
 }
 
-// nearOf returns a limit that lets twice the garbage pile up that the percentage can. It is a multiple of limitStep, as
-// each change stops the program for a moment.
+// nearOf returns a memory limit with room for twice garbageMax. It is a multiple of limitStep, because each change
+// briefly stops the program.
 func (p *pacer) nearOf(h heap) int64 {
 	const limitStep = 32 << 20
 	return int64((h.other+h.live+2*p.garbageMax(h.live))/limitStep+1) * limitStep
@@ -175,10 +177,10 @@ func returnMemory(ctx context.Context, limit func()) {
 }
 
 type heap struct {
-	live      uint64 // as of the last collection
+	live      uint64 // live bytes at the last collection
 	objects   uint64 // live objects and garbage
 	idle      uint64 // free, but not returned to the operating system
-	allocated uint64 // since the start
+	allocated uint64 // bytes allocated since the process started
 	scannable uint64 // what may contain pointers, including stacks and globals
 	other     uint64 // what the runtime uses besides objects and free memory
 }

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// LockMemory keeps all of this process in memory. What it reserves but never uses takes none.
+// LockMemory locks the process's pages in memory. Pages that are reserved but never touched use none.
 func LockMemory() error {
 	err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT)
 	if errors.Is(err, unix.EINVAL) { // Linux before 4.4
@@ -20,7 +20,7 @@ func LockMemory() error {
 	return err
 }
 
-// residentMemory returns the bytes of this process that are in memory and in no file.
+// residentMemory returns the resident bytes of this process that are not backed by files.
 func residentMemory() int64 {
 	text, _ := os.ReadFile("/proc/self/statm")
 	fields := strings.Fields(string(text))
@@ -53,7 +53,7 @@ func ReleaseProgram() {
 // linker or a debugger has modified, whether these are resident or swapped out.
 func unmapProgram() {
 	maps, _ := os.ReadFile("/proc/self/smaps")
-	var from, to uintptr // of a mapping of a file that is not written to
+	var from, to uintptr // address range of the current mapping, if it is an unmodified read-only file
 	for line := range strings.Lines(string(maps)) {
 		fields := strings.Fields(line)
 		switch {
@@ -66,7 +66,7 @@ func unmapProgram() {
 			from, to = 0, 0
 		case fields[0] == "Swap:" && fields[1] == "0" && from < to: // this line follows "Anonymous:"
 			for _, advice := range []uintptr{unix.MADV_NOHUGEPAGE, unix.MADV_DONTNEED} {
-				_, _, _ = unix.Syscall(unix.SYS_MADVISE, from, to-from, advice) // or the memory remains
+				_, _, _ = unix.Syscall(unix.SYS_MADVISE, from, to-from, advice) // on failure, the pages stay mapped
 			}
 		}
 	}

@@ -11,14 +11,14 @@ const (
 	// Only a collection finds those, and a quiet process may not need one for minutes.
 	settledSeconds = 16
 
-	// idleBytes is the least that is worth a collection.
+	// idleBytes is the least reclaimable memory that is worth a collection.
 	idleBytes = 16 << 20
 )
 
 // quiet decides when memory is returned to the operating system after a burst.
 type quiet struct {
-	seconds   int    // for which the process has been quiet
-	allocated uint64 // by the process, until the last call
+	seconds   int    // how long the process has been quiet
+	allocated uint64 // total bytes allocated at the last call
 	burst     uint64 // bytes that bursts have allocated since the process last settled
 }
 
