@@ -29,11 +29,11 @@ import (
 // Options describe a cluster. The zero value is one member on the usual port.
 type Options struct {
 	Nodes    int           // members, 1 to NodesMax; default 1
-	Port     int           // of the first member, for clients; default DefaultPort
+	Port     int           // client port of the first member; default DefaultPort
 	DataDir  string        // default: a temporary directory, which Run removes
 	Settings []string      // flags of "kvorum server" for each member
 	Commands <-chan string // lines that the user types; default: none
-	Out      io.Writer     // for the user; default: io.Discard
+	Out      io.Writer     // receives the messages for the user; default: io.Discard
 	Program  string        // name of this program in examples; default "kvorum"
 }
 
@@ -279,7 +279,7 @@ func (c *console) observe(ctx context.Context) error {
 			c.started, c.leader, c.term = true, leader, statuses[leader].RaftTerm
 			c.banner(statuses)
 		}
-	case leader == none && (c.leader != none || noQuorum && !c.noQuorum): // the quorum may be lost during an election
+	case leader == none && (c.leader != none || (noQuorum && !c.noQuorum)): // the quorum may be lost during an election
 		c.leader, c.noQuorum = none, noQuorum
 		if noQuorum {
 			c.say("no leader: %d of %d members are running, writes need %d", running, c.Nodes, c.Nodes/2+1)
@@ -293,7 +293,7 @@ func (c *console) observe(ctx context.Context) error {
 	return nil
 }
 
-// needsLogin reports whether a member runs and answers only users.
+// needsLogin reports whether a member is running but requires authentication.
 func needsLogin(s devcluster.Status) bool { return status.Code(s.Err) == codes.InvalidArgument }
 
 func (c *console) say(format string, args ...any) {

@@ -36,8 +36,8 @@ func addresses(port, n int) ([]devcluster.Address, error) {
 	return all, nil
 }
 
-// checkFree returns an error if a port is in use. The members would notice, too, but
-// others of them might take the process that listens there for a member.
+// checkFree returns an error if a port is in use. The affected member would fail anyway, but the others might mistake
+// the process on that port for it.
 func checkFree(all []devcluster.Address) error {
 	for _, a := range all {
 		for _, port := range []int{a.Client, a.Peer} {
@@ -66,7 +66,7 @@ func openDir(dir string, want shape) error {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return fmt.Errorf("--data-dir: %w", err)
 		}
-		text, _ = json.Marshal(want) // two numbers
+		text, _ = json.Marshal(want) // cannot fail for two numbers
 		return os.WriteFile(name, append(text, '\n'), 0o600)
 	}
 	if err != nil {
