@@ -19,7 +19,7 @@ import (
 	"github.com/kvorum/kvorum/server"
 )
 
-// Cluster is a cluster whose founding members run in this process.
+// Cluster is a cluster whose initial members run in this process.
 type Cluster struct {
 	Members []*Member
 	network network
@@ -30,7 +30,7 @@ type Cluster struct {
 type Member struct {
 	// Immutable after New.
 	Name string
-	URL  string // for clients
+	URL  string // client URL
 	peer string // address for other members
 
 	config kvorum.Config
@@ -44,7 +44,7 @@ type Member struct {
 
 // Address is where a member listens on the loopback interface.
 type Address struct {
-	Name         string // of the member
+	Name         string // member name
 	Client, Peer int    // ports
 }
 
@@ -138,8 +138,8 @@ func (m *Member) Server() *kvorum.Server {
 
 // Status is what a member reports about itself.
 type Status struct {
-	*pb.StatusResponse       // nil if the member does not answer
-	Err                error // why it does not
+	*pb.StatusResponse       // nil if the member does not respond
+	Err                error // why the request failed
 }
 
 var errStopped = errors.New("not running")

@@ -12,7 +12,7 @@ import (
 // Members dial each other, so each connection is known from both of its ends.
 type network struct {
 	mu    sync.Mutex
-	apart map[*Member]bool // disconnected from all members that are not in it
+	apart map[*Member]bool // one side of the partition; all other members form the other side
 	open  map[*conn]bool
 }
 

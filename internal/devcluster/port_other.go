@@ -15,7 +15,7 @@ func ReservePorts(n int) (ports []int, release func(), err error) {
 		if err != nil {
 			return nil, nil, fmt.Errorf("find a free port: %w", err)
 		}
-		defer l.Close() // until all are found
+		defer l.Close() // keeps the ports distinct
 		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
 	}
 	return ports, func() {}, nil

@@ -24,7 +24,7 @@ func ReservePorts(n int) (ports []int, release func(), err error) {
 		}
 	}
 	for range n {
-		syscall.ForkLock.RLock() // until processes that start now do not inherit the socket
+		syscall.ForkLock.RLock() // prevents a fork until close-on-exec is set
 		socket, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM, 0)
 		if err == nil {
 			unix.CloseOnExec(socket)
