@@ -31,16 +31,15 @@ type Cluster struct {
 	client  *clientv3.Client
 }
 
-// patience bounds what takes less than a second, unless the machine is very busy.
+// patience is the timeout for steps that take less than a second unless the machine is very busy.
 const patience = time.Minute
 
 // Start runs a cluster of n voting members until the test ends, and returns when all
 // of them serve clients. Flags are settings of "kvorum server" for each member, such as
 // "--quota-backend-bytes=1MiB".
 //
-// The log of the members is part of the test's output, which "go test" shows if the
-// test fails. Members do not sync their files: the data survive Kill, but not the end
-// of the machine.
+// The members log to the test's output, which "go test" shows if the test fails. They do not sync their files, so the
+// data survives Kill but not a crash of the host.
 func Start(t testing.TB, n int, flags ...string) *Cluster {
 	t.Helper()
 	ports, release, err := devcluster.ReservePorts(2 * n)
@@ -154,8 +153,8 @@ func (c *Cluster) Stop(i int) {
 	}
 }
 
-// Restart starts member i on the data that it had, and kills it before if it runs. It
-// returns when the member serves clients, for which it needs a majority.
+// Restart kills member i if it is running, and starts it on its existing data. It returns when the member serves
+// clients, which requires a quorum.
 func (c *Cluster) Restart(i int) {
 	c.t.Helper()
 	c.Kill(i)
