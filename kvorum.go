@@ -43,8 +43,7 @@ import (
 
 // Config describes a server. Every field is optional.
 type Config struct {
-	// Name of the member, which no other member of its cluster has. Default:
-	// "default".
+	// Name is the member's name, which must be unique in its cluster. Default: "default".
 	Name string
 
 	// DataDir is the directory for the data of this member alone. Default: a
@@ -152,7 +151,7 @@ func Start(ctx context.Context, c Config) (*Server, error) {
 		s.cancel()
 		return nil, errors.Join(err, opened.Run(ctx), os.RemoveAll(temporary))
 	}
-	// The stream of keep-alives has no end of its own, for which the server would wait.
+	// The keep-alive stream never ends on its own. Close it, or the server's shutdown would wait for it.
 	lease := s.client.Lease
 	context.AfterFunc(ctx, func() { lease.Close() })
 	go func() {
@@ -187,14 +186,12 @@ func (s *Server) Close() error {
 	return s.Wait()
 }
 
-// Client returns a client that is connected to this server through memory, whatever
-// its ports require. All of its calls go to this server. It is closed with the
-// server.
+// Client returns a client with an in-memory connection to this server, regardless of what its ports require. All its
+// calls go to this server. It is closed with the server.
 func (s *Server) Client() *clientv3.Client { return s.client }
 
 // ClientURLs returns the URLs at which clients reach the server.
 func (s *Server) ClientURLs() []string { return s.settings.AdvertiseClientURLs.Strings() }
 
-// PeerURLs returns the URLs at which other members reach the server. They fit the
-// field Join of another server.
+// PeerURLs returns the URLs at which other members reach the server. Use them as Config.Join of another server.
 func (s *Server) PeerURLs() []string { return s.settings.InitialAdvertisePeerURLs.Strings() }
