@@ -48,7 +48,8 @@ func (d *DataDir) Remedy(s *config.Server, stopped error) error {
 	return errors.Join(d.recordStop(fmt.Errorf("%w: %s. If %s", a, rejoin, quorumAdvice(d.Path))), requestErr)
 }
 
-// RefuseBootstrap returns and records the error of a server without data that members on these hosts are calling.
+// RefuseBootstrap records and returns the error for a server without data to which members of an existing cluster
+// connect from these hosts.
 func (d *DataDir) RefuseBootstrap(hosts string) error {
 	return d.recordStop(fmt.Errorf("%s is empty, but members of an existing cluster connect to this address "+
 		"from %s, so no new cluster is bootstrapped: mount the disk if it is missing; otherwise run "+

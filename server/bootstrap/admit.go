@@ -17,9 +17,9 @@ import (
 type joinRequest struct {
 	Name     string   `json:"name"`
 	PeerURLs []string `json:"peerURLs"`
-	Token    string   `json:"token,omitempty"` // unless it is the default
+	Token    string   `json:"token,omitempty"` // --initial-cluster-token; empty for the default
 
-	// Replace permits to remove the member that has run at these URLs before.
+	// Replace permits removing the member that previously ran at these URLs.
 	Replace bool `json:"replace,omitempty"`
 
 	// Rejoin extends Replace to a member that has not published itself. It may have acknowledged entries already.
@@ -34,8 +34,8 @@ const (
 	replicaPath = "/replicas"
 )
 
-// add adds the member that requests it. A reason that may pass is answered as
-// unavailable, one that the operator has to remove as a conflict.
+// add adds the requesting server as a member. It returns status 503 for a temporary obstacle, and 409 for one that
+// the operator must remove.
 func (o HandlerOptions) add(r *http.Request, path string) (state.Member, *statusError) {
 	var none state.Member
 	// A web page in an operator's browser must not add members.
@@ -52,7 +52,7 @@ func (o HandlerOptions) add(r *http.Request, path string) (state.Member, *status
 	}
 	members := view.Members()
 	lost := slices.IndexFunc(members, request.replaces)
-	if fromWitness(r) && (path != witnessPath || lost >= 0 && !members[lost].Witness) {
+	if fromWitness(r) && (path != witnessPath || (lost >= 0 && !members[lost].Witness)) {
 		return none, &statusError{http.StatusConflict, "the certificate of a witness cannot add or replace a member " +
 			"with data: use a join token, after 'kvorum member remove' of a member that is to be replaced"}
 	}

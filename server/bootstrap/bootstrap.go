@@ -1,6 +1,9 @@
-// Package bootstrap determines which member of which cluster a server is: it
-// reads the data directory, founds a cluster, or joins one that is running. It
-// also answers the other members that do the same, on the peer port.
+// Package bootstrap determines a server's member and cluster IDs: it reads the data directory, bootstraps a cluster,
+// or joins a running one. On the peer port, it also serves the requests of other servers that do the same.
+//
+//	B1: Inspect decides how a server starts without changing a file.
+//	B2: a rejoin sets the old data aside only after the cluster has accepted the new member.
+//	B3: a server never uses the data of an unfinished Fill.
 package bootstrap
 
 import (
@@ -15,7 +18,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// Options have no defaults.
+// Options configures how a server bootstraps or joins a cluster. The fields have no defaults.
 type Options struct {
 	Settings *config.Server
 
@@ -26,15 +29,14 @@ type Options struct {
 	// none: http or https.
 	PeerScheme, ClientScheme string
 
-	// Handler answers the other members meanwhile.
+	// Handler responds to the other members while this one starts.
 	Handler *Handler
 
 	Logger *slog.Logger
 }
 
-// Begin returns the identity of a member without data, and the first state of its
-// cluster if the member is one of the founders. It waits until the cluster has
-// accepted the member.
+// Begin returns the identity for a member without data, and the cluster's first state if it is an initial member. It
+// waits until the cluster has accepted the member.
 func Begin(ctx context.Context, o Options) (Identity, state.Genesis, error) {
 	if o.Settings.Witness && len(o.Settings.Join) == 0 {
 		return Identity{}, state.Genesis{}, errors.New("a witness joins a running cluster: set --join to the address of a member")
@@ -63,7 +65,7 @@ func Begin(ctx context.Context, o Options) (Identity, state.Genesis, error) {
 	return found(ctx, s, others, o.Logger)
 }
 
-// found returns the identity of a founder and the first state of its cluster.
+// found bootstraps a cluster: it returns the identity of an initial member and the cluster's first state.
 func found(ctx context.Context, s *config.Server, others peerClient, log *slog.Logger) (Identity, state.Genesis, error) {
 	own, _ := s.InitialCluster.Seed(s.Name)
 	id := Identity{
@@ -71,9 +73,8 @@ func found(ctx context.Context, s *config.Server, others peerClient, log *slog.L
 		Member:  own.MemberID(s.InitialClusterToken),
 	}
 
-	// A founder that has run before and lost its data directory has forgotten its
-	// votes and what it acknowledged. The other founders need not run yet, so
-	// errors do not matter.
+	// Reject an initial member that has run before and lost its data directory: it has forgotten its votes and
+	// acknowledged entries. The other initial members may not be running yet, so errors are ignored.
 	responses, _ := others.clusters(ctx)
 	for _, response := range responses {
 		for _, m := range response.members {
@@ -82,7 +83,7 @@ func found(ctx context.Context, s *config.Server, others peerClient, log *slog.L
 					"%s is empty: %s", id.Member, id.Cluster, s.DataDir, lostAdvice(s.DataDir, others.urls))
 			}
 			if response.id != id.Cluster && m.Name != "" && s.InitialClusterToken != config.DefaultToken && response.token != "" && response.token != s.InitialClusterToken {
-				// A token of its own says that a new cluster is meant, in place of the one that runs.
+				// A different, explicit token means that the operator intends to replace the running cluster.
 				log.Warn("an initial member of this new cluster still runs in another one: this member waits until it is started again, with an empty data directory and the new --initial-cluster-token",
 					"member", m.Name, "address", response.from, "its-token", response.token)
 				break

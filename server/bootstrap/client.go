@@ -17,13 +17,12 @@ import (
 	"time"
 )
 
-// A member without an identity cannot use the peer protocol yet. What it has to
-// know first it requests by HTTP on the same port.
+// A member without an identity cannot use the peer protocol yet, so it sends HTTP requests to the peer port.
 
 const (
-	requestTimeout = 2 * time.Second        // of a request to one member
-	ownTimeout     = 10 * time.Second       // until a member knows the one that was added
-	ownInterval    = 200 * time.Millisecond // between two attempts
+	requestTimeout = 2 * time.Second        // limits a request to one member
+	ownTimeout     = 10 * time.Second       // limits waitForOwn, and each request of a CA rotation
+	ownInterval    = 200 * time.Millisecond // time between the attempts of waitForOwn
 )
 
 // peerClient sends requests to the peer ports of members.
@@ -129,7 +128,7 @@ func (c peerClient) waitForOwn(ctx context.Context, dataDir string, urls []strin
 // responseMax bounds the response that is read.
 const responseMax = 16 << 20
 
-// statusError is a response with another status than 200.
+// statusError is a response with a status other than 200.
 type statusError struct {
 	code int
 	text string

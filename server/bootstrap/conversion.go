@@ -28,7 +28,7 @@ import (
 type Conversion struct {
 	dataDir string
 	dir     *DataDir // the subdirectory, locked
-	logDir  string   // of etcd
+	logDir  string   // etcd's WAL directory
 }
 
 const (
@@ -154,7 +154,7 @@ func (c *Conversion) Candidacy() (r *takeover.Report, staged bool, err error) {
 	return r, staged, nil
 }
 
-// Commit fences etcd, and decides for the staged files.
+// Commit fences etcd, and commits to the staged files by renaming their directory.
 func (c *Conversion) Commit() error {
 	if err := c.Fence(0); err != nil {
 		return err

@@ -20,9 +20,9 @@ import (
 	"github.com/kvorum/kvorum/internal/base/shell"
 )
 
-// A member refuses a data directory of a newer format than this, and changes nothing in
-// it. Format 2 has the fields Unfinished and Restored, format 3 Witness, format 4 Replica. A directory has the oldest
-// format that has all its fields, so that older versions can open as many as possible.
+// formatVersion is the newest supported format of a data directory. A member rejects a newer one without changing it.
+// Format 2 adds the fields Unfinished and Restored, format 3 Witness, and format 4 Replica. A directory uses the
+// oldest format that has all its fields, so that older versions can open it whenever possible.
 const formatVersion = 4
 
 // DataDir is the data directory of a member, locked while it is open:
@@ -39,7 +39,7 @@ const formatVersion = 4
 //	audit.log       the audit log, if it is enabled and has no other place
 //	snap            marks etcd's layout: see datadir.Find
 type DataDir struct {
-	Path     string   // of these files, as datadir.Find returns it
+	Path     string   // the directory with these files, as datadir.Find returns it
 	Identity Identity // zero if the directory is new
 
 	lock       *os.File
@@ -60,12 +60,12 @@ type Identity struct {
 	// Unfinished is set while Fill writes the table.
 	Unfinished bool `json:"unfinished,omitempty"`
 
-	// Replaced is set while Unfinished is, if SetAside has moved earlier content: the name of the
-	// directory with it, within this one.
+	// Replaced names the subdirectory to which SetAside has moved the earlier content. It is set only while
+	// Unfinished is.
 	Replaced string `json:"replaced,omitempty"`
 
-	// Restored is set by Fill, until the first start is complete. That start founds no
-	// cluster, and only creates the log.
+	// Restored is set by Fill, until the first start is complete. That start only creates the log, and does not
+	// bootstrap a cluster.
 	Restored bool `json:"restored,omitempty"`
 
 	// Converted is set while Restored is, if the member continues an etcd member with the same IDs. Its table is
@@ -93,11 +93,11 @@ type Identity struct {
 	// members that have joined since.
 	Forced bool `json:"forced,omitempty"`
 
-	// ForcedAt are the peer URLs of the last start while Forced is set. They tell the member from a copy of it.
+	// ForcedAt holds the peer URLs of the last start while Forced is set. They distinguish the member from a clone.
 	ForcedAt string `json:"forced_at,omitempty"`
 
-	// Certified is set while the member uses certificates that its cluster makes itself.
-	// If they are lost, it must not go on without TLS.
+	// Certified is set while the member uses certificates that its cluster issues. If they are lost, it must not
+	// continue without TLS.
 	Certified bool `json:"certified,omitempty"`
 
 	// Witness is set if the member has a vote and no data.
@@ -235,7 +235,7 @@ const (
 	lockName    = "LOCK"
 	reserveName = "reserve"
 	floorName   = "synced"
-	newSuffix   = ".new" // of a file until it replaces another one
+	newSuffix   = ".new" // marks a temporary file that is about to replace another
 )
 
 // create creates the directory if it is missing, and takes the lock.
@@ -274,7 +274,7 @@ func (d *DataDir) acquire() error {
 	return nil
 }
 
-// lockFile locks the lock file, or closes it.
+// lockFile locks f, and closes it if that fails.
 func (d *DataDir) lockFile(f *os.File, lock func(*os.File) error) error {
 	err := lock(f)
 	if err == nil {
@@ -394,7 +394,7 @@ func (d *DataDir) SaveIdentity(id Identity) error {
 	return nil
 }
 
-// writeDurably replaces a file. What a crash leaves of it is overwritten by the next call.
+// writeDurably replaces a file atomically. The next call overwrites a temporary file that a crash has left.
 func writeDurably(name string, text []byte) error {
 	f, err := os.OpenFile(name+newSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {

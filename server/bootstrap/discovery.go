@@ -20,14 +20,14 @@ import (
 	"github.com/kvorum/kvorum/internal/base/resolve/grpcdial"
 )
 
-// The founders of a cluster can find each other through another cluster, below a token:
-// /_etcd/registry/TOKEN/_config/size contains their number, and each of them writes
-// name=URL to /_etcd/registry/TOKEN/members/ID. The first ones are the founders.
+// registry is the key prefix through which the initial members of a cluster discover each other in another cluster.
+// /_etcd/registry/TOKEN/_config/size contains their number, and each writes name=URL to
+// /_etcd/registry/TOKEN/members/ID. The first to register become the initial members.
 const registry = "/_etcd/registry/"
 
-const registryInterval = time.Second // between two attempts
+const registryInterval = time.Second // time between discovery attempts
 
-// Errors that cannot pass. Their texts are etcd's.
+// Permanent errors, which are not retried. Their texts are etcd's.
 var (
 	errSizeNotFound = errors.New("discovery: size key not found")
 	errSizeBad      = errors.New("discovery: size key is bad")
@@ -35,8 +35,8 @@ var (
 	errPeerURL      = errors.New("discovery: invalid peer URL")
 )
 
-// discover registers this member below its token, and returns the initial cluster once
-// all founders have registered.
+// discover registers this member below its token, and returns the initial cluster once all its members have
+// registered.
 func discover(ctx context.Context, s *config.Server, log *slog.Logger) (config.InitialCluster, error) {
 	c, err := registryClient(s.Discovery, log)
 	if err != nil {
@@ -105,8 +105,8 @@ type registration struct {
 	timeout    time.Duration
 }
 
-// attempt writes the entry if it is missing. It returns the cluster, or the number of
-// founders that have not registered yet.
+// attempt writes the entry if it is missing. It returns the cluster, or the number of initial members that have not
+// registered yet.
 func (r registration) attempt(ctx context.Context) (found config.InitialCluster, missing int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()

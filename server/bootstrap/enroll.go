@@ -19,25 +19,24 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// A new member of a cluster that makes its own certificates first needs a copy of the
-// cluster's authority. It gets one for a join token, and can then prove in every further
-// request that it is a member.
+// A new member of a cluster that issues its own certificates first needs a copy of the cluster's CA. It gets one in
+// exchange for a join token, and can then authenticate all further requests as a member.
 
 // enrollRequest is the body of POST /authority.
 type enrollRequest struct {
 	Token string `json:"token"`
 }
 
-// EnrollOptions have no defaults.
+// EnrollOptions configures a request for the CA or for a witness certificate. The fields have no defaults.
 type EnrollOptions struct {
-	Dir    string   // for the authority
+	Dir    string   // directory for the CA and certificates
 	Join   []string // addresses of members
 	Token  string
 	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
 	Logger *slog.Logger
 }
 
-// Enroll gets the authority of a running cluster and stores it.
+// Enroll fetches the CA of a running cluster and stores it.
 func Enroll(ctx context.Context, o EnrollOptions) (*certificate.Authority, error) {
 	a, err := FetchAuthority(ctx, o)
 	if err != nil {
@@ -46,7 +45,7 @@ func Enroll(ctx context.Context, o EnrollOptions) (*certificate.Authority, error
 	return certificate.StoreAuthority(o.Dir, a.Text())
 }
 
-// FetchAuthority gets the authority of a running cluster.
+// FetchAuthority fetches the CA of a running cluster.
 func FetchAuthority(ctx context.Context, o EnrollOptions) (*certificate.Authority, error) {
 	token, err := certificate.ParseJoinToken(o.Token)
 	if err != nil {
@@ -136,7 +135,7 @@ func dialTLS(
 	}
 }
 
-// authority reads the authority of this member, which a rotation may have replaced.
+// authority reads this member's CA from disk, because a rotation may have replaced it.
 func (o HandlerOptions) authority() (*certificate.Authority, *statusError) {
 	if o.CertificateDir == "" {
 		return nil, &statusError{http.StatusNotFound,
@@ -161,7 +160,7 @@ func (o HandlerOptions) checkToken(r *http.Request, a *certificate.Authority, te
 	return err
 }
 
-// enroll gives the authority to a new member that has a valid token.
+// enroll sends the CA to a new member that has a valid token.
 func (o HandlerOptions) enroll(w http.ResponseWriter, r *http.Request) {
 	a, rejected := o.authority()
 	if rejected != nil {
@@ -169,7 +168,7 @@ func (o HandlerOptions) enroll(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var request enrollRequest
-	_ = json.NewDecoder(http.MaxBytesReader(w, r.Body, 64<<10)).Decode(&request) // otherwise there is no token
+	_ = json.NewDecoder(http.MaxBytesReader(w, r.Body, 64<<10)).Decode(&request) // checkToken rejects an empty token
 	if err := o.checkToken(r, a, request.Token); err != nil {
 		http.Error(w, err.Error(), http.StatusForbidden)
 		return
@@ -178,8 +177,7 @@ func (o HandlerOptions) enroll(w http.ResponseWriter, r *http.Request) {
 	w.Write(a.Text())
 }
 
-// forMembers passes only requests of members on, and of those that are about to join,
-// if members have certificates of their cluster.
+// forMembers restricts a handler to members and joining servers, if the cluster issues its own certificates.
 func (o HandlerOptions) forMembers(next http.HandlerFunc) http.HandlerFunc {
 	if o.CertificateDir == "" {
 		return next

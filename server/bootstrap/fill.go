@@ -16,9 +16,9 @@ import (
 // load writes them and finishes the Loader. If the disk fails, load may never return, and the
 // process should end soon.
 //
-// The directory must be empty or not exist. After an error it is as before. After a crash, no
-// server starts on it, and Fill begins again. If that fails, still no server starts: it would take
-// the directory for that of a new member.
+// The directory must be empty or not exist. After an error it is unchanged. After a crash, no server starts on it,
+// and Fill can be repeated. If the repetition fails, the directory stays marked as unfinished, because a server would
+// otherwise mistake it for a new member's.
 func Fill(path string, id Identity, load func(*state.Machine, *state.Loader) error) error {
 	return fill(path, datadir.Find(path), id, load)
 }
@@ -89,14 +89,13 @@ func fill(dataDir, path string, id Identity, load func(*state.Machine, *state.Lo
 	return nil
 }
 
-// fillTable returns also if the table blocks because the disk fails, for example because it is
-// full.
+// fillTable runs loadTable. It returns an error even if the table blocks on a failed or full disk.
 func fillTable(dir string, id Identity, load func(*state.Machine, *state.Loader) error) error {
 	done, failed := make(chan error, 1), make(chan error, 1)
 	go func() {
 		done <- loadTable(dir, id, load, func(err error) {
 			failed <- err
-			select {} // the table would try again for ever
+			select {} // the table would retry forever
 		})
 	}()
 	select {
@@ -125,7 +124,7 @@ func loadTable(dir string, id Identity, load func(*state.Machine, *state.Loader)
 	return load(m, l)
 }
 
-// content returns the names in the directory that matter.
+// content lists the directory, without the entries that an unused data directory may have.
 func (d *DataDir) content() (names []string, err error) {
 	entries, err := os.ReadDir(d.Path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -135,7 +134,7 @@ func (d *DataDir) content() (names []string, err error) {
 		switch name := e.Name(); {
 		case name == lockName, name == reserveName, name == datadir.Identity+newSuffix, datadir.IsEarlierContent(name):
 		case d.isMark(name):
-		case name == "lost+found": // is in each new file system
+		case name == "lost+found": // a new file system has it
 		default:
 			names = append(names, name)
 		}
@@ -154,7 +153,7 @@ func (d *DataDir) checkFree(dataDir string) error {
 	if err == nil && len(names) > 0 {
 		_ = d.read() // fails for an unfinished identity, too
 	}
-	if err != nil || len(names) > 0 && !d.Identity.Unfinished {
+	if err != nil || (len(names) > 0 && !d.Identity.Unfinished) {
 		return fmt.Errorf("data-dir %q not empty or could not be read: choose another one", dataDir)
 	}
 	return nil

@@ -12,18 +12,18 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// forceTimeout is the time until a member is lost: the name of a new pod is not known at once.
+// forceTimeout is the time after which an unreachable member counts as lost. The DNS name of a new pod does not
+// resolve immediately.
 const forceTimeout = time.Minute
 
 // MayForce is MayContinueAlone for data whose members are unknown.
 func MayForce(ctx context.Context, o Options) error { return MayContinueAlone(ctx, o, Identity{}, nil) }
 
-// MayContinueAlone returns nil if this member may continue alone, as --force-new-cluster demands, or why not. members are
-// those that its data name.
+// MayContinueAlone returns an error unless this member may continue alone, as --force-new-cluster requests. members
+// is the membership stored in its data.
 //
-// While most voters run, the cluster goes on without this member, so there would be two. With
-// --initial-cluster-state=auto, all members usually have the same settings, so each one that has data would make a
-// cluster of its own.
+// While a majority of voters runs, the cluster continues without this member, so there would be two clusters. With
+// --initial-cluster-state=auto, all members usually share their settings, so each one with data would create its own.
 func MayContinueAlone(ctx context.Context, o Options, own Identity, members []state.Member) error {
 	o.Handler.waiting.Store(&waiting{name: o.Settings.Name})
 	defer o.Handler.waiting.Store(nil)
@@ -62,8 +62,8 @@ func majorityRuns(ctx context.Context, o Options, own Identity, members []state.
 	return ctx.Err()
 }
 
-// holdsData reports whether a member with data of a cluster answers at an address. One that waits in MayContinueAlone itself
-// counts.
+// holdsData reports whether a member with data of a cluster responds at an address. A member that is itself waiting
+// in MayContinueAlone counts.
 func (o Options) holdsData(ctx context.Context, cluster uint64, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -74,8 +74,8 @@ func (o Options) holdsData(ctx context.Context, cluster uint64, address string) 
 	return header.Get(nameHeader) != "" && header.Get(founderHeader) == ""
 }
 
-// mayForce waits until each other member in --join has answered that it has no data. Those that cannot be reached
-// for a while are lost. If one returns later, it finds this one.
+// mayForce waits until every other member in --join has confirmed that it has no data. Members that stay unreachable
+// for reachTimeout count as lost. If one returns later, it finds this member.
 func (j *joiner) mayForce(ctx context.Context) error {
 	for began := time.Now(); ; {
 		unknown, starting := false, ""

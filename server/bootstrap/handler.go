@@ -19,9 +19,8 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// Handler answers members that have no identity yet, on the peer port. It works
-// from the first moment: founders ask each other which of them have run before,
-// and must not wait for each other's answers.
+// Handler serves members that have no identity yet, on the peer port. It responds even before Start: initial members
+// ask each other which of them have run before, and must not block on each other's responses.
 type Handler struct {
 	member  atomic.Pointer[http.ServeMux] // nil until Start
 	waiting atomic.Pointer[waiting]       // nil if this member does not wait for the others
@@ -30,8 +29,8 @@ type Handler struct {
 // waiting is what a member says while it waits for the responses of the others. See joiner.mayFound and
 // joiner.mayForce.
 type waiting struct {
-	founder string // address of the member that founds the cluster; "": this one has data
-	name    string // of this member; "": it rejoins, so its data do not count
+	founder string // address of the member that bootstraps the cluster; empty if this member has data
+	name    string // this member's name; empty if it is rejoining, so that its data does not count
 }
 
 const (
@@ -59,16 +58,16 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	http.Error(w, "this member is starting", http.StatusServiceUnavailable)
 }
 
-// HandlerOptions have no defaults.
+// HandlerOptions connects a Handler to a running member.
 type HandlerOptions struct {
 	Cluster uint64
 	View    func() *state.View
 	Members api.Members
-	Token   string // of --initial-cluster-token
+	Token   string // the value of --initial-cluster-token
 	Logger  *slog.Logger
 
-	// Authority issues the members' certificates. If it is not nil, only members are
-	// answered, and new ones get a copy of it for a join token.
+	// Authority is the CA that issues the members' certificates. If it is not nil, the handler serves only members,
+	// and new ones get a copy of the CA in exchange for a join token.
 	Authority *certificate.Authority
 
 	// CertificateDir does the same as Authority, also on a witness that does not have the key of the CA.
@@ -89,7 +88,7 @@ type HandlerOptions struct {
 	Barrier   func(context.Context) error
 }
 
-// Start makes h answer for the member that runs now.
+// Start makes h respond on behalf of the running member.
 func (h *Handler) Start(o HandlerOptions) {
 	if o.Authority != nil {
 		o.CertificateDir = filepath.Dir(o.Authority.File())

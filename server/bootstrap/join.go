@@ -21,10 +21,10 @@ import (
 // (promote.go). Both requests go to the peer port, with the credentials of members.
 
 const (
-	reachTimeout = 30 * time.Second // until any member is reached
-	addTimeout   = 15 * time.Second // of the request to be added
-	joinInterval = time.Second      // between two attempts
-	logInterval  = time.Minute      // an unchanged reason for waiting is logged again
+	reachTimeout = 30 * time.Second // limits the time without reaching any member
+	addTimeout   = 15 * time.Second // limits one request to be added
+	joinInterval = time.Second      // time between attempts
+	logInterval  = time.Minute      // time after which an unchanged reason for waiting is logged again
 )
 
 // joiner adds this server to a running cluster.
@@ -54,8 +54,8 @@ func explicit(token string) string {
 	return token
 }
 
-// run returns the identity of this member once the cluster has added it, or once this
-// member has to found the cluster. Until then, run tries again.
+// run retries until the cluster has added this member, or until this member has to bootstrap the cluster, and returns
+// its identity.
 func (j *joiner) run(ctx context.Context) (Identity, error) {
 	if j.auto() || j.request.Rejoin {
 		own := &waiting{}
@@ -111,7 +111,7 @@ func (j *joiner) run(ctx context.Context) (Identity, error) {
 		if reason != logged || time.Since(loggedAt) > logInterval {
 			logged, loggedAt = reason, time.Now()
 			attrs := []any{"reason", reason}
-			if j.request.Rejoin || j.request.Replace && response != nil {
+			if j.request.Rejoin || (j.request.Replace && response != nil) {
 				attrs = append(attrs, "remedy", "if "+quorumAdvice(j.Settings.DataDir))
 			}
 			j.Logger.Warn("waiting to be added to the cluster", attrs...)
@@ -168,10 +168,10 @@ func (j *joiner) attempt(ctx context.Context) (Identity, error) {
 
 func (j *joiner) auto() bool { return j.Settings.InitialClusterState == "auto" && !j.request.Rejoin }
 
-// mayFound returns nil if this member has to found the cluster, or why not. The first
-// member in --join does, once each other one has answered that it has no data. A member
-// that has data keeps them, unless its disk is lost. So when the first of them answered, none
-// had data, and there was no cluster that a second one could harm.
+// mayFound returns nil if this member has to bootstrap the cluster, and otherwise the reason why not. The first
+// member in --join bootstraps once all others have confirmed that they have no data. A member keeps its data unless
+// its disk is lost, so at the time of the first response none had data, and no cluster existed that a second one
+// could harm.
 func (j *joiner) mayFound(ctx context.Context) error {
 	addresses := j.addresses(j.PeerScheme)
 	founder := j.Settings.Join[0]
@@ -181,7 +181,7 @@ func (j *joiner) mayFound(ctx context.Context) error {
 	if !slices.Contains(j.request.PeerURLs, addresses[0]) {
 		return fmt.Errorf("no member with data can be reached; if none has any, %s bootstraps the cluster", founder)
 	}
-	answered := map[string]string{j.request.Name: addresses[0]} // a name may lead to another member than it should
+	answered := map[string]string{j.request.Name: addresses[0]} // detects addresses that lead to the same member
 	for _, address := range addresses[1:] {
 		one, cancel := context.WithTimeout(ctx, requestTimeout)
 		header, _, err := exchange(one, j.DialPeer, address, http.MethodGet, "/members", nil)
@@ -235,7 +235,7 @@ func (j *joiner) find(ctx context.Context) ([]clusterInfo, error) {
 		return found, nil
 	}
 	if j.auto() {
-		return nil, err // they are those of peer ports
+		return nil, err // in this mode, --join lists only peer addresses
 	}
 	for _, address := range j.addresses(j.ClientScheme) {
 		others, clientErr := j.peerURLs(ctx, address)

@@ -16,7 +16,7 @@ func others(members []memberInfo) string {
 	return all.String()
 }
 
-// OtherMembers returns Others.
+// OtherMembers parses Others, and returns all members except this one.
 func (i Identity) OtherMembers() (others []state.Member) {
 	all, _ := config.ParseInitialCluster(i.Others) // without them, this member waits until others connect to it
 	for _, m := range all {

@@ -16,7 +16,7 @@ import (
 // in the directory until the server has committed it.
 const (
 	rootPasswordName = "root-password"
-	rejectedSuffix   = ".rejected" // of the file that contains why the cluster has not set it
+	rejectedSuffix   = ".rejected" // marks the file with the reason for a rejection
 )
 
 // RequestRootPassword makes the server of a data directory set the password of root to one with this bcrypt hash.

@@ -12,13 +12,13 @@ import (
 
 const promoteInterval = 200 * time.Millisecond
 
-// PromoteOptions have no defaults.
+// PromoteOptions configures Promote. The fields have no defaults.
 type PromoteOptions struct {
-	ID      state.MemberID // of this member
+	ID      state.MemberID // this member's ID
 	View    func() *state.View
-	Learner func() bool // whether this member answers as a learner
+	Learner func() bool // reports whether this member still acts as a learner
 	Members api.Members
-	Timeout time.Duration // of one attempt
+	Timeout time.Duration // limits one attempt
 	Logger  *slog.Logger
 }
 

@@ -15,10 +15,10 @@ import (
 	"github.com/kvorum/kvorum/internal/base/shell"
 )
 
-// A member whose data are lost or wrong returns as a new member, because it may have forgotten votes. How it has to
-// be started for that would depend on its flags, and those of the first member would bootstrap a second cluster. So
-// "kvorum rejoin" leaves a request in the data directory, which overrides the flags until the member has joined. With
-// --initial-cluster-state=auto, a member that was rolled back or removed leaves the same request.
+// A member whose data is lost or wrong returns as a new member, because it may have forgotten votes. Its usual flags
+// may not allow that: those of the first member would bootstrap a second cluster. So "kvorum rejoin" leaves a request
+// in the data directory, which overrides the flags until the member has joined. With --initial-cluster-state=auto, a
+// member that was rolled back or removed leaves the same request.
 //
 // The request gives up no data. The server first asks the cluster to replace the member, which a quorum has to commit.
 // Only then does Adopt set the data aside. Without a quorum the data stay in place, for "kvorum recover".
@@ -33,7 +33,7 @@ type rejoinRequest struct {
 	Join    []string `json:"join"`
 	Token   string   `json:"join_token,omitempty"`
 	Kept    string   `json:"kept"`    // name of the directory for the old data
-	Emptied bool     `json:"emptied"` // the old data are there
+	Emptied bool     `json:"emptied"` // the old data has been moved to Kept
 }
 
 // RejoinCommand returns the command after which the server of a data directory replaces its former self in the
@@ -46,7 +46,7 @@ func RejoinCommand(dataDir string, peerURLs []string) string {
 		shell.Quote(strings.Join(peerURLs, ",")))
 }
 
-// rejoinAdvice is the end of an error message.
+// rejoinAdvice returns the instructions for a rejoin, as the end of an error message.
 func rejoinAdvice(dataDir string, peerURLs []string) string {
 	return fmt.Sprintf("run `%s`, and start the server as before", RejoinCommand(dataDir, peerURLs))
 }
@@ -151,7 +151,7 @@ func (d *DataDir) Adopt(o Options, id Identity) error {
 	return d.SaveIdentity(id)
 }
 
-// empty gives up the data for a request, and records that.
+// empty sets the data aside for a rejoin, and records that in the request.
 func (d *DataDir) empty(r *rejoinRequest, walDir string, log *slog.Logger) error {
 	if err := d.moveDataAside(r.Kept, walDir, log); err != nil {
 		return err

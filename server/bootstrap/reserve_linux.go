@@ -12,8 +12,8 @@ import (
 // reserveBytes is enough to start a member whose disk is full, and to delete keys and their history.
 const reserveBytes = 16 << 20
 
-// useReserve gives the reserve to a start on a full disk, or makes one for later if there is space. File systems without
-// fallocate have none.
+// useReserve deletes the reserve file if the disk is full, or creates it if there is enough space. File systems
+// without fallocate have no reserve.
 func (d *DataDir) useReserve() {
 	var disk unix.Statfs_t
 	if unix.Statfs(d.Path, &disk) == nil {
@@ -21,7 +21,7 @@ func (d *DataDir) useReserve() {
 	}
 }
 
-// adjustReserve does so for a disk with free bytes.
+// adjustReserve implements useReserve, given the number of free bytes on the disk.
 func (d *DataDir) adjustReserve(free int64) {
 	name := filepath.Join(d.Path, reserveName)
 	_, err := os.Stat(name)

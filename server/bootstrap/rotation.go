@@ -31,8 +31,8 @@ const rotationPath = "/rotation"
 // RotationStatus is the response to GET /rotation.
 type RotationStatus struct {
 	Rotating      bool     `json:"rotating"`      // the member trusts a former CA
-	FormerClients []string `json:"formerClients"` // connected with a certificate of that CA
-	Connections   []string `json:"connections"`   // IDs of those with other members
+	FormerClients []string `json:"formerClients"` // clients that are connected with a certificate of that CA
+	Connections   []string `json:"connections"`   // IDs of the connections to other members
 }
 
 // finishRequest is the body of POST /rotation.
@@ -77,7 +77,7 @@ func (o HandlerOptions) rotation(w http.ResponseWriter, r *http.Request) {
 type Surveyed struct {
 	RotationStatus
 	Name        string
-	Certificate *x509.Certificate // that it presents
+	Certificate *x509.Certificate // the certificate that the member presents
 	Err         error             // if not nil, only Name is set
 
 	address string

@@ -15,8 +15,8 @@ import (
 	"github.com/kvorum/kvorum/internal/base/durable"
 )
 
-// Directories within a data directory that contain its earlier content. The first prefix is
-// used until everything is there.
+// Name prefixes of the subdirectories that hold the earlier content of a data directory. replacingPrefix is used
+// until the move is complete.
 const (
 	replacingPrefix = datadir.Replacing
 	replacedPrefix  = datadir.Replaced

@@ -2,7 +2,7 @@ package bootstrap
 
 import "fmt"
 
-// CheckWitness returns an error if the directory belongs to a witness and the server is none, or the reverse.
+// CheckWitness returns an error if the directory belongs to a witness and the server is not one, or the reverse.
 func (d *DataDir) CheckWitness(witness bool) error {
 	switch {
 	case d.Identity.Member == 0 || d.Identity.Witness == witness:

@@ -18,8 +18,8 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// A witness gets two certificates from the members. With the first, which has no ID, it can ask to be added. The
-// second names the ID that it got then. It proves its right to either by a join token or by its present certificate.
+// A witness gets two certificates from the members. The first has no member ID, and lets it ask to be added. The
+// second contains the ID that it was assigned. A join token or its current certificate authorizes each request.
 
 const witnessCertificatePath = "/witness-certificate"
 
@@ -27,7 +27,7 @@ const witnessCertificatePath = "/witness-certificate"
 type witnessRequest struct {
 	Token     string   `json:"token,omitempty"`
 	ID        uint64   `json:"id,omitempty"`       // 0: the witness is about to join
-	PeerURLs  []string `json:"peerURLs,omitempty"` // with which it joins
+	PeerURLs  []string `json:"peerURLs,omitempty"` // the URLs with which the witness joins
 	PublicKey []byte   `json:"publicKey"`          // PKIX
 }
 
@@ -182,7 +182,7 @@ func (o HandlerOptions) witnessFor(
 	switch {
 	case !known && !view.Removed(state.MemberID(q.ID)):
 		return certificate.Member{}, &statusError{http.StatusServiceUnavailable, "this member does not know the witness yet"}
-	case !m.Witness || q.Token == "" && caller.ID != q.ID && !joined:
+	case !m.Witness || (q.Token == "" && caller.ID != q.ID && !joined):
 		return forbid(fmt.Sprintf("the caller is not the witness %x of this cluster", q.ID) + tokenAdvice)
 	}
 	described := certificate.Member{ID: q.ID, PeerURLs: m.PeerURLs, Hosts: []string{"localhost", "127.0.0.1", "::1"}}
