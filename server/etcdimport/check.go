@@ -15,20 +15,20 @@ import (
 
 // Checked says whether Convert will work on a data directory.
 type Checked struct {
-	Version          string // of the cluster, without the patch level
-	Member           string // name
+	Version          string // etcd's cluster version, without the patch level
+	Member           string // the member's name
 	Voters, Learners int
 
 	Running bool // etcd uses the directory, so the keys in its database were not read
 
 	DatabaseBytes int64
-	NeededBytes   int64 // of free disk space, at most
+	NeededBytes   int64 // upper estimate of the required free disk space
 	FreeBytes     int64 // 0: unknown
 
 	V2Keys           bool // The store of the v2 API has keys.
 	V2Authentication bool // The v2 API requires passwords.
 
-	Problems []string // that prevent the conversion, as sentences
+	Problems []string // what prevents the conversion, as sentences
 }
 
 // peekAttempts is how often Check reads the files of a running server, which may change meanwhile.

@@ -117,7 +117,7 @@ func (c *clientPorts) endpoints(port url.URL) (addresses []string) {
 				continue
 			}
 			local := loopback.Only(address) || net.ParseIP(u.Hostname()).IsUnspecified()
-			if !local || loopback.Only(m.PeerURLs...) && !c.listensOn(*u) {
+			if !local || (loopback.Only(m.PeerURLs...) && !c.listensOn(*u)) {
 				addresses = append(addresses, u.Host)
 			}
 		}

@@ -21,7 +21,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// ConvertOptions have no defaults.
+// ConvertOptions configures Convert. The fields have no defaults.
 type ConvertOptions struct {
 	Settings *config.Server
 
@@ -177,7 +177,7 @@ func (c *conversion) rollbackCommand() string {
 	return bootstrap.RollbackCommand(c.Settings.DataDir, c.Settings.WALDir)
 }
 
-// wayBack says how this member returns to etcd.
+// wayBack returns the instructions for rolling this member back to etcd.
 func (c *conversion) wayBack() string {
 	if fenced, _, err := c.files.Fenced(); fenced || err != nil {
 		return fmt.Sprintf("To undo the swap of this member, stop it, run `%s`, and start etcd", c.rollbackCommand())
@@ -234,7 +234,7 @@ func (c *conversion) stageAlone(ctx context.Context, dial DialFunc) error {
 	return c.stage(ctx, []etcdMember{own})
 }
 
-// logProgress returns an Options.Progress that logs how far the steps that take long have come.
+// logProgress returns an Options.Progress that logs at most once per progressInterval.
 func logProgress(log *slog.Logger) func(step string, done, total int64) {
 	logged := time.Now()
 	return func(step string, done, total int64) {

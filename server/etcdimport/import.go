@@ -5,6 +5,10 @@
 // A member has its data in up to three places: a database, a log with the requests that the
 // database does not contain yet, and, in old versions, the store of the v2 API. The database
 // is loaded first, then the requests are applied to it.
+//
+//	EI1: Run, Check and Examine change nothing in etcd's data directory.
+//	EI2: Convert never deletes etcd's database or log; it sets them aside for a rollback.
+//	EI3: Convert fences etcd before it moves any of etcd's files.
 package etcdimport
 
 import (
@@ -35,12 +39,12 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// Options of an import. Progress has no default.
+// Options configures an import. Progress is required.
 type Options struct {
 	From string // the data directory of etcd
 	To   string // the new data directory
 
-	// WAL is the directory of the log. Default: that within From.
+	// WAL is the directory of etcd's log. Default: member/wal within From.
 	WAL string
 
 	// Progress receives how much of a step is done, from time to time.
@@ -55,23 +59,23 @@ func (o Options) logDir() string {
 
 // Summary says what was imported.
 type Summary struct {
-	Version  string // of the cluster, without the patch level
-	Member   string // name
+	Version  string // etcd's cluster version, without the patch level
+	Member   string // the member's name
 	Members  int
 	Revision state.Revision
 
 	Keys, Leases, Users int
 	Authentication      bool
 
-	Requests    int    // in the log, applied after the database was loaded
-	LastEntry   uint64 // of the log
-	LastTerm    uint64 // of that entry
+	Requests    int    // number of requests applied from the log after the database was loaded
+	LastEntry   uint64 // index of the last log entry
+	LastTerm    uint64 // term of the last log entry
 	Incomplete  bool   // a crash has interrupted the last write to the log
 	LogTooShort bool   // the log ends before the database, so its end is lost
 
 	V2Nodes     int      // files and directories of the v2 API
 	V2Conflicts []string // paths that were not imported because a v3 key is in their place
-	Alarms      []string // that were active in etcd; they are not imported
+	Alarms      []string // alarms that were active in etcd; they are not imported
 
 	// V2Authentication is set if the v2 API required passwords. Its users are not imported.
 	V2Authentication bool
@@ -86,7 +90,7 @@ type source struct {
 	members  *membership
 }
 
-// facts are what the database knows besides its keys, leases and users.
+// facts is the metadata in etcd's database.
 type facts struct {
 	applied uint64 // index of the last entry in the database
 	version string
@@ -344,5 +348,5 @@ func (s *source) replay(ctx context.Context, o Options, r *replay, last uint64) 
 func olderThan(version string, minor int) bool {
 	var ownMajor, ownMinor int
 	n, _ := fmt.Sscanf(version, "%d.%d", &ownMajor, &ownMinor)
-	return n == 2 && (ownMajor < 3 || ownMajor == 3 && ownMinor < minor)
+	return n == 2 && (ownMajor < 3 || (ownMajor == 3 && ownMinor < minor))
 }

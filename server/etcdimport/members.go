@@ -80,7 +80,7 @@ func (s *source) readMembership(snapDir string) (*membership, error) {
 	}
 	m := &membership{all: map[uint64]etcdMember{}, removed: map[uint64]bool{}}
 	after := snapshot.after
-	if after == last || s.log.Has(after+1) && s.log.Has(last) {
+	if after == last || (s.log.Has(after+1) && s.log.Has(last)) {
 		err = m.addSnapshot(snapshot.Root)
 	} else {
 		after = s.facts.applied
@@ -161,7 +161,7 @@ func (m *membership) apply(e etcdwal.Entry, database facts) error {
 		return nil
 	}
 
-	const attributesField = 1301 // of InternalRaftRequest; other requests need not be decoded
+	const attributesField = 1301 // ClusterMemberAttrSet in InternalRaftRequest; other requests are not decoded
 	publishes := false
 	etcdfile.Fields(e.Data, func(f etcdfile.Field) { publishes = publishes || f.Number == attributesField })
 	if !publishes {

@@ -66,7 +66,7 @@ func (s *swap) holdClients(candidate uint64) error {
 	return s.clients.hold()
 }
 
-// enter logs a phase with the ways out of it, and reports whether it is a new one.
+// enter switches to a phase, and reports whether it is a new one. If so, it logs the phase and the next steps.
 func (s *swap) enter(name string, candidate uint64) bool {
 	if s.phase.Swap(name) == name {
 		return false

@@ -78,7 +78,7 @@ func (r *rehearsal) load(ctx context.Context, c *conversion, m *state.Machine, l
 	}
 }
 
-// setView waits until no hash is being computed.
+// setView replaces the view that hash reads. It waits for a running hash to finish.
 func (r *rehearsal) setView(v *state.View) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

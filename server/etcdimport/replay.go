@@ -25,13 +25,13 @@ import (
 type replay struct {
 	machine *state.Machine
 	loader  *state.Loader // If it is nil, v3 requests other than alarms are only decoded.
-	users   *state.Users  // as of the last change
+	users   *state.Users  // users and roles after the last change of either
 	alarms  map[alarm]bool
 	after   uint64 // index of the last entry that the state contains
 	v2      *v2Store
 
-	// lenient is set for etcd before 3.7, which checked less of a transaction: no nested
-	// ones, and of a put only the right to write the key.
+	// lenient is set for etcd before 3.7, which checked fewer permissions in a transaction: none for nested
+	// transactions, and for a put only the permission to write its key.
 	lenient bool
 
 	changes int // requests that were applied
@@ -70,7 +70,7 @@ func (r *replay) entry(e etcdwal.Entry) error {
 func (r *replay) apply(e etcdwal.Entry) error {
 	switch v2, ok := parseV2Request(e.Data); {
 	case len(e.Data) == 0:
-		return nil // a new leader
+		return nil // the empty entry of a new leader
 	case (e.Membership || ok) && e.Index <= r.v2.after:
 		return nil
 	case e.Membership:
@@ -203,7 +203,7 @@ func (r *replay) principal(q *pb.InternalRaftRequest, kind state.Kind) (p state.
 	return p, true, nil
 }
 
-// checkedBefore37 returns what of a transaction etcd before 3.7 checked.
+// checkedBefore37 returns the parts of a transaction whose permissions etcd checked before 3.7.
 func checkedBefore37(q *pb.TxnRequest) *pb.TxnRequest {
 	checked := &pb.TxnRequest{Compare: q.Compare}
 	for _, op := range slices.Concat(q.Success, q.Failure) {
@@ -303,7 +303,7 @@ func authChangeOf(q *pb.InternalRaftRequest) (*commandpb.AuthChange, error) {
 // passwordHash returns the hash of a password. etcd 3.4 writes the password itself to its
 // log, later versions the hash.
 func passwordHash(password, hashed string) (string, error) {
-	const bytesMax = 72 // of which bcrypt, and with it etcd 3.4, takes account
+	const bytesMax = 72 // bcrypt, and therefore etcd 3.4, ignores further bytes
 	if password == "" {
 		hash, err := base64.StdEncoding.DecodeString(hashed)
 		if err != nil {

@@ -26,7 +26,7 @@ const surveyAgent = "kvorum-swap"
 
 const (
 	pollInterval     = 50 * time.Millisecond
-	hurriedInterval  = 10 * time.Millisecond // during the takeover; adds to the pause in writes about four times
+	hurriedInterval  = 10 * time.Millisecond // used during the takeover; writes pause for about four of these
 	pollTimeout      = 3 * time.Second
 	responseBytesMax = 1 << 20
 )
@@ -35,7 +35,7 @@ const (
 type program int
 
 const (
-	nothing       program = iota // or a program that is starting, or one of another cluster
+	nothing       program = iota // no response, or one from a starting program or another cluster
 	etcd                         // a running etcd member
 	swappedMember                // kvorum, before the takeover
 	kvorum                       // a running kvorum member
@@ -47,7 +47,7 @@ type response struct {
 	asked   time.Time // when the request began
 	program program
 	members []etcdMember
-	report  takeover.Report   // of a swappedMember
+	report  takeover.Report   // set only for a swappedMember
 	awaited string            // takeover.AwaitedHeader of a kvorum member
 	outcome *takeover.Outcome // nil unless a kvorum member has recorded its takeover
 	err     error             // why nothing responds, if that is known
@@ -164,7 +164,7 @@ func (s *survey) failures() (all []string) {
 	return all
 }
 
-// reports returns those of the other swapped members.
+// reports returns the reports of the other swapped members.
 func (s *survey) reports() (all []takeover.Report) {
 	for _, r := range s.latest {
 		known := slices.ContainsFunc(all, func(o takeover.Report) bool { return o.Member == r.report.Member })
@@ -196,7 +196,7 @@ func (s *survey) etcdQuorum() []etcdMember {
 func (s *survey) poll(address string) {
 	peer := newPeerClient(s.dial, s.cluster, address)
 	defer peer.close()
-	swapped := false // at the last response
+	swapped := false // the last response came from a swapped member
 	for {
 		asked := time.Now()
 		r := s.ask(peer)

@@ -27,10 +27,9 @@ const v2Keys = "/1"
 // v2AuthEnabled is the node that says whether the v2 API requires authentication.
 const v2AuthEnabled = "/2/enabled"
 
-// v2Store is the store of the v2 API in etcd 3.4 and 3.5. It is in no database: etcd writes
-// it to a snapshot file now and then, and has the changes since then in its log. They are
-// applied to a machine of their own, whose revision is always one above the index that the
-// store had in etcd: requests in the log refer to it.
+// v2Store is the store of the v2 API in etcd 3.4 and 3.5. It is not in the database: etcd periodically writes it to a
+// snapshot file, and keeps later changes in its log. They are applied to a separate state machine, whose revision is
+// always etcd's store index plus one, because requests in the log refer to that index.
 type v2Store struct {
 	machine *state.Machine
 	loader  *state.Loader
@@ -80,7 +79,7 @@ type v2Node struct {
 // v2Snapshot is the content of a snapshot file. The zero value is the store before the first entry.
 type v2Snapshot struct {
 	Root         *v2Node
-	CurrentIndex uint64 // of the store
+	CurrentIndex uint64 // the v2 store's index
 
 	after uint64 // index of the last entry that the snapshot contains
 }
@@ -192,7 +191,7 @@ func parseV2Request(entry []byte) (q v2Request, ok bool) {
 		}
 	})
 	if !ok || !slices.Contains([]string{"PUT", "POST", "DELETE", "QGET", "SYNC"}, q.method) {
-		return v2Request{}, false // before the other fields are copied, which hold the whole of a v3 request
+		return v2Request{}, false // return early: copying the other fields would copy a whole v3 request
 	}
 	etcdfile.Fields(entry, func(f etcdfile.Field) {
 		switch f.Number {
