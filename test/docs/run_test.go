@@ -61,7 +61,6 @@ var notRun = []omission{
 	{"docker", "needs containers; make packages-test runs the image"},
 	{"skopeo", "needs a registry"},
 	{"kubectl", "needs Kubernetes; make kubernetes tests the manifests"},
-	{"mv", "needs the data of an etcd; test/compat starts etcd on the files that a swap has kept"},
 	{"aws", "needs a bucket of AWS"},
 }
 
