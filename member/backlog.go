@@ -16,11 +16,16 @@ type backlogMessage struct {
 	bytes int64
 }
 
-// add records the entries first to last. They replace entries with the same or higher indexes.
-func (b *backlog) add(first, last uint64, bytes int64) {
+// add records the entries first to last. They replace entries with the same or higher indexes. Entries that follow
+// a gap are ignored, because Raft rejects them. logEnd returns the last index of the log.
+func (b *backlog) add(first, last uint64, bytes int64, logEnd func() uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := len(b.messages)
+	continuesBacklog := n > 0 && first <= b.messages[n-1].last+1
+	if !continuesBacklog && first > logEnd()+1 {
+		return
+	}
 	for n > 0 && b.messages[n-1].last >= first {
 		n--
 	}

@@ -91,8 +91,11 @@ func (d *disks) observe(writing bool) {
 		d.alarm.report(writing && d.critical.Load())
 	}
 
+	// A leader stays suspended until it has stepped down. It has dropped forwarded writes, which the other members
+	// resend only to a new leader.
 	needed := d.needed.Load()
-	if needed > 0 && room >= needed && d.needed.CompareAndSwap(needed, 0) {
+	stepsDown := needed > 0 && d.replica.Status().Leader == d.id && d.maySuspend()
+	if needed > 0 && room >= needed && !stepsDown && d.needed.CompareAndSwap(needed, 0) {
 		d.log.Info("there is disk space again: this member resumes its work in the cluster")
 	}
 	if room < floorBytes && d.maySuspend() {
@@ -175,7 +178,7 @@ func (d *disks) admit(m *raftpb.Message) bool {
 		return false
 	}
 	if appends {
-		d.backlog.add(m.GetIndex()+1, m.GetIndex()+uint64(len(m.Entries)), bytes)
+		d.backlog.add(m.GetIndex()+1, m.GetIndex()+uint64(len(m.Entries)), bytes, d.replica.LastIndex)
 	}
 	d.count(&d.receivedSince, bytes)
 	return true

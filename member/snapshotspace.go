@@ -19,6 +19,10 @@ type snapshotSpace struct {
 	rejected chan int64 // capacity 1: a lower bound of the room that the rejected snapshot needs
 }
 
+// snapshotRetry is how long the size of a rejected snapshot is a lower bound for the next one. The size of the data only
+// approximates that of a snapshot, but the rejected one may predate a deletion.
+const snapshotRetry = 15 * time.Second
+
 // restoreMargin returns by how much a table may be larger than the snapshot that it is restored from.
 func restoreMargin(snapshotBytes int64) int64 { return snapshotBytes/16 + sparse.StepBytes }
 
@@ -64,14 +68,13 @@ func (s *snapshotSpace) Run(ctx context.Context) {
 }
 
 func (s *snapshotSpace) followSize(ctx context.Context, atLeast int64) {
-	var sizeAtRejection int64
+	retryAt := time.Now().Add(snapshotRetry)
 	for current := s.disks.needed.Load(); current > 0 && !s.witness; current = s.disks.needed.Load() {
 		if size := s.clusterSize(ctx); size > 0 {
-			if sizeAtRejection == 0 {
-				sizeAtRejection = size
+			needed := size + restoreMargin(size) + 2*floorBytes
+			if time.Now().Before(retryAt) {
+				needed = max(needed, atLeast)
 			}
-			// The size of the data only approximates that of a snapshot, so the rejected one is a lower bound.
-			needed := max(size+restoreMargin(size)+2*floorBytes, atLeast+size-sizeAtRejection)
 			s.disks.needed.CompareAndSwap(current, needed)
 		}
 		if !pause.For(ctx, time.Second) {

@@ -200,19 +200,31 @@ func TestSmallDisk_FilledMemberStartsAgain(t *testing.T) {
 func TestSmallDisk_MinorityWaitsForSpace(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	c := newDiskCluster(t, []int{500, 500, 40})
+	c := newDiskCluster(t, []int{500, 500, 40}, "--snapshot-count=10", "--snapshot-catchup-entries=10")
 	large, small := c.members[0], c.members[2]
+	c.await("the small member to lead", func() bool {
+		_, err := c.leader().client.MoveLeader(t.Context(), c.status(small).Header.MemberId)
+		return err == nil
+	})
 	c.write(large, 80)
 	c.await("the doctor to name the member", func() bool {
 		c.wantRunning()
 		return strings.Contains(c.doctor(large), "m2 is out of disk space")
 	})
 
-	// It starts again. The snapshot that it needs fits only after keys were deleted.
+	// It starts on the full disk. Given space, it catches up from the log, which the leader has kept for it.
 	c.kill(small)
 	c.start(small, "new")
 	c.awaitLog(small, "out of disk space")
+	c.leaveFree(small, 120)
+	c.write(small, 1)
+
+	// It needs a snapshot after an absence, which fits only after keys were deleted.
+	c.kill(small)
 	c.leaveFree(small, 30)
+	c.write(large, 40)
+	c.start(small, "new")
+	c.awaitLog(small, "out of disk space")
 	c.deleteAndCompact(large, "/")
 	c.write(small, 1)
 	c.wantEqual()
