@@ -313,7 +313,8 @@ func addRecord(l Target, r *state.Record, own *ownRows, at etcdfile.Revision, ke
 	if !at.Deleted {
 		r.Value, r.Create, r.Version, r.Lease = pair.Value, state.Revision(pair.Create), pair.Version, pair.Lease
 	}
-	if r.Note = own.noteAt(key); own.failed != nil {
+	r.Note = own.noteAt(key)
+	if own.failed != nil {
 		return own.failed
 	}
 	return l.Add(r)
