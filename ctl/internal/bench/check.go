@@ -292,7 +292,8 @@ func putStats(r load.Result) *load.Stats {
 func (cs *connections) putRandomKey(prefix string) load.Call {
 	value := string(make([]byte, checkValueBytes))
 	return func(ctx context.Context, r load.Request) (string, error) {
-		ctx, cancel := context.WithTimeout(ctx, cs.app.CommandTimeout)
+		// A canceled put could still take effect after the keys have been deleted.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cs.app.CommandTimeout)
 		defer cancel()
 		key := fmt.Sprintf("%s%0*x", prefix, checkKeyBytes, rand.Uint64())
 		_, err := cs.client(r.Caller).Put(ctx, key, value)
