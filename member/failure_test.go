@@ -116,6 +116,7 @@ func runLoad(t *testing.T, fs vfs.FS, h *history) (err error) {
 		return err
 	}
 	r := start(m)
+	defer r.stop() // the loops of a member whose table has failed keep running
 	proposed := make(chan error, 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
