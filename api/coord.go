@@ -17,12 +17,13 @@ import (
 	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/openapi"
+	"github.com/kvorum/kvorum/internal/serve/router"
 )
 
 // host returns this member as the host of coordination modules.
 func (a *API) host() coord.Host {
 	return coord.Host{
-		Store:   coord.NewStore(coord.WithToken(&a.inside, gate.OwnToken())),
+		Store:   coord.NewStore(router.WithToken(&a.inside, gate.OwnToken())),
 		Metrics: a.options.Metrics,
 		Logger:  a.options.Logger,
 
@@ -39,7 +40,7 @@ func (a *API) host() coord.Host {
 
 // routes returns the handler of /api/v1 and of Consul's routes.
 func (a *API) routes(conn grpc.ClientConnInterface) http.Handler {
-	router := coord.Router{
+	served := router.Router{
 		Conn:   conn,
 		Routes: openapi.WithDescription(append(a.modules.Routes(), a.console.Routes()...)),
 		Admit: func(r *http.Request, route *coord.Route) error {
@@ -47,14 +48,14 @@ func (a *API) routes(conn grpc.ClientConnInterface) http.Handler {
 		},
 		UrgentFailed: a.calls.RenewalFailed,
 	}
-	return a.console.Session(router.Handler())
+	return a.console.Session(served.Handler())
 }
 
 // gatewayForConsole returns a handler that also lets the console use the JSON gateway.
 func (a *API) gatewayForConsole(next http.Handler) http.Handler {
 	return a.console.Session(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := a.console.AdmitConsole(r, gateway.ConsoleReads(r.URL.Path)); err != nil {
-			coord.WriteError(w, err)
+			router.WriteError(w, err)
 			return
 		}
 		next.ServeHTTP(w, r)

@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/kv"
+	"github.com/kvorum/kvorum/internal/serve/router"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
@@ -54,7 +55,7 @@ func TestToken_IsValidOnEveryMemberWhileInUse(t *testing.T) {
 		return &login{(*pb.AuthenticateResponse)(r).GetToken(), time.Now()}
 	}
 	get := func(member *kvorum.Server, l *login) error {
-		store := coord.NewStore(coord.WithToken(member.Client().ActiveConnection(), l.token))
+		store := coord.NewStore(router.WithToken(member.Client().ActiveConnection(), l.token))
 		_, err := store.KV.Range(ctx, &pb.RangeRequest{Key: []byte("k")})
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/serve/modules"
 	"github.com/kvorum/kvorum/internal/serve/openapi"
+	"github.com/kvorum/kvorum/internal/serve/router"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/namespace"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
@@ -43,24 +44,24 @@ func apiHandler(
 			return
 		}
 		if ns != "" && !slices.Contains(keylessPaths, r.URL.Path) {
-			coord.WriteError(w, coord.Errorf(http.StatusForbidden,
+			router.WriteError(w, coord.Errorf(http.StatusForbidden,
 				"a proxy with --namespace does not serve this path, because the response could contain other keys"))
 			return
 		}
 		member.ServeHTTP(w, r)
 	})
-	routes := coord.Router{Conn: inside, Routes: own, Namespace: string(ns), Others: forward}.Handler()
+	routes := router.Router{Conn: inside, Routes: own, Namespace: string(ns), Others: forward}.Handler()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get(coord.ConsoleHeader) != "" && r.Header.Get("Cookie") != "" {
+		if r.Header.Get(router.ConsoleHeader) != "" && r.Header.Get("Cookie") != "" {
 			// The name of the cookie contains the cluster's ID, which this call returns without a login. It has
 			// a prefix if the proxy reaches the members with TLS.
 			status, err := pb.NewAuthClient(inside).AuthStatus(r.Context(), &pb.AuthStatusRequest{})
 			if err != nil {
-				coord.WriteError(w, err)
+				router.WriteError(w, err)
 				return
 			}
 			for _, secure := range []bool{true, false} {
-				r = coord.WithCookie(r, coord.CookieName(status.Header.GetClusterId(), secure))
+				r = router.WithCookie(r, router.CookieName(status.Header.GetClusterId(), secure))
 			}
 		}
 		routes.ServeHTTP(w, r)

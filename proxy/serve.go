@@ -10,9 +10,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/modules"
+	"github.com/kvorum/kvorum/internal/serve/router"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/merge"
@@ -48,7 +48,7 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) 
 	}
 
 	pipe := rpc.NewPipe()
-	inside, err := coord.ConnectLanes(pipe)
+	inside, err := router.ConnectLanes(pipe)
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/serve/router"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/web"
@@ -32,7 +32,7 @@ type services struct {
 // newServices connects the API to the listeners.
 func (s *Server) newServices() (*services, error) {
 	a, l := s.api, s.listeners
-	conn, err := coord.ConnectLanes(s.Pipe)
+	conn, err := router.ConnectLanes(s.Pipe)
 	if err != nil {
 		return nil, err
 	}

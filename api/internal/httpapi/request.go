@@ -82,7 +82,7 @@ func (e routeError) GRPCStatus() *status.Status { return coord.StatusOf(e.reject
 
 // authenticate replaces the credentials in a request's header with the token by which the gate identifies its user.
 func (a *API) authenticate(r *coord.Request, diagnostic bool) error {
-	token, err := r.Token(func(token string) bool { return a.accepts(r.Request, token, diagnostic) })
+	token, err := r.Identity.Token(r.Context(), func(token string) bool { return a.accepts(r.Request, token, diagnostic) })
 	if err == nil {
 		r.Request = withToken(r.Request, token)
 	}

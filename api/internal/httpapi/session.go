@@ -10,13 +10,14 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/serve/router"
 )
 
 var errReadOnly = coord.Errorf(http.StatusForbidden, "the console is read-only (--console=readonly)")
 
 // AdmitConsole rejects a request of a read-only console, unless it only reads.
 func (a *API) AdmitConsole(r *http.Request, onlyReads bool) error {
-	if a.options.ReadOnly && !onlyReads && r.Header.Get(coord.ConsoleHeader) != "" {
+	if a.options.ReadOnly && !onlyReads && r.Header.Get(router.ConsoleHeader) != "" {
 		return errReadOnly
 	}
 	return nil
@@ -26,15 +27,15 @@ func (a *API) AdmitConsole(r *http.Request, onlyReads bool) error {
 // token. It passes all other requests on unchanged.
 func (a *API) Session(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get(coord.ConsoleHeader) != "" {
-			r = coord.WithCookie(r, a.cookieName(r))
+		if r.Header.Get(router.ConsoleHeader) != "" {
+			r = router.WithCookie(r, a.cookieName(r))
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
 func (a *API) cookieName(r *http.Request) string {
-	return coord.CookieName(uint64(a.backend.Status().Cluster), r.TLS != nil)
+	return router.CookieName(uint64(a.backend.Status().Cluster), r.TLS != nil)
 }
 
 func (a *API) cookie(r *request, value string, maxAge int) *http.Cookie {
@@ -82,7 +83,7 @@ func (a *API) login(r *request) (*apiclient.Session, error) {
 	if err := r.Decode(&asked); err != nil {
 		return nil, err
 	}
-	token, err := r.Login(r.ctx, asked.Name, asked.Password)
+	token, err := r.Identity.Login(r.ctx, asked.Name, asked.Password)
 	if s := status.Convert(err); s.Message() == fault.AuthFailed.Text {
 		return nil, status.Error(codes.Unauthenticated, s.Message())
 	}

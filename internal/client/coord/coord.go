@@ -1,6 +1,6 @@
-// Package coord is the router of the HTTP API below /api/v1: it parses requests, identifies their callers, and writes
-// responses and errors. The modules that coordinate programs, such as service discovery, implement their routes on
-// etcd's gRPC services alone, so the same code runs in members, proxies and commands.
+// Package coord is the common ground of the modules that coordinate programs, such as service discovery: a Store with one
+// identity, their errors, and the declaration of their routes, which internal/serve/router serves. Modules use etcd's gRPC
+// services alone, so the same code runs in members, proxies and clients.
 //
 //	K1: a module calls the store with the identity of its caller, so permissions, limits and the audit log apply.
 //	K2: a GET changes nothing, because a link on any web page can cause one.
@@ -63,6 +63,14 @@ type Store struct {
 func NewStore(conn grpc.ClientConnInterface, options ...grpc.CallOption) Store {
 	conn = withOptions{conn, append([]grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32)}, options...)}
 	return Store{Conn: conn, KV: pb.NewKVClient(conn), Lease: pb.NewLeaseClient(conn), Watch: pb.NewWatchClient(conn)}
+}
+
+// Urgent is the option of calls that use the reserve of router.Lanes. Other connections ignore it.
+type Urgent struct{ grpc.EmptyCallOption }
+
+// WithReserve returns a connection whose calls have the option Urgent.
+func WithReserve(conn grpc.ClientConnInterface) grpc.ClientConnInterface {
+	return withOptions{conn, []grpc.CallOption{Urgent{}}}
 }
 
 type withOptions struct {

@@ -3,12 +3,10 @@ package coord
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 
-	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -101,37 +99,4 @@ func StatusOf(err error) *status.Status {
 		return status.FromContextError(err)
 	}
 	return status.Convert(err)
-}
-
-// WriteError sends the response for an error.
-func WriteError(w http.ResponseWriter, err error) { write(w, errorResponse(err, nil)) }
-
-func errorResponse(err error, grants []string) Response {
-	s := StatusOf(err)
-	body := ErrorBody{Error: s.Message(), Code: uint32(s.Code()), Grants: grants}
-	e, ofRoute := errors.AsType[*Error](err)
-	switch {
-	case ofRoute:
-		body.Field, body.Exceeded = e.Field, e.Exceeded
-		return JSON(e.Status, withDetails(body, e.Details))
-	case NeedsLogin(err) || errors.As(err, new(Unauthorized)):
-		return JSON(http.StatusUnauthorized, body)
-	case Is(err, rpctypes.ErrRequestTooLarge):
-		return JSON(http.StatusRequestEntityTooLarge, body)
-	}
-	return JSON(runtime.HTTPStatusFromCode(s.Code()), body)
-}
-
-// withDetails returns one JSON object with the fields of both arguments.
-func withDetails(body ErrorBody, details any) any {
-	if details == nil {
-		return body
-	}
-	fields := map[string]json.RawMessage{}
-	for _, part := range []any{details, body} {
-		if err := json.Unmarshal(encode(part), &fields); err != nil {
-			panic("coord: the details of an error are an object: " + err.Error())
-		}
-	}
-	return fields
 }

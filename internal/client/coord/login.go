@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 )
 
 // Login is the token source of a program with a password, for gRPC and HTTP alike. While the password is rejected, it logs
@@ -65,7 +66,31 @@ func (l *Login) Forget(token string) {
 
 // WithPassword returns a connection that logs in as a user, and again whenever its token has expired.
 func WithPassword(conn grpc.ClientConnInterface, user, password string) grpc.ClientConnInterface {
-	return &caller{conn: conn, own: NewLogin(user, password)}
+	return NewLogin(user, password).over(conn)
+}
+
+func (l *Login) over(conn grpc.ClientConnInterface) grpc.ClientConnInterface {
+	return WithTokens(conn, ownTokens{l, conn})
+}
+
+// ownTokens is the TokenSource of a Login that authenticates over gRPC.
+type ownTokens struct {
+	*Login
+	conn grpc.ClientConnInterface
+}
+
+func (t ownTokens) Current(ctx context.Context) (string, error) {
+	return t.Token(ctx, func(ctx context.Context, user, password string) (string, error) {
+		response, err := pb.NewAuthClient(t.conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: user, Password: password})
+		return response.GetToken(), err
+	})
+}
+
+func (ownTokens) Attach(ctx context.Context, token string) context.Context {
+	if token == "" {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token) // etcd's proxy forwards no other field
 }
 
 // DialOptions make all calls of a new connection behave like those of WithPassword.
@@ -79,15 +104,13 @@ func (l *Login) invoke(
 	if method == pb.Auth_Authenticate_FullMethodName || method == healthpb.Health_Check_FullMethodName {
 		return next(ctx, method, in, out, conn, o...)
 	}
-	c := caller{conn: intercepted{conn: conn, invoke: next}, own: l}
-	return c.Invoke(ctx, method, in, out, o...)
+	return l.over(intercepted{conn: conn, invoke: next}).Invoke(ctx, method, in, out, o...)
 }
 
 func (l *Login) newStream(
 	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	c := caller{conn: intercepted{conn: conn, open: next}, own: l}
-	return c.NewStream(ctx, desc, method, o...)
+	return l.over(intercepted{conn: conn, open: next}).NewStream(ctx, desc, method, o...)
 }
 
 // intercepted passes a call on to the next interceptor. A login is a new call, and passes through all of them.

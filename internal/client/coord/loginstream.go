@@ -20,7 +20,7 @@ import (
 // logs in, opens again and repeats them.
 type loginStream struct {
 	// Immutable.
-	caller  *caller
+	tokenConn
 	ctx     context.Context
 	desc    *grpc.StreamDesc
 	method  string
@@ -47,12 +47,12 @@ type attempt struct {
 }
 
 func (s *loginStream) open() error {
-	token, err := s.caller.currentToken(s.ctx)
+	token, err := s.tokens.Current(s.ctx)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(s.ctx)
-	stream, err := s.caller.conn.NewStream(s.caller.outgoing(ctx, token), s.desc, s.method, s.options...)
+	stream, err := s.conn.NewStream(s.tokens.Attach(ctx, token), s.desc, s.method, s.options...)
 	if err != nil {
 		cancel()
 		return err
@@ -95,7 +95,7 @@ func (s *loginStream) RecvMsg(m any) error {
 	a := s.current()
 	err := a.stream.RecvMsg(m)
 	if s.rejectsToken(m, err) {
-		s.caller.forget(a.token)
+		s.tokens.Forget(a.token)
 		if !s.isSettled() {
 			return s.reopen(a, m)
 		}
@@ -160,7 +160,7 @@ func (s *loginStream) rejectsToken(response any, err error) bool {
 	if r, ok := response.(*pb.WatchResponse); ok && err == nil && r.Canceled {
 		_, text, _ := strings.Cut(r.CancelReason, "desc = ")
 		err = errors.New(text)
-		if s.caller.own != nil && Is(err, rpctypes.ErrPermissionDenied) {
+		if _, own := s.tokens.(ownTokens); own && Is(err, rpctypes.ErrPermissionDenied) {
 			return true // etcd 3.4 reports an expired token in this way
 		}
 	}

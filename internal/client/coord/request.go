@@ -3,6 +3,7 @@ package coord
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -27,20 +28,31 @@ type Request struct {
 
 	Writer http.ResponseWriter // only for setting response headers
 
-	route  *Route
-	caller *caller
+	Route    *Route
+	Identity Identity
+}
+
+// Identity gives a route access to the credentials of its caller.
+type Identity interface {
+	// Login returns a new token for a user, whatever credentials the request has.
+	Login(ctx context.Context, user, password string) (token string, err error)
+
+	// Token returns the caller's token, or "" if it has none. It is for routes that check permissions without Store.
+	// If the caller has sent a password, Token logs in, unless accepted returns true for the token of the previous login,
+	// which is "" if there was none.
+	Token(ctx context.Context, accepted func(token string) bool) (string, error)
 }
 
 // formBytesMax limits a body that holds parameters.
 const formBytesMax = 64 << 10
 
-// parse sets Params.
-func (r *Request) parse(known []Parameter) (err error) {
-	if r.route.Unparsed {
+// Parse sets Params. The router calls it with the result of Route.QueryParameters.
+func (r *Request) Parse(known []Parameter) (err error) {
+	if r.Route.Unparsed {
 		return nil
 	}
 	var form []byte
-	if r.route.Body == nil && r.Body != nil && r.Body != http.NoBody {
+	if r.Route.Body == nil && r.Body != nil && r.Body != http.NoBody {
 		if form, err = r.read(RawBody(formBytesMax)); err != nil {
 			return err
 		}
@@ -50,7 +62,7 @@ func (r *Request) parse(known []Parameter) (err error) {
 }
 
 // ReadBody returns the body, within the limit of Route.Body.
-func (r *Request) ReadBody() ([]byte, error) { return r.read(r.route.Body) }
+func (r *Request) ReadBody() ([]byte, error) { return r.read(r.Route.Body) }
 
 func (r *Request) read(b *Body) ([]byte, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(r.Writer, r.Body, b.BytesMax))
@@ -67,7 +79,7 @@ func (r *Request) read(b *Body) ([]byte, error) {
 // Decode decodes a JSON body as Route.Body describes it. Unless that is lenient, it rejects unknown fields, so that a
 // misspelled one does not act like a missing one.
 func (r *Request) Decode(into any) error {
-	b := r.route.Body
+	b := r.Route.Body
 	d := json.NewDecoder(http.MaxBytesReader(r.Writer, r.Body, b.BytesMax))
 	if !b.Lenient {
 		d.DisallowUnknownFields()

@@ -8,7 +8,7 @@ import (
 	"github.com/kvorum/kvorum/internal/client/grant"
 )
 
-// Route is everything about one kind of request: how the Router parses, admits and serves it, and how the OpenAPI
+// Route is everything about one kind of request: how the router parses, admits and serves it, and how the OpenAPI
 // description presents it.
 type Route struct {
 	Pattern string // an http.ServeMux pattern with a method: "PUT /api/v1/services/{name}/{id}"
@@ -27,7 +27,7 @@ type Route struct {
 	Unparsed bool
 
 	Reads      bool // the request changes nothing, although its method is not GET
-	Urgent     bool // the request keeps a lease alive or finishes work, so it uses the reserve; see Lanes
+	Urgent     bool // the request keeps a lease alive or finishes work, so it uses the reserve; see router.Lanes
 	Diagnostic bool // the response describes the server and not its data, so a stale read replica serves it
 
 	// Needs returns the permissions that let a request succeed. A response with status 403 names them. It may be nil.
@@ -62,7 +62,8 @@ func (r *Route) OnlyReads() bool { return r.Reads || r.Method() == http.MethodGe
 // InPath reports whether a parameter is a wildcard of the pattern.
 func (r *Route) InPath(p Parameter) bool { return strings.Contains(r.Pattern, "{"+p.Name+"}") }
 
-func (r *Route) queryParameters() []Parameter {
+// QueryParameters returns the parameters that are not wildcards of the pattern.
+func (r *Route) QueryParameters() []Parameter {
 	return slices.DeleteFunc(slices.Clone(r.Parameters), r.InPath)
 }
 

@@ -5,12 +5,13 @@ import (
 	"strings"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/serve/router"
 )
 
 // Routes returns a function that passes a request, such as "GET /api/v1/locks", to the routes of a module. It
 // fails the test unless the response has the wanted status.
 func (s *Store) Routes(m coord.Module) func(request, body string, want int) *httptest.ResponseRecorder {
-	handler := coord.Router{Conn: s.Conn, Routes: m.Routes()}.Handler()
+	handler := router.Router{Conn: s.Conn, Routes: m.Routes()}.Handler()
 	return func(request, body string, want int) *httptest.ResponseRecorder {
 		s.t.Helper()
 		method, target, _ := strings.Cut(request, " ")

@@ -1,4 +1,4 @@
-package coord
+package router
 
 import (
 	"context"
@@ -17,11 +17,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/grant"
 	"github.com/kvorum/kvorum/rpc"
 )
 
-// caller is a connection whose calls carry the identity of one client.
+// caller is a connection whose calls carry the identity of one client. It implements coord.Identity, and
+// coord.TokenSource if the client has sent a password.
 type caller struct {
 	conn    grpc.ClientConnInterface
 	address string
@@ -32,8 +34,6 @@ type caller struct {
 	logins         *logins // nil unless the client has sent a password
 	user, password string
 	digest         string // HMAC of user and password; the key in logins
-
-	own *Login // replaces the fields above if the client is this program
 }
 
 func callerOf(r *http.Request, conn grpc.ClientConnInterface, logins *logins) *caller {
@@ -50,7 +50,7 @@ func callerOf(r *http.Request, conn grpc.ClientConnInterface, logins *logins) *c
 	if c.token == "" {
 		c.token = r.Header.Get("X-Consul-Token") // clients of Consul's routes know no other header
 	}
-	if c.token == "" && !strings.HasPrefix(r.URL.Path, Prefix) {
+	if c.token == "" && !strings.HasPrefix(r.URL.Path, coord.Prefix) {
 		c.token = r.URL.Query().Get("token") // older Consul clients use this parameter
 	}
 	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
@@ -71,10 +71,7 @@ func (c *caller) key() string {
 	return strconv.Itoa(len(c.token)) + ":" + c.token + c.certificate
 }
 
-func (c *caller) outgoing(ctx context.Context, token string) context.Context {
-	if c.own != nil && token != "" {
-		return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token) // etcd's proxy forwards no other field
-	}
+func (c *caller) Attach(ctx context.Context, token string) context.Context {
 	pairs := []string{rpc.ForwardedFor, c.address, rpc.ForwardedCertificate, c.certificate}
 	if token != "" {
 		pairs = append(pairs, "authorization", token)
@@ -82,11 +79,8 @@ func (c *caller) outgoing(ctx context.Context, token string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, pairs...)
 }
 
-// currentToken returns the token for a call. It logs in if the client has sent a password that has no token yet.
-func (c *caller) currentToken(ctx context.Context) (string, error) {
-	if c.own != nil {
-		return c.own.Token(ctx, c.login)
-	}
+// Current returns the token for a call. It logs in if the client has sent a password that has no token yet.
+func (c *caller) Current(ctx context.Context) (string, error) {
 	if c.logins == nil {
 		return c.token, nil
 	}
@@ -94,7 +88,7 @@ func (c *caller) currentToken(ctx context.Context) (string, error) {
 		return token, nil
 	}
 	token, err := c.login(ctx, c.user, c.password)
-	if Is(err, rpctypes.ErrAuthNotEnabled) {
+	if coord.Is(err, rpctypes.ErrAuthNotEnabled) {
 		err = nil
 	}
 	if err != nil {
@@ -105,19 +99,11 @@ func (c *caller) currentToken(ctx context.Context) (string, error) {
 	return token, nil
 }
 
-func (c *caller) hasPassword() bool { return c.own != nil || c.logins != nil }
-
-func (c *caller) forget(token string) {
-	if c.own != nil {
-		c.own.Forget(token)
-	} else {
-		c.logins.forget(c.digest, token)
-	}
-}
+func (c *caller) Forget(token string) { c.logins.forget(c.digest, token) }
 
 func (c *caller) login(ctx context.Context, user, password string) (token string, err error) {
 	request := &pb.AuthenticateRequest{Name: user, Password: password}
-	response, err := pb.NewAuthClient(c.conn).Authenticate(c.outgoing(ctx, ""), request)
+	response, err := pb.NewAuthClient(c.conn).Authenticate(c.Attach(ctx, ""), request)
 	return response.GetToken(), err
 }
 
@@ -133,17 +119,12 @@ func (c *caller) onlyRole(ctx context.Context) string {
 	return grant.OnlyRole(user.GetRoles())
 }
 
-// Login returns a new token for a user, whatever credentials the request has.
-func (r *Request) Login(ctx context.Context, user, password string) (token string, err error) {
-	anonymous := caller{conn: r.caller.conn, address: r.caller.address}
+func (c *caller) Login(ctx context.Context, user, password string) (token string, err error) {
+	anonymous := caller{conn: c.conn, address: c.address}
 	return anonymous.login(ctx, user, password)
 }
 
-// Token returns the caller's token, or "" if it has none. It is for routes that check permissions without Store.
-// If the caller has sent a password, Token logs in, unless accepted returns true for the token of the previous login,
-// which is "" if there was none.
-func (r *Request) Token(accepted func(token string) bool) (string, error) {
-	c := r.caller
+func (c *caller) Token(ctx context.Context, accepted func(token string) bool) (string, error) {
 	if c.logins == nil {
 		return c.token, nil
 	}
@@ -152,39 +133,23 @@ func (r *Request) Token(accepted func(token string) bool) (string, error) {
 		return token, nil
 	}
 	c.logins.forget(c.digest, token)
-	return c.currentToken(r.Context())
+	return c.Current(ctx)
 }
 
-// Invoke retries a call once with a new token if the cached one is rejected. A rejected call was not executed.
 func (c *caller) Invoke(ctx context.Context, method string, in, out any, o ...grpc.CallOption) error {
-	for retried := false; ; retried = true {
-		token, err := c.currentToken(ctx)
-		if err != nil {
-			return err
-		}
-		err = c.conn.Invoke(c.outgoing(ctx, token), method, in, out, o...)
-		if !c.hasPassword() || !NeedsLogin(err) {
-			return err
-		}
-		c.forget(token)
-		if retried {
-			return err
-		}
+	if c.logins == nil {
+		return c.conn.Invoke(c.Attach(ctx, c.token), method, in, out, o...)
 	}
+	return coord.WithTokens(c.conn, c).Invoke(ctx, method, in, out, o...)
 }
 
-// NewStream returns a stream that is opened once more with a new token if the cached one is rejected.
 func (c *caller) NewStream(
 	ctx context.Context, desc *grpc.StreamDesc, method string, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	if !c.hasPassword() {
-		return c.conn.NewStream(c.outgoing(ctx, c.token), desc, method, o...)
+	if c.logins == nil {
+		return c.conn.NewStream(c.Attach(ctx, c.token), desc, method, o...)
 	}
-	s := &loginStream{caller: c, ctx: ctx, desc: desc, method: method, options: o}
-	if err := s.open(); err != nil {
-		return nil, err
-	}
-	return s, nil
+	return coord.WithTokens(c.conn, c).NewStream(ctx, desc, method, o...)
 }
 
 // logins caches the tokens of passwords, so that a client that sends its password with each heartbeat logs in

@@ -1,4 +1,4 @@
-package coord
+package router
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -19,7 +20,7 @@ import (
 type Lanes struct {
 	ordinary *grpc.ClientConn
 	waiting  *grpc.ClientConn // for watches
-	urgent   *grpc.ClientConn // for the calls of WithReserve
+	urgent   *grpc.ClientConn // for the calls of coord.WithReserve
 }
 
 // ConnectLanes connects to the server behind a pipe. The caller must call Close.
@@ -44,17 +45,9 @@ func (l *Lanes) Close() (err error) {
 	return err
 }
 
-// urgent is the option of calls that use the reserve. Other connections than Lanes ignore it.
-type urgent struct{ grpc.EmptyCallOption }
-
-// WithReserve returns a connection whose calls use the urgent lane, if conn leads to Lanes.
-func WithReserve(conn grpc.ClientConnInterface) grpc.ClientConnInterface {
-	return withOptions{conn, []grpc.CallOption{urgent{}}}
-}
-
 func (l *Lanes) laneOf(method string, options []grpc.CallOption) *grpc.ClientConn {
 	isUrgent := func(o grpc.CallOption) bool {
-		_, ok := o.(urgent)
+		_, ok := o.(coord.Urgent)
 		return ok
 	}
 	switch {

@@ -1,4 +1,4 @@
-package coord
+package router
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/rpc"
 )
@@ -47,21 +48,21 @@ func TestLanes_KeepAReserveForUrgentRoutes(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	watch := func(r *Request) (any, error) {
+	watch := func(r *coord.Request) (any, error) {
 		s, err := r.Store.Watch.Watch(ctx)
 		if err == nil {
 			_, err = s.Recv()
 		}
 		return nil, err
 	}
-	keepAlive := func(r *Request) (any, error) {
+	keepAlive := func(r *coord.Request) (any, error) {
 		s, err := r.Store.Lease.LeaseKeepAlive(ctx)
 		if err == nil {
 			_, err = s.Recv()
 		}
 		return nil, err
 	}
-	handler := Router{Conn: lanes, Routes: []Route{
+	handler := Router{Conn: lanes, Routes: []coord.Route{
 		{Pattern: "PUT /waiting", Serve: watch},
 		{Pattern: "PUT /ordinary", Serve: keepAlive},
 		{Pattern: "PUT /urgent", Serve: keepAlive, Urgent: true},

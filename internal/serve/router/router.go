@@ -1,8 +1,9 @@
-package coord
+// Package router serves the routes of the HTTP API at members and proxies: it identifies callers, admits and parses their
+// requests, and writes responses and errors.
+package router
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/grant"
 )
 
@@ -19,12 +21,12 @@ import (
 type Router struct {
 	// Conn must lead to an rpc.Pipe: only there does a server trust the address and certificate that a call names.
 	Conn   grpc.ClientConnInterface
-	Routes []Route
+	Routes []coord.Route
 
-	Namespace string // see Host.Namespace
+	Namespace string // see coord.Host.Namespace
 
 	// Admit, if not nil, may reject a request before it is parsed.
-	Admit func(*http.Request, *Route) error
+	Admit func(*http.Request, *coord.Route) error
 
 	// UrgentFailed, if not nil, receives the errors of urgent routes.
 	UrgentFailed func(error)
@@ -33,7 +35,7 @@ type Router struct {
 	Others http.Handler
 }
 
-var errPath = Errorf(http.StatusNotFound, "there is no such path; docs/api.md lists them")
+var errPath = coord.Errorf(http.StatusNotFound, "there is no such path; docs/api.md lists them")
 
 // Handler returns the handler of all routes.
 func (ro Router) Handler() http.Handler {
@@ -48,7 +50,7 @@ func (ro Router) Handler() http.Handler {
 		list := strings.Join(methods, ", ")
 		paths.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Allow", list)
-			WriteError(w, Errorf(http.StatusMethodNotAllowed,
+			WriteError(w, coord.Errorf(http.StatusMethodNotAllowed,
 				"the method is not allowed for this path: this path accepts only %s", list))
 		})
 	}
@@ -60,84 +62,52 @@ func (ro Router) Handler() http.Handler {
 	return mux
 }
 
-func (ro Router) handlerOf(route *Route, logins *logins) http.HandlerFunc {
-	known, conn := route.queryParameters(), ro.Conn
+func (ro Router) handlerOf(route *coord.Route, logins *logins) http.HandlerFunc {
+	known, conn := route.QueryParameters(), ro.Conn
 	if route.Urgent {
-		conn = WithReserve(conn)
+		conn = coord.WithReserve(conn)
 	}
-	serve := func(r *Request) (any, error) {
+	serve := func(r *coord.Request) (any, error) {
 		if ro.Admit != nil {
 			if err := ro.Admit(r.Request, route); err != nil {
 				return nil, err
 			}
 		}
-		if err := r.parse(known); err != nil {
+		if err := r.Parse(known); err != nil {
 			return nil, err
 		}
 		return route.Serve(r)
 	}
 	return func(w http.ResponseWriter, httpRequest *http.Request) {
 		caller := callerOf(httpRequest, conn, logins)
-		r := &Request{
-			Request: httpRequest, Store: NewStore(caller), Caller: caller.key(), Writer: w, route: route, caller: caller,
+		r := &coord.Request{
+			Request: httpRequest, Store: coord.NewStore(caller), Caller: caller.key(), Writer: w, Route: route, Identity: caller,
 		}
 		result, err := serve(r)
 		if err != nil {
 			if route.Urgent && ro.UrgentFailed != nil {
 				ro.UrgentFailed(err)
 			}
-			write(w, errorResponse(err, ro.grantsFor(r, err)))
+			write(w, errorResponse(err, ro.grantsFor(r, caller, err)))
 			return
 		}
-		write(w, ResponseOf(result))
+		write(w, coord.ResponseOf(result))
 	}
 }
 
 // grantsFor returns the commands that remedy an error, if it is a missing permission.
-func (ro Router) grantsFor(r *Request, err error) (commands []string) {
-	if r.route.Needs == nil || !Is(err, rpctypes.ErrPermissionDenied) {
+func (ro Router) grantsFor(r *coord.Request, c *caller, err error) (commands []string) {
+	if r.Route.Needs == nil || !coord.Is(err, rpctypes.ErrPermissionDenied) {
 		return nil
 	}
-	role := cmp.Or(r.caller.onlyRole(r.Context()), grant.AnyRole)
-	for _, g := range r.route.Needs(r) {
+	role := cmp.Or(c.onlyRole(r.Context()), grant.AnyRole)
+	for _, g := range r.Route.Needs(r) {
 		commands = append(commands, grant.Command("kvorum", role, g.Permission, g.Subject.Arguments(ro.Namespace)))
 	}
 	return commands
 }
 
-// Response is an encoded response.
-type Response struct {
-	Status      int // default 200
-	Body        []byte
-	Tail        []byte // follows Body; many responses can share it without a copy
-	ContentType string // default application/octet-stream, which browsers do not render
-}
-
-// ResponseOf encodes a result of Route.Serve.
-func ResponseOf(result any) Response {
-	switch result := result.(type) {
-	case nil:
-		return Response{Status: http.StatusNoContent}
-	case Response:
-		return result
-	}
-	return JSON(http.StatusOK, result)
-}
-
-// JSON returns a response with a value as JSON.
-func JSON(status int, value any) Response {
-	return Response{Status: status, Body: append(encode(value), '\n'), ContentType: "application/json"}
-}
-
-func encode(value any) []byte {
-	text, err := json.Marshal(value)
-	if err != nil {
-		panic("coord: responses always encode: " + err.Error())
-	}
-	return text
-}
-
-func write(w http.ResponseWriter, r Response) {
+func write(w http.ResponseWriter, r coord.Response) {
 	h := w.Header()
 	if r.Status != http.StatusNoContent {
 		h.Set("Content-Type", cmp.Or(r.ContentType, "application/octet-stream"))

@@ -1,4 +1,4 @@
-package coord
+package router
 
 import (
 	"context"
@@ -25,7 +25,7 @@ func TestLogins_DoNotConfirmGuesses(t *testing.T) {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.RemoteAddr = address + ":1"
 		r.SetBasicAuth("user", password)
-		if _, err := callerOf(r, store, cache).currentToken(t.Context()); (err == nil) != accepted {
+		if _, err := callerOf(r, store, cache).Current(t.Context()); (err == nil) != accepted {
 			t.Fatalf("%q from %s: %v", password, address, err)
 		}
 	}

@@ -1,4 +1,4 @@
-package coord
+package router
 
 import (
 	"hash/maphash"
