@@ -26,7 +26,7 @@ var levels = []string{
 	"fault metric internal/base...",
 	"internal/rules...",
 	"audit config latency listen rpc tracing wal web internal/format...",
-	"archive backup follow leader member... peer replica... state... watch internal/backend internal/rules/accident | internal/client...",
+	"archive backup follow leader member... peer replica... state... watch internal/backend internal/rules/failstop | internal/client...",
 	"api... console proxy... internal/serve...",
 	"cmd... ctl... dev kvorum kvorumtest server... internal/cli... internal/devcluster",
 	"examples... test... internal/testenv...",
@@ -290,7 +290,7 @@ func TestImportRules(t *testing.T) {
 		{"internal/client/lock", "state"},
 		{"member", "internal/client/kv"},
 		{"internal/base/pause", "rpc"},
-		{"internal/rules/health", "internal/rules/accident"},
+		{"internal/rules/health", "internal/rules/failstop"},
 	} {
 		if mayImport(pair[0], pair[1]) && forbidden(pair[0], module+"/"+pair[1]) == "" {
 			t.Errorf("the rules allow %s to import %s", pair[0], pair[1])

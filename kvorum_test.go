@@ -25,8 +25,8 @@ import (
 
 func TestMain(m *testing.M) { leak.Main(m) }
 
-// patience bounds what takes no time on an idle machine.
-const patience = 2 * time.Minute
+// testTimeout limits each wait. It is generous because the machine may be busy.
+const testTimeout = 2 * time.Minute
 
 func start(t *testing.T, c kvorum.Config) *kvorum.Server {
 	t.Helper()
@@ -44,7 +44,7 @@ func start(t *testing.T, c kvorum.Config) *kvorum.Server {
 
 func put(t *testing.T, c *clientv3.Client, key, value string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	if _, err := c.Put(ctx, key, value); err != nil {
 		t.Fatalf("put %s: %v", key, err)
@@ -53,7 +53,7 @@ func put(t *testing.T, c *clientv3.Client, key, value string) {
 
 func get(t *testing.T, c *clientv3.Client, key string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	r, err := c.Get(ctx, key)
 	if err != nil || len(r.Kvs) != 1 {
@@ -263,7 +263,7 @@ func TestStart_ContextEnds(t *testing.T) {
 	}
 }
 
-// A founder cannot be ready without a majority, but can be closed.
+// An initial member cannot be ready without a majority, but can be closed.
 func TestClose_BeforeReady(t *testing.T) {
 	s := start(t, kvorum.Config{Name: "a", ListenPeerURLs: []string{"http://127.0.0.1:0"}, Flags: []string{
 		"--initial-cluster=a=http://127.0.0.1:0,b=http://127.0.0.1:1",

@@ -305,7 +305,7 @@ func New(o Options, backend Backend) *API {
 	a.modules = modules.New(a.host())
 	a.console = httpapi.New(httpapi.Options{
 		Services: a.modules.Services,
-		ReadOnly: o.ReadOnlyConsole, Name: o.ClusterName, Founders: o.Founders, Version: build.Version(),
+		ReadOnly: o.ReadOnlyConsole, Name: o.ClusterName, InitialNames: o.Founders, Version: build.Version(),
 		Certificate: o.CertificateExpiry, Backups: o.Backups, Follower: o.Follower, Connections: o.Connections, Latency: o.Latency,
 		Machine: o.Machine, Settings: o.Settings, Log: o.RecentLog, JWT: o.JWT != nil,
 		RequestBytesMax: o.RequestBytesMax,

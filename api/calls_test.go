@@ -130,7 +130,7 @@ func TestMetrics_CountCalls(t *testing.T) {
 // waitFor returns the page once it has the line.
 func waitFor(t *testing.T, url, line string) string {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(testTimeout)
 	for {
 		resp, err := http.Get(url)
 		if err != nil {

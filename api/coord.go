@@ -32,8 +32,8 @@ func (a *API) host() coord.Host {
 		ConsulDatacenter: a.options.Requests.ConsulDatacenter,
 		HasKeys: func(prefix string) bool {
 			keys := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(coord.PrefixEnd(prefix)), CountOnly: true}
-			answer, err := a.backend.View().Range(keys)
-			return err == nil && answer.Count > 0
+			result, err := a.backend.View().Range(keys)
+			return err == nil && result.Count > 0
 		},
 	}
 }

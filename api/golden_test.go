@@ -62,7 +62,7 @@ type target struct {
 //	call SERVICE/METHOD [name=value]      over gRPC, the request as JSON below; name=value is metadata
 func (to target) run(t *testing.T, d *datadriven.TestData) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	if d.Cmd == "call" {
 		return to.call(ctx, t, d)

@@ -136,8 +136,8 @@ func TestLock_CanceledCallLeavesTheQueue(t *testing.T) {
 		t.Fatalf("without a lease: %v %v", left, err)
 	}
 
-	patient, cancel := context.WithCancel(t.Context())
-	waits := m.lock(patient, "l", m.grant(t, 0, 600).ID)
+	waitCtx, cancel := context.WithCancel(t.Context())
+	waits := m.lock(waitCtx, "l", m.grant(t, 0, 600).ID)
 	m.queued(t, "l", 2)
 	cancel()
 	if got := <-waits; status.Code(got.err) != codes.Canceled {

@@ -22,8 +22,8 @@ import (
 	"github.com/kvorum/kvorum/watch"
 )
 
-// patience is longer than any step takes on a slow machine.
-const patience = time.Minute
+// testTimeout is longer than any step takes on a slow machine.
+const testTimeout = time.Minute
 
 // member is an API with a real state machine and servers for gRPC and HTTP. Its log is the
 // order in which proposals arrive.

@@ -75,7 +75,7 @@ func TestRange_LargeAnswersOfSlowClients(t *testing.T) {
 		}
 	}
 	const step = 64 << 10 // the metric of a connection is that precise
-	for deadline := time.Now().Add(patience); held.Value() >= step; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); held.Value() >= step; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d bytes are held at the end", held.Value())
 		}

@@ -147,7 +147,7 @@ func TestV2_WaitEndsWithClientOrServer(t *testing.T) {
 	m := newMember(t, Options{})
 	waiting := func(n int) {
 		t.Helper()
-		deadline := time.Now().Add(patience)
+		deadline := time.Now().Add(testTimeout)
 		for want := fmt.Sprintf(`"watchers":%d}`, n); ; {
 			_, stats := m.v2(t, "GET", "/v2/stats/store", "")
 			if strings.HasSuffix(stats, want) {

@@ -237,7 +237,7 @@ func TestArchive_GivesUpWithoutProgress(t *testing.T) {
 	server := s3server.New(t)
 	server.Hang(true)
 	a := open(t, Options{Location: server.Location})
-	a.store.(*bucket).session.patience = 100 * time.Millisecond
+	a.store.(*bucket).session.stallTimeout = 100 * time.Millisecond
 	_, err := a.Save(t.Context(), Backup{Time: noon, Revision: 1}, writes(noise(1000)))
 	if !errors.Is(err, errStalled) {
 		t.Errorf("got %v", err)

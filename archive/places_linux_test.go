@@ -26,7 +26,7 @@ func TestDirectory_ThatHangs(t *testing.T) {
 	if _, err := a.Save(ctx, b, writes(noise(1000))); err == nil || !strings.Contains(err.Error(), "the member stops") {
 		t.Errorf("canceled: %v", err)
 	}
-	a.store.(*directory).patience = 50 * time.Millisecond
+	a.store.(*directory).stallTimeout = 50 * time.Millisecond
 	if _, err := a.Save(t.Context(), b, writes(noise(1000))); !errors.Is(err, errStalled) {
 		t.Errorf("without progress: %v", err)
 	}

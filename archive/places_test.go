@@ -202,7 +202,7 @@ func TestArchive_ListSince(t *testing.T) {
 
 func TestSteps_AbandonCalls(t *testing.T) {
 	s := newSteps()
-	s.patience = 10 * time.Millisecond
+	s.stallTimeout = 10 * time.Millisecond
 	release := make(chan struct{})
 	defer close(release)
 	for i := range stepsMax + 1 { // the last one does not even begin

@@ -96,17 +96,17 @@ func isCompletion(r *http.Request) bool {
 }
 
 func TestBucket_WaitsForASlowCompletion(t *testing.T) {
-	const patience = 20 * time.Millisecond
+	const stallTimeout = 20 * time.Millisecond
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
-		time.Sleep(5 * patience) // before the status
+		time.Sleep(5 * stallTimeout) // before the status
 		_ = http.NewResponseController(w).Flush()
-		time.Sleep(5 * patience) // before the body
+		time.Sleep(5 * stallTimeout) // before the body
 	}))
 	defer server.Close()
 	s3server.New(t) // for its credentials
 	b := open(t, Options{Location: "s3://backups?region=r&endpoint=" + server.URL}).store.(*bucket)
-	b.session.patience = patience
+	b.session.stallTimeout = stallTimeout
 	_, err := call(t.Context(), b.session, (*s3.Client).CompleteMultipartUpload,
 		&s3.CompleteMultipartUploadInput{Bucket: &b.name, Key: b.key("k"), UploadId: aws.String("1")})
 	must(t, err)

@@ -36,8 +36,8 @@ const (
 // The endpoint of the first client is final: a backup must not be split between two servers.
 type s3Session struct {
 	// Immutable after newS3Session.
-	location *url.URL
-	patience time.Duration // how long a request may make no progress
+	location     *url.URL
+	stallTimeout time.Duration // how long a request may make no progress
 
 	mu struct {
 		sync.Mutex
@@ -51,7 +51,7 @@ type s3Session struct {
 // newS3Session returns an error only for an invalid endpoint. If the settings cannot be loaded, each request fails
 // instead, so that a server still starts.
 func newS3Session(location *url.URL) (*s3Session, error) {
-	s := &s3Session{location: location, patience: defaultPatience}
+	s := &s3Session{location: location, stallTimeout: defaultStallTimeout}
 	settings, err := loadAWSSettings(nil)
 	if _, err := s.endpoint(settings); err != nil {
 		return nil, err
@@ -143,8 +143,8 @@ func (s *s3Session) newHTTPClient(settings awsSettings, endpoint *s3Endpoint) s3
 	client := &http.Client{
 		Jar:           jar,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-		// patientTransport is the only timeout for responses.
-		Transport: patientTransport{&http.Transport{
+		// timeoutTransport is the only timeout for responses.
+		Transport: timeoutTransport{&http.Transport{
 			Proxy:               http.ProxyFromEnvironment,
 			DialContext:         (&net.Dialer{}).DialContext,
 			TLSClientConfig:     &tls.Config{RootCAs: settings.rootCAs()},
@@ -152,7 +152,7 @@ func (s *s3Session) newHTTPClient(settings awsSettings, endpoint *s3Endpoint) s3
 			MaxIdleConnsPerHost: 16,
 			IdleConnTimeout:     time.Minute,
 			DisableCompression:  true,
-		}, &s.patience},
+		}, &s.stallTimeout},
 	}
 	return smithyhttp.ClientDoFunc(func(request *http.Request) (*http.Response, error) {
 		response, err := client.Do(request)

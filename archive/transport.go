@@ -35,34 +35,34 @@ func (o operation) finish(err error) error {
 // completeTimeout is how long a server may take to complete a multipart upload. Some send nothing until they finish.
 const completeTimeout = 5 * time.Minute
 
-// patientTransport ends operations whose requests make no progress.
-type patientTransport struct {
+// timeoutTransport ends operations whose requests make no progress.
+type timeoutTransport struct {
 	http.RoundTripper
-	patience *time.Duration
+	stallTimeout *time.Duration
 }
 
-func (t patientTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t timeoutTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	end, ok := r.Context().Value(operationKey{}).(context.CancelCauseFunc)
 	if !ok {
 		return t.RoundTripper.RoundTrip(r)
 	}
-	patience := *t.patience
+	stallTimeout := *t.stallTimeout
 	if r.Method == http.MethodPost && r.URL.Query().Has("uploadId") {
-		patience = max(patience, completeTimeout)
+		stallTimeout = max(stallTimeout, completeTimeout)
 	}
-	stalled := time.AfterFunc(patience, func() { end(errStalled) })
+	stalled := time.AfterFunc(stallTimeout, func() { end(errStalled) })
 	defer stalled.Stop()
 	if r.Body != nil && r.Body != http.NoBody {
 		r = r.WithContext(r.Context()) // a RoundTripper must not change the request
 		r.Body = observedBody{r.Body, func(read func() (int, error)) (int, error) {
-			stalled.Reset(patience)
+			stalled.Reset(stallTimeout)
 			return read()
 		}}
 	}
 	response, err := t.RoundTripper.RoundTrip(r)
 	if err == nil {
 		response.Body = observedBody{response.Body, func(read func() (int, error)) (int, error) {
-			stalled := time.AfterFunc(patience, func() { end(errStalled) })
+			stalled := time.AfterFunc(stallTimeout, func() { end(errStalled) })
 			defer stalled.Stop()
 			return read()
 		}}

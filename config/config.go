@@ -375,7 +375,7 @@ func (p *parser) apply(s *Server) error {
 			errs = append(errs, p.reject(s, row, g, err))
 			continue
 		}
-		if why := g.doubt(row.value); why != "" {
+		if why := g.ambiguity(row.value); why != "" {
 			p.note(slog.LevelWarn, "%s: %s", g.from, why)
 		}
 		if row.note != "" {

@@ -50,8 +50,8 @@ func (g given) setOn(v value) error {
 	return v.set(g.text)
 }
 
-// doubt returns why a valid value may not be what was meant, or "".
-func (g given) doubt(v value) string {
+// ambiguity returns why a valid value may not be what was meant, or "".
+func (g given) ambiguity(v value) string {
 	number := cmp.Or(g.number, g.text)
 	n, err := strconv.ParseInt(number, 10, 64)
 	switch {

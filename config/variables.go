@@ -37,7 +37,7 @@ func (p *parser) readVariables(env []string) []given {
 			case prefix.rank == rankEtcdVariable && row != nil && row.own && !p.acceptForeign(row, variable, text):
 			default:
 				if row == nil || !row.secret {
-					p.doubt(variable, text)
+					p.warnShellSyntax(variable, text)
 				}
 				all = append(all, given{name: name, text: text, from: variable, rank: prefix.rank})
 			}
@@ -77,8 +77,8 @@ func (p *parser) acceptForeign(row *setting, variable, text string) bool {
 	return true
 }
 
-// doubt warns about shell syntax in a value, which systemd and container runtimes pass on literally.
-func (p *parser) doubt(variable, text string) {
+// warnShellSyntax warns about shell syntax in a value, which systemd and container runtimes pass on literally.
+func (p *parser) warnShellSyntax(variable, text string) {
 	what := ""
 	switch first := text[0]; {
 	case first == '"' || first == '\'':

@@ -29,13 +29,13 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(Run(ctx, New(called)))
 	}
-	testscript.Main(patientTests{m}, map[string]func(){"kvorum": main, Etcdctl: main, Etcdutl: main})
+	testscript.Main(longTimeoutTests{m}, map[string]func(){"kvorum": main, Etcdctl: main, Etcdutl: main})
 }
 
-// patientTests sets the timeout for the tests, but not for the commands that this binary plays.
-type patientTests struct{ *testing.M }
+// longTimeoutTests sets the timeout for the tests, but not for the commands that this binary plays.
+type longTimeoutTests struct{ *testing.M }
 
-func (c patientTests) Run() int {
+func (c longTimeoutTests) Run() int {
 	os.Setenv(timeoutVariable, "1m")
 	return c.M.Run()
 }

@@ -35,8 +35,8 @@ func TestProbe_ExplainsWhyNoEndpointAnswers(t *testing.T) {
 	strict.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
 	strict.StartTLS()
 	defer strict.Close()
-	strictAuthority := x509.NewCertPool()
-	strictAuthority.AddCert(strict.Certificate())
+	strictCA := x509.NewCertPool()
+	strictCA.AddCert(strict.Certificate())
 
 	plain := httptest.NewUnstartedServer(nil)
 	plain.Config.ErrorLog = quiet
@@ -61,7 +61,7 @@ func TestProbe_ExplainsWhyNoEndpointAnswers(t *testing.T) {
 		{addr, &tls.Config{}, "signed by an unknown CA"},
 		{addr, &tls.Config{RootCAs: authority, ServerName: "elsewhere"}, "is not valid for that name"},
 		{"https://" + addr, &tls.Config{RootCAs: authority}, ""},
-		{strict.Listener.Addr().String(), &tls.Config{RootCAs: strictAuthority}, "add --cert FILE --key FILE"},
+		{strict.Listener.Addr().String(), &tls.Config{RootCAs: strictCA}, "add --cert FILE --key FILE"},
 		{"https://" + plain.Listener.Addr().String(), nil, "does not use TLS"},
 		{plain.Listener.Addr().String(), nil, ""},
 		{"unix:///no/such/socket", nil, "no such file"},

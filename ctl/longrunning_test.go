@@ -142,14 +142,14 @@ func TestLock_PassesToNextWaiter(t *testing.T) {
 	first := start(t, server, "kvorum", "lock", "m")
 	first.prints("^m/[0-9a-f]+$", "^$")
 	second := start(t, server, "kvorum", "lock", "m", "-w", "json")
-	impatient := start(t, server, Etcdctl, "lock", "m")
+	interrupted := start(t, server, Etcdctl, "lock", "m")
 	queue := start(t, server, "kvorum", "watch", "--prefix", "m/", "--rev=1")
 	for range 3 {
 		queue.prints("^PUT$", "^m/[0-9a-f]+$", "^$")
 	}
-	impatient.interrupt()
-	impatient.prints("^Error: context canceled$")
-	impatient.ends(1)
+	interrupted.interrupt()
+	interrupted.prints("^Error: context canceled$")
+	interrupted.ends(1)
 	queue.prints("^DELETE$", "^m/[0-9a-f]+$", "^$")
 	select {
 	case line := <-second.lines:

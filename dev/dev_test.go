@@ -23,8 +23,8 @@ import (
 	"github.com/kvorum/kvorum/test/port"
 )
 
-// patience bounds what takes no time on an idle machine.
-const patience = 2 * time.Minute
+// testTimeout limits each wait. It is generous because the machine may be busy.
+const testTimeout = 2 * time.Minute
 
 // session is a cluster with its user.
 type session struct {
@@ -87,7 +87,7 @@ func (s *session) enter(line string) {
 	s.t.Helper()
 	select {
 	case s.typed <- line:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		s.t.Fatalf("%q was not read", line)
 	}
 }
@@ -115,7 +115,7 @@ func (s *session) end() error {
 	select {
 	case err := <-s.ended:
 		return err
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		s.t.Fatal("the cluster does not stop")
 		return nil
 	}
@@ -141,7 +141,7 @@ func (s *session) client(members ...int) *clientv3.Client {
 
 func put(t *testing.T, c *clientv3.Client, key, value string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	for {
 		attempt, stop := context.WithTimeout(ctx, 2*time.Second)
@@ -158,7 +158,7 @@ func put(t *testing.T, c *clientv3.Client, key, value string) {
 
 func want(t *testing.T, c *clientv3.Client, key, value string, opts ...clientv3.OpOption) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	for {
 		r, err := c.Get(ctx, key, opts...)
@@ -422,7 +422,7 @@ func (s *screen) String() string {
 }
 
 func (s *screen) await(pattern *regexp.Regexp) []string {
-	timeout := time.After(patience)
+	timeout := time.After(testTimeout)
 	for {
 		if found := s.next(pattern); found != nil {
 			return found

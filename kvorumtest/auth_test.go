@@ -19,7 +19,7 @@ import (
 // checks and the end of leases need no user.
 func TestAuth_AllMembersJudgeAlike(t *testing.T) {
 	c := kvorumtest.Start(t, 3, "--bcrypt-cost=4")
-	ctx := within(t, patience)
+	ctx := within(t, testTimeout)
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -42,7 +42,7 @@ func TestAuth_AllMembersJudgeAlike(t *testing.T) {
 	login := func(user string) (at []*clientv3.Client) {
 		for _, endpoint := range c.Endpoints() {
 			one, err := clientv3.New(clientv3.Config{
-				Endpoints: []string{endpoint}, Username: user, Password: "password", DialTimeout: patience, Logger: zap.NewNop(),
+				Endpoints: []string{endpoint}, Username: user, Password: "password", DialTimeout: testTimeout, Logger: zap.NewNop(),
 			})
 			must(err)
 			t.Cleanup(func() { one.Close() })

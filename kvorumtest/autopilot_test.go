@@ -33,7 +33,7 @@ func TestSpare_TakesThePlaceOfALostMember(t *testing.T) {
 	defer spare.Close()
 	<-spare.Ready()
 	voters := func() (names []string) {
-		r, err := c.Client().MemberList(within(t, patience))
+		r, err := c.Client().MemberList(within(t, testTimeout))
 		if err != nil {
 			return nil
 		}
@@ -78,16 +78,16 @@ func TestSpare_AnswersSerializableGets(t *testing.T) {
 
 	put(t, c.Client(), "1")
 	wait.For(t, "the spare to have the put", func() bool {
-		r, err := client.Get(within(t, patience), "a", clientv3.WithSerializable())
+		r, err := client.Get(within(t, testTimeout), "a", clientv3.WithSerializable())
 		if err != nil {
 			t.Fatal(err)
 		}
 		return len(r.Kvs) == 1 && string(r.Kvs[0].Value) == "1"
 	})
-	if _, err := client.Get(within(t, patience), "a"); err == nil || err.Error() != fault.LearnerUnsupported.Text {
+	if _, err := client.Get(within(t, testTimeout), "a"); err == nil || err.Error() != fault.LearnerUnsupported.Text {
 		t.Errorf("a linearizable get: %v", err)
 	}
-	if r := <-client.Watch(within(t, patience), "a"); r.Err() == nil {
+	if r := <-client.Watch(within(t, testTimeout), "a"); r.Err() == nil {
 		t.Errorf("a watch: %v", r)
 	}
 }
@@ -97,12 +97,12 @@ func TestAlarm_EndsWithItsCause(t *testing.T) {
 	c := kvorumtest.Start(t, 1, "--quota-backend-bytes=1MiB")
 	value := strings.Repeat("x", 10_000)
 	alarmed := func() bool {
-		r, err := c.Client().AlarmList(within(t, patience))
+		r, err := c.Client().AlarmList(within(t, testTimeout))
 		return err == nil && len(r.Alarms) > 0
 	}
 	var revision int64
 	for {
-		r, err := c.Client().Put(within(t, patience), "a", value)
+		r, err := c.Client().Put(within(t, testTimeout), "a", value)
 		if err != nil {
 			break
 		}
@@ -120,7 +120,7 @@ func TestAlarm_EndsWithItsCause(t *testing.T) {
 		status, _ := io.ReadAll(r.Body)
 		return strings.Contains(string(status), `"action":"clear-alarm"`)
 	})
-	if _, err := c.Client().Compact(within(t, patience), revision); err != nil {
+	if _, err := c.Client().Compact(within(t, testTimeout), revision); err != nil {
 		t.Fatal(err)
 	}
 	wait.For(t, "the alarm to be cleared", func() bool { return !alarmed() })

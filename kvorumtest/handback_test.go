@@ -58,7 +58,7 @@ func cutOff(ctx context.Context, t *testing.T, c *kvorumtest.Cluster) int {
 func TestCutOffMember_HandsCallsBack(t *testing.T) {
 	testenv.Full(t)
 	// The long election timeout keeps an overloaded machine from disturbing the majority.
-	c, ctx := kvorumtest.Start(t, 3, "--election-timeout=3000"), within(t, 2*patience)
+	c, ctx := kvorumtest.Start(t, 3, "--election-timeout=3000"), within(t, 2*testTimeout)
 	endpoint := c.Endpoints()[cutOff(ctx, t, c)]
 	kv, asGoClient := plainKV(t, endpoint), metadata.AppendToOutgoingContext(ctx, "client-api-version", "3.7")
 	asGoClient = metadata.AppendToOutgoingContext(asGoClient, rpc.HandBack, "true") // for short holds

@@ -31,8 +31,8 @@ type Cluster struct {
 	client  *clientv3.Client
 }
 
-// patience is the timeout for steps that take less than a second unless the machine is very busy.
-const patience = time.Minute
+// stepTimeout is the timeout for steps that take less than a second unless the machine is very busy.
+const stepTimeout = time.Minute
 
 // Start runs a cluster of n voting members until the test ends, and returns when all
 // of them serve clients. Flags are settings of "kvorum server" for each member, such as
@@ -88,8 +88,8 @@ func (c *Cluster) awaitReady(i int) {
 	case <-s.Ready():
 	case <-s.Done():
 		c.t.Fatalf("member %d ended: %v", i, s.Wait())
-	case <-time.After(patience):
-		c.t.Fatalf("member %d does not serve clients after %v", i, patience)
+	case <-time.After(stepTimeout):
+		c.t.Fatalf("member %d does not serve clients after %v", i, stepTimeout)
 	}
 }
 
@@ -120,7 +120,7 @@ func (c *Cluster) Server(i int) *kvorum.Server {
 // number.
 func (c *Cluster) Leader() int {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 	defer cancel()
 	for ctx.Err() == nil {
 		attempt, cancel := context.WithTimeout(ctx, time.Second)
@@ -131,7 +131,7 @@ func (c *Cluster) Leader() int {
 		}
 		time.Sleep(10 * time.Millisecond) // members do not report a change of the leader
 	}
-	c.t.Fatalf("no leader after %v", patience)
+	c.t.Fatalf("no leader after %v", stepTimeout)
 	return -1
 }
 

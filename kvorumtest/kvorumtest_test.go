@@ -18,8 +18,8 @@ import (
 
 func TestMain(m *testing.M) { leak.Main(m) }
 
-// patience bounds what takes no time on an idle machine.
-const patience = 2 * time.Minute
+// testTimeout limits each wait. It is generous because the machine may be busy.
+const testTimeout = 2 * time.Minute
 
 func TestExample(test *testing.T) {
 	t = test
@@ -34,14 +34,14 @@ func within(t *testing.T, limit time.Duration) context.Context {
 
 func put(t *testing.T, c *clientv3.Client, value string) {
 	t.Helper()
-	if _, err := c.Put(within(t, patience), "a", value); err != nil {
+	if _, err := c.Put(within(t, testTimeout), "a", value); err != nil {
 		t.Fatalf("put %s: %v", value, err)
 	}
 }
 
 func want(t *testing.T, c *clientv3.Client, value string) {
 	t.Helper()
-	r, err := c.Get(within(t, patience), "a")
+	r, err := c.Get(within(t, testTimeout), "a")
 	if err != nil || len(r.Kvs) != 1 || string(r.Kvs[0].Value) != value {
 		t.Errorf("get: %v, %v; want %s", r, err, value)
 	}
@@ -77,7 +77,7 @@ func TestPartition(t *testing.T) {
 
 	// Clients still reach the partitioned member.
 	isolated := c.Server(old).Client()
-	if r, err := isolated.Get(within(t, patience), "a", clientv3.WithSerializable()); err != nil || string(r.Kvs[0].Value) != "1" {
+	if r, err := isolated.Get(within(t, testTimeout), "a", clientv3.WithSerializable()); err != nil || string(r.Kvs[0].Value) != "1" {
 		t.Errorf("the partitioned member has %v, %v", r, err)
 	}
 	if _, err := isolated.Put(within(t, 100*time.Millisecond), "b", "1"); err == nil {

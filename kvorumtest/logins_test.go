@@ -91,7 +91,7 @@ func TestToken_IsValidOnEveryMemberWhileInUse(t *testing.T) {
 
 // A stream whose token is rejected logs in again, and repeats its requests. It does not outlive a new password.
 func TestWithPassword_RenewsTheTokenOfAStream(t *testing.T) {
-	c, ctx := kvorumtest.Start(t, 1, "--bcrypt-cost=4"), within(t, patience)
+	c, ctx := kvorumtest.Start(t, 1, "--bcrypt-cost=4"), within(t, testTimeout)
 	conn := coord.WithPassword(c.Client().ActiveConnection(), "root", "password")
 	store := coord.NewStore(conn)
 	lease, err := store.Lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600})

@@ -164,7 +164,7 @@ func silent(t *testing.T, c *Credentials, timeout time.Duration) (clients []net.
 
 func TestHandshakes_SilentClientsDelayNoOther(t *testing.T) {
 	c := serverCredentials(t)
-	_, at, why := silent(t, c, patience)
+	_, at, why := silent(t, c, testTimeout)
 	good, err := c.Dial(t.Context(), "tcp", at)
 	must(t, err)
 	if _, err := io.ReadAll(good); err != nil {
@@ -179,7 +179,7 @@ func TestHandshakes_SilentClientsDelayNoOther(t *testing.T) {
 func TestHandshakes_SilentClientsTimeOut(t *testing.T) {
 	clients, _, why := silent(t, serverCredentials(t), 50*time.Millisecond)
 	for _, s := range clients {
-		s.SetReadDeadline(time.Now().Add(patience))
+		s.SetReadDeadline(time.Now().Add(testTimeout))
 		if _, err := s.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatal("the connection remains open")
 		}
@@ -243,7 +243,7 @@ func TestLimit(t *testing.T) {
 	}
 	closed := func(c net.Conn) {
 		t.Helper()
-		c.SetReadDeadline(time.Now().Add(patience))
+		c.SetReadDeadline(time.Now().Add(testTimeout))
 		if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatalf("the connection remains open: %v", err)
 		}
@@ -262,7 +262,7 @@ func TestLimit(t *testing.T) {
 		closed(c)
 	}
 	go kept.Write([]byte("x"))
-	used.SetReadDeadline(time.Now().Add(patience))
+	used.SetReadDeadline(time.Now().Add(testTimeout))
 	if _, err := used.Read(make([]byte, 1)); err != nil {
 		t.Error(err)
 	}
@@ -345,7 +345,7 @@ func TestLimit_KeepsSecureConnections(t *testing.T) {
 	second, err := net.Dial("tcp", at)
 	must(t, err)
 	defer second.Close()
-	second.SetReadDeadline(time.Now().Add(patience))
+	second.SetReadDeadline(time.Now().Add(testTimeout))
 	if _, err := second.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the second connection remains open: %v", err)
 	}

@@ -10,7 +10,7 @@ import (
 
 // Package rpc passes to Write what TryWrite has not reported as written.
 func TestSecureSocket_SendsEachByteOnceWhenTheSocketIsFull(t *testing.T) {
-	s, auth := splitPort(t, HTTP2, patience)
+	s, auth := splitPort(t, HTTP2, testTimeout)
 	client, err := auth.Dial(t.Context(), "tcp", s.Matching().Addr().String())
 	must(t, err)
 	defer client.Close()

@@ -29,12 +29,12 @@ func dialPlain(t *testing.T, s *Splitter) net.Conn {
 	c, err := net.Dial("tcp", s.Others().Addr().String())
 	must(t, err)
 	t.Cleanup(func() { c.Close() })
-	must(t, c.SetDeadline(time.Now().Add(patience)))
+	must(t, c.SetDeadline(time.Now().Add(testTimeout)))
 	return c
 }
 
 func TestSplitter_SortsByPrefix(t *testing.T) {
-	s, auth := splitPort(t, HTTP2, patience)
+	s, auth := splitPort(t, HTTP2, testTimeout)
 	for _, secure := range []bool{false, true} {
 		for text, side := range map[string]net.Listener{
 			HTTP2:                           s.Matching(),
@@ -87,7 +87,7 @@ func TestSplitter_ClosesSlowConnections(t *testing.T) {
 }
 
 func TestSplitter_CloseEndsPendingConnections(t *testing.T) {
-	s, _ := splitPort(t, HTTP2, patience)
+	s, _ := splitPort(t, HTTP2, testTimeout)
 	var pending []net.Conn
 	for _, text := range []string{"", "PRI", "GET / HTTP/1.1\r\n\r\n", HTTP2} {
 		c := dialPlain(t, s)
@@ -108,7 +108,7 @@ func TestSplitter_CloseEndsPendingConnections(t *testing.T) {
 }
 
 func TestSplitter_SidesCloseSeparately(t *testing.T) {
-	s, _ := splitPort(t, "m", patience)
+	s, _ := splitPort(t, "m", testTimeout)
 	s.Matching().Close()
 	c := dialPlain(t, s)
 	io.WriteString(c, "member")

@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	every    = time.Nanosecond // look at the files at each handshake
-	patience = time.Minute     // longer than anything may take on the busiest machine
+	every       = time.Nanosecond // look at the files at each handshake
+	testTimeout = time.Minute     // longer than anything may take on the busiest machine
 )
 
 // echo listens with rules and sends back what it reads. It returns the
@@ -90,7 +90,7 @@ func (r *reasons) want(t *testing.T, text string) {
 		if !strings.Contains(err.Error(), text) {
 			t.Errorf("rejected with %q, want %q", err, text)
 		}
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Errorf("no client was rejected, want %q", text)
 	}
 }
@@ -103,7 +103,7 @@ func call(address string, config *tls.Config) (tls.ConnectionState, error) {
 		return tls.ConnectionState{}, err
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(patience))
+	c.SetDeadline(time.Now().Add(testTimeout))
 	if _, err := c.Write([]byte("hello")); err != nil {
 		return tls.ConnectionState{}, err
 	}

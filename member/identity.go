@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/base/wake"
-	"github.com/kvorum/kvorum/internal/rules/accident"
+	"github.com/kvorum/kvorum/internal/rules/failstop"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/state"
@@ -34,7 +34,7 @@ type identity struct {
 	first, late, renewed lineage.ID
 
 	lineageChanged *notifier                          // the history ID may have been committed
-	foreigner      atomic.Pointer[accident.Foreigner] // the latest foreign caller; Run resets it to nil
+	foreigner      atomic.Pointer[failstop.Foreigner] // the latest foreign caller; Run resets it to nil
 }
 
 func newIdentity(n *node, hold *formatHold, file lineageFile, forceNew bool, stopping <-chan struct{}) *identity {
@@ -75,7 +75,7 @@ func (i *identity) identifyPeers(o *peer.Options) {
 		return peer.Run{Incarnation: r.Incarnation, Token: r.Token}
 	}
 	o.ForeignerCalled = func(f peer.Foreigner) {
-		i.foreigner.Store(&accident.Foreigner{URLs: f.URLs, HasLeader: f.HasLeader})
+		i.foreigner.Store(&failstop.Foreigner{URLs: f.URLs, HasLeader: f.HasLeader})
 	}
 }
 
@@ -99,7 +99,7 @@ func (i *identity) Run(ctx context.Context) error {
 			wake.Up(i.hold.changed)
 		}
 		status := i.replica.Status()
-		e := accident.Evidence{View: view, Own: i.ownRun(), LostLog: status.LostLog, Ahead: status.Ahead,
+		e := failstop.Evidence{View: view, Own: i.ownRun(), LostLog: status.LostLog, Ahead: status.Ahead,
 			Rejections: i.rejections(), Foreigner: i.foreigner.Swap(nil)}
 		if v := e.Judge(); v != nil {
 			return &AccidentError{Accident(v.Kind), v.Evidence, v.PeerURLs}
@@ -108,8 +108,8 @@ func (i *identity) Run(ctx context.Context) error {
 }
 
 // rejections returns the members that reject this one, by their IDs.
-func (i *identity) rejections() map[uint64]accident.Rejection {
-	all := map[uint64]accident.Rejection{}
+func (i *identity) rejections() map[uint64]failstop.Rejection {
+	all := map[uint64]failstop.Rejection{}
 	for id, r := range i.peers.Rejections() {
 		reason := lineage.WrongHistory
 		switch r.Reason {
@@ -118,7 +118,7 @@ func (i *identity) rejections() map[uint64]accident.Rejection {
 		case peer.Duplicate:
 			reason = lineage.Duplicate
 		}
-		all[id] = accident.Rejection{Reason: reason, Text: r.Text, Reversed: r.Reason == peer.OutdatedMember}
+		all[id] = failstop.Rejection{Reason: reason, Text: r.Text, Reversed: r.Reason == peer.OutdatedMember}
 	}
 	return all
 }

@@ -1,7 +1,7 @@
 package member
 
 import (
-	"github.com/kvorum/kvorum/internal/rules/accident"
+	"github.com/kvorum/kvorum/internal/rules/failstop"
 )
 
 // Accident is why a member cannot take part in its cluster.
@@ -9,22 +9,22 @@ type Accident uint8
 
 const (
 	// LostData means that the data directory was emptied or rolled back.
-	LostData = Accident(accident.LostData)
+	LostData = Accident(failstop.LostData)
 
 	// Cloned means that the data directory was copied from a member that is still running.
-	Cloned = Accident(accident.Cloned)
+	Cloned = Accident(failstop.Cloned)
 
 	// SecondCluster means that the member has bootstrapped a cluster of its own in place of one that exists.
-	SecondCluster = Accident(accident.SecondCluster)
+	SecondCluster = Accident(failstop.SecondCluster)
 
 	// Outvoted means that most voters reject the member. That does not show which side has the right data.
-	Outvoted = Accident(accident.Outvoted)
+	Outvoted = Accident(failstop.Outvoted)
 
 	// Dropped means that another member has removed this one, but the voters that this one knows have not confirmed it.
-	Dropped = Accident(accident.Dropped)
+	Dropped = Accident(failstop.Dropped)
 
 	// Ahead means that most voters were rolled back and have continued, while this member has kept the later entries.
-	Ahead = Accident(accident.Ahead)
+	Ahead = Accident(failstop.Ahead)
 )
 
 // AccidentError is returned by Run when the member has stopped because of its data directory.

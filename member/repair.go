@@ -63,15 +63,15 @@ func (d *damagedTable) Error() string   { return tableError(d.dir, d.err).Error(
 func (d *damagedTable) Unwrap() []error { return []error{ErrTableDamaged, d.err} }
 
 // OpenOrRepair is like Open, but first replaces a damaged table by that of another member. The other
-// members connect to this one; if they cannot, it finds them through the initial members (founders)
+// members connect to this one; if they cannot, it finds them through the initial members
 // and o.Others.
-func OpenOrRepair(ctx context.Context, o Options, founders []state.Member) (*Member, error) {
+func OpenOrRepair(ctx context.Context, o Options, initialMembers []state.Member) (*Member, error) {
 	unregisterMetrics := o.Metrics.Checkpoint()
 	m, err := Open(o)
 	var damaged *damagedTable
 	if errors.As(err, &damaged) && o.Peers != nil {
 		r := repair{o: &o, damaged: damaged, failed: make(tableFailure, 1), reasons: map[uint64]error{}}
-		switch repairErr := r.failed.run(func() error { return r.run(ctx, founders) }); {
+		switch repairErr := r.failed.run(func() error { return r.run(ctx, initialMembers) }); {
 		case repairErr == nil:
 			unregisterMetrics()
 			m, err = Open(o)
@@ -109,7 +109,7 @@ type repair struct {
 	interrupted bool
 }
 
-func (r *repair) run(ctx context.Context, founders []state.Member) (err error) {
+func (r *repair) run(ctx context.Context, initialMembers []state.Member) (err error) {
 	o := r.o
 	r.budget.fs, r.budget.dir = o.FS, o.FS.PathDir(o.State.Dir)
 	if r.log, err = replica.InspectLog(o.logOptions()); err != nil {
@@ -122,7 +122,7 @@ func (r *repair) run(ctx context.Context, founders []state.Member) (err error) {
 		r.lineage = r.damaged.view.Lineage
 	}
 	o.Log.Warn("the storage engine is damaged; looking for a member to copy the data from", "error", r.damaged.err)
-	stop, err := r.connect(ctx, founders)
+	stop, err := r.connect(ctx, initialMembers)
 	if err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func (r *repair) alone() bool {
 
 // connect connects to the other members, but ignores their raft messages. Since it reports no
 // membership, it accepts every member of the cluster that connects, and learns its address.
-func (r *repair) connect(ctx context.Context, founders []state.Member) (stop func(), err error) {
+func (r *repair) connect(ctx context.Context, initialMembers []state.Member) (stop func(), err error) {
 	o := *r.o.Peers
 	o.Cluster, o.ID, o.Incarnation = r.o.Cluster, r.o.ID, r.log.Incarnation+1 // RebaseLog consumes this number
 	o.Version, o.Logger, o.Dir = build.ServerVersion, r.o.Log, ""
@@ -188,7 +188,7 @@ func (r *repair) connect(ctx context.Context, founders []state.Member) (stop fun
 	if r.peers, err = peer.New(o); err != nil {
 		return nil, err
 	}
-	known := slices.Concat(founders, r.o.Others)
+	known := slices.Concat(initialMembers, r.o.Others)
 	if r.damaged.view != nil && r.damaged.view.Index > 0 {
 		known = r.damaged.view.Members()
 	}

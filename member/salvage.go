@@ -180,15 +180,15 @@ func (s *salvager) fromLog() (*Salvaged, error) {
 	if err != nil {
 		return nil, err
 	}
-	var founders []state.Member
+	var initialMembers []state.Member
 	for _, id := range log.Genesis.GetVoters() {
-		founders = append(founders, state.Member{ID: state.MemberID(id)})
+		initialMembers = append(initialMembers, state.Member{ID: state.MemberID(id)})
 	}
 	errStart := errors.New("the log does not reach back to an empty store")
-	if len(founders) == 0 {
+	if len(initialMembers) == 0 {
 		return nil, errStart
 	}
-	if err := m.Bootstrap(Genesis(s.o.Cluster, founders)); err != nil {
+	if err := m.Bootstrap(Genesis(s.o.Cluster, initialMembers)); err != nil {
 		return nil, err
 	}
 	first := m.View().Format

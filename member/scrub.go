@@ -21,8 +21,8 @@ import (
 // a crash only ends it, and the operator starts another one. scrubcalls.go starts it on all members.
 
 const (
-	scrubInterval = 50 * time.Millisecond // polling interval while waiting for a condition
-	scrubPatience = 2 * time.Minute       // timeout of each such wait
+	scrubInterval    = 50 * time.Millisecond // polling interval while waiting for a condition
+	scrubWaitTimeout = 2 * time.Minute       // timeout of each such wait
 )
 
 // scrubber runs the scrubs of this member, and knows the state of the last one.
@@ -73,7 +73,7 @@ func (s *scrubber) finish(result backend.Scrub) {
 // await reports a step, and calls check until it returns nil. It returns the last error if that takes too long.
 func (s *scrubber) await(ctx context.Context, step string, check func() error) (err error) {
 	s.setStep(step)
-	pause.Until(ctx, scrubInterval, scrubPatience, func() bool {
+	pause.Until(ctx, scrubInterval, scrubWaitTimeout, func() bool {
 		err = check()
 		return err == nil
 	})
@@ -149,7 +149,7 @@ func (s *scrubber) scrubTable(ctx context.Context) error {
 			return err
 		case status.Wait == state.ScrubWaitsForReaders:
 			s.disks.budget.removeDeferred()
-			if waited := time.Since(progressed); waited > scrubPatience {
+			if waited := time.Since(progressed); waited > scrubWaitTimeout {
 				return errors.New("its old data is in use: wait until backups, snapshots and large reads have ended")
 			} else if waited > time.Second {
 				s.setStep("waiting for backups, snapshots and large reads to end")

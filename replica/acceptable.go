@@ -43,7 +43,7 @@ func (c *Core) acceptable(m *pb.Message) bool {
 	case pb.MsgSnap:
 		return c.mayLead(m) && restorable(m) && c.checkLog(m)
 	case pb.MsgVote, pb.MsgPreVote:
-		return !c.doubtsLog() && (c.isMember(m.GetFrom()) || !c.leaderActive())
+		return !c.logContradicted() && (c.isMember(m.GetFrom()) || !c.leaderActive())
 	case pb.MsgAppResp:
 		return c.checkAcknowledgement(m)
 	case pb.MsgHeartbeatResp:
@@ -52,9 +52,9 @@ func (c *Core) acceptable(m *pb.Message) bool {
 	case pb.MsgTimeoutNow:
 		return m.GetFrom() == c.node.BasicStatus().Lead
 	case pb.MsgReadIndexResp:
-		return m.GetFrom() == c.node.BasicStatus().Lead && c.checkLog(m) && !c.doubtsLog()
+		return m.GetFrom() == c.node.BasicStatus().Lead && c.checkLog(m) && !c.logContradicted()
 	case pb.MsgVoteResp, pb.MsgPreVoteResp:
-		return !c.doubtsLog()
+		return !c.logContradicted()
 	}
 	return false
 }

@@ -46,7 +46,7 @@ func (w *lookahead[R]) commands() (all [][]byte) {
 // finishLookaheads ends the calls of Lookahead that have their read index and still wait for the apply loop. The raft
 // loop calls it at each tick.
 func (r *Replica[R]) finishLookaheads(tick uint64) {
-	for _, read := range r.loop.answeredReads {
+	for _, read := range r.loop.confirmedReads {
 		for _, q := range read.requests {
 			w, ok := q.waiter.(*lookahead[R])
 			if !ok || tick <= q.startTick+1 || q.ended() {

@@ -52,7 +52,7 @@ func (c *Core) checkLog(m *pb.Message) bool {
 		if e.side == behind && m.GetType() == pb.MsgHeartbeat {
 			*e = mismatch{}
 		}
-	case found != e.side || m.GetTerm() != e.term || (found == ahead && !c.doubtsLog()):
+	case found != e.side || m.GetTerm() != e.term || (found == ahead && !c.logContradicted()):
 		*e = mismatch{side: found, term: m.GetTerm(), ticks: 1, tick: c.tick}
 	case c.tick != e.tick:
 		e.ticks, e.tick = e.ticks+1, c.tick
@@ -124,8 +124,8 @@ func (c *Core) differsFromLog(e *pb.Entry) bool {
 	return len(own) == 1 && !bytes.Equal(own[0].Data, e.Data)
 }
 
-// doubtsLog reports whether a recent message has contradicted this member's log.
-func (c *Core) doubtsLog() bool {
+// logContradicted reports whether a recent message has contradicted this member's log.
+func (c *Core) logContradicted() bool {
 	return c.mismatch.ticks > 0 && c.tick-c.mismatch.tick < uint64(c.o.ElectionTicks)
 }
 

@@ -25,10 +25,10 @@ func TestLostLog_NeedsHeartbeatsThatPersist(t *testing.T) {
 			core.Tick()
 		}
 		if votes() {
-			t.Fatal("it votes while its log is in doubt")
+			t.Fatal("it votes while its log is contradicted")
 		}
 		if heartbeat(last); core.Status(false).LostLog || !votes() {
-			t.Fatal("a valid heartbeat has not removed the doubt")
+			t.Fatal("a valid heartbeat has not removed the contradiction")
 		}
 	}
 
@@ -80,11 +80,11 @@ func TestAhead_NeedsMessagesThatPersist(t *testing.T) {
 			}
 			for range 3 {
 				run(2*core.o.ElectionTicks, true) // as long as a deposed leader may last
-				if !core.doubtsLog() {
-					t.Fatal("a heartbeat has removed the doubt")
+				if !core.logContradicted() {
+					t.Fatal("a heartbeat has removed the contradiction")
 				}
-				if run(core.o.ElectionTicks, false); core.doubtsLog() || core.Status(false).Ahead {
-					t.Fatal("the doubt remains without evidence")
+				if run(core.o.ElectionTicks, false); core.logContradicted() || core.Status(false).Ahead {
+					t.Fatal("the contradiction remains without evidence")
 				}
 			}
 			run(2*core.o.ElectionTicks+mismatchTicks, true)

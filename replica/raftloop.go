@@ -35,7 +35,7 @@ type loopState[R any] struct {
 	confChangeTick uint64        // when the next one may be proposed
 	transfers      []*request[R]
 	openReads      []readRound[R] // rounds awaiting their read index, oldest first
-	answeredReads  []readRound[R] // rounds waiting for their read index to be applied
+	confirmedReads []readRound[R] // rounds waiting for their read index to be applied
 
 	recovery recovery
 	hasTurn  bool // the disk has finished an append since this member last proposed
@@ -228,7 +228,7 @@ func (r *Replica[R]) dispatch() {
 		must(len(l.openReads) > 0 && l.openReads[0].round == done.Round, "C1: rounds are answered in order")
 		l.openReads[0].index = done.Index
 		l.recovery.readDone(done)
-		l.answeredReads = append(l.answeredReads, l.openReads[0])
+		l.confirmedReads = append(l.confirmedReads, l.openReads[0])
 		l.openReads = l.openReads[1:]
 	}
 	clear(w.Messages)
@@ -362,7 +362,7 @@ func (r *Replica[R]) startRead(requests []*request[R]) uint64 {
 func (r *Replica[R]) finishReads() {
 	l := &r.loop
 	n := 0
-	for _, read := range l.answeredReads {
+	for _, read := range l.confirmedReads {
 		if read.index > r.core.applied {
 			break // the indexes of later rounds are not lower
 		}
@@ -372,8 +372,8 @@ func (r *Replica[R]) finishReads() {
 		n++
 	}
 	if n > 0 {
-		clear(l.answeredReads[:n])
-		l.answeredReads = l.answeredReads[n:]
+		clear(l.confirmedReads[:n])
+		l.confirmedReads = l.confirmedReads[n:]
 	}
 }
 
@@ -453,8 +453,8 @@ func (r *Replica[R]) expireRequests(tick uint64) {
 	for i := range l.openReads {
 		l.openReads[i].requests = open(l.openReads[i].requests, false)
 	}
-	for i := range l.answeredReads {
-		l.answeredReads[i].requests = open(l.answeredReads[i].requests, false)
+	for i := range l.confirmedReads {
+		l.confirmedReads[i].requests = open(l.confirmedReads[i].requests, false)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

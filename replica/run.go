@@ -51,7 +51,7 @@ func (r *Replica[R]) stop() {
 	end(in.barriers, false)
 	end(in.transfers, false)
 	end(l.transfers, false)
-	for _, reads := range [][]readRound[R]{l.openReads, l.answeredReads} {
+	for _, reads := range [][]readRound[R]{l.openReads, l.confirmedReads} {
 		for _, read := range reads {
 			end(read.requests, false)
 		}

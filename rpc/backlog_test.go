@@ -12,8 +12,8 @@ import (
 	"github.com/kvorum/kvorum/rpc"
 )
 
-// openLargeAnswers requests answers of 16 MB, with windows that permit to send all at once.
-func openLargeAnswers(w *frameClient, ids ...uint32) {
+// openLargeResponses requests answers of 16 MB, with windows that permit to send all at once.
+func openLargeResponses(w *frameClient, ids ...uint32) {
 	w.handshake(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1<<31 - 1})
 	w.WriteWindowUpdate(0, 1<<30)
 	for _, id := range ids {
@@ -26,7 +26,7 @@ func openLargeAnswers(w *frameClient, ids ...uint32) {
 // the client has read that.
 func TestBacklog_SmallAnswersDoNotWait(t *testing.T) {
 	runInBubble(t, rpc.Options{}, &service{}, func(t *testing.T, w *frameClient) {
-		openLargeAnswers(w, 1, 3)
+		openLargeResponses(w, 1, 3)
 		received, ended := 0, 0
 		var pings [][8]byte
 		var small int // bytes received before the small answer
@@ -79,7 +79,7 @@ func TestBacklog_SmallAnswersDoNotWait(t *testing.T) {
 func TestBacklog_GrowsWithTheRoundTrip(t *testing.T) {
 	const roundTrip = 100 * time.Millisecond
 	runInBubble(t, rpc.Options{}, &service{}, func(t *testing.T, w *frameClient) {
-		openLargeAnswers(w, 1, 3, 5, 7)
+		openLargeResponses(w, 1, 3, 5, 7)
 		type ping struct {
 			data [8]byte
 			due  time.Time

@@ -15,7 +15,7 @@ import (
 	"github.com/kvorum/kvorum/rpc"
 )
 
-// greeter answers with a greeting and the name in the request, either at once or in a batch.
+// greeter responds with a greeting and the name in the request, either at once or in a batch.
 type greeter struct {
 	batcher rpc.Batcher[string] // of greetings
 }

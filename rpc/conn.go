@@ -140,16 +140,16 @@ func (c *conn) serve() {
 		c.end() // the client could not read a GOAWAY frame yet
 		return
 	}
-	c.answerAll()
+	c.serveRequests()
 }
 
-// answerAll serves the client until the connection ends. After a period of silence
+// serveRequests serves the client until the connection ends. After a period of silence
 // another goroutine takes over: a goroutine that only waits has a small stack, one
 // that has served calls a large one, and most connections are idle.
-func (c *conn) answerAll() {
+func (c *conn) serveRequests() {
 	err := c.read()
 	if errors.Is(err, errSilent) {
-		go c.answerAll()
+		go c.serveRequests()
 		return
 	}
 	c.closeWithError(err)

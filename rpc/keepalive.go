@@ -159,7 +159,7 @@ func (c *conn) tick() {
 }
 
 // park reports whether tick has interrupted the read that returned err, so that the
-// reader continues with a small stack (see answerAll).
+// reader continues with a small stack (see serveRequests).
 func (c *conn) park(err error) bool {
 	var netErr net.Error
 	if c.parked || !errors.As(err, &netErr) || !netErr.Timeout() {

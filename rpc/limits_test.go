@@ -438,7 +438,7 @@ func TestHeldBytes_CompressedMessages(t *testing.T) {
 	})
 }
 
-// countingService answers with the number of bytes that each receive has returned.
+// countingService responds with the number of bytes that each receive has returned.
 type countingService struct {
 	grpc_testing.UnimplementedTestServiceServer
 	received chan int

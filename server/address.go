@@ -14,7 +14,7 @@ import (
 const (
 	moveInterval = time.Second     // pause between two probes of this member's addresses
 	moveTimeout  = 6 * time.Second // timeout of one probe; dialing may take 5 s
-	moveAnswers  = 2               // consecutive probes that must show that the member has moved
+	moveProbes   = 2               // consecutive probes that must show that the member has moved
 )
 
 // followAddress has the cluster record the address of this member if it has moved since its last run.
@@ -54,7 +54,7 @@ func (s *Server) followAddress(ctx context.Context) {
 		default:
 			moved = 0
 		}
-		if moved >= moveAnswers {
+		if moved >= moveProbes {
 			err := s.recordAddress(ctx, wanted)
 			if err == nil {
 				s.log.Info("this member has moved: the cluster has recorded its new address", "peer-urls", wanted, "before", before)

@@ -33,9 +33,9 @@ type issuer struct {
 	renewed time.Time // when a member last signed the certificate of this witness; owned by maintainCertificates
 }
 
-// openAuthority returns the issuer for the cluster's CA, or nil if the settings name
+// openIssuer returns the issuer for the cluster's CA, or nil if the settings name
 // certificates for all ports. A member that joins gets the CA from the cluster.
-func openAuthority(ctx context.Context, s *config.Server, id bootstrap.Identity, dial DialFunc, log *slog.Logger) (*issuer, error) {
+func openIssuer(ctx context.Context, s *config.Server, id bootstrap.Identity, dial DialFunc, log *slog.Logger) (*issuer, error) {
 	dir, hasData := certificate.Dir(s.DataDir), id != bootstrap.Identity{}
 	opened, err := certificate.OpenAuthority(dir)
 	missing := errors.Is(err, fs.ErrNotExist)
@@ -52,7 +52,7 @@ func openAuthority(ctx context.Context, s *config.Server, id bootstrap.Identity,
 	if keyless && (hasData || s.AuthorityFile == "") {
 		missing, err = !id.Started && !id.Removed, nil
 	} else if s.AuthorityFile != "" && (missing || !hasData) {
-		missing, err = false, storeAuthorityFile(dir, s.AuthorityFile, opened)
+		missing, err = false, storeCAFile(dir, s.AuthorityFile, opened)
 	} else if token, _ := certificate.ParseJoinToken(s.JoinToken); err == nil && !opened.IsNamedBy(token) {
 		// The stored CA may be left from an attempt to bootstrap or join another cluster, or the
 		// token may name a former CA.
@@ -96,9 +96,9 @@ func enrollOptions(s *config.Server, dial DialFunc, log *slog.Logger) bootstrap.
 	}
 }
 
-// storeAuthorityFile copies --authority-file to dir, unless the stored CA, which may be nil, has replaced it or is
+// storeCAFile copies --authority-file to dir, unless the stored CA, which may be nil, has replaced it or is
 // the same. During a rotation, only the stored one trusts the former CA.
-func storeAuthorityFile(dir, file string, stored *certificate.Authority) error {
+func storeCAFile(dir, file string, stored *certificate.Authority) error {
 	given, err := certificate.ReadAuthority(file)
 	if err == nil && (stored == nil || (!stored.Succeeds(given) && !stored.Same(given))) {
 		_, err = certificate.StoreAuthority(dir, given.Text())
@@ -145,14 +145,14 @@ func (a *issuer) issue(rules *listen.TLS) {
 func (a *issuer) renew() error {
 	a.files.Lock()
 	defer a.files.Unlock()
-	authority, err := certificate.OpenAuthority(a.dir)
+	ca, err := certificate.OpenAuthority(a.dir)
 	if a.witness && errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	return authority.RenewMember(*a.member.Load(), time.Now())
+	return ca.RenewMember(*a.member.Load(), time.Now())
 }
 
 // verifyMember returns an error unless the certificate of a connection names a member. On the
@@ -177,10 +177,10 @@ func verifyMember(conn net.Conn, id uint64, trustLocal bool) error {
 
 // identify puts this member's id into its certificate.
 func (l *listeners) identify(s *config.Server, id uint64) {
-	if l.authority == nil {
+	if l.issuer == nil {
 		return
 	}
-	l.authority.describe(s, id)
+	l.issuer.describe(s, id)
 	l.reloadCertificates()
 }
 

@@ -71,7 +71,7 @@ func (r *running) close() {
 	r.stop = nil
 }
 
-func (r *running) authority() *certificate.Authority {
+func (r *running) ca() *certificate.Authority {
 	a, err := certificate.OpenAuthority(certificate.Dir(r.dir.Path))
 	must(r.t, err)
 	return a
@@ -82,7 +82,7 @@ func (r *running) peerAddress() string { return r.Settings.ListenPeerURLs[0].Hos
 // client returns the configuration of a client with the certificate of a user, or without one
 // if that is empty.
 func (r *running) client(user string) *tls.Config {
-	a := r.authority()
+	a := r.ca()
 	rules := &tls.Config{RootCAs: x509.NewCertPool()}
 	rules.RootCAs.AppendCertsFromPEM(a.Certificate())
 	if user != "" {
@@ -108,7 +108,7 @@ const peerPort = "--listen-peer-urls=https://127.0.0.1:0"
 func TestOwnCertificates_StayAtARestart(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "m1")
 	first := run(t, dir, peerPort)
-	file := first.authority().MemberFile()
+	file := first.ca().MemberFile()
 	before, err := os.Stat(file)
 	must(t, err)
 	first.close()
@@ -123,13 +123,13 @@ func TestOwnCertificates_JoinWithToken(t *testing.T) {
 	first := run(t, filepath.Join(dir, "m1"), peerPort, "--peer-client-cert-auth", "--audit-log=writes")
 	join := "--join=" + first.peerAddress()
 	token := func(validity time.Duration) string {
-		return "--join-token=" + first.authority().NewJoinToken(time.Now().Add(validity)).String()
+		return "--join-token=" + first.ca().NewJoinToken(time.Now().Add(validity)).String()
 	}
-	// An earlier attempt to found a cluster has left an authority.
+	// An earlier attempt to bootstrap a cluster has left a CA.
 	_, err := certificate.CreateAuthority(certificate.Dir(filepath.Join(dir, "m2")), time.Now())
 	must(t, err)
 	second := run(t, filepath.Join(dir, "m2"), peerPort, join, token(time.Minute))
-	if string(second.authority().Text()) != string(first.authority().Text()) {
+	if string(second.ca().Text()) != string(first.ca().Text()) {
 		t.Error("the members have different authorities")
 	}
 
@@ -147,7 +147,7 @@ func TestOwnCertificates_JoinWithToken(t *testing.T) {
 	wantError(t, "alice elsewhere", err, denied)
 	_, err = first.connect("").Get(ctx, "a")
 	wantError(t, "a client without a certificate", err, empty)
-	pair, err := tls.LoadX509KeyPair(first.authority().MemberFile(), first.authority().MemberFile())
+	pair, err := tls.LoadX509KeyPair(first.ca().MemberFile(), first.ca().MemberFile())
 	must(t, err)
 	rules := first.client("")
 	rules.Certificates = []tls.Certificate{pair}
@@ -169,7 +169,7 @@ func TestOwnCertificates_JoinWithToken(t *testing.T) {
 	// Other tokens are refused. A new cluster has an authority of its own, although an attempt
 	// to join the first one has left that one's.
 	other := filepath.Join(t.TempDir(), "other")
-	_, err = certificate.StoreAuthority(certificate.Dir(other), first.authority().Text())
+	_, err = certificate.StoreAuthority(certificate.Dir(other), first.ca().Text())
 	must(t, err)
 	foreign := run(t, other, peerPort)
 
@@ -177,7 +177,7 @@ func TestOwnCertificates_JoinWithToken(t *testing.T) {
 	var log bytes.Buffer
 	id, err := bootstrap.ReadIdentity(other)
 	must(t, err)
-	_, err = openAuthority(ctx, parse(t, other, peerPort, join, token(time.Minute)), id, nil, slog.New(slog.NewTextHandler(&log, nil)))
+	_, err = openIssuer(ctx, parse(t, other, peerPort, join, token(time.Minute)), id, nil, slog.New(slog.NewTextHandler(&log, nil)))
 	must(t, err)
 	if !strings.Contains(log.String(), "does not join, because it has data of another cluster") {
 		t.Errorf("the log of a member with data of another cluster: %s", &log)
@@ -185,7 +185,7 @@ func TestOwnCertificates_JoinWithToken(t *testing.T) {
 
 	for name, test := range map[string]struct{ token, want string }{
 		"expired":         {token(-time.Second), "expired"},
-		"of another":      {"--join-token=" + foreign.authority().NewJoinToken(time.Now().Add(time.Hour)).String(), "does not belong to the cluster of the join token"},
+		"of another":      {"--join-token=" + foreign.ca().NewJoinToken(time.Now().Add(time.Hour)).String(), "does not belong to the cluster of the join token"},
 		"not a token":     {"--join-token=secret", "not a join token"},
 		"no member named": {token(time.Minute), "requires --join"},
 		"missing":         {"--join-token=", "requires --join-token"},
@@ -245,8 +245,8 @@ func TestOwnCertificates_PeerPort(t *testing.T) {
 		"no certificate":          {nil, id.Member + 1, "it has no certificate of this cluster", http.StatusForbidden},
 		"a client's certificate":  {first.client("root").Certificates, id.Member + 1, "bad certificate", 0},
 		"that of another cluster": {[]tls.Certificate{memberPair(foreign, 7)}, 7, "certificate", 0},
-		"that of another member":  {[]tls.Certificate{memberPair(first.authority(), 7)}, 8, "its certificate names another member", http.StatusOK},
-		"that of a former member": {[]tls.Certificate{memberPair(first.authority(), former.Member.ID)}, former.Member.ID, "has been removed", http.StatusForbidden},
+		"that of another member":  {[]tls.Certificate{memberPair(first.ca(), 7)}, 8, "its certificate names another member", http.StatusOK},
+		"that of a former member": {[]tls.Certificate{memberPair(first.ca(), former.Member.ID)}, former.Member.ID, "has been removed", http.StatusForbidden},
 	} {
 		rules := first.client("")
 		rules.ServerName, rules.Certificates = certificate.MemberName, test.cert
@@ -322,7 +322,7 @@ func TestOwnCertificates_RestrictedClients(t *testing.T) {
 	}
 }
 
-// A member that was founded before members used TLS by default goes on without.
+// A member that was bootstrapped before members used TLS by default goes on without.
 func TestOwnCertificates_OldData(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "m1")
 	clients := []string{"--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:0"}

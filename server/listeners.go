@@ -31,7 +31,7 @@ type listeners struct {
 	metrics net.Listener      // nil unless metrics have a port of their own
 	dns     *dnsserver.Server // nil unless the member serves DNS
 
-	authority       *issuer             // nil: the settings name all certificates
+	issuer          *issuer             // nil: the settings name all certificates
 	credentials     *listen.Credentials // TLS credentials of the client port; nil: clear text
 	peerCredentials *listen.Credentials // TLS credentials of the peer port; nil: clear text
 
@@ -50,12 +50,12 @@ type listeners struct {
 // chosen.
 func openListeners(ctx context.Context, s *config.Server, id bootstrap.Identity, dial DialFunc, metrics *metric.Registry, log *slog.Logger) (_ *listeners, err error) {
 	foreignCallers := newForeignCallers(s, log)
-	authority, err := openAuthority(ctx, s, id, dial, log)
+	ca, err := openIssuer(ctx, s, id, dial, log)
 	if err != nil {
 		return nil, err
 	}
 	limit := connectionLimit(s, metrics, log)
-	l := &listeners{authority: authority, dial: dial, limit: limit, foreignCallers: foreignCallers}
+	l := &listeners{issuer: ca, dial: dial, limit: limit, foreignCallers: foreignCallers}
 	if l.credentials, err = clientCredentials(s, l, log); err != nil {
 		return nil, err
 	}
@@ -142,7 +142,7 @@ func nameFlag(err error, flag string) error {
 // listenForPeers opens the peer port and loads its credentials.
 func listenForPeers(ctx context.Context, s *config.Server, l *listeners, limit *listen.Limit, log *slog.Logger) (*listen.Splitter, error) {
 	var err error
-	if l.peerCredentials, err = peerCredentials(s, l.authority, log); err != nil {
+	if l.peerCredentials, err = peerCredentials(s, l.issuer, log); err != nil {
 		return nil, err
 	}
 	peers, err := listen.Listen(ctx, s.ListenPeerURLs, listen.Options{
@@ -191,7 +191,7 @@ func withPorts(urls, listening config.URLs) config.URLs {
 // clientCredentials returns the credentials of the client port, or nil if it uses
 // clear text only.
 func clientCredentials(s *config.Server, l *listeners, log *slog.Logger) (*listen.Credentials, error) {
-	rules, any := tlsRules(s, s.ClientTLS, "client", s.ListenClientURLs, l.authority, log)
+	rules, any := tlsRules(s, s.ClientTLS, "client", s.ListenClientURLs, l.issuer, log)
 	if !any {
 		return nil, nil
 	}

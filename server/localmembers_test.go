@@ -50,7 +50,7 @@ func TestLocalMembers_Join(t *testing.T) {
 		},
 		"with a token": func(t *testing.T, first *running, address string) []string {
 			return []string{"--listen-peer-urls=https://" + address, "--join=" + first.peerAddress(),
-				"--join-token=" + first.authority().NewJoinToken(time.Now().Add(time.Minute)).String()}
+				"--join-token=" + first.ca().NewJoinToken(time.Now().Add(time.Minute)).String()}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -74,7 +74,7 @@ func TestLocalMembers_Join(t *testing.T) {
 	}
 }
 
-// A default server that 0b320a4 founded has an https URL, which members without a certificate reach.
+// A default server that 0b320a4 bootstrapped has an https URL, which members without a certificate reach.
 func TestLocalMembers_JoinAtSecureURL(t *testing.T) {
 	dir := t.TempDir()
 	first := runDefault(t, dir+"/m1")

@@ -256,7 +256,7 @@ func apiOptions(s *config.Server, metrics *metric.Registry, log *slog.Logger) (a
 		ReadOnlyConsole: s.Console == "readonly",
 		ConsoleFiles:    consoleFiles(s),
 		ClusterName:     clusterName(s),
-		Founders:        founderNames(s),
+		Founders:        initialMemberNames(s),
 
 		Follow: strings.Join(s.Follow.Endpoints, ","),
 
@@ -271,9 +271,9 @@ func apiOptions(s *config.Server, metrics *metric.Registry, log *slog.Logger) (a
 	}, nil
 }
 
-// founderNames returns the names of the members in --initial-cluster by ID. Members publish theirs once there
+// initialMemberNames returns the names of the members in --initial-cluster by ID. Members publish theirs once there
 // is a quorum.
-func founderNames(s *config.Server) map[uint64]string {
+func initialMemberNames(s *config.Server) map[uint64]string {
 	names := map[uint64]string{}
 	for _, seed := range s.InitialCluster {
 		names[seed.MemberID(s.InitialClusterToken)] = seed.Name

@@ -51,7 +51,7 @@ func (s *Server) maintainCertificates(ctx context.Context) {
 		if s.Settings.PeerTLS.Cluster && s.Settings.Witness {
 			err = s.renewWitness(ctx)
 		} else if s.Settings.PeerTLS.Cluster && s.Settings.AuthorityFile != "" {
-			err = s.listeners.authority.followFile(s.Settings.AuthorityFile, s.log)
+			err = s.listeners.issuer.followFile(s.Settings.AuthorityFile, s.log)
 		}
 		if err != nil && err.Error() != logged && ctx.Err() == nil {
 			logged = err.Error()

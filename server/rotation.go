@@ -15,9 +15,9 @@ func (l *listeners) RotationStatus() (status bootstrap.RotationStatus) {
 	for _, c := range l.peerCredentials.Connections() {
 		status.Connections = append(status.Connections, c.ID)
 	}
-	a, err := certificate.OpenAuthority(l.authority.dir)
+	a, err := certificate.OpenAuthority(l.issuer.dir)
 	if err != nil {
-		status.Rotating = certificate.TrustsFormer(l.authority.dir)
+		status.Rotating = certificate.TrustsFormer(l.issuer.dir)
 		return status // a witness has no clients
 	}
 	if status.Rotating = a.Rotating(); !status.Rotating || l.credentials == nil {
@@ -43,9 +43,9 @@ func (l *listeners) RotationStatus() (status bootstrap.RotationStatus) {
 // FinishRotation implements bootstrap.Rotation.
 func (l *listeners) FinishRotation(keep []string) error {
 	l.peerCredentials.Exempt(keep)
-	l.authority.files.Lock()
-	err := certificate.FinishRotation(l.authority.dir)
-	l.authority.files.Unlock()
+	l.issuer.files.Lock()
+	err := certificate.FinishRotation(l.issuer.dir)
+	l.issuer.files.Unlock()
 	l.reloadCertificates()
 	return err
 }

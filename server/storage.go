@@ -37,12 +37,12 @@ func (s *Server) openStorage(ctx context.Context, o member.Options) (*member.Mem
 			return next(v)
 		}
 	}
-	var founders []state.Member
+	var initialMembers []state.Member
 	for _, seed := range s.Settings.InitialCluster {
 		id := state.MemberID(seed.MemberID(s.Settings.InitialClusterToken))
-		founders = append(founders, state.Member{ID: id, PeerURLs: seed.PeerURLs})
+		initialMembers = append(initialMembers, state.Member{ID: id, PeerURLs: seed.PeerURLs})
 	}
-	m, err := member.OpenOrRepair(ctx, o, founders)
+	m, err := member.OpenOrRepair(ctx, o, initialMembers)
 	if err == nil {
 		s.dir.KeepReserve()
 	}

@@ -55,7 +55,7 @@ const witnessRenewalPause = time.Hour
 // renewWitness gets a new certificate if one is due, or if the witness still has the key of the CA and no rollback
 // can need it.
 func (s *Server) renewWitness(ctx context.Context) error {
-	a, view := s.listeners.authority, s.member.View()
+	a, view := s.listeners.issuer, s.member.View()
 	own, hasKey := certificate.OpenWitness(a.dir)
 	if !view.SupportsWitnessCertificates() || (hasKey == nil && !own.Due(time.Now())) {
 		return nil

@@ -26,7 +26,7 @@ func (m *Machine) Bootstrap(g Genesis) error {
 		return fmt.Errorf("state: bootstrap: %w", err)
 	}
 	b := m.begin()
-	b.found(g)
+	b.writeGenesis(g)
 	if err := b.commit(); err != nil {
 		m.broken = err
 		return err
@@ -44,8 +44,8 @@ func (m *Machine) checkEmpty() error {
 	return nil
 }
 
-// found adds the genesis state to a batch.
-func (b *batch) found(g Genesis) {
+// writeGenesis adds the genesis state to a batch.
+func (b *batch) writeGenesis(g Genesis) {
 	b.next.Index, b.next.Term = g.Index, g.Term
 	b.rows.mix(uint64(g.Index))
 	b.next.Cluster = g.Cluster

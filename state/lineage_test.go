@@ -14,13 +14,13 @@ import (
 	"github.com/kvorum/kvorum/state/internal/table"
 )
 
-// founder is a member of a cluster of three.
-type founder struct {
+// initialMember is a member of a cluster of three.
+type initialMember struct {
 	*Machine
 	t *testing.T
 }
 
-func newFounder(t *testing.T, format uint32, o Options) founder {
+func newInitialMember(t *testing.T, format uint32, o Options) initialMember {
 	t.Helper()
 	o.Memory = NewMemory()
 	m, err := Open(o)
@@ -31,10 +31,10 @@ func newFounder(t *testing.T, format uint32, o Options) founder {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { m.Close() })
-	return founder{m, t}
+	return initialMember{m, t}
 }
 
-func (f founder) do(c Command) *fault.Fault {
+func (f initialMember) do(c Command) *fault.Fault {
 	f.t.Helper()
 	c.Principal = Cluster
 	encoded, err := c.Append(nil)
@@ -49,7 +49,7 @@ func (f founder) do(c Command) *fault.Fault {
 }
 
 // publish publishes a run. With a history of 0, the command is applied as an earlier version would.
-func (f founder) publish(run Run, history byte) {
+func (f initialMember) publish(run Run, history byte) {
 	q := &pb.Member{ID: uint64(run.Member), Name: "name"}
 	if history != 0 {
 		DescribeRun(q, run, lineage.Lineage{ID: lineage.ID{history}})
@@ -57,20 +57,20 @@ func (f founder) publish(run Run, history byte) {
 	f.do(Command{Kind: Publish, Request: q})
 }
 
-func (f founder) remove(id uint64) {
+func (f initialMember) remove(id uint64) {
 	f.do(Command{Kind: MemberRemove, Request: &pb.MemberRemoveRequest{ID: id}})
 }
 
-func (f founder) setHistory(q HistoryRequest) *fault.Fault {
+func (f initialMember) setHistory(q HistoryRequest) *fault.Fault {
 	return f.do(Command{Kind: SetHistory, Encoded: q.Append(nil)})
 }
 
 // A member that ran an earlier version at the first Publish has the same checksum, and never adopts a later ID.
 func TestHistory_IsProposedByTheFirstPublishOnly(t *testing.T) {
-	current, upgraded := newFounder(t, 1, Options{}), newFounder(t, 1, Options{})
+	current, upgraded := newInitialMember(t, 1, Options{}), newInitialMember(t, 1, Options{})
 	current.publish(Run{1, 1, 11, false}, 1)
 	upgraded.publish(Run{1, 1, 11, false}, 0)
-	for _, f := range []founder{current, upgraded} {
+	for _, f := range []initialMember{current, upgraded} {
 		f.publish(Run{2, 1, 22, true}, 2)
 		if f.setHistory(HistoryRequest{ID: lineage.ID{3}}) != fault.NotCapable {
 			t.Error("SetHistory was applied in format 1")
@@ -83,11 +83,11 @@ func TestHistory_IsProposedByTheFirstPublishOnly(t *testing.T) {
 }
 
 func TestHistory_IsConfirmedOnceAndRenewedOnlyAlone(t *testing.T) {
-	current, upgraded := newFounder(t, Format, Options{}), newFounder(t, Format, Options{})
+	current, upgraded := newInitialMember(t, Format, Options{}), newInitialMember(t, Format, Options{})
 	current.publish(Run{1, 1, 11, false}, 1)
 	upgraded.publish(Run{1, 1, 11, false}, 0)
 	renewal := HistoryRequest{lineage.ID{2}, lineage.ID{1}, lineage.Restored}
-	for _, f := range []founder{current, upgraded} {
+	for _, f := range []initialMember{current, upgraded} {
 		if f.setHistory(renewal) == nil || f.setHistory(HistoryRequest{ID: lineage.ID{1}}) != nil ||
 			f.setHistory(HistoryRequest{ID: lineage.ID{9}}) == nil || f.setHistory(renewal) == nil {
 			t.Fatal("only the first confirmation may succeed")
@@ -110,12 +110,12 @@ func TestHistory_IsConfirmedOnceAndRenewedOnlyAlone(t *testing.T) {
 }
 
 func TestHistory_ReachesMembersAndWitnessesBySnapshot(t *testing.T) {
-	from := newFounder(t, Format, Options{})
+	from := newInitialMember(t, Format, Options{})
 	from.publish(Run{1, 4, 11, true}, 1)
 	from.setHistory(HistoryRequest{ID: lineage.ID{1}})
 	for _, witness := range []bool{false, true} {
 		var snapshot bytes.Buffer
-		to := newFounder(t, 0, Options{Witness: witness})
+		to := newInitialMember(t, 0, Options{Witness: witness})
 		if _, err := from.WriteSnapshot(&snapshot); err != nil {
 			t.Fatal(err)
 		}
@@ -129,7 +129,7 @@ func TestHistory_ReachesMembersAndWitnessesBySnapshot(t *testing.T) {
 }
 
 func TestHistory_OfRestoredDataLinksToTheSource(t *testing.T) {
-	f := newFounder(t, 0, Options{})
+	f := newInitialMember(t, 0, Options{})
 	l, err := f.Load()
 	if err != nil {
 		t.Fatal(err)
@@ -154,7 +154,7 @@ func TestHistory_OfRestoredDataLinksToTheSource(t *testing.T) {
 }
 
 func TestRuns_OnlyMoveForwardAndKeepTheHoldOfARemovedMember(t *testing.T) {
-	f := newFounder(t, witnessFormat, Options{})
+	f := newInitialMember(t, witnessFormat, Options{})
 	want := func(runs ...Run) {
 		t.Helper()
 		if got := f.View().Runs(); !reflect.DeepEqual(got, runs) {
@@ -190,7 +190,7 @@ func FuzzDescribedRun(f *testing.F) {
 
 // Logs and tables of format 8 contain these bytes, so they must never change.
 func TestHistory_EncodingsAreFixed(t *testing.T) {
-	f := newFounder(t, historyFormat, Options{})
+	f := newInitialMember(t, historyFormat, Options{})
 	q := &pb.Member{ID: 1, Name: "name"}
 	DescribeRun(q, Run{1, 2, 3, true}, lineage.Lineage{ID: lineage.ID{0xa}})
 	f.do(Command{Kind: Publish, Request: q})

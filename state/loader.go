@@ -380,6 +380,6 @@ func (l *Loader) addGenesis(g Genesis) error {
 		b.fork(lineage.Lineage{}, 0) // the source has no history ID
 	}
 	g.Format = Format
-	b.found(g)
+	b.writeGenesis(g)
 	return nil
 }

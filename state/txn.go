@@ -213,12 +213,12 @@ func (b *batch) do(op *pb.RequestOp) (*pb.ResponseOp, error) {
 		if !b.needsOutcomes {
 			return nil, nil
 		}
-		return answerRange(op.RequestRange, b.keys.View())
+		return rangeResponse(op.RequestRange, b.keys.View())
 	}
 	panic("state: unknown operation in a transaction that was checked")
 }
 
-func answerRange(q *pb.RangeRequest, v mvcc.View) (*pb.ResponseOp, error) {
+func rangeResponse(q *pb.RangeRequest, v mvcc.View) (*pb.ResponseOp, error) {
 	reply, err := v.Range(q, nil)
 	if err != nil {
 		return nil, err

@@ -117,7 +117,7 @@ func (v *View) Txn(q *pb.TxnRequest) (*pb.TxnResponse, error) {
 		}
 		response, err := p.run(func(op *pb.RequestOp) (*pb.ResponseOp, error) {
 			must(op.GetRequestRange() != nil, "a transaction that writes is a command")
-			return answerRange(op.GetRequestRange(), v.keys)
+			return rangeResponse(op.GetRequestRange(), v.keys)
 		})
 		if err != nil {
 			return nil, err

@@ -165,13 +165,13 @@ func (b *bed) dial(t *testing.T) *client {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	return &client{t, c, bufio.NewReader(c)}
 }
 
-const patience = 20 * time.Second
+const testTimeout = 20 * time.Second
 
 func (c *client) send(text string) {
 	c.t.Helper()
@@ -289,7 +289,7 @@ func TestServer_ClientDisconnectsDuringLongPoll(t *testing.T) {
 	c.Close()
 	select {
 	case <-b.wait(0).closed:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("it waits for ever")
 	}
 	b.wait(0).add("too late\n", true) // does no harm

@@ -35,9 +35,9 @@ func main() {
 		os.Exit(serve.Run(os.Args[1:], called))
 	case ctl.Etcdctl, ctl.Etcdutl:
 		if called == ctl.Etcdctl && ctl.WantsV2() {
-			os.Exit(run(ctl.NewV2(local.Authorities()...)))
+			os.Exit(run(ctl.NewV2(local.CAFiles()...)))
 		}
-		root := ctl.New(called, local.Authorities()...)
+		root := ctl.New(called, local.CAFiles()...)
 		ctl.AddRestore(root, recovery.RestoreSnapshotForEtcd)
 		ctl.AddDefragment(root, server.Defragment)
 		os.Exit(run(root))
@@ -48,7 +48,7 @@ func main() {
 
 // newRoot returns the command kvorum.
 func newRoot() *cobra.Command {
-	root := ctl.New("kvorum", local.Authorities()...)
+	root := ctl.New("kvorum", local.CAFiles()...)
 	root.Short = "A strongly consistent key-value store that speaks etcd's API"
 
 	a := cli.Of(root)

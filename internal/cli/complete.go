@@ -43,7 +43,7 @@ func (a *App) keysWith(cmd *cobra.Command, prefix string) (all []string) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), completeTimeout)
 	defer cancel()
 	cfg.DialTimeout, cfg.Context = completeTimeout, ctx
-	s, err := a.Open(ctx, cfg, Patience(0))
+	s, err := a.Open(ctx, cfg, StartupWait(0))
 	if err != nil {
 		return nil
 	}

@@ -19,11 +19,11 @@ import (
 type Option func(*options)
 
 type options struct {
-	config     *clientv3.Config // nil: use the global flags
-	patience   time.Duration
-	notices    io.Writer
-	noDeadline bool
-	lazy       bool
+	config      *clientv3.Config // nil: use the global flags
+	startupWait time.Duration
+	notices     io.Writer
+	noDeadline  bool
+	lazy        bool
 
 	needs        []rights.Need
 	exitByStatus bool
@@ -32,8 +32,8 @@ type options struct {
 // To makes Connect use a configuration in place of that of the global flags.
 func To(cfg clientv3.Config) Option { return func(o *options) { o.config = &cfg } }
 
-// Patience sets how long to wait for a server that refuses connections. The default is --command-timeout.
-func Patience(d time.Duration) Option { return func(o *options) { o.patience = d } }
+// StartupWait sets how long to wait for a server that refuses connections. The default is --command-timeout.
+func StartupWait(d time.Duration) Option { return func(o *options) { o.startupWait = d } }
 
 // Notices sets where to report that the command is waiting for a server. Connect defaults to the terminal, if any.
 func Notices(w io.Writer) Option { return func(o *options) { o.notices = w } }
@@ -91,7 +91,7 @@ func (a *App) Open(ctx context.Context, cfg clientv3.Config, opts ...Option) (*S
 }
 
 func (a *App) options(notices io.Writer, opts []Option) options {
-	o := options{patience: a.CommandTimeout, notices: notices}
+	o := options{startupWait: a.CommandTimeout, notices: notices}
 	for _, set := range opts {
 		set(&o)
 	}

@@ -30,11 +30,11 @@ const (
 )
 
 // connect connects and logs in. It returns errRefused if all endpoints refuse connections for longer than the option
-// Patience: scripts start a server and call this program without a pause.
+// StartupWait: scripts start a server and call this program without a pause.
 // Called as etcdctl, the program leaves the waiting to the client library, as etcd's does.
 func (s *Session) connect(ctx context.Context) error {
 	if s.app.Called != Etcdctl && !couldConnect(ctx, s.ActiveConnection()) {
-		if remainRefused(ctx, s.Config.Endpoints, s.options.patience, s.options.notices) {
+		if remainRefused(ctx, s.Config.Endpoints, s.options.startupWait, s.options.notices) {
 			return errRefused
 		}
 		s.ActiveConnection().ResetConnectBackoff()
@@ -111,11 +111,11 @@ func couldConnect(ctx context.Context, conn *grpc.ClientConn) bool {
 }
 
 // remainRefused reports whether all endpoints keep refusing connections for the given duration.
-func remainRefused(ctx context.Context, endpoints []string, patience time.Duration, notices io.Writer) bool {
+func remainRefused(ctx context.Context, endpoints []string, startupWait time.Duration, notices io.Writer) bool {
 	began, noticed := time.Now(), false
 	for allRefuse(ctx, endpoints) {
 		waited := time.Since(began)
-		if waited >= patience {
+		if waited >= startupWait {
 			return true
 		}
 		if waited > noticeTime && !noticed {

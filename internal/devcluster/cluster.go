@@ -52,11 +52,11 @@ type Address struct {
 // a directory below dir.
 func New(dir string, addresses []Address, flags []string, logger func(name string) *slog.Logger) *Cluster {
 	c := &Cluster{}
-	var founders []string
+	var initialMembers []string
 	for _, a := range addresses {
 		m := &Member{Name: a.Name, URL: fmt.Sprintf("http://127.0.0.1:%d", a.Client), peer: fmt.Sprintf("127.0.0.1:%d", a.Peer)}
 		c.Members = append(c.Members, m)
-		founders = append(founders, m.Name+"=http://"+m.peer)
+		initialMembers = append(initialMembers, m.Name+"=http://"+m.peer)
 	}
 	for _, m := range c.Members {
 		m.config = kvorum.Config{
@@ -64,7 +64,7 @@ func New(dir string, addresses []Address, flags []string, logger func(name strin
 			DataDir:          filepath.Join(dir, m.Name),
 			ListenClientURLs: []string{m.URL},
 			ListenPeerURLs:   []string{"http://" + m.peer},
-			Flags:            append([]string{"--initial-cluster=" + strings.Join(founders, ",")}, flags...),
+			Flags:            append([]string{"--initial-cluster=" + strings.Join(initialMembers, ",")}, flags...),
 			Logger:           logger(m.Name),
 			DialPeer:         c.dialerOf(m),
 		}

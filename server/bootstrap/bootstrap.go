@@ -57,16 +57,16 @@ func Begin(ctx context.Context, o Options) (Identity, state.Genesis, error) {
 	if err != nil {
 		return Identity{}, state.Genesis{}, err
 	}
-	others := peerClient{dial: o.DialPeer, urls: otherFounders(s)}
+	others := peerClient{dial: o.DialPeer, urls: otherInitialPeerURLs(s)}
 	if s.InitialClusterState == "existing" {
 		id, err := others.waitForOwn(ctx, s.DataDir, s.InitialAdvertisePeerURLs.Strings())
 		return id, state.Genesis{}, err
 	}
-	return found(ctx, s, others, o.Logger)
+	return bootstrapCluster(ctx, s, others, o.Logger)
 }
 
-// found bootstraps a cluster: it returns the identity of an initial member and the cluster's first state.
-func found(ctx context.Context, s *config.Server, others peerClient, log *slog.Logger) (Identity, state.Genesis, error) {
+// bootstrapCluster returns the identity of an initial member and the cluster's first state.
+func bootstrapCluster(ctx context.Context, s *config.Server, others peerClient, log *slog.Logger) (Identity, state.Genesis, error) {
 	own, _ := s.InitialCluster.Seed(s.Name)
 	id := Identity{
 		Cluster: s.InitialCluster.ClusterID(s.InitialClusterToken),
@@ -94,14 +94,14 @@ func found(ctx context.Context, s *config.Server, others peerClient, log *slog.L
 		}
 	}
 
-	var founders []state.Member
+	var initialMembers []state.Member
 	for _, seed := range s.InitialCluster {
-		founders = append(founders, state.Member{ID: state.MemberID(seed.MemberID(s.InitialClusterToken)), PeerURLs: seed.PeerURLs})
+		initialMembers = append(initialMembers, state.Member{ID: state.MemberID(seed.MemberID(s.InitialClusterToken)), PeerURLs: seed.PeerURLs})
 	}
-	return id, member.Genesis(id.Cluster, founders), nil
+	return id, member.Genesis(id.Cluster, initialMembers), nil
 }
 
-func otherFounders(s *config.Server) (urls []string) {
+func otherInitialPeerURLs(s *config.Server) (urls []string) {
 	for _, seed := range s.InitialCluster {
 		if seed.Name != s.Name {
 			urls = append(urls, seed.PeerURLs...)

@@ -135,8 +135,8 @@ func dialTLS(
 	}
 }
 
-// authority reads this member's CA from disk, because a rotation may have replaced it.
-func (o HandlerOptions) authority() (*certificate.Authority, *statusError) {
+// openCA reads this member's CA from disk, because a rotation may have replaced it.
+func (o HandlerOptions) openCA() (*certificate.Authority, *statusError) {
 	if o.CertificateDir == "" {
 		return nil, &statusError{http.StatusNotFound,
 			"this cluster does not issue its own certificates: omit --join-token"}
@@ -162,7 +162,7 @@ func (o HandlerOptions) checkToken(r *http.Request, a *certificate.Authority, te
 
 // enroll sends the CA to a new member that has a valid token.
 func (o HandlerOptions) enroll(w http.ResponseWriter, r *http.Request) {
-	a, rejected := o.authority()
+	a, rejected := o.openCA()
 	if rejected != nil {
 		http.Error(w, rejected.text, rejected.code)
 		return

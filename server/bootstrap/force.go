@@ -71,7 +71,7 @@ func (o Options) holdsData(ctx context.Context, cluster uint64, address string) 
 	if err == nil {
 		return header.Get(clusterHeader) == strconv.FormatUint(cluster, 16)
 	}
-	return header.Get(nameHeader) != "" && header.Get(founderHeader) == ""
+	return header.Get(nameHeader) != "" && header.Get(bootstrapperHeader) == ""
 }
 
 // mayForce waits until every other member in --join has confirmed that it has no data. Members that stay unreachable
@@ -88,7 +88,7 @@ func (j *joiner) mayForce(ctx context.Context) error {
 			cancel()
 			response := (*statusError)(nil)
 			switch answered := errors.As(err, &response); {
-			case header.Get(founderHeader) != "", header.Get(rejoinHeader) != "": // it has no data that it may use
+			case header.Get(bootstrapperHeader) != "", header.Get(rejoinHeader) != "": // it has no data that it may use
 			case err != nil && !answered:
 				unknown = true
 			case answered && response.code == http.StatusServiceUnavailable && header.Get(nameHeader) == "":

@@ -23,9 +23,9 @@ func TestMayForce_NotWhileAMajorityRuns(t *testing.T) {
 			io.WriteString(w, "[]")
 		})
 	}
-	runs, waits, joins, founds := member("a"), new(Handler), new(Handler), new(Handler)
+	runs, waits, joins, bootstraps := member("a"), new(Handler), new(Handler), new(Handler)
 	waits.waiting.Store(&waiting{name: "m"}) // with data, and --force-new-cluster
-	founds.waiting.Store(&waiting{"x:2380", "m"})
+	bootstraps.waiting.Store(&waiting{"x:2380", "m"})
 	for _, tt := range []struct {
 		name    string
 		others  []http.Handler // nil: it cannot be reached
@@ -39,7 +39,7 @@ func TestMayForce_NotWhileAMajorityRuns(t *testing.T) {
 		{"two of four", []http.Handler{runs, runs, nil, nil}, false, false},
 		{"three of four", []http.Handler{runs, runs, runs, nil}, false, true},
 		{"a voter and a learner", []http.Handler{runs, runs}, true, false},
-		{"others without data", []http.Handler{joins, founds}, false, false},
+		{"others without data", []http.Handler{joins, bootstraps}, false, false},
 		{"another cluster", []http.Handler{member("b"), member("b")}, false, false},
 		{"no others", nil, false, false},
 	} {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/kvorum/kvorum/api"
 	"github.com/kvorum/kvorum/internal/base/certificate"
-	"github.com/kvorum/kvorum/internal/rules/accident"
+	"github.com/kvorum/kvorum/internal/rules/failstop"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/internal/rules/takeover"
 	"github.com/kvorum/kvorum/state"
@@ -26,17 +26,17 @@ type Handler struct {
 	waiting atomic.Pointer[waiting]       // nil if this member does not wait for the others
 }
 
-// waiting is what a member says while it waits for the responses of the others. See joiner.mayFound and
+// waiting is what a member says while it waits for the responses of the others. See joiner.mayBootstrap and
 // joiner.mayForce.
 type waiting struct {
-	founder string // address of the member that bootstraps the cluster; empty if this member has data
-	name    string // this member's name; empty if it is rejoining, so that its data does not count
+	bootstrapper string // address of the member that bootstraps the cluster; empty if this member has data
+	name         string // this member's name; empty if it is rejoining, so that its data does not count
 }
 
 const (
-	founderHeader = "Kvorum-Founder"
-	nameHeader    = "Kvorum-Name"
-	rejoinHeader  = "Kvorum-Rejoins"
+	bootstrapperHeader = "Kvorum-Founder"
+	nameHeader         = "Kvorum-Name"
+	rejoinHeader       = "Kvorum-Rejoins"
 
 	// tokenHeader contains the --initial-cluster-token of a member, escaped.
 	tokenHeader = "Kvorum-Cluster-Token"
@@ -51,8 +51,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(rejoinHeader, "true")
 	} else if own != nil {
 		w.Header().Set(nameHeader, own.name)
-		if own.founder != "" {
-			w.Header().Set(founderHeader, own.founder)
+		if own.bootstrapper != "" {
+			w.Header().Set(bootstrapperHeader, own.bootstrapper)
 		}
 	}
 	http.Error(w, "this member is starting", http.StatusServiceUnavailable)
@@ -159,7 +159,7 @@ func (o HandlerOptions) stopEtcd(w http.ResponseWriter, r *http.Request) {
 	const versionHeader = "X-Server-Version"
 	id, err := strconv.ParseUint(r.Header.Get("X-Server-From"), 16, 64)
 	ours := err == nil && r.Header.Get(clusterHeader) == strconv.FormatUint(o.Cluster, 16)
-	if !ours || !accident.MissedTakeover(o.View(), state.MemberID(id)) || !o.hasQuorum(r.Context()) {
+	if !ours || !failstop.MissedTakeover(o.View(), state.MemberID(id)) || !o.hasQuorum(r.Context()) {
 		http.NotFound(w, r)
 		return
 	}

@@ -138,7 +138,7 @@ func (j *joiner) conflict(reason string) error {
 func (j *joiner) attempt(ctx context.Context) (Identity, error) {
 	found, err := j.find(ctx)
 	if err != nil && j.auto() {
-		if err = j.mayFound(ctx); err == nil {
+		if err = j.mayBootstrap(ctx); err == nil {
 			return NewIdentity(), nil
 		}
 	}
@@ -168,26 +168,26 @@ func (j *joiner) attempt(ctx context.Context) (Identity, error) {
 
 func (j *joiner) auto() bool { return j.Settings.InitialClusterState == "auto" && !j.request.Rejoin }
 
-// mayFound returns nil if this member has to bootstrap the cluster, and otherwise the reason why not. The first
+// mayBootstrap returns nil if this member has to bootstrap the cluster, and otherwise the reason why not. The first
 // member in --join bootstraps once all others have confirmed that they have no data. A member keeps its data unless
 // its disk is lost, so at the time of the first response none had data, and no cluster existed that a second one
 // could harm.
-func (j *joiner) mayFound(ctx context.Context) error {
+func (j *joiner) mayBootstrap(ctx context.Context) error {
 	addresses := j.addresses(j.PeerScheme)
-	founder := j.Settings.Join[0]
+	bootstrapper := j.Settings.Join[0]
 	if j.Settings.Replica {
 		return errors.New("no member with data can be reached, and a read replica cannot bootstrap a cluster")
 	}
 	if !slices.Contains(j.request.PeerURLs, addresses[0]) {
-		return fmt.Errorf("no member with data can be reached; if none has any, %s bootstraps the cluster", founder)
+		return fmt.Errorf("no member with data can be reached; if none has any, %s bootstraps the cluster", bootstrapper)
 	}
 	answered := map[string]string{j.request.Name: addresses[0]} // detects addresses that lead to the same member
 	for _, address := range addresses[1:] {
 		one, cancel := context.WithTimeout(ctx, requestTimeout)
 		header, _, err := exchange(one, j.DialPeer, address, http.MethodGet, "/members", nil)
 		cancel()
-		switch expected := header.Get(founderHeader); expected {
-		case founder:
+		switch expected := header.Get(bootstrapperHeader); expected {
+		case bootstrapper:
 			name := header.Get(nameHeader)
 			if other, twice := answered[name]; twice {
 				return fmt.Errorf("%s is answered by %s, as is %s: give each member its own --name and address", address, name, other)

@@ -96,7 +96,7 @@ func TestJoin_FoundsOnlyIfEachAddressIsAnotherMember(t *testing.T) {
 		PeerScheme: "http", Handler: joining, Logger: slog.New(slog.NewTextHandler(log, nil)),
 	})
 	if id, err := j.run(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("it founds %v, %v, although b may have data", id, err)
+		t.Errorf("it bootstraps %v, %v, although b may have data", id, err)
 	}
 }
 

@@ -101,7 +101,7 @@ func TestLock_NamesOnlyItsHolder(t *testing.T) {
 
 func TestRemedy_RecordsOnlyWhatIsProved(t *testing.T) {
 	for _, tt := range []struct {
-		accident       member.Accident
+		failure        member.Accident
 		state          string
 		starts, rejoin bool
 	}{
@@ -111,7 +111,7 @@ func TestRemedy_RecordsOnlyWhatIsProved(t *testing.T) {
 	} {
 		d := &DataDir{Path: t.TempDir()}
 		s := &config.Server{DataDir: d.Path, InitialClusterState: tt.state, Join: []string{"a:1", "b:1"}}
-		stopped := d.Remedy(s, &member.AccidentError{Accident: tt.accident, PeerURLs: []string{"http://b:1"}})
+		stopped := d.Remedy(s, &member.AccidentError{Accident: tt.failure, PeerURLs: []string{"http://b:1"}})
 		if strings.Contains(stopped.Error(), RejoinCommand(d.Path, []string{"http://b:1"})) == tt.rejoin {
 			t.Errorf("%+v: %v", tt, stopped)
 		}

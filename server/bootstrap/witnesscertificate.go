@@ -110,7 +110,7 @@ func memberTLS(own, trusted []byte) (*tls.Config, error) {
 
 // certifyWitness signs the public key of a witness.
 func (o HandlerOptions) certifyWitness(w http.ResponseWriter, r *http.Request) {
-	authority, rejected := o.authority()
+	ca, rejected := o.openCA()
 	var q witnessRequest
 	if rejected == nil {
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 64<<10)).Decode(&q); err != nil {
@@ -119,7 +119,7 @@ func (o HandlerOptions) certifyWitness(w http.ResponseWriter, r *http.Request) {
 	}
 	var m certificate.Member
 	if rejected == nil {
-		m, rejected = o.witnessFor(r, q, authority)
+		m, rejected = o.witnessFor(r, q, ca)
 	}
 	supported := func() bool { return o.View().SupportsWitnessCertificates() }
 	if rejected == nil && !pause.Until(r.Context(), formatInterval, formatTimeout, supported) {
@@ -129,7 +129,7 @@ func (o HandlerOptions) certifyWitness(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, rejected.text, rejected.code)
 		return
 	}
-	grant, err := authority.GrantWitness(m, q.PublicKey, time.Now())
+	grant, err := ca.GrantWitness(m, q.PublicKey, time.Now())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -148,7 +148,7 @@ const tokenAdvice = ": run the command that 'kvorum join-token --rejoin' prints 
 
 // witnessFor authorizes a request, and returns what the certificate may say.
 func (o HandlerOptions) witnessFor(
-	r *http.Request, q witnessRequest, authority *certificate.Authority,
+	r *http.Request, q witnessRequest, ca *certificate.Authority,
 ) (certificate.Member, *statusError) {
 	forbid := func(text string) (certificate.Member, *statusError) {
 		return certificate.Member{}, &statusError{http.StatusForbidden, text}
@@ -157,12 +157,12 @@ func (o HandlerOptions) witnessFor(
 	var caller certificate.Member
 	switch {
 	case q.Token != "":
-		if err := o.checkToken(r, authority, q.Token); err != nil {
+		if err := o.checkToken(r, ca, q.Token); err != nil {
 			return forbid(err.Error())
 		}
 	case cert == nil:
 		return forbid("a join token or a certificate is required" + tokenAdvice)
-	case !authority.Signed(cert): // the key of the former CA may have leaked
+	case !ca.Signed(cert): // the key of the former CA may have leaked
 		return forbid("the CA is being rotated: run the command that 'kvorum cert rotate' prints on a member")
 	default:
 		caller = certificate.DescribedBy(cert)

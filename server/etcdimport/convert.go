@@ -64,7 +64,7 @@ func Convert(ctx context.Context, o ConvertOptions) error {
 		}
 		if err != nil {
 			return fmt.Errorf("convert the data of etcd in %s, which is unchanged: %w. %s", o.Settings.DataDir, err,
-				c.wayBack())
+				c.rollbackAdvice())
 		}
 	}
 	kept, err := files.Finish()
@@ -177,8 +177,8 @@ func (c *conversion) rollbackCommand() string {
 	return bootstrap.RollbackCommand(c.Settings.DataDir, c.Settings.WALDir)
 }
 
-// wayBack returns the instructions for rolling this member back to etcd.
-func (c *conversion) wayBack() string {
+// rollbackAdvice returns the instructions for rolling this member back to etcd.
+func (c *conversion) rollbackAdvice() string {
 	if fenced, _, err := c.files.Fenced(); fenced || err != nil {
 		return fmt.Sprintf("To undo the swap of this member, stop it, run `%s`, and start etcd", c.rollbackCommand())
 	}

@@ -101,7 +101,7 @@ func (s *swap) remedy(name string, candidate uint64) string {
 	default:
 		next = "Wait for " + s.name(candidate) + ", which has the newest log, and start it again if it has stopped"
 	}
-	return next + ". " + s.wayBack()
+	return next + ". " + s.rollbackAdvice()
 }
 
 // name returns the name of a member, or its ID.

@@ -222,27 +222,27 @@ func (s *survey) poll(address string) {
 func (s *survey) ask(peer peerClient) response {
 	ctx, cancel := context.WithTimeout(s.ctx, pollTimeout)
 	defer cancel()
-	answer, err := peer.get(ctx, membersPath, nil)
+	resp, err := peer.get(ctx, membersPath, nil)
 	if err != nil {
 		return response{err: err}
 	}
-	defer answer.Body.Close()
+	defer resp.Body.Close()
 	var r response
-	body, err := io.ReadAll(io.LimitReader(answer.Body, responseBytesMax))
-	if err != nil || answer.Header.Get(clusterHeader) != hex(s.cluster) || json.Unmarshal(body, &r.members) != nil {
+	body, err := io.ReadAll(io.LimitReader(resp.Body, responseBytesMax))
+	if err != nil || resp.Header.Get(clusterHeader) != hex(s.cluster) || json.Unmarshal(body, &r.members) != nil {
 		return response{}
 	}
 
-	switch awaited := answer.Header.Values(takeover.AwaitedHeader); {
-	case json.Unmarshal([]byte(answer.Header.Get(takeover.ReportHeader)), &r.report) == nil:
+	switch awaited := resp.Header.Values(takeover.AwaitedHeader); {
+	case json.Unmarshal([]byte(resp.Header.Get(takeover.ReportHeader)), &r.report) == nil:
 		r.program = swappedMember
-	case answer.StatusCode != http.StatusOK:
+	case resp.StatusCode != http.StatusOK:
 		return response{}
 	case slices.Equal(awaited, []string{""}) && !slices.ContainsFunc(r.members, etcdMember.hasStarted):
 		return response{} // A member has lost its data directory, and waits for the others to bootstrap.
 	case len(awaited) > 0:
 		r.program, r.awaited = kvorum, awaited[0]
-		if text := answer.Header.Get(takeover.OutcomeHeader); text != "" {
+		if text := resp.Header.Get(takeover.OutcomeHeader); text != "" {
 			if err := json.Unmarshal([]byte(text), &r.outcome); err != nil {
 				return response{err: err}
 			}

@@ -115,7 +115,7 @@ func (r *Remains) read(use func(*state.Machine) error) (err error) {
 		r.Name, r.PeerURLs, r.Revision = own.Name, own.PeerURLs, int64(view.Revision)
 		r.ReadReplica = own.Replica
 		r.Index, r.Term, r.Commit = s.Log.Index, s.Log.Term, s.Log.Commit
-		r.History, r.Doubt, r.runs = s.Copy().Lineage, datadir.Doubt(r.Dir), map[uint64]lineage.Run{}
+		r.History, r.Doubt, r.runs = s.Copy().Lineage, datadir.WhyIncomplete(r.Dir), map[uint64]lineage.Run{}
 		for _, run := range view.Runs() {
 			r.runs[uint64(run.Member)] = lineage.Run{Incarnation: run.Incarnation, Token: run.Token}
 		}

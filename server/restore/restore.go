@@ -119,9 +119,9 @@ func (o *Options) load(ctx context.Context, id bootstrap.Identity, l *state.Load
 			return err
 		}
 	}
-	var founders []state.Member
+	var initialMembers []state.Member
 	for _, seed := range o.InitialCluster {
-		founders = append(founders, state.Member{ID: state.MemberID(seed.MemberID(o.Token)), PeerURLs: seed.PeerURLs})
+		initialMembers = append(initialMembers, state.Member{ID: state.MemberID(seed.MemberID(o.Token)), PeerURLs: seed.PeerURLs})
 	}
-	return l.FinishOnDisk(member.Genesis(id.Cluster, founders))
+	return l.FinishOnDisk(member.Genesis(id.Cluster, initialMembers))
 }

@@ -91,11 +91,11 @@ func leaseExpiry(o options) *section {
 				return nil, fmt.Errorf("%d leases expired early", expired)
 			}
 
-			const goalTime, patience = 10 * time.Second, 30 * time.Second
+			const goalTime, eventTimeout = 10 * time.Second, 30 * time.Second
 			var took time.Duration
 			var inTime int64
 			during, err := h.runDuring(ctx, put, steady, func() error {
-				for streams.Received() < held && time.Since(deadline) < patience {
+				for streams.Received() < held && time.Since(deadline) < eventTimeout {
 					if err := wait(ctx, 5*time.Millisecond); err != nil {
 						return err
 					}

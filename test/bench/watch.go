@@ -78,10 +78,10 @@ func awaitEvents(ctx context.Context, s *server, streams *load.Streams, since, t
 		return err
 	}
 	want := (head - since) * times
-	const patience = time.Minute
-	for until := time.Now().Add(patience); streams.Received() < want; {
+	const eventTimeout = time.Minute
+	for until := time.Now().Add(eventTimeout); streams.Received() < want; {
 		if time.Now().After(until) {
-			return fmt.Errorf("received %d of %d events after %v", streams.Received(), want, patience)
+			return fmt.Errorf("received %d of %d events after %v", streams.Received(), want, eventTimeout)
 		}
 		if err := wait(ctx, 5*time.Millisecond); err != nil {
 			return err

@@ -18,8 +18,8 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
-// patience is for what takes less than a second on an idle machine.
-const patience = time.Minute
+// testTimeout limits steps that take less than a second on an idle machine.
+const testTimeout = time.Minute
 
 // browser starts one Chromium for all tests. Each test has its own cookies.
 var browser = sync.OnceValues(func() (context.Context, error) {
@@ -136,14 +136,14 @@ func eval[T any](p *page, expression string) T {
 // just be loaded.
 func (p *page) await(what, expression string) {
 	p.t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); ; time.Sleep(20 * time.Millisecond) {
 		is, err := tryEval[bool](p, expression)
 		if is && err == nil {
 			return
 		}
 		if time.Now().After(end) {
 			shown, _ := tryEval[string](p, "document.body.innerText")
-			p.t.Fatalf("waited %v for %s: %v. The page shows:\n%s", patience, what, err, shown)
+			p.t.Fatalf("waited %v for %s: %v. The page shows:\n%s", testTimeout, what, err, shown)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func failApplications(t *testing.T, p *page, c *clientv3.Client) {
 	}
 	// The report of a machine, with a TTL that outlasts the test.
 	_, err := services.Heartbeat(t.Context(), coord.NewStore(c.ActiveConnection()), &services.Registration{
-		Service: "kvorum-sync", ID: "web1", Weight: 1, TTL: 10 * patience, Failing: "unexpected <b>",
+		Service: "kvorum-sync", ID: "web1", Weight: 1, TTL: 10 * testTimeout, Failing: "unexpected <b>",
 		Meta: map[string]string{"machine": "web1", "target": "/etc/" + longName, "prefix-0": `"/config/"`},
 	})
 	if err != nil {

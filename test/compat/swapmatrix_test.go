@@ -28,7 +28,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// The accident matrix of a swap: in each phase, each fault strikes each of three members, and the operator then either
+// The failure matrix of a swap: in each phase, each fault strikes each of three members, and the operator then either
 // continues or rolls back. Besides starting and stopping programs, the operator runs only commands that kvorum prints.
 // The members must end with one history and every acknowledged write, unless the operator chose to discard it.
 var (
@@ -42,7 +42,7 @@ type swapCell struct {
 	direction    string
 }
 
-func TestAccidentMatrix_SwapSample(t *testing.T) {
+func TestFailureMatrix_SwapSample(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	swapCell{"forwarding", "damaged", 2, "continue"}.run(t)
@@ -50,7 +50,7 @@ func TestAccidentMatrix_SwapSample(t *testing.T) {
 	swapCell{"serving", "late", 2, "rollback"}.run(t)
 }
 
-func TestAccidentMatrix_Swap(t *testing.T) {
+func TestFailureMatrix_Swap(t *testing.T) {
 	testenv.Campaign(t)
 	for _, phase := range swapPhases {
 		for _, fault := range swapFaults {

@@ -97,7 +97,7 @@ func watchWithEtcdctl(t *testing.T, server *process.Server, waits, change *exec.
 	case <-ended:
 	case <-output.written:
 		// The command that exec-watch runs writes its output at once.
-	case <-time.After(v2Patience):
+	case <-time.After(v2Timeout):
 		t.Error("the command has printed nothing")
 	}
 	_ = waits.Process.Kill() // it may have ended
@@ -109,7 +109,7 @@ func watchWithEtcdctl(t *testing.T, server *process.Server, waits, change *exec.
 func awaitWatcher(t *testing.T, server *process.Server) {
 	s := &v2Script{server: server}
 	defer s.hangUp()
-	for deadline := time.Now().Add(v2Patience); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(v2Timeout); ; time.Sleep(10 * time.Millisecond) {
 		body, _ := s.request(t, "GET /v2/stats/store", true)
 		if !strings.Contains(body, `\"watchers\":0}`) {
 			return

@@ -158,7 +158,7 @@ type v2Watch struct {
 // awaitVersion waits until etcd has set the cluster version, the last change by
 // itself that increases the index.
 func (s *v2Script) awaitVersion(t *testing.T) {
-	for deadline := time.Now().Add(v2Patience); ; {
+	for deadline := time.Now().Add(v2Timeout); ; {
 		resp, err := http.Get(s.server.ClientURL() + "/version")
 		if err != nil {
 			t.Fatal(err)
@@ -178,8 +178,8 @@ func (s *v2Script) awaitVersion(t *testing.T) {
 	}
 }
 
-// v2Patience is the timeout of requests and watches.
-const v2Patience = 15 * time.Second
+// v2Timeout is the timeout of requests and watches.
+const v2Timeout = 15 * time.Second
 
 func (s *v2Script) hangUp() {
 	for name := range s.watches {
@@ -390,7 +390,7 @@ func (s *v2Script) send(conn net.Conn, line string) (method string, err error) {
 	default:
 		request += "\r\n"
 	}
-	if err := conn.SetDeadline(time.Now().Add(v2Patience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(v2Timeout)); err != nil {
 		return "", err
 	}
 	_, err = conn.Write([]byte(request))
@@ -520,7 +520,7 @@ func (s *v2Script) next(t *testing.T, name string) string {
 	if w == nil {
 		t.Fatalf("there is no watch %s", name)
 	}
-	if err := w.conn.SetDeadline(time.Now().Add(v2Patience)); err != nil {
+	if err := w.conn.SetDeadline(time.Now().Add(v2Timeout)); err != nil {
 		t.Fatal(err)
 	}
 	line, err := w.body.ReadString('\n')

@@ -89,7 +89,7 @@ func TestCampaign_NoJobIsLost(t *testing.T) {
 		jobs, kills = 100_000, 10
 	}
 	servers := process.StartCluster(t, 3, process.Options{})
-	ctx, stop := context.WithTimeout(t.Context(), patience+time.Duration(jobs)*10*time.Millisecond)
+	ctx, stop := context.WithTimeout(t.Context(), testTimeout+time.Duration(jobs)*10*time.Millisecond)
 	defer stop()
 	// send uses any member, and abandons one request in a hundred.
 	send := func(request, body string) response {

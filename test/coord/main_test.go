@@ -21,8 +21,8 @@ import (
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
-// patience bounds what takes no time on an idle machine.
-const patience = 2 * time.Minute
+// testTimeout limits each wait. It is generous because the machine may be busy.
+const testTimeout = 2 * time.Minute
 
 // site is a member or proxy, as one user sees it.
 type site struct {
@@ -64,7 +64,7 @@ func (r response) claim(queue string) string {
 	return "queues/" + queue + "/claims/" + r.header.Get("Kvorum-Receipt")
 }
 
-var web = &http.Client{Timeout: patience, Transport: &http.Transport{MaxIdleConnsPerHost: 1000}}
+var web = &http.Client{Timeout: testTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 1000}}
 
 // try sends a request such as "POST locks/a?ttl=5".
 func (s site) try(ctx context.Context, request, body string) response {
@@ -121,7 +121,7 @@ func (s site) until(path, pattern string) {
 		if regexp.MustCompile(pattern).MatchString(r.body) {
 			return
 		}
-		if time.Since(began) > patience {
+		if time.Since(began) > testTimeout {
 			s.t.Fatalf("%s: %s, want %s", path, r.body, pattern)
 		}
 	}

@@ -34,7 +34,7 @@ func TestDestructiveCommands_AskOnlyIfEnabled(t *testing.T) {
 	}
 	defer r.Close()
 	go func() { _, _ = io.Copy(w, user); w.Close() }()
-	_ = r.SetReadDeadline(time.Now().Add(patience))
+	_ = r.SetReadDeadline(time.Now().Add(testTimeout))
 	screen := bufio.NewReader(r)
 	await := func(text string) {
 		t.Helper()

@@ -152,7 +152,7 @@ func TestQueue_TakesOldestFreeJob(t *testing.T) {
 	})
 	var claims [jobs + 1]*queue.Claim // by ID; nil if the job is free
 	parallel(t, 100, claimed, func(i int) error {
-		claim, err := hosts[i%2].Take(ctx, c, "q", queue.Take{TTL: time.Hour, Wait: patience})
+		claim, err := hosts[i%2].Take(ctx, c, "q", queue.Take{TTL: time.Hour, Wait: testTimeout})
 		if claim == nil || claims[claim.ID] != nil {
 			return fmt.Errorf("took %v: %v", claim, err)
 		}

@@ -20,7 +20,7 @@ import (
 //	go test ./test/crash -run '^$' -bench Outage -benchtime 30x
 func BenchmarkOutage(b *testing.B) {
 	c := &cluster{t: b}
-	c.found(3)
+	c.bootstrap(3)
 	ctx, stop := context.WithCancel(b.Context())
 	var killed, answered atomic.Int64 // since the start; answered: the first response after killed
 	began := time.Now()
@@ -68,7 +68,7 @@ func BenchmarkOutage(b *testing.B) {
 //	go test ./test/crash -run '^$' -bench End -benchtime 30x
 func BenchmarkEnd(b *testing.B) {
 	c := &cluster{t: b}
-	c.found(3)
+	c.bootstrap(3)
 	var clients []*clientv3.Client
 	for _, m := range c.members {
 		clients = append(clients, m.site.client(b))
@@ -107,7 +107,7 @@ func BenchmarkCatchUp(b *testing.B) {
 	} {
 		b.Run(by.name, func(b *testing.B) {
 			c := &cluster{t: b, flags: by.flags}
-			c.found(3)
+			c.bootstrap(3)
 			var longest, total time.Duration
 			value := strings.Repeat("v", by.value)
 			for b.Loop() {

@@ -63,12 +63,12 @@ type clusterMember struct {
 func newCluster(t testing.TB, size int, flags []string) *cluster {
 	t.Helper()
 	c := &cluster{t: t, flags: flags}
-	c.found(size)
+	c.bootstrap(size)
 	return c
 }
 
-// found creates members and starts them.
-func (c *cluster) found(size int) {
+// bootstrap creates members and starts them.
+func (c *cluster) bootstrap(size int) {
 	c.t.Helper()
 	for range size {
 		c.newMember()
@@ -280,7 +280,7 @@ func TestKilledMember_LosesNothing(t *testing.T) {
 	// Keys are compared and compacted all the while: nothing of this is a
 	// difference.
 	c := &cluster{t: t, flags: slices.Concat(clusterFlags, []string{"--corrupt-check-time=300ms", "--auto-compaction-retention=1s"})}
-	c.found(3)
+	c.bootstrap(3)
 	type ack struct {
 		key string
 		at  time.Time

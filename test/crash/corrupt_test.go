@@ -51,7 +51,7 @@ func TestDivergedMember_IsFenced(t *testing.T) {
 	// The table of a member that is killed is behind its log, far enough to be
 	// forged.
 	c := &cluster{t: t, flags: []string{"--heartbeat-interval=50", "--election-timeout=10000", "--strict-reconfig-check=false"}}
-	c.found(3)
+	c.bootstrap(3)
 	c.put(20, 10)
 	ctx := t.Context()
 	m := c.others(c.leader())[0]

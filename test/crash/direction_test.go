@@ -15,8 +15,8 @@ import (
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-// foundAt founds a cluster with a member on each machine, at the given URLs.
-func foundAt(t *testing.T, machines []*machine, urls []string) (members []*resident) {
+// bootstrapAt bootstraps a cluster with a member on each machine, at the given URLs.
+func bootstrapAt(t *testing.T, machines []*machine, urls []string) (members []*resident) {
 	t.Helper()
 	var initial []string
 	for i, url := range urls {
@@ -72,7 +72,7 @@ func TestOneDirection_Suffices(t *testing.T) {
 	testenv.Full(t)
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
-	members := foundAt(t, machines, []string{machines[0].url(), machines[1].url(), machines[2].url()})
+	members := bootstrapAt(t, machines, []string{machines[0].url(), machines[1].url(), machines[2].url()})
 	for i, from := range machines {
 		for j, to := range machines {
 			if i == j {
@@ -98,7 +98,7 @@ func TestOneDirection_SufficesToJoin(t *testing.T) {
 	testenv.Full(t)
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2)}
-	members := foundAt(t, machines[:1], []string{machines[0].url()})
+	members := bootstrapAt(t, machines[:1], []string{machines[0].url()})
 	machines[1].refuse(machines[0])
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
@@ -117,7 +117,7 @@ func TestMovedMember_IsRecordedAtItsNewAddress(t *testing.T) {
 	testenv.Full(t)
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
-	members := foundAt(t, machines, []string{machines[0].url(), machines[1].url(), machines[2].url()})
+	members := bootstrapAt(t, machines, []string{machines[0].url(), machines[1].url(), machines[2].url()})
 	recorded := func(m *resident, url string) {
 		t.Helper()
 		wait.For(t, fmt.Sprintf("%s is recorded at %s", m.name, url), func() bool {
@@ -185,7 +185,7 @@ func TestName_MayResolveLateAndDisappear(t *testing.T) {
 	testenv.Full(t)
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
-	members := foundAt(t, machines, []string{machines[0].url(), machines[1].url(), "http://m3.test:2380"})
+	members := bootstrapAt(t, machines, []string{machines[0].url(), machines[1].url(), "http://m3.test:2380"})
 	suffices(t, "before the name resolves", members, members[0], members[2])
 	l.resolve(map[string]string{"m3.test": machines[2].address})
 	suffices(t, "with the name", members, members[1], members[2])
@@ -200,7 +200,7 @@ func TestMemberBehindNAT_TakesPart(t *testing.T) {
 	testenv.Full(t)
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.behindNAT(3)}
-	members := foundAt(t, machines, []string{machines[0].url(), machines[1].url(), machines[2].url()})
+	members := bootstrapAt(t, machines, []string{machines[0].url(), machines[1].url(), machines[2].url()})
 	suffices(t, "behind NAT", members, members[0], members[2])
 	suffices(t, "behind NAT", members, members[1], members[2])
 }

@@ -66,7 +66,7 @@ func TestReadsAndRenewals_SucceedAt300msRoundTrip(t *testing.T) {
 		m := c.newMember()
 		m.url = "http://" + delayedAddress(t, m.peer, 150*time.Millisecond)
 	}
-	c.found(0)
+	c.bootstrap(0)
 	lease, err := c.c.Grant(t.Context(), 200)
 	if err != nil {
 		t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-// Each drill causes an accident, and then runs only commands that kvorum prints. An accident of one member happens
+// Each drill causes a failure, and then runs only commands that kvorum prints. A failure of one member happens
 // to one role. In a campaign it happens to each member in turn, also with etcd's flags and with the
 // packages, and changes of the members take their usual time.
 var allDrills = testenv.InCampaign()
@@ -22,12 +22,12 @@ const (
 )
 
 // forEachMember runs a drill for one role or for all members, and verifies the cluster after each.
-func forEachMember(t *testing.T, role int, accident func(*drill, *drillHost)) {
+func forEachMember(t *testing.T, role int, failure func(*drill, *drillHost)) {
 	t.Parallel()
 	all := func(d *drill) {
 		for i, h := range d.hosts {
 			if allDrills || i == role {
-				accident(d, h)
+				failure(d, h)
 				d.verify()
 			}
 		}
@@ -266,7 +266,7 @@ func TestDrill_RestoreOnAllMachines(t *testing.T) {
 	restore := func(h *drillHost) {
 		h.kill()
 		h.sh("rm -r " + h.dir())
-		h.sh("kvorum snapshot restore " + file + " " + d.founderFlags(h))
+		h.sh("kvorum snapshot restore " + file + " " + d.bootstrapFlags(h))
 		h.start()
 	}
 	restore(m1)
@@ -286,7 +286,7 @@ func TestDrill_PointInTimeRestore(t *testing.T) {
 	d := readmeDrill(t, "--backup-to "+backups)
 	m1, m2, witness := d.hosts[0], d.hosts[1], d.hosts[2]
 	revision := d.revision(m1)        // just after authentication was enabled
-	d.ctl(m1, "del --prefix /drill/") // the accident
+	d.ctl(m1, "del --prefix /drill/") // the mistake
 	d.client.awaitSuccess("kvorum restore " + backups + " --data-dir trial --revision " + revision)
 	for _, h := range d.hosts {
 		h.kill()

@@ -96,7 +96,7 @@ func etcdDrill(t *testing.T) *drill {
 			"--listen-client-urls https://%[2]s:2379 --advertise-client-urls https://%[2]s:2379 --cert-file %s "+
 			"--key-file %s "+
 			"--peer-cert-file %[3]s --peer-key-file %[4]s --peer-trusted-ca-file %s --peer-client-cert-auth",
-			d.founderFlags(h), h.address, cert, key, caFile)
+			d.bootstrapFlags(h), h.address, cert, key, caFile)
 		h.start()
 	}
 	for _, h := range d.hosts {
@@ -106,8 +106,8 @@ func etcdDrill(t *testing.T) *drill {
 	return d
 }
 
-// founderFlags returns the flags that a server and "snapshot restore" have in common.
-func (d *drill) founderFlags(h *drillHost) string {
+// bootstrapFlags returns the flags that a server and "snapshot restore" have in common.
+func (d *drill) bootstrapFlags(h *drillHost) string {
 	var all []string
 	for _, one := range d.hosts {
 		all = append(all, one.name+"=https://"+one.address+":2380")

@@ -72,7 +72,7 @@ func TestKeepAlive_EndsEarlyAtMemberThatIsCutOff(t *testing.T) {
 	t.Parallel()
 	// Requests time out after 5 s and two election timeouts.
 	c := &cluster{t: t, network: network.New(), flags: clusterFlags}
-	c.found(3)
+	c.bootstrap(3)
 	lease, err := c.c.Grant(t.Context(), 600)
 	if err != nil {
 		t.Fatal(err)

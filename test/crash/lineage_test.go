@@ -70,7 +70,7 @@ func TestHoldFormat_OutlivesItsMember(t *testing.T) {
 	t.Parallel()
 	old := release{"c5150a4613e5", 7, true}.program(t)
 	c := &cluster{t: t, program: old, flags: clusterFlags}
-	c.found(3)
+	c.bootstrap(3)
 	c.await("format 7", func() bool {
 		return slices.ContainsFunc(c.members, func(m *clusterMember) bool {
 			return strings.Contains(m.output.String(), `"format":7`)

@@ -21,7 +21,7 @@ import (
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-// The matrix causes each accident on one voter, on a majority and on all voters, beside a read replica or a witness,
+// The matrix causes each failure on one voter, on a majority and on all voters, beside a read replica or a witness,
 // with static flags or with --initial-cluster-state=auto. An operator then runs the commands that the members print.
 // Each cell must end with one cluster that has every key that a surviving member had.
 //
@@ -30,17 +30,17 @@ import (
 
 // cell is one combination.
 type cell struct {
-	accident string // emptied, cloned, reverted (within a run), outdated (reverted across a restart) or restored
-	scope    string // one, majority or all
-	extra    string // replica or witness
-	flags    string // static or auto
+	failure string // emptied, cloned, reverted (within a run), outdated (reverted across a restart) or restored
+	scope   string // one, majority or all
+	extra   string // replica or witness
+	flags   string // static or auto
 }
 
 func (c cell) String() string {
-	return strings.Join([]string{c.accident, c.scope, c.extra, c.flags}, "-")
+	return strings.Join([]string{c.failure, c.scope, c.extra, c.flags}, "-")
 }
 
-func TestAccidentMatrix_Sample(t *testing.T) {
+func TestFailureMatrix_Sample(t *testing.T) {
 	testenv.Full(t)
 	runCells(t, []cell{
 		{"outdated", "all", "replica", "auto"},
@@ -49,13 +49,13 @@ func TestAccidentMatrix_Sample(t *testing.T) {
 	})
 }
 
-func TestAccidentMatrix(t *testing.T) {
+func TestFailureMatrix(t *testing.T) {
 	testenv.Campaign(t)
 	var cells []cell
-	for _, accident := range []string{"emptied", "cloned", "reverted", "outdated", "restored"} {
+	for _, failure := range []string{"emptied", "cloned", "reverted", "outdated", "restored"} {
 		for _, scope := range []string{"one", "majority", "all"} {
 			for _, extra := range []string{"replica", "witness"} {
-				cells = append(cells, cell{accident, scope, extra, "static"}, cell{accident, scope, extra, "auto"})
+				cells = append(cells, cell{failure, scope, extra, "static"}, cell{failure, scope, extra, "auto"})
 			}
 		}
 	}
@@ -76,16 +76,16 @@ func runCells(t *testing.T, cells []cell) {
 type scene struct {
 	*cluster
 	cell
-	founders, affected []*clusterMember
-	witness            *clusterMember            // nil: there is a replica
-	recovered          *clusterMember            // runs on the directory that recover has written
-	logs               map[*clusterMember]string // of processes that have ended since the accident
+	initialMembers, affected []*clusterMember
+	witness                  *clusterMember            // nil: there is a replica
+	recovered                *clusterMember            // runs on the directory that recover has written
+	logs                     map[*clusterMember]string // of processes that have ended since the failure
 }
 
 func newScene(t *testing.T, c cell) *scene {
 	s := &scene{cluster: &cluster{t: t}, cell: c, logs: map[*clusterMember]string{}}
 	for range map[string]int{"replica": 3, "witness": 2}[c.extra] {
-		s.founders = append(s.founders, s.newMember())
+		s.initialMembers = append(s.initialMembers, s.newMember())
 	}
 	if extra := s.newMember(); c.extra == "witness" {
 		s.witness = extra
@@ -98,9 +98,9 @@ func newScene(t *testing.T, c cell) *scene {
 			}
 		}
 	})
-	s.launch(s.founders...)
-	s.awaitReady(s.founders...)
-	s.launch(s.members[len(s.founders)])
+	s.launch(s.initialMembers...)
+	s.awaitReady(s.initialMembers...)
+	s.launch(s.members[len(s.initialMembers)])
 	s.awaitReady(s.members...)
 	return s
 }
@@ -108,7 +108,7 @@ func newScene(t *testing.T, c cell) *scene {
 // launch starts members, always with the same flags.
 func (s *scene) launch(members ...*clusterMember) {
 	var urls []string
-	for _, m := range s.founders {
+	for _, m := range s.initialMembers {
 		urls = append(urls, m.url)
 	}
 	join := "--join=" + strings.Join(urls, ",")
@@ -117,7 +117,7 @@ func (s *scene) launch(members ...*clusterMember) {
 		switch {
 		case m == s.witness:
 			argv = []string{"witness", "--data-dir=" + m.dir, "--listen-peer-urls=http://" + m.peer, join}
-		case !slices.Contains(s.founders, m):
+		case !slices.Contains(s.initialMembers, m):
 			argv = append(argv, "--replica", join)
 		case s.cell.flags == "auto":
 			argv = append(argv, "--initial-cluster-state=auto", join)
@@ -133,7 +133,7 @@ func (s *scene) launch(members ...*clusterMember) {
 
 func (s *scene) initialCluster() string {
 	var all []string
-	for _, m := range s.founders {
+	for _, m := range s.initialMembers {
 		all = append(all, m.name+"="+m.url)
 	}
 	return "--initial-cluster=" + strings.Join(all, ",")
@@ -200,7 +200,7 @@ func (s *scene) copyDisks() {
 func (s *scene) run() {
 	s.write("early")
 	snapshot := filepath.Join(s.t.TempDir(), "snapshot.db")
-	switch s.accident {
+	switch s.failure {
 	case "restored":
 		run(s.t, kvorum, "--endpoints="+s.members[0].addr, "--command-timeout=1m", "snapshot", "save", snapshot)
 	case "cloned", "reverted":
@@ -216,7 +216,7 @@ func (s *scene) run() {
 	for range 10 { // so that an election does not make up for the lost entries
 		s.write("late")
 	}
-	if s.accident == "cloned" {
+	if s.failure == "cloned" {
 		s.runClones()
 		return
 	}
@@ -225,9 +225,9 @@ func (s *scene) run() {
 	for _, m := range s.affected {
 		run(s.t, "rm", "-r", m.dir)
 		switch {
-		case s.accident == "reverted", s.accident == "outdated":
+		case s.failure == "reverted", s.failure == "outdated":
 			run(s.t, "mv", m.dir+".copy", m.dir)
-		case s.accident == "restored" && m != s.witness:
+		case s.failure == "restored" && m != s.witness:
 			run(s.t, kvorum, "snapshot", "restore", snapshot, "--data-dir="+m.dir, "--name="+m.name, s.initialCluster(),
 				"--initial-advertise-peer-urls="+m.url)
 		}
@@ -236,17 +236,17 @@ func (s *scene) run() {
 	stop := s.watchForMixtures()
 	defer stop()
 
-	// A witness has no keys, so with it only an accident of one voter leaves a member with all of them.
+	// A witness has no keys, so with it only a failure of one voter leaves a member with all of them.
 	switch complete := s.witness == nil || s.scope == "one"; {
 	case s.scope == "one":
 		s.operate("late", s.affected, nil)
-	case s.accident == "restored": // on purpose
-		s.operate("early", s.members[min(len(s.affected), len(s.founders)):], nil)
-	case complete && s.accident == "emptied":
+	case s.failure == "restored": // on purpose
+		s.operate("early", s.members[min(len(s.affected), len(s.initialMembers)):], nil)
+	case complete && s.failure == "emptied":
 		s.operate("late", s.affected, stop)
 	case complete:
 		s.operate("late", nil, stop)
-	case s.accident != "emptied":
+	case s.failure != "emptied":
 		s.operate("early", []*clusterMember{s.witness}, stop)
 	case s.scope == "all":
 		s.operate("", nil, nil) // nothing is left, so they bootstrap a new cluster
@@ -356,10 +356,10 @@ func (s *scene) supervise(wrong []*clusterMember) (logs string) {
 	return logs
 }
 
-// rejoin lets a stopped member rejoin any other founder.
+// rejoin lets a stopped member rejoin any other initial member.
 func (s *scene) rejoin(m *clusterMember) {
 	var others []string
-	for _, other := range s.founders {
+	for _, other := range s.initialMembers {
 		if other != m {
 			others = append(others, other.url)
 		}
@@ -384,7 +384,7 @@ func (s *scene) recover(command string, addOthers bool) {
 	target := filepath.Join(s.t.TempDir(), "recovered")
 	out, err := exec.Command(kvorum, append(argv[1:], "--data-dir="+target)...).CombinedOutput()
 	for _, choice := range historyChoice.FindAllSubmatch(out, -1) {
-		// The directories have several histories. The operator chooses that of the member without an accident.
+		// The directories have several histories. The operator chooses that of the member without a failure.
 		if argv = strings.Fields(string(choice[1])); err != nil && slices.Contains(argv, s.members[len(s.members)-1].dir) {
 			out, err = exec.Command(kvorum, argv[1:]...).CombinedOutput()
 		}
@@ -398,7 +398,7 @@ func (s *scene) recover(command string, addOthers bool) {
 	s.recovered = s.members[max(chosen, 0)]
 	s.recovered.dir = target
 	if bytes.Contains(out, []byte("remove --replica")) {
-		s.founders = append(slices.Clone(s.founders[1:]), s.recovered) // and the first member becomes the read replica
+		s.initialMembers = append(slices.Clone(s.initialMembers[1:]), s.recovered) // and the first member becomes the read replica
 	}
 	s.launch(s.recovered)
 	s.awaitReady(s.recovered)

@@ -218,7 +218,7 @@ func TestSnapshot_ContinuesAfterFailure(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, flags: steadyFlags, network: network.New()}
-	c.found(3)
+	c.bootstrap(3)
 	leader := c.leader()
 	const cut = 3
 	c.interruptSnapshots(c.others(leader)[0], cut)

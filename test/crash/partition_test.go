@@ -161,7 +161,7 @@ func TestFaultyCluster_LosesNothing(t *testing.T) {
 	until := time.Now().Add(testenv.Duration(2*time.Second, 4*time.Second, 2*time.Minute))
 	rng := rand.New(rand.NewPCG(seed, 0))
 	c := &cluster{t: t, flags: clusterFlags, network: network.New()}
-	c.found(3)
+	c.bootstrap(3)
 	defer c.keepOutput()
 	var clients []*clientv3.Client
 	for _, m := range c.members {

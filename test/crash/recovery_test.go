@@ -141,7 +141,7 @@ func TestRestart_KeepsAuthenticationOn(t *testing.T) {
 	})
 }
 
-func TestLateFounder_ServesNothingBeforeItHasCaughtUp(t *testing.T) {
+func TestLateInitialMember_ServesNothingBeforeItHasCaughtUp(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, flags: unflushedFlags}

@@ -191,7 +191,7 @@ func TestReplica_StopsServingWhileCutOff(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, network: network.New(), flags: slices.Concat(clusterFlags, []string{"--enable-v2=true"})}
-	c.found(1)
+	c.bootstrap(1)
 	ctx, voter := t.Context(), c.members[0]
 	flags := []string{"--replica", "--replica-max-staleness=3s", "--listen-dns=127.0.0.1:0"}
 	r := c.addReplica(flags...)

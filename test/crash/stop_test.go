@@ -43,7 +43,7 @@ func TestStop_IsFast(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t}
-	c.found(3)
+	c.bootstrap(3)
 	revive := func(m *clusterMember) {
 		t.Helper()
 		c.start(m, "new")
@@ -91,7 +91,7 @@ func TestStop_FailsNoCalls(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, flags: []string{"--election-timeout=10000"}} // none is missed meanwhile
-	c.found(3)
+	c.bootstrap(3)
 	ctx, cancel := context.WithCancel(t.Context())
 	var endpoints []string
 	for _, m := range c.members {

@@ -81,7 +81,7 @@ func TestPeerTLS_RequiresValidCertificates(t *testing.T) {
 		p.give(m, good[m.name])
 		return append(p.flags(m), "--peer-cert-allowed-cn=member")
 	}}
-	c.found(3)
+	c.bootstrap(3)
 	c.put(10, 1000)
 	c.wantEqual()
 
@@ -157,7 +157,7 @@ func TestPeerTLS_RequiresAllowedName(t *testing.T) {
 		p.give(m, p.Issue("any", named))
 		return append(p.flags(m), "--peer-cert-allowed-hostname=members.kvorum.test")
 	}}
-	c.found(3)
+	c.bootstrap(3)
 	c.put(1, 10)
 	place := c.others(c.leader())[0]
 	c.kill(place)
@@ -171,7 +171,7 @@ func TestPeerTLS_SelfSigned(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	c := &cluster{t: t, flags: clusterFlags, secure: func(*clusterMember) []string { return []string{"--peer-auto-tls"} }}
-	c.found(3)
+	c.bootstrap(3)
 	away := c.others(c.leader())[0]
 	revive := c.killed(away)
 	c.put(100, 1000)

@@ -15,7 +15,7 @@ import (
 func testUpgradeHold(t *testing.T, from release, old string) {
 	flags := slices.Concat(clusterFlags, []string{"--enable-v2=true"})
 	c := &cluster{t: t, program: old, flags: flags}
-	c.found(3)
+	c.bootstrap(3)
 	before := c.storeAll(true)
 
 	var written []string

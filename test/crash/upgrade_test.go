@@ -80,7 +80,7 @@ func TestUpgrade_ServesClients(t *testing.T) {
 
 func testUpgrade(t *testing.T, from release, old string) {
 	c := &cluster{t: t, program: old, flags: slices.Concat(clusterFlags, []string{"--enable-v2=true", "--enable-distributed-tracing", "--distributed-tracing-address=127.0.0.1:1"})}
-	c.found(3)
+	c.bootstrap(3)
 	before := c.storeAll(from.format >= 3)
 
 	var mu sync.Mutex
@@ -201,7 +201,7 @@ func testUpgrade(t *testing.T, from release, old string) {
 // testUpgradeSnapshot breaks connections over which an old and a new server send a snapshot to each other.
 func testUpgradeSnapshot(t *testing.T, old string) {
 	c := &cluster{t: t, program: old, flags: steadyFlags, network: network.New()}
-	c.found(3)
+	c.bootstrap(3)
 	leader := c.leader()
 	others := c.others(leader)
 	others[0].program = kvorum

@@ -16,7 +16,7 @@ import (
 // another time than the old one.
 func testUpgradeWitness(t *testing.T, from release, old string) {
 	c := &cluster{t: t, program: old, flags: slices.Concat(clusterFlags, []string{"--enable-v2=true"})}
-	c.found(2)
+	c.bootstrap(2)
 	first, second := c.members[0], c.members[1]
 	upgrade := func(m *clusterMember) {
 		t.Helper()

@@ -118,9 +118,9 @@ func newVerdictScene(t *testing.T, third string) *verdictScene {
 		s.newMember()
 		s.newMember()
 		s.newMember().dir = filepath.Join(newDisk(t), "data")
-		s.found(0)
+		s.bootstrap(0)
 	default:
-		s.found(3)
+		s.bootstrap(3)
 	}
 	s.await("a healthy cluster", func() bool { return statusCode(s.members[0]) == 0 })
 	s.lead = s.leader()
@@ -310,11 +310,11 @@ func TestVerdict_MatchesReality(t *testing.T) {
 // cannot fail the test.
 func (s *verdictScene) check(t *testing.T, claimed claim) {
 	const enough = 3 * time.Second // for an election and a write
-	patience := map[bool]time.Duration{true: timeout, false: enough}
+	waitFor := map[bool]time.Duration{true: timeout, false: enough}
 	members := slices.DeleteFunc(slices.Clone(s.members), func(m *clusterMember) bool {
 		return slices.Contains(s.out, m)
 	})
-	if wrote := anyWrites(t, members, patience[claimed.writable()]); wrote != claimed.writable() {
+	if wrote := anyWrites(t, members, waitFor[claimed.writable()]); wrote != claimed.writable() {
 		t.Fatalf("the doctor says %q, but a write succeeded: %v", claimed.Status.Title, wrote)
 	}
 	if !claimed.writable() {
@@ -329,7 +329,7 @@ func (s *verdictScene) check(t *testing.T, claimed claim) {
 	}
 	for i, m := range members {
 		resume := paused(m)
-		wrote := anyWrites(t, slices.Delete(slices.Clone(members), i, i+1), patience[claimed.survives()])
+		wrote := anyWrites(t, slices.Delete(slices.Clone(members), i, i+1), waitFor[claimed.survives()])
 		resume()
 		switch {
 		case !wrote && claimed.survives():

@@ -138,14 +138,14 @@ func (r *reader) follow(t *testing.T, all []step) (ran []string) {
 func (r *reader) expect(t *testing.T, env []string, s step, retry bool) {
 	t.Helper()
 	want := regexp.MustCompile(`(^| )` + strings.ReplaceAll(regexp.QuoteMeta(oneLine(s.prints)), "…", ".*") + `( |$)`)
-	patience, cancel := context.WithTimeout(t.Context(), time.Minute)
+	retries, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for {
 		out, err := r.try(t.Context(), env, s.command)
 		if err == nil && (s.prints == "" || want.MatchString(oneLine(out))) {
 			return
 		}
-		if !retry || patience.Err() != nil {
+		if !retry || retries.Err() != nil {
 			t.Fatalf("%s\nerror: %v\nprinted:\n%s\ndocumented:\n%s", s.command, err, out, s.prints)
 		}
 		time.Sleep(100 * time.Millisecond)

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	clientKeys = 200
-	patience   = time.Minute // for a request that has to succeed
-	attempt    = 10 * time.Second
+	clientKeys  = 200
+	testTimeout = time.Minute // for a request that has to succeed
+	attempt     = 10 * time.Second
 )
 
 // client is a well-behaved client: it puts a key, gets it, and watches all its
@@ -51,7 +51,7 @@ func newClient(t *testing.T, servers []*process.Server) *client {
 	for _, s := range servers {
 		endpoints = append(endpoints, s.ClientAddr)
 	}
-	c, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop(), DialTimeout: patience})
+	c, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop(), DialTimeout: testTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -99,7 +99,7 @@ func TestTLS_SilentHandshakes(t *testing.T) {
 	worst := time.Duration(0)
 	for range 20 {
 		began := time.Now()
-		dialer := &net.Dialer{Timeout: patience}
+		dialer := &net.Dialer{Timeout: testTimeout}
 		conn, err := tls.DialWithDialer(dialer, "tcp", addr, &tls.Config{InsecureSkipVerify: true})
 		if err != nil {
 			t.Errorf("handshake: %v", err)

@@ -150,7 +150,7 @@ func TestLeases_ExpireTogether(t *testing.T) {
 	testenv.Campaign(t)
 	v := start(t, options{})
 	const n = 50_000
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	work := make(chan int, n)
 	for i := range n {

@@ -280,7 +280,7 @@ func TestRemoval_NeedsConfirmation(t *testing.T) {
 				t.Fatal(err)
 			}
 			callers := map[uint64]bool{}
-			for late := time.After(patience); len(callers) < 1; {
+			for late := time.After(testTimeout); len(callers) < 1; {
 				select {
 				case id := <-called:
 					callers[id] = true

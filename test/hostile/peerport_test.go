@@ -112,7 +112,7 @@ func dialPeer(t *testing.T, s *process.Server, h hello) (_ *forgedPeer, refusal 
 		return nil, 0
 	}
 	t.Cleanup(func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(testTimeout))
 	if _, err := conn.Write(h.encode()); err != nil {
 		return nil, 0
 	}

@@ -151,7 +151,7 @@ func TestKeys_Collide(t *testing.T) {
 				txn.Success = append(txn.Success, put(keys[0], nil))
 				keys = keys[1:]
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			_, err := kv.Txn(ctx, txn)
 			cancel()
 			if err != nil {

@@ -97,7 +97,7 @@ func start(t *testing.T, o options) *target {
 // rounds.
 func (v *target) serves(rounds int) bool {
 	from := v.client.rounds()
-	for end := time.Now().Add(patience); v.client.rounds() < from+rounds; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(testTimeout); v.client.rounds() < from+rounds; time.Sleep(time.Millisecond) {
 		if !v.alive() || time.Now().After(end) {
 			return false
 		}

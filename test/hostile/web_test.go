@@ -72,7 +72,7 @@ func TestWebPage_CannotWrite(t *testing.T) {
 		})
 	}
 	t.Run("WebSocket", func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		conn, _, err := websocket.Dial(ctx, "ws://"+addr+"/v3/watch", &websocket.DialOptions{HTTPHeader: evil})
 		if err == nil {

@@ -62,7 +62,7 @@ var mutants = []mutant{
 	{
 		name: "one member outvotes the others",
 		like: "a member of a former cluster returns and stops the present one",
-		file: "internal/rules/accident/accident.go",
+		file: "internal/rules/failstop/failstop.go",
 		edits: []string{
 			`case len(rejecting) > voters/2:`,
 			`case len(rejecting) > 0:`,
@@ -421,8 +421,8 @@ var mutants = []mutant{
 		like: "17230: a transaction does not see its own deletions",
 		file: "state/txn.go",
 		edits: []string{
-			`return answerRange(op.RequestRange, b.keys.View())`,
-			`return answerRange(op.RequestRange, b.machine.View().keys)`,
+			`return rangeResponse(op.RequestRange, b.keys.View())`,
+			`return rangeResponse(op.RequestRange, b.machine.View().keys)`,
 		},
 		foundBy: []suite{{"state", "Random"}},
 	},

@@ -62,7 +62,7 @@ func (f *jobQueue) collect() {
 		delete(f.pending, job)
 	}
 	for job, due := range f.pending {
-		if late := time.Since(due); late > f.team.timing.lease+patience {
+		if late := time.Since(due); late > f.team.timing.lease+testTimeout {
 			f.t.Fatalf("the job %s has been due for %v", job, late)
 		}
 	}

@@ -37,7 +37,7 @@ func startInstances(c *client) feature {
 
 		// The check's timeout is long, because a stall of the test must not make the instance unhealthy.
 		f.processes = append(f.processes, c.start(fmt.Sprintf("register %s %s --id %s --check %s --check-timeout %v %s",
-			c.team.service(), addr, id, web.URL, patience, c.ttlFlag("s"))))
+			c.team.service(), addr, id, web.URL, testTimeout, c.ttlFlag("s"))))
 	}
 	slices.Sort(f.ports)
 	c.retry("register the instances", func(ctx context.Context) error {

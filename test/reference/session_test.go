@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	// patience is how long a request may keep failing, and how long an effect may take to appear.
-	patience = time.Minute
+	// testTimeout is how long a request may keep failing, and how long an effect may take to appear.
+	testTimeout = time.Minute
 
 	retryInterval  = 200 * time.Millisecond
 	requestTimeout = 5 * time.Second // of one attempt by HTTP, DNS or the Go client
@@ -49,12 +49,12 @@ type session struct {
 
 func passwordOf(user string) string { return "password-of-" + user }
 
-// retry calls try until it succeeds. It fails the test after patience.
+// retry calls try until it succeeds. It fails the test after testTimeout.
 func (s *session) retry(what string, try func(context.Context) error) {
 	s.t.Helper()
 	var failure error // of the last attempt that failed
 	began := time.Now()
-	succeeded := pause.Until(s.ctx, retryInterval, patience, func() bool {
+	succeeded := pause.Until(s.ctx, retryInterval, testTimeout, func() bool {
 		ctx, cancel := context.WithTimeout(s.ctx, requestTimeout)
 		defer cancel()
 		err := try(ctx)
@@ -71,7 +71,7 @@ func (s *session) retry(what string, try func(context.Context) error) {
 	case s.ctx.Err() != nil:
 		s.t.Skip("another part of the test has failed")
 	default:
-		s.t.Fatalf("%s: still failing after %v: %v", what, patience, failure)
+		s.t.Fatalf("%s: still failing after %v: %v", what, testTimeout, failure)
 	}
 }
 
@@ -91,7 +91,7 @@ func (s *session) environment() []string {
 
 // try runs a command once, and returns its standard output. The line has no quotes, and omits "kvorum".
 func (s *session) try(line string) (string, error) {
-	ctx, cancel := context.WithTimeout(s.ctx, patience)
+	ctx, cancel := context.WithTimeout(s.ctx, testTimeout)
 	defer cancel()
 	var problems strings.Builder
 	cmd := exec.CommandContext(ctx, s.program, strings.Fields(line)...)

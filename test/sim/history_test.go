@@ -35,7 +35,7 @@ func checkHistory(w *world) {
 	}
 	slices.SortFunc(writes, func(a, b *op) int { return cmp.Compare(a.position, b.position) })
 
-	m := newModel(w.voters, w.founding)
+	m := newModel(w.voters, w.initialWitness)
 	m.format = w.oracle.genesis.Format
 	newestCall := int64(-1) // of the earlier operations
 	var before *op

@@ -8,13 +8,13 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/rules/accident"
+	"github.com/kvorum/kvorum/internal/rules/failstop"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/state"
 )
 
 // A site adds identities to a simulation: processes publish their runs, compare histories and runs when they connect,
-// and stop on the evidence. The decisions are those of packages lineage and accident; the site only does what packages
+// and stop on the evidence. The decisions are those of packages lineage and failstop; the site only does what packages
 // peer and member do around them. Several worlds can share a site. They have the same cluster and member IDs, but each
 // has its own history and oracle.
 type site struct {
@@ -24,7 +24,7 @@ type site struct {
 	processes map[*member]*process
 	suspects  map[*member]bool // may stop; all others are healthy
 	excluded  map[*member]bool // no member may accept them
-	stopped   map[*member]accident.Kind
+	stopped   map[*member]failstop.Kind
 }
 
 // process is the identity of one run of a machine.
@@ -35,15 +35,15 @@ type process struct {
 	history    lineage.ID // that it proposes
 	publishing *op
 	callers    map[uint64]*process // with an open connection to this one
-	rejections map[uint64]accident.Rejection
-	foreigner  *accident.Foreigner
+	rejections map[uint64]failstop.Rejection
+	foreigner  *failstop.Foreigner
 }
 
 // addSite makes the members of a world compare identities.
 func (w *world) addSite() *site {
 	w.site = &site{
 		w: w, addresses: map[uint64]*member{}, processes: map[*member]*process{},
-		suspects: map[*member]bool{}, excluded: map[*member]bool{}, stopped: map[*member]accident.Kind{},
+		suspects: map[*member]bool{}, excluded: map[*member]bool{}, stopped: map[*member]failstop.Kind{},
 	}
 	w.site.poll()
 	return w.site
@@ -58,7 +58,7 @@ func (s *site) process(m *member) *process {
 	if p == nil || p.number != m.run {
 		p = &process{
 			m: m, number: m.run, run: lineage.Run{Incarnation: m.r.Incarnation(), Token: s.w.fate.Uint64() | 1},
-			callers: map[uint64]*process{}, rejections: map[uint64]accident.Rejection{},
+			callers: map[uint64]*process{}, rejections: map[uint64]failstop.Rejection{},
 		}
 		for i := range p.history {
 			p.history[i] = byte(1 + s.w.fate.IntN(255))
@@ -98,12 +98,12 @@ func (s *site) connected(m *member, id uint64) bool {
 		return false
 	}
 	if rejection := s.answer(to, from); rejection != 0 {
-		from.rejections[id] = accident.Rejection{Reason: rejection}
+		from.rejections[id] = failstop.Rejection{Reason: rejection}
 		return false
 	}
 	if rejection := from.check(to); rejection != 0 {
 		if rejection == lineage.Outdated && to.m.r.Status().Leader != 0 {
-			from.rejections[id] = accident.Rejection{Reason: rejection, Reversed: true}
+			from.rejections[id] = failstop.Rejection{Reason: rejection, Reversed: true}
 		}
 		return false
 	}
@@ -119,7 +119,7 @@ func (s *site) answer(to, from *process) lineage.Rejection {
 	rejection := to.check(from)
 	_, known := to.m.state.View().Member(state.MemberID(from.m.id))
 	if rejection == lineage.WrongHistory && !known {
-		to.foreigner = &accident.Foreigner{HasLeader: from.m.r.Status().Leader != 0}
+		to.foreigner = &failstop.Foreigner{HasLeader: from.m.r.Status().Leader != 0}
 	}
 	if rejection != 0 {
 		return rejection
@@ -180,7 +180,7 @@ func (p *process) publish() {
 // judge stops a process if its evidence says so.
 func (s *site) judge(p *process) {
 	m := p.m
-	verdict := accident.Evidence{
+	verdict := failstop.Evidence{
 		View: m.state.View(), Own: p.ownRun(), LostLog: m.r.Status().LostLog, Ahead: m.r.Status().Ahead,
 		Rejections: p.rejections, Foreigner: p.foreigner,
 	}.Judge()
@@ -190,13 +190,13 @@ func (s *site) judge(p *process) {
 	if !s.suspects[m] {
 		s.w.fail("%v is healthy, but stops with %+v", m, *verdict)
 	}
-	s.w.note("accident", m.id, uint64(verdict.Kind), 0)
+	s.w.note("failure", m.id, uint64(verdict.Kind), 0)
 	m.end(false)
 	m.diskLost, s.stopped[m] = true, verdict.Kind
 }
 
 // expectStop starts a machine that must stop within a time, for one of some reasons. It then marks the run.
-func (s *site) expectStop(m *member, within time.Duration, mark string, kinds ...accident.Kind) {
+func (s *site) expectStop(m *member, within time.Duration, mark string, kinds ...failstop.Kind) {
 	s.suspects[m] = true
 	m.start()
 	s.w.after(within, func() {

@@ -48,7 +48,7 @@ func runFewSeeds(t *testing.T, change func(*world), marks ...string) {
 func TestPlacementSeeds(t *testing.T) {
 	runFewSeeds(t, func(w *world) {
 		if w.seed%3 == 0 {
-			w.foundWithWitness()
+			w.bootstrapWithWitness()
 		}
 		w.placement = true
 		for _, m := range w.members {

@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/internal/rules/accident"
+	"github.com/kvorum/kvorum/internal/rules/failstop"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/replica"
@@ -22,16 +22,16 @@ import (
 	"github.com/kvorum/kvorum/wal"
 )
 
-// An accident of a majority breaks the assumptions of raft, and so those of the oracle. The matrix therefore has a
-// small world of its own, in which replica, state, lineage and accident are real. A seed chooses when each machine
-// starts after the accident, and whether the unaffected ones were down. Rejoining and bootstrap flags need I/O: the
+// A failure of a majority breaks the assumptions of raft, and so those of the oracle. The matrix therefore has a
+// small world of its own, in which replica, state, lineage and failstop are real. A seed chooses when each machine
+// starts after the failure, and whether the unaffected ones were down. Rejoining and bootstrap flags need I/O: the
 // matrix in test/crash covers them.
 //
 // The key "late" is written after disks are copied. A client writes "stray" wherever "late" is missing, so a state
 // with both is a mixture of two histories.
 
-func TestAccidentMatrix(t *testing.T) {
-	verdicts := map[accident.Kind]int{}
+func TestFailureMatrix(t *testing.T) {
+	verdicts := map[failstop.Kind]int{}
 	for _, kind := range []string{"emptied", "cloned", "reverted", "outdated", "restored"} {
 		for affected := 1; affected <= 3; affected++ {
 			for _, extra := range []string{"replica", "witness"} {
@@ -75,7 +75,7 @@ type cellNode struct {
 	own       lineage.Run
 	history   lineage.ID // that it proposes
 	startsIn  int        // ticks; 0: it is not about to start
-	verdict   accident.Kind
+	verdict   failstop.Kind
 	read      *replica.Call[state.Outcome]
 	write     *replica.Call[state.Outcome]
 	readAfter bool // the read began after "stray" was acknowledged
@@ -164,12 +164,12 @@ func (c *cell) run(kind string, count int) {
 	c.ticks(240, true)
 
 	for _, n := range others {
-		if n.verdict != 0 && (count == 1 || kind == "cloned" || n.verdict != accident.Ahead && n.verdict != accident.Outvoted) {
+		if n.verdict != 0 && (count == 1 || kind == "cloned" || n.verdict != failstop.Ahead && n.verdict != failstop.Outvoted) {
 			c.fail("%v is healthy, but has stopped", &n.member)
 		}
 	}
 	for _, clone := range c.nodes[len(c.genesis.Members):] {
-		if clone.verdict != accident.Cloned || c.nodes[clone.id-1].verdict != 0 {
+		if clone.verdict != failstop.Cloned || c.nodes[clone.id-1].verdict != 0 {
 			c.fail("of two copies of %v, only the clone must stop", &clone.member)
 		}
 	}
@@ -188,7 +188,7 @@ func (c *cell) operate(original lineage.Lineage) (chosen *cellNode) {
 	for _, n := range c.nodes {
 		switch {
 		case n.witness:
-		case n.verdict == accident.Ahead, n.verdict == accident.Outvoted:
+		case n.verdict == failstop.Ahead, n.verdict == failstop.Outvoted:
 			return n // "to continue with the data of this member"
 		case n.up && n.reads == 0 && len(serving) > 0 && len(n.rejections()) == 0:
 			c.fail("%v neither serves nor says why", &n.member)
@@ -329,7 +329,7 @@ func (n *cellNode) work() {
 func (n *cellNode) tick(clients bool) {
 	c, status := n.c, n.r.Status()
 	own := state.Run{Member: state.MemberID(n.id), Incarnation: n.own.Incarnation, Token: n.own.Token}
-	evidence := accident.Evidence{
+	evidence := failstop.Evidence{
 		View: n.state.View(), Own: own, LostLog: status.LostLog, Ahead: status.Ahead, Rejections: n.rejections(),
 	}
 	if v := evidence.Judge(); v != nil {
@@ -401,23 +401,23 @@ func (n *cellNode) check(other *cellNode) lineage.Rejection {
 }
 
 // dial connects to a running machine as package peer does. If that fails, the result may be evidence.
-func (n *cellNode) dial(to *cellNode) (evidence accident.Rejection, connected bool) {
+func (n *cellNode) dial(to *cellNode) (evidence failstop.Rejection, connected bool) {
 	reason := to.check(n)
 	if original := n.c.nodes[n.id-1]; reason == 0 && original.up {
 		probe := func() (lineage.Run, bool) { return original.own, true }
 		_, reason = lineage.CheckClone(n.own, []lineage.Run{original.own}, probe)
 	}
 	if reason != 0 {
-		return accident.Rejection{Reason: reason}, false
+		return failstop.Rejection{Reason: reason}, false
 	}
 	if reason = n.check(to); reason == lineage.Outdated && to.r.Status().Leader != 0 {
-		return accident.Rejection{Reason: reason, Reversed: true}, false
+		return failstop.Rejection{Reason: reason, Reversed: true}, false
 	}
-	return accident.Rejection{}, reason == 0
+	return failstop.Rejection{}, reason == 0
 }
 
-func (n *cellNode) rejections() map[uint64]accident.Rejection {
-	all := map[uint64]accident.Rejection{}
+func (n *cellNode) rejections() map[uint64]failstop.Rejection {
+	all := map[uint64]failstop.Rejection{}
 	for _, to := range n.c.nodes[:len(n.c.genesis.Members)] {
 		if to.id != n.id && to.up {
 			if evidence, _ := n.dial(to); evidence.Reason != 0 {

@@ -25,7 +25,7 @@ const cluster state.ClusterID = 0xc1
 type member struct {
 	w        *world
 	id       uint64
-	founder  bool
+	initial  bool
 	witness  bool // it has a vote and the log, but no data
 	disk     *disk
 	table    *state.Memory
@@ -87,9 +87,9 @@ type member struct {
 	failRestore bool // the next Restore fails
 }
 
-func (w *world) addMember(id uint64, founder bool) *member {
+func (w *world) addMember(id uint64, initial bool) *member {
 	m := &member{
-		w: w, id: id, founder: founder, witness: w.oracle.model.isWitness(id), rate: 100,
+		w: w, id: id, initial: initial, witness: w.oracle.model.isWitness(id), rate: 100,
 		disk:   newDisk(rand.New(rand.NewPCG(w.seed, 1000+id)), w.tear, w.mark),
 		table:  state.NewMemory(),
 		staged: map[uint64][]byte{},
@@ -152,7 +152,7 @@ func (m *member) open() error {
 	if err != nil {
 		return err
 	}
-	if index, _ := m.state.Applied(); index == 0 && m.founder && !m.ran {
+	if index, _ := m.state.Applied(); index == 0 && m.initial && !m.ran {
 		if err := m.state.Bootstrap(w.oracle.genesis); err != nil {
 			return err
 		}

@@ -44,10 +44,10 @@ type versions struct {
 	all  []*mvccpb.KeyValue // oldest first; a deletion has version 0
 }
 
-// newModel returns the model of a new cluster. One of the founders may be a witness.
-func newModel(founders int, witness uint64) *model {
+// newModel returns the model of a new cluster. One of the initial members may be a witness.
+func newModel(initialMembers int, witness uint64) *model {
 	m := &model{revision: 1, compacted: -1, nodes: map[string]nodeData{}, accounts: noAccounts}
-	for id := uint64(1); id <= uint64(founders); id++ {
+	for id := uint64(1); id <= uint64(initialMembers); id++ {
 		m.members = append(m.members, &pb.Member{ID: id, PeerURLs: []string{peerURL(id)}})
 		if id == witness {
 			commandpb.MarkWitness(m.members[id-1])

@@ -182,7 +182,7 @@ func (n *nemesis) next() {
 			i := slices.IndexFunc(faults, func(h faultKind) bool { return h.name == name })
 			faults[i].inject(n)
 		}
-		if w.founding != 0 && w.fate.IntN(2) == 0 {
+		if w.initialWitness != 0 && w.fate.IntN(2) == 0 {
 			n.troubleWitness()
 		}
 		if w.spare > 0 {
@@ -297,7 +297,7 @@ func (n *nemesis) configure() {
 	if removed := w.oracle.model.removed; len(removed) > 0 && w.fate.IntN(6) == 0 {
 		any = removed[w.fate.IntN(len(removed))]
 	}
-	if w.founding != 0 && w.fate.IntN(4) == 0 {
+	if w.initialWitness != 0 && w.fate.IntN(4) == 0 {
 		n.changeWitness(m)
 		return
 	}
@@ -328,7 +328,7 @@ func (n *nemesis) configure() {
 		if lost := n.memberWithoutDisk(); lost != nil {
 			any = lost.id // removing another one could leave no quorum
 		}
-		if w.founding != 0 && !w.othersHaveData(w.member(any)) {
+		if w.initialWitness != 0 && !w.othersHaveData(w.member(any)) {
 			return
 		}
 		n.propose(m, opRemove, &pb.MemberRemoveRequest{ID: any})
@@ -442,7 +442,7 @@ func (n *nemesis) loseDisk(m *member) {
 	if !w.changing || !w.oracle.voter(m.id) || after-1 < after/2+1 || n.count["lost"] > 2 {
 		return
 	}
-	if w.spare > 0 && !w.oracle.votersAreKnown() || w.founding != 0 && !m.witness && !w.othersHaveData(m) {
+	if w.spare > 0 && !w.oracle.votersAreKnown() || w.initialWitness != 0 && !m.witness && !w.othersHaveData(m) {
 		return
 	}
 	w.note("lost disk", m.id, 0, 0)

@@ -48,15 +48,15 @@ type membership struct {
 }
 
 func newOracle(w *world) *oracle {
-	o := &oracle{w: w, model: newModel(w.voters, w.founding), sums: map[state.Index]uint64{}, indexes: map[uint64]uint64{}, leases: map[int64]*leaseHistory{}, voters: &pb.ConfState{}}
+	o := &oracle{w: w, model: newModel(w.voters, w.initialWitness), sums: map[state.Index]uint64{}, indexes: map[uint64]uint64{}, leases: map[int64]*leaseHistory{}, voters: &pb.ConfState{}}
 	o.genesis = state.Genesis{Cluster: cluster, Format: 1 + uint32(w.seed%state.Format), Index: 1, Term: 1}
-	if w.secured || w.founding != 0 {
+	if w.secured || w.initialWitness != 0 {
 		o.genesis.Format = state.Format
 	}
 	o.model.format = o.genesis.Format
 	for _, one := range o.model.members {
 		o.voters.Voters = append(o.voters.Voters, one.ID)
-		o.genesis.Members = append(o.genesis.Members, state.Member{ID: state.MemberID(one.ID), PeerURLs: one.PeerURLs, Witness: one.ID == w.founding})
+		o.genesis.Members = append(o.genesis.Members, state.Member{ID: state.MemberID(one.ID), PeerURLs: one.PeerURLs, Witness: one.ID == w.initialWitness})
 	}
 	o.genesis.Configuration = encode(o.w, o.voters)
 	o.first = o.membership()

@@ -14,15 +14,15 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// One of the founders is a witness: it votes and has the log, but no data. Clients do not use it. When it alone has
+// One of the initial members is a witness: it votes and has the log, but no data. Clients do not use it. When it alone has
 // the newest entries, it leads until another member has them; if that member lacks entries that have left the
 // witness's log, the cluster waits for one that has them. So the only member with all data neither loses its disk nor
 // is removed: operators cannot remove it either (Member.Configure).
 
-// foundWithWitness replaces the members of a new world.
-func (w *world) foundWithWitness() {
+// bootstrapWithWitness replaces the members of a new world.
+func (w *world) bootstrapWithWitness() {
 	w.voters = []int{3, 3, 3, 5}[w.seed%4]
-	w.founding = 1 + w.seed/4%uint64(w.voters)
+	w.initialWitness = 1 + w.seed/4%uint64(w.voters)
 	w.keepOnDisk = []int64{1, 64 << 10, 1 << 20}[w.seed/12%3]
 	w.keepBytes = []int64{200, 5000, 1 << 20}[w.seed/36%3]
 	w.members, w.leaders = nil, map[uint64]uint64{}
@@ -151,7 +151,7 @@ func (n *nemesis) changeWitness(m *member) {
 // TestWitnessSeeds runs clusters with a witness.
 func TestWitnessSeeds(t *testing.T) {
 	s := runSeeds(t, func(w *world) {
-		w.foundWithWitness()
+		w.bootstrapWithWitness()
 		w.traffic, w.between = 25*time.Second, min(w.between, 2*time.Second)
 	})
 	if s.seeds >= runsDefault {

@@ -133,22 +133,22 @@ type world struct {
 
 	*timeline
 
-	members       []*member // all that were ever added, by id
-	founding      uint64    // id of the founder that is a witness; 0: none
-	keepOnDisk    int64     // size of the log of a witness
-	keepBytes     int64     // and of its part in memory
-	network       network
-	oracle        *oracle
-	nemesis       nemesis
-	clients       []*client
-	watchClients  []*watchClient
-	watchedEvents int                       // received by watch clients
-	distort       func(*watch.Message) bool // changes messages to watch clients; nil: none. If it returns false, the message is dropped
-	history       []*op
-	site          *site             // nil: members do not compare identities
-	follower      *follower         // what this cluster does to follow another one; nil: it does not
-	leaders       map[uint64]uint64 // by term
-	floor         uint64            // newest index that any client has seen
+	members        []*member // all that were ever added, by id
+	initialWitness uint64    // id of the initial member that is a witness; 0: none
+	keepOnDisk     int64     // size of the log of a witness
+	keepBytes      int64     // and of its part in memory
+	network        network
+	oracle         *oracle
+	nemesis        nemesis
+	clients        []*client
+	watchClients   []*watchClient
+	watchedEvents  int                       // received by watch clients
+	distort        func(*watch.Message) bool // changes messages to watch clients; nil: none. If it returns false, the message is dropped
+	history        []*op
+	site           *site             // nil: members do not compare identities
+	follower       *follower         // what this cluster does to follow another one; nil: it does not
+	leaders        map[uint64]uint64 // by term
+	floor          uint64            // newest index that any client has seen
 
 	marks map[string]int
 	trace trace

@@ -54,20 +54,20 @@ type Backend interface {
 
 // Options have no defaults: package api sets all of them.
 type Options struct {
-	ReadOnly    bool              // refuse changes by the console
-	JWT         bool              // tokens are signed with a key of the operator
-	Name        string            // the cluster's name, or ""
-	Founders    map[uint64]string // names of members in --initial-cluster, by ID
-	Version     string            // kvorum's version
-	Certificate func() time.Time  // when this member's certificate expires; zero without TLS
-	Backups     Backups           // nil: there are none
-	Follower    Follower          // nil: unknown
-	Services    *services.Module
-	Machine     func() host.Facts
-	Settings    func() []apiclient.Setting // settings in effect
-	Log         func() []json.RawMessage   // the most recent log lines
-	Connections func() int64               // number of client connections
-	Latency     *latency.Recorder          // nil: nothing is known of slow writes
+	ReadOnly     bool              // refuse changes by the console
+	JWT          bool              // tokens are signed with a key of the operator
+	Name         string            // the cluster's name, or ""
+	InitialNames map[uint64]string // names of members in --initial-cluster, by ID
+	Version      string            // kvorum's version
+	Certificate  func() time.Time  // when this member's certificate expires; zero without TLS
+	Backups      Backups           // nil: there are none
+	Follower     Follower          // nil: unknown
+	Services     *services.Module
+	Machine      func() host.Facts
+	Settings     func() []apiclient.Setting // settings in effect
+	Log          func() []json.RawMessage   // the most recent log lines
+	Connections  func() int64               // number of client connections
+	Latency      *latency.Recorder          // nil: nothing is known of slow writes
 
 	RequestBytesMax int // maximum size of one proposal
 }

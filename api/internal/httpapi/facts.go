@@ -9,7 +9,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/host"
-	"github.com/kvorum/kvorum/internal/rules/accident"
+	"github.com/kvorum/kvorum/internal/rules/failstop"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/state"
 )
@@ -78,8 +78,8 @@ func (a *API) ask() []health.Record {
 	var calls sync.WaitGroup
 	for i, m := range members {
 		calls.Go(func() {
-			r := health.Record{ID: uint64(m.ID), Name: m.Name, Founder: a.options.Founders[uint64(m.ID)], ClientURLs: m.ClientURLs, PeerURLs: m.PeerURLs, Learner: m.Learner, Witness: m.Witness}
-			r.Replica, r.AwaitsSwap = m.Replica, accident.MissedTakeover(a.backend.View(), m.ID)
+			r := health.Record{ID: uint64(m.ID), Name: m.Name, InitialName: a.options.InitialNames[uint64(m.ID)], ClientURLs: m.ClientURLs, PeerURLs: m.PeerURLs, Learner: m.Learner, Witness: m.Witness}
+			r.Replica, r.AwaitsSwap = m.Replica, failstop.MissedTakeover(a.backend.View(), m.ID)
 			if m.ID == a.backend.Status().Member {
 				own := a.backend.Facts()
 				r.Answers, r.LastAnswer, r.Facts = true, time.Now(), &own

@@ -224,7 +224,7 @@ func noUser(name string) error {
 	return refuse(http.StatusNotFound, "auth: User %s does not exist.", name)
 }
 
-// createUser answers with status 200 if the client names roles, as etcd does.
+// createUser responds with status 200 if the client names roles, as etcd does.
 func (h *Handler) createUser(ctx context.Context, q *user, exists bool) (int, any, error) {
 	taken := refuse(http.StatusConflict, "auth: User %s already exists.", q.User)
 	switch {

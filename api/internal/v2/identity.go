@@ -71,7 +71,7 @@ func (h *Handler) identifyRoot(w http.ResponseWriter, r *http.Request) (*http.Re
 	return r, err == nil
 }
 
-// writeFailure answers with an error for which a path has no text of its own.
+// writeFailure responds with an error for which a path has no text of its own.
 func writeFailure(w http.ResponseWriter, err error) {
 	status, text := http.StatusInternalServerError, "Internal Server Error"
 	switch {

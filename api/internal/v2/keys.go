@@ -162,7 +162,7 @@ func readBody(r *http.Request) ([]byte, *refusal) {
 	return body, nil
 }
 
-// read answers with a node: from this member's state, or linearizable if the client wants
+// read responds with a node: from this member's state, or linearizable if the client wants
 // a quorum.
 func (h *Handler) read(ctx context.Context, q *request) reply {
 	node, at, done, err := h.node(ctx, q)

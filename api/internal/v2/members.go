@@ -124,7 +124,7 @@ func (h *Handler) changeMember(w http.ResponseWriter, r *http.Request, text stri
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// memberRefused answers with the error of a change of the members, as far as this API has
+// memberRefused responds with the error of a change of the members, as far as this API has
 // texts for it.
 func (h *Handler) memberRefused(w http.ResponseWriter, err error, id state.MemberID, text string) {
 	switch why := fault.Of(err); {
@@ -196,7 +196,7 @@ func checkURLs(texts []string) error {
 	return nil
 }
 
-// machines answers with the client URLs of all members.
+// machines responds with the client URLs of all members.
 func (h *Handler) machines(w http.ResponseWriter, r *http.Request) {
 	if !allow(w, r, http.MethodGet, http.MethodHead) {
 		return
@@ -209,12 +209,12 @@ func (h *Handler) machines(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, strings.Join(urls, ", "))
 }
 
-// writeJSON answers with a line of JSON.
+// writeJSON responds with a line of JSON.
 func writeJSON(w http.ResponseWriter, status int, v any) {
 	writeBody(w, status, append(marshal(v), '\n'))
 }
 
-// writeValue answers with JSON without a newline.
+// writeValue responds with JSON without a newline.
 func writeValue(w http.ResponseWriter, v any) { writeBody(w, http.StatusOK, marshal(v)) }
 
 func marshal(v any) []byte {
@@ -225,7 +225,7 @@ func marshal(v any) []byte {
 	return b
 }
 
-// writeMessage answers with an error, for all paths except keys.
+// writeMessage responds with an error, for all paths except keys.
 func writeMessage(w http.ResponseWriter, status int, text string) {
 	b := append([]byte(`{"message":`), appendText(nil, text)...)
 	writeBody(w, status, append(b, '}'))

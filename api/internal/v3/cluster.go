@@ -20,7 +20,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// cluster answers with revision 0 in the headers: members are not part of the history
+// cluster responds with revision 0 in the headers: members are not part of the history
 // of keys.
 type cluster struct {
 	pb.UnimplementedClusterServer

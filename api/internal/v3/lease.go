@@ -177,7 +177,7 @@ func (s lease) startList(ctx context.Context, view *state.View, request any, n i
 	return func() { release(); end() }, nil
 }
 
-// LeaseLeases answers from this member's state.
+// LeaseLeases responds from this member's state.
 func (s lease) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
 	view := s.backend.View()
 	access, err := s.gate.Auth.Access(ctx, view)

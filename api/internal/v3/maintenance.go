@@ -111,7 +111,7 @@ func (s maintenance) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashK
 	return resp, nil
 }
 
-// Defragment answers without a header, as etcd does.
+// Defragment responds without a header, as etcd does.
 func (s maintenance) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
 	if err := s.backend.Defragment(ctx); err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func (s maintenance) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*
 	return &pb.DefragmentResponse{}, nil
 }
 
-// MoveLeader answers without a header, as Defragment does.
+// MoveLeader responds without a header, as Defragment does.
 func (s maintenance) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
 	now := s.backend.Status()
 	if now.Leader != now.Member {

@@ -134,14 +134,14 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 func (m *method[M]) respond(ctx context.Context, began time.Time, need needs, r M, out []byte) ([]byte, proto.Message, error) {
 	if need != commit {
 		view, err := m.gate.Reads.View(ctx, need == barrier)
-		out, err = m.answerRead(ctx, began, view, err, r, out)
+		out, err = m.respondToRead(ctx, began, view, err, r, out)
 		return out, nil, err
 	}
 	outcome, err := m.gate.Writes.Propose(ctx, m.kind, r)
 	if err == nil && m.after != nil {
 		err = m.after(ctx, r)
 	}
-	out, err = m.answerWrite(&outcome, err, out)
+	out, err = m.respondToWrite(&outcome, err, out)
 	return out, outcome.Response, err
 }
 
@@ -155,7 +155,7 @@ func (m *method[M]) Respond(c *gate.Call, out []byte) ([]byte, error) {
 	if m.kind != 0 {
 		var outcome *state.Outcome
 		outcome, err = m.gate.Writes.OutcomeOf(c, m.kind)
-		if out, err = m.answerWrite(outcome, err, out); err == nil {
+		if out, err = m.respondToWrite(outcome, err, out); err == nil {
 			response = outcome.Response
 		}
 	} else {
@@ -163,12 +163,12 @@ func (m *method[M]) Respond(c *gate.Call, out []byte) ([]byte, error) {
 		view, err = m.gate.Reads.ViewFor(c)
 		r, _ := m.request(c.Request)
 		defer m.free(r)
-		out, err = m.answerRead(c.Context, c.Began, view, err, r, out)
+		out, err = m.respondToRead(c.Context, c.Began, view, err, r, out)
 	}
 	return out, m.end(c, err, c.Request, gate.Messages{Response: response, ResponseBytes: len(out) - size, User: c.User})
 }
 
-func (m *method[M]) answerRead(ctx context.Context, began time.Time, view *state.View, err error, r M, out []byte) ([]byte, error) {
+func (m *method[M]) respondToRead(ctx context.Context, began time.Time, view *state.View, err error, r M, out []byte) ([]byte, error) {
 	if err == nil {
 		out, err = m.read(ctx, view, r, out)
 	}
@@ -176,11 +176,11 @@ func (m *method[M]) answerRead(ctx context.Context, began time.Time, view *state
 	return out, err
 }
 
-func (m *method[M]) answerWrite(outcome *state.Outcome, err error, out []byte) ([]byte, error) {
+func (m *method[M]) respondToWrite(outcome *state.Outcome, err error, out []byte) ([]byte, error) {
 	if err != nil {
 		return out, err
 	}
-	response := outcome.Response.(answered)
+	response := outcome.Response.(headerResponse)
 	m.fill(response.GetHeader())
 	return wire.Append(out, response)
 }

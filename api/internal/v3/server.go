@@ -158,25 +158,25 @@ func (s *server) fill(h *pb.ResponseHeader) {
 	h.ClusterId, h.MemberId, h.RaftTerm = uint64(status.Cluster), uint64(status.Member), uint64(status.Term)
 }
 
-// answered is a response with a header.
-type answered interface {
+// headerResponse is a response with a header.
+type headerResponse interface {
 	proto.Message
 	GetHeader() *pb.ResponseHeader
 }
 
 // propose proposes a request and returns the state's response with a complete header.
-func propose[R answered](ctx context.Context, s *server, kind state.Kind, req proto.Message) (R, error) {
+func propose[R headerResponse](ctx context.Context, s *server, kind state.Kind, req proto.Message) (R, error) {
 	out, err := s.gate.Writes.Propose(ctx, kind, req)
 	return complete[R](s, out, err)
 }
 
 // configure is like propose, but for a membership change.
-func configure[R answered](ctx context.Context, s *server, kind state.Kind, req proto.Message, change backend.Change) (R, error) {
+func configure[R headerResponse](ctx context.Context, s *server, kind state.Kind, req proto.Message, change backend.Change) (R, error) {
 	out, err := s.gate.Writes.Configure(ctx, kind, req, change)
 	return complete[R](s, out, err)
 }
 
-func complete[R answered](s *server, out state.Outcome, err error) (response R, _ error) {
+func complete[R headerResponse](s *server, out state.Outcome, err error) (response R, _ error) {
 	if err != nil {
 		return response, err
 	}

@@ -130,9 +130,9 @@ func dataDirsFlag(cmd *cobra.Command) *[]string {
 	return cmd.Flags().StringSlice(dataDirFlag, nil, "data directories to examine on this machine")
 }
 
-// diagnosisPatience is how long to wait for a server that refuses connections. It is short, because the command has
+// diagnosisStartupWait is how long to wait for a server that refuses connections. It is short, because the command has
 // to report members that are down.
-const diagnosisPatience = time.Second
+const diagnosisStartupWait = time.Second
 
 // diagnose returns an error only if the user has to change the command.
 func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string) (diagnosis, error) {
@@ -166,7 +166,7 @@ func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string
 			}
 		}
 		return nil
-	}, cli.To(cfg), cli.NoDeadline, cli.Patience(diagnosisPatience))
+	}, cli.To(cfg), cli.NoDeadline, cli.StartupWait(diagnosisStartupWait))
 	var f *exit.Failure
 	if errors.As(err, &f) && (f.Code == exit.BadConnection || cli.NoResponse(f.Err)) {
 		text := strings.ReplaceAll(f.Hint, cli.Program, a.Called)
@@ -183,7 +183,7 @@ func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string
 	}
 	for _, dir := range dirs {
 		d.Findings = append(d.Findings, examine(dir, asked, &report)...)
-		referToAccident(d.Findings, dir, &report)
+		referToDataDir(d.Findings, dir, &report)
 	}
 	d.sort()
 	return d, nil

@@ -299,7 +299,7 @@ func whyNoResponse(ctx context.Context, a *cli.App, cfg clientv3.Config, endpoin
 func message(err error) string { return status.Convert(err).Message() }
 
 func statusOf(ctx context.Context, a *cli.App, cfg clientv3.Config, endpoint string) (*pb.StatusResponse, error) {
-	s, err := a.Open(ctx, a.Only(cfg, endpoint), cli.Patience(0))
+	s, err := a.Open(ctx, a.Only(cfg, endpoint), cli.StartupWait(0))
 	if err != nil {
 		return nil, err
 	}

@@ -164,7 +164,7 @@ func (b *bundle) collect(cmd *cobra.Command, dirs []string) error {
 			ask.member(ctx, name, m.ID.String(), slices.Concat(m.ClientURLs, cfg.Endpoints))
 		}
 		return nil
-	}, cli.To(cfg), cli.NoDeadline, cli.Patience(diagnosisPatience))
+	}, cli.To(cfg), cli.NoDeadline, cli.StartupWait(diagnosisStartupWait))
 }
 
 // asker sends requests of one user.

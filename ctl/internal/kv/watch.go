@@ -119,13 +119,13 @@ its arguments, or "progress" to request a progress notification.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			// The command waits for a server as it does after a lost connection. Without the notice, a wrong address
 			// would never show.
-			patience, notices := cli.Patience(math.MaxInt64), cli.Notices(cli.Diagnostics(cmd))
+			startupWait, notices := cli.StartupWait(math.MaxInt64), cli.Notices(cli.Diagnostics(cmd))
 			if interactive {
 				return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 					return inOneCluster(ctx, a, s.Client, func(ctx context.Context) error {
 						return watchLines(clientv3.WithRequireLeader(ctx), a, cmd, s)
 					})
-				}, cli.NoDeadline, patience, notices)
+				}, cli.NoDeadline, startupWait, notices)
 			}
 			request, err := flags.request(args, cmd.ArgsLenAtDash())
 			if err != nil {
@@ -154,7 +154,7 @@ its arguments, or "progress" to request a progress notification.`,
 				}
 				f.Err, f.Etcdctl = errors.New("watch is canceled by the server"), exit.Interrupted
 				return f
-			}, cli.Needs(request.needs()...), cli.NoDeadline, patience, notices)
+			}, cli.Needs(request.needs()...), cli.NoDeadline, startupWait, notices)
 		},
 	}
 	flags.register(cmd.Flags())

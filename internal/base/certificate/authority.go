@@ -82,7 +82,7 @@ func newAuthority(file string, cert *x509.Certificate, key crypto.Signer, text [
 	return a, err
 }
 
-func authorityTemplate(now time.Time) *x509.Certificate {
+func caTemplate(now time.Time) *x509.Certificate {
 	template := newTemplate(nil, now, 0)
 	template.Subject.CommonName = "kvorum cluster"
 	template.NotBefore, template.NotAfter = earliest, neverExpires
@@ -94,7 +94,7 @@ func authorityTemplate(now time.Time) *x509.Certificate {
 
 // CreateAuthority creates the CA of a new cluster and stores it in dir.
 func CreateAuthority(dir string, now time.Time) (*Authority, error) {
-	cert, key, err := issue(authorityTemplate(now), nil, nil)
+	cert, key, err := issue(caTemplate(now), nil, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -91,9 +91,9 @@ func TestRenewMember_AfterTwoThirds(t *testing.T) {
 	}
 }
 
-// A cluster that was founded by a wrong clock works after its correction, and until then for
+// A cluster that was bootstrapped with a wrong clock works after its correction, and until then for
 // machines whose clocks are right.
-func TestAuthority_FoundedByWrongClock(t *testing.T) {
+func TestAuthority_CreatedWithWrongClock(t *testing.T) {
 	now := time.Now() // by which VerifyMember verifies
 	for _, tt := range []struct {
 		name    string

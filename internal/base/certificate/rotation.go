@@ -64,7 +64,7 @@ func (a *Authority) Succeeds(other *Authority) bool { return a.cross != nil && o
 
 // Successor returns a new CA that this one has signed. It is not stored.
 func (a *Authority) Successor(now time.Time) (*Authority, error) {
-	template := authorityTemplate(now)
+	template := caTemplate(now)
 	template.Subject.CommonName += " " + rand.Text()[:8] // some clients find issuers by name alone
 	cert, key, err := issue(template, nil, nil)
 	if err != nil {

@@ -14,10 +14,10 @@ const (
 	Replaced  = "replaced-"   // prefix of a directory with earlier content
 )
 
-// Doubt returns why the data in a directory may lack changes that its member has acknowledged, or "" if nothing
+// WhyIncomplete returns why the data in a directory may lack changes that its member has acknowledged, or "" if nothing
 // indicates that. Such data may still be the best that is left, but it proves nothing about what a quorum stored.
 // The result is a clause, such as "its data was set aside".
-func Doubt(dir string) string {
+func WhyIncomplete(dir string) string {
 	dir = Find(dir)
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = real

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestDoubt(t *testing.T) {
+func TestWhyIncomplete(t *testing.T) {
 	for _, mark := range []string{"identity.json", Stopped, Rejoin} {
 		dir := t.TempDir()
 		kept := filepath.Join(dir, Replaced+"1")
@@ -17,11 +17,11 @@ func TestDoubt(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, mark), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if doubt := Doubt(dir); (doubt == "") != (mark == "identity.json") {
-			t.Errorf("with %s: %q", mark, doubt)
+		if reason := WhyIncomplete(dir); (reason == "") != (mark == "identity.json") {
+			t.Errorf("with %s: %q", mark, reason)
 		}
-		if got := SetAside(dir); !slices.Equal(got, []string{kept}) || Doubt(kept+"/") == "" {
-			t.Errorf("set aside: %v, %q", got, Doubt(kept))
+		if got := SetAside(dir); !slices.Equal(got, []string{kept}) || WhyIncomplete(kept+"/") == "" {
+			t.Errorf("set aside: %v, %q", got, WhyIncomplete(kept))
 		}
 	}
 }

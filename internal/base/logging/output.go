@@ -16,8 +16,8 @@ const (
 	// waitPerSecond limits the time that all callers of Write together spend waiting for a destination.
 	waitPerSecond = 50 * time.Millisecond
 
-	flushPatience = 2 * time.Second  // Flush gives up after this time without progress
-	flushTimeout  = 10 * time.Second // and after this time in any case
+	flushStallTimeout = 2 * time.Second  // Flush gives up after this time without progress
+	flushTimeout      = 10 * time.Second // and after this time in any case
 )
 
 // Stderr is the Output for the standard error of this process.
@@ -74,8 +74,8 @@ func (o *Output) Used() bool {
 // Write adds a line. It never fails.
 func (o *Output) Write(line []byte) (int, error) {
 	began := time.Now()
-	if drained, patience := o.add(line, began); patience > 0 {
-		written := await(drained, patience)
+	if drained, maxWait := o.add(line, began); maxWait > 0 {
+		written := await(drained, maxWait)
 		o.mu.Lock()
 		o.mu.waited += time.Since(began)
 		if !written && o.mu.drained == drained {
@@ -87,7 +87,7 @@ func (o *Output) Write(line []byte) (int, error) {
 }
 
 // add buffers a line, and returns how long the caller may wait until it is written.
-func (o *Output) add(line []byte, now time.Time) (drained chan struct{}, patience time.Duration) {
+func (o *Output) add(line []byte, now time.Time) (drained chan struct{}, maxWait time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.mu.used = true
@@ -112,9 +112,9 @@ func (o *Output) Flush() {
 	o.mu.Lock()
 	drained := o.mu.drained
 	o.mu.Unlock()
-	for range flushTimeout / flushPatience {
+	for range flushTimeout / flushStallTimeout {
 		before := o.handled.Load()
-		if drained == nil || await(drained, flushPatience) || o.handled.Load() == before {
+		if drained == nil || await(drained, flushStallTimeout) || o.handled.Load() == before {
 			return
 		}
 	}

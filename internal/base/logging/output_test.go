@@ -28,7 +28,7 @@ func TestOutput_DropsAndCountsLinesWhileBlocked(t *testing.T) {
 			fmt.Fprint(o, line)
 		}
 		o.Flush()
-		if took := time.Since(began); took > waitPerSecond+flushPatience {
+		if took := time.Since(began); took > waitPerSecond+flushStallTimeout {
 			t.Errorf("the process has waited for %v", took)
 		}
 		close(unblocked)

@@ -20,9 +20,9 @@ const (
 	probeInterval = 500 * time.Millisecond
 	probeTimeout  = 10 * time.Second
 
-	// A probe is overdue after patience + roundTrips*Endpoint.roundTrip. A new connection needs that many round
+	// A probe is overdue after overdueBase + roundTrips*Endpoint.roundTrip. A new connection needs that many round
 	// trips.
-	patience     = 500 * time.Millisecond
+	overdueBase  = 500 * time.Millisecond
 	roundTrips   = 4
 	roundTripMax = 2 * time.Second
 
@@ -88,7 +88,7 @@ func (p *Pool) probeLocked(e *Endpoint) *probe {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		close(r.done)
-		e.failing, e.silent = !r.ok, !r.ok && r.took > patience
+		e.failing, e.silent = !r.ok, !r.ok && r.took > overdueBase
 		if r.ok {
 			e.heard, e.roundTrip = time.Now(), min(max(r.took, e.roundTrip*3/4), roundTripMax)
 		}
@@ -141,7 +141,7 @@ func (p *Pool) abandonCalls(e *Endpoint) {
 // shouldLeave reports whether an endpoint fails its probe while another passes one (F2).
 func (p *Pool) shouldLeave(ctx context.Context, e *Endpoint) bool {
 	p.mu.Lock()
-	own, limit := p.refreshLocked(e), patience+roundTrips*e.roundTrip
+	own, limit := p.refreshLocked(e), overdueBase+roundTrips*e.roundTrip
 	p.mu.Unlock()
 	if own.passesWithin(ctx, limit) {
 		return false

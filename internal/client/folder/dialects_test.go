@@ -261,8 +261,8 @@ var namesLine = regexp.MustCompile(`\blines? \d+`)
 
 // explains reports whether a warning can explain a difference. Those about later exports and other readers cannot.
 func explains(warning string) bool {
-	for _, d := range []doubt{nameSplit, namesIndexes, propertiesMerged} {
-		if strings.HasSuffix(warning, doubtTexts[d]) {
+	for _, d := range []ambiguity{nameSplit, namesIndexes, propertiesMerged} {
+		if strings.HasSuffix(warning, ambiguityTexts[d]) {
 			return false
 		}
 	}

@@ -11,11 +11,11 @@ import (
 
 // A node is a part of a document in any nested format.
 type node struct {
-	line   int
-	text   string  // a scalar's value, as it was typed
-	fields []field // children of a mapping or list; list elements are named by their index
-	kind   kind
-	doubt  doubt // an ambiguity in this node or its name
+	line      int
+	text      string  // a scalar's value, as it was typed
+	fields    []field // children of a mapping or list; list elements are named by their index
+	kind      kind
+	ambiguity ambiguity // an ambiguity in this node or its name
 }
 
 type field struct {
@@ -85,7 +85,7 @@ func isMisplaced(f field) bool {
 	return f.name != "keys" && (f.name != "revision" || f.value.kind != scalar)
 }
 
-func (f *Folder) readExport(root *node, doubts *doubts) error {
+func (f *Folder) readExport(root *node, ambiguities *ambiguities) error {
 	for _, field := range root.fields {
 		if isMisplaced(field) {
 			return field.value.errorf("%.80q is outside \"keys\", where an export has its keys: indent it, or add "+
@@ -105,7 +105,7 @@ func (f *Folder) readExport(root *node, doubts *doubts) error {
 		if err != nil {
 			return field.value.errorf("%w", err)
 		}
-		doubts.addIf(true, field.value.doubt, field.value.line)
+		ambiguities.addIf(true, field.value.ambiguity, field.value.line)
 		e, err := field.value.entry()
 		if err != nil {
 			return err
@@ -126,14 +126,14 @@ func (f *Folder) add(name string, e Entry) error {
 }
 
 // flatten adds the keys of a mapping or list below a path. An empty list is a key with an empty value.
-func (d *Document) flatten(n *node, path string, o Options, doubts *doubts) error {
+func (d *Document) flatten(n *node, path string, o Options, ambiguities *ambiguities) error {
 	// In a document without nesting, names are meant as the paths of keys.
 	nested := path != "" || slices.ContainsFunc(n.fields, func(f field) bool { return f.value.kind != scalar })
 	for _, field := range n.fields {
 		name, value := path+field.name, field.value
-		doubts.addIf(true, value.doubt, value.line)
-		doubts.addIf(nested && strings.Contains(field.name, "/"), nameSplit, value.line)
-		doubts.addIf(value.resemblesList(), namesIndexes, value.line)
+		ambiguities.addIf(true, value.ambiguity, value.line)
+		ambiguities.addIf(nested && strings.Contains(field.name, "/"), nameSplit, value.line)
+		ambiguities.addIf(value.resemblesList(), namesIndexes, value.line)
 		if value.kind == list {
 			if o.RejectLists {
 				return value.errorf("the value of %.80q is a list: use 'kvorum apply', which also deletes the "+
@@ -143,7 +143,7 @@ func (d *Document) flatten(n *node, path string, o Options, doubts *doubts) erro
 		}
 		switch {
 		case len(value.fields) > 0:
-			if err := d.flatten(value, name+"/", o, doubts); err != nil {
+			if err := d.flatten(value, name+"/", o, ambiguities); err != nil {
 				return err
 			}
 		case value.kind != mapping:

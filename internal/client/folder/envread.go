@@ -24,7 +24,7 @@ type envNotes struct {
 }
 
 // readEnv reads a file of variables as a shell does, but without any expansion. titled means that it is an export.
-func (d *Document) readEnv(text string, titled bool, doubts *doubts) error {
+func (d *Document) readEnv(text string, titled bool, ambiguities *ambiguities) error {
 	rest := strings.ReplaceAll(text, "\r\n", "\n")
 	if !strings.Contains(strings.TrimSuffix(rest, "\n"), "\n") { // lines may end with CR
 		rest = strings.ReplaceAll(rest, "\r", "\n")
@@ -34,7 +34,7 @@ func (d *Document) readEnv(text string, titled bool, doubts *doubts) error {
 		first, after, _ := strings.Cut(rest, "\n")
 		var err error
 		if first = strings.TrimSpace(first); first != "" && first[0] != '#' {
-			after, err = d.readVariable(rest, &notes, func(applies bool, d doubt) { doubts.addIf(applies, d, line) })
+			after, err = d.readVariable(rest, &notes, func(applies bool, d ambiguity) { ambiguities.addIf(applies, d, line) })
 		} else if commentErr := d.readEnvComment(first, &notes); titled {
 			err = commentErr // outside an export, malformed metadata is an ordinary comment
 		}
@@ -66,7 +66,7 @@ func (d *Document) readEnvComment(comment string, notes *envNotes) error {
 }
 
 // readVariable reads the assignment at the beginning of text, and returns the text after its last line.
-func (d *Document) readVariable(text string, notes *envNotes, doubtIf func(bool, doubt)) (rest string, err error) {
+func (d *Document) readVariable(text string, notes *envNotes, warnIf func(bool, ambiguity)) (rest string, err error) {
 	first, _, _ := strings.Cut(text, "\n")
 	left, typed, found := strings.Cut(first, "=")
 	assignment := envName.FindStringSubmatch(strings.TrimSpace(left))
@@ -77,7 +77,7 @@ func (d *Document) readVariable(text string, notes *envNotes, doubtIf func(bool,
 
 	var value string
 	if quoted := strings.TrimLeft(raw, " \t"); quoted != "" && (quoted[0] == '"' || quoted[0] == '\'') {
-		if value, rest, err = quotedEnvValue(quoted, doubtIf); err != nil {
+		if value, rest, err = quotedEnvValue(quoted, warnIf); err != nil {
 			return "", err
 		}
 	} else {
@@ -86,12 +86,12 @@ func (d *Document) readVariable(text string, notes *envNotes, doubtIf func(bool,
 			typed = typed[:comment[0]]
 		}
 		value = strings.TrimSpace(typed)
-		doubtIf(trimsUnicodeSpace(typed), unicodeSpace)
-		doubtIf(envExpansion.MatchString(value), notExpanded)
-		doubtIf(!envExpansion.MatchString(value) && envSpecial.MatchString(value), envUnquoted)
+		warnIf(trimsUnicodeSpace(typed), unicodeSpace)
+		warnIf(envExpansion.MatchString(value), notExpanded)
+		warnIf(!envExpansion.MatchString(value) && envSpecial.MatchString(value), envUnquoted)
 	}
 	// A shell reads "A= b" as an empty variable and a command. It rejects "A = b", on which other readers agree.
-	doubtIf(value != "" && isBlankByte(raw[0]) && strings.HasSuffix(left, name), envUnquoted)
+	warnIf(value != "" && isBlankByte(raw[0]) && strings.HasSuffix(left, name), envUnquoted)
 
 	if notes.key != nil && notes.prefix+variableOf(*notes.key) == name { // the comment may be left from a removed line
 		name = *notes.key
@@ -101,7 +101,7 @@ func (d *Document) readVariable(text string, notes *envNotes, doubtIf func(bool,
 }
 
 // quotedEnvValue reads a value in quotes, which may have several lines, and returns the text after its last line.
-func quotedEnvValue(text string, doubtIf func(bool, doubt)) (value, rest string, err error) {
+func quotedEnvValue(text string, warnIf func(bool, ambiguity)) (value, rest string, err error) {
 	quote, end := text[0], 1
 	for ; end < len(text) && text[end] != quote; end++ {
 		if quote == '"' && text[end] == '\\' {
@@ -112,8 +112,8 @@ func quotedEnvValue(text string, doubtIf func(bool, doubt)) (value, rest string,
 		return "", "", errors.New("the closing quote is missing")
 	}
 	more, rest, _ := strings.Cut(text[end+1:], "\n")
-	doubtIf(strings.HasPrefix(more, "#"), envUnquoted)
-	doubtIf(trimsUnicodeSpace(more) && !strings.Contains(more, "#"), unicodeSpace)
+	warnIf(strings.HasPrefix(more, "#"), envUnquoted)
+	warnIf(trimsUnicodeSpace(more) && !strings.Contains(more, "#"), unicodeSpace)
 	if more = strings.TrimSpace(more); more != "" && more[0] != '#' {
 		return "", "", fmt.Errorf("unexpected %q after the closing quote: put the whole value in quotes", more)
 	}
@@ -121,9 +121,9 @@ func quotedEnvValue(text string, doubtIf func(bool, doubt)) (value, rest string,
 	if quote == '\'' {
 		return value, rest, nil
 	}
-	doubtIf(envExpansion.MatchString(envEscaped.ReplaceAllString(value, " ")), notExpanded)
+	warnIf(envExpansion.MatchString(envEscaped.ReplaceAllString(value, " ")), notExpanded)
 	return envEscaped.ReplaceAllStringFunc(value, func(escape string) string {
-		doubtIf(strings.ContainsAny(escape, "nrt\n"), envEscape)
+		warnIf(strings.ContainsAny(escape, "nrt\n"), envEscape)
 		switch escape[1] {
 		case 'n':
 			return "\n"

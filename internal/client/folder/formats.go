@@ -36,10 +36,10 @@ type formatSpec struct {
 
 // input is a document for the reader of a format.
 type input struct {
-	text   []byte // in UTF-8
-	number int    // Options.Document
-	titled bool   // the text begins with the title of an export
-	doubts *doubts
+	text        []byte // in UTF-8
+	number      int    // Options.Document
+	titled      bool   // the text begins with the title of an export
+	ambiguities *ambiguities
 }
 
 // formats describes all formats of documents. Help texts list them in this order, and the first matching pattern wins.
@@ -56,7 +56,7 @@ var formats = []formatSpec{
 	},
 	{
 		format: Env, title: ".env", patterns: []string{"*.env", ".env.*"}, writable: true,
-		flat: func(d *Document, in input) error { return d.readEnv(string(in.text), in.titled, in.doubts) },
+		flat: func(d *Document, in input) error { return d.readEnv(string(in.text), in.titled, in.ambiguities) },
 	},
 	{
 		format: TOML, title: "TOML", patterns: []string{"*.toml"},
@@ -65,11 +65,11 @@ var formats = []formatSpec{
 	},
 	{
 		format: INI, title: "INI", patterns: []string{"*.ini", "*.cnf"},
-		tree: func(in input) (*node, error) { return parseINI(string(in.text), in.doubts) },
+		tree: func(in input) (*node, error) { return parseINI(string(in.text), in.ambiguities) },
 	},
 	{
 		format: Properties, title: ".properties", patterns: []string{"*.properties"}, multiple: true,
-		flat: func(d *Document, in input) error { return d.readProperties(string(in.text), in.number, in.doubts) },
+		flat: func(d *Document, in input) error { return d.readProperties(string(in.text), in.number, in.ambiguities) },
 	},
 }
 

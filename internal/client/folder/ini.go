@@ -17,13 +17,13 @@ var (
 // An iniReader reads what the INI dialects of Python, PHP, MySQL and Git have in common. It rejects or reports the
 // lines on which they disagree.
 type iniReader struct {
-	lines  []string
-	doubts *doubts
+	lines       []string
+	ambiguities *ambiguities
 }
 
 // parseINI returns a tree in which each section is a mapping.
-func parseINI(text string, doubts *doubts) (*node, error) {
-	r := iniReader{splitLines(text), doubts}
+func parseINI(text string, ambiguities *ambiguities) (*node, error) {
+	r := iniReader{splitLines(text), ambiguities}
 	root := &node{kind: mapping}
 	section, sections := root, map[string]*node{}
 	title, seen := "", map[[2]string]bool{} // sections and names in lower case
@@ -45,11 +45,11 @@ func parseINI(text string, doubts *doubts) (*node, error) {
 			return nil, err
 		}
 		folded := [2]string{strings.ToLower(title), strings.ToLower(setting.name)}
-		doubts.addIf(seen[folded], iniCase, i+1)
+		ambiguities.addIf(seen[folded], iniCase, i+1)
 		seen[folded], section.fields, i = true, append(section.fields, setting), last
 	}
 	if defaults := sections["DEFAULT"]; defaults != nil {
-		doubts.addIf(len(sections) > 1 && len(defaults.fields) > 0, iniDefaults, defaults.line)
+		ambiguities.addIf(len(sections) > 1 && len(defaults.fields) > 0, iniDefaults, defaults.line)
 	}
 	return root, nil
 }
@@ -65,7 +65,7 @@ func (r iniReader) setting(first int) (_ field, last int, err error) {
 	if at >= 0 {
 		name, value = line[:at], line[at+1:]
 	}
-	r.doubts.addIf(trimsUnicodeSpace(r.lines[first], name, value), unicodeSpace, n.line)
+	r.ambiguities.addIf(trimsUnicodeSpace(r.lines[first], name, value), unicodeSpace, n.line)
 	switch name = strings.TrimSpace(name); {
 	case strings.HasPrefix(line, "!include"):
 		return field{}, 0, n.errorf("!include and !includedir are not supported: remove the line, and apply the " +
@@ -73,9 +73,9 @@ func (r iniReader) setting(first int) (_ field, last int, err error) {
 	case name == "" || name[0] == '[' || (at < 0 && strings.ContainsAny(name, " \t")):
 		return field{}, 0, n.errorf("expected [section] or name = value")
 	}
-	r.doubts.addIf(at < 0, iniFlag, n.line)
-	r.doubts.addIf(strings.Contains(name, ":"), iniColon, n.line)
-	r.doubts.addIf(strings.ContainsAny(name, ";#"), iniCommentKept, n.line)
+	r.ambiguities.addIf(at < 0, iniFlag, n.line)
+	r.ambiguities.addIf(strings.Contains(name, ":"), iniColon, n.line)
+	r.ambiguities.addIf(strings.ContainsAny(name, ";#"), iniCommentKept, n.line)
 	if n.text, err = r.value(value, n.line); err != nil {
 		return field{}, 0, n.errorf("%w", err)
 	}
@@ -94,7 +94,7 @@ func (r iniReader) setting(first int) (_ field, last int, err error) {
 			return field{}, 0, (&node{line: i + 1}).errorf("this line may be a setting or continue the previous " +
 				"value: indent all settings of a section equally")
 		}
-		r.doubts.addIf(true, iniContinued, i+1)
+		r.ambiguities.addIf(true, iniContinued, i+1)
 		parts, last = append(parts, more), i
 	}
 	n.text = strings.TrimPrefix(strings.Join(parts, "\n"), "\n")
@@ -104,10 +104,10 @@ func (r iniReader) setting(first int) (_ field, last int, err error) {
 // value reads the text after the name on one line.
 func (r iniReader) value(raw string, line int) (string, error) {
 	value := strings.TrimSpace(raw)
-	r.doubts.addIf(iniBackslash.MatchString(value), iniEscape, line)
-	r.doubts.addIf(iniReference.MatchString(value), notExpanded, line)
+	r.ambiguities.addIf(iniBackslash.MatchString(value), iniEscape, line)
+	r.ambiguities.addIf(iniReference.MatchString(value), notExpanded, line)
 	if quoted := iniQuoted.FindStringSubmatch(value); quoted != nil {
-		r.doubts.addIf(true, iniUnquoted, line)
+		r.ambiguities.addIf(true, iniUnquoted, line)
 		return quoted[1] + quoted[2], nil
 	}
 	if iniComment.MatchString(raw) {
@@ -118,8 +118,8 @@ func (r iniReader) value(raw string, line int) (string, error) {
 		return "", errors.New(`the final \ may continue the line or be part of the value: ` +
 			"join the lines, or use quotes")
 	}
-	r.doubts.addIf(strings.Contains(value, `"`), iniQuoteKept, line)
-	r.doubts.addIf(strings.ContainsAny(value, ";#"), iniCommentKept, line)
+	r.ambiguities.addIf(strings.Contains(value, `"`), iniQuoteKept, line)
+	r.ambiguities.addIf(strings.ContainsAny(value, ";#"), iniCommentKept, line)
 	return value, nil
 }
 

@@ -119,7 +119,7 @@ func (r *jsonReader) line() int { return r.lines.at(int(r.InputOffset())) }
 var jsonReplacement = regexp.MustCompile(`(?i)\\ufffd|\x{fffd}`)
 
 // token returns the next token, and jsonSurrogate if the decoder has replaced an invalid escape in it with U+FFFD.
-func (r *jsonReader) token() (json.Token, doubt, error) {
+func (r *jsonReader) token() (json.Token, ambiguity, error) {
 	start := r.InputOffset()
 	token, err := r.Token()
 	text, _ := token.(string)
@@ -127,15 +127,15 @@ func (r *jsonReader) token() (json.Token, doubt, error) {
 		count > len(jsonReplacement.FindAll(r.lines.text[start:r.InputOffset()], -1)) {
 		return token, jsonSurrogate, err
 	}
-	return token, noDoubt, err
+	return token, unambiguous, err
 }
 
 func (r *jsonReader) value(nameBytes, depth int) (*node, error) {
-	token, doubt, err := r.token()
+	token, ambiguity, err := r.token()
 	if err != nil {
 		return nil, err
 	}
-	n := &node{line: r.line(), doubt: doubt}
+	n := &node{line: r.line(), ambiguity: ambiguity}
 	if err := r.budget.spend(n, nodeBytes+nameBytes); err != nil {
 		return nil, err
 	}
@@ -151,10 +151,10 @@ func (r *jsonReader) value(nameBytes, depth int) (*node, error) {
 			n.kind = list
 		}
 		for r.More() {
-			name, nameDoubt := strconv.Itoa(len(n.fields)), noDoubt
+			name, nameAmbiguity := strconv.Itoa(len(n.fields)), unambiguous
 			if n.kind == mapping {
 				var token json.Token
-				if token, nameDoubt, err = r.token(); err != nil {
+				if token, nameAmbiguity, err = r.token(); err != nil {
 					return nil, err
 				}
 				name = token.(string)
@@ -163,7 +163,7 @@ func (r *jsonReader) value(nameBytes, depth int) (*node, error) {
 			if err != nil {
 				return nil, err
 			}
-			v.doubt = cmp.Or(v.doubt, nameDoubt)
+			v.ambiguity = cmp.Or(v.ambiguity, nameAmbiguity)
 			n.fields = append(n.fields, field{name, v})
 		}
 		if _, err := r.Token(); err != nil { // the closing delimiter

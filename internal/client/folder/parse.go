@@ -34,7 +34,7 @@ var exportTitle = regexp.MustCompile(`\A# kvorum export (\S.*/|/|) ?\r?\n`)
 
 // Parse reads a document. Its time and memory are linear in the size of text.
 func Parse(text []byte, format Format, o Options) (Document, error) {
-	var found doubts
+	var found ambiguities
 	d, err := parse(text, format, o, &found)
 	if err == nil {
 		d.Warnings = append(d.Warnings, found.warnings()...)
@@ -42,7 +42,7 @@ func Parse(text []byte, format Format, o Options) (Document, error) {
 	return d, err
 }
 
-func parse(text []byte, format Format, o Options, doubts *doubts) (Document, error) {
+func parse(text []byte, format Format, o Options, ambiguities *ambiguities) (Document, error) {
 	d := Document{Folder: Folder{Keys: map[string]Entry{}}}
 	if o.Document != 0 && !multiDocument.Has(format) {
 		return d, fmt.Errorf("only %s files have multiple documents, and the format is %s", multiDocument.Titles("and"), format)
@@ -58,7 +58,7 @@ func parse(text []byte, format Format, o Options, doubts *doubts) (Document, err
 	}
 
 	var root *node
-	in := input{text: text, number: o.Document, titled: title != nil, doubts: doubts}
+	in := input{text: text, number: o.Document, titled: title != nil, ambiguities: ambiguities}
 	switch spec := format.spec(); {
 	case spec.tree != nil:
 		root, err = spec.tree(in)
@@ -86,15 +86,15 @@ func parse(text []byte, format Format, o Options, doubts *doubts) (Document, err
 		return d, err
 	case root.isExport(title != nil):
 		// In JSON, which has no title, that is the form of every export without a revision.
-		doubts.addIf(format == YAML && title == nil && !root.has("revision"), yamlTakenForExport, root.line)
-		err = d.readExport(root, doubts)
+		ambiguities.addIf(format == YAML && title == nil && !root.has("revision"), yamlTakenForExport, root.line)
+		err = d.readExport(root, ambiguities)
 		return d, err
 	}
 	if root.kind != mapping {
 		return d, root.errorf("expected keys with values, such as \"colour: blue\"")
 	}
 	d.lists, d.empty = map[string]bool{}, map[string]bool{}
-	if err := d.flatten(root, "", o, doubts); err != nil {
+	if err := d.flatten(root, "", o, ambiguities); err != nil {
 		return d, err
 	}
 	d.addEmptyMappings()

@@ -15,7 +15,7 @@ const propertyBlanks = " \t\f"
 //
 // Spring splits such a file into documents at the comments #--- and !---. chosen selects one of those that are not
 // empty, counted from 1. With 0, all are merged.
-func (d *Document) readProperties(text string, chosen int, doubts *doubts) error {
+func (d *Document) readProperties(text string, chosen int, ambiguities *ambiguities) error {
 	lines := splitLines(text)
 	documents, separator := 0, 0 // separator is the line number of a separator since the last property, or 0
 	for i := 0; i < len(lines); i++ {
@@ -26,7 +26,7 @@ func (d *Document) readProperties(text string, chosen int, doubts *doubts) error
 		if line == "" || line[0] == '#' || line[0] == '!' {
 			continue
 		}
-		doubts.addIf(line == `\`, propertiesBackslash, number)
+		ambiguities.addIf(line == `\`, propertiesBackslash, number)
 		var joined strings.Builder
 		for (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1 { // an unescaped backslash continues the line
 			joined.WriteString(line[:len(line)-1])
@@ -40,7 +40,7 @@ func (d *Document) readProperties(text string, chosen int, doubts *doubts) error
 			continue
 		}
 		if documents == 0 || separator != 0 {
-			doubts.addIf(documents > 0 && chosen == 0, propertiesMerged, separator)
+			ambiguities.addIf(documents > 0 && chosen == 0, propertiesMerged, separator)
 			documents, separator = documents+1, 0
 		}
 		if chosen != 0 && chosen != documents {

@@ -44,7 +44,7 @@ func readState(root *os.Root) (s state, err error) {
 	}
 	if err == nil {
 		n.fields = slices.DeleteFunc(n.fields, func(f field) bool { return f.name == "folder" || f.name == "incomplete" || f.name == "files" })
-		err = s.readExport(n, new(doubts))
+		err = s.readExport(n, new(ambiguities))
 		s.History = historyOf(text)
 	}
 	if err != nil {

@@ -150,7 +150,7 @@ func (r *tomlReader) value(v *unstable.Node) (*node, error) {
 		n.text = string(v.Data)
 		typed := r.lines.text[v.Raw.Offset:][:v.Raw.Length]
 		if strings.Contains(n.text, "\r\n") && bytes.Contains(typed, []byte("\r\n")) {
-			n.doubt = tomlLineEnds
+			n.ambiguity = tomlLineEnds
 		}
 	}
 	return n, nil

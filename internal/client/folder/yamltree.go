@@ -124,7 +124,7 @@ func (c *yamlConverter) convert(y *yaml.Node) (*node, error) {
 	c.anchors[y] = n
 	// In "&a:b", the library ends the anchor at the colon, and YAML 1.2 at the next space.
 	if err == nil && y.Style == 0 && strings.IndexAny(y.Value, ":?") == 0 {
-		n.doubt = yamlAnchor
+		n.ambiguity = yamlAnchor
 	}
 	return n, err
 }

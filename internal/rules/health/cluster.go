@@ -129,7 +129,7 @@ type Member struct {
 	facts       *Facts        // nil: unknown
 	rejects     bool          // see Record
 	reason      string        // describes Problem
-	founder     string        // its name in --initial-cluster, if that is known
+	initialName string        // its name in --initial-cluster, if that is known
 	usualTrip   time.Duration // 0: unknown
 	holdsFormat bool
 	settings    map[string]string
@@ -166,7 +166,7 @@ func (c *Cluster) without(removed *Member) Quorum {
 type Record struct {
 	ID                   uint64
 	Name                 string // empty: it has never started
-	Founder              string // its name in --initial-cluster, if that is known
+	InitialName          string // its name in --initial-cluster, if that is known
 	ClientURLs, PeerURLs []string
 	Learner, Witness     bool
 	Replica              bool
@@ -265,7 +265,7 @@ func later(a, b time.Time) time.Time {
 func (r Record) member() Member {
 	m := Member{
 		ID: ID(r.ID), Name: r.Name, ClientURLs: append([]string{}, r.ClientURLs...), PeerURLs: append([]string{}, r.PeerURLs...), Voter: !r.Learner, Witness: r.Witness,
-		Answers: r.Answers, LastAnswer: Time{r.LastAnswer}, founder: r.Founder,
+		Answers: r.Answers, LastAnswer: Time{r.LastAnswer}, initialName: r.InitialName,
 		Replica: r.Replica, facts: r.Facts, rejects: r.Rejects, AwaitsSwap: r.AwaitsSwap && !r.Answers,
 	}
 	if r.RoundTrip > 0 && r.Answers {

@@ -19,7 +19,7 @@ type Directory struct {
 // AboutDirectory returns what to do about a data directory. The cluster is zero if no member answers.
 func (c *Cluster) AboutDirectory(d Directory) []Todo {
 	if d.Stopped != "" && (d.Asked || !c.excludes(d)) {
-		return []Todo{accidentTodo(d)}
+		return []Todo{cannotStartTodo(d)}
 	}
 	if c.excludes(d) {
 		if !d.Asked {
@@ -49,9 +49,9 @@ func (c *Cluster) AboutDirectory(d Directory) []Todo {
 	return list
 }
 
-// accidentTodo repeats why the server of a directory has stopped. Commands in backquotes are listed separately, where
+// cannotStartTodo repeats why the server of a directory has stopped. Commands in backquotes are listed separately, where
 // they are not wrapped.
-func accidentTodo(d Directory) Todo {
+func cannotStartTodo(d Directory) Todo {
 	t := Todo{ID: "data-dir-accident", Level: Warn, Title: "The member in " + d.Path + " has stopped and cannot start"}
 	parts := strings.Split(d.Stopped, "`")
 	t.Commands = []string{}

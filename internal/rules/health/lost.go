@@ -40,7 +40,7 @@ func silentMember(c *Cluster, m *Member, quorum bool) Todo {
 			cmp.Or(c.planned("replace-member", m.ID), c.afterLostDisk(m))
 	}
 	if m.Name == "" && m.LastAnswer.IsZero() && t.ID == "member-down" {
-		t.ID, t.Title = "member-not-started", cmp.Or(m.founder, "A new member")+" has not started yet"
+		t.ID, t.Title = "member-not-started", cmp.Or(m.initialName, "A new member")+" has not started yet"
 		t.Commands = []string{"kvorum member remove " + m.ID.String()}
 	}
 	switch {

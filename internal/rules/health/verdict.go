@@ -181,7 +181,7 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 			add(t)
 		case m.Answers:
 		case c.begins():
-			add(missingFounder(&m))
+			add(missingInitialMember(&m))
 		case len(awaited) > 0 && m.Voter: // aboutWitness says more
 		default:
 			add(silentMember(c, &m, quorum))
@@ -239,7 +239,7 @@ func (c *Cluster) begins() bool {
 	return c.Answering < c.Needed && !slices.ContainsFunc(c.Members, func(m Member) bool { return m.Name != "" })
 }
 
-func missingFounder(m *Member) Todo {
+func missingInitialMember(m *Member) Todo {
 	return Todo{
 		ID: "member-not-started", Level: Warn, Title: m.label() + " has not started yet",
 		Text: "Start it" + m.place() + " with the same --initial-cluster. If it is already running, its log shows why it cannot connect.",
@@ -258,7 +258,7 @@ func (c *Cluster) planned(action string, id ID) string {
 
 // label returns the name of a member, or the ID of one that has not started yet and is not in
 // --initial-cluster.
-func (m *Member) label() string { return cmp.Or(m.Name, m.founder, m.ID.String()) }
+func (m *Member) label() string { return cmp.Or(m.Name, m.initialName, m.ID.String()) }
 
 // place returns " on HOST", or nothing if the host is unknown.
 func (m *Member) place() string {

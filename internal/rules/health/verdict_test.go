@@ -116,14 +116,14 @@ func TestWhatToDo_SaysWhatTheAutopilotDoes(t *testing.T) {
 
 // The members of a new cluster have no names until there is a quorum.
 func TestJudge_NewCluster(t *testing.T) {
-	founders := func(names ...string) (records []Record) {
+	initialMembers := func(names ...string) (records []Record) {
 		for i, name := range names {
-			records = append(records, Record{ID: uint64(i + 1), Founder: name, PeerURLs: []string{"https://" + name + ".example:2380"}, Answers: i == 0})
+			records = append(records, Record{ID: uint64(i + 1), InitialName: name, PeerURLs: []string{"https://" + name + ".example:2380"}, Answers: i == 0})
 		}
 		return records
 	}
 	c := &Cluster{Backup: &Backup{}}
-	c.SetMembers(founders("i1", "i2", "i3"))
+	c.SetMembers(initialMembers("i1", "i2", "i3"))
 	c.Judge(time.Now())
 	if c.Status.Healthy() || c.Status.Title != "This new cluster waits for i2 and i3: start them." || c.Status.Text != "It works as soon as two members run." {
 		t.Errorf("%+v", c.Status)
@@ -132,7 +132,7 @@ func TestJudge_NewCluster(t *testing.T) {
 		t.Errorf("%+v", c.Todo)
 	}
 	c = &Cluster{}
-	c.SetMembers(founders("i1", "i2"))
+	c.SetMembers(initialMembers("i1", "i2"))
 	if got := judge(c).Title; got != "This new cluster waits for i2: start it." {
 		t.Error(got)
 	}

@@ -145,8 +145,8 @@ func (s *Store) serve(request any) (proto.Message, error) {
 	view := s.machine.View()
 	switch q := request.(type) {
 	case *pb.RangeRequest:
-		answer, err := view.Range(q)
-		r := state.Decode(answer)
+		result, err := view.Range(q)
+		r := state.Decode(result)
 		r.Header = headerOf(view)
 		return r, err
 	case *pb.TxnRequest:

@@ -196,7 +196,7 @@ func TestWatchFromNow_SkipsSeenRevisions(t *testing.T) {
 	d.wantEvent("a", 4)
 }
 
-// A cluster that was founded again with the same members, or restored, has the same ID and older revisions.
+// A cluster that was bootstrapped again with the same members, or restored, has the same ID and older revisions.
 func TestStoreBeginsAnew_NewWatchersReceiveItsEvents(t *testing.T) {
 	f := newFront(t, WatchOptions{})
 	read := f.watches.BeginRead()

@@ -79,7 +79,7 @@ func TestRun_WithRate(t *testing.T) {
 		if requests.Add(1) == 1 {
 			time.Sleep(200 * time.Millisecond) // both requests that are due meanwhile wait
 		}
-		return floor.Reply{Message: putAnswer(requests.Load())}
+		return floor.Reply{Message: putResponse(requests.Load())}
 	}}, nil)
 	got := run1(t, Put{}, Options{Addr: addr, Rate: 20, Requests: 11})
 	if got.Err() != nil || got.Requests != 11 || got.Elapsed < 450*time.Millisecond {
@@ -98,7 +98,7 @@ func TestRun_EndsWithContext(t *testing.T) {
 		case asked <- struct{}{}:
 		default:
 		}
-		return floor.Reply{Message: putAnswer(1 << 40)}
+		return floor.Reply{Message: putResponse(1 << 40)}
 	}}, nil)
 	go func() { <-asked; cancel() }()
 	if _, err := Run(ctx, Compact{}, Options{Addr: addr, Streams: 4}); err != nil {
@@ -203,14 +203,14 @@ func TestRun_CountsWrongResponses(t *testing.T) {
 		want  string
 	}{
 		"refusal":             {Put{}, floor.Reply{TrailersOnly: true, Status: "8", Text: "etcdserver: too many requests %28%C3%A9%29"}, "grpc-status 8: etcdserver: too many requests (é)"},
-		"refusal with body":   {Put{}, floor.Reply{Message: putAnswer(1), Status: "14", Text: "gone"}, "grpc-status 14: gone"},
+		"refusal with body":   {Put{}, floor.Reply{Message: putResponse(1), Status: "14", Text: "gone"}, "grpc-status 14: gone"},
 		"success of nothing":  {Put{}, floor.Reply{TrailersOnly: true}, "success without a response"},
 		"reset":               {Put{}, floor.Reply{Reset: http2.ErrCodeRefusedStream}, "REFUSED_STREAM"},
-		"put that did not":    {Put{}, floor.Reply{Message: putAnswer(0)}, "after revision 0"},
+		"put that did not":    {Put{}, floor.Reply{Message: putResponse(0)}, "after revision 0"},
 		"no protobuf":         {Put{}, floor.Reply{Message: []byte("\xff\xff")}, "malformed"},
 		"get of another key":  {Get{}, floor.Reply{Message: pairs("x", 256)}, `got "x"`},
 		"page of one":         {Page{}, floor.Reply{Message: pairs("x", 256)}, "gave 1 pairs"},
-		"txn without answers": {CompareAndPut{}, floor.Reply{Message: putAnswer(5)}, "0 responses"},
+		"txn without answers": {CompareAndPut{}, floor.Reply{Message: putResponse(5)}, "0 responses"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			addr := serve(t, floor.Responder{Answer: func(string, []byte) floor.Reply { return c.reply }}, nil)
@@ -226,7 +226,7 @@ func TestRun_CountsErrorsAfterGoAway(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		answered++
-		return floor.Reply{Message: putAnswer(int64(answered)), GoAway: answered > 10}
+		return floor.Reply{Message: putResponse(int64(answered)), GoAway: answered > 10}
 	}}, nil)
 	got := run1(t, Put{}, Options{Addr: addr, Streams: 4, Duration: time.Minute})
 	if got.Requests != 10 || got.Errors != 4 || !strings.Contains(got.FirstError.Error(), "went away: NO_ERROR bye") {
@@ -376,7 +376,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func putAnswer(revision int64) []byte {
+func putResponse(revision int64) []byte {
 	return must(proto.Marshal(&etcdserverpb.PutResponse{Header: &etcdserverpb.ResponseHeader{Revision: revision}}))
 }
 

@@ -95,8 +95,8 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// patience is how long a connection waits for a response.
-const patience = 30 * time.Second
+// responseTimeout is how long a connection waits for a response.
+const responseTimeout = 30 * time.Second
 
 // conn is a connection, owned by one goroutine.
 type conn struct {
@@ -110,7 +110,7 @@ type conn struct {
 }
 
 func (c *conn) run() error {
-	if err := c.net.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.net.SetDeadline(time.Now().Add(responseTimeout)); err != nil {
 		return err
 	}
 	if err := c.protocol.Open(c.net); err != nil {
@@ -147,7 +147,7 @@ func (c *conn) run() error {
 		}
 
 		in = append(in, make([]byte, 64<<10)...)
-		if err := c.net.SetDeadline(now.Add(patience)); err != nil {
+		if err := c.net.SetDeadline(now.Add(responseTimeout)); err != nil {
 			return err
 		}
 		n, err := c.net.Read(in[len(in)-64<<10:])

@@ -95,10 +95,10 @@ func hosts(urls []string) string {
 
 // CertCommands returns the subcommands of cert that need the key of the CA.
 func CertCommands() []*cobra.Command {
-	return []*cobra.Command{clientCertCommand(), authorityCommand(), rotateCommand()}
+	return []*cobra.Command{clientCertCommand(), createCACommand(), rotateCommand()}
 }
 
-func authorityCommand() *cobra.Command {
+func createCACommand() *cobra.Command {
 	var out string
 	c := &cobra.Command{
 		Use:   "authority",

@@ -29,7 +29,7 @@ func TestAuthority(t *testing.T) {
 		c.SetErr(io.Discard)
 		return c.Execute()
 	}
-	if err := run(authorityCommand()); err != nil {
+	if err := run(createCACommand()); err != nil {
 		t.Fatal(err)
 	}
 	if err := run(clientCertCommand(), "--authority-file="+filepath.Join(out, "authority.pem"), "alice"); err != nil {
@@ -48,7 +48,7 @@ func TestAuthority(t *testing.T) {
 	if _, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err != nil {
 		t.Error(err)
 	}
-	if err := run(authorityCommand()); err == nil {
+	if err := run(createCACommand()); err == nil {
 		t.Error("an authority was replaced")
 	}
 }

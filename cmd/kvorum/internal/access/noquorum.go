@@ -38,16 +38,16 @@ func LoginWithoutQuorum(ctx context.Context, g *cli.Globals) *cli.CertificateLog
 // certify returns a login with a new certificate for a user. It returns nil if the member at the endpoints has a quorum,
 // or if its CA is not on this host.
 func certify(ctx context.Context, user string, endpoints []string) *cli.CertificateLogin {
-	authorities := readableAuthorities()
-	if len(authorities) == 0 {
+	cas := readableCAs()
+	if len(cas) == 0 {
 		return nil
 	}
 	named := firstResponding(ctx, endpoints)
 	switch {
 	case strings.HasPrefix(named, "https://"):
-		return certifyAt(ctx, user, authorities, func(*certificate.Authority) []string { return []string{named} })
+		return certifyAt(ctx, user, cas, func(*certificate.Authority) []string { return []string{named} })
 	case named == "" && slices.Equal(endpoints, []string{cli.DefaultEndpoint}):
-		return certifyAt(ctx, user, authorities, onPortOf("http://"+cli.DefaultEndpoint))
+		return certifyAt(ctx, user, cas, onPortOf("http://"+cli.DefaultEndpoint))
 	case named == "" || !loopback.Only(named):
 		return nil
 	}
@@ -55,7 +55,7 @@ func certify(ctx context.Context, user string, endpoints []string) *cli.Certific
 	// checks wait for a leader, so they run concurrently.
 	lacks := make(chan bool, 1)
 	go func() { lacks <- unhealthy(ctx, []string{named}, nil) }()
-	login := certifyAt(ctx, user, authorities, onPortOf(named))
+	login := certifyAt(ctx, user, cas, onPortOf(named))
 	if !<-lacks {
 		return nil
 	}
@@ -119,9 +119,9 @@ func firstResponding(ctx context.Context, endpoints []string) string {
 	return ""
 }
 
-// readableAuthorities returns the CAs of the local members that this user may read.
-func readableAuthorities() (all []*certificate.Authority) {
-	for _, file := range local.Authorities() {
+// readableCAs returns the CAs of the local members that this user may read.
+func readableCAs() (all []*certificate.Authority) {
+	for _, file := range local.CAFiles() {
 		if a, err := certificate.OpenAuthority(filepath.Dir(file)); err == nil {
 			all = append(all, a)
 		}

@@ -40,7 +40,7 @@ func (f *DataFlags) Authority() (*certificate.Authority, error) {
 		dataDir = settings.DataDir
 	}
 	any := f.name == "" && f.dir == ""
-	if all := Authorities(); any && len(all) == 1 {
+	if all := CAFiles(); any && len(all) == 1 {
 		dataDir = filepath.Dir(filepath.Dir(all[0]))
 	} else if all := DataDirs(); any && len(all) > 1 && !IsMember(dataDir) {
 		return nil, fmt.Errorf("%d members are on this machine: add --name with one of %s", len(all),
@@ -74,8 +74,8 @@ func DataDirs() []string {
 	return all
 }
 
-// Authorities returns the paths of the CA certificates of the local members that this user may read.
-func Authorities() []string {
+// CAFiles returns the paths of the CA certificates of the local members that this user may read.
+func CAFiles() []string {
 	dirs, err := config.DefaultDataDir(os.Environ(), "*")
 	if err != nil {
 		return nil

@@ -67,9 +67,9 @@ kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
 				return fmt.Errorf("%w; nothing was recovered, and %s is unchanged", err, best.Dir)
 			}
 			printRecovered(out, best.Remains, o)
-			kept, err := keepAuthority(best.Dir, dataDir)
+			kept, err := keepCA(best.Dir, dataDir)
 			if !kept && datadir.IsEarlierContent(filepath.Base(best.Dir)) { // a rejoin leaves the CA in place
-				kept, err = keepAuthority(filepath.Dir(filepath.Clean(best.Dir)), dataDir)
+				kept, err = keepCA(filepath.Dir(filepath.Clean(best.Dir)), dataDir)
 			}
 			printAfterRestore(out, dataDir, kept, best.PeerURLs)
 			return err

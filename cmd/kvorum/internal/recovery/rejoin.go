@@ -91,9 +91,9 @@ func checkJoin(join []string, token string) error {
 	return nil
 }
 
-// keepAuthority copies the CA of the cluster from a former data directory into a restored one, so that clients and
+// keepCA copies the CA of the cluster from a former data directory into a restored one, so that clients and
 // members still trust it. It reports whether there is one.
-func keepAuthority(former, restored string) (kept bool, err error) {
+func keepCA(former, restored string) (kept bool, err error) {
 	a, err := certificate.OpenAuthority(certificate.Dir(former))
 	if former == "" || err != nil {
 		return false, nil // the server makes a new one if it needs one
@@ -106,10 +106,10 @@ func keepAuthority(former, restored string) (kept bool, err error) {
 
 // printAfterRestore prints what follows the start of a restored member: what happens to the certificates, and how
 // the other members return. peerURLs are those of the member, if they are known.
-func printAfterRestore(w io.Writer, dataDir string, keptAuthority bool, peerURLs []string) {
+func printAfterRestore(w io.Writer, dataDir string, keptCA bool, peerURLs []string) {
 	tokenCommand := "kvorum join-token --rejoin --data-dir " + shell.Quote(dataDir)
 	switch {
-	case keptAuthority:
+	case keptCA:
 		fmt.Fprintln(w, "The cluster keeps its CA, so the certificates of clients stay valid.")
 	case len(peerURLs) > 0:
 		fmt.Fprintf(w, "Then stop the other members, run this on each of their machines with the --name or "+

@@ -219,7 +219,7 @@ kvorum restore /mnt/backups --at 10m          # ten minutes ago`,
 				fmt.Fprintf(out, "\nThe other members on this machine are unchanged. To restore in place of one, add "+
 					"--name with one of %s.\n", strings.Join(local.BaseNames(all), ", "))
 			}
-			kept, err := keepAuthority(r.Kept, o.DataDir)
+			kept, err := keepCA(r.Kept, o.DataDir)
 			fmt.Fprintln(out)
 			printAfterRestore(out, o.DataDir, kept, nil)
 			return err

@@ -69,7 +69,7 @@ func AddedAgain(ctx context.Context, o Options, own Identity) bool {
 		return false
 	}
 	urls := slices.Sorted(slices.Values(o.Settings.InitialAdvertisePeerURLs.Strings()))
-	replies, _ := peerClient{o.DialPeer, otherFounders(o.Settings)}.clusters(ctx) // one reply is enough
+	replies, _ := peerClient{o.DialPeer, otherInitialPeerURLs(o.Settings)}.clusters(ctx) // one reply is enough
 	return slices.ContainsFunc(replies, func(c clusterInfo) bool {
 		return c.id == own.Cluster && slices.ContainsFunc(c.members, func(m memberInfo) bool {
 			return m.ID != own.Member && m.Name == "" && slices.Equal(slices.Sorted(slices.Values(m.PeerURLs)), urls)

@@ -5,12 +5,12 @@ import (
 	"strings"
 )
 
-// A doubt is an ambiguity: a reason why the program that owns a file may read one of its lines differently. The
+// An ambiguity is a reason why the program that owns a file may read one of its lines differently. The
 // readers choose one interpretation, and warn about the line.
-type doubt uint8
+type ambiguity uint8
 
 const (
-	noDoubt doubt = iota
+	unambiguous ambiguity = iota
 	notExpanded
 	unicodeSpace
 
@@ -36,10 +36,10 @@ const (
 	nameSplit
 	namesIndexes
 
-	doubtCount
+	ambiguityCount
 )
 
-var doubtTexts = [doubtCount]string{
+var ambiguityTexts = [ambiguityCount]string{
 	notExpanded:  "the value is stored as typed; variables and commands are not expanded",
 	unicodeSpace: "a no-break or other Unicode space is removed, although some programs keep it",
 
@@ -94,27 +94,27 @@ func (p places) String() string {
 	return text
 }
 
-// doubts collects the lines with each kind of ambiguity, so that a file causes one warning per kind.
-type doubts struct {
-	lines [doubtCount]places
-	last  [doubtCount]int
+// ambiguities collects the lines with each kind of ambiguity, so that a file causes one warning per kind.
+type ambiguities struct {
+	lines [ambiguityCount]places
+	last  [ambiguityCount]int
 }
 
 // addIf records an ambiguity on a line if applies is true.
-func (all *doubts) addIf(applies bool, d doubt, line int) {
-	if applies && d != noDoubt && all.last[d] != line {
+func (all *ambiguities) addIf(applies bool, d ambiguity, line int) {
+	if applies && d != unambiguous && all.last[d] != line {
 		all.last[d] = line
 		all.lines[d].add(func() string { return fmt.Sprint(line) })
 	}
 }
 
-func (all *doubts) warnings() (w Warnings) {
+func (all *ambiguities) warnings() (w Warnings) {
 	for d, lines := range all.lines {
 		switch {
 		case lines.count == 1:
-			w = append(w, fmt.Sprintf("line %s: %s", lines, doubtTexts[d]))
+			w = append(w, fmt.Sprintf("line %s: %s", lines, ambiguityTexts[d]))
 		case lines.count > 1:
-			w = append(w, fmt.Sprintf("lines %s: %s", lines, doubtTexts[d]))
+			w = append(w, fmt.Sprintf("lines %s: %s", lines, ambiguityTexts[d]))
 		}
 	}
 	return w

@@ -9,11 +9,11 @@ import (
 )
 
 func TestParse_ReportsDisputedLines(t *testing.T) {
-	covered := map[doubt]bool{}
+	covered := map[ambiguity]bool{}
 	for _, test := range []struct {
 		format Format
 		text   string // in which line 2 is disputed
-		want   doubt
+		want   ambiguity
 	}{
 		{INI, "[s]\nurl:h?a=b", iniColon},
 		{INI, "[s]\nlimit=128M;was 64M", iniCommentKept},
@@ -27,40 +27,40 @@ func TestParse_ReportsDisputedLines(t *testing.T) {
 		{INI, "x = a\n  b", iniContinued},
 		{INI, "x = a\nX = b", iniCase},
 		{INI, "[s]\n[DEFAULT]\nx = a", iniDefaults},
-		{INI, "[a.b]\nurl = http://h/?a=b&c=%20\npath: C:\\dir\nempty =", noDoubt},
+		{INI, "[a.b]\nurl = http://h/?a=b&c=%20\npath: C:\\dir\nempty =", unambiguous},
 		{Env, "A=1\nB=$A/x", notExpanded},
 		{Env, "A=1\nB=\"x\n`id`\"", notExpanded},
 		{Env, "A=1\nB=a&b", envUnquoted},
 		{Env, "A=1\nB=~/x", envUnquoted},
 		{Env, "A=1\nB=\"a\\nb\"", envEscape},
-		{Env, "A='$x \\n'\nB=\"\\$x \\\\n 5$\" # c\nC = h:1/a,b=c\nD=", noDoubt},
+		{Env, "A='$x \\n'\nB=\"\\$x \\\\n 5$\" # c\nC = h:1/a,b=c\nD=", unambiguous},
 		{Properties, "a=1\n#---\nb=2", propertiesMerged},
 		{Properties, "a=1\n\\\n#b", propertiesBackslash},
-		{Properties, "#---\na=1\n#----\nb=2\n#---\n", noDoubt},
+		{Properties, "#---\na=1\n#----\nb=2\n#---\n", unambiguous},
 		{YAML, "a: 1\nb: &x9:Tq", yamlAnchor},
 		{YAML, "# mine\nkeys:\n  signing: abc", yamlTakenForExport},
-		{YAML, "# kvorum export /a/\nkeys:\n  a/b: c", noDoubt},
+		{YAML, "# kvorum export /a/\nkeys:\n  a/b: c", unambiguous},
 		{YAML, "labels:\n  app.example/name: shop", nameSplit},
-		{YAML, "db/host: a\ndb/port: 1", noDoubt},
+		{YAML, "db/host: a\ndb/port: 1", unambiguous},
 		{YAML, "a: {0: x, 2: y}\nb: {1: x, 0: y}", namesIndexes},
 		{JSON, "{\"a\": \"\\ufffd\",\n\"\\ud83d\": 1}", jsonSurrogate},
 		{TOML, "a = \"\\r\\n\"\r\nb = '''x\r\ny'''", tomlLineEnds},
 	} {
-		want := Warnings{"line 2: " + doubtTexts[test.want]}
+		want := Warnings{"line 2: " + ambiguityTexts[test.want]}
 		covered[test.want] = true
-		if test.want == noDoubt {
+		if test.want == unambiguous {
 			want = nil
 		}
 		if d, err := Parse([]byte(test.text), test.format, Options{}); err != nil || !slices.Equal(d.Warnings, want) {
 			t.Errorf("%s %q: %q, %v; want %q", test.format, test.text, d.Warnings, err, want)
 		}
 	}
-	if len(covered) != int(doubtCount) {
-		t.Errorf("%d of %d doubts have a case", len(covered), doubtCount)
+	if len(covered) != int(ambiguityCount) {
+		t.Errorf("%d of %d ambiguities have a case", len(covered), ambiguityCount)
 	}
 }
 
-func TestParse_WarnsOnceForEachDoubt(t *testing.T) {
+func TestParse_WarnsOnceForEachAmbiguity(t *testing.T) {
 	text := ""
 	for i := range placesMax + 2 {
 		text += strings.Repeat("A", i+1) + "=$x\n"

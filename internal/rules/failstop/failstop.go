@@ -1,7 +1,7 @@
-// Package accident decides whether a member must stop because its data directory was emptied, rolled back, cloned or
+// Package failstop decides whether a member must stop because its data directory was emptied, rolled back, cloned or
 // bootstrapped again, or because it still runs etcd after a takeover. It has no clock and does no I/O, so members and
 // the simulator run the same rule.
-package accident
+package failstop
 
 import (
 	"fmt"

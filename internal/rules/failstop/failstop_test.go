@@ -1,4 +1,4 @@
-package accident
+package failstop
 
 import (
 	"testing"
@@ -9,7 +9,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// The cases without an accident matter most: a healthy member must not stop.
+// The cases without a failure matter most: a healthy member must not stop.
 func TestJudge(t *testing.T) {
 	own := state.Run{Member: 1, Incarnation: 2, Token: 11}
 	publish := &pb.Member{ID: 1, Name: "m1"}
@@ -81,7 +81,7 @@ func TestJudge(t *testing.T) {
 	} {
 		tt.Own = own
 		if got := tt.Judge(); got == nil && tt.want != 0 || got != nil && got.Kind != tt.want {
-			t.Errorf("%s: got %v, want accident %d", name, got, tt.want)
+			t.Errorf("%s: got %v, want failure %d", name, got, tt.want)
 		}
 	}
 }

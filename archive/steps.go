@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// defaultPatience is the timeout for a step that makes no progress. It is well below a minute because the caller may
+// defaultStallTimeout is the timeout for a step that makes no progress. It is well below a minute because the caller may
 // hold a snapshot, which keeps the table from freeing deleted data.
-const defaultPatience = 30 * time.Second
+const defaultStallTimeout = 30 * time.Second
 
 var errStalled = errors.New("timed out without progress")
 
@@ -22,21 +22,21 @@ const abandonTimeout = 250 * time.Millisecond
 // steps calls functions that may never return, as those of a share whose server is gone. Such a call cannot be ended,
 // only abandoned: its goroutine ends when the file system responds again, or with the process.
 type steps struct {
-	patience time.Duration
-	running  chan struct{} // contains an element for each call that has not returned
+	stallTimeout time.Duration
+	running      chan struct{} // contains an element for each call that has not returned
 }
 
 func newSteps() steps {
-	return steps{patience: defaultPatience, running: make(chan struct{}, stepsMax)}
+	return steps{stallTimeout: defaultStallTimeout, running: make(chan struct{}, stepsMax)}
 }
 
-// do calls a function and returns its error. It abandons the call after the timeout s.patience, or soon after ctx has
+// do calls a function and returns its error. It abandons the call after s.stallTimeout, or soon after ctx has
 // ended. Then the function may still run: after an error, the caller must not access any data that it uses.
 func (s *steps) do(ctx context.Context, function func() error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	timeout := time.NewTimer(s.patience)
+	timeout := time.NewTimer(s.stallTimeout)
 	defer timeout.Stop()
 	done := make(chan error, 1)
 	select {
@@ -67,5 +67,5 @@ func (s *steps) do(ctx context.Context, function func() error) error {
 }
 
 func (s *steps) stalled() error {
-	return fmt.Errorf("%w: the file system has not responded for %v; if it is a share, check its server", errStalled, s.patience)
+	return fmt.Errorf("%w: the file system has not responded for %v; if it is a share, check its server", errStalled, s.stallTimeout)
 }

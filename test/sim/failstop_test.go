@@ -6,11 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/rules/accident"
+	"github.com/kvorum/kvorum/internal/rules/failstop"
 	"github.com/kvorum/kvorum/state"
 )
 
-// In these simulations an operator's accident happens to a calm cluster. The affected machines must stop, no other
+// In these simulations an operator's mistake strikes a calm cluster. The affected machines must stop, no other
 // member may, and after their replacement no acknowledged write may be missing.
 
 // TestIdentitySeeds shows the reverse: no other fault makes a member stop.
@@ -21,8 +21,8 @@ func TestIdentitySeeds(t *testing.T) {
 	})
 }
 
-// runAccident causes an accident once all members have published their runs.
-func runAccident(t *testing.T, cause func(*world, *site), marks ...string) {
+// runFailure causes a failure once all members have published their runs.
+func runFailure(t *testing.T, cause func(*world, *site), marks ...string) {
 	runFewSeeds(t, func(w *world) {
 		w.calm(20 * time.Second)
 		s := w.addSite()
@@ -61,7 +61,7 @@ func (w *world) expectTerm(d time.Duration) {
 	term := w.term()
 	w.after(d, func() {
 		if w.term() != term {
-			w.fail("the accident has caused an election: term %d follows %d", w.term(), term)
+			w.fail("the failure has caused an election: term %d follows %d", w.term(), term)
 		}
 	})
 }
@@ -69,7 +69,7 @@ func (w *world) expectTerm(d time.Duration) {
 // TestRollbackSeeds puts an earlier disk back into a follower's machine, or an empty one. If the member has restarted
 // since the copy, all members reject it. Otherwise the leader proves the loss.
 func TestRollbackSeeds(t *testing.T) {
-	runAccident(t, func(w *world, s *site) {
+	runFailure(t, func(w *world, s *site) {
 		m := w.anyFollower()
 		old, mark := m.image(), "rollback within a run"
 		switch w.seed / 2 % 3 {
@@ -86,7 +86,7 @@ func TestRollbackSeeds(t *testing.T) {
 			m.install(old)
 			m.ran, s.excluded[m] = mark != "emptied disk", mark != "rollback within a run"
 			w.expectTerm(2 * w.election())
-			s.expectStop(m, 2*w.election(), mark, accident.LostData)
+			s.expectStop(m, 2*w.election(), mark, failstop.LostData)
 		})
 	}, "rollback within a run", "rollback across a restart", "emptied disk", "member replaced")
 }
@@ -94,14 +94,14 @@ func TestRollbackSeeds(t *testing.T) {
 // TestCloneSeeds starts a copy of a running member at another address. In some runs the original has restarted since
 // the copy. In others, a third member has no connection to the original, and may accept the clone at first.
 func TestCloneSeeds(t *testing.T) {
-	runAccident(t, func(w *world, s *site) {
+	runFailure(t, func(w *world, s *site) {
 		original, third := w.nemesis.any(), w.anyFollower()
 		clone := &member{w: w, id: original.id, ran: true, run: 1000, rate: 100, votes: original.votes}
 		clone.install(original.image())
 		s.machines, s.excluded[clone] = append(s.machines, clone), true
-		mark, want := "clone", accident.Cloned
+		mark, want := "clone", failstop.Cloned
 		if w.seed/2%3 == 1 {
-			mark, want = "outdated clone", accident.LostData
+			mark, want = "outdated clone", failstop.LostData
 			original.end(false)
 			original.start()
 		}
@@ -171,7 +171,7 @@ func TestSecondBootstrapSeeds(t *testing.T) {
 		w.after(12*w.election(), func() {
 			w.note(mark, leftover.id, 0, 0)
 			w.expectTerm(2 * w.election())
-			s.expectStop(leftover, 2*w.election(), mark, accident.Outvoted)
+			s.expectStop(leftover, 2*w.election(), mark, failstop.Outvoted)
 		})
 	}, "second bootstrap", "second bootstrap, restarted", "member replaced")
 }
@@ -179,12 +179,12 @@ func TestSecondBootstrapSeeds(t *testing.T) {
 // TestFirstMemberSeeds lets a member lose its disk and bootstrap a cluster of its own, as the flags of a first member
 // make it do. It must stop once the others call it.
 func TestFirstMemberSeeds(t *testing.T) {
-	runAccident(t, func(w *world, s *site) {
+	runFailure(t, func(w *world, s *site) {
 		first, second := w.members[0], w.otherWorld(1).members[0]
 		first.end(true)
 		first.diskLost, s.addresses[first.id] = true, second
 		w.after(w.nemesis.duration(5), func() {
-			s.expectStop(second, 5*w.election(), "first member bootstraps again", accident.SecondCluster)
+			s.expectStop(second, 5*w.election(), "first member bootstraps again", failstop.SecondCluster)
 		})
 	}, "first member bootstraps again", "member replaced")
 }

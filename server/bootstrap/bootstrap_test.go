@@ -15,7 +15,7 @@ import (
 )
 
 // Members are replaced one after the other by those of a new cluster, at the same addresses.
-func TestFound_InPlaceOfARunningCluster(t *testing.T) {
+func TestBootstrapCluster_InPlaceOfARunningCluster(t *testing.T) {
 	for _, tt := range []struct {
 		name, own, running string
 		refused            bool
@@ -43,9 +43,9 @@ func TestFound_InPlaceOfARunningCluster(t *testing.T) {
 			dial := func(ctx context.Context, address string) (net.Conn, error) {
 				return new(net.Dialer).DialContext(ctx, "tcp", strings.TrimPrefix(address, "http://"))
 			}
-			_, first, err := found(t.Context(), s, peerClient{dial, otherFounders(s)}, slog.New(slog.DiscardHandler))
+			_, first, err := bootstrapCluster(t.Context(), s, peerClient{dial, otherInitialPeerURLs(s)}, slog.New(slog.DiscardHandler))
 			if (err != nil) != tt.refused || err == nil && len(first.Members) != 2 {
-				t.Errorf("%d founders, %v", len(first.Members), err)
+				t.Errorf("%d initial members, %v", len(first.Members), err)
 			}
 		})
 	}

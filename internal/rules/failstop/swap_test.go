@@ -1,4 +1,4 @@
-package accident
+package failstop
 
 import (
 	"testing"

@@ -5,9 +5,9 @@ import (
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
-// referToAccident corrects the advice for a member that is down, if its data directory dir shows that it cannot start.
+// referToDataDir corrects the advice for a member that is down, if its data directory dir shows that it cannot start.
 // The cluster sees only that the member does not respond, and advises starting it.
-func referToAccident(findings []finding, dir string, c *health.Cluster) {
+func referToDataDir(findings []finding, dir string, c *health.Cluster) {
 	cluster, member := host.Owner(dir)
 	if health.ID(cluster) != c.ID || host.StopReason(dir) == "" {
 		return
