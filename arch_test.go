@@ -26,7 +26,7 @@ var levels = []string{
 	"fault metric internal/base...",
 	"internal/rules...",
 	"audit config latency listen rpc tracing wal web internal/format...",
-	"archive backup follow leader member... peer replica... state... watch internal/backend internal/rules/failstop | internal/client...",
+	"archive backup follow leader member... peer replica... state... watch internal/backend internal/rules/failstop | client internal/client...",
 	"api... console proxy... internal/serve...",
 	"cmd... ctl... dev kvorum kvorumtest server... internal/cli... internal/devcluster",
 	"examples... test... internal/testenv...",
@@ -243,6 +243,17 @@ func TestMember_KnowsNoClients(t *testing.T) {
 	}
 }
 
+func TestClient_LinksNoServer(t *testing.T) {
+	all := packages(t)
+	client := all[slices.IndexFunc(all, func(p pkg) bool { return p.name() == "client" })]
+	heavy := strings.Fields("github.com/cockroachdb/... go.etcd.io/raft/... github.com/aws/... github.com/spf13/...")
+	for _, linked := range client.Deps {
+		if matchesAny(heavy, linked) {
+			t.Errorf("package client links %s", linked)
+		}
+	}
+}
+
 // TestTests_AreIsolated checks that tests import package testenv, directly or not, if they start programs or test code
 // that reads variables.
 func TestTests_AreIsolated(t *testing.T) {
@@ -251,7 +262,7 @@ func TestTests_AreIsolated(t *testing.T) {
 	for _, p := range all {
 		deps[p.ImportPath] = p.Deps
 	}
-	readVariables := []string{module + "/config", module + "/archive", module + "/tracing", module + "/internal/cli"}
+	readVariables := []string{module + "/config", module + "/archive", module + "/tracing", module + "/client"}
 	for _, p := range all {
 		direct := slices.Concat(p.TestImports, p.XTestImports)
 		if len(direct) == 0 {

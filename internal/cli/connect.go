@@ -8,11 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/internal/base/resolve/grpcdial"
+	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/cluster"
 )
 
 // An Option changes how Connect and Open connect, or how their session explains errors.
@@ -99,22 +98,15 @@ func (a *App) options(notices io.Writer, opts []Option) options {
 }
 
 func (a *App) open(ctx context.Context, cfg clientv3.Config, o options) (_ *Session, err error) {
-	s := &Session{Config: cfg, Timeout: a.CommandTimeout, app: a, options: o, pool: newPool(cfg)}
-	var loginOptions []grpc.DialOption
-	anonymous := cfg.Password == "" && !o.lazy // as with etcdctl
-	if cfg.Username != "" && cfg.Token == "" && !anonymous {
-		s.login = coord.NewLogin(cfg.Username, cfg.Password)
-		loginOptions = s.login.DialOptions()
+	s := &Session{Config: cfg, app: a, options: o}
+	if cfg.Password == "" && !o.lazy {
+		cfg.Username = "" // as with etcdctl
 	}
-	cfg.Username, cfg.Password = "", "" // the client library would log in again for each stream
-	cfg.DialOptions = append([]grpc.DialOption{grpcdial.Option()}, cfg.DialOptions...)
-	cfg.DialOptions = slices.Concat(cfg.DialOptions, loginOptions, s.pool.DialOptions(max(a.DialTimeout, a.CommandTimeout)))
-	if s.Client, err = clientv3.New(cfg); err != nil {
-		s.pool.Close()
+	cfg.DialOptions = append(slices.Clip(cfg.DialOptions), cluster.WithTimeout(a.CommandTimeout))
+	if s.Public, err = client.New(cfg); err != nil {
 		return nil, err
 	}
-	s.pool.Attach(s.ActiveConnection())
-	s.Store, s.API = storeOf(s.ActiveConnection()), a.apiClient(s)
+	s.Conn = cluster.Of(s.Public.Etcd())
 	if o.lazy {
 		return s, nil
 	}
@@ -123,8 +115,4 @@ func (a *App) open(ctx context.Context, cfg clientv3.Config, o options) (_ *Sess
 		return nil, err
 	}
 	return s, nil
-}
-
-func storeOf(conn grpc.ClientConnInterface) coord.Store {
-	return coord.NewStore(conn, grpc.WaitForReady(true))
 }

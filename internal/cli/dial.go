@@ -12,13 +12,11 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/term"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
-	"github.com/kvorum/kvorum/internal/client/apiclient"
-	"github.com/kvorum/kvorum/internal/client/failover"
+	"github.com/kvorum/kvorum/internal/client/cluster"
 )
 
 // errRefused is returned if all endpoints refuse connections.
@@ -39,51 +37,12 @@ func (s *Session) connect(ctx context.Context) error {
 		}
 		s.ActiveConnection().ResetConnectBackoff()
 	}
-	if s.login == nil {
-		return nil
-	}
 	if s.Config.DialTimeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, s.Config.DialTimeout)
 		defer cancel()
 	}
-	_, err := s.login.Token(ctx, func(ctx context.Context, user, password string) (string, error) {
-		r, err := s.Authenticate(ctx, user, password)
-		if err != nil {
-			return "", err
-		}
-		return r.Token, nil
-	})
-	return err
-}
-
-// newPool returns a pool with the endpoints of cfg, under the addresses that the client library passes to gRPC.
-func newPool(cfg clientv3.Config) *failover.Pool {
-	var addresses []string
-	for _, endpoint := range cfg.Endpoints {
-		network, address, _ := Target(endpoint)
-		if network == "unix" && strings.HasPrefix(address, "/") {
-			address = "unix://" + address
-		} else if network == "unix" {
-			address = "unix:" + address
-		}
-		addresses = append(addresses, address)
-	}
-	return failover.NewPool(failover.Options{}, addresses...)
-}
-
-// apiClient returns the HTTP client of a session.
-func (a *App) apiClient(s *Session) *apiclient.Client {
-	cfg := s.Config
-	o := apiclient.Options{
-		TLS: cfg.TLS, DialTimeout: a.DialTimeout, Token: cfg.Token, Login: s.login, Pool: s.pool,
-	}
-	for _, endpoint := range cfg.Endpoints {
-		network, address, secure := Target(endpoint)
-		secure = secure || (cfg.TLS != nil && !strings.HasPrefix(endpoint, "http://"))
-		o.Endpoints = append(o.Endpoints, apiclient.Endpoint{Network: network, Address: address, TLS: secure})
-	}
-	return apiclient.New(o)
+	return s.LogIn(ctx)
 }
 
 // TerminalOf returns the command's standard error if that is a terminal, or else a writer that
@@ -131,7 +90,7 @@ func allRefuse(ctx context.Context, endpoints []string) bool {
 	ctx, cancel := context.WithTimeout(ctx, attemptTime)
 	defer cancel()
 	for _, endpoint := range endpoints {
-		network, address, _ := Target(endpoint)
+		network, address, _ := cluster.Target(endpoint)
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
 		if err == nil {
 			conn.Close()

@@ -20,10 +20,11 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pemfile"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/client/cluster"
 )
 
 // DefaultEndpoint is the default of --endpoints.
-const DefaultEndpoint = "127.0.0.1:2379"
+const DefaultEndpoint = cluster.DefaultEndpoint
 
 // StepBytesMax is the largest transaction that clients can send with the default --max-request-bytes.
 const StepBytesMax = 2<<20 - 64<<10
@@ -58,8 +59,8 @@ type Globals struct {
 // Register adds the flags to a flag set.
 func (g *Globals) Register(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&g.Endpoints, "endpoints", []string{DefaultEndpoint}, "client addresses of the members, separated by commas")
-	fs.DurationVar(&g.DialTimeout, "dial-timeout", 2*time.Second, "timeout for connecting and logging in")
-	fs.DurationVar(&g.CommandTimeout, "command-timeout", 5*time.Second, "timeout for a request, including connecting")
+	fs.DurationVar(&g.DialTimeout, "dial-timeout", cluster.DefaultDialTimeout, "timeout for connecting and logging in")
+	fs.DurationVar(&g.CommandTimeout, "command-timeout", cluster.DefaultTimeout, "timeout for a request, including connecting")
 	fs.DurationVar(&g.keepaliveTime, "keepalive-time", 2*time.Second, "time without activity after which the server is pinged; gRPC waits at least 10s")
 	fs.DurationVar(&g.keepaliveTimeout, "keepalive-timeout", 6*time.Second, "timeout for the response to a ping")
 	fs.IntVar(&g.MaxRequestBytes, "max-request-bytes", 0, "maximum size of a request, in bytes (0: 2 MiB)")
@@ -84,9 +85,6 @@ func (g *Globals) Register(fs *pflag.FlagSet) {
 	fs.BoolVar(&g.Debug, "debug", false, "write a debug log to standard error")
 }
 
-// environments are the prefixes of the environment variables, in order of precedence.
-var environments = []string{"KVORUM_", "ETCDCTL_"}
-
 // FromEnvironment sets the flags that are not on the command line.
 func FromEnvironment(fs *pflag.FlagSet) error {
 	var failed error
@@ -94,7 +92,7 @@ func FromEnvironment(fs *pflag.FlagSet) error {
 		if f.Changed || failed != nil {
 			return
 		}
-		value, name := Variable(strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_")))
+		value, name := cluster.Variable(strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_")))
 		if value == "" {
 			return
 		}
@@ -298,16 +296,4 @@ func (a *App) auth(cmd *cobra.Command) (*clientv3.AuthConfig, error) {
 	}
 	a.password = password // for further clients of the same command
 	return &clientv3.AuthConfig{Username: a.User, Password: a.password}, nil
-}
-
-// Variable returns the value of an environment variable, whose name is given
-// without prefix, and its full name.
-func Variable(name string) (value, full string) {
-	for _, prefix := range environments {
-		full = prefix + name
-		if value = os.Getenv(full); value != "" {
-			break
-		}
-	}
-	return value, full
 }

@@ -8,10 +8,11 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/url"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/client/cluster"
 )
 
 // ProbeTimeout bounds each step of a probe. It is short because the request has
@@ -25,7 +26,7 @@ const TryAnother = " Use --endpoints to connect to another one."
 // fails, and whether the endpoint accepts connections. The timeout applies to
 // each step.
 func Probe(ctx context.Context, endpoint string, config *tls.Config, timeout time.Duration) (hint string, open bool) {
-	network, address, secure := Target(endpoint)
+	network, address, secure := cluster.Target(endpoint)
 	dialer := net.Dialer{Timeout: timeout}
 	conn, err := dialer.DialContext(ctx, network, address)
 	if misspelt := (*net.AddrError)(nil); errors.As(err, &misspelt) {
@@ -107,22 +108,6 @@ func probeTLS(ctx context.Context, endpoint, address string, conn net.Conn, conf
 func isAlert(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "remote error"
-}
-
-// Target returns the network and address to dial for an endpoint, and whether its
-// scheme requires TLS.
-func Target(endpoint string) (network, address string, secure bool) {
-	u, err := url.Parse(endpoint)
-	if err != nil || (u.Host == "" && u.Path == "") {
-		return "tcp", endpoint, false
-	}
-	switch u.Scheme {
-	case "unix", "unixs":
-		return "unix", u.Host + u.Path, u.Scheme == "unixs"
-	case "http", "https":
-		return "tcp", u.Host, u.Scheme == "https"
-	}
-	return "tcp", endpoint, false
 }
 
 // Reason returns the innermost error, such as "connection refused".

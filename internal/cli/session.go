@@ -6,38 +6,29 @@ import (
 	"encoding/json"
 	"errors"
 	"net/url"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/cluster"
 	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/client/failover"
 )
 
-// Session is the connections of a command to one cluster, as one user. They share one endpoint pool and one token,
-// log in again when that expires, and reconnect within two seconds after an outage.
+// Session is the client of a command, and the connections behind it. Its Timeout is --command-timeout.
 type Session struct {
-	*clientv3.Client
+	*cluster.Conn
 
-	Store   coord.Store       // its calls wait for a connection, so give them a deadline
-	API     *apiclient.Client // requires a server that serves /api/v1, unlike Client and Store
-	Config  clientv3.Config
-	Timeout time.Duration // for one request: --command-timeout
+	Public *client.Client
+	Config clientv3.Config
 
 	app     *App
 	options options
-	pool    *failover.Pool
-	login   *coord.Login // nil without a password
 }
 
-// Close closes the connections.
-func (s *Session) Close() {
-	s.API.Close()
-	s.pool.Close()
-	s.Client.Close()
-}
+// Close closes the client.
+func (s *Session) Close() { s.Public.Close() }
 
 // Request sends a request to the HTTP API, with Timeout as its deadline. It decodes the response, and also returns it
 // unchanged.

@@ -23,6 +23,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/client/cluster"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
 )
 
@@ -95,11 +96,11 @@ the backup with its own settings. The command never adds an unencrypted backup t
 		Example: "{{program}} backup now /mnt/backups",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(recipients) == 0 {
-				if keys, _ := cli.Variable("BACKUP_RECIPIENTS"); keys != "" {
+				if keys, _ := cluster.Variable("BACKUP_RECIPIENTS"); keys != "" {
 					recipients = strings.Split(keys, ",")
 				}
 			}
-			if value, _ := cli.Variable("BACKUP_PIECES"); value != "" && !cmd.Flags().Changed("pieces") {
+			if value, _ := cluster.Variable("BACKUP_PIECES"); value != "" && !cmd.Flags().Changed("pieces") {
 				var err error
 				if pieces, err = config.ParseBool(value); err != nil {
 					return exit.BadArgsf("KVORUM_BACKUP_PIECES must be true or false, not %q", value)
@@ -137,7 +138,7 @@ func historyFlag(cmd *cobra.Command, history *string) {
 }
 
 func locationOf(args []string) (string, error) {
-	location, _ := cli.Variable("BACKUP_TO")
+	location, _ := cluster.Variable("BACKUP_TO")
 	switch {
 	case len(args) == 1:
 		return args[0], nil

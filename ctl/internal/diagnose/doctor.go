@@ -24,6 +24,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/cluster"
 	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
@@ -272,7 +273,7 @@ func unreachable(ctx context.Context, a *cli.App, report *health.Cluster) (all [
 		dials.Go(func() {
 			var last error
 			for _, url := range m.ClientURLs {
-				network, address, _ := cli.Target(url)
+				network, address, _ := cluster.Target(url)
 				conn, err := (&net.Dialer{Timeout: a.DialTimeout}).DialContext(ctx, network, address)
 				if err == nil {
 					conn.Close()

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"iter"
 	"math"
 	"strings"
 	"sync"
@@ -19,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/client/cluster"
 )
 
 // watchFlags are the flags of watch, on the command line and in the input of
@@ -56,8 +56,8 @@ func (f *watchFlags) request(args []string, dash int) (watchRequest, error) {
 			return o, exit.BadArgsf("bad number of arguments (found separator --, but no commands)")
 		}
 	}
-	key, keyName := cli.Variable("WATCH_KEY")
-	end, endName := cli.Variable("WATCH_RANGE_END")
+	key, keyName := cluster.Variable("WATCH_KEY")
+	end, endName := cluster.Variable("WATCH_RANGE_END")
 	switch {
 	case key == "" && end != "":
 		return o, exit.BadArgsf("%s is empty but got %s=%q", keyName, endName, end)
@@ -136,7 +136,7 @@ its arguments, or "progress" to request a progress notification.`,
 				defer w.guard.Close()
 				var refused error
 				err := inOneCluster(ctx, a, s.Client, func(ctx context.Context) (err error) {
-					events := w.open(clientv3.WithRequireLeader(ctx), s, request)
+					events := watcherOf(a, s).Watch(clientv3.WithRequireLeader(ctx), request.key, request.opts...)
 					refused, err = w.follow(ctx, events, request.command)
 					return err
 				})
@@ -185,20 +185,17 @@ type watcher struct {
 	mu    sync.Mutex // held while printing, and while a command runs
 }
 
-// open starts a watch. Like the original, etcdctl does not resume it after a member has lost its leader.
-func (w *watcher) open(ctx context.Context, s *cli.Session, request watchRequest) iter.Seq[clientv3.WatchResponse] {
-	failures := 0
-	return resumableWatch(ctx, s.Client, request, func() bool {
-		// The client library gives calls to the endpoints in turn. With the same number of calls between all attempts,
-		// each could reach the same member, so only every other one checks the quorum.
-		failures++
-		return w.app.Called != cli.Etcdctl && (failures%2 == 1 || hasQuorum(ctx, s, request.key))
-	})
+// watcherOf returns the watcher of a session. Like the original, etcdctl ends a watch whose member has lost its leader.
+func watcherOf(a *cli.App, s *cli.Session) clientv3.Watcher {
+	if a.Called == cli.Etcdctl {
+		return clientv3.NewWatcher(s.Client)
+	}
+	return s.Public
 }
 
 // follow prints the events of a watch until it ends. refused is the reason if
 // the server has cancelled it.
-func (w *watcher) follow(ctx context.Context, watch iter.Seq[clientv3.WatchResponse], command []string) (refused, err error) {
+func (w *watcher) follow(ctx context.Context, watch clientv3.WatchChan, command []string) (refused, err error) {
 	for r := range watch {
 		if r.Canceled {
 			refused = r.Err()
@@ -243,7 +240,7 @@ func (w *watcher) show(ctx context.Context, r clientv3.WatchResponse, command []
 
 // watchLines executes the lines of standard input until it ends.
 func watchLines(ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session) (err error) {
-	w := &watcher{app: a, cmd: cmd}
+	w, source := &watcher{app: a, cmd: cmd}, watcherOf(a, s)
 	defer w.guard.Close()
 	ctx, cancel := context.WithCancelCause(ctx)
 	var following sync.WaitGroup
@@ -275,7 +272,7 @@ func watchLines(ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Sess
 			fmt.Fprintf(cli.Diagnostics(cmd), "Invalid command: %s (watch and progress supported)\n", line)
 			continue
 		case words[0] == "progress":
-			if err := s.RequestProgress(ctx); err != nil {
+			if err := source.RequestProgress(ctx); err != nil {
 				return err
 			}
 			continue
@@ -290,7 +287,7 @@ func watchLines(ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Sess
 		if err := fs.Parse(words[1:]); err != nil {
 			return exit.BadArgsf("%w", err)
 		}
-		if key, _ := cli.Variable("WATCH_KEY"); key == "" && fs.NArg() == 0 {
+		if key, _ := cluster.Variable("WATCH_KEY"); key == "" && fs.NArg() == 0 {
 			invalid(line, "command type or key is not provided")
 			continue
 		}
@@ -302,7 +299,7 @@ func watchLines(ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Sess
 		case err != nil:
 			return err
 		}
-		watch := w.open(ctx, s, request) // before the next line is read
+		watch := source.Watch(ctx, request.key, request.opts...) // before the next line is read
 		following.Go(func() {
 			refused, err := w.follow(ctx, watch, request.command)
 			if err != nil {

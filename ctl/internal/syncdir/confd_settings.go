@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/client/cluster"
 )
 
 // confdSettings is the content of confd.toml.
@@ -134,7 +134,7 @@ func (c confdSettings) setFlags(flags *pflag.FlagSet, logf, warnf logFunc) error
 
 // isSet reports whether the command line or the environment sets a global flag.
 func isSet(flags *pflag.FlagSet, name string) bool {
-	value, _ := cli.Variable(strings.ToUpper(strings.ReplaceAll(name, "-", "_")))
+	value, _ := cluster.Variable(strings.ToUpper(strings.ReplaceAll(name, "-", "_")))
 	return flags.Changed(name) || value != ""
 }
 

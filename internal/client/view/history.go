@@ -10,6 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/failover"
+	"github.com/kvorum/kvorum/internal/client/resume"
 )
 
 // HasHistory reports whether the store's uncompacted history contains a change of a selected key with a prefix.
@@ -45,12 +47,9 @@ func firstResponse(ctx context.Context, store coord.Store, prefix string, from i
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := store.Watch.Watch(requireLeader(ctx))
-	if err != nil {
-		return nil, err
-	}
+	stream := watch(ctx, store, failover.Moved)
 	key, end := Prefix(prefix)
-	_ = stream.Send(createRequest(key, end, from)) // Recv returns the cause of an error
+	stream.Send(createRequest(key, end, from))
 	if created, err := stream.Recv(); err != nil || created.Canceled {
 		return created, err
 	}
@@ -60,7 +59,7 @@ func firstResponse(ctx context.Context, store coord.Store, prefix string, from i
 			case <-ctx.Done():
 				return
 			case <-time.After(progressInterval):
-				_ = stream.Send(progressRequest())
+				stream.Send(resume.Progress())
 			}
 		}
 	})

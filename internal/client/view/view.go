@@ -2,8 +2,9 @@
 // outages.
 //
 // A watch that resumes at its last revision is not enough: after a restore, the store reuses revisions, and the
-// watch waits or skips changes without an error. So after a broken watch all keys are read again, unless
-// Options.Load is set. A proxy may hide the break, so a periodic linearizable read also checks that the store is
+// watch waits or skips changes without an error. So a watch only moves from a failed member to a working one of the
+// same store. After any other break all keys are read again, unless Options.Load is set.
+// A proxy may hide the break, so a periodic linearizable read also checks that the store is
 // still the same one, and that the watch has caught up with it.
 //
 //	V1: after each Update, the copy equals the range at one revision.
@@ -28,6 +29,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/failover"
+	"github.com/kvorum/kvorum/internal/client/resume"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
@@ -203,9 +205,7 @@ func session(ctx context.Context, store coord.Store, o Options, at *position) er
 	}
 	f.revision.Store(at.revision)
 	wg.Go(func() { cancel(f.probe(ctx)) })
-	if f.stream, err = store.Watch.Watch(requireLeader(ctx)); err != nil {
-		return cmp.Or(context.Cause(ctx), err)
-	}
+	f.stream = watch(ctx, store, func(err error) bool { return errors.Is(err, failover.ErrAbandoned) && f.isSameStore(ctx) })
 	wg.Go(func() { cancel(f.receive(ctx)) })
 	err = f.apply(ctx)
 	at.revision = f.revision.Load()
@@ -220,13 +220,13 @@ func requireLeader(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 }
 
-func createRequest(key, end string, from int64) *pb.WatchRequest {
-	create := &pb.WatchCreateRequest{Key: []byte(key), RangeEnd: []byte(end), StartRevision: from}
-	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
+func watch(ctx context.Context, store coord.Store, resumes func(error) bool) *resume.Stream {
+	open := func(ctx context.Context) (pb.Watch_WatchClient, error) { return store.Watch.Watch(ctx) }
+	return resume.Watch(requireLeader(ctx), resume.Options{Open: open, Resumes: resumes})
 }
 
-func progressRequest() *pb.WatchRequest {
-	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
+func createRequest(key, end string, from int64) *pb.WatchRequest {
+	return resume.Create(&pb.WatchCreateRequest{Key: []byte(key), RangeEnd: []byte(end), StartRevision: from})
 }
 
 // follower is one watch, and the checks that it is current.
@@ -235,7 +235,7 @@ type follower struct {
 	options Options
 	store   coord.Store
 	first   position // the position at which the watch starts
-	stream  pb.Watch_WatchClient
+	stream  *resume.Stream
 
 	responses chan *pb.WatchResponse
 	targets   chan int64    // revisions that the store has reached
@@ -243,6 +243,18 @@ type follower struct {
 
 	history  lineage.ID   // owned by probe
 	revision atomic.Int64 // the revision of the copy; written by apply
+}
+
+// isSameStore reports whether the store certainly continues the history of the copy.
+func (f *follower) isSameStore(ctx context.Context) bool {
+	at := f.first
+	at.revision = f.revision.Load()
+	history, err := historyOf(ctx, f.store, f.options.Timeout)
+	if err != nil || history.IsZero() || at.history.IsZero() {
+		return false
+	}
+	header, err := currentHeader(ctx, f.store, f.options)
+	return err == nil && at.isIn(header, history)
 }
 
 func (f *follower) receive(ctx context.Context) error {
@@ -319,8 +331,7 @@ func (f *follower) probe(ctx context.Context) error {
 // apply passes the responses of the watch to Options.Apply, and requests progress until the copy has reached the
 // revision of the last probe.
 func (f *follower) apply(ctx context.Context) error {
-	// Errors of Send are left to Recv, which knows their cause.
-	_ = f.stream.Send(createRequest(f.options.Key, f.options.End, max(f.first.revision+1, f.first.from)))
+	f.stream.Send(createRequest(f.options.Key, f.options.End, max(f.first.revision+1, f.first.from)))
 	var (
 		target   int64            // the revision that the copy must reach, or 0
 		again    <-chan time.Time // triggers the next progress request; nil without a target
@@ -343,7 +354,7 @@ func (f *follower) apply(ctx context.Context) error {
 			}
 			again = time.After(progressInterval)
 			if created {
-				_ = f.stream.Send(progressRequest())
+				f.stream.Send(resume.Progress())
 			}
 		case r := <-f.responses:
 			switch {

@@ -25,7 +25,7 @@ type cursor struct {
 	watchers map[*watcher]struct{}
 
 	accepted bool  // a member has accepted it, on this stream or another one
-	running  bool  // created on the present connection
+	running  bool  // created on its stream
 	id       int64 // its watch ID there
 	closed   bool
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -230,8 +231,23 @@ func (r *renewer) send(lease int64) {
 
 // run keeps the stream connected until the last client has left.
 func (r *renewer) run() {
-	if err := retry(r.ctx, r.of.options.Logger, r.serve); err != nil {
-		r.fail(err)
+	var retry failover.Backoff
+	for {
+		received, err := r.serve()
+		if r.ctx.Err() != nil {
+			return
+		}
+		if final(err) {
+			r.fail(err)
+			return
+		}
+		r.of.options.Logger.Debug("a stream to a member broke and is opened again", "error", err)
+		if received {
+			retry = failover.Backoff{}
+		}
+		if !retry.Wait(r.ctx) {
+			return
+		}
 	}
 }
 

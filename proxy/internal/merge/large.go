@@ -16,33 +16,32 @@ import (
 const tooLarge = "kvorum: a revision is too large for the memory of the proxy: read the keys again, or watch a member"
 
 // receiveWhole returns the next response of a member, with the events of all its fragments. If they exceed the limit,
-// it returns none of them, and fits is false. Only one stream gathers fragments at a time.
-func (w *Watches) receiveWhole(ctx context.Context, from pb.Watch_WatchClient) (
-	whole *pb.WatchResponse, fits bool, err error,
-) {
+// it returns none of them, and the response remains a fragment. Only one stream gathers fragments at a time.
+func (w *Watches) receiveWhole(ctx context.Context, from pb.Watch_WatchClient) (whole *pb.WatchResponse, err error) {
 	if whole, err = from.Recv(); err != nil || !whole.Fragment {
-		return whole, true, err
+		return whole, err
 	}
 	select {
 	case w.gathering <- struct{}{}:
 		defer func() { <-w.gathering }()
 	case <-ctx.Done():
-		return nil, false, ctx.Err()
+		return nil, ctx.Err()
 	}
 	events, bytes := len(whole.Events), int64(proto.Size(whole))
 	for whole.Fragment {
 		next, err := from.Recv()
 		if err != nil {
-			return nil, false, err
+			return nil, err
 		}
 		events, bytes, whole.Fragment = events+len(next.Events), bytes+int64(proto.Size(next)), next.Fragment
-		if fits = w.options.Limit.Allows(events, bytes); fits {
+		if w.options.Limit.Allows(events, bytes) {
 			whole.Events = append(whole.Events, next.Events...)
 		} else {
 			whole.Events = nil
 		}
 	}
-	return whole, fits, nil
+	whole.Fragment = !w.options.Limit.Allows(events, bytes)
+	return whole, nil
 }
 
 // handleTooLarge cancels the cursor of a response whose events were dropped.

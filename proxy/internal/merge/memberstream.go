@@ -3,7 +3,6 @@ package merge
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -13,13 +12,14 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/wake"
-	"github.com/kvorum/kvorum/internal/client/failover"
+	"github.com/kvorum/kvorum/internal/client/resume"
 )
 
 const (
 	progressTimeout  = time.Second      // how long to wait for a progress report before asking again
 	progressInterval = 10 * time.Second // interval between progress requests when no client asks for one
 	leaderTimeout    = 5 * time.Second  // how long a client that requires a leader waits for a healthy member
+	leaderWait       = time.Second      // how long other members are tried after one has reported that it has no leader
 )
 
 // memberStream is a watch stream to a member. It is opened again when it
@@ -34,7 +34,8 @@ type memberStream struct {
 	group  *group
 	ctx    context.Context // ends with the last cursor
 	cancel context.CancelFunc
-	wake   chan struct{} // capacity 1: queue is not empty
+	wake   chan struct{} // capacity 1: a progress request may be due
+	stream *resume.Stream
 
 	// Under Watches.mu.
 	cursors         map[*cursor]struct{}
@@ -42,11 +43,8 @@ type memberStream struct {
 	requestedAt     time.Time // the latest progress request
 	progressAt      time.Time // the latest progress report
 
-	// State of the current connection.
-	connected bool
-	creating  []*cursor         // cursors whose creation is not confirmed, in the order of the requests
-	running   map[int64]*cursor // by watch ID
-	queue     []*pb.WatchRequest
+	creating []*cursor         // cursors whose creation is not confirmed, in the order of the requests
+	running  map[int64]*cursor // by watch ID
 }
 
 func (g *group) mainStream() *memberStream {
@@ -57,20 +55,21 @@ func (g *group) mainStream() *memberStream {
 }
 
 func (g *group) newStream() *memberStream {
-	s := &memberStream{group: g, wake: make(chan struct{}, 1), cursors: map[*cursor]struct{}{}}
+	s := &memberStream{
+		group: g, wake: make(chan struct{}, 1), progressAt: time.Now(),
+		cursors: map[*cursor]struct{}{}, running: map[int64]*cursor{},
+	}
 	s.ctx, s.cancel = context.WithCancel(metadata.NewOutgoingContext(g.of.ctx, g.headers))
+	s.stream = resume.Watch(s.ctx, resume.Options{
+		Open: s.open, Resumes: s.resumes, LeaderWait: leaderWait, Receive: g.of.receiveWhole,
+	})
 	g.of.running.Go(s.run)
+	g.of.running.Go(s.progressLoop)
 	return s
 }
 
 func (s *memberStream) add(c *cursor) {
 	s.cursors[c] = struct{}{}
-	if s.connected {
-		s.create(c)
-	}
-}
-
-func (s *memberStream) create(c *cursor) {
 	s.creating = append(s.creating, c)
 	r := &pb.WatchCreateRequest{
 		Key: []byte(c.spec.key), RangeEnd: []byte(c.spec.end), StartRevision: c.next,
@@ -82,14 +81,14 @@ func (s *memberStream) create(c *cursor) {
 	if c.spec.noDelete {
 		r.Filters = append(r.Filters, pb.WatchCreateRequest_NODELETE)
 	}
-	s.send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}})
+	s.send(resume.Create(r))
 }
 
 func (s *memberStream) remove(c *cursor) {
 	if c.running {
 		c.running = false
 		delete(s.running, c.id)
-		s.send(cancelRequest(c.id))
+		s.send(resume.Cancel(c.id))
 	}
 	delete(s.cursors, c)
 	if len(s.cursors) == 0 {
@@ -109,51 +108,41 @@ func (s *memberStream) close() {
 	}
 }
 
-func cancelRequest(id int64) *pb.WatchRequest {
-	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}}}
-}
-
 func (s *memberStream) send(r *pb.WatchRequest) {
-	s.queue = append(s.queue, r)
+	s.stream.Send(r)
 	wake.Up(s.wake)
 }
 
 // requestProgress asks the member to report progress of the stream.
 func (s *memberStream) requestProgress() {
 	s.progressPending, s.requestedAt = true, time.Now()
-	if s.connected {
-		s.send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
-	}
+	s.send(resume.Progress())
 }
 
-// run keeps the stream connected until its last cursor is closed.
+// run handles the responses of the stream until its last cursor is closed.
 func (s *memberStream) run() {
 	w := s.group.of
-	if err := retry(s.ctx, w.options.Logger, s.serve); err != nil {
-		w.fail(s, err)
+	for {
+		m, err := s.stream.Recv()
+		if err != nil {
+			w.fail(s, err)
+			return
+		}
+		w.mu.Lock()
+		switch {
+		case s.ctx.Err() != nil:
+		case m.Fragment:
+			w.handleTooLarge(s, m)
+		default:
+			w.handle(s, m)
+		}
+		w.mu.Unlock()
 	}
 }
 
-// retry calls serve with a backoff until ctx ends. An error that every member would
-// return ends it, and is returned.
-func retry(ctx context.Context, log *slog.Logger, serve func() (received bool, err error)) error {
-	var pauses failover.Backoff
-	for {
-		received, err := serve()
-		if ctx.Err() != nil {
-			return nil
-		}
-		if final(err) {
-			return err
-		}
-		log.Debug("a stream to a member broke and is opened again", "error", err)
-		if received {
-			pauses = failover.Backoff{}
-		}
-		if !pauses.Wait(ctx) {
-			return nil
-		}
-	}
+func (s *memberStream) resumes(err error) bool {
+	s.group.of.options.Logger.Debug("a watch stream to a member broke", "error", err)
+	return err != errNoLeader && !final(err)
 }
 
 // final reports whether an error is for the client because every member would
@@ -170,6 +159,14 @@ func final(err error) bool {
 func (w *Watches) fail(s *memberStream, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	switch {
+	case s.ctx.Err() != nil:
+		return
+	case err == errNoLeader:
+		err = refusal(fault.NoLeader)
+	case err == resume.ErrTokenExpired:
+		err = errTokenExpired
+	}
 	for c := range s.cursors {
 		for x := range w.release(c) {
 			x.client.out.end(err)
@@ -180,79 +177,23 @@ func (w *Watches) fail(s *memberStream, err error) {
 
 var errNoLeader = errors.New("no member has a leader")
 
-// serve opens a connection and uses it until it breaks. It reports whether
-// anything was received.
-func (s *memberStream) serve() (received bool, err error) {
-	w := s.group.of
-	ctx, cancel := context.WithCancelCause(s.ctx)
-	defer cancel(nil)
-	var noLeader *time.Timer
-	if _, wanted := s.group.headers[leaderHeader]; wanted {
-		noLeader = time.AfterFunc(leaderTimeout, func() { cancel(errNoLeader) })
+// open opens a connection. For clients that require a leader, it waits only for leaderTimeout.
+func (s *memberStream) open(ctx context.Context) (pb.Watch_WatchClient, error) {
+	members := pb.NewWatchClient(s.group.of.options.Upstream)
+	if _, wanted := s.group.headers[leaderHeader]; !wanted {
+		return members.Watch(ctx)
 	}
-	stream, err := pb.NewWatchClient(w.options.Upstream).Watch(ctx)
-	if noLeader != nil && !noLeader.Stop() {
-		return false, refusal(fault.NoLeader)
+	ctx, cancel := context.WithCancel(ctx)
+	timeout := time.AfterFunc(leaderTimeout, cancel)
+	stream, err := members.Watch(ctx)
+	if !timeout.Stop() {
+		return nil, errNoLeader
 	}
-	if err != nil {
-		return false, err
-	}
-
-	w.mu.Lock()
-	s.restart()
-	w.mu.Unlock()
-	written := make(chan struct{})
-	go func() {
-		defer close(written)
-		s.writeLoop(ctx, stream)
-	}()
-	defer func() {
-		cancel(nil)
-		<-written
-		w.mu.Lock()
-		s.disconnected()
-		w.mu.Unlock()
-	}()
-	for {
-		m, fits, err := w.receiveWhole(ctx, stream)
-		if err != nil {
-			return received, err
-		}
-		received = true
-		w.mu.Lock()
-		switch {
-		case s.ctx.Err() != nil:
-		case fits:
-			w.handle(s, m)
-		default:
-			w.handleTooLarge(s, m)
-		}
-		w.mu.Unlock()
-	}
+	return stream, err
 }
 
-// restart creates all cursors on a new connection.
-func (s *memberStream) restart() {
-	s.connected = true
-	s.progressAt = time.Now()
-	s.creating, s.running, s.queue = nil, map[int64]*cursor{}, nil
-	for c := range s.cursors {
-		s.create(c)
-	}
-	if s.progressPending {
-		s.requestProgress()
-	}
-}
-
-func (s *memberStream) disconnected() {
-	s.connected = false
-	for _, c := range s.running {
-		c.running = false
-	}
-}
-
-// writeLoop sends requests, and repeats progress requests.
-func (s *memberStream) writeLoop(ctx context.Context, stream pb.Watch_WatchClient) {
+// progressLoop sends the progress requests that are due.
+func (s *memberStream) progressLoop() {
 	w := s.group.of
 	ticker := time.NewTicker(progressTimeout)
 	defer ticker.Stop()
@@ -266,18 +207,11 @@ func (s *memberStream) writeLoop(ctx context.Context, stream pb.Watch_WatchClien
 		if unanswered || (!s.progressPending && now.Sub(s.progressAt) >= progressInterval) {
 			s.requestProgress()
 		}
-		out := s.queue
-		s.queue = nil
 		w.mu.Unlock()
-		for _, r := range out {
-			if stream.Send(r) != nil {
-				return // Recv returns the reason
-			}
-		}
 		select {
 		case <-s.wake:
 		case <-ticker.C:
-		case <-ctx.Done():
+		case <-s.ctx.Done():
 			return
 		}
 	}
@@ -302,7 +236,7 @@ func (w *Watches) handle(s *memberStream, m *pb.WatchResponse) {
 			return
 		}
 		if c.closed {
-			s.send(cancelRequest(m.WatchId))
+			s.send(resume.Cancel(m.WatchId))
 			return
 		}
 		c.id, c.running = m.WatchId, true

@@ -19,6 +19,11 @@ type position struct {
 	lost     error // why the watch cannot be resumed, or nil
 }
 
+// isIn reports whether the position is valid in a store, given the header of a linearizable read.
+func (p *position) isIn(header *pb.ResponseHeader, history lineage.ID) bool {
+	return header.ClusterId == p.cluster && header.Revision >= p.revision && !history.Differs(p.history)
+}
+
 // restart reads all keys, and passes them to Options.Apply.
 func (p *position) restart(ctx context.Context, store coord.Store, o Options, history lineage.ID) error {
 	began := time.Now()
@@ -42,7 +47,7 @@ func (p *position) resume(ctx context.Context, store coord.Store, o Options, his
 	if err != nil {
 		return err
 	}
-	if p.revision != 0 && (header.ClusterId != p.cluster || header.Revision < p.revision || history.Differs(p.history)) {
+	if p.revision != 0 && !p.isIn(header, history) {
 		p.lost = ErrReplaced
 	}
 	if p.revision != 0 && p.lost == nil {
