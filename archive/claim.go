@@ -89,7 +89,8 @@ func (c Content) claimHistory(cluster Cluster) (Claim, error) {
 		return claim, nil
 	}
 	newest := c.newestFile()
-	if (l.ID.IsZero() || newest.History.IsZero() || newest.inferred) && cluster.hasMade(c, newest) {
+	lacksID := l.ID.IsZero() || newest.History.IsZero() || newest.inferred
+	if lacksID && cluster.hasMade(c, newest) {
 		if l.ID.IsZero() {
 			claim.history = newest.History
 		} else if claim.parent.IsZero() {

@@ -293,7 +293,8 @@ func (c Content) expired(keep Retention, now time.Time) (old []Backup, oldest Ba
 	for i, b := range c.Backups {
 		newer := len(c.Backups) - 1 - i
 		tooOld := keep.Age > 0 && now.Sub(b.place()) > keep.Age && !b.place().Equal(unknownPlace)
-		if newer > 0 && ((keep.Count > 0 && newer >= keep.Count) || tooOld) {
+		tooMany := keep.Count > 0 && newer >= keep.Count
+		if newer > 0 && ((tooMany) || tooOld) {
 			old = append(old, b)
 		}
 	}
@@ -347,7 +348,9 @@ func (a *Archive) prune(ctx context.Context, now time.Time, expired func(Content
 			continue
 		}
 		_, finished := files[b.name()+sumSuffix]
-		if !finished && (now.Sub(b.Time) > unfinishedAge || (b.Pieces && made[b.ID()])) {
+		abandoned := now.Sub(b.Time) > unfinishedAge
+		superseded := b.Pieces && made[b.ID()]
+		if !finished && (abandoned || superseded) {
 			err = errors.Join(err, a.store.remove(ctx, name))
 		}
 	}

@@ -85,7 +85,8 @@ func parsePiece(name string) (p piece, ok bool) {
 	}
 	at, err := time.Parse(timeFormat, parts[0])
 	p = piece{at, parts[1], parts[2], pieceSuffix + suffix}
-	return p, err == nil && (suffix == "" || suffix == encryptedSuffix) && p.name() == name
+	knownSuffix := suffix == "" || suffix == encryptedSuffix
+	return p, err == nil && knownSuffix && p.name() == name
 }
 
 func isHash(s string) bool {
@@ -117,7 +118,8 @@ func (c *cutter) Write(row []byte) (int, error) {
 	c.piece = append(c.piece, row...)
 	// A large row ends a piece more often, so that the sizes of pieces do not depend on those of rows.
 	ends := uint64(crc32.Checksum(row, castagnoli))*pieceMore < uint64(len(row))<<32
-	if !c.begun || len(c.piece) >= pieceMax || (len(c.piece) >= pieceMin && ends) {
+	atBoundary := len(c.piece) >= pieceMin && ends
+	if !c.begun || len(c.piece) >= pieceMax || atBoundary {
 		c.begun = true
 		return len(row), c.finish()
 	}

@@ -94,8 +94,8 @@ func (e *s3Endpoint) bucketURL(ctx context.Context, bucket, region string) (url.
 	}
 
 	u := url.URL{Scheme: e.url.Scheme, Host: e.url.Host} // the SDK removes a default port
-	virtual := (awsRegional.MatchString(host) && !e.isOutpost()) ||
-		host == "storage.googleapis.com" || strings.HasSuffix(host, ".aliyuncs.com")
+	regionalAWS := awsRegional.MatchString(host) && !e.isOutpost()
+	virtual := regionalAWS || host == "storage.googleapis.com" || strings.HasSuffix(host, ".aliyuncs.com")
 	if virtual && (u.Scheme == "http" || !strings.Contains(bucket, ".")) {
 		u.Host = bucket + "." + u.Host
 	} else {

@@ -30,8 +30,9 @@ func (e *s3Error) Error() string {
 
 // Is matches the errors that a directory returns in the same situation.
 func (e *s3Error) Is(target error) bool {
-	return (target == fs.ErrNotExist && e.status == http.StatusNotFound) ||
-		(target == fs.ErrPermission && e.status == http.StatusForbidden)
+	notFound := target == fs.ErrNotExist && e.status == http.StatusNotFound
+	forbidden := target == fs.ErrPermission && e.status == http.StatusForbidden
+	return notFound || forbidden
 }
 
 // isRejected reports whether the server has rejected a request, so that a retry would fail too.

@@ -64,7 +64,8 @@ func newS3Session(location *url.URL) (*s3Session, error) {
 func (s *s3Session) endpoint(settings awsSettings) (*url.URL, error) {
 	text := cmp.Or(s.location.Query().Get("endpoint"), settings.endpoint())
 	u, err := url.Parse(text)
-	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Trim(u.Path, "/") != "" {
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP || u.Host == "" || strings.Trim(u.Path, "/") != "" {
 		return nil, fmt.Errorf("the endpoint for %s must be a URL such as https://s3.example.com, not %q",
 			Redacted(s.location.String()), withoutPassword(text))
 	}

@@ -306,7 +306,8 @@ func addRecord(l Target, r *state.Record, own *ownRows, at etcdfile.Revision, ke
 	if len(pair.Key) == 0 {
 		return l.Skip(state.Revision(at.Main))
 	}
-	if at.Sub > math.MaxInt32 || (!at.Deleted && (pair.Mod != at.Main || pair.Version == 0)) {
+	inconsistent := !at.Deleted && (pair.Mod != at.Main || pair.Version == 0)
+	if at.Sub > math.MaxInt32 || inconsistent {
 		return fmt.Errorf("%w: revision %d does not match its pair", etcdfile.ErrDamaged, at.Main)
 	}
 	*r = state.Record{Revision: state.Revision(at.Main), Sub: int32(at.Sub), Key: pair.Key}
@@ -365,7 +366,8 @@ func LoadUsers(f *etcdfile.File, l UsersTarget) error {
 		roles = append(roles, role)
 		return nil
 	})
-	if err != nil || (!enabled && revision <= 1 && len(users)+len(roles) == 0) {
+	neverConfigured := !enabled && revision <= 1 && len(users)+len(roles) == 0
+	if err != nil || neverConfigured {
 		return err
 	}
 	if err := l.SetUsers(enabled, revision, users, roles); err != nil {

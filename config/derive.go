@@ -142,7 +142,8 @@ func (p *parser) derivePeerTLS(s *Server) {
 		}
 	}
 	alone := len(s.InitialCluster) <= 1 && s.Discovery.Token == "" && s.Discovery.SRV == ""
-	s.PeerTLS.Cluster = (alone || s.AuthorityFile != "") && !s.PeerTLS.certified() && slices.ContainsFunc(s.ListenPeerURLs, isSecure)
+	hasCommonCA := alone || s.AuthorityFile != ""
+	s.PeerTLS.Cluster = hasCommonCA && !s.PeerTLS.certified() && slices.ContainsFunc(s.ListenPeerURLs, isSecure)
 }
 
 // certified reports whether the settings name a certificate.
@@ -335,7 +336,8 @@ func (p *parser) checkListeners(s *Server) error {
 		if len(l.urls) == 0 && l.files != "" && l.flag != "listen-client-http-urls" && !(s.Witness && l.flag == "listen-client-urls") {
 			errs = append(errs, fmt.Errorf("config: --%s is empty: set at least one URL", l.flag))
 		}
-		certified := l.tls.Auto || l.tls.Cluster || (l.tls.CertFile != "" && l.tls.KeyFile != "")
+		hasKeyPair := l.tls.CertFile != "" && l.tls.KeyFile != ""
+		certified := l.tls.Auto || l.tls.Cluster || hasKeyPair
 		for _, u := range l.urls {
 			secure := isSecure(u)
 			switch {

@@ -95,8 +95,11 @@ func (p *parser) translate(g given) (string, given, bool) {
 	}
 	if old.gate == "" {
 		// Sample files set removed flags to their defaults, which needs no note.
-		switch on, err := strconv.ParseBool(g.text); {
-		case g.text == "off" || (err == nil && !on) || (g.text == "" && old.matters != nil && g.items == nil):
+		on, err := strconv.ParseBool(g.text)
+		disabled := g.text == "off" || (err == nil && !on)
+		empty := g.text == "" && g.items == nil
+		switch {
+		case disabled || (empty && old.matters != nil):
 			delete(p.removed, g.name)
 		case old.matters != nil:
 			p.removed[g.name] = g // see checkUnmet

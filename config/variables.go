@@ -30,8 +30,10 @@ func (p *parser) readVariables(env []string) []given {
 			}
 			name := strings.ToLower(strings.ReplaceAll(key, "_", "-"))
 			row, known := rows[name]
+			forOtherProgram := !known && isForeign(key)
+			forClient := prefix.rank == rankVariable && slices.Contains(clientVariables, key)
 			switch {
-			case (!known && isForeign(key)) || (prefix.rank == rankVariable && slices.Contains(clientVariables, key)):
+			case forOtherProgram || forClient:
 			case !known:
 				p.note(slog.LevelWarn, "unknown environment variable %s is ignored%s", variable, p.suggestVariable(prefix.text, name))
 			case prefix.rank == rankEtcdVariable && row != nil && row.own && !p.acceptForeign(row, variable, text):

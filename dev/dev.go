@@ -269,6 +269,7 @@ func (c *console) observe(ctx context.Context) error {
 		}
 	}
 	leader, noQuorum := c.cluster.Leader(statuses), running <= c.Nodes/2
+	lostQuorum := noQuorum && !c.noQuorum
 	switch {
 	case c.locked && !c.started && ready == c.Nodes:
 		c.started, c.leader = true, none
@@ -279,7 +280,7 @@ func (c *console) observe(ctx context.Context) error {
 			c.started, c.leader, c.term = true, leader, statuses[leader].RaftTerm
 			c.banner(statuses)
 		}
-	case leader == none && (c.leader != none || (noQuorum && !c.noQuorum)): // the quorum may be lost during an election
+	case leader == none && (c.leader != none || lostQuorum): // the quorum may be lost during an election
 		c.leader, c.noQuorum = none, noQuorum
 		if noQuorum {
 			c.say("no leader: %d of %d members are running, writes need %d", running, c.Nodes, c.Nodes/2+1)

@@ -104,7 +104,8 @@ func (l *Leases) query(ctx context.Context, q *leaseQuery) ([]int64, error) {
 		if err := l.confirm(q, affectedLeases(unapplied), longApply); err != nil {
 			return nil, err
 		}
-		if q.allDecided() || (q.partial && (longApply || q.anyDecided())) {
+		returnsEarly := q.partial && (longApply || q.anyDecided())
+		if q.allDecided() || returnsEarly {
 			return q.results, nil
 		}
 		if changed != nil {

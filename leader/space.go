@@ -141,7 +141,8 @@ func (s Space) Run(ctx context.Context, term state.Term) error {
 		for _, a := range alarms {
 			// A client's alarm may be a way to stop writes.
 			cause := view.AlarmCause(a)
-			if cause == state.AlarmByClient || (cause == state.AlarmByUnknown && !wasFull) || a.MemberID == uint64(diskAlarm) {
+			maybeByClient := cause == state.AlarmByClient || (cause == state.AlarmByUnknown && !wasFull)
+			if maybeByClient || a.MemberID == uint64(diskAlarm) {
 				continue
 			}
 			limit, size := quota, size // the leader's values; the member's may differ, as after a defragmentation

@@ -63,7 +63,8 @@ func (a Access) guard(next http.Handler, refused *metric.Counter) http.Handler {
 			a.Origins = nil
 		}
 		open := slices.ContainsFunc(monitoring, func(path string) bool { return r.URL.Path == path || strings.HasPrefix(r.URL.Path, path+"/") })
-		rebound := !a.allowsHost(r.TLS != nil, local, r.Host) || (own && r.TLS == nil && !a.knows(r.Host))
+		unknownPlainHost := own && r.TLS == nil && !a.knows(r.Host)
+		rebound := !a.allowsHost(r.TLS != nil, local, r.Host) || unknownPlainHost
 		if rebound && !open && (len(a.Hosts) > 0 || fromBrowser(r)) {
 			refused.Inc()
 			http.Error(w, fmt.Sprintf("A web page could have bound the host name %q to this address.\n"+
@@ -140,5 +141,6 @@ func (a Access) allowsPage(r *http.Request) (origin string, ok bool) {
 		return origin, true
 	}
 	u, err := url.Parse(origin)
-	return "", err == nil && strings.EqualFold(u.Host, r.Host) && (r.TLS != nil || a.knows(r.Host))
+	sameOrigin := err == nil && strings.EqualFold(u.Host, r.Host)
+	return "", sameOrigin && (r.TLS != nil || a.knows(r.Host))
 }

@@ -368,7 +368,9 @@ func (c *Credentials) serverConfig(m *material) *tls.Config {
 // requiresCertificate reports whether clients need a certificate. Lists of allowed names imply it.
 func (c *Credentials) requiresCertificate() bool {
 	r := c.rules
-	return r.ClientCertAuth || len(r.AllowedCNs) > 0 || len(r.AllowedHostnames) > 0 || (r.TrustedCAFile != "" && !r.OptionalCert)
+	restrictsNames := len(r.AllowedCNs) > 0 || len(r.AllowedHostnames) > 0
+	impliedByCA := r.TrustedCAFile != "" && !r.OptionalCert
+	return r.ClientCertAuth || restrictsNames || impliedByCA
 }
 
 // configFor returns the configuration of one handshake, with the present files and the rules for

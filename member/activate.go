@@ -26,7 +26,8 @@ var errLogLost = errors.New("this member has lost its log and must not vote unde
 func (o *Options) checkLogExists() error {
 	dir := o.Replica.Log.WAL.Dir
 	files, err := o.FS.List(dir)
-	if !o.Fresh && (errors.Is(err, os.ErrNotExist) || (err == nil && len(files) == 0)) {
+	noLog := errors.Is(err, os.ErrNotExist) || (err == nil && len(files) == 0)
+	if !o.Fresh && noLog {
 		return fmt.Errorf("%s is missing or empty: if it is on a disk that is not mounted, mount it; otherwise %w",
 			dir, errLogLost)
 	}

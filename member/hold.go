@@ -49,7 +49,8 @@ func (i *identity) announceHold(ctx context.Context) {
 		if !ok || recorded.Token != own.Token { // the first Publish of this run is still to come
 			continue
 		}
-		if recorded == own && (!own.HoldsFormat || (slices.Equal(announced, view.Runs()) && !inheritsHold(view))) {
+		holdIsCurrent := !own.HoldsFormat || (slices.Equal(announced, view.Runs()) && !inheritsHold(view))
+		if recorded == own && holdIsCurrent {
 			continue
 		}
 		attempt, cancel := context.WithTimeout(ctx, i.electionTimeout)

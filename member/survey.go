@@ -118,7 +118,8 @@ func judgeFullDisks(members []state.Member, facts []health.Facts, caughtUp func(
 // was cut off missed a leader for longer than the others, and one that was started since does not know.
 func (s survey) leaderless(ctx context.Context, term state.Term) (least time.Duration) {
 	for _, f := range s.facts.askAll(ctx, s.view()) {
-		if f.Term == uint64(term) && f.Leaderless > 0 && (least == 0 || f.Leaderless < least) {
+		knows := f.Term == uint64(term) && f.Leaderless > 0
+		if knows && (least == 0 || f.Leaderless < least) {
 			least = f.Leaderless
 		}
 	}

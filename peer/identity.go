@@ -73,7 +73,9 @@ func (e outdatedCluster) Unwrap() error { return e.Refused }
 func (p *Peers) checkCaller(raw net.Conn, h *hello) *Refused {
 	r := p.checkIdentity(h)
 	m := (*p.members.Load())[h.from]
-	if r != nil && r.Reason == WrongHistory && (m == nil || m.provisionalSince() > 0) && p.o.Authenticated(raw) {
+	wrongHistory := r != nil && r.Reason == WrongHistory
+	unknownCaller := m == nil || m.provisionalSince() > 0
+	if wrongHistory && unknownCaller && p.o.Authenticated(raw) {
 		p.o.ForeignerCalled(Foreigner{h.from, h.addresses, h.hasLeader})
 	}
 	return r

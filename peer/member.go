@@ -240,7 +240,8 @@ func (p *Peers) dialFirst(ctx context.Context, addresses []string, own hello) (r
 // a certificate says so in an alert, which is lost if the kernel has reset the connection before it was read.
 func closedEarly(raw net.Conn, err error) error {
 	_, secured := raw.(*tls.Conn)
-	if secured && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)) {
+	closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	if secured && closed {
 		return fmt.Errorf("tls: the other member closed the connection, perhaps because it rejects this member's certificate: see its log: %w", err)
 	}
 	return err

@@ -63,7 +63,8 @@ func newSender(m *member, channel Channel) *sender {
 func (s *sender) enqueue(it item) bool {
 	o := &s.to.p.o
 	s.mu.Lock()
-	if s.mu.down || s.mu.count >= o.QueueMessages || (s.mu.count > 0 && s.mu.bytes+it.size > o.QueueBytes) {
+	exceedsBytes := s.mu.count > 0 && s.mu.bytes+it.size > o.QueueBytes
+	if s.mu.down || s.mu.count >= o.QueueMessages || exceedsBytes {
 		s.mu.Unlock()
 		return false
 	}

@@ -27,7 +27,8 @@ func (c *Core) acceptable(m *pb.Message) bool {
 		return false
 	}
 	if m.GetType() == pb.MsgProp || m.GetType() == pb.MsgReadIndex {
-		return m.GetTerm() == 0 && len(m.Entries) == 1 && c.isMember(m.GetFrom()) && (m.GetType() == pb.MsgReadIndex || c.checkProposal(m))
+		wellFormed := m.GetTerm() == 0 && len(m.Entries) == 1
+		return wellFormed && c.isMember(m.GetFrom()) && (m.GetType() == pb.MsgReadIndex || c.checkProposal(m))
 	}
 	if m.GetTerm() == 0 || (m.GetTerm() > c.term && m.GetTerm()-c.term > termsAhead) {
 		return false
@@ -47,8 +48,8 @@ func (c *Core) acceptable(m *pb.Message) bool {
 	case pb.MsgAppResp:
 		return c.checkAcknowledgement(m)
 	case pb.MsgHeartbeatResp:
-		return m.GetTerm() != c.term || len(m.Context) == 0 ||
-			(len(m.Context) == 8 && binary.LittleEndian.Uint64(m.Context) <= c.heartbeatRead)
+		confirmsSentRead := len(m.Context) == 8 && binary.LittleEndian.Uint64(m.Context) <= c.heartbeatRead
+		return m.GetTerm() != c.term || len(m.Context) == 0 || confirmsSentRead
 	case pb.MsgTimeoutNow:
 		return m.GetFrom() == c.node.BasicStatus().Lead
 	case pb.MsgReadIndexResp:
@@ -66,7 +67,8 @@ func (c *Core) acceptable(m *pb.Message) bool {
 // Voters that were rolled back may elect a second leader in a term. A voter forgets a
 // silent leader, and checkLog then examines the new one. A learner never forgets it.
 func (c *Core) mayLead(m *pb.Message) bool {
-	if m.GetTerm() == c.term && c.lead != raft.None && c.lead != m.GetFrom() && (c.isVoter() || c.leaderActive()) {
+	secondLeader := m.GetTerm() == c.term && c.lead != raft.None && c.lead != m.GetFrom()
+	if secondLeader && (c.isVoter() || c.leaderActive()) {
 		return false
 	}
 	return c.isMember(m.GetFrom()) || c.lead == m.GetFrom() || !c.leaderActive()
@@ -132,7 +134,9 @@ func (c *Core) canAppend(entries []*pb.Entry) bool {
 	for _, e := range entries {
 		_, commands, _, err := decodeEntry(e, c.commands[:0])
 		c.commands = commands
-		ok := (err != nil && uint32(e.GetType()) <= math.MaxUint8) || (err == nil && c.allSupported(commands))
+		storableUndecoded := err != nil && uint32(e.GetType()) <= math.MaxUint8
+		supported := err == nil && c.allSupported(commands)
+		ok := storableUndecoded || supported
 		clear(commands)
 		if ok {
 			continue

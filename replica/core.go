@@ -272,7 +272,8 @@ func (c *Core) Awaited(connected func(id uint64) bool) uint64 {
 		if p.State == tracker.StateReplicate {
 			next = p.Match + 1
 		}
-		if id != c.o.ID && next >= first && next <= awaited && (p.State == tracker.StateSnapshot || connected(id)) {
+		needsEntries := id != c.o.ID && next >= first && next <= awaited
+		if needsEntries && (p.State == tracker.StateSnapshot || connected(id)) {
 			awaited = next - 1
 		}
 	})
@@ -453,8 +454,9 @@ func (c *Core) Transferee() uint64 { return c.node.BasicStatus().LeadTransferee 
 // allows one at a time: the last one in the log must be applied first, and a new
 // leader must have applied all entries of earlier terms.
 func (c *Core) ConfChangePending() bool {
-	return c.confChangeIndex > c.applied || len(c.members.GetVotersOutgoing()) > 0 ||
-		(c.role == raft.StateLeader && (c.termStart == 0 || c.applied+1 < c.termStart))
+	earlierTermsUnapplied := c.termStart == 0 || c.applied+1 < c.termStart
+	joint := len(c.members.GetVotersOutgoing()) > 0
+	return c.confChangeIndex > c.applied || joint || (c.role == raft.StateLeader && earlierTermsUnapplied)
 }
 
 // CanPropose reports whether a leader is known that accepts proposals.

@@ -111,7 +111,8 @@ func (c *Core) replacesApplied(index, term uint64) bool {
 		return false
 	}
 	last, err := c.o.Storage.Term(c.applied) // fails while a snapshot replaces the log
-	return err == nil && (term > last || (index == c.applied && term != last))
+	conflicts := term > last || (index == c.applied && term != last)
+	return err == nil && conflicts
 }
 
 // differsFromLog reports whether the log has other data at the index of an applied entry. The terms may be equal,

@@ -58,5 +58,6 @@ func (c *Core) mustGrantVote(m *pb.Message) bool {
 		return false
 	}
 	term, err := c.o.Storage.Term(c.commit)
-	return err == nil && (m.GetLogTerm() > term || (m.GetLogTerm() == term && m.GetIndex() >= c.commit))
+	hasCommittedEntries := m.GetLogTerm() > term || (m.GetLogTerm() == term && m.GetIndex() >= c.commit)
+	return err == nil && hasCommittedEntries
 }

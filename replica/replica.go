@@ -567,7 +567,9 @@ func (r *Replica[R]) publish(all bool) {
 	}
 
 	r.metrics.pending.Set(r.pending.commands.Load())
-	if (prev == nil && next.Leader != 0) || (prev != nil && prev.Leader != next.Leader) {
+	firstLeader := prev == nil && next.Leader != 0
+	leaderChanged := prev != nil && prev.Leader != next.Leader
+	if firstLeader || leaderChanged {
 		switch {
 		case r.o.Logger == nil:
 		case next.Leader == 0:

@@ -44,8 +44,9 @@ func (c *conn) processHeaders(b *block) error {
 		c.head = readHead(b.fields)
 	}
 	h := c.head
+	bodyMissing := b.end && h.contentLength > 0
 	switch {
-	case h.malformed || b.malformed || b.path == "" || (b.end && h.contentLength > 0):
+	case h.malformed || b.malformed || b.path == "" || bodyMissing:
 		c.reject(b, http2.ErrCodeProtocol)
 		return c.uselessFrame()
 	case h.refused != nil && !(h.http && c.server.http != nil):
@@ -68,9 +69,8 @@ func (c *conn) reject(b *block, code http2.ErrCode) {
 
 // mayOpen reports whether the client may open another call.
 func (c *conn) mayOpen(urgent bool) bool {
-	return len(c.calls)+c.abandoned < int(min(c.options.ConcurrentStreamsMax, streamsMax)) &&
-		c.abandoned < abandonedMax &&
-		c.mayReceive(urgent) &&
+	belowLimits := len(c.calls)+c.abandoned < int(min(c.options.ConcurrentStreamsMax, streamsMax)) && c.abandoned < abandonedMax
+	return belowLimits && c.mayReceive(urgent) &&
 		(urgent || c.mayGrow(c.out.pending, c.options.PendingBytesMax))
 }
 
@@ -332,7 +332,8 @@ func (c *conn) fail(s *stream, err error) {
 	if s.closed || s.answered {
 		return
 	}
-	if err != nil && (s.method.http != nil || (s.pieces != nil && s.headerSent)) {
+	piecesBegun := s.pieces != nil && s.headerSent
+	if err != nil && (s.method.http != nil || piecesBegun) {
 		c.resetCall(s, s.resetCode(err)) // an HTTP status or a part of the response may have been sent
 		return
 	}

@@ -211,7 +211,8 @@ func readHead(fields []hpack.HeaderField) *head {
 		switch f.Name {
 		case "content-length":
 			n, err := strconv.ParseUint(f.Value, 10, 63)
-			h.malformed = h.malformed || err != nil || (h.contentLength >= 0 && h.contentLength != int64(n))
+			conflicts := h.contentLength >= 0 && h.contentLength != int64(n)
+			h.malformed = h.malformed || err != nil || conflicts
 			h.contentLength = int64(n)
 			h.readMetadata(f.Name, f.Value)
 		case "content-type":
@@ -259,7 +260,8 @@ func readHead(fields []hpack.HeaderField) *head {
 // readContentType reports whether a request is gRPC, and sets the codec of its messages.
 func (h *head) readContentType(s string) bool {
 	rest, ok := strings.CutPrefix(s, grpcContentType)
-	if !ok || (rest != "" && rest[0] != '+' && rest[0] != ';') {
+	otherType := rest != "" && rest[0] != '+' && rest[0] != ';'
+	if !ok || otherType {
 		return false
 	}
 	if len(rest) > 1 {

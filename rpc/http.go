@@ -248,7 +248,8 @@ func (w *response) sendHeader(body *buffer, complete bool) {
 	if _, set := h["Content-Type"]; !set && body != nil && h.Get("Content-Encoding") == "" {
 		h.Set("Content-Type", http.DetectContentType(body.b))
 	}
-	if complete && w.bodyAllowed() && h.Get("Content-Length") == "" && (body != nil || !w.isHead) {
+	hasLength := body != nil || !w.isHead
+	if complete && w.bodyAllowed() && h.Get("Content-Length") == "" && hasLength {
 		length := 0
 		if body != nil {
 			length = len(body.b)

@@ -84,7 +84,8 @@ func (s *stream) wake() {
 // held.
 func (s *stream) lengthMatches() bool {
 	promised := s.head.contentLength
-	return promised < 0 || s.receivedBytes == promised || (s.receivedBytes < promised && !s.receivedAll)
+	moreMayFollow := s.receivedBytes < promised && !s.receivedAll
+	return promised < 0 || s.receivedBytes == promised || moreMayFollow
 }
 
 // closedStreams remembers the last closed streams. If the client had ended a stream, a

@@ -371,7 +371,8 @@ func (s *Server) publish(ctx context.Context) error {
 	if len(s.member.View().Members()) == 1 {
 		// A restore or an import does not know the addresses of its only member. A loopback peer
 		// URL is also replaced once a routable one is configured, so that other members can join.
-		follow = follow || s.dir.Identity.Restored || (loopback.Only(own.PeerURLs...) && !loopback.Only(peerURLs...))
+		becameRoutable := loopback.Only(own.PeerURLs...) && !loopback.Only(peerURLs...)
+		follow = follow || s.dir.Identity.Restored || becameRoutable
 	}
 	if ok && follow && !slices.Equal(own.PeerURLs, peerURLs) {
 		if err := s.propose(ctx, state.MemberUpdate, &pb.MemberUpdateRequest{ID: id, PeerURLs: peerURLs}); err != nil {

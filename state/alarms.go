@@ -59,7 +59,8 @@ func (v *View) CheckAlarm(q *pb.AlarmRequest) error {
 		return fault.Malformed
 	}
 	_, member := v.Member(MemberID(q.MemberID))
-	if member || q.Alarm == pb.AlarmType_NONE || (q.Alarm == pb.AlarmType_CORRUPT && q.MemberID == 0) {
+	wholeClusterCorrupt := q.Alarm == pb.AlarmType_CORRUPT && q.MemberID == 0
+	if member || q.Alarm == pb.AlarmType_NONE || wholeClusterCorrupt {
 		return nil
 	}
 	if v.Format < originsFormat || q.Alarm == pb.AlarmType_CORRUPT || len(v.alarms.All(pb.AlarmType_NONE)) >= strayAlarmsMax {

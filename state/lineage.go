@@ -93,7 +93,8 @@ func (b *batch) setHistory(encoded []byte) (Outcome, error) {
 	}
 	q := HistoryRequest{lineage.ID(encoded), lineage.ID(encoded[idBytes:]), lineage.Origin(encoded[2*idBytes])}
 	v, renews := b.next, !q.Replaces.IsZero()
-	if renews != v.LineageConfirmed || (renews && (q.Replaces != v.Lineage.ID || len(v.Members()) != 1)) {
+	invalidRenewal := renews && (q.Replaces != v.Lineage.ID || len(v.Members()) != 1)
+	if renews != v.LineageConfirmed || invalidRenewal {
 		return refuse(fault.NotCapable), nil
 	}
 

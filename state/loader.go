@@ -222,6 +222,8 @@ const (
 
 // checkRecord returns an error unless a record is valid and comes after the last one.
 func checkRecord(r *Record, last Position) error {
+	hasContent := len(r.Value) > 0 || r.Create != 0 || r.Lease != 0
+	outOfRange := r.Version < 0 || r.Create < 1 || r.Create > r.Revision
 	switch {
 	case r.Revision < 1 || r.Revision > revisionMax || r.Sub < 0:
 		return errors.New("the revision is out of range")
@@ -231,9 +233,9 @@ func checkRecord(r *Record, last Position) error {
 		return errors.New("there is no key")
 	case len(r.Key)+len(r.Value) > recordBytesMax:
 		return errors.New("it is too large")
-	case r.Deleted() && (len(r.Value) > 0 || r.Create != 0 || r.Lease != 0):
+	case r.Deleted() && hasContent:
 		return errors.New("a deletion has a value, a create revision or a lease")
-	case !r.Deleted() && (r.Version < 0 || r.Create < 1 || r.Create > r.Revision):
+	case !r.Deleted() && outOfRange:
 		return fmt.Errorf("version %d or create revision %d is out of range", r.Version, r.Create)
 	case len(r.Note) > 0:
 		return tree.CheckNote(r.Note, r.Key)

@@ -107,7 +107,8 @@ func (b *batch) recordRun(q *pb.Member) {
 
 	// The hold of a removed member lasts until another member takes it over.
 	runs := slices.DeleteFunc(slices.Clone(b.next.runs), func(r Run) bool {
-		return r.Member == run.Member || (b.next.Removed(r.Member) && (!r.HoldsFormat || run.HoldsFormat))
+		obsolete := b.next.Removed(r.Member) && (!r.HoldsFormat || run.HoldsFormat)
+		return r.Member == run.Member || obsolete
 	})
 	runs = append(runs, run)
 	slices.SortFunc(runs, func(a, b Run) int { return cmp.Compare(a.Member, b.Member) })

@@ -47,10 +47,12 @@ type Tracer struct {
 // New returns a Tracer. It does not wait for the collector. The caller must call Close.
 func New(o Options) (*Tracer, error) {
 	var to []otlptracegrpc.Option
+	explicitAddress := o.Address != "" && o.Address != DefaultAddress
+	noVariable := os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") == "" && os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") == ""
 	switch {
 	case strings.Contains(o.Address, "://"):
 		to = append(to, otlptracegrpc.WithEndpointURL(o.Address))
-	case (o.Address != "" && o.Address != DefaultAddress) || (os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") == "" && os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") == ""):
+	case explicitAddress || noVariable:
 		to = append(to, otlptracegrpc.WithEndpoint(cmp.Or(o.Address, DefaultAddress)), otlptracegrpc.WithInsecure())
 	}
 	collector, err := otlptracegrpc.New(context.Background(), to...)

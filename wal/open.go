@@ -414,7 +414,9 @@ func (r *reader) read() (ok bool, err error) {
 		}
 		rest = after
 	}
-	if len(rest) > 0 || (h.kind != kindBatch && h.kind != kindMark) || (h.kind == kindBatch) != (h.count > 0) {
+	unknownKind := h.kind != kindBatch && h.kind != kindMark
+	wrongCount := (h.kind == kindBatch) != (h.count > 0)
+	if len(rest) > 0 || unknownKind || wrongCount {
 		return false, r.corrupt("a frame has no valid content")
 	}
 

@@ -231,7 +231,8 @@ func (n *interval) join(m *interval) *interval {
 func (n *interval) updated() *interval {
 	n.max = n.end
 	for _, child := range [...]*interval{n.left, n.right} {
-		if child != nil && n.max != "" && (child.max == "" || child.max > n.max) {
+		endsLater := child != nil && (child.max == "" || child.max > n.max)
+		if n.max != "" && endsLater {
 			n.max = child.max
 		}
 	}

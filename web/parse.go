@@ -143,7 +143,8 @@ func requestLine(line []byte, ended bool) (method string, target, version []byte
 // clean reports whether a path has neither dots nor empty segments.
 func clean(p string) bool {
 	c := path.Clean(p)
-	return strings.HasPrefix(p, "/") && (p == c || (p == c+"/" && c != "/"))
+	trailingSlash := p == c+"/" && c != "/"
+	return strings.HasPrefix(p, "/") && (p == c || trailingSlash)
 }
 
 // Classes of bytes. A path contains no escapes, and a query no fragment.

@@ -40,7 +40,8 @@ func Probe(ctx context.Context, endpoint string, config *tls.Config, timeout tim
 		return "", true
 	}
 
-	if secure || (config != nil && !strings.HasPrefix(endpoint, "http://") && network == "tcp") {
+	impliesTLS := config != nil && !strings.HasPrefix(endpoint, "http://") && network == "tcp"
+	if secure || impliesTLS {
 		return probeTLS(ctx, endpoint, address, conn, config)
 	}
 	// The client did not use TLS. A server that completes a handshake, or responds with a TLS alert, requires TLS.
@@ -79,6 +80,7 @@ func probeTLS(ctx context.Context, endpoint, address string, conn net.Conn, conf
 		name      x509.HostnameError
 		invalid   x509.CertificateInvalidError
 	)
+	hasCertificate := config != nil && (len(config.Certificates) > 0 || config.GetClientCertificate != nil)
 	switch {
 	case err == nil:
 		return "", true
@@ -94,7 +96,7 @@ func probeTLS(ctx context.Context, endpoint, address string, conn net.Conn, conf
 		return fmt.Sprintf("The certificate of %s is not valid for that name (%v): use one of its names in --endpoints.", endpoint, name), false
 	case errors.As(err, &invalid):
 		return fmt.Sprintf("The certificate of %s is not valid: %v.", endpoint, invalid), false
-	case isAlert(err) && config != nil && (len(config.Certificates) > 0 || config.GetClientCertificate != nil):
+	case isAlert(err) && hasCertificate:
 		return fmt.Sprintf("The server at %s rejected the client certificate (%v). It may be revoked, expired or "+
 			"from another CA: the server's log has the reason.", endpoint, Reason(err)), false
 	case isAlert(err):

@@ -271,7 +271,8 @@ func (a *Archiver) isDue(all archive.Content) bool {
 	if n := len(own.Changes); a.rival.Load() != nil && n > 0 && own.Changes[n-1].Revision > own.Latest().Revision {
 		return true
 	}
-	return now.Sub(newest.Time) >= a.o.Interval || (a.o.Changes > 0 && !own.Continuous()) || a.claim.Superseded(all)
+	changesHaveGap := a.o.Changes > 0 && !own.Continuous()
+	return now.Sub(newest.Time) >= a.o.Interval || changesHaveGap || a.claim.Superseded(all)
 }
 
 // saveOnRequest makes a backup for a client.

@@ -52,7 +52,8 @@ func (o HandlerOptions) add(r *http.Request, path string) (state.Member, *status
 	}
 	members := view.Members()
 	lost := slices.IndexFunc(members, request.replaces)
-	if fromWitness(r) && (path != witnessPath || (lost >= 0 && !members[lost].Witness)) {
+	replacesDataMember := lost >= 0 && !members[lost].Witness
+	if fromWitness(r) && (path != witnessPath || replacesDataMember) {
 		return none, &statusError{http.StatusConflict, "the certificate of a witness cannot add or replace a member " +
 			"with data: use a join token, after 'kvorum member remove' of a member that is to be replaced"}
 	}
@@ -112,7 +113,8 @@ func missing(members []state.Member, running func(state.MemberID) bool) string {
 // replaces reports whether m is the member that has run at the URLs of this one, whose data
 // are lost.
 func (q joinRequest) replaces(m state.Member) bool {
-	return q.Replace && (m.Name != "" || q.Rejoin) &&
+	mayReplace := q.Replace && (m.Name != "" || q.Rejoin)
+	return mayReplace &&
 		slices.Equal(slices.Sorted(slices.Values(m.PeerURLs)), slices.Sorted(slices.Values(q.PeerURLs)))
 }
 

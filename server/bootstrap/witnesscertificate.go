@@ -179,10 +179,11 @@ func (o HandlerOptions) witnessFor(
 	m, known := view.Member(state.MemberID(q.ID))
 	joined := caller.ID == 0 && m.Name == "" &&
 		slices.Equal(slices.Sorted(slices.Values(caller.PeerURLs)), slices.Sorted(slices.Values(m.PeerURLs)))
+	otherCaller := q.Token == "" && caller.ID != q.ID && !joined
 	switch {
 	case !known && !view.Removed(state.MemberID(q.ID)):
 		return certificate.Member{}, &statusError{http.StatusServiceUnavailable, "this member does not know the witness yet"}
-	case !m.Witness || (q.Token == "" && caller.ID != q.ID && !joined):
+	case !m.Witness || otherCaller:
 		return forbid(fmt.Sprintf("the caller is not the witness %x of this cluster", q.ID) + tokenAdvice)
 	}
 	described := certificate.Member{ID: q.ID, PeerURLs: m.PeerURLs, Hosts: []string{"localhost", "127.0.0.1", "::1"}}

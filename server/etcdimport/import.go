@@ -348,5 +348,6 @@ func (s *source) replay(ctx context.Context, o Options, r *replay, last uint64) 
 func olderThan(version string, minor int) bool {
 	var ownMajor, ownMinor int
 	n, _ := fmt.Sscanf(version, "%d.%d", &ownMajor, &ownMinor)
-	return n == 2 && (ownMajor < 3 || (ownMajor == 3 && ownMinor < minor))
+	older := ownMajor < 3 || (ownMajor == 3 && ownMinor < minor)
+	return n == 2 && older
 }

@@ -141,7 +141,8 @@ func (r *replay) suspended(q *pb.InternalRaftRequest) bool {
 	if r.alarmed(pb.AlarmType_CORRUPT) {
 		return q.Put != nil || q.DeleteRange != nil || q.Txn != nil || q.Compaction != nil || q.LeaseGrant != nil || q.LeaseRevoke != nil
 	}
-	return r.alarmed(pb.AlarmType_NOSPACE) && (q.Put != nil || q.LeaseGrant != nil || putsIn(q.Txn))
+	addsData := q.Put != nil || q.LeaseGrant != nil || putsIn(q.Txn)
+	return r.alarmed(pb.AlarmType_NOSPACE) && addsData
 }
 
 func putsIn(q *pb.TxnRequest) bool {

@@ -334,7 +334,8 @@ func (s *v2Store) copyTo(l *state.Loader) (copied int, conflicts []string, err e
 	var create func(n *state.Node) error
 	create = func(n *state.Node) error {
 		c := state.TreeRequest{Op: state.TreeCreate, Path: strings.TrimPrefix(n.Path, v2Keys), Value: n.Value, Dir: n.Dir, Deadline: n.Deadline}
-		if c.Path != "" && (!n.Dir || len(n.Nodes) == 0 || n.Deadline != 0) {
+		needsOwnKey := !n.Dir || len(n.Nodes) == 0 || n.Deadline != 0
+		if c.Path != "" && needsOwnKey {
 			out, err := l.Apply(state.Command{Kind: state.Tree, Principal: state.Cluster, Encoded: c.Append(nil)})
 			if err != nil {
 				return err

@@ -100,7 +100,9 @@ func (o *ArchiveOptions) choose(backups []archive.Backup) (archive.Backup, error
 		return archive.Backup{}, fmt.Errorf("there is no backup in %s", archive.Redacted(o.From.Location))
 	}
 	for _, b := range slices.Backward(backups) {
-		if (o.At.IsZero() || !b.Time.After(o.At)) && (o.Revision == 0 || b.Revision <= o.Revision) {
+		withinTime := o.At.IsZero() || !b.Time.After(o.At)
+		withinRevision := o.Revision == 0 || b.Revision <= o.Revision
+		if withinTime && withinRevision {
 			return b, nil
 		}
 	}

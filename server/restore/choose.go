@@ -126,7 +126,8 @@ func Best(all []Remains) (Remains, error) {
 	}
 	best := usable[0]
 	for _, r := range usable[1:] {
-		if _, ahead := r.compare(best); (r.Holes == best.Holes && ahead > 0) || (best.Holes && !r.Holes) {
+		moreComplete := best.Holes && !r.Holes
+		if _, ahead := r.compare(best); (r.Holes == best.Holes && ahead > 0) || moreComplete {
 			best = r
 		}
 	}

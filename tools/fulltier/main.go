@@ -99,7 +99,8 @@ func (s *suite) add(file *ast.File) {
 
 func isTest(f *ast.FuncDecl) bool {
 	name := f.Name.Name
-	return f.Recv == nil && name != "TestMain" && (strings.HasPrefix(name, "Test") || strings.HasPrefix(name, "Fuzz"))
+	hasTestPrefix := strings.HasPrefix(name, "Test") || strings.HasPrefix(name, "Fuzz")
+	return f.Recv == nil && name != "TestMain" && hasTestPrefix
 }
 
 func dependsOnTier(declaration ast.Decl) bool {

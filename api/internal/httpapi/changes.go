@@ -184,7 +184,8 @@ func (a *API) rare(r *request) (*apiclient.RareChanges, error) {
 // deletesLeasedKey reports whether a change deletes a key that had a lease, as releasing a lock does.
 // RareChanges includes such deletions because it does not read previous versions from disk.
 func deletesLeasedKey(change apiclient.Entry) bool {
-	return change.Type == "expired" || (change.Type == "deleted" && change.Previous != nil && change.Previous.Lease != "0")
+	hadLease := change.Previous != nil && change.Previous.Lease != "0"
+	return change.Type == "expired" || (change.Type == "deleted" && hadLease)
 }
 
 // change returns a version with its key and the version before.

@@ -127,7 +127,8 @@ func (s *source) named(keys state.Keys, names []string) plan.Keys {
 			if err == nil {
 				k, err = s.load(keys, name)
 			}
-			if (err != nil || k.Exists()) && (!yield(k, err) || err != nil) {
+			reported := err != nil || k.Exists()
+			if reported && (!yield(k, err) || err != nil) {
 				return
 			}
 		}

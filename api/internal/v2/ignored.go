@@ -8,7 +8,8 @@ import (
 // rejectIgnoredBody rejects a write whose body is not a form, unless the query says what to write. etcd ignores such
 // a body, and empties the key. That happens with "curl -T", and with fetch, which sends text as text/plain.
 func rejectIgnoredBody(method string, f form, contentType string, body []byte) *refusal {
-	if len(body) == 0 || contentType == formType || (method != http.MethodPut && method != http.MethodPost) {
+	bodyless := method != http.MethodPut && method != http.MethodPost
+	if len(body) == 0 || contentType == formType || bodyless {
 		return nil
 	}
 	if parsed, _, _ := mime.ParseMediaType(contentType); parsed == formType {

@@ -14,7 +14,8 @@ import (
 // Takes reports whether plain requests for a path are served without net/http.
 func (h *Handler) Takes(p string) bool {
 	rest, ok := strings.CutPrefix(p, keysPath)
-	return ok && (rest == "" || rest[0] == '/') && !h.gate.Admission.Recovering()
+	wholeSegment := rest == "" || rest[0] == '/'
+	return ok && wholeSegment && !h.gate.Admission.Recovering()
 }
 
 // Answer serves a plain request for keys. It has no credentials.

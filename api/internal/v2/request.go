@@ -47,7 +47,8 @@ func (q *request) conditional() bool { return q.hasPrevValue || q.prevIndex > 0 
 func parse(method, query, contentType string, body []byte) (request, *refusal) {
 	var q request
 	f, err := readForm(method, query, contentType, body)
-	if err == nil && len(f) == 0 && (method == http.MethodPut || method == http.MethodPost) {
+	takesBody := method == http.MethodPut || method == http.MethodPost
+	if err == nil && len(f) == 0 && takesBody {
 		err = checkBody(contentType, body)
 		if err == errUnknownFields && method == http.MethodPut && !bytes.ContainsAny(body, "={") {
 			q.onlyIfEmpty, err = true, nil

@@ -196,7 +196,8 @@ func spanOf(path string) state.Span {
 // within reports whether a key belongs to a node or lies below it.
 func within[S string | []byte](path string, key S) bool {
 	path = strings.TrimSuffix(path, "/")
-	return len(key) >= len(path) && string(key[:len(path)]) == path && (len(key) == len(path) || key[len(path)] == '/')
+	hasPrefix := len(key) >= len(path) && string(key[:len(path)]) == path
+	return hasPrefix && (len(key) == len(path) || key[len(path)] == '/')
 }
 
 // concerns reports whether a change, which has changed keys at or below a path, is sent

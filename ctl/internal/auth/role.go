@@ -129,7 +129,8 @@ to inspect it, read.`,
 {{program}} role grant-permission auditor read "" --prefix    # all keys`,
 		ValidArgsFunction: a.CompleteKey(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) < 2 || len(args) > 4 || (len(args) == 2 && !named.given()) {
+			lacksKey := len(args) == 2 && !named.given()
+			if len(args) < 2 || len(args) > 4 || lacksKey {
 				return exit.BadArgsf("role grant command requires role name, permission type, and key [endkey] as its argument")
 			}
 			right, ok := authpb.Permission_Type_value[strings.ToUpper(args[1])]

@@ -25,8 +25,8 @@ func ParseHeaders(texts []string) (http.Header, error) {
 			return nil, errors.New(`expected "NAME: VALUE"`)
 		}
 		value = strings.TrimSpace(value)
-		if !httpguts.ValidHeaderFieldValue(value) ||
-			(strings.EqualFold(name, "Host") && (value == "" || !httpguts.ValidHostHeader(value))) {
+		invalidHost := strings.EqualFold(name, "Host") && (value == "" || !httpguts.ValidHostHeader(value))
+		if !httpguts.ValidHeaderFieldValue(value) || invalidHost {
 			return nil, fmt.Errorf("the value of %s is not valid", name)
 		}
 		header.Add(name, value)

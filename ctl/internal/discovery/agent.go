@@ -166,7 +166,8 @@ func (a *agent) registration() (services.Registration, bool) {
 	if note != "" {
 		r.Note = note
 	}
-	a.mu.offered = a.mu.offered || (r.Failing == "" && (!r.Leader || a.mu.held != nil))
+	available := r.Failing == "" && (!r.Leader || a.mu.held != nil)
+	a.mu.offered = a.mu.offered || available
 	return r, true
 }
 

@@ -14,7 +14,8 @@ import (
 func (a *agent) eligible() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.mu.failing == "" && !a.mu.stopping && (a.mu.status == services.Standby || a.mu.status == services.Passing)
+	inService := a.mu.status == services.Standby || a.mu.status == services.Passing
+	return a.mu.failing == "" && !a.mu.stopping && inService
 }
 
 // awaitEligible waits until eligible returns want, and returns false if ctx ends first.

@@ -277,9 +277,10 @@ func (f *registerFlags) run(cmd *cobra.Command, s *cli.Session) (result error) {
 				received = syscall.SIGTERM
 			}
 		}
+		stops := child.Terminates(received) || received == syscall.SIGHUP || received == syscall.SIGQUIT
 		switch {
 		case received == nil:
-		case p == nil && (child.Terminates(received) || received == syscall.SIGHUP || received == syscall.SIGQUIT):
+		case p == nil && stops:
 			return a.finish(nil, true)
 		case p == nil:
 		case child.Terminates(received) && stopSignal == nil:

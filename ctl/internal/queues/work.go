@@ -302,7 +302,8 @@ func (w *worker) execute(ctx context.Context, j *job, claim *tenure.Tenure) resu
 		r.failure = fmt.Errorf("stopped: the claim was lost, because %w", o.Lost)
 	case o.Err != nil:
 		// A service manager may have signaled the command directly.
-		r.interrupted = o.Interrupted || (ctx.Err() != nil && (o.Signaled() || w.finishWait == 0))
+		stoppedByShutdown := ctx.Err() != nil && (o.Signaled() || w.finishWait == 0)
+		r.interrupted = o.Interrupted || stoppedByShutdown
 	}
 	switch {
 	case o.Remaining == nil, errors.Is(r.failure, o.Remaining):

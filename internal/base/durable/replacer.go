@@ -47,8 +47,10 @@ func (r Replacer) WriteFile(name string, write func(io.Writer) error) error {
 // Matches reports whether a file already has the mode and owner that r sets.
 func (r Replacer) Matches(info fs.FileInfo) bool {
 	m := metadataOf(info)
-	return (r.Mode == 0 || r.Mode == m.mode.Perm()) &&
-		(r.UID == nil || *r.UID == m.uid) && (r.GID == nil || *r.GID == m.gid)
+	sameMode := r.Mode == 0 || r.Mode == m.mode.Perm()
+	sameOwner := r.UID == nil || *r.UID == m.uid
+	sameGroup := r.GID == nil || *r.GID == m.gid
+	return sameMode && sameOwner && sameGroup
 }
 
 // Holds reports whether a regular file has the given content, and the mode and owner that r sets.

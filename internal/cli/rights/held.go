@@ -54,7 +54,8 @@ func (h Held) Missing(needs []Need) (missing []Need) {
 	// Writes come first, since they include reads of the same keys.
 	for _, write := range []bool{true, false} {
 		for _, n := range needs {
-			if n.write != write || h.has(n) || (n.subject.guess && len(missing) > 0) {
+			needlessGuess := n.subject.guess && len(missing) > 0
+			if n.write != write || h.has(n) || needlessGuess {
 				continue
 			}
 			n.write = n.write || h.writesExactly(n.subject)

@@ -75,7 +75,8 @@ func Decide(own Report, others []Report) (action Action, candidate uint64) {
 	var best Report
 	for _, c := range all {
 		mayVote := func(root Report) bool { return !root.ahead(c) }
-		if c.Supports == 0 && all.majority(c, mayVote) && (best.Member == 0 || c.ahead(best)) {
+		electable := c.Supports == 0 && all.majority(c, mayVote)
+		if electable && (best.Member == 0 || c.ahead(best)) {
 			best = c
 		}
 	}

@@ -102,7 +102,9 @@ func (l *Log) readBack(index uint64) (*run, error) {
 	if r.last() > end {
 		r.entries = r.entries[:end-r.prev.index]
 	}
-	if index < r.prev.index || index > r.last() || (index < end && index == r.last()) {
+	outOfRange := index < r.prev.index || index > r.last()
+	endsEarly := index < end && index == r.last()
+	if outOfRange || endsEarly {
 		return nil, raft.ErrCompacted // released in the meantime
 	}
 	l.back.run = r

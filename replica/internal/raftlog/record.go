@@ -251,7 +251,9 @@ func (p *replay) restartAfter(id entryID) {
 func (p *replay) entry(at wal.Position, b []byte) error {
 	l := p.log
 	id := entryID{binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:])}
-	if id.index <= l.mark.Index || id.index <= l.hard.commit || (p.anchored && id.index > l.last.index+1) {
+	replacesCommitted := id.index <= l.mark.Index || id.index <= l.hard.commit
+	leavesGap := p.anchored && id.index > l.last.index+1
+	if replacesCommitted || leavesGap {
 		return fmt.Errorf("entry %d behind entry %d, mark %d and commit index %d: %w",
 			id.index, l.last.index, l.mark.Index, l.hard.commit, ErrCorrupt)
 	}

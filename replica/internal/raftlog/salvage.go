@@ -96,7 +96,9 @@ func (s *salvager) entry(e *pb.Entry) {
 	}
 	// After a gap, the entry before must be the right one: it was committed, or the same leader wrote both.
 	before := e.GetIndex() - 1
-	if s.gap = before > s.end() || (s.gap && before > s.certain && !s.has(entryID{before, e.GetTerm()})); !s.gap {
+	follows := func() bool { return before <= s.certain || s.has(entryID{before, e.GetTerm()}) }
+	s.gap = before > s.end() || (s.gap && !follows())
+	if !s.gap {
 		s.Entries = append(s.Entries[:before-s.base], e)
 	}
 }

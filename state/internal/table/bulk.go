@@ -71,7 +71,8 @@ func (b *bulkBatch) written(key, value []byte) {
 	b.rows++
 	b.valueBytes += len(value)
 	head := b.table.opts.Head
-	b.noHeads = b.noHeads || head == nil || (b.rows >= sampleRows && b.valueBytes < b.rows*headsValueBytes/2)
+	smallValues := b.rows >= sampleRows && b.valueBytes < b.rows*headsValueBytes/2
+	b.noHeads = b.noHeads || head == nil || smallValues
 	if !b.noHeads {
 		b.heads = appendHead(b.heads, key, value, false, head)
 	}

@@ -194,7 +194,8 @@ func (s *diskScrub) list() (others []string, live map[string]bool, err error) {
 	}
 	return slices.DeleteFunc(names, func(name string) bool {
 		number, isHeads := strings.CutSuffix(name, headsSuffix)
-		return (!isHeads && !isRowFile(name)) || live[name] || live[number+".sst"]
+		otherFile := !isHeads && !isRowFile(name)
+		return otherFile || live[name] || live[number+".sst"]
 	}), live, nil
 }
 

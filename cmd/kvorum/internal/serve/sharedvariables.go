@@ -69,7 +69,9 @@ func renameShared(env []string, s *config.Server) (renamed, names []string) {
 	renamed = slices.Clone(env)
 	for i, pair := range env {
 		name, value, _ := strings.Cut(pair, "=")
-		if value != "" && ((name == "ETCD_HOST" && s.Host == "") || (name == "ETCD_JOIN" && len(s.Join) == 0)) {
+		setsHost := name == "ETCD_HOST" && s.Host == ""
+		setsJoin := name == "ETCD_JOIN" && len(s.Join) == 0
+		if value != "" && ((setsHost) || setsJoin) {
 			renamed[i], names = "KVORUM_"+strings.TrimPrefix(pair, "ETCD_"), append(names, name)
 		}
 	}
