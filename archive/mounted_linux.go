@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/kvorum/kvorum/internal/base/host"
 )
 
 // checkMounted returns an error if a path is on a share or disk that /etc/fstab names but that is not mounted. Backups would
@@ -29,8 +31,8 @@ func checkMounts(path, wanted, mounted string) error {
 		return nil
 	}
 	path = resolve(path)
-	present := mountPoints(mounted) // the kernel lists them without symbolic links
-	for _, point := range mountPoints(wanted) {
+	present := host.MountPoints(mounted) // the kernel lists them without symbolic links
+	for _, point := range host.MountPoints(wanted) {
 		if slices.Contains(present, point) {
 			continue // without accessing it: it may be an unrelated share that hangs
 		}
@@ -60,19 +62,6 @@ func resolve(path string) string {
 		path = target + "/" + strings.Join(rest, "/")
 	}
 	return path
-}
-
-// mountPoints returns the second field of each line, except for what is mounted by hand only.
-func mountPoints(table string) (points []string) {
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	for line := range strings.Lines(table) {
-		fields := strings.Fields(line)
-		manual := len(fields) > 3 && strings.Contains(fields[3], "noauto") && !strings.Contains(fields[3], "x-systemd.automount")
-		if len(fields) > 2 && !manual && !strings.HasPrefix(fields[0], "#") && filepath.IsAbs(fields[1]) {
-			points = append(points, filepath.Clean(unescape.Replace(fields[1])))
-		}
-	}
-	return points
 }
 
 func below(path, point string) bool {

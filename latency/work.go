@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize/english"
+
+	"github.com/kvorum/kvorum/internal/base/ring"
 )
 
 // doneMax is how many finished pieces of work are remembered.
@@ -14,9 +16,8 @@ const doneMax = 256
 
 // work is what a member does besides answering requests.
 type work struct {
-	running []interval // end is 0
-	done    []interval // a ring
-	next    int        // the oldest, once there are doneMax
+	running []interval           // end is 0
+	done    ring.Queue[interval] // at most doneMax
 }
 
 type interval struct {
@@ -54,18 +55,16 @@ func (l *Recorder) Late(by time.Duration) {
 }
 
 func (w *work) finish(i interval) {
-	if len(w.done) < doneMax {
-		w.done = append(w.done, i)
-		return
+	if w.done.Len() == doneMax {
+		w.done.Pop()
 	}
-	w.done[w.next] = i
-	w.next = (w.next + 1) % doneMax
+	w.done.Push(i)
 }
 
 // between returns in words what was done in a time, the longest first.
 func (w *work) between(begin, end Moment) (all []string) {
 	var sums []interval // begin is 0
-	for _, i := range slices.Concat(w.done, w.running) {
+	for _, i := range append(w.done.AppendTo(nil), w.running...) {
 		if i.end == 0 {
 			i.end = end
 		}

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -25,7 +26,7 @@ type Leadership struct {
 	mu struct {
 		sync.Mutex
 		term    state.Term    // 0: this member does not lead
-		changed chan struct{} // closed when term changes
+		changed wake.Notifier // notified when term changes
 	}
 }
 
@@ -37,10 +38,7 @@ func (l *Leadership) SetTerm(term state.Term) {
 		return
 	}
 	l.mu.term = term
-	if l.mu.changed != nil {
-		close(l.mu.changed)
-		l.mu.changed = nil
-	}
+	l.mu.changed.Broadcast()
 }
 
 // current returns the term in which this member leads, and a channel that is
@@ -48,10 +46,7 @@ func (l *Leadership) SetTerm(term state.Term) {
 func (l *Leadership) current() (state.Term, <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mu.changed == nil {
-		l.mu.changed = make(chan struct{})
-	}
-	return l.mu.term, l.mu.changed
+	return l.mu.term, l.mu.changed.Next()
 }
 
 // Run runs the tasks in each term in which this member leads. It returns nil when

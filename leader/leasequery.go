@@ -136,7 +136,7 @@ func (l *Leases) collect(q *leaseQuery) (changed <-chan struct{}, err error) {
 	if len(l.mu.timers.staleCheckpoints) > 0 {
 		wake.Up(l.wake)
 	}
-	return l.nextChange(), nil
+	return l.mu.changed.Next(), nil
 }
 
 // confirm is called after a barrier. It returns an error unless this member was the leader when the results were

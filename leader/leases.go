@@ -89,7 +89,7 @@ type Leases struct {
 		term    state.Term // 0: this member does not lead, or is loading the leases
 		start   time.Time  // when the timers of this term were started
 		timers  *leaseTimers
-		changed chan struct{} // closed at the next change; nil: no call waits for it
+		changed wake.Notifier // notified when the term or the timers change
 
 		loading bool                // start is reading the leases
 		missed  []state.LeaseChange // changes observed while loading
@@ -138,28 +138,12 @@ func (l *Leases) observe(outcomes []state.Outcome) {
 	for i := range outcomes {
 		l.mu.timers.observe(now, outcomes[i].Leases)
 	}
-	l.broadcast()
+	l.mu.changed.Broadcast()
 	wake.Up(l.wake)
 }
 
 // now returns the time since the start of the term. l.mu is held.
 func (l *Leases) now() time.Duration { return l.o.Clock.Now().Sub(l.mu.start) }
-
-// nextChange returns a channel that the next broadcast closes. l.mu is held.
-func (l *Leases) nextChange() <-chan struct{} {
-	if l.mu.changed == nil {
-		l.mu.changed = make(chan struct{})
-	}
-	return l.mu.changed
-}
-
-// broadcast wakes the calls that wait for a change. l.mu is held.
-func (l *Leases) broadcast() {
-	if l.mu.changed != nil {
-		close(l.mu.changed)
-		l.mu.changed = nil
-	}
-}
 
 // Run is the task that expires leases, except while the cluster is read-only. Afterwards the
 // timers start anew with the full TTLs: until then, clients may have been unable to renew
@@ -244,7 +228,7 @@ func (l *Leases) start(ctx context.Context, term state.Term, restarted bool) err
 	timers.observe(0, l.mu.missed)
 	l.mu.loading, l.mu.missed = false, nil
 	l.mu.term, l.mu.start, l.mu.timers = term, l.o.Clock.Now(), timers
-	l.broadcast()
+	l.mu.changed.Broadcast()
 	return nil
 }
 
@@ -252,7 +236,7 @@ func (l *Leases) stop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.term, l.mu.timers = 0, nil
-	l.broadcast()
+	l.mu.changed.Broadcast()
 }
 
 // takeDue returns what has to be proposed now, and if that is nothing, how long
@@ -278,7 +262,7 @@ func (l *Leases) Checkpoint(ctx context.Context) {
 	l.mu.requested++
 	wake.Up(l.wake)
 	for request := l.mu.requested; ctx.Err() == nil && l.mu.term == term && l.mu.stored < request; {
-		changed := l.nextChange()
+		changed := l.mu.changed.Next()
 		l.mu.Unlock()
 		l.o.Clock.Wait(ctx, never, changed)
 		l.mu.Lock()
@@ -291,7 +275,7 @@ func (l *Leases) markStored(requested uint64) {
 	defer l.mu.Unlock()
 	if l.mu.stored != requested {
 		l.mu.stored = requested
-		l.broadcast()
+		l.mu.changed.Broadcast()
 	}
 }
 

@@ -7,10 +7,11 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/prometheus/procfs"
 )
 
 // holder returns the process that occupies a TCP address, as " by pid 7 (etcd)", or "" if
@@ -29,24 +30,22 @@ func holder(address string) string {
 	if len(inodes) == 0 {
 		return ""
 	}
-	descriptors, _ := filepath.Glob("/proc/[0-9]*/fd/*")
-	for _, descriptor := range descriptors {
-		link, err := os.Readlink(descriptor)
-		if err != nil || !slices.Contains(inodes, link) {
+	processes, _ := procfs.AllProcs()
+	for _, p := range processes {
+		open, _ := p.FileDescriptorTargets()
+		if !slices.ContainsFunc(inodes, func(inode string) bool { return slices.Contains(open, inode) }) {
 			continue
 		}
-		process := filepath.Dir(filepath.Dir(descriptor))
-		command, err := os.ReadFile(filepath.Join(process, "comm"))
-		if err != nil {
-			continue
+		if command, err := p.Comm(); err == nil {
+			return fmt.Sprintf(" by pid %d (%s)", p.PID, command)
 		}
-		return fmt.Sprintf(" by pid %s (%s)", filepath.Base(process), strings.TrimSpace(string(command)))
 	}
 	return ""
 }
 
 // listening returns the listening sockets that conflict with an address and port, in the form of
 // the links in /proc/PID/fd: "socket:[12345]". An invalid address conflicts with all others.
+// It parses the tables itself, because procfs has deprecated its parser.
 func listening(wanted netip.Addr, port uint16) []string {
 	const stateListen = "0A"
 	var all []string

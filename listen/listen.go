@@ -29,6 +29,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/pending"
 	"github.com/kvorum/kvorum/internal/base/resolve"
+	"github.com/kvorum/kvorum/internal/base/socket"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -274,35 +275,15 @@ func (l *Listener) Close() error {
 	return errors.Join(errs...)
 }
 
-const (
-	retryMin = 5 * time.Millisecond // initial backoff after Accept has failed
-	retryMax = time.Second
-)
-
 // accept accepts the connections of one socket. Everything that may wait for the
 // client runs in a goroutine of its own.
-func (l *Listener) accept(socket net.Listener, m modes) {
-	retry := retryMin
+func (l *Listener) accept(from net.Listener, m modes) {
+	report := func(err error) { l.options.Rejected(from.Addr(), fmt.Errorf("listen: accept: %w", err)) }
 	for {
-		c, err := socket.Accept()
-		if l.ctx.Err() != nil {
-			if err == nil {
-				c.Close()
-			}
+		c, err := socket.Accept(l.ctx, from, report)
+		if err != nil {
 			return
 		}
-		if err != nil {
-			// Usually too many open files: other connections will end.
-			l.options.Rejected(socket.Addr(), fmt.Errorf("listen: accept: %w", err))
-			select {
-			case <-time.After(retry):
-			case <-l.ctx.Done():
-				return
-			}
-			retry = min(2*retry, retryMax)
-			continue
-		}
-		retry = retryMin
 		var taken *slot
 		if limit := l.options.Limit; limit != nil {
 			if taken, err = limit.add(c, l.options.Reserve, l.traffic.connections); err != nil {

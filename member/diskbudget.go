@@ -1,12 +1,14 @@
 package member
 
 import (
+	"context"
 	"fmt"
 	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -72,15 +74,13 @@ func (b *diskBudget) claim(bytes int64) error {
 
 // await is claim for a compaction. It waits briefly, because the storage engine deletes the input of the previous
 // compaction in the background, and because it may retry a failed compaction without a pause.
-func (b *diskBudget) await(bytes int64) error {
-	const attempts, interval = 10, 50 * time.Millisecond
-	for range attempts {
-		if b.claim(bytes) == nil {
-			return nil
-		}
-		time.Sleep(interval)
-	}
-	return b.claim(bytes)
+func (b *diskBudget) await(bytes int64) (err error) {
+	const interval, timeout = 50 * time.Millisecond, 500 * time.Millisecond
+	pause.Until(context.Background(), interval, timeout, func() bool {
+		err = b.claim(bytes)
+		return err == nil
+	})
+	return err
 }
 
 // removeDeferred carries out the deletions that the file system has delayed, if it does that.

@@ -33,12 +33,12 @@ type identity struct {
 	// has given the cluster an ID, and renewed after --force-new-cluster.
 	first, late, renewed lineage.ID
 
-	lineageChanged *notifier                          // the history ID may have been committed
+	lineageChanged wake.Notifier                      // the history ID may have been committed
 	foreigner      atomic.Pointer[failstop.Foreigner] // the latest foreign caller; Run resets it to nil
 }
 
 func newIdentity(n *node, hold *formatHold, file lineageFile, forceNew bool, stopping <-chan struct{}) *identity {
-	i := &identity{node: n, hold: hold, file: file, forceNew: forceNew, stopping: stopping, lineageChanged: newNotifier()}
+	i := &identity{node: n, hold: hold, file: file, forceNew: forceNew, stopping: stopping}
 	var token [8]byte
 	rand.Read(token[:])
 	i.token = binary.BigEndian.Uint64(token[:]) | 1

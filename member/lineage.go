@@ -17,7 +17,7 @@ func (i *identity) awaitLineage() {
 	timeout := time.NewTimer(lineageTimeout)
 	defer timeout.Stop()
 	for {
-		changed := i.lineageChanged.next()
+		changed := i.lineageChanged.Next()
 		if !i.view().AwaitsHistory() || i.replica.Status().Leader == 0 {
 			return
 		}
@@ -38,7 +38,7 @@ func (i *identity) observe(before *state.View) {
 		i.storeLineage()
 	}
 	if before.AwaitsHistory() {
-		i.lineageChanged.broadcast()
+		i.lineageChanged.Broadcast()
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -18,7 +19,7 @@ type maintenance struct {
 	metrics    *metrics
 	sweepBatch int           // revisions removed in one step
 	sweepRest  time.Duration // pause between these steps
-	swept      *notifier     // a sweep has ended
+	swept      wake.Notifier // a sweep has ended
 }
 
 // sweep removes superseded versions after each compaction, in small steps.
@@ -39,7 +40,7 @@ func (t *maintenance) sweep(ctx context.Context) error {
 			}
 			continue
 		}
-		t.swept.broadcast()
+		t.swept.Broadcast()
 		if swept := t.machine.Swept(); swept != last {
 			last = swept
 			t.metrics.compactionTime.Observe(milliseconds(began))
@@ -59,7 +60,7 @@ func (t *maintenance) sweep(ctx context.Context) error {
 // rev is removed.
 func (t *maintenance) waitSwept(ctx context.Context, rev state.Revision) error {
 	for {
-		changed := t.swept.next()
+		changed := t.swept.Next()
 		if t.machine.Swept() >= rev {
 			return nil
 		}

@@ -65,7 +65,7 @@ func (m *Member) wireData() {
 	}
 	m.maintenance = &maintenance{
 		node: n, applied: m.applied, budget: budget, metrics: &m.metrics,
-		sweepBatch: o.SweepBatch, sweepRest: o.SweepRest, swept: newNotifier(),
+		sweepBatch: o.SweepBatch, sweepRest: o.SweepRest,
 	}
 	m.disks = &disks{
 		node: n, budget: budget, alarm: newDiskAlarm(n), logDir: o.Replica.Log.WAL.Dir, applied: m.applied,

@@ -13,8 +13,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/pending"
+	"github.com/kvorum/kvorum/internal/base/socket"
 )
 
 // acceptor holds the connections that other members opened.
@@ -75,35 +75,20 @@ func (in *inbound) supersedes(h *hello, wait time.Duration) bool {
 	return h.incarnation < last.incarnation || (h.incarnation == last.incarnation && h.attempt <= last.attempt)
 }
 
-const (
-	acceptBackoffMin = 5 * time.Millisecond
-	acceptBackoffMax = time.Second
-)
-
 // accept serves incoming connections until ctx ends.
 func (p *Peers) accept(ctx context.Context, listener net.Listener) error {
 	var running sync.WaitGroup
 	defer running.Wait()
-	backoff := acceptBackoffMin
 	for {
-		raw, err := listener.Accept()
+		raw, err := socket.Accept(ctx, listener, func(err error) { p.logOnce("", "cannot accept peers", err) })
 		switch {
+		case err == nil:
+			running.Go(func() { p.serve(ctx, raw) })
 		case ctx.Err() != nil:
-			if err == nil {
-				raw.Close()
-			}
 			return nil
-		case errors.Is(err, net.ErrClosed):
+		default:
 			return failure("accept", err)
-		case err != nil:
-			// Usually too many open files, which is temporary.
-			p.logOnce("", "cannot accept peers", err)
-			pause.For(ctx, backoff)
-			backoff = min(2*backoff, acceptBackoffMax)
-			continue
 		}
-		backoff = acceptBackoffMin
-		running.Go(func() { p.serve(ctx, raw) })
 	}
 }
 

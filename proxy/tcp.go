@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/resolve"
+	"github.com/kvorum/kvorum/internal/base/socket"
 )
 
 // TCPOptions configure RunTCP. Endpoints or Lookup is required.
@@ -68,24 +69,11 @@ func RunTCP(ctx context.Context, o TCPOptions) error {
 		<-ctx.Done()
 		l.Close()
 	})
-	for backoff := time.Duration(0); ; {
-		c, err := l.Accept()
-		if ctx.Err() != nil {
-			if err == nil {
-				c.Close()
-			}
-			return nil
+	for {
+		c, err := socket.Accept(ctx, l, func(err error) { o.Logger.Warn("could not accept", "error", err) })
+		if err != nil {
+			return nil // ctx has ended, since nothing else closes l
 		}
-		if err != nil { // usually too many open files, which is temporary
-			o.Logger.Warn("could not accept", "error", err)
-			backoff = min(max(2*backoff, 5*time.Millisecond), time.Second)
-			select {
-			case <-time.After(backoff):
-			case <-ctx.Done():
-			}
-			continue
-		}
-		backoff = 0
 		running.Go(func() { p.forward(ctx, c) })
 	}
 }

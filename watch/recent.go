@@ -3,6 +3,7 @@ package watch
 import (
 	"sort"
 
+	"github.com/kvorum/kvorum/internal/base/ring"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -10,13 +11,9 @@ import (
 type recent struct {
 	limit int64          // maximum size of the events in bytes
 	from  state.Revision // all events from here on are held
-	ring  []run          // its length is a power of two
-	first uint           // number of the oldest run
-	next  uint           // number of the next run
+	runs  ring.Queue[run]
 	bytes int64
 }
-
-const ringMin = 64
 
 // run is all events of one revision. Its revision and size are stored here
 // because the events have left the processor's cache when the run is dropped.
@@ -26,24 +23,18 @@ type run struct {
 	events   []state.Event
 }
 
-func (r *recent) at(i uint) *run { return &r.ring[i&uint(len(r.ring)-1)] }
-
 // restart drops all events; the next one pushed has revision from or later.
 func (r *recent) restart(from state.Revision) {
-	r.ring, r.first, r.next, r.bytes, r.from = nil, 0, 0, 0, from
+	r.runs, r.bytes, r.from = ring.Queue[run]{}, 0, from
 }
 
 // push adds the events of one revision.
 func (r *recent) push(events []state.Event) {
-	if int(r.next-r.first) == len(r.ring) {
-		r.resize(max(ringMin, 2*len(r.ring)))
-	}
 	one := run{revision: events[0].Revision, events: events}
 	for i := range events {
 		one.bytes += eventBytes(&events[i])
 	}
-	*r.at(r.next) = one
-	r.next++
+	r.runs.Push(one)
 	r.bytes += one.bytes
 	for r.bytes > r.limit {
 		r.pop()
@@ -52,41 +43,29 @@ func (r *recent) push(events []state.Event) {
 
 // pop drops the oldest run.
 func (r *recent) pop() {
-	oldest := r.at(r.first)
+	oldest := r.runs.Pop()
 	r.bytes -= oldest.bytes
 	r.from = oldest.revision + 1
-	*oldest = run{}
-	r.first++
 }
 
 // drop drops the runs up to a revision, and shrinks a ring that is mostly empty.
 func (r *recent) drop(upto state.Revision) {
-	for r.first != r.next && r.at(r.first).revision <= upto {
+	for r.runs.Len() > 0 && r.runs.At(0).revision <= upto {
 		r.pop()
 	}
-	if len(r.ring) > ringMin && int(r.next-r.first) <= len(r.ring)/4 {
-		r.resize(len(r.ring) / 2)
-	}
-}
-
-func (r *recent) resize(length int) {
-	ring := make([]run, length)
-	for i := r.first; i != r.next; i++ {
-		ring[i&uint(length-1)] = *r.at(i)
-	}
-	r.ring = ring
+	r.runs.Shrink()
 }
 
 // since appends the runs of the revisions [from, to] to dst until they exceed
 // max bytes. all is false if some are left.
 func (r *recent) since(dst []run, from, to state.Revision, max int64) (_ []run, all bool) {
-	skip := sort.Search(int(r.next-r.first), func(i int) bool { return r.at(r.first+uint(i)).revision >= from })
-	for i := r.first + uint(skip); i != r.next && r.at(i).revision <= to; i++ {
+	skip := sort.Search(r.runs.Len(), func(i int) bool { return r.runs.At(i).revision >= from })
+	for i := skip; i < r.runs.Len() && r.runs.At(i).revision <= to; i++ {
 		if max <= 0 {
 			return dst, false
 		}
-		dst = append(dst, *r.at(i))
-		max -= r.at(i).bytes
+		dst = append(dst, *r.runs.At(i))
+		max -= r.runs.At(i).bytes
 	}
 	return dst, true
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/base/ring"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -13,14 +14,14 @@ func TestDropRecent_FreesEventsThatWatchersStillReceive(t *testing.T) {
 	want(t, s.hub.Open().Watch(t.Context(), everything(0))) // without a watcher, the hub keeps no events
 	s.apply(slices.Repeat([][]byte{put("k", "v")}, puts)...)
 	r := &s.hub.mu.recent
-	if held := r.next - r.first; held != puts {
+	if held := r.runs.Len(); held != puts {
 		t.Fatalf("%d revisions are held after a burst", held)
 	}
 	for range 10 { // each call halves the ring
 		s.hub.DropRecent(s.hub.Head() - newer)
 	}
-	if held := r.next - r.first; held != newer || len(r.ring) != ringMin {
-		t.Errorf("%d revisions are held in a ring of %d", held, len(r.ring))
+	if held := r.runs.Len(); held != newer || r.runs.Cap() != ring.CapMin {
+		t.Errorf("%d revisions are held in a ring of %d", held, r.runs.Cap())
 	}
 
 	for _, from := range []state.Revision{2, s.hub.Head() - newer, s.hub.Head() - newer + 1} {

@@ -8,10 +8,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/host"
 )
 
 // markText is the content of the file datadir.Snap.
@@ -165,9 +165,5 @@ func separateVolume(dir string) bool {
 		return false
 	}
 	mounts, _ := os.ReadFile("/proc/self/mounts") // other systems have none
-	escaped := strings.NewReplacer(`\`, `\134`, " ", `\040`, "\t", `\011`, "\n", `\012`).Replace(dir)
-	return slices.ContainsFunc(strings.Split(string(mounts), "\n"), func(line string) bool {
-		fields := strings.Split(line, " ")
-		return len(fields) > 1 && fields[1] == escaped
-	})
+	return slices.Contains(host.MountPoints(string(mounts)), dir)
 }

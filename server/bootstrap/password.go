@@ -27,12 +27,10 @@ func RequestRootPassword(dataDir string, hash []byte, own func(file string) erro
 	if err := removeIfExists(name + rejectedSuffix); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(dataDir, rootPasswordName+"-*"+newSuffix)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(hash)
-	return durable.Replace(f, name, errors.Join(err, own(f.Name())))
+	return durable.WriteFile(name, newSuffix, func(f *os.File) error {
+		_, err := f.Write(hash)
+		return errors.Join(err, own(f.Name()))
+	})
 }
 
 // RequestedRootPassword returns the hash that RequestRootPassword has left, or "".

@@ -16,16 +16,15 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/internal/testenv"
 	builds "github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/wait"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 // The failure matrix of a swap: in each phase, each fault strikes each of three members, and the operator then either
@@ -189,11 +188,9 @@ func (c *swapCluster) damage(m *swapMember) {
 }
 
 func (c *swapCluster) mountDisk(m *swapMember) {
-	disk := filepath.Dir(m.dir)
-	if out, err := exec.Command("mount", "-t", "tmpfs", "-o", "size=500m", "none", disk).CombinedOutput(); err != nil {
-		c.t.Skipf("NOT TESTED: cannot mount a small disk: %v: %s", err, out)
+	if err := testenv.MountDisk(c.t, filepath.Dir(m.dir), 500); err != nil {
+		c.t.Skipf("NOT TESTED: %v", err)
 	}
-	c.t.Cleanup(func() { want(c.t, exec.Command("umount", "--lazy", disk).Run()) })
 }
 
 func (m *swapMember) ballast() string { return filepath.Join(filepath.Dir(m.dir), "ballast") }

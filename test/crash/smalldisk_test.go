@@ -40,11 +40,9 @@ func newDiskCluster(t *testing.T, disks []int, flags ...string) *diskCluster {
 	c := &diskCluster{&cluster{t: t, flags: flags}, t, string(value)}
 	for _, size := range disks {
 		disk := filepath.Dir(c.newMember().dir)
-		out, err := exec.Command("mount", "-t", "tmpfs", "-o", fmt.Sprintf("size=%dm", size), "none", disk).CombinedOutput()
-		if err != nil {
-			t.Skipf("a file system of a limited size cannot be mounted here: %v: %s", err, out)
+		if err := testenv.MountDisk(t, disk, size); err != nil {
+			t.Skip(err)
 		}
-		t.Cleanup(func() { run(t, "umount", "--lazy", disk) })
 	}
 	for _, m := range c.members {
 		c.start(m, "new")

@@ -20,6 +20,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/port"
 )
 
@@ -194,15 +195,12 @@ func respondWithLoopback(w dns.ResponseWriter, query *dns.Msg) {
 	_ = w.WriteMsg(response) // the resolver retries
 }
 
-const diskSize = "size=1g"
+const diskMiB = 1024
 
 // mountDisk gives the last member a file system of its own, if the test has the right to mount.
 func (d *deployment) mountDisk() {
 	disk := filepath.Dir(d.members[len(d.members)-1].dataDir)
-	d.canMount = exec.Command("mount", "-t", "tmpfs", "-o", diskSize, "none", disk).Run() == nil
-	if d.canMount {
-		d.t.Cleanup(func() { d.root.must(exec.Command("umount", "--lazy", disk).Run()) })
-	}
+	d.canMount = testenv.MountDisk(d.t, disk, diskMiB) == nil
 }
 
 // fillDisk takes the free space of one member, which must keep running, and resume once there is space.
@@ -224,7 +222,7 @@ func (d *deployment) fillDisk() {
 		return errors.Join(errors.New("it has space"), resize(fmt.Sprint("size=", disk.DiskBytes-disk.DiskFree+3500<<10)))
 	})
 	d.monitor.confirm()
-	d.root.must(resize(diskSize))
+	d.root.must(resize(fmt.Sprintf("size=%dm", diskMiB)))
 	d.root.mustRun(m.process)
 	d.awaitHealth()
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/api/internal/usage"
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -23,14 +24,12 @@ type census struct {
 		sync.Mutex
 		last  *usage.Report // nil: no count has ended yet
 		until time.Time     // when last is outdated
-		ended chan struct{} // closed by the next count
+		ended wake.Notifier // notified after each count
 	}
 }
 
 func newCensus(view func() *state.View) *census {
-	c := &census{view: view, wanted: make(chan struct{}, 1)}
-	c.mu.ended = make(chan struct{})
-	return c
+	return &census{view: view, wanted: make(chan struct{}, 1)}
 }
 
 // result returns a current count, which the caller must not change. If ctx ends first, it returns the previous one,
@@ -41,11 +40,8 @@ func (c *census) result(ctx context.Context) *usage.Report {
 	if time.Now().Before(c.mu.until) {
 		return c.mu.last
 	}
-	select {
-	case c.wanted <- struct{}{}:
-	default:
-	}
-	ended := c.mu.ended
+	wake.Up(c.wanted)
+	ended := c.mu.ended.Next()
 	c.mu.Unlock()
 	select {
 	case <-ended:
@@ -70,8 +66,7 @@ func (c *census) run(ctx context.Context) {
 		}
 		c.mu.Lock()
 		c.mu.last, c.mu.until = &report, time.Now().Add(censusRest*time.Since(began))
-		close(c.mu.ended)
-		c.mu.ended = make(chan struct{})
+		c.mu.ended.Broadcast()
 		select {
 		case <-c.wanted: // this count has served that request
 		default:

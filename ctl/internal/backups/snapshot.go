@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -120,13 +119,15 @@ func withFile(cmd *cobra.Command, name string, do func(*etcdfile.File) error) er
 // writeWhole writes a file that gets its name only once it is complete and on disk. It holds all secrets of the
 // cluster, so it is always private, and inherits nothing from a file that another user may have put there.
 func writeWhole(cmd *cobra.Command, name string, write func(*os.File) error) error {
-	// Each command writes its own file: two may save to the same name at once.
-	file, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part")
-	if err != nil {
+	created, warning := false, ""
+	err := durable.WriteFile(name, ".part", func(file *os.File) error {
+		created, warning = true, durable.Losses(name, file)
+		return write(file)
+	})
+	if !created {
 		return &exit.Failure{Code: exit.IO, Err: err}
 	}
-	warning := durable.Losses(name, file)
-	if err = durable.Replace(file, name, write(file)); err == nil && warning != "" {
+	if err == nil && warning != "" {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", warning)
 	}
 	return err

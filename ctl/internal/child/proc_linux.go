@@ -1,13 +1,10 @@
 package child
 
 import (
-	"bytes"
-	"errors"
-	"os"
 	"strconv"
-	"strings"
 	"syscall"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -21,45 +18,33 @@ type process struct {
 	parent, group, session int
 }
 
-func readProcess(pid string) (process, error) {
-	stat, err := os.ReadFile("/proc/" + pid + "/stat")
+func readProcess(pid int) (process, error) { return statProcess(procfs.NewProc(pid)) }
+
+// readSelf returns this process under its PID in /proc, which may belong to another PID namespace.
+func readSelf() (process, error) { return statProcess(procfs.Self()) }
+
+func statProcess(p procfs.Proc, err error) (process, error) {
 	if err != nil {
 		return process{}, err
 	}
-	return parseStat(stat)
-}
-
-// parseStat parses "PID (NAME) STATE PARENT GROUP SESSION ...". The name may contain any bytes.
-func parseStat(stat []byte) (p process, _ error) {
-	const startedField = 19 // index of the start time among the fields after the name
-	opening, closing := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
-	fields := strings.Fields(string(stat[closing+1:]))
-	if opening < 0 || closing < opening || len(fields) <= startedField {
-		return process{}, errors.New("malformed stat file")
-	}
-	var errs [5]error
-	p.name, p.zombie = string(stat[opening+1:closing]), fields[0] == "Z"
-	p.pid, errs[0] = strconv.Atoi(string(bytes.TrimSpace(stat[:opening])))
-	p.parent, errs[1] = strconv.Atoi(fields[1])
-	p.group, errs[2] = strconv.Atoi(fields[2])
-	p.session, errs[3] = strconv.Atoi(fields[3])
-	p.started, errs[4] = strconv.ParseUint(fields[startedField], 10, 64)
-	return p, errors.Join(errs[:]...)
+	s, err := p.Stat()
+	return process{
+		pid: s.PID, started: s.Starttime, name: s.Comm, zombie: s.State == "Z",
+		parent: s.PPID, group: s.PGRP, session: s.Session,
+	}, err
 }
 
 // exists reports whether the PID still belongs to the same process.
 func (p process) exists() bool {
-	now, err := readProcess(strconv.Itoa(p.pid))
+	now, err := readProcess(p.pid)
 	return err == nil && now.started == p.started
 }
 
 func allProcesses() (all []process) {
-	entries, _ := os.ReadDir("/proc")
+	entries, _ := procfs.AllProcs()
 	for _, entry := range entries {
-		if name := entry.Name(); '0' <= name[0] && name[0] <= '9' {
-			if p, err := readProcess(name); err == nil {
-				all = append(all, p)
-			}
+		if p, err := statProcess(entry, nil); err == nil {
+			all = append(all, p)
 		}
 	}
 	return all
@@ -70,9 +55,9 @@ func allProcesses() (all []process) {
 // /proc is not a snapshot: a parent's PID may be reused while it is being read. So the listing only yields candidates.
 // Each is read again, and counts only if its parent is a known descendant both before and after that (P4).
 func descendants(all []process, root process) []process {
-	candidates := map[int][]string{} // by parent
+	candidates := map[int][]int{} // by parent
 	for _, p := range all {
-		candidates[p.parent] = append(candidates[p.parent], strconv.Itoa(p.pid))
+		candidates[p.parent] = append(candidates[p.parent], p.pid)
 	}
 	found := []process{root}
 	for i := 0; i < len(found); i++ {

@@ -58,7 +58,7 @@ func newCensus(trees map[treeID]*tree, childless bool) *census {
 	c := &census{childless: childless}
 	c.read = sync.OnceFunc(func() {
 		var err error
-		if c.self, err = readProcess("self"); err != nil {
+		if c.self, err = readSelf(); err != nil {
 			return
 		}
 		c.members = map[*tree][]process{}
@@ -140,7 +140,7 @@ func appendSurvivor(survivors []survivor, p process, signalErr error) []survivor
 // killAbandoned sends SIGKILL to a tree whose guard process has died, and returns the processes that have not exited.
 // They are no longer descendants of this program, so it finds them by their mark or their group, which is 0 if unknown.
 func killAbandoned(id treeID, group int) (survivors []survivor) {
-	self, _ := readProcess("self")
+	self, _ := readSelf()
 	all, foreign := allProcesses(), self.pid != os.Getpid()
 	found := map[int]process{}
 	for _, p := range all {

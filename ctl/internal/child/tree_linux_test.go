@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 
@@ -282,7 +284,7 @@ func TestSignal_SparesAProcessThatHasReusedThePID(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	p, err := readProcess(fmt.Sprint(cmd.Process.Pid))
+	p, err := readProcess(cmd.Process.Pid)
 	earlier := p
 	earlier.started--
 	if sent := earlier.signal(syscall.SIGKILL, false); err != nil || sent != syscall.ESRCH {
@@ -314,13 +316,18 @@ func TestHopeless_WaitsOnlyForProcessesThatWereKilled(t *testing.T) {
 }
 
 // A process chooses its own name, which must not change the other fields.
-func FuzzParseStat(f *testing.F) {
+func FuzzStatProcess(f *testing.F) {
 	for _, name := range []string{"sh", "", "a) Z 1 1 1 (b", "\n)", "1 (x) S 1"} {
 		f.Add(name)
 	}
 	f.Fuzz(func(t *testing.T, name string) {
-		_, _ = parseStat([]byte(name))
-		got, err := parseStat([]byte("7 (" + name + ") S 4 5 6" + strings.Repeat(" 0", 15) + " 99 0\n"))
+		dir := t.TempDir()
+		stat := "7 (" + name + ") S 4 5 6" + strings.Repeat(" 0", 15) + " 99" + strings.Repeat(" 0", 30) + "\n"
+		proc, err := procfs.NewFS(dir)
+		if err := errors.Join(err, os.Mkdir(dir+"/7", 0o700), os.WriteFile(dir+"/7/stat", []byte(stat), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		got, err := statProcess(proc.Proc(7))
 		if want := (process{pid: 7, started: 99, name: name, parent: 4, group: 5, session: 6}); err != nil || got != want {
 			t.Errorf("%+v, %v", got, err)
 		}

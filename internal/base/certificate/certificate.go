@@ -109,13 +109,7 @@ func WriteFile(name string, data []byte) error {
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return err
 	}
-	// Two listeners may renew the same certificate at once, so the file has a name of its own.
-	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*") // 0600
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	return durable.Replace(f, name, err)
+	return durable.WriteFile(name, "", func(f *os.File) error { return durable.Bytes(data)(f) })
 }
 
 // read returns the first certificate in a file, and the private key if there is one.

@@ -1,9 +1,8 @@
 // Package durable replaces files so that a crash of the machine leaves the old content or the
 // new one, never a part and never nothing.
 //
-// For the program's own files, the caller of Replace writes the new content to a temporary file
-// in the same directory, since it knows who else may write there, and who removes what a crash
-// leaves. A Replacer is for files that belong to users, of which only the content may change.
+// WriteFile is for the program's own files. Replace and ReplaceIn are its last step, for callers that need a temporary
+// file with a known name. A Replacer is for files that belong to users, of which only the content may change.
 package durable
 
 import (
@@ -11,6 +10,16 @@ import (
 	"os"
 	"path/filepath"
 )
+
+// WriteFile replaces a file by one that write fills and that only its owner may read. The temporary file is named
+// NAME.RANDOM followed by tempSuffix, so concurrent calls for one name do not interfere.
+func WriteFile(name, tempSuffix string, write func(*os.File) error) error {
+	temp, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*"+tempSuffix)
+	if err != nil {
+		return err
+	}
+	return Replace(temp, name, write(temp))
+}
 
 // Replace gives a temporary file its final name, and closes it. written is the error of writing
 // its content, or nil. After that error, which is returned unchanged, or another one, the

@@ -2,14 +2,13 @@ package host
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/kvorum/kvorum/internal/base/datadir"
@@ -35,12 +34,9 @@ func Look(dir string) (f Facts) {
 			f.Inodes, f.InodesFree = int64(disk.Files), int64(disk.Ffree)
 		}
 	}
-	text, err := os.ReadFile("/proc/self/status")
-	if _, after, found := strings.Cut(string(text), "\nVmSwap:"); err == nil && found {
-		var kilobytes int64
-		if _, err := fmt.Sscanf(after, "%d kB", &kilobytes); err == nil {
-			f.Swapped = kilobytes << 10
-		}
+	if self, err := procfs.Self(); err == nil {
+		status, _ := self.NewStatus() // zero on failure
+		f.Swapped = int64(status.VmSwap)
 	}
 	return f
 }

@@ -82,7 +82,8 @@ func controlGroups(root, controller string) (dirs []string) {
 	return dirs
 }
 
-// groupMount finds the mount of a kind of control groups, and which group is at its top.
+// groupMount finds the mount of a kind of control groups, and which group is at its top. It does not use procfs,
+// which rejects the whole table for one malformed line: an unrelated mount would then hide the memory limit.
 func groupMount(mounts, kind, controller string) (top, point string, found bool) {
 	for line := range strings.Lines(mounts) {
 		before, after, _ := strings.Cut(line, " - ")

@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+
+	"github.com/kvorum/kvorum/internal/base/ring"
 )
 
 // recentBytes is the size of the lines that a Recent keeps.
@@ -47,12 +49,12 @@ func (h *Recent) WithGroup(name string) slog.Handler {
 func (h *Recent) Lines() []json.RawMessage {
 	h.lines.Lock()
 	defer h.lines.Unlock()
-	return slices.Clone(h.lines.all)
+	return h.lines.all.AppendTo(nil)
 }
 
 type lines struct {
 	sync.Mutex
-	all  []json.RawMessage
+	all  ring.Queue[json.RawMessage]
 	size int
 }
 
@@ -60,13 +62,10 @@ type lines struct {
 func (l *lines) Write(line []byte) (int, error) {
 	l.Lock()
 	defer l.Unlock()
-	l.all = append(l.all, slices.Clone(line))
+	l.all.Push(slices.Clone(line))
 	l.size += len(line)
-	old := 0
 	for l.size > recentBytes {
-		l.size -= len(l.all[old])
-		old++
+		l.size -= len(l.all.Pop())
 	}
-	l.all = slices.Delete(l.all, 0, old)
 	return len(line), nil
 }

@@ -8,6 +8,22 @@ import (
 	"sync"
 )
 
+// A Worker writes one chunk at a time in the background, while its owner produces the next. The zero value is idle.
+// Its methods must not be called concurrently.
+type Worker struct {
+	running sync.WaitGroup
+	err     error
+}
+
+// Start calls write on another goroutine. If there was an earlier write, Wait must have returned nil since.
+func (w *Worker) Start(write func() error) { w.running.Go(func() { w.err = write() }) }
+
+// Wait waits for the last write, and returns its error.
+func (w *Worker) Wait() error {
+	w.running.Wait()
+	return w.err
+}
+
 const chunkBytes = 256 << 10
 
 // Copy calls produce, and writes its output to dst in chunks, one at a time, on another goroutine. After dst has
@@ -19,25 +35,25 @@ func Copy(dst io.Writer, produce func(io.Writer) error) error {
 	if err == nil {
 		err = buffered.Flush()
 	}
-	w.writing.Wait()
-	return cmp.Or(err, w.err)
+	return cmp.Or(err, w.worker.Wait())
 }
 
 type writer struct {
-	writing sync.WaitGroup
+	worker Worker
 
-	// Owned by the background goroutine until writing is done.
+	// Owned by the worker while it runs.
 	dst   io.Writer
 	chunk []byte
-	err   error
 }
 
 func (w *writer) Write(p []byte) (int, error) {
-	w.writing.Wait()
-	if w.err != nil {
-		return 0, w.err
+	if err := w.worker.Wait(); err != nil {
+		return 0, err
 	}
 	w.chunk = append(w.chunk[:0], p...)
-	w.writing.Go(func() { _, w.err = w.dst.Write(w.chunk) })
+	w.worker.Start(func() error {
+		_, err := w.dst.Write(w.chunk)
+		return err
+	})
 	return len(p), nil
 }

@@ -6,11 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/kvorum/kvorum/internal/base/writebehind"
 )
 
 const (
@@ -28,13 +29,12 @@ type Writer struct {
 	filling *pebble.Batch // the next chunk
 	bytes   uint64        // size of the file before the chunk in progress
 	err     error         // first error among the finished chunks
+	worker  writebehind.Worker
 
-	// Owned by the background goroutine until working is done.
-	working  sync.WaitGroup
-	chunk    *pebble.Batch
-	chunkErr error
-	table    *sstable.Writer
-	visit    func(key, value []byte)
+	// Owned by the worker while it runs.
+	chunk *pebble.Batch
+	table *sstable.Writer
+	visit func(key, value []byte)
 }
 
 // Create creates a file. The Writer calls visit for each row, on another goroutine and before Close returns.
@@ -59,12 +59,12 @@ func (w *Writer) Reserve(keyBytes, valueBytes int) (key, value []byte) {
 
 // startChunk waits for the chunk in progress, and starts to write the next one.
 func (w *Writer) startChunk() {
-	w.working.Wait()
+	w.err = w.worker.Wait()
 	w.filling, w.chunk = w.chunk, w.filling
 	w.filling.Reset()
-	if w.err = w.chunkErr; w.err == nil {
+	if w.err == nil {
 		w.bytes = w.table.Raw().EstimatedSize()
-		w.working.Go(func() { w.chunkErr = w.writeChunk() })
+		w.worker.Start(w.writeChunk)
 	}
 }
 
@@ -87,8 +87,7 @@ func (w *Writer) Full(bytes uint64) bool { return w.bytes >= bytes || w.err != n
 // Close writes the remaining rows, and syncs and closes the file.
 func (w *Writer) Close() error {
 	w.startChunk()
-	w.working.Wait()
-	if err := cmp.Or(w.chunkErr, w.table.Close()); err != nil {
+	if err := cmp.Or(w.worker.Wait(), w.table.Close()); err != nil {
 		return fmt.Errorf("rowfile: write: %w", err)
 	}
 	return nil

@@ -11,14 +11,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/base/socket"
 )
 
 const (
 	connectionsMax = 500
 	queryBytesMax  = 4096
 	idleTimeout    = 5 * time.Second // limits the wait for the next query, and for the client to read a response
-	acceptRetry    = 50 * time.Millisecond
 )
 
 // streams is the TCP connections of a server. Resolvers keep theirs open, so at the limit a new connection replaces
@@ -35,12 +34,9 @@ func (s *streams) serve(ctx context.Context, l net.Listener, h *handler) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
-		conn, err := l.Accept()
-		if errors.Is(err, net.ErrClosed) {
+		conn, err := socket.Accept(ctx, l, func(error) {})
+		if err != nil {
 			return
-		} else if err != nil { // for example, the process has no free file descriptor
-			pause.For(ctx, acceptRetry)
-			continue
 		}
 		e := s.add(conn)
 		wg.Go(func() {

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/state"
 )
@@ -37,7 +38,7 @@ type Store struct {
 		expiry    map[int64]*time.Timer // by lease
 		renewed   map[int64]time.Time   // by lease
 		lastLease int64
-		changed   chan struct{} // closed by the next command
+		changed   wake.Notifier // notified after each command
 	}
 }
 
@@ -49,7 +50,7 @@ func New(t testing.TB) *Store {
 		t.Fatal(err)
 	}
 	s := &Store{t: t, machine: machine}
-	s.Store, s.mu.expiry, s.mu.changed = s.Client(nil), map[int64]*time.Timer{}, make(chan struct{})
+	s.Store, s.mu.expiry = s.Client(nil), map[int64]*time.Timer{}
 	s.mu.renewed = map[int64]time.Time{}
 	t.Cleanup(func() {
 		s.mu.Lock()
@@ -219,8 +220,7 @@ func (s *Store) apply(kind state.Kind, request proto.Message) (proto.Message, er
 			s.startTTL(change.Lease)
 		}
 	}
-	close(s.mu.changed)
-	s.mu.changed = make(chan struct{})
+	s.mu.changed.Broadcast()
 	return outcomes[0].Response, nil
 }
 

@@ -77,7 +77,7 @@ func (w *watchStream) SendMsg(m any) error {
 func (w *watchStream) RecvMsg(m any) error {
 	for s := w.conn.store; w.ctx.Err() == nil; {
 		s.mu.Lock()
-		response, changed := w.next(s.machine.View()), s.mu.changed
+		response, changed := w.next(s.machine.View()), s.mu.changed.Next()
 		s.mu.Unlock()
 		if response != nil {
 			proto.Merge(m.(proto.Message), response)

@@ -96,7 +96,7 @@ var errUnhealthy = errors.New("the member became unhealthy")
 func (u healthyStreams) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	for {
 		u.mu.Lock()
-		changed := u.mu.changed
+		changed := u.mu.changed.Next()
 		serving := slices.ContainsFunc(u.mu.members, func(m *member) bool { return m.is(healthy) })
 		u.mu.Unlock()
 		if serving {

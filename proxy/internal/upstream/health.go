@@ -102,8 +102,7 @@ func (u *Upstream) check(ctx context.Context, m *member) {
 	} else {
 		m.cancel()
 	}
-	close(u.mu.changed)
-	u.mu.changed = make(chan struct{})
+	u.mu.changed.Broadcast()
 }
 
 // askBusy asks a healthy member whether it is ready, if a third of its check passes without a response. The returned

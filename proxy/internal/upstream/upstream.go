@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver/manual"
 
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/client/failover"
 )
 
@@ -80,7 +81,7 @@ type Upstream struct {
 		sync.Mutex
 		members []*member     // in the order of their addresses
 		cluster uint64        // 0: not known yet
-		changed chan struct{} // closed when a member's condition changes
+		changed wake.Notifier // notified when a member's condition changes
 		logged  *bool         // whether a member was healthy according to the log; nil: not logged yet
 	}
 }
@@ -97,7 +98,6 @@ func New(o Options) (*Upstream, error) {
 	u.BeginRead = func() func(uint64, int64) { return func(uint64, int64) {} }
 	u.pool = failover.NewPool(failover.Options{Proxy: true})
 	u.http.init(u)
-	u.mu.changed = make(chan struct{})
 	configured, err := addresses(o.Endpoints, o.TLS != nil)
 	if err != nil {
 		return nil, err

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/wake"
 )
 
 // A Network forwards the connections between members: each member advertises an address of the network. Each direction
@@ -20,7 +22,7 @@ type Network struct {
 	mu struct {
 		sync.Mutex
 		faults   map[Way]Fault
-		changed  chan struct{} // closed when the faults change
+		changed  wake.Notifier // notified when the faults change
 		crossing map[*crossing]bool
 		truncate int // number of snapshots that are still to be truncated
 	}
@@ -57,7 +59,6 @@ func (c *crossing) cut() {
 func New() *Network {
 	n := &Network{}
 	n.mu.faults = map[Way]Fault{}
-	n.mu.changed = make(chan struct{})
 	n.mu.crossing = map[*crossing]bool{}
 	return n
 }
@@ -68,8 +69,7 @@ func (n *Network) Set(fault Fault, ways ...Way) {
 	for _, w := range ways {
 		n.mu.faults[w] = fault
 	}
-	close(n.mu.changed)
-	n.mu.changed = make(chan struct{})
+	n.mu.changed.Broadcast()
 	n.mu.Unlock()
 	if fault.Refuse {
 		n.Cut(ways...)
@@ -245,7 +245,7 @@ func (n *Network) carry(ctx context.Context, c *crossing, to net.Conn, from io.R
 func (n *Network) pass(ctx context.Context, w Way) bool {
 	for {
 		n.mu.Lock()
-		is, changed := n.mu.faults[w], n.mu.changed
+		is, changed := n.mu.faults[w], n.mu.changed.Next()
 		n.mu.Unlock()
 		var later <-chan time.Time
 		switch {
@@ -271,7 +271,7 @@ func (n *Network) pass(ctx context.Context, w Way) bool {
 func (n *Network) passSize(ctx context.Context, w Way, size int) bool {
 	for {
 		n.mu.Lock()
-		mtu, changed := n.mu.faults[w].MTU, n.mu.changed
+		mtu, changed := n.mu.faults[w].MTU, n.mu.changed.Next()
 		n.mu.Unlock()
 		if mtu == 0 || size <= mtu {
 			return true

@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -22,14 +22,12 @@ func LockMemory() error {
 
 // residentMemory returns the resident bytes of this process that are not backed by files.
 func residentMemory() int64 {
-	text, _ := os.ReadFile("/proc/self/statm")
-	fields := strings.Fields(string(text))
-	if len(fields) < 3 {
+	self, err := procfs.Self()
+	if err != nil {
 		return 0
 	}
-	all, _ := strconv.ParseInt(fields[1], 10, 64)
-	ofFiles, _ := strconv.ParseInt(fields[2], 10, 64)
-	return (all - ofFiles) * int64(os.Getpagesize())
+	m, _ := self.Statm() // zero on failure
+	return int64(m.ResidentBytes() - m.SHRBytes())
 }
 
 // processTime returns the CPU time that this process has used.
