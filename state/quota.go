@@ -31,7 +31,7 @@ const quotasMax = 10_000
 // Quota limits the keys with a prefix. A limit of 0 is none.
 type Quota struct {
 	Prefix string
-	Bytes  int64 // including history
+	Bytes  int64 // includes history, except in queues
 	Keys   int64
 }
 
@@ -197,6 +197,10 @@ func (v *View) CheckQuota(c Command) error { return v.checkQuota(c, exactly) }
 // by 1 MiB and 1,000 keys.
 func (v *View) CheckQuotaWithReserve(c Command) error { return v.checkQuota(c, withReserve) }
 
+// CheckQuotaWithHistory is CheckQuotaWithReserve, but counts the history of queues as well. It is an additional check
+// for a store that is almost full.
+func (v *View) CheckQuotaWithHistory(c Command) error { return v.checkQuota(c, withHistory) }
+
 func (v *View) checkQuota(c Command, mode quotaMode) error {
 	if c.Kind == LeaseGrant {
 		grant, _ := c.Request.(*pb.LeaseGrantRequest)
@@ -261,9 +265,10 @@ func (g *growth) add(v *View, key []byte, valueBytes int) {
 type quotaMode int
 
 const (
-	withoutBlocking quotaMode = iota // a prefix whose usage is not counted yet does not fit
+	withoutBlocking quotaMode = iota // all history counts, and a prefix whose usage is not known yet does not fit
 	exactly
 	withReserve // see CheckQuotaWithReserve
+	withHistory // see CheckQuotaWithHistory
 )
 
 // fits reports whether the growth is within all quotas.
@@ -274,7 +279,10 @@ func (g growth) fits(v *View, mode quotaMode) bool {
 			return false
 		}
 		used := v.metered(meter)
-		if mode == withReserve {
+		if mode == exactly || mode == withReserve {
+			used.Bytes = subject.ChargedBytes(limit.Prefix, used.Bytes, used.HistoryBytes)
+		}
+		if mode == withReserve || mode == withHistory {
 			used.Bytes, used.Keys = used.Bytes-max(limit.Bytes/10, 1<<20), used.Keys-max(limit.Keys/10, 1000)
 		}
 		if (limit.Bytes > 0 && used.Bytes+adds.Bytes > limit.Bytes) || (adds.Keys > 0 && used.Keys+adds.Keys > limit.Keys) {

@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"math/rand/v2"
 	"regexp"
 	"strings"
 	"testing"
@@ -44,4 +45,35 @@ func TestQuota_CoversQueuesAndServicesByName(t *testing.T) {
 	if status := register("b"); status >= 300 || !shows("kvorum quota list", "^No quotas$") {
 		t.Errorf("without quotas, an instance has the status %d", status)
 	}
+}
+
+func TestQuota_DoesNotCountFinishedJobs(t *testing.T) {
+	root, _ := start(t)
+	root.run("kvorum quota set --queue mail --bytes 4KiB")
+	for _, s := range []site{root, root.proxy()} {
+		for range 20 {
+			s.send("POST queues/mail", strings.Repeat("x", 500), 201, "")
+			s.expect("DELETE "+s.expect("POST queues/mail/take", 200, "").claim("mail"), 204, "")
+		}
+	}
+	if findings := root.expect("GET findings", 200, "").body; strings.Contains(findings, "prefix-quota") {
+		t.Errorf("the empty queue has a finding: %s", findings)
+	}
+}
+
+func TestQuota_KeepsTheHistoryOfAQueueFromFillingTheStore(t *testing.T) {
+	testenv.Full(t)
+	s, _ := start(t, "--quota-backend-bytes=16777216")
+	s.run("kvorum quota set --queue mail --bytes 1MiB")
+	value, random := make([]byte, 100<<10), rand.NewChaCha8([32]byte{})
+	r := response{status: 200}
+	for r.status < 300 {
+		_, _ = random.Read(value)
+		r = s.try(t.Context(), "PUT kv?key=/kvorum/queues/mail/x", string(value))
+	}
+	if !strings.Contains(r.body, noSpace) {
+		t.Fatalf("%d %s", r.status, r.body)
+	}
+	s.send("POST queues/mail", "job", 507, "auto-compaction")
+	s.send("PUT kv?key=/other", string(value), 200, "")
 }

@@ -243,6 +243,9 @@ func (ws *Writes) checkQuota(ctx context.Context, w *Write) error {
 		check = (*state.View).CheckQuotaWithReserve
 	}
 	err := ws.auth.confirm(ctx, func() error { return check(ws.backend.View(), w.command) })
+	if err == nil && ws.space.almostFull(ws.limiter.Limits().QuotaBytes) {
+		err = ws.backend.View().CheckQuotaWithHistory(w.command)
+	}
 	switch fault.Of(err) {
 	case prefixQuota.fault:
 		return ws.reject(w, prefixQuota)

@@ -69,6 +69,13 @@ func (s *space) roomFor(adds, quota int64) room {
 	return enoughRoom
 }
 
+// almostFull reports whether the store uses 90 % of its quota. Queues accept no jobs from 80 % on, but a user who
+// writes their keys directly must not fill the rest of the store with history either.
+func (s *space) almostFull(quota int64) bool {
+	total, _ := s.backend.Size()
+	return quota > 0 && total >= quota/10*9
+}
+
 // diskRoomFor is roomFor for the free space of this member's disk. The writes in progress precede an alarm in the log,
 // so they may use only half of it.
 func (s *space) diskRoomFor(adds int64) room {

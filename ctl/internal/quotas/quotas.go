@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"text/tabwriter"
 
 	"github.com/dustin/go-humanize"
@@ -202,8 +203,9 @@ func (l list) print(p *printer.Printer) {
 func (l list) warn(cmd *cobra.Command) {
 	limitsBytes, reached := false, false
 	for _, q := range l.Prefixes {
-		limitsBytes = limitsBytes || q.BytesMax > 0
-		reached = reached || (q.BytesMax > 0 && q.Bytes >= q.BytesMax) || (q.KeysMax > 0 && q.Keys >= q.KeysMax)
+		limitsBytes = limitsBytes || (q.BytesMax > 0 && !strings.HasPrefix(q.Name(), subject.Queues))
+		bytes := subject.ChargedBytes(q.Name(), q.Bytes, q.HistoryBytes)
+		reached = reached || (q.BytesMax > 0 && bytes >= q.BytesMax) || (q.KeysMax > 0 && q.Keys >= q.KeysMax)
 	}
 	if limitsBytes && !l.AutoCompaction {
 		cmd.PrintErrln("Warning: automatic compaction is off. History counts toward the quota, and deleting keys " +

@@ -24,7 +24,7 @@ const (
 )
 
 const compactAdvice = "finished jobs stay in the history until it is compacted; " +
-	"start the members with --auto-compaction-retention=1h, or with --auto-compaction-when-full"
+	"start the members with --auto-compaction-retention=1h, or with a larger --quota-backend-bytes"
 
 // usage is the size of the store and its quota, both 0 if they are unknown.
 type usage struct{ used, quota int64 }

@@ -19,6 +19,15 @@ const nameBytesMax = 256
 // QueuePrefix returns the prefix of a queue's keys.
 func QueuePrefix(name string) string { return Queues + name + "/" }
 
+// ChargedBytes returns how many of the bytes below a prefix count towards its quota. history is the part of them
+// that a compaction can free. The history of queues consists of finished jobs, and does not count.
+func ChargedBytes[N int64 | uint64](prefix string, bytes, history N) N {
+	if strings.HasPrefix(prefix, Queues) {
+		return bytes - min(bytes, history)
+	}
+	return bytes
+}
+
 // ServicePrefixes returns the prefixes of a service's keys.
 func ServicePrefixes(name string) []string {
 	return []string{Services + name + "/", Services + name + "."}

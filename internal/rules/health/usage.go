@@ -8,6 +8,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/format/subject"
 )
 
 // UsageSeconds is the period that the rates of a Usage cover.
@@ -128,14 +129,18 @@ func (p PrefixUsage) describe() string {
 func (u Usage) aboutQuota(p PrefixUsage) (_ Todo, found bool) {
 	var raise string
 	remedy, commands := "Delete keys, or have root raise the quota.", []string{"kvorum quota list"}
-	if reaches(p.Bytes, p.BytesMax, teamQuotaSoon) {
-		bytes := 2 * max(p.Bytes, p.BytesMax)
+	if charged := subject.ChargedBytes(p.Prefix, p.Bytes, p.HistoryBytes); reaches(charged, p.BytesMax, teamQuotaSoon) {
+		bytes := 2 * max(charged, p.BytesMax)
 		if u.BytesMax > p.BytesMax {
 			bytes = min(bytes, u.BytesMax) // the store holds no more
 		}
 		raise += " --bytes " + roundBytes(bytes)
-		remedy = "Delete keys and then compact the history, or have root raise the quota. " + CompactionCaveat
-		commands = append(commands, CompactCommand)
+		if strings.HasPrefix(p.Prefix, subject.Queues) {
+			remedy = "Finish or delete jobs, or have root raise the quota."
+		} else {
+			remedy = "Delete keys and then compact the history, or have root raise the quota. " + CompactionCaveat
+			commands = append(commands, CompactCommand)
+		}
 	}
 	if reaches(p.Keys, p.KeysMax, teamQuotaSoon) {
 		raise += fmt.Sprint(" --keys ", 2*max(p.Keys, p.KeysMax))
