@@ -189,3 +189,42 @@ func TestOneBadMember(t *testing.T) {
 		}
 	})
 }
+
+func TestStartingMember_CostsNoStreamedList(t *testing.T) {
+	testenv.Full(t)
+	c, ctx := kvorumtest.Start(t, 3, "--election-timeout=3000"), within(t, 2*testTimeout)
+	follower := (c.Leader() + 1) % 3
+	c.Partition(follower)
+	c.Kill(follower)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer c.Heal()
+	endpoints := c.Endpoints()
+	running.Go(func() { c.Restart(follower) })
+	wait.For(t, "the member to listen", func() bool {
+		_, err := c.Client().Status(ctx, endpoints[follower])
+		return err == nil
+	})
+	list := func(client *clientv3.Client) {
+		stream, err := client.GetStream(ctx, "", clientv3.WithPrefix())
+		if err == nil {
+			_, err = clientv3.GetStreamToGetResponse(stream)
+		}
+		if err != nil {
+			t.Errorf("a list at %s: %v", client.Endpoints(), err)
+		}
+	}
+
+	// A client that knows no other member waits for this one.
+	alone, all := clientOf(t, endpoints[follower]), clientOf(t, endpoints...)
+	running.Go(func() { list(alone) })
+	var lists sync.WaitGroup
+	for range 10 {
+		lists.Go(func() {
+			for range 10 {
+				list(all)
+			}
+		})
+	}
+	lists.Wait()
+}

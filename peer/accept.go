@@ -124,6 +124,9 @@ func (p *Peers) serve(ctx context.Context, raw net.Conn) {
 		caller, err = hex(h.from), p.acceptCallback(raw, h)
 	default:
 		caller, err = hex(h.from), p.serveCaller(ctx, raw, h)
+		if h.from == p.o.ID && h.to != p.o.ID {
+			return // see errOwnAddress
+		}
 	}
 	if err != nil && ctx.Err() == nil {
 		p.logOnce(caller, what, err)

@@ -327,7 +327,7 @@ func (m *member) watchDialing(ctx context.Context) {
 		_, err := m.p.Probe(ctx, m.id, m.addresses())
 		fails := m.recordDial(ctx, err)
 		if fails && !warned {
-			m.p.o.Logger.Warn("cannot dial a peer, which is connected because it dials this member: check its address and the firewalls", "peer-id", hex(m.id), "error", err)
+			m.p.o.Logger.Warn("cannot dial a peer, which is connected because it dials this member: DNS may still have its previous address; if this persists, check its address and the firewalls", "peer-id", hex(m.id), "error", err)
 		}
 		if warned && !fails && ctx.Err() == nil {
 			m.p.o.Logger.Info("a peer can be dialed again", "peer-id", hex(m.id))

@@ -122,7 +122,8 @@ func (r Reason) remedy() string {
 			"another cluster: determine which one, and rejoin it with an empty data directory ('kvorum rejoin'). " +
 			"If most voters have lost their data, use 'kvorum recover' instead"
 	case WrongMember:
-		return "two members share an address or a data directory: give each its own"
+		return "none if a member was just replaced or has moved; if 'kvorum doctor' keeps reporting a problem, give each " +
+			"member its own address and data directory"
 	case Removed:
 		return "stop it, and add it again with 'kvorum rejoin'"
 	case WrongHistory:
@@ -159,6 +160,10 @@ func (r *Refused) Error() string {
 	}
 	return r.Reason.String() + ": " + r.Text
 }
+
+// errOwnAddress is the error of a member that has dialed itself. A member that replaces another one at the same address
+// does so until it has applied the removal of its predecessor.
+var errOwnAddress = &Refused{WrongMember, "this address belongs to the caller"}
 
 // SuccessorError is a refusal by a member that has taken over the address of the dialed member.
 type SuccessorError struct {

@@ -276,6 +276,8 @@ func (p *Peers) dial(ctx context.Context, address string, own hello) (_ net.Conn
 		return nil, nil, &Refused{WrongCluster, fmt.Sprintf("this address belongs to %s", hex(response.cluster))}
 	case response.from != own.to && response.refusal == Removed && p.verify(raw, response.from) == nil:
 		return nil, nil, &SuccessorError{response.from, &Refused{Removed, response.text}}
+	case response.from != own.to && response.from == p.o.ID:
+		return nil, nil, errOwnAddress
 	case response.from != own.to:
 		return nil, nil, &Refused{WrongMember, fmt.Sprintf("this address belongs to %s", hex(response.from))}
 	}

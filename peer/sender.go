@@ -238,7 +238,7 @@ func (s *sender) connectFailed(err error) {
 	repeated := text == m.mu.logged
 	m.mu.logged = text
 	m.mu.Unlock()
-	if !repeated {
+	if !repeated && !errors.Is(err, errOwnAddress) {
 		m.p.o.Logger.Warn("cannot connect to peer", errorAttrs("peer-id", hex(m.id), err)...)
 	}
 }

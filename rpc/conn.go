@@ -136,6 +136,7 @@ func newConn(server *Server, nc net.Conn) *conn {
 
 // serve handles a connection from its handshake to its end.
 func (c *conn) serve() {
+	c.awaitReady()
 	if c.handshake() != nil {
 		c.end() // the client could not read a GOAWAY frame yet
 		return

@@ -159,8 +159,9 @@ type Server struct {
 
 	parkAfter time.Duration // shorter in tests
 
-	heads   heads
-	metrics metrics
+	heads      heads
+	diversions diversions
+	metrics    metrics
 
 	// Buffers for decompression. The size of the result is not known before, so only
 	// these few may grow at the same time.

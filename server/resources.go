@@ -12,8 +12,10 @@ import (
 func (s *Server) machineFacts() func() host.Facts {
 	memoryAtStart, limit := host.Memory(), s.listeners.limit
 	exposed := !s.Settings.Witness && !loopback.Only(s.Settings.ListenClientURLs.Strings()...)
+	kernel := host.Kernel()
 	return func() host.Facts {
 		f := host.Look(s.dir.Path)
+		f.Kernel = kernel
 		f.Memory, f.MemoryAtStart = host.Memory(), memoryAtStart
 		f.Exposed, f.OwnCA = exposed, s.Settings.PeerTLS.Cluster
 		f.ForeignCallers = s.listeners.foreignCallers.suspecting(s.member.View())

@@ -98,6 +98,9 @@ type Server struct {
 	api       *api.API
 	peerHTTP  *httpServer // answers members that have no identity yet
 
+	httpPort    *startingPort
+	metricsPort *startingPort // nil unless metrics have a port of their own
+
 	stopping context.Context // ends when the shutdown begins
 	stop     context.CancelCauseFunc
 }
@@ -173,6 +176,7 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	if s.listeners, err = openListeners(ctx, s.Settings, start.Identity, o.DialPeer, s.metrics, s.log); err != nil {
 		return nil, err
 	}
+	s.openStartingPorts(recent.Lines)
 	joining := &bootstrap.Handler{}
 	s.peerHTTP = serveHTTP(s.listeners.web.Server(joining), s.listeners.web.Listener(s.listeners.peers.Others()))
 
@@ -212,6 +216,8 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 func (s *Server) hasLeader() bool { return s.member.Status().Leader != 0 }
 
 func (s *Server) close() {
+	s.httpPort.stop()
+	s.metricsPort.stop()
 	if s.peerHTTP != nil {
 		s.peerHTTP.stop()
 	}

@@ -41,26 +41,27 @@ func (s *Server) newServices() (*services, error) {
 		return nil, errors.Join(err, conn.Close())
 	}
 	options := rpcOptions(s.Settings, a.MessageBytesMax(), s.metrics)
-	port := l.clients.Others()
 	if l.http == nil {
 		options.HTTP = l.web.Handler(handler)
 	} else {
-		port.Close()
-		port = l.http
+		l.clients.Others().Close()
 	}
 	grpc := rpc.New(options)
 	a.Register(grpc)
 	v := &services{grpc: grpc, grpcListeners: []net.Listener{l.clients.Matching(), s.Pipe}, gateway: conn, http: []*httpServer{s.peerHTTP}}
 
-	port = l.web.Listener(port)
+	s.httpPort.handOver(handler)
+	var port net.Listener = s.httpPort
 	if plain != nil {
 		rest := listen.NewHandover(port.Addr())
 		v.plain = web.New(web.Options{Handler: plain, AllowsHost: l.web.Access.AllowsHost, Handover: rest.Add})
 		v.plainListener, port = port, rest
 	}
-	v.http = append(v.http, serveHTTP(l.web.Server(handler), port))
+	v.http = append(v.http, s.httpPort.server, serveHTTP(l.web.Server(handler), port))
 	if l.metrics != nil {
-		v.http = append(v.http, serveHTTP(l.web.Server(a.Monitoring()), l.web.Listener(l.metrics)))
+		monitoring := a.Monitoring()
+		s.metricsPort.handOver(monitoring)
+		v.http = append(v.http, s.metricsPort.server, serveHTTP(l.web.Server(monitoring), s.metricsPort))
 	}
 	return v, nil
 }

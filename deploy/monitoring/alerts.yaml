@@ -95,7 +95,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B free
-          description: A member stops when its disk is full. Delete unrelated files, or enlarge the disk.
+          description: A member with a full disk stores no writes. Delete unrelated files, or enlarge the disk.
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumInodesAlmostUsed

@@ -82,6 +82,9 @@ func (h *HandBack) serveOrHandBack(ctx context.Context, m *Method, request any) 
 	if (s.Recovery == nil && !s.Stale && h.inContact(s)) || !h.mayHandBack(ctx) {
 		return nil
 	}
+	if m.name == pb.KV_RangeStream_FullMethodName {
+		return h.ServeOrDivert(ctx, false) // the handler knows whether the list is linearizable
+	}
 	need, reads := h.needs(ctx, m, request), m.reads || onlyReads(request)
 	// Clients retry a read after the error of a stale replica, which says more.
 	if need == thisMember || (s.Stale && reads) || (need == ownState && s.Recovery == nil) {
@@ -93,11 +96,8 @@ func (h *HandBack) serveOrHandBack(ctx context.Context, m *Method, request any) 
 	o, call := h.currentOutage(), identify(ctx, m.name, request)
 	_, announced := rpc.Header(ctx, rpc.HandBack)
 	a := attempt{
-		left: noDeadline, outage: time.Since(o.began), history: o.historyOf(call), reads: reads, announced: announced,
+		left: timeLeft(ctx), outage: time.Since(o.began), history: o.historyOf(call), reads: reads, announced: announced,
 		leaderless: s.CutOff && !s.Stale, starting: !h.joined.Load(),
-	}
-	if end, ok := ctx.Deadline(); ok {
-		a.left = time.Until(end)
 	}
 	// etcd's client logs in, without a deadline, whenever it opens a stream.
 	loginForStream := m.name == pb.Auth_Authenticate_FullMethodName && a.left == noDeadline
@@ -105,13 +105,50 @@ func (h *HandBack) serveOrHandBack(ctx context.Context, m *Method, request any) 
 
 	hold, cancel := context.WithTimeout(ctx, a.hold(h.limiter.timeout))
 	defer cancel()
-	if h.await(hold, m, need) {
+	if h.await(hold, m.diagnostic, need) {
 		return nil
 	}
 	if !a.stream && !a.announced {
 		o.handBack(call)
 	}
 	return cmp.Or(ctx.Err(), error(fault.HandedBack))
+}
+
+// ServeOrDivert returns nil once a streamed list may be read, or sends its client to another member. etcd's Go client
+// never repeats that stream, so a member that has not caught up since its start must leave the client's rotation. A
+// starting etcd is not in the rotation either.
+func (h *HandBack) ServeOrDivert(ctx context.Context, linear bool) error {
+	unready := func() bool {
+		if !linear {
+			return h.backend.Status().Recovery != nil
+		}
+		if !h.joined.Load() {
+			h.confirmContact()
+		}
+		return !h.joined.Load()
+	}
+	if _, announced := rpc.Header(ctx, rpc.HandBack); announced || !h.mayHandBack(ctx) || !unready() {
+		return nil
+	}
+	a := attempt{left: timeLeft(ctx), reads: true, stream: true}
+	hold, cancel := context.WithTimeout(ctx, a.hold(h.limiter.timeout))
+	defer cancel()
+	n := ownState
+	if linear {
+		n = wholeCluster
+	}
+	if h.await(hold, false, n) {
+		return nil
+	}
+	rpc.Divert(ctx, unready)
+	return fault.HandedBack
+}
+
+func timeLeft(ctx context.Context) time.Duration {
+	if end, ok := ctx.Deadline(); ok {
+		return time.Until(end)
+	}
+	return noDeadline
 }
 
 func (h *HandBack) currentOutage() *outage {
@@ -124,9 +161,9 @@ func (h *HandBack) currentOutage() *outage {
 }
 
 // await reports whether this member can serve a call before ctx ends, which may be after several request timeouts.
-func (h *HandBack) await(ctx context.Context, m *Method, n need) bool {
+func (h *HandBack) await(ctx context.Context, diagnostic bool, n need) bool {
 	for {
-		if n == ownState && h.admission.AwaitRecovery(ctx, m.diagnostic) == nil {
+		if n == ownState && h.admission.AwaitRecovery(ctx, diagnostic) == nil {
 			return true
 		}
 		if n == wholeCluster && !h.backend.Status().Stale && h.awaitContact(ctx) {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -20,13 +21,25 @@ type check struct {
 	pass func(ctx context.Context, m Member) error
 }
 
+// electionGrace is how long a readiness probe waits for a leader. Kubernetes gives a probe one second by default.
+const electionGrace = 500 * time.Millisecond
+
 var (
 	serializableRead = check{"serializable_read", func(ctx context.Context, m Member) error { return m.Read(ctx, false) }}
 	linearizableRead = check{"linearizable_read", func(ctx context.Context, m Member) error {
 		if m.Status().Stale {
 			return fault.ReplicaStale // the read would wait for its timeout
 		}
-		return m.Read(ctx, true)
+		if m.Status().Leader != 0 {
+			return m.Read(ctx, true)
+		}
+		ctx, cancel := context.WithTimeout(ctx, electionGrace)
+		defer cancel()
+		err := m.Read(ctx, true)
+		if errors.Is(err, context.DeadlineExceeded) {
+			return fault.NoLeader
+		}
+		return err
 	}}
 	dataCorruption = check{"data_corruption", func(_ context.Context, m Member) error {
 		for _, a := range m.Alarms() {

@@ -24,6 +24,9 @@ func (s kv) RangeStream(r *pb.RangeRequest, stream grpc.ServerStreamingServer[pb
 	case r.MinModRevision != 0, r.MaxModRevision != 0, r.MinCreateRevision != 0, r.MaxCreateRevision != 0:
 		return fault.StreamRevisions
 	}
+	if err := s.gate.HandBack.ServeOrDivert(stream.Context(), !r.Serializable); err != nil {
+		return err
+	}
 	view, err := s.gate.Reads.View(stream.Context(), !r.Serializable)
 	if err != nil {
 		return err

@@ -267,7 +267,7 @@ func unreachable(ctx context.Context, a *cli.App, report *health.Cluster) (all [
 	var dials sync.WaitGroup
 	found := make([][]finding, len(report.Members))
 	for i, m := range report.Members {
-		if !m.Answers || len(m.ClientURLs) == 0 {
+		if !m.Answers || len(m.ClientURLs) == 0 || report.AwaitsDNS(&m, m.ClientURLs) {
 			continue
 		}
 		dials.Go(func() {

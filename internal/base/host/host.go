@@ -26,6 +26,8 @@ type Facts struct {
 
 	// The rest is known only to a running server.
 
+	Kernel string `json:"kernel,omitempty"` // equal for members on the same host
+
 	Memory        int64 `json:"memory,omitempty"`          // bytes that the process may use
 	MemoryAtStart int64 `json:"memory_at_start,omitempty"` // Memory when the caches were sized
 
@@ -87,7 +89,7 @@ func (f Facts) Problems() (all []Problem) {
 	if low := min(f.DiskBytes/lowDiskPart, lowDiskBytes); f.DiskBytes > 0 && f.DiskFree < low {
 		all = append(all, Problem{
 			ID: "disk-almost-full", Urgent: f.DiskFree < low/4, Title: fmt.Sprintf("has only %s free on its disk", humanize.IBytes(uint64(f.DiskFree))),
-			Text:     "A member stops when its disk is full. Delete unrelated files, or enlarge the disk.",
+			Text:     "A member with a full disk stores no writes. Delete unrelated files, or enlarge the disk.",
 			Commands: []string{"du -xh -d 2 / | sort -h | tail"},
 		})
 	}

@@ -117,6 +117,7 @@ func aboutSettings(c *Cluster) (list []Todo) {
 	if c.local() {
 		return list // a local cluster is an experiment, and needs no production advice
 	}
+	list = append(list, aboutSharedHost(c)...)
 	if c.Voters > 0 && c.Voters%2 == 0 {
 		list = append(list, Todo{
 			ID: "even-voters", Level: Hint, Title: first(plural(c.Voters, "voting member")) + " survive no more failures than " + count(c.Voters-1),

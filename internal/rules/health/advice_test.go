@@ -41,6 +41,19 @@ func TestWhatToDo_MachinesAndSettings(t *testing.T) {
 			c.Members[0].settings, c.Members[2].settings = map[string]string{"backup-to": "/b"}, map[string]string{"backup-to": ""}
 			c.Members[2].Replica = true
 		}, nil},
+		{"a majority on one host", func(c *Cluster) {
+			for i, kernel := range []string{"a", "b", "a"} {
+				c.Members[i].Machine = &host.Facts{Kernel: kernel}
+			}
+		}, []string{"hint m1 and m3 run on the same host"}},
+		{"an address that DNS may still cache", func(c *Cluster) {
+			c.Time, c.Members[0].links = Time{time.Now()}, []Link{{To: uint64(c.Members[1].ID), Connected: true}}
+			c.Members[1].Started, c.Members[1].PeerURLs = Time{c.Time.Add(-30 * time.Second)}, []string{"https://m2.example.com:2380"}
+		}, nil},
+		{"an address that stays wrong", func(c *Cluster) {
+			c.Time, c.Members[0].links = Time{time.Now()}, []Link{{To: uint64(c.Members[1].ID), Connected: true}}
+			c.Members[1].Started, c.Members[1].PeerURLs = Time{c.Time.Add(-2 * time.Minute)}, []string{"https://m2.example.com:2380"}
+		}, []string{"soon m1 has not been able to connect to m2 for"}},
 		{"no backups", func(c *Cluster) { c.Backup = nil }, []string{"hint There are no automatic backups"}},
 		{"four voters", func(c *Cluster) { c.Voters = 4 }, []string{"hint Four voting members survive no more failures than three"}},
 		{"no TLS", func(c *Cluster) { c.Members[0].ClientURLs = []string{"http://127.0.0.1:2379", "http://10.0.0.1:2379"} },

@@ -2,8 +2,13 @@ package health
 
 import (
 	"fmt"
+	"net"
+	"net/url"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/loopback"
 )
 
 // Link is another member to which a member cannot open connections.
@@ -24,6 +29,19 @@ type failingLink struct {
 
 func (f *failingLink) from() string { return and(f.members) }
 
+// dnsGrace is how long a name may resolve to the previous address of a restarted member. The DNS of Kubernetes caches
+// addresses for 30 seconds, and a cache on the node may add as much.
+const dnsGrace = time.Minute
+
+// AwaitsDNS reports whether a member has started so recently that the names in its URLs may lead to an old address.
+func (c *Cluster) AwaitsDNS(m *Member, urls []string) bool {
+	hasName := func(text string) bool {
+		u, err := url.Parse(text)
+		return err == nil && !loopback.Only(text) && net.ParseIP(u.Hostname()) == nil
+	}
+	return !m.Started.IsZero() && c.Time.Sub(m.Started.Time) < dnsGrace && slices.ContainsFunc(urls, hasName)
+}
+
 func failingLinks(c *Cluster) (failing []failingLink) {
 	for i := range c.Members {
 		f := failingLink{to: &c.Members[i]}
@@ -39,6 +57,9 @@ func failingLinks(c *Cluster) (failing []failingLink) {
 					f.apart = append(f.apart, m.label())
 				}
 			}
+		}
+		if len(f.apart) == 0 && c.AwaitsDNS(f.to, f.to.PeerURLs) {
+			continue
 		}
 		if len(f.members) > 0 && f.to.Answers { // otherwise it is down
 			failing = append(failing, f)
