@@ -1442,9 +1442,12 @@ components:
         keys: {type: integer, format: int64}
         machine: {type: string}
         prefixes: {type: array, items: {type: string}}
+        release: {type: integer, format: int64, description: The last release or candidate that was applied.}
         revision: {type: integer, format: int64, description: 'The last revision that was written and reloaded; 0: none since the start.'}
         seen: {type: integer, format: int64, description: The last revision that was attempted.}
+        staged: {type: boolean, description: The machine takes part in staged rollouts.}
         status: {type: string, enum: [current, behind, failed, silent, drained, unknown]}
+        tags: {type: array, items: {type: string}}
         target: {type: string}
     MemberDetails:
       type: object

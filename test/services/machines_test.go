@@ -195,7 +195,7 @@ func TestApplyWait_ListsTheOutcomeOfEachMachine(t *testing.T) {
 	n.awaits("GET machines", `"failed"`)
 	writeFile(t, dir, "go", "")
 	n.run("del --prefix " + sharedReports + "/gone-") // as its expiry would
-	const want = "1 applied: plain\n1 rejected: checks\n1 broken (files were replaced): slow\n1 pending: gone\n"
+	const want = "1 applied: plain\n1 rejected: checks\n1 broken: slow\n1 pending: gone\n"
 	if code := apply.exit(); code != 1 || !strings.Contains(apply.text(), want) {
 		t.Errorf("exit code %d: %s", code, apply.text())
 	}

@@ -17,15 +17,13 @@ import (
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/internal/client/machines"
+	"github.com/kvorum/kvorum/internal/client/plan"
 	"github.com/kvorum/kvorum/internal/client/view"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // gatherTime is how long a job waits for further changes if it does not wait for the keys to settle.
 const gatherTime = 100 * time.Millisecond
-
-// A transaction with this many keys or bytes may be one of several into which a client has split a large change.
-const largeKeys, largeBytes = 100, 256 << 10
 
 // delayMax limits how much longer than --settle a job waits for keys that keep changing.
 const delayMax = 5 * time.Second
@@ -201,7 +199,7 @@ func (s *source) apply(v *prefixView, u view.Update) {
 	for key := range old {
 		changed = append(changed, &mvccpb.KeyValue{Key: []byte(key)})
 	}
-	settle := s.options.alwaysSettle || hasLargeTransaction(changed)
+	settle := s.options.alwaysSettle || plan.MayBeSplit(changed)
 	for _, r := range s.readers {
 		for i := range r.inputs {
 			in := &r.inputs[i]
@@ -232,18 +230,6 @@ func (s *source) apply(v *prefixView, u view.Update) {
 
 func (in *input) includes(kv *mvccpb.KeyValue) bool {
 	return bytes.HasPrefix(kv.Key, []byte(in.prefix))
-}
-
-func hasLargeTransaction(changed []*mvccpb.KeyValue) bool {
-	keys, size := map[int64]int{}, map[int64]int{} // by revision
-	for _, kv := range changed {
-		keys[kv.ModRevision]++
-		size[kv.ModRevision] += len(kv.Value)
-		if keys[kv.ModRevision] >= largeKeys || size[kv.ModRevision] >= largeBytes {
-			return true
-		}
-	}
-	return false
 }
 
 // touch makes a job due soon, for a reason other than its keys.

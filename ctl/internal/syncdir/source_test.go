@@ -92,7 +92,7 @@ func TestSource_SettlesByDefaultOnlyAfterLargeTransactions(t *testing.T) {
 				}
 			}
 		}
-		got := []time.Duration{delay(1, 1), delay(largeKeys, 1), delay(largeKeys-1, 1), delay(1, largeBytes)}
+		got := []time.Duration{delay(1, 1), delay(100, 1), delay(99, 1), delay(1, 256<<10)}
 		if want := []time.Duration{gatherTime, time.Second, gatherTime, time.Second}; !slices.Equal(got, want) {
 			t.Errorf("the delays are %v, want %v", got, want)
 		}

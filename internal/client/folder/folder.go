@@ -42,3 +42,12 @@ func Decode(text []byte, format Format) (Folder, error) {
 	d, err := Parse(text, format, Options{})
 	return d.Folder, err
 }
+
+// Of returns a folder with the given values, by name.
+func Of(values map[string][]byte) Folder {
+	f := Folder{Keys: make(map[string]Entry, len(values))}
+	for name, value := range values {
+		f.Keys[name] = Entry{Value: value}
+	}
+	return f
+}

@@ -45,7 +45,7 @@ func (c catalog) machines() (all []Machine) {
 				continue
 			}
 			m := Machine{Report: r, ID: in.ID, Status: statusOf(in)}
-			isMisplaced := root != services.Prefix && root != Root+r.folder()
+			isMisplaced := root != services.Prefix && root != Root+r.Folder()
 			if !isMisplaced && !listed[m.identity()] {
 				all, listed[m.identity()] = append(all, m), true
 			}

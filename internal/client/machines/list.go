@@ -3,6 +3,7 @@ package machines
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -44,7 +45,7 @@ type Listing struct {
 }
 
 // identity is the same for both copies of a report. Machines of different teams may have the same ID.
-func (m Machine) identity() string { return m.ID + " " + m.folder() }
+func (m Machine) identity() string { return m.ID + " " + m.Folder() }
 
 // List returns the machines that follow any key with a prefix.
 func (c Client) List(ctx context.Context, prefix string) (Listing, error) {
@@ -53,7 +54,26 @@ func (c Client) List(ctx context.Context, prefix string) (Listing, error) {
 		return Listing{}, err
 	}
 	all, err := c.comparer().machines(ctx, reports, prefix, revision)
+	alignRevisions(all)
 	return Listing{Revision: revision, Machines: all}, err
+}
+
+// alignRevisions gives current machines with the same keys the lowest of their revisions. A machine that starts
+// reports the revision of the whole store, so equal files would otherwise appear to differ.
+func alignRevisions(all []Machine) {
+	groups := map[string][]*Machine{}
+	for i, m := range all {
+		if m.Status == Current {
+			keys := fmt.Sprintf("%q", m.Prefixes)
+			groups[keys] = append(groups[keys], &all[i])
+		}
+	}
+	for _, group := range groups {
+		lowest := slices.MinFunc(group, func(a, b *Machine) int { return cmp.Compare(a.Revision, b.Revision) }).Revision
+		for _, m := range group {
+			m.Revision = lowest
+		}
+	}
 }
 
 // A tip is the state of the keys with one prefix.

@@ -13,6 +13,7 @@
 //	M1: a report is not rewritten while its keys are unchanged; readers compare it with the store.
 //	M2: with authentication, the shared copy does not contain the text of an error, which may quote values.
 //	M3: a reader that sees the private copy ignores the shared one, which other teams may be able to change.
+//	M4: with authentication, only private copies steer a rollout.
 package machines
 
 import (
@@ -44,6 +45,11 @@ type Report struct {
 	Error    string `json:"error,omitempty"`
 	Broken   bool   `json:"broken,omitempty" doc:"The error occurred after files were replaced."`
 
+	Release int64    `json:"release,omitempty" doc:"The last release or candidate that was applied."`
+	Staged  bool     `json:"staged,omitempty" doc:"The machine takes part in staged rollouts."`
+	Tags    []string `json:"tags,omitempty"`
+	Trial   Trial    `json:"-"`
+
 	protected bool // its writer follows M2, and does not count private copies among its keys
 }
 
@@ -71,6 +77,17 @@ func (r Report) ID() string {
 	return strings.TrimLeft(fmt.Sprintf("%.40s-%x", name, sum[:6]), "-")
 }
 
+// Record sets the result of an attempt to apply a revision, at which the prefixes had a number of keys.
+func (r *Report) Record(revision, keys int64, err error, broken bool) {
+	switch {
+	case err == nil:
+		r.Revision, r.Error = revision, ""
+	case r.Error == "" || r.Seen != revision: // the output of a retry may differ only in its time
+		r.Error = err.Error()
+	}
+	r.Seen, r.Keys, r.Broken = revision, keys, broken
+}
+
 func prefixField(i int) string { return "prefix-" + strconv.Itoa(i) }
 
 func (r Report) registration() *services.Registration {
@@ -81,7 +98,7 @@ func (r Report) registration() *services.Registration {
 	for i, prefix := range r.Prefixes {
 		meta[prefixField(i)] = strconv.Quote(prefix)
 	}
-	var tags []string
+	tags := r.rolloutTags()
 	if r.Broken {
 		tags = append(tags, brokenTag)
 	}
@@ -90,7 +107,7 @@ func (r Report) registration() *services.Registration {
 	}
 	return &services.Registration{
 		Service: Service, ID: r.ID(), Weight: services.DefaultWeight, TTL: services.DefaultTTL,
-		Meta: meta, Failing: services.Line(r.Error), Tags: tags,
+		Meta: meta, Failing: services.Line(r.Error), Note: services.Line(r.Trial.Error), Tags: tags,
 	}
 }
 
@@ -105,6 +122,7 @@ func reportOf(in services.Instance) (Report, bool) {
 		Revision: number("revision"), Seen: number("seen"), Keys: number("keys"),
 		Broken: slices.Contains(in.Tags, brokenTag), protected: slices.Contains(in.Tags, protectedTag),
 	}
+	r.readRolloutTags(in.Tags, in.Note)
 	if in.Status == services.Failing {
 		r.Error = in.Reason
 	}
@@ -117,8 +135,9 @@ func reportOf(in services.Instance) (Report, bool) {
 	}
 }
 
-// Redacted returns the report without the text of its error.
+// Redacted returns the report without the text of its error, and without its part in rollouts.
 func (r Report) Redacted() Report {
+	r.Staged, r.Trial = false, Trial{}
 	if r.Error != "" {
 		r.Error = "the update failed; the cause is in the machine's log, and is shown here if both its user and you " +
 			"may read the keys and have a grant on " + r.Subject().Arguments("")
@@ -126,10 +145,21 @@ func (r Report) Redacted() Report {
 	return r
 }
 
+// tagsMax limits the tags of a machine.
+const tagsMax = 32
+
 // Check returns an error if the report cannot be stored.
 func (r Report) Check() error {
 	if services.Line(r.Machine) == "" {
 		return coord.Invalid("machine", "must not be empty")
+	}
+	if len(r.Tags) > tagsMax {
+		return coord.Invalid("tag", "is given more than %d times", tagsMax)
+	}
+	for _, tag := range r.Tags {
+		if err := services.CheckName("tag", tag); err != nil {
+			return err
+		}
 	}
 	if r.registration().Check() != nil {
 		return coord.Invalid("report", "of %s has too many prefixes, or one that is too long", r.Target)

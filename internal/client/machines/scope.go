@@ -44,14 +44,14 @@ func Subject(folder string) grant.Subject {
 // excludes the folders below, which may belong to others.
 func (r Report) Subject() grant.Subject {
 	if len(r.Prefixes) > 1 {
-		s := folderScope(r.folder())
+		s := folderScope(r.Folder())
 		return grant.Range(s.key, s.end)
 	}
-	return Subject(r.folder())
+	return Subject(r.Folder())
 }
 
-// folder returns the innermost folder that contains all keys of a report. For confd, the prefix /app selects /app/.
-func (r Report) folder() string {
+// Folder returns the innermost folder that contains all keys of a report. For confd, the prefix /app selects /app/.
+func (r Report) Folder() string {
 	common := AsFolder(r.Prefixes[0])
 	isOutside := func(prefix string) bool { return !strings.HasPrefix(AsFolder(prefix), common) }
 	for slices.ContainsFunc(r.Prefixes, isOutside) {

@@ -23,6 +23,12 @@ type Sender struct {
 	private, shared copyWriter
 }
 
+// NewStatelessSender returns a Sender for a machine whose successive reports may be sent by different processes.
+func NewStatelessSender() *Sender {
+	unclaimed := copyWriter{last: new(services.Registration)}
+	return &Sender{private: unclaimed, shared: unclaimed}
+}
+
 // Send stores or renews a report. The caller repeats it every Interval. A denial of only one copy is not an error.
 func (s *Sender) Send(ctx context.Context, store coord.Store, r Report) (err error) {
 	if !s.authenticated {
@@ -36,7 +42,7 @@ func (s *Sender) Send(ctx context.Context, store coord.Store, r Report) (err err
 
 	r.protected = true
 	private := r.registration()
-	private.Root = Root + r.folder()
+	private.Root = Root + r.Folder()
 	privateErr := s.private.sendUnlessDenied(ctx, store, private)
 	sharedErr := s.shared.sendUnlessDenied(ctx, store, r.Redacted().registration())
 	if !isDenial(privateErr) {

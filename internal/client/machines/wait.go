@@ -30,29 +30,30 @@ type WaitError struct {
 	Summary  string
 	Machines []Machine // the machines that rejected the change or have not confirmed it
 
-	outcomes map[outcome][]Machine // all machines, grouped by outcome
+	outcomes map[Outcome][]Machine // all machines, grouped by outcome
 }
 
-// An outcome is what a change has done to a machine.
-type outcome string
+// An Outcome is what a change has done to a machine.
+type Outcome string
 
+// The outcomes of a change.
 const (
-	applied  outcome = "applied"
-	rejected outcome = "rejected"
-	broken   outcome = "broken (files were replaced)"
-	pending  outcome = "pending"
+	Applied  Outcome = "applied"
+	Rejected Outcome = "rejected" // the machine has kept its files
+	Broken   Outcome = "broken"   // it has failed after it replaced files
+	Pending  Outcome = "pending"
 )
 
-func (m Machine) outcome() outcome {
+func (m Machine) outcome() Outcome {
 	switch {
 	case !m.caughtUp:
-		return pending
+		return Pending
 	case m.Error == "":
-		return applied
+		return Applied
 	case m.Broken:
-		return broken
+		return Broken
 	}
-	return rejected
+	return Rejected
 }
 
 // namedMax limits the machines whose reasons a WaitError shows.
@@ -71,10 +72,14 @@ func (e *WaitError) Error() string {
 	if more := len(e.Machines) - namedMax; more > 0 {
 		lines = append(lines, fmt.Sprintf("  and %d more", more))
 	}
-	for _, o := range []outcome{applied, rejected, broken, pending} {
+	for _, o := range []Outcome{Applied, Rejected, Broken, Pending} {
 		var names []string
 		for _, m := range e.outcomes[o] {
-			names = append(names, services.Line(m.Machine))
+			name := services.Line(m.Machine)
+			if m.Release != 0 {
+				name += fmt.Sprintf(" (release %d)", m.Release)
+			}
+			names = append(names, name)
 		}
 		if len(names) > 0 {
 			lines = append(lines, fmt.Sprintf("%d %s: %s", len(names), o, strings.Join(names, ", ")))
@@ -83,11 +88,15 @@ func (e *WaitError) Error() string {
 	return strings.Join(lines, "\n")
 }
 
+// failureGrace is how long Wait continues after the first failure. A script that undoes a failed change must not be
+// held up by a machine that hangs.
+const failureGrace = 3 * time.Second
+
 var errSettled = errors.New("no further report is expected")
 
 // Wait waits until all machines that follow keys with the prefix have applied their current state, and returns the
 // number of reports. It returns a *WaitError if no machine reports, if the limit expires, or if a machine fails. After a
-// failure it still waits for the other machines, except silent ones, so that the error shows the outcome of each.
+// failure it waits for up to failureGrace for the other machines, so that the error shows the outcome of each.
 func (c Client) Wait(ctx context.Context, change Change) (total int, err error) {
 	limited, cancel := context.WithTimeout(ctx, change.Limit)
 	defer cancel()
@@ -105,11 +114,13 @@ func (c Client) Wait(ctx context.Context, change Change) (total int, err error) 
 		failure.Summary = fmt.Sprintf("the reports of the machines could not be read in %v", change.Limit)
 	case len(w.known) == 0:
 		failure.Summary = fmt.Sprintf("no machine reports on %q: run sync with --report", w.Prefix)
+	case len(w.outcomes[Broken]) > 0:
+		failure.Summary, failure.Machines = "the change failed on:", w.failed()
 	case len(w.failed()) > 0:
 		failure.Summary, failure.Machines = "the change was rejected by:", w.failed()
-	case len(w.outcomes[pending]) > 0:
+	case len(w.outcomes[Pending]) > 0:
 		failure.Summary = fmt.Sprintf("the change was not confirmed in %v by:", change.Limit)
-		failure.Machines = w.outcomes[pending]
+		failure.Machines = w.outcomes[Pending]
 	default:
 		return len(w.known), nil
 	}
@@ -125,11 +136,12 @@ type waiter struct {
 	catalog   catalog
 	revisions map[scope]int64    // the revision of each view that has been loaded
 	known     map[string]Machine // by identity, including those that were withdrawn during the wait
-	outcomes  map[outcome][]Machine
+	outcomes  map[Outcome][]Machine
+	failedAt  time.Time // when the first failure was seen
 	settled   bool
 }
 
-func (w *waiter) failed() []Machine { return slices.Concat(w.outcomes[broken], w.outcomes[rejected]) }
+func (w *waiter) failed() []Machine { return slices.Concat(w.outcomes[Broken], w.outcomes[Rejected]) }
 
 // follow runs a view of each readable scope, and returns the error of the first that ends.
 func (w *waiter) follow(ctx context.Context, c Client) (err error) {
@@ -167,11 +179,17 @@ func (w *waiter) apply(ctx context.Context, s scope, u view.Update) error {
 	if err != nil {
 		return nil // the view sends an update every second, which retries
 	}
-	pendingBefore, totalBefore := len(w.outcomes[pending]), len(w.known)
+	pendingBefore, totalBefore := len(w.outcomes[Pending]), len(w.known)
 	w.classify(ctx, all)
 
-	waiting, hasFailed := w.outcomes[pending], len(w.failed()) > 0
-	isAwaited := func(m Machine) bool { return m.Status != Silent || !hasFailed }
+	waiting, hasFailed := w.outcomes[Pending], len(w.failed()) > 0
+	if hasFailed && w.failedAt.IsZero() {
+		w.failedAt = time.Now()
+	}
+	isAwaited := func(m Machine) bool {
+		mayStillReport := m.Status != Silent && time.Since(w.failedAt) < failureGrace
+		return !hasFailed || mayStillReport
+	}
 	w.settled = !slices.ContainsFunc(waiting, isAwaited)
 	if w.settled {
 		return errSettled
@@ -199,7 +217,7 @@ func (w *waiter) classify(ctx context.Context, listed []Machine) {
 			w.known[m.identity()] = m
 		}
 	}
-	w.outcomes = map[outcome][]Machine{}
+	w.outcomes = map[Outcome][]Machine{}
 	for _, id := range slices.Sorted(maps.Keys(w.known)) {
 		m := w.known[id]
 		w.outcomes[m.outcome()] = append(w.outcomes[m.outcome()], m)

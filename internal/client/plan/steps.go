@@ -5,6 +5,12 @@ import (
 	"iter"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/format/responselimit"
 )
 
 // Step is one transaction of a plan.
@@ -79,4 +85,26 @@ func Largest(changes []Change) (largest Change) {
 func TooLarge(c Change) error {
 	return InvalidError(fmt.Sprintf("the key %.200q has %d bytes, which exceeds the size limit of a request",
 		c.Key, len(c.Value)))
+}
+
+// ExceedsLimits reports whether a transaction was rejected because of its size, so that a part of it may succeed.
+func ExceedsLimits(err error) bool {
+	return coord.Is(err, rpctypes.ErrTooManyOps) || coord.Is(err, rpctypes.ErrRequestTooLarge) ||
+		coord.Is(err, fault.TxnTooCostly) || responselimit.MessageTooLarge(err)
+}
+
+// A transaction with this many keys or bytes may be one of several into which a client has split a large change.
+const largeKeys, largeBytes = 100, 256 << 10
+
+// MayBeSplit reports whether changed keys include a transaction so large that further steps may follow it.
+func MayBeSplit(changed []*mvccpb.KeyValue) bool {
+	keys, size := map[int64]int{}, map[int64]int{} // by revision
+	for _, kv := range changed {
+		keys[kv.ModRevision]++
+		size[kv.ModRevision] += len(kv.Value)
+		if keys[kv.ModRevision] >= largeKeys || size[kv.ModRevision] >= largeBytes {
+			return true
+		}
+	}
+	return false
 }

@@ -188,6 +188,8 @@ func (s *Store) serve(request any) (proto.Message, error) {
 			r.Leases = append(r.Leases, &pb.LeaseStatus{ID: int64(lease.ID)})
 		}
 		return r, nil
+	case *pb.AuthStatusRequest:
+		return &pb.AuthStatusResponse{}, nil
 	case *pb.StatusRequest:
 		return &pb.StatusResponse{Header: headerOf(view)}, nil
 	}

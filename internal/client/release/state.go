@@ -1,0 +1,91 @@
+package release
+
+import (
+	"context"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+)
+
+// head is the value of state/head.
+type head struct {
+	Current   int64  `json:"current"`
+	Unwritten []blob `json:"unwritten,omitempty"` // the pages of its changes, while several transactions write them
+}
+
+// rollout is the value of state/rollout.
+type rollout struct {
+	ID       int64    `json:"id,string"` // the publisher's lease; unlike a number, it is not reused after a restore
+	Release  int64    `json:"release"`
+	Changes  []blob   `json:"changes"`
+	Stages   []string `json:"stages"`
+	Stage    int      `json:"stage"`    // counted from 1
+	Round    int      `json:"round"`    // each increment asks the selected machines to confirm the candidate again
+	Machines []string `json:"machines"` // the names of the selected machines, sorted
+}
+
+// state is the keys that machines follow, at one revision.
+type state struct {
+	head
+	rollout *rollout // nil if none is running
+
+	revision     int64
+	headRevision int64 // an older copy of the folder may contain a part of a release
+}
+
+func (f Folder) readState(ctx context.Context) (state, error) {
+	kvs, revision, err := f.read(ctx, f.key(stateKeys))
+	if err != nil {
+		return state{}, err
+	}
+	return stateOf(kvs, revision)
+}
+
+func stateOf(kvs []*mvccpb.KeyValue, revision int64) (state, error) {
+	s := state{revision: revision}
+	for _, pair := range kvs {
+		if err := s.apply(&mvccpb.Event{Kv: pair}); err != nil {
+			return state{}, err
+		}
+	}
+	return s, nil
+}
+
+// apply applies the event of a state key. Copies of s remain unchanged.
+func (s *state) apply(e *mvccpb.Event) error {
+	var into any
+	switch key := string(e.Kv.Key); {
+	case strings.HasSuffix(key, HeadSuffix):
+		s.head, s.headRevision, into = head{}, e.Kv.ModRevision, &s.head
+	case strings.HasSuffix(key, marker+rolloutKey):
+		s.rollout, into = nil, &s.rollout
+	}
+	if into == nil || e.Type == mvccpb.DELETE {
+		return nil
+	}
+	return decode(e.Kv, into)
+}
+
+// HeadSuffix ends the key that names the current release of a folder.
+const HeadSuffix = marker + headKey
+
+// Unfinished reports whether a key says that its folder contains only a part of the current release. That is normal
+// while a large release is being written.
+func Unfinished(key, value []byte) (folder string, ok bool) {
+	s, _ := stateOf([]*mvccpb.KeyValue{{Key: key, Value: value}}, 0) // a damaged key names no changes
+	return strings.TrimSuffix(strings.TrimPrefix(string(key), Root), HeadSuffix), len(s.Unwritten) > 0
+}
+
+// hasMovedOn reports whether a state may no longer be current. The pages of changes are deleted soon after the state
+// stops naming them, so that their absence is then no error.
+func (f Folder) hasMovedOn(ctx context.Context, s state) bool {
+	now, err := f.readState(ctx)
+	return err != nil || now.headRevision != s.headRevision || now.rolloutID() != s.rolloutID()
+}
+
+func (s state) rolloutID() int64 {
+	if s.rollout == nil {
+		return 0
+	}
+	return s.rollout.ID
+}
