@@ -21,6 +21,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"google.golang.org/grpc/health/grpc_health_v1"
+
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/format/electionpb"
 	"github.com/kvorum/kvorum/internal/format/followpb"
@@ -299,6 +301,22 @@ func TestAudit_Writes(t *testing.T) {
 		if got := strings.Count(text, part); got != want {
 			t.Errorf("%s occurs %d times, not %d, in\n%s", part, got, want, text)
 		}
+	}
+}
+
+func TestAudit_OmitsProbes(t *testing.T) {
+	data := t.TempDir()
+	t.Run("requests", func(t *testing.T) {
+		_, root := secured(t, "--audit-log=all", "--data-dir="+data)
+		_, err := grpc_health_v1.NewHealthClient(root.ActiveConnection()).Check(t.Context(), &grpc_health_v1.HealthCheckRequest{})
+		must(t, err)
+		_, err = root.Get(t.Context(), "health", clientv3.WithKeysOnly())
+		must(t, err)
+		_, err = root.Get(t.Context(), "health")
+		must(t, err)
+	})
+	if text := strings.Join(auditLines(t, filepath.Join(data, "audit.log")), "\n"); strings.Count(text, "health") != 1 {
+		t.Errorf("want only the read of the value in\n%s", text)
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"google.golang.org/grpc/health/grpc_health_v1"
+
 	"github.com/kvorum/kvorum/api/internal/record"
 	"github.com/kvorum/kvorum/audit"
 	"github.com/kvorum/kvorum/fault"
@@ -148,7 +150,8 @@ func addressOf(ctx context.Context) net.Addr {
 
 // recordCall writes a call to the audit log. err is its error as the handler returned it.
 func (a *Audit) recordCall(ctx context.Context, m *Method, began time.Time, took time.Duration, known string, request, response any, err error) {
-	if onlyReads(request) && !a.log.Reads() && !Unauthorized(err) {
+	omittedRead := onlyReads(request) && !a.log.Reads() && !Unauthorized(err)
+	if omittedRead || isProbe(request) {
 		return
 	}
 	e := record.Entry{
@@ -164,6 +167,18 @@ func (a *Audit) recordCall(ctx context.Context, m *Method, began time.Time, took
 		e.User, e.By = a.caller(ctx, known)
 	}
 	a.Record(&e)
+}
+
+// isProbe reports whether a request is one of the health checks that clients and proxies send every second. Neither
+// returns a value.
+func isProbe(request any) bool {
+	switch r := request.(type) {
+	case *grpc_health_v1.HealthCheckRequest:
+		return true
+	case *pb.RangeRequest:
+		return r.GetKeysOnly() && string(r.Key) == "health" && len(r.RangeEnd) == 0
+	}
+	return false
 }
 
 // RecordRequest writes one of the requests of a stream to the audit log. ctx is that of the
