@@ -905,6 +905,7 @@ paths:
         - {name: ttl, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Default 10 s.}
         - {name: weight, in: query, schema: {type: integer, format: int64}, description: Default 100.}
         - {name: tag, in: query, schema: {type: array, items: {type: string}}, description: Tags.}
+        - {name: tags, in: query, schema: {type: array, items: {type: string}}, description: 'The same as tag, under the name that responses use.'}
         - {name: meta, in: query, schema: {type: array, items: {type: string}}, description: KEY=VALUE.}
         - {name: note, in: query, schema: {type: string}, description: Status text.}
         - {name: owner, in: query, schema: {type: string}, description: Describes the client.}
@@ -973,7 +974,7 @@ paths:
     post:
       operationId: login
       tags: [session]
-      summary: Log in, and receive a cookie
+      summary: Log in, and receive a token and a cookie
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/Login'}}}
       responses:
@@ -1068,6 +1069,7 @@ components:
   schemas:
     Backup:
       type: object
+      required: [id, time, revision, size, encrypted, verified, error]
       properties:
         encrypted: {type: boolean}
         error: {type: string, description: Why the verification has failed.}
@@ -1078,11 +1080,13 @@ components:
         verified: {type: boolean}
     Backups:
       type: object
+      required: [location, backups]
       properties:
         backups: {type: array, items: {$ref: '#/components/schemas/Backup'}, description: Newest first.}
         location: {type: string, nullable: true, description: Null without automatic backups.}
     CertificateRevocation:
       type: object
+      required: [serial]
       properties:
         expires: {type: string, format: date-time}
         issuer: {type: string}
@@ -1091,6 +1095,7 @@ components:
         user: {type: string}
     CertificateRevocationList:
       type: object
+      required: [revocations]
       properties:
         revocations: {type: array, nullable: true, items: {$ref: '#/components/schemas/CertificateRevocation'}}
     ClientName:
@@ -1100,17 +1105,20 @@ components:
         user: {type: string}
     DeletedPage:
       type: object
+      required: [revision, more, changes]
       properties:
         changes: {type: array, items: {$ref: '#/components/schemas/Entry'}, description: Newest first.}
         more: {type: boolean}
         revision: {type: integer, format: int64}
     Deletion:
       type: object
+      required: [revision, deleted]
       properties:
         deleted: {type: boolean, description: False if the key did not exist.}
         revision: {type: integer, format: int64}
     DiffEntry:
       type: object
+      required: [from, to]
       properties:
         from: {allOf: [{$ref: '#/components/schemas/Entry'}], nullable: true, description: Null if the key did not exist.}
         key: {type: string}
@@ -1118,6 +1126,7 @@ components:
         to: {allOf: [{$ref: '#/components/schemas/Entry'}], nullable: true, description: Null if the key did not exist.}
     DiffPage:
       type: object
+      required: [from, to, changes]
       properties:
         changes: {type: array, items: {$ref: '#/components/schemas/DiffEntry'}}
         from: {type: integer, format: int64}
@@ -1157,6 +1166,7 @@ components:
         version: {type: integer, format: int64}
     ErrorBody:
       type: object
+      required: [error, code]
       properties:
         code: {type: integer, format: int64, description: gRPC status code.}
         error: {type: string}
@@ -1165,6 +1175,7 @@ components:
         grants: {type: array, items: {type: string}, description: 'With status 403: the commands that grant the missing permissions.'}
     Event:
       type: object
+      required: [time, kind, title, text]
       properties:
         kind: {type: string}
         text: {type: string}
@@ -1172,10 +1183,12 @@ components:
         title: {type: string}
     Events:
       type: object
+      required: [events]
       properties:
         events: {type: array, items: {$ref: '#/components/schemas/Event'}, description: Newest first.}
     ExportPage:
       type: object
+      required: [revision, keys, text]
       properties:
         keys: {type: integer, format: int64}
         next: {type: string, format: byte, description: The value of after for the next page.}
@@ -1193,22 +1206,26 @@ components:
         revision: {type: integer, format: int64}
     Findings:
       type: object
+      required: [findings]
       properties:
         findings: {type: array, items: {$ref: '#/components/schemas/HealthTodo'}}
     Folder:
       type: object
+      required: [revision, keys]
       properties:
         keys: {type: object, additionalProperties: {type: string}, description: 'Values by key, without the prefix.'}
         keys_base64: {type: object, additionalProperties: {type: string, format: byte}, description: Those whose name or value is not UTF-8; both are encoded.}
         revision: {type: integer, format: int64}
     HealthAlarm:
       type: object
+      required: [member, alarm, cause]
       properties:
         alarm: {type: string}
         cause: {type: string}
         member: {type: string, nullable: true}
     HealthBackup:
       type: object
+      required: [location, every_seconds, last, next, restorable, verified, error]
       properties:
         error: {type: string}
         every_seconds: {type: number}
@@ -1220,12 +1237,14 @@ components:
         verified: {type: boolean}
     HealthClients:
       type: object
+      required: [connections, watchers, leases]
       properties:
         connections: {type: integer, format: int64}
         leases: {type: integer, format: int64}
         watchers: {type: integer, format: int64}
     HealthCluster:
       type: object
+      required: [name, id, version, time, member, leader, leader_since, term, status, todo, voters, needed, answering, working, tolerance, revision, compacted, keys, history_since, auto_compaction, alarms, autopilot, space, clients, auth, tls, backup, following, members]
       properties:
         alarms: {type: array, items: {$ref: '#/components/schemas/HealthAlarm'}}
         answering: {type: integer, format: int64}
@@ -1258,6 +1277,7 @@ components:
         working: {type: integer, format: int64}
     HealthFollowing:
       type: object
+      required: [source, copying, lag_ms, source_revision, error]
       properties:
         copying: {type: boolean}
         error: {type: string}
@@ -1266,6 +1286,7 @@ components:
         source_revision: {type: integer, format: int64, nullable: true}
     HealthMember:
       type: object
+      required: [id, name, client_urls, peer_urls, voter, answers, last_answer, entries_behind, progress, round_trip_ms, sync_ms, version, started, certificate_expires, used, after_removal, clock_ahead_ms, machine]
       properties:
         after_removal: {$ref: '#/components/schemas/HealthQuorum'}
         answers: {type: boolean}
@@ -1293,12 +1314,14 @@ components:
         witness: {type: boolean}
     HealthPlan:
       type: object
+      required: [action, member, text]
       properties:
         action: {type: string}
         member: {type: string, nullable: true}
         text: {type: string}
     HealthQuorum:
       type: object
+      required: [voters, needed, working, tolerance]
       properties:
         needed: {type: integer, format: int64}
         tolerance: {type: integer, format: int64}
@@ -1306,6 +1329,7 @@ components:
         working: {type: integer, format: int64}
     HealthScrub:
       type: object
+      required: [id, name, applied, state]
       properties:
         applied: {type: integer, format: int64}
         error: {type: string}
@@ -1316,6 +1340,7 @@ components:
         step: {type: string}
     HealthSpace:
       type: object
+      required: [used, free, quota, growth_per_day, level]
       properties:
         free: {type: integer, format: int64}
         growth_per_day: {type: integer, format: int64, nullable: true}
@@ -1324,6 +1349,7 @@ components:
         used: {type: integer, format: int64}
     HealthTodo:
       type: object
+      required: [id, level, title, since, text, commands, page, page_title]
       properties:
         attention: {type: boolean}
         commands: {type: array, items: {type: string}}
@@ -1336,6 +1362,7 @@ components:
         title: {type: string}
     HealthVerdict:
       type: object
+      required: [level, short, title, text, id]
       properties:
         id: {type: string}
         level: {type: string}
@@ -1344,6 +1371,7 @@ components:
         title: {type: string}
     HostFacts:
       type: object
+      required: [file_system, disk_bytes, disk_free, sync_ms, swapped, files, files_max]
       properties:
         busiest: {type: string}
         busiest_holds: {type: integer, format: int64}
@@ -1361,6 +1389,7 @@ components:
         foreign_callers: {type: string}
         inodes: {type: integer, format: int64}
         inodes_free: {type: integer, format: int64}
+        kernel: {type: string}
         memory: {type: integer, format: int64}
         memory_at_start: {type: integer, format: int64}
         own_ca: {type: boolean}
@@ -1368,6 +1397,7 @@ components:
         sync_ms: {type: number}
     KeyPage:
       type: object
+      required: [revision, total, keys, offset, entries]
       properties:
         entries: {type: array, items: {$ref: '#/components/schemas/Entry'}}
         index: {type: integer, format: int64, description: The position of the key in the parameter around.}
@@ -1377,6 +1407,7 @@ components:
         total: {type: integer, format: int64, description: The number of entries in all pages.}
     Lock:
       type: object
+      required: [name, revision, limit, holders, waiting, waiters]
       properties:
         holders: {type: array, items: {$ref: '#/components/schemas/LockEntry'}}
         limit: {type: integer, format: int64}
@@ -1386,6 +1417,7 @@ components:
         waiting: {type: integer, format: int64}
     LockConflict:
       type: object
+      required: [error, code]
       properties:
         code: {type: integer, format: int64, description: gRPC status code.}
         error: {type: string}
@@ -1397,6 +1429,7 @@ components:
         limit: {type: integer, format: int64, description: 'Limit of the semaphore, if the request has another one.'}
     LockEntry:
       type: object
+      required: [key]
       properties:
         command: {type: string}
         foreign: {type: boolean, description: The key blocks the lock without belonging to it.}
@@ -1410,6 +1443,7 @@ components:
         value: {type: string}
     LockGranted:
       type: object
+      required: [name, id, key, token, fence, ttl, waited_ms]
       properties:
         fence: {type: string}
         id: {type: string}
@@ -1420,21 +1454,25 @@ components:
         waited_ms: {type: integer, format: int64, description: The TTL began no earlier than this long after the request.}
     LockListing:
       type: object
+      required: [locks, complete]
       properties:
         complete: {type: boolean}
         locks: {type: array, items: {$ref: '#/components/schemas/Lock'}}
     Login:
       type: object
+      required: [name, password]
       properties:
         name: {type: string}
         password: {type: string}
     MachinesListing:
       type: object
+      required: [revision, machines]
       properties:
         machines: {type: array, items: {$ref: '#/components/schemas/MachinesMachine'}}
         revision: {type: integer, format: int64}
     MachinesMachine:
       type: object
+      required: [machine, target, prefixes, revision, seen, keys, id, status]
       properties:
         broken: {type: boolean, description: The error occurred after files were replaced.}
         error: {type: string}
@@ -1451,17 +1489,20 @@ components:
         target: {type: string}
     MemberDetails:
       type: object
+      required: [id, settings, log]
       properties:
         id: {type: string, nullable: true}
         log: {type: array, items: {}, description: 'The last lines of the log, as objects.'}
         settings: {type: array, items: {$ref: '#/components/schemas/Setting'}}
     Moment:
       type: object
+      required: [revision, time]
       properties:
         revision: {type: integer, format: int64}
         time: {type: string, format: date-time, nullable: true}
     Plan:
       type: object
+      required: [revision, keys, conflicts, owned, later, warnings, changes, leases, steps]
       properties:
         changes: {type: array, items: {$ref: '#/components/schemas/PlannedChange'}, description: The first 500 changes.}
         conflicts: {type: integer, format: int64}
@@ -1474,6 +1515,7 @@ components:
         warnings: {type: array, items: {type: string}}
     PlanRequest:
       type: object
+      required: [operation]
       properties:
         at: {type: integer, format: int64, description: The revision to restore.}
         content: {type: string, format: byte, description: 'The document, or the value of a put.'}
@@ -1484,7 +1526,7 @@ components:
         keys: {type: array, items: {type: string, format: byte}, description: Only these keys.}
         name: {type: string, description: The name of the document's file.}
         nested: {type: boolean}
-        operation: {type: string, enum: [apply, put, copy, move, delete, restore], description: Required.}
+        operation: {type: string, enum: [apply, put, copy, move, delete, restore]}
         prefix: {type: string, format: byte}
         prune: {type: boolean}
         strip_prefix: {type: string, format: byte}
@@ -1492,6 +1534,7 @@ components:
         until: {type: integer, format: int64, description: Restore only what has changed up to this revision.}
     PlannedChange:
       type: object
+      required: [key, before, value]
       properties:
         before: {type: string, format: byte, nullable: true, description: Null if the key does not exist.}
         conflict: {type: string}
@@ -1499,16 +1542,19 @@ components:
         value: {type: string, format: byte, nullable: true, description: Null if the key is deleted.}
     PlannedLease:
       type: object
+      required: [ID, TTL]
       properties:
         ID: {type: string, format: int64}
         TTL: {type: string, format: int64}
     PlannedStep:
       type: object
+      required: [keys, txn]
       properties:
         keys: {type: integer, format: int64}
         txn: {description: A request for /v3/kv/txn.}
     PrefixQuota:
       type: object
+      required: [prefix, keys, bytes, history_bytes, keys_max, bytes_max]
       properties:
         bytes: {type: integer, format: int64}
         bytes_max: {type: integer, format: int64}
@@ -1519,15 +1565,18 @@ components:
         prefix_base64: {type: string, format: byte, description: Replaces a prefix that is not UTF-8.}
     QueueAdded:
       type: object
+      required: [id, duplicate]
       properties:
         duplicate: {type: boolean}
         id: {type: integer, format: int64}
     QueueCount:
       type: object
+      required: [jobs]
       properties:
         jobs: {type: integer, format: int64}
     QueueInfo:
       type: object
+      required: [name, waiting, claimed, delayed, dead, total, oldest]
       properties:
         claimed: {type: integer, format: int64}
         dead: {type: integer, format: int64}
@@ -1538,6 +1587,7 @@ components:
         waiting: {type: integer, format: int64}
     QueueJob:
       type: object
+      required: [enqueued, size, attempts, max_attempts]
       properties:
         attempts: {type: integer, format: int64}
         enqueued: {type: string, format: date-time}
@@ -1549,26 +1599,31 @@ components:
         worker: {type: string}
     QueueListing:
       type: object
+      required: [queues, complete]
       properties:
         complete: {type: boolean}
         queues: {type: array, items: {$ref: '#/components/schemas/QueueInfo'}}
         warning: {type: string}
     QueuePage:
       type: object
+      required: [jobs]
       properties:
         jobs: {type: array, items: {$ref: '#/components/schemas/QueueJob'}}
         next: {type: integer, format: int64}
     QueueReleased:
       type: object
+      required: [dead, delay]
       properties:
         dead: {type: boolean}
         delay: {type: integer, format: int64, description: In seconds.}
     QueueRenewed:
       type: object
+      required: [ttl]
       properties:
         ttl: {type: integer, format: int64, description: In seconds.}
     Quotas:
       type: object
+      required: [prefixes, users, auth, auto_compaction]
       properties:
         auth: {type: boolean, description: 'Without authentication, the quotas of users have no effect.'}
         auto_compaction: {type: boolean}
@@ -1576,10 +1631,12 @@ components:
         users: {type: array, items: {$ref: '#/components/schemas/UserQuota'}}
     RareChanges:
       type: object
+      required: [changes]
       properties:
         changes: {type: array, items: {$ref: '#/components/schemas/Entry'}, description: Newest first.}
     Samples:
       type: object
+      required: [end, writes, reads, write_p50_ms, write_p99_ms, sync_ms, events]
       properties:
         end: {type: string, format: date-time, nullable: true, description: The time of the last values.}
         events: {type: array, items: {type: number, nullable: true}}
@@ -1590,10 +1647,12 @@ components:
         writes: {type: array, items: {type: number, nullable: true}}
     Scrubs:
       type: object
+      required: [members]
       properties:
         members: {type: array, items: {$ref: '#/components/schemas/HealthScrub'}}
     SearchPage:
       type: object
+      required: [revision, keys, searched, entries]
       properties:
         entries: {type: array, items: {$ref: '#/components/schemas/Entry'}}
         keys: {type: integer, format: int64, description: The number of keys below the prefix.}
@@ -1603,6 +1662,7 @@ components:
         searched: {type: integer, format: int64, description: The number of keys that this request has searched.}
     ServicesInstance:
       type: object
+      required: [id, status, since, addr, host, port, weight, tags, meta]
       properties:
         addr: {type: string}
         foreign: {type: boolean}
@@ -1619,6 +1679,7 @@ components:
         weight: {type: integer, format: int64}
     ServicesInstanceList:
       type: object
+      required: [name, revision, stale, instances]
       properties:
         age_seconds: {type: integer, format: int64}
         instances: {type: array, items: {$ref: '#/components/schemas/ServicesInstance'}}
@@ -1632,6 +1693,7 @@ components:
         status: {type: string}
     ServicesSummary:
       type: object
+      required: [name, instances, down, tags]
       properties:
         down: {type: boolean}
         instances: {type: object, additionalProperties: {type: integer, format: int64}, description: The number of instances by status.}
@@ -1639,6 +1701,7 @@ components:
         tags: {type: array, items: {type: string}, description: 'The tags of all instances, sorted.'}
     ServicesSummaryList:
       type: object
+      required: [revision, stale, services]
       properties:
         age_seconds: {type: integer, format: int64}
         revision: {type: integer, format: int64}
@@ -1646,15 +1709,18 @@ components:
         stale: {type: boolean}
     Session:
       type: object
+      required: [auth, user, roles, console]
       properties:
         auth: {type: boolean, description: Authentication is enabled.}
         console: {type: string, enum: ["on", readonly]}
         members: {type: integer, format: int64, description: 'Without a leader: the number of voters.'}
         roles: {type: array, items: {type: string}}
         silent: {type: integer, format: int64, description: 'Without a leader: the number of voters that do not respond.'}
+        token: {type: string, description: 'After a login: the value for the header Authorization.'}
         user: {type: string, description: Empty before a login.}
     Setting:
       type: object
+      required: [name, value, source, from]
       properties:
         from: {type: string, description: Its location in the source.}
         name: {type: string}
@@ -1662,6 +1728,7 @@ components:
         value: {}
     SlowWrite:
       type: object
+      required: [time, member, request, took_ms, reason, stages_ms, during]
       properties:
         during: {type: array, items: {type: string}}
         member: {type: string}
@@ -1673,11 +1740,13 @@ components:
         user: {type: string}
     SlowWrites:
       type: object
+      required: [writes, missing]
       properties:
         missing: {type: array, items: {type: string}, description: The members that did not respond.}
         writes: {type: array, items: {$ref: '#/components/schemas/SlowWrite'}, description: Newest first.}
     StartedScrub:
       type: object
+      required: [revision, compacted, members]
       properties:
         backups: {type: string, description: The destination of automatic backups.}
         compacted: {type: integer, format: int64}
@@ -1692,14 +1761,17 @@ components:
         value: {type: string, format: byte}
     SyntaxResult:
       type: object
+      required: [problem]
       properties:
         problem: {type: string, nullable: true}
     TokenKeys:
       type: object
+      required: [keys]
       properties:
         keys: {type: integer, format: int64, description: The number of keys that were retired or dropped.}
     Top:
       type: object
+      required: [seconds, members, notes, bytes, bytes_max, clients, prefixes]
       properties:
         bytes: {type: integer, format: int64, description: The size of the store.}
         bytes_max: {type: integer, format: int64, description: The quota of the store; 0 is none.}
@@ -1710,6 +1782,7 @@ components:
         seconds: {type: integer, format: int64, description: The period that the rates cover.}
     TopClient:
       type: object
+      required: [calls_per_second, received_bytes_per_second, sent_bytes_per_second, written_bytes_per_second, active, watchers, leases, waiting, leases_max, watchers_max, suspended]
       properties:
         active: {type: number, description: The average number of calls in progress.}
         address: {type: string, description: The address of a client without a user.}
@@ -1726,6 +1799,7 @@ components:
         written_bytes_per_second: {type: number, description: 'Successful writes, which add to the history.'}
     TopPrefix:
       type: object
+      required: [calls_per_second, received_bytes_per_second, sent_bytes_per_second, written_bytes_per_second, active, watchers, leases, keys, bytes, history_bytes, keys_max, bytes_max]
       properties:
         active: {type: number, description: The average number of calls in progress.}
         bytes: {type: integer, format: int64, description: 'Stored below the prefix, with its history.'}
@@ -1744,6 +1818,7 @@ components:
         written_bytes_per_second: {type: number, description: 'Successful writes, which add to the history.'}
     UserQuota:
       type: object
+      required: [user, leases, leases_max, watchers_max, suspended]
       properties:
         leases: {type: integer, format: int64}
         leases_max: {type: integer, format: int64}
@@ -1752,12 +1827,14 @@ components:
         watchers_max: {type: integer, format: int64}
     VersionPage:
       type: object
+      required: [compacted, more, versions]
       properties:
         compacted: {type: integer, format: int64, description: 'The revision of the last compaction, or 0.'}
         more: {type: boolean}
         versions: {type: array, items: {$ref: '#/components/schemas/Entry'}, description: Newest first.}
     Written:
       type: object
+      required: [revision]
       properties:
         revision: {type: integer, format: int64}
   securitySchemes:

@@ -245,7 +245,7 @@ func signIn(t *testing.T, address, name, password string) *browser {
 	t.Helper()
 	b := &browser{t: t, address: address, header: http.Header{"Kvorum-Console": {"1"}}}
 	status, response := b.do("POST", "/api/v1/session", fmt.Sprintf(`{"name": %q, "password": %q}`, name, password))
-	if status != http.StatusOK || response["user"] != name || len(b.cookies) != 1 {
+	if status != http.StatusOK || response["user"] != name || response["token"] != nil || len(b.cookies) != 1 {
 		t.Fatalf("%s signs in: %d %v %v", name, status, response, b.cookies)
 	}
 	return b

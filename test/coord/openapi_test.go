@@ -73,6 +73,12 @@ func checkFields(t testing.TB, where string, value any, schema node) {
 			checkFields(t, where+"[]", item, below(schema, "items"))
 		}
 	case node:
+		required, _ := schema["required"].([]any)
+		for _, name := range required {
+			if _, ok := value[name.(string)]; !ok {
+				t.Errorf("%s lacks the required field %s", where, name)
+			}
+		}
 		for name, field := range value {
 			checkFields(t, where+" ."+name, field, below(schema, "properties", name))
 		}

@@ -1,6 +1,7 @@
 package services
 
 import (
+	"encoding/json"
 	"net/http"
 	"net/url"
 	"os"
@@ -167,6 +168,9 @@ func TestHTTP_AppliesPermissions(t *testing.T) {
 	must(t, err)
 	caching, plain := member.startProxy("--services-user=proxy:pw"), member.startProxy()
 	for _, n := range []node{member, caching, plain} {
+		var login struct{ Token string }
+		must(t, json.Unmarshal([]byte(n.want("POST session", `{"name":"ann","password":"pw"}`, 200, "").body), &login))
+		n.with("Authorization", login.Token).want("GET session", "", 200, `"user":"ann"`)
 		ann := n.as("ann")
 		ann.want("PUT services/web/n1", "addr=10.0.0.1:80&ttl=600", 200, `"passing"`)
 		if n.addr == plain.addr {
@@ -259,4 +263,11 @@ func TestFolder_MissesNoChange(t *testing.T) {
 	n.run("compaction " + n.revision())
 	poll(since, `{"d/a":"1"}}`)
 	poll("1000000", `{"d/a":"1"}}`) // as after a restore
+}
+
+func TestRegistration_AcceptsTags(t *testing.T) {
+	t.Parallel()
+	_, member := startMember(t)
+	member.want("PUT services/web/n1", `{"addr":"10.0.0.1:80","ttl":600,"tags":["a","b"]}`, 200, `"passing"`)
+	member.awaits("GET services/web", `"tags":["a","b"]`)
 }

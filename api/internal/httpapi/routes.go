@@ -400,7 +400,7 @@ func (a *API) sessionRoutes() []route {
 		},
 		{
 			Route: coord.Route{
-				Pattern: "POST /api/v1/session", Name: "login", Reads: true, Summary: "Log in, and receive a cookie",
+				Pattern: "POST /api/v1/session", Name: "login", Reads: true, Summary: "Log in, and receive a token and a cookie",
 				Body: &coord.Body{
 					Type: apiclient.Login{}, BytesMax: smallBodyBytesMax, Example: `{"name": "…", "password": "…"}`,
 					Lenient: true,

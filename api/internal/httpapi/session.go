@@ -91,7 +91,11 @@ func (a *API) login(r *request) (*apiclient.Session, error) {
 		return nil, err
 	}
 	http.SetCookie(r.Writer, a.cookie(r, token, 0))
-	return a.sessionOf(asked.Name), nil
+	session := a.sessionOf(asked.Name)
+	if r.Header.Get(router.ConsoleHeader) == "" { // the console's scripts never see the token
+		session.Token = token
+	}
+	return session, nil
 }
 
 func (a *API) logout(r *request) (*apiclient.Session, error) {

@@ -17,8 +17,8 @@ const RevocationKind = "revoked-certificate"
 
 // Revocation is a revoked client certificate.
 type Revocation struct {
-	Serial  string    `json:"serial"`           // as ParseSerial returns it
-	Issuer  string    `json:"issuer,omitempty"` // digest of the issuer's name; "": any issuer
+	Serial  string    `json:"serial" required:"true"` // as ParseSerial returns it
+	Issuer  string    `json:"issuer,omitempty"`       // digest of the issuer's name; "": any issuer
 	User    string    `json:"user,omitempty"`
 	Expires time.Time `json:"expires,omitzero"`
 	Revoked time.Time `json:"revoked,omitzero"`

@@ -8,8 +8,8 @@ import (
 
 // Login is the body of POST session.
 type Login struct {
-	Name     string `json:"name"`
-	Password string `json:"password"`
+	Name     string `json:"name" required:"true"`
+	Password string `json:"password" required:"true"`
 }
 
 // Session is the response to all requests for the session.
@@ -18,6 +18,7 @@ type Session struct {
 	User    string   `json:"user" doc:"Empty before a login."`
 	Roles   []string `json:"roles"`
 	Console string   `json:"console" enum:"on,readonly"`
+	Token   string   `json:"token,omitempty" doc:"After a login: the value for the header Authorization."`
 
 	// Without a quorum, no user can log in. The names of the members are for users only.
 	Silent  int `json:"silent,omitempty" doc:"Without a leader: the number of voters that do not respond."`

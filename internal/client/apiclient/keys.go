@@ -92,7 +92,7 @@ type Selection struct {
 // PlanRequest is the body of POST plan.
 type PlanRequest struct {
 	Selection
-	Operation string `json:"operation" enum:"apply,put,copy,move,delete,restore" doc:"Required."`
+	Operation string `json:"operation" enum:"apply,put,copy,move,delete,restore" required:"true"`
 	Force     bool   `json:"force" doc:"Return the steps despite conflicts."`
 
 	To       []byte `json:"to" doc:"Replaces the prefix in a copy or move."`

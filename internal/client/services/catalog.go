@@ -66,13 +66,14 @@ func (s *Service) Down() bool {
 
 // Catalog is a copy of the keys of services. It is safe for concurrent use, and works when zero.
 type Catalog struct {
-	mu       sync.RWMutex
-	services map[string]*entries
-	revision int64
-	changed  int64               // the revision of the last change of any service
-	removed  int64               // the revision to report for a service without keys
-	asOf     time.Time           // the catalog contains all changes made before this time
-	waiting  map[string]*waiters // by the name of a service; "": for all
+	mu            sync.RWMutex
+	services      map[string]*entries
+	revision      int64
+	changed       int64               // the revision of the last change of any service
+	removed       int64               // the revision to report for a service without keys
+	asOf          time.Time           // the catalog contains all changes made before this time
+	interruptions atomic.Int64        // counts the calls of interrupt
+	waiting       map[string]*waiters // by the name of a service; "": for all
 }
 
 // entries are the keys of one service.
@@ -263,6 +264,7 @@ const lagMax = 2 * time.Second
 // awaitChange waits until a service, or any if name is empty, has changed after a revision, or until ctx ends.
 // It also returns if the store has not reached that revision, which means that it was restored.
 func (c *Catalog) awaitChange(ctx context.Context, name string, since int64) {
+	interruptions := c.interruptions.Load()
 	if !c.awaitRevision(ctx, since) {
 		return
 	}
@@ -272,6 +274,8 @@ func (c *Catalog) awaitChange(ctx context.Context, name string, since int64) {
 		switch first = cmp.Or(first, s); {
 		case c.revision < since, s != first: // a restore can replace the keys without raising the revision
 			return true
+		case c.interruptions.Load() != interruptions:
+			return true
 		case name == "":
 			return c.changed > since
 		case s == nil:
@@ -279,6 +283,16 @@ func (c *Catalog) awaitChange(ctx context.Context, name string, since int64) {
 		}
 		return s.revision > since
 	})
+}
+
+// interrupt ends the current calls of awaitChange.
+func (c *Catalog) interrupt() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.interruptions.Add(1)
+	for name := range c.waiting {
+		c.notify(name)
+	}
 }
 
 // awaitRevision reports whether the catalog reaches a revision within lagMax.

@@ -2,6 +2,7 @@ package services
 
 import (
 	"context"
+	"log/slog"
 	"regexp"
 	"testing"
 	"testing/synctest"
@@ -10,7 +11,9 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/view"
+	"github.com/kvorum/kvorum/metric"
 )
 
 func foreignPair(key string, revision int64) *mvccpb.KeyValue {
@@ -77,6 +80,23 @@ func FuzzCatalog(f *testing.F) {
 		}
 		if err := checkText("note", Line(value)); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+func TestLongPoll_EndsWhenTheCatalogBecomesStale(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := New(coord.Host{Metrics: new(metric.Registry), Logger: slog.New(slog.DiscardHandler)})
+		_ = m.apply(view.ResetTo(nil, 5))
+		for _, want := range []time.Duration{time.Second, time.Minute} { // a poll of a stale catalog waits as usual
+			time.AfterFunc(time.Second, func() { _ = m.failed(t.Context())(context.DeadlineExceeded) })
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			began := time.Now()
+			m.catalog.awaitChange(ctx, "web", 5)
+			cancel()
+			if took := time.Since(began); took != want {
+				t.Errorf("the poll took %v, want %v", took, want)
+			}
 		}
 	})
 }

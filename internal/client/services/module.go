@@ -138,6 +138,7 @@ func (m *Module) failed(ctx context.Context) func(error) error {
 		if !coord.Denied(err) {
 			if m.loaded.Load() && !m.stale.Swap(true) {
 				m.host.Logger.Warn("serving the last known list of services until the cluster responds", "error", err)
+				m.catalog.interrupt() // so that the clients of long polls can move to another member
 			}
 			return nil
 		}

@@ -55,6 +55,7 @@ func (m *Module) Routes() []coord.Route {
 				coord.Duration("ttl", "Default 10 s."),
 				coord.Integer("weight", "Default 100."),
 				coord.List("tag", "Tags."),
+				coord.List("tags", "The same as tag, under the name that responses use."),
 				coord.List("meta", "KEY=VALUE."),
 				coord.Text("note", "Status text."),
 				coord.Text("owner", "Describes the client."),
@@ -103,7 +104,8 @@ func needs(permission string) func(*coord.Request) []grant.Grant {
 
 func (m *Module) put(r *coord.Request) (_ any, err error) {
 	reg := &Registration{
-		Service: r.PathValue("name"), ID: r.PathValue("id"), Addr: r.Params.Get("addr"), Tags: r.Params["tag"],
+		Service: r.PathValue("name"), ID: r.PathValue("id"), Addr: r.Params.Get("addr"),
+		Tags: slices.Concat(r.Params["tag"], r.Params["tags"]),
 		Note: r.Params.Get("note"), Owner: r.Params.Get("owner"), Failing: r.Params.Get("failing"),
 	}
 	weight, err := r.Int("weight", DefaultWeight, 1, math.MaxUint16)

@@ -83,6 +83,7 @@ const (
 // describe returns the description of those routes that are below coord.Prefix.
 func describe(routes []coord.Route) []byte {
 	types := newSchemas()
+	types.addRequests(routes)
 	d := description{
 		OpenAPI:  "3.0.3",
 		Info:     object{"title": "kvorum HTTP API", "version": "1", "description": introduction},

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
@@ -22,6 +23,7 @@ type schema struct {
 	Items       *schema            `yaml:",omitempty"`
 	Values      *schema            `yaml:"additionalProperties,omitempty"`
 	Description string             `yaml:",omitempty"`
+	Required    []string           `yaml:",omitempty,flow"`
 	Properties  map[string]*schema `yaml:",omitempty"`
 }
 
@@ -44,14 +46,28 @@ var customSchemas = map[reflect.Type]schema{
 //	doc       the description
 //	enum      all values, separated by commas
 //	nullable  "true" for a list that may be null
+//	required  "true" for a field that a request must have; in responses, all fields that are never omitted are required
 type schemas struct {
 	named map[string]*schema
 	types map[string]reflect.Type // by the name of their schema
+
+	inRequest bool // the types that are being added belong to the body of a request
 }
 
 func newSchemas() *schemas {
 	duration := &schema{Type: "string", Description: "A number of seconds, or a duration such as 1m30s."}
 	return &schemas{named: map[string]*schema{durationName: duration}, types: map[string]reflect.Type{}}
+}
+
+// addRequests adds the types of request bodies. It comes first, because responses may contain the same types.
+func (ss *schemas) addRequests(routes []coord.Route) {
+	ss.inRequest = true
+	for _, r := range routes {
+		if r.Body != nil && r.Body.Type != nil {
+			ss.of(reflect.TypeOf(r.Body.Type))
+		}
+	}
+	ss.inRequest = false
 }
 
 // of returns a new schema for a type. That of a struct is a reference, and also has the fields of the structs in more.
@@ -128,7 +144,12 @@ func (ss *schemas) addFields(s *schema, t reflect.Type) {
 		case f.Anonymous && name == "":
 			ss.addFields(s, f.Type)
 		case f.IsExported() && name != "-":
-			s.Properties[cmp.Or(name, f.Name)] = ss.ofField(f, options)
+			name = cmp.Or(name, f.Name)
+			s.Properties[name] = ss.ofField(f, options)
+			alwaysSent := !ss.inRequest && !strings.Contains(options, "omit")
+			if alwaysSent || f.Tag.Get("required") == "true" {
+				s.Required = append(s.Required, name)
+			}
 		}
 	}
 }
