@@ -13,12 +13,17 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"sync"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/client/cluster"
 )
@@ -32,7 +37,8 @@ type Client struct {
 	clientv3.Lease
 	clientv3.Watcher
 
-	conn *cluster.Conn
+	conn      *cluster.Conn
+	resolvers sync.Map // *resolver by the name of its service
 
 	open    context.Context // ends when Close is called
 	close   context.CancelCauseFunc
@@ -74,4 +80,46 @@ func (c *Client) Close() error {
 	c.running.Wait()
 	c.conn.Close()
 	return nil
+}
+
+// begin registers an activity that Close waits for. Its context also ends with Close. The activity must call end.
+func (c *Client) begin(ctx context.Context) (_ context.Context, end func(), _ error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.open.Err() != nil {
+		return nil, nil, ErrClosed
+	}
+	c.running.Add(1)
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(c.open, func() { cancel(ErrClosed) })
+	return ctx, func() { stop(); cancel(nil); c.running.Done() }, nil
+}
+
+// background runs an activity until it returns. Both stop and Close end its context, and wait for it.
+func (c *Client) background(run func(context.Context)) (stop func(), _ error) {
+	ctx, end, err := c.begin(context.Background())
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		defer end()
+		run(ctx)
+	})
+	return func() { cancel(); running.Wait() }, nil
+}
+
+// failed adds the operation to an error, which may be nil. Errors of the store become those of etcd's package rpctypes.
+func failed(ctx context.Context, operation, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("kvorum: %s %q: %w", operation, name, cmp.Or(context.Cause(ctx), rpctypes.Error(err)))
+}
+
+func logAt(level slog.Level) func(format string, args ...any) {
+	return func(format string, args ...any) {
+		slog.Log(context.Background(), level, "kvorum: "+fmt.Sprintf(format, args...))
+	}
 }

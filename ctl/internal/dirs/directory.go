@@ -211,7 +211,7 @@ that create the same file, one succeeds.`,
 	}
 	cmd.Flags().BoolVar(&directory, "dir", false, "create a directory even if the path does not end with a slash")
 	cmd.Flags().BoolVar(&inOrder, "in-order", false, "create a file in the directory <path>, with a name that sorts after all others")
-	cmd.Flags().Int64Var(&ttl, "ttl", 0, "time to live in seconds (default: no limit)")
+	cli.SecondsVar(cmd.Flags(), &ttl, "ttl", 0, "time to live in seconds (default: no limit)")
 	return cmd
 }
 

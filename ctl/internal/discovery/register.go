@@ -3,10 +3,6 @@ package discovery
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"hash/crc32"
-	"net"
 	"os"
 	"slices"
 	"strings"
@@ -14,13 +10,13 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/ctl/internal/check"
 	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/registrar"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
 
@@ -136,18 +132,13 @@ func (f *registerFlags) parse(cmd *cobra.Command, args []string) (err error) {
 			return exit.BadArgsf("the address is empty; omit it for an instance without one")
 		}
 	}
-	host, _ := os.Hostname()
-	_, port, _ := net.SplitHostPort(r.Addr)
-	r.ID = cmp.Or(r.ID, defaultID(host, port))
-	r.Owner, r.Claim = services.Line(host), services.NewClaim()
 	if r.Meta, err = services.ParsePairs("--meta", f.meta); err != nil {
 		return err
 	}
 	if r.Also, err = services.ParsePairs("--also", f.also); err != nil {
 		return err
 	}
-	trial := withHost(*r, "127.0.0.1")
-	if err := trial.Check(); err != nil {
+	if err := registrar.Prepare(r); err != nil {
 		return err
 	}
 	m := &f.monitor
@@ -185,36 +176,6 @@ func (f *registerFlags) parseChecks(cmd *cobra.Command) (err error) {
 	return nil
 }
 
-// defaultID returns an ID that stays the same across restarts. The host name is kept whole if it fits, because
-// machines such as web.eu and web.us differ only in their domain.
-func defaultID(host, port string) string {
-	id := strings.Map(func(r rune) rune {
-		if ('a' <= r && r <= 'z') || ('0' <= r && r <= '9') {
-			return r
-		}
-		return '-'
-	}, strings.ToLower(host))
-	if len(id) > 57 {
-		id = fmt.Sprintf("%s-%08x", id[:48], crc32.ChecksumIEEE([]byte(host)))
-	}
-	return strings.Trim(id+"-"+port, "-")
-}
-
-// withHost completes an address without a host, and replaces the placeholders in Also.
-func withHost(r services.Registration, local string) services.Registration {
-	if port, ok := strings.CutPrefix(r.Addr, ":"); ok {
-		r.Addr = net.JoinHostPort(local, port)
-	}
-	host, port, _ := net.SplitHostPort(r.Addr)
-	replacer := strings.NewReplacer("{id}", r.ID, "{addr}", r.Addr, "{host}", host, "{port}", port)
-	also := map[string]string{}
-	for key, value := range r.Also {
-		also[replacer.Replace(key)] = replacer.Replace(value)
-	}
-	r.Also = also
-	return r
-}
-
 // run starts the command and the agent, and stops both in order.
 func (f *registerFlags) run(cmd *cobra.Command, s *cli.Session) (result error) {
 	signals, unsubscribe := child.Signals()
@@ -248,7 +209,7 @@ func (f *registerFlags) run(cmd *cobra.Command, s *cli.Session) (result error) {
 		}
 	}
 	a := startAgent(cmd, s, f)
-	defer a.stop()
+	defer a.Stop()
 
 	interrupted := cmd.Context().Done()
 	var stopSignal os.Signal           // nil until the instance is stopping
@@ -256,17 +217,17 @@ func (f *registerFlags) run(cmd *cobra.Command, s *cli.Session) (result error) {
 	for {
 		var received os.Signal
 		select {
-		case err := <-a.rejected:
-			return err
+		case err := <-a.Rejected():
+			return a.rejection(err)
 		case <-exited:
 			return a.finish(p.Wait(), stopSignal != nil)
 		case <-drained:
 			drained, late = nil, time.After(f.stopTimeout)
 			p.Signal(stopSignal)
 		case <-late:
-			a.logf("the command has not exited within %v; killing it", f.stopTimeout)
+			a.Logf("the command has not exited within %v; killing it", f.stopTimeout)
 			if err := p.Stop(0); err != nil {
-				a.logf("%v; waiting for the command to exit", err)
+				a.Logf("%v; waiting for the command to exit", err)
 			}
 		case received = <-signals:
 		case <-interrupted:
@@ -285,48 +246,11 @@ func (f *registerFlags) run(cmd *cobra.Command, s *cli.Session) (result error) {
 		case p == nil:
 		case child.Terminates(received) && stopSignal == nil:
 			stopSignal, interrupted = received, nil
-			drained = a.withdraw(f.drainWait)
+			drained = a.Withdraw(f.drainWait)
 		case child.Terminates(received) && drained != nil:
 			drained = time.After(0)
 		default:
 			p.Signal(received)
 		}
 	}
-}
-
-// finish records the end of the command, and returns the result of register. An instance that has failed stays
-// listed with the reason until its record expires.
-func (a *agent) finish(result error, requested bool) error {
-	var exited *child.ExitError
-	errors.As(result, &exited)
-	if exited != nil && exited.Signal != nil && child.Terminates(exited.Signal) {
-		result, exited = nil, nil // it was asked to stop, by this process or from the terminal
-	}
-	if result == nil && !requested {
-		if err := a.awaitFirstAttempt(); err != nil {
-			return err
-		}
-	}
-	a.stop()
-	ctx, cancel := context.WithTimeout(context.Background(), a.session.Timeout)
-	defer cancel()
-	var err error
-	r, ok := a.registration()
-	if ok && (result == nil || requested) {
-		_, err = services.Deregister(ctx, a.session.Store, &r)
-	} else if ok {
-		r.Failing = services.Line(fmt.Sprintf("%s: %v", services.Exited, result))
-		_, err = services.Heartbeat(ctx, a.session.Store, &r)
-	}
-	if err != nil {
-		a.logf("cannot record that the instance has stopped: %s", status.Convert(err).Message())
-	}
-	if cli.IsDenial(err) { // the command may have ended before the first registration was rejected
-		a.cmd.PrintErrln(strings.Join(a.session.Grants(ctx, needs(r)...), "\n"))
-	}
-	a.resign(ctx)
-	if exited != nil {
-		return &exit.Failure{Code: exit.Code(exited.Code), Err: fmt.Errorf("%s: %w", a.flags.command[0], exited)}
-	}
-	return result
 }

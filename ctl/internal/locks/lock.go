@@ -63,7 +63,7 @@ flags.
 			})
 		},
 	}
-	cmd.Flags().Int64Var(&h.TTL, "ttl", 10, "seconds after which a holder that cannot reach the cluster loses the lock")
+	cli.SecondsVar(cmd.Flags(), &h.TTL, "ttl", 10, "seconds after which a holder that cannot reach the cluster loses the lock")
 	if a.Called == cli.Etcdctl {
 		cmd.Long += `The exit code is that of the command. It keeps running if the lock is lost, so the
 protected resource should reject outdated holders: the command finds the key of the
@@ -161,7 +161,7 @@ With --listen, print the proposal of the current leader and of each new one.`,
 		cmd.Long += "\nWith a command, run it while leading, and resign when it ends.\n\n" + Help
 		cmd.Example += `
 {{program}} elect primary "$(hostname)" --ttl 10 -- ./scheduler`
-		cmd.Flags().Int64Var(&h.TTL, "ttl", h.TTL, "seconds after which a leader that cannot reach the cluster is replaced")
+		cli.SecondsVar(cmd.Flags(), &h.TTL, "ttl", h.TTL, "seconds after which a leader that cannot reach the cluster is replaced")
 		h.Register(cmd.Flags())
 	}
 	return cmd

@@ -2,11 +2,9 @@ package queues
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"strconv"
 	"time"
@@ -17,9 +15,9 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/client/queue"
+	"github.com/kvorum/kvorum/internal/client/worker"
 )
 
 // EnqueueCommand returns the command enqueue.
@@ -44,29 +42,17 @@ func EnqueueCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			query := url.Values{
-				"delay": {delay.String()}, "attempts": {strconv.Itoa(attempts)}, "max_length": {strconv.Itoa(length)}, "id": {id},
+				"delay": {delay.String()}, "attempts": {strconv.Itoa(attempts)}, "max_length": {strconv.Itoa(length)},
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				body, err := readJob(ctx, cmd, args[1:]) // after a password, which may come first on standard input
 				if err != nil {
 					return err
 				}
-				if !cmd.Flags().Changed("id") { // makes it safe to repeat the request after a failure
-					query.Set("id", rand.Text())
-					query.Set("id_ttl", (s.Timeout + time.Minute).String())
+				if cmd.Flags().Changed("id") {
+					query.Set("id", id)
 				}
-				ctx, cancel := context.WithTimeout(ctx, s.Timeout)
-				defer cancel()
-				request := apiclient.Request{
-					Method: http.MethodPost, Path: "queues/" + args[0], Query: query, Body: body, Idempotent: true,
-					Timeout: s.Timeout / 2,
-				}
-				added, err := apiclient.Call[queue.Added](ctx, s.API, request)
-				var retry failover.Backoff
-				for failover.Transient(err) && ctx.Err() == nil {
-					retry.Wait(ctx)
-					added, err = apiclient.Call[queue.Added](ctx, s.API, request)
-				}
+				added, err := worker.Enqueue(ctx, s.Conn, args[0], body, query, s.Timeout)
 				if failover.Transient(err) {
 					hint := "The job may have been added. With --id, it is safe to retry the command."
 					return &exit.Failure{Code: exit.Error, Err: err, Hint: hint}
@@ -114,12 +100,4 @@ func readJob(ctx context.Context, cmd *cobra.Command, args []string) ([]byte, er
 		}
 		return body, nil
 	}
-}
-
-// statusOf returns the HTTP status of a rejected request, or 0.
-func statusOf(err error) int {
-	if rejected, ok := errors.AsType[*apiclient.Error](err); ok {
-		return rejected.Status
-	}
-	return 0
 }

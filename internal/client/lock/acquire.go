@@ -71,8 +71,8 @@ func (e *BusyError) Foreign() (Entry, bool) {
 // ErrLost reports that an entry does not exist any more.
 var ErrLost = coord.Errorf(http.StatusGone, "the lock was lost: its session is expired, or its key was deleted")
 
-// errDropped is ErrLost for a client that was still waiting.
-var errDropped = coord.Errorf(http.StatusGone,
+// ErrDropped is ErrLost for a client that was still waiting.
+var ErrDropped = coord.Errorf(http.StatusGone,
 	"the lock was not acquired: the client's lease expired, or its key was deleted, while it was waiting")
 
 // Grant is an entry, which holds the lock once Acquire has returned it.
@@ -112,7 +112,7 @@ func Acquire(ctx context.Context, s coord.Store, r Request) (Grant, error) {
 	}
 	err := c.wait(ctx)
 	if errors.Is(err, ErrLost) {
-		err = errDropped
+		err = ErrDropped
 	}
 	rejected, _ := errors.AsType[*coord.Error](err)
 	if err != nil && (r.Ticket == "" || (rejected != nil && rejected.Status == http.StatusConflict)) {

@@ -99,7 +99,7 @@ func TestAcquire_WaiterThatLeavesDoesNotPassTheLockOn(t *testing.T) {
 		second, third := startWaiter(t, s.Store, Request{Name: "l"}), startWaiter(t, s.Store, Request{Name: "l"})
 		s.Write(kv.Delete(get(t, s.Store, "l").Waiters[0].Key))
 		<-second.done
-		if second.err != errDropped {
+		if second.err != ErrDropped {
 			t.Errorf("the waiter whose key was deleted: %v", second.err)
 		}
 		time.Sleep(3 * ttl)

@@ -135,6 +135,9 @@ func (t *Tenure) Extended() <-chan struct{} { return t.extended }
 // Lost is closed when the holder must stop (T2). A loss is final.
 func (t *Tenure) Lost() <-chan struct{} { return t.lost.Done() }
 
+// AfterLoss calls f on its own goroutine when the holder must stop.
+func (t *Tenure) AfterLoss(f func(cause error)) { context.AfterFunc(t.lost, func() { f(t.Err()) }) }
+
 // Err returns nil, or the cause of the loss. It reads the clock, so it is right even if the process has
 // just been resumed and no timer has fired yet.
 func (t *Tenure) Err() error {

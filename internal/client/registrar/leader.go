@@ -1,4 +1,4 @@
-package discovery
+package registrar
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 )
 
 // eligible reports whether the instance may lead: it is registered, healthy and not drained.
-func (a *agent) eligible() bool {
+func (a *Agent) eligible() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	inService := a.mu.status == services.Standby || a.mu.status == services.Passing
@@ -19,7 +19,7 @@ func (a *agent) eligible() bool {
 }
 
 // awaitEligible waits until eligible returns want, and returns false if ctx ends first.
-func (a *agent) awaitEligible(ctx context.Context, want bool) bool {
+func (a *Agent) awaitEligible(ctx context.Context, want bool) bool {
 	for a.eligible() != want {
 		select {
 		case <-a.reelect:
@@ -32,7 +32,7 @@ func (a *agent) awaitEligible(ctx context.Context, want bool) bool {
 
 // campaign takes part in the service's election while the instance is eligible, until ctx ends. If the instance still
 // leads then, the caller must call resign.
-func (a *agent) campaign(ctx context.Context, r services.Registration) {
+func (a *Agent) campaign(ctx context.Context, r services.Registration) {
 	for logged := ""; a.awaitEligible(ctx, true); {
 		term, cancel := context.WithCancel(ctx)
 		ended := make(chan struct{})
@@ -41,22 +41,22 @@ func (a *agent) campaign(ctx context.Context, r services.Registration) {
 			a.awaitEligible(term, false)
 			cancel()
 		}()
-		held, err := lock.Hold(term, a.session.Store, lock.Request{
+		held, err := lock.Hold(term, a.conn.Store, lock.Request{
 			Name: services.ElectionName(r.Service), Value: r.ID, TTL: r.TTL, Wait: lock.Forever,
-			Timeout: a.session.Timeout,
+			Timeout: a.conn.Timeout,
 			Client:  lock.Client{Host: r.Owner, PID: os.Getpid(), Command: "register " + r.Service},
 		})
 		if err == nil {
 			a.update(func() { a.mu.held = held })
 			select {
 			case <-held.Lost():
-				a.logf("lost the leadership: %v", held.Err())
+				a.Logf("lost the leadership: %v", held.Err())
 			case <-term.Done():
 			}
 		} else if term.Err() == nil {
 			if !failover.Transient(err) && err.Error() != logged { // the heartbeat reports outages
 				logged = err.Error()
-				a.logf("cannot take part in the election; retrying: %v", err)
+				a.Logf("cannot take part in the election; retrying: %v", err)
 			}
 			pause.For(term, retryInterval)
 		}
@@ -68,11 +68,11 @@ func (a *agent) campaign(ctx context.Context, r services.Registration) {
 }
 
 // resign gives up the leadership, if the instance has it. That also deletes its endpoint.
-func (a *agent) resign(ctx context.Context) {
+func (a *Agent) resign(ctx context.Context) {
 	var held *lock.Held
 	a.update(func() { held, a.mu.held = a.mu.held, nil })
 	if held != nil {
-		ctx, cancel := context.WithTimeout(ctx, a.session.Timeout)
+		ctx, cancel := context.WithTimeout(ctx, a.conn.Timeout)
 		defer cancel()
 		_ = held.Release(ctx) // otherwise its lease expires
 	}

@@ -1,0 +1,124 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/internal/client/failover"
+	"github.com/kvorum/kvorum/internal/client/lock"
+	"github.com/kvorum/kvorum/internal/client/tenure"
+)
+
+var (
+	// ErrLocked is the error of a request with LockOptions.NoWait if another client holds the lock.
+	ErrLocked = errors.New("not acquired")
+
+	// ErrLost is the cause with which the context of a lock or a job ends if another client may soon get it.
+	ErrLost = errors.New("kvorum: the lock or claim was lost")
+
+	// ErrNoLeader is the error of [Client.Leader] for an election without candidates.
+	ErrNoLeader = errors.New("the election has no leader")
+)
+
+// LockOptions configures [Client.Lock] and [Client.Campaign]. A nil pointer selects the defaults.
+type LockOptions struct {
+	TTL    time.Duration // time after which a holder that cannot reach the cluster is replaced; default 10 s
+	NoWait bool          // fail with ErrLocked instead of waiting
+}
+
+// Lock is a held lock, or the leadership of an election. It excludes the command-line client, the HTTP API and etcd's
+// package concurrency too.
+type Lock struct {
+	held    *lock.Held
+	ctx     context.Context
+	release func()
+}
+
+// Lock waits for a lock, and renews it until Unlock. Clients get it in the order of their requests. ctx limits only the
+// wait: do the work with [Lock.Context].
+func (c *Client) Lock(ctx context.Context, name string, o *LockOptions) (*Lock, error) {
+	return c.Campaign(ctx, name, "", o)
+}
+
+// Campaign is [Client.Lock] with a value that [Client.Leader] returns to others, such as an address. Unlock resigns.
+func (c *Client) Campaign(ctx context.Context, name, value string, o *LockOptions) (*Lock, error) {
+	ctx, end, err := c.begin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	held, err := c.hold(ctx, name, value, cmp.Or(o, new(LockOptions)))
+	if err != nil {
+		return nil, failed(ctx, "lock", name, err)
+	}
+	holding, cancel := whileHeld(c.open, held.Tenure)
+	detach := context.AfterFunc(c.conn.Ctx(), held.Close)
+	return &Lock{held: held, ctx: holding, release: func() { detach(); cancel() }}, nil
+}
+
+func (c *Client) hold(ctx context.Context, name, value string, o *LockOptions) (*lock.Held, error) {
+	r := lock.Request{Name: name, Value: value, TTL: cmp.Or(o.TTL, 10*time.Second), Wait: lock.Forever, Timeout: c.conn.Timeout}
+	switch {
+	case name == "":
+		return nil, errors.New("the name must not be empty")
+	case r.TTL < time.Second:
+		return nil, errors.New("TTL must be at least one second")
+	case o.NoWait:
+		r.Wait = 0
+	}
+	r.Client = lock.Client{PID: os.Getpid(), Command: filepath.Base(os.Args[0])}
+	r.Client.Host, _ = os.Hostname()
+	var retry failover.Backoff
+	for {
+		held, err := lock.Hold(ctx, c.conn.Store, r)
+		if errors.As(err, new(*lock.BusyError)) {
+			return nil, fmt.Errorf("%w: %w", ErrLocked, err)
+		}
+		outage := failover.Transient(err) || errors.Is(err, lock.ErrDropped)
+		if !outage || o.NoWait || !retry.Wait(ctx) {
+			return held, err
+		}
+	}
+}
+
+// Leader returns the value of the leader of an election.
+func (c *Client) Leader(ctx context.Context, name string) (string, error) {
+	l, err := lock.Get(ctx, c.conn.Store, name)
+	if err != nil || len(l.Holders) == 0 || l.Holders[0].Foreign {
+		return "", failed(ctx, "read the leader of", name, cmp.Or(err, ErrNoLeader))
+	}
+	return l.Holders[0].Value, nil
+}
+
+// Context returns a context that ends with Unlock, with [Client.Close], or with the cause [ErrLost]. If renewals fail, it
+// ends a quarter of the TTL, at most 3 s, before the lock can expire. Only fencing protects against a paused process.
+func (l *Lock) Context() context.Context { return l.ctx }
+
+// Token returns the fencing token, which increases with each holder.
+func (l *Lock) Token() int64 { return l.held.Token }
+
+// Fence returns a condition for transactions that is true only while the lock is held.
+func (l *Lock) Fence() clientv3.Cmp {
+	return clientv3.Compare(clientv3.CreateRevision(l.held.Key), "=", l.held.Token)
+}
+
+// Unlock releases the lock. Call it also after a loss. After an error, the lock expires instead.
+func (l *Lock) Unlock() error {
+	l.release()
+	ctx := context.Background()
+	return failed(ctx, "unlock", l.held.Name, l.held.Release(ctx))
+}
+
+// whileHeld returns a context that also ends when a tenure is lost.
+func whileHeld(parent context.Context, t *tenure.Tenure) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(parent)
+	t.AfterLoss(func(cause error) { cancel(fmt.Errorf("%w, because %w", ErrLost, cause)) })
+	return ctx, func() { cancel(nil) }
+}
