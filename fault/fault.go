@@ -88,6 +88,17 @@ var (
 		"kvorum: the lease has more keys than the member can delete at once: use several leases")
 )
 
+// Request IDs.
+var (
+	RequestIDReused = row(InvalidArgument,
+		"kvorum: the idempotency key was already used for a different request: use a new key for each request")
+	InvalidPosition = row(InvalidArgument, "kvorum: kvorum-position must be a value that a health check has returned")
+	AttemptTooOld   = row(Unavailable,
+		"kvorum: this attempt was not executed, because the record of an earlier attempt may have expired")
+	ResponseGone = row(FailedPrecondition,
+		"kvorum: the write was applied by an earlier attempt, but its response cannot be reproduced: read the keys instead")
+)
+
 // Administrative records.
 var (
 	TooManyRecords = row(FailedPrecondition, "kvorum: quotas, suspensions and revocations exceed 16 MiB: delete some")

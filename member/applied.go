@@ -64,7 +64,7 @@ func (a *applied) Apply(entries []replica.Entry) ([]state.Outcome, error) {
 	for _, e := range entries {
 		for _, command := range e.Commands {
 			size += int64(len(command))
-			if len(command) > 0 && state.Kind(command[0]) == state.Txn {
+			if state.IsTxn(command) {
 				txns++
 			}
 		}

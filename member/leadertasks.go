@@ -14,6 +14,7 @@ func (m *Member) leaderTasks() []leader.Task {
 		View: m.view, Supported: m.upgrades.supportedFormat, Propose: m.propose, Autopilot: m.autopilot, Log: m.log,
 	}
 	tokenKeys := leader.TokenKeys{View: m.view, Propose: m.propose, Log: m.log}
+	requests := leader.Requests{View: m.view, Propose: m.propose, Log: m.log}
 	timeline := leader.Timeline{
 		Self: m.self(), View: m.view, Leaderless: m.survey.leaderless, Propose: m.propose, Log: m.log,
 		Reachable: func(id state.MemberID) bool { return !m.reachableSince(id).IsZero() },
@@ -28,7 +29,7 @@ func (m *Member) leaderTasks() []leader.Task {
 	}
 	tasks := []leader.Task{
 		m.handover.Run, m.assessor.Run, m.expiry.leases.Run, m.expiry.deadlines.Run, m.identity.confirmLineage,
-		upgrade.Run, tokenKeys.Run, timeline.Run, space.Run, replacement.Run,
+		upgrade.Run, tokenKeys.Run, requests.Run, timeline.Run, space.Run, replacement.Run,
 	}
 	tasks = append(tasks, m.checksums.tasks(m.o.CorruptCheck, m.o.CompactHashCheck)...)
 	if compaction := m.o.Compaction; compaction.Period > 0 || compaction.Revisions > 0 {

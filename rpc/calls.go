@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
 // processHeaders handles a complete header block. c.mu is held.
@@ -80,6 +82,9 @@ func (c *conn) open(b *block, h *head) {
 		if b.timeout != "" { // the handler interprets it
 			h = readHead(append(slices.Clone(h.fields), hpack.HeaderField{Name: "grpc-timeout", Value: b.timeout}))
 		}
+		if b.requestID != "" {
+			h = readHead(append(slices.Clone(h.fields), hpack.HeaderField{Name: requestid.Header, Value: b.requestID}))
+		}
 		c.begin(b, h, c.server.http, time.Time{})
 		return
 	}
@@ -110,7 +115,7 @@ func (c *conn) open(b *block, h *head) {
 func (c *conn) begin(b *block, h *head, m *method, deadline time.Time) {
 	s := &stream{
 		c: c, id: b.stream, path: b.path, method: m, head: h, deadline: deadline, urgent: c.isUrgent(b.path, h),
-		receivedAll: b.end, receiveWindow: int(c.options.StreamWindowBytes), sendWindow: c.out.streamWindow,
+		requestID: b.requestID, receivedAll: b.end, receiveWindow: int(c.options.StreamWindowBytes), sendWindow: c.out.streamWindow,
 	}
 	c.calls[s.id] = s
 	c.charge(s, s.openBytes())

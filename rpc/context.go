@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -9,6 +10,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
+
+	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
 // A call is its own context. The packages of gRPC look for values under unexported keys, and each
@@ -128,24 +131,39 @@ func (s *stream) Value(key any) any {
 	k := keys.Load()
 	if k == nil {
 		ctx := grpc.NewContextWithServerTransportStream(context.Background(), (*transportStream)(s))
-		return peer.NewContext(metadata.NewIncomingContext(ctx, s.head.md), &s.c.peer).Value(key)
+		return peer.NewContext(metadata.NewIncomingContext(ctx, s.metadata()), &s.c.peer).Value(key)
 	}
 	switch key {
 	case k.stream:
 		return (*transportStream)(s)
 	case k.metadata:
-		return s.head.md
+		return s.metadata()
 	case k.peer:
 		return &s.c.peer
 	}
 	return nil
 }
 
+// metadata returns the header fields of the call. The caller must not change them.
+func (s *stream) metadata() metadata.MD {
+	if s.requestID == "" {
+		return s.head.md
+	}
+	md := maps.Clone(s.head.md)
+	md[requestid.Header] = append([]string{s.requestID}, md[requestid.Header]...)
+	return md
+}
+
 // Header returns the first value of a header field of the call. name is in lower case.
 // Unlike package metadata, it copies nothing.
 func Header(ctx context.Context, name string) (value string, said bool) {
 	var values []string
-	if k := keys.Load(); k != nil {
+	if s, ok := ctx.(*stream); ok {
+		if s.requestID != "" && name == requestid.Header {
+			return s.requestID, true
+		}
+		values = s.head.md[name]
+	} else if k := keys.Load(); k != nil {
 		md, _ := ctx.Value(k.metadata).(metadata.MD)
 		values = md[name]
 	} else {

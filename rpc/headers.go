@@ -21,6 +21,8 @@ import (
 	"google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
 const (
@@ -38,6 +40,7 @@ type block struct {
 	tooLarge bool
 
 	path, timeout string
+	requestID     string // differs in each request, like timeout, so it is not part of the shared head
 	pathSeen      bool
 	malformed     bool                // a field read so far is invalid; readHead does the remaining checks
 	fields        []hpack.HeaderField // all other fields, in order
@@ -90,6 +93,7 @@ func (c *conn) cacheBlock(raw []byte, b *block) {
 	switch {
 	case len(raw) != b.bytes || !onlyIndexed(raw):
 		c.cache = c.cache[:0] // the tables may have changed
+	case b.requestID != "":
 	case len(raw) <= cacheBytes && len(c.cache) < cacheMax && b.pathSeen && !b.malformed && !b.tooLarge && c.head.equals(b.fields):
 		c.cache = append(c.cache, cachedBlock{bytes.Clone(raw), b.path, b.timeout, c.head})
 	}
@@ -101,12 +105,15 @@ func (b *block) add(f hpack.HeaderField, max uint32) bool {
 		b.tooLarge = true
 		return false
 	}
-	switch f.Name {
-	case ":path":
+	switch {
+	case f.Name == ":path":
 		b.malformed = b.malformed || b.pathSeen || b.regular()
 		b.path, b.pathSeen = f.Value, true
-	case "grpc-timeout":
+	case f.Name == "grpc-timeout":
 		b.timeout = f.Value
+	case f.Name == requestid.Header && f.Value != "" && b.requestID == "":
+		b.malformed = b.malformed || !httpguts.ValidHeaderFieldValue(f.Value)
+		b.requestID = f.Value
 	default:
 		b.fields = append(b.fields, f)
 	}
@@ -116,10 +123,10 @@ func (b *block) add(f hpack.HeaderField, max uint32) bool {
 // regular reports whether a regular field was read, after which no pseudo field may
 // follow.
 func (b *block) regular() bool {
-	return b.timeout != "" || (len(b.fields) > 0 && !b.fields[len(b.fields)-1].IsPseudo())
+	return b.timeout != "" || b.requestID != "" || (len(b.fields) > 0 && !b.fields[len(b.fields)-1].IsPseudo())
 }
 
-// head is the interpretation of all header fields but path and timeout. Most requests
+// head is the interpretation of all header fields but path, timeout and request ID. Most requests
 // of a connection have the same fields and share one head. It is immutable.
 type head struct {
 	fields      []hpack.HeaderField
@@ -175,7 +182,7 @@ func (h *heads) read(fields []hpack.HeaderField) *head {
 	return first
 }
 
-// readHead interprets all fields but path and timeout.
+// readHead interprets all fields but path, timeout and request ID.
 func readHead(fields []hpack.HeaderField) *head {
 	h := &head{
 		fields:        slices.Clone(fields),

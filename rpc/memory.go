@@ -83,9 +83,9 @@ func (c *conn) isUrgent(path string, h *head) bool {
 // openBytes is the charge of an open call without its messages.
 func (s *stream) openBytes() int {
 	if s.method.unary != nil {
-		return unaryCallBytes + s.head.bytes
+		return unaryCallBytes + s.head.bytes + len(s.requestID)
 	}
-	return streamCallBytes + s.head.bytes + s.handlerBytes
+	return streamCallBytes + s.head.bytes + len(s.requestID) + s.handlerBytes
 }
 
 // SetHeldBytes reports the memory that a handler keeps for its client between messages,

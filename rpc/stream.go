@@ -13,13 +13,14 @@ import (
 // stream is a call or an HTTP request. It is also the context of its handler.
 type stream struct {
 	// Immutable.
-	c        *conn
-	id       uint32
-	path     string
-	method   *method
-	head     *head
-	deadline time.Time // zero: none
-	urgent   bool      // see Options.UrgentMethods
+	c         *conn
+	id        uint32
+	path      string
+	method    *method
+	head      *head
+	requestID string
+	deadline  time.Time // zero: none
+	urgent    bool      // see Options.UrgentMethods
 
 	ending ending
 	kept   any     // see Keep

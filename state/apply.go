@@ -76,6 +76,9 @@ type batch struct {
 	principal Principal
 	access    Access
 
+	recording bool   // the current command has an ID
+	facts     []byte // see recordFact
+
 	commands     int // number of commands in all entries
 	putResponses []putResponse
 }
@@ -117,6 +120,7 @@ func (b *batch) commit() error {
 	b.rows.batch.Close()
 	v := b.next
 	v.Checksum = b.rows.checksum
+	v.requestsStart, v.requestsEnd = v.core.requests.Bounds()
 	old := b.machine.View()
 	if !v.SameUsers(old) {
 		v.quotas, v.usersChanged = loadQuotas(v.auth, old.quotas, v.core.keys), make(chan struct{})
@@ -145,6 +149,7 @@ func (b *batch) entry(e *Entry, outcomes []Outcome) ([]Outcome, error) {
 		o.Revision, o.Index = b.keys.Revision(), e.Index
 		outcomes = append(outcomes, o)
 	}
+	b.next.core.requests.Seal(&b.rows)
 	if e.Configuration != nil && !refused {
 		b.next.Configuration = slices.Clone(e.Configuration)
 		b.rows.Set(configurationKey, e.Configuration)
@@ -156,7 +161,7 @@ func (b *batch) entry(e *Entry, outcomes []Outcome) ([]Outcome, error) {
 // command applies one command. A refusal is part of the outcome; an error means
 // that the disk or the log is damaged. A command that cannot be decoded is refused,
 // since no entry of the log may stop a member.
-func (b *batch) command(encoded []byte) (Outcome, error) {
+func (b *batch) command(encoded []byte) (o Outcome, err error) {
 	c, ok := parseCommand(encoded)
 	if !ok {
 		return refuse(fault.Malformed), nil
@@ -193,7 +198,11 @@ func (b *batch) command(encoded []byte) (Outcome, error) {
 	}
 
 	last := b.keys.Revision()
-	o, err := rule.apply(b, c.Encoded)
+	if c.ID.key == 0 {
+		o, err = rule.apply(b, c.Encoded)
+	} else {
+		o, err = b.applyOnce(&c)
+	}
 	if author := c.author(); b.keys.Revision() > last && author != b.next.timeline.Author && b.next.Format >= timelineFormat {
 		b.next.timeline = b.next.timeline.Wrote(&b.rows, author, last)
 	}

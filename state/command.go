@@ -48,6 +48,8 @@ const (
 	FollowHistory Kind = 23 // the history ID of the cluster that this one follows, 16 bytes
 	Administer    Kind = 24 // commandpb.AdminRequest
 	ReplicaAdd    Kind = 25 // commandpb.MemberAddRequest; like MemberAdd, it changes raft's configuration
+
+	ExpireRequests Kind = 26 // the offset before which the records of request IDs are dropped, 8 bytes, big endian
 )
 
 // Trace is the kind of a command that is never applied: it is refused in every format, and
@@ -58,6 +60,9 @@ const Trace Kind = 254
 
 // kindTerm is the first byte of a command that is valid in one term only.
 const kindTerm Kind = 255
+
+// kindID is the first byte of an encoded RequestID.
+const kindID Kind = 253
 
 // Principal is the user on whose behalf a command is proposed. The zero value is a
 // client without a user.
@@ -75,9 +80,9 @@ var Cluster = Principal{Revision: 1}
 //
 //	kind 1 | revision of the principal uvarint | length of the user uvarint | user | request
 //
-// and, if it has a term, begins with kindTerm 1 | term uvarint. The request is the
-// message as a client sent it: a put goes from the client's frame to the log
-// without being decoded and encoded again.
+// If it has a term, it begins with kindTerm 1 | term uvarint. If it has an ID, that
+// precedes the kind. The request is the message as a client sent it: a put goes
+// from the client's frame to the log without being decoded and encoded again.
 type Command struct {
 	Kind      Kind
 	Principal Principal
@@ -93,6 +98,8 @@ type Command struct {
 	// Encoded is the encoded request. If set, Request is ignored. The bytes may
 	// be invalid; the command is then refused when it is applied.
 	Encoded []byte
+
+	ID RequestID // see Identify
 }
 
 // Append appends the encoded command.
@@ -100,6 +107,9 @@ func (c Command) Append(dst []byte) ([]byte, error) {
 	if c.Term != 0 {
 		dst = append(dst, byte(kindTerm))
 		dst = binary.AppendUvarint(dst, uint64(c.Term))
+	}
+	if c.ID.key != 0 {
+		dst = c.ID.append(dst)
 	}
 	dst = append(dst, byte(c.Kind))
 	dst = binary.AppendUvarint(dst, c.Principal.Revision)
@@ -122,7 +132,23 @@ func (c Command) HeaderBytes() int {
 	if c.Term != 0 {
 		size += 1 + protowire.SizeVarint(uint64(c.Term))
 	}
+	if c.ID.key != 0 {
+		size += requestIDBytes
+	}
 	return size
+}
+
+// IsTxn reports whether an encoded command is a transaction of a client.
+func IsTxn(encoded []byte) bool {
+	if hasID(encoded) {
+		encoded = encoded[requestIDBytes:]
+	}
+	return len(encoded) > 0 && Kind(encoded[0]) == Txn
+}
+
+// hasID reports whether b begins with an ID and a kind that may have one. Otherwise kindID is an unknown kind.
+func hasID(b []byte) bool {
+	return len(b) > requestIDBytes && Kind(b[0]) == kindID && Kind(b[requestIDBytes]).TakesID() && parseRequestID(b).key != 0
 }
 
 // TraceOf returns the span in a command of the kind Trace.
@@ -145,6 +171,9 @@ func parseCommand(b []byte) (c Command, ok bool) {
 			return c, false
 		}
 		c.Term, b = Term(term), b[1+n:]
+	}
+	if hasID(b) {
+		c.ID, b = parseRequestID(b), b[requestIDBytes:]
 	}
 	c.Kind, b = Kind(b[0]), b[1:]
 	revision, n := binary.Uvarint(b)

@@ -50,8 +50,11 @@ const (
 	// replicaFormat adds read replicas.
 	replicaFormat = 9
 
+	// requestsFormat adds request IDs.
+	requestsFormat = 10
+
 	// Format is the newest format that this version supports.
-	Format = 9
+	Format = 10
 )
 
 // Supports reports whether a kind of command exists in the format in force.

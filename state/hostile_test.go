@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/kvorum/kvorum/internal/format/commandpb"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
@@ -80,7 +81,7 @@ func (r generator) value(f protoreflect.FieldDescriptor) protoreflect.Value {
 // invalidCommand returns a command with random fields or damaged bytes. Most are
 // invalid.
 func (r generator) invalidCommand(t testing.TB) (b []byte) {
-	kind := state.Kind(1 + r.IntN(int(state.ReplicaAdd)))
+	kind := state.Kind(1 + r.IntN(int(state.ExpireRequests)))
 	c := r.command(r.Int64N(50), r.Int64N(10))
 	switch m := requests[kind]; {
 	case r.IntN(3) == 0:
@@ -90,10 +91,15 @@ func (r generator) invalidCommand(t testing.TB) (b []byte) {
 			q.Members = append(q.Members, id+1)
 		}
 		c = state.Command{Kind: kind, Encoded: q.Append(nil)}
+	case kind == state.ExpireRequests:
+		c = expireRequests(r.Uint64N(2000))
 	case m != nil:
 		m = proto.Clone(m)
 		r.fill(m.ProtoReflect(), 4)
 		c = state.Command{Kind: kind, Request: m}
+	}
+	if r.IntN(4) == 0 { // different requests get the same digest, so records are replayed for the wrong ones
+		c.Identify(fmt.Sprint(r.IntN(20)), nil, requestid.Position{Offset: r.Uint64N(4000)})
 	}
 	b = encode(t, c)
 	defer func() {

@@ -152,6 +152,7 @@ func (b *batch) doDelete(q *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, err
 		response.PrevKvs = append(response.PrevKvs, kv)
 		return err
 	})
+	b.recordFact(response.Deleted)
 	return response, err
 }
 

@@ -166,6 +166,10 @@ var kinds = [256]rule{
 		format: historyFormat, access: clusterOnly, apply: (*batch).setHistory,
 		witness: witnessApplies, readOnly: readOnlyApplies, leases: anyLease, class: Administers, label: unlabeled,
 	},
+	ExpireRequests: {
+		format: requestsFormat, access: clusterOnly, apply: (*batch).expireRequests,
+		witness: witnessSkips, readOnly: readOnlyApplies, leases: noLease, class: Administers, label: unlabeled,
+	},
 
 	// Following another cluster.
 	FollowSource: {

@@ -42,6 +42,7 @@ func TestKinds_EachRowStatesEachDecision(t *testing.T) {
 	names := declaredKinds(t)
 	delete(names, Trace)
 	delete(names, kindTerm)
+	delete(names, kindID)
 	for kind, r := range kinds {
 		name, row := names[Kind(kind)], reflect.ValueOf(r)
 		if name == "" {
@@ -113,6 +114,7 @@ func TestKinds_KeepTheReleasedRules(t *testing.T) {
 func TestCommand_HeaderBytesIsExact(t *testing.T) {
 	for _, c := range []Command{
 		{Kind: Put},
+		{Kind: Put, ID: RequestID{key: 1}},
 		{Kind: Put, Principal: Principal{User: string(make([]byte, 200)), Revision: math.MaxUint64}},
 		{Kind: LeaseExpire, Principal: Cluster, Term: 300},
 	} {

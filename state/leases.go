@@ -56,6 +56,8 @@ func (b *batch) grantLease(q *pb.LeaseGrantRequest) (Outcome, error) {
 		l.Owner = b.principal.User
 	}
 	b.next.leases = b.next.leases.Put(&b.rows, l)
+	b.recordFact(q.ID)
+	b.recordFact(l.Granted)
 
 	return Outcome{
 		Response: &pb.LeaseGrantResponse{Header: header(b.keys.Revision()), ID: q.ID, TTL: l.Granted},

@@ -13,6 +13,7 @@ import (
 	"github.com/kvorum/kvorum/state/internal/lease"
 	"github.com/kvorum/kvorum/state/internal/member"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
+	"github.com/kvorum/kvorum/state/internal/requests"
 	"github.com/kvorum/kvorum/state/internal/table"
 	"github.com/kvorum/kvorum/state/internal/timeline"
 	"github.com/kvorum/kvorum/state/internal/tree"
@@ -69,8 +70,9 @@ type Machine struct {
 
 // core is the part of a machine that Restore replaces.
 type core struct {
-	table table.Table
-	keys  *mvcc.Store
+	table    table.Table
+	keys     *mvcc.Store
+	requests *requests.Log
 }
 
 // Keys of single rows. All but the first are replicated.
@@ -236,6 +238,10 @@ func (m *Machine) load(t table.Table) (*View, error) {
 	if v.timeline, err = timeline.Load(t); err != nil {
 		return nil, err
 	}
+	if v.core.requests, err = requests.Load(t); err != nil {
+		return nil, err
+	}
+	v.requestsStart, v.requestsEnd = v.core.requests.Bounds()
 	var attachments []lease.Attachment
 	var deadlines tree.DeadlineLoader
 	v.core.keys, err = mvcc.Open(t, at.revision, at.compacted, mvcc.Options{

@@ -108,6 +108,10 @@ type Outcome struct {
 	Change       *TreeChange // nil if refused or not needed
 	TreeError    *TreeError  // details if Refusal is fault.TreeRefused
 	ExpiredNodes int         // nodes removed at their deadlines
+
+	// Repeated says that an earlier command with the same ID was applied. Response is then the response of that
+	// command, or nil if it cannot be reproduced.
+	Repeated bool
 }
 
 // LeaseChange is a lease that a command granted, revoked or checkpointed.

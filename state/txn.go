@@ -175,6 +175,7 @@ func (b *batch) txn(q *pb.TxnRequest) (Outcome, error) {
 		return refused(err)
 	}
 
+	b.recordBranches(p)
 	response, err := p.run(b.do)
 	if err != nil {
 		return Outcome{}, err

@@ -54,6 +54,8 @@ type View struct {
 	auth    *auth.Set
 	runs    []Run
 
+	requestsStart, requestsEnd uint64 // see Requests
+
 	// Derived from auth.
 	quotas       *quotas // nil if there are none
 	usersChanged chan struct{}

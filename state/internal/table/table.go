@@ -138,5 +138,6 @@ const (
 	Leases   byte = 0x05
 	Auth     byte = 0x06
 	Timeline byte = 0x07
+	Requests byte = 0x08
 	History  byte = 0x40 // events: rows that are added in order and never changed; see Options.SplitKey
 )

@@ -1,0 +1,53 @@
+// Package requestid defines how a client identifies a write, so that the cluster executes it once however often it is
+// sent. docs/decisions/0030-request-ids.md states the rules R1 to R8.
+//
+// Proxies forward the headers; etcd and earlier versions ignore them.
+package requestid
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/kvorum/kvorum/fault"
+)
+
+const (
+	// Header is the gRPC metadata or HTTP header that contains the ID, which is any text.
+	Header = "idempotency-key"
+
+	// PositionHeader is the gRPC metadata that contains a Position. Servers send it in the trailer of a health check,
+	// and clients send the same value with every attempt of a write.
+	PositionHeader = "kvorum-position"
+)
+
+// Retention is how long a cluster keeps the record of a request, unless newer records displace it.
+const Retention = 10 * time.Minute
+
+// Refusals are the errors that a cluster records as the outcome of a request. Records contain their indexes, so the
+// list is part of the state's format.
+var Refusals = []*fault.Fault{
+	fault.KeyNotFound, fault.LeaseNotFound, fault.LeaseExists, fault.Compacted, fault.FutureRevision,
+}
+
+// Position is a place in a cluster's sequence of records.
+type Position struct {
+	History uint64 // identifies the sequence; 0 if it is unknown
+	Offset  uint64
+}
+
+// String returns the value of PositionHeader.
+func (p Position) String() string {
+	return strconv.FormatUint(p.History, 16) + "-" + strconv.FormatUint(p.Offset, 16)
+}
+
+// ParsePosition is the inverse of String. It returns the zero value for invalid text or an unknown history.
+func ParsePosition(text string) Position {
+	first, second, _ := strings.Cut(text, "-")
+	history, errHistory := strconv.ParseUint(first, 16, 64)
+	offset, errOffset := strconv.ParseUint(second, 16, 64)
+	if errHistory != nil || errOffset != nil || history == 0 {
+		return Position{}
+	}
+	return Position{history, offset}
+}
