@@ -322,6 +322,7 @@ func (a *API) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { a.modules.Run(ctx) })
 	wg.Go(func() { a.gate.Open.EndWithdrawn(ctx) })
+	wg.Go(func() { a.gate.IDs.Run(ctx) })
 	wg.Go(func() { a.endStaleCalls(ctx) })
 	wg.Go(func() { a.collectTokenUses(ctx) })
 	a.console.Run(ctx)

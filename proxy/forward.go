@@ -186,10 +186,9 @@ func (f *forwarder) forward(ctx context.Context, m *method, in, out []byte) ([]b
 			return nil, err
 		}
 	}
-	begin := len(out)
 	// The transport may retain the request after the call.
 	asked := bytes.Clone(in)
-	response := raw(out)
+	response := raw(out[len(out):])
 	err := f.up.Invoke(ctx, m.path, raw(asked), &response, grpc.ForceCodecV2(codec{}))
 	if m.path == pb.Maintenance_MoveLeader_FullMethodName && status.Convert(err).Message() == fault.NotLeader.Text {
 		err = f.askLeader(ctx, m, asked, &response)
@@ -198,10 +197,10 @@ func (f *forwarder) forward(ctx context.Context, m *method, in, out []byte) ([]b
 		return nil, err
 	}
 	if m.path == pb.Maintenance_Status_FullMethodName {
-		response = f.leaderStatus(ctx, asked, response, begin)
+		response = f.leaderStatus(ctx, asked, response)
 	}
-	f.observeRevision(response[begin:])
-	return response, nil
+	f.observeRevision(response)
+	return append(out, response...), nil
 }
 
 // checkRevoke refuses to revoke a lease that has keys outside the namespace,
@@ -226,13 +225,13 @@ func (f *forwarder) checkRevoke(ctx context.Context, in []byte) error {
 // leaderStatus returns the leader's response instead of another member's, if
 // possible. A client that moves the leadership looks for an endpoint that is
 // the leader.
-func (f *forwarder) leaderStatus(ctx context.Context, asked []byte, response raw, begin int) raw {
+func (f *forwarder) leaderStatus(ctx context.Context, asked []byte, response raw) raw {
 	var s pb.StatusResponse
-	if proto.Unmarshal(response[begin:], &s) != nil || s.Header.GetMemberId() == s.Leader {
+	if proto.Unmarshal(response, &s) != nil || s.Header.GetMemberId() == s.Leader {
 		return response
 	}
 	ctx, known := f.up.OnMember(ctx, s.Leader)
-	better := slices.Clone(response[:begin])
+	var better raw
 	if !known || f.up.Invoke(ctx, pb.Maintenance_Status_FullMethodName, raw(asked), &better, grpc.ForceCodecV2(codec{})) != nil {
 		return response
 	}
@@ -364,7 +363,7 @@ func (codec) Unmarshal(data mem.BufferSlice, v any) error {
 		return nil
 	}
 	out := v.(*raw)
-	*out = slices.Grow(*out, data.Len())
+	*out = slices.Grow((*out)[:0], data.Len()) // an earlier attempt may have failed after its message
 	for _, part := range data {
 		*out = append(*out, part.ReadOnlyData()...)
 	}

@@ -3,10 +3,13 @@ package proxy
 import (
 	"context"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	pb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
 	"github.com/kvorum/kvorum/rpc"
 )
@@ -29,9 +32,12 @@ func (h health) now() *pb.HealthCheckResponse {
 	return &pb.HealthCheckResponse{Status: pb.HealthCheckResponse_SERVING}
 }
 
-func (h health) Check(_ context.Context, r *pb.HealthCheckRequest) (*pb.HealthCheckResponse, error) {
+func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.HealthCheckResponse, error) {
 	if r.Service != "" {
 		return nil, status.Error(codes.NotFound, "unknown service")
+	}
+	if position := h.up.Position(ctx); position.History != 0 {
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
 	}
 	return h.now(), nil
 }

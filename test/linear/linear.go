@@ -24,7 +24,8 @@ const (
 	Get Kind = iota
 	Put
 	Delete
-	Swap // put Value if the key holds Old
+	Swap      // put Value if the key holds Old
+	Increment // add 1 to a counter, whose key has no other operations
 )
 
 // Operation is an operation of a client and its result.
@@ -44,12 +45,13 @@ type Operation struct {
 	Seen     string // value that Get returned; "": no key
 	SeenAt   int64  // mod revision that Get returned
 	Done     bool   // Swap or Delete has changed the key
+	Count    int64  // value of the counter after Increment
 	Revision int64  // in the header of the response; a write's own revision
 }
 
 // writes reports whether the operation has certainly created a revision.
 func (o Operation) writes() bool {
-	return !o.Unknown && (o.Kind == Put || o.Done)
+	return !o.Unknown && (o.Kind == Put || o.Kind == Increment || o.Done)
 }
 
 func (o Operation) String() string {
@@ -61,6 +63,8 @@ func (o Operation) String() string {
 		what = fmt.Sprintf("put %s %q", o.Key, o.Value)
 	case Delete:
 		what = fmt.Sprintf("delete %s: %v", o.Key, o.Done)
+	case Increment:
+		what = fmt.Sprintf("increment %s to %d", o.Key, o.Count)
 	case Swap:
 		what = fmt.Sprintf("swap %s %q %q: %v", o.Key, o.Old, o.Value, o.Done)
 	}
@@ -74,6 +78,7 @@ func (o Operation) String() string {
 type register struct {
 	value    string // "": no key
 	revision int64  // 0: unknown, because the client received no response
+	count    int64
 }
 
 var model = porcupine.Model{
@@ -102,7 +107,7 @@ var model = porcupine.Model{
 // returns the register after it. An unknown operation that never takes effect
 // counts as one that takes effect after all others.
 func step(r register, o Operation) (bool, register) {
-	put := register{o.Value, o.Revision}
+	put := register{value: o.Value, revision: o.Revision}
 	if o.Unknown {
 		put.revision = 0
 	}
@@ -113,6 +118,8 @@ func step(r register, o Operation) (bool, register) {
 		return true, put
 	case Delete:
 		return o.Unknown || o.Done == (r.value != ""), register{}
+	case Increment:
+		return o.Unknown || o.Count == r.count+1, register{count: r.count + 1}
 	default:
 		holds := r.value == o.Old
 		if holds {

@@ -20,6 +20,10 @@ func get(seen string, mod, revision int64) Operation {
 	return Operation{Kind: Get, Key: "k", Seen: seen, SeenAt: mod, Revision: revision}
 }
 
+func increment(count int64) Operation {
+	return Operation{Kind: Increment, Key: "k", Count: count, Revision: count + 1}
+}
+
 func unknown(o Operation) Operation {
 	o.Unknown, o.Revision = true, 0
 	return o
@@ -32,6 +36,8 @@ func TestCheckAndOrder(t *testing.T) {
 		check, order string // part of the error; "": none
 	}{
 		{name: "nothing"},
+		{name: "an unknown increment", history: []Operation{at(0, 0, unknown(increment(0))), at(2, 3, increment(2))}},
+		{name: "an increment executed twice", history: []Operation{at(0, 1, increment(1)), at(2, 3, increment(3))}, check: "not linearizable"},
 		{name: "a write and a read", history: []Operation{at(0, 1, put("a", 2)), at(2, 3, get("a", 2, 2))}},
 		{name: "a lost write", history: []Operation{at(0, 1, put("a", 2)), at(2, 3, get("", 0, 2))}, check: "not linearizable"},
 		{name: "a lost write and its revision", history: []Operation{at(0, 1, put("a", 2)), at(2, 3, get("", 0, 1))}, check: "not linearizable", order: "decreased"},

@@ -24,10 +24,153 @@ var (
 	autopilotSimulation  = suite{"test/sim", "^TestAutopilotSeeds$"}
 	moveLeaderSimulation = suite{"test/sim", "^TestMoveLeaderSeeds$"}
 	readSimulation       = suite{"test/sim", "^TestReadSeeds$"}
+	requestIDSimulation  = suite{"test/sim", "^TestRequestIDSeeds$"}
 	witnessSimulation    = suite{"test/sim", "^TestWitnessSeeds$"}
 )
 
 var mutants = []mutant{
+	// Request IDs, by the rules of docs/decisions/0030-request-ids.md.
+	{
+		name: "R1: a repetition is executed",
+		like: "a counter advances twice",
+		file: "state/requests.go",
+		edits: []string{
+			`log.Find(c.ID.key); found {`,
+			`log.Find(c.ID.key); found && false {`,
+		},
+		foundBy: []suite{requestIDSimulation},
+	},
+	{
+		name: "R1: records exist only in memory",
+		like: "a restarted member executes a repetition",
+		file: "state/internal/requests/requests.go",
+		edits: []string{
+			`rows.Set(rowKey(l.open.offset), l.open.records)`,
+			``,
+		},
+		foundBy: []suite{requestIDSimulation},
+	},
+	{
+		name: "R2: users share their IDs",
+		like: "a user receives the outcome of another",
+		file: "state/requests.go",
+		edits: []string{
+			`128), c.Principal.User)`,
+			`128), "")`,
+		},
+		foundBy: []suite{requestIDSimulation},
+	},
+	{
+		name: "R3: the request is not compared",
+		like: "a write is acknowledged but never executed",
+		file: "state/requests.go",
+		edits: []string{
+			`case digest != c.ID.digest:`,
+			`case digest != c.ID.digest && false:`,
+		},
+		foundBy: []suite{requestIDSimulation},
+	},
+	{
+		name: "R4: a repeated swap reports a failure",
+		like: "a client conflicts with its own write",
+		file: "state/requests.go",
+		edits: []string{
+			`appendFlag(b.facts, p.succeeded)`,
+			`appendFlag(b.facts, false)`,
+		},
+		foundBy: []suite{requestIDSimulation},
+	},
+	{
+		name: "R4: a refusal is not recorded",
+		like: "a write is executed after its client has seen it fail",
+		file: "state/requests.go",
+		edits: []string{
+			`case refusal >= 0:`,
+			`case false:`,
+		},
+		foundBy: []suite{{"state", "^TestRequestID"}},
+	},
+	{
+		name: "R4: a lost response is made up",
+		like: "a put reports that its key was new",
+		file: "state/replay.go",
+		edits: []string{
+			`answer, err := r.keys.Range(q, nil)`,
+			`answer, err := r.keys.Range(q, nil); err = nil`,
+		},
+		foundBy: []suite{{"state", "^TestRequestID"}},
+	},
+	{
+		name: "R5: records are not bounded",
+		like: "a busy member runs out of memory",
+		file: "state/internal/requests/requests.go",
+		edits: []string{
+			`end-start > BytesMax {`,
+			`end-start > BytesMax && false {`,
+		},
+		foundBy: []suite{{"state", "^TestRequestID"}},
+	},
+	{
+		name: "R6: an attempt outlives its record",
+		like: "a frozen member wakes and overwrites a newer value",
+		file: "state/requests.go",
+		edits: []string{
+			`since.Offset < start {`,
+			`since.Offset < start && false {`,
+		},
+		foundBy: []suite{requestIDSimulation},
+	},
+	{
+		name: "R6: a member uses its current position",
+		like: "a frozen member catches up, and takes an old request for a new one",
+		file: "api/internal/gate/requestid.go",
+		edits: []string{
+			`if past == nil {`,
+			`if true {`,
+		},
+		foundBy: []suite{{"api/internal/gate", "^TestRequestIDs"}},
+	},
+	{
+		name: "R7: the history is not compared",
+		like: "a write is executed again after a restore",
+		file: "state/requests.go",
+		edits: []string{
+			`since.History != 0 &&`,
+			`false &&`,
+		},
+		foundBy: []suite{{"state", "^TestRequestID"}},
+	},
+	{
+		name: "R8: a write without an ID is repeated",
+		like: "etcd executes it twice",
+		file: "internal/client/failover/write.go",
+		edits: []string{
+			`if !first.recorded || !isUncertain(err) {`,
+			`if !isUncertain(err) {`,
+		},
+		foundBy: []suite{{"internal/client/failover", "^TestWrite_"}},
+	},
+	{
+		name: "R8: a write is repeated at any endpoint",
+		like: "a cluster that was rolled back to etcd executes it again",
+		file: "internal/client/failover/pool.go",
+		edits: []string{
+			`return confirmed || !c.repeatsWrite()`,
+			`return confirmed || true`,
+		},
+		foundBy: []suite{{"internal/client/failover", "^TestWrite_"}},
+	},
+	{
+		name: "R8: the rejection of a repetition is reported",
+		like: "the caller sends the write again with a new ID",
+		file: "internal/client/failover/write.go",
+		edits: []string{
+			`if isOutcome(err) {`,
+			`if !isUncertain(err) {`,
+		},
+		foundBy: []suite{{"internal/client/failover", "^TestWrite_"}},
+	},
+
 	// Identity.
 	{
 		name: "members of different histories connect",

@@ -73,6 +73,9 @@ type op struct {
 	outcome   state.Outcome
 	permitted bool // as of the view of the member that received it
 
+	attemptOf   *repeatedWrite // nil if it has no ID
+	expiresUpTo uint64         // it drops the records of IDs up to this index
+
 	// As seen by the client.
 	call, ret time.Duration
 	done      bool

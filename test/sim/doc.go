@@ -15,6 +15,7 @@
 //
 //   - All responses are those of the model. No operation is in the log twice, and refused ones are never
 //     executed.
+//   - A write with an ID is executed once, and its repetitions get its response.
 //   - No member votes twice in a term, at most one process leads in it, and no member restarts in a term
 //     before one in which it has campaigned, voted, led or acknowledged. The ID of a removed member is
 //     never used again.

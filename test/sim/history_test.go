@@ -127,6 +127,10 @@ func checkWithPorcupine(w *world) {
 
 // plain converts the operation for package linear, if possible.
 func (o *op) plain() (linear.Operation, bool) {
+	if r := o.attemptOf; r != nil {
+		executed := slices.ContainsFunc(o.w.oracle.model.executions, func(e execution) bool { return e.op == o })
+		return r.plain(), executed
+	}
 	l := linear.Operation{Client: o.client.id, Call: o.call, Return: o.ret, Revision: o.revision}
 	if o.kind != opRange {
 		if o.index == 0 {

@@ -28,6 +28,8 @@ type model struct {
 	granting            uint64   // since of leases that are granted now
 	nodes               map[string]nodeData
 	accounts            *accounts
+	executions          []execution
+	expiredUpTo         uint64       // the index up to which the records of IDs are dropped
 	stopped             bool         // an alarm has stopped all changes of data
 	addsWitness         bool         // the current command adds a witness, if it adds a member
 	refusal             *fault.Fault // of the last command, except for one of the v2 API
@@ -240,6 +242,10 @@ func (m *model) command(o *op, term uint64) string {
 	m.addsWitness = o.kind == opAddWitness
 	if m.granting = 0; m.format >= 6 {
 		m.granting = uint64(o.index)
+	}
+	m.expiredUpTo = max(m.expiredUpTo, o.expiresUpTo)
+	if o.attemptOf != nil {
+		return m.attempt(o)
 	}
 	return m.do(o.request)
 }

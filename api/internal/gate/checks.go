@@ -22,7 +22,8 @@ import (
 // goroutine of its own, and goes through the same checks with mayWait.
 type Write struct {
 	command state.Command
-	size    int // the bytes of the encoded request
+	size    int    // the bytes of the encoded request
+	sent    []byte // the request as the client has sent it; nil if the command must not get the ID of the call
 	began   time.Time
 	client  *Client // nil until a check needs it
 	mayWait bool
@@ -77,6 +78,9 @@ func (ws *Writes) admit(ctx context.Context, w *Write) error {
 	}
 	if w.command.HeaderBytes()+w.size > ws.requestBytesMax && !w.full {
 		return fault.RequestTooLarge
+	}
+	if err := ws.ids.identify(ctx, w); err != nil { // an ID does not count towards the size limit
+		return err
 	}
 	ws.reserveSpace(w)
 	if err := ws.awaitWork(ctx, w); err != nil {

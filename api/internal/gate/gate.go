@@ -91,6 +91,7 @@ type Gate struct {
 	Memory    *Memory
 	Reads     *Reads
 	Writes    *Writes
+	IDs       *RequestIDs
 	Durations *Durations
 
 	backend Backend
@@ -108,6 +109,7 @@ func New(o Options, b Backend) *Gate {
 	g.Audit = &Audit{log: o.Audit, backend: b, auth: g.Auth}
 	g.Memory = newMemory(o, g.Limiter)
 	g.Reads = newReads(o, g)
+	g.IDs = &RequestIDs{backend: b}
 	g.Writes = newWrites(o, g)
 	return g
 }

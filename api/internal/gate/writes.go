@@ -25,6 +25,7 @@ type Writes struct {
 	auth            *Auth
 	clients         *Clients
 	memory          *Memory
+	ids             *RequestIDs
 	requestBytesMax int
 
 	batches rpc.Batcher[state.Outcome]
@@ -39,6 +40,7 @@ type Writes struct {
 func newWrites(o Options, gate *Gate) *Writes {
 	ws := &Writes{
 		backend: gate.backend, limiter: gate.Limiter, auth: gate.Auth, clients: gate.Clients, memory: gate.Memory,
+		ids:             gate.IDs,
 		requestBytesMax: o.RequestBytesMax,
 		space:           space{backend: gate.backend, follow: o.Follow},
 		work:            semaphore.NewWeighted(workMax),
@@ -61,8 +63,14 @@ func (ws *Writes) WriteSeconds() *metric.Histogram { return ws.writeSeconds }
 // Propose proposes a request and returns its outcome once it is committed and
 // applied here. A refusal by the state is an error.
 func (ws *Writes) Propose(ctx context.Context, kind state.Kind, request proto.Message) (state.Outcome, error) {
+	return ws.ProposeOnce(ctx, kind, request, nil)
+}
+
+// ProposeOnce is Propose for the only command of a call, which gets the call's request ID, if there is one. sent is the
+// encoded request of the call.
+func (ws *Writes) ProposeOnce(ctx context.Context, kind state.Kind, request proto.Message, sent []byte) (state.Outcome, error) {
 	ws.auth.stampDeletions(request)
-	w := Write{command: state.Command{Kind: kind, Request: request}, size: proto.Size(request), began: time.Now()}
+	w := Write{command: state.Command{Kind: kind, Request: request}, size: proto.Size(request), sent: sent, began: time.Now()}
 	ws.estimate(&w)
 	return ws.propose(ctx, &w)
 }
@@ -71,6 +79,11 @@ func (ws *Writes) Propose(ctx context.Context, kind state.Kind, request proto.Me
 func (ws *Writes) propose(ctx context.Context, w *Write) (out state.Outcome, err error) {
 	w.mayWait = true
 	if err = ws.admit(ctx, w); err == nil {
+		out, err = ws.send(ctx, w)
+	}
+	refusal := fault.Of(err)
+	exhausted := refusal != nil && refusal.Code == fault.ResourceExhausted
+	if (w.full || exhausted) && ws.admitRepetition(ctx, w) {
 		out, err = ws.send(ctx, w)
 	}
 	ws.release(w)
@@ -102,7 +115,7 @@ func (ws *Writes) Prepare(ctx context.Context, w *Write, client *Client, c state
 	if txn, ok := c.Request.(*pb.TxnRequest); ok && !state.PlainTxn(txn) {
 		return false // even its estimate would delay the other calls of the connection
 	}
-	w.command, w.size, w.client, w.began = c, len(c.Encoded), client, began
+	w.command, w.sent, w.size, w.client, w.began = c, c.Encoded, len(c.Encoded), client, began
 	ws.estimate(w)
 	return ws.admit(ctx, w) == nil
 }
@@ -196,6 +209,8 @@ func (ws *Writes) conclude(ctx context.Context, kind state.Kind, began time.Time
 	if err == nil {
 		if out.Refusal != nil {
 			err = out.Refusal
+		} else if out.Repeated && out.Response == nil {
+			err = fault.ResponseGone
 		} else if _, raised := out.Response.(*pb.AlarmResponse); raised && kind != state.Alarm {
 			err = fault.NoSpace // see space.alarm
 		}

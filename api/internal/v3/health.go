@@ -3,19 +3,30 @@ package v3
 import (
 	"context"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	pb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
 // health reports that the server accepts calls. Whether the member works is reported
 // by the HTTP paths of package ops. Only the empty name, which stands for the whole
 // server, is known.
-type health struct{ pb.UnimplementedHealthServer }
+type health struct {
+	pb.UnimplementedHealthServer
+	backend Backend
+}
 
-func (health) Check(_ context.Context, r *pb.HealthCheckRequest) (*pb.HealthCheckResponse, error) {
+// Check also reports the position for the IDs of writes.
+func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.HealthCheckResponse, error) {
 	if r.Service != "" {
 		return nil, status.Error(codes.NotFound, "unknown service")
+	}
+	if position := h.backend.View().Requests().End; position.History != 0 {
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
 	}
 	return &pb.HealthCheckResponse{Status: pb.HealthCheckResponse_SERVING}, nil
 }

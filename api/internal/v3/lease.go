@@ -30,11 +30,11 @@ func (s lease) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.Lea
 	for grant.ID == 0 {
 		grant.ID = rand.Int64()
 	}
-	return propose[*pb.LeaseGrantResponse](ctx, s.server, state.LeaseGrant, grant)
+	return proposeOnce[*pb.LeaseGrantResponse](ctx, s.server, state.LeaseGrant, grant, r)
 }
 
 func (s lease) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	return propose[*pb.LeaseRevokeResponse](ctx, s.server, state.LeaseRevoke, r)
+	return proposeOnce[*pb.LeaseRevokeResponse](ctx, s.server, state.LeaseRevoke, r, r)
 }
 
 // keepAlivesMax is how many leases of one stream are renewed together.

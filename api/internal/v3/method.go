@@ -114,7 +114,7 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 	switch {
 	case err != nil:
 	case mayBlock || need == nothing:
-		out, response, err = m.respond(ctx, began, need, r, out)
+		out, response, err = m.respond(ctx, began, need, r, in, out)
 	case need == barrier:
 		m.gate.Reads.Enqueue(call, in)
 		return out, rpc.Wait, nil
@@ -131,13 +131,13 @@ func (m *method[M]) handle(ctx context.Context, in, out []byte, mayBlock bool) (
 
 // respond waits for what a request needs and appends its response. It also returns that of a
 // command as a message.
-func (m *method[M]) respond(ctx context.Context, began time.Time, need needs, r M, out []byte) ([]byte, proto.Message, error) {
+func (m *method[M]) respond(ctx context.Context, began time.Time, need needs, r M, in, out []byte) ([]byte, proto.Message, error) {
 	if need != commit {
 		view, err := m.gate.Reads.View(ctx, need == barrier)
 		out, err = m.respondToRead(ctx, began, view, err, r, out)
 		return out, nil, err
 	}
-	outcome, err := m.gate.Writes.Propose(ctx, m.kind, r)
+	outcome, err := m.gate.Writes.ProposeOnce(ctx, m.kind, r, in)
 	if err == nil && m.after != nil {
 		err = m.after(ctx, r)
 	}

@@ -116,7 +116,7 @@ func Register(o Options, g *gate.Gate, calls *gate.Calls, b Backend, r Registrar
 	pb.RegisterAuthServer(w, auth{server: s, logins: o.Logins})
 	lockpb.RegisterLockServer(w, lock{server: s})
 	electionpb.RegisterElectionServer(w, election{server: s})
-	grpc_health_v1.RegisterHealthServer(w, health{})
+	grpc_health_v1.RegisterHealthServer(w, health{backend: b})
 	if o.Follower != nil {
 		followpb.RegisterFollowServer(w, follow{follower: o.Follower})
 	}
@@ -167,6 +167,16 @@ type headerResponse interface {
 // propose proposes a request and returns the state's response with a complete header.
 func propose[R headerResponse](ctx context.Context, s *server, kind state.Kind, req proto.Message) (R, error) {
 	out, err := s.gate.Writes.Propose(ctx, kind, req)
+	return complete[R](s, out, err)
+}
+
+// proposeOnce is like propose, but honors the request ID of the call, whose request is sent.
+func proposeOnce[R answered](ctx context.Context, s *server, kind state.Kind, req, sent proto.Message) (response R, _ error) {
+	encoded, err := wire.Append([]byte{}, sent)
+	if err != nil {
+		return response, err
+	}
+	out, err := s.gate.Writes.ProposeOnce(ctx, kind, req, encoded)
 	return complete[R](s, out, err)
 }
 

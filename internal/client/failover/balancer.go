@@ -68,6 +68,10 @@ func (k *picker) choose(c *call) (balancer.Picker, error) {
 	// For maintenance calls, etcd's client connects to a single member with the options of its main connection.
 	sideConnection := !p.options.Proxy && slices.ContainsFunc(p.mu.endpoints, k.lacks)
 	if sideConnection || k.roundRobin.ConnectivityState != connectivity.Ready {
+		if c.repeatsWrite() {
+			return nil, ErrUnavailable
+		}
+		c.recorded = false
 		return k.roundRobin.Picker, nil
 	}
 	i := p.chooseLocked(c, p.mu.turn, k.ready)

@@ -8,8 +8,11 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -34,39 +37,56 @@ func Pin(ctx context.Context, e *Endpoint) context.Context {
 	return context.WithValue(ctx, pinKey{}, e)
 }
 
-func (p *Pool) newCall(ctx context.Context) (context.Context, *call) {
-	c := &call{pool: p}
+func (p *Pool) newCall(ctx context.Context, c call) (context.Context, *call) {
+	c.pool = p
 	c.pinned, _ = ctx.Value(pinKey{}).(*Endpoint)
-	return context.WithValue(ctx, callKey{}, c), c
+	return context.WithValue(ctx, callKey{}, &c), &c
 }
 
-// invoke tries one endpoint after the other while the call is handed back or abandoned (F1).
+// A sender makes one attempt of a unary call.
+type sender func(context.Context) error
+
 func (p *Pool) invoke(
 	ctx context.Context, method string, in, out any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption,
 ) error {
-	for tried := []*Endpoint(nil); ; {
-		attempt, c := p.newCall(ctx)
-		c.tried, c.write = tried, !Repeatable(method, in)
-		candidates, all := p.candidates(tried)
-		mayMove := c.pinned == nil && all > 1 && len(tried) < all
+	send := func(ctx context.Context) error { return invoke(ctx, method, in, out, conn, o...) }
+	writes := !Repeatable(method, in)
+	if writes && takesID[method] {
+		return p.write(ctx, send)
+	}
+	_, err := p.deliver(ctx, call{write: writes}, send)
+	return err
+}
+
+// deliver tries one endpoint after the other while a call is handed back, or a read loses its endpoint (F1). It returns
+// the last attempt.
+func (p *Pool) deliver(ctx context.Context, next call, send sender) (*call, error) {
+	for {
+		attempt, c := p.newCall(ctx, next)
+		candidates, all := p.candidates(c.tried)
+		mayMove := c.pinned == nil && all > 1 && len(c.tried) < all
 		hasNext := mayMove && candidates > 1
 		// If no other member could take the call, this one should wait for an election, and name the cause of a failure.
 		libraryRetries := !p.options.Proxy && all > 1
 		attempt = metadata.AppendToOutgoingContext(attempt, rpc.HandBack, strconv.FormatBool(hasNext || libraryRetries))
-		if mayMove && !c.write {
+		mayRepeat := !c.write || c.history != 0
+		if mayMove && mayRepeat {
 			attempt, c.abandon = context.WithCancelCause(attempt)
 		}
-		err := causeOf(attempt, invoke(attempt, method, in, out, conn, o...))
+		err := causeOf(attempt, send(attempt))
 		e := p.finish(c, err)
 		if c.abandon != nil {
 			c.abandon(nil)
 		}
 		handedBack := hasNext && e != nil && errors.Is(err, ErrUnavailable)
-		abandoned := err == ErrAbandoned && ctx.Err() == nil // a caller may cancel ctx with the error of its stream
-		if !handedBack && !abandoned {
-			return err
+		abandoned := err == ErrAbandoned
+		disconnected := hasNext && e != nil && status.Code(err) == codes.Unavailable && !isFault(err, fault.All...)
+		lostEndpoint := abandoned || disconnected
+		readMoves := lostEndpoint && !c.write && ctx.Err() == nil // a caller may cancel ctx with the error of its stream
+		if !handedBack && !readMoves {
+			return c, err
 		}
-		tried = append(tried, e)
+		next.tried = append(next.tried, e)
 	}
 }
 
@@ -82,7 +102,7 @@ func causeOf(attempt context.Context, err error) error {
 func (p *Pool) newStream(
 	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	ctx, c := p.newCall(ctx)
+	ctx, c := p.newCall(ctx, call{})
 	ctx, cancel := context.WithCancelCause(ctx)
 	if resumable[method] {
 		c.abandon = cancel

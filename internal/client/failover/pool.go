@@ -5,9 +5,10 @@
 // requests are pending at an endpoint, a Pool probes it with gRPC health checks. If it stops responding or loses its
 // leader while another endpoint works, the pool abandons those requests and repeats them there.
 //
-//	F1: a request that may have been executed is repeated or abandoned only if it is safe to repeat.
+//	F1: a request that may have been executed is repeated or abandoned only if it is safe to repeat. Request IDs
+//	    make that true for most writes; see write.go.
 //	F2: a request is abandoned only after another endpoint has passed a probe.
-//	F3: a pool sends no probes while it is idle, or if it has only one endpoint.
+//	F3: a pool sends no probes while it is idle. With only one endpoint, it sends them only for the IDs of writes.
 package failover
 
 import (
@@ -40,6 +41,7 @@ type Pool struct {
 		sync.Mutex
 		conn      grpc.ClientConnInterface // for probes; nil until Attach
 		endpoints []*Endpoint
+		position  knownPosition
 		timeouts  []timeout // the latest comes last
 		turn      int       // index at which the endpoint search for a gRPC call begins
 		current   int       // index at which the endpoint search for an HTTP request begins
@@ -69,6 +71,8 @@ type Endpoint struct {
 	failing   bool          // the last completed probe has failed
 	silent    bool          // a probe is overdue
 	roundTrip time.Duration // a decaying maximum of the probes' durations
+	history   uint64        // the history in the last position that it has reported; 0 if it ignores request IDs
+	reported  time.Time     // when a probe last passed
 }
 
 // timeout records a call that reached its deadline. Its member may pass probes although its disk hangs.
@@ -89,6 +93,7 @@ const (
 func NewPool(o Options, addresses ...string) *Pool {
 	p := &Pool{options: o}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
+	p.mu.position.probed = make(chan struct{})
 	p.mu.turn = rand.IntN(math.MaxInt16) // so that clients start with different members
 	for _, address := range addresses {
 		p.mu.endpoints = append(p.mu.endpoints, &Endpoint{Address: address})
@@ -141,7 +146,20 @@ type call struct {
 	write   bool                    // the call is not repeatable, so it prefers endpoints that responded recently
 	abandon context.CancelCauseFunc // nil if it must not be abandoned
 
-	endpoint *Endpoint // nil until one is chosen; protected by Pool.mu
+	history       uint64    // the history in the position of a write with an ID; otherwise 0
+	reportedAfter time.Time // if set, the call repeats a write, and needs an endpoint that has reported its history since
+
+	// Protected by Pool.mu.
+	endpoint *Endpoint // nil until one is chosen
+	recorded bool      // the endpoint honors the ID of the call
+}
+
+func (c *call) repeatsWrite() bool { return !c.reportedAfter.IsZero() }
+
+// acceptsLocked reports whether it is safe to send the call to an endpoint.
+func (c *call) acceptsLocked(e *Endpoint) bool {
+	confirmed := e.history == c.history && !e.reported.Before(c.reportedAfter)
+	return confirmed || !c.repeatsWrite()
 }
 
 // penaltyLocked orders the endpoints for a call. Each reason outweighs all later ones together.
@@ -153,6 +171,7 @@ func (p *Pool) penaltyLocked(e *Endpoint, c *call, now time.Time) (penalty int) 
 		slices.Contains(c.tried, e),
 		e.failing,
 		slices.ContainsFunc(p.mu.timeouts, timedOut),
+		c.history != 0 && c.history != e.history,
 		c.write && now.Sub(e.heard) > freshTime,
 	} {
 		penalty *= 2
@@ -170,7 +189,7 @@ func (p *Pool) chooseLocked(c *call, from int, usable func(*Endpoint) bool) int 
 	best, lowest := -1, math.MaxInt
 	for n := 0; n < len(all) && lowest > 0; n++ {
 		i := (from + n) % len(all)
-		if all[i].standing == Excluded || !usable(all[i]) {
+		if all[i].standing == Excluded || !usable(all[i]) || !c.acceptsLocked(all[i]) {
 			continue
 		}
 		if penalty := p.penaltyLocked(all[i], c, now); penalty < lowest {
@@ -194,6 +213,7 @@ func (p *Pool) assignLocked(c *call, e *Endpoint) {
 		e.pending = map[*call]struct{}{}
 	}
 	c.endpoint, e.pending[c] = e, struct{}{}
+	c.recorded = c.history != 0 && c.history == e.history
 	if !e.monitored && p.probesLocked() {
 		e.monitored = true
 		p.running.Go(func() { p.monitor(e) })

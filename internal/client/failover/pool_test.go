@@ -22,6 +22,8 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -34,6 +36,10 @@ type member struct {
 	hungDisk       atomic.Bool  // only probes get a response
 	distance, work atomic.Int64 // delays of all calls, and of all but probes
 
+	history atomic.Uint64               // the history that probes report
+	refusal atomic.Pointer[fault.Fault] // the result of all calls but probes
+	id      atomic.Value                // the ID and position of the last call
+
 	probes, calls atomic.Int64
 	handBack      atomic.Value // the header field of the last call
 }
@@ -44,9 +50,12 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 	delay, isProbe := time.Duration(m.distance.Load()), method == healthpb.Health_Check_FullMethodName
 	if isProbe {
 		m.probes.Add(1)
+		s.SetTrailer(metadata.Pairs(requestid.PositionHeader, requestid.Position{History: m.history.Load()}.String()))
 		response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}
 	} else {
 		m.calls.Add(1)
+		fields, _ := metadata.FromIncomingContext(s.Context())
+		m.id.Store(fmt.Sprint(fields[requestid.Header], fields[requestid.PositionHeader]))
 		m.handBack.Store(fmt.Sprint(metadata.ValueFromIncomingContext(s.Context(), rpc.HandBack)))
 		delay += time.Duration(m.work.Load())
 	}
@@ -59,6 +68,9 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 	select {
 	case <-time.After(delay):
 	case <-m.end:
+	}
+	if f := m.refusal.Load(); f != nil && !isProbe {
+		return statusOf(f)
 	}
 	return s.SendMsg(response)
 }
@@ -161,8 +173,10 @@ func TestReads_LeaveAFailedMinorityAndReturn(t *testing.T) {
 	})
 }
 
-func TestWrites_AreNeverRepeated(t *testing.T) {
+func TestWrites_AreNeverRepeatedWithoutIDs(t *testing.T) {
 	eachFault(t, 3, func(t *testing.T, c *cluster, fault func(int) *atomic.Bool) {
+		c.pool.Position(t.Context()) // otherwise the first write would avoid the member
+		synctest.Wait()
 		fault(0).Store(true)
 		failed := c.failures(put)
 		if calls, _ := c.received(); failed != 1 || calls != 30 {

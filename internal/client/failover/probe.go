@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -69,47 +70,54 @@ func (p *Pool) refreshLocked(e *Endpoint) *probe {
 	return p.probeLocked(e)
 }
 
-// probeLocked starts a probe of an endpoint, unless one is running. If the pool sends no probes, the result has passed.
+// probeLocked starts a probe of an endpoint, unless one is running. Without a connection, the result has passed.
 func (p *Pool) probeLocked(e *Endpoint) *probe {
 	if e.probe != nil && !e.probe.ended() {
 		return e.probe
 	}
 	r, conn := &probe{began: time.Now(), done: make(chan struct{})}, p.mu.conn
-	if !p.probesLocked() {
+	if conn == nil {
 		r.ok = true
 		close(r.done)
 		return r
 	}
 	e.probe = r
 	p.running.Go(func() {
-		err := checkHealth(Pin(p.ctx, e), conn)
+		position, err := checkHealth(Pin(p.ctx, e), conn)
 		r.ok, r.took = err == nil, time.Since(r.began)
 
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		close(r.done)
+		close(p.mu.position.probed)
+		p.mu.position.probed = make(chan struct{})
 		e.failing, e.silent = !r.ok, !r.ok && r.took > overdueBase
 		if r.ok {
+			p.reportLocked(e, position)
 			e.heard, e.roundTrip = time.Now(), min(max(r.took, e.roundTrip*3/4), roundTripMax)
 		}
 	})
 	return r
 }
 
-// checkHealth returns nil if a server responds and knows a leader. That needs no login, no disk and no quorum, so a busy
+// checkHealth succeeds if a server responds and knows a leader. That needs no login, no disk and no quorum, so a busy
 // member passes too.
-func checkHealth(ctx context.Context, conn grpc.ClientConnInterface) error {
+func checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (position requestid.Position, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader, rpc.Urgent, "true")
-	r, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
+	var trailer metadata.MD
+	r, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}, grpc.Trailer(&trailer))
+	if texts := trailer[requestid.PositionHeader]; len(texts) > 0 {
+		position = requestid.ParsePosition(texts[0])
+	}
 	switch {
 	case status.Code(err) == codes.Unimplemented:
-		return nil
+		return position, nil
 	case err == nil && r.Status != healthpb.HealthCheckResponse_SERVING:
-		return ErrUnavailable
+		return position, ErrUnavailable
 	}
-	return err
+	return position, err
 }
 
 // monitor checks an endpoint for as long as calls are pending there.
@@ -132,7 +140,8 @@ func (p *Pool) abandonCalls(e *Endpoint) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for c := range e.pending {
-		if c.abandon != nil {
+		repeatable := !c.write || c.recorded
+		if c.abandon != nil && repeatable {
 			c.abandon(ErrAbandoned)
 		}
 	}

@@ -8,6 +8,7 @@
 //	delays/ID  on a lease: the job must not be taken yet
 //	dead/ID    the Job, after its last attempt has failed
 //	ids/TEXT   on a lease: the ID of the job that was put with this idempotency key
+//	ids/       a digest of the last job that had the header Idempotency-Key; see putOnce
 //
 // A job is free if it has neither a claim nor a delay. So the death of a worker and the end of a delay need no
 // code: a lease expires. Any number of hosts may serve a queue, and what they remember is only a hint.

@@ -59,10 +59,11 @@ func (m *Module) Routes() []coord.Route {
 				coord.Text("id", "Idempotency key."),
 				coord.Duration("id_ttl", "How long the key is remembered; default 10 minutes."),
 			},
-			Body:  coord.RawBody(JobBytesMax),
-			Serve: named(m.servePut), Needs: writes, Returns: Added{},
+			RequestHeaders: []coord.Parameter{coord.IdempotencyKey},
+			Body:           coord.RawBody(JobBytesMax),
+			Serve:          named(m.servePut), Needs: writes, Returns: Added{},
 			Statuses: map[int]string{
-				200: "An earlier request with this id has added it.", 201: "The job was added.",
+				200: "An earlier request with this id or Idempotency-Key has added it.", 201: "The job was added.",
 				413: "The job is larger than 256 KiB.", 429: "The limit queue-length or a quota is reached.",
 				507: "The store is almost full.",
 			},
@@ -219,7 +220,7 @@ func (m *Module) servePut(r *coord.Request, name string) (any, error) {
 	if p.Body, err = r.ReadBody(); err != nil {
 		return nil, err
 	}
-	added, err := m.Put(r.Context(), callerOf(r), name, p)
+	added, err := m.putOnce(r, name, p)
 	if err != nil || added.Duplicate {
 		return added, err
 	}

@@ -21,6 +21,14 @@ const (
 	PositionHeader = "kvorum-position"
 )
 
+// FromHTTP returns the ID in an HTTP header as gRPC metadata, which permits only printable ASCII.
+func FromHTTP(id string) string {
+	if strings.ContainsFunc(id, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return strconv.QuoteToASCII(id)
+	}
+	return id
+}
+
 // Retention is how long a cluster keeps the record of a request, unless newer records displace it.
 const Retention = 10 * time.Minute
 

@@ -26,6 +26,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/electionpb"
 	"github.com/kvorum/kvorum/internal/format/lockpb"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -54,6 +55,7 @@ func New(conn grpc.ClientConnInterface, bodyBytesMax int64, admit Admit) (http.H
 		}}),
 		runtime.WithErrorHandler(refuse),
 		runtime.WithMetadata(certificate),
+		runtime.WithMetadata(idempotencyKey),
 		runtime.WithIncomingHeaderMatcher(passesOn),
 	)
 	// This context would end streams together with the mux. Streams end with their
@@ -104,6 +106,14 @@ func certificate(_ context.Context, r *http.Request) metadata.MD {
 		name = r.TLS.VerifiedChains[0][0].Subject.CommonName
 	}
 	return metadata.Pairs(rpc.ForwardedCertificate, name)
+}
+
+// idempotencyKey passes on the ID of a request.
+func idempotencyKey(_ context.Context, r *http.Request) metadata.MD {
+	if id := r.Header.Get(requestid.Header); id != "" {
+		return metadata.Pairs(requestid.Header, requestid.FromHTTP(id))
+	}
+	return nil
 }
 
 // limited returns the error of an oversized gRPC request for an oversized body.

@@ -32,18 +32,34 @@ func isConditional(h http.Header) bool { return h[ifMatch] != nil || h[ifNoneMat
 // failedCondition returns the name of the first header whose condition is false, or "". The revision of a key that does not
 // exist is 0.
 func failedCondition(h http.Header, revision int64) string {
-	matches := func(name, tag string) bool {
-		list := strings.Join(h[name], ",")
-		listed := list == "*" || slices.Contains(etag.FindAllString(list, -1), tag)
+	matches := func(name string) bool {
+		revisions, wildcard := revisionsIn(h, name)
+		listed := wildcard || slices.Contains(revisions, revision)
 		return revision != 0 && listed
 	}
-	switch tag := etagOf(revision); {
-	case h[ifMatch] != nil && !matches(ifMatch, tag):
+	switch {
+	case h[ifMatch] != nil && !matches(ifMatch):
 		return ifMatch
-	case matches(ifNoneMatch, tag), matches(ifNoneMatch, "W/"+tag):
+	case matches(ifNoneMatch):
 		return ifNoneMatch
 	}
 	return ""
+}
+
+// revisionsIn returns the revisions whose ETags a header lists, and whether it is "*". Weak ETags count only in
+// If-None-Match.
+func revisionsIn(h http.Header, name string) (revisions []int64, wildcard bool) {
+	list := strings.Join(h[name], ",")
+	for _, tag := range etag.FindAllString(list, -1) {
+		if name == ifNoneMatch {
+			tag = strings.TrimPrefix(tag, "W/")
+		}
+		revision, _ := strconv.ParseInt(strings.Trim(tag, `"`), 10, 64)
+		if revision > 0 && tag == etagOf(revision) {
+			revisions = append(revisions, revision)
+		}
+	}
+	return revisions, list == "*"
 }
 
 func conditionError(header string, revision int64) error {
@@ -61,18 +77,36 @@ func writeIf(r *coord.Request, key []byte, write *pb.RequestOp) (*pb.TxnResponse
 			return nil, coord.Invalid(name, `must be * or a list of ETags with their quotes, such as "17"`)
 		}
 	}
-	for {
-		found, err := r.Store.KV.Range(r.Context(), &pb.RangeRequest{Key: key, KeysOnly: true})
-		if err != nil {
-			return nil, err
-		}
-		revision := kv.First(found).GetModRevision()
-		if header := failedCondition(r.Header, revision); header != "" {
-			return nil, conditionError(header, revision)
-		}
-		result, err := r.Store.KV.Txn(r.Context(), kv.If(kv.Modified(string(key), revision), write))
-		if err != nil || result.Succeeded {
-			return result, err
-		}
+	// One transaction decides, so that a repetition with an Idempotency-Key gets the first result.
+	read := kv.Range(&pb.RangeRequest{Key: key, KeysOnly: true})
+	txn := &pb.TxnRequest{Compare: matchesNone(r.Header, ifNoneMatch, key), Success: []kv.Op{write}, Failure: []kv.Op{read}}
+	if r.Header[ifMatch] != nil {
+		txn = &pb.TxnRequest{Compare: matchesNone(r.Header, ifMatch, key), Success: []kv.Op{read}, Failure: []kv.Op{kv.Nested(txn)}}
 	}
+	result, err := r.Store.KV.Txn(r.WriteContext(), txn)
+	if err != nil {
+		return nil, err
+	}
+	if nested := result.Responses[0].GetResponseTxn(); nested != nil {
+		result.Responses = nested.Responses
+	}
+	if found := result.Responses[0].GetResponseRange(); found != nil {
+		revision := kv.First(found).GetModRevision()
+		return nil, conditionError(failedCondition(r.Header, revision), revision)
+	}
+	return result, nil
+}
+
+// matchesNone returns comparisons that all hold if a key matches no ETag of a header.
+func matchesNone(h http.Header, name string, key []byte) (all []*pb.Compare) {
+	revisions, wildcard := revisionsIn(h, name)
+	if wildcard {
+		return []*pb.Compare{kv.Modified(string(key), 0)}
+	}
+	for _, revision := range revisions {
+		differs := kv.Modified(string(key), revision)
+		differs.Result = pb.Compare_NOT_EQUAL
+		all = append(all, differs)
+	}
+	return all
 }

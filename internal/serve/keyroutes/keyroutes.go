@@ -38,6 +38,7 @@ func (m Module) Routes() []coord.Route {
 		coord.Text(ifMatch, "The key must have one of these ETags, or with * must exist."),
 		coord.Text(ifNoneMatch, "The key must have none of these ETags, or with * must not exist."),
 	}
+	writeHeaders := append([]coord.Parameter{coord.IdempotencyKey}, conditions...)
 	version := coord.Text("ETag", "Identifies this version of the key.")
 	const unmet = "A condition is false."
 	return coord.Tagged("keys", []coord.Route{
@@ -50,14 +51,14 @@ func (m Module) Routes() []coord.Route {
 		},
 		{
 			Pattern: "PUT /api/v1/kv", Name: "putKey", Summary: "Write the body as the value of a key",
-			Parameters: key, RequestHeaders: conditions, Body: coord.RawBody(m.valueBytesMax),
+			Parameters: key, RequestHeaders: writeHeaders, Body: coord.RawBody(m.valueBytesMax),
 			Serve: withKey(put), Needs: needs(grant.Write), Returns: apiclient.Written{},
 			Headers:  []coord.Parameter{version},
 			Statuses: map[int]string{412: unmet, 413: "The request is too large.", 429: "A quota is reached."},
 		},
 		{
 			Pattern: "DELETE /api/v1/kv", Name: "deleteKey", Summary: "Delete a key, if it exists",
-			Parameters: key, RequestHeaders: conditions,
+			Parameters: key, RequestHeaders: writeHeaders,
 			Serve: withKey(remove), Needs: needs(grant.Write), Returns: apiclient.Deletion{},
 			Statuses: map[int]string{412: unmet},
 		},
@@ -122,7 +123,7 @@ func put(r *coord.Request, key []byte) (any, error) {
 	if isConditional(r.Header) {
 		written, err = writeIf(r, key, kv.Put(string(key), value, 0))
 	} else {
-		written, err = r.Store.KV.Put(r.Context(), &pb.PutRequest{Key: key, Value: value})
+		written, err = r.Store.KV.Put(r.WriteContext(), &pb.PutRequest{Key: key, Value: value})
 	}
 	if err != nil {
 		return nil, err
@@ -141,6 +142,6 @@ func remove(r *coord.Request, key []byte) (any, error) {
 		count := result.Responses[0].GetResponseDeleteRange().GetDeleted()
 		return apiclient.Deletion{Revision: result.Header.GetRevision(), Deleted: count > 0}, nil
 	}
-	deleted, err := r.Store.KV.DeleteRange(r.Context(), &pb.DeleteRangeRequest{Key: key})
+	deleted, err := r.Store.KV.DeleteRange(r.WriteContext(), &pb.DeleteRangeRequest{Key: key})
 	return apiclient.Deletion{Revision: deleted.GetHeader().GetRevision(), Deleted: deleted.GetDeleted() > 0}, err
 }

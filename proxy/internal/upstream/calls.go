@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/client/failover"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
 // Invoke calls a healthy member. It waits up to ConnectTimeout for a
@@ -30,6 +31,14 @@ func (u *Upstream) Invoke(ctx context.Context, method string, args, reply any, o
 			return err
 		}
 	}
+}
+
+// Position returns the position for the IDs of writes. It waits only briefly, so that the proxy passes its clients'
+// probes while members are silent.
+func (u *Upstream) Position(ctx context.Context) requestid.Position {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	return u.pool.Position(ctx)
 }
 
 // NewStream opens a stream to a healthy member. It waits like Invoke.

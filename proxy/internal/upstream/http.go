@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/kvorum/kvorum/internal/client/failover"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
 // httpForwarder forwards HTTP requests other than gRPC.
@@ -61,6 +62,7 @@ func (u *Upstream) HTTP() http.Handler {
 			r.Out.URL.Scheme = "http"
 			r.Out.Header.Del("Origin")
 			r.Out.Header.Del("Sec-Fetch-Site")
+			r.Out.Header.Del(requestid.Header) // these routes ignore it, but http.Transport would repeat the request
 			r.SetXForwarded()
 		},
 		FlushInterval: -1,

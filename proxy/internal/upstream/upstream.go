@@ -4,7 +4,7 @@
 // addresses from the cluster's member list, and needs no running member to start.
 //
 //	U1: a call that may have reached a member is not repeated on another one,
-//	    unless it only reads or the member has handed it back.
+//	    unless it only reads, has a request ID, or the member has handed it back.
 //	U2: an address that is not configured is used only after its member has shown
 //	    that it belongs to the same cluster.
 package upstream

@@ -1,0 +1,101 @@
+package gate
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/rpc"
+	"github.com/kvorum/kvorum/state"
+)
+
+// RequestIDs gives commands the IDs that their clients have sent.
+//
+// A member that wakes from a freeze may catch up before it reads the requests that have waited in its sockets. Its
+// current position would make them look new, so it remembers its position of a few steps ago (R6 in
+// docs/decisions/0030-request-ids.md). The steps stop while the process does.
+type RequestIDs struct {
+	backend Backend                       // immutable
+	past    atomic.Pointer[recordsSample] // nil until the member has recovered
+}
+
+// recordsSample holds the bounds that the records of requests had at a time.
+type recordsSample struct {
+	start, end uint64
+	at         time.Time
+}
+
+const (
+	sampleSteps    = 3
+	sampleInterval = time.Second
+
+	// frozenAge is the age of the oldest sample from which the member assumes that it was frozen.
+	frozenAge = 10 * time.Second
+)
+
+// Run samples the position until ctx ends.
+func (r *RequestIDs) Run(ctx context.Context) {
+	var samples []*recordsSample
+	for active := true; active; active = pause.For(ctx, sampleInterval) {
+		if r.backend.Status().Recovery == nil {
+			samples = append(samples[max(0, len(samples)+1-sampleSteps):], r.sample())
+			r.past.Store(samples[0])
+		}
+	}
+}
+
+func (r *RequestIDs) sample() *recordsSample {
+	now := time.Now()
+	records := r.backend.View().Requests()
+	return &recordsSample{records.Start, records.End.Offset, now}
+}
+
+// identify sets the ID of a write that has its principal, if the client has sent one.
+func (r *RequestIDs) identify(ctx context.Context, w *Write) error {
+	if w.sent == nil || !w.command.Kind.TakesID() {
+		return nil
+	}
+	id, _ := rpc.Header(ctx, requestid.Header)
+	if id == "" {
+		return nil
+	}
+	past := r.past.Load()
+	if past == nil {
+		past = r.sample()
+	}
+	since := requestid.Position{Offset: past.end}
+	text, hasPosition := rpc.Header(ctx, requestid.PositionHeader)
+	if hasPosition {
+		if since = requestid.ParsePosition(text); since.History == 0 {
+			return fault.InvalidPosition
+		}
+	}
+	if !r.backend.View().Supports(state.ExpireRequests) {
+		if hasPosition {
+			return fault.AttemptTooOld // its client relies on the ID
+		}
+		return nil
+	}
+	// Unless the client has chosen the position, the record of an earlier attempt may precede it.
+	if w.began.Sub(past.at) > frozenAge {
+		since.Offset = min(since.Offset, past.start)
+	}
+	w.command.Identify(id, w.sent, since)
+	return nil
+}
+
+// admitRepetition reports whether a write that lacks space or quota repeats one that was applied, and so needs neither.
+func (ws *Writes) admitRepetition(ctx context.Context, w *Write) bool {
+	if id, _ := rpc.Header(ctx, requestid.Header); id == "" || w.size > ws.requestBytesMax {
+		return false
+	}
+	if !ws.auth.CatchUp(ctx) || ws.permit(ctx, w) != nil || ws.ids.identify(ctx, w) != nil {
+		return false
+	}
+	w.command.ID.Since.Offset = 0 // if the record is dropped meanwhile, the command is refused
+	w.full = false
+	return ws.backend.View().Requests().Has(w.command.ID)
+}

@@ -1,0 +1,99 @@
+package failover
+
+import (
+	"context"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/format/requestid"
+)
+
+const (
+	positionInterval = time.Second // age from which a position is renewed in the background
+	positionAgeMax   = time.Minute // age from which writes wait for the renewal
+)
+
+// knownPosition is the position that probes have reported for the IDs of writes.
+type knownPosition struct {
+	requestid.Position
+	asked    time.Time     // when all endpoints were last probed
+	required time.Time     // writes wait for a report that is not older than this
+	probed   chan struct{} // closed and replaced when a probe ends
+}
+
+// Position returns a recent position of the cluster. Its history is 0 if the cluster does not support request IDs, or
+// has not responded in time.
+func (p *Pool) Position(ctx context.Context) requestid.Position {
+	p.mu.Lock()
+	if age := time.Since(p.mu.position.asked); age > positionInterval {
+		if age > positionAgeMax {
+			p.mu.position.required = time.Now()
+		}
+		p.probeAllLocked()
+	}
+	required := p.mu.position.required
+	p.mu.Unlock()
+	return p.awaitReport(ctx, required, nil)
+}
+
+// expirePosition makes the next write wait for a new position.
+func (p *Pool) expirePosition() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.position.asked = time.Time{}
+}
+
+// renewPosition probes all endpoints, and waits for a report from another one than failed.
+func (p *Pool) renewPosition(ctx context.Context, failed *Endpoint) requestid.Position {
+	now := time.Now()
+	p.mu.Lock()
+	p.probeAllLocked()
+	p.mu.Unlock()
+	return p.awaitReport(ctx, now, failed)
+}
+
+func (p *Pool) probeAllLocked() {
+	p.mu.position.asked = time.Now()
+	for _, e := range p.mu.endpoints {
+		if e.standing != Excluded {
+			p.probeLocked(e)
+		}
+	}
+}
+
+// awaitReport returns the position once an endpoint that is not ignored has reported since a time, or all probes have
+// ended. It leaves most of the caller's time for the write.
+func (p *Pool) awaitReport(ctx context.Context, since time.Time, ignored *Endpoint) requestid.Position {
+	limit := verifyTimeout - time.Since(since)
+	if end, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(end)/4)
+	}
+	for end := time.Now().Add(limit); ; {
+		p.mu.Lock()
+		known, reported, running := p.mu.position, false, false
+		for _, e := range p.mu.endpoints {
+			if e != ignored && !e.reported.Before(since) {
+				reported = true
+			}
+			if e.probe != nil && !e.probe.ended() {
+				running = true
+			}
+		}
+		p.mu.Unlock()
+		if reported || !running || time.Until(end) <= 0 || ctx.Err() != nil {
+			return known.Position
+		}
+		select {
+		case <-known.probed:
+		case <-ctx.Done():
+		case <-time.After(time.Until(end)):
+		}
+	}
+}
+
+// reportLocked records the position in the response to a probe.
+func (p *Pool) reportLocked(e *Endpoint, position requestid.Position) {
+	e.history, e.reported = position.History, time.Now()
+	if known := &p.mu.position; position.History != known.History || position.Offset > known.Offset {
+		known.Position = position
+	}
+}

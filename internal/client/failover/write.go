@@ -1,0 +1,118 @@
+package failover
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/requestid"
+)
+
+// takesID lists the writes that a cluster executes once for each ID; see docs/decisions/0030-request-ids.md.
+var takesID = map[string]bool{
+	pb.KV_Put_FullMethodName:            true,
+	pb.KV_DeleteRange_FullMethodName:    true,
+	pb.KV_Txn_FullMethodName:            true,
+	pb.Lease_LeaseGrant_FullMethodName:  true,
+	pb.Lease_LeaseRevoke_FullMethodName: true,
+}
+
+// repeatTimeout is the time since the first attempt of a write after which it is not repeated.
+const repeatTimeout = 10 * time.Second
+
+// write sends a write with an ID and a position, if the cluster supports them. It keeps those of a proxy's client.
+func (p *Pool) write(ctx context.Context, send sender) error {
+	given, _ := metadata.FromOutgoingContext(ctx)
+	hasID := slices.ContainsFunc(given[requestid.Header], func(id string) bool { return id != "" })
+	if texts := given[requestid.PositionHeader]; len(texts) > 0 {
+		history := requestid.ParsePosition(texts[0]).History
+		switch {
+		case history == 0 || !hasID:
+			history = 0
+		case history != p.Position(ctx).History:
+			return statusOf(fault.AttemptTooOld) // the members may have been replaced by some that ignore IDs
+		}
+		return p.writeOnce(ctx, history, send)
+	}
+	for range 2 { // the first position may be outdated
+		position := p.Position(ctx)
+		if position.History == 0 {
+			break
+		}
+		fields := []string{requestid.PositionHeader, position.String()}
+		if !hasID {
+			fields = append(fields, requestid.Header, rand.Text())
+		}
+		err := p.writeOnce(metadata.AppendToOutgoingContext(ctx, fields...), position.History, send)
+		if !isFault(err, fault.AttemptTooOld) {
+			return err
+		}
+	}
+	return p.writeOnce(ctx, 0, send)
+}
+
+// writeOnce sends a write, and repeats it if its outcome is uncertain and its endpoint belongs to a history (R8).
+func (p *Pool) writeOnce(ctx context.Context, history uint64, send sender) error {
+	deadline := time.Now().Add(repeatTimeout)
+	first, err := p.deliver(ctx, call{write: true, history: history}, send)
+	if isFault(err, fault.AttemptTooOld) {
+		p.expirePosition()
+	}
+	if !first.recorded || !isUncertain(err) {
+		return err
+	}
+
+	// From here on, the rejection of an attempt must not reach the caller, which might then send the write with a new ID.
+	uncertain := err
+	if err == ErrAbandoned {
+		uncertain = statusOf(fault.TimeoutConnectionLost)
+	}
+	var retry Backoff
+	for failed := first.endpoint; time.Now().Before(deadline) && retry.Wait(ctx); {
+		asked := time.Now()
+		if p.renewPosition(ctx, failed).History != history {
+			break
+		}
+		c, err := p.deliver(ctx, call{write: true, history: history, reportedAfter: asked, tried: []*Endpoint{failed}}, send)
+		if isOutcome(err) {
+			return err
+		}
+		if !Transient(err) || isFault(err, fault.AttemptTooOld) {
+			break
+		}
+		if c.endpoint != nil {
+			failed = c.endpoint
+		}
+	}
+	return uncertain
+}
+
+// isUncertain reports whether a write may have been executed although its attempt has failed.
+func isUncertain(err error) bool {
+	code := status.Code(err)
+	if code != codes.Unavailable && code != codes.Canceled {
+		return false
+	}
+	return !errors.Is(err, ErrUnavailable) && !isFault(err, fault.NoLeader, fault.AttemptTooOld)
+}
+
+// isOutcome reports whether the result of an attempt holds for all attempts with its ID.
+func isOutcome(err error) bool {
+	return err == nil || isFault(err, requestid.Refusals...) ||
+		isFault(err, fault.ResponseGone, fault.ResponseLost, fault.RequestIDReused)
+}
+
+func isFault(err error, faults ...*fault.Fault) bool {
+	text := status.Convert(err).Message()
+	return slices.ContainsFunc(faults, func(f *fault.Fault) bool { return f.Text == text })
+}
+
+func statusOf(f *fault.Fault) error { return status.Error(codes.Code(f.Code), f.Text) }

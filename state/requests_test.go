@@ -1,0 +1,164 @@
+package state_test
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/state/internal/requests"
+)
+
+func expireRequests(offset uint64) state.Command {
+	return state.Command{Kind: state.ExpireRequests, Encoded: binary.BigEndian.AppendUint64(nil, offset)}
+}
+
+func setHistoryID(id, replaces byte) state.Command {
+	q := state.HistoryRequest{ID: lineage.ID{id}, Replaces: lineage.ID{replaces}}
+	return state.Command{Kind: state.SetHistory, Principal: state.Cluster, Encoded: q.Append(nil)}
+}
+
+// withID gives a command an ID and the machine's current position.
+func (b *testMachine) withID(t *testing.T, id any, c state.Command) state.Command {
+	c.Identify(fmt.Sprint(id), encode(t, c)[c.HeaderBytes():], b.View().Requests().End)
+	return c
+}
+
+func (b *testMachine) wantRefusal(t *testing.T, c state.Command, want *fault.Fault) {
+	t.Helper()
+	before := b.View().Revision
+	if o := b.apply(t, c)[0]; o.Refusal != want || o.Revision != before {
+		t.Fatalf("refusal %v at revision %d, want %v at %d", o.Refusal, o.Revision, want, before)
+	}
+}
+
+var increment = state.Command{Kind: state.Put, Request: &pb.PutRequest{Key: []byte("counter"), PrevKv: true}}
+
+func TestRequestID_RepetitionsGetTheFirstOutcome(t *testing.T) {
+	r := generator{rand.New(rand.NewPCG(testenv.Seed(t), 0))}
+	m := newTestMachineWithFormat(t, state.Format, false)
+	defer func() { m.Close() }()
+	var commands []state.Command
+	var outcomes []state.Outcome
+	gone := 0
+	for len(commands) < 3000 {
+		c := r.command(int64(m.View().Revision), 0)
+		if !c.Kind.TakesID() {
+			continue
+		}
+		c = m.withID(t, len(commands), c)
+		twice := m.apply(t, c, c)
+		if twice[1].Revision != twice[0].Revision || twice[1].Refusal != twice[0].Refusal {
+			t.Fatalf("%v twice in one entry: %+v", c.Request, twice)
+		}
+		commands, outcomes = append(commands, c), append(outcomes, twice[0])
+		switch len(commands) % 1000 {
+		case 300:
+			restoreToNewMachine(t, m)
+		case 600:
+			if err := m.Flush(); err != nil {
+				t.Fatal(err)
+			}
+			m.crash(t, 0)
+		}
+
+		i := r.IntN(len(commands))
+		first, again := outcomes[i], m.apply(t, commands[i])[0]
+		if again.Refusal != first.Refusal || again.Revision != twice[0].Revision || len(again.Leases) > 0 {
+			t.Fatalf("%v: first %+v, then %+v", commands[i].Request, first, again)
+		}
+		if again.Repeated && again.Response == nil && commands[i].Kind == state.Txn {
+			gone++
+		} else if d := diff(first.Response, again.Response); d != "" {
+			t.Fatalf("%v: -first +repeated\n%s", commands[i].Request, d)
+		}
+	}
+	if gone > len(commands)/50 {
+		t.Errorf("%d responses were not reproduced", gone)
+	}
+}
+
+func TestRequestID_CompactionLosesOnlyPairs(t *testing.T) {
+	m := newTestMachineWithFormat(t, state.Format, false)
+	create := m.withID(t, "create", state.Command{Kind: state.Txn, Request: &pb.TxnRequest{
+		Compare: []*pb.Compare{{Key: []byte("counter"), Target: pb.Compare_VERSION}},
+		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("counter")}}}},
+	}})
+	put := m.withID(t, "put", increment)
+	first := m.apply(t, create, put, increment, state.Command{Kind: state.Compact, Request: &pb.CompactionRequest{Revision: 4}})
+	again := m.apply(t, create, put)
+	if d := diff(first[0].Response, again[0].Response); d != "" {
+		t.Errorf("compare-and-swap: -first +repeated\n%s", d)
+	}
+	if o := again[1]; !o.Repeated || o.Response != nil || o.Revision != 4 {
+		t.Errorf("a put whose previous value is compacted: %+v", o)
+	}
+}
+
+func TestRequestID_NeedsItsFormatAndHistory(t *testing.T) {
+	held := newTestMachineWithFormat(t, 9, false)
+	held.apply(t, setHistoryID(1, 0))
+	held.wantRefusal(t, held.withID(t, 1, increment), fault.NotCapable)
+	if position := held.View().Requests().End; position != (requestid.Position{}) {
+		t.Errorf("format 9 has the position %v", position)
+	}
+
+	m := newTestMachineWithFormat(t, state.Format, false)
+	m.apply(t, setHistoryID(1, 0))
+	late := m.withID(t, 1, increment)
+	m.apply(t, setHistoryID(2, 1))
+	m.wantRefusal(t, late, fault.AttemptTooOld)
+}
+
+func TestRequestID_RecordsAreBounded(t *testing.T) {
+	testenv.SingleGoroutine(t)
+	m := newTestMachineWithFormat(t, state.Format, true)
+	defer func() { m.Close() }()
+	oldest := m.withID(t, "oldest", increment)
+	m.apply(t, oldest)
+	entry := make([]state.Command, 1000)
+	for n := 0; m.View().Requests().End.Offset <= requests.BytesMax; {
+		m.wantRefusal(t, oldest, nil)
+		for i := range entry {
+			entry[i] = m.withID(t, n, state.Command{Kind: state.LeaseRevoke, Encoded: []byte{}})
+			n++
+		}
+		m.apply(t, entry...)
+	}
+	restoreToNewMachine(t, m)
+	records := m.View().Requests()
+	if size := records.End.Offset - records.Start; size > requests.BytesMax || !records.Has(entry[0].ID) {
+		t.Errorf("the records have %d bytes, and contain the newest: %v", size, records.Has(entry[0].ID))
+	}
+	m.wantRefusal(t, oldest, fault.AttemptTooOld)
+
+	m.apply(t, expireRequests(records.End.Offset))
+	restoreToNewMachine(t, m)
+	m.wantRefusal(t, entry[0], fault.AttemptTooOld)
+}
+
+// Members of different versions must compute the same IDs, and write the same rows.
+func TestRequestID_KeepsItsEncoding(t *testing.T) {
+	m := newTestMachineWithFormat(t, 10, false)
+	m.apply(t, setHistoryID(1, 0))
+	put := increment
+	put.Principal.User = "ann"
+	put = m.withID(t, "put", put)
+	remove := &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("counter")}}
+	m.apply(t, put,
+		m.withID(t, "txn", state.Command{Kind: state.Txn, Request: &pb.TxnRequest{Success: []*pb.RequestOp{{Request: remove}}}}),
+		m.withID(t, "grant", state.Command{Kind: state.LeaseGrant, Request: &pb.LeaseGrantRequest{ID: 7, TTL: 60}}),
+		m.withID(t, "refused", state.Command{Kind: state.LeaseRevoke, Request: &pb.LeaseRevokeRequest{ID: 8}}))
+	m.apply(t, expireRequests(1))
+	const want = "GOLDEN"
+	if got := fmt.Sprintf("%x %x", encode(t, put)[:put.HeaderBytes()], m.View().Checksum); got != want {
+		t.Errorf("command header and checksum are %s, want %s", got, want)
+	}
+}
