@@ -107,3 +107,10 @@ func applyAuth(change *auth.Change, c *commandpb.AuthChange, format uint32) *fau
 	}
 	return fault.Malformed
 }
+
+// changeOwnPassword changes the password of the principal. Access.User has refused the command if that password
+// has changed since it was verified, so a user cannot overwrite a concurrent reset.
+func (b *batch) changeOwnPassword(q *commandpb.AuthChange) (Outcome, error) {
+	c := &commandpb.AuthChange{Op: commandpb.AuthChange_CHANGE_PASSWORD, User: b.principal.User, PasswordHash: q.PasswordHash}
+	return b.changeAuth(&commandpb.AuthRequest{Changes: []*commandpb.AuthChange{c}})
+}

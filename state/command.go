@@ -50,6 +50,7 @@ const (
 	ReplicaAdd    Kind = 25 // commandpb.MemberAddRequest; like MemberAdd, it changes raft's configuration
 
 	ExpireRequests Kind = 26 // the offset before which the records of request IDs are dropped, 8 bytes, big endian
+	OwnPassword    Kind = 27 // commandpb.AuthChange, of which only the password hash is used
 )
 
 // Trace is the kind of a command that is never applied: it is refused in every format, and

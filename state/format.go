@@ -50,7 +50,7 @@ const (
 	// replicaFormat adds read replicas.
 	replicaFormat = 9
 
-	// requestsFormat adds request IDs.
+	// requestsFormat adds request IDs and OwnPassword.
 	requestsFormat = 10
 
 	// Format is the newest format that this version supports.

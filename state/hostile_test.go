@@ -28,7 +28,8 @@ var requests = map[state.Kind]proto.Message{
 	state.LeaseExpire: &commandpb.LeaseExpireRequest{}, state.LeaseCheckpoint: &pb.LeaseCheckpointRequest{},
 	state.FollowSource: &commandpb.FollowRequest{}, state.Timestamp: &commandpb.TimestampRequest{},
 	state.Downgrade: &pb.DowngradeRequest{}, state.Auth: &commandpb.AuthRequest{}, state.Administer: &commandpb.AdminRequest{},
-	state.WitnessAdd: &commandpb.MemberAddRequest{}, state.ReplicaAdd: &commandpb.MemberAddRequest{},
+	state.OwnPassword: &commandpb.AuthChange{},
+	state.WitnessAdd:  &commandpb.MemberAddRequest{}, state.ReplicaAdd: &commandpb.MemberAddRequest{},
 }
 
 // fill sets the fields of a message to random values, most of them invalid.
@@ -81,7 +82,7 @@ func (r generator) value(f protoreflect.FieldDescriptor) protoreflect.Value {
 // invalidCommand returns a command with random fields or damaged bytes. Most are
 // invalid.
 func (r generator) invalidCommand(t testing.TB) (b []byte) {
-	kind := state.Kind(1 + r.IntN(int(state.ExpireRequests)))
+	kind := state.Kind(1 + r.IntN(int(state.OwnPassword)))
 	c := r.command(r.Int64N(50), r.Int64N(10))
 	switch m := requests[kind]; {
 	case r.IntN(3) == 0:

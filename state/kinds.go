@@ -140,6 +140,10 @@ var kinds = [256]rule{
 		format: authFormat, access: Access.Root, apply: decoded((*batch).changeAuth),
 		witness: witnessSkips, readOnly: readOnlyAppliesOwn, leases: noLease, class: Administers, label: unlabeled,
 	},
+	OwnPassword: {
+		format: requestsFormat, access: Access.User, apply: decoded((*batch).changeOwnPassword),
+		witness: witnessSkips, readOnly: readOnlyRefuses, leases: noLease, class: Administers, label: unlabeled,
+	},
 	Administer: {
 		format: adminFormat, access: Access.Root, apply: decoded((*batch).administer),
 		witness: witnessSkips, readOnly: readOnlyRefuses, leases: anyLease, class: Administers, label: unlabeled,

@@ -13,7 +13,6 @@ import (
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
-	"github.com/kvorum/kvorum/state/internal/requests"
 )
 
 func expireRequests(offset uint64) state.Command {
@@ -119,12 +118,13 @@ func TestRequestID_NeedsItsFormatAndHistory(t *testing.T) {
 
 func TestRequestID_RecordsAreBounded(t *testing.T) {
 	testenv.SingleGoroutine(t)
+	const bytesMax = 8 << 20
 	m := newTestMachineWithFormat(t, state.Format, true)
 	defer func() { m.Close() }()
 	oldest := m.withID(t, "oldest", increment)
 	m.apply(t, oldest)
 	entry := make([]state.Command, 1000)
-	for n := 0; m.View().Requests().End.Offset <= requests.BytesMax; {
+	for n := 0; m.View().Requests().End.Offset <= bytesMax; {
 		m.wantRefusal(t, oldest, nil)
 		for i := range entry {
 			entry[i] = m.withID(t, n, state.Command{Kind: state.LeaseRevoke, Encoded: []byte{}})
@@ -134,7 +134,7 @@ func TestRequestID_RecordsAreBounded(t *testing.T) {
 	}
 	restoreToNewMachine(t, m)
 	records := m.View().Requests()
-	if size := records.End.Offset - records.Start; size > requests.BytesMax || !records.Has(entry[0].ID) {
+	if size := records.End.Offset - records.Start; size > bytesMax || !records.Has(entry[0].ID) {
 		t.Errorf("the records have %d bytes, and contain the newest: %v", size, records.Has(entry[0].ID))
 	}
 	m.wantRefusal(t, oldest, fault.AttemptTooOld)

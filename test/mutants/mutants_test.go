@@ -105,8 +105,8 @@ var mutants = []mutant{
 		like: "a busy member runs out of memory",
 		file: "state/internal/requests/requests.go",
 		edits: []string{
-			`end-start > BytesMax {`,
-			`end-start > BytesMax && false {`,
+			`end-start > bytesMax {`,
+			`end-start > bytesMax && false {`,
 		},
 		foundBy: []suite{{"state", "^TestRequestID"}},
 	},

@@ -15,7 +15,7 @@ import (
 func TestEtcdLayout_AllowsARollback(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	s := process.Start(t, process.Options{})
+	s := process.Start(t, process.Options{Flags: []string{"--hold-format"}})
 	for i, binary := range []string{program.Build(t, program.Releases[position("0.4.0")].Commit), process.Binary(t)} {
 		_, err := pb.NewKVClient(s.Dial(t)).Put(t.Context(), &pb.PutRequest{Key: []byte("key")})
 		must(t, err)

@@ -2,8 +2,8 @@
 //
 // The reference deployment is built with the commands of the manual: three members with TLS and continuous backups, a
 // proxy with DNS, and two teams with passwords and quotas. One team connects to the members, and the other through the
-// proxy. Each uses every feature, with clients that live longer than every TTL, while an operator upgrades, restarts
-// and partitions the servers, compacts the history and rotates the keys. Hosts have a wrong clock, a blocked log, a
+// proxy. Each uses every feature, with clients that live longer than every TTL, while an operator upgrades, restarts,
+// freezes and partitions the servers, compacts the history and rotates the keys. Hosts have a wrong clock, a blocked log, a
 // silent name server or a full disk, and clients an outdated password or a frozen download.
 //
 // No healthy instance may stop passing, no lock or job may be lost, and no file or watch may go stale. At the end,

@@ -49,6 +49,7 @@ var routine = []operation{
 	{"let the tokens age", (*deployment).outliveTokens},
 	{"restart a member with a blocked log", (*deployment).blockLog},
 	{"kill the leader", (*deployment).killLeader},
+	{"freeze a member", (*deployment).freezeMember},
 	{"cut a follower off", (*deployment).cutOffFollower},
 	{"silence a name server", (*deployment).silenceNameServer},
 	{"fill a disk", (*deployment).fillDisk},

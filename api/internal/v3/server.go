@@ -171,7 +171,7 @@ func propose[R headerResponse](ctx context.Context, s *server, kind state.Kind, 
 }
 
 // proposeOnce is like propose, but honors the request ID of the call, whose request is sent.
-func proposeOnce[R answered](ctx context.Context, s *server, kind state.Kind, req, sent proto.Message) (response R, _ error) {
+func proposeOnce[R headerResponse](ctx context.Context, s *server, kind state.Kind, req, sent proto.Message) (response R, _ error) {
 	encoded, err := wire.Append([]byte{}, sent)
 	if err != nil {
 		return response, err

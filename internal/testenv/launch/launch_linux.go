@@ -20,3 +20,6 @@ func (p *Child) Pause(t testing.TB) {
 		}
 	}
 }
+
+// Resume continues a process after Pause.
+func (p *Child) Resume() { p.Signal(syscall.SIGCONT) }

@@ -22,10 +22,10 @@ import (
 
 // The bounds of the sequence (R5). They are part of the format.
 const (
-	BytesMax = 8 << 20
+	bytesMax = 8 << 20
 
-	// truncateBytes is the minimum that is dropped beyond BytesMax, because each range deletion slows the table down.
-	truncateBytes = BytesMax / 64
+	// truncateBytes is the minimum that is dropped beyond bytesMax, because each range deletion slows the table down.
+	truncateBytes = bytesMax / 64
 )
 
 // startKey is the row that contains the offset of the oldest record.
@@ -149,15 +149,15 @@ func (l *Log) Add(key uint64, value []byte) {
 	l.open.records = protowire.AppendBytes(binary.BigEndian.AppendUint64(l.open.records, key), value)
 }
 
-// Seal writes the records of the current entry, and drops the oldest ones beyond BytesMax.
+// Seal writes the records of the current entry, and drops the oldest ones beyond bytesMax.
 func (l *Log) Seal(rows Rows) {
 	if len(l.open.records) == 0 {
 		return
 	}
 	rows.Set(rowKey(l.open.offset), l.open.records)
 	l.closeRow()
-	if start, end := l.Bounds(); end-start > BytesMax {
-		l.Truncate(rows, end-BytesMax+truncateBytes)
+	if start, end := l.Bounds(); end-start > bytesMax {
+		l.Truncate(rows, end-bytesMax+truncateBytes)
 	}
 }
 

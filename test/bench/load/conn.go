@@ -115,6 +115,7 @@ func dial(r *run, number int) (*conn, error) {
 	c.headers.authority = addr
 	c.headers.https = r.options.TLS != nil
 	c.headers.token = r.options.Token
+	c.headers.position = r.options.Position
 	if rate := r.options.Rate; rate > 0 {
 		c.every = time.Duration(float64(r.options.Conns) / rate * float64(time.Second))
 		c.delay = c.every * time.Duration(number) / time.Duration(r.options.Conns)

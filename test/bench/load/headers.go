@@ -2,10 +2,15 @@ package load
 
 import (
 	"bytes"
+	"encoding/binary"
+	"encoding/hex"
 	"fmt"
+	"math/rand/v2"
 	"net/url"
 
 	"golang.org/x/net/http2/hpack"
+
+	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
 // Method is a method of the API.
@@ -46,6 +51,7 @@ const (
 	fieldTE
 	fieldUserAgent
 	fieldToken
+	fieldPosition
 	headerFields
 )
 
@@ -67,6 +73,7 @@ type headerWriter struct {
 	authority string
 	https     bool
 	token     string // of a user; empty: none
+	position  string // see Options.Position
 
 	plain  bool // do not use the peer's table, which is too small
 	resize bool // announce that in the next block
@@ -100,7 +107,19 @@ func (w *headerWriter) append(b []byte, m Method) []byte {
 	if w.token != "" {
 		b = w.field(b, fieldToken, 0, "token", w.token)
 	}
+	if w.position != "" {
+		b = appendRandomID(w.field(b, fieldPosition, 0, requestid.PositionHeader, w.position))
+	}
 	return w.field(b, fieldUserAgent, staticUserAgent, "", "kvorum-bench")
+}
+
+// appendRandomID appends a request ID of 32 characters, as a field that is not added to the peer's table.
+func appendRandomID(b []byte) []byte {
+	var id [16]byte
+	binary.BigEndian.PutUint64(id[:], rand.Uint64())
+	binary.BigEndian.PutUint64(id[8:], rand.Uint64())
+	b = append(append(b, 0x00, byte(len(requestid.Header))), requestid.Header...)
+	return hex.AppendEncode(append(b, byte(2*len(id))), id[:])
 }
 
 // field appends a field as its index in the peer's table, or in full, which

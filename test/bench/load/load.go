@@ -36,6 +36,9 @@ type Options struct {
 	Streams int         // callers on each connection, default 1
 	Seed    uint64      // of all random choices, default 0
 
+	// Position, if set, is sent as kvorum-position with each request, which then also gets a random ID.
+	Position string
+
 	// Rate is the number of requests per second of all connections together. Latencies
 	// are measured from the time at which a request is due, also if no caller was free
 	// then. Default 0: as many as the server answers.

@@ -1,0 +1,234 @@
+package crash
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/bench/load"
+	"github.com/kvorum/kvorum/test/cputime"
+)
+
+// position waits until a member reports a position for request IDs, and returns it.
+func (c *cluster) position(m *clusterMember) string {
+	var trailer metadata.MD
+	c.await("a position", func() bool {
+		health := healthpb.NewHealthClient(m.client.ActiveConnection())
+		_, err := health.Check(c.t.Context(), &healthpb.HealthCheckRequest{}, grpc.Trailer(&trailer))
+		return err == nil && trailer[requestid.PositionHeader] != nil
+	})
+	return trailer[requestid.PositionHeader][0]
+}
+
+// keyedRequest is an HTTP request with an Idempotency-Key.
+type keyedRequest struct{ id, line, condition, body string }
+
+var memberFields = regexp.MustCompile(`"(member_id|raft_term)":"\d+"`)
+
+// send repeats the request while the status is 503. It returns the status and the body, without the fields that depend on
+// the member.
+func (q keyedRequest) send(c *cluster, host string) (result string) {
+	c.t.Helper()
+	method, path, _ := strings.Cut(q.line, " ")
+	c.await("a response to "+q.line, func() bool {
+		r, _ := http.NewRequestWithContext(c.t.Context(), method, "http://"+host+path, strings.NewReader(q.body))
+		r.Header.Set("Idempotency-Key", q.id)
+		if name, value, ok := strings.Cut(q.condition, ": "); ok {
+			r.Header.Set(name, value)
+		}
+		response, err := http.DefaultClient.Do(r)
+		if err != nil {
+			return false
+		}
+		defer response.Body.Close()
+		body, err := io.ReadAll(response.Body)
+		result = fmt.Sprintf("%d %s", response.StatusCode, memberFields.ReplaceAll(body, nil))
+		return err == nil && response.StatusCode != http.StatusServiceUnavailable
+	})
+	return result
+}
+
+func (q keyedRequest) want(c *cluster, host, part string) string {
+	c.t.Helper()
+	got := q.send(c, host)
+	if !strings.Contains(got, part) {
+		c.t.Errorf("%+v at %s: got %s, want %s", q, host, got, part)
+	}
+	return got
+}
+
+func TestIdempotencyKey_RepeatsTheFirstOutcome(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	c := newCluster(t, 3, append([]string{"--autopilot=false"}, clusterFlags...))
+	for _, m := range c.members {
+		c.position(m)
+	}
+	hosts := append(c.addresses(), c.proxy())
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	const key = " /api/v1/kv?key=a"
+	previous := keyedRequest{"previous", "POST /v3/kv/put", "", `{"key":"YQ==","prev_kv":true}`}
+	outcomes := map[keyedRequest]string{}
+	for i, step := range []struct {
+		keyedRequest
+		want string
+	}{
+		{keyedRequest{"too early", "PUT" + key, "If-Match: *", "0"}, "412 "},
+		{keyedRequest{"create", "PUT" + key, "If-None-Match: *", "1"}, `{"revision":2}`},
+		{keyedRequest{"swap", "PUT" + key, `If-Match: "9", "2"`, "2"}, `{"revision":3}`},
+		{keyedRequest{"delete", "DELETE" + key, "", ""}, `"deleted":true`},
+		{keyedRequest{"größe", "PUT" + key, "", "3"}, `{"revision":5}`},
+		{previous, `"value":"Mw=="`},
+		{keyedRequest{"txn", "POST /v3/kv/txn", "", `{"compare":[{"key":"Yg=="}],"success":[{"request_put":{"key":"Yg=="}}]}`}, `"succeeded":true`},
+		{keyedRequest{"any lease", "POST /v3/lease/grant", "", `{"TTL":600}`}, `"TTL":"600"`},
+		{keyedRequest{"lease 7", "POST /v3/lease/grant", "", `{"ID":7,"TTL":600}`}, "200 "},
+		{keyedRequest{"revoke", "POST /v3/lease/revoke", "", `{"ID":7}`}, "200 "},
+	} {
+		outcomes[step.keyedRequest] = step.keyedRequest.want(c, hosts[i%len(hosts)], step.want)
+	}
+	job := keyedRequest{"job", "POST /api/v1/queues/mail", "", "hello"}
+	job.want(c, hosts[0], `{"id":1,`)
+	outcomes[job] = `200 {"id":1,"duplicate":true}`
+	repeatAll := func() {
+		t.Helper()
+		for _, host := range hosts {
+			for q, first := range outcomes {
+				q.want(c, host, first)
+			}
+			keyedRequest{"job", job.line, "", "another body"}.want(c, host, fault.RequestIDReused.Text)
+			keyedRequest{"swap", "PUT" + key, "", "2"}.want(c, host, fault.RequestIDReused.Text)
+		}
+	}
+	repeatAll()
+
+	// Repetitions need no space, and records survive a crash.
+	c.killed(c.members...)()
+	c.ready()
+	alarms := pb.NewMaintenanceClient(c.c.ActiveConnection())
+	must(alarms.Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: c.members[0].id, Alarm: pb.AlarmType_NOSPACE}))
+	repeatAll()
+	keyedRequest{"new", "PUT" + key, "", ""}.want(c, hosts[3], fault.NoSpace.Text)
+	must(c.c.AlarmDisarm(t.Context(), &clientv3.AlarmMember{}))
+	c.wantEqual()
+
+	must(c.c.Compact(t.Context(), 9))
+	previous.want(c, hosts[3], fault.ResponseGone.Text)
+
+	// Each user has its own IDs.
+	for _, user := range []string{"root", "ann"} {
+		must(c.c.UserAdd(t.Context(), user, "secret"))
+		must(c.c.UserGrantRole(t.Context(), user, "root"))
+	}
+	anonymous := c.position(c.members[0])
+	must(c.c.AuthEnable(t.Context()))
+	for _, m := range c.members {
+		c.await("a new position", func() bool { return c.position(m) != anonymous })
+	}
+	for _, host := range slices.Backward(hosts) {
+		job.want(c, "root:secret@"+host, `{"id":2,`)
+		job.want(c, "ann:secret@"+host, `{"id":3,`)
+	}
+}
+
+func TestIdempotencyKey_IsIgnoredWhileTheFormatIsHeld(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	c := &cluster{t: t, program: release{"f27ee17baf1bd243e588e305a14ae3c5226604c7", 9, true}.program(t)}
+	c.bootstrap(1)
+	m, revision := c.members[0], 1
+	write := func() {
+		t.Helper()
+		for _, host := range []string{m.addr, c.proxy()} {
+			revision++
+			keyedRequest{"same", "PUT /api/v1/kv?key=a", "", ""}.want(c, host, fmt.Sprintf(`{"revision":%d}`, revision))
+		}
+		revision++
+		if _, err := c.clusterClient().Put(t.Context(), "a", ""); err != nil {
+			t.Error(err)
+		}
+	}
+	write()
+	c.stop(m)
+	m.program, m.flags = kvorum, []string{"--hold-format"}
+	c.start(m, "new")
+	c.ready()
+	write()
+
+	// A position from before a restore to this format.
+	ctx := metadata.AppendToOutgoingContext(t.Context(), requestid.Header, "id", requestid.PositionHeader, "1-0")
+	if _, err := m.client.Put(ctx, "a", ""); err == nil || !strings.Contains(err.Error(), fault.AttemptTooOld.Text) {
+		t.Errorf("a write with a position: %v", err)
+	}
+}
+
+// BenchmarkRequestIDs saturates three members with puts of 256 bytes from 512 callers. Each iteration is a run with IDs
+// and one without, in alternating order. It reports the median ratios of their rates, and of the members' CPU time per put.
+//
+//	go test ./test/crash -run - -bench RequestIDs -benchtime 15x
+func BenchmarkRequestIDs(b *testing.B) {
+	c := newCluster(b, 3, []string{"--quota-backend-bytes=-1"})
+	meter := func() (sum time.Duration, _ error) {
+		for _, m := range c.members {
+			used, err := cputime.Of(m.Process.Pid)
+			if err != nil {
+				return 0, err
+			}
+			sum += used
+		}
+		return sum, nil
+	}
+	run := func(withIDs bool) (rate, cpu float64) {
+		o := load.Options{Addr: c.members[0].addr, Others: c.addresses()[1:], Conns: 8, Streams: 64, Duration: time.Second, Meter: meter}
+		if withIDs {
+			o.Position = c.position(c.members[0])
+		}
+		r, err := load.Run(b.Context(), load.Put{Value: 256}, o)
+		if err == nil {
+			err = r.Err()
+		}
+		if err != nil {
+			b.Fatal(err)
+		}
+		return r.Rate(), float64(r.PerRequest(r.ServerCPU))
+	}
+	const recordBytesMax = 8 << 20
+	for requestid.ParsePosition(c.position(c.members[0])).Offset < recordBytesMax { // so that new records displace old ones
+		run(true)
+	}
+	samples := map[string][]float64{}
+	for first := true; b.Loop(); first = !first {
+		rate, cpu := map[bool]float64{}, map[bool]float64{}
+		for _, withIDs := range []bool{first, !first} {
+			rate[withIDs], cpu[withIDs] = run(withIDs)
+		}
+		for unit, value := range map[string]float64{
+			"rate-ratio": rate[true] / rate[false], "cpu-ratio": cpu[true] / cpu[false],
+			"plain-puts/s": rate[false], "plain-cpu-ns/put": cpu[false],
+		} {
+			samples[unit] = append(samples[unit], value)
+		}
+	}
+	for unit, values := range samples {
+		slices.Sort(values)
+		b.ReportMetric(values[len(values)/2], unit)
+	}
+}
