@@ -93,14 +93,14 @@ func (r generator) invalidCommand(t testing.TB) (b []byte) {
 		}
 		c = state.Command{Kind: kind, Encoded: q.Append(nil)}
 	case kind == state.ExpireRequests:
-		c = expireRequests(r.Uint64N(2000))
+		c = expireRequests(r.Uint64N(200))
 	case m != nil:
 		m = proto.Clone(m)
 		r.fill(m.ProtoReflect(), 4)
 		c = state.Command{Kind: kind, Request: m}
 	}
 	if r.IntN(4) == 0 { // different requests get the same digest, so records are replayed for the wrong ones
-		c.Identify(fmt.Sprint(r.IntN(20)), nil, requestid.Position{Offset: r.Uint64N(4000)})
+		c.Identify(fmt.Sprint(r.IntN(20)), nil, requestid.Position{Offset: r.Uint64N(2) * r.Uint64N(400)})
 	}
 	b = encode(t, c)
 	defer func() {

@@ -92,9 +92,10 @@ func (b *batch) applyOnce(c *Command) (Outcome, error) {
 	if record, found := log.Find(c.ID.key); found {
 		return b.repeat(c, record)
 	}
-	start, _ := log.Bounds()
+	start, end := log.Bounds()
 	otherHistory := since.History != 0 && since.History != b.next.Requests().End.History
-	if otherHistory || since.Offset < start {
+	rolledBack := since.Offset > end // all members have returned to older disks
+	if otherHistory || rolledBack || since.Offset < start {
 		return refuse(fault.AttemptTooOld), nil
 	}
 

@@ -114,6 +114,10 @@ func TestRequestID_NeedsItsFormatAndHistory(t *testing.T) {
 	late := m.withID(t, 1, increment)
 	m.apply(t, setHistoryID(2, 1))
 	m.wantRefusal(t, late, fault.AttemptTooOld)
+
+	ahead := m.withID(t, 2, increment)
+	ahead.ID.Since.Offset++
+	m.wantRefusal(t, ahead, fault.AttemptTooOld)
 }
 
 func TestRequestID_RecordsAreBounded(t *testing.T) {
@@ -157,7 +161,7 @@ func TestRequestID_KeepsItsEncoding(t *testing.T) {
 		m.withID(t, "grant", state.Command{Kind: state.LeaseGrant, Request: &pb.LeaseGrantRequest{ID: 7, TTL: 60}}),
 		m.withID(t, "refused", state.Command{Kind: state.LeaseRevoke, Request: &pb.LeaseRevokeRequest{ID: 8}}))
 	m.apply(t, expireRequests(1))
-	const want = "GOLDEN"
+	const want = "fd1755c33c913f04bb43fa819439b4ddb501000000000000000000000000000000010003616e6e ca4fcedd18c0ce17"
 	if got := fmt.Sprintf("%x %x", encode(t, put)[:put.HeaderBytes()], m.View().Checksum); got != want {
 		t.Errorf("command header and checksum are %s, want %s", got, want)
 	}

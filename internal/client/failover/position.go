@@ -39,7 +39,7 @@ func (p *Pool) Position(ctx context.Context) requestid.Position {
 func (p *Pool) expirePosition() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.position.asked = time.Time{}
+	p.mu.position.asked, p.mu.position.Offset = time.Time{}, 0
 }
 
 // renewPosition probes all endpoints, and waits for a report from another one than failed.
