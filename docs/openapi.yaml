@@ -221,6 +221,7 @@ paths:
       summary: Delete a key, if it exists
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: The key. Write any byte as %XX.}
+        - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
         - {name: If-Match, in: header, schema: {type: string}, description: 'The key must have one of these ETags, or with * must exist.'}
         - {name: If-None-Match, in: header, schema: {type: string}, description: 'The key must have none of these ETags, or with * must not exist.'}
       responses:
@@ -261,6 +262,7 @@ paths:
       summary: Write the body as the value of a key
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: The key. Write any byte as %XX.}
+        - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
         - {name: If-Match, in: header, schema: {type: string}, description: 'The key must have one of these ETags, or with * must exist.'}
         - {name: If-None-Match, in: header, schema: {type: string}, description: 'The key must have none of these ETags, or with * must not exist.'}
       requestBody:
@@ -475,11 +477,12 @@ paths:
         - {name: max_length, in: query, schema: {type: integer, format: int64}, description: Reject it if the queue has this many jobs.}
         - {name: id, in: query, schema: {type: string}, description: Idempotency key.}
         - {name: id_ttl, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: How long the key is remembered; default 10 minutes.}
+        - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
       requestBody:
         content: {application/octet-stream: {schema: {type: string, format: binary}}}
       responses:
         "200":
-          description: An earlier request with this id has added it.
+          description: An earlier request with this id or Idempotency-Key has added it.
           content: {application/json: {schema: {$ref: '#/components/schemas/QueueAdded'}}}
         "201":
           description: The job was added.

@@ -24,7 +24,7 @@ const retentionSteps = 20
 func (r Requests) Run(ctx context.Context, term state.Term) error {
 	var ends [retentionSteps]uint64 // a ring with the end of the records at each of the last steps
 	for step := 0; ; step = (step + 1) % retentionSteps {
-		records, expired := r.View().Requests(), ends[step]
+		records, expired := state.RequestsOf(r.View()), ends[step]
 		ends[step] = records.End.Offset
 		if expired > records.Start {
 			c := state.Command{Kind: state.ExpireRequests, Term: term, Encoded: binary.BigEndian.AppendUint64(nil, expired)}

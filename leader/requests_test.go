@@ -35,11 +35,11 @@ func TestRequests_ExpireAfterTheRetention(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(requestid.Retention)
-		if !m.View().Requests().Has(put.ID) {
+		if !state.RequestsOf(m.View()).Has(put.ID) {
 			t.Error("the record has expired early")
 		}
 		time.Sleep(time.Minute)
-		if m.View().Requests().Has(put.ID) {
+		if state.RequestsOf(m.View()).Has(put.ID) {
 			t.Error("the record has not expired")
 		}
 		time.Sleep(time.Hour)

@@ -60,8 +60,8 @@ type Requests struct {
 	log *requests.Log
 }
 
-// Requests returns the records of the requests that had an ID.
-func (v *View) Requests() Requests {
+// RequestsOf returns the records of the requests that had an ID.
+func RequestsOf(v *View) Requests {
 	r := Requests{Start: v.requestsStart, End: requestid.Position{Offset: v.requestsEnd}, log: v.core.requests}
 	if v.Format >= requestsFormat && v.LineageConfirmed {
 		r.End.History = binary.BigEndian.Uint64(v.Lineage.ID[:])
@@ -93,7 +93,7 @@ func (b *batch) applyOnce(c *Command) (Outcome, error) {
 		return b.repeat(c, record)
 	}
 	start, end := log.Bounds()
-	otherHistory := since.History != 0 && since.History != b.next.Requests().End.History
+	otherHistory := since.History != 0 && since.History != RequestsOf(b.next).End.History
 	rolledBack := since.Offset > end // all members have returned to older disks
 	if otherHistory || rolledBack || since.Offset < start {
 		return refuse(fault.AttemptTooOld), nil

@@ -26,7 +26,7 @@ func setHistoryID(id, replaces byte) state.Command {
 
 // withID gives a command an ID and the machine's current position.
 func (b *testMachine) withID(t *testing.T, id any, c state.Command) state.Command {
-	c.Identify(fmt.Sprint(id), encode(t, c)[c.HeaderBytes():], b.View().Requests().End)
+	c.Identify(fmt.Sprint(id), encode(t, c)[c.HeaderBytes():], state.RequestsOf(b.View()).End)
 	return c
 }
 
@@ -105,7 +105,7 @@ func TestRequestID_NeedsItsFormatAndHistory(t *testing.T) {
 	held := newTestMachineWithFormat(t, 9, false)
 	held.apply(t, setHistoryID(1, 0))
 	held.wantRefusal(t, held.withID(t, 1, increment), fault.NotCapable)
-	if position := held.View().Requests().End; position != (requestid.Position{}) {
+	if position := state.RequestsOf(held.View()).End; position != (requestid.Position{}) {
 		t.Errorf("format 9 has the position %v", position)
 	}
 
@@ -128,7 +128,7 @@ func TestRequestID_RecordsAreBounded(t *testing.T) {
 	oldest := m.withID(t, "oldest", increment)
 	m.apply(t, oldest)
 	entry := make([]state.Command, 1000)
-	for n := 0; m.View().Requests().End.Offset <= bytesMax; {
+	for n := 0; state.RequestsOf(m.View()).End.Offset <= bytesMax; {
 		m.wantRefusal(t, oldest, nil)
 		for i := range entry {
 			entry[i] = m.withID(t, n, state.Command{Kind: state.LeaseRevoke, Encoded: []byte{}})
@@ -137,7 +137,7 @@ func TestRequestID_RecordsAreBounded(t *testing.T) {
 		m.apply(t, entry...)
 	}
 	restoreToNewMachine(t, m)
-	records := m.View().Requests()
+	records := state.RequestsOf(m.View())
 	if size := records.End.Offset - records.Start; size > bytesMax || !records.Has(entry[0].ID) {
 		t.Errorf("the records have %d bytes, and contain the newest: %v", size, records.Has(entry[0].ID))
 	}

@@ -70,7 +70,7 @@ func (c *client) repeatWrites(id int) {
 		}
 		view := m.state.View()
 		r := &repeatedWrite{
-			client: c, id: id, since: view.Requests().End, sinceIndex: uint64(view.Index),
+			client: c, id: id, since: state.RequestsOf(view).End, sinceIndex: uint64(view.Index),
 			kind: opPut, request: &pb.PutRequest{Key: []byte("counter"), PrevKv: true},
 		}
 		if w.users.IntN(2) == 0 {
@@ -157,7 +157,7 @@ func (w *world) expireRequests() {
 		if m := w.anyRunning(); m != nil && view != nil {
 			o := w.record(&client{w: w, id: 1001}, opEvent, m)
 			o.request, o.expiresUpTo = new(commandpb.TimestampRequest), uint64(view.Index) // the model ignores this request
-			o.submit(state.Command{Kind: state.ExpireRequests, Encoded: binary.BigEndian.AppendUint64(nil, view.Requests().End.Offset)})
+			o.submit(state.Command{Kind: state.ExpireRequests, Encoded: binary.BigEndian.AppendUint64(nil, state.RequestsOf(view).End.Offset)})
 		}
 		w.expireRequests()
 	})

@@ -49,7 +49,7 @@ func (r *RequestIDs) Run(ctx context.Context) {
 
 func (r *RequestIDs) sample() *recordsSample {
 	now := time.Now()
-	records := r.backend.View().Requests()
+	records := state.RequestsOf(r.backend.View())
 	return &recordsSample{records.Start, records.End.Offset, now}
 }
 
@@ -97,5 +97,5 @@ func (ws *Writes) admitRepetition(ctx context.Context, w *Write) bool {
 	}
 	w.command.ID.Since.Offset = 0 // if the record is dropped meanwhile, the command is refused
 	w.full = false
-	return ws.backend.View().Requests().Has(w.command.ID)
+	return state.RequestsOf(ws.backend.View()).Has(w.command.ID)
 }

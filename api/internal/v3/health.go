@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/state"
 )
 
 // health reports that the server accepts calls. Whether the member works is reported
@@ -25,7 +26,7 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 	if r.Service != "" {
 		return nil, status.Error(codes.NotFound, "unknown service")
 	}
-	if position := h.backend.View().Requests().End; position.History != 0 {
+	if position := state.RequestsOf(h.backend.View()).End; position.History != 0 {
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
 	}
 	return &pb.HealthCheckResponse{Status: pb.HealthCheckResponse_SERVING}, nil
