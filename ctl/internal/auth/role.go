@@ -121,11 +121,14 @@ func roleGrantCommand(a *cli.App) *cobra.Command {
 <range_end>. A permission for the same keys is replaced.
 
 --service, --queue and --lock take the place of <key>. To use one, a role needs readwrite;
-to inspect it, read.`,
+to inspect it, read. With --prefix, they select all names that begin with their value. The
+keys of a lock begin with its name, so "--lock shop- --prefix" covers every key that begins
+with shop-, and the records of the locks' holders.`,
 		Example: `
 {{program}} role grant-permission app readwrite /app/ --prefix
 {{program}} role grant-permission app read /config
 {{program}} role grant-permission app readwrite --service web --queue mail --lock cron
+{{program}} role grant-permission shop readwrite --prefix --service shop- --queue shop- --lock shop-
 {{program}} role grant-permission auditor read "" --prefix    # all keys`,
 		ValidArgsFunction: a.CompleteKey(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -138,7 +141,7 @@ to inspect it, read.`,
 				return exit.BadArgsf("invalid permission type: %s", args[1])
 			}
 			if named.given() {
-				all, err := named.parse(args[2:], keys)
+				all, err := named.parse(args[2:], keys, cmd.ErrOrStderr())
 				if err != nil {
 					return err
 				}
@@ -172,7 +175,7 @@ cannot be revoked.`,
 		ValidArgsFunction: a.CompleteKey(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if named.given() && len(args) > 0 {
-				all, err := named.parse(args[1:], keys)
+				all, err := named.parse(args[1:], keys, cmd.ErrOrStderr())
 				if err != nil {
 					return err
 				}

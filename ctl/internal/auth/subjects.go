@@ -3,6 +3,7 @@ package auth
 import (
 	"context"
 	"fmt"
+	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -17,8 +18,6 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/machines"
-	"github.com/kvorum/kvorum/internal/client/queue"
-	"github.com/kvorum/kvorum/internal/client/services"
 )
 
 // subjects are the flags that name services, queues, locks and reports instead of keys.
@@ -34,27 +33,21 @@ func (s *subjects) register(fs *pflag.FlagSet) {
 func (s *subjects) given() bool { return len(s.services)+len(s.queues)+len(s.locks)+len(s.reports) > 0 }
 
 // parse returns the subjects that the flags name. keys are the arguments after the role and the permission.
-func (s *subjects) parse(keys []string, flags keyArgs) (all []rights.Subject, err error) {
-	if len(keys) > 0 || flags != (keyArgs{}) {
-		return nil, exit.BadArgsf("--reports, --service, --queue and --lock cannot be combined with a key, --prefix or --from-key")
+func (s *subjects) parse(keys []string, flags keyArgs, warnings io.Writer) (all []rights.Subject, err error) {
+	if len(keys) > 0 || flags.fromKey {
+		return nil, exit.BadArgsf("--reports, --service, --queue and --lock cannot be combined with a key or --from-key")
 	}
-	for _, name := range s.services {
-		if err := services.CheckName("--service", name); err != nil {
-			return nil, exit.BadArgsf("%w", err)
+	for _, flag := range []struct {
+		kind  rights.Kind
+		names []string
+	}{{rights.Services, s.services}, {rights.Queues, s.queues}, {rights.Locks, s.locks}} {
+		for _, name := range flag.names {
+			selected, err := flag.kind.Select(name, flags.prefix, warnings)
+			if err != nil {
+				return nil, exit.BadArgsf("%w", err)
+			}
+			all = append(all, selected.Subject)
 		}
-		all = append(all, rights.Service(name))
-	}
-	for _, name := range s.queues {
-		if err := queue.CheckName(name); err != nil {
-			return nil, exit.BadArgsf("--queue %q: the %w", name, err)
-		}
-		all = append(all, rights.Queue(name))
-	}
-	for _, name := range s.locks {
-		if name == "" {
-			return nil, exit.BadArgsf("--lock is empty")
-		}
-		all = append(all, rights.Lock(name))
 	}
 	for _, folder := range s.reports {
 		if folder == "" {

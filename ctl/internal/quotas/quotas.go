@@ -57,19 +57,21 @@ func setCommand(a *cli.App) *cobra.Command {
 	var size string
 	cmd := &cobra.Command{
 		Use:   "set [prefix]",
-		Short: "Set the quota of a prefix, queue, service or user",
+		Short: "Set the quota of a prefix, queue, service, lock or user",
 		Long: `Set the quota of a prefix, or with --for-user that of a user. A limit that is not
 given stays as it is, and 0 removes one. Bytes include history until it is
 compacted. Prefixes with quotas cannot overlap.
 
---queue and --service select the prefixes of a queue or service. A service has two,
-for its endpoints and for its records, and each gets the limits.`,
+--queue, --service and --lock select the prefixes of a queue, service or lock. A
+service or lock has two, and each gets the limits. With --prefix, all names that
+begin with the given one share the quota.`,
 		Example: `
 {{program}} quota set /shop/ --bytes 1GiB --keys 100000
 {{program}} quota set --queue mail --bytes 100MiB
+{{program}} quota set --lock shop- --prefix --keys 1000
 {{program}} quota set --for-user alice --leases 1000 --watchers 5000`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			path, queries, err := t.requests(args)
+			path, queries, err := t.requests(args, cmd.ErrOrStderr())
 			if err != nil {
 				return exit.BadArgsf("%w", err)
 			}
@@ -140,16 +142,16 @@ func deleteCommand(a *cli.App) *cobra.Command {
 	var t target
 	cmd := &cobra.Command{
 		Use:   "delete [prefix]",
-		Short: "Delete the quota of a prefix, queue, service or user",
+		Short: "Delete the quota of a prefix, queue, service, lock or user",
 		Example: `
 {{program}} quota delete /shop/
 {{program}} quota delete --for-user alice`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			path, queries, err := t.requests(args)
+			path, queries, err := t.requests(args, cmd.ErrOrStderr())
 			if err != nil {
 				return exit.BadArgsf("%w", err)
 			}
-			// A service may have only one of its quotas, so an error does not end the loop.
+			// A service or lock may have only one of its quotas, so an error does not end the loop.
 			for i, query := range queries {
 				err = cmp.Or(err, send(a, cmd, http.MethodDelete, path, query, func(_ list, p *printer.Printer) {
 					if i == len(queries)-1 && err == nil {

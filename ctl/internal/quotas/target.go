@@ -2,56 +2,61 @@ package quotas
 
 import (
 	"errors"
-	"fmt"
+	"io"
 	"net/url"
 
 	"github.com/spf13/pflag"
 
-	"github.com/kvorum/kvorum/internal/client/queue"
-	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/format/subject"
 )
 
 // target holds the flags that say whose quota a command changes, instead of a prefix.
-type target struct{ user, queue, service string }
+type target struct {
+	user, queue, service, lock string
+	isPrefix                   bool // queue, service or lock is the beginning of names
+}
 
 func (t *target) register(fs *pflag.FlagSet, verb string) {
 	fs.StringVar(&t.user, "for-user", "", verb+" the quota of this user")
 	fs.StringVar(&t.queue, "queue", "", verb+" the quota of this queue")
 	fs.StringVar(&t.service, "service", "", verb+" the quota of this service")
+	fs.StringVar(&t.lock, "lock", "", verb+" the quota of this lock or election")
+	fs.BoolVar(&t.isPrefix, "prefix", false, "all queues, services or locks whose names begin with the given one")
 }
 
 // requests returns the path of the target's quotas, and a query for each of them. prefixes are the arguments of the
 // command.
-func (t target) requests(prefixes []string) (path string, queries []url.Values, err error) {
+func (t target) requests(prefixes []string, warnings io.Writer) (path string, queries []url.Values, err error) {
 	given := len(prefixes)
-	for _, name := range []string{t.user, t.queue, t.service} {
+	for _, name := range []string{t.user, t.queue, t.service, t.lock} {
 		if name != "" {
 			given++
 		}
 	}
+	var selected rights.Selection
 	switch {
-	case given != 1 && t.queue == "" && t.service == "":
+	case given != 1 && t.queue+t.service+t.lock == "":
 		return "", nil, errors.New("specify either one prefix or --for-user")
 	case given != 1:
-		return "", nil, errors.New("specify only one of a prefix, --queue, --service and --for-user")
+		return "", nil, errors.New("specify only one of a prefix, --queue, --service, --lock and --for-user")
+	case t.user != "" && t.isPrefix:
+		return "", nil, errors.New("--prefix cannot be combined with --for-user")
 	case t.user != "":
 		return "quotas/user", []url.Values{{"user": {t.user}}}, nil
 	case t.queue != "":
-		if err := queue.CheckName(t.queue); err != nil {
-			return "", nil, fmt.Errorf("--queue %q: the %w", t.queue, err)
-		}
-		prefixes = []string{subject.QueuePrefix(t.queue)}
+		selected, err = rights.Queues.Select(t.queue, t.isPrefix, warnings)
 	case t.service != "":
-		if err := services.CheckName("--service", t.service); err != nil {
-			return "", nil, err
-		}
-		prefixes = subject.ServicePrefixes(t.service)
+		selected, err = rights.Services.Select(t.service, t.isPrefix, warnings)
+	case t.lock != "":
+		selected, err = rights.Locks.Select(t.lock, t.isPrefix, warnings)
+	default:
+		selected.Prefixes = prefixes
 	}
-	for _, prefix := range prefixes {
+	for _, prefix := range selected.Prefixes {
 		queries = append(queries, url.Values{"prefix": {prefix}})
 	}
-	return "quotas/prefix", queries, nil
+	return "quotas/prefix", queries, err
 }
 
 // titleCell returns text as a further cell of the table of prefixes, if that contains a queue or a service.
