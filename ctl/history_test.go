@@ -60,6 +60,8 @@ func TestHistory_UndoAMistake(t *testing.T) {
 	}
 	do("older changes", "events", "/config/", "--limit=2")
 	do("history --prefix /config/", "history", "/config/")
+	do(" events /config/", "history", "/config/")
+	do(" events /config/", "history", "--prefix", "/config/")
 	do("Restored 2 keys as of revision 4.\nDeleted 1 key that did not exist at revision 4.", "restore-prefix", "/config/", "--at", at)
 	do("Nothing was changed", "restore-prefix", "/config/", "--at", at)
 	do("/config/gone\nhere\n/config/limits\nburst: 40\nrate: 100\n/other\n2\n", "get", "/", "--prefix")

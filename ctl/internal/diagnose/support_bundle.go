@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"net/url"
 	"os"
 	"regexp"
@@ -173,6 +174,14 @@ type asker struct {
 	cfg clientv3.Config // contains the user's token
 }
 
+// describeStatus returns the error for an unsuccessful response.
+func describeStatus(path string, r apiclient.Response) error {
+	if r.Status == http.StatusNotFound && strings.HasPrefix(path, "/debug/pprof/") {
+		return errors.New("it was started without --enable-pprof")
+	}
+	return fmt.Errorf("status %d: %s", r.Status, printer.Shorten(string(r.Body), 200))
+}
+
 // get returns the response of the first endpoint that has one.
 func (k asker) get(ctx context.Context, endpoints []string, path string, query url.Values) (body []byte, err error) {
 	for _, endpoint := range endpoints {
@@ -189,7 +198,7 @@ func (k asker) get(ctx context.Context, endpoints []string, path string, query u
 			return r.Body, nil
 		}
 		if errors.As(err, new(*apiclient.Error)) {
-			err = fmt.Errorf("status %d: %s", r.Status, printer.Shorten(string(r.Body), 200))
+			err = describeStatus(path, r)
 		}
 	}
 	return nil, err
@@ -264,7 +273,7 @@ func (k asker) member(ctx context.Context, name, id string, endpoints []string) 
 		body, err := k.get(ctx, []string{endpoint}, one.path, one.query)
 		switch {
 		case err != nil && strings.HasPrefix(one.path, "/debug/"):
-			k.miss("profiles of "+name, errors.New("it was started without --enable-pprof"))
+			k.miss("profiles of "+name, err)
 			return
 		case err != nil:
 			k.miss(one.about+" of "+name, err)

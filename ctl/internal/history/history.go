@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
@@ -92,6 +93,9 @@ keys are listed by "events <prefix>".`,
 					if err != nil {
 						return err
 					}
+					if slices.ContainsFunc(all, func(c ChangedKey) bool { return c.Type != "created" }) {
+						defer cmd.PrintErrln("Only the last change of each key is listed.", eventsHint(cmd, args[0]))
+					}
 					return printChanges(a, cmd, get, all, more)
 				}
 				found, err := get.History(args[0], limit)
@@ -101,7 +105,8 @@ keys are listed by "events <prefix>".`,
 				if len(found.Versions) == 0 {
 					f := &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("no such key in the history: %q", args[0])}
 					if strings.HasSuffix(args[0], "/") {
-						f.Hint = fmt.Sprintf("For the keys with this prefix, run '%s history --prefix %s'.", cli.Program, args[0])
+						f.Hint = fmt.Sprintf("For the last change of each key with this prefix, run '%s history --prefix %s'.\n%s",
+							cli.Program, shell.Quote(args[0]), eventsHint(cmd, args[0]))
 					}
 					return f
 				}
@@ -117,6 +122,10 @@ keys are listed by "events <prefix>".`,
 	cmd.Flags().IntVar(&limit, "limit", limit, "maximum number of changes, up to 1000")
 	cmd.Flags().BoolVar(&prefix, "prefix", false, "list the last change of each key that begins with <key>")
 	return cmd
+}
+
+func eventsHint(cmd *cobra.Command, prefix string) string {
+	return "For all changes, run: " + cmd.Root().Name() + " events " + shell.Quote(prefix)
 }
 
 // lastChanges returns the last change of each key with a prefix, newest first.
