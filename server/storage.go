@@ -8,9 +8,12 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/member"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/wal"
 )
 
 // shutdownTimeout is the deadline of a shutdown. It is longer than that of the member, whose error
@@ -43,6 +46,11 @@ func (s *Server) openStorage(ctx context.Context, o member.Options) (*member.Mem
 		initialMembers = append(initialMembers, state.Member{ID: id, PeerURLs: seed.PeerURLs})
 	}
 	m, err := member.OpenOrRepair(ctx, o, initialMembers)
+	if o.Restored && o.Fresh && errors.As(err, new(*wal.IdentityError)) {
+		dir := logDir(s.Settings, s.dir)
+		return nil, fmt.Errorf("%w; restored data needs an empty --wal-dir: if no other member uses %s, move the old "+
+			"log aside with `%s`, and start again", err, dir, moveLogCommand(dir))
+	}
 	if err == nil {
 		s.dir.KeepReserve()
 	}
@@ -104,4 +112,10 @@ func withDeadline(stopping <-chan struct{}, timeout time.Duration, run func() er
 	case <-time.After(timeout):
 		return fmt.Errorf("the server did not stop within %v, %w", timeout, errDiskHangs)
 	}
+}
+
+// moveLogCommand returns a shell command that moves the segments of a log into a new subdirectory. The directory itself
+// stays, because it may be a mount point.
+func moveLogCommand(dir string) string {
+	return fmt.Sprintf("(cd %s && mv *.wal $(mktemp -d %sXXXXXX))", shell.Quote(dir), datadir.Replaced)
 }

@@ -18,7 +18,7 @@ func TestGuides_RestoreOnePrefix(t *testing.T) {
 	r.clientEnv = r.env // the reader is root
 	r.here = strings.NewReplacer("127.0.0.1:23791", port.Free(t), "127.0.0.1:23801", port.Free(t), "4711", "2")
 	r.run(t, "kvorum put /config/colour blue && kvorum backup now")
-	r.run(t, "kvorum del /config/colour && kvorum put /other 1 && kvorum compaction 4")
+	r.run(t, "kvorum del /config/colour && kvorum put /other 1 && kvorum put /config/added 1 && kvorum compaction 4")
 
 	_, err := r.try(t.Context(), r.env, "kvorum restore-prefix /config/ --at 2")
 	title := regexp.MustCompile(`see "(.*)" in the manual \(docs/backup.md\)`).FindStringSubmatch(fmt.Sprint(err))
@@ -29,6 +29,22 @@ func TestGuides_RestoreOnePrefix(t *testing.T) {
 	section, _, _ = strings.Cut(section, "\n#")
 	r.follow(t, steps(section))
 	r.expect(t, r.env, step{command: "kvorum get --prefix /", prints: "/config/colour blue /other 1"}, false)
+	r.run(t, `test -z "$(kvorum get /config/added)"`)
+
+	// The command prints the steps of the manual, and never replaces existing data.
+	r.work = t.TempDir()
+	const restore = "kvorum restore --prefix /config/ --data-dir scratch"
+	printed, err := r.try(t.Context(), r.env, restore)
+	var documented []string
+	for _, s := range steps(section) {
+		documented = append(documented, s.command)
+	}
+	if other := missed("```\n"+printed+"```", documented); err != nil || len(other) > 0 || !strings.Contains(printed, "--prune") {
+		t.Errorf("error: %v; the manual lacks %q; printed:\n%s", err, other, printed)
+	}
+	if _, err := r.try(t.Context(), r.env, restore); !strings.Contains(fmt.Sprint(err), "new or empty directory") {
+		t.Errorf("a restore into a directory with data: %v", err)
+	}
 }
 
 // TestGuides_FreeAPrefixQuota follows the advice of a write that exceeds the quota of a prefix.

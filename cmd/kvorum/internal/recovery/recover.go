@@ -31,7 +31,8 @@ is missing.
 
 Stop the servers first. Nothing in the old directories changes. They can be copies: the
 command needs identity.json, synced, table, wal and received. Specify all of them at once, or run the
-command on each machine and compare the output.
+command on each machine and compare the output. If a server had a --wal-dir, first make wal in
+its data directory a link to it.
 
 To restore a backup, use "kvorum restore".`,
 		Example: `

@@ -147,7 +147,7 @@ const bumpDefault = 1_000_000_000
 // RestoreCommand returns the command restore.
 func RestoreCommand(*cli.App) *cobra.Command {
 	var o restore.ArchiveOptions
-	var at, identity, name string
+	var at, identity, name, prefix string
 	cmd := &cobra.Command{
 		Use:   "restore [LOCATION]",
 		Short: "Restore the data of a cluster from its backups",
@@ -161,12 +161,16 @@ The revision is bumped far above the last saved one, and earlier history is comp
 makes clients that have seen later revisions, such as Kubernetes caches, read everything
 again. --bump-revision=0 disables it.
 
+With --prefix, the cluster keeps running. The command restores a temporary copy into a new
+--data-dir, with its history, and prints the steps that copy the prefix to the cluster.
+
 LOCATION is the value of --backup-to: a directory, or ` + backupurl.Forms() + `.
 It is not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
 		Example: `
 kvorum restore /mnt/backups
 kvorum restore /mnt/backups --at "2026-12-22 15:04:05"
-kvorum restore /mnt/backups --at 10m          # ten minutes ago`,
+kvorum restore /mnt/backups --at 10m          # ten minutes ago
+kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			local.UseServiceBackups()
@@ -174,6 +178,12 @@ kvorum restore /mnt/backups --at 10m          # ten minutes ago`,
 			settings, err := local.ServerSettings(name)
 			if err != nil {
 				return err
+			}
+			if cmd.Flags().Changed("prefix") {
+				if err := checkPrefixRestore(prefix, o.DataDir); err != nil {
+					return err
+				}
+				o.BumpRevision = 0
 			}
 			chosen := o.DataDir != "" || name != ""
 			o.DataDir = cmp.Or(o.DataDir, settings.DataDir)
@@ -210,19 +220,11 @@ kvorum restore /mnt/backups --at 10m          # ten minutes ago`,
 			for line := range strings.Lines(r.Warning) {
 				fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", strings.TrimSpace(line))
 			}
-			if r.Kept != "" {
-				fmt.Fprintf(out, "The previous data is now in %s. Delete it when you no longer need it.\n", r.Kept)
+			if prefix != "" {
+				printPrefixSteps(out, prefix, o.DataDir)
+				return nil
 			}
-			fmt.Fprintf(out, "Start the server, with its other flags but without --initial-cluster:\n\n  %s\n",
-				local.StartCommand(o.DataDir, o.DataDir))
-			if all := local.DataDirs(); !chosen && r.Kept == "" && len(all) > 1 {
-				fmt.Fprintf(out, "\nThe other members on this machine are unchanged. To restore in place of one, add "+
-					"--name with one of %s.\n", strings.Join(local.BaseNames(all), ", "))
-			}
-			kept, err := keepCA(r.Kept, o.DataDir)
-			fmt.Fprintln(out)
-			printAfterRestore(out, o.DataDir, kept, nil)
-			return err
+			return finishRestore(out, o.DataDir, r.Kept, chosen)
 		},
 	}
 	fs := cmd.Flags()
@@ -232,6 +234,26 @@ kvorum restore /mnt/backups --at 10m          # ten minutes ago`,
 	fs.StringVar(&name, "name", "", "name of the member on this machine, if its server has --name but no --data-dir")
 	fs.StringVar(&identity, "identity", "", "file with the age private key for encrypted backups")
 	fs.Uint64Var(&o.BumpRevision, "bump-revision", bumpDefault, "increase the revision by this number; 0 keeps revisions and history unchanged")
+	fs.StringVar(&prefix, "prefix", "", "restore a temporary copy, and print how to copy this prefix to the running cluster")
+	cmd.MarkFlagsMutuallyExclusive("prefix", "bump-revision")
 	addHistoryFlag(cmd, &o)
 	return cmd
+}
+
+// finishRestore keeps the CA of the previous data, if there was any, and prints how to start the restored cluster.
+// chosen is false if dataDir is the default.
+func finishRestore(out io.Writer, dataDir, previous string, chosen bool) error {
+	if previous != "" {
+		fmt.Fprintf(out, "The previous data is now in %s. Delete it when you no longer need it.\n", previous)
+	}
+	fmt.Fprintf(out, "Start the server, with its other flags but without --initial-cluster:\n\n  %s\n",
+		local.StartCommand(dataDir, dataDir))
+	if all := local.DataDirs(); !chosen && previous == "" && len(all) > 1 {
+		fmt.Fprintf(out, "\nThe other members on this machine are unchanged. To restore in place of one, add "+
+			"--name with one of %s.\n", strings.Join(local.BaseNames(all), ", "))
+	}
+	kept, err := keepCA(previous, dataDir)
+	fmt.Fprintln(out)
+	printAfterRestore(out, dataDir, kept, nil)
+	return err
 }

@@ -3,9 +3,12 @@ package recovery
 import (
 	"fmt"
 	"io"
+	"path/filepath"
 	"regexp"
 	"strings"
 
+	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/server/restore"
 )
 
@@ -19,7 +22,12 @@ func printDamage(w io.Writer, all []restore.Remains) {
 		if r.Err != nil || len(r.Damage) == 0 {
 			continue
 		}
-		fmt.Fprintf(w, "\n%s is damaged:\n", r.Dir)
+		if log := filepath.Join(r.Dir, datadir.Log); isAbsent(log) {
+			fmt.Fprintf(w, "\n%s has no write-ahead log. If its server had a --wal-dir, link that by its absolute path, "+
+				"and run this command again:\n\n  ln -s WAL-DIRECTORY %s\n\nOtherwise it is damaged:\n", r.Dir, shell.Quote(log))
+		} else {
+			fmt.Fprintf(w, "\n%s is damaged:\n", r.Dir)
+		}
 		for _, err := range r.Damage {
 			fmt.Fprintf(w, "  - %s\n", remedy.ReplaceAllString(strings.ReplaceAll(err.Error(), "\n", "; "), ""))
 		}
