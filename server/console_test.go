@@ -434,7 +434,8 @@ func TestConsole_Samples(t *testing.T) {
 		must(t, err)
 		last = b.get("samples")
 		for i, writes := range last["writes"].([]any) {
-			if writes.(float64) > 0 && last["write_p50_ms"].([]any)[i] != nil && last["sync_ms"].([]any)[i] != nil {
+			rate, _ := writes.(float64) // null after an interruption
+			if rate > 0 && last["write_p50_ms"].([]any)[i] != nil && last["sync_ms"].([]any)[i] != nil {
 				return true
 			}
 		}

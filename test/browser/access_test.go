@@ -30,3 +30,12 @@ func TestAccess_ShowsASuspension(t *testing.T) {
 	p.sees("The user kim is suspended.")
 	p.sees("No access")
 }
+
+func TestAccess_OpensWithAKeyOfTheUser(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	enableAuth(t, cluster.Client())
+	p := open(t, cluster.Endpoints()[0], "#/access")
+	p.signIn("kim")
+	p.await("the user's folder", `document.querySelector('input[aria-label=Key]').value === '/config/'`)
+	p.seesNo("No access")
+}

@@ -514,3 +514,14 @@ func TestReadOnlyConsole(t *testing.T) {
 	put(t, cluster.Client(), "/config/colour", "green")
 	p.sees("blue green")
 }
+
+func TestKeys_OpensTheFoldersRatherThanTheLocks(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	put(t, cluster.Client(), "/config/colour", "blue", "shop-cron/1", "")
+	p := open(t, cluster.Endpoints()[0], "#/keys")
+	p.await("the folder /", `location.hash === '#/keys/'`)
+	p.sees("config/colour")
+	p.seesNo("shop-cron/1")
+	p.click("top")
+	p.sees("shop-cron/1")
+}

@@ -108,8 +108,11 @@ func (a *API) Run(ctx context.Context) {
 	counting.Go(func() { a.census.run(ctx) })
 	second := time.NewTicker(time.Second)
 	defer second.Stop()
+	var totals reading
 	for {
-		a.samples.measure(a.readTotals(time.Now()))
+		behind := a.isBehind(ctx, totals)
+		totals = a.readTotals(time.Now(), behind)
+		a.samples.measure(totals)
 		a.gate.Clients.DrainUsage(time.Now())
 		select {
 		case <-ctx.Done():

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"math"
 	"slices"
 	"sync"
@@ -50,6 +51,7 @@ type reading struct {
 	writes, reads, events uint64
 	requests              distribution
 	syncs                 health.Syncs
+	behind                bool // the member may not have applied all writes of the cluster
 }
 
 // distribution is the state of a histogram.
@@ -58,9 +60,24 @@ type distribution struct {
 	buckets map[float64]uint64 // observations up to each bound
 }
 
-func (a *API) readTotals(now time.Time) reading {
+// isBehind reports whether this member may lack writes of the cluster, given the last reading. After an interruption,
+// it waits briefly for the member to catch up: the missed writes must not count towards the second that applies them.
+func (a *API) isBehind(ctx context.Context, last reading) bool {
+	const frozenAfter, catchUpTimeout = 2 * time.Second, time.Second / 2
+	s := a.backend.Status()
+	frozen := !last.at.IsZero() && time.Since(last.at) > frozenAfter
+	if interrupted := frozen || last.behind || s.CutOff || s.Recovery != nil; !interrupted {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	return a.backend.Barrier(ctx) != nil
+}
+
+func (a *API) readTotals(now time.Time, behind bool) reading {
 	f := a.backend.BriefFacts()
 	r := reading{at: now, bytes: f.Total, writes: f.Writes, reads: a.gate.Reads.Ranges(), events: f.Events, syncs: *f.Syncs}
+	r.behind = behind
 	r.requests.count, _, r.requests.buckets = a.gate.Writes.WriteSeconds().Read()
 	return r
 }
@@ -77,7 +94,9 @@ func (s *samples) measure(r reading) {
 	s.mu.last = r
 	second := r.at.Unix()
 	gap := second - s.mu.end
-	if last.at.IsZero() || gap < 0 || gap > samplesMax { // the clock was set
+	starting := last.at.IsZero() || (last.behind && s.mu.count == 0)
+	clockWasSet := gap < 0 || gap > samplesMax
+	if starting || clockWasSet {
 		s.mu.end, s.mu.count = second, 0
 		return
 	}
@@ -101,8 +120,12 @@ func (r reading) until(next reading) sample {
 	if next.syncs.Count > r.syncs.Count {
 		sync = float32(r.syncs.Until(next.syncs).Seconds() * 1000)
 	}
+	writes := rate(r.writes, next.writes)
+	if r.behind || next.behind {
+		writes = noSample.writes
+	}
 	return sample{
-		writes: rate(r.writes, next.writes), reads: rate(r.reads, next.reads), events: rate(r.events, next.events),
+		writes: writes, reads: rate(r.reads, next.reads), events: rate(r.events, next.events),
 		p50: requests.quantile(0.5), p99: requests.quantile(0.99), sync: sync,
 	}
 }

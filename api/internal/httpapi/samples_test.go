@@ -41,6 +41,16 @@ func TestSamples(t *testing.T) {
 	if one = second(3); one.writes != 10 || s.mu.ring[(total.at.Unix()-1)%samplesMax].writes != 10 || s.mu.count != 5 {
 		t.Errorf("three seconds: %+v, %d samples", one, s.mu.count)
 	}
+	// The writes that a member applies while it catches up were made earlier.
+	for _, total.behind = range []bool{true, false} {
+		total.writes += 1000
+		if one = second(1); !math.IsNaN(float64(one.writes)) {
+			t.Errorf("while catching up: %v writes", one.writes)
+		}
+	}
+	if one = second(1); one.writes != 0 {
+		t.Errorf("after catching up: %v writes", one.writes)
+	}
 	// After a long pause, the time in between is unknown.
 	second(60)
 	if before := s.mu.ring[(total.at.Unix()-1)%samplesMax].writes; !math.IsNaN(float64(before)) {

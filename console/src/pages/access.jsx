@@ -5,6 +5,7 @@ import { Command, Failure, Level, Text } from '../parts.jsx';
 import { Fragment, h, useState } from '../preact.js';
 import { link } from '../route.js';
 import { api, covers, isAdmin, mayManage, rightsOf, shared, signIn, useResult, v3 } from '../server.js';
+import { INTERNAL } from '../store.js';
 
 const everything = { role: 'root', read: true, write: true, from: '\0', to: '\0' };
 
@@ -31,6 +32,12 @@ function rangeOf({ from, to }) {
   if (from === '\0' && to === '\0') return { prefix: '' };
   if (to === '') return { key: start };
   return btoa(to) === endOf(start) ? { prefix: start } : { from: start, to: to === '\0' ? null : fromBase64(btoa(to)) };
+}
+
+/** A key that the rights cover, preferably a folder of the user's own. */
+function exampleKey(rights) {
+  const keys = rights.map(right => (covers(right, '/') ? '/' : fromBase64(btoa(right.from))));
+  return keys.find(key => key.startsWith('/') && !key.startsWith(INTERNAL)) ?? keys[0] ?? '/';
 }
 
 const verb = r => (r.read && r.write ? 'read and write' : r.write ? 'write' : 'read');
@@ -108,7 +115,7 @@ function Enable({ cluster, close }) {
 export function Access({ route, cluster }) {
   const { value, error, reload } = useResult(() => (cluster.auth ? load() : null), [cluster.auth]);
   const [name, setName] = useState(route.query.get('user') ?? shared.session?.user);
-  const [key, setKey] = useState(route.query.get('key') ?? '/');
+  const [typedKey, setKey] = useState(route.query.get('key'));
   const [dialog, setDialog] = useState(null);
   if (!cluster.auth) {
     return (
@@ -142,8 +149,10 @@ export function Access({ route, cluster }) {
     reload();
   };
   const blocked = suspended.includes(user?.name);
-  const hits = roles
-    .filter(r => !blocked && user?.roles.includes(r.name))
+  const held = roles.filter(r => user?.roles.includes(r.name));
+  const key = typedKey ?? exampleKey(held.flatMap(r => r.rights));
+  const hits = held
+    .filter(() => !blocked)
     .flatMap(r => r.rights.filter(right => covers(right, key)).map(right => ({ ...right, role: r.name })));
   const reads = hits.some(r => r.read);
   const writes = hits.some(r => r.write);

@@ -46,6 +46,15 @@ export function Keys({ route }) {
     setDialog(null);
     if (route.query.get('new')) replace(page, key);
   };
+  // The first visit opens the folder / if it has keys, because the top may hold little but the keys of locks.
+  useEffect(() => {
+    const atTop = () => location.hash === link('keys');
+    if (!atTop() || sessionStorage.getItem('folder') !== null) return;
+    list('/', 0, 1, null, true).then(
+      ({ total }) => total > 0 && atTop() && replace('keys', '/'),
+      () => {}, // the column reports the error
+    );
+  }, []);
   useEffect(() => {
     sessionStorage.setItem('folder', folder);
   }, [folder]);
