@@ -151,7 +151,7 @@ func newReader(t *testing.T, shell string) *reader {
 	r.here = strings.NewReplacer(
 		"localhost:2379", server.ClientAddr, "127.0.0.1:2379", server.ClientAddr,
 		"/mnt/", r.dir+"/mnt/", "/var/lib/", r.dir+"/var/lib/", "/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/",
-		"10 minutes ago", "3", "1 minute ago", "3", "4711", "2", "sleep 5", "true")
+		"10 minutes ago", "3", "/shop/ --at 2", "/shop/ --at 3", "4711", "2", "sleep 5", "true")
 	r.work = r.dir
 	return r
 }
