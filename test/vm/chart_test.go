@@ -1,0 +1,237 @@
+package vm
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
+)
+
+// release is an installation of the chart.
+type release struct {
+	controlPlane
+	client *clientv3.Client // connects as root
+	ledger ledger
+}
+
+// The cluster is a new one, which kubeadm creates with kvorum's image.
+func TestChart(t *testing.T) {
+	r := &release{controlPlane: startControlPlane(t, kvorumRepository)}
+	r.await(t, isKvorum)
+	r.install(t)
+	for _, step := range []struct {
+		name string
+		run  func(*testing.T)
+	}{
+		{"upgrade", r.upgrade}, {"lost disk", r.loseDisk}, {"scale", r.scale}, {"eviction", r.evict},
+		{"restore", r.restore}, {"memory", r.load},
+	} {
+		t.Run(step.name, func(t *testing.T) {
+			step.run(t)
+			r.ledger.add(t, r.client, 5)
+			must(t, r.ledger.compare(t, r.client))
+		})
+	}
+}
+
+func (r *release) install(t *testing.T) {
+	r.run(t, "bash -eu /payload/addons.sh; mkdir -p /volumes/{0..9}")
+	var objects strings.Builder
+	for i := range 10 {
+		mode := "ReadWriteOnce"
+		if i == 0 {
+			mode = "ReadWriteMany"
+		}
+		fmt.Fprintf(&objects, `apiVersion: v1
+kind: PersistentVolume
+metadata: {name: volume-%d}
+spec:
+  capacity: {storage: 20Gi}
+  accessModes: [%s]
+  local: {path: /volumes/%[1]d}
+  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: Exists}]}]}}
+---
+`, i, mode)
+	}
+	fmt.Fprintf(&objects, `apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: backups}
+spec: {accessModes: [ReadWriteMany], resources: {requests: {storage: 1Gi}}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: test}
+spec: {type: NodePort, selector: {app.kubernetes.io/component: member}, ports: [{port: 2379, nodePort: %d}]}
+`, nodePort)
+	must(t, os.WriteFile(filepath.Join(r.dir, "objects.yaml"), []byte(objects.String()), 0o600))
+	onHost(t, "cp", "-r", "../../deploy/helm/kvorum", filepath.Join(r.dir, "chart"))
+	onHost(t, "cp", shippedBinary(t, "amd64"), r.dir)
+	r.awaitAsOperator(t, "kubectl apply --validate=false -f objects.yaml")
+	r.asOperator(t, `./kvorum cert authority
+		./kvorum cert client root --authority-file authority.pem --dir root
+		kubectl create secret generic kvorum-ca --from-file=authority.pem
+		kubectl create secret generic kvorum-root --from-literal=password=secret
+		helm install kvorum ./chart --set image.repository=images.invalid/kvorum --set-string image.tag=1 \
+			--set tls.existingSecret=kvorum-ca --set auth.existingSecret=kvorum-root --set backup.existingClaim=backups \
+			--set resources.limits.memory=512Mi`)
+	r.client = connect(t, clientTLS(t, filepath.Join(r.dir, "root"), "root"), "https://"+r.ports[nodePort])
+	r.awaitVoters(t, 3)
+	r.ledger.add(t, r.client, 20)
+	t.Log("the chart is installed")
+}
+
+// awaitVoters waits until n pods are ready and current, and the cluster has no other members.
+func (r *release) awaitVoters(t *testing.T, n int) {
+	t.Helper()
+	r.awaitAsOperator(t, fmt.Sprintf(`kubectl rollout status statefulset/kvorum --timeout 1m
+		kubectl wait --for condition=Ready --timeout 1m pod/kvorum-{0..%d}`, n-1))
+	eventually(t, "the members", func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		list, err := r.client.MemberList(ctx)
+		if err == nil && len(list.Members) != n {
+			err = fmt.Errorf("got %v, want %d members", list.Members, n)
+		}
+		return err
+	})
+}
+
+// keepWriting writes until the returned function is called.
+func (r *release) keepWriting(t *testing.T) func() {
+	stop := r.ledger.write(t, r.client, time.Second/2)
+	return func() { t.Log("writes:", stop()) }
+}
+
+const (
+	inPod       = "kubectl exec kvorum-0 -- kvorum --user root:secret --dial-timeout 30s --command-timeout 2m "
+	helmUpgrade = "helm upgrade kvorum ./chart --reuse-values --timeout 15m "
+)
+
+// checkQuiet fails the test if doctor or a log reports a problem that does not exist.
+func (r *release) checkQuiet(t *testing.T) {
+	t.Helper()
+	out, _ := r.tryAsOperator(inPod + "doctor -w json 2>/dev/null")
+	var report struct{ Findings []struct{ ID, Title string } }
+	if err := json.Unmarshal([]byte(out), &report); err != nil {
+		t.Fatalf("doctor: %v\n%s", err, out)
+	}
+	sharedHost := false
+	for _, f := range report.Findings {
+		switch f.ID {
+		case "shared-host":
+			sharedHost = true
+		case "disk-slow", "election-timeout-short": // These are true of an emulated machine.
+			t.Log("doctor:", f.Title)
+		default:
+			t.Errorf("doctor: %s: %s", f.ID, f.Title)
+		}
+	}
+	if !sharedHost {
+		t.Error("doctor does not report that all members run on one node")
+	}
+	for line := range strings.Lines(r.asOperator(t, "kubectl logs -l app.kubernetes.io/component=member --tail -1")) {
+		if strings.Contains(line, `"remedy"`) {
+			t.Errorf("a member has logged a remedy: %s", line)
+		}
+	}
+}
+
+func (r *release) upgrade(t *testing.T) {
+	defer r.keepWriting(t)()
+	r.asOperator(t, helmUpgrade+"--set-string image.tag=2")
+	r.awaitVoters(t, 3)
+	r.checkQuiet(t)
+}
+
+func (r *release) loseDisk(t *testing.T) {
+	defer r.keepWriting(t)()
+	r.asOperator(t, "kubectl delete pvc/data-kvorum-1 pod/kvorum-1")
+	r.awaitVoters(t, 3)
+	r.checkQuiet(t)
+}
+
+func (r *release) scale(t *testing.T) {
+	defer r.keepWriting(t)()
+	for _, n := range []int{4, 3} {
+		r.asOperator(t, fmt.Sprint(helmUpgrade, "--set replicas=", n))
+		r.awaitVoters(t, n)
+	}
+}
+
+func (r *release) evict(t *testing.T) {
+	defer r.keepWriting(t)()
+	evict := func(pod string) string {
+		return fmt.Sprintf(`echo '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": %q}}' |
+			kubectl create --raw /api/v1/namespaces/default/pods/%[1]s/eviction -f -`, pod)
+	}
+	r.awaitAsOperator(t, "kubectl cordon node1; "+evict("kvorum-2"))
+	if out, err := r.tryAsOperator(evict("kvorum-1")); err == nil || !strings.Contains(out, "disruption budget") {
+		t.Errorf("the eviction of a second member: %s", out)
+	}
+	r.awaitAsOperator(t, "kubectl get pod kvorum-2 | grep Pending")
+	r.ledger.add(t, r.client, 5)
+	r.asOperator(t, "kubectl uncordon node1")
+	r.awaitVoters(t, 3)
+}
+
+// restore deletes all keys, and runs the steps of the manual.
+func (r *release) restore(t *testing.T) {
+	r.asOperator(t, inPod+"backup now")
+	_, err := r.client.Delete(t.Context(), "/", clientv3.WithPrefix())
+	must(t, err)
+
+	page, err := os.ReadFile("../../docs/kubernetes.md")
+	must(t, err)
+	_, section, _ := strings.Cut(string(page), "\n## Restore a backup\n")
+	section, _, _ = strings.Cut(strings.ReplaceAll(section, "\n   ", "\n"), "\n## ")
+	_, pod, _ := strings.Cut(section, "```yaml\n")
+	pod, _, _ = strings.Cut(pod, "```")
+	pod = strings.Replace(pod, "registry.example.com/kvorum:VERSION", "images.invalid/kvorum:2", 1)
+	must(t, os.WriteFile(filepath.Join(r.dir, "restore.yaml"), []byte(pod), 0o600))
+	for _, command := range regexp.MustCompile(`(?m)^\$ (.*)`).FindAllStringSubmatch(section, -1) {
+		t.Logf("%s\n%s", command[0], r.asOperator(t, command[1]))
+	}
+	r.awaitVoters(t, 3)
+}
+
+// load sends each member more data than its memory limit, and requests more than that at once.
+func (r *release) load(t *testing.T) {
+	const restarts = "kubectl get pods -l app.kubernetes.io/component=member -o jsonpath='{..restartCount}'"
+	before := r.asOperator(t, restarts)
+	const keys, writes, readers = 80, 1100, 16
+	value := make([]byte, 512<<10)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
+	for i := range writes {
+		eventually(t, "a large write", func() error {
+			_, err := r.client.Put(t.Context(), fmt.Sprint("/large/", i%keys), string(value))
+			return err
+		})
+	}
+	t.Log("the writes have finished")
+	var reads errgroup.Group
+	for range readers {
+		reads.Go(func() error {
+			all, err := r.client.Get(t.Context(), "/large/", clientv3.WithPrefix())
+			if err == nil && len(all.Kvs) != keys {
+				err = fmt.Errorf("read %d of %d keys", len(all.Kvs), keys)
+			}
+			return err
+		})
+	}
+	must(t, reads.Wait())
+	events := r.run(t, `for limit in $(grep -lx 536870912 /sys/fs/cgroup/kubepods.slice/*/*/memory.max); do
+		cd ${limit%/*}; grep -h -e '^oom_kill ' -e '^anon ' memory.events memory.stat; done`)
+	t.Log(events)
+	if after := r.asOperator(t, restarts); after != before || strings.Count(events, "oom_kill 0\n") != 3 {
+		t.Errorf("a member was killed: the restarts went from %s to %s", before, after)
+	}
+}

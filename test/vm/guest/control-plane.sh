@@ -1,0 +1,37 @@
+# Runs "kubeadm init" with the etcd image of the repository $1.
+bash -eu /payload/node.sh --kubeconfig=/etc/kubernetes/kubelet.conf --config=/var/lib/kubelet/config.yaml
+
+# Importing an image is slow under emulation, so the pods of Kubernetes itself mount their programs.
+version=$(kubeadm version -o short)
+ctr -n k8s.io images tag images.invalid/pause:1 images.invalid/kube-{apiserver,controller-manager,scheduler}:"$version"
+programs='extraVolumes: [{name: programs, hostPath: /payload, mountPath: /usr/local/bin, readOnly: true}]'
+
+cat >/root/kubeadm.yaml <<END
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: InitConfiguration
+nodeRegistration: {imagePullPolicy: Never, taints: []}
+skipPhases: [addon]
+timeouts: {controlPlaneComponentHealthCheck: 20m, kubeletHealthCheck: 10m, kubernetesAPICall: 10m}
+---
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: ClusterConfiguration
+kubernetesVersion: $version
+imageRepository: images.invalid
+encryptionAlgorithm: ECDSA-P256
+etcd:
+  local: {imageRepository: $1, imageTag: 3.7.3}
+apiServer:
+  certSANs: [127.0.0.1]
+  $programs
+controllerManager:
+  extraArgs: [{name: leader-elect, value: "false"}, {name: node-monitor-grace-period, value: 10m}]
+  $programs
+scheduler:
+  extraArgs: [{name: leader-elect, value: "false"}]
+  $programs
+---
+apiVersion: kubelet.config.k8s.io/v1beta1
+kind: KubeletConfiguration
+clusterDNS: [10.0.2.15]
+END
+kubeadm init --config /root/kubeadm.yaml
