@@ -180,7 +180,7 @@ func (r rig) cutSnapshot(t *testing.T) {
 	const join = "--join http://127.0.0.1:2381"
 	r.run(t, restore+"\n"+server(1, "")+ready(1))
 	// The data of m1 is not in its log, so m2 needs a snapshot.
-	receives := until(2, "compgen -G '/mnt/m2/snap*/*' || compgen -G '/mnt/m2/*/table-000002'")
+	receives := until(2, "compgen -G '/mnt/m2/received/*' || compgen -G '/mnt/m2/*/table-000002'")
 	r.cutDuring(t, server(2, join)+receives, ready(2), func(bool) {
 		r.run(t, server(1, "")+server(2, join)+ready(1)+ready(2))
 		r.check(t, 2, r.ofEtcd)
