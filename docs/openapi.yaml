@@ -181,6 +181,30 @@ paths:
           description: The limit polled-ranges is reached.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
+    post:
+      operationId: followFolder
+      tags: [keys]
+      summary: Report a machine's configuration, and wait until it must change
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
+        - {name: machine, in: query, required: true, schema: {type: string}, description: Name of the machine.}
+        - {name: target, in: query, schema: {type: string}, description: Distinguishes the programs of one machine.}
+        - {name: tag, in: query, schema: {type: array, items: {type: string}}, description: A tag by which a stage can select the machine.}
+        - {name: version, in: query, schema: {type: string}, description: 'The version of the previous response. Without error, it confirms that content.'}
+        - {name: error, in: query, schema: {type: string}, description: Why the machine could not use that content.}
+        - {name: broken, in: query, schema: {type: boolean}, description: The error occurred after the content was put into use.}
+        - {name: wait, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Maximum time to wait.}
+      responses:
+        "200":
+          description: Success.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Configuration'}}}
+        "413":
+          description: The folder is larger than 16 MiB.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "429":
+          description: The limit polled-ranges or a quota is reached.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        default: {$ref: '#/components/responses/Error'}
   /history:
     get:
       operationId: history
@@ -742,6 +766,78 @@ paths:
           description: Success.
           content: {application/json: {schema: {$ref: '#/components/schemas/RareChanges'}}}
         default: {$ref: '#/components/responses/Error'}
+  /releases:
+    get:
+      operationId: listReleases
+      tags: [releases]
+      summary: List a folder's releases and its running rollout
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
+      responses:
+        "200":
+          description: Success.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseOverview'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /releases/abort:
+    post:
+      operationId: abortRollout
+      tags: [releases]
+      summary: Withdraw the candidate of the running rollout
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
+      responses:
+        "200":
+          description: The withdrawn release.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseWithdrawal'}}}
+        "409":
+          description: No rollout is running.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /releases/diff:
+    get:
+      operationId: compareReleases
+      tags: [releases]
+      summary: Compare two releases
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
+        - {name: from, in: query, schema: {type: integer, format: int64}, description: 'A release, or 0 for an empty folder. Default: the folder as it is.'}
+        - {name: to, in: query, schema: {type: integer, format: int64}, description: As for from.}
+      responses:
+        "200":
+          description: The differences.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseComparison'}}}
+        "404":
+          description: There is no such release.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /releases/folders:
+    get:
+      operationId: listReleaseFolders
+      tags: [releases]
+      summary: List the folders with releases
+      responses:
+        "200":
+          description: Success.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseFolders'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /releases/rollback:
+    post:
+      operationId: rollBackRelease
+      tags: [releases]
+      summary: Publish an earlier release again
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
+        - {name: to, in: query, schema: {type: integer, format: int64}, description: 'The release to restore. Default: the previous one.'}
+        - {name: current, in: query, schema: {type: integer, format: int64}, description: Proceed only if this is the current release.}
+        - {name: message, in: query, schema: {type: string}, description: The reason.}
+      responses:
+        "200":
+          description: The new release.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseResult'}}}
+        "409":
+          description: A rollout is running, or the folder has changed.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        default: {$ref: '#/components/responses/Error'}
   /revision:
     get:
       operationId: revision
@@ -1106,6 +1202,14 @@ components:
       properties:
         address: {type: string, description: The address of a client without a user.}
         user: {type: string}
+    Configuration:
+      type: object
+      properties:
+        candidate: {type: boolean, description: The release is still being rolled out.}
+        keys: {type: object, additionalProperties: {type: string}, description: 'Values by key, without the prefix.'}
+        keys_base64: {type: object, additionalProperties: {type: string, format: byte}, description: Those whose name or value is not UTF-8; both are encoded.}
+        release: {type: integer, format: int64, description: 0 if the folder has no releases.}
+        version: {type: string, description: Pass it to the next request. It is unchanged if the machine has nothing to do.}
     DeletedPage:
       type: object
       required: [revision, more, changes]
@@ -1637,6 +1741,74 @@ components:
       required: [changes]
       properties:
         changes: {type: array, items: {$ref: '#/components/schemas/Entry'}, description: Newest first.}
+    Release:
+      type: object
+      properties:
+        author: {type: string}
+        changes: {type: integer, format: int64, description: The number of keys that differ from the previous release.}
+        keys: {type: integer, format: int64}
+        message: {type: string}
+        number: {type: integer, format: int64}
+        previous: {type: integer, format: int64, description: 'The release that was current before it; 0: none.'}
+        reason: {type: string, description: Why its rollout has ended early.}
+        restores: {type: integer, format: int64, description: 'For a rollback: the release whose content it has.'}
+        status: {type: string, enum: [released, drift, running, failed, aborted, interrupted]}
+        time: {type: string, format: date-time}
+    ReleaseChange:
+      type: object
+      properties:
+        from: {type: string, format: byte, description: Missing if the key is added.}
+        name: {type: string, format: byte}
+        to: {type: string, format: byte, description: Missing if the key is deleted.}
+    ReleaseComparison:
+      type: object
+      properties:
+        changes: {type: array, items: {$ref: '#/components/schemas/ReleaseChange'}, description: The first of them.}
+        keys: {type: integer, format: int64, description: The number of keys that differ.}
+    ReleaseFolders:
+      type: object
+      properties:
+        complete: {type: boolean, description: 'False if there are more than 1,000 folders.'}
+        folders: {type: array, items: {$ref: '#/components/schemas/ReleaseListed'}}
+    ReleaseListed:
+      type: object
+      properties:
+        abandoned: {type: boolean, description: The publisher of its newest release has disappeared before it had finished.}
+        folder: {type: string}
+    ReleaseMachineState:
+      type: object
+      properties:
+        error: {type: string}
+        machine: {type: string}
+        outcome: {type: string, enum: [applied, rejected, broken, pending]}
+        release: {type: integer, format: int64, description: 'The last release or candidate that it has applied; 0: none.'}
+        selected: {type: boolean}
+        target: {type: string}
+    ReleaseOverview:
+      type: object
+      properties:
+        current: {type: integer, format: int64, description: '0: none.'}
+        releases: {type: array, items: {$ref: '#/components/schemas/Release'}, description: Newest first.}
+        rollout: {allOf: [{$ref: '#/components/schemas/ReleaseProgress'}], description: 'The running rollout, if the caller may read the reports.'}
+        unfinished: {type: boolean, description: The folder contains only a part of the current release.}
+    ReleaseProgress:
+      type: object
+      properties:
+        machines: {type: array, items: {$ref: '#/components/schemas/ReleaseMachineState'}}
+        observing: {type: boolean, description: All selected machines have applied the candidate.}
+        release: {type: integer, format: int64}
+        stage: {type: integer, format: int64, description: Counted from 1.}
+        stages: {type: array, items: {type: string}}
+    ReleaseResult:
+      type: object
+      properties:
+        release: {$ref: '#/components/schemas/Release'}
+        saved: {type: integer, format: int64, description: The release that was added to preserve edits made outside a release.}
+        unchanged: {type: boolean, description: 'The current release already has this content, so none was added.'}
+    ReleaseWithdrawal:
+      type: object
+      properties:
+        release: {type: integer, format: int64}
     Samples:
       type: object
       required: [end, writes, reads, write_p50_ms, write_p99_ms, sync_ms, events]

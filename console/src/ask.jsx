@@ -7,7 +7,7 @@ import { explain } from './server.js';
  * if it fails, the dialog stays and says why. remove does the same for a button "Delete", and note stands beside
  * the buttons. A dialog that stays is not closed: another one follows.
  */
-export function Ask({ title, action, danger, disabled, write, remove, note, stays, close, children }) {
+export function Ask({ title, action, danger, disabled, write, remove, note, stays, close, wide, children }) {
   const [error, setError] = useState('');
   const [busy, setBusy] = useState(false);
   const run = change => async e => {
@@ -24,7 +24,7 @@ export function Ask({ title, action, danger, disabled, write, remove, note, stay
     }
   };
   return (
-    <Dialog title={title} close={close}>
+    <Dialog title={title} close={close} wide={wide}>
       <form class="sheet-form" onSubmit={run(write)}>
         {children}
         <p class="error" role="alert">

@@ -16,6 +16,7 @@ import { Locks } from './pages/locks.jsx';
 import { Machines } from './pages/machines.jsx';
 import { Overview } from './pages/overview.jsx';
 import { Queues } from './pages/queues.jsx';
+import { Releases } from './pages/releases.jsx';
 import { Services } from './pages/services.jsx';
 import { SignIn, SignInAgain } from './pages/signin.jsx';
 import { Usage } from './pages/usage.jsx';
@@ -24,6 +25,7 @@ import { Usage } from './pages/usage.jsx';
 const pages = [
   { id: 'overview', name: 'Overview', group: '', letter: 'o', icon: 'home', Page: Overview },
   { id: 'keys', name: 'Keys', group: 'Data', letter: 'k', icon: 'keys', Page: Keys },
+  { id: 'releases', name: 'Releases', group: 'Data', letter: 'r', Page: Releases },
   { id: 'live', name: 'Live', group: 'Data', letter: 'l', Page: Live },
   { id: 'leases', name: 'Leases', group: 'Data', letter: 'e', Page: Leases },
   { id: 'services', name: 'Services', group: 'Applications', letter: 's', icon: 'pulse', Page: Services },

@@ -39,6 +39,8 @@ func TestAccessibility(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	mustRelease(t, c, "colour", "Choose a colour")
+
 	p := open(t, cluster.Endpoints()[0], "#/overview")
 	p.call("PUT", "services/web/n1?addr=10.0.0.1:80&ttl=600&tag=v1&meta=zone=a&failing=timeout", nil)
 	// axe-core looks at the page with means that its policy forbids.
@@ -70,6 +72,7 @@ func TestAccessibility(t *testing.T) {
 		{fmt.Sprintf("#/keys/config/?rev=%d", before), "Back to now"}, {"#/keys/config/?new=1", "A folder exists"},
 		{"#/live", "Pause"}, {"#/live?show=deleted", "Deleted"}, {"#/cluster", "Events"}, {"#/cluster?add=1", "On the new machine"}, {"#/cluster?remove=m1", "Afterwards"},
 		{"#/leases", "Attached keys"}, {"#/access", "Every client"}, {"#/backups", "Newest restorable state"},
+		{"#/releases", "/shop/"}, {"#/releases/shop/", "Choose a colour"},
 		{"#/usage", "/config/"}, {"#/locks", "/locks/x"}, {"#/services", "no passing instance"}, {"#/services/web", "zone=a"},
 	} {
 		check(view.address, view.text)

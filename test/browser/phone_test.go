@@ -72,6 +72,7 @@ func TestPages_WorkOnAPhoneForEveryUser(t *testing.T) {
 	if _, err := c.RoleGrantPermission(t.Context(), "billing", key, end, clientv3.PermissionType(clientv3.PermRead)); err != nil {
 		t.Fatal(err)
 	}
+	mustRelease(t, c, "colour", longName)
 	enableAuth(t, c, "billing")
 	p.do(chromedp.EmulateViewport(390, 844))
 
@@ -84,6 +85,8 @@ func TestPages_WorkOnAPhoneForEveryUser(t *testing.T) {
 		{"#/keys/config/" + longName, "Edit", "kim has read-only access"},
 		{"#/keys/config/" + longName + "?view=history", "Current version", "Current version"},
 		{"#/keys/secret/key?view=history", "No history", "kim does not have permission to view this"},
+		{"#/releases", "/shop/", "There are no releases that you may view."},
+		{"#/releases/shop/", longName, "read --releases /shop/"},
 		{"#/live", "/config/colour", "Watch one of your prefixes: /config/"},
 		{"#/leases", "/secret/", "/config/session"},
 		{"#/services", longName, "1 service has no passing instance"},

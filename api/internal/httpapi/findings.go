@@ -42,6 +42,15 @@ func (a *API) findings(r *request) (*apiclient.Findings, error) {
 	if view.Users().Enabled() && access.Root() == nil {
 		w.SharedReportRoles = sharedReportRoles(view, *reports)
 	}
+	folders, err := read(a, r, (*reader).releaseFolders)
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range folders.Folders {
+		if f.Abandoned {
+			w.AbandonedReleases = append(w.AbandonedReleases, f.Folder)
+		}
+	}
 	dead, err := read(a, r, (*reader).deadJobs)
 	if err != nil {
 		return nil, err

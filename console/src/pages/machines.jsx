@@ -1,10 +1,11 @@
 import { useCurrent } from '../current.js';
 import { count, kvorum, number } from '../format.js';
 import { Command, Failure, Level, Text } from '../parts.jsx';
-import { Fragment, h } from '../preact.js';
+import { Fragment, h, useState } from '../preact.js';
 import { link } from '../route.js';
 import { api } from '../server.js';
 import { Title, Unavailable } from '../title.jsx';
+import { BringBack } from './change.jsx';
 
 /**
  * @typedef {object} Report
@@ -13,9 +14,11 @@ import { Title, Unavailable } from '../title.jsx';
  * @property {string} target
  * @property {string[]} prefixes
  * @property {number} revision
+ * @property {number} [release]
  * @property {keyof typeof levels} status
  * @property {string} [error]
  */
+/** @typedef {{ path: string, revision: number }} Undo */
 
 /** The levels of the statuses, in the order of the rows: what needs attention comes first. */
 const levels = { failed: 'bad', silent: 'warn', behind: 'warn', unknown: 'soon', drained: 'soon', current: 'good' };
@@ -23,6 +26,7 @@ const ROWS_MAX = 500;
 
 export function Machines() {
   const { value, error } = useCurrent(() => api('machines'));
+  const [undoing, setUndoing] = useState(/** @type {Undo | null} */ (null));
   if (!value) return <Unavailable name="Machines" subject="the reports of machines" error={error} />;
   /** @type {Report[]} */
   const all = Object.keys(levels).flatMap(status => value.machines.filter(m => m.status === status));
@@ -59,11 +63,12 @@ export function Machines() {
           </thead>
           <tbody>
             {all.slice(0, ROWS_MAX).map(m => (
-              <Row key={m.id} report={m} />
+              <Row key={m.id} report={m} undo={setUndoing} />
             ))}
           </tbody>
         </table>
       </div>
+      {undoing && <BringBack {...undoing} page="keys" close={() => setUndoing(null)} />}
       {all.length > ROWS_MAX && (
         <>
           <p class="faint">The first {ROWS_MAX} are shown. To list all:</p>
@@ -74,8 +79,8 @@ export function Machines() {
   );
 }
 
-/** @param {{ key?: string, report: Report }} props */
-function Row({ report: m }) {
+/** @param {{ key?: string, report: Report, undo: (u: Undo) => void }} props */
+function Row({ report: m, undo }) {
   return (
     <tr>
       <td class="mono">
@@ -89,11 +94,7 @@ function Row({ report: m }) {
       </td>
       <td class="mono" data-label="Keys">
         {m.prefixes.map(prefix => (
-          <div key={prefix}>
-            <a href={link('keys', prefix)}>
-              <Text text={prefix || 'all keys'} />
-            </a>
-          </div>
+          <Prefix key={prefix} prefix={prefix} report={m} undo={undo} />
         ))}
       </td>
       <td class="n" data-label="Revision">
@@ -103,3 +104,21 @@ function Row({ report: m }) {
     </tr>
   );
 }
+
+/**
+ * A prefix that a machine follows. A change is undone on the page of its releases, or else from the history.
+ * @param {{ key?: string, prefix: string, report: Report, undo: (u: Undo) => void }} props
+ */
+const Prefix = ({ prefix, report: { release = 0, revision, error }, undo }) => (
+  <div>
+    <a href={link('keys', prefix)}>
+      <Text text={prefix || 'all keys'} />
+    </a>{' '}
+    {release > 0 && <a href={link('releases', prefix)}>(release {release})</a>}
+    {!release && error && revision > 0 && (
+      <button type="button" onClick={() => undo({ path: prefix, revision })}>
+        Review and undo …
+      </button>
+    )}
+  </div>
+);

@@ -104,7 +104,7 @@ export function Review({ title, request, first, action, said, note = '', command
   );
 }
 
-function Row({ change, single }) {
+export function Row({ change, single }) {
   const { key, value, before, conflict } = change;
   const [open, setOpen] = useState(single);
   const changes = summary(before, value);

@@ -88,8 +88,11 @@ function Quotas() {
   const limits = [
     ...value.prefixes.flatMap(q => {
       const name = q.prefix_base64 ? fromBase64(q.prefix_base64) : q.prefix;
+      const size = name.startsWith('/kvorum/queues/')
+        ? { what: 'Size, without finished jobs', used: q.bytes - q.history_bytes }
+        : { what: 'Size, with history', used: q.bytes };
       return [
-        { name, what: 'Size, with history', used: q.bytes, limit: q.bytes_max, format: bytes },
+        { name, ...size, limit: q.bytes_max, format: bytes },
         { name, what: 'Keys', used: q.keys, limit: q.keys_max, format: number },
       ];
     }),

@@ -23,6 +23,14 @@ type Folder struct {
 	FolderKeys
 }
 
+// Configuration is the content of a folder that one machine must use.
+type Configuration struct {
+	Version   string `json:"version" doc:"Pass it to the next request. It is unchanged if the machine has nothing to do."`
+	Release   int64  `json:"release" doc:"0 if the folder has no releases."`
+	Candidate bool   `json:"candidate" doc:"The release is still being rolled out."`
+	FolderKeys
+}
+
 // FolderKeys is the content of a Folder.
 type FolderKeys struct {
 	Keys   map[string]string `json:"keys" doc:"Values by key, without the prefix."`

@@ -25,6 +25,7 @@ type Workload struct {
 	Rejections   []Rejection
 	DeadJobs     []DeadJobs
 
+	AbandonedReleases []string // folders whose newest release has lost its publisher
 	SharedReportRoles []string // roles that expose the sync reports of other teams; only for root
 }
 
@@ -50,7 +51,8 @@ type DeadJobs struct {
 // may have another level, and the others are hints that need attention.
 func (w Workload) Findings() []Todo {
 	all := slices.Concat(aboutServices(w.DownServices), aboutRejections(w.Rejections), aboutSharedReports(w.SharedReportRoles),
-		aboutDeadJobs(w.DeadJobs), w.aboutQuotas(), w.aboutHistory(), w.Setback.findings(), w.Usage.findings())
+		aboutAbandonedReleases(w.AbandonedReleases), aboutDeadJobs(w.DeadJobs), w.aboutQuotas(), w.aboutHistory(),
+		w.Setback.findings(), w.Usage.findings())
 	return append([]Todo{}, all...) // an empty list in JSON, not null
 }
 
@@ -88,6 +90,22 @@ func aboutRejections(all []Rejection) []Todo {
 		Text: fmt.Sprintf("Correct the keys, or undo their last change. For %s, %s reports: %s",
 			showName(r.Target), showName(r.Host), show(r.Error, errorMax)),
 		Commands: []string{"kvorum machines"}, Page: "machines", PageTitle: "Show the machines",
+	}}
+}
+
+func aboutAbandonedReleases(folders []string) []Todo {
+	if len(folders) == 0 {
+		return nil
+	}
+	var names []string
+	for _, folder := range folders {
+		names = append(names, showName(folder))
+	}
+	return []Todo{{
+		ID: "release-interrupted", Level: Hint, Attention: true,
+		Title:    "A release of " + firstNames(names) + " was interrupted",
+		Text:     "Its publisher stopped before it had finished. This finding ends with the next release.",
+		Commands: commandFor("kvorum release list", folders[0], ""), Page: "releases", PageTitle: "Show the releases",
 	}}
 }
 

@@ -21,6 +21,8 @@ import (
 // folderBytesMax limits the keys and values of a folder.
 const folderBytesMax = 16 << 20
 
+var errNoPrefix = coord.Invalid("prefix", "is required, for example /config/")
+
 func folderNeeds(r *coord.Request) []grant.Grant {
 	return []grant.Grant{{Permission: grant.Read, Subject: grant.Prefix(r.Params.Get("prefix"))}}
 }
@@ -30,19 +32,15 @@ func folderNeeds(r *coord.Request) []grant.Grant {
 func (m Module) pollFolder(r *coord.Request) (_ any, err error) {
 	prefix := r.Params.Get("prefix")
 	if prefix == "" {
-		return nil, coord.Invalid("prefix", "is required, for example /config/")
+		return nil, errNoPrefix
 	}
 	poll := view.Poll{Key: prefix, End: coord.PrefixEnd(prefix)}
 	if poll.Since, poll.Wait, err = r.LongPoll(); err != nil {
 		return nil, err
 	}
 	fields, revision, err := m.polls.Do(r.Context(), r.Store, poll)
-	if errors.Is(err, view.ErrTooLarge) {
-		return nil, coord.Errorf(http.StatusRequestEntityTooLarge,
-			"the folder is larger than %d MiB; use a longer prefix, or a watch", folderBytesMax>>20)
-	}
 	if err != nil {
-		return nil, err
+		return nil, explainSize(err)
 	}
 	r.Writer.Header().Set(coord.RevisionHeader, strconv.FormatInt(revision, 10))
 	head := fmt.Appendf(nil, `{"revision":%d,`, revision)
@@ -51,16 +49,33 @@ func (m Module) pollFolder(r *coord.Request) (_ any, err error) {
 
 // encodeFolder returns the rest of an apiclient.Folder after its revision. It is the same for as long as the keys are.
 func encodeFolder(prefix string, kvs []*mvccpb.KeyValue) []byte {
-	f := apiclient.FolderKeys{Keys: map[string]string{}, Binary: map[string][]byte{}}
+	f := noKeys()
 	for _, kv := range kvs {
-		switch name := strings.TrimPrefix(string(kv.Key), prefix); {
-		case len(kv.Value) == 0 && strings.HasSuffix(string(kv.Key), "/"): // marks a directory of the v2 API
-		case utf8.ValidString(name) && utf8.Valid(kv.Value):
-			f.Keys[name] = string(kv.Value)
-		default:
-			f.Binary[base64.StdEncoding.EncodeToString([]byte(name))] = kv.Value
-		}
+		addKey(f, prefix, strings.TrimPrefix(string(kv.Key), prefix), kv.Value)
 	}
 	object, _ := json.Marshal(f) // maps of strings always encode
 	return append(object[len("{"):], '\n')
+}
+
+func noKeys() apiclient.FolderKeys {
+	return apiclient.FolderKeys{Keys: map[string]string{}, Binary: map[string][]byte{}}
+}
+
+func addKey(f apiclient.FolderKeys, prefix, name string, value []byte) {
+	switch {
+	case len(value) == 0 && strings.HasSuffix(prefix+name, "/"): // marks a directory of the v2 API
+	case utf8.ValidString(name) && utf8.Valid(value):
+		f.Keys[name] = string(value)
+	default:
+		f.Binary[base64.StdEncoding.EncodeToString([]byte(name))] = value
+	}
+}
+
+// explainSize adds the limit and the remedy to view.ErrTooLarge, and returns other errors unchanged.
+func explainSize(err error) error {
+	if errors.Is(err, view.ErrTooLarge) {
+		return coord.Errorf(http.StatusRequestEntityTooLarge,
+			"the folder is larger than %d MiB; use a longer prefix, or a watch", folderBytesMax>>20)
+	}
+	return err
 }

@@ -13,18 +13,20 @@ import (
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/grant"
 	"github.com/kvorum/kvorum/internal/client/kv"
+	"github.com/kvorum/kvorum/internal/client/release"
 	"github.com/kvorum/kvorum/internal/client/view"
 )
 
 // Module is a coord.Module.
 type Module struct {
 	polls         *view.Polls[[]byte]
+	machines      *release.Polls
 	valueBytesMax int64
 }
 
 // New returns the module of a host.
 func New(host coord.Host) Module {
-	return Module{view.NewPolls(host, folderBytesMax, encodeFolder), int64(host.RequestBytesMax)}
+	return Module{view.NewPolls(host, folderBytesMax, encodeFolder), release.NewPolls(host, folderBytesMax), int64(host.RequestBytesMax)}
 }
 
 // Run returns at once: there is no background work.
@@ -69,6 +71,7 @@ func (m Module) Routes() []coord.Route {
 			Headers:  []coord.Parameter{coord.PollRevision},
 			Statuses: map[int]string{413: "The folder is larger than 16 MiB.", 429: "The limit polled-ranges is reached."},
 		},
+		m.machineRoute(),
 	})
 }
 

@@ -1,0 +1,185 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/grant"
+	"github.com/kvorum/kvorum/internal/client/release"
+)
+
+// releases serves the releases of folders. It reads and writes them through the caller's store, as the commands do.
+type releases struct {
+	api   *API
+	turns *semaphore.Weighted // limits the requests that hold releases in memory
+}
+
+func (a *API) releaseRoutes() []route {
+	s := releases{a, semaphore.NewWeighted(2)}
+	folder := coord.Text("prefix", "The folder, which ends with a slash.").Required()
+	needs := func(permission string) func(*coord.Request) []grant.Grant {
+		return func(r *coord.Request) []grant.Grant {
+			prefix := r.Params.Get("prefix")
+			return []grant.Grant{
+				{Permission: permission, Subject: release.Subject(prefix)}, {Permission: permission, Subject: grant.Prefix(prefix)},
+			}
+		}
+	}
+	return []route{
+		{
+			Route:   coord.Route{Pattern: "GET /api/v1/releases/folders", Name: "listReleaseFolders", Summary: "List the folders with releases"},
+			handler: handle(func(r *request) (*release.Folders, error) { return read(a, r, (*reader).releaseFolders) }),
+			right:   anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/releases", Name: "listReleases", Summary: "List a folder's releases and its running rollout",
+				Parameters: []coord.Parameter{folder}, Needs: needs(grant.Read),
+			},
+			handler: withFolder(s, listReleases), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/releases/diff", Name: "compareReleases", Summary: "Compare two releases",
+				Parameters: []coord.Parameter{
+					folder, coord.Integer("from", "A release, or 0 for an empty folder. Default: the folder as it is."),
+					coord.Integer("to", "As for from."),
+				},
+				Needs: needs(grant.Read), Statuses: map[int]string{200: "The differences.", 404: "There is no such release."},
+			},
+			handler: withFolder(s, compareReleases), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/releases/rollback", Name: "rollBackRelease", Summary: "Publish an earlier release again",
+				Parameters: []coord.Parameter{
+					folder, coord.Integer("to", "The release to restore. Default: the previous one."),
+					coord.Integer("current", "Proceed only if this is the current release."),
+					coord.Text("message", "The reason."),
+				},
+				Needs:    needs(grant.ReadWrite),
+				Statuses: map[int]string{200: "The new release.", 409: "A rollout is running, or the folder has changed."},
+			},
+			handler: withFolder(s, s.rollBack), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/releases/abort", Name: "abortRollout", Summary: "Withdraw the candidate of the running rollout",
+				Parameters: []coord.Parameter{folder}, Needs: needs(grant.ReadWrite),
+				Statuses: map[int]string{200: "The withdrawn release.", 409: "No rollout is running."},
+			},
+			handler: withFolder(s, s.abort), right: anyUser,
+		},
+	}
+}
+
+// withFolder returns a handler that passes the folder of a request to serve.
+func withFolder[T any](s releases, serve func(*request, release.Folder) (T, error)) handler {
+	return handle(func(r *request) (none T, err error) {
+		if err := s.turns.Acquire(r.ctx, 1); err != nil {
+			return none, err
+		}
+		defer s.turns.Release(1)
+		store := coord.NewStore(&meteredConn{ClientConnInterface: r.Store.Conn}, grpc.MaxCallRecvMsgSize(sourceBytesMax))
+		return serve(r, release.Folder{Store: store, Prefix: r.Params.Get("prefix"), Timeout: 7 * time.Second})
+	})
+}
+
+// meteredConn fails once it has received sourceBytesMax.
+type meteredConn struct {
+	grpc.ClientConnInterface
+	received atomic.Int64
+}
+
+func (c *meteredConn) Invoke(ctx context.Context, method string, in, out any, o ...grpc.CallOption) error {
+	err := c.ClientConnInterface.Invoke(ctx, method, in, out, o...)
+	if m, ok := out.(proto.Message); ok && c.received.Add(int64(proto.Size(m))) > sourceBytesMax {
+		return errTooManyKeys
+	}
+	return err
+}
+
+func listReleases(r *request, f release.Folder) (o release.Overview, err error) {
+	if o.History, err = f.List(r.Context()); err != nil {
+		return o, err
+	}
+	if o.Rollout, err = f.Rollout(r.Context()); coord.Denied(err) {
+		o.Rollout, err = nil, nil
+	}
+	return o, err
+}
+
+func compareReleases(r *request, f release.Folder) (*release.Comparison, error) {
+	from, errFrom := r.Int("from", release.Live, 0, math.MaxInt64)
+	to, errTo := r.Int("to", release.Live, 0, math.MaxInt64)
+	if err := cmp.Or(errFrom, errTo); err != nil {
+		return nil, err
+	}
+	all, err := f.Diff(r.Context(), from, to)
+	if err != nil {
+		return nil, err
+	}
+	optional := func(value []byte) *[]byte {
+		if value == nil {
+			return nil
+		}
+		return &value
+	}
+	c, size := &release.Comparison{Keys: len(all), Changes: []release.Change{}}, 0
+	for _, d := range all {
+		if len(c.Changes) == reviewMax || size >= pageBytesMax {
+			break
+		}
+		c.Changes = append(c.Changes, release.Change{Name: []byte(d.Name), From: optional(d.From), To: optional(d.To)})
+		size += len(d.Name) + len(d.From) + len(d.To)
+	}
+	return c, nil
+}
+
+func (s releases) rollBack(r *request, f release.Folder) (none release.Result, err error) {
+	to, errTo := r.Int("to", 0, 1, math.MaxInt64)
+	expected, errCurrent := r.Int("current", 0, 1, math.MaxInt64)
+	user, errUser := s.user(r)
+	if err := cmp.Or(errTo, errCurrent, errUser); err != nil {
+		return none, err
+	}
+	p, err := f.PlanRollback(r.Context(), to)
+	if err != nil {
+		return none, err
+	}
+	h, err := f.List(r.Context())
+	if err != nil {
+		return none, err
+	}
+	if expected != 0 && h.Current != expected {
+		return none, coord.Errorf(http.StatusConflict, "the current release is now %d, so nothing was changed", h.Current)
+	}
+	p.Author, p.Message = user, cmp.Or(r.Params.Get("message"), p.Message)
+	if err := release.CheckMessage(p.Message); err != nil {
+		return none, err
+	}
+	f.Store = r.Store // The plan has shown that the folder fits, and the limit must not interrupt the write.
+	return f.Publish(r.Context(), p)
+}
+
+func (s releases) abort(r *request, f release.Folder) (w release.Withdrawal, err error) {
+	user, err := s.user(r)
+	if err == nil {
+		w.Release, err = f.Abort(r.Context(), user)
+	}
+	return w, err
+}
+
+func (s releases) user(r *request) (string, error) {
+	p, err := s.api.gate.Auth.HTTPPrincipal(r.Request.Request, s.api.backend.View())
+	return p.User, err
+}

@@ -1,0 +1,260 @@
+// The releases of a folder: their list, their differences, and the rollback.
+
+import { Ask } from '../ask.jsx';
+import { fromBase64 } from '../bytes.js';
+import { useCurrent } from '../current.js';
+import { count, kvorum, number, quote } from '../format.js';
+import { Ago, Command, Dialog, Failure, Level, Loading, Text } from '../parts.jsx';
+import { Fragment, h, useState } from '../preact.js';
+import { link } from '../route.js';
+import { api, mayWrite, useResult } from '../server.js';
+import { Title, Unavailable } from '../title.jsx';
+import { Row as ChangeRow } from './review.jsx';
+import { Rollout } from './rollout.jsx';
+
+/**
+ * @typedef {object} Release
+ * @property {number} number
+ * @property {keyof typeof levels} status
+ * @property {string} [reason]
+ * @property {string} time
+ * @property {string} author
+ * @property {string} message
+ * @property {number} previous
+ * @property {number} changes
+ */
+/** @typedef {{ keys: number, changes: { name: string, from?: string, to?: string }[] }} Comparison */
+
+const levels = { released: 'good', drift: 'soon', running: 'soon', failed: 'bad', aborted: 'warn', interrupted: 'bad' };
+
+/** Looking for drift reads the whole folder, so it is less frequent than the other requests. */
+const DRIFT_MS = 15000;
+
+/** @param {{ route: { key: string } }} props */
+export const Releases = ({ route: { key } }) => (key ? <OfFolder key={key} folder={key} /> : <Folders />);
+
+function Folders() {
+  const { value, error } = useCurrent(() => api('releases/folders'));
+  if (!value) return <Unavailable name="Releases" subject="releases" error={error} />;
+  if (!value.folders.length) return <None text="There are no releases that you may view." folder="/config/" />;
+  return (
+    <>
+      <Title name="Releases" text="A release is a numbered version of a folder. It outlasts compactions." />
+      {error && <Failure error={error} />}
+      <div class="scroll" tabindex={0} role="region" aria-label="Folders">
+        <table class="stack">
+          <thead>
+            <tr>
+              <th>Folder</th>
+              <th class="wide">Problem</th>
+            </tr>
+          </thead>
+          <tbody>
+            {value.folders.map(({ folder, abandoned }) => (
+              <tr key={folder}>
+                <td class="mono">
+                  <a href={link('releases', folder)}>
+                    <Text text={folder} />
+                  </a>
+                </td>
+                <td class="wide">{abandoned && <Level level="bad">The newest release was interrupted</Level>}</td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      </div>
+      {!value.complete && <p class="faint">Only the first {count(value.folders.length, 'folder')} are shown.</p>}
+    </>
+  );
+}
+
+/** @param {{ text: string, folder: string }} props */
+const None = ({ text, folder }) => (
+  <>
+    <Title name="Releases" text={text} />
+    <section class="begin">
+      <h2>A change with a message becomes a release:</h2>
+      <Command command={kvorum(`apply config.yaml ${quote(folder)} --message 'Raise the limit'`)} />
+    </section>
+  </>
+);
+
+/** @param {{ key?: string, folder: string }} props */
+function OfFolder({ folder }) {
+  const { value, error, reload } = useCurrent(() => api('releases', { prefix: folder }));
+  const [dialog, setDialog] = useState(null);
+  if (!value) return <Unavailable name="Releases" subject="the releases of this folder" error={error} />;
+  /** @type {{ releases: Release[], current: number }} */
+  const { releases, current } = value;
+  if (!releases.length) return <None text="This folder has no releases." folder={folder} />;
+  const close = () => {
+    setDialog(null);
+    reload();
+  };
+  const running = releases.find(r => r.status === 'running');
+  const editable = mayWrite(folder) && mayWrite(`/kvorum/releases/${folder}`);
+  /** @type {(title: string, from: number, to?: number) => void} */
+  const compare = (title, from, to) => setDialog(<Compare {...{ title, folder, from, to, close }} />);
+  /** @type {(to: number) => void} */
+  const restore = to => setDialog(<Restore {...{ folder, to, current, close }} />);
+  return (
+    <>
+      <Title
+        name={<Text text={`Releases of ${folder}`} />}
+        text={
+          <>
+            {current ? `Release ${current} is current.` : 'No release has been promoted.'}{' '}
+            <a href={link('keys', folder)}>Show the keys</a>
+          </>
+        }
+      />
+      {error && <Failure error={error} />}
+      {value.unfinished && (
+        <p class="notice warn" role="status">
+          The folder contains only a part of release {current}. If nobody is publishing it, restore it or an earlier
+          one.
+        </p>
+      )}
+      {current > 0 && !value.unfinished && (
+        <Drift key={current} {...{ folder, current }} show={() => compare(`Edits since release ${current}`, current)} />
+      )}
+      {running && <Rollout {...{ folder, editable, reload }} release={running.number} progress={value.rollout} />}
+      <header class="title second">
+        <h2>History</h2>
+      </header>
+      <div class="scroll" tabindex={0} role="region" aria-label="Releases">
+        <table class="stack">
+          <thead>
+            <tr>
+              <th>Release</th>
+              <th>Status</th>
+              <th>Time</th>
+              <th>Author</th>
+              <th class="wide">Message</th>
+              <th>
+                <span class="unseen">Actions</span>
+              </th>
+            </tr>
+          </thead>
+          <tbody>
+            {releases.map(r => (
+              <Row
+                key={r.number}
+                release={r}
+                isCurrent={r.number === current}
+                compare={() => compare(`Changes of release ${r.number}`, r.previous, r.number)}
+                restore={editable && !running ? () => restore(r.number) : undefined}
+              />
+            ))}
+          </tbody>
+        </table>
+      </div>
+      {dialog}
+    </>
+  );
+}
+
+/** @param {{ key?: number, release: Release, isCurrent: boolean, compare: () => void, restore?: () => void }} props */
+const Row = ({ release: r, isCurrent, compare, restore }) => (
+  <tr>
+    <td class="mono" data-label="Release">
+      {r.number}
+    </td>
+    <td>
+      <Level level={levels[r.status]}>{isCurrent ? 'current' : r.status}</Level>
+    </td>
+    <td data-label="Time">
+      <Ago time={r.time} />
+    </td>
+    <td data-label="Author">
+      <Text text={r.author || '–'} />
+    </td>
+    <td class="wide">
+      <Text text={r.message} />
+      {r.reason && (
+        <div class="bad-text">
+          <Text text={r.reason} />
+        </div>
+      )}
+    </td>
+    <td class="do">
+      <button type="button" aria-label={`${count(r.changes, 'change')} of release ${r.number}`} onClick={compare}>
+        {count(r.changes, 'change')}
+      </button>{' '}
+      <button
+        type="button"
+        aria-label={`Restore release ${r.number}`}
+        disabled={!restore || !['released', 'drift'].includes(r.status)}
+        onClick={restore}
+      >
+        Restore …
+      </button>
+    </td>
+  </tr>
+);
+
+/** @param {{ key?: number, folder: string, current: number, show: () => void }} props */
+function Drift({ folder, current, show }) {
+  const { value, error } = useCurrent(() => api('releases/diff', { prefix: folder, from: current }), [], DRIFT_MS);
+  if (error) return <Failure error={error} />;
+  if (!value?.keys) return null;
+  return (
+    <p class="notice warn" role="status">
+      {count(value.keys, 'key was', 'keys were')} edited outside a release.{' '}
+      <button type="button" onClick={show}>
+        Show the edits
+      </button>
+    </p>
+  );
+}
+
+/** @param {{ value?: Comparison, error: unknown }} props */
+function Differences({ value, error }) {
+  if (!value) return error ? <Failure error={error} /> : <Loading />;
+  if (!value.keys) return <p>There are no differences.</p>;
+  /** @param {string | undefined} base64 */
+  const decode = base64 => (base64 === undefined ? null : fromBase64(base64));
+  return (
+    <ul class="review" tabindex={0} aria-label="Changes">
+      {value.changes.map(c => (
+        <ChangeRow
+          key={c.name}
+          change={{ key: decode(c.name), before: decode(c.from), value: decode(c.to) }}
+          single={value.keys === 1}
+        />
+      ))}
+      {value.keys > value.changes.length && <li>and {number(value.keys - value.changes.length)} more</li>}
+    </ul>
+  );
+}
+
+/** @param {{ title: string, folder: string, from: number, to?: number, close: () => void }} props */
+function Compare({ title, folder, from, to, close }) {
+  const { value, error } = useResult(() => api('releases/diff', { prefix: folder, from, to }), []);
+  return (
+    <Dialog title={title} close={close} wide>
+      <Differences value={value} error={error} />
+      <div class="choices">
+        <button type="button" onClick={close} autofocus>
+          Close
+        </button>
+      </div>
+    </Dialog>
+  );
+}
+
+/** @param {{ folder: string, to: number, current: number, close: () => void }} props */
+function Restore({ folder, to, current, close }) {
+  const { value, error } = useResult(() => api('releases/diff', { prefix: folder, to }), []);
+  const write = async () => {
+    const { release } = await api('releases/rollback', { prefix: folder, to, current }, { method: 'POST' });
+    return `Release ${release.number} has the content of release ${to}.`;
+  };
+  return (
+    <Ask title={`Roll back to release ${to}?`} action="Roll back" disabled={!value} write={write} close={close} wide>
+      <p>All machines receive these changes at once. The present content remains available as a release.</p>
+      <Differences value={value} error={error} />
+      <Command command={kvorum(`release rollback ${quote(folder)} ${to}`)} />
+    </Ask>
+  );
+}

@@ -1,0 +1,68 @@
+package keyroutes
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/grant"
+	"github.com/kvorum/kvorum/internal/client/machines"
+	"github.com/kvorum/kvorum/internal/client/release"
+)
+
+// machineRoute is the folder poll of a machine that takes part in rollouts. It stores a report, so it is not a GET (K2).
+func (m Module) machineRoute() coord.Route {
+	return coord.Route{
+		Pattern: "POST /api/v1/folder", Name: "followFolder",
+		Summary: "Report a machine's configuration, and wait until it must change",
+		Parameters: []coord.Parameter{
+			coord.Text("prefix", "The folder, which ends with a slash.").Required(),
+			coord.Text("machine", "Name of the machine.").Required(),
+			coord.Text("target", "Distinguishes the programs of one machine."),
+			coord.List("tag", "A tag by which a stage can select the machine."),
+			coord.Text("version", "The version of the previous response. Without error, it confirms that content."),
+			coord.Text("error", "Why the machine could not use that content."),
+			coord.Boolean("broken", "The error occurred after the content was put into use."),
+			coord.Wait,
+		},
+		Serve: m.pollAsMachine, Needs: machineNeeds, Returns: apiclient.Configuration{},
+		Statuses: map[int]string{413: "The folder is larger than 16 MiB.", 429: "The limit polled-ranges or a quota is reached."},
+	}
+}
+
+func machineNeeds(r *coord.Request) []grant.Grant {
+	prefix := r.Params.Get("prefix")
+	return append(folderNeeds(r), grant.Grant{Permission: grant.Read, Subject: release.Subject(prefix)},
+		grant.Grant{Permission: grant.ReadWrite, Subject: machines.Subject(prefix)})
+}
+
+func (m Module) pollAsMachine(r *coord.Request) (any, error) {
+	f := release.Folder{Store: r.Store, Prefix: r.Params.Get("prefix"), Timeout: 7 * time.Second}
+	machine := release.Machine{Name: r.Params.Get("machine"), Target: r.Params.Get("target"), Tags: r.Params["tag"]}
+	if f.Prefix == "" {
+		return nil, errNoPrefix
+	}
+	if machine.Name == "" {
+		return nil, coord.Invalid("machine", "is required; to read a folder without reporting, use GET")
+	}
+	broken, errBroken := r.Bool("broken")
+	_, wait, errWait := r.LongPoll()
+	if err := cmp.Or(release.CheckFolder(f.Prefix), errBroken, errWait); err != nil {
+		return nil, err
+	}
+	if !r.Params.Has("wait") {
+		wait = time.Minute
+	}
+	content, version, err := m.machines.Do(r.Context(), f, release.Poll{
+		Machine: machine, Version: r.Params.Get("version"), Error: r.Params.Get("error"), Broken: broken, Wait: wait,
+	})
+	if err != nil {
+		return nil, explainSize(err)
+	}
+	c := apiclient.Configuration{Version: version, Release: content.Release, Candidate: content.Candidate, FolderKeys: noKeys()}
+	for name, value := range content.Keys {
+		addKey(c.FolderKeys, f.Prefix, name, value)
+	}
+	return c, nil
+}

@@ -1,0 +1,88 @@
+package browser
+
+import (
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/plan"
+	"github.com/kvorum/kvorum/internal/client/release"
+	"github.com/kvorum/kvorum/kvorumtest"
+)
+
+func shopOf(c *clientv3.Client) release.Folder {
+	return release.Folder{Store: coord.NewStore(c.ActiveConnection()), Prefix: "/shop/", Timeout: time.Minute}
+}
+
+// addRelease publishes a release of /shop/ that adds a key.
+func addRelease(t *testing.T, c *clientv3.Client, name, message string, stages ...release.Stage) error {
+	now, err := c.Get(t.Context(), "/shop/")
+	if err == nil {
+		_, err = shopOf(c).Publish(t.Context(), release.Proposal{
+			Changes: []plan.Change{{Key: "/shop/" + name, Value: []byte("value of " + name)}}, Revision: now.Header.Revision,
+			Author: "ci", Message: message, Stages: stages, Limit: time.Minute,
+		})
+	}
+	return err
+}
+
+func mustRelease(t *testing.T, c *clientv3.Client, name, message string) {
+	t.Helper()
+	if err := addRelease(t, c, name, message); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestReleases_CompareAbortAndRollBack(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	c := cluster.Client()
+	p := open(t, cluster.Endpoints()[0], "#/releases")
+	p.sees("There are no releases")
+	mustRelease(t, c, "colour", "Choose a colour")
+	mustRelease(t, c, "limit", "Add a <b>limit</b>")
+	put(t, c, "/shop/colour", "edited by hand")
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	for _, name := range []string{"web1", "web2", "web3"} {
+		accept := release.Handler{Apply: func(release.Content) error { return nil }}
+		running.Go(func() { _ = shopOf(c).Follow(t.Context(), release.Machine{Name: name}, accept) })
+	}
+
+	p.click("/shop/")
+	p.sees("Add a <b>limit</b>")
+	p.click("1 change of release 2")
+	p.sees("value of limit")
+	p.click("Close")
+	p.click("Show the edits")
+	p.sees("edited by hand")
+	p.click("Close")
+
+	p.address("#/machines")
+	p.sees("3 of 3 configurations current.")
+	p.click("(release 2)")
+	stages, err := release.ParseStages("2,100%", time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error, 1)
+	running.Go(func() { ended <- addRelease(t, c, "banner", "Try a banner", stages...) })
+	p.sees("observing 2 of 3 machines")
+	p.click("Abort")
+	p.click("Abort rollout")
+	if err := <-ended; err == nil || !strings.Contains(err.Error(), "aborted") {
+		t.Fatalf("the rollout has ended with %v", err)
+	}
+
+	p.click("Restore release 1")
+	p.sees("is deleted")
+	p.click("Roll back")
+	p.sees("has the content of release 1.")
+	r, err := c.Get(t.Context(), "/shop/", clientv3.WithPrefix())
+	if err != nil || len(r.Kvs) != 1 || string(r.Kvs[0].Value) != "value of colour" {
+		t.Errorf("after the rollback: %v, %v", r, err)
+	}
+}
