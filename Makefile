@@ -1,4 +1,4 @@
-# Everything requires only Go, except browser, compat, helm, kubernetes, lint and monitoring, which print what they need.
+# Everything requires only Go, except browser, compat, helm, kubernetes, lint, monitoring and vm, which print what they need.
 
 # The one build configuration: that of the README, the tests, the benchmarks and the packages.
 export CGO_ENABLED := 0
@@ -12,12 +12,14 @@ RUNS     ?= 2000
 MUTANTS  ?= .
 SHORT    ?= -short
 COVER    ?= -fuzz .
+PACKAGES ?= ./...
+VM       ?= .
 KUBE     ?= bin/kube/bin
 
 # The race detector needs cgo; pebblegozstd leaves out the C library that would come with it.
 RACE = -race -tags invariants,pebblegozstd ./state/... ./replica/... ./wal ./listen ./rpc ./web ./watch ./leader ./api/... ./member ./server/... ./proxy/...
 
-.PHONY: build check vet tools-test test full campaign race race-compile invariants fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim mutants bench run cluster packages packages-test
+.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim mutants bench run cluster packages packages-test vm
 
 build: ## the binary, with links named etcd, etcdctl and etcdutl
 	$(GO) build -o bin/kvorum ./cmd/kvorum
@@ -50,9 +52,11 @@ test: ## the quick tier, which needs only Go
 full: ## what the full tier adds to the quick one; needs root, curl, iproute2, nftables and the Git history
 	@arguments=$$($(GO) run -C tools ./fulltier ..) && KVORUM_TIER=full $(GO) test -timeout 30m $$arguments
 
-campaign: ## all tests at their full length, which takes hours; the targets below run parts of it
-	$(CAMPAIGN) -p 1 ./...
+campaign: campaign-tests ## all tests at their full length, which takes hours; the targets below run parts of it
 	$(MAKE) race SHORT=
+
+campaign-tests: ## the campaign tier of PACKAGES, without the race detector
+	$(CAMPAIGN) -p 1 $(PACKAGES)
 
 race: ## the race detector, for the packages with concurrency; SHORT= adds the tests without concurrency, and uses full sizes
 	CGO_ENABLED=1 KVORUM_TIER=full $(GO) test $(SHORT) -vet=off -timeout 1h $(RACE)
@@ -96,6 +100,12 @@ packages-test: packages ## use the packages as an operator does, in a container 
 	test/packages/run.sh dist
 	test/packages/reproduce.sh dist $(PLATFORMS)
 
+vm: PLATFORMS = linux/amd64,linux/arm64
+vm: packages ## the packages in virtual machines, and on arm64; needs root on Debian or Ubuntu, and micromamba: make vm VM=TestChart
+	apt-get update -q && apt-get install -qy --no-install-recommends qemu-system-x86 qemu-user qemu-utils debootstrap debian-archive-keyring openssh-client
+	test -x bin/vm/bin/kubeadm || micromamba create --yes --quiet --prefix $(CURDIR)/bin/vm --override-channels --channel conda-forge kubernetes=1.34 kubernetes-helm coredns
+	PATH="$(CURDIR)/bin/vm/bin:$$PATH" $(CAMPAIGN) -v ./test/vm -run '$(VM)'
+
 browser: ## tests of the web console in Chromium
 	@command -v chromium >/dev/null || command -v google-chrome >/dev/null || { echo "installing Debian's chromium"; apt-get update -q && apt-get install -qy chromium; }
 	@command -v npm >/dev/null && npm install --silent --no-save --prefix bin/axe axe-core@4.14.1 || echo "not tested: accessibility: install npm"
@@ -121,7 +131,7 @@ compat: ## tests with unmodified clients of several versions, and comparison wit
 	@/usr/bin/python3 -c 'import etcd' 2>/dev/null || echo "not tested: Python's client of v2: apt-get install python3-etcd"
 	@/usr/bin/python3 -c 'import etcd3' 2>/dev/null || echo "not tested: python-etcd3: apt-get install python3-etcd3"
 	@/usr/bin/python3 -c 'import etcd3gw' 2>/dev/null || echo "not tested: python-etcd3gw: apt-get install python3-etcd3gw"
-	@command -v patroni >/dev/null || echo "not tested: Patroni: apt-get install patroni postgresql"
+	@command -v patroni >/dev/null || echo "not tested: Patroni: apt-get install patroni postgresql python3-idna"
 	$(CAMPAIGN) ./test/compat ./ctl
 
 kubernetes: ## a real kube-apiserver, whose members restart and are killed; KUBE=DIR names the directory of its programs

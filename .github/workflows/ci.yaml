@@ -29,7 +29,7 @@ jobs:
       - name: Run all checks
         run: |
           sudo git config --global --add safe.directory '*'
-          sudo env "PATH=$PATH" .ci/run
+          sudo env "PATH=$PATH" CI=true .ci/run
 
   vulnerabilities:
     runs-on: ubuntu-24.04

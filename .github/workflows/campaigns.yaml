@@ -1,0 +1,46 @@
+name: Campaigns
+
+on:
+  schedule:
+    - cron: "43 1 * * 6"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  campaign:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        # The steps of .ci/run install the programs that the campaigns share with them. Together, the commands cover
+        # "make campaign", which would exceed the time limit of one job.
+        command:
+          - make vm
+          - .ci/run full && make compat
+          - .ci/run helm && make kubernetes
+          - .ci/run full && make campaign-tests PACKAGES=./test/crash
+          - .ci/run full && make campaign-tests PACKAGES=./test/reference
+          - .ci/run full && make campaign-tests PACKAGES="$(go list ./... | grep -vE '/test/(vm|compat|crash|reference|mutants)$' | xargs)"
+          - make mutants
+          - make race SHORT=
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the tests build earlier releases
+          persist-credentials: false
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false # the campaigns run as root, with another cache
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - name: Run the campaign
+        env:
+          COMMAND: ${{ matrix.command }}
+        run: |
+          sudo git config --global --add safe.directory '*'
+          sudo env "PATH=$PATH" bash -c "$COMMAND"
