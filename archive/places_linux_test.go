@@ -59,7 +59,7 @@ func TestDirectory_ThatRefusesRoot(t *testing.T) {
 	}
 	setpriv, err := exec.LookPath("setpriv")
 	if os.Geteuid() != 0 || err != nil {
-		t.Skip("needs root and setpriv")
+		testenv.Missing(t, "needs root and setpriv")
 	}
 	dir := t.TempDir()
 	must(t, os.Chmod(filepath.Dir(dir), 0o755))

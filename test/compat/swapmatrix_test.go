@@ -189,7 +189,7 @@ func (c *swapCluster) damage(m *swapMember) {
 
 func (c *swapCluster) mountDisk(m *swapMember) {
 	if err := testenv.MountDisk(c.t, filepath.Dir(m.dir), 500); err != nil {
-		c.t.Skipf("NOT TESTED: %v", err)
+		testenv.Missing(c.t, "%v", err)
 	}
 }
 

@@ -41,7 +41,7 @@ func newDiskCluster(t *testing.T, disks []int, flags ...string) *diskCluster {
 	for _, size := range disks {
 		disk := filepath.Dir(c.newMember().dir)
 		if err := testenv.MountDisk(t, disk, size); err != nil {
-			t.Skip(err)
+			testenv.Missing(t, "%v", err)
 		}
 	}
 	for _, m := range c.members {

@@ -10,13 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
 func TestSync_EmptiesAFileOnlyIfItsFolderWasEmptied(t *testing.T) {
 	t.Parallel()
 	if err := unix.Setxattr(t.TempDir(), "user.test", []byte("1"), 0); err != nil {
-		t.Skipf("NOT TESTED: the temporary directory has no extended attributes: %v", err)
+		testenv.Missing(t, "the temporary directory has no extended attributes: %v", err)
 	}
 	for _, mode := range []string{"template", "confd"} {
 		t.Run(mode, func(t *testing.T) {
