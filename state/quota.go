@@ -167,7 +167,7 @@ func (v *View) mayGrant(user string, class queuelease.Class) bool {
 	if limit <= 0 || int64(v.leases.OwnedBy(user)) < limit {
 		return true
 	}
-	queues := v.queuesOf(user)
+	queues := queuesOf(v.auth, user)
 	if class == queuelease.Other || len(queues) == 0 {
 		return int64(v.LeasesOf(user)) < limit
 	}
@@ -179,8 +179,8 @@ func (v *View) mayGrant(user string, class queuelease.Class) bool {
 }
 
 // queuesOf returns the keys of queues that a user may write.
-func (v *View) queuesOf(user string) (queues []Span) {
-	for _, r := range v.auth.Rights(user).Writable() {
+func queuesOf(users *auth.Set, user string) (queues []Span) {
+	for _, r := range users.Rights(user).Writable() {
 		key, end := r.Bounds()
 		if part, some := (Span{Key: key, End: end}).Below(subject.Queues); some {
 			queues = append(queues, part)

@@ -1,6 +1,11 @@
 package apiclient
 
-import "github.com/kvorum/kvorum/internal/rules/health"
+import (
+	"strings"
+
+	"github.com/kvorum/kvorum/internal/format/subject"
+	"github.com/kvorum/kvorum/internal/rules/health"
+)
 
 // Findings is the problems of the applications that a user may see.
 type Findings struct {
@@ -25,7 +30,7 @@ func (top Top) Usage() health.Usage {
 			continue
 		}
 		u.Prefixes = append(u.Prefixes, health.PrefixUsage{
-			Prefix: p.Name(), Keys: p.Keys, KeysMax: p.KeysMax,
+			Prefix: p.Name(), Keys: p.Keys, KeysMax: p.KeysMax, OfQueues: strings.HasPrefix(p.Name(), subject.Queues),
 			Bytes: p.Bytes, HistoryBytes: p.HistoryBytes, BytesMax: p.BytesMax, Sender: health.ClientName(p.Sender),
 		})
 	}
@@ -36,7 +41,7 @@ func (top Top) Usage() health.Usage {
 func (q Quotas) Usage() (prefixes []health.PrefixUsage, users []health.ClientUsage) {
 	for _, p := range q.Prefixes {
 		prefixes = append(prefixes, health.PrefixUsage{
-			Prefix: p.Name(), Keys: int64(p.Keys), KeysMax: int64(p.KeysMax),
+			Prefix: p.Name(), Keys: int64(p.Keys), KeysMax: int64(p.KeysMax), OfQueues: strings.HasPrefix(p.Name(), subject.Queues),
 			Bytes: int64(p.Bytes), HistoryBytes: int64(p.HistoryBytes), BytesMax: int64(p.BytesMax),
 		})
 	}

@@ -8,7 +8,6 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/kvorum/kvorum/internal/base/shell"
-	"github.com/kvorum/kvorum/internal/format/subject"
 )
 
 // UsageSeconds is the period that the rates of a Usage cover.
@@ -65,6 +64,7 @@ type PrefixUsage struct {
 	Keys, KeysMax                 int64
 	Bytes, HistoryBytes, BytesMax int64
 	Sender                        ClientName // the client that has sent the most bytes; zero: unknown
+	OfQueues                      bool       // the history consists of finished jobs, and does not count towards BytesMax
 }
 
 func (u Usage) findings() (all []Todo) {
@@ -129,13 +129,17 @@ func (p PrefixUsage) describe() string {
 func (u Usage) aboutQuota(p PrefixUsage) (_ Todo, found bool) {
 	var raise string
 	remedy, commands := "Delete keys, or have root raise the quota.", []string{"kvorum quota list"}
-	if charged := subject.ChargedBytes(p.Prefix, p.Bytes, p.HistoryBytes); reaches(charged, p.BytesMax, teamQuotaSoon) {
+	charged := p.Bytes
+	if p.OfQueues {
+		charged -= p.HistoryBytes
+	}
+	if reaches(charged, p.BytesMax, teamQuotaSoon) {
 		bytes := 2 * max(charged, p.BytesMax)
 		if u.BytesMax > p.BytesMax {
 			bytes = min(bytes, u.BytesMax) // the store holds no more
 		}
 		raise += " --bytes " + roundBytes(bytes)
-		if strings.HasPrefix(p.Prefix, subject.Queues) {
+		if p.OfQueues {
 			remedy = "Finish or delete jobs, or have root raise the quota."
 		} else {
 			remedy = "Delete keys and then compact the history, or have root raise the quota. " + CompactionCaveat
