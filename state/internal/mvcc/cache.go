@@ -3,6 +3,7 @@ package mvcc
 import (
 	"fmt"
 
+	"github.com/kvorum/kvorum/internal/base/ring"
 	"github.com/kvorum/kvorum/state/internal/table"
 )
 
@@ -91,10 +92,8 @@ const recentBytes = 32 << 20
 
 // recent is a queue of versions that were written or replaced, in a ring buffer.
 type recent struct {
-	ring  []recentWrite // its length is a power of two
-	first int           // number of the oldest
-	next  int
-	bytes int64
+	writes ring.Queue[recentWrite]
+	bytes  int64
 }
 
 type recentWrite struct {
@@ -103,32 +102,13 @@ type recentWrite struct {
 	at      Revision // revision at which the version was written or replaced
 }
 
-const ringMin = 64
-
-func (q *recent) at(i int) *recentWrite { return &q.ring[i&(len(q.ring)-1)] }
-
-func (q *recent) resize(length int) {
-	ring := make([]recentWrite, length)
-	for i := q.first; i < q.next; i++ {
-		ring[i&(length-1)] = *q.at(i)
-	}
-	q.ring = ring
-}
-
 func (q *recent) push(x recentWrite) {
-	if q.next-q.first == len(q.ring) {
-		q.resize(max(ringMin, 2*len(q.ring)))
-	}
-	*q.at(q.next) = x
-	q.next++
+	q.writes.Push(x)
 	q.bytes += int64(x.version.size)
 }
 
 func (q *recent) pop() recentWrite {
-	place := q.at(q.first)
-	x := *place
-	*place = recentWrite{}
-	q.first++
+	x := q.writes.Pop()
 	q.bytes -= int64(x.version.size)
 	return x
 }
@@ -173,16 +153,14 @@ func (s *Store) dropSomeRecent(upto Revision) (more bool) {
 	const most = 512
 	s.writer.Lock()
 	defer s.writer.Unlock()
-	q := &s.writer.recent
-	for n := 0; q.first < q.next && q.at(q.first).at <= upto; n++ {
+	q := &s.writer.recent.writes
+	for n := 0; q.Len() > 0 && q.At(0).at <= upto; n++ {
 		if n == most {
 			return true
 		}
 		s.popRecent()
 	}
-	if len(q.ring) > ringMin && q.next-q.first <= len(q.ring)/4 {
-		q.resize(len(q.ring) / 2)
-	}
+	q.Shrink()
 	s.oldRoots.drop(upto)
 	return false
 }

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/base/ring"
 	"github.com/kvorum/kvorum/state/internal/table"
 )
 
@@ -49,11 +50,11 @@ func TestDropRecent_KeepsOnlyNewerAndReadPairs(t *testing.T) {
 		t.Fatalf("%d of %d pairs are cached after a burst", n, keys)
 	}
 
-	for range 10 { // each call halves the ring
+	for range 10 { // each call halves the capacity
 		s.DropRecent(view.Revision - newer)
 	}
-	if n, ring := cached(), len(s.writer.recent.ring); n != newer+1 || ring != ringMin {
-		t.Errorf("%d pairs are cached, with a ring of %d", n, ring)
+	if n, capacity := cached(), s.writer.recent.writes.Cap(); n != newer+1 || capacity != ring.CapMin {
+		t.Errorf("%d pairs are cached, with a capacity of %d", n, capacity)
 	}
 	if roots := s.oldRoots.next.Load() - s.oldRoots.first.Load(); roots != newer {
 		t.Errorf("%d old roots remain", roots)
