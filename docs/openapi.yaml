@@ -1204,6 +1204,7 @@ components:
         user: {type: string}
     Configuration:
       type: object
+      required: [version, release, candidate, keys]
       properties:
         candidate: {type: boolean, description: The release is still being rolled out.}
         keys: {type: object, additionalProperties: {type: string}, description: 'Values by key, without the prefix.'}
@@ -1743,6 +1744,7 @@ components:
         changes: {type: array, items: {$ref: '#/components/schemas/Entry'}, description: Newest first.}
     Release:
       type: object
+      required: [number, status, time, author, message, previous, keys, changes]
       properties:
         author: {type: string}
         changes: {type: integer, format: int64, description: The number of keys that differ from the previous release.}
@@ -1756,27 +1758,32 @@ components:
         time: {type: string, format: date-time}
     ReleaseChange:
       type: object
+      required: [name]
       properties:
         from: {type: string, format: byte, description: Missing if the key is added.}
         name: {type: string, format: byte}
         to: {type: string, format: byte, description: Missing if the key is deleted.}
     ReleaseComparison:
       type: object
+      required: [keys, changes]
       properties:
         changes: {type: array, items: {$ref: '#/components/schemas/ReleaseChange'}, description: The first of them.}
         keys: {type: integer, format: int64, description: The number of keys that differ.}
     ReleaseFolders:
       type: object
+      required: [folders, complete]
       properties:
         complete: {type: boolean, description: 'False if there are more than 1,000 folders.'}
         folders: {type: array, items: {$ref: '#/components/schemas/ReleaseListed'}}
     ReleaseListed:
       type: object
+      required: [folder, abandoned]
       properties:
         abandoned: {type: boolean, description: The publisher of its newest release has disappeared before it had finished.}
         folder: {type: string}
     ReleaseMachineState:
       type: object
+      required: [machine, target, selected, outcome, release]
       properties:
         error: {type: string}
         machine: {type: string}
@@ -1786,6 +1793,7 @@ components:
         target: {type: string}
     ReleaseOverview:
       type: object
+      required: [current, unfinished, releases]
       properties:
         current: {type: integer, format: int64, description: '0: none.'}
         releases: {type: array, items: {$ref: '#/components/schemas/Release'}, description: Newest first.}
@@ -1793,6 +1801,7 @@ components:
         unfinished: {type: boolean, description: The folder contains only a part of the current release.}
     ReleaseProgress:
       type: object
+      required: [release, stages, stage, observing, machines]
       properties:
         machines: {type: array, items: {$ref: '#/components/schemas/ReleaseMachineState'}}
         observing: {type: boolean, description: All selected machines have applied the candidate.}
@@ -1801,12 +1810,14 @@ components:
         stages: {type: array, items: {type: string}}
     ReleaseResult:
       type: object
+      required: [release, unchanged]
       properties:
         release: {$ref: '#/components/schemas/Release'}
         saved: {type: integer, format: int64, description: The release that was added to preserve edits made outside a release.}
         unchanged: {type: boolean, description: 'The current release already has this content, so none was added.'}
     ReleaseWithdrawal:
       type: object
+      required: [release]
       properties:
         release: {type: integer, format: int64}
     Samples:

@@ -23,7 +23,7 @@ type releases struct {
 	turns *semaphore.Weighted // limits the requests that hold releases in memory
 }
 
-func (a *API) releaseRoutes() []route {
+func releaseRoutes(a *API) []route {
 	s := releases{a, semaphore.NewWeighted(2)}
 	folder := coord.Text("prefix", "The folder, which ends with a slash.").Required()
 	needs := func(permission string) func(*coord.Request) []grant.Grant {

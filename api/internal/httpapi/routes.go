@@ -72,7 +72,7 @@ func (a *API) Routes() (all []coord.Route) {
 	}
 	add("keys", a.keyRoutes())
 	add("keys", a.documentRoutes())
-	add("releases", a.releaseRoutes())
+	add("releases", releaseRoutes(a))
 	add("cluster", a.statusRoutes())
 	add("cluster", a.quotaRoutes())
 	add("cluster", a.maintenanceRoutes())
