@@ -1,6 +1,7 @@
 package folders
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,20 +10,19 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/internal/base/durable"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/internal/client/plan"
+	"github.com/kvorum/kvorum/internal/client/release"
 )
 
 // shownMax is how many differences apply shows. People read no more, and a diff of many keys takes longer than
@@ -30,11 +30,12 @@ import (
 const shownMax = 100
 
 type applyFlags struct {
-	source                         string
+	source, check                  string
 	input                          sourceFlags
 	prune, force, dryRun, exitCode bool
 	trim, full, allKeys, skipTTL   bool
-	wait                           time.Duration
+	wait                           waitFlag
+	release                        releaseFlags
 	confirmation                   cli.Confirmation
 }
 
@@ -52,10 +53,15 @@ A document is ` + folder.Readable.Titles("or") + `, or the output of "consul kv 
 
 On a terminal, the command asks before it writes. Keys that the document does not have stay,
 unless --prune is given. If the document is an export, and one of these keys has changed in the
-store since then, nothing is written without --force.`,
+store since then, nothing is written without --force.
+
+--message records the result as a numbered release, which "release rollback" can undo at any time.
+With --stages, the machines that run "sync --report" receive it in stages before the folder is
+written. If one of them fails, all return to the current release.`,
 		Example: `
 {{program}} export /config/ config.yaml && vi config.yaml
 {{program}} apply config.yaml /config/
+{{program}} apply config.yaml /config/ --message "Raise the pool size" --stages 1,25%,100%
 {{program}} apply config /config/ --prune --dry-run --exit-code   # for CI: 8 if there is a difference`,
 		Args: cli.Between(1, 2, "a file or directory, and a folder"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -71,8 +77,8 @@ store since then, nothing is written without --force.`,
 					Hint: "Name a folder, such as /config/. If you mean every key, add --all-keys.",
 				}
 			}
-			if flags.wait < 0 {
-				return exit.BadArgsf("--wait must be a positive duration, as in --wait=5m")
+			if err := flags.validate(cmd.Flags(), FolderPrefix(target)); err != nil {
+				return err
 			}
 			defer flags.input.heap.restore()
 			want, err := readSource(a, cmd, source, FolderPrefix(target), &flags.input)
@@ -80,18 +86,9 @@ store since then, nothing is written without --force.`,
 				return err
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				get := s.Getter(ctx)
-				waits := flags.wait != 0 && !flags.dryRun
-				if waits {
-					if err := checkReports(ctx, s, FolderPrefix(target)); err != nil {
-						return err
-					}
-				}
-				revision, err := apply(ctx, a, cmd, s.Client, get, want, FolderPrefix(target), flags)
-				if err != nil || !waits {
-					return err
-				}
-				return awaitMachines(ctx, cmd, s, FolderPrefix(target), revision, flags.wait)
+				return flags.wait.around(ctx, cmd, s, FolderPrefix(target), func() (int64, error) {
+					return apply(ctx, a, cmd, s, want, FolderPrefix(target), flags)
+				})
 			}, cli.Needs(flags.needs(FolderPrefix(target))...), cli.NoDeadline)
 		},
 	}
@@ -105,13 +102,33 @@ store since then, nothing is written without --force.`,
 	flags.confirmation.Register(cmd)
 	fs.BoolVar(&flags.trim, "trim", false, "remove a trailing newline from each value, unless the stored value has one")
 	registerSkipTTL(fs, &flags.skipTTL)
-	fs.BoolVar(&flags.full, "full", false, "show all differences, not only the first hundred")
-	fs.BoolVar(&flags.input.hideValues, "hide-values", false,
-		"show only the names of the keys that differ, as for a CI log")
-	fs.DurationVar(&flags.wait, "wait", 0,
-		"fail unless all machines that report on this folder apply the change in time")
-	fs.Lookup("wait").NoOptDefVal = "1m"
+	registerFull(fs, &flags.full)
+	registerHideValues(fs, &flags.input.hideValues)
+	fs.StringVar(&flags.check, "check", "", "shell command that must accept the proposed files, in the directory {{.src}}")
+	flags.wait.register(cmd, 2)
+	flags.release.register(fs)
 	return cmd
+}
+
+func registerFull(fs *pflag.FlagSet, full *bool) {
+	fs.BoolVar(full, "full", false, "show all differences, not only the first hundred")
+}
+
+func registerHideValues(fs *pflag.FlagSet, hide *bool) {
+	fs.BoolVar(hide, "hide-values", false, "show only the names of the keys that differ, as for a CI log")
+}
+
+func (f *applyFlags) validate(fs *pflag.FlagSet, prefix string) error {
+	if f.dryRun {
+		f.wait.limit = 0
+	}
+	if fs.Changed("check") && f.check == "" { // most likely a variable that is not set
+		return exit.BadArgsf("--check is empty")
+	}
+	if _, err := child.CheckCommand(f.check, ""); err != nil {
+		return exit.BadArgsf("%w", err)
+	}
+	return f.release.validate(fs, prefix)
 }
 
 // needs returns the permissions for applying a document to the folder with a prefix.
@@ -120,7 +137,10 @@ func (f applyFlags) needs(prefix string) []rights.Need {
 		return []rights.Need{rights.Read(rights.Prefix(prefix))}
 	}
 	needs := []rights.Need{rights.Write(rights.Prefix(prefix))}
-	if f.wait != 0 {
+	if f.release.message != "" {
+		needs = append(needs, rights.Write(rights.Releases(prefix)))
+	}
+	if f.wait.limit != 0 || len(f.release.stages) > 0 {
 		needs = append(needs, rights.Read(rights.Reports(prefix)))
 	}
 	return needs
@@ -128,9 +148,10 @@ func (f applyFlags) needs(prefix string) []rights.Need {
 
 // apply makes the keys with a prefix equal to a document, and returns the revision of its last write, if any.
 func apply(
-	ctx context.Context, a *cli.App, cmd *cobra.Command, c *clientv3.Client, get apiclient.Getter, doc folder.Document,
+	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, doc folder.Document,
 	prefix string, flags applyFlags,
 ) (revision int64, err error) {
+	c, get := s.Client, s.Getter(ctx)
 	now := readFolder(a, cmd, c, prefix, 0)
 	if err := now.pin(ctx); err != nil {
 		return 0, err
@@ -152,9 +173,21 @@ func apply(
 	p := printer.New(cmd.OutOrStdout())
 	defer p.Finish(&err)
 	flags.show(cmd, p, planned, prefix)
+	if err := p.Flush(); err != nil {
+		return 0, &exit.Failure{Code: exit.IO, Err: err}
+	}
+	if err := flags.release.checkSyntax(planned.Malformed); err != nil {
+		return 0, err
+	}
+	if err := flags.runCheck(ctx, cmd, target.Folder, planned.Changes); err != nil {
+		return 0, err
+	}
 	if len(planned.Changes) == 0 {
 		p.Linef("No difference.")
-		return 0, nil
+		if flags.dryRun || flags.release.message == "" {
+			return 0, nil
+		}
+		return flags.publication(target, nil).publish(ctx, a, cmd, s, p)
 	}
 	if stale := planned.Conflicts(plan.Stale); len(stale) > 0 && !flags.force {
 		return 0, staleError(stale, prefix, planned.Base)
@@ -184,7 +217,18 @@ func apply(
 	if err != nil {
 		return 0, err
 	}
-	done, err := commit(ctx, a, cmd, c, get, planned.Changes, false)
+	finish := func(last int64) (int64, error) {
+		target.Folder, target.Revision = readFolder(a, cmd, c, prefix, last).folder(ctx), last
+		return last, flags.updateSource(cmd, p, doc, planned, target)
+	}
+	if flags.release.message != "" {
+		last, err := flags.publication(target, planned.Changes).publish(ctx, a, cmd, s, p)
+		if err != nil {
+			return 0, err
+		}
+		return finish(last)
+	}
+	done, err := commit(ctx, a, cmd, s, planned.Changes, false)
 	if done.changes() > 0 {
 		defer showUndo(a, p, prefix, done)
 	}
@@ -193,29 +237,43 @@ func apply(
 		return 0, unfinished(done, fmt.Sprintf("%d of %s were changed", done.changes(), total), err)
 	}
 	done.report(p, fmt.Sprintf("Changed %s %s", printer.Plural(done.changes(), "key", "keys"), below(prefix)))
+	return finish(done.last)
+}
+
+func (f applyFlags) publication(target plan.Target, changes []plan.Change) publication {
+	return publication{prefix: target.Prefix, hideValues: f.input.hideValues, Proposal: release.Proposal{
+		Changes: changes, Revision: target.Revision, Message: f.release.message,
+		Stages: f.release.stages, Limit: cmp.Or(f.wait.limit, defaultWait),
+	}}
+}
+
+// updateSource gives an applied export the revision of the folder, or says why it cannot.
+func (f applyFlags) updateSource(
+	cmd *cobra.Command, p *printer.Printer, doc folder.Document, planned *plan.Applied, now plan.Target,
+) error {
 	if planned.Newlines > 0 {
 		p.Linef("The line breaks are in the store now, where --trim keeps them: undo this before you add it.")
 	}
-	if planned.Base == 0 || flags.source == "-" {
-		return done.last, nil
+	if planned.Base == 0 || f.source == "-" {
+		return nil
 	}
-	if doc.UTF16 || flags.input.options.Document != 0 {
-		p.Linef("The revision in %s cannot be updated: export again before the next change.", flags.source)
-		return done.last, nil
+	if doc.UTF16 || f.input.options.Document != 0 {
+		p.Linef("The revision in %s cannot be updated: export again before the next change.", f.source)
+		return nil
 	}
-	others, err := plan.Drift(doc, planned.Base, readFolder(a, cmd, c, prefix, done.last).folder(ctx))
+	others, err := plan.Drift(doc, planned.Base, now.Folder)
 	if err != nil {
-		return done.last, err
+		return err
 	} else if others > 0 {
 		p.Linef("Others have changed %s %s meanwhile: export again before you continue.",
-			printer.Plural(others, "key", "keys"), below(prefix))
-		return done.last, nil
+			printer.Plural(others, "key", "keys"), below(now.Prefix))
+		return nil
 	}
-	if err := flags.noteRevision(cmd, done.last, target.Lineage.ID.String()); err != nil {
-		return done.last, err
+	if err := f.noteRevision(cmd, now.Revision, now.Lineage.ID.String()); err != nil {
+		return err
 	}
-	p.Linef("The revision in %s is %d now.", flags.source, done.last)
-	return done.last, nil
+	p.Linef("The revision in %s is %d now.", f.source, now.Revision)
+	return nil
 }
 
 func below(prefix string) string {
@@ -234,16 +292,7 @@ func (f applyFlags) show(cmd *cobra.Command, p *printer.Printer, planned *plan.A
 		}
 		warnf(cmd, "the value of %s has a syntax error: %v.", m.Key, m.Err)
 	}
-	shown := 0
-	for change := range planned.ForReview() {
-		if shown == shownMax && !f.full {
-			p.Linef("%s not shown: --full shows all.",
-				printer.Plural(len(planned.Changes)-shown, "more difference is", "more differences are"))
-			break
-		}
-		showChange(p, change, prefix, f.input.hideValues)
-		shown++
-	}
+	showChanges(p, &planned.Plan, prefix, f.full, f.input.hideValues)
 	if planned.Kept > 0 {
 		p.Linef("%s %s that the document does not have: --prune deletes them.",
 			printer.Plural(planned.Kept, "key", "keys"), below(prefix))
@@ -255,6 +304,19 @@ func (f applyFlags) show(cmd *cobra.Command, p *printer.Printer, planned *plan.A
 	if planned.Newlines > 0 {
 		p.Linef("%s only by a line break at the end, which editors add: --trim removes it.",
 			printer.Plural(planned.Newlines, "value differs", "values differ"))
+	}
+}
+
+func showChanges(p *printer.Printer, planned *plan.Plan, prefix string, full, hideValues bool) {
+	shown := 0
+	for change := range planned.ForReview() {
+		if shown == shownMax && !full {
+			p.Linef("%s not shown: --full shows all.",
+				printer.Plural(len(planned.Changes)-shown, "more difference is", "more differences are"))
+			break
+		}
+		showChange(p, change, prefix, hideValues)
+		shown++
 	}
 }
 

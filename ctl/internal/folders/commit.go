@@ -11,15 +11,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/tty"
-	"github.com/kvorum/kvorum/internal/client/apiclient"
-	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/plan"
-	"github.com/kvorum/kvorum/internal/format/responselimit"
 )
 
 // committed is the result of commit.
@@ -39,10 +35,10 @@ var errChanged = errors.New("a key was changed concurrently")
 // it was read, commit skips it if skip is set, and otherwise returns errChanged. After an error, earlier transactions
 // remain committed.
 func commit(
-	ctx context.Context, a *cli.App, cmd *cobra.Command, c *clientv3.Client, get apiclient.Getter, all []plan.Change,
-	skip bool,
+	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, all []plan.Change, skip bool,
 ) (done committed, err error) {
-	if err := checkQuotas(get, all); err != nil {
+	c := s.Client
+	if err := checkQuotas(s.Getter(ctx), all); err != nil {
 		return done, err
 	}
 	if len(all) > 1 {
@@ -63,10 +59,10 @@ func commit(
 		case err == nil:
 			done.add(part, revision)
 			next, step = next+len(part), min(2*step, limit)
-		case len(part) > 1 && tooLarge(err):
+		case len(part) > 1 && plan.ExceedsLimits(err):
 			limit, step = half, half
 		case errors.Is(err, rpctypes.ErrNoSpace):
-			return done, explainNoSpace(ctx, a, get, all[next:], err)
+			return done, explainNoSpace(ctx, s, all[next:], err)
 		case !skip || !errors.Is(err, errChanged):
 			return done, err
 		case len(part) > 1: // bisect to find the key that has changed
@@ -114,12 +110,6 @@ func commitStep(ctx context.Context, a *cli.App, c *clientv3.Client, part []plan
 		return 0, errChanged
 	}
 	return r.Header.Revision, nil
-}
-
-// tooLarge reports whether a transaction exceeds a limit, so that a part of it may succeed.
-func tooLarge(err error) bool {
-	return errors.Is(err, rpctypes.ErrTooManyOps) || errors.Is(err, rpctypes.ErrRequestTooLarge) ||
-		coord.Is(err, fault.TxnTooCostly) || responselimit.MessageTooLarge(err)
 }
 
 // report prints what was done: "Changed 3 keys below /config/ at revision 57."

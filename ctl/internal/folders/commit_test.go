@@ -33,7 +33,7 @@ func TestRestoreKeys_LeavesKeysThatChangeMeanwhile(t *testing.T) {
 	put("b", "newer")
 	a := new(cli.App)
 	a.CommandTimeout = time.Minute
-	done, err := commit(t.Context(), a, nil, c, nil, all, true)
+	done, err := commit(t.Context(), a, nil, &cli.Session{Client: c}, all, true)
 	if err != nil || done.written != 2 || !slices.Equal(done.skipped, []string{"b"}) {
 		t.Errorf("got %+v, %v", done, err)
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/client/apiclient"
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/internal/client/plan"
 )
@@ -104,16 +103,15 @@ func copyKeys(a *cli.App, cmd *cobra.Command, from, to string, flags copyFlags, 
 	}
 	return a.Connect(cmd, func(ctx context.Context, source *cli.Session) error {
 		if flags.dest == "" {
-			return copyBetween(ctx, a, cmd, source.Client, source.Client, source.Getter(ctx), from, to, flags, move)
+			return copyBetween(ctx, a, cmd, source, source, from, to, flags, move)
 		}
 		cfg, err := a.Destination(cmd, flags.to, flags.dest)
 		if err != nil {
 			return err
 		}
-		return a.Connect(cmd, func(ctx context.Context, other *cli.Session) error {
-			destination := other.Client
+		return a.Connect(cmd, func(ctx context.Context, destination *cli.Session) error {
 			if move { // if both are the same cluster, deleting the original could delete the copy
-				same, err := sameCluster(ctx, a, source.Client, destination)
+				same, err := sameCluster(ctx, a, source.Client, destination.Client)
 				if err != nil {
 					return err
 				}
@@ -121,10 +119,10 @@ func copyKeys(a *cli.App, cmd *cobra.Command, from, to string, flags copyFlags, 
 					if err := apart(); err != nil {
 						return err
 					}
-					destination = source.Client
+					destination = source
 				}
 			}
-			return copyBetween(ctx, a, cmd, source.Client, destination, other.Getter(ctx), from, to, flags, move)
+			return copyBetween(ctx, a, cmd, source, destination, from, to, flags, move)
 		}, cli.To(cfg), cli.NoDeadline, cli.Needs(destinationNeed))
 	}, cli.NoDeadline, cli.Needs(needs...))
 }
@@ -169,9 +167,9 @@ func sameCluster(ctx context.Context, a *cli.App, one, other *clientv3.Client) (
 	return err == nil && r.TTL > 0, err
 }
 
-// copyBetween is copyKeys for two clients, which may be the same. get belongs to the destination.
+// copyBetween is copyKeys for two sessions, which may be the same.
 func copyBetween(
-	ctx context.Context, a *cli.App, cmd *cobra.Command, source, destination *clientv3.Client, get apiclient.Getter,
+	ctx context.Context, a *cli.App, cmd *cobra.Command, source, destination *cli.Session,
 	from, to string, flags copyFlags, move bool,
 ) (err error) {
 	mode, verb := plan.Duplicate, "Copied"
@@ -181,16 +179,16 @@ func copyBetween(
 			mode = plan.MoveAway
 		}
 	}
-	stored := readNamed(a, cmd, destination, to)
+	stored := readNamed(a, cmd, destination.Client, to)
 	stored.silent = true
-	originals := readNamed(a, cmd, source, from)
+	originals := readNamed(a, cmd, source.Client, from)
 	planned, err := plan.Copy(originals.folder(ctx), stored.folder(ctx), mode, plan.TTLs(flags.skipTTL))
 	if err != nil {
 		return err
 	}
 	keys := planned.Writes
 	if keys+planned.Owned == 0 {
-		return nothingToCopy(ctx, cmd, source, from, to)
+		return nothingToCopy(ctx, cmd, source.Client, from, to)
 	}
 
 	p := printer.New(cmd.OutOrStdout())
@@ -213,12 +211,12 @@ func copyBetween(
 		changes, deletions = changes[:keys], changes[keys:]
 	}
 	if flags.dryRun {
-		if !fits(ctx, a, destination, changes) {
+		if !fits(ctx, a, destination.Client, changes) {
 			warnf(cmd, "%s", severalSteps)
 		}
-		return cmp.Or(checkSize(ctx, a, destination, changes), checkQuotas(get, changes))
+		return cmp.Or(checkSize(ctx, a, destination.Client, changes), checkQuotas(destination.Getter(ctx), changes))
 	}
-	result, err := commit(ctx, a, cmd, destination, get, changes, false)
+	result, err := commit(ctx, a, cmd, destination, changes, false)
 	if err != nil {
 		progress := fmt.Sprintf("%d of %s were copied", result.written, printer.Plural(keys, "key", "keys"))
 		if move {
@@ -226,8 +224,7 @@ func copyBetween(
 		}
 		return unfinished(result, progress, err)
 	}
-	// No quota applies to deletions, so it does not matter that get belongs to the other cluster.
-	if removed, err := commit(ctx, a, cmd, source, get, deletions, false); err != nil {
+	if removed, err := commit(ctx, a, cmd, source, deletions, false); err != nil {
 		return &exit.Failure{
 			Code: exit.Error,
 			Err:  errors.Join(fmt.Errorf("all keys were copied, and %d of %d deleted", removed.changes(), len(deletions)), err),

@@ -1,5 +1,5 @@
-// Package folders implements the commands that work on all keys below a prefix: export, apply, cp, mv, diff and
-// restore-prefix.
+// Package folders implements the commands that work on all keys below a prefix: export, apply, cp, mv, diff, release
+// and restore-prefix.
 package folders
 
 import (

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
@@ -42,12 +40,12 @@ func checkQuotas(get apiclient.Getter, all []plan.Change) error {
 }
 
 // explainNoSpace adds the cause and a remedy to the error with which the store has rejected the remaining changes.
-func explainNoSpace(ctx context.Context, a *cli.App, get apiclient.Getter, remaining []plan.Change, err error) error {
-	if f := quotaFailure(plan.CheckQuotas(readQuotas(get), remaining, true)); f != nil {
+func explainNoSpace(ctx context.Context, s *cli.Session, remaining []plan.Change, err error) error {
+	if f := quotaFailure(plan.CheckQuotas(readQuotas(s.Getter(ctx)), remaining, true)); f != nil {
 		f.Err = fmt.Errorf("%w (%w)", f.Err, err)
 		return f
 	}
-	return a.Explain(ctx, clientv3.Config{}, err)
+	return s.Explain(ctx, err)
 }
 
 func quotaFailure(err error) *exit.Failure {

@@ -23,6 +23,7 @@ import (
 type restoreFlags struct {
 	at, until       history.RevisionFlag
 	dryRun, skipTTL bool
+	wait            waitFlag
 	confirmation    cli.Confirmation
 }
 
@@ -55,14 +56,17 @@ they exceed the limits of a transaction.`,
 			}
 			need := rights.Write(rights.Prefix(args[0]))
 			if flags.dryRun {
-				need = rights.Read(rights.Prefix(args[0]))
+				need, flags.wait.limit = rights.Read(rights.Prefix(args[0])), 0
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				if err := restorePrefix(ctx, a, cmd, s.Client, s.Getter(ctx), args[0], flags); err != nil {
-					return err
-				}
-				return checkReadable(ctx, cmd, s, args[0])
-			}, cli.Needs(need), cli.NoDeadline)
+				return flags.wait.around(ctx, cmd, s, args[0], func() (int64, error) {
+					last, err := restorePrefix(ctx, a, cmd, s, args[0], flags)
+					if err != nil {
+						return 0, err
+					}
+					return last, checkReadable(ctx, cmd, s, args[0])
+				})
+			}, cli.Needs(append(flags.wait.needs(args[0]), need)...), cli.NoDeadline)
 		},
 	}
 	flags.at.Register(cmd.Flags(), "at", "state to restore")
@@ -70,6 +74,7 @@ they exceed the limits of a transaction.`,
 	cmd.Flags().BoolVar(&flags.dryRun, "dry-run", false, "print what would change, and change nothing")
 	flags.confirmation.Register(cmd)
 	registerSkipTTL(cmd.Flags(), &flags.skipTTL)
+	flags.wait.register(cmd, 1)
 	return cmd
 }
 
@@ -127,17 +132,21 @@ func explainCompacted(ctx context.Context, a *cli.App, c *clientv3.Client, prefi
 	return &exit.Failure{Code: exit.Error, Err: rpctypes.ErrCompacted, Hint: hint}
 }
 
-func restorePrefix(ctx context.Context, a *cli.App, cmd *cobra.Command, c *clientv3.Client, get apiclient.Getter, prefix string, flags restoreFlags) (err error) {
+// restorePrefix returns the revision of its last write, if any.
+func restorePrefix(
+	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, prefix string, flags restoreFlags,
+) (last int64, err error) {
+	get := s.Getter(ctx)
 	revision, err := flags.at.Resolve(get)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	until, err := flags.until.Resolve(get)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	if until > 0 && until < revision {
-		return exit.BadArgsf("--until is revision %d, which is before revision %d of --at", until, revision)
+		return 0, exit.BadArgsf("--until is revision %d, which is before revision %d of --at", until, revision)
 	}
 	var changedLater plan.Differences
 	if until > 0 {
@@ -151,10 +160,10 @@ func restorePrefix(ctx context.Context, a *cli.App, cmd *cobra.Command, c *clien
 		}
 	}), changedLater, plan.TTLs(flags.skipTTL))
 	if errors.Is(err, rpctypes.ErrCompacted) {
-		return explainCompacted(ctx, a, c, prefix, revision)
+		return 0, explainCompacted(ctx, a, s.Client, prefix, revision)
 	}
 	if err != nil {
-		return err
+		return 0, err
 	}
 	p := printer.New(cmd.OutOrStdout())
 	defer p.Finish(&err)
@@ -176,28 +185,28 @@ func restorePrefix(ctx context.Context, a *cli.App, cmd *cobra.Command, c *clien
 	}
 	if flags.dryRun {
 		p.Linef("%s would change.", printer.Plural(len(all), "key", "keys"))
-		return nil
+		return 0, nil
 	}
 	if len(all) == 0 {
 		p.Linef("Restored 0 keys as of revision %d.", revision)
 		p.Linef("Nothing was changed: the keys are as they were at revision %d.", revision)
 		hintDeleted(a, p, get, prefix, revision)
-		return nil
+		return 0, nil
 	}
 	if ask {
 		if more := len(all) - shownMax; more > 0 {
 			p.Linef("%s not shown: --dry-run shows all.", printer.Plural(more, "more difference is", "more differences are"))
 		}
 		if err := p.Flush(); err != nil {
-			return &exit.Failure{Code: exit.IO, Err: err}
+			return 0, &exit.Failure{Code: exit.IO, Err: err}
 		}
 		if err := flags.confirmation.Ask(cmd, fmt.Sprintf("Restore %s with %q?", printer.Plural(len(all), "key that begins", "keys that begin"), prefix)); err != nil {
-			return err
+			return 0, err
 		}
 	}
-	done, err := commit(ctx, a, cmd, c, get, all, true)
+	done, err := commit(ctx, a, cmd, s, all, true)
 	if err != nil && done.changes() == 0 {
-		return err
+		return 0, err
 	}
 	p.Linef("Restored %s as of revision %d.", printer.Plural(done.written, "key", "keys"), revision) // scripts expect this line
 	if done.deleted > 0 {
@@ -207,20 +216,20 @@ func restorePrefix(ctx context.Context, a *cli.App, cmd *cobra.Command, c *clien
 		showUndo(a, p, prefix, done)
 	}
 	if err != nil {
-		return &exit.Failure{
+		return 0, &exit.Failure{
 			Code: exit.Error,
 			Err:  fmt.Errorf("%d of %s were restored: %w", done.changes(), printer.Plural(len(all), "key", "keys"), err),
 			Hint: resumeHint(err),
 		}
 	}
 	if len(done.skipped) > 0 {
-		return &exit.Failure{
+		return 0, &exit.Failure{
 			Code: exit.Error,
 			Err:  fmt.Errorf("%s changed at the same time, and were not restored: %q", printer.Plural(len(done.skipped), "key", "keys"), done.skipped),
 			Hint: "Check them, and run the command again.",
 		}
 	}
-	return nil
+	return done.last, nil
 }
 
 // showUndo prints how to undo changes, and no others.

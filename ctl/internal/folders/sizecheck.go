@@ -27,7 +27,7 @@ func fits(ctx context.Context, a *cli.App, c *clientv3.Client, changes []plan.Ch
 	probe := slices.Clone(changes)
 	probe[0].Revision = math.MaxInt64
 	_, err := commitStep(ctx, a, c, probe)
-	return !tooLarge(err)
+	return !plan.ExceedsLimits(err)
 }
 
 // checkSize returns an error if the largest change does not fit in a request.

@@ -4,19 +4,98 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/machines"
 )
+
+// defaultWait is the limit of --wait without a duration.
+const defaultWait = time.Minute
+
+// waitFlag is the flag --wait, whose duration is optional.
+type waitFlag struct {
+	limit time.Duration // 0: do not wait
+	flags *pflag.FlagSet
+	next  int // the index of the argument that follows the flag
+}
+
+func (w *waitFlag) Type() string { return "duration" }
+
+func (w *waitFlag) String() string {
+	if w.limit == 0 {
+		return "0" // the help omits this default
+	}
+	return w.limit.String()
+}
+
+func (w *waitFlag) Set(text string) (err error) {
+	w.next = w.flags.NArg()
+	w.limit, err = time.ParseDuration(text)
+	return err
+}
+
+// register adds the flag to a command whose Args and RunE are set. The parser takes the duration in "--wait 30s" for
+// an argument, so it is taken back, provided that a number of required arguments remains.
+func (w *waitFlag) register(cmd *cobra.Command, required int) {
+	w.flags = cmd.Flags()
+	w.flags.Var(w, "wait", "fail unless all machines that report on this folder apply the change in time")
+	w.flags.Lookup("wait").NoOptDefVal = "1m"
+	split := func(args []string) (rest []string, limit time.Duration) {
+		if w.limit == defaultWait && len(args) > max(required, w.next) {
+			if limit, err := time.ParseDuration(args[w.next]); err == nil {
+				return slices.Concat(args[:w.next], args[w.next+1:]), limit
+			}
+		}
+		return args, w.limit
+	}
+	check, run := cmd.Args, cmd.RunE
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		args, _ = split(args)
+		return check(cmd, args)
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		args, w.limit = split(args)
+		if w.limit < 0 {
+			return exit.BadArgsf("--wait must be a positive duration, as in --wait=5m")
+		}
+		return run(cmd, args)
+	}
+}
+
+func (w *waitFlag) needs(prefix string) []rights.Need {
+	if w.limit == 0 {
+		return nil
+	}
+	return []rights.Need{rights.Read(rights.Reports(FolderPrefix(prefix)))}
+}
+
+// around makes a change, which returns the revision of its last write, and then waits for the machines.
+func (w *waitFlag) around(
+	ctx context.Context, cmd *cobra.Command, s *cli.Session, prefix string, change func() (int64, error),
+) error {
+	if w.limit != 0 {
+		if err := checkReports(ctx, s, prefix); err != nil {
+			return err
+		}
+	}
+	revision, err := change()
+	if err != nil || w.limit == 0 {
+		return err
+	}
+	return awaitMachines(ctx, cmd, s, prefix, revision, w.limit)
+}
 
 // checkReports returns an error if the user may not read the reports that awaitMachines needs.
 func checkReports(ctx context.Context, s *cli.Session, prefix string) error {

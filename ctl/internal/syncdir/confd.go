@@ -17,6 +17,7 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 
+	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
 	"github.com/kvorum/kvorum/internal/base/durable"
 )
@@ -170,7 +171,7 @@ func (r resource) job(f *file, warnf logFunc) (*job, error) {
 	if f.access, err = r.access(warnf); err != nil {
 		return nil, err
 	}
-	_, err = render.Command(r.Check, "")
+	_, err = child.CheckCommand(r.Check, "")
 	return j, err
 }
 

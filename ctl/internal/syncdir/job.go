@@ -13,11 +13,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
+	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/internal/base/durable"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/client/release"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
 
@@ -32,6 +33,7 @@ type job struct {
 	check, reload string // commands; "": none
 
 	usesServices atomic.Bool
+	participant  *release.Participant // nil without --report; set before the loop starts
 
 	// Owned by the loop.
 	attempted  bool
@@ -39,6 +41,7 @@ type job struct {
 	again      time.Time // the time of the next retry or refresh; zero: none
 	current    bool      // it has written its files since the keys were last read in full
 	unfinished bool      // it has replaced files or failed to reload them since its last successful update
+	candidate  int64     // the release that it is trying, or 0
 	presence   presence
 	repair     repair
 }
@@ -113,6 +116,10 @@ func (j *job) update(ctx context.Context, s *syncer, keys *snapshot) error {
 	j.current = j.current && !keys.reset
 	j.presence = j.presence.after(keys)
 	j.repair.suspended = false
+	if keys.err != nil {
+		return fmt.Errorf("reading the releases of %q: %w", j.folder(), keys.err)
+	}
+	j.logCandidate(s.logf, keys.selection)
 	u := update{
 		keys: keys.Folder, first: !j.attempted, reset: !j.current, from: j.from(), logf: s.logf,
 		presence: j.presence, origin: originOf(keys, j.prefixes), allowEmpty: s.allowEmpty,
@@ -124,7 +131,7 @@ func (j *job) update(ctx context.Context, s *syncer, keys *snapshot) error {
 	}
 	if j.check != "" {
 		u.check = func(src, dest string) error {
-			command, _ := render.Command(j.check, src) // it was checked at the start
+			command, _ := child.CheckCommand(j.check, src) // it was checked at the start
 			if err := s.shell.run(ctx, command, j.check); err != nil {
 				return commandError{fmt.Sprintf("the check of %s failed: %s", dest,
 					strings.ReplaceAll(err.Error(), src, dest))}

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strconv"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -13,7 +13,11 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/client/machines"
 )
+
+// releaseColumn is the position of a column that appears only if releases are in use.
+const releaseColumn = 5
 
 // MachinesCommand returns the command machines.
 func MachinesCommand(a *cli.App) *cobra.Command {
@@ -48,18 +52,23 @@ To drain a machine, run "drain kvorum-sync/ID" with the ID that -w json shows.`,
 				if len(all.Machines) == 0 {
 					fmt.Fprintln(cmd.ErrOrStderr(), "No machine reports. Run sync with --report.")
 				}
+				header := []string{"machine", "target", "keys", "revision", "status", "error"}
+				hasReleases := slices.ContainsFunc(all.Machines, func(m machines.Machine) bool { return m.Release != 0 })
+				if hasReleases {
+					header = slices.Insert(header, releaseColumn, "release")
+				}
 				var rows [][]string
 				for _, m := range all.Machines {
-					revision := "-"
-					if m.Revision != 0 {
-						revision = strconv.FormatInt(m.Revision, 10)
-					}
-					rows = append(rows, []string{
+					row := []string{
 						printer.Cell(m.Machine), printer.Cell(m.Target), printer.Cell(strings.Join(m.Prefixes, ",")),
-						revision, string(m.Status), printer.Cell(m.Error),
-					})
+						folders.NumberCell(m.Revision), string(m.Status), printer.Cell(m.Error),
+					}
+					if hasReleases {
+						row = slices.Insert(row, releaseColumn, folders.NumberCell(m.Release))
+					}
+					rows = append(rows, row)
 				}
-				return a.Print(cmd, printer.Tabular(all, []string{"machine", "target", "keys", "revision", "status", "error"}, rows))
+				return a.Print(cmd, printer.Tabular(all, header, rows))
 			}, cli.NoDeadline, cli.Needs(rights.Read(subject)))
 		},
 	}

@@ -1,6 +1,7 @@
 package syncdir
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -80,7 +81,7 @@ func (d *directory) prepare(u update) (change, error) {
 	if d.next = u; u.reset {
 		d.written = nil
 	}
-	if u.check == nil || u.unexpectedlyEmpty() || (d.written != nil && d.written.Revision == u.keys.Revision) {
+	if u.check == nil || u.unexpectedlyEmpty() || d.hasWritten(u.keys) {
 		return d, nil
 	}
 	temp, err := os.MkdirTemp("", "kvorum-check-")
@@ -92,6 +93,12 @@ func (d *directory) prepare(u update) (change, error) {
 		return nil, err
 	}
 	return d, u.check(temp, d.name)
+}
+
+// hasWritten also compares the values, because a candidate has the revision of the folder.
+func (d *directory) hasWritten(keys folder.Folder) bool {
+	sameValue := func(a, b folder.Entry) bool { return bytes.Equal(a.Value, b.Value) }
+	return d.written != nil && d.written.Revision == keys.Revision && maps.EqualFunc(d.written.Keys, keys.Keys, sameValue)
 }
 
 func (d *directory) commit() (bool, error) {

@@ -27,14 +27,14 @@ type reporter struct {
 	reports []machines.Report // by job
 }
 
-func newReporter(machine string, jobs []*job, logf logFunc) (*reporter, error) {
+func newReporter(machine string, tags []string, jobs []*job, logf logFunc) (*reporter, error) {
 	r := &reporter{logf: logf, wake: make(chan struct{}, 1), senders: map[string]*machines.Sender{}}
 	for _, j := range jobs {
 		target, err := filepath.Abs(j.target())
 		if err != nil {
 			return nil, err
 		}
-		report := machines.Report{Machine: machine, Target: target, Prefixes: j.prefixes}
+		report := machines.Report{Machine: machine, Target: target, Prefixes: j.prefixes, Tags: tags}
 		if err := report.Check(); err != nil {
 			return nil, err
 		}
@@ -45,20 +45,17 @@ func newReporter(machine string, jobs []*job, logf logFunc) (*reporter, error) {
 }
 
 // set records the result of an update. It does nothing for a nil reporter.
-func (r *reporter) set(job int, keys *snapshot, err error, broken bool) {
+func (r *reporter) set(index int, j *job, keys *snapshot) {
 	if r == nil {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	report := &r.reports[job]
-	switch {
-	case err == nil:
-		report.Revision, report.Error = keys.Revision, ""
-	case report.Error == "" || report.Seen != keys.Revision: // the output of a retry may differ only in its time
-		report.Error = err.Error()
+	report := &r.reports[index]
+	report.Record(keys.Revision, keys.count, j.err, j.unfinished)
+	if j.participant != nil {
+		j.participant.Record(report, keys.selection, j.err, j.unfinished)
 	}
-	report.Seen, report.Keys, report.Broken = keys.Revision, keys.count, broken
 	wake.Up(r.wake)
 }
 

@@ -3,6 +3,7 @@ package syncdir
 import (
 	"bytes"
 	"context"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/client/folder"
 	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/internal/client/plan"
+	"github.com/kvorum/kvorum/internal/client/release"
 	"github.com/kvorum/kvorum/internal/client/view"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
@@ -90,6 +92,12 @@ type snapshot struct {
 	reset    bool  // the keys were read again since the last snapshot
 	replaced bool  // they were read from another cluster, or from a restored one
 	history  lineage.ID
+
+	changed, asOf int64 // the revision of the last change, and one at which all keys were still current
+
+	// Set by job.selectRelease.
+	selection release.Selection
+	err       error
 }
 
 // outermost returns the prefixes that do not begin with another one.
@@ -242,6 +250,21 @@ func (s *source) touch(j *job, delay time.Duration) {
 	}
 }
 
+// putBack undoes take, and asks the views to catch up. It returns when the job is due again.
+func (s *source) putBack(j *job, keys *snapshot) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.readers[j]
+	r.reset, r.replaced = r.reset || keys.reset, r.replaced || keys.replaced
+	if r.since.IsZero() {
+		r.touch(gatherTime)
+	}
+	for _, in := range r.inputs {
+		wake.Up(in.view.probe)
+	}
+	return r.due
+}
+
 // take returns the keys of a job if it is due. Otherwise it returns when the job will be due, or the zero time.
 func (s *source) take(j *job) (*snapshot, time.Time) {
 	s.mu.Lock()
@@ -276,10 +299,10 @@ func (s *source) take(j *job) (*snapshot, time.Time) {
 		return nil, time.Time{}
 	}
 
-	taken := &snapshot{reset: r.reset, replaced: r.replaced}
+	taken := &snapshot{reset: r.reset, replaced: r.replaced, changed: changed, asOf: math.MaxInt64}
 	taken.Folder = folder.Folder{Revision: revision, Prefix: j.root, Keys: map[string]folder.Entry{}}
 	for _, in := range r.inputs {
-		taken.history = in.view.history
+		taken.history, taken.asOf = in.view.history, min(taken.asOf, in.view.revision)
 		for key, value := range in.view.keys {
 			if !strings.HasPrefix(key, in.prefix) {
 				continue

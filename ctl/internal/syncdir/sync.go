@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/ctl/internal/folders"
 	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
 	"github.com/kvorum/kvorum/internal/cli"
@@ -38,6 +39,10 @@ template that reads keys replaces a file only if that folder was emptied, or wit
 If it fails, the old files stay. --exec runs after files have changed, once for each batch of
 changes. Both are retried if they fail or are interrupted.
 
+With --report, the machine takes part in the rollouts of "apply --stages". --health runs after each
+update, and every second while the machine has a candidate. If the check, the reload or the health
+check of a candidate fails, the previous files are restored and reloaded.
+
 --confd reads confd.toml, conf.d/*.toml and templates/ of a confd directory, which replace these
 flags. The folder is then optional, and acts as confd's -prefix.`
 
@@ -48,7 +53,8 @@ type options struct {
 	mode, owner     string
 	confd           string
 	once, report    bool
-	machine         string
+	machine, health string
+	tags            []string
 	timeout         time.Duration // limits each check or reload command; 0: no limit
 	settle, refresh time.Duration
 	alwaysSettle    bool // wait for keys to settle after every change, not only after large ones
@@ -110,6 +116,8 @@ func Command(a *cli.App) *cobra.Command {
 	fs.DurationVar(&o.refresh, "refresh", 0, "also render the templates at this interval, for DNS lookups")
 	fs.BoolVar(&o.report, "report", false, "report the revision and the result; see the command machines")
 	fs.StringVar(&o.machine, "machine", "", "name of this machine in reports (default: the host name)")
+	fs.StringArrayVar(&o.tags, "tag", nil, "tag by which a rollout can select this machine; can be repeated")
+	fs.StringVar(&o.health, "health", "", "shell command that must succeed after each update, and during a rollout")
 	return cmd
 }
 
@@ -135,6 +143,8 @@ func (s *syncer) configure(args []string) (err error) {
 		return exit.BadArgsf("--report cannot be combined with --once, because a report ends with its process")
 	case s.machine != "" && !s.report:
 		return exit.BadArgsf("--machine requires --report")
+	case len(s.tags) > 0 && !s.report:
+		return exit.BadArgsf("--tag requires --report")
 	case s.legacyTemplates && len(s.templates) == 0:
 		return exit.BadArgsf("--legacy-templates requires --template")
 	case s.allowEmpty && len(s.templates) == 0 && s.confd == "":
@@ -152,7 +162,8 @@ func (s *syncer) configure(args []string) (err error) {
 	}
 	if err == nil && s.report {
 		host, _ := os.Hostname() // an empty name is rejected
-		s.reporter, err = newReporter(cmp.Or(s.machine, host), s.jobs, s.logf)
+		s.machine = cmp.Or(s.machine, host)
+		s.reporter, err = newReporter(s.machine, s.tags, s.jobs, s.logf)
 	}
 	return err
 }
@@ -163,7 +174,7 @@ func (o *options) jobOfFlags(args []string) (*job, error) {
 	user, group, _ := strings.Cut(o.owner, ":")
 	access, err := parseAccess(o.mode, user, group)
 	if err == nil {
-		_, err = render.Command(o.check, "")
+		_, err = child.CheckCommand(o.check, "")
 	}
 	if err != nil {
 		return nil, exit.BadArgsf("%w", err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/client/release"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
 
@@ -51,6 +52,9 @@ func (s *syncer) follow(ctx context.Context, session *cli.Session) error {
 	s.source = newSource(s.jobs, &s.options, s.logf)
 	for _, v := range s.source.views {
 		wg.Go(func() { cancel(s.source.follow(following, session, v)) })
+	}
+	if s.report {
+		s.joinReleases(following, &wg)
 	}
 	if s.confd != "" {
 		wg.Go(func() { s.watchResources(following) })
@@ -94,11 +98,14 @@ func (s *syncer) round(ctx context.Context) (next time.Time, err error) {
 			s.source.touch(j, 0)
 		}
 		keys, due := s.source.take(j)
+		if keys != nil && !j.selectRelease(ctx, keys) {
+			keys, due = nil, s.source.putBack(j, keys)
+		}
 		if keys != nil {
 			if err := s.update(ctx, j, keys); err != nil {
 				return next, err
 			}
-			s.reporter.set(i, keys, j.err, j.unfinished)
+			s.reporter.set(i, j, keys)
 		}
 		for _, t := range []time.Time{due, j.again} {
 			if !t.IsZero() && t.Before(next) {
@@ -116,11 +123,19 @@ func (s *syncer) round(ctx context.Context) (next time.Time, err error) {
 func (s *syncer) update(ctx context.Context, j *job, keys *snapshot) error {
 	endsIfEmpty := !j.attempted && len(s.jobs) == 1 // one resource of confd must not stop the others
 	j.err, j.attempted, j.again = j.update(ctx, s, keys), true, time.Time{}
-	j.unfinished = j.unfinished && j.err != nil
+	if j.err == nil {
+		j.err = s.checkHealth(ctx)
+		j.unfinished = j.err != nil
+	}
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case s.once:
+	case keys.selection.IsCandidate() && j.err != nil:
+		s.logf("%v.", j.err)
+		j.again = time.Now() // the participant then selects the previous configuration
+	case keys.selection.IsCandidate() && s.health != "":
+		j.again = time.Now().Add(release.HealthInterval)
 	case errors.Is(j.err, folder.ErrForeign), errors.Is(j.err, folder.ErrNoKeys) && endsIfEmpty:
 		return j.failure()
 	case errors.Is(j.err, folder.ErrNoKeys):

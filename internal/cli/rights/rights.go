@@ -13,6 +13,7 @@ import (
 	"github.com/kvorum/kvorum/internal/client/lock"
 	"github.com/kvorum/kvorum/internal/client/machines"
 	"github.com/kvorum/kvorum/internal/client/queue"
+	"github.com/kvorum/kvorum/internal/client/release"
 	"github.com/kvorum/kvorum/internal/client/services"
 )
 
@@ -48,6 +49,14 @@ func Reports(folder string) Subject {
 	return Subject{
 		Title: "reports of " + cmp.Or(folder, "all folders"), Ranges: []Range{PrefixRange(machines.Root + folder)},
 		arguments: machines.Subject(folder).Arguments(""),
+	}
+}
+
+// Releases returns the subject for the releases of a folder, and of those below it.
+func Releases(folder string) Subject {
+	return Subject{
+		Title: "releases of " + folder, Ranges: []Range{PrefixRange(release.Root + folder)},
+		arguments: release.Subject(folder).Arguments(""),
 	}
 }
 

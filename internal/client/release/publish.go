@@ -44,11 +44,12 @@ func CheckMessage(text string) error {
 
 // Result is what Publish has done, also if it has failed.
 type Result struct {
-	Release   Release `json:"release"`
-	Unchanged bool    `json:"unchanged" doc:"The current release already has this content, so none was added."`
-	Saved     int64   `json:"saved,omitempty" doc:"The release that was added to preserve edits made outside a release."`
-	Revision  int64   `json:"-"` // the revision at which the folder was complete
-	PruneErr  error   `json:"-"` // why old releases could not be deleted; the next release tries again
+	Release     Release `json:"release"`
+	Unchanged   bool    `json:"unchanged" doc:"The current release already has this content, so none was added."`
+	Saved       int64   `json:"saved,omitempty" doc:"The release that was added to preserve edits made outside a release."`
+	Revision    int64   `json:"-"` // the revision at which the folder was complete
+	Interrupted int64   `json:"-"` // the preceding release, if its publisher disappeared during the rollout
+	PruneErr    error   `json:"-"` // why old releases could not be deleted; the next release tries again
 }
 
 // UnfinishedError reports that the folder may contain only a part of a release.
@@ -91,6 +92,9 @@ func (f Folder) Publish(ctx context.Context, proposal Proposal) (Result, error) 
 	})
 	if err != nil {
 		return Result{}, err
+	}
+	if numbers := p.base.numbers(); len(numbers) > 0 && p.base.records[numbers[0]].Status == Interrupted {
+		p.result.Interrupted = numbers[0]
 	}
 	err = p.publish(ctx)
 	p.result.Release, p.result.PruneErr = p.record.Release, w.prune(ctx, p.base.blobs)

@@ -186,14 +186,3 @@ func nativeFuncs(in Input, legacy bool) template.FuncMap {
 	}
 	return funcs
 }
-
-// Command expands {{.src}} in a check command.
-func Command(text, src string) (string, error) {
-	parsed, err := template.New("check command").Option("missingkey=error").Parse(text)
-	if err != nil {
-		return "", err
-	}
-	var out strings.Builder
-	err = parsed.Execute(&out, map[string]string{"src": src})
-	return out.String(), err
-}

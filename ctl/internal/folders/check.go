@@ -1,0 +1,57 @@
+package folders
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/ctl/internal/child"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/client/plan"
+)
+
+// runCheck runs the command of --check on a temporary directory with the files that the folder would have.
+func (f applyFlags) runCheck(ctx context.Context, cmd *cobra.Command, stored plan.Folder, changes []plan.Change) error {
+	if f.check == "" {
+		return nil
+	}
+	values := map[string][]byte{}
+	for k, err := range stored.Keys {
+		if err != nil {
+			return err
+		}
+		values[k.Name[len(stored.Prefix):]] = k.Value
+	}
+	for _, c := range changes {
+		if name := c.Key[len(stored.Prefix):]; c.Delete {
+			delete(values, name)
+		} else {
+			values[name] = c.Value
+		}
+	}
+	dir, err := os.MkdirTemp("", "kvorum-check-")
+	if err == nil {
+		defer os.RemoveAll(dir)
+		_, err = folder.Write(dir, folder.Of(values), nil)
+	}
+	if err != nil {
+		return &exit.Failure{Code: exit.IO, Err: fmt.Errorf("writing the files for --check: %w", err)}
+	}
+
+	output, hint := cmd.ErrOrStderr(), "Nothing was changed."
+	if f.input.hideValues {
+		output, hint = io.Discard, hint+" Omit --hide-values to see the output of the check."
+	}
+	command, _ := child.CheckCommand(f.check, dir) // validate has accepted it
+	var guard child.Guard
+	defer guard.Close()
+	err = guard.Run(ctx, child.Command{Args: []string{"sh", "-c", command}, Stdout: output, Stderr: output})
+	if err != nil && ctx.Err() == nil {
+		return &exit.Failure{Code: exit.InvalidInput, Err: fmt.Errorf("the check failed: %w", err), Hint: hint}
+	}
+	return ctx.Err()
+}

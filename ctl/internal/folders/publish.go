@@ -1,0 +1,225 @@
+package folders
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os/user"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/client/plan"
+	"github.com/kvorum/kvorum/internal/client/release"
+)
+
+// releaseFlags are the flags that make apply publish a release.
+type releaseFlags struct {
+	message, stageList string
+	observe            time.Duration
+	allowInvalid       bool
+
+	stages []release.Stage // set by validate
+}
+
+func (f *releaseFlags) register(fs *pflag.FlagSet) {
+	fs.StringVarP(&f.message, "message", "m", "", "record the result as a numbered release with this message")
+	fs.StringVar(&f.stageList, "stages", "", "roll the release out in stages, such as 1,25%,100% or tag=canary:5m,100%")
+	fs.DurationVar(&f.observe, "observe", 30*time.Second, "how long to observe each stage that has no time of its own")
+	fs.BoolVar(&f.allowInvalid, "allow-invalid", false, "release .json, .yaml and .toml values that do not parse")
+}
+
+func (f *releaseFlags) validate(fs *pflag.FlagSet, prefix string) (err error) {
+	for _, pair := range [][2]string{{"stages", "message"}, {"allow-invalid", "message"}, {"observe", "stages"}} {
+		if fs.Changed(pair[0]) && !fs.Changed(pair[1]) {
+			return exit.BadArgsf("--%s requires --%s", pair[0], pair[1])
+		}
+	}
+	switch {
+	case !fs.Changed("message"):
+		return nil
+	case f.observe < 0:
+		return exit.BadArgsf("--observe must not be negative")
+	case fs.Changed("stages"):
+		f.stages, err = release.ParseStages(f.stageList, f.observe)
+	}
+	if err := cmp.Or(err, release.CheckMessage(f.message), release.CheckFolder(prefix)); err != nil {
+		return exit.BadArgsf("the %w", err)
+	}
+	return nil
+}
+
+// checkSyntax rejects a release with a new value that does not parse.
+func (f releaseFlags) checkSyntax(malformed []plan.Malformed) error {
+	if f.message == "" || f.allowInvalid || len(malformed) == 0 {
+		return nil
+	}
+	return &exit.Failure{
+		Code: exit.InvalidInput,
+		Err:  fmt.Errorf("the value of %s does not parse", folder.PrintableLine(malformed[0].Key)),
+		Hint: "Nothing was changed. Correct it, or add --allow-invalid.",
+	}
+}
+
+func releasesOf(s *cli.Session, prefix string) release.Folder {
+	return release.Folder{Store: s.Store, Prefix: prefix, Timeout: s.Timeout}
+}
+
+// author returns the cluster's user or, without authentication, the local one.
+func author(ctx context.Context, s *cli.Session) string {
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
+	if name := s.User(ctx); name != "" {
+		return name
+	}
+	if local, err := user.Current(); err == nil {
+		return local.Username
+	}
+	return ""
+}
+
+// A publication is a release that a command publishes and reports.
+type publication struct {
+	release.Proposal
+	prefix     string
+	hideValues bool // the errors of machines may quote values
+}
+
+// publish returns the revision of the last write to the folder, or 0 if there was none.
+func (pub publication) publish(
+	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, p *printer.Printer,
+) (int64, error) {
+	if err := checkQuotas(s.Getter(ctx), pub.Changes); err != nil {
+		return 0, err
+	}
+	display := stageDisplay{p: p, bar: tty.NewProgress(cmd)}
+	pub.Author, pub.Progress = author(ctx, s), display.show
+	r, err := releasesOf(s, pub.prefix).Publish(ctx, pub.Proposal)
+	display.bar.Finish()
+	if r.Interrupted != 0 {
+		warnf(cmd, "the rollout of release %d was interrupted, and never reached the folder.", r.Interrupted)
+	}
+	if r.Saved != 0 {
+		p.Linef("The earlier content was not in any release, and is saved as release %d.", r.Saved)
+	}
+	if err != nil {
+		return 0, pub.explain(ctx, s, p, err)
+	}
+	if r.PruneErr != nil {
+		warnf(cmd, "old releases were not deleted: %v.", r.PruneErr)
+	}
+	if r.Unchanged {
+		p.Linef("Release %d already has this content.", r.Release.Number)
+		return 0, nil
+	}
+	if len(pub.Changes) == 0 {
+		p.Linef("Recorded the folder as release %d.", r.Release.Number)
+		return 0, nil
+	}
+	p.Linef("Release %d changed %s %s at revision %d.",
+		r.Release.Number, printer.Plural(len(pub.Changes), "key", "keys"), below(pub.prefix), r.Revision)
+	if r.Release.Previous != 0 {
+		p.Linef("To undo this: %s", rollbackCommand(a.Called, pub.prefix, r.Release.Previous))
+	}
+	return r.Revision, nil
+}
+
+func rollbackCommand(program, prefix string, number int64) string {
+	return fmt.Sprintf("%s release rollback %s %d", program, shell.Word(prefix), number)
+}
+
+// unfinishedHint says how to repair a folder that contains a part of a release.
+func unfinishedHint(program, prefix string, r release.Release) string {
+	hint := "To complete it: " + rollbackCommand(program, prefix, r.Number)
+	if r.Previous != 0 {
+		hint += "\nTo undo it: " + rollbackCommand(program, prefix, r.Previous)
+	}
+	return hint
+}
+
+func (pub publication) explain(ctx context.Context, s *cli.Session, p *printer.Printer, err error) error {
+	if failed, ok := errors.AsType[*release.RolloutError](err); ok {
+		showMachines(p, failed.Progress, pub.hideValues)
+		f := &exit.Failure{Code: exit.Error, Err: err, Hint: "The folder is unchanged."}
+		if pub.hideValues {
+			failed.Release.Reason = "the reason is hidden"
+			f.Hint += fmt.Sprintf(" To see the reason: {{program}} release show %s %d", shell.Word(pub.prefix), failed.Release.Number)
+		}
+		if ctx.Err() != nil {
+			f.Code = exit.Interrupted
+		}
+		return f
+	}
+	if partial, ok := errors.AsType[*release.UnfinishedError](err); ok {
+		return &exit.Failure{Code: exit.Error, Err: err, Hint: unfinishedHint("{{program}}", pub.prefix, partial.Release)}
+	}
+	if coord.Is(err, rpctypes.ErrNoSpace) {
+		return explainNoSpace(ctx, s, pub.Changes, rpctypes.ErrNoSpace)
+	}
+	return err
+}
+
+// A stageDisplay prints a line for each stage, and shows a progress bar on a terminal.
+type stageDisplay struct {
+	p       *printer.Printer
+	bar     *tty.Progress
+	printed int // the last stage whose line was printed
+}
+
+func (d *stageDisplay) show(progress release.Progress) {
+	if progress.Stage == d.printed {
+		return
+	}
+	applied, selected := progress.Count()
+	if !progress.Observing {
+		d.bar.Set(stageTitle(progress), int64(applied), int64(selected))
+		return
+	}
+	d.bar.Finish()
+	d.printed = progress.Stage
+	d.p.Linef("%s: applied by %d of %s; observing.",
+		stageTitle(progress), applied, printer.Plural(len(progress.Machines), "machine", "machines"))
+	_ = d.p.Flush() // Finish reports a failed write
+}
+
+func stageTitle(p release.Progress) string {
+	return fmt.Sprintf("Release %d, stage %d of %d", p.Release, p.Stage, len(p.Stages))
+}
+
+// NumberCell formats a revision or the number of a release for a table. 0 means none.
+func NumberCell(n int64) string {
+	if n == 0 {
+		return "-"
+	}
+	return strconv.FormatInt(n, 10)
+}
+
+// showMachines prints the outcome of a rollout for each machine.
+func showMachines(p *printer.Printer, progress release.Progress, hideErrors bool) {
+	var rows [][]string
+	for _, m := range progress.Machines {
+		selected := "no"
+		if m.Selected {
+			selected = "yes"
+		}
+		if hideErrors && m.Error != "" {
+			m.Error = "(hidden)"
+		}
+		rows = append(rows, []string{
+			printer.Cell(m.Machine), printer.Cell(m.Target), selected, string(m.Outcome), NumberCell(m.Release),
+			printer.Cell(m.Error),
+		})
+	}
+	p.Columns([]string{"machine", "target", "selected", "outcome", "release", "error"}, rows)
+}

@@ -1,0 +1,261 @@
+package folders
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/cli/printer"
+	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/client/release"
+)
+
+// ReleaseCommand returns the command release.
+func ReleaseCommand(a *cli.App) *cobra.Command {
+	return cli.Family(&cobra.Command{
+		Use:   "release",
+		Short: "List, compare and roll back the releases of a folder",
+		Long: fmt.Sprintf(`"apply --message" records a folder as a numbered release. The newest %d releases of each folder
+are retained, regardless of compactions.`, release.Retained),
+		Example: `
+{{program}} release list /config/
+{{program}} release rollback /config/`,
+		SuggestFor: []string{"rollout", "rollback"},
+	}, releaseListCommand(a), releaseShowCommand(a), releaseDiffCommand(a), rollbackSubcommand(a), abortCommand(a))
+}
+
+// releaseArgs are a folder and up to two numbers of releases, which are 0 if they are omitted.
+type releaseArgs struct {
+	prefix  string
+	numbers [2]int64
+}
+
+func parseReleaseArgs(args []string) (r releaseArgs, err error) {
+	r.prefix = FolderPrefix(args[0])
+	if err := release.CheckFolder(r.prefix); err != nil {
+		return r, exit.BadArgsf("the %w", err)
+	}
+	for i, text := range args[1:] {
+		if r.numbers[i], err = strconv.ParseInt(text, 10, 64); err != nil || r.numbers[i] <= 0 {
+			return r, exit.BadArgsf("%q is not a valid release number", text)
+		}
+	}
+	return r, nil
+}
+
+// A releaseReader is a subcommand that reads releases.
+type releaseReader struct {
+	release.Folder
+	numbers [2]int64
+	history release.History
+	cmd     *cobra.Command
+}
+
+func readReleases(a *cli.App, run func(context.Context, releaseReader) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		parsed, err := parseReleaseArgs(args)
+		if err != nil {
+			return err
+		}
+		return a.Connect(cmd, func(ctx context.Context, s *cli.Session) (err error) {
+			r := releaseReader{Folder: releasesOf(s, parsed.prefix), numbers: parsed.numbers, cmd: cmd}
+			if r.history, err = r.List(ctx); err != nil {
+				return err
+			}
+			return run(ctx, r)
+		}, cli.NoDeadline, cli.Needs(rights.Read(rights.Prefix(parsed.prefix)), rights.Read(rights.Releases(parsed.prefix))))
+	}
+}
+
+const firstReleaseHint = `"apply --message TEXT" records one.`
+
+// first returns the first number of the arguments, or else the current release.
+func (r releaseReader) first() (int64, error) {
+	switch {
+	case r.numbers[0] != 0:
+		return r.numbers[0], nil
+	case r.history.Current != 0:
+		return r.history.Current, nil
+	}
+	return 0, &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("%q has no current release", r.Prefix), Hint: firstReleaseHint}
+}
+
+// releaseListing is the output of release list.
+type releaseListing struct {
+	release.History
+	Drift   []string          `json:"drift"`
+	Rollout *release.Progress `json:"rollout"`
+}
+
+func releaseListCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "list <folder>",
+		Short:   "List the releases of a folder, its drift, and the running rollout",
+		Example: "\n{{program}} release list /config/",
+		Args:    cli.OneArg("folder"),
+		RunE: readReleases(a, func(ctx context.Context, r releaseReader) error {
+			drift, err := r.Drift(ctx)
+			if err != nil {
+				return err
+			}
+			l := releaseListing{History: r.history, Drift: append([]string{}, drift...)}
+			if l.Rollout, err = r.Rollout(ctx); cli.IsDenial(err) {
+				warnf(r.cmd, "listing the machines of the rollout requires a grant on --reports %s.", shell.Word(r.Prefix))
+			} else if err != nil {
+				return err
+			}
+			if len(l.Releases) == 0 {
+				r.cmd.PrintErrln("The folder has no release.", firstReleaseHint)
+			}
+			return a.Print(r.cmd, printer.Output{JSON: l, Table: l.table, Simple: func(p *printer.Printer) {
+				p.Columns(l.table())
+				l.showNotes(p, a.Called, r.Prefix)
+			}})
+		}),
+	}
+}
+
+func (l releaseListing) table() (header []string, rows [][]string) {
+	for _, r := range l.Releases {
+		status := string(r.Status)
+		if r.Number == l.Current {
+			status = "current"
+		}
+		rows = append(rows, []string{
+			fmt.Sprint(r.Number), status, printer.ShowTime(r.Time), printer.Cell(r.Author), fmt.Sprint(r.Changes),
+			printer.Cell(printer.Shorten(r.Message, 72)),
+		})
+	}
+	return []string{"release", "status", "time", "author", "changes", "message"}, rows
+}
+
+func (l releaseListing) showNotes(p *printer.Printer, program, prefix string) {
+	current := slices.IndexFunc(l.Releases, func(r release.Release) bool { return r.Number == l.Current })
+	if l.Unfinished && current >= 0 {
+		p.Linef("\nRelease %d is only partly written. Unless its command is still running, repair the folder.\n%s",
+			l.Current, unfinishedHint(program, prefix, l.Releases[current]))
+	}
+	if len(l.Drift) > 0 {
+		p.Linef("\nDrift: %s edited after release %d. To see the edits: %s release diff %s",
+			printer.Plural(len(l.Drift), "key was", "keys were"), l.Current, program, shell.Word(prefix))
+	}
+	if l.Rollout != nil {
+		p.Linef("\n%s:", stageTitle(*l.Rollout))
+		showMachines(p, *l.Rollout, false)
+	}
+}
+
+func releaseShowCommand(a *cli.App) *cobra.Command {
+	return &cobra.Command{
+		Use:     "show <folder> [release]",
+		Short:   "Print a release and its content, by default the current one",
+		Long:    `Print a release as a YAML document that apply accepts, with its description in comments.`,
+		Example: "\n{{program}} release show /config/ 12",
+		Args:    cli.Between(1, 2, "a folder, and the number of a release"),
+		RunE: readReleases(a, func(ctx context.Context, r releaseReader) error {
+			number, err := r.first()
+			if err != nil {
+				return err
+			}
+			shown, values, err := r.Get(ctx, number)
+			if err != nil {
+				return err
+			}
+			format := folder.YAML
+			if a.WriteOut == printer.FormatJSON {
+				format = folder.JSON
+			}
+			document, err := folder.Encode(folder.Of(values), format, folder.ExportTitle(r.Prefix))
+			if err != nil {
+				return err
+			}
+			return a.Print(r.cmd, printer.Output{
+				JSON: struct {
+					release.Release
+					Content json.RawMessage `json:"content"`
+				}{shown, document},
+				Simple: func(p *printer.Printer) {
+					p.WriteString(string(document))
+					describeRelease(p, shown)
+				},
+			})
+		}),
+	}
+}
+
+func describeRelease(p *printer.Printer, r release.Release) {
+	for _, field := range [][2]string{
+		{"release", fmt.Sprint(r.Number)}, {"status", string(r.Status)}, {"reason", r.Reason},
+		{"time", printer.ShowTime(r.Time)}, {"author", r.Author}, {"message", r.Message},
+	} {
+		if field[1] != "" {
+			p.Linef("# %-8s %s", field[0]+":", printer.Escape(field[1]))
+		}
+	}
+}
+
+func releaseDiffCommand(a *cli.App) *cobra.Command {
+	var hideValues, exitCode bool
+	cmd := &cobra.Command{
+		Use:   "diff <folder> [from [to]]",
+		Short: "Compare two releases, or a release with the folder",
+		Long: `Compare two releases, in the format of diff -u. With one number, compare that release with the folder.
+Without any, show the edits that were made after the current release. With -w json, each key is one line.`,
+		Example: `
+{{program}} release diff /config/ 11 12
+{{program}} release diff /config/ --exit-code    # 8 if the folder has drifted`,
+		Args: cli.Between(1, 3, "a folder, and the numbers of two releases"),
+		RunE: readReleases(a, func(ctx context.Context, r releaseReader) (err error) {
+			from, err := r.first()
+			if err != nil {
+				return err
+			}
+			differences, err := r.Diff(ctx, from, cmp.Or(r.numbers[1], release.Live))
+			if err != nil {
+				return err
+			}
+			p := printer.New(r.cmd.OutOrStdout())
+			defer p.Finish(&err)
+			for _, d := range differences {
+				if a.WriteOut == printer.FormatJSON {
+					_ = json.NewEncoder(p).Encode(differenceJSON(d, hideValues)) // Finish reports a failed write
+				} else {
+					showValues(p, d.Name, d.Name, d.From, d.To, hideValues)
+				}
+			}
+			if exitCode && len(differences) > 0 {
+				return &exit.Failure{Code: exit.Differs}
+			}
+			return nil
+		}),
+	}
+	registerHideValues(cmd.Flags(), &hideValues)
+	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "exit with 8 if there is a difference")
+	return cmd
+}
+
+func differenceJSON(d release.Difference, hideValues bool) (out apiclient.Difference) {
+	side := func(value []byte) *apiclient.Version {
+		if value == nil {
+			return nil
+		}
+		v := &apiclient.Version{Size: len(value)}
+		if !hideValues {
+			v.Value, v.ValueBase64 = textOrBytes(value)
+		}
+		return v
+	}
+	out.Key, out.KeyBase64 = textOrBytes([]byte(d.Name))
+	out.From, out.To = side(d.From), side(d.To)
+	return out
+}
