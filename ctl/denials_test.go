@@ -114,6 +114,7 @@ func TestDenials_NameGrantsThatWork(t *testing.T) {
 		"ls /c/", "ls /one", "tree /c", "ls", "mk /m/file 1", "mk /m/dir/", "mk --in-order /m/q 1", "rm /one", "rm -r /gone",
 		"export /c/", "apply DIR/in.yaml /applied/", "apply DIR/in.yaml /applied/ --dry-run",
 		"cp /c/ /copy/", "cp /c/a /copied", "cp /c/ /far/ --dest=ENDPOINT --dest-user=USER:pw", "mv /moved/ /there/",
+		"apply DIR/in.yaml /r/ -m why", "release list /r/", "release show /r/", "release diff /r/", "release rollback /r/ 1",
 		"sync /c/ DIR/out --once", "machines /c/",
 		"register web 10.0.0.1:80 --id=n1 --no-check --also=/lb/{id}=x -- true", "register web :80 --id=n3 -- true",
 		"drain web/n2", "services web",

@@ -19,7 +19,7 @@ import (
 )
 
 // guides are the pages whose commands all run, with TLS and users.
-var guides = []string{"services.md", "configuration.md", "locks.md", "queues.md", "proxy.md", "retries.md", "consul.md"}
+var guides = []string{"services.md", "configuration.md", "releases.md", "locks.md", "queues.md", "proxy.md", "retries.md", "consul.md"}
 
 // TestGuides follows each guide on a new server, and compares what its commands print.
 func TestGuides(t *testing.T) {

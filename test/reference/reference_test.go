@@ -16,6 +16,7 @@ var features = []struct {
 	{"register", startInstances},
 	{"discovery", startCanary},
 	{"sync", startSync},
+	{"release", startReleases},
 	{"lock", startLock},
 	{"elect", startElection},
 	{"queue", startQueue},

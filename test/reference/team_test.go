@@ -29,6 +29,7 @@ func (t *team) grants() []string {
 		"--service " + t.service(),
 		"--service " + t.canary(),
 		"--reports " + t.prefix(),
+		"--releases " + t.prefix(),
 		"--queue " + t.queue(),
 		"--lock " + t.lock(),
 		"--lock " + t.election(),

@@ -388,6 +388,7 @@ func staleError(changed []string, prefix string, revision int64) error {
 		Code: exit.Error,
 		Err: fmt.Errorf("%s in the store since the export of revision %d: %s",
 			printer.Plural(len(changed), "key was changed", "keys were changed"), revision, shown),
-		Hint: "Export to another file or directory and repeat your changes there, or add --force to overwrite the stored values.",
+		Hint: "Export to another file or directory and repeat your changes there, or add --force to overwrite the stored values.\n" +
+			"An undo or rollback counts as a change: if the difference above is what you intend, --force is safe.",
 	}
 }

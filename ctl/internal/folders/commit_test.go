@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/client/cluster"
 	"github.com/kvorum/kvorum/internal/client/plan"
 )
 
@@ -33,7 +34,7 @@ func TestRestoreKeys_LeavesKeysThatChangeMeanwhile(t *testing.T) {
 	put("b", "newer")
 	a := new(cli.App)
 	a.CommandTimeout = time.Minute
-	done, err := commit(t.Context(), a, nil, &cli.Session{Client: c}, all, true)
+	done, err := commit(t.Context(), a, nil, &cli.Session{Conn: &cluster.Conn{Client: c}}, all, true)
 	if err != nil || done.written != 2 || !slices.Equal(done.skipped, []string{"b"}) {
 		t.Errorf("got %+v, %v", done, err)
 	}

@@ -1,6 +1,7 @@
 package syncdir
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +20,7 @@ import (
 )
 
 const (
-	healthTimeout = 3 * time.Second // limits one run of the health check
+	healthTimeout = 3 * time.Second // limits one run of the health check, unless --exec-timeout is set
 
 	// A failed health check is repeated for healthGrace, because many services finish a reload in the background.
 	healthGrace, healthPause = time.Second, 250 * time.Millisecond
@@ -90,8 +91,9 @@ func (s *syncer) checkHealth(ctx context.Context) error {
 	if s.health == "" {
 		return nil
 	}
+	limit := cmp.Or(s.timeout, healthTimeout)
 	for began := time.Now(); ; {
-		limited, cancel := context.WithTimeoutCause(ctx, healthTimeout, fmt.Errorf("timed out after %v", healthTimeout))
+		limited, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %v", limit))
 		err := s.shell.run(limited, s.health, s.health)
 		cancel()
 		if err == nil {

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/client/services"
 	"github.com/kvorum/kvorum/internal/client/view"
 )
@@ -145,6 +145,7 @@ func (w *waiter) failed() []Machine { return slices.Concat(w.outcomes[Broken], w
 
 // follow runs a view of each readable scope, and returns the error of the first that ends.
 func (w *waiter) follow(ctx context.Context, c Client) (err error) {
+	var retry failover.Backoff
 	for {
 		w.scopes, err = c.scopes(ctx, w.Prefix)
 		if err == nil {
@@ -153,7 +154,7 @@ func (w *waiter) follow(ctx context.Context, c Client) (err error) {
 		if isDenial(err) || ctx.Err() != nil {
 			return err
 		}
-		pause.For(ctx, time.Second/4) // like a view, it outlasts an outage
+		retry.Wait(ctx) // like a view, it outlasts an outage
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -61,6 +61,9 @@ type Handler struct {
 	// Health, if not nil, is called after Apply, and every HealthInterval while the content is a candidate.
 	Health func(context.Context) error
 
+	// Accepted, if not nil, receives each content that has passed Apply and Health, unless it is a candidate.
+	Accepted func(Content)
+
 	// Failed, if not nil, receives the errors that Follow outlasts. It may be called concurrently.
 	Failed func(error)
 }
@@ -228,6 +231,10 @@ func (fo *follower) apply(ctx context.Context, c Content) (broken bool, err erro
 	}
 	if fo.handler.Health != nil {
 		err = fo.handler.Health(ctx)
+	}
+	if err == nil && !c.Candidate && fo.handler.Accepted != nil {
+		c.Keys = maps.Clone(fo.applied) // Apply may have kept the map
+		fo.handler.Accepted(c)
 	}
 	return err != nil, err
 }

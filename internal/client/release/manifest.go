@@ -134,7 +134,12 @@ func (f Folder) loadEntries(ctx context.Context, all blobs, pages []blob) (entri
 	if err := f.load(ctx, all, pages); err != nil {
 		return nil, err
 	}
+	listed := map[blob]bool{}
 	for _, b := range pages {
+		if listed[b] { // a forged record could otherwise multiply the memory
+			return nil, errMissing
+		}
+		listed[b] = true
 		var page []entry
 		if err := json.Unmarshal(all[b], &page); err != nil {
 			return nil, fmt.Errorf("%w: %w", errMissing, err)

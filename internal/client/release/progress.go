@@ -43,6 +43,11 @@ func (p Progress) Count() (applied, selected int) {
 	return applied, selected
 }
 
+// IsConfirmed reports whether all selected targets have responded to the latest round.
+func (p Progress) IsConfirmed() bool { return !slices.ContainsFunc(p.Machines, MachineState.isLate) }
+
+func (m MachineState) isLate() bool { return m.Selected && !m.confirmed }
+
 // RolloutError reports a candidate that was withdrawn before it was written to the folder.
 type RolloutError struct {
 	Release  Release

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/failover"
@@ -285,7 +286,11 @@ func (f Folder) Abort(ctx context.Context, user string) (int64, error) {
 	running := &pb.Compare{Key: []byte(key), Target: pb.Compare_LEASE, TargetUnion: &pb.Compare_Lease{Lease: l.rollout.ID}}
 	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()
-	response, err := f.Store.KV.Txn(ctx, kv.If(running, f.putRecord(r), kv.Delete(key), kv.Delete(f.key(lockKey))))
+	deletions := []kv.Op{kv.Delete(key), kv.Delete(f.key(lockKey))}
+	response, err := f.Store.KV.Txn(ctx, kv.If(running, append(deletions, f.putRecord(r))...))
+	if coord.Is(err, rpctypes.ErrNoSpace) { // the release then appears as interrupted
+		response, err = f.Store.KV.Txn(ctx, kv.If(running, deletions...))
+	}
 	if err == nil && !response.Succeeded {
 		err = conflictf("the rollout of release %d has already ended", r.Number)
 	}

@@ -75,7 +75,7 @@ func (s *stager) runStage(ctx context.Context, stage Stage) error {
 	if err := s.confirm(ctx); err != nil || stage.observe == 0 {
 		return err
 	}
-	if err := s.watch(ctx, stage.observe, func() bool { return false }); err != nil {
+	if err := s.watch(ctx, stage.observe, func(Progress) bool { return false }); err != nil {
 		return err
 	}
 	// The absence of a failure proves nothing: a machine may have died less than one TTL ago, or its check may hang.
@@ -92,19 +92,15 @@ func (s *stager) confirm(ctx context.Context) error {
 	if _, err := s.commit(ctx, &pb.TxnRequest{Success: ops}); err != nil {
 		return err
 	}
-	var late int
-	err := s.watch(ctx, s.Limit, func() bool {
-		late = slices.IndexFunc(s.progress.Machines, func(m MachineState) bool { return m.Selected && !m.confirmed })
-		return late < 0
-	})
-	if err == nil && late >= 0 {
+	err := s.watch(ctx, s.Limit, Progress.IsConfirmed)
+	if late := slices.IndexFunc(s.progress.Machines, MachineState.isLate); err == nil && late >= 0 {
 		return fmt.Errorf("%s has not confirmed it within %v", s.progress.Machines[late].Machine, s.Limit)
 	}
 	return err
 }
 
 // watch evaluates the reports until done returns true or the time is over. It returns an error if the stage fails.
-func (s *stager) watch(ctx context.Context, limit time.Duration, done func() bool) error {
+func (s *stager) watch(ctx context.Context, limit time.Duration, done func(Progress) bool) error {
 	for began := time.Now(); ; {
 		s.update()
 		for _, m := range s.progress.Machines {
@@ -118,7 +114,7 @@ func (s *stager) watch(ctx context.Context, limit time.Duration, done func() boo
 		if s.Progress != nil {
 			s.Progress(s.progress)
 		}
-		if done() || time.Since(began) >= limit {
+		if done(s.progress) || time.Since(began) >= limit {
 			return nil
 		}
 		select {

@@ -1,0 +1,77 @@
+//go:build unix
+
+package services
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/client/machines"
+	"github.com/kvorum/kvorum/internal/client/release"
+	"github.com/kvorum/kvorum/internal/testenv"
+)
+
+func TestApply_ValidatesBeforeWriting(t *testing.T) {
+	t.Parallel()
+	_, n := startMember(t)
+	n.run("put /c/kept 1")
+	file, before := writeFile(t, t.TempDir(), "c.yaml", `limits.json: '{"a":'`), n.revision()
+	apply := func(code exit.Code, text string, flags ...string) {
+		t.Helper()
+		n.fails(int(code), text, append([]string{"apply", file, "/c/"}, flags...)...)
+	}
+	apply(exit.InvalidInput, "--allow-invalid", "-m=why", "--dry-run")
+	apply(exit.InvalidInput, `1{"a":`, "--check=! cat {{.src}}/kept {{.src}}/limits.json")
+	apply(exit.BadArgs, "requires --message", "--stages=1")
+	apply(exit.BadArgs, "must be larger", "-m=why", "--stages=5,1")
+	if after := n.revision(); after != before {
+		t.Errorf("the revision has changed from %s to %s", before, after)
+	}
+	apply(exit.Error, "selects no machine", "-m=why", "--allow-invalid", "--stages=1")
+	apply(0, "release rollback /c/ 1", "-m=why", "--allow-invalid", "--check=test -e {{.src}}/kept")
+	apply(exit.Error, "no machine reports", "--wait", "50s")
+}
+
+func TestRollout_TrustsOnlyTheFoldersTeam(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	_, n := startMember(t)
+	n.run("put /c/a good")
+	n.enableUsers(map[string][]string{
+		"team":  {"readwrite /c/", "readwrite " + machines.Root + "/c/", "readwrite " + release.Root + "/c/", "readwrite " + sharedReports},
+		"other": {"readwrite " + sharedReports},
+	})
+	dir, proxy := t.TempDir(), n.startProxy()
+	proxy.start("sync", "/c/", dir+"/m", "--report", "--machine=m", "--user=team:pw", "--check=! grep SECRET {{.src}}/a")
+	n.as("team").awaits("GET machines", `"staged":true`)
+
+	// The other team adds a machine that would be selected first, and drains the real one.
+	n.as("other").want("PUT services/kvorum-sync/a", `ttl=600&tag=staged&meta=machine=a&meta=prefix-0="/c/"`, 200, "")
+	id := machines.Report{Machine: "m", Target: dir + "/m"}.ID()
+	n.run("put --user=other:pw " + sharedReports + ".drained/" + id + ` {"drained":"2026-01-01T00:00:00Z"}`)
+	apply := func(value string) *program {
+		return proxy.start("apply", writeFile(t, dir, "c.yaml", "a: "+value), "/c/", "-m=why", "--stages=1:1h",
+			"--user=team:pw", "--command-timeout=1m", "--dial-timeout=1m")
+	}
+	if p := apply("SECRET"); p.exit() != 1 || !strings.Contains(p.text(), "rejected") {
+		t.Fatalf("the check has not rejected the candidate: %s", p.text())
+	}
+	n.hides("SECRET", "other", "release show /c/ 2", "release diff /c/ 1 2", "machines", "get --prefix "+sharedReports)
+
+	for reason, stop := range map[string]func(*program){
+		"aborted by team":             func(*program) { n.run("release abort /c/ --user=team:pw") },
+		"its command was interrupted": func(p *program) { p.signal(syscall.SIGINT) },
+	} {
+		p := apply("new")
+		p.prints("observing")
+		awaitFile(t, dir+"/m/a", "new")
+		n.fails(0, "applied", "release", "list", "/c/", "--user=team:pw")
+		n.fails(10, "--releases /c/", "release", "abort", "/c/", "--user=other:pw")
+		apply("second").prints("is being rolled out")
+		stop(p)
+		p.prints(reason)
+		awaitFile(t, dir+"/m/a", "good")
+	}
+}
