@@ -39,16 +39,16 @@ type Report struct {
 	Target   string   `json:"target"`   // the path of the directory or file
 	Prefixes []string `json:"prefixes"` // prefixes of the keys that the target follows; they do not overlap
 
+	Release int64    `json:"release,omitempty" doc:"The last release or candidate that was applied."`
+	Staged  bool     `json:"staged,omitempty" doc:"The machine takes part in staged rollouts."`
+	Tags    []string `json:"tags,omitempty"`
+	Trial   Trial    `json:"-"`
+
 	Revision int64  `json:"revision" doc:"The last revision that was written and reloaded; 0: none since the start."`
 	Seen     int64  `json:"seen" doc:"The last revision that was attempted."`
 	Keys     int64  `json:"keys"` // the number of keys at Seen
 	Error    string `json:"error,omitempty"`
 	Broken   bool   `json:"broken,omitempty" doc:"The error occurred after files were replaced."`
-
-	Release int64    `json:"release,omitempty" doc:"The last release or candidate that was applied."`
-	Staged  bool     `json:"staged,omitempty" doc:"The machine takes part in staged rollouts."`
-	Tags    []string `json:"tags,omitempty"`
-	Trial   Trial    `json:"-"`
 
 	protected bool // its writer follows M2, and does not count private copies among its keys
 }
