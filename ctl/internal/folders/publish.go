@@ -136,7 +136,7 @@ func (pub publication) publish(
 }
 
 func rollbackCommand(program, prefix string, number int64) string {
-	return fmt.Sprintf("%s release rollback %s %d", program, shell.Word(prefix), number)
+	return fmt.Sprintf("%s release rollback %s %d", program, shell.Quote(prefix), number)
 }
 
 // unfinishedHint says how to repair a folder that contains a part of a release.
@@ -154,7 +154,7 @@ func (pub publication) explain(ctx context.Context, s *cli.Session, p *printer.P
 		f := &exit.Failure{Code: exit.Error, Err: err, Hint: "The folder is unchanged."}
 		if pub.hideValues {
 			failed.Release.Reason = "the reason is hidden"
-			f.Hint += fmt.Sprintf(" To see the reason: {{program}} release show %s %d", shell.Word(pub.prefix), failed.Release.Number)
+			f.Hint += fmt.Sprintf(" To see the reason: {{program}} release show %s %d", shell.Quote(pub.prefix), failed.Release.Number)
 		}
 		if ctx.Err() != nil {
 			f.Code = exit.Interrupted

@@ -110,7 +110,7 @@ func releaseListCommand(a *cli.App) *cobra.Command {
 			}
 			l := releaseListing{History: r.history, Drift: append([]string{}, drift...)}
 			if l.Rollout, err = r.Rollout(ctx); cli.IsDenial(err) {
-				warnf(r.cmd, "listing the machines of the rollout requires a grant on --reports %s.", shell.Word(r.Prefix))
+				warnf(r.cmd, "listing the machines of the rollout requires a grant on --reports %s.", shell.Quote(r.Prefix))
 			} else if err != nil {
 				return err
 			}
@@ -147,7 +147,7 @@ func (l releaseListing) showNotes(p *printer.Printer, program, prefix string) {
 	}
 	if len(l.Drift) > 0 {
 		p.Linef("\nDrift: %s edited after release %d. To see the edits: %s release diff %s",
-			printer.Plural(len(l.Drift), "key was", "keys were"), l.Current, program, shell.Word(prefix))
+			printer.Plural(len(l.Drift), "key was", "keys were"), l.Current, program, shell.Quote(prefix))
 	}
 	if l.Rollout != nil {
 		p.Linef("\n%s:", stageTitle(*l.Rollout))
