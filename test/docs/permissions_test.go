@@ -24,6 +24,9 @@ var taskCommands = map[string][]string{
 		until kvorum machines | grep "m$N .*current"; do ! grep -i permission log$N || exit; done`},
 	"list machines":       {"until kvorum machines >list || exit; ! grep behind list; do :; done; grep current list"},
 	"apply with `--wait`": {`echo "a: $N" | kvorum apply - /config/ --wait`},
+	"record or roll back a [release](releases.md)": {
+		`echo "a: $N" | kvorum apply - /config/ --message why`, "kvorum release rollback /config/",
+	},
 	"register or drain an instance": {
 		"curl -fu $KVORUM_USER -XPUT $API/services/web/n2 -d addr=10.0.0.2:80", "kvorum drain web/n2",
 	},

@@ -20,22 +20,25 @@ import (
 	"github.com/kvorum/kvorum/internal/client/machines"
 )
 
-// subjects are the flags that name services, queues, locks and reports instead of keys.
-type subjects struct{ services, queues, locks, reports []string }
+// subjects are the flags that name services, queues, locks, reports and releases instead of keys.
+type subjects struct{ services, queues, locks, reports, releases []string }
 
 func (s *subjects) register(fs *pflag.FlagSet) {
 	fs.StringArrayVar(&s.services, "service", nil, "the keys of a service, instead of <key>; can be repeated")
 	fs.StringArrayVar(&s.queues, "queue", nil, "the keys of a queue, instead of <key>; can be repeated")
 	fs.StringArrayVar(&s.locks, "lock", nil, "the keys of a lock or election, instead of <key>; can be repeated")
 	fs.StringArrayVar(&s.reports, "reports", nil, "the sync reports of a folder, instead of <key>; can be repeated")
+	fs.StringArrayVar(&s.releases, "releases", nil, "the releases of a folder, instead of <key>; can be repeated")
 }
 
-func (s *subjects) given() bool { return len(s.services)+len(s.queues)+len(s.locks)+len(s.reports) > 0 }
+func (s *subjects) given() bool {
+	return len(s.services)+len(s.queues)+len(s.locks)+len(s.reports)+len(s.releases) > 0
+}
 
 // parse returns the subjects that the flags name. keys are the arguments after the role and the permission.
 func (s *subjects) parse(keys []string, flags keyArgs, warnings io.Writer) (all []rights.Subject, err error) {
 	if len(keys) > 0 || flags.fromKey {
-		return nil, exit.BadArgsf("--reports, --service, --queue and --lock cannot be combined with a key or --from-key")
+		return nil, exit.BadArgsf("--releases, --reports, --service, --queue and --lock cannot be combined with a key or --from-key")
 	}
 	for _, flag := range []struct {
 		kind  rights.Kind
@@ -54,6 +57,12 @@ func (s *subjects) parse(keys []string, flags keyArgs, warnings io.Writer) (all 
 			return nil, exit.BadArgsf("--reports is empty")
 		}
 		all = append(all, rights.Reports(machines.AsFolder(folder)))
+	}
+	for _, folder := range s.releases {
+		if folder == "" {
+			return nil, exit.BadArgsf("--releases is empty")
+		}
+		all = append(all, rights.Releases(machines.AsFolder(folder)))
 	}
 	return all, nil
 }
