@@ -304,8 +304,9 @@ func New(o Options, backend Backend) *API {
 	})
 	a.modules = modules.New(a.host())
 	a.console = httpapi.New(httpapi.Options{
-		Services: a.modules.Services,
-		ReadOnly: o.ReadOnlyConsole, Name: o.ClusterName, InitialNames: o.Founders, Version: build.Version(),
+		Passwords: a.logins.Passwords,
+		Services:  a.modules.Services,
+		ReadOnly:  o.ReadOnlyConsole, Name: o.ClusterName, InitialNames: o.Founders, Version: build.Version(),
 		Certificate: o.CertificateExpiry, Backups: o.Backups, Follower: o.Follower, Connections: o.Connections, Latency: o.Latency,
 		Machine: o.Machine, Settings: o.Settings, Log: o.RecentLog, JWT: o.JWT != nil,
 		RequestBytesMax: o.RequestBytesMax,

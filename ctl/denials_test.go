@@ -141,7 +141,7 @@ func TestDenials_NeverAdviseToMakeAUserRoot(t *testing.T) {
 	c := startSecured(t)
 	c.addUser("ann")
 	for _, line := range []string{
-		"user list", "quota set /c/ --keys=100", "auth rotate --grace=0", "user passwd ann --interactive=false < pw",
+		"user list", "quota set /c/ --keys=100", "auth rotate --grace=0", "user passwd root --interactive=false < pw",
 	} {
 		code, _, stderr := c.run(t.Context(), "ann", line)
 		if code != int(exit.Permission) || printedGrant.MatchString(stderr) || !strings.Contains(stderr, "with --user root") {

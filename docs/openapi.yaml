@@ -442,6 +442,18 @@ paths:
           description: Success.
           content: {application/yaml: {schema: {type: string}}}
         default: {$ref: '#/components/responses/Error'}
+  /password:
+    post:
+      operationId: changePassword
+      tags: [session]
+      summary: Change your own password, which invalidates your tokens
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/PasswordChange'}}}
+      responses:
+        "200":
+          description: Success.
+          content: {application/json: {schema: {$ref: '#/components/schemas/PasswordChanged'}}}
+        default: {$ref: '#/components/responses/Error'}
   /plan:
     post:
       operationId: plan
@@ -1608,6 +1620,16 @@ components:
       properties:
         revision: {type: integer, format: int64}
         time: {type: string, format: date-time, nullable: true}
+    PasswordChange:
+      type: object
+      properties:
+        new_password: {type: string}
+        password: {type: string, description: The current password.}
+    PasswordChanged:
+      type: object
+      required: [user]
+      properties:
+        user: {type: string}
     Plan:
       type: object
       required: [revision, keys, conflicts, owned, later, warnings, changes, leases, steps]

@@ -30,7 +30,7 @@ func newModules(o Options, inside grpc.ClientConnInterface, metrics *metric.Regi
 }
 
 // keylessPaths are the routes of members whose responses contain no keys, so a proxy with a namespace forwards them.
-var keylessPaths = []string{coord.Prefix + "session", coord.Prefix + "cluster", openapi.Path}
+var keylessPaths = []string{coord.Prefix + "session", coord.Prefix + "password", coord.Prefix + "cluster", openapi.Path}
 
 // apiHandler serves /api/v1. The coordination modules call the proxy's own gRPC services, which apply the
 // namespace. A member answers all other routes.

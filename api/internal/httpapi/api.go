@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
+	"github.com/kvorum/kvorum/api/internal/password"
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
@@ -63,6 +64,7 @@ type Options struct {
 	Backups      Backups           // nil: there are none
 	Follower     Follower          // nil: unknown
 	Services     *services.Module
+	Passwords    *password.Passwords
 	Machine      func() host.Facts
 	Settings     func() []apiclient.Setting // settings in effect
 	Log          func() []json.RawMessage   // the most recent log lines
@@ -110,7 +112,7 @@ func (a *API) Run(ctx context.Context) {
 	defer second.Stop()
 	var totals reading
 	for {
-		behind := a.isBehind(ctx, totals)
+		behind := isBehind(ctx, a.backend, totals)
 		totals = a.readTotals(time.Now(), behind)
 		a.samples.measure(totals)
 		a.gate.Clients.DrainUsage(time.Now())

@@ -390,7 +390,7 @@ func (a *API) maintenanceRoutes() []route {
 	}
 }
 
-// sessionRoutes change only the client's cookie. The audit log records a login as a call of Authenticate.
+// sessionRoutes concern the caller's credentials. The audit log records a login as a call of Authenticate.
 func (a *API) sessionRoutes() []route {
 	return []route{
 		{
@@ -412,6 +412,17 @@ func (a *API) sessionRoutes() []route {
 		{
 			Route:   coord.Route{Pattern: "DELETE /api/v1/session", Name: "logout", Reads: true, Summary: "End the session"},
 			handler: handle(a.logout), public: true,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/password", Name: "changePassword",
+				Summary: "Change your own password, which invalidates your tokens",
+				Body: &coord.Body{
+					Type: apiclient.PasswordChange{}, BytesMax: smallBodyBytesMax,
+					Example: `{"password": "…", "new_password": "…"}`,
+				},
+			},
+			handler: handle(passwords{a.gate, a.options.Passwords}.changePassword), right: anyUser,
 		},
 	}
 }

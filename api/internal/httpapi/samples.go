@@ -62,16 +62,16 @@ type distribution struct {
 
 // isBehind reports whether this member may lack writes of the cluster, given the last reading. After an interruption,
 // it waits briefly for the member to catch up: the missed writes must not count towards the second that applies them.
-func (a *API) isBehind(ctx context.Context, last reading) bool {
+func isBehind(ctx context.Context, b Backend, last reading) bool {
 	const frozenAfter, catchUpTimeout = 2 * time.Second, time.Second / 2
-	s := a.backend.Status()
+	s := b.Status()
 	frozen := !last.at.IsZero() && time.Since(last.at) > frozenAfter
 	if interrupted := frozen || last.behind || s.CutOff || s.Recovery != nil; !interrupted {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	return a.backend.Barrier(ctx) != nil
+	return b.Barrier(ctx) != nil
 }
 
 func (a *API) readTotals(now time.Time, behind bool) reading {

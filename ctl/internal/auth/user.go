@@ -183,7 +183,8 @@ func userPasswdCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "passwd <name>",
 		Short: "Change the password of a user",
-		Long: `Change the password of a user. This requires the role root, even for your own password.
+		Long: `Change the password of a user. This requires the role root. With the command "kvorum",
+users that log in with a password can also change their own.
 
 The tokens of the user become invalid. Restart its clients with the new password: their
 failed logins delay other logins of the user from the same address.`,
@@ -194,12 +195,14 @@ failed logins delay other logins of the user from the same address.`,
 			if len(args) != 1 {
 				return exit.BadArgsf("user passwd command requires user name as its argument")
 			}
+			if interactive && a.User == args[0] && a.Called != cli.Etcdctl {
+				cmd.PrintErrln("Type the new password first.") // the login may prompt for the current one
+			}
 			password, err := newPassword(a, cmd, args[0], interactive)
 			if err != nil {
 				return err
 			}
-			return changeUsers(a, cmd, "Password updated",
-				&pb.AuthUserChangePasswordRequest{Name: args[0], Password: password}, pb.AuthClient.UserChangePassword)
+			return changePassword(a, cmd, args[0], password)
 		},
 	}
 	cmd.Flags().BoolVar(&interactive, "interactive", true, "prompt for the password; false: read it from standard input, once")
