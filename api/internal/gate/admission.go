@@ -105,7 +105,8 @@ func (a *Admission) AwaitRecovery(ctx context.Context, isDiagnostic bool) error 
 	end, _ := limited.Deadline()
 	grace := time.After(time.Until(end) / 4)
 	for ; s.Recovery != nil && !(s.Isolated && isDiagnostic); s = a.backend.Status() {
-		if (grace == nil || s.Isolated) && s.Leader == 0 && requiresLeader(ctx) {
+		graceIsOver := grace == nil || s.Isolated
+		if graceIsOver && s.Leader == 0 && requiresLeader(ctx) {
 			return fault.NoLeader
 		}
 		select {

@@ -60,7 +60,8 @@ const (
 // Holds reports whether admitting a call may block.
 func (h *HandBack) Holds(ctx context.Context) bool {
 	s := h.backend.Status()
-	return s.Recovery != nil || s.Stale || (!h.inContact(s) && h.mayHandBack(ctx))
+	unready := s.Recovery != nil || s.Stale
+	return unready || (!h.inContact(s) && h.mayHandBack(ctx))
 }
 
 func (h *HandBack) inContact(s backend.Status) bool { return !s.CutOff && h.confirmed.Load() }
@@ -79,7 +80,8 @@ func (h *HandBack) mayHandBack(ctx context.Context) bool {
 // serveOrHandBack returns nil once the call may be admitted, or fault.HandedBack. request is nil for a stream.
 func (h *HandBack) serveOrHandBack(ctx context.Context, m *Method, request any) error {
 	s := h.backend.Status()
-	if (s.Recovery == nil && !s.Stale && h.inContact(s)) || !h.mayHandBack(ctx) {
+	serving := s.Recovery == nil && !s.Stale && h.inContact(s)
+	if serving || !h.mayHandBack(ctx) {
 		return nil
 	}
 	if m.name == pb.KV_RangeStream_FullMethodName {
@@ -87,7 +89,9 @@ func (h *HandBack) serveOrHandBack(ctx context.Context, m *Method, request any) 
 	}
 	need, reads := h.needs(ctx, m, request), m.reads || onlyReads(request)
 	// Clients retry a read after the error of a stale replica, which says more.
-	if need == thisMember || (s.Stale && reads) || (need == ownState && s.Recovery == nil) {
+	staleRead := s.Stale && reads
+	recoveredLocalRead := need == ownState && s.Recovery == nil
+	if need == thisMember || staleRead || recoveredLocalRead {
 		if !s.CutOff && !s.Stale {
 			h.confirmContact() // so that later calls need not block
 		}

@@ -148,7 +148,8 @@ func (e *exporter) omits(k plan.Key, prefix string) bool {
 	// A lock adds a record of its client, which is not the user's data. It must not fail an export under that lock.
 	isLockRecord := strings.HasPrefix(k.Name, lock.ClientPrefix) && !strings.HasPrefix(prefix, lock.ClientPrefix)
 	holdsLeases := e.form.Format != folder.Env && !e.form.Nested
-	return (k.Expires && e.skipTTL) || (k.Lease != 0 && (e.skipLeases || (isLockRecord && !holdsLeases)))
+	skipsLease := e.skipLeases || (isLockRecord && !holdsLeases)
+	return (k.Expires && e.skipTTL) || (k.Lease != 0 && skipsLease)
 }
 
 func (e *exporter) read(ctx context.Context, r *reader) error {

@@ -46,13 +46,14 @@ func (r Range) CoveredBy(permitted []Permission) (roles []string, gap *Range) {
 		var best *Permission
 		gap := Range{covered, r.To}
 		for i, p := range permitted {
+			extendsFurther := best != nil && best.Keys.To != "" && (p.Keys.To == "" || p.Keys.To > best.Keys.To)
 			switch {
 			case p.Keys.From > covered:
 				if gap.To == "" || p.Keys.From < gap.To {
 					gap.To = p.Keys.From
 				}
 			case p.Keys.To != "" && p.Keys.To <= covered: // the permission ends before the first uncovered key
-			case best == nil || (best.Keys.To != "" && (p.Keys.To == "" || p.Keys.To > best.Keys.To)):
+			case best == nil || extendsFurther:
 				best = &permitted[i]
 			}
 		}

@@ -159,8 +159,9 @@ func Missing(dir string, f Folder) bool {
 // earlierFiles returns the files that earlier calls of Write have made, or an error if f must not replace them. first means
 // that the directory has no state.
 func earlierFiles(root *os.Root, s state, first bool, f Folder, last *Folder) (files []string, err error) {
+	stateLost := first || (s.Incomplete && s.Of == nil)
 	switch {
-	case last != nil && (first || (s.Incomplete && s.Of == nil)): // the state was deleted or emptied
+	case last != nil && stateLost: // the state was deleted or emptied
 		written, _ := last.files()
 		files = slices.Collect(maps.Values(written))
 	case first:

@@ -90,7 +90,8 @@ func (r iniReader) setting(first int) (_ field, last int, err error) {
 		if indentOf(r.lines[i]) <= indent {
 			break
 		}
-		if at < 0 || iniSection.MatchString(more) || (n.text != "" && strings.Contains(more, "=")) {
+		looksLikeSetting := n.text != "" && strings.Contains(more, "=")
+		if at < 0 || iniSection.MatchString(more) || looksLikeSetting {
 			return field{}, 0, (&node{line: i + 1}).errorf("this line may be a setting or continue the previous " +
 				"value: indent all settings of a section equally")
 		}

@@ -36,7 +36,9 @@ func fileName(part string) string {
 	var out strings.Builder
 	for i := 0; i < len(part); {
 		r, n := utf8.DecodeRuneInString(part[i:])
-		if (r == utf8.RuneError && n == 1) || !unicode.IsPrint(r) || r == '%' || r == '\\' || (r == '.' && i == 0) {
+		invalid := r == utf8.RuneError && n == 1
+		leadingDot := r == '.' && i == 0
+		if invalid || !unicode.IsPrint(r) || r == '%' || r == '\\' || leadingDot {
 			for _, b := range []byte(part[i : i+n]) {
 				fmt.Fprintf(&out, "%%%02X", b)
 			}

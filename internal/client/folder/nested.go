@@ -206,7 +206,8 @@ func (b branch) writeJSON(out *bufio.Writer, indent string) error {
 // isLiteral reports whether text is a boolean or a decimal number in both YAML and JSON. The nested form is meant for
 // other programs, so such values have no quotes.
 func isLiteral(text string) bool {
-	return text == "true" || text == "false" || (strings.Trim(text, "-.0123456789") == "" && json.Valid([]byte(text)))
+	isNumber := strings.Trim(text, "-.0123456789") == "" && json.Valid([]byte(text))
+	return text == "true" || text == "false" || isNumber
 }
 
 func (n *node) toYAML() *yaml.Node {

@@ -198,5 +198,6 @@ func (d *Document) IsEmptyMapping(name string) bool { return d.empty[name] }
 
 // isIndex reports whether a name is a decimal number without leading zeros.
 func isIndex(name string) bool {
-	return name != "" && strings.Trim(name, "0123456789") == "" && (name[0] != '0' || name == "0")
+	digits := name != "" && strings.Trim(name, "0123456789") == ""
+	return digits && (name[0] != '0' || name == "0")
 }

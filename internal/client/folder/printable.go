@@ -14,7 +14,9 @@ func Printable(text string) string {
 	for len(text) > 0 {
 		r, size := utf8.DecodeRuneInString(text)
 		bidi := ('\u202a' <= r && r <= '\u202e') || ('\u2066' <= r && r <= '\u2069')
-		if (unicode.IsControl(r) && r != '\n' && r != '\t') || bidi || (r == utf8.RuneError && size == 1) {
+		control := unicode.IsControl(r) && r != '\n' && r != '\t'
+		invalid := r == utf8.RuneError && size == 1
+		if control || bidi || invalid {
 			out.WriteString(strings.Trim(strconv.Quote(text[:size]), `"`))
 		} else {
 			out.WriteString(text[:size])

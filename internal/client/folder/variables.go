@@ -35,8 +35,8 @@ func (l *List) warnOfVariables(prefix string, w *Warnings) {
 	for i := range l.keys {
 		key := l.name(i)
 		name := prefix + variableOf(key)
-		if slices.Contains(evaluatedVariables, name) || slices.Contains(shellVariables, name) ||
-			(name != key && slices.Contains(systemVariables, name)) {
+		shadowsSystem := name != key && slices.Contains(systemVariables, name)
+		if slices.Contains(evaluatedVariables, name) || slices.Contains(shellVariables, name) || shadowsSystem {
 			w.addf("the key %q becomes the variable %s, which has a special meaning to shells: %s",
 				key, name, prefixRemedy)
 		}

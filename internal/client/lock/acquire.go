@@ -115,7 +115,8 @@ func Acquire(ctx context.Context, s coord.Store, r Request) (Grant, error) {
 		err = ErrDropped
 	}
 	rejected, _ := errors.AsType[*coord.Error](err)
-	if err != nil && (r.Ticket == "" || (rejected != nil && rejected.Status == http.StatusConflict)) {
+	conflict := rejected != nil && rejected.Status == http.StatusConflict
+	if err != nil && (r.Ticket == "" || conflict) {
 		_ = revoke(ctx, s, c.grant.Lease, r.Timeout) // otherwise the lease expires
 	}
 	return c.grant, err

@@ -63,7 +63,8 @@ func read(ctx context.Context, s coord.Store, name string, limit int, revision i
 	entries, holders := make([]Entry, len(r.Kvs)), 0
 	for i, pair := range r.Kvs {
 		entries[i] = entryOf(name, pair)
-		if i == holders && i < l.Limit && (entries[i].Foreign || limitOf(pair) == l.Limit) {
+		hasSlot := i == holders && i < l.Limit
+		if hasSlot && (entries[i].Foreign || limitOf(pair) == l.Limit) {
 			holders++
 			if !entries[i].Foreign {
 				entries[i].Token = pair.CreateRevision

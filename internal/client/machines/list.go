@@ -116,8 +116,9 @@ func (c *comparer) machines(ctx context.Context, reports catalog, prefix string,
 		}
 		// If no key is newer than Seen, only deletions are possible, and they change the count. That needs no
 		// history, which may be compacted. A Seen above the store's revision is from before a restore.
-		m.caughtUp = !t.denied && r.Seen > 0 && r.Seen <= revision &&
-			(r.Seen >= t.revision || (r.Seen >= t.newest && r.Keys == t.count))
+		validReport := !t.denied && r.Seen > 0 && r.Seen <= revision
+		sameKeys := r.Seen >= t.newest && r.Keys == t.count
+		m.caughtUp = validReport && (r.Seen >= t.revision || sameKeys)
 		switch {
 		case m.Status != Behind:
 		case t.denied:

@@ -65,7 +65,8 @@ func CheckQuotas(quotas []Quota, changes []Change, rejected bool) error {
 			limits = append(limits, fmt.Sprintf("%d keys, and this change needs %d", q.KeysMax, enoughKeys))
 			remedy += fmt.Sprintf(" --keys %d", enoughKeys)
 		}
-		if q.BytesMax > 0 && g.versions > 0 && (bytes > q.BytesMax || (limits != nil && enoughBytes > q.BytesMax)) {
+		exceedsBytes := bytes > q.BytesMax || (limits != nil && enoughBytes > q.BytesMax)
+		if q.BytesMax > 0 && g.versions > 0 && exceedsBytes {
 			limits = append(limits,
 				fmt.Sprintf("%d bytes including history, and this change needs about %d", q.BytesMax, enoughBytes))
 			remedy += fmt.Sprintf(" --bytes %dMiB", enoughBytes>>20+1)

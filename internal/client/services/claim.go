@@ -59,8 +59,8 @@ func (cl *Claim) nextLease() int64 {
 // registeredBy reports whether the record exists and is that of r. Clients without a claim keep the lease that they
 // find, so address and owner are compared as well.
 func (s *stored) registeredBy(r *Registration) bool {
-	return s.record != nil && s.record.Addr == r.Addr && s.record.Owner == r.Owner &&
-		(r.Claim == nil || r.Claim.Granted(s.keys[recordKey].Lease))
+	sameInstance := s.record != nil && s.record.Addr == r.Addr && s.record.Owner == r.Owner
+	return sameInstance && (r.Claim == nil || r.Claim.Granted(s.keys[recordKey].Lease))
 }
 
 var errInUse = coord.Errorf(http.StatusConflict, "another process uses the same ID")
