@@ -55,7 +55,8 @@ func (c Content) Claim(cluster Cluster) (Claim, error) {
 	w := c.writers(claim.id)
 	claim.link, claim.adopted = w.linkFor(cluster)
 	w.add(claim.link)
-	// Its backups would be the newest ones, and would displace those that have these changes.
+	// Reject a cluster that lacks saved changes: its backups would be the newest, and displace those that have the
+	// changes.
 	if x, behind := w.ahead(cluster); behind {
 		return Claim{}, fmt.Errorf("%w: revision %d, saved at %s. If this server is a clone, give it its own "+
 			"destination. If its disk was reverted, \"kvorum restore\" brings the changes back",

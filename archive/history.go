@@ -51,7 +51,7 @@ func parseTag(name string) (Backup, bool) {
 	}
 	b, ok := parseName(rest[:dot])
 	id, parent, _ := strings.Cut(rest[dot+1:], "-")
-	b.History, _ = lineage.ParseID(id) // an invalid one changes the name
+	b.History, _ = lineage.ParseID(id) // an invalid ID fails the comparison with name below
 	b.parent, _ = lineage.ParseID(parent)
 	return b, ok && !b.History.IsZero() && b.tagName() == name
 }
@@ -133,7 +133,7 @@ func (all spans) superseded(id lineage.ID) bool {
 
 // within returns the files of the first history of a line, and those of each ancestor up to where the next one began.
 func (c Content) within(all spans, line []lineage.ID) Content {
-	ends := map[lineage.ID]Backup{} // zero: no end
+	ends := map[lineage.ID]Backup{} // by history: the first file of its descendants in line; zero if there is none
 	var end Backup
 	for _, id := range line {
 		ends[id] = end
@@ -144,7 +144,7 @@ func (c Content) within(all spans, line []lineage.ID) Content {
 	return c.without(func(b Backup) bool {
 		end, ok := ends[b.History]
 		if ok && b.IsChanges() && !b.History.IsZero() {
-			return false // a later file may have replaced one from before the end
+			return false // keep all changes: a file saved after the descendant began may have replaced an earlier one
 		}
 		return !ok || (!end.Time.IsZero() && byAge(b, end) > 0)
 	})

@@ -129,7 +129,7 @@ func byAge(a, b Backup) int {
 // unknownPlace is that of a file with a time in the future, if no file with a lower revision has another time.
 var unknownPlace = time.Unix(0, 0)
 
-// findPlaces sets follows.
+// findPlaces sets Backup.follows for the files that are dated in the future, so that byAge can order them.
 func findPlaces(all []Backup, now time.Time) {
 	now = now.Add(time.Millisecond) // Save rounds up
 	slices.SortFunc(all, func(a, b Backup) int {
@@ -154,13 +154,13 @@ type Content struct {
 	tags map[lineage.ID]lineage.ID // the histories in all tags, also in those without a file, and their parents
 }
 
-// List returns what is complete.
+// List returns the backups and files of changes whose upload is complete.
 func (a *Archive) List(ctx context.Context) (Content, error) {
 	return a.ListSince(ctx, time.Time{})
 }
 
-// ListSince returns what is complete and not older than a time. In a bucket this costs less than List, which reads the names
-// of all files.
+// ListSince is like List, but omits files older than since. In a bucket it costs less than List, which reads the
+// names of all files.
 func (a *Archive) ListSince(ctx context.Context, since time.Time) (Content, error) {
 	from := ""
 	if !since.IsZero() {
@@ -288,7 +288,8 @@ type Retention struct {
 // unfinishedAge is the age at which a backup without a checksum is no longer being uploaded.
 const unfinishedAge = 24 * time.Hour
 
-// expired returns the backups that need not be kept and the changes before the oldest one that is left, and that one.
+// expired returns the files that may be deleted, and the oldest backup that is kept. Those files are the backups
+// outside the retention, and the changes that precede oldest.
 func (c Content) expired(keep Retention, now time.Time) (old []Backup, oldest Backup) {
 	for i, b := range c.Backups {
 		newer := len(c.Backups) - 1 - i
@@ -371,7 +372,7 @@ func (a *Archive) prune(ctx context.Context, now time.Time, expired func(Content
 
 // Delete deletes a backup or changes.
 func (a *Archive) Delete(ctx context.Context, b Backup) error {
-	// Without its checksum it does not count, whatever happens next.
+	// Delete the checksum first, so that List ignores the file even if the remaining steps fail (R1).
 	err := a.store.remove(ctx, b.name()+sumSuffix)
 	if err == nil {
 		err = a.store.remove(ctx, b.name())

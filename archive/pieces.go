@@ -149,7 +149,7 @@ func (a *Archive) SavePieces(ctx context.Context, b Backup, file *etcdfile.Write
 		}
 		_ = a.store.remove(ctx, begun.name()) // if this fails, Prune tries it again
 		if isFull(err) {
-			// Young pieces too. If a backup begins meanwhile that uses them, it notices at its end that they are missing.
+			// Delete even recent unused pieces. A concurrent backup that reuses them detects the loss before it completes.
 			_, _ = a.prunePieces(ctx, time.Now())
 		}
 	}()

@@ -54,7 +54,7 @@ func parseLink(name string) (Backup, bool) {
 	b, ok := parseName(file)
 	writer, rest, _ := strings.Cut(rest, "-after-")
 	after, upTo, _ := strings.Cut(rest, "-")
-	b.link.writer, _ = lineage.ParseID(writer) // an invalid part changes the name
+	b.link.writer, _ = lineage.ParseID(writer) // an invalid part fails the comparison with name below
 	b.link.after, _ = lineage.ParseID(after)
 	b.link.upTo, _ = strconv.ParseInt(upTo, 10, 64)
 	return b, ok && !b.link.writer.IsZero() && b.linkName() == name

@@ -83,7 +83,7 @@ func (c Comparison) Run(ctx context.Context, term state.Term) error {
 	}
 }
 
-// round compares once.
+// round compares the checksums of all members once. Its results are those of FindDifferent.
 func (c Comparison) round(ctx context.Context, at state.Revision) (wrong []state.MemberID, split, all bool) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()

@@ -45,14 +45,15 @@ type Handover struct {
 	candidates atomic.Pointer[[]successor.Candidate] // the voters at the last reading, in any term
 }
 
-// Succession is what the replica knows for a hand-over.
+// Succession is the part of the replica's status that a leadership transfer needs.
 type Succession struct {
 	Term      state.Term // the term in which this member leads; 0 if it does not
 	Voters    []uint64
 	Successor uint64 // the best voter by successor.Best; 0: none is known to be active
 }
 
-// Run is the task that hands over for corruption, a slow disk or a priority.
+// Run is the task that transfers leadership if this member is corrupt, its disk is slow, or another voter has a
+// higher priority.
 func (h *Handover) Run(ctx context.Context, term state.Term) error {
 	p := placement{self: h.Self}
 	due := h.Clock.Now().Add(readingInterval)
@@ -71,7 +72,7 @@ func (h *Handover) Run(ctx context.Context, term state.Term) error {
 	}
 }
 
-// place takes one reading, and makes the hand-over that p decides on.
+// place reads the status of the voters once, and transfers leadership if p decides so.
 func (h *Handover) place(ctx context.Context, term state.Term, p *placement) {
 	voters := h.Voters(ctx)
 	if ctx.Err() != nil {
@@ -98,7 +99,8 @@ func (h *Handover) place(ctx context.Context, term state.Term, p *placement) {
 	}
 }
 
-// leaveSlowDisk records the move first: the next leader has to know of it, and makes no other one for a while.
+// leaveSlowDisk transfers leadership away from a slow disk. It records the transfer first, so that the next leader
+// does not make another one within moveLeaderPause.
 func (h *Handover) leaveSlowDisk(ctx context.Context, term state.Term, m move) {
 	title, text := h.moveTitle(m.to), h.compareDisks(m)
 	err := h.record(ctx, term, MoveLeader, title, text)

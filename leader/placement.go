@@ -38,7 +38,7 @@ const (
 	moveLeaderPause = time.Hour // how long leadership stays after an operator or a slow disk has moved it
 )
 
-// reason is why a working leader hands over.
+// reason is why a healthy leader transfers leadership.
 type reason uint8
 
 const (
@@ -51,7 +51,7 @@ const (
 	forPriority
 )
 
-// move is a hand-over. The zero value is none.
+// move is a decision to transfer leadership to another voter. The zero value means no transfer.
 type move struct {
 	to     state.MemberID
 	reason reason
@@ -85,11 +85,12 @@ type placement struct {
 	planned move // the move that follows if the leader's disk stays slow
 
 	preferred state.MemberID // the voter that should lead by its priority; 0: the leader
-	readyFor  int            // successive readings with that result
+	readyFor  int            // successive readings in which preferred was the same voter
 	retryAt   time.Time      // until then, readings do not count for readyFor
 }
 
-// decide takes the reading of one readingInterval, and returns the hand-over that is due.
+// decide records a reading, and returns the leadership transfer that is due, if any. It is called once per
+// readingInterval.
 func (p *placement) decide(r reading) move {
 	p.candidates = candidates(r.voters, p.earlier, p.self)
 	for i := range p.candidates {

@@ -107,7 +107,7 @@ type replacement struct {
 	due   bool           // the step should be taken now
 }
 
-// nextReplacement decides what to do. It depends on nothing else.
+// nextReplacement returns the next step in replacing a lost voter. It is a pure function.
 func nextReplacement(members []observedMember, self state.MemberID) (r replacement) {
 	voters := 0
 	for _, m := range members {
@@ -137,7 +137,7 @@ func (r replacement) plan() string {
 	return fmt.Sprintf("%s has not responded for %v; %s replaces it in %v", r.lost.Name, r.lost.silent, r.spare.Name, max(0, r.spare.Spare-r.lost.silent))
 }
 
-// take takes a step. It returns false if that has failed.
+// take removes the lost voter or promotes the spare, and reports whether it succeeded.
 func (r Replacement) take(ctx context.Context, term state.Term, step replacement) bool {
 	action, title, text := Promote, step.spare.Name+" gets a vote", "It was a spare, and the number of voting members was even."
 	command := state.Command{Kind: state.MemberPromote, Term: term, Request: &pb.MemberPromoteRequest{ID: uint64(step.spare.ID)}}

@@ -21,8 +21,8 @@ type Connection struct {
 	Remote      net.Addr
 }
 
-// connections are those that a later revocation must close. The references are weak, so the owner of a connection
-// does not have to report its end.
+// connections tracks open TLS connections, so that revoking a certificate can close them. The references are weak,
+// so the owner of a connection does not have to report its end.
 type connections struct {
 	mu     sync.Mutex
 	chains map[weak.Pointer[tls.Conn]][][]*x509.Certificate

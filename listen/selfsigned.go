@@ -13,8 +13,8 @@ import (
 // A certificate is renewed when less than 1/renewPart of its validity is left.
 const renewPart = 10
 
-// renewSelfSigned makes Renew create the self-signed certificate, unless there is a
-// valid one.
+// renewSelfSigned configures t to use a self-signed certificate in AutoDir. It sets Renew to a function that creates
+// the certificate if it is missing, invalid, close to expiry, or does not cover AutoHosts.
 func (t *TLS) renewSelfSigned() {
 	name, hosts, validity := filepath.Join(t.AutoDir, certificate.SelfSignedName), t.AutoHosts, t.AutoValidity
 	t.CertFile, t.KeyFile = name, name

@@ -52,7 +52,7 @@ type Archiver struct {
 	failure      atomic.Pointer[string] // error of the last backup; nil if it succeeded
 	unsaved      atomic.Pointer[string] // error of the last attempt to save changes; nil if it succeeded
 	rival        atomic.Pointer[string] // describes a second writer; nil: there is none
-	relink       atomic.Bool            // the next changes need a new claim: see Claim.Relinks
+	relink       atomic.Bool            // list and claim the archive again before saving changes: see archive.Claim.Relinks
 	continuous   atomic.Bool            // the saved changes continue a backup, so they can be restored
 	restorable   atomic.Int64           // Unix time in milliseconds up to which such changes are saved; 0: none are
 	held         chan struct{}          // closed when Hold is released; nil without Hold
@@ -60,7 +60,7 @@ type Archiver struct {
 	verifying    sync.Mutex             // held while a client verifies a backup
 	due          chan struct{}          // capacity 1: see checkNow
 	known        archive.Backup         // the newest backup seen as leader; used only by Run
-	claim        archive.Claim          // the claim under which known was found; used only by Run
+	claim        archive.Claim          // permission to write to the archive, as of when known was found; used only by Run
 	writer       writer                 // the cluster's writer identity for claim; used only by Run
 	newest       *metric.Gauge          // Unix time of the newest backup
 	changesSaved *metric.Gauge          // Unix time up to which changes are saved

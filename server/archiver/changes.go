@@ -35,8 +35,8 @@ type changes struct {
 
 	last  archive.Backup // the newest changes in the archive; zero if that is not known
 	seen  bool           // the archive was listed since this member became leader
-	claim archive.Claim  // the claim from that listing
-	by    writer         // the cluster's writer identity at that listing
+	claim archive.Claim  // permission to write to the archive, derived from its last listing
+	by    writer         // the cluster's writer identity when claim was obtained
 	since time.Time      // when the first changes in last were saved
 	saved summary        // summary of the state that last contains; zero if unknown
 	index state.Index    // last index at which the state equaled saved; 0 if unknown

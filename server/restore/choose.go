@@ -134,8 +134,9 @@ func Best(all []Remains) (Remains, error) {
 	return best, nil
 }
 
-// Unproven returns why a usable directory does not show what its member has acknowledged in the history of best, or
-// "" if it does. The result is a clause.
+// Unproven returns why the directory r cannot prove which changes its member has acknowledged, or "" if it can. For
+// example, r may be an outdated copy, or have a different history than best, which is the result of Best(all). r.Err
+// must be nil. The result is a clause for use in a message.
 func (r Remains) Unproven(best Remains, all []Remains) string {
 	for _, other := range all {
 		if other.Err == nil && other.runs[r.ID].Incarnation > r.runs[r.ID].Incarnation {

@@ -94,7 +94,7 @@ func (d *download) startWith(b archive.Backup) (content *etcdfile.File, err erro
 	return d.base.content, nil
 }
 
-// plan is what has to be loaded.
+// plan lists the backup and the changes that a restore loads.
 type plan struct {
 	base    *etcdfile.File
 	changes []step
@@ -217,7 +217,7 @@ func (p *plan) loadBase(ctx context.Context, l *state.Loader) error {
 	return backup.LoadKeys(ctx, p.base, l)
 }
 
-// loadChanges continues after loadBase.
+// loadChanges loads the changes that follow the backup. Call it after loadBase.
 func (p *plan) loadChanges(ctx context.Context, m *state.Machine, l *state.Loader, o *ArchiveOptions) error {
 	for i, s := range p.changes {
 		o.Progress("Applying changes", int64(i), int64(len(p.changes)))

@@ -14,7 +14,8 @@ import (
 	"github.com/kvorum/kvorum/internal/client/coord"
 )
 
-// The reasons in the last heartbeats of a process. Its ID is free for another process once it has reported one.
+// The failure reasons that a process reports in its final heartbeat. Afterwards, another process may use its
+// instance ID.
 const (
 	Stopping = "stopping"
 	Exited   = "the command has exited" // followed by the cause

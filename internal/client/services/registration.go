@@ -105,7 +105,8 @@ func isHostName(host string) bool {
 			return false
 		}
 	}
-	// A last label of digits is a mistyped IPv4 address. ToLower maps some other letters to ASCII.
+	// Reject a numeric last label, which indicates a mistyped IPv4 address. Check the original host for non-ASCII
+	// characters too: ToLower maps some of them to ASCII letters, which pass the loop above.
 	return len(host) <= 253 && strings.Trim(labels[len(labels)-1], "0123456789") != "" &&
 		!strings.ContainsFunc(host, func(r rune) bool { return r > unicode.MaxASCII })
 }

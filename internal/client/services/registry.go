@@ -120,7 +120,7 @@ type change struct {
 	address
 
 	stored
-	also  map[string]*mvccpb.KeyValue // nil values: missing
+	also  map[string]*mvccpb.KeyValue // the keys of Registration.Also; nil for those that do not exist
 	rival *record                     // the live registration of another process that it replaces, or nil
 
 	txn      pb.TxnRequest
@@ -131,7 +131,7 @@ type change struct {
 // attemptsMax limits the attempts to change an instance that others change at the same time.
 const attemptsMax = 8
 
-// update reads the keys of an instance, and commits what plan makes of them, unless they have changed meanwhile.
+// update reads the keys of an instance, calls plan, and commits the planned writes if the keys are still unchanged.
 func update(
 	ctx context.Context, store coord.Store, at address, also []string, plan func(*change) (Status, error),
 ) (Result, error) {
