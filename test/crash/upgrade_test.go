@@ -42,6 +42,7 @@ var releases = []release{
 	{"8a61c0c97aba7c60c48f52c926d820fa3f0d4389", 9, false},
 	{"396267ef90d31b3959fc5a65d24471cc4773ef73", 9, true},
 	{"f27ee17baf1bd243e588e305a14ae3c5226604c7", 9, true},
+	{"57b1032cb7be552c65c65bdfb4371f90a18f4a6c", 10, false},
 }
 
 // program returns the server of the release.

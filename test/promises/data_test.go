@@ -27,6 +27,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/server/bootstrap"
@@ -55,6 +56,7 @@ var versions = []struct {
 	{"396267e", true, true},
 	{"b35861c", true, true}, // wal/history
 	{"1155288", true, true}, // etcd's layout, with links
+	{"57b1032", true, true}, // format 10
 }
 
 // TestData opens what each earlier version has stored, and compares the content with what that
@@ -106,6 +108,26 @@ func TestData(t *testing.T) {
 				s.Stop()
 			}
 		})
+	}
+}
+
+// putWithID is the write whose request ID the samples have recorded from format 10 on.
+func putWithID(ctx context.Context, c *clientv3.Client) (*clientv3.PutResponse, error) {
+	return c.Put(metadata.AppendToOutgoingContext(ctx, "idempotency-key", "sample"), "b", "2")
+}
+
+func TestData_KeepsRequestIDs(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	dir := t.TempDir()
+	unpack(t, filepath.Join("testdata", "data", "57b1032.tar.zst"), dir)
+	_, c := open(t, "", filepath.Join(dir, "data"), true)
+	stored, err := c.Get(t.Context(), "b")
+	must(t, err)
+	repeated, err := putWithID(t.Context(), c)
+	must(t, err)
+	if got, want := repeated.Header.Revision, stored.Kvs[0].ModRevision; got != want {
+		t.Errorf("the repetition has the revision %d, want %d", got, want)
 	}
 }
 
@@ -265,7 +287,7 @@ func makeData(t *testing.T, stored, program string, users, backups bool) {
 	must(nil, err)
 	must(c.Txn(ctx).If(clientv3.Compare(clientv3.Value("a"), "=", "3")).Then(clientv3.OpPut("a", "4"), clientv3.OpPut("b", "1"), clientv3.OpDelete("empty")).Commit())
 	must(c.Compact(ctx, compacted.Header.Revision, clientv3.WithCompactPhysical()))
-	must(c.Put(ctx, "b", "2"))
+	must(putWithID(ctx, c))
 	request(t, s, "PUT", "/dir/file", "value=1")
 	request(t, s, "PUT", "/dir/_hidden", "value=1")
 	request(t, s, "POST", "/queue", "value=1")

@@ -15,7 +15,7 @@ import (
 	"github.com/kvorum/kvorum/test/internal/program"
 )
 
-var earlier = flag.String("earlier", "cb55ea2 80d01cb d013f3d bf7736a 80faf93 0b320a4 fd4b352 93d2708 c5150a4 1881f7d 8a61c0c 396267e f27ee17",
+var earlier = flag.String("earlier", "cb55ea2 80d01cb d013f3d bf7736a 80faf93 0b320a4 fd4b352 93d2708 c5150a4 1881f7d 8a61c0c 396267e f27ee17 57b1032",
 	"the commits whose tests TestEarlier runs")
 
 // TestEarlier runs the tests of earlier versions with unmodified clients against the server of this tree. It takes minutes

@@ -1,6 +1,8 @@
 package promises
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -8,6 +10,7 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/internal/program"
+	"github.com/kvorum/kvorum/test/port"
 )
 
 // A member may be replaced while its cluster holds the format, and get a directory with etcd's layout. Version 0.4.0
@@ -15,8 +18,18 @@ import (
 func TestEtcdLayout_AllowsARollback(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	s := process.Start(t, process.Options{Flags: []string{"--hold-format"}})
-	for i, binary := range []string{program.Build(t, program.Releases[position("0.4.0")].Commit), process.Binary(t)} {
+	release := program.Build(t, program.Releases[position("0.4.0")].Commit)
+	first, url := process.Start(t, process.Options{Binary: release}), "http://"+port.Free(t)
+	_, err := pb.NewClusterClient(first.Dial(t)).MemberAdd(t.Context(), &pb.MemberAddRequest{PeerURLs: []string{url}})
+	must(t, err)
+	s := process.Start(t, process.Options{Flags: []string{
+		"--name=m2", "--listen-peer-urls=" + url, "--initial-advertise-peer-urls=" + url,
+		"--initial-cluster=m1=" + first.PeerURL() + ",m2=" + url, "--initial-cluster-state=existing",
+	}})
+	if _, err := os.Readlink(filepath.Join(s.DataDir, "table")); err != nil {
+		t.Fatalf("the directory does not have etcd's layout: %v", err)
+	}
+	for i, binary := range []string{release, process.Binary(t)} {
 		_, err := pb.NewKVClient(s.Dial(t)).Put(t.Context(), &pb.PutRequest{Key: []byte("key")})
 		must(t, err)
 		s.Kill()
