@@ -32,7 +32,11 @@ func (p *Pool) Position(ctx context.Context) requestid.Position {
 	}
 	required := p.mu.position.required
 	p.mu.Unlock()
-	return p.awaitReport(ctx, required, nil)
+	limit := verifyTimeout - time.Since(required)
+	if end, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(end)/4) // leave most of the time for the write
+	}
+	return p.awaitReport(ctx, required, limit, nil)
 }
 
 // expirePosition makes the next write wait for a new position.
@@ -48,7 +52,7 @@ func (p *Pool) renewPosition(ctx context.Context, failed *Endpoint) requestid.Po
 	p.mu.Lock()
 	p.probeAllLocked()
 	p.mu.Unlock()
-	return p.awaitReport(ctx, now, failed)
+	return p.awaitReport(ctx, now, verifyTimeout, failed)
 }
 
 func (p *Pool) probeAllLocked() {
@@ -61,12 +65,8 @@ func (p *Pool) probeAllLocked() {
 }
 
 // awaitReport returns the position once an endpoint that is not ignored has reported since a time, or all probes have
-// ended. It leaves most of the caller's time for the write.
-func (p *Pool) awaitReport(ctx context.Context, since time.Time, ignored *Endpoint) requestid.Position {
-	limit := verifyTimeout - time.Since(since)
-	if end, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(end)/4)
-	}
+// ended, or after limit.
+func (p *Pool) awaitReport(ctx context.Context, since time.Time, limit time.Duration, ignored *Endpoint) requestid.Position {
 	for end := time.Now().Add(limit); ; {
 		p.mu.Lock()
 		known, reported, running := p.mu.position, false, false

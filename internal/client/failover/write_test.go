@@ -105,3 +105,16 @@ func TestWrite_RenewsAnOutdatedPosition(t *testing.T) {
 		}
 	})
 }
+
+func TestWrite_WaitsForASlowReportBeforeItsRepetition(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, c *cluster) {
+		c.reportHistory()
+		c.members[0].refusal.Store(fault.Timeout)
+		c.members[1].distance.Store(int64(400 * time.Millisecond))
+		ctx, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
+		defer cancel()
+		if _, err := c.Do(ctx, put); err != nil || c.members[0].calls.Load() != 1 {
+			t.Errorf("%d attempts at the failed member: %v", c.members[0].calls.Load(), err)
+		}
+	})
+}
