@@ -94,6 +94,8 @@ func TestParts_ReportRejections(t *testing.T) {
 		wantError(t, err, want)
 		_, err = c.Pick(ctx, "web")
 		wantError(t, err, want)
+		_, err = client.Follow[config](ctx, c, "/c/", nil)
+		wantError(t, err, want)
 		_, err = c.Lock(ctx, "l", nil)
 		wantError(t, err, want)
 		_, err = c.Enqueue(ctx, "q", nil, nil)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -46,6 +47,29 @@ func ExampleClient_Register() {
 	}
 	fmt.Println(instance.Addr)
 	// Output: 10.0.0.1:80
+}
+
+func ExampleFollow() {
+	c, err := client.NewFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	ctx := context.Background()
+	if _, err := c.Put(ctx, "/shop/db/max_conns", "20"); err != nil {
+		log.Fatal(err)
+	}
+	type settings struct {
+		Timeout time.Duration
+		DB      struct{ MaxConns int }
+	}
+	folder, err := client.Follow(ctx, c, "/shop/", &client.FollowOptions[settings]{Defaults: settings{Timeout: time.Second}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Printf("%+v\n", folder.Get())
+	// Output: {Timeout:1s DB:{MaxConns:20}}
 }
 
 func ExampleClient_Lock() {

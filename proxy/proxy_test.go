@@ -244,12 +244,11 @@ func TestWatch_SharesUpstreamWatcher(t *testing.T) {
 		}
 	}
 	ready.Wait()
-	_, text := get(t, "http://"+s.ClientAddr+"/metrics")
-	for _, want := range []string{"etcd_debugging_mvcc_watcher_total 1\n", "etcd_debugging_mvcc_watch_stream_total 1\n"} {
-		if !strings.Contains(text, want) {
-			t.Errorf("the member's metrics lack %q", want)
-		}
-	}
+	// If the load delays a health probe, the proxy reopens its stream, and the member briefly has none or two.
+	wait.For(t, "the member to have one watcher on one stream", func() bool {
+		_, text := get(t, "http://"+s.ClientAddr+"/metrics")
+		return strings.Contains(text, "mvcc_watcher_total 1\n") && strings.Contains(text, "mvcc_watch_stream_total 1\n")
+	})
 	if _, text := get(t, "http://"+addr+"/metrics"); !strings.Contains(text, "etcd_grpc_proxy_watchers_coalescing_total 999\n") || !strings.Contains(text, "kvorum_proxy_watchers 1000\n") {
 		t.Errorf("the proxy's metrics:\n%s", text)
 	}

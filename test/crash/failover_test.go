@@ -41,9 +41,9 @@ func (c *cluster) proxy() string {
 	return addr
 }
 
-// TestFailover_FailsNoWrite makes 100 puts a second with package client, and as many with etcd's client through a proxy,
-// while one of three members fails. Further writers increment counters and compare-and-swap.
-func TestFailover_FailsNoWrite(t *testing.T) {
+// eachMemberFailure runs a test with three members, of which the leader or a follower is killed, frozen or cut off when the
+// test calls fail. The full tier runs only the frozen leader.
+func eachMemberFailure(t *testing.T, test func(t *testing.T, c *cluster, victim *clusterMember, fail func() (undo func()))) {
 	testenv.Full(t)
 	t.Parallel()
 	faults := map[string]func(*cluster, *clusterMember) (undo func()){
@@ -55,7 +55,6 @@ func TestFailover_FailsNoWrite(t *testing.T) {
 			return func() { c.network.Set(network.Fault{}, links...) }
 		},
 	}
-	outage := testenv.ByTier(0, 3*time.Second, 10*time.Second)
 	for _, role := range []string{"leader", "follower"} {
 		for name, inject := range faults {
 			t.Run(role+" "+name, func(t *testing.T) {
@@ -69,25 +68,34 @@ func TestFailover_FailsNoWrite(t *testing.T) {
 				if role == "follower" {
 					victim = c.others(victim)[0]
 				}
-				writers := []*steadyWriter{{t: t, name: "client", kv: c.clusterClient()}, {t: t, name: "proxy", kv: client(t, c.proxy())}}
-				var running sync.WaitGroup
-				defer running.Wait()
-				for _, w := range writers {
-					running.Go(func() { w.run(outage + 2*time.Second) })
-				}
-				<-time.After(time.Second)
-				undo := inject(c, victim)
-				<-time.After(outage)
-				undo()
-				running.Wait()
-				victim.ready(t, victim.client)
-				c.wantEqual()
-				for _, w := range writers {
-					w.verify()
-				}
+				test(t, c, victim, func() func() { return inject(c, victim) })
 			})
 		}
 	}
+}
+
+// TestFailover_FailsNoWrite makes 100 puts a second with package client, and as many with etcd's client through a proxy,
+// while one of three members fails. Further writers increment counters and compare-and-swap.
+func TestFailover_FailsNoWrite(t *testing.T) {
+	outage := testenv.ByTier(0, 3*time.Second, 10*time.Second)
+	eachMemberFailure(t, func(t *testing.T, c *cluster, victim *clusterMember, fail func() func()) {
+		writers := []*steadyWriter{{t: t, name: "client", kv: c.clusterClient()}, {t: t, name: "proxy", kv: client(t, c.proxy())}}
+		var running sync.WaitGroup
+		defer running.Wait()
+		for _, w := range writers {
+			running.Go(func() { w.run(outage + 2*time.Second) })
+		}
+		<-time.After(time.Second)
+		undo := fail()
+		<-time.After(outage)
+		undo()
+		running.Wait()
+		victim.ready(t, victim.client)
+		c.wantEqual()
+		for _, w := range writers {
+			w.verify()
+		}
+	})
 }
 
 // steadyWriter writes below the prefix name. It never retries.

@@ -19,7 +19,7 @@ import (
 )
 
 // guides are the pages whose commands all run, with TLS and users.
-var guides = []string{"services.md", "configuration.md", "releases.md", "locks.md", "queues.md", "proxy.md", "retries.md", "consul.md"}
+var guides = []string{"applications.md", "services.md", "configuration.md", "releases.md", "locks.md", "queues.md", "proxy.md", "retries.md", "consul.md"}
 
 // TestGuides follows each guide on a new server, and compares what its commands print.
 func TestGuides(t *testing.T) {
@@ -35,6 +35,9 @@ func TestGuides(t *testing.T) {
 			text, r := read(t, "../../docs/"+name), newSecuredReader(t)
 			if strings.Contains(text, "nginx -s reload") {
 				r.startNginx(t)
+			}
+			if strings.Contains(text, "./greeter") {
+				r.buildExample(t, "greeter")
 			}
 			ran := r.follow(t, steps(text))
 			if len(ran) < 5 {
@@ -63,9 +66,19 @@ func newSecuredReader(t *testing.T) *reader {
 		"10.0.0.1:2379", member, "10.0.0.2:2379", member, "10.0.0.3:2379", member, "127.0.0.1:23790", port.Free(t),
 		"localhost:8080", balancer, "8080", balancer, "8000", number(), "8001", number(),
 		"127.0.0.1:8053", "127.0.0.2:"+dns, "8053 @127.0.0.1", dns+" @127.0.0.2", // port.Free holds the UDP port of 127.0.0.1
-		"http.server", "http.server --bind 127.0.0.1", "/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/",
+		"-m http.server", "-m http.server --bind 127.0.0.1", "/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/",
 		":PASSWORD", ":secret", "--min-hold 1m", "--min-hold 1s")
 	return r
+}
+
+// buildExample installs a program of the folder examples.
+func (r *reader) buildExample(t *testing.T, name string) {
+	t.Helper()
+	build := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", filepath.Join(r.dir, "bin"), "../../examples/"+name)
+	build.Env = testenv.CallerEnviron()
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v:\n%s", err, out)
+	}
 }
 
 // startNginx starts an nginx that includes the reader's /etc/nginx/conf.d, and that the command nginx refers to.

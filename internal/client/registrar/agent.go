@@ -161,7 +161,8 @@ func (a *Agent) SetHealth(err error) {
 // Withdraw takes the instance out of traffic for good. The channel delivers when its clients have had time to notice.
 func (a *Agent) Withdraw(wait time.Duration) <-chan time.Time {
 	a.update(func() {
-		if a.mu.stopping = true; time.Since(a.mu.routed) > wait && a.mu.status != services.Passing && !a.mu.offered {
+		a.mu.stopping = true
+		if time.Since(a.mu.routed) > wait && a.mu.status != services.Passing && !a.mu.offered {
 			wait = 0
 		}
 	})

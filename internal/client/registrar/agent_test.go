@@ -30,7 +30,8 @@ func TestWithdraw_WaitsIfTheInstanceMayHaveTraffic(t *testing.T) {
 			a.mu.base = &services.Registration{Leader: c.leader}
 			c.before(a)
 			began := time.Now()
-			if <-a.Withdraw(time.Minute); time.Since(began) != c.want {
+			<-a.Withdraw(time.Minute)
+			if time.Since(began) != c.want {
 				t.Errorf("%s: waited %v, want %v", c.name, time.Since(began), c.want)
 			}
 		})

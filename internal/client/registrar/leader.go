@@ -61,7 +61,8 @@ func (a *Agent) campaign(ctx context.Context, r services.Registration) {
 			pause.For(term, retryInterval)
 		}
 		cancel()
-		if <-ended; ctx.Err() == nil {
+		<-ended
+		if ctx.Err() == nil {
 			a.resign(ctx)
 		}
 	}

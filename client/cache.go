@@ -1,0 +1,63 @@
+package client
+
+import (
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/kvorum/kvorum/internal/base/durable"
+)
+
+// cache is the copy of a folder in FollowOptions.CacheFile.
+type cache struct {
+	file   string // empty if there is no cache
+	prefix string
+}
+
+// cacheContent is the format of the file. Later versions must keep reading it. Names and values may be any bytes.
+type cacheContent struct {
+	Prefix []byte      `json:"prefix"`
+	Keys   [][2][]byte `json:"keys"` // names and values
+}
+
+func (c cache) load() (map[string][]byte, error) {
+	if c.file == "" {
+		return nil, fs.ErrNotExist
+	}
+	text, err := os.ReadFile(c.file)
+	if err != nil {
+		return nil, err
+	}
+	var content cacheContent
+	if json.Unmarshal(text, &content) != nil || string(content.Prefix) != c.prefix {
+		return nil, fmt.Errorf("%s is damaged, or belongs to another folder", c.file)
+	}
+	keys := map[string][]byte{}
+	for _, pair := range content.Keys {
+		keys[string(pair[0])] = pair[1]
+	}
+	return keys, nil
+}
+
+func (c cache) save(keys map[string][]byte) error {
+	if c.file == "" {
+		return nil
+	}
+	content := cacheContent{Prefix: []byte(c.prefix)}
+	for _, name := range slices.Sorted(maps.Keys(keys)) {
+		content.Keys = append(content.Keys, [2][]byte{[]byte(name), keys[name]})
+	}
+	text, _ := json.Marshal(content) // bytes always encode
+	private := durable.Replacer{Mode: 0o600}
+	if private.Holds(c.file, text) {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(c.file), 0o700); err != nil {
+		return err
+	}
+	return private.WriteFile(c.file, durable.Bytes(text))
+}

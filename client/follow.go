@@ -1,0 +1,207 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/client/release"
+)
+
+// FollowOptions configures [Follow]. A nil pointer selects the defaults.
+type FollowOptions[T any] struct {
+	// Defaults has the values of the fields for which the folder has no key.
+	Defaults T
+
+	// Apply, if not nil, receives each value before Get returns it, one at a time. An error rejects the value.
+	Apply func(T) error
+
+	// CacheFile, if not empty, is a file that keeps the last accepted keys, other than the candidate of a rollout. Only
+	// its owner may read it. Follow starts with it if the cluster has delivered no acceptable keys within two seconds.
+	CacheFile string
+
+	// Machine, if not empty, is the name under which the program reports what it has applied or rejected, and takes part
+	// in staged rollouts. A stage can also select it by its Tags.
+	Machine string
+	Tags    []string
+
+	// Health, if not nil, is called after each change, and repeatedly while the value is the candidate of a rollout. An
+	// error reports the machine as broken, which rolls a candidate back.
+	Health func(context.Context) error
+}
+
+// Folder is the current value of a folder of keys. It is safe for concurrent use.
+type Folder[T any] struct {
+	// Immutable.
+	prefix  string
+	options FollowOptions[T]
+	cache   cache
+	started chan error // capacity 1: the first result of the cluster
+	stop    func()
+
+	applying sync.Mutex // held while value is replaced
+	value    atomic.Pointer[T]
+	warned   atomic.Value // the text of the last warning
+}
+
+// cacheDelay is how long Follow waits for the cluster before it uses the cache.
+const cacheDelay = 2 * time.Second
+
+// Follow decodes the keys below a prefix, which must end with a slash, into a struct or map. It keeps the value current
+// until the folder or the client is closed; ctx limits only the wait for the first one. A value never contains half of a
+// transaction. If later keys cannot be decoded or are rejected, the previous value stays.
+//
+// Each part of a key's name selects a field, a map entry, or an element of a slice (0, 1, 2 and so on): db/max_conns sets
+// DB.MaxConns. Case, hyphens and underscores do not matter, and keys without a field are ignored. The tag kvorum:"NAME"
+// gives a field an exact name, and kvorum:"-" omits it. A value can be a string, []byte, bool, number, [time.Duration] or
+// [encoding.TextUnmarshaler], or a pointer to one.
+func Follow[T any](ctx context.Context, c *Client, prefix string, o *FollowOptions[T]) (_ *Folder[T], err error) {
+	if !strings.HasSuffix(prefix, "/") {
+		return nil, failed(ctx, "follow", prefix, errors.New("the prefix must end with a slash"))
+	}
+	o = cmp.Or(o, new(FollowOptions[T]))
+	f := &Folder[T]{prefix: prefix, options: *o, cache: cache{o.CacheFile, prefix}, started: make(chan error, 1)}
+	if f.stop, err = c.background(func(ctx context.Context) { f.run(ctx, c) }); err != nil {
+		return nil, err
+	}
+	if err := f.awaitValue(ctx); err != nil {
+		f.stop()
+		return nil, failed(ctx, "follow", prefix, err)
+	}
+	return f, nil
+}
+
+// Get returns the current value, also during an outage. Callers share its maps, slices and pointers, and must not change them.
+func (f *Folder[T]) Get() T { return *f.value.Load() }
+
+// Close stops following the folder, and withdraws the machine's report.
+func (f *Folder[T]) Close() { f.stop() }
+
+// rejection is the error for keys that were read, but not accepted.
+type rejection struct{ error }
+
+func (r rejection) Unwrap() error { return r.error }
+
+func (f *Folder[T]) awaitValue(ctx context.Context) error {
+	for late := time.After(cacheDelay); ; {
+		select {
+		case err := <-f.started:
+			if errors.As(err, new(rejection)) && f.startFromCache() {
+				return nil
+			}
+			return err
+		case <-late:
+			if f.startFromCache() {
+				return nil
+			}
+		case <-ctx.Done():
+			if f.startFromCache() {
+				return nil
+			}
+			return ctx.Err()
+		}
+	}
+}
+
+// startFromCache reports whether the folder has a value afterwards.
+func (f *Folder[T]) startFromCache() bool {
+	f.applying.Lock()
+	defer f.applying.Unlock()
+	if f.value.Load() != nil {
+		return true
+	}
+	keys, err := f.cache.load()
+	if err == nil {
+		err = f.applyLocked(keys)
+	}
+	if err == nil {
+		slog.Warn("kvorum: starting with cached keys", "folder", f.prefix, "file", f.cache.file)
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		f.warn("cannot use the cached keys", err)
+	}
+	return err == nil
+}
+
+// deniedInterval is the time between attempts while the user may not read the folder.
+const deniedInterval = 5 * time.Second
+
+func (f *Folder[T]) run(ctx context.Context, c *Client) {
+	source := release.Folder{Store: c.conn.Store, Prefix: f.prefix, Timeout: c.conn.Timeout}
+	machine := release.Machine{Name: f.options.Machine, Tags: f.options.Tags, Target: filepath.Base(os.Args[0]) + " " + f.prefix}
+	handler := release.Handler{Apply: f.apply, Accepted: f.save, Health: f.options.Health, Failed: f.failed}
+	for {
+		err := source.Follow(ctx, machine, handler)
+		f.start(err)
+		if ctx.Err() == nil && f.value.Load() != nil {
+			f.failed(err)
+		}
+		if !pause.For(ctx, deniedInterval) {
+			return
+		}
+	}
+}
+
+// start delivers a result to awaitValue, which takes only the first.
+func (f *Folder[T]) start(result error) {
+	select {
+	case f.started <- result:
+	default:
+	}
+}
+
+func (f *Folder[T]) apply(content release.Content) error {
+	f.applying.Lock()
+	defer f.applying.Unlock()
+	err := f.applyLocked(content.Keys)
+	if err == nil {
+		f.warned.Store("")
+		f.start(nil)
+		return nil
+	}
+	f.warn("rejected the keys of a folder", err)
+	if !content.Candidate { // the current release follows a rejected candidate
+		f.start(rejection{err})
+	}
+	return err
+}
+
+func (f *Folder[T]) applyLocked(keys map[string][]byte) error {
+	value, err := decode(f.options.Defaults, f.prefix, keys)
+	if err == nil && f.options.Apply != nil {
+		err = f.options.Apply(value)
+	}
+	if err == nil {
+		f.value.Store(&value)
+	}
+	return err
+}
+
+func (f *Folder[T]) save(content release.Content) {
+	if err := f.cache.save(content.Keys); err != nil {
+		f.warn("cannot cache the keys", err)
+	}
+}
+
+func (f *Folder[T]) failed(err error) {
+	if coord.NeedsLogin(err) {
+		f.start(err)
+	}
+	f.warn("cannot follow a folder or report on it; retrying", err)
+}
+
+// warn logs a problem unless it is the same as the last one.
+func (f *Folder[T]) warn(message string, err error) {
+	if f.warned.Swap(err.Error()) != err.Error() {
+		slog.Warn("kvorum: "+message, "folder", f.prefix, "error", err)
+	}
+}

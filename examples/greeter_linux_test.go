@@ -1,0 +1,95 @@
+package examples
+
+import (
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/internal/testenv/launch"
+	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/test/wait"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func TestGreeter_IsInTheGuide(t *testing.T) {
+	guide := string(must(os.ReadFile("../docs/applications.md")))
+	for _, name := range []string{"greeter/main.go", "greeter/greeter.py"} {
+		if _, code, _ := strings.Cut(string(must(os.ReadFile(name))), "\n"); !strings.Contains(guide, code) {
+			t.Errorf("docs/applications.md differs from %s", name)
+		}
+	}
+}
+
+func TestGreeter_OutlastsAFrozenMember(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	t.Run("Go", func(t *testing.T) {
+		testGreeter(t, func(addr, _ string) *exec.Cmd { return exec.Command(filepath.Join(programs, "greeter"), addr) })
+	})
+	t.Run("Python", func(t *testing.T) {
+		if _, err := exec.LookPath("python3"); err != nil {
+			testenv.Missing(t, "python3 is not installed")
+		}
+		testGreeter(t, func(addr, endpoints string) *exec.Cmd {
+			proxy := port.Free(t)
+			launch.Start(t, exec.Command(process.Binary(t), "proxy", "--endpoints", endpoints, "--listen-addr", proxy))
+			return exec.Command("python3", must(filepath.Abs("greeter/greeter.py")), addr, "http://"+proxy)
+		})
+	})
+}
+
+func testGreeter(t *testing.T, command func(addr, endpoints string) *exec.Cmd) {
+	t.Parallel()
+	members, addr, ctx := process.StartCluster(t, 3, process.Options{}), port.Free(t), t.Context()
+	var urls []string
+	for _, m := range members {
+		urls = append(urls, m.ClientURL())
+		t.Cleanup(m.Kill)
+	}
+	c := must(client.New(client.Config{Endpoints: urls}))
+	defer c.Close()
+	cmd := command(addr, strings.Join(urls, ","))
+	cmd.Dir, cmd.Env = t.TempDir(), append(os.Environ(), "KVORUM_ENDPOINTS="+strings.Join(urls, ","))
+	service := launch.Start(t, cmd)
+
+	greets := func(greeting string) {
+		wait.For(t, "the configuration to be stored", func() bool {
+			_, err := c.Put(ctx, "/greeter/config/greeting", greeting)
+			return err == nil
+		})
+		wait.For(t, "the greeting "+greeting, func() bool {
+			response, err := http.Post("http://"+addr+"/Ann", "", nil)
+			if err != nil {
+				return false
+			}
+			defer response.Body.Close()
+			text, _ := io.ReadAll(response.Body)
+			last, err := c.Get(ctx, "/greeter/last")
+			stored := err == nil && len(last.Kvs) == 1 && string(last.Kvs[0].Value) == greeting+", Ann"
+			return stored && string(text) == "queued; instances: 1\n"
+		})
+	}
+	greets("Hello")
+	if err := syscall.Kill(members[0].PID(), syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	greets("Welcome")
+	service.Signal(syscall.SIGTERM)
+	if code := service.ExitCode(t); code != 0 {
+		t.Errorf("exit code %d:\n%s", code, service.Log.String())
+	}
+}
