@@ -34,6 +34,19 @@ func TestApply_ValidatesBeforeWriting(t *testing.T) {
 	apply(exit.Error, "no machine reports", "--wait", "50s")
 }
 
+func TestRollback_WorksAtAFullQuota(t *testing.T) {
+	t.Parallel()
+	_, n := startMember(t)
+	n.run("put /c/a good")
+	apply := []string{"apply", writeFile(t, t.TempDir(), "c.yaml", "a: bad"), "/c/", "-m=why"}
+	n.fails(0, "Release 2", apply...)
+	n.run("quota set /c/ --bytes 10")
+	n.run("quota set " + release.Root + "/c/ --bytes 10")
+	n.run("release rollback /c/")
+	n.fails(1, "quota", apply...)
+	n.fails(0, "good", "get", "/c/a")
+}
+
 func TestRollout_TrustsOnlyTheFoldersTeam(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()

@@ -55,11 +55,16 @@ func TestRollout_BadReleaseReachesOneMachine(t *testing.T) {
 
 func TestRollout_SurvivesKills(t *testing.T) {
 	testenv.Campaign(t)
-	t.Run("20 machines", func(t *testing.T) {
+	for _, victim := range []string{"apply", "leader", "machine"} {
+		t.Run("20 machines/"+victim, func(t *testing.T) {
+			if recovery := startFleet(t, 20, 3).killAtEachStep(victim, breaksReload, breaksHealth, works); recovery > recoveryMax {
+				t.Errorf("a machine has needed %v to recover", recovery)
+			}
+		})
+		t.Run("10000 keys/"+victim, func(t *testing.T) { startFleet(t, 3, 10_000).killAtEachStep(victim, works, breaksHealth) })
+	}
+	t.Run("dead machine", func(t *testing.T) {
 		f := startFleet(t, 20, 3)
-		if recovery := f.killAtEachStep(breaksReload, breaksHealth, works); recovery > recoveryMax {
-			t.Errorf("a machine has needed %v to recover", recovery)
-		}
 		p, version := f.apply(works, "--stages=1:5s,100%")
 		p.prints("observing")
 		f.machines[0].agent.Kill()
@@ -68,37 +73,34 @@ func TestRollout_SurvivesKills(t *testing.T) {
 			t.Errorf("the candidate has reached %d machines, although the first is dead", count)
 		}
 	})
-	t.Run("10000 keys", func(t *testing.T) { startFleet(t, 3, 10_000).killAtEachStep(breaksHealth, works) })
 }
 
 const lockOfWeb = release.Root + "/web/.release/lock"
 
 // killAtEachStep kills apply, the leader or the first machine after each write of a release. It returns the longest
 // recovery from a bad one.
-func (f *fleet) killAtEachStep(directives ...string) (slowest time.Duration) {
+func (f *fleet) killAtEachStep(victim string, directives ...string) (slowest time.Duration) {
 	c, err := clientv3.New(clientv3.Config{
 		Endpoints: strings.Split(f.addr, ","), Username: "root", Password: "pw", Logger: zap.NewNop(),
 	})
 	must(f.t, err)
 	defer c.Close()
-	for _, victim := range []string{"apply", "leader", "machine"} {
-		for _, directive := range directives {
-			for step, killed := 1, true; killed; step++ {
-				var version string
-				version, killed = f.applyAndKill(c, directive, victim, step)
-				isPromoted := f.awaitCurrent() == version
-				count, recovery := f.reach(version)
-				f.t.Logf("%q, %s, step %d: killed %t, promoted %t, reached %d, recovery %v",
-					directive, victim, step, killed, isPromoted, count, recovery.Round(time.Millisecond))
-				switch {
-				case directive == works && victim != "apply" && !isPromoted:
-					f.t.Error("the good release was not promoted")
-				case directive == works:
-				case isPromoted || count > 1:
-					f.t.Fatal("the bad release has spread")
-				default:
-					slowest = max(slowest, recovery)
-				}
+	for _, directive := range directives {
+		for step, killed := 1, true; killed; step++ {
+			var version string
+			version, killed = f.applyAndKill(c, directive, victim, step)
+			isPromoted := f.awaitCurrent() == version
+			count, recovery := f.reach(version)
+			f.t.Logf("%q, %s, step %d: killed %t, promoted %t, reached %d, recovery %v",
+				directive, victim, step, killed, isPromoted, count, recovery.Round(time.Millisecond))
+			switch {
+			case directive == works && victim != "apply" && !isPromoted:
+				f.t.Error("the good release was not promoted")
+			case directive == works:
+			case isPromoted || count > 1:
+				f.t.Fatal("the bad release has spread")
+			default:
+				slowest = max(slowest, recovery)
 			}
 		}
 	}

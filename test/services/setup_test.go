@@ -92,7 +92,7 @@ func (n node) startProxy(flags ...string) node {
 
 // start starts kvorum with n as its endpoint.
 func (n node) start(args ...string) *program {
-	cmd := exec.Command(process.Binary(n.t), slices.Insert(args, 1, "--endpoints="+n.addr)...)
+	cmd := exec.Command(process.Binary(n.t), slices.Insert(slices.Clone(args), 1, "--endpoints="+n.addr)...)
 	cmd.Args[0] = "kvorum"
 	return start(n.t, cmd)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/client/kv"
 	"github.com/kvorum/kvorum/internal/client/plan"
 	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/format/reserve"
 )
 
 // Proposal is a release to publish.
@@ -80,6 +81,9 @@ type publisher struct {
 func (f Folder) Publish(ctx context.Context, proposal Proposal) (Result, error) {
 	if err := errors.Join(CheckFolder(f.Prefix), CheckMessage(proposal.Message)); err != nil {
 		return Result{}, err
+	}
+	if proposal.Restores != 0 { // the bad release may be what has filled the quota
+		ctx = reserve.With(ctx)
 	}
 	w, err := f.lock(ctx)
 	if err != nil {
@@ -258,7 +262,7 @@ func (p *publisher) withdraw(ctx context.Context, cause error) {
 	if ctx.Err() != nil {
 		p.record.Status, p.record.Reason = Aborted, "its command was interrupted"
 	}
-	ctx = context.WithoutCancel(ctx)
+	ctx = reserve.With(context.WithoutCancel(ctx))
 	_, err := p.commit(ctx, &pb.TxnRequest{}, f.putRecord(p.record), kv.Delete(f.key(rolloutKey)))
 	if errors.Is(err, errLockLost) {
 		l, _ := f.readLog(ctx) // it only improves the reason
@@ -284,7 +288,7 @@ func (f Folder) Abort(ctx context.Context, user string) (int64, error) {
 	}
 	key := f.key(rolloutKey)
 	running := &pb.Compare{Key: []byte(key), Target: pb.Compare_LEASE, TargetUnion: &pb.Compare_Lease{Lease: l.rollout.ID}}
-	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
+	ctx, cancel := context.WithTimeout(reserve.With(ctx), f.Timeout)
 	defer cancel()
 	deletions := []kv.Op{kv.Delete(key), kv.Delete(f.key(lockKey))}
 	response, err := f.Store.KV.Txn(ctx, kv.If(running, append(deletions, f.putRecord(r))...))

@@ -55,7 +55,7 @@ func stateOf(kvs []*mvccpb.KeyValue, revision int64) (state, error) {
 func (s *state) apply(e *mvccpb.Event) error {
 	var into any
 	switch key := string(e.Kv.Key); {
-	case strings.HasSuffix(key, HeadSuffix):
+	case strings.HasSuffix(key, marker+headKey):
 		s.head, s.headRevision, into = head{}, e.Kv.ModRevision, &s.head
 	case strings.HasSuffix(key, marker+rolloutKey):
 		s.rollout, into = nil, &s.rollout
@@ -64,16 +64,6 @@ func (s *state) apply(e *mvccpb.Event) error {
 		return nil
 	}
 	return decode(e.Kv, into)
-}
-
-// HeadSuffix ends the key that names the current release of a folder.
-const HeadSuffix = marker + headKey
-
-// Unfinished reports whether a key says that its folder contains only a part of the current release. That is normal
-// while a large release is being written.
-func Unfinished(key, value []byte) (folder string, ok bool) {
-	s, _ := stateOf([]*mvccpb.KeyValue{{Key: key, Value: value}}, 0) // a damaged key names no changes
-	return strings.TrimSuffix(strings.TrimPrefix(string(key), Root), HeadSuffix), len(s.Unwritten) > 0
 }
 
 // hasMovedOn reports whether a state may no longer be current. The pages of changes are deleted soon after the state
