@@ -246,6 +246,10 @@ func TestLists_ShowWhatTheUserMayRead(t *testing.T) {
 			t.Errorf("%s: exit code %d, want a note without a grant for the items of others: %s", line, code, stderr)
 		}
 	}
+	c.addUser("bob", "read /empty/ --prefix")
+	if list := c.must("bob", "ls"); list != "" {
+		t.Errorf("a user whose folder has no keys yet sees %q", list)
+	}
 	c.must("root", "role grant-permission ann read '' --prefix")
 	for _, line := range []string{"queues", "services", "ls"} {
 		if list := c.must("ann", line); !strings.Contains(list, "theirs") {

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/printer"
@@ -31,7 +32,8 @@ func show(a *cli.App, cmd *cobra.Command, args []string, recursive bool, output 
 		found, err := r.whole(ctx, path)
 		if isRefusal(err, unauthorized) {
 			nodes, listErr := r.visible(ctx, path)
-			if listErr != nil || len(nodes) == 0 {
+			mayReadPart := listErr == nil && (len(nodes) > 0 || r.hasGrantBelow(ctx, path))
+			if !mayReadPart {
 				return err
 			}
 			cli.NotePartialList(cmd, "paths")
@@ -106,6 +108,15 @@ func (r reader) visible(ctx context.Context, directory string) (nodes []node, er
 	}
 	slices.SortStableFunc(nodes, func(a, b node) int { return strings.Compare(a.Key, b.Key) })
 	return nodes, nil
+}
+
+// hasGrantBelow reports whether the user may read some keys in a directory, whether or not they exist.
+func (r reader) hasGrantBelow(ctx context.Context, directory string) bool {
+	ctx, cancel := context.WithTimeout(ctx, r.session.Timeout)
+	defer cancel()
+	held, err := rights.HeldBy(ctx, pb.NewAuthClient(r.session.Store.Conn), r.session.User(ctx))
+	isBelow := func(p rights.Permission) bool { return strings.HasPrefix(p.Keys.From, below(directory)) }
+	return err == nil && slices.ContainsFunc(held.Read, isBelow)
 }
 
 // entries returns what the user may read directly below a prefix.
