@@ -180,55 +180,47 @@ func TestIdempotencyKey_IsIgnoredWhileTheFormatIsHeld(t *testing.T) {
 	}
 }
 
-// BenchmarkRequestIDs saturates three members with puts of 256 bytes from 512 callers. Each iteration is a run with IDs
-// and one without, in alternating order. It reports the median ratios of their rates, and of the members' CPU time per put.
+// BenchmarkRequestIDs saturates two clusters of three members in turn with puts of 256 bytes from 512 callers: one with
+// IDs and one without. Each has its own processes, so its CPU time includes its flushes and compactions. An iteration
+// makes 25,000 puts in each; from the 16th on, new records displace old ones.
 //
-//	go test ./test/crash -run - -bench RequestIDs -benchtime 15x
+//	go test ./test/crash -run - -bench RequestIDs -benchtime 32x
 func BenchmarkRequestIDs(b *testing.B) {
-	c := newCluster(b, 3, []string{"--quota-backend-bytes=-1"})
-	meter := func() (sum time.Duration, _ error) {
-		for _, m := range c.members {
-			used, err := cputime.Of(m.Process.Pid)
-			if err != nil {
-				return 0, err
+	const puts = 25_000
+	flags := []string{"--quota-backend-bytes=-1"}
+	plain, withIDs := newCluster(b, 3, flags), newCluster(b, 3, flags)
+	elapsed := map[*cluster]float64{}
+	for order := []*cluster{plain, withIDs}; b.Loop(); slices.Reverse(order) {
+		for _, c := range order {
+			o := load.Options{Addr: c.members[0].addr, Others: c.addresses()[1:], Conns: 8, Streams: 64, Requests: puts}
+			if c == withIDs {
+				o.Position = c.position(c.members[0])
 			}
-			sum += used
+			r, err := load.Run(b.Context(), load.Put{Value: 256}, o)
+			if err == nil {
+				err = r.Err()
+			}
+			if err != nil {
+				b.Fatal(err)
+			}
+			elapsed[c] += r.Elapsed.Seconds()
 		}
-		return sum, nil
 	}
-	run := func(withIDs bool) (rate, cpu float64) {
-		o := load.Options{Addr: c.members[0].addr, Others: c.addresses()[1:], Conns: 8, Streams: 64, Duration: time.Second, Meter: meter}
-		if withIDs {
-			o.Position = c.position(c.members[0])
-		}
-		r, err := load.Run(b.Context(), load.Put{Value: 256}, o)
-		if err == nil {
-			err = r.Err()
-		}
+	total := float64(b.N * puts)
+	b.ReportMetric(total/elapsed[plain], "plain-puts/s")
+	b.ReportMetric(elapsed[plain]/elapsed[withIDs], "rate-ratio")
+	b.ReportMetric(float64(plain.cpuTime())/total, "plain-cpu-ns/put")
+	b.ReportMetric(float64(withIDs.cpuTime())/float64(plain.cpuTime()), "cpu-ratio")
+}
+
+// cpuTime returns the CPU time that all members have used.
+func (c *cluster) cpuTime() (sum time.Duration) {
+	for _, m := range c.members {
+		used, err := cputime.Of(m.Process.Pid)
 		if err != nil {
-			b.Fatal(err)
+			c.t.Fatal(err)
 		}
-		return r.Rate(), float64(r.PerRequest(r.ServerCPU))
+		sum += used
 	}
-	const recordBytesMax = 8 << 20
-	for requestid.ParsePosition(c.position(c.members[0])).Offset < recordBytesMax { // so that new records displace old ones
-		run(true)
-	}
-	samples := map[string][]float64{}
-	for first := true; b.Loop(); first = !first {
-		rate, cpu := map[bool]float64{}, map[bool]float64{}
-		for _, withIDs := range []bool{first, !first} {
-			rate[withIDs], cpu[withIDs] = run(withIDs)
-		}
-		for unit, value := range map[string]float64{
-			"rate-ratio": rate[true] / rate[false], "cpu-ratio": cpu[true] / cpu[false],
-			"plain-puts/s": rate[false], "plain-cpu-ns/put": cpu[false],
-		} {
-			samples[unit] = append(samples[unit], value)
-		}
-	}
-	for unit, values := range samples {
-		slices.Sort(values)
-		b.ReportMetric(values[len(values)/2], unit)
-	}
+	return sum
 }
