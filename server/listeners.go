@@ -82,7 +82,7 @@ func openListeners(ctx context.Context, s *config.Server, id bootstrap.Identity,
 	} else {
 		clients, err := listen.Listen(ctx, s.ListenClientURLs, options)
 		if err != nil {
-			return nil, nameFlag(err, "--listen-client-urls")
+			return nil, nameFlag(err, "--listen-client-urls and --advertise-client-urls")
 		}
 		s.ListenClientURLs = clients.URLs()
 		l.clients = listen.Split(clients, listen.HTTP2)

@@ -9,6 +9,7 @@ import (
 	"math"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -189,6 +190,9 @@ func (l list) print(p *printer.Printer) {
 			humanize.IBytes(q.HistoryBytes), limit(q.BytesMax, humanize.IBytes), q.Keys, limit(q.KeysMax, count),
 			l.titleCell(printer.Cell(cmp.Or(subject.Title(q.Name()), "-"))))
 	}
+	if slices.ContainsFunc(l.Prefixes, fitsWithoutHistory) {
+		fmt.Fprintln(w, "\nThe history of a queue does not count towards its quota.")
+	}
 	if len(l.Users) > 0 {
 		if len(l.Prefixes) > 0 {
 			fmt.Fprintln(w)
@@ -199,6 +203,11 @@ func (l list) print(p *printer.Printer) {
 		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%t\n", printer.Cell(q.User), q.Leases, limit(q.LeasesMax, count),
 			limit(q.WatchersMax, count), q.Suspended)
 	}
+}
+
+// fitsWithoutHistory reports whether a prefix is within its quota only because its history does not count.
+func fitsWithoutHistory(q apiclient.PrefixQuota) bool {
+	return q.Bytes > q.BytesMax && subject.ChargedBytes(q.Name(), q.Bytes, q.HistoryBytes) < q.BytesMax
 }
 
 // warn prints why a change may not have the intended effect.
