@@ -24,14 +24,15 @@ func main() {
 	defer c.Close()
 	config := must(client.Follow(ctx, c, "/greeter/config/", &client.FollowOptions[settings]{CacheFile: "greeter.cache"}))
 
-	http.HandleFunc("POST /{name}", func(w http.ResponseWriter, r *http.Request) {
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /{name}", func(w http.ResponseWriter, r *http.Request) {
 		if _, err := c.Enqueue(r.Context(), "greeter", []byte(r.PathValue("name")), nil); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		} else if all, err := c.Resolve(r.Context(), "greeter"); err == nil {
 			fmt.Fprintf(w, "queued; instances: %d\n", len(all))
 		}
 	})
-	go func() { log.Fatal(http.ListenAndServe(os.Args[1], nil)) }()
+	go func() { log.Fatal(http.ListenAndServe(os.Args[1], mux)) }()
 	must(c.Register(ctx, "greeter", client.Instance{Addr: os.Args[1]}, nil))
 
 	greet := func(ctx context.Context, job client.Job) error {
