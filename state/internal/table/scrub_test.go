@@ -46,6 +46,9 @@ func TestScrub_RemovesDeletedAndOverwrittenRows(t *testing.T) {
 				b.Set(rowKey(1000), event)
 				b.Set(rowKey(1001), ranged)
 				b.Set([]byte{Auth, 'u'}, hash)
+				for i := range byte(3) {
+					b.Set(requestsKey(i), nil)
+				}
 			})
 			fill(t, w, 1002, 3000)
 
@@ -67,9 +70,8 @@ func TestScrub_RemovesDeletedAndOverwrittenRows(t *testing.T) {
 				}
 			}
 			for _, secret := range [][]byte{event, ranged, hash} {
-				if len(w.filesWith(t, secret)) == 0 {
-					t.Fatal("a deleted value is in no file before the scrub")
-				}
+				// A search misses a value while a compaction replaces its file.
+				wait.For(t, "a deleted value in a file before the scrub", func() bool { return len(w.filesWith(t, secret)) > 0 })
 			}
 
 			s := w.Scrub()

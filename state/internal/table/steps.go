@@ -2,6 +2,7 @@ package table
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -65,7 +66,27 @@ func (t *disk) stepEnd(start []byte) []byte {
 
 // spanPolicy tells Pebble where a file that begins at a key must end.
 func (t *disk) spanPolicy(start []byte) (pebble.SpanPolicy, []byte, error) {
+	if end := requestsFileEnd(start); end != nil && bytes.Compare(end, t.opts.SplitKey) < 0 {
+		return pebble.SpanPolicy{}, end, nil
+	}
 	return pebble.SpanPolicy{}, t.stepEnd(start), nil
+}
+
+// requestsFileEnd returns where a file must end because of the rows of Requests, or nil. Their keys are offsets in a
+// queue of several megabytes, of which a flush changes only the two ends. In one file, or together with the rows before
+// them, all of them would be rewritten after each flush.
+func requestsFileEnd(start []byte) []byte {
+	const spanBytes = 256 << 10
+	switch first := []byte{Requests, 0}; {
+	case bytes.Compare(start, []byte{Local}) < 0:
+		return nil // the file of a scrub, which has to overlap all others; see diskScrub.unusedKeys
+	case bytes.Compare(start, first) < 0:
+		return first
+	case start[0] == Requests && len(start) == 1+8:
+		span := binary.BigEndian.Uint64(start[1:]) / spanBytes
+		return binary.BigEndian.AppendUint64([]byte{Requests}, (span+1)*spanBytes)
+	}
+	return nil
 }
 
 func (t *disk) Compact(ctx Canceler, from, to []byte) error {
