@@ -43,7 +43,10 @@ func TestRollback_WorksAtAFullQuota(t *testing.T) {
 	n.run("quota set /c/ --bytes 10")
 	n.run("quota set " + release.Root + "/c/ --bytes 10")
 	n.run("release rollback /c/")
-	n.fails(1, "quota", apply...)
+	n.fails(1, release.Root+"/c/", apply...)
+	n.fails(1, "quota set /c/", append(apply, "--stages=1")...)
+	n.run("quota set " + sharedReports + " --bytes 10")
+	n.want("POST folder?prefix=/c/&machine=m", "", 200, "good")
 	n.fails(0, "good", "get", "/c/a")
 }
 

@@ -170,19 +170,25 @@ func BenchmarkRollout(b *testing.B) {
 	defer running.Wait()
 	ctx, cancel := context.WithCancel(b.Context())
 	defer cancel()
+	f := connect(0)
+	awaitMachines := func(want int) {
+		wait.For(b, fmt.Sprint(want, " machines"), func() bool {
+			total, err := machines.Client{Store: f.Store, Timeout: f.Timeout}.Wait(ctx, machines.Change{Prefix: f.Prefix, Limit: time.Minute})
+			return err == nil && total == want
+		})
+	}
 	for i := range size {
 		f, accept := connect(i), release.Handler{Apply: func(release.Content) error { return nil }}
 		running.Go(func() { _ = f.Follow(ctx, release.Machine{Name: fmt.Sprint("web", i)}, accept) })
+		if started := i + 1; started%100 == 0 {
+			awaitMachines(started)
+		}
 	}
-	f := connect(0)
 	stages, err := release.ParseStages("1,25%,100%", 0)
 	must(b, err)
 	slowest := make([]time.Duration, len(stages))
 	for i := 0; b.Loop(); i++ {
-		wait.For(b, "all machines", func() bool {
-			total, err := machines.Client{Store: f.Store, Timeout: f.Timeout}.Wait(ctx, machines.Change{Prefix: f.Prefix, Limit: time.Minute})
-			return err == nil && total == size
-		})
+		awaitMachines(size)
 		now, err := f.Store.KV.Range(ctx, &pb.RangeRequest{Key: []byte(f.Prefix)})
 		must(b, err)
 		began, applied := time.Now(), 0

@@ -173,9 +173,7 @@ func apply(
 	p := printer.New(cmd.OutOrStdout())
 	defer p.Finish(&err)
 	flags.show(cmd, p, planned, prefix)
-	if err := p.Flush(); err != nil {
-		return 0, &exit.Failure{Code: exit.IO, Err: err}
-	}
+	_ = p.Flush() // the output of the check follows; a failed write is reported later
 	if err := flags.release.checkSyntax(planned.Malformed); err != nil {
 		return 0, err
 	}
@@ -192,6 +190,12 @@ func apply(
 	if stale := planned.Conflicts(plan.Stale); len(stale) > 0 && !flags.force {
 		return 0, staleError(stale, prefix, planned.Base)
 	}
+	// The store would reject the changes only after the last stage.
+	if len(flags.release.stages) > 0 {
+		if f := quotaFailure(plan.CheckQuotas(readQuotas(get), planned.Changes, true)); f != nil {
+			return 0, f
+		}
+	}
 	ask := flags.confirmation.Asks(cmd)
 	if (flags.dryRun || ask) && !fits(ctx, a, c, planned.Changes) {
 		if err := checkQuotas(get, planned.Changes); err != nil {
@@ -201,6 +205,9 @@ func apply(
 	}
 	what := describeChanges(planned.Changes) + " " + below(prefix)
 	if flags.dryRun {
+		if err := plan.CheckQuotas(readQuotas(get), planned.Changes, false); err != nil {
+			warnf(cmd, "%v.", err)
+		}
 		p.Linef("This would %s.", what)
 		if flags.exitCode {
 			return 0, &exit.Failure{Code: exit.Differs}

@@ -165,7 +165,9 @@ func (pub publication) explain(ctx context.Context, s *cli.Session, p *printer.P
 		return &exit.Failure{Code: exit.Error, Err: err, Hint: unfinishedHint("{{program}}", pub.prefix, partial.Release)}
 	}
 	if coord.Is(err, rpctypes.ErrNoSpace) {
-		return explainNoSpace(ctx, s, pub.Changes, rpctypes.ErrNoSpace)
+		f := explainNoSpace(ctx, s, pub.Changes, rpctypes.ErrNoSpace)
+		f.Hint += "\nA release also needs space below " + folder.PrintableLine(release.Root+pub.prefix) + "."
+		return f
 	}
 	return err
 }

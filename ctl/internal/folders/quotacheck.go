@@ -40,7 +40,7 @@ func checkQuotas(get apiclient.Getter, all []plan.Change) error {
 }
 
 // explainNoSpace adds the cause and a remedy to the error with which the store has rejected the remaining changes.
-func explainNoSpace(ctx context.Context, s *cli.Session, remaining []plan.Change, err error) error {
+func explainNoSpace(ctx context.Context, s *cli.Session, remaining []plan.Change, err error) *exit.Failure {
 	if f := quotaFailure(plan.CheckQuotas(readQuotas(s.Getter(ctx)), remaining, true)); f != nil {
 		f.Err = fmt.Errorf("%w (%w)", f.Err, err)
 		return f

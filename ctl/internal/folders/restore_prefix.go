@@ -60,11 +60,7 @@ they exceed the limits of a transaction.`,
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				return flags.wait.around(ctx, cmd, s, args[0], func() (int64, error) {
-					last, err := restorePrefix(ctx, a, cmd, s, args[0], flags)
-					if err != nil {
-						return 0, err
-					}
-					return last, checkReadable(ctx, cmd, s, args[0])
+					return restorePrefix(ctx, a, cmd, s, args[0], flags)
 				})
 			}, cli.Needs(append(flags.wait.needs(args[0]), need)...), cli.NoDeadline)
 		},
@@ -165,6 +161,10 @@ func restorePrefix(
 	if err != nil {
 		return 0, err
 	}
+	unreadable := checkReadable(ctx, cmd, s, prefix)
+	if unreadable != nil && len(planned.Changes) == 0 {
+		return 0, unreadable
+	}
 	p := printer.New(cmd.OutOrStdout())
 	defer p.Finish(&err)
 	showWarnings(cmd, planned.Warnings)
@@ -185,7 +185,7 @@ func restorePrefix(
 	}
 	if flags.dryRun {
 		p.Linef("%s would change.", printer.Plural(len(all), "key", "keys"))
-		return 0, nil
+		return 0, unreadable
 	}
 	if len(all) == 0 {
 		p.Linef("Restored 0 keys as of revision %d.", revision)
@@ -229,7 +229,7 @@ func restorePrefix(
 			Hint: "Check them, and run the command again.",
 		}
 	}
-	return done.last, nil
+	return done.last, unreadable
 }
 
 // showUndo prints how to undo changes, and no others.

@@ -92,6 +92,10 @@ func (e *WaitError) Error() string {
 // held up by a machine that hangs.
 const failureGrace = 3 * time.Second
 
+// Evaluating all reports after each one takes quadratic time, so a large fleet is evaluated at intervals. The update
+// that a view sends every second covers the last reports.
+const largeFleet, evaluationPause = 50, 100 * time.Millisecond
+
 var errSettled = errors.New("no further report is expected")
 
 // Wait waits until all machines that follow keys with the prefix have applied their current state, and returns the
@@ -138,6 +142,7 @@ type waiter struct {
 	known     map[string]Machine // by identity, including those that were withdrawn during the wait
 	outcomes  map[Outcome][]Machine
 	failedAt  time.Time // when the first failure was seen
+	evaluated time.Time // when the reports were last evaluated
 	settled   bool
 }
 
@@ -176,6 +181,10 @@ func (w *waiter) apply(ctx context.Context, s scope, u view.Update) error {
 	if w.settled || len(w.revisions) < len(w.scopes) {
 		return nil
 	}
+	if len(w.known) >= largeFleet && time.Since(w.evaluated) < evaluationPause {
+		return nil
+	}
+	defer func() { w.evaluated = time.Now() }()
 	all, err := w.comparer.machines(ctx, w.catalog, w.Prefix, slices.Max(slices.Collect(maps.Values(w.revisions))))
 	if err != nil {
 		return nil // the view sends an update every second, which retries

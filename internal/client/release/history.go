@@ -67,7 +67,8 @@ func (l log) numbers() []int64 {
 func (l log) find(number int64) (record, error) {
 	r, ok := l.records[number]
 	if !ok {
-		return r, coord.Errorf(http.StatusNotFound, "the folder has no release %d; the newest %d are retained", number, Retained)
+		return r, coord.Errorf(http.StatusNotFound,
+			"the folder has no release %d: it never existed, was deleted, or is older than the %d that are retained", number, Retained)
 	}
 	return r, nil
 }

@@ -23,6 +23,10 @@ const HealthInterval = time.Second
 // deniedInterval is the time between attempts to follow releases that the user may not read.
 const deniedInterval = time.Minute
 
+// stateProbeInterval is the time between the checks of the state's watch. They can be rarer than those of the folder,
+// because Select reads the state if it is behind.
+const stateProbeInterval = 5 * time.Second
+
 // An assignment is what the state of a folder means for one machine.
 type assignment struct {
 	Release int64
@@ -94,7 +98,7 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 	}
 	var s state
 	wasDenied := false
-	o := view.Options{Timeout: p.folder.Timeout}
+	o := view.Options{Timeout: p.folder.Timeout, ProbeInterval: stateProbeInterval}
 	o.Key, o.End = view.Prefix(p.folder.key(stateKeys))
 	o.Apply = func(u view.Update) error {
 		before, _ := s.assign(p.machine)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/kv"
@@ -84,7 +85,8 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		if revision < s.headRevision { // see ErrStale
 			continue
 		}
-		if err := f.send(ctx, sender, report); err != nil {
+		// A full quota must not withhold the configuration. A rollout fails for lack of the report.
+		if err := f.send(ctx, sender, report); err != nil && !coord.Is(err, rpctypes.ErrNoSpace) {
 			return Content{}, "", err
 		}
 		a, pages := s.assign(p.Machine.Name)

@@ -12,6 +12,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/failover"
@@ -258,7 +259,7 @@ func (p *publisher) promote(ctx context.Context) (err error) {
 // withdraw ends the rollout, and records the cause. If it cannot, the end of the lease withdraws the candidate.
 func (p *publisher) withdraw(ctx context.Context, cause error) {
 	f := p.folder
-	p.record.Status, p.record.Reason = Failed, services.Line(cause.Error())
+	p.record.Status, p.record.Reason = Failed, services.Line(status.Convert(cause).Message())
 	if ctx.Err() != nil {
 		p.record.Status, p.record.Reason = Aborted, "its command was interrupted"
 	}

@@ -82,6 +82,9 @@ func (s Stage) extend(earlier []string, all []machines.Machine) ([]string, error
 			hasFailed[m.Machine] = hasFailed[m.Machine] || m.Status == machines.Failed
 		}
 	}
+	if len(hasFailed) == 0 && slices.ContainsFunc(all, isEligible) {
+		return nil, conflictf("stage %v selects no machine: none of those that take part runs with --tag %s", s, s.tag)
+	}
 	if len(hasFailed) == 0 {
 		return nil, conflictf("stage %v selects no machine: a machine takes part if it runs sync with --report on this "+
 			"folder, and its user has grants on the folder's --reports and --releases", s)

@@ -94,7 +94,8 @@ func (s *stager) confirm(ctx context.Context) error {
 	}
 	err := s.watch(ctx, s.Limit, Progress.IsConfirmed)
 	if late := slices.IndexFunc(s.progress.Machines, MachineState.isLate); err == nil && late >= 0 {
-		return fmt.Errorf("%s has not confirmed it within %v", s.progress.Machines[late].Machine, s.Limit)
+		return fmt.Errorf("%s has not confirmed it within %v; check its log, and the quota of the reports",
+			s.progress.Machines[late].Machine, s.Limit)
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/client/kv"
@@ -69,7 +70,8 @@ func (f Folder) lock(ctx context.Context) (*writer, error) {
 
 func (f Folder) errBusy(s state) error {
 	if s.rollout != nil {
-		return conflictf("release %d of %q is being rolled out: wait for it, or abort it", s.rollout.Release, f.Prefix)
+		return conflictf("release %d of %q is being rolled out: wait for it, or run: kvorum release abort %s",
+			s.rollout.Release, f.Prefix, shell.Quote(f.Prefix))
 	}
 	return conflictf("another release of %q is being written; if its command was killed, retry in %v", f.Prefix, LockTTL)
 }
