@@ -134,6 +134,9 @@ func (f *fleet) applyAndKill(c *clientv3.Client, directive, victim string, step 
 		m.agent = f.start(m.args...)
 	}
 	<-p.Exited()
+	if _, reason, failed := strings.Cut(p.text(), "Error: "); failed && directive == works {
+		f.t.Log(reason)
+	}
 	wait.For(f.t, "the end of the lock", func() bool {
 		time.Sleep(100 * time.Millisecond)
 		r, err := c.Get(ctx, lockOfWeb)
