@@ -6,11 +6,11 @@
 //	20261222T151626.123Z-r4711.db.zst          a snapshot of revision 4711, compressed
 //	20261222T151626.123Z-r4711.db.zst.sha256   as sha256sum writes it
 //
-// Or the file is a list of pieces, which several backups share: see SavePieces. A tag names the
-// history that it belongs to (history.go), and a link its writer and what that continues (writers.go).
+// The file may instead be a list of pieces, which several backups share (pieces.go). Two empty files may accompany it:
+// a tag names the cluster's history (history.go), and a link distinguishes a cluster from its clones (writers.go).
 //
-// R1: the checksum is written after the file was read back and found to be correct. A file
-// without one does not count, whatever interrupted its upload.
+// R1: the checksum is written only after the file was read back and verified. A file without a checksum is an
+// unfinished upload, and is ignored.
 // R2: nothing but the names is needed to find a backup, and nothing is ever changed. So several
 // members may use an archive at a time.
 package archive
@@ -43,9 +43,9 @@ type Archive struct {
 	nameKey    []byte // HMAC key for the names of pieces
 	progress   func(read, total int64)
 	pause      time.Duration   // initial delay before a failed read of a piece is retried
-	checked    map[string]bool // pieces that Check need not read again; nil: none
+	checked    map[string]bool // names of the pieces that Check has verified; nil unless Options.CheckOnce
 
-	piecesPruned time.Time // used only by Prune
+	piecesPruned time.Time // when unused pieces were last deleted; accessed only by prune
 }
 
 // store contains files. Their names have no slashes.
@@ -53,17 +53,16 @@ type store interface {
 	// list returns the names and sizes of all files whose names are not less than from.
 	list(ctx context.Context, from string) (map[string]int64, error)
 
-	// put stores a file. It appears once it is complete, and not if from returns an error.
+	// put stores a file atomically: the file appears only when complete, and never if reading from fails.
 	put(ctx context.Context, name string, from io.Reader) error
 
-	// get returns a reader that fails if there is no progress.
+	// get opens a file. Reads from it time out if they make no progress.
 	get(ctx context.Context, name string) (io.ReadCloser, error)
 
 	// remove deletes a file, if it exists.
 	remove(ctx context.Context, name string) error
 
-	// removeUnfinished deletes what interrupted puts have left before a time, as far as that
-	// is possible.
+	// removeUnfinished deletes the partial files of interrupted puts that are older than before. It ignores errors.
 	removeUnfinished(ctx context.Context, before time.Time)
 }
 
@@ -144,8 +143,8 @@ func roundUp(t time.Time) time.Time {
 	return t.Add(time.Millisecond - 1).UTC().Truncate(time.Millisecond)
 }
 
-// saveFile stores the labels and the file of a backup, reads the file back, compares it, and stores its checksum. It
-// returns its size.
+// saveFile stores the tag, link and file of a backup, verifies the file by reading it back, and then stores its
+// checksum. It returns the file's size in bytes.
 func (a *Archive) saveFile(ctx context.Context, b Backup, write func(io.Writer) error) (size int64, err error) {
 	name := b.name()
 	defer func() {
@@ -243,7 +242,7 @@ var ErrNoIdentity = errors.New("the backup is encrypted: its private key is requ
 // because of missing rights.
 var ErrUnreadable = errors.New("could not be read")
 
-// unreadable marks an error of a store.
+// unreadable wraps a store's error in ErrUnreadable. It returns nil and io.EOF unchanged.
 func unreadable(err error) error {
 	if err == nil || err == io.EOF {
 		return err

@@ -13,7 +13,7 @@ import (
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
 )
 
-// credentialsTimeout is for credentials that come from another server, such as those of roles.
+// credentialsTimeout limits the time to fetch credentials from a remote source, for example to assume an IAM role.
 const credentialsTimeout = 20 * time.Second
 
 // awsSettings are what AWS's tools use too: environment variables and the profiles in ~/.aws.
@@ -22,8 +22,8 @@ type awsSettings struct {
 	files watchedFiles // the files that the SDK reads only once
 }
 
-// loadAWSSettings returns the watched files even after an error, so that the caller can notice a repair. They include
-// those of earlier settings, because an error hides the CA bundle that the profile names.
+// loadAWSSettings loads the AWS configuration. The result lists the files to watch even on error, so that the caller
+// can notice a repair. It keeps the paths in earlier, because a failed load does not reveal the profile's CA bundle.
 func loadAWSSettings(earlier watchedFiles) (awsSettings, error) {
 	// The files are read before the SDK reads them, so a concurrent change causes another load.
 	s := awsSettings{files: watchedFiles{}}
@@ -139,5 +139,5 @@ func (e credentialsError) Error() string {
 
 func (e credentialsError) Unwrap() error { return e.cause }
 
-// RetryableError prevents retries by the S3 client, because the source of the credentials has made its own.
+// RetryableError prevents retries by the S3 client, because the credentials provider has already retried.
 func (credentialsError) RetryableError() bool { return false }

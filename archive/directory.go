@@ -17,8 +17,8 @@ import (
 
 // directory is a store in a directory, which is created when it is needed.
 //
-// It may be a share of another machine. So each operation is a step that may hang, and one that root may not do is tried with
-// the rights of an owner (asOwner).
+// It may be on a network share. So every file operation can be abandoned if it hangs (see steps), and root first tries
+// it with the permissions of the directory's owner (see asOwner).
 type directory struct {
 	path string
 	steps
@@ -37,7 +37,7 @@ const (
 	copyBytes = 256 << 10 // maximum size of one read or write
 	syncBytes = 32 << 20  // bytes written between syncs, so that no sync takes long
 
-	sizesAtOnce = 1000 // files whose sizes one step reads
+	sizesAtOnce = 1000 // number of files that list stats within one stall timeout
 )
 
 func (d *directory) list(ctx context.Context, from string) (map[string]int64, error) {
@@ -59,7 +59,7 @@ func (d *directory) list(ctx context.Context, from string) (map[string]int64, er
 			return d.explain(asOwner(d.path, func() error { return addSizes(files, some, from) }))
 		})
 		if err != nil {
-			return nil, err // the step may still write to files
+			return nil, err // do not return the map: an abandoned call may still write to it
 		}
 	}
 	return files, nil
@@ -145,7 +145,8 @@ func (d *directory) put(ctx context.Context, name string, from io.Reader) error 
 	return finishErr
 }
 
-// finish gives a complete file its name, or removes it after an error.
+// finish syncs and closes the temporary file f, and renames it to path. If err is set or one of these steps fails, it
+// removes f.
 func (d *directory) finish(f *os.File, path string, err error) error {
 	if err == nil {
 		err = f.Sync()
@@ -163,7 +164,7 @@ func (d *directory) finish(f *os.File, path string, err error) error {
 	return asOwner(d.path, func() error { return durable.SyncDir(d.path) })
 }
 
-// create creates the directory if necessary, and a file for its owner.
+// create creates the file path, and the directory if necessary. Root gives the file to the directory's owner.
 func (d *directory) create(path string) (f *os.File, err error) {
 	if _, err := os.Stat(d.path); err != nil {
 		if err := checkMounted(d.path); err != nil {
@@ -236,13 +237,13 @@ func (d *directory) get(ctx context.Context, name string) (io.ReadCloser, error)
 	return &fileReader{ctx: ctx, steps: &d.steps, file: <-opened}, nil
 }
 
-// fileReader reads a file in steps.
+// fileReader reads a file, and abandons reads that hang (see steps).
 type fileReader struct {
 	ctx    context.Context
 	steps  *steps
 	file   *os.File
-	buffer []byte // nil before the first step, and after one that was abandoned
-	unread []byte // part of buffer
+	buffer []byte // nil before the first read and after a failed read, which may still write to the old buffer
+	unread []byte // the part of buffer that Read has not returned yet
 }
 
 func (r *fileReader) Read(b []byte) (int, error) {
@@ -293,7 +294,7 @@ func (d *directory) removeUnfinished(ctx context.Context, before time.Time) {
 	})
 }
 
-// SharesDisk reports whether the archive is a directory on the same disk as another one.
+// SharesDisk reports whether the archive is a directory on the same device as the path other.
 func (a *Archive) SharesDisk(ctx context.Context, other string) (shares bool) {
 	d, ok := a.store.(*directory)
 	if !ok {

@@ -12,7 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
-// A download that breaks off is continued where it was, unless it fails this often without progress.
+// An interrupted download resumes at its offset, until it has failed downloadAttempts times without progress.
 const (
 	downloadAttempts = 5
 	downloadPause    = 200 * time.Millisecond // delay after the first failure; doubles with each further one
@@ -26,8 +26,8 @@ type download struct {
 
 	body     io.ReadCloser // nil: the next Read requests the rest
 	offset   int64
-	size     int64   // -1 if the server has not named it
-	version  *string // the ETag: the file may be replaced meanwhile
+	size     int64   // file size in bytes; -1 if the server sent no Content-Length
+	version  *string // ETag of the first response, to detect that the file was replaced during the download
 	failures int     // number of failures since the last progress
 }
 
@@ -39,7 +39,7 @@ func (b *bucket) get(ctx context.Context, name string) (io.ReadCloser, error) {
 	return d, nil
 }
 
-// request requests what was not read yet.
+// request sends a GetObject request for the bytes from d.offset on, and sets d.body.
 func (d *download) request() error {
 	in := &s3.GetObjectInput{Bucket: &d.bucket.name, Key: d.bucket.key(d.name)}
 	if d.offset > 0 {

@@ -24,7 +24,7 @@ func checkMounted(path string) error {
 	return checkMounts(path, string(wanted), string(mounted))
 }
 
-// checkMounts takes the content of /etc/fstab and of /proc/self/mounts.
+// checkMounts implements checkMounted. wanted is the content of /etc/fstab, and mounted of /proc/self/mounts.
 func checkMounts(path, wanted, mounted string) error {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -34,7 +34,7 @@ func checkMounts(path, wanted, mounted string) error {
 	present := host.MountPoints(mounted) // the kernel lists them without symbolic links
 	for _, point := range host.MountPoints(wanted) {
 		if slices.Contains(present, point) {
-			continue // without accessing it: it may be an unrelated share that hangs
+			continue // do not resolve a mounted point: it may be an unrelated share that hangs
 		}
 		if target := resolve(point); below(path, target) && !slices.Contains(present, target) {
 			return fmt.Errorf("%s is not mounted: run \"mount %s\", or remove it from /etc/fstab", point, point)

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Object Lock retains each object for a time after its upload, but a piece is used for as long as its rows exist. So
-// each backup extends the retention of its pieces to that of its own list.
+// S3 Object Lock protects an object for a fixed time after its upload, but later backups reuse a piece for as long as
+// its rows are unchanged. So each backup extends the retention of its pieces to match its list file.
 
 // locksAtOnce limits the concurrent requests that extend a retention.
 const locksAtOnce = 16
@@ -60,7 +60,7 @@ func (b *bucket) retain(ctx context.Context, name string, want retention) error 
 		Bucket: &b.name, Key: b.key(name),
 		Retention: &types.ObjectLockRetention{Mode: types.ObjectLockRetentionMode(want.mode), RetainUntilDate: &want.until},
 	})
-	if isRejected(err) { // also if the file is already retained for longer
+	if isRejected(err) { // the server also rejects shortening a retention, which is not a failure here
 		if has, headErr := b.retention(ctx, name); headErr == nil && !has.until.Before(want.until) {
 			return nil
 		}

@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// asOwner calls a function that accesses files. A process of root calls it with the rights of the owner of path, or of what exists above it: file
-// servers usually refuse root, and what is created must belong to the user of the servers. If that is not
-// permitted, it calls it again with its own rights.
+// asOwner calls function, which accesses files. If the process runs as root, the call has the permissions of the owner
+// of path, or of its nearest existing parent: file servers usually deny root, and new files must belong to the user
+// that runs kvorum. After a permission error, asOwner calls function again as root.
 func asOwner(path string, function func() error) error {
 	if os.Geteuid() != 0 {
 		return function()

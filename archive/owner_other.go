@@ -2,5 +2,5 @@
 
 package archive
 
-// asOwner calls a function that accesses files. Only on Linux can it have the rights of an owner.
+// asOwner just calls function. Switching to the permissions of a file's owner is implemented only on Linux.
 func asOwner(_ string, function func() error) error { return function() }

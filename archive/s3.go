@@ -22,7 +22,7 @@ type bucket struct {
 	prefix  string // begins the key of every file; "" or it ends with a slash
 }
 
-// Redacted returns a location without the passwords that it and its endpoint may contain although they have no effect.
+// Redacted masks any password in a location and in its endpoint parameter, for use in messages.
 func Redacted(location string) string {
 	u, err := url.Parse(location)
 	if err != nil {
@@ -52,7 +52,7 @@ func withoutPassword(text string) string {
 func openBucket(location string) (files, pieces store, err error) {
 	u, err := url.Parse(location)
 	if err != nil {
-		return nil, nil, fmt.Errorf("the backup destination is not a valid URL: %w", errors.Unwrap(err)) // err quotes it
+		return nil, nil, fmt.Errorf("the backup destination is not a valid URL: %w", errors.Unwrap(err)) // err may quote a password
 	}
 	for key := range u.Query() {
 		if key != "endpoint" && key != "region" {
@@ -73,7 +73,7 @@ func openBucket(location string) (files, pieces store, err error) {
 	return b, b.below(piecesDir), nil
 }
 
-// below returns the files of a directory in the same bucket.
+// below returns the store for the subdirectory dir of b.
 func (b *bucket) below(dir string) *bucket {
 	return &bucket{session: b.session, name: b.name, prefix: b.prefix + dir + "/"}
 }
@@ -122,7 +122,7 @@ const (
 	partBytes   = 16 << 20 // part size of a multipart upload, which may have 10,000 parts
 )
 
-// put needs memory for one part.
+// put uploads a file. It buffers up to singleBytes plus one part in memory.
 func (b *bucket) put(ctx context.Context, name string, from io.Reader) error {
 	var begin bytes.Buffer
 	switch _, err := io.CopyN(&begin, from, singleBytes); err {
@@ -212,7 +212,7 @@ func (b *bucket) unfinished(ctx context.Context) ([]types.MultipartUpload, error
 	return page.Uploads, nil
 }
 
-// removeUnfinished aborts uploads of several parts. They are in no list, but take up space.
+// removeUnfinished aborts old multipart uploads, which take up space although object listings do not show them.
 func (b *bucket) removeUnfinished(ctx context.Context, before time.Time) {
 	uploads, _ := b.unfinished(ctx)
 	for _, u := range uploads {

@@ -84,7 +84,7 @@ func (e *s3Endpoint) bucketURL(ctx context.Context, bucket, region string) (url.
 	host := e.url.Hostname()
 	if awsPublic.MatchString(host) {
 		if !awsRegion.MatchString(region) {
-			region = defaultRegion // the response names the right one
+			region = defaultRegion // followRegion learns the correct region from the error response
 		}
 		dualStack := !strings.Contains(region, "-iso") // isolated regions have no such endpoints
 		public, err := s3.NewDefaultEndpointResolverV2().ResolveEndpoint(ctx,

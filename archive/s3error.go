@@ -82,7 +82,7 @@ func retryableStatus(err error) aws.Ternary {
 		return aws.TrueTernary
 	case http.StatusNotImplemented, http.StatusInsufficientStorage:
 		return aws.FalseTernary
-	default: // after a success, the body has broken off
+	default: // an error with a 2xx status means that the body was cut off or malformed
 		return aws.BoolTernary(status < http.StatusMultipleChoices || status >= http.StatusInternalServerError)
 	}
 }

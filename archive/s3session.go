@@ -88,7 +88,8 @@ func (s *s3Session) adopt(settings awsSettings, loadErr error) {
 	s.mu.client, s.mu.endpoint = s.newClient(settings, newS3Endpoint(endpoint, region)), endpoint.Redacted()
 }
 
-// client returns the client for the current settings. With an error, it returns that of earlier settings, or nil.
+// client returns the client for the current settings. If they are unusable, it returns the error together with the
+// previous client, which may be nil.
 func (s *s3Session) client() (*s3.Client, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,7 +103,7 @@ func (s *s3Session) newClient(settings awsSettings, endpoint *s3Endpoint) *s3.Cl
 	client := s3.New(s3.Options{
 		AppID:              "kvorum",
 		Credentials:        aws.CredentialsProviderFunc(settings.credentials),
-		Region:             defaultRegion, // required, but endpoint decides
+		Region:             defaultRegion, // the SDK requires a value, but s3Endpoint chooses the actual region
 		EndpointResolverV2: endpoint,
 		HTTPClient:         s.newHTTPClient(settings, endpoint),
 		Retryer: retry.NewStandard(func(o *retry.StandardOptions) {
@@ -122,7 +123,8 @@ func (s *s3Session) newClient(settings awsSettings, endpoint *s3Endpoint) *s3.Cl
 
 // usePortableRequests removes what the SDK adds for AWS, and S3-compatible servers may reject.
 func usePortableRequests(stack *middleware.Stack) error {
-	// Object Lock requires a checksum, and all servers accept Content-MD5. Not every operation has these steps.
+	// Replace the SDK's checksums with Content-MD5 (added below), which all servers accept and which satisfies Object
+	// Lock. Remove fails harmlessly for operations that lack the middleware.
 	_, _ = stack.Initialize.Remove("AWSChecksum:SetupInputContext")
 	// Proxies and Google Cloud Storage rewrite Accept-Encoding, which breaks the signature.
 	_, _ = stack.Finalize.Remove("DisableAcceptEncodingGzip")

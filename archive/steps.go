@@ -19,8 +19,8 @@ const stepsMax = 16
 // abandonTimeout is how long a call may take after the end of its context.
 const abandonTimeout = 250 * time.Millisecond
 
-// steps calls functions that may never return, as those of a share whose server is gone. Such a call cannot be ended,
-// only abandoned: its goroutine ends when the file system responds again, or with the process.
+// steps runs file system calls that may hang, as on a network share whose server is down. Such a call cannot be
+// canceled, only abandoned: its goroutine ends when the file system responds again, or with the process.
 type steps struct {
 	stallTimeout time.Duration
 	running      chan struct{} // contains an element for each call that has not returned

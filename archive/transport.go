@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// operation is the context of an operation of a bucket, which may need several requests. It ends with errStalled if one of
-// them makes no progress: then it is not repeated, as it would be after other failures.
+// operation is the context of one S3 operation, which may need several requests. If a request makes no progress, the
+// context is canceled with errStalled, which also prevents retries.
 type operation struct {
 	context.Context
 	end context.CancelCauseFunc

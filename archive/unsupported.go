@@ -13,7 +13,8 @@ import (
 // destination keeps serving and reports that it has no backups.
 type unsupported struct{ err error }
 
-// newUnsupported adds a hint to err if there is a directory that versions up to 0.4.0 have made of the URL.
+// newUnsupported returns a store that fails with err. Versions up to 0.4.0 treated an unknown URL as a local path, so
+// the error also names that directory if it exists.
 func newUnsupported(location string, err error) unsupported {
 	dir, _ := filepath.Abs(location)
 	if _, missing := os.Stat(dir); missing == nil {
