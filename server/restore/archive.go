@@ -25,8 +25,7 @@ type ArchiveOptions struct {
 	// archive contains several.
 	History string
 
-	// DataDir is the data directory of the only member. Its content is kept in a directory
-	// within it.
+	// DataDir is the data directory of the new cluster's only member. Existing content is moved to a subdirectory.
 	DataDir string
 
 	// BumpRevision is added to the highest revision in the archive, and everything before is
@@ -44,8 +43,8 @@ type Restored struct {
 	Time     time.Time // a time at which Revision was the newest revision
 	Kept     string    // directory with the earlier content of DataDir, or ""
 
-	// Warning has a line for each way in which the restored users and roles may permit more than the newest saved
-	// ones, or may not be those of the restored state. The caller must show it.
+	// Warning has one line for each way in which the restored users and roles may grant more access than the newest
+	// saved users and roles, or may not match the restored revision. The caller must show it.
 	Warning string
 }
 
@@ -94,7 +93,7 @@ func FromArchive(ctx context.Context, o ArchiveOptions) (r Restored, err error) 
 	return Restored{Revision: p.revision, Time: p.time, Kept: kept, Warning: p.warning}, nil
 }
 
-// choose returns the newest backup that contains nothing newer than wanted.
+// choose returns the newest backup that is not later than o.At and o.Revision.
 func (o *ArchiveOptions) choose(backups []archive.Backup) (archive.Backup, error) {
 	if len(backups) == 0 {
 		return archive.Backup{}, fmt.Errorf("there is no backup in %s", archive.Redacted(o.From.Location))

@@ -33,16 +33,17 @@ type Remains struct {
 	Revision    int64  // revision after applying the last entry
 	Written     time.Time
 
-	// Voters are those of each membership that may have decided about the last entries.
+	// Voters lists the voter IDs of each membership that may have committed the last entries.
 	Voters [][]uint64
 
-	// Damage is what is wrong with the files. The other fields describe what can still be read, and
-	// Missing what cannot. Holes is set if changes before the last one are among that.
+	// Damage lists the errors found in the files, and Missing describes the data that cannot be read. Holes is set if
+	// changes before the last readable change are missing. The other fields describe only the readable data.
 	Damage  []error
 	Missing []string
 	Holes   bool
 
-	// Doubt says why the directory may lack changes that its member has acknowledged, or is "". It is a clause.
+	// Doubt says why the directory may lack changes that its member has acknowledged, as a clause for a message, or is
+	// "".
 	Doubt string
 
 	History lineage.Lineage // zero for etcd, and for versions up to 0.2.0
@@ -50,7 +51,7 @@ type Remains struct {
 	runs    map[uint64]lineage.Run // the latest recorded run of each member
 }
 
-// ErrWitness is the Err of the directory of a witness. Nothing is missing without it.
+// ErrWitness is the Remains.Err of a witness's directory. It does not indicate data loss.
 var ErrWitness = errors.New("it belongs to a witness, which stores no keys")
 
 // Examine reads the data directories of stopped members, and changes nothing in them. If a directory has only data
@@ -157,8 +158,7 @@ type RecoverOptions struct {
 	Progress func(step string, done, total int64)
 }
 
-// Recover makes the data directory of a cluster of one from that of a stopped member, in which
-// it changes nothing.
+// Recover creates the data directory of a single-member cluster from a stopped member's directory, which it only reads.
 func Recover(ctx context.Context, o RecoverOptions) error {
 	from := Remains{Dir: newestData(o.From)}
 	return from.read(func(m *state.Machine) error {
@@ -227,7 +227,7 @@ func (o *RecoverOptions) copy(ctx context.Context, from *state.Machine, to *stat
 	return to.Compact(s.Compacted)
 }
 
-// copyHistory copies when and by whom revisions were made. written is when the last one was.
+// copyHistory copies the times and authors of revisions. written is used as the time of the last revision.
 func copyHistory(s *state.Snapshot, to *state.Loader, written time.Time) error {
 	var failed error
 	newest := int64(0)

@@ -95,7 +95,8 @@ func Run(ctx context.Context, o Options) error {
 	})
 }
 
-// fill loads a file while it checks its hash. If both fail, the second error locates the damage.
+// fill loads the snapshot and checks its hash concurrently. It returns both errors, because the load error locates the
+// damage.
 func (o *Options) fill(ctx context.Context, id bootstrap.Identity, l *state.Loader, f *etcdfile.File, file io.ReaderAt) error {
 	checked := make(chan error, 1)
 	go func() {
@@ -109,7 +110,7 @@ func (o *Options) fill(ctx context.Context, id bootstrap.Identity, l *state.Load
 	return errors.Join(<-checked, loadErr)
 }
 
-// load loads the content of a file.
+// load loads the snapshot, applies o.BumpRevision, and stores the initial members.
 func (o *Options) load(ctx context.Context, id bootstrap.Identity, l *state.Loader, f *etcdfile.File) error {
 	if err := backup.Load(ctx, f, l); err != nil {
 		return err

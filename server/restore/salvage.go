@@ -32,7 +32,7 @@ func (r *Remains) salvage(use func(*member.Stopped) error) error {
 	logDir := logDirOf(r.Dir)
 	if r.Written, err = lastWrite(logDir); err != nil {
 		r.Damage = append(r.Damage, fmt.Errorf("%w: if the server had a --wal-dir, make %s a link to it", err, logDir))
-		r.Written, _ = lastWrite(r.Dir) // Salvage fails if that cannot be read either
+		r.Written, _ = lastWrite(r.Dir) // if r.Dir is unreadable too, Salvage reports it
 	}
 	return member.Salvage(member.StoppedOptions{
 		Cluster: r.Cluster, ID: r.ID, LogDir: logDir, FloorFile: bootstrap.FloorFile(r.Dir),
@@ -44,8 +44,8 @@ func (r *Remains) salvage(use func(*member.Stopped) error) error {
 	})
 }
 
-// logDirOf returns the directory with the log of a data directory. A log on another disk is set aside there, in a
-// subdirectory with the same name as that of the other data.
+// logDirOf returns the log directory for the data in dir. If dir is data that was set aside and the log is on another
+// disk, the log was set aside on that disk, in a subdirectory with the same name as dir.
 func logDirOf(dir string) string {
 	if name := filepath.Base(dir); datadir.IsEarlierContent(name) {
 		for _, moved := range []string{filepath.Join(dir, datadir.Log, name), filepath.Join(dir, "..", datadir.Log, name)} {

@@ -26,9 +26,9 @@ type Trial struct {
 	Cluster  bool   // Hash was compared with that of the cluster
 }
 
-// Try restores backups into a temporary directory within o.DataDir, reopens the result and compares hashes: of the
-// loaded backup with that of its file, of the changes with those that the leader recorded, and of the whole store with
-// that of the cluster, unless cluster is nil. o.BumpRevision is ignored.
+// Try restores backups into a temporary directory within o.DataDir, and reopens the result. It compares three kinds of
+// hashes: the loaded backup against its file, the changes against the hashes that the leader recorded, and the whole
+// store against the running cluster, unless cluster is nil. o.BumpRevision is ignored.
 func Try(ctx context.Context, o ArchiveOptions, cluster ClusterHash) (t Trial, err error) {
 	if o.DataDir, err = os.MkdirTemp(o.DataDir, "kvorum-trial-*"); err != nil {
 		return t, fmt.Errorf("set TMPDIR to a directory with space for twice the data: %w", err)
@@ -123,8 +123,9 @@ func compactLike(cluster ClusterHash, m *state.Machine, l *state.Loader) (hash u
 	return hash, true, err
 }
 
-// compareChanges compares the restored history with the hashes in the names of the files of changes, and returns their
-// number. A hash begins one revision before its file, so it is skipped if that revision may have been compacted.
+// compareChanges checks the restored changes against the hash in each file's name, and returns the number of files
+// checked. A hash also covers the revision before the file's first change, so a file is skipped if that revision may
+// have been compacted.
 func (p *plan) compareChanges(m *state.Machine) (compared int, err error) {
 	s, err := m.Snapshot()
 	if err != nil {

@@ -13,9 +13,9 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// A change of users or roles has no revision. Each file contains all of them as they were when it was saved, so
-// several files may fit the restored state. Of these, the latest with authentication enabled is used: an uncertain
-// restore must not reopen access. An older state may do so deliberately, and then the caller gets a warning.
+// A change of users or roles has no store revision. Each file contains all users and roles as of its saving, so several
+// files may fit the restored revision. The latest of them with authentication enabled is used, so that this ambiguity
+// never brings back revoked access. Restoring an older state can bring it back, and then the caller gets a warning.
 
 // users are the users and roles in a file.
 type users struct {
@@ -62,7 +62,7 @@ func (d *download) chooseUsers(p *plan, following []archive.Backup, all archive.
 		}
 		u, err := d.usersOf(p, x)
 		if err != nil {
-			break // a restore to an earlier state is the remedy for a damaged file
+			break // ignore the error: the user may be restoring an earlier state because this file is damaged
 		}
 		if last = u; u.enabled || !chosen.enabled {
 			chosen = u
@@ -110,7 +110,7 @@ func newestUsers(all archive.Content) archive.Backup {
 	return newest
 }
 
-// reopens describes the access that u may permit although later users do not.
+// reopens returns a warning for each kind of access that restoring u may grant, although the state later denies it.
 func (u *users) reopens(later *users) (lines []string) {
 	if later.enabled && !u.enabled {
 		lines = append(lines, "Authentication is DISABLED in the restored state, because it was enabled later. "+
@@ -124,7 +124,7 @@ func (u *users) reopens(later *users) (lines []string) {
 		lines = append(lines, "These roles were removed or changed later, and have their former permissions again: "+
 			names)
 	}
-	// Records restrict access, as a suspension does. So here the later ones matter.
+	// Administrative records, such as suspensions, restrict access. So the risk here is a later record that u lacks.
 	if names := missingIn(u.records, later.records, recordName); names != "" {
 		lines = append(lines, "These administrative records were added or changed later, and are not restored: "+names)
 	}
