@@ -12,7 +12,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// writer identifies the cluster whose files are saved. A claim is valid until it changes.
+// writer identifies the cluster whose files are saved. When it changes, the archive must be claimed again.
 type writer struct {
 	history lineage.ID
 	id      lineage.ID // see archive.Cluster.Writer
@@ -66,7 +66,7 @@ func withClaim(m Member, all archive.Content, own archive.Backup, use func(claim
 			return same, known
 		},
 	}
-	if leads(m) { // another member may lag behind the saved changes, so it cannot tell what it continues
+	if leads(m) { // a follower may lag behind the saved changes, so its files name no writer
 		cluster.Writer = c.writer.id
 	}
 	if c.claim, err = all.Claim(cluster); failed != nil || err != nil {
@@ -75,7 +75,7 @@ func withClaim(m Member, all archive.Content, own archive.Backup, use func(claim
 	return use(c)
 }
 
-// compare reports whether the snapshot contains saved changes. That is unknown if they are compacted.
+// compare reports whether the snapshot contains the changes in the file x. known is false if they are compacted.
 func (c claimant) compare(x archive.Backup) (same, known bool, err error) {
 	switch {
 	case x.Revision > int64(c.Revision):

@@ -25,8 +25,8 @@ func (b Backups) Location() string { return archive.Redacted(b.o.Location) }
 // Interval returns the time between two backups.
 func (b Backups) Interval() time.Duration { return b.o.Interval }
 
-// Last returns the result of the last backup, as this member saw it when it led last. The error may be that of saving
-// the later changes.
+// Last returns the status of backups as of when this member was last the leader. Error describes the last backup if it
+// failed, and otherwise the last attempt to save changes.
 func (b Backups) Last() api.LastBackup {
 	var last api.LastBackup
 	if n := b.newest.Value(); n > 0 {
@@ -62,8 +62,8 @@ var (
 	errMissing = status.Error(codes.NotFound, "kvorum: there is no such backup")
 )
 
-// Save makes a backup of this member's data, after the one that it may be making now. Once begun,
-// it is completed even if ctx ends.
+// Save makes a backup of this member's data, after any backup in progress has finished. Once begun, the backup
+// continues even if ctx ends.
 func (b Backups) Save(ctx context.Context) (api.Backup, error) {
 	done := make(chan result, 1)
 	select {
