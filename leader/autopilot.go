@@ -14,8 +14,8 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// Autopilot is what Replacement, Handover and Space have in common: they do what an operator would
-// do, announce it before, and record it afterwards.
+// Autopilot is the state shared by Replacement, Handover and Space, the tasks that automate an operator's work. They
+// announce each action in advance as a Plan, and record it as a cluster event.
 type Autopilot struct {
 	View    func() *state.View
 	Propose func(ctx context.Context, command state.Command) error
@@ -49,10 +49,10 @@ const (
 	ClearAlarm Action = "clear-alarm"
 	GiveUp     Action = "compact-early"
 
-	// RefuseWrites is only recorded.
+	// RefuseWrites is recorded as an event, but never announced as a Plan.
 	RefuseWrites Action = "refuse-writes"
 
-	// RaiseFormat is only announced while the format cannot be raised: see Upgrade.
+	// RaiseFormat appears only in a Plan, which says why Upgrade cannot raise the data format.
 	RaiseFormat Action = "raise-format"
 )
 
@@ -63,7 +63,8 @@ type Plan struct {
 	Text   string
 }
 
-// repeatedAfter keeps an action that repeats from displacing all other events.
+// repeatedAfter is the minimum time between two events with the same action and title, so that a recurring action does
+// not displace all other events.
 const repeatedAfter = time.Hour
 
 // NewAutopilot returns an Autopilot that counts its actions in r. The caller sets the exported fields.
@@ -113,8 +114,8 @@ func (a *Autopilot) plan(action Action, member state.MemberID, text string) {
 	a.mu.plans[action] = Plan{action, member, text}
 }
 
-// every calls check once in each interval until ctx ends, unless the autopilot is off. check plans some
-// actions, which are withdrawn afterwards.
+// every calls check once per interval until ctx ends, unless the autopilot is off. The plans for actions are withdrawn
+// while the autopilot is off, and on return.
 func (a *Autopilot) every(ctx context.Context, interval time.Duration, check func(), actions ...Action) error {
 	return a.everyOrWhen(ctx, interval, nil, check, actions...)
 }
@@ -140,7 +141,7 @@ func (a *Autopilot) everyOrWhen(ctx context.Context, interval time.Duration, wak
 	}
 }
 
-// record adds an event to those of the cluster.
+// record proposes a cluster event for an action.
 func (a *Autopilot) record(ctx context.Context, term state.Term, action Action, title, text string) error {
 	if !a.View().Supports(state.Timestamp) {
 		return fmt.Errorf("not all members run a version that records events")
@@ -151,11 +152,12 @@ func (a *Autopilot) record(ctx context.Context, term state.Term, action Action, 
 	}})
 }
 
-// obeyTimeout bounds how long a move of leadership waits for its record: the operator may want it because the disk hangs.
+// obeyTimeout limits how long Obey waits for its event to be applied: the operator may be transferring leadership
+// because the leader's disk hangs.
 const obeyTimeout = time.Second
 
-// Obey records that an operator moves leadership to a voter. The caller must also have the voter call Chosen: see
-// sinceMove.
+// Obey records a cluster event for an operator's leadership transfer, which suspends transfers for priority or disk
+// speed for moveLeaderPause. The caller must also have the target call Chosen: see sinceMove.
 func (a *Autopilot) Obey(ctx context.Context, term state.Term, to state.MemberID) {
 	recording, cancel := context.WithTimeout(ctx, obeyTimeout)
 	defer cancel()
@@ -187,7 +189,7 @@ func (a *Autopilot) sinceMove() time.Duration {
 	return min(a.Clock.Now().Sub(chosen), a.since(a.last(MoveLeader)))
 }
 
-// did counts and logs an action, and records it unless the same was recorded not long ago.
+// did counts and logs a completed action. It records an event unless the same title was recorded within repeatedAfter.
 func (a *Autopilot) did(ctx context.Context, term state.Term, action Action, title, text string) {
 	a.count(action, title, text)
 	if last := a.last(action); last.GetTitle() == title && a.since(last) < repeatedAfter {
@@ -213,8 +215,8 @@ func (a *Autopilot) last(action Action) *state.ClusterEvent {
 	return nil
 }
 
-// since returns how old an event is. One that is nil is very old, as is one that a wrong clock has put into
-// the far future.
+// since returns the age of e. A nil event counts as very old, and so does an event dated far in the future by a wrong
+// clock.
 func (a *Autopilot) since(e *state.ClusterEvent) time.Duration {
 	return a.Clock.Now().Sub(time.UnixMilli(e.GetTime())).Abs()
 }

@@ -14,8 +14,9 @@ type Clock interface {
 	Wait(ctx context.Context, d time.Duration, wake <-chan struct{})
 }
 
-// waitWatching is c.Wait, and reports whether it has returned more than late after its time, as it does if the process
-// was suspended. It may return early, so that no suspension fits within a wait. If late is 0, it only waits.
+// waitWatching calls c.Wait, and reports whether the wait overran by more than late, which indicates that the process
+// was suspended. It waits at most late/2, so that a long wait cannot hide a suspension. If late is 0 or d is never, it
+// only waits.
 func waitWatching(ctx context.Context, c Clock, d time.Duration, wake <-chan struct{}, late time.Duration) bool {
 	if late == 0 || d == never {
 		c.Wait(ctx, d, wake)

@@ -16,8 +16,8 @@ import (
 // Compaction removes old history, by age or by number of revisions. When revisions were
 // made is known from the timestamps of all leaders: see Timeline.
 type Compaction struct {
-	Period    time.Duration // history to keep
-	Revisions int64         // history to keep if Period is 0
+	Period    time.Duration // how long history is kept
+	Revisions int64         // number of revisions to keep; used if Period is 0
 
 	View    func() *state.View
 	Propose func(ctx context.Context, command state.Command) error
@@ -94,8 +94,9 @@ func jumpSince(previous, now time.Time) time.Duration {
 // overdue returns the revision at which a new leader compacts at once, because history has outlived the retention by a
 // whole interval. Otherwise it returns 0.
 //
-// The clock of a new leader may be wrong, so the age counts only up to the last timestamp of its predecessor. In case
-// that is wrong too, at most two intervals of history are removed, which still outpaces terms shorter than an interval.
+// A new leader's clock may be wrong, so age is measured only up to the previous leader's last timestamp. In case that
+// timestamp is wrong too, at most two intervals of history are removed. This still keeps up if every term is shorter
+// than an interval.
 func (c Compaction) overdue(now time.Time, interval time.Duration) (state.Revision, error) {
 	view := c.View()
 	stamped, _ := view.Timestamp()
@@ -112,9 +113,9 @@ func (c Compaction) overdue(now time.Time, interval time.Duration) (state.Revisi
 	return max(at, min(until, expired)), err
 }
 
-// revisionOlderThan returns the last revision that certainly has a given age, or 0.
+// revisionOlderThan returns the newest revision that is known to be at least age old, or 0.
 func revisionOlderThan(view *state.View, now time.Time, age time.Duration) (state.Revision, error) {
-	if age < 0 { // a sum has overflowed
+	if age < 0 { // the caller's sum of durations has overflowed
 		return 0, nil
 	}
 	earliest, _, err := state.Clock{View: view, Now: now.UnixMilli()}.RevisionsAt(now.Add(-age).UnixMilli())

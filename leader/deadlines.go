@@ -36,10 +36,9 @@ func (o DeadlineOptions) withDefaults() DeadlineOptions {
 // system's clock may be set in the meantime.
 const clockCheckInterval = 500 * time.Millisecond
 
-// Deadlines removes keys of the v2 API whose TTL has passed. Their deadlines are
-// times of day and part of the state, so a new leader continues with its own
-// clock. The command contains each deadline, and does nothing if the key has
-// another one by then.
+// Deadlines removes keys of the v2 API whose TTL has passed. Deadlines are wall-clock times in the replicated state, so
+// a new leader continues with its own clock. The expiry command names each key's deadline, and skips a key whose
+// deadline has changed in the meantime.
 type Deadlines struct {
 	// Immutable after NewDeadlines.
 	o        *DeadlineOptions // a pointer, so that Deadlines is comparable
@@ -111,7 +110,7 @@ func (d *Deadlines) awaitRefreshes(ctx context.Context) error {
 	return nil
 }
 
-// dueBytesMax limits the keys in one command.
+// dueBytesMax limits the total size of the key names in one expiry command.
 const dueBytesMax = 256 << 10
 
 // due returns the deadlines that have passed, the earliest first, and if there

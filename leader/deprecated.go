@@ -100,7 +100,8 @@ func (d SlowDisk) voters(ctx context.Context) []Voter {
 	return slices.DeleteFunc(all, func(v Voter) bool { return v.ID == 0 })
 }
 
-// runWithout is Run without corruption and one other reason. It calls observe after each reading.
+// runWithout is like Run, but never transfers leadership for corruption or for the reason ignored. It calls observe
+// after each poll of the voters.
 func (h *Handover) runWithout(ctx context.Context, term state.Term, ignored reason, observe func(*placement)) error {
 	p := placement{self: h.Self, ignored: ignored}
 	for {

@@ -23,8 +23,8 @@ func (l *Leases) Renew(ctx context.Context, ids []state.LeaseID) ([]int64, error
 	return l.renew(ctx, &leaseQuery{ids: ids})
 }
 
-// TryRenew is Renew for the leases of several clients. It does not delay all results for the sake of some, but
-// returns Undecided for those.
+// TryRenew is like Renew for a batch from several clients. It returns Undecided for a lease that must wait for a
+// command, rather than delay the whole batch.
 func (l *Leases) TryRenew(ctx context.Context, ids []state.LeaseID) ([]int64, error) {
 	return l.renew(ctx, &leaseQuery{ids: ids, partial: true})
 }
@@ -139,10 +139,10 @@ func (l *Leases) collect(q *leaseQuery) (changed <-chan struct{}, err error) {
 	return l.mu.changed.Next(), nil
 }
 
-// confirm is called after a barrier. It returns an error unless this member was the leader when the results were
-// collected. A lease that was revoked since is not found. One that was granted since, perhaps with the ID of an
-// earlier one, is undecided: its grant may have been committed before. So is one that a committed command may still
-// grant or revoke. longApply is true if the barrier has returned without any progress of the apply loop.
+// confirm validates the results of collect after a barrier. It fails unless this member still leads in the same term. A
+// lease revoked since collect becomes notFound. A lease granted since collect, perhaps with a reused ID, becomes
+// Undecided, because the grant may have been committed before the query. So does a lease that an unapplied command may
+// grant or revoke. longApply means that the barrier returned without any progress of the apply loop.
 func (l *Leases) confirm(q *leaseQuery, affected func(state.LeaseID) bool, longApply bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -158,7 +158,7 @@ func (l *Leases) confirm(q *leaseQuery, affected func(state.LeaseID) bool, longA
 		}
 	}
 	if longApply && !q.allDecided() {
-		l.mu.timers.heldUntil = later(l.now(), l.o.Grace) // E4
+		l.mu.timers.heldUntil = later(l.now(), l.o.Grace) // suspend expiry while renewals wait for the apply loop (E4)
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ const (
 	// the load that they add after an election.
 	checkpointCost = 100 * time.Microsecond
 
-	// handOverLeasesMax limits the checkpoints that a hand-over waits for.
+	// handOverLeasesMax limits the leases that are checkpointed before a planned leadership transfer.
 	handOverLeasesMax = 10_000
 
 	// expiryKeysMax limits the keys that one command deletes, and so its memory. A larger lease expires alone.
@@ -187,7 +187,8 @@ func (l *Leases) expire(ctx context.Context, term state.Term, restarted bool) er
 	return ctx.Err()
 }
 
-// wait may return early. It notes if this process is suspended meanwhile.
+// wait waits for up to d. If the process was suspended meanwhile, it records when it resumed, so that leases are
+// extended.
 func (l *Leases) wait(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	if waitWatching(ctx, l.o.Clock, d, wake, l.o.Suspension) {
 		l.mu.Lock()
@@ -269,7 +270,7 @@ func (l *Leases) Checkpoint(ctx context.Context) {
 	}
 }
 
-// markStored completes the calls of Checkpoint up to a number.
+// markStored releases the Checkpoint calls whose sequence numbers are at most requested.
 func (l *Leases) markStored(requested uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -58,7 +58,7 @@ func later(now, d time.Duration) time.Duration {
 	return now + d
 }
 
-// seconds does not overflow for any TTL that can be granted.
+// seconds converts a TTL to a Duration. No TTL that can be granted overflows.
 func seconds(n int64) time.Duration { return time.Duration(n) * time.Second }
 
 func newLeaseTimers(checkpointInterval time.Duration) *leaseTimers {
@@ -79,7 +79,7 @@ func (c *leaseTimers) observe(now time.Duration, changes []state.LeaseChange) {
 // update starts the timer of a new lease, or notes the checkpoint of a known one.
 func (c *leaseTimers) update(now time.Duration, l state.Lease) {
 	if t := c.byID[l.ID]; t != nil {
-		if l.Remaining != 0 && !t.checkpointed { // it was meant for an earlier lease with this id
+		if l.Remaining != 0 && !t.checkpointed { // the checkpoint was meant for an earlier lease with this ID
 			t.clearing = true
 			c.staleCheckpoints = append(c.staleCheckpoints, l.ID)
 		}
@@ -96,7 +96,7 @@ func (c *leaseTimers) update(now time.Duration, l state.Lease) {
 type inheritance struct {
 	grace           time.Duration
 	firstCheckpoint time.Duration // time of the first checkpoint, from the start of the term
-	resetUpTo       time.Duration // a lease with at most this TTL starts with all of it, regardless of its checkpoint
+	resetUpTo       time.Duration // leases whose TTL is at most this ignore their checkpoint and restart in full
 }
 
 // inherit starts the timer of a lease that exists at the start of the term.
@@ -170,7 +170,7 @@ func (c *leaseTimers) clearCheckpoint(t *leaseTimer) {
 func (c *leaseTimers) checkpointNow(now time.Duration, limit int) (due bool) {
 	for _, t := range slices.Clone(c.heap[:min(limit, len(c.heap))]) {
 		elapsed := t.ttl - (t.ends - now)
-		// Clients renew after a third of the TTL.
+		// Clients renew after a third of the TTL, so a lease that is past half of its TTL is probably abandoned.
 		if elapsed >= time.Second && (t.inherited || elapsed > min(t.ttl/2, c.checkpointInterval)) {
 			t.checkpointAt, t.dueAt, due = now, min(t.dueAt, now), true
 			heap.Fix(&c.heap, t.heapIndex)
@@ -179,7 +179,7 @@ func (c *leaseTimers) checkpointNow(now time.Duration, limit int) (due bool) {
 	return due
 }
 
-// dueLeases is what has to be proposed.
+// dueLeases are the expiries and checkpoints that must be proposed now.
 type dueLeases struct {
 	expired     []expiredLease
 	checkpoints []checkpoint
@@ -210,7 +210,7 @@ func (c *leaseTimers) takeDue(now time.Duration, limit int) (d dueLeases, next t
 		if t.dueAt > now || d.len() >= limit {
 			return d, t.dueAt
 		}
-		if c.resumed > 0 && t.ttl <= c.checkpointInterval { // as after an outage
+		if c.resumed > 0 && t.ttl <= c.checkpointInterval { // no client could renew while the process was suspended
 			t.ends = max(t.ends, later(c.resumed, t.ttl))
 			t.expires = max(t.expires, t.ends)
 		}

@@ -62,7 +62,7 @@ func (p proposer) propose(ctx context.Context, c state.Command) (out state.Outco
 		return out, errReadOnly
 	}
 	if err == nil && out.Refusal != nil {
-		// The entry is of a later term, so ctx is about to end.
+		// The command was committed in a later term, so this term is over and ctx is about to end.
 		p.clock.Wait(ctx, never, nil)
 		err = ctx.Err()
 	}

@@ -22,7 +22,7 @@ const retentionSteps = 20
 
 // Run is the task that drops the records.
 func (r Requests) Run(ctx context.Context, term state.Term) error {
-	var ends [retentionSteps]uint64 // a ring with the end of the records at each of the last steps
+	var ends [retentionSteps]uint64 // ring buffer: the end offset of the request records at each recent step
 	for step := 0; ; step = (step + 1) % retentionSteps {
 		records, expired := state.RequestsOf(r.View()), ends[step]
 		ends[step] = records.End.Offset

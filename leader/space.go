@@ -19,14 +19,14 @@ import (
 type Space struct {
 	*Autopilot
 	Size     func() int64 // returns the size of the store in bytes
-	Compacts bool         // like AutopilotSettings.GiveUpHistory, but fixed
+	Compacts bool         // enables early compaction regardless of AutopilotSettings.GiveUpHistory
 
-	// Quota returns the quota of a member, or 0 if it is not known. Members may have different ones,
+	// Quota returns a member's quota and store size in bytes; quota is 0 if unknown. Quotas may differ between members,
 	// for example while an operator raises them.
 	Quota func(ctx context.Context, id state.MemberID) (quota, size int64)
 
-	// FullDisks returns the voters whose disks are almost full, if the cluster would stop with them. now is false if it
-	// only would because other voters do not answer.
+	// FullDisks returns the voters whose disks are almost full, if the cluster would lose its quorum without them. now
+	// is false if that holds only because other voters are unreachable.
 	FullDisks func(ctx context.Context) (full []state.MemberID, now bool)
 
 	// Wake causes a check before the next periodic one. It may be nil.
@@ -36,7 +36,7 @@ type Space struct {
 const (
 	spaceInterval = time.Second
 	keptHistory   = 5 * time.Minute  // minimum history, which reconnecting watchers, backups and followers need
-	giveUpPause   = 10 * time.Second // time between compactions during an alarm, in which the first is swept
+	giveUpPause   = 10 * time.Second // time between compactions during an alarm, for each to free its space
 	returnTime    = 30 * time.Second // time within which a restarted voter usually responds again
 
 	// Fractions of the quota.
@@ -58,9 +58,9 @@ type pressure struct {
 	last time.Time
 }
 
-// observe reports whether to compact early now. Compaction does not help if history takes little
-// space, so only half of it is removed each time the store grows by a step. While writes are
-// refused, it is repeated after each giveUpPause: writes matter more than history.
+// observe reports whether to compact early now. Compaction may free little space, so it is repeated only after the
+// store has grown by fullerStep. While writes are refused, it is repeated after each giveUpPause: writes matter more
+// than history.
 func (p *pressure) observe(now time.Time, used float64, refusing bool) bool {
 	due := used >= max(p.next, nearlyFull) || (refusing && now.Sub(p.last) >= giveUpPause)
 	if due {
@@ -139,7 +139,7 @@ func (s Space) Run(ctx context.Context, term state.Term) error {
 		var ended []*pb.AlarmMember
 		refusing := false
 		for _, a := range alarms {
-			// A client's alarm may be a way to stop writes.
+			// Never clear an alarm that a client may have raised, perhaps to stop writes deliberately.
 			cause := view.AlarmCause(a)
 			maybeByClient := cause == state.AlarmByClient || (cause == state.AlarmByUnknown && !wasFull)
 			if maybeByClient || a.MemberID == uint64(diskAlarm) {
@@ -186,7 +186,7 @@ func (s Space) clear(ctx context.Context, term state.Term, alarms []*pb.AlarmMem
 	}
 }
 
-// compact removes the older half of the history, except for the last minutes.
+// compact removes the older half of the history, but nothing younger than keptHistory.
 func (s Space) compact(ctx context.Context, term state.Term, used float64) {
 	view := s.View()
 	recent, err := revisionOlderThan(view, s.Clock.Now(), keptHistory)

@@ -23,7 +23,7 @@ type Timeline struct {
 	View      func() *state.View
 	Reachable func(state.MemberID) bool
 
-	// Leaderless returns for how long there was no leader before the one of a term; 0: unknown.
+	// Leaderless returns how long the cluster had no leader before the given term, or 0 if that is unknown.
 	Leaderless func(ctx context.Context, term state.Term) time.Duration
 
 	Propose func(ctx context.Context, command state.Command) error

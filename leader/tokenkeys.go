@@ -60,9 +60,9 @@ func (k TokenKeys) replace(ctx context.Context, term state.Term, now time.Time) 
 	}})
 }
 
-// isExpired selects the keys to drop once members sign with their own. A secret key is in the log, so it is dropped
-// as soon as there is a witness. Other keys last three days. They are checked only once an hour, so that a member
-// whose clock is wrong does not lose each key at once.
+// isExpired returns a predicate for the token keys to drop in a cluster whose members sign with their own keys. A
+// shared secret key is dropped as soon as there is a witness, which could read it in the log. Other keys last three
+// days. Age is checked only once an hour, so that a member with a wrong clock does not lose each new key at once.
 func isExpired(view *state.View, now time.Time) func(state.TokenKey) bool {
 	_, witness := view.Witness()
 	due := untilScheduled(now, time.Hour) <= 2*tokenKeyInterval

@@ -22,12 +22,12 @@ type Upgrade struct {
 
 	View func() *state.View
 
-	// Supported returns the newest format that a member supports, or an error that continues a
-	// sentence about the member. The member may be this one.
+	// Supported returns the newest format that a member, possibly the leader itself, supports. An error's text is
+	// printed after the member's name, as in "NAME runs an earlier version".
 	Supported func(ctx context.Context, id state.MemberID) (uint32, error)
 
 	Propose   func(ctx context.Context, command state.Command) error
-	Autopilot *Autopilot // announces why the format stays; nil: only the log does
+	Autopilot *Autopilot // publishes why the format cannot be raised; if nil, the reason is only logged
 	Log       *slog.Logger
 }
 
