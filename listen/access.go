@@ -37,14 +37,13 @@ type Access struct {
 	Own []string
 }
 
-// monitoring are the paths, with those below them, that answer every request: load balancers and
-// monitors reach them by any name. They neither change anything nor say anything about keys.
+// monitoring lists the paths, including their subpaths, that are exempt from the host and origin checks, because load
+// balancers and monitors may use any host name. These paths change nothing and reveal no keys.
 var monitoring = []string{"/health", "/livez", "/readyz", "/version", "/metrics"}
 
-// fromBrowser reports whether a browser may have sent r. A page that has bound its name to this
-// server reads with requests that have neither Origin nor Sec-Fetch-Site: for the browser, they
-// go to the page's own server, without TLS. It can replace the value of Accept-Language, but not
-// leave it out, and most browsers do not let it change User-Agent.
+// fromBrowser reports whether a browser may have sent r. After DNS rebinding, a page's GET requests have neither Origin
+// nor Sec-Fetch-Site, because they are same-origin and without TLS. But a page cannot omit Accept-Language, and most
+// browsers do not let it change User-Agent.
 func fromBrowser(r *http.Request) bool {
 	for _, name := range []string{"Origin", "Sec-Fetch-Site", "Accept-Language", "Referer"} {
 		if _, sent := r.Header[name]; sent {
@@ -108,9 +107,8 @@ func (a Access) allowsHost(secure bool, local net.Addr, host string) bool {
 	return len(a.Hosts) == 0 && !(isTCP && tcp.IP.IsLoopback())
 }
 
-// knows reports whether host cannot be a name that a web page has bound to this server's
-// address. The public DNS does not resolve names without a dot. Some old probes send no
-// host.
+// knows reports whether host is safe from DNS rebinding: an IP address, a name under .localhost, a configured name, or
+// a name without a dot, which the public DNS does not resolve. An empty host, as some old probes send, is safe too.
 func (a Access) knows(host string) bool {
 	name := host
 	if h, _, err := net.SplitHostPort(host); err == nil {

@@ -14,8 +14,8 @@ import (
 // bodyTimeoutFull while all bodies together hold more than bodyBytesMax. Otherwise the
 // connection is closed; under HTTP/2, the stream is reset.
 //
-// Bodies that fit into one step are not counted. Their number is limited by that of the
-// connections and streams. Responses that share their bytes are counted once.
+// Bodies of at most bodyStep bytes are not counted, because the limits on connections and streams bound them. Responses
+// that share their bytes are counted once.
 //
 // Package rpc has limits of its own for what it holds. These are for what handlers hold:
 // a response is complete in memory before its first byte is written.
@@ -28,7 +28,7 @@ const (
 
 var errSlow = errors.New("listen: the client is too slow")
 
-// bodies are the bodies in transfer of an HTTP.
+// bodies tracks the large request and response bodies that are being transferred.
 type bodies struct {
 	sync.Mutex
 	held     int // total bytes that the bodies hold in memory
@@ -53,7 +53,8 @@ type body struct {
 	ended bool
 }
 
-// hold begins the next step of b. bytes is what a request holds now, and 0 for a response.
+// hold accounts for the memory of b, and records that the transfer of its next bodyStep bytes begins. bytes is the
+// memory that a request body holds, and 0 for a response.
 func (h *HTTP) hold(b *body, bytes int) error {
 	s := &h.bodies
 	s.Lock()
@@ -117,7 +118,8 @@ func (h *HTTP) end(b *body) {
 	}
 }
 
-// write writes p, which is not empty, in steps.
+// write passes p, which must not be empty, to step in chunks of bodyStep bytes. cut aborts the transfer to a slow
+// client.
 func (h *HTTP) write(p []byte, step func([]byte) (int, error), cut func()) (n int, err error) {
 	b := &body{cut: cut, out: buffer{&p[0], len(p)}}
 	defer h.release(b)
@@ -161,7 +163,7 @@ func (a *response) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 // stream while its connection remains active. Between steps there is no limit.
 func (a *response) inTime(step func() error) error {
 	if !a.stream {
-		return step() // httpConn has a deadline
+		return step() // for HTTP/1.1, httpConn.Write sets the deadline
 	}
 	deadline := time.Now().Add(bodyTimeout)
 	a.control.SetWriteDeadline(deadline)
@@ -182,7 +184,7 @@ type requestBody struct {
 	stream  bool // HTTP/2
 	body    body
 	read    int
-	next    int // where the next step begins
+	next    int // value of read at which the deadline is extended next
 }
 
 func (r *requestBody) Read(p []byte) (int, error) {

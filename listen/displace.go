@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// A client's connections may be displaced if it has sent nothing on them for silentFor, and if it holds
-	// 1/greedyShare of the limit, or greedyLead more than twice as many as the new connection's client.
-	// The second rule covers a leak that many hosts share.
+	// At the connection limit, a connection that has been idle for silentFor may be closed to admit a new connection.
+	// Its address must hold at least Max/greedyShare connections, or at least 2n+greedyLead, where the new client's
+	// address holds n. The second rule covers a connection leak that many hosts share.
 	greedyShare = 4
 	greedyLead  = 16
 	silentFor   = 2 * time.Second

@@ -11,7 +11,7 @@ import (
 // Expiry is the end of validity of a certificate. The zero value stands for none.
 type Expiry struct {
 	Time time.Time
-	File string // contains the certificate
+	File string // the file that contains the certificate
 	CA   bool   // it is a root or intermediate CA
 }
 
@@ -33,7 +33,8 @@ type issuer struct {
 	file string
 }
 
-// firstExpiry ignores trusted CAs outside the own chains while another one outlasts them: bundles keep retired CAs.
+// firstExpiry computes the result of FirstExpiry. Among the trusted CAs outside this server's own chains, only the last
+// to expire counts, because CA bundles often keep retired CAs.
 func (c *Credentials) firstExpiry(m *material, trusted []*x509.Certificate) (first Expiry) {
 	var roots []issuer
 	for _, cert := range trusted {

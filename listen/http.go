@@ -48,8 +48,8 @@ type httpConn struct {
 	until atomic.Int64 // the write deadline, in nanoseconds since 1970
 }
 
-// Write gives a small response between one and two times bodyTimeout. Setting a
-// deadline costs a tenth of a write, so that one is kept for several responses.
+// Write allows between one and two times bodyTimeout for each bodyStep bytes. Setting a deadline costs a tenth of a
+// write, so several writes share the same deadline.
 func (c *httpConn) Write(p []byte) (int, error) {
 	if len(p) > bodyStep {
 		return c.http.write(p, c.Write, func() { c.Close() })
@@ -130,7 +130,7 @@ func (h *HTTP) Handler(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(&response{w, h, control, cut, stream}, r)
 		if stream {
-			control.SetWriteDeadline(time.Now().Add(bodyTimeout)) // for what is still buffered
+			control.SetWriteDeadline(time.Now().Add(bodyTimeout)) // limits the final flush of buffered data
 		}
 	})
 }

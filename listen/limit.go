@@ -16,10 +16,9 @@ import (
 // FileLimit returns how many files this process may open, which also limits its connections.
 func FileLimit() int { return host.FileLimit() }
 
-// Limit bounds the open connections of several listeners together, so that the process can
-// always open files for its data. At the limit, a new connection replaces the oldest one
-// whose client has made no request yet. If there is none, it replaces a silent one of the address
-// that holds most (displace.go), or else is refused.
+// Limit bounds the open connections of several listeners together, so that the process can always open files for its
+// data. At the limit, a new connection replaces the oldest connection without a request. Failing that, it replaces an
+// idle connection of the busiest address (displace.go), or is refused.
 type Limit struct {
 	// Immutable after the first Listen.
 	Max     int
@@ -80,12 +79,12 @@ type slot struct {
 	conn   net.Conn
 	host   netip.Addr    // invalid: not TCP
 	unused *list.Element // nil: the client has made a request
-	group  *metric.Gauge // the open connections to which it belongs
+	group  *metric.Gauge // the gauge that counts this connection
 	left   bool
 
 	ofHost    *list.Element
-	client    bool         // its listener leaves a reserve, so it is not a peer's
-	active    atomic.Int64 // when it last received data, since epoch
+	client    bool         // accepted by a listener with a Reserve, and so not a peer; may be closed when idle
+	active    atomic.Int64 // when the connection last received data, in nanoseconds since the variable epoch
 	displaced net.Addr     // address of the idle connection that this one replaced, or nil
 }
 
@@ -155,8 +154,8 @@ func (p *slot) keep() {
 	}
 }
 
-// Keep records that the client of an accepted connection has made a request: the connection
-// is no longer closed in favour of new ones.
+// Keep records that the client of an accepted connection has made a request. At the limit, the connection is then
+// closed only if it is idle and its address holds too many connections (see Limit).
 func Keep(c net.Conn) {
 	c = unwrap(c)
 	if secured, ok := c.(*tls.Conn); ok {

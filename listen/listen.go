@@ -33,7 +33,7 @@ import (
 	"github.com/kvorum/kvorum/metric"
 )
 
-// Pending holds connections whose clients have to do something first.
+// Pending is a bounded set of connections that wait for their client, for example to complete a handshake.
 type Pending = pending.Connections
 
 // NewPending returns a Pending for at most max connections.
@@ -60,8 +60,8 @@ type Options struct {
 	// Metrics count the bytes that clients send and receive. Default: not exported.
 	Metrics *metric.Registry
 
-	// Rejected is called for each connection that was not accepted, and with the
-	// address of the socket if accepting fails. Calls may be concurrent.
+	// Rejected is called for each connection that was not accepted, or was closed while idle to admit another. If
+	// accepting fails, it receives the address of the socket. Calls may be concurrent.
 	Rejected func(remote net.Addr, err error)
 }
 

@@ -80,7 +80,8 @@ func (s *secureSocket) Write(p []byte) (int, error) {
 	return offered + n, err
 }
 
-// ReadPooled returns one byte: TLS keeps the rest of its record for the next Read.
+// ReadPooled waits for data without holding a buffer, by reading a single byte. TLS keeps the rest of the record for
+// the next Read.
 func (s *secureSocket) ReadPooled(getBuffer func() []byte, putBuffer func()) (int, error) {
 	putBuffer()
 	if n, err := s.Read(s.first[:]); n == 0 {

@@ -51,8 +51,7 @@ type TLS struct {
 	// Closed is called for each connection that is closed because its certificate is no longer accepted.
 	Closed func(remote net.Addr, err error)
 
-	// Renew creates or replaces the files if necessary, before they are read. Default: only
-	// others change them.
+	// Renew creates or replaces the files if necessary, before they are read. It may be nil.
 	Renew func() error
 
 	// AutoDir contains the self-signed certificate for AutoHosts if there is no CertFile.
@@ -85,7 +84,7 @@ type Credentials struct {
 	mu struct {
 		sync.Mutex
 		checked time.Time // when the files were last checked
-		refused digest    // invalid contents that were reported
+		refused digest    // digest of the last invalid contents, so that they are reported only once
 	}
 }
 
@@ -180,7 +179,7 @@ func (c *Credentials) Client() *tls.Config {
 		VerifyConnection:   func(s tls.ConnectionState) error { return m.revoked.check(s.VerifiedChains) },
 	}
 	if m.client.Certificate != nil {
-		// Sent even if the server names other CAs, so that its error message can name this one.
+		// Send the certificate even if the server asks for other CAs, so that the server's error can name its issuer.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &m.client, nil }
 	}
 	return config
@@ -244,7 +243,7 @@ func (c *Credentials) check(m *material) *material {
 
 // file is the contents of a file, or the error of reading it.
 type file struct {
-	data    []byte // parse cleans them with pemfile.Clean
+	data    []byte // the raw contents, until parse applies pemfile.Clean
 	damaged error  // which blocks are left out, and why
 	err     error
 }
