@@ -27,7 +27,7 @@ type policy struct {
 	problem  string               // why the DNS role cannot be read
 }
 
-// updatePolicy reads the policy. While the cluster is down, the last one stays.
+// updatePolicy reloads m.policy from the store. While the cluster is down, the previous policy stays in effect.
 func (m *Module) updatePolicy(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -45,7 +45,7 @@ func (m *Module) updatePolicy(ctx context.Context) {
 					"and the user of a proxy must have it", "role", *name, "error", err)
 			}
 		} else if err != nil {
-			m.policy.CompareAndSwap(openPolicy, p) // authentication is enabled now, whatever the role permits
+			m.policy.CompareAndSwap(openPolicy, p) // the role is unreadable, but authentication is on: end open access
 			return
 		}
 		p.readable = slices.DeleteFunc(role.GetPerm(), func(p *authpb.Permission) bool {
@@ -80,7 +80,7 @@ type permits struct {
 	mu    sync.Mutex
 	known map[permitKey]permit
 
-	checks singleflight.Group // one change wakes many watchers with the same credentials
+	checks singleflight.Group // merges concurrent checks: one change wakes many watchers with the same credentials
 }
 
 type permitKey struct{ caller, service string }
@@ -125,7 +125,7 @@ func (m *Module) mayRead(r *coord.Request, name string) error {
 	if !known || (time.Since(last.checked) > policyInterval && !m.stale.Load()) {
 		timeout := requestTimeout
 		if known {
-			timeout = time.Second // an outage may have begun
+			timeout = time.Second // if the store is down, fall back to the cached decision quickly
 		}
 		_, err, _ := m.permits.checks.Do(name+" "+r.Caller, func() (any, error) {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), timeout)

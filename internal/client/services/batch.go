@@ -11,8 +11,8 @@ import (
 	"github.com/kvorum/kvorum/internal/client/kv"
 )
 
-// batches combines the lease renewals of concurrent heartbeats that have the same credentials. Most of the cost of a
-// renewal is that of waking goroutines on the way to the leader, which a batch does once.
+// batches combines the lease renewals of concurrent heartbeats that have the same credentials. A renewal's main cost is
+// waking goroutines on the way to the leader, which a batch does only once.
 //
 // The first heartbeat of a batch waits for others and then sends it. The wait grows with the number of recent
 // concurrent heartbeats, so a client that sends one after the other never waits.
@@ -21,7 +21,7 @@ type batches struct {
 	callers map[digest]*caller
 }
 
-// digest is the hash of a coord.Request.Caller, whose length the client chooses.
+// digest is the hash of a coord.Request.Caller. It bounds the size of map keys, since a client can make Caller long.
 type digest = [sha256.Size]byte
 
 // caller is the state of one set of credentials. It is guarded by batches.mu.
@@ -41,7 +41,7 @@ type batch struct {
 
 const (
 	batchLeasesMax = 256
-	batchWaitStep  = 500 * time.Microsecond // for each recent concurrent heartbeat
+	batchWaitStep  = 500 * time.Microsecond // wait added per recent concurrent heartbeat
 	batchWaitMax   = 5 * time.Millisecond
 	callersMax     = 10_000
 )
@@ -49,7 +49,8 @@ const (
 // sendBatch renews the leases of a batch.
 type sendBatch func(leases []int64) (kv.TTLs, error)
 
-// renew reports whether all leases were renewed. If they start a batch, it calls send.
+// renew adds leases to the open batch for credentials, and reports whether all of them were renewed. The call that
+// opens a batch also sends it, with send.
 func (s *batches) renew(ctx context.Context, credentials string, leases []int64, send sendBatch) bool {
 	key := sha256.Sum256([]byte(credentials))
 	s.mu.Lock()

@@ -22,8 +22,8 @@ type Service struct {
 	Revision  int64      // at least the revision of the service's last change
 	Instances []Instance // sorted by ID
 
-	// Routed are the instances that should get traffic: the passing ones, or else the silent ones. If all
-	// heartbeats stop at once, the network between the instances and the store is the more likely cause.
+	// Routed are the instances that should get traffic: the passing instances or, if there are none, the silent
+	// instances. If all heartbeats stop at once, a network fault is more likely than the failure of every instance.
 	Routed []Instance
 
 	targets struct {
@@ -58,7 +58,7 @@ func (s *Service) Count() map[Status]int {
 	return counts
 }
 
-// Down reports whether no instance is passing, for another reason than that all are drained.
+// Down reports whether no instance is passing, although at least one is not drained.
 func (s *Service) Down() bool {
 	counts := s.Count()
 	return counts[Passing] == 0 && counts[Drained] < len(s.Instances)
@@ -85,9 +85,9 @@ type entries struct {
 
 type entry struct {
 	stored
-	withdrawn *time.Time // when the catalog saw the deletion of the endpoint or the mark
+	withdrawn *time.Time // when the catalog last saw one of the instance's keys deleted
 
-	renewed atomic.Int64 // when this host last knew the lease of the record to be fresh, in seconds since 1970
+	renewed atomic.Int64 // when this host last saw the record written or renewed its lease, in Unix seconds
 }
 
 type waiters struct {

@@ -143,7 +143,7 @@ type consulFilter struct {
 	datacenter string // the datacenter to report for all instances
 }
 
-// consulList returns the handler of a blocking query, whose response format builds from the services.
+// consulList returns the handler of a Consul blocking query. format builds the response from the listed services.
 func (m *Module) consulList(format func([]*Service, consulFilter) any) func(*coord.Request) (any, error) {
 	return func(r *coord.Request) (any, error) {
 		filter, err := m.consulFilterOf(r)
@@ -178,7 +178,7 @@ func (m *Module) consulFilterOf(r *coord.Request) (consulFilter, error) {
 func (m *Module) consulPoll(r *coord.Request) (l listing, err error) {
 	q := query{name: strings.ToLower(r.PathValue("name")), consistent: r.Params.Has("consistent")}
 	if q.name != "" && !IsLabel(q.name) {
-		q.name = "_" // Consul allows more names; here, no such service has instances
+		q.name = "_" // valid in Consul but not here: substitute a name that has no instances
 	}
 	if q.since, err = r.Int("index", 0, 0, math.MaxInt64); err != nil {
 		return l, err

@@ -15,9 +15,9 @@ import (
 	"github.com/kvorum/kvorum/internal/client/view"
 )
 
-// Module serves services at a member or proxy. It follows all of them with one watch, as the host, and serves that
-// catalog to callers who may read it, also while the cluster is down. Until the catalog is loaded, and at a proxy
-// that may not read all services, each request reads the store itself.
+// Module serves service discovery at a member or proxy. It keeps a catalog of all services with one watch, under the
+// member's or proxy's own identity, and serves it to authorized callers even while the cluster is down. Until the
+// catalog is loaded, and at a proxy that may not read all services, each request reads the store itself.
 type Module struct {
 	// Drains replace Drain.Apply for some services, by name. Set it before serving the routes.
 	Drains map[string]DrainFunc
@@ -49,12 +49,12 @@ type DrainFunc func(context.Context, coord.Store, Drain) (Result, error)
 
 // New returns the module of a host.
 func New(host coord.Host) *Module {
-	host.Store = coord.NewStore(coord.WithReserve(host.Store.Conn)) // DNS depends on the catalog
+	host.Store = coord.NewStore(coord.WithReserve(host.Store.Conn)) // urgent calls: DNS needs the catalog
 	m := &Module{host: host, used: make(chan struct{}, 1), probe: make(chan struct{}, 1), tried: make(chan struct{})}
 	m.markTried = sync.OnceFunc(func() { close(m.tried) })
 	m.polls = view.NewPolls(host, 0, func(_ string, kvs []*mvccpb.KeyValue) *Catalog {
 		c := new(Catalog)
-		c.Apply(view.ResetTo(kvs, 0)) // each poll has its own revision
+		c.Apply(view.ResetTo(kvs, 0)) // revision 0: listFromStore sets the revision for each poll
 		return c
 	})
 	m.responses = view.NewResults[encodedListing]()

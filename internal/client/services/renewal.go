@@ -13,9 +13,9 @@ import (
 	"github.com/kvorum/kvorum/internal/client/kv"
 )
 
-// renewUnchanged handles the usual heartbeat, that of a passing instance whose registration is unchanged according
-// to the catalog: it renews the leases without reading the keys. It returns false if the heartbeat needs the full
-// treatment, which also reports any error. The store checks that the caller may write the keys of the leases.
+// renewUnchanged is the fast path for the heartbeat of a passing instance whose registration matches the catalog: it
+// renews the leases without reading the keys. If it returns false, the caller must call Heartbeat, which also reports
+// any error. The store checks that the client may write the keys of the leases.
 //
 // A catalog that lags can make a heartbeat miss a change made through another member a moment ago. The next
 // heartbeat corrects that.
@@ -41,7 +41,8 @@ func (m *Module) renewUnchanged(ctx context.Context, r *coord.Request, reg *Regi
 	return true
 }
 
-// recordRenewal is the time in seconds for which heartbeats skip the lease of the record, which lasts far longer.
+// recordRenewal is the time in seconds between renewals of a record's lease. That lease outlasts the endpoint's by
+// recordTTL, so most heartbeats can skip it.
 const recordRenewal = 30
 
 func (r *record) matches(reg *Registration) bool {
@@ -113,8 +114,8 @@ func (p *streams) put(caller string, s *stream) bool {
 	return true
 }
 
-// closeOld closes the idle streams, and those in use when they are returned. The store checks a token only when
-// a stream is opened.
+// closeOld closes the idle streams now, and the streams in use when they are returned. This forces tokens to be checked
+// again, which the store does only when a stream is opened.
 func (p *streams) closeOld() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -119,7 +119,7 @@ func (m *Module) put(r *coord.Request) (_ any, err error) {
 	if reg.Meta, err = ParsePairs("meta", r.Params["meta"]); err != nil {
 		return nil, err
 	}
-	if r.Params.Has("addr") && reg.Addr == "" { // probably an unset variable
+	if r.Params.Has("addr") && reg.Addr == "" { // probably an unset variable in the client's script
 		return nil, coord.Invalid("addr", "is empty; omit it for an instance without an address")
 	}
 	return m.write(r, func(ctx context.Context) (Result, error) {
@@ -228,11 +228,12 @@ type encodedListing struct {
 	response coord.Response
 }
 
-// respond returns the response for a listing. One change wakes all watchers of a service, so they share it. variant
-// must contain everything else that format depends on. format returns a result as for coord.Route.Serve.
+// respond returns the encoded response for a listing. It caches the response, because one change wakes all watchers of
+// a service. variant must contain everything besides l that format depends on. format returns a result as for
+// coord.Route.Serve.
 func (m *Module) respond(ctx context.Context, l listing, format func() any, variant ...any) (coord.Response, error) {
 	key := fmt.Appendf(nil, "%#v", variant)
-	for _, s := range l.services { // callers with other permissions do not displace each other's responses
+	for _, s := range l.services { // key by the visible services, so that callers with different permissions get separate entries
 		key = append(append(key, ' '), s.Name...)
 	}
 	showsListing := func(e encodedListing) bool {

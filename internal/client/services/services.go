@@ -217,7 +217,8 @@ func (s *stored) instance(id string, withdrawn *time.Time) (Instance, bool) {
 	if in.Addr == "" {
 		return in, true
 	}
-	// Any client with write permission can store any text, and templates put addresses into configuration files.
+	// Omit an instance with an invalid address: any client with write permission can store any text, and templates put
+	// addresses into configuration files.
 	var err error
 	in.Host, in.Port, err = splitAddr(in.Addr)
 	return in, err == nil

@@ -24,8 +24,9 @@ type Targets struct {
 // nameBytesMax is the length of the longest DNS name.
 const nameBytesMax = 253
 
-// Targets returns the targets with a tag in lower case, or all if it is empty. It returns nil if no instance of any
-// status has the tag, or one that ends with a dot and the tag: the name of such a suffix exists, but has no targets.
+// Targets returns the targets that have a tag, which must be in lower case, or all targets if tag is empty. It returns
+// nil if the DNS name does not exist, that is, if no instance of any status has the tag. An instance tagged "a.b" also
+// makes "b" exist, without targets.
 func (s *Service) Targets(tag string) *Targets {
 	s.targets.Do(s.indexTargets)
 	t := s.targets.byTag[tag]
@@ -58,7 +59,7 @@ func (s *Service) indexTargets() {
 	s.targets.byTag = byTag
 }
 
-// add adds an instance, unless t is nil or the instance has the same tag twice.
+// add appends an instance, unless t is nil or the instance was just added, as happens if it has the same tag twice.
 func (t *Targets) add(in *Instance) {
 	if t != nil && (len(t.Instances) == 0 || t.Instances[len(t.Instances)-1] != in) {
 		t.Instances = append(t.Instances, in)
