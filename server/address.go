@@ -19,10 +19,10 @@ const (
 
 // followAddress has the cluster record the address of this member if it has moved since its last run.
 //
-// The settings may be older than the recorded address: after "member update", they often stay as they were. So
-// the recorded one is replaced only if no member reaches this one there, but one does at the address in the
-// settings. From then on that one works, so the two never alternate. An address that an operator records while
-// this member runs takes precedence.
+// The configured address may be outdated, because operators often leave it unchanged after "member update". So the
+// recorded address is replaced only if no peer reaches this member there, and some peer reaches it at the configured
+// address. The recorded address then works, so the two never alternate. An address that an operator records while this
+// member runs takes precedence.
 func (s *Server) followAddress(ctx context.Context) {
 	recorded := func() []string {
 		own, _ := s.member.View().Member(state.MemberID(s.dir.Identity.Member))
@@ -72,7 +72,8 @@ func (s *Server) followAddress(ctx context.Context) {
 	}
 }
 
-// takenOver reports whether another member has moved to an address, and left its own to this one.
+// takenOver reports whether another member is now recorded with the peer URLs urls, as after two members have exchanged
+// addresses.
 func (s *Server) takenOver(urls []string) bool {
 	return slices.ContainsFunc(s.member.View().Members(), func(m state.Member) bool {
 		return uint64(m.ID) != s.dir.Identity.Member && slices.Equal(m.PeerURLs, urls)

@@ -21,7 +21,7 @@ import (
 var errSwapNeedsPeerFlags = errors.New("the cluster has several members: start this one with the peer URLs and " +
 	"certificates that etcd had")
 
-// convertEtcdData replaces the data of etcd in the data directory by that of the same member.
+// convertEtcdData converts an etcd member's data directory in place, keeping its member and cluster IDs.
 func (s *Server) convertEtcdData(ctx context.Context, dial DialFunc) error {
 	settings := *s.Settings
 	settings.DataDir = filepath.Join(settings.DataDir, datadir.Member) // for self-signed certificates
@@ -84,7 +84,7 @@ func (s *Server) reportUnfinishedSwap() {
 	case s.member.BriefFacts().DiskMissing > 0:
 		s.log.Warn("this member needs more free space to finish the swap, and continues once it has that",
 			"data-dir", s.dir.Path, "missing-bytes", s.member.BriefFacts().DiskMissing)
-	case s.hasLeader(): // A snapshot is in transit.
+	case s.hasLeader(): // There is a leader, so this member is only waiting for its snapshot.
 		s.progress()
 	case v.Index == 0:
 		s.log.Warn("the member that has taken over from etcd has not sent its data", "peer-url", id.Source, "remedy",

@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	// A hold lasts for holdMin, and as long as a copy of the data takes at copyBytesPerSecond.
+	// A hold (see copyGuard) lasts for holdMin plus the time to copy the data at copyBytesPerSecond.
 	holdMin            = 5 * time.Second
 	copyBytesPerSecond = 20 << 20
 
-	// A hold ends early when the disk has lost holdBytesMax, or one part in holdDiskPart of its free space. Then there
-	// is none for holdRest, in which the log releases its files.
+	// A hold ends early once free disk space has dropped by holdBytesMax, or by the fraction 1/holdDiskPart. No new
+	// hold begins for holdRest, so that the log can delete its old files.
 	holdBytesMax = 4 << 30
 	holdDiskPart = 4
 	holdRest     = time.Minute
@@ -131,7 +131,7 @@ func (g *copyGuard) dataBytes() (sum int64) {
 	return sum
 }
 
-// removeDeferred removes the names that holds have kept, even if one is in progress.
+// removeDeferred carries out all deferred removals, even during a hold.
 func (g *copyGuard) removeDeferred() {
 	g.mu.Lock()
 	deferred := g.mu.deferred
@@ -178,7 +178,8 @@ func (g *copyGuard) Remove(name string) error {
 	return g.FS.Remove(name)
 }
 
-// Rename keeps the temporary names of log segments, which are never used again.
+// Rename renames a file. During a hold, it hard-links a temporary log segment instead, and removes the old name later.
+// That is safe because such names are never reused.
 func (g *copyGuard) Rename(from, to string) error {
 	segment := filepath.Ext(from) == ".spare" || (filepath.Ext(from) == ".new" && filepath.Ext(to) == ".wal")
 	if segment && g.holds() && g.FS.Link(from, to) == nil {

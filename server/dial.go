@@ -64,9 +64,9 @@ func encrypt(ctx context.Context, conn net.Conn, rules *tls.Config) (net.Conn, e
 	return secured, nil
 }
 
-// newPeerDialer returns a dialer for peer URLs. It refuses clear text if this
-// member's own peer port does: without TLS, the other side has not proved that it
-// is a member. On the same machine, it need not.
+// newPeerDialer returns a dialer for peer URLs. It refuses clear text if this member's own peer port does, because
+// without TLS the other side cannot prove that it is a member. Loopback addresses are exempt if the cluster issues its
+// own certificates.
 func newPeerDialer(s *config.Server, l *listeners) dialer {
 	dial := newDialer(l.dial, l.peerCredentials)
 	return func(ctx context.Context, address string) (net.Conn, error) {

@@ -19,10 +19,10 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// A first member that has lost its disk has lost the CA too. It creates a new one, so the members of its cluster
-// reject its certificate, and it has no means to authenticate them. Any host could imitate their calls, and so they
-// must never stop a member. They can only prevent a bootstrap, when there is no member and no data yet. After that
-// they are reported.
+// A member that bootstrapped a cluster and then lost its disk has lost the CA too, and creates a new CA. Its former
+// peers keep dialing it and reject its certificate. These failed handshakes are unauthenticated and any host could
+// imitate them, so they never stop a running member. They only prevent a bootstrap, when there is no data yet; later
+// they are just reported.
 
 const (
 	// bootstrapWait is how long a server with a new CA waits for calls before it bootstraps a cluster. Members dial a
@@ -56,7 +56,7 @@ func newForeignCallers(s *config.Server, log *slog.Logger) *foreignCallers {
 	return x
 }
 
-// observing returns a listen.Options.Rejected that records such callers, and then calls next.
+// observing returns a listen.Options.Rejected callback that records callers that trust another CA, and then calls next.
 func (x *foreignCallers) observing(next func(net.Addr, error)) func(net.Addr, error) {
 	return func(remote net.Addr, err error) {
 		if host, _, notTCP := net.SplitHostPort(remote.String()); notTCP == nil && rejectedByMember(err) {
@@ -105,7 +105,8 @@ func (x *foreignCallers) hosts() string {
 	return strings.Join(slices.Sorted(maps.Keys(x.mu.last)), ", ")
 }
 
-// suspecting returns hosts if the view may be that of a second cluster, and otherwise "".
+// suspecting returns x.hosts() if this member may have bootstrapped a second cluster by accident: it has always been
+// the only member of a bootstrapped cluster. Otherwise it returns "".
 func (x *foreignCallers) suspecting(v *state.View) string {
 	if len(v.Members()) != 1 || len(v.RemovedMembers()) > 0 || v.Lineage.Origin != lineage.Bootstrapped {
 		return ""

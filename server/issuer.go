@@ -25,7 +25,7 @@ import (
 type issuer struct {
 	// Immutable.
 	dir     string
-	witness bool // it has the key of the CA only until members can sign its certificate
+	witness bool // this member is a witness, which keeps the CA's key only until members can sign its certificate
 
 	member atomic.Pointer[certificate.Member] // the identity and hosts to put in the certificate
 	files  sync.Mutex                         // held while the files in dir are changed
@@ -65,7 +65,7 @@ func openIssuer(ctx context.Context, s *config.Server, id bootstrap.Identity, di
 	}
 	switch {
 	case !missing:
-	case id.Restored: // it begins a new cluster, even if it still has the flags with which it joined the former one
+	case id.Restored: // a restored member starts a new cluster, even if it still has its old --join flags
 		_, err = certificate.CreateAuthority(dir, time.Now())
 	case s.Witness && (keyless || s.JoinToken != ""):
 		err = enrollWitness(ctx, s, id, enrollOptions(s, dial, log))
@@ -96,8 +96,8 @@ func enrollOptions(s *config.Server, dial DialFunc, log *slog.Logger) bootstrap.
 	}
 }
 
-// storeCAFile copies --authority-file to dir, unless the stored CA, which may be nil, has replaced it or is
-// the same. During a rotation, only the stored one trusts the former CA.
+// storeCAFile copies the CA in --authority-file to dir, unless the stored CA (which may be nil) is the same CA or its
+// successor. Overwriting the stored CA during a rotation would end the trust in the former CA.
 func storeCAFile(dir, file string, stored *certificate.Authority) error {
 	given, err := certificate.ReadAuthority(file)
 	if err == nil && (stored == nil || (!stored.Succeeds(given) && !stored.Same(given))) {
@@ -141,7 +141,8 @@ func (a *issuer) issue(rules *listen.TLS) {
 	rules.Renew = a.renew
 }
 
-// renew signs a new certificate if one is due. A witness without the key gets its own from the members.
+// renew signs a new certificate for this member if one is due. It does nothing on a witness without the CA's key: see
+// renewWitness.
 func (a *issuer) renew() error {
 	a.files.Lock()
 	defer a.files.Unlock()
@@ -155,9 +156,8 @@ func (a *issuer) renew() error {
 	return ca.RenewMember(*a.member.Load(), time.Now())
 }
 
-// verifyMember returns an error unless the certificate of a connection names a member. On the
-// same machine none is needed with trustLocal, nor in clear text, which is used only where
-// one of the two members permits it.
+// verifyMember returns an error unless the peer's certificate names the member id. A loopback connection needs no
+// certificate if trustLocal is set, or if it is in clear text, which one of the two members must have permitted.
 func verifyMember(conn net.Conn, id uint64, trustLocal bool) error {
 	state, secured := listen.ConnectionState(conn)
 	if len(state.VerifiedChains) == 0 {

@@ -76,7 +76,7 @@ func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genes
 			WaitingBytes:  memory.PendingWrites,
 			Core: replica.CoreOptions{
 				ElectionTicks: int(s.ElectionTimeout / s.HeartbeatInterval), NoPreVote: !s.PreVote,
-				NoSuspicion: s.ElectionTimeout > time.Second, // raised above the default, to tolerate pauses
+				NoSuspicion: s.ElectionTimeout > time.Second, // the operator raised the timeout to tolerate pauses
 			},
 			Log: replica.LogOptions{
 				KeepEntries:  int(min(s.SnapshotCatchUpEntries, math.MaxInt32)),
@@ -156,7 +156,7 @@ func followSource(s *config.Server, log *slog.Logger) (*clientv3.Config, error) 
 	if len(s.Follow.Endpoints) == 0 {
 		return new(clientv3.Config), nil
 	}
-	spec := &clientv3.ConfigSpec{Endpoints: s.Follow.Endpoints, Secure: &clientv3.SecureConfig{InsecureTransport: true}} // unless the URLs say https
+	spec := &clientv3.ConfigSpec{Endpoints: s.Follow.Endpoints, Secure: &clientv3.SecureConfig{InsecureTransport: true}} // clear text, unless the URLs say https
 	if s.Follow.User != "" {
 		user, password, both := strings.Cut(s.Follow.User, ":")
 		if !both {
@@ -271,7 +271,7 @@ func apiOptions(s *config.Server, metrics *metric.Registry, log *slog.Logger) (a
 	}, nil
 }
 
-// initialMemberNames returns the names of the members in --initial-cluster by ID. Members publish theirs once there
+// initialMemberNames returns the names in --initial-cluster by member ID. The replicated state has no names until there
 // is a quorum.
 func initialMemberNames(s *config.Server) map[uint64]string {
 	names := map[uint64]string{}
@@ -322,8 +322,8 @@ func rpcOptions(s *config.Server, messageBytesMax int, metrics *metric.Registry)
 // the leader is gone and to elect another, and five seconds more.
 func requestTimeout(s *config.Server) time.Duration { return 5*time.Second + 2*s.ElectionTimeout }
 
-// leaseSecondsMin is longer than it takes to notice that the leader is gone and to
-// elect another.
+// leaseSecondsMin returns the minimum lease TTL in seconds: 1.5 election timeouts, rounded up, so that a lease outlasts
+// an election.
 func leaseSecondsMin(election time.Duration) int64 {
 	return int64((election*3/2 + time.Second - 1) / time.Second)
 }

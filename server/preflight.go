@@ -54,9 +54,9 @@ func checkAppendable(name, dataDir string) error {
 	info, err := os.Stat(name)
 	flags := os.O_RDWR
 	switch _, noDataDir := os.Stat(dataDir); {
-	case err == nil && !info.Mode().IsRegular() && !info.IsDir(): // Closing a pipe would end its reader.
+	case err == nil && !info.Mode().IsRegular() && !info.IsDir(): // Do not open a pipe: closing it would send EOF to its reader.
 		return nil
-	case err != nil && noDataDir != nil: // Creating the data directory may create that of the file.
+	case err != nil && noDataDir != nil: // The file's directory may be created along with the data directory.
 		return nil
 	case err != nil:
 		flags |= os.O_CREATE | os.O_EXCL

@@ -45,7 +45,7 @@ func (s *Server) apply(start, from, to *config.Server) {
 	s.member.SetHoldFormat(to.HoldFormat)
 
 	if s.level != nil {
-		s.level.Set(min(from.Log.MinLevel(), to.Log.MinLevel(), slog.LevelInfo)) // the lines below are logged
+		s.level.Set(min(from.Log.MinLevel(), to.Log.MinLevel(), slog.LevelInfo)) // so that the messages below appear at any log level
 		defer func() { s.level.Set(to.Log.MinLevel()) }()
 	}
 	for _, c := range config.Changes(from, to) {

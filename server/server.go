@@ -35,8 +35,8 @@ import (
 	"github.com/kvorum/kvorum/tracing"
 )
 
-// A server should stop within 1.5 s. These phases may take the time below; the
-// last messages to other members and the last flush need the rest.
+// A server should stop within 1.5 s. These timeouts limit the first phases of a shutdown, and leave the remaining time
+// for the last messages to other members and the last flush.
 const (
 	transferTimeout = 500 * time.Millisecond // time limit of the leadership transfer
 	drainTimeout    = 600 * time.Millisecond // time limit for calls in progress to finish
@@ -63,8 +63,8 @@ type Options struct {
 	// its timeout for the start. Default: none.
 	Progress func()
 
-	// Reloads delivers changed settings to a server that serves. It applies those that can be changed
-	// then, and reads its certificates again.
+	// Reloads delivers changed settings to a running server, which applies those that need no restart and reloads its
+	// certificates.
 	Reloads <-chan *config.Server
 	Level   *slog.LevelVar // the level of Logger, which a reload changes; default: none
 
@@ -259,7 +259,7 @@ func (s *Server) run(ctx context.Context) error {
 	}
 	if errors.As(err, new(*member.AccidentError)) {
 		err = s.dir.Remedy(s.Settings, err)
-		s.keepEtcdLayout() // links the file that keeps the member from starting again
+		s.keepEtcdLayout() // Remedy may have written the file datadir.Stopped, which needs a link
 	}
 	return err
 }
@@ -354,7 +354,7 @@ func (s *Server) serve(ctx context.Context) error {
 	}
 	cancel()
 
-	// Watches have no end of their own. All other calls in progress may finish.
+	// Watches never finish, so end them now. All other calls in progress may finish.
 	stopAPI()
 	s.member.Hub().Close()
 	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
@@ -368,8 +368,8 @@ func (s *Server) serve(ctx context.Context) error {
 	return g.Wait()
 }
 
-// publish writes this member's name and client URLs to the cluster's state, and its
-// peer URLs if their port is a new one.
+// publish writes this member's name and client URLs to the cluster's state. It also updates the peer URLs if the system
+// chose the port, or if they are outdated in a single-member cluster.
 func (s *Server) publish(ctx context.Context) error {
 	id, peerURLs := s.dir.Identity.Member, s.Settings.InitialAdvertisePeerURLs.Strings()
 	own, ok := s.member.View().Member(state.MemberID(id))
@@ -422,8 +422,8 @@ func (s *Server) propose(ctx context.Context, kind state.Kind, request proto.Mes
 	return nil
 }
 
-// proposeOnce proposes a command. The barrier makes sure that no snapshot arrives in between: a
-// command that is part of it has no outcome here.
+// proposeOnce catches up with the leader, and then proposes a command. Without the barrier, this member could receive
+// the command as part of a snapshot, and would never learn its outcome.
 func (s *Server) proposeOnce(ctx context.Context, command []byte) (state.Outcome, error) {
 	if err := s.member.Barrier(ctx); err != nil {
 		return state.Outcome{}, err

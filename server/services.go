@@ -70,7 +70,7 @@ func (s *Server) newServices() (*services, error) {
 func (v *services) serve(g *errgroup.Group) {
 	for _, l := range v.grpcListeners {
 		g.Go(func() error {
-			if err := v.grpc.Serve(l); !errors.Is(err, rpc.ErrStopped) { // stopped before it began to serve
+			if err := v.grpc.Serve(l); !errors.Is(err, rpc.ErrStopped) { // ErrStopped only means that shutdown began before Serve
 				return err
 			}
 			return nil
@@ -109,7 +109,7 @@ func (v *services) drain(ctx context.Context, writing func() bool) bool {
 		return true
 	case <-ctx.Done():
 	}
-	const interval = 20 * time.Millisecond // also the time for the last responses
+	const interval = 20 * time.Millisecond // polling interval, and the time allowed for sending the last responses
 	end := time.Now().Add(writesTimeout)
 	for again := writing(); again && time.Now().Before(end); {
 		again = writing()

@@ -22,7 +22,7 @@ func (s *Server) planStart(ctx context.Context, dial DialFunc) (*bootstrap.Start
 	if err := checkFiles(s.Settings); err != nil {
 		return nil, err
 	}
-	if start.HasData() { // Nothing changes before the listeners are open.
+	if start.HasData() { // No need to check the ports: this start changes no file before they are open.
 		return start, nil
 	}
 	if err := cmp.Or(checkPorts(ctx, s.Settings)...); err != nil || start.Action != startup.Convert {
@@ -73,7 +73,8 @@ func (s *Server) openMember(
 	if forced && !options.ForceNew {
 		s.log.Warn("--force-new-cluster has no effect: it was applied already, or there was no data. Remove the flag. It takes effect again only after one start without it", "data-dir", s.dir.Path)
 	}
-	// Recorded afterwards: after a crash in between, opening again does no harm.
+	// Save the identity only after the storage is open. After a crash in between, the next start safely repeats the
+	// open.
 	id := s.dir.Identity
 	id.Started, id.Forced, id.ForcedAt, id.Certified = true, forced, "", s.Settings.PeerTLS.Cluster
 	if forced {

@@ -51,7 +51,7 @@ func (p *swapPorts) servePeers(ctx context.Context, h http.Handler) (err error) 
 	if l.peers, err = listenForPeers(ctx, p.settings, l, l.limit, p.log); err != nil {
 		return err
 	}
-	l.peers.Matching().Close() // Members that have taken over already must wait until this one joins.
+	l.peers.Matching().Close() // Reject the peer protocol: converted members must wait until this member joins.
 	p.serve(h, l.peers.Others())
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 // enrollWitness gets the certificate with which a witness can ask to be added. If the cluster may still have or get
 // members of an earlier version, it gets the key of the CA instead.
 func enrollWitness(ctx context.Context, s *config.Server, id bootstrap.Identity, o bootstrap.EnrollOptions) error {
-	if id.Started && !id.Removed { // its files are lost
+	if id.Started && !id.Removed { // an existing witness that has lost its certificate files
 		return bootstrap.CertifyWitness(ctx, o, id.Member, nil, true)
 	}
 	if own, err := certificate.OpenWitness(o.Dir); err == nil && own.ID == 0 && o.Token == "" {
@@ -52,8 +52,8 @@ func (s *Server) identifyWitness(ctx context.Context) error {
 // certificate is due at once.
 const witnessRenewalPause = time.Hour
 
-// renewWitness gets a new certificate if one is due, or if the witness still has the key of the CA and no rollback
-// can need it.
+// renewWitness requests a new certificate from the members if one is due. A witness that still has the CA's key
+// exchanges it for a certificate once the data format rules out a downgrade to a version that needs the key.
 func (s *Server) renewWitness(ctx context.Context) error {
 	a, view := s.listeners.issuer, s.member.View()
 	own, hasKey := certificate.OpenWitness(a.dir)
