@@ -110,8 +110,8 @@ func missing(members []state.Member, running func(state.MemberID) bool) string {
 		strings.Join(down, ", "), down[0])
 }
 
-// replaces reports whether m is the member that has run at the URLs of this one, whose data
-// are lost.
+// replaces reports whether the request asks to replace m: a member that ran at the same peer URLs and has lost its
+// data.
 func (q joinRequest) replaces(m state.Member) bool {
 	mayReplace := q.Replace && (m.Name != "" || q.Rejoin)
 	return mayReplace &&

@@ -33,7 +33,7 @@ type Conversion struct {
 
 const (
 	stagingName   = "converting" // the directory that Stage writes
-	supportsName  = "supports"   // a file within the fence with a member ID in hexadecimal
+	supportsName  = "supports"   // a file in the fence directory with the member ID passed to Fence, in hexadecimal
 	candidacyName = "candidacy"  // a file within the fence with the takeover.Report of the staged files
 )
 
@@ -74,7 +74,7 @@ func (c *Conversion) Close() error {
 	return errors.Join(err, c.dir.Close())
 }
 
-// Discard deletes the staged files. The identity goes first, so that a part is never taken for the whole.
+// Discard deletes the staged files. It deletes the identity first, so that files left by a crash do not look complete.
 func (c *Conversion) Discard() error {
 	if err := removeIfExists(filepath.Join(c.staging(), datadir.Identity)); err != nil {
 		return err
@@ -84,7 +84,7 @@ func (c *Conversion) Discard() error {
 
 func (c *Conversion) staging() string { return filepath.Join(c.dir.Path, stagingName) }
 
-// Stage is Fill for the files that Commit is to use. It replaces those of an earlier call.
+// Stage writes the converted data to the staging directory, as Fill does. It replaces any data staged earlier.
 func (c *Conversion) Stage(id Identity, load func(*state.Machine, *state.Loader) error) error {
 	if err := c.Discard(); err != nil {
 		return err
@@ -121,7 +121,7 @@ func (c *Conversion) Fenced() (fenced bool, supports uint64, err error) {
 	if err != nil {
 		return false, 0, fmt.Errorf("read %s: %w", fence, err)
 	}
-	// The process that has written it may have crashed before its syncs.
+	// Sync the fence, because the process that wrote it may have crashed before syncing it.
 	return true, supports, errors.Join(durable.SyncDir(fence), durable.SyncDir(c.logDir))
 }
 
@@ -185,7 +185,8 @@ func (c *Conversion) run(steps []func() error) error {
 	return durable.SyncDir(c.dir.Path)
 }
 
-// keptFor returns the directory for the files of etcd that belongs to one with committed files.
+// keptFor returns the directory to which etcd's files are moved. Its name has the same timestamp as the directory
+// converted.
 func keptFor(converted string) string {
 	time := strings.TrimPrefix(filepath.Base(converted), datadir.Converted)
 	return filepath.Join(filepath.Dir(converted), replacedPrefix+time)

@@ -43,7 +43,7 @@ type DataDir struct {
 	Identity Identity // zero if the directory is new
 
 	lock       *os.File
-	lockBefore *string // the content that Close restores; nil if this process has not written the file
+	lockBefore *string // the lock file's previous content, which Close restores; nil if this process has not written the file
 }
 
 // Identity is the member and the cluster that a data directory belongs to.
@@ -171,7 +171,7 @@ func lockDataDir(path string) (*DataDir, error) {
 
 	d := &DataDir{Path: path}
 	if _, err := os.Stat(filepath.Join(path, reserveName)); err == nil {
-		d.useReserve() // the lock file needs space, too
+		d.useReserve() // if the disk is full, free the reserve so that the lock file can be written
 	}
 	if err := d.acquire(); err != nil {
 		return nil, err
@@ -288,8 +288,8 @@ func (d *DataDir) lockFile(f *os.File, lock func(*os.File) error) error {
 	return fmt.Errorf("lock %s: %w", f.Name(), err)
 }
 
-// describeProcess describes the holder of a lock. Its ID is that of another process, or of none, if the holder runs in
-// another PID namespace. So the process is named only if it has the lock file open.
+// describeProcess describes the holder of a lock, given the PID in the lock file. A PID from another namespace may
+// match an unrelated process here, so the command is named only if that process has the lock file open.
 func describeProcess(holder, lock string) string {
 	pid := strings.TrimSpace(holder)
 	if pid == "" {
@@ -357,7 +357,7 @@ func (d *DataDir) read() error {
 	if d.Identity.Member == 0 || d.Identity.Cluster == 0 {
 		return d.damaged("damaged (no member or cluster ID): restore it")
 	}
-	// Without this field, the member would be taken for one that has never run.
+	// Require the field "started": if it were missing, the member would appear never to have run.
 	var required struct{ Started *bool }
 	if json.Unmarshal(text, &required) != nil || required.Started == nil {
 		return d.damaged("damaged (it does not say whether the member has run): restore it")
@@ -365,7 +365,7 @@ func (d *DataDir) read() error {
 	return nil
 }
 
-// damaged returns the error for an identity that cannot be read. how continues "FILE is".
+// damaged returns the error for an unreadable identity file. how is inserted into "FILE is HOW from a copy".
 func (d *DataDir) damaged(how string) error {
 	return identityError{fmt.Errorf("%s is %s from a copy, or move the directory away and let the member join again. "+
 		"To save the data, run: kvorum recover %s --data-dir NEW-DIRECTORY", d.identityFile(), how, shell.Quote(d.Path))}

@@ -54,7 +54,7 @@ func readLayout(dataDir string) (etcdData bool, err error) {
 	switch {
 	case err == nil:
 		return true, nil
-	case isAbsent(err), datadir.HasOwn(dataDir, datadir.Identity): // Such a member does not use the subdirectory.
+	case isAbsent(err), datadir.HasOwn(dataDir, datadir.Identity): // With an identity at the top, "member" is unused.
 		return datadir.UnfinishedConversion(dataDir) != "", nil
 	case errors.Is(err, fs.ErrPermission):
 		return false, otherOwner(dataDir, err)

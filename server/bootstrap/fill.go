@@ -151,7 +151,7 @@ func (d *DataDir) checkFree(dataDir string) error {
 	d.Identity = Identity{}
 	names, err := d.content()
 	if err == nil && len(names) > 0 {
-		_ = d.read() // fails for an unfinished identity, too
+		_ = d.read() // sets d.Identity.Unfinished although it returns an error in that case
 	}
 	if err != nil || (len(names) > 0 && !d.Identity.Unfinished) {
 		return fmt.Errorf("data-dir %q not empty or could not be read: choose another one", dataDir)

@@ -23,7 +23,8 @@ func MayForce(ctx context.Context, o Options) error { return MayContinueAlone(ct
 // is the membership stored in its data.
 //
 // While a majority of voters runs, the cluster continues without this member, so there would be two clusters. With
-// --initial-cluster-state=auto, all members usually share their settings, so each one with data would create its own.
+// --initial-cluster-state=auto, all members usually share their flags, so every member with data would force its own
+// cluster. In that mode, no other reachable member may have data.
 func MayContinueAlone(ctx context.Context, o Options, own Identity, members []state.Member) error {
 	o.Handler.waiting.Store(&waiting{name: o.Settings.Name})
 	defer o.Handler.waiting.Store(nil)

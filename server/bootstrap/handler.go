@@ -150,9 +150,9 @@ func (o HandlerOptions) afterRecovery(next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// stopEtcd makes an etcd member exit that has missed the takeover. It can never have a leader again, but its clients
-// would stay connected, miss all events and lose their leases. etcd requests a stream of messages from each peer, and
-// exits without changing its data if that is gone.
+// stopEtcd makes an etcd member exit if it has missed the takeover. It can never have a leader again, but its clients
+// would stay connected, miss all events and lose their leases. etcd requests a message stream from each peer, and exits
+// without changing its data if the response is 410 Gone.
 //
 // A member without a quorum never does so: the others may have been rolled back, and etcd may be serving again.
 func (o HandlerOptions) stopEtcd(w http.ResponseWriter, r *http.Request) {
@@ -165,7 +165,7 @@ func (o HandlerOptions) stopEtcd(w http.ResponseWriter, r *http.Request) {
 	}
 	o.Logger.Warn("stopping etcd on a member, so that its clients move to the others; start kvorum there, "+
 		"and keep its data directory although etcd asks you to delete it", "peer-id", strconv.FormatUint(id, 16))
-	w.Header().Set(versionHeader, r.Header.Get(versionHeader)) // etcd ignores the status of an older version
+	w.Header().Set(versionHeader, r.Header.Get(versionHeader)) // echo the version: etcd ignores the status from an older peer
 	http.Error(w, "kvorum has taken over this cluster", http.StatusGone)
 }
 

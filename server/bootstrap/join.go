@@ -124,8 +124,8 @@ func (j *joiner) run(ctx context.Context) (Identity, error) {
 	}
 }
 
-// conflict returns the error for the reason why a member does not add this one. Members of all versions describe a
-// lost data directory with the same words, but cannot name the command for this machine.
+// conflict converts a member's reason for rejecting the join into an error. If the reason is a lost data directory,
+// which all versions describe with the same words, it substitutes advice with this machine's paths.
 func (j *joiner) conflict(reason string) error {
 	if before, _, lost := strings.Cut(reason, emptyDirectory); lost {
 		reason = before + emptyDirectory + ": " + lostAdvice(j.Settings.DataDir, j.Settings.Join)

@@ -12,7 +12,7 @@ import (
 // OldData returns the absolute paths of the data that a rejoin, restore, repair or import has left in the data
 // directory or in the directory of the log. The member does not use them.
 func (d *DataDir) OldData(logDir string) (paths []string, err error) {
-	dirs := []string{d.Path, logDir, filepath.Join(d.Path, datadir.Table)} // a rejoin keeps old data on their volume
+	dirs := []string{d.Path, logDir, filepath.Join(d.Path, datadir.Table)} // each may be a separate volume with its own old data
 	for _, dir := range slices.Compact(dirs) {
 		if dir, err = filepath.Abs(dir); err != nil {
 			return nil, err

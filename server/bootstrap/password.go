@@ -19,8 +19,8 @@ const (
 	rejectedSuffix   = ".rejected" // marks the file with the reason for a rejection
 )
 
-// RequestRootPassword makes the server of a data directory set the password of root to one with this bcrypt hash.
-// The server may be running. own is called with the name of the file before the server can see it.
+// RequestRootPassword asks the server of a data directory, which may be running, to set root's password to a bcrypt
+// hash. own is called with the request file's name before the server can see the file, so that it can set the owner.
 func RequestRootPassword(dataDir string, hash []byte, own func(file string) error) error {
 	dataDir = datadir.Find(dataDir)
 	name := filepath.Join(dataDir, rootPasswordName)

@@ -46,7 +46,7 @@ func Promote(ctx context.Context, o PromoteOptions) {
 		case <-time.After(promoteInterval):
 		}
 	}
-	for ctx.Err() == nil && o.Learner() { // the leader applies the promotion first
+	for ctx.Err() == nil && o.Learner() { // wait until this member has applied the promotion too
 		time.Sleep(time.Millisecond)
 	}
 }

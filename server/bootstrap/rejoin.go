@@ -92,7 +92,7 @@ func RequestRejoin(path string, join []string, token string) (kept string, err e
 func (d *DataDir) requestRejoin(join []string, token string) (rejoinRequest, error) {
 	r := rejoinRequest{Join: join, Token: token, Kept: newName(replacedPrefix)}
 	if earlier, err := readRejoin(d.Path); err == nil && earlier != nil && !earlier.Emptied {
-		r.Kept = earlier.Kept // it may contain a part of the data already
+		r.Kept = earlier.Kept // an interrupted rejoin may already have moved data there
 	}
 	return r, r.save(d.Path)
 }
@@ -134,8 +134,8 @@ func (d *DataDir) readUnlessReplaced() error {
 	return d.read()
 }
 
-// Adopt gives the directory the identity that Begin has returned. If the directory has the data of a former member,
-// the cluster has replaced that one by now, so Adopt sets the data aside.
+// Adopt stores the identity that Begin has returned. It first sets aside the data of a former member, which the cluster
+// has replaced by now.
 func (d *DataDir) Adopt(o Options, id Identity) error {
 	r, err := readRejoin(d.Path)
 	switch {

@@ -20,7 +20,8 @@ import (
 const (
 	rollbackName = datadir.Replacing + "rollback"
 
-	// The file asideName within it names the directory for the data of kvorum. It is deleted once that data is there.
+	// asideName is a file in rollbackName that names the directory to which kvorum's data is moved. It is deleted after
+	// the move.
 	asideName = "aside"
 )
 
@@ -127,7 +128,7 @@ func (c *Conversion) planRollback(check func(etcdDir string) error) (steps []fun
 func (c *Conversion) checkKept(check func(etcdDir string) error) (string, error) {
 	for _, kept := range slices.Backward(datadir.SetAside(c.dir.Path)) {
 		if datadir.HasEtcdData(kept) {
-			// The check reads the data of kvorum, for which it takes the lock itself.
+			// Release the lock during check, which takes the lock itself to read kvorum's data.
 			if err := cmp.Or(c.dir.Close(), check(kept)); err != nil {
 				return "", err
 			}

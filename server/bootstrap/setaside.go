@@ -141,9 +141,9 @@ func CheckStopped(path string) error {
 // accepts it. It returns the path of that directory, or "" if there was no content, and a
 // function that moves everything back.
 //
-// The first step marks the data directory as unfinished, so no server starts on it until Fill
-// is done. After a crash, SetAside continues where it was interrupted. If Fill was interrupted, the
-// earlier content is that from before.
+// The first step marks the data directory as unfinished, so no server starts on it until Fill is done. After a crash,
+// SetAside continues where it was interrupted. If Fill was interrupted, SetAside returns the directory that the
+// previous call created.
 func SetAside(path string) (kept string, undo func() error, err error) {
 	path = datadir.Find(path)
 	d := &DataDir{Path: path}
@@ -197,7 +197,7 @@ func (d *DataDir) interruptedMove() (string, error) {
 }
 
 func (d *DataDir) moveTo(dir, finally string) error {
-	_ = d.read() // what cannot be read is moved too
+	_ = d.read() // a damaged identity file is moved like any other
 	if !d.Identity.Unfinished {
 		text, err := os.ReadFile(d.identityFile())
 		if err == nil {

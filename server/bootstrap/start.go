@@ -85,7 +85,8 @@ func readStart(s *config.Server, dir string, log *slog.Logger) (p *Start, err er
 	return p, nil
 }
 
-// readRejoin reads the request to rejoin. One that was made before the data directory had etcd's layout is at its top.
+// readRejoin reads the request to rejoin. It first looks at the top of the data directory, for a request made before
+// the directory had etcd's layout.
 func (p *Start) readRejoin(walDir string) (err error) {
 	p.rejoin, err = readRejoin(p.dataDir)
 	if p.rejoin == nil && err == nil && p.Dir != p.dataDir {

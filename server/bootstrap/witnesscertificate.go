@@ -138,7 +138,8 @@ func (o HandlerOptions) certifyWitness(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(grant) // fails only if the client is gone
 }
 
-// A new cluster takes a moment to raise its format.
+// certifyWitness waits up to formatTimeout for a data format that supports witness certificates, because a new cluster
+// takes a moment to upgrade to it.
 const (
 	formatInterval = 20 * time.Millisecond
 	formatTimeout  = 3 * time.Second
