@@ -104,7 +104,7 @@ func (m *Member) activate(log replica.LogSummary) error {
 	return nil
 }
 
-// watchDirectory is the last step of a start. From then on, damage and loss stop the member.
+// watchDirectory is the last step of a start. From then on, damaged files or a lost data directory stop the member.
 func (s *storage) watchDirectory(o *Options) error {
 	if o.Dir != "" {
 		d, err := openDirectory(o.Dir, o.State.Dir, o.Replica.Log.WAL.Dir)

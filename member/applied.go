@@ -55,7 +55,7 @@ type applied struct {
 	lastCompacted state.Revision // the compacted revision at the last signal on compacted
 }
 
-// Apply applies entries. It lists every effect of an apply.
+// Apply applies committed entries to the state, and then notifies everything that depends on it.
 func (a *applied) Apply(entries []replica.Entry) ([]state.Outcome, error) {
 	began := time.Now()
 	a.entries = appendEntries(a.entries[:0], entries)
@@ -167,9 +167,9 @@ func (a *applied) countLease(l state.LeaseChange) {
 	}
 }
 
-// publish sends the events of an apply to watchers. During the copy of another cluster, the
-// state is not that of any revision there: watchers read from the history what has changed
-// once it is complete.
+// publish sends the events of an apply to watchers. While a followed cluster is being copied, the state matches none of
+// that cluster's revisions, so no events are sent. Watchers read the changes from the history once the copy is
+// complete.
 func (a *applied) publish(before *state.View, outcomes []state.Outcome) {
 	now := a.machine.View()
 	was, is := before.Follow(), now.Follow()
@@ -215,7 +215,7 @@ func (a *applied) Restore(m replica.Mark) error {
 		return err
 	}
 	a.unflushed.Store(0)
-	a.recheckWatches(before) // before Restore, after which streams read the new history
+	a.recheckWatches(before) // must precede hub.Restore, after which watches read the new history
 	a.hub.Restore(a.machine.View().Revision)
 	a.observeMembers(before)
 	a.observeLineage(before)

@@ -98,8 +98,8 @@ func (a *assessor) records(ctx context.Context) []health.Record {
 	return records
 }
 
-// works reports whether this leader's last assessment has found no problem with a member. A member that was not
-// connected then has none: callers check the connection themselves, which is more recent.
+// works reports whether this leader's last assessment found no problem with a member. It returns true for a member that
+// was disconnected: callers check the current connection themselves.
 func (a *assessor) works(id state.MemberID) bool {
 	c := a.cluster.Load()
 	return c == nil || !slices.ContainsFunc(c.Members, func(one health.Member) bool {

@@ -165,8 +165,8 @@ func (m *Member) CaughtUp(ctx context.Context, learner state.MemberID) error {
 	return m.changes.checkPromotion(ctx, learner)
 }
 
-// MoveLeader transfers leadership because an operator wants that. It stays there, whatever the priorities of the
-// members are.
+// MoveLeader transfers leadership at an operator's request. For an hour afterwards, priorities and slow disks cause no
+// further transfer.
 func (m *Member) MoveLeader(ctx context.Context, to state.MemberID) error {
 	return m.handover.Move(ctx, to)
 }
@@ -198,14 +198,14 @@ func (m *Member) Publication(name string, clientURLs []string) *pb.Member {
 // Confirm is the Barrier of a health probe. It does not wait for a long apply, but fails on a hung or lagging member.
 func (m *Member) Confirm(ctx context.Context) error { return m.progress.confirm(ctx) }
 
-// Describe sets the function that adds to the facts of this member what only its server knows. It must
+// Describe sets a function that adds the server's information, such as host resources, to the result of Facts. It must
 // be called before Run.
 func (m *Member) Describe(add func(*health.Facts)) { m.facts.describe = add }
 
-// BriefFacts returns what this member knows of itself without its server. It does not block.
+// BriefFacts returns this member's health facts, without those added by Describe. It does not block.
 func (m *Member) BriefFacts() health.Facts { return m.facts.brief() }
 
-// Facts returns what this member and its server know of it.
+// Facts returns this member's health facts, including those added by Describe.
 func (m *Member) Facts() health.Facts { return m.facts.full() }
 
 // FactsOf asks another member for its facts.

@@ -81,9 +81,8 @@ func (c changes) handleCaughtUp(ctx context.Context, body []byte) ([]byte, error
 
 // awaitLearner returns nil if a learner is active and has enough of this leader's log.
 //
-// What the leader knows of a learner is as old as the last tick, and sometimes as
-// the last heartbeat. So it waits a few ticks before it refuses a learner that
-// has just caught up.
+// The leader's view of a learner may be a tick or a heartbeat old. So awaitLearner retries for a few ticks, rather than
+// reject a learner that has just caught up.
 func (c changes) awaitLearner(ctx context.Context, learner state.MemberID) error {
 	const ticks = 5
 	for i := 0; ; i++ {
@@ -115,8 +114,8 @@ func learnerPosition(s *replica.Status, p replica.Progress) successor.Learner {
 // unless the voter has everything that was committed before the call.
 const callHasData = "has-data"
 
-// keepsData returns an error if a member that is to be removed is the only one with all data. Of three voters without
-// a witness, any two that are left have all data.
+// keepsData returns an error if removing a voter would leave no data-holding voter with all committed entries. That is
+// checked only if there is a witness, because only then can a quorum include just one member with data.
 func (c changes) keepsData(ctx context.Context, removed state.MemberID) error {
 	view := c.view()
 	own, known := view.Member(removed)

@@ -14,11 +14,10 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// callChecksums is a call to any member. Request: the format of the caller's
-// state, 4 bytes, and the revision at which keys are compared, or 0, 8 bytes, big
-// endian. Response: for each checksum its index, revision, compacted revision and
-// value, 8 bytes each, big endian. Only versions before RaiseFormat use the
-// format: at one index, all others have the same.
+// callChecksums is a call to any member. Request: the format of the caller's state, 4 bytes, and the revision at which
+// keys are compared, or 0, 8 bytes, big endian. Response: for each checksum its index, revision, compacted revision and
+// value, 8 bytes each, big endian. Only versions that predate the RaiseFormat command read the format: in later
+// versions, all members have the same format at a given index.
 const callChecksums = "sums"
 
 const checksumBytes = 4 * 8
@@ -98,9 +97,8 @@ func (c checksums) handleChecksums(ctx context.Context, _ uint64, body []byte) (
 	return response, nil
 }
 
-// hashedKeys takes the place of the compacted revision for a hash of keys that
-// does not depend on it. Older versions compare hashes that do, and use values
-// from -1 on.
+// hashedKeys is the ComparedAt.Compacted value for a hash of keys that is independent of compaction. Older versions
+// send their actual compacted revision, which is at least -1, so the two kinds of hash are never compared.
 const hashedKeys state.Revision = -2
 
 // own returns the stored checksums of this member. If at is not 0 and can

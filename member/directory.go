@@ -68,7 +68,7 @@ func (d *directory) checkFolders() error {
 func (d *directory) checkLog() error {
 	var gone error
 	if d.segment != nil {
-		gone = checkName(d.segment) // before the listing, which then contains the successor
+		gone = checkName(d.segment) // check before listing, so that the listing has the successor of a released segment
 	}
 	entries, err := os.ReadDir(d.logDir)
 	if err != nil {

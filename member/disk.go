@@ -15,7 +15,7 @@ const (
 	// entryCopies is how often an entry is written: to the log, and to the table.
 	entryCopies = 2
 
-	// The disks are measured every second, and whenever entries have used this fraction of the room.
+	// The disks are measured every second, and whenever new entries have used 1/measurePart of the room (see disks).
 	measurePart = 32
 
 	// criticalBytes caps the threshold of room below which a disk is critical.
@@ -46,7 +46,8 @@ type disks struct {
 	full, critical atomic.Bool
 	measured       atomic.Int64 // room in bytes
 
-	// The space that entries have taken since the last measurement. A follower counts each entry in both.
+	// Disk bytes taken by entries received and applied since the last measurement. A follower counts each entry in
+	// both.
 	receivedSince, appliedSince atomic.Int64
 
 	backlog backlog
@@ -76,8 +77,8 @@ func (d *disks) observe(writing bool) {
 	free := d.measure()
 	room, full := d.measured.Load(), d.full.Load()
 
-	// This member's own entries stop at the floor. Its reserve is for the next start, unless another program has taken
-	// the floor.
+	// Keep the reserve file for the next start, since this member's own writes always leave floorBytes free. Delete it
+	// only if another program has used that space, and recreate it once the disk is no longer full.
 	floorTaken, recovered := free < floorBytes/2 && d.guards(), wasFull && !full
 	if (floorTaken || recovered) && d.adjustReserve != nil {
 		d.adjustReserve()
@@ -85,7 +86,7 @@ func (d *disks) observe(writing bool) {
 		room = d.measured.Load()
 	}
 	if room > 0 && d.applied.unflushed.Load() > room/4 {
-		d.applied.requestFlush() // Until then, it is unknown how much space these entries take.
+		d.applied.requestFlush() // The space that these entries take is known only after a flush.
 	}
 	if full && (writing || !wasFull) {
 		d.alarm.report(writing && d.critical.Load())
@@ -143,7 +144,7 @@ func (d *disks) room() int64 {
 // writableBytes returns how much data clients may add through this member. A member of a cluster suspends itself
 // before that is exhausted.
 func (d *disks) writableBytes() int64 {
-	const ample = 4 << 30 // Above it, writes are spared the lock that guards takes.
+	const ample = 4 << 30 // With more room than this, skip d.guards, which takes a lock.
 	room := d.room()
 	if room > ample || !d.guards() {
 		return unlimitedBytes

@@ -62,7 +62,7 @@ func (a *diskAlarm) Run(ctx context.Context) {
 			request = []byte(criticalDisk)
 		}
 		limited, cancel := context.WithTimeout(ctx, briefTimeout)
-		_, _ = a.callLeader(limited, callDiskFull, request, a.handleDiskFull) // The periodic check remains.
+		_, _ = a.callLeader(limited, callDiskFull, request, a.handleDiskFull) // Best effort: the leader also polls.
 		cancel()
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// A disk is almost full if less than this fraction of it, and less than fullDiskBytes, is free.
+	// A disk is almost full if its free space is below both 1/fullDiskPart of its size and fullDiskBytes.
 	fullDiskPart  = 8
 	fullDiskBytes = 256 << 20
 
@@ -60,7 +60,7 @@ func (b *diskBudget) spare() int64 {
 	return b.usage(b.dir).free - b.owed.Load() - floorBytes - entryMarginBytes
 }
 
-// claim returns an error that wraps state.ErrNoRoom unless temporary work may write some more bytes.
+// claim returns an error that wraps state.ErrNoRoom unless there is spare space for bytes more. It reserves nothing.
 func (b *diskBudget) claim(bytes int64) error {
 	if b.spare() >= bytes {
 		return nil
@@ -93,7 +93,8 @@ func (b *diskBudget) removeDeferred() {
 // mebibytes converts a size for a message, rounding up.
 func mebibytes(bytes int64) int64 { return (bytes + 1<<20 - 1) >> 20 }
 
-// budgetedFS makes the compactions of the table claim their space. It wraps tableFS, for which every error is fatal.
+// budgetedFS checks the diskBudget before compactions of the table write. It must be layered above tableFS, which would
+// treat the resulting error as fatal.
 type budgetedFS struct {
 	vfs.FS
 	budget *diskBudget
@@ -111,10 +112,11 @@ func (fs budgetedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 }
 
 const (
-	claimBytes = 256 << 10 // size of one claim
+	claimBytes = 256 << 10 // bytes written between two checks of the free space
 
-	// unclaimedBytes of each file come from the floor. Tiny compactions must always succeed: the storage engine blocks
-	// all writes, including deletions, when too many flushed files have not been merged.
+	// The first unclaimedBytes of each file are written without checking for space. Tiny compactions must always
+	// succeed: the storage engine blocks all writes, including deletions, when too many flushed files have not been
+	// merged.
 	unclaimedBytes = 64 << 10
 )
 

@@ -36,7 +36,7 @@ type facts struct {
 	asker health.Asker
 }
 
-// brief returns what this member knows of itself without its server. It does not block.
+// brief returns this member's health facts, without those that the server adds. It does not block.
 func (fs *facts) brief() health.Facts {
 	s := fs.replica.Status()
 	total, used := fs.machine.Size()
@@ -90,7 +90,7 @@ func progressOf(s *replica.Status, id uint64) replica.Progress {
 	return replica.Progress{}
 }
 
-// full returns what this member and its server know of it.
+// full returns this member's health facts, including those that the server adds.
 func (fs *facts) full() health.Facts {
 	f := fs.brief()
 	if fs.describe != nil {

@@ -15,11 +15,10 @@ import (
 // of the state that the member supports, 4 bytes, big endian. Versions that
 // support only format 1 do not know the call and return an error.
 //
-// A member that holds the format answers with the one in force, so leaders of all versions
-// leave it as it is.
+// A member with --hold-format responds with the current format instead, so that no leader of any version raises it.
 const callFormat = "format"
 
-// upgrades knows which formats of the state the members support, and when a new cluster has raised its first one.
+// upgrades finds out which data formats the members support, and when a new cluster has finished its initial upgrade.
 type upgrades struct {
 	*node
 	hold  *formatHold
@@ -28,8 +27,8 @@ type upgrades struct {
 	firstRaise chan struct{} // closed when awaitFirstRaise has returned; nil if there is no raise to wait for
 }
 
-// supportedFormat returns the newest format that a member supports. The error continues a
-// sentence about the member.
+// supportedFormat returns the newest format that a member supports. An error's text is printed after the member's name,
+// as in "NAME does not respond".
 func (u *upgrades) supportedFormat(ctx context.Context, id state.MemberID) (uint32, error) {
 	var response []byte
 	var err error

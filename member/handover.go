@@ -13,7 +13,7 @@ import (
 // callChosen tells a member that an operator moves leadership to it. Request and response: empty.
 const callChosen = "chosen"
 
-// chosenTimeout bounds that call. A member that needs longer is unlikely to take over.
+// chosenTimeout limits a callChosen call. A member that needs longer is unlikely to take over leadership.
 const chosenTimeout = 2 * time.Second
 
 // newHandover connects the task that decides hand-overs to the replica and the peers. It calls prepare before each
@@ -55,5 +55,5 @@ func (t transfers) transfer(ctx context.Context, to state.MemberID) error {
 func (t transfers) notifyChosen(ctx context.Context, to state.MemberID) {
 	ctx, cancel := context.WithTimeout(ctx, chosenTimeout)
 	defer cancel()
-	_, _ = t.call(ctx, to, callChosen, nil) // an earlier version relies on the cluster event
+	_, _ = t.call(ctx, to, callChosen, nil) // earlier versions lack this call, and rely on the cluster event
 }

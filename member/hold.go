@@ -25,8 +25,8 @@ func (h *formatHold) set(hold bool) {
 	wake.Up(h.changed)
 }
 
-// holds reports whether this member holds the format. A new cluster has no earlier version
-// to roll back to, and begins with the first format.
+// holds reports whether this member prevents format upgrades. The flag is ignored in the run that bootstraps a cluster,
+// which has no earlier version to roll back to and would otherwise be stuck in format 1.
 func (h *formatHold) holds() bool { return h.wanted.Load() && !h.bootstraps }
 
 // inheritsHold reports whether a removed member still holds the format.
@@ -36,7 +36,7 @@ func inheritsHold(v *state.View) bool {
 
 // announceHold publishes this member again when its hold has changed, or another member may not know of it.
 func (i *identity) announceHold(ctx context.Context) {
-	var announced []state.Run // as of the last announcement
+	var announced []state.Run // the members' runs when the hold was last published
 	for {
 		select {
 		case <-ctx.Done():

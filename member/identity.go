@@ -65,7 +65,7 @@ func (i *identity) publication(name string, clientURLs []string) *pb.Member {
 
 // identifyPeers makes the peers compare lineages and runs.
 func (i *identity) identifyPeers(o *peer.Options) {
-	if v := i.view(); v.Index == 1 && v.Format > 1 { // a bootstrap begins with the first format
+	if v := i.view(); v.Index == 1 && v.Format > 1 { // only restored data has a later format at index 1
 		i.origin = lineage.Restored
 	}
 	o.Token = i.token

@@ -213,7 +213,7 @@ func (b *leaseBatcher) newRequest(ctx context.Context, calls []*leaseCall, now t
 	}
 }
 
-// complete passes the result of a request to its calls. Those that remain without one are retried after a tick.
+// complete passes the result of a request to its calls. Calls that failed or are undecided are retried after a tick.
 func (b *leaseBatcher) complete(r *leaseRequest, now time.Time) {
 	i := slices.Index(b.requests, r)
 	if i < 0 {

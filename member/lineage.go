@@ -90,8 +90,8 @@ func (i *identity) renewsLineage(v *state.View) bool {
 		len(v.Members()) == 1
 }
 
-// firstLineage returns the lineage to confirm. Its ID is zero if that cannot be decided yet. If this member ran an
-// earlier version at the bootstrap, others may know an ID that it does not.
+// firstLineage returns the lineage that confirmLineage should commit. Its ID is zero if that cannot be decided yet. If
+// this member has no history ID, it asks the others first: it may have run a version without IDs at the bootstrap.
 func (i *identity) firstLineage(ctx context.Context, view *state.View) lineage.Lineage {
 	if !view.Lineage.ID.IsZero() || !view.Published() {
 		return view.Lineage

@@ -102,7 +102,7 @@ func (t *maintenance) defragment(ctx context.Context) error {
 	err := t.machine.Defragment(ctx)
 	t.metrics.defragSeconds.Observe(time.Since(began).Seconds())
 	if errors.Is(err, state.ErrNoRoom) {
-		// No step writes more than the live data.
+		// Estimate the missing space: no step of a defragmentation writes more than the size of the live data.
 		data, _ := t.machine.Size()
 		missing := max(min(data, t.machine.DiskBytes())-t.budget.spare(), floorBytes)
 		return &fault.Fault{Code: fault.ResourceExhausted, Text: fmt.Sprintf(
@@ -121,7 +121,7 @@ func (t *maintenance) reclaim(ctx context.Context, threshold int64) error {
 	}
 	t.log.Info("defragmenting", "free-bytes", free, "threshold-bytes", threshold)
 	err := t.defragment(ctx)
-	if f := fault.Of(err); f != nil && f.Code == fault.ResourceExhausted { // must not prevent the start
+	if f := fault.Of(err); f != nil && f.Code == fault.ResourceExhausted { // a full disk must not prevent the start
 		t.log.Warn("could not defragment the store", "error", err)
 		return nil
 	}

@@ -78,8 +78,7 @@ func (n *node) reachableSince(id state.MemberID) time.Time {
 	return time.Time{}
 }
 
-// leaderTries is how often the leader is called: it may have changed in the
-// meantime.
+// leaderTries is the number of attempts that callLeader makes if the member called is no longer the leader.
 const leaderTries = 3
 
 // callLeader calls a method of the leader. If that is this member, it calls local.

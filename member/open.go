@@ -207,7 +207,7 @@ func (m *Member) replicaOptions() replica.Options[state.Outcome] {
 	if o.Witness {
 		limitReplica(&r)
 		if disk, err := o.FS.GetDiskUsage(o.FS.PathDir(r.Log.WAL.Dir)); err == nil && disk.TotalBytes > 0 {
-			r.Log.KeepOnDisk = int64(min(witnessLogBytes, disk.TotalBytes/4*3)) // Nothing else would free its disk.
+			r.Log.KeepOnDisk = int64(min(witnessLogBytes, disk.TotalBytes/4*3)) // Nothing else frees a witness's disk.
 		}
 	}
 	r.Core.Supported, r.Core.Traits = state.Supported, m.handover.Traits
@@ -232,8 +232,8 @@ func tableError(dir string, err error) error {
 	return fmt.Errorf("read the stored data in %s: %w: restore the correct files, or %s", dir, err, rejoinAdvice)
 }
 
-// forceNewCommands returns the commands that go with the membership changes of a
-// new cluster, or nil.
+// forceNewCommands returns a function that encodes the command for each membership change made by --force-new-cluster.
+// It returns nil unless forceNew is set.
 func forceNewCommands(forceNew bool) func(replica.MemberChange) []byte {
 	if !forceNew {
 		return nil

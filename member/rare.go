@@ -104,7 +104,7 @@ func (r *rareChanges) read(v *state.View) error {
 	}
 	all := state.Span{End: []byte{0}}
 	var made int64
-	var until state.Revision // the last revision to which the timestamp made applies
+	var until state.Revision // the timestamp in the variable made is valid up to this revision
 	for e, err := range v.History(all, max(r.seen+1, v.Compacted+1, v.Revision-rareHistory, 1), v.Revision) {
 		if err != nil {
 			return err

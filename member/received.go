@@ -16,9 +16,8 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// receivedSnapshots are the files of snapshots from other members. A file is kept
-// until it was restored or is out of date, so that after a crash the next start
-// can restore it; but see open.
+// receivedSnapshots are the files of snapshots from other members. A file is kept until it was restored or is out of
+// date, so that the next start can restore it after a crash. The exception is a nearly full disk: see the method open.
 type receivedSnapshots struct {
 	fs     vfs.FS
 	dir    string      // "": this member receives none

@@ -7,18 +7,19 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// A write stays in memory in several places, each with a limit that suits the highest load: the log, the value cache,
-// the roots of older revisions, the events for watchers, and the table's memtable. It also leaves them when it is
-// older than recentAge. So their size follows the rate of writes, and shrinks after a burst.
+// Recent writes are cached in several places, each with a size limit that suits the highest load: the log, the value
+// cache, the roots of older revisions, the events for watchers, and the table's memtable. Writes older than recentAge
+// are evicted too, so memory use follows the write rate and shrinks after a burst.
 const (
-	// recentAge exceeds the ten seconds after which Kubernetes replaces the lease of a node, because its watchers
-	// receive the previous value.
+	// recentAge exceeds the ten seconds between Kubernetes's updates of a node lease, so that the previous value, which
+	// its watchers request, is still in memory.
 	recentAge = 12 * time.Second
 
 	// recentSteps is how often dropRecent runs within recentAge.
 	recentSteps = 12
 
-	// recentFlushBytes of commands are worth a flush after recentAge. Fewer wait for flushInterval.
+	// The table is flushed after recentAge if at least recentFlushBytes are unflushed, and otherwise after
+	// flushInterval.
 	recentFlushBytes = 1 << 20
 )
 

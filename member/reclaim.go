@@ -45,7 +45,8 @@ func (r *reclaimer) Run(ctx context.Context) {
 func (r *reclaimer) reclaim(ctx context.Context) error {
 	d := r.disks
 	d.budget.removeDeferred()
-	// The log of a witness may be the only other copy of a write. And the steps below begin by writing.
+	// Never erase a witness's log, which may hold the only other copy of a write. Also give up if there is almost no
+	// room, because the steps below must write before they free space.
 	if r.witness || d.room() < floorBytes/4 {
 		return nil
 	}

@@ -210,7 +210,7 @@ func (r *repair) connect(ctx context.Context, initialMembers []state.Member) (st
 // copyFrom writes the table of a member beside the damaged one, and prepares the log for it.
 func (r *repair) copyFrom(ctx context.Context, id uint64) (err error) {
 	source := bufio.NewReader(&remoteTable{ctx: ctx, r: r, member: id, id: rand.Uint64(), logged: time.Now()})
-	if _, err := source.Peek(1); err != nil { // before anything is written
+	if _, err := source.Peek(1); err != nil { // fail early, before any file is changed
 		return err
 	}
 	options := r.o.stateOptions(r.o.FS, r.failed)
@@ -315,10 +315,10 @@ func (t *remoteTable) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// fetch gets the next chunk. Once the copy has begun, it outlasts a broken connection.
+// fetch gets the next chunk. For all chunks but the first, it retries if the connection breaks.
 func (t *remoteTable) fetch() (err error) {
 	const retries = 10
-	if t.offset > 0 { // The first chunk is fetched before the leftovers of earlier attempts are removed.
+	if t.offset > 0 { // No check for the first chunk: copyFrom has yet to delete the files of earlier attempts.
 		if err := t.r.budget.claim(copyChunkBytes); err != nil {
 			return err
 		}

@@ -141,7 +141,7 @@ func (s *salvager) fromEarlierTable() (*Salvaged, error) {
 	options.ReadOnly = true
 	for rewinds := range rewindsMax {
 		if m, err := state.Open(options); err == nil {
-			if err := m.Close(); err != nil || rewinds == 0 { // no file is missing
+			if err := m.Close(); err != nil || rewinds == 0 { // if the table opens without a rewind, fromTable has tried it
 				break
 			}
 			return s.fromTableIn(fs)

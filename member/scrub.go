@@ -39,7 +39,8 @@ type scrubber struct {
 	status backend.Scrub
 }
 
-// start requests a scrub. One that is running may have missed the latest deletions, so another one follows it.
+// start requests a scrub. If a scrub is running, a second scrub follows it, because the first may have missed the
+// latest deletions.
 func (s *scrubber) start() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,7 +133,7 @@ func (s *scrubber) readyToScrub(ctx context.Context) error {
 	if err := s.replica.Barrier(ctx); err != nil {
 		return errors.New("it is behind the cluster, or has no leader: wait until 'kvorum status' reports it healthy")
 	}
-	if s.disks.full.Load() { // Any other disk has room for one step of the rewrite.
+	if s.disks.full.Load() { // A disk that is not almost full has room for one step of the rewrite.
 		return errors.New("its disk is almost full: free some space")
 	}
 	return nil
@@ -156,7 +157,7 @@ func (s *scrubber) scrubTable(ctx context.Context) error {
 			}
 			pause.For(ctx, scrubInterval)
 			continue
-		case status.Wait == state.ScrubWaitsForCompactions: // they already remove much of the data
+		case status.Wait == state.ScrubWaitsForCompactions: // running compactions do much of the scrub's work
 			s.setStep(rewriting)
 			pause.For(ctx, scrubInterval)
 		case status.Files > 0:
@@ -175,7 +176,7 @@ func (s *scrubber) scrubLog(ctx context.Context) error {
 		return err
 	}
 	err = s.await(ctx, "waiting for all members to apply the log", func() (err error) {
-		if s.replica.LastIndex() < cut.Last { // a new leader has replaced entries, and there may be no more writes
+		if s.replica.LastIndex() < cut.Last { // a new leader has truncated the log, so cut.Last may never be applied
 			var next replica.LogCut
 			if next, err = s.replica.CutLog(ctx); err != nil {
 				return err

@@ -62,7 +62,8 @@ func (sn *snapshots) take(message *raftpb.Message, file string) error {
 	if err == nil {
 		err = sn.space.admitFile(file)
 	}
-	// If this member has caught up meanwhile, the file may be gone. Raft then only reports its position to the leader.
+	// Ignore the error if this member has caught up meanwhile: drop may have deleted the file, and Raft does not
+	// restore an outdated snapshot, but only reports its position to the leader.
 	if err != nil && !outdated() {
 		return errors.Join(err, sn.received.fs.Remove(file))
 	}

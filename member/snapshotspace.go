@@ -19,8 +19,8 @@ type snapshotSpace struct {
 	rejected chan int64 // capacity 1: a lower bound of the room that the rejected snapshot needs
 }
 
-// snapshotRetry is how long the size of a rejected snapshot is a lower bound for the next one. The size of the data only
-// approximates that of a snapshot, but the rejected one may predate a deletion.
+// snapshotRetry is how long a suspended member requires at least the room that the rejected snapshot needed. Afterwards
+// it relies on the cluster's data size, which is less exact but reflects keys deleted since.
 const snapshotRetry = 15 * time.Second
 
 // restoreMargin returns by how much a table may be larger than the snapshot that it is restored from.

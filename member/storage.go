@@ -20,7 +20,7 @@ var ErrTableDamaged = errors.New("the storage engine is damaged")
 var errDirectoryLost = errors.New("the data directory is lost")
 
 const (
-	// flushInterval is how long an applied entry may be in the log only.
+	// flushInterval is the longest time that an applied entry waits for a flush of the table.
 	flushInterval = 30 * time.Second
 
 	// stopTimeout is how long a member may take to stop. It needs milliseconds unless its disk hangs.
@@ -171,7 +171,7 @@ func (s *storage) Run(ctx context.Context, a *applied) error {
 	flushedAt := time.Now()
 	for ctx.Err() == nil {
 		if d := s.directory.Load(); d != nil && s.lost() == nil {
-			_ = s.machine.KeepFilesOpen() // damage is reported by the table; the rest is retried
+			_ = s.machine.KeepFilesOpen() // the table reports damage itself; other errors are retried in the next round
 			s.reportLost(d.checkLog())
 		}
 		switch applied, durable := s.machine.Applied(); {

@@ -62,8 +62,8 @@ func (s survey) members(ctx context.Context) (all []leader.MemberHealth) {
 	return all
 }
 
-// unreachedByAll returns how long none of the responding members has reached a member. One that has restarted, or
-// runs an earlier version, shortens that time.
+// unreachedByAll returns how long the member id has been unreachable from all responding members. The result is too
+// short if a responder has restarted or runs an earlier version.
 func unreachedByAll(facts []health.Facts, id uint64) time.Duration {
 	var times []time.Duration
 	for _, f := range facts {
@@ -83,8 +83,9 @@ func (s survey) quota(ctx context.Context, id state.MemberID) (quota, size int64
 	return f.Quota, f.Total
 }
 
-// fullDisks returns the voters whose disks are almost full, if the others are not a majority. now reports whether
-// that would be so even if all of them responded and were caught up, or whether a disk cannot wait for that.
+// fullDisks returns the voters whose disks are almost full, unless the remaining healthy voters form a majority. now
+// means that the alarm must not wait: there would be no majority even if all other voters were healthy, or a member has
+// reported that its disk is about to run out.
 func (s survey) fullDisks(ctx context.Context) (full []state.MemberID, now bool) {
 	view, status := s.view(), s.replica.Status()
 	caughtUp := func(id state.MemberID) bool { return s.caughtUp(view, status, id) }
@@ -114,8 +115,8 @@ func judgeFullDisks(members []state.Member, facts []health.Facts, caughtUp func(
 	return full, voters-len(full) <= voters/2
 }
 
-// leaderless returns for how long there was no leader before this one, or 0 if that is unknown. A member that
-// was cut off missed a leader for longer than the others, and one that was started since does not know.
+// leaderless returns how long the cluster had no leader before the given term, or 0 if that is unknown. It uses the
+// shortest time reported, because a partitioned member reports too much. Members that restarted since report nothing.
 func (s survey) leaderless(ctx context.Context, term state.Term) (least time.Duration) {
 	for _, f := range s.facts.askAll(ctx, s.view()) {
 		knows := f.Term == uint64(term) && f.Leaderless > 0

@@ -68,7 +68,7 @@ func (fs tableFS) file(f vfs.File, err error) (vfs.File, error) {
 	return tableFile{f, fs}, nil
 }
 
-// syncDir syncs the directory of a marker.
+// syncDir syncs the directory that contains name if name is a marker file, and otherwise does nothing.
 func (fs tableFS) syncDir(name string) error {
 	if !strings.HasPrefix(fs.PathBase(name), "marker.") {
 		return nil
@@ -139,9 +139,9 @@ func (f tableFile) SyncTo(length int64) (bool, error) {
 func (f tableFile) Sync() error     { return f.fs.check(f.File.Sync()) }
 func (f tableFile) SyncData() error { return f.fs.check(f.File.SyncData()) }
 
-// rowsFile is a file of rows that is being written. The engine writes it in pieces of 4 KiB, for
-// which Linux needs several times as much CPU time as for large ones: the buffer saves a fifth of
-// that of puts of 10 KiB. The file is not read before it is synced and closed.
+// rowsFile buffers the writes to an sstable. The engine writes 4 KiB at a time, which costs Linux several times more
+// CPU than large writes: buffering saves a fifth of the CPU time of 10 KiB puts. The file is not read before it is
+// synced and closed.
 type rowsFile struct {
 	vfs.File
 	buffer *bufio.Writer
@@ -149,7 +149,7 @@ type rowsFile struct {
 
 func (f *rowsFile) Write(b []byte) (int, error) { return f.buffer.Write(b) }
 
-// SyncTo only starts to write what is not in the buffer. The engine calls Sync in the end.
+// SyncTo does not flush the buffer, and so never reports a full sync. The engine calls Sync when the file is complete.
 func (f *rowsFile) SyncTo(length int64) (full bool, err error) {
 	_, err = f.File.SyncTo(length)
 	return false, err

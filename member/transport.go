@@ -11,7 +11,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// transport passes the replica's messages to and from the peers, and counts them. There are none before Run.
+// transport passes the replica's messages to and from the peers, and counts them. No messages flow before Member.Run.
 type transport struct {
 	*node
 	disks          *disks

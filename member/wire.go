@@ -112,8 +112,8 @@ func (m *Member) wireCluster() {
 	m.handover = newHandover(m.survey, m.autopilot, m.expiry.checkpointLeases)
 }
 
-// openPeers creates the connections to other members. The replica must be open,
-// because it numbers this run.
+// openPeers creates the connections to other members. The replica must be open, because it provides the incarnation
+// number.
 func (m *Member) openPeers() (err error) {
 	o := *m.o.Peers
 	o.Cluster, o.ID, o.Incarnation = m.o.Cluster, m.o.ID, m.replica.Incarnation()

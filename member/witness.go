@@ -10,7 +10,7 @@ import (
 // A witness is a Member whose machine has no data (state/witness.go), which leads only to hand over entries that
 // it alone has (replica/witness.go), and which then does none of the leader's tasks.
 
-// What a witness keeps of the log. Memory holds up to twice as many entries.
+// Limits on the log that a witness retains. Memory may hold up to twice witnessKeepEntries.
 const (
 	witnessLogBytes     = 256 << 20 // on disk
 	witnessKeepBytes    = 1 << 20   // in memory
