@@ -43,8 +43,8 @@ type slot struct {
 	channel Channel
 }
 
-// inbound is the latest connection of a slot. It stays there after its end: a
-// connection that was opened earlier may still arrive.
+// inbound is the latest connection of a slot. It stays in the slot after it has closed, so that an older connection
+// that arrives late can be rejected.
 type inbound struct {
 	hello     *hello
 	raw       net.Conn
@@ -125,7 +125,7 @@ func (p *Peers) serve(ctx context.Context, raw net.Conn) {
 	default:
 		caller, err = hex(h.from), p.serveCaller(ctx, raw, h)
 		if h.from == p.o.ID && h.to != p.o.ID {
-			return // see errOwnAddress
+			return // this member has dialed itself, which is not worth a warning: see errOwnAddress
 		}
 	}
 	if err != nil && ctx.Err() == nil {
@@ -226,7 +226,7 @@ func (p *Peers) check(raw net.Conn, h *hello) *Refused {
 	switch {
 	case h.cluster != p.o.Cluster:
 		return &Refused{WrongCluster, fmt.Sprintf("the caller belongs to %s, this member to %s", hex(h.cluster), hex(p.o.Cluster))}
-	case h.to != p.o.ID && p.removed(h.from): // the former member at this address would report the same
+	case h.to != p.o.ID && p.removed(h.from): // report the removal even if the caller dialed this member's predecessor
 		return &Refused{Reason: Removed}
 	case h.to != p.o.ID:
 		return &Refused{WrongMember, fmt.Sprintf("the caller expects %s, this is %s", hex(h.to), hex(p.o.ID))}

@@ -119,8 +119,8 @@ func refusedByMember(err error) bool {
 	return ok && r != WrongMember && r != WrongCluster && r != Unverified
 }
 
-// whileCalled waits for the result of a callback. It returns false as soon as the other member has no
-// connection over which it could be asked: if its process has ended, that must be noticed at once.
+// whileCalled waits for the result of a callback, but only while the other member has an urgent connection to this
+// member. Otherwise it returns false at once, so that the end of that member's process is noticed promptly.
 func (m *member) whileCalled(calling <-chan attempted) (called attempted, arrived bool) {
 	for {
 		m.mu.Lock()
@@ -169,8 +169,8 @@ func (m *member) awaitCallback(ctx context.Context, channel Channel, failed <-ch
 	return r.conn, r.err
 }
 
-// takeCallback returns the callback with this number, or nil if it is not awaited. The caller
-// then has to send its result, unless it is the one that waits for it.
+// takeCallback removes and returns the pending callback with this attempt number, or nil. A caller other than
+// awaitCallback must then send the result on callback.opened.
 func (m *member) takeCallback(channel Channel, attempt uint64) *callback {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -208,8 +208,8 @@ func (p *Peers) acceptCallback(raw net.Conn, h *hello) error {
 	return nil
 }
 
-// endFormerRuns closes the connections to earlier runs of the member: it may have moved to another
-// address, and then the end of its former run was never noticed.
+// endFormerRuns closes the connections to earlier incarnations of the member. They can still appear open if the member
+// has restarted at another address.
 func (m *member) endFormerRuns(incarnation uint64) {
 	for _, s := range m.senders {
 		s.mu.Lock()

@@ -43,7 +43,7 @@ type connection struct {
 		sync.Mutex
 		out    frameWriter
 		writer *socket.Writer // nil if the connection supports only blocking writes
-		owes   bool           // the socket has not accepted all of an offer
+		owes   bool           // writer still holds unsent bytes from offer, which the next write must flush
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 func (s *sender) noteEnd(connected bool, err error) {
 	if connected {
 		var failure net.Error
-		dialable := s.to.status().DialError == nil // otherwise the next refusal says nothing
+		dialable := s.to.status().DialError == nil // if dialing already fails, a later ECONNREFUSED proves nothing
 		s.closed = dialable && (!errors.As(err, &failure) || !failure.Timeout())
 		return
 	}

@@ -64,7 +64,8 @@ func (p *Peers) checkResponder(response *hello) error {
 	return r
 }
 
-// outdatedCluster is the rejection of an outdated member that has a leader nevertheless.
+// outdatedCluster is the error for a dialed member whose data was emptied or rolled back, but which has a leader, so
+// its cluster has accepted that data.
 type outdatedCluster struct{ *Refused }
 
 func (e outdatedCluster) Unwrap() error { return e.Refused }

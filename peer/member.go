@@ -35,7 +35,7 @@ type member struct {
 		sync.Mutex
 		urls           []string
 		lastGood       string // the address of the last connection
-		provisional    uint64 // index of the membership it reported in its hello; 0: it is known here
+		provisional    uint64 // for a provisional member (see admit), the membership index in its hello; otherwise 0
 		stopped        bool
 		active         time.Time
 		lastResponse   time.Time // when it last responded to a ping
@@ -93,8 +93,8 @@ func (m *member) run(ctx context.Context) {
 	running.Wait()
 }
 
-// update sets the member's addresses, and the index of the membership that it
-// reported in its hello, or 0 if it is known here.
+// update sets the member's addresses. provisional is 0 if the member is in the local membership, and otherwise the
+// membership index from its hello (see admit).
 func (m *member) update(urls []string, provisional uint64) {
 	m.mu.Lock()
 	changed, failing := !slices.Equal(m.mu.urls, urls), m.mu.dialError != nil

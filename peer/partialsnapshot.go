@@ -106,7 +106,7 @@ func (s *partialSnapshot) receive(ctx context.Context, conn *connection, m *pb.M
 	}
 }
 
-// confirm tells the sender how much has arrived. It can continue there, and need not keep what comes before.
+// confirm tells the sender how many bytes have arrived. The sender can free them, and resumes from that offset.
 func (s *partialSnapshot) confirm(conn *connection) error {
 	if s.number == 0 {
 		return nil
@@ -205,7 +205,7 @@ func (s *snapshotSlot) keep(part *partialSnapshot, pause time.Duration) {
 	})
 }
 
-// take returns the partial snapshot of the given transfer, or nil. It discards that of any other transfer.
+// take returns the partial snapshot of the given transfer, or nil. A partial snapshot of another transfer is discarded.
 func (s *snapshotSlot) take(number uint64) *partialSnapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()

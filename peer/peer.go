@@ -86,8 +86,7 @@ type Options struct {
 	// connection, and the next one was refused. It must not block.
 	ProcessEnded func(id uint64)
 
-	// SnapshotSent reports whether a snapshot reached a member. It must not block
-	// either.
+	// SnapshotSent reports whether a snapshot reached a member. It must not block.
 	SnapshotSent func(id uint64, ok bool)
 
 	// WriteSnapshot writes the state of this member at some index, which must be at
@@ -372,7 +371,7 @@ func (p *Peers) SetMembership(ms Membership) {
 		switch {
 		case now[id] != nil:
 		case m.provisionalSince() > ms.Index && !p.mu.removed[id]:
-			now[id] = m // its membership is still newer than ours
+			now[id] = m // keep a provisional member that knows a newer membership than ms
 		default:
 			m.stop()
 		}

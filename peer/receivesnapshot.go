@@ -70,7 +70,7 @@ func (p *Peers) receiveSnapshot(ctx context.Context, conn *connection) error {
 	}
 	defer slot.release(a)
 
-	if stored := slot.stored; stored != nil && stored.number == number && number != 0 { // the response was lost
+	if stored := slot.stored; stored != nil && stored.number == number && number != 0 { // already stored, but the response was lost
 		if err := stored.confirm(conn); err != nil {
 			return err
 		}

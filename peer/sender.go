@@ -45,7 +45,7 @@ type sender struct {
 		bytes   int              // total size of those items
 		down    bool             // the last attempt to connect failed
 		conn    *connection      // nil while there is none
-		offered time.Duration    // when sendAtOnce sent last, since the epoch
+		offered time.Duration    // when sendAtOnce last tried to send, relative to Peers.epoch
 		pending map[uint64]*call // calls without a response, by ID
 	}
 }
@@ -133,7 +133,8 @@ func (s *sender) run(ctx context.Context) {
 		}
 		backoff = min(2*backoff, o.BackoffMax)
 		if s.channel == Urgent && errors.Is(err, syscall.ECONNREFUSED) {
-			// A member that starts without its data must be called before it bootstraps a cluster.
+			// Redial a closed port often. A member that restarts without its data waits only briefly for such a
+			// connection, which keeps it from bootstrapping a second cluster.
 			backoff = min(backoff, 300*time.Millisecond)
 		}
 		if r, ok := refused(err); ok && r == Removed {

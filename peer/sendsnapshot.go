@@ -26,8 +26,8 @@ type snapshotSender struct {
 
 var errReplaced = errors.New("peer: replaced by a newer snapshot")
 
-// enqueue sends a snapshot instead of the current one: raft asks for another
-// only when it has given the current one up.
+// enqueue requests a snapshot transfer and cancels any transfer in progress: Raft requests a new snapshot only after it
+// has given up on the previous one.
 func (s *snapshotSender) enqueue(m *pb.Message) {
 	s.mu.Lock()
 	s.mu.next = m
@@ -72,7 +72,7 @@ func (s *snapshotSender) run(ctx context.Context) {
 		} else if one.Err() == nil {
 			p.metrics.snapshotSendFailures.With(to).Inc()
 			p.o.Logger.Warn("failed to send snapshot", "peer-id", to, "error", err)
-			// Raft asks for the next snapshot as soon as SnapshotSent is
+			// Back off before reporting the failure, because Raft requests the next snapshot as soon as SnapshotSent is
 			// called.
 			pause.For(one, p.o.jitter(backoff))
 			backoff = min(2*backoff, p.o.BackoffMax)
@@ -107,7 +107,7 @@ func (s *snapshotSender) send(ctx context.Context, m *pb.Message) (err error) {
 	}
 	t := newTransfer(ctx, s.to, m)
 	defer func() { t.close(err) }()
-	if err := t.connected(func(*link) error { return nil }); err != nil { // before a snapshot is made
+	if err := t.connected(func(*link) error { return nil }); err != nil { // connect first, so that no snapshot is made in vain
 		return err
 	}
 	index := m.GetSnapshot().GetMetadata().GetIndex()

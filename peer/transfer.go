@@ -306,8 +306,8 @@ func openLink(ctx context.Context, conn *connection) *link {
 	return l
 }
 
-// close closes the connection after an error, and returns that or an earlier one: the other member's reason
-// says more than a failed write.
+// close closes the connection because of err. It returns the link's first error, which may precede err: the other
+// member's reason is more informative than a failed write.
 func (l *link) close(err error) error {
 	l.stop()
 	l.end(err)
@@ -358,7 +358,7 @@ func (l *link) ping() {
 			return
 		case now := <-ticker.C:
 			if l.conn.write(func(w *frameWriter) { l.conn.ping(w, now) }) != nil {
-				return // ends the reader too
+				return // the connection is broken, which read reports
 			}
 		}
 	}
