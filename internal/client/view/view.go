@@ -34,7 +34,7 @@ import (
 )
 
 const (
-	progressInterval = 50 * time.Millisecond // time between progress requests, which a lagging watch ignores
+	progressInterval = 50 * time.Millisecond // first delay between progress requests, which a lagging watch ignores
 
 	// historyProbes is the number of probes per comparison of the history ID. The comparison matters only behind a
 	// proxy, if a restored store has caught up with the old revision between two probes.
@@ -333,10 +333,10 @@ func (f *follower) probe(ctx context.Context) error {
 func (f *follower) apply(ctx context.Context) error {
 	f.stream.Send(createRequest(f.options.Key, f.options.End, max(f.first.revision+1, f.first.from)))
 	var (
-		target   int64            // the revision that the copy must reach, or 0
-		again    <-chan time.Time // triggers the next progress request; nil without a target
-		requests time.Duration    // unanswered progress requests since the last response
-		created  bool
+		target  int64            // the revision that the copy must reach, or 0
+		again   <-chan time.Time // triggers the next progress request; nil without a target
+		waited  time.Duration    // time spent on progress requests since the last event
+		created bool
 	)
 	for {
 		update := Update{}
@@ -344,15 +344,17 @@ func (f *follower) apply(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case target = <-f.targets:
-			again, requests = time.After(0), 0
+			again, waited = time.After(0), 0
 			if target <= f.revision.Load() {
 				update.Revision = f.revision.Load()
 			}
 		case <-again:
-			if requests++; requests*progressInterval > f.options.Timeout {
+			if waited >= f.options.Timeout {
 				return errBehind
 			}
-			again = time.After(progressInterval)
+			// The delay doubles, so that many clients do not add to the load of a member that is already slow.
+			delay := min(progressInterval+waited, time.Second, f.options.Timeout-waited)
+			again, waited = time.After(delay), waited+delay
 			if created {
 				f.stream.Send(resume.Progress())
 			}
@@ -366,7 +368,7 @@ func (f *follower) apply(ctx context.Context) error {
 				created = true
 			case len(r.Events) > 0:
 				update = Update{Revision: r.Events[len(r.Events)-1].Kv.ModRevision, Events: r.Events, Header: r.Header}
-				requests = 0
+				waited = 0
 			case r.Header.GetRevision() > f.revision.Load():
 				update.Revision = r.Header.Revision
 			}
