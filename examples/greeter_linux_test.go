@@ -10,7 +10,12 @@ import (
 	"syscall"
 	"testing"
 
+	"google.golang.org/grpc"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+
 	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
 	"github.com/kvorum/kvorum/test/compat/process"
@@ -59,6 +64,13 @@ func testGreeter(t *testing.T, command func(addr, endpoints string) *exec.Cmd) {
 	for _, m := range members {
 		urls = append(urls, m.ClientURL())
 		t.Cleanup(m.Kill)
+		// A new cluster supports request IDs only once it has raised its format, which a frozen member would prevent.
+		health := healthpb.NewHealthClient(m.Dial(t))
+		wait.For(t, "request IDs", func() bool {
+			var trailer metadata.MD
+			_, _ = health.Check(ctx, &healthpb.HealthCheckRequest{}, grpc.Trailer(&trailer))
+			return len(trailer[requestid.PositionHeader]) > 0
+		})
 	}
 	c := must(client.New(client.Config{Endpoints: urls}))
 	defer c.Close()
