@@ -14,7 +14,8 @@ type Cluster struct {
 	Lineage  lineage.Lineage
 	Revision int64
 
-	// Compare reports whether the cluster has made some saved changes, if it can tell. It may be nil.
+	// Compare reports whether a file of changes matches the cluster's own data. known is false if the data cannot be
+	// compared, for example after compaction. Compare may be nil.
 	Compare func(changes Backup) (same, known bool)
 
 	// Writer is the same on all members of the cluster, and changes whenever one of them starts, to a value that no copy
@@ -34,7 +35,7 @@ type Claim struct {
 	id, parent lineage.ID // history IDs to write into tags
 
 	history  lineage.ID // the history that the cluster's files belong to; equals id unless that is zero
-	restored bool       // files without an ID are an ancestor's, not its own
+	restored bool       // the cluster was restored, so files without a history ID belong to an ancestor
 
 	link    link
 	adopted bool // see Relinks
@@ -43,7 +44,8 @@ type Claim struct {
 // ErrForeign is returned for a cluster that must not write to an archive.
 var ErrForeign = errors.New("the backup destination belongs to another cluster")
 
-// ErrBehind is returned for a cluster whose changes were continued elsewhere, and that has none of its own yet.
+// ErrBehind is returned if the archive has all of a cluster's changes and later ones too. This happens to a clone, or
+// to a cluster whose disks were reverted, until it makes a change of its own.
 var ErrBehind = errors.New("the backup destination has later changes of this cluster than the cluster itself")
 
 // Claim permits a cluster to write to an archive that is empty, or contains its history or a related one.
@@ -68,7 +70,7 @@ func (c Content) Claim(cluster Cluster) (Claim, error) {
 func (c Content) claimHistory(cluster Cluster) (Claim, error) {
 	l, all := cluster.Lineage, c.spans()
 	claim := Claim{id: l.ID, parent: l.Parent(), history: l.ID, restored: l.Origin == lineage.Restored}
-	// The parent may have saved nothing here.
+	// The direct parent may have no files in this archive, so record the nearest ancestor that has.
 	if i := slices.IndexFunc(l.Ancestors, func(a lineage.Ancestor) bool { _, ok := all[a.ID]; return ok }); i >= 0 {
 		claim.parent = l.Ancestors[i].ID
 	}
@@ -85,7 +87,7 @@ func (c Content) claimHistory(cluster Cluster) (Claim, error) {
 		}
 	}
 
-	// If either side has no ID, only the data can tell.
+	// If the cluster or the files lack a history ID, decide by the cluster's origin and data instead.
 	if _, ok := all[lineage.ID{}]; ok && claim.restored {
 		return claim, nil
 	}
@@ -114,8 +116,9 @@ func (cluster Cluster) hasMade(c Content, newest Backup) bool {
 			return same
 		}
 	}
-	// A cluster that was bootstrapped with an ID has tagged its files from the start. And an untagged file that does
-	// not continue the tagged ones must not open their destination to a third cluster.
+	// The data cannot be compared. Reject a cluster that was bootstrapped with an ID, because it would have tagged its
+	// files. Also reject a cluster with an ID if the newest file is a stray in a tagged archive: a foreign file must
+	// not give a third cluster access.
 	stray := len(c.tags) > 0 && !newest.inferred
 	return cluster.Lineage.ID.IsZero() || (cluster.Lineage.Origin != lineage.Bootstrapped && !stray)
 }
@@ -128,7 +131,7 @@ func (c Content) newestFile() Backup {
 	return Backup{}
 }
 
-// Tag returns a backup that Save and SavePieces store as one of the cluster's history.
+// Tag returns b with the claim's history ID and link, which Save and SavePieces store beside the file.
 func (claim Claim) Tag(b Backup) Backup {
 	if !claim.id.IsZero() {
 		b.History, b.parent, b.link, b.inferred = claim.id, claim.parent, claim.link, false
@@ -136,7 +139,8 @@ func (claim Claim) Tag(b Backup) Backup {
 	return b
 }
 
-// Owns reports whether the cluster has made a backup or changes itself.
+// Owns reports whether the file b belongs to the history of the claiming cluster, rather than to an ancestor or another
+// cluster.
 func (claim Claim) Owns(b Backup) bool {
 	return b.History == claim.history || (b.History.IsZero() && !claim.restored)
 }
@@ -153,8 +157,8 @@ func (claim Claim) Select(c Content) Content {
 	return c.within(all, all.line(claim.history))
 }
 
-// Relinks reports whether the cluster has found changes of its own that its saved changes do not continue yet. The
-// history seems to have forked until it saves changes with this claim.
+// Relinks reports whether the claim links to a file that the cluster's earlier links did not cover, such as a late
+// upload by a former leader. The history appears forked until the cluster saves changes with this claim.
 func (claim Claim) Relinks() bool { return claim.adopted }
 
 // Rival returns the newest changes that a second writer has saved in the history of the cluster, if that was recently
@@ -213,7 +217,7 @@ func (claim Claim) expired(c Content, keep Retention, now time.Time) []Backup {
 	}
 	line := all.line(claim.history)
 	for _, b := range slices.Concat(c.Backups, c.Changes) {
-		// Only clusters that have started on an empty archive at the same time have no common ancestor.
+		// Never delete the files of an unrelated cluster. They exist if two clusters claimed an empty archive at once.
 		related := slices.ContainsFunc(all.line(b.History), func(id lineage.ID) bool {
 			_, present := all[id]
 			return slices.Contains(line, id) && (present || !id.IsZero())

@@ -56,14 +56,15 @@ func parseTag(name string) (Backup, bool) {
 	return b, ok && !b.History.IsZero() && b.tagName() == name
 }
 
-// inferHistories assigns files without a tag to the history of the preceding tagged file: they come from a member or
-// client that does not know the history ID. But a backup or beginning with a lower revision comes from another cluster,
-// such as one that was rolled back to an earlier version or started on an empty disk. So do the files that follow it,
-// however far their revisions rise. The files are in order of age.
+// inferHistories assigns each untagged file to the history of the preceding tagged file, assuming that its writer did
+// not know the history ID. The exception is a backup or a start of a chain (Backup.Begins) with a lower revision than
+// the tagged file. It comes from another cluster, such as one that was rolled back to an earlier version or started on
+// an empty disk, and so do the untagged files that continue it, whatever their revisions. all must be sorted oldest
+// first.
 func inferHistories(all []Backup) {
 	var tagged Backup
-	foreignChanges := false // the last beginning without a tag; changes belong to it
-	foreignBackups := false // a foreign file follows the last tagged one
+	foreignChanges := false // the current chain of untagged changes was begun by another cluster
+	foreignBackups := false // another cluster has written a file since the last tagged file
 	for i := range all {
 		b := &all[i]
 		if !b.History.IsZero() {
@@ -86,8 +87,9 @@ func inferHistories(all []Backup) {
 	}
 }
 
-// continues reports whether the history of changes permits applying them to a backup. An upgraded cluster continues the
-// backup that it made before it had an ID. A restored cluster saves a new beginning first.
+// continues reports whether the history IDs permit applying the changes x to the backup b. A backup without an ID
+// accepts any changes, because an upgraded cluster continues the backup that it made before it had an ID. This is safe
+// because a restored cluster first starts a new chain (Backup.Begins).
 func (x Backup) continues(b Backup) bool { return b.History.IsZero() || x.History == b.History }
 
 // span is the part of an archive that one history has written.
@@ -131,7 +133,8 @@ func (all spans) superseded(id lineage.ID) bool {
 	return false
 }
 
-// within returns the files of the first history of a line, and those of each ancestor up to where the next one began.
+// within returns the files of the history line[0] and of its ancestors line[1:]. It omits the backups that an ancestor
+// made after its descendant's first file.
 func (c Content) within(all spans, line []lineage.ID) Content {
 	ends := map[lineage.ID]Backup{} // by history: the first file of its descendants in line; zero if there is none
 	var end Backup
@@ -153,10 +156,10 @@ func (c Content) within(all spans, line []lineage.ID) Content {
 // Branch is a history that no other one has replaced, with the files of its ancestors that precede it. If several
 // writers have saved different changes in a history, each side of that fork is a branch.
 type Branch struct {
-	Name    string `json:"history"`          // its ID, or "none" for files without one
-	ForkOf  string `json:"forkOf,omitempty"` // the ID of the history that has forked; Name is then that of a writer
+	Name    string `json:"history"`          // the history ID, or "none" for files without an ID
+	ForkOf  string `json:"forkOf,omitempty"` // for one side of a fork, the history ID; Name is then a writer ID
 	Parent  string `json:"restoredFrom,omitempty"`
-	State   Backup `json:"latest"` // the newest that can be restored
+	State   Backup `json:"latest"` // the file with the newest restorable state
 	Content `json:"-"`
 }
 

@@ -22,17 +22,17 @@ type Backup struct {
 	// History is zero if the cluster had no history ID. See history.go.
 	History  lineage.ID `json:"history,omitzero"`
 	parent   lineage.ID
-	inferred bool // it has no tag
+	inferred bool // the file has no tag; inferHistories has set History
 	link     link // see writers.go
 
-	// Pieces is set if it consists of pieces, which it may share with other backups. Size is that of all of them.
+	// Pieces is set if the backup consists of pieces, which other backups may share. Size is then their total size.
 	Pieces bool `json:"pieces,omitempty"`
 
 	// Added is the size of the pieces that SavePieces has added.
 	Added int64 `json:"-"`
 
-	// Damaged is the number of pieces of earlier backups that SavePieces has found to be damaged or could not read. This one does
-	// not use them.
+	// Damaged is the number of pieces of earlier backups that SavePieces found damaged or unreadable, and did not
+	// reuse.
 	Damaged int `json:"-"`
 
 	// Unlocked is set by SavePieces if the backup is complete, but Object Lock may not protect all of its pieces.
@@ -45,11 +45,12 @@ type Backup struct {
 	// Hash is set only for a file of changes. A member uses it to recognize the changes as its own.
 	Hash uint32 `json:"-"`
 
-	// Begins is set if changes do not continue what was saved before, so that a new backup is
-	// needed.
+	// Begins marks a file of changes that starts a new chain: it does not continue the earlier files, so the chain can
+	// be restored only after a new backup.
 	Begins bool `json:"-"`
 
-	// Set if Time is in the future: the time of the newest file with a lower revision. See place.
+	// follows replaces Time for ordering if Time is in the future. It is the time of the newest file with a lower
+	// revision. See place.
 	follows time.Time
 }
 
@@ -57,12 +58,12 @@ const (
 	timeFormat      = "20060102T150405.000Z"
 	snapshotSuffix  = ".db.zst"
 	changesSuffix   = ".changes.zst"
-	piecesSuffix    = ".pieces" // after .age if they are encrypted
+	piecesSuffix    = ".pieces" // follows encryptedSuffix if the pieces are encrypted
 	encryptedSuffix = ".age"
 	sumSuffix       = ".sha256"
 )
 
-// IsChanges reports whether it is changes, not a snapshot.
+// IsChanges reports whether b is a file of changes rather than a snapshot.
 func (b Backup) IsChanges() bool { return b.After > 0 }
 
 // ID returns what identifies a backup in its archive.
@@ -111,9 +112,9 @@ func parseName(name string) (b Backup, ok bool) {
 	return b, b.name() == name
 }
 
-// place returns the time that counts when the age of files is compared. It is Time, unless that is
-// in the future: then a clock was ahead, or the one here is behind. Both times cannot be compared,
-// but revisions can, so the file counts as made after those with lower ones.
+// place returns the time by which files are ordered, normally b.Time. A time in the future means that the writer's
+// clock or the local clock is wrong. Such a file is ordered by revision instead: directly after the files with lower
+// revisions.
 func (b Backup) place() time.Time {
 	if b.follows.IsZero() {
 		return b.Time
@@ -126,7 +127,8 @@ func byAge(a, b Backup) int {
 	return cmp.Or(a.place().Compare(b.place()), a.Time.Compare(b.Time), cmp.Compare(a.Revision, b.Revision))
 }
 
-// unknownPlace is that of a file with a time in the future, if no file with a lower revision has another time.
+// unknownPlace is the ordering time (see place) of a file dated in the future if no file with a lower revision is dated
+// in the past.
 var unknownPlace = time.Unix(0, 0)
 
 // findPlaces sets Backup.follows for the files that are dated in the future, so that byAge can order them.
@@ -151,7 +153,7 @@ type Content struct {
 	Backups []Backup
 	Changes []Backup
 
-	tags map[lineage.ID]lineage.ID // the histories in all tags, also in those without a file, and their parents
+	tags map[lineage.ID]lineage.ID // maps the history ID in each tag to its parent; includes tags of unfinished files
 }
 
 // List returns the backups and files of changes whose upload is complete.
@@ -228,8 +230,8 @@ func (c Content) Newest(at time.Time) (Backup, bool) {
 // Continue returns the changes that continue a backup, in the order in which they have to be
 // applied. Each may begin with changes that those before it contain too.
 func (c Content) Continue(b Backup) (chain []Backup) {
-	// Only changes between the same beginnings have the same history. Within it, revisions
-	// tell the order better than the clocks of several members.
+	// A file with Begins starts a new chain, so collect only the chain during which b was made. Sort it by revision,
+	// because the clocks of successive leaders may differ.
 	for _, x := range c.Changes {
 		if !x.continues(b) {
 			continue
@@ -245,7 +247,7 @@ func (c Content) Continue(b Backup) (chain []Backup) {
 	reached := b.Revision
 	return slices.DeleteFunc(chain, func(x Backup) bool {
 		if x.After > reached {
-			return true // what is in between is missing
+			return true // a gap: the revisions between reached and x.After are missing
 		}
 		reached = x.Revision
 		return false
@@ -270,8 +272,8 @@ func (c Content) HighestRevision() (highest int64) {
 	return highest
 }
 
-// Continuous reports whether the newest backup and its changes reach the present: there was no
-// new beginning since.
+// Continuous reports whether there is a backup that the current chain of changes continues: no new chain
+// (Backup.Begins) has started since the newest backup.
 func (c Content) Continuous() bool {
 	newest, ok := c.Newest(time.Time{})
 	return ok && !slices.ContainsFunc(c.Changes, func(x Backup) bool {

@@ -34,17 +34,18 @@ import (
 //
 // P1: a piece is read back before a list names it. The list is stored last. Later backups read it again in turn,
 // and read all pieces if one of them fails.
-// P2: a backup that is being made has an empty list with the size 0. While there is one, no piece is deleted.
-// P3: such a backup uses only pieces that it adds, that the newest complete backup has, or that are young.
+// P2: a backup in progress is marked by an empty list file with the size 0. While a marker exists, no piece is deleted.
+// P3: a backup uses only pieces that it adds, that the newest complete backup uses, or that are younger than youngAge.
 //
-// So no piece is deleted that a backup needs, whichever member makes it: one that is about to delete pieces has listed them
-// before the backups. If it has not seen the empty list, that was made later, and the pieces of P3 were still needed or
-// too young then.
+// So no member deletes a piece that a concurrent backup needs. prunePieces lists the pieces first, and then the
+// backups. If it sees no marker, the backup started later, and every piece that P3 permits was then unlisted, still in
+// use, or too young to delete.
 
 const (
 	piecesDir = "pieces"
 
-	// Sizes of pieces before compression. A changed row costs a piece, so they are small: 30 GB are 30,000 pieces.
+	// Piece sizes in bytes, before compression. Pieces are small because one changed row causes a whole piece to be
+	// uploaded: 30 GB make 30,000 pieces.
 	pieceMin  = 256 << 10
 	pieceMore = 768 << 10 // average size beyond pieceMin
 	pieceMax  = 3 << 20   // so that an upload needs one request
@@ -60,7 +61,7 @@ const (
 	piecePause    = time.Second // delay after the first failed read of a piece; doubles each time
 )
 
-// piece is what the name of a piece says.
+// piece is the parsed file name of a piece.
 type piece struct {
 	time     time.Time // when it was stored
 	content  string
@@ -94,8 +95,8 @@ func isHash(s string) bool {
 	return err == nil && len(b) == sha256.Size
 }
 
-// pieceNameKey returns the key of the hashes in the names. So they say nothing about the content of an encrypted piece to those who
-// do not know its public keys. After a change of these, no piece has the name of an earlier one.
+// pieceNameKey derives the HMAC key for piece names from the public keys. So a name reveals nothing about an encrypted
+// piece to someone without those keys, and no piece is reused after the keys change.
 func pieceNameKey(recipients []string) []byte {
 	if len(recipients) == 0 {
 		return nil
@@ -135,8 +136,8 @@ func (c *cutter) finish() error {
 	return err
 }
 
-// SavePieces stores a backup as Save does, but in pieces, and only those that are not there yet. After a failure, the next backup
-// continues with the pieces that were stored. Only if there is no space left, they are deleted.
+// SavePieces is like Save, but splits the backup into pieces and uploads only the pieces that the archive lacks. After
+// a failure, the uploaded pieces remain for the next attempt, unless the destination is full.
 func (a *Archive) SavePieces(ctx context.Context, b Backup, file *etcdfile.Writer) (_ Backup, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, savingMax, fmt.Errorf("it took more than %v; the next attempt continues", savingMax))
 	defer cancel()
@@ -226,7 +227,8 @@ func (a *Archive) addPieces(ctx context.Context, b *Backup, file *etcdfile.Write
 		return nil, err
 	}
 
-	// P3 relies on the clocks of the members. If one is wrong by days, it may have deleted pieces.
+	// Check that all pieces still exist: P3 relies on clocks, so a member whose clock is days off may have deleted
+	// some.
 	there, err := a.pieces.list(ctx, "")
 	if err != nil {
 		return nil, err
@@ -275,11 +277,12 @@ func (a *Archive) checkPiece(ctx context.Context, name string) error {
 type knownPiece struct {
 	name    string
 	size    int64
-	checked bool // read back
+	checked bool // no further read-back is needed for this backup
 }
 
-// isDue reports whether a backup reads an old piece again. The turn changes each hour. So backups at any interval of whole hours
-// read all pieces, unless it is a multiple of checkTurns.
+// isDue reports whether a backup made at the given time verifies the reused piece p. Pieces form checkTurns groups, and
+// the hour selects the group. So backups every n hours eventually verify all pieces, unless n is a multiple of
+// checkTurns.
 func (p piece) isDue(backup time.Time) bool {
 	return int64(crc32.Checksum([]byte(p.content), castagnoli))%checkTurns == backup.Unix()/3600%checkTurns
 }
@@ -293,7 +296,7 @@ func (a *Archive) knownPieces(ctx context.Context, b *Backup) (map[string]knownP
 	}
 	known := map[string]knownPiece{}
 	for name, size := range there {
-		// Of several with the same content, the newest counts: it replaces a damaged one.
+		// If several pieces have the same content, use the newest: it was uploaded to replace a damaged piece.
 		if p, ok := parsePiece(name); ok && time.Since(p.time) < youngAge && name > known[p.content].name {
 			known[p.content] = knownPiece{name, size, false}
 		}
@@ -331,7 +334,8 @@ func (a *Archive) knownPieces(ctx context.Context, b *Backup) (map[string]knownP
 	}
 	bad, err := a.unusable(ctx, sample, pieceAttempts)
 	if err == nil && (len(bad) > 0 || size != newest.Size) {
-		// The cause may affect any piece. Each gets one attempt, since uploading it again does no harm.
+		// There is damage, so verify the remaining pieces too. One attempt each suffices: a false alarm costs only an
+		// upload.
 		rest, err = a.unusable(ctx, rest, 1)
 		bad = append(bad, rest...)
 	}
@@ -421,7 +425,7 @@ func (a *Archive) isDeleted(ctx context.Context, b Backup) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// eachPiece passes pieces of a backup to a function in order, as they are stored. It reads some ahead.
+// eachPiece calls use with the stored (not decoded) bytes of each named piece, in order. It prefetches a few pieces.
 func (a *Archive) eachPiece(ctx context.Context, b Backup, names []string, use func(name string, stored []byte) error) error {
 	type result struct {
 		stored []byte
@@ -512,8 +516,8 @@ func (a *Archive) checkPieces(ctx context.Context, b Backup) error {
 	})
 }
 
-// prunePieces deletes the pieces from before a time that no backup needs any more. It returns false if it could not find out which,
-// because other members are at work.
+// prunePieces deletes the pieces older than before that no backup uses. done is false after an error, or if a backup is
+// being saved or deleted concurrently.
 func (a *Archive) prunePieces(ctx context.Context, before time.Time) (done bool, err error) {
 	unneeded, err := a.pieces.list(ctx, "")
 	if err != nil || len(unneeded) == 0 {
@@ -529,7 +533,7 @@ func (a *Archive) prunePieces(ctx context.Context, before time.Time) (done bool,
 			continue
 		}
 		if _, finished := files[name+sumSuffix]; !finished {
-			return false, nil // P2
+			return false, nil // a backup is in progress, and may need any piece (P2)
 		}
 		names, err := a.pieceNames(ctx, b)
 		if errors.Is(err, fs.ErrNotExist) {

@@ -19,7 +19,8 @@ import (
 //	20261222T151626.123Z-r4711.db.zst.by-WRITER-after-EARLIER-4700.history
 //
 // A writer is a cluster between two starts of any of its members (see Cluster.Writer). Successive leaders are the same
-// writer, so their files may overlap. A copy of a disk has to start before it saves anything, and is then another one.
+// writer, so their files may overlap. A copy of a disk must start before it saves anything, which makes it a new
+// writer.
 //
 // The links of one history normally form a line. If two writers have saved changes that the other does not continue,
 // the history has forked, and each end is a Branch. Earlier versions ignore links, and their files have none: such
@@ -28,11 +29,11 @@ import (
 // W1: a writer names only changes that it has compared with its own data, unless compaction prevents that. In that
 // case it saves a new beginning, so no changes are applied across the link.
 
-// link is the content of a link's name. It is zero for files without one.
+// link is the parsed name of a link file. It is zero for a backup without a link.
 type link struct {
 	writer lineage.ID
-	after  lineage.ID // zero: it continues no other writer
-	upTo   int64      // the last revision of after that it continues
+	after  lineage.ID // the earlier writer whose changes writer continues; zero if none
+	upTo   int64      // the last revision that writer took over from the earlier writer
 }
 
 const linkInfix = ".by-"
@@ -60,7 +61,7 @@ func parseLink(name string) (Backup, bool) {
 	return b, ok && !b.link.writer.IsZero() && b.linkName() == name
 }
 
-// reach describes the data of a writer: it contains the changes of each of these writers up to a revision.
+// reach describes which changes a writer's data contains: for each contributing writer, the last revision included.
 type reach map[lineage.ID]int64
 
 // shared returns the last revision that two writers are known to have in common.
@@ -121,7 +122,8 @@ func (w *writers) end(writer lineage.ID) int64 {
 	return end
 }
 
-// reachOf follows the links of a writer. The result must not be modified.
+// reachOf returns the changes that a writer's data contains, following links transitively. The result must not be
+// modified.
 func (w *writers) reachOf(writer lineage.ID) reach {
 	if r, ok := w.reaches[writer]; ok {
 		return r
@@ -138,8 +140,8 @@ func (w *writers) reachOf(writer lineage.ID) reach {
 	return r
 }
 
-// contains reports whether the data of a writer include a file. A backup counts as far as the changes of its own
-// writer go, because only changes can be compared and continued.
+// contains reports whether the data of writer includes the file b. A backup's revision is capped at the last changes
+// saved by the backup's writer, because only files of changes can be compared and linked to.
 func (w *writers) contains(writer lineage.ID, b Backup) bool {
 	if b.History != w.history || b.link.writer.IsZero() {
 		return true
@@ -170,8 +172,8 @@ func (w *writers) of(writer lineage.ID, c Content) Content {
 	return c.without(func(b Backup) bool { return !w.contains(writer, b) })
 }
 
-// branchName returns the first writer that belongs only to one of the ends. Unlike the end, it stays the same when a
-// member restarts.
+// branchName returns the ID that names the branch ending in the writer end: the first writer with changes that only
+// this branch contains. Unlike end, it stays the same when a member restarts.
 func (w *writers) branchName(end lineage.ID, ends []lineage.ID) lineage.ID {
 	for _, x := range w.changes {
 		inOther := slices.ContainsFunc(ends, func(other lineage.ID) bool { return other != end && w.contains(other, x) })
@@ -192,8 +194,9 @@ func (w *writers) rival(writer lineage.ID) (newest Backup, found bool) {
 	return newest, found
 }
 
-// linkFor returns the link for the next files of a cluster. adopted reports that its writer has saved changes before,
-// and now continues more than it did: the file of a former leader can appear after its successor has looked.
+// linkFor returns the link for the next files of a cluster. adopted reports that the cluster's writer has saved changes
+// before, and that l covers a file that its earlier links did not. This happens if a former leader's upload completes
+// after its successor has listed the archive.
 func (w *writers) linkFor(cluster Cluster) (l link, adopted bool) {
 	l.writer = cluster.Writer
 	for earlier, upTo := range w.after[l.writer] {
@@ -208,7 +211,7 @@ func (w *writers) linkFor(cluster Cluster) (l link, adopted bool) {
 		slices.Reverse(candidates)
 	}
 
-	var compacted Backup // the newest that cannot be compared
+	var compacted Backup // the newest file of changes that compaction prevents comparing with the cluster's data
 	for _, x := range candidates {
 		if established && w.contains(l.writer, x) {
 			continue
@@ -227,7 +230,7 @@ func (w *writers) linkFor(cluster Cluster) (l link, adopted bool) {
 	return l, false
 }
 
-// ahead returns changes that continue everything that a cluster has, if there are any.
+// ahead returns the last file of a branch that contains all of the cluster's changes and later ones too, if any.
 func (w *writers) ahead(cluster Cluster) (Backup, bool) {
 	for _, end := range w.ends() {
 		x := w.last[end]

@@ -15,7 +15,7 @@ import (
 //
 //   - The member stops (Leave), or its data is corrupt.
 //   - An operator requests it (Move). For an hour afterwards, the last two reasons do not apply.
-//   - The leader's disk is slow. That has the same effect on the next hour.
+//   - The leader's disk is slow. Such a transfer also suspends the last two reasons for an hour.
 //   - Another voter has a higher priority.
 //
 // Tasks do not run on a witness or before recovery, and their proposals wait for the disk. So package replica hands
@@ -65,7 +65,7 @@ func (h *Handover) Run(ctx context.Context, term state.Term) error {
 			return ctx.Err()
 		}
 		if now := h.Clock.Now(); !now.Before(due) {
-			due = now.Add(readingInterval) // includes the reading, which may wait for a member that does not respond
+			due = now.Add(readingInterval) // set before place, which may wait for an unresponsive member
 			h.place(ctx, term, &p)
 			h.announce(p.planned)
 		}
@@ -76,7 +76,7 @@ func (h *Handover) Run(ctx context.Context, term state.Term) error {
 func (h *Handover) place(ctx context.Context, term state.Term, p *placement) {
 	voters := h.Voters(ctx)
 	if ctx.Err() != nil {
-		return // the reading may be incomplete
+		return // the list of voters may be incomplete
 	}
 	next := p.decide(reading{
 		now: h.Clock.Now(), view: h.View(), voters: voters, sinceMove: h.sinceMove(), autopilotOff: h.Settings().Off,
@@ -106,7 +106,7 @@ func (h *Handover) leaveSlowDisk(ctx context.Context, term state.Term, m move) {
 	err := h.record(ctx, term, MoveLeader, title, text)
 	if err == nil {
 		err = h.Transfer(ctx, m.to)
-		if err == nil || ctx.Err() != nil { // the term is over
+		if err == nil || ctx.Err() != nil { // a successful transfer ends the term, which cancels ctx
 			h.count(MoveLeader, title, text)
 			return
 		}
@@ -168,8 +168,8 @@ func (h *Handover) Leave(ctx context.Context) error {
 	}
 }
 
-// Move transfers leadership at an operator's request. It stays there, whatever the priorities and disks of the voters
-// are. It does not depend on Run.
+// Move transfers leadership at an operator's request. For moveLeaderPause afterwards, priorities and slow disks cause
+// no further transfer. Move does not depend on Run.
 func (h *Handover) Move(ctx context.Context, to state.MemberID) error {
 	s := h.Succession()
 	if s.Term != 0 && to != h.Self && slices.Contains(s.Voters, uint64(to)) && h.Traits(uint64(to)).MayLead() {

@@ -22,11 +22,11 @@ type Voter struct {
 	Losses int // how often in succession the voter has lost leadership recently
 }
 
-// Syncs are totals since a member has started.
+// Syncs is the number and total duration of a member's log syncs since it started.
 type Syncs = health.Syncs
 
 const (
-	readingInterval = time.Second // time between two readings of the voters
+	readingInterval = time.Second // time between two readings (polls of the voters' status)
 
 	preferredSteady = 3           // successive readings in which a preferred voter must have been ready
 	preferredPause  = time.Minute // retry delay after a transfer to a preferred voter has failed
@@ -57,7 +57,7 @@ type move struct {
 	reason reason
 
 	// Only for forSlowDisk.
-	dueIn              time.Duration // 0: now
+	dueIn              time.Duration // time until the transfer; 0: now
 	ownSync, otherSync time.Duration // the mean duration of a sync at the leader, and at its successor
 }
 
@@ -104,11 +104,12 @@ func (p *placement) decide(r reading) move {
 	if disk.to != 0 {
 		return disk
 	}
-	// A priority is an operator's order, so it does not depend on the setting autopilot.
+	// Priorities are explicit configuration, so they apply even if the autopilot is off.
 	return p.judgePriorities(r, pinned || p.ignored == forPriority)
 }
 
-// judgeDisks returns a move once the leader's disk has been slow for slowIntervals measurements, which do not overlap.
+// judgeDisks returns a leadership transfer once the leader's disk has been slow for slowIntervals consecutive,
+// non-overlapping measurements. stay suppresses the transfer.
 func (p *placement) judgeDisks(stay bool) move {
 	if p.readings%diskReadings != 0 || p.readings <= diskReadings {
 		return move{}
@@ -131,7 +132,8 @@ func (p *placement) judgeDisks(stay bool) move {
 	return next
 }
 
-// judgePriorities returns a move once a preferred voter has been ready for long enough.
+// judgePriorities returns a leadership transfer once a voter with a higher priority has been ready for steadyIntervals
+// readings. stay suppresses the transfer.
 func (p *placement) judgePriorities(r reading, stay bool) move {
 	to := preferredVoter(p.candidates, findVoter(r.voters, p.self))
 	if !r.now.After(p.retryAt) {
@@ -148,7 +150,8 @@ func (p *placement) judgePriorities(r reading, stay bool) move {
 	return move{to: to, reason: forPriority}
 }
 
-// preferredFailed reports that a move for a priority has failed. Writes waited for it, so it is not repeated soon.
+// preferredFailed records that a transfer to a higher-priority voter has failed. Writes stall during each attempt, so
+// the next attempt waits for preferredPause.
 func (p *placement) preferredFailed(now time.Time) { p.retryAt = now.Add(preferredPause) }
 
 // steadyIntervals returns for how many readings a voter must have been ready. That grows fourfold each time
@@ -165,8 +168,8 @@ func preferredVoter(all []successor.Candidate, leader Voter) state.MemberID {
 	return state.MemberID(best.ID)
 }
 
-// fasterMember returns the best successor among the members whose disks are much faster than the
-// leader's, if that one is slow. Otherwise it returns 0.
+// fasterMember returns the best successor among the members whose disks are much faster than the leader's. It returns 0
+// if there is none, or if the leader's disk is not slow.
 func fasterMember(all []successor.Candidate, leader state.MemberID) state.MemberID {
 	own := findCandidate(all, leader)
 	if !successor.Slow(own, all) {
@@ -220,7 +223,7 @@ func findVoter(all []Voter, id state.MemberID) Voter {
 	return Voter{}
 }
 
-// findCandidate returns the candidate with an ID, or one of which nothing else is known.
+// findCandidate returns the candidate with an ID. If there is none, only ID is set in the result.
 func findCandidate(all []successor.Candidate, id state.MemberID) successor.Candidate {
 	if i := slices.IndexFunc(all, func(c successor.Candidate) bool { return c.ID == uint64(id) }); i >= 0 {
 		return all[i]

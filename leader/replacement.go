@@ -40,7 +40,7 @@ type MemberHealth struct {
 	CaughtUp bool          // it has enough of the leader's log to be promoted, and its data is right
 	Spare    time.Duration // if not 0, this learner replaces a voter that is unreachable for that long
 
-	// Unreached is how long no member has reached it, also under earlier leaders; 0 if that is unknown.
+	// Unreached is how long the member has been unreachable from all others, including earlier terms; 0 if unknown.
 	Unreached time.Duration
 }
 

@@ -29,8 +29,8 @@ type connections struct {
 	exempt map[string]bool // by Connection.ID
 }
 
-// Track makes a connection subject to later revocations, after its handshake. It returns an error if there was one
-// since the handshake began. A Listener calls it for accepted connections.
+// Track registers a connection after its handshake, so that revoking its certificate closes it. It returns an error if
+// the certificate was revoked during the handshake. A Listener calls it for accepted connections.
 func (c *Credentials) Track(conn *tls.Conn) error {
 	chains := conn.ConnectionState().VerifiedChains
 	if len(chains) == 0 {
@@ -105,7 +105,8 @@ func (c *Credentials) CloseRevoked() {
 	})
 }
 
-// Refresh applies changes of the files, which otherwise wait for the next handshake.
+// Refresh reloads changed certificate files without waiting for a handshake. Unlike Reload, it does nothing if they
+// were checked within TLS.Recheck.
 func (c *Credentials) Refresh() { c.now() }
 
 var errUntrusted = errors.New("the CA of the certificate is no longer trusted")

@@ -100,7 +100,7 @@ func openListeners(ctx context.Context, s *config.Server, id bootstrap.Identity,
 		l.http = http
 	}
 	if len(s.ListenMetricsURLs) > 0 {
-		options.Reserve /= 2 // probes succeed while clients are at their limit
+		options.Reserve /= 2 // may use half of the peers' reserve, so that probes succeed while clients are at their limit
 		monitoring, err := listen.Listen(ctx, s.ListenMetricsURLs, options)
 		if err != nil {
 			return nil, err
@@ -159,8 +159,8 @@ func listenForPeers(ctx context.Context, s *config.Server, l *listeners, limit *
 	return listen.Split(peers, string([]byte{peer.FirstByte})), nil
 }
 
-// advertisePorts replaces port 0 by the port of the listener in the URLs at which
-// others reach this member. It reports whether the port for members is a new one.
+// advertisePorts replaces port 0 in the advertised URLs with the listener's actual port. It reports whether that
+// changed a peer URL.
 func advertisePorts(s *config.Server) (peerPortChosen bool) {
 	s.AdvertiseClientURLs = withPorts(s.AdvertiseClientURLs, s.ListenClientURLs)
 	given := s.InitialAdvertisePeerURLs.Strings()
@@ -211,7 +211,7 @@ func peerCredentials(s *config.Server, a *issuer, log *slog.Logger) (*listen.Cre
 	switch {
 	case s.PeerTLS.Cluster:
 		rules.ServerName = certificate.MemberName
-		rules.ClientCertAuth = false // a new member has no certificate yet; others are refused later
+		rules.ClientCertAuth = false // a joining member has no certificate yet; the handlers check certificates instead
 	case s.PeerTLS.TrustedCAFile == "":
 		// The system's CAs certify any domain. Members must at least be in the domain that DNS discovery names.
 		rules.ServerName = s.Discovery.SRV

@@ -130,8 +130,9 @@ func (a *Archiver) Run(ctx context.Context, m Member) {
 	}
 }
 
-// Hold suspends automatic backups until release is called, and must precede Run. A server holds them until its start
-// is committed: before that, it is the same writer as any copy of its disk.
+// Hold suspends automatic backups until release is called. Call it before Run. A server releases the hold once its
+// start is committed to the Raft log: until then, its files could not be told apart from the files of a copy of its
+// disk.
 func (a *Archiver) Hold() (release func()) {
 	a.held = make(chan struct{})
 	return func() {
@@ -140,7 +141,7 @@ func (a *Archiver) Hold() (release func()) {
 	}
 }
 
-// writes reports whether it is the turn of a member to make backups.
+// writes reports whether m should make automatic backups: it is the leader, and no Hold is in effect.
 func (a *Archiver) writes(m Member) bool {
 	select {
 	case <-a.held:
@@ -150,7 +151,7 @@ func (a *Archiver) writes(m Member) bool {
 	}
 }
 
-// leads reports whether a member leads, and no longer has an outdated state after its start.
+// leads reports whether m is the leader and has finished its recovery after startup.
 func leads(m Member) bool {
 	s := m.Status()
 	return s.Leader == s.Member && s.Recovery == nil
@@ -178,10 +179,10 @@ func (a *Archiver) warn(err error) {
 	}
 }
 
-// saveIfDue makes a backup if there is none of the last interval, and deletes old ones.
+// saveIfDue makes a backup if isDue requires it, and then deletes expired backups.
 func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
-	// Buckets charge for each thousand names. So only what is newer than the backup that is known is listed, unless that has
-	// been deleted, another backup is due, or there may be a second writer.
+	// S3 charges per 1,000 listed names, so first list only the files since a.known. List everything only if a.known
+	// was deleted, a backup is due, or there may be a second writer.
 	view := m.View()
 	if a.known.Revision > 0 && a.writer == newWriter(view.Lineage.ID, view.Runs()) && a.rival.Load() == nil {
 		recent, err := a.o.Archive.ListSince(ctx, a.known.Time)
@@ -225,8 +226,8 @@ func (a *Archiver) saveIfDue(ctx context.Context, m Member) error {
 	if !due || ctx.Err() != nil {
 		return err
 	}
-	// Also after a failure: if there is no space left, this makes room for the next attempt. The time must
-	// be read again: with an earlier one, the new backup would count as one from the future, and could be deleted first.
+	// Prune even after a failed backup, to make room if the destination is full. Read the clock again: relative to now,
+	// the new backup would be dated in the future, and could be deleted first.
 	return errors.Join(err, a.o.Archive.PruneFor(ctx, a.claim, a.o.Keep, time.Now()))
 }
 
@@ -250,7 +251,7 @@ func (a *Archiver) checkRival(all archive.Content, now time.Time) {
 	}
 }
 
-// isDue reports whether the content of the archive calls for a backup. It updates the newest one that is known.
+// isDue reports whether the archive needs a new backup. It also updates a.known, a.continuous and a.newest.
 func (a *Archiver) isDue(all archive.Content) bool {
 	now, own := time.Now(), a.claim.Select(all)
 	newest, ok := own.Newest(now.Add(time.Millisecond))
@@ -259,8 +260,8 @@ func (a *Archiver) isDue(all archive.Content) bool {
 		a.continuous.Store(false)
 		return true
 	}
-	// A clock that was wrong once may have left a backup with a time in the future. Once that time has come, it hides the
-	// newer ones, so another one is due.
+	// A wrong clock may have dated an old backup in the future. Once that time has passed, the old backup sorts as the
+	// newest despite its lower revision. Make a new backup to supersede it.
 	if newest.Revision < a.known.Revision {
 		return true
 	}

@@ -15,10 +15,9 @@ import (
 // Between backups, the changes since the last one are saved every few seconds. The history in
 // the table is the queue: while the archive is unavailable, nothing piles up elsewhere.
 //
-// A file that is young and small is replaced by one that also contains what came since, so
-// that there are not too many. If changes are missing, because the history was compacted before
-// they could be saved, or because the cluster was restored, a new beginning is
-// saved instead, which makes a backup due.
+// To limit the number of files, a recent, small file is replaced by a file that also contains the later changes. If
+// there is a gap, because the history was compacted before it was saved or because the cluster was restored, a new
+// chain is started instead (archive.Backup.Begins), which makes a backup due.
 
 const (
 	growAge   = time.Minute // a file of changes is replaced only while it is younger than this
@@ -96,7 +95,7 @@ func (c *changes) run(ctx context.Context) {
 	}
 }
 
-// report logs only the first of several failures.
+// report records the result of save in the metrics and the status. Of consecutive failures, it logs only the first.
 func (c *changes) report(ctx context.Context, began time.Time, err error) {
 	a := c.archiver
 	switch {
@@ -129,7 +128,7 @@ func (c *changes) mark(now time.Time) {
 	if n := len(c.marks); n > 0 && (c.marks[n-1].Revision == at || now.UnixMilli() <= c.marks[n-1].Time.UnixMilli()) {
 		return
 	}
-	if len(c.marks) == marksMax { // the archive has been unavailable for long
+	if len(c.marks) == marksMax { // the archive has been unavailable for a long time: drop every second mark
 		for i := range marksMax / 2 {
 			c.marks[i] = c.marks[2*i+1]
 		}
@@ -138,7 +137,7 @@ func (c *changes) mark(now time.Time) {
 	c.marks = append(c.marks, backup.Mark{Time: now, Revision: at})
 }
 
-// save saves the changes since the last ones, if there are any.
+// save stores the changes made since c.last, if there are any.
 func (c *changes) save(ctx context.Context) (err error) {
 	if c.archiver.relink.Swap(false) {
 		c.seen = false
@@ -177,7 +176,8 @@ func (c *changes) save(ctx context.Context) (err error) {
 
 	next := c.claim.Tag(archive.Backup{Time: now, Revision: int64(snapshot.Revision), After: c.last.Revision})
 	compacted := int64(snapshot.Compacted)
-	// A change of users has no revision, so only the times of the files before and after it say when it was made.
+	// A change of users has no revision, so a restore can date it only by the files saved before and after it. Neither
+	// of those files may be replaced.
 	usersChanged := current.users != c.saved.users
 	grows := c.last.After > 0 && !c.last.Begins && compacted <= c.last.After && !usersChanged &&
 		now.Sub(c.since) < growAge && c.last.Size < growBytes
@@ -207,7 +207,7 @@ func (c *changes) save(ctx context.Context) (err error) {
 		c.since = time.Time{} // keeps the new file from being replaced
 	} else if !grows {
 		c.since = now
-	} else if next.Time.After(replaced.Time) { // a different time means a different file name
+	} else if next.Time.After(replaced.Time) { // with equal times, the new file may have the replaced file's name
 		return c.archiver.o.Archive.Delete(ctx, replaced)
 	}
 	return nil
@@ -222,21 +222,22 @@ func (c *changes) trimMarks(after state.Revision) {
 	c.marks = slices.Delete(c.marks, 0, first)
 }
 
-// resume claims the archive. It sets last to the newest changes of this cluster if this member
-// has the same ones, and otherwise to zero.
+// resume lists and claims the archive. It sets c.last to the cluster's newest file of changes if that file matches this
+// member's data, and otherwise to zero, which starts a new chain.
 func (c *changes) resume(ctx context.Context) error {
 	all, err := c.archiver.o.Archive.List(ctx)
 	if err != nil {
 		return err
 	}
 	return withClaim(c.member, all, c.last, func(cl claimant) error {
-		// Versions that ignore links need a new beginning to separate these changes from those of a second writer.
+		// If there is a second writer, start a new chain. Earlier versions of kvorum ignore writer IDs, and would
+		// otherwise mix both writers' changes in a restore.
 		_, forked := cl.claim.Rival(all, time.Now())
 		begins := forked && !c.last.IsChanges()
 		c.last, c.saved, c.index = archive.Backup{}, summary{}, 0
 		own := slices.DeleteFunc(cl.claim.Select(all).Changes, func(x archive.Backup) bool { return !cl.claim.Owns(x) })
 		if len(own) == 0 && cl.writer.history == c.by.history {
-			c.last = cl.own // it has expired, because nothing has changed since the oldest backup
+			c.last = cl.own // Prune has deleted this file because it precedes the oldest backup; continue from it anyway
 		} else if len(own) > 0 && !begins {
 			same, _, err := cl.compare(own[len(own)-1])
 			if err != nil {

@@ -11,7 +11,7 @@ import (
 
 // This file chooses among the data directories of stopped members, those of kvorum and those of etcd.
 
-// SampleMax is how many positions a Sample covers.
+// SampleMax is the maximum number of revisions, or etcd log entries, that a Sample covers.
 const SampleMax = 10_000
 
 // Sample has checksums of the last changes in a directory. It can show that two directories without a history ID
@@ -39,8 +39,8 @@ func (r Remains) copy() lineage.Copy {
 	return lineage.Copy{Lineage: r.History, Revision: r.Revision, Term: r.Term, Index: r.Index}
 }
 
-// compare is lineage.Copy.Compare, with what the content of two directories adds to their history IDs. If the
-// relation is unknown, ahead is what it would be within one history.
+// compare is like lineage.Copy.Compare, but also uses the samples and logs of the two directories to detect divergence.
+// If the relation is unknown, ahead is computed as if both had the same history.
 func (r Remains) compare(other Remains) (relation lineage.Relation, ahead int) {
 	if r.Cluster != other.Cluster {
 		return lineage.Foreign, 0
@@ -57,7 +57,7 @@ func (r Remains) compare(other Remains) (relation lineage.Relation, ahead int) {
 
 	// In one history, the log that is ahead contains everything that the other one knows to be committed.
 	content := r.Sample.compare(other.Sample)
-	tooShort := r.Index > 0 && r.Index < min(other.Commit, other.Index) // 0: the log is lost
+	tooShort := r.Index > 0 && r.Index < min(other.Commit, other.Index) // Index is 0 if the log is lost
 	if content == lineage.Diverged || tooShort || r.startedApart(other) {
 		return lineage.Diverged, 0
 	}
@@ -113,9 +113,9 @@ func checkConflicts(usable []Remains) error {
 	return e
 }
 
-// Best returns the remains with the newest data. They contain everything that the others know
-// to be committed, by the same rule by which members elect a leader. Remains with holes are
-// chosen only if there are no others. If the remains have several histories, it returns a *ConflictError.
+// Best returns the directory with the newest data, chosen by Raft's election rule, so it contains everything that the
+// others know to be committed. A directory with Holes is chosen only if all have holes. If the directories have
+// conflicting histories, Best returns a *ConflictError.
 func Best(all []Remains) (Remains, error) {
 	usable := slices.DeleteFunc(slices.Clone(all), func(r Remains) bool { return r.Err != nil })
 	if len(usable) == 0 {

@@ -28,11 +28,11 @@ type download struct {
 	// base is the backup at the beginning of the file.
 	base struct {
 		name    archive.Backup
-		content *etcdfile.File // nil: none
+		content *etcdfile.File // nil until a backup has been downloaded
 		size    int64
 	}
 
-	read, total int64 // bytes in the archive, for the progress
+	read, total int64 // compressed bytes downloaded and expected, for progress reports
 }
 
 func newDownload(ctx context.Context, o ArchiveOptions) (*download, error) {
@@ -53,7 +53,7 @@ func newDownload(ctx context.Context, o ArchiveOptions) (*download, error) {
 	return d, nil
 }
 
-// add appends the content of a backup.
+// add downloads a backup or file of changes, appends it to the temporary file, and opens it.
 func (d *download) add(b archive.Backup) (*etcdfile.File, error) {
 	// An attempt that failed may have left a part of its content.
 	if err := d.file.Truncate(d.size); err != nil {
@@ -80,8 +80,8 @@ func (d *download) add(b archive.Backup) (*etcdfile.File, error) {
 	return f, err
 }
 
-// startWith reduces the file to the content of a backup. It does not read the same backup again: that may take longer
-// than a running server keeps its newest file of changes, so that every attempt would fail.
+// startWith makes the backup b the only content of the temporary file. It reuses an earlier download of b: during
+// another download, a running server could replace its newest file of changes again, so that every attempt would fail.
 func (d *download) startWith(b archive.Backup) (content *etcdfile.File, err error) {
 	if d.base.content == nil || d.base.name != b {
 		d.size, d.read, d.base.content = 0, 0, nil
@@ -98,11 +98,11 @@ func (d *download) startWith(b archive.Backup) (content *etcdfile.File, err erro
 type plan struct {
 	base    *etcdfile.File
 	changes []step
-	whole   *etcdfile.File // the newest file that contains nothing newer than wanted
+	whole   *etcdfile.File // the newest file that is loaded completely
 	partial *etcdfile.File // the following file, if a part of it is loaded
 
 	wholeName archive.Backup
-	users     *etcdfile.File // see users.go
+	users     *etcdfile.File // the file from which users and roles are restored; see users.go
 	warning   string         // warning about the restored users and roles, or ""
 
 	revision int64 // the revision that the restore reaches
@@ -144,7 +144,8 @@ func (d *download) choose(ctx context.Context) (archive.Content, *plan, error) {
 		return all, nil, err
 	}
 	if !base.History.IsZero() && base.History != own.Latest().History {
-		// The state precedes a restore. That history may have forked.
+		// The backup belongs to an ancestor of the selected history. Fail if that ancestor has forked, because its
+		// changes would be ambiguous.
 		if _, err := all.Select(base.History.String()); err != nil {
 			return all, nil, err
 		}
@@ -157,7 +158,7 @@ func (d *download) choose(ctx context.Context) (archive.Content, *plan, error) {
 	return all, p, d.chooseUsers(p, changes[slices.Index(changes, p.wholeName)+1:], own)
 }
 
-// fetch reads a backup, and the changes that continue it as far as they are wanted.
+// fetch downloads a backup and the changes that continue it, up to the requested time or revision.
 func (d *download) fetch(base archive.Backup, changes []archive.Backup) (*plan, error) {
 	d.total = base.Size
 	for _, x := range changes {
@@ -228,7 +229,8 @@ func (p *plan) loadChanges(ctx context.Context, m *state.Machine, l *state.Loade
 	if err := l.Commit(); err != nil {
 		return err
 	}
-	// Not all files have a link. Those of a clone may then seem to continue those of the original.
+	// Verify the hashes of the changes: if files do not name their writer (see archive/writers.go), a clone's changes
+	// can appear to continue the original cluster's files.
 	if _, err := p.compareChanges(m); err != nil {
 		return err
 	}
@@ -240,6 +242,6 @@ func (p *plan) loadChanges(ctx context.Context, m *state.Machine, l *state.Loade
 	if err != nil {
 		return err
 	}
-	from.ID = cmp.Or(from.ID, p.history) // the member that wrote the file may not have known it
+	from.ID = cmp.Or(from.ID, p.history) // the file lacks the history ID if its writer did not know the ID
 	return l.Continue(from)
 }

@@ -36,7 +36,7 @@ type Claim struct {
 	id int64 // immutable
 
 	grants      uint16
-	contestEnds time.Time // one TTL after it has replaced a live registration
+	contestEnds time.Time // one TTL after this process last replaced another live process's registration
 	waiting     bool      // the process waits for the current owner to stop
 }
 
@@ -57,8 +57,8 @@ func (cl *Claim) nextLease() int64 {
 	return cl.id<<grantBits | int64(cl.grants)
 }
 
-// registeredBy reports whether the record exists and is that of r. Clients without a claim keep the lease that they
-// find, so address and owner are compared as well.
+// registeredBy reports whether the stored record was written by the process that sends r. The lease alone does not
+// prove that, because a client without a Claim reuses the existing lease. So address and owner are compared too.
 func (s *stored) registeredBy(r *Registration) bool {
 	sameInstance := s.record != nil && s.record.Addr == r.Addr && s.record.Owner == r.Owner
 	return sameInstance && (r.Claim == nil || r.Claim.Granted(s.keys[recordKey].Lease))
@@ -94,7 +94,8 @@ func (cl *Claim) settle(rival *record) {
 	}
 }
 
-// live reports whether the writer of the record has sent a heartbeat within its TTL, and not its last one.
+// live reports whether the process that wrote the record still runs: it has sent a heartbeat within its TTL, and has
+// not reported that it is stopping.
 func (c *change) live() (bool, error) {
 	switch {
 	case isFinal(c.record.Failing):

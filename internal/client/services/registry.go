@@ -228,8 +228,8 @@ func (c *change) delete(old *mvccpb.KeyValue) {
 	}
 }
 
-// releaseEndpointLease plans to revoke the lease that the record names, which deletes the further keys on it.
-// Without the endpoint, nothing shows that the lease is still this instance's, so it is left to expire.
+// releaseEndpointLease plans to revoke the endpoint's lease, which also deletes the keys of Registration.Also. If the
+// endpoint key is gone, the lease may no longer belong to this instance, so it is left to expire.
 func (c *change) releaseEndpointLease() {
 	if c.owns(c.keys[endpointKey]) && !c.record.Leader {
 		c.obsolete = append(c.obsolete, c.record.Lease)
