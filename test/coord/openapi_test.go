@@ -32,6 +32,9 @@ var description = sync.OnceValue(func() (d node) {
 func below(n node, names ...string) node {
 	for _, name := range names {
 		n, _ = n[name].(node)
+		if wrapped, ok := n["allOf"].([]any); ok && len(wrapped) == 1 { // a reference with a description
+			n, _ = wrapped[0].(node)
+		}
 		if ref, ok := n["$ref"].(string); ok {
 			n = below(description(), strings.Split(ref, "/")[1:]...)
 		}
@@ -80,7 +83,11 @@ func checkFields(t testing.TB, where string, value any, schema node) {
 			}
 		}
 		for name, field := range value {
-			checkFields(t, where+" ."+name, field, below(schema, "properties", name))
+			described := below(schema, "properties", name)
+			if described == nil {
+				described = below(schema, "additionalProperties") // the values of a map
+			}
+			checkFields(t, where+" ."+name, field, described)
 		}
 	}
 }
