@@ -82,7 +82,7 @@ func openListeners(ctx context.Context, s *config.Server, id bootstrap.Identity,
 	} else {
 		clients, err := listen.Listen(ctx, s.ListenClientURLs, options)
 		if err != nil {
-			return nil, nameFlag(err, "--listen-client-urls and --advertise-client-urls")
+			return nil, nameFlag(err, "--listen-client-urls")
 		}
 		s.ListenClientURLs = clients.URLs()
 		l.clients = listen.Split(clients, listen.HTTP2)
@@ -133,6 +133,9 @@ func (l *listeners) close() {
 
 // nameFlag adds to the error about an address in use which flag chooses another one.
 func nameFlag(err error, flag string) error {
+	if flag == "--listen-client-urls" {
+		flag += " and --advertise-client-urls" // the first requires the second
+	}
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return fmt.Errorf("%w: stop the other process, or choose another address with %s", err, flag)
 	}

@@ -36,5 +36,8 @@ func TestOpen_NamesTheFlagOfAnAddressInUse(t *testing.T) {
 	for _, flag := range []string{"--listen-client-urls", "--listen-peer-urls"} {
 		_, err := Open(t.Context(), Options{Settings: parse(t, t.TempDir(), "--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:0", flag+"=http://"+other.Addr().String())})
 		wantError(t, flag, err, "choose another address with "+flag)
+		if flag == "--listen-client-urls" {
+			wantError(t, flag, err, "--advertise-client-urls")
+		}
 	}
 }

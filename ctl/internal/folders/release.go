@@ -105,7 +105,9 @@ func releaseListCommand(a *cli.App) *cobra.Command {
 		Args:    cli.OneArg("folder"),
 		RunE: readReleases(a, func(ctx context.Context, r releaseReader) error {
 			drift, err := r.Drift(ctx)
-			if err != nil {
+			if cli.IsDenial(err) {
+				warnf(r.cmd, "drift is not shown, because that requires the permission to read %s.", shell.Quote(r.Prefix))
+			} else if err != nil {
 				return err
 			}
 			l := releaseListing{History: r.history, Drift: append([]string{}, drift...)}
@@ -115,7 +117,7 @@ func releaseListCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			if len(l.Releases) == 0 {
-				r.cmd.PrintErrln("The folder has no release.", firstReleaseHint)
+				r.cmd.PrintErrln("The folder has no release; its subfolders may have their own.", firstReleaseHint)
 			}
 			return a.Print(r.cmd, printer.Output{JSON: l, Table: l.table, Simple: func(p *printer.Printer) {
 				p.Columns(l.table())
