@@ -153,7 +153,7 @@ func TestLock_EndsItsContextWhenLost(t *testing.T) {
 func TestWork_CountsFailuresButNotInterruptions(t *testing.T) {
 	_, c := start(t)
 	once := &client.EnqueueOptions{IdempotencyKey: "k"}
-	if must(c.Enqueue(t.Context(), "q", nil, once)) != must(c.Enqueue(t.Context(), "q", nil, once)) {
+	if first, second := must(c.Enqueue(t.Context(), "q", nil, once)), must(c.Enqueue(t.Context(), "q", nil, once)); first != second {
 		t.Error("the job was added twice")
 	}
 	var attempts []int
