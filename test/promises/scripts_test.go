@@ -19,7 +19,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/port"
 )
@@ -89,7 +88,7 @@ func makeSamples(t *testing.T, s subject) {
 
 func needShell(t *testing.T) {
 	if _, err := exec.LookPath("curl"); err != nil || runtime.GOOS != "linux" {
-		testenv.Missing(t, "the scripts need Linux and curl")
+		t.Skip("NOT TESTED: the scripts need Linux and curl")
 	}
 }
 
