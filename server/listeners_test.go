@@ -33,11 +33,8 @@ func TestOpen_NamesTheFlagOfAnAddressInUse(t *testing.T) {
 	other, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer other.Close()
-	for _, flag := range []string{"--listen-client-urls", "--listen-peer-urls"} {
+	for flag, also := range map[string]string{"--listen-client-urls": " and --advertise-client-urls", "--listen-peer-urls": ""} {
 		_, err := Open(t.Context(), Options{Settings: parse(t, t.TempDir(), "--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:0", flag+"=http://"+other.Addr().String())})
-		wantError(t, flag, err, "choose another address with "+flag)
-		if flag == "--listen-client-urls" {
-			wantError(t, flag, err, "--advertise-client-urls")
-		}
+		wantError(t, flag, err, "choose another address with "+flag+also)
 	}
 }
