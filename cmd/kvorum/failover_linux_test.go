@@ -101,6 +101,13 @@ type failoverSite struct {
 }
 
 func newFailoverSite(t *testing.T) *failoverSite {
+	// The tests of other packages start commands that join and leave the process group of "go test". If that orphans
+	// the group, the kernel continues its stopped processes. So the members must belong to another group.
+	if syscall.Getpgrp() != os.Getpid() {
+		if err := syscall.Setpgid(0, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
 	s := &failoverSite{t: t, dir: t.TempDir()}
 	// The long election timeout keeps an overloaded machine from disturbing the majority.
 	flags := []string{"--bcrypt-cost=4", "--enable-v2=true", "--console=on", "--election-timeout=3000"}
