@@ -4,7 +4,8 @@ bash -eu /payload/node.sh --kubeconfig=/etc/kubernetes/kubelet.conf --config=/va
 # Importing an image is slow under emulation, so the pods of Kubernetes itself mount their programs.
 version=$(kubeadm version -o short)
 ctr -n k8s.io images tag images.invalid/pause:1 images.invalid/kube-{apiserver,controller-manager,scheduler}:"$version"
-programs='extraVolumes: [{name: programs, hostPath: /payload, mountPath: /usr/local/bin, readOnly: true}]'
+programs='extraVolumes: [{name: programs, hostPath: /payload, mountPath: /usr/local/bin, readOnly: true},
+    {name: loader, hostPath: /usr/lib/x86_64-linux-gnu, mountPath: /lib64, readOnly: true}]'
 
 cat >/root/kubeadm.yaml <<END
 apiVersion: kubeadm.k8s.io/v1beta4
