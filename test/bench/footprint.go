@@ -17,19 +17,19 @@ const footprintName = "footprint"
 
 // footprint measures what one member needs, and how long an operator waits for it.
 func footprint(o options) *section {
-	memory := func(name string, read func(context.Context, *target) (int64, error)) step {
-		return func(ctx context.Context, h *target) ([]measure, error) {
-			bytes, err := read(ctx, h)
-			return []measure{{name: name, unit: byteCount, value: float64(bytes)}}, err
-		}
-	}
 	return &section{
 		Name: footprintName, in: manualGroup, What: fmt.Sprintf("one member with %s keys", grouped(int(o.keys))),
 		steps: []step{
-			memory("memory while empty", func(_ context.Context, h *target) (int64, error) { return h.resident() }),
+			func(_ context.Context, h *target) ([]measure, error) {
+				m, err := h.memberMemory()
+				return m.measures("%s while empty"), err
+			},
 			func(ctx context.Context, h *target) ([]measure, error) { return nil, storeKeys(ctx, h) },
-			memory("memory", func(ctx context.Context, h *target) (int64, error) { return h.steadyMemory(ctx) }),
-			memory("disk", func(_ context.Context, h *target) (int64, error) { return h.disk() }),
+			settledMemory("%s"),
+			func(_ context.Context, h *target) ([]measure, error) {
+				bytes, err := h.disk()
+				return []measure{{name: "disk", unit: byteCount, value: float64(bytes)}}, err
+			},
 			snapshots,
 			func(ctx context.Context, h *target) ([]measure, error) {
 				_, start, _, err := h.restart(ctx, syscall.SIGTERM, func() error { return nil })
@@ -40,15 +40,15 @@ func footprint(o options) *section {
 	}
 }
 
-// snapshots saves a snapshot and restores it to a new data directory, up to three times.
+// snapshots saves a snapshot and restores it to a new data directory, once for each round.
 func snapshots(ctx context.Context, h *target) ([]measure, error) {
 	file, restored := filepath.Join(h.dir, "snapshot"), filepath.Join(h.dir, "restored")
 	tool := h.binary
 	if h.isEtcd() {
 		tool = h.o.etcdutl
 	}
-	var saves, restores []float64
-	for range min(h.o.rounds, 3) {
+	var measures []measure
+	for range h.o.rounds {
 		began := time.Now()
 		if err := h.asRoot(ctx, func(c *clientv3.Client) error { return saveSnapshot(ctx, c, file) }); err != nil {
 			return nil, fmt.Errorf("save a snapshot: %w", err)
@@ -59,15 +59,12 @@ func snapshots(ctx context.Context, h *target) ([]measure, error) {
 		if output, err := restore.CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("restore a snapshot: %w: %s", err, output)
 		}
-		saves, restores = append(saves, micros(saved.Sub(began))), append(restores, micros(time.Since(saved)))
+		measures = append(measures, durationMeasure("snapshot save", saved.Sub(began)), durationMeasure("snapshot restore", time.Since(saved)))
 		if err := os.RemoveAll(restored); err != nil {
 			return nil, err
 		}
 	}
-	return []measure{
-		{name: "snapshot save", unit: microseconds, value: median(saves)},
-		{name: "snapshot restore", unit: microseconds, value: median(restores)},
-	}, nil
+	return measures, nil
 }
 
 func saveSnapshot(ctx context.Context, c *clientv3.Client, path string) error {

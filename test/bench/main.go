@@ -46,6 +46,7 @@ type options struct {
 	chart   string
 
 	etcdutl    string
+	benchmark  string
 	page       string
 	rate       float64
 	nodes      int
@@ -91,7 +92,7 @@ func parse() options {
 	flag.IntVar(&o.members, "members", 1, "number of members in each cluster; clients use the leader, CPU is the sum of all; of group "+longGroup+" only for nodes")
 	flag.IntVar(&o.value, "value", 256, "size of a value in bytes")
 	flag.Uint64Var(&o.keys, "keys", 100_000, "number of keys")
-	flag.Uint64Var(&o.big, "big", 1_000_000, "number of keys for big, and of old events for watch-behind")
+	flag.Uint64Var(&o.big, "big", 1_000_000, "number of keys for big, of puts for burst, and of old events for watch-behind")
 	flag.IntVar(&o.clients, "clients", 100_000, "number of watchers or leases for group long; a tenth of that for idle connections")
 	flag.IntVar(&o.fails, "failures", 100, "number of failures of the leader for failover")
 	flag.StringVar(&o.kvorum, "kvorum", "", "path of kvorum; default: built from this module")
@@ -104,6 +105,7 @@ func parse() options {
 	flag.StringVar(&o.chart, "chart", "", "with -peers: draw the results into this SVG file; for group scale: one for each load into this directory")
 	flag.BoolVar(&o.json, "json", false, "print JSON instead of tables")
 	flag.StringVar(&o.etcdutl, "etcdutl", "", "path of etcdutl, for footprint; default: built from test/bench/etcd")
+	flag.StringVar(&o.benchmark, "benchmark", "", "path of etcd's benchmark, for etcd-tool; default: built from test/bench/etcd")
 	flag.StringVar(&o.page, "page", "", "Markdown files, separated by commas: run their loads and update their tables")
 	flag.Float64Var(&o.rate, "rate", 300, "requests per second for steady and slow-disk")
 	flag.IntVar(&o.nodes, "nodes", 4000, "number of nodes at which the search of nodes starts")
@@ -160,10 +162,18 @@ func bench(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
-	if o.etcdutl == "" && slices.ContainsFunc(long, func(s *section) bool { return s.Name == footprintName }) {
-		o.etcdutl = filepath.Join(dir, "etcdutl")
-		if err := compile(ctx, o.etcdutl, etcdModule(root), "go.etcd.io/etcd/etcdutl/v3"); err != nil {
-			return err
+	for _, tool := range []struct {
+		path               *string
+		name, load, source string
+	}{
+		{&o.etcdutl, "etcdutl", footprintName, "go.etcd.io/etcd/etcdutl/v3"},
+		{&o.benchmark, "benchmark", etcdToolName, "go.etcd.io/etcd/v3/tools/benchmark"},
+	} {
+		if *tool.path == "" && slices.ContainsFunc(long, func(s *section) bool { return s.Name == tool.load }) {
+			*tool.path = filepath.Join(dir, tool.name)
+			if err := compile(ctx, *tool.path, etcdModule(root), tool.source); err != nil {
+				return err
+			}
 		}
 	}
 
@@ -238,7 +248,8 @@ const (
 func sections(o options) []*section {
 	return []*section{bigSection(o), watchIdle(o), watchBehind(o), leaseExpiry(o), idleConnections(o), flat(o), longPolls(o), authCost(o), logins(o), manyUsers(o), savingSnapshots(o), savingChanges(o), followerLag(o), sharedConnection(o), largestCluster(o), putTails(o), manyPods(o), failoverTimes(o),
 		moreKeys(o), largerValues(), moreWatchers(o), hotKey(), moreConnections(o), moreMembers(), proxies(o),
-		readReplica(), steady(o), saturated(o), slowDisk(o), otherRequests(o), footprint(o)}
+		readReplica(), steady(o), saturated(o), slowDisk(o), otherRequests(o), footprint(o), etcdTool(o), smallStore(o),
+		burst(o, "burst", false), burst(o, "burst-compacted", true)}
 }
 
 func (s *section) group() string {

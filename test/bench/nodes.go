@@ -104,8 +104,8 @@ func (h *target) serveNodes(ctx context.Context, c *kube.Cluster, nodes int) (_ 
 		durationMeasure("write, p99 latency", r.Writes.Quantile(0.99)),
 		durationMeasure("list page, p50 latency", r.Pages.Quantile(0.5)),
 		{name: "CPU time per write", unit: microseconds, value: micros(after-before) / writes},
-		{name: "memory per member", unit: byteCount, value: memory},
 	}
+	measures = append(measures, memory.measures("%s")...)
 	for i := range measures {
 		measures[i].unlike = true // each server is at its own limit
 	}

@@ -59,7 +59,7 @@ func (p *pageSet) setMachine(m machine, o options) error {
 	command := "go run ./test/bench"
 	flag.Visit(func(f *flag.Flag) {
 		// Local paths mean nothing to a reader, and --only repeats a part of a run.
-		if !slices.Contains([]string{"kvorum", "etcd", "etcdutl", "dir", "only", "json"}, f.Name) {
+		if !slices.Contains([]string{"kvorum", "etcd", "etcdutl", "benchmark", "dir", "only", "json"}, f.Name) {
 			command += fmt.Sprintf(" -%s=%s", f.Name, f.Value)
 		}
 	})
@@ -76,7 +76,11 @@ func (p *pageSet) setSection(s *section, failed bool) error {
 	text := fmt.Sprintf("| %s | %s | %s | ratio |\n|---|---:|---:|---:|\n", s.What, p.names[0], p.names[1])
 	rows := map[string]string{}
 	for _, f := range s.Figures {
-		rows[f.Name] = "| " + strings.Join(f.cells(), " | ") + " |\n"
+		cells := f.cells()
+		for i := range f.Rounds {
+			cells[1+i] += f.spread(i)
+		}
+		rows[f.Name] = "| " + strings.Join(cells, " | ") + " |\n"
 		text += rows[f.Name]
 	}
 	if failed {
@@ -155,24 +159,40 @@ func (f figure) cells() []string {
 	return row
 }
 
+// spread returns the range of a server's rounds, in the unit of their median, or "" if there is none.
+func (f figure) spread(i int) string {
+	rounds := f.Rounds[i]
+	if len(rounds) < 2 || f.Unit == failures || slices.Min(rounds) <= 0 {
+		return ""
+	}
+	scale, _ := f.Unit.scale(f.Values[i])
+	return " (" + decimal(slices.Min(rounds)/scale, 3) + "–" + decimal(slices.Max(rounds)/scale, 3) + ")"
+}
+
 // rounded returns a value to three significant digits, and its text.
 func (u unit) rounded(value float64) (float64, string) {
-	scale, suffix := 1.0, ""
-	switch {
-	case u == failures || u == number:
+	if u == failures || u == number {
 		return value, grouped(int(value))
-	case u == perSecond:
-		suffix = "/s"
-	case u == requestBytes:
-		suffix = " B"
-	case u == byteCount:
-		scale, suffix = 1<<20, " MiB"
-	case u == microseconds && value >= 1000:
-		scale, suffix = 1000, " ms"
-	case u == microseconds:
-		suffix = " µs"
 	}
+	scale, suffix := u.scale(value)
 	return significant(value/scale, 3) * scale, decimal(value/scale, 3) + suffix
+}
+
+// scale returns the size and the symbol of the unit in which a value is shown.
+func (u unit) scale(value float64) (float64, string) {
+	switch {
+	case u == perSecond:
+		return 1, "/s"
+	case u == requestBytes:
+		return 1, " B"
+	case u == byteCount:
+		return 1 << 20, " MiB"
+	case u == microseconds && value >= 1000:
+		return 1000, " ms"
+	case u == microseconds:
+		return 1, " µs"
+	}
+	return 1, ""
 }
 
 // significant rounds a positive number to significant digits.

@@ -40,6 +40,13 @@ func TestCells_RatioMatchesTheValuesShown(t *testing.T) {
 	}
 }
 
+func TestSpread_UsesTheUnitOfTheMedian(t *testing.T) {
+	f := measured("x", microseconds, [2]float64{900, 700}, [2]float64{2500, 1200}, [2]float64{1100, 800})
+	if got := f.spread(0) + f.spread(1); got != " (0.900–2.50) (700–1,200)" {
+		t.Error(got)
+	}
+}
+
 func TestPages_EachLoadReplacesOnlyItsFigures(t *testing.T) {
 	page, readme := filepath.Join(t.TempDir(), "page.md"), filepath.Join(t.TempDir(), "README.md")
 	const other = "text\n<!-- bench: b -->\n| memory | old |\n<!-- end -->\n"

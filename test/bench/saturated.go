@@ -25,7 +25,7 @@ func saturated(o options) *section {
 				return measures, nil
 			}
 			memory, err := h.memberMemory()
-			return append(measures, measure{name: name + "memory per member", unit: byteCount, value: memory}), err
+			return append(measures, memory.measures(name+"%s")...), err
 		}
 	}
 	return &section{

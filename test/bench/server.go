@@ -389,16 +389,6 @@ func (s *server) procNumber(file, field string) (int64, error) {
 	return 0, fmt.Errorf("no %s in %s", field, file)
 }
 
-// memberMemory returns the mean resident memory of the members in bytes.
-func (s *server) memberMemory() (mean float64, err error) {
-	all := s.all()
-	for _, member := range all {
-		resident, memberErr := member.resident()
-		mean, err = mean+float64(resident)/float64(len(all)), errors.Join(err, memberErr)
-	}
-	return mean, err
-}
-
 // steadyMemory waits until the resident memory has not changed by more than 1 %
 // for ten seconds, but at most 40, and returns it: kvorum returns memory that it no longer needs
 // after three seconds without much work.

@@ -39,10 +39,8 @@ func steady(o options) *section {
 				return measures, nil
 			}
 			memory, err := h.memberMemory()
-			return append(measures,
-				measure{name: name + "dirtied in the page cache", unit: requestBytes, value: r.each.dirtiedBytes},
-				measure{name: name + "memory per member", unit: byteCount, value: memory},
-			), err
+			measures = append(measures, measure{name: name + "dirtied in the page cache", unit: requestBytes, value: r.each.dirtiedBytes})
+			return append(measures, memory.measures(name+"%s")...), err
 		}
 	}
 	return &section{
