@@ -87,7 +87,7 @@ func (p *progress) sample() health.Sample {
 	s := health.Sample{
 		Leader: status.Leader, Leads: status.Role == replica.Leader,
 		Waiting: p.replica.Pending() > 0, Failed: p.replica.Failed(), Completed: p.completed.Load(),
-		Last: p.replica.LastIndex(), Committed: status.Commit, Applied: status.Applied,
+		Last: p.replica.LastIndex(), Committed: status.Commit, Applied: status.Applied, Appending: status.Appending,
 	}
 	digest := fnv.New64a()
 	for _, one := range p.view().Members() {

@@ -31,6 +31,7 @@ type Status struct {
 	Term         uint64
 	Commit       uint64
 	Applied      uint64
+	Appending    bool   // entries were being written to the log at the last tick, or later
 	Transferee   uint64 // leadership is being transferred to this member; 0: no transfer
 
 	Successor uint64 // the voter that should take over from this leader, as of the last tick; 0: none
@@ -121,6 +122,7 @@ func (c *Core) Status(all bool) Status {
 		Term:           c.term,
 		Commit:         c.commit,
 		Applied:        c.applied,
+		Appending:      c.EntryAppendsInFlight() > 0,
 		Voters:         c.members.GetVoters(),
 		Outgoing:       c.members.GetVotersOutgoing(),
 		Learners:       c.members.GetLearners(),

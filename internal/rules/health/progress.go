@@ -54,6 +54,7 @@ type Sample struct {
 	Leader                   uint64
 	Leads                    bool
 	Last, Committed, Applied uint64 // log indexes
+	Appending                bool   // entries after Last are being written
 	Waiting                  bool   // writes wait for their results
 	Failed                   uint64 // writes that have timed out or were canceled, since the start
 	Completed                uint64 // increases when one of this member's writes has its result
@@ -69,10 +70,11 @@ type Follower struct {
 
 // stallSince returns the work that was pending at both samples and made no progress in between.
 func (s Sample) stallSince(before Sample) Stall {
+	uncommitted := before.Last > before.Committed || before.Appending
 	switch {
 	case s.Applied == before.Applied && before.Committed > before.Applied:
 		return StallApply
-	case s.Committed == before.Committed && s.Leads && before.Leads && before.Last > before.Committed:
+	case s.Committed == before.Committed && s.Leads && before.Leads && uncommitted:
 		return StallCommit
 	case s.Completed == before.Completed && (s.Waiting || s.Failed != before.Failed):
 		// Entries of other members do not count: they may arrive while this member's writes cannot leave.
