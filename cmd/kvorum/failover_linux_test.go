@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
@@ -22,7 +23,7 @@ import (
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-// failoverScripts run concurrently while the first endpoint is frozen. "says TEXT COMMAND" expects a text that only a
+// failoverScripts run concurrently while the first endpoint has failed. "says TEXT COMMAND" expects a text that only a
 // member can have sent, whatever the exit code is.
 var failoverScripts = []string{
 	`kvorum put /c/a 1; kvorum put /c/a 2; kvorum get /c/a; kvorum history /c/a; kvorum events /c/; kvorum diff /c/ --from 2
@@ -66,7 +67,7 @@ var withoutFailover = map[string][]string{
 		"cert authority", "cert client", "cert rotate", "snapshot restore", "snapshot status", "hashkv",
 		"rollback-to-etcd", "completion", "options", "version", "man", "help",
 	},
-	"ask about the frozen member":        {"endpoint", "defrag", "scrub", "support-bundle", "snapshot save", "check datascale"},
+	"ask about the failed member":        {"endpoint", "defrag", "scrub", "support-bundle", "snapshot save", "check datascale"},
 	"run in TestFailover_MovesWatches":   {"watch", "proxy", "make-mirror"},
 	"forwards connections, not requests": {"gateway"},
 	"runs for a minute":                  {"check perf"},
@@ -96,6 +97,7 @@ func TestFailover_CoversEachCommand(t *testing.T) {
 type failoverSite struct {
 	t       *testing.T
 	members []*process.Server
+	list    []*pb.Member
 	dir     string
 	env     []string
 }
@@ -111,7 +113,12 @@ func newFailoverSite(t *testing.T) *failoverSite {
 	s := &failoverSite{t: t, dir: t.TempDir()}
 	// The long election timeout keeps an overloaded machine from disturbing the majority.
 	flags := []string{"--bcrypt-cost=4", "--enable-v2=true", "--console=on", "--election-timeout=3000"}
-	s.members = process.StartCluster(t, 3, process.Options{Flags: flags})
+	s.members = process.StartCluster(t, 3, process.Options{Flags: flags, Relayed: true})
+	list, err := pb.NewClusterClient(s.members[0].Dial(t)).MemberList(t.Context(), &pb.MemberListRequest{Linearizable: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.list = list.Members
 	if err := os.Symlink(process.Binary(t), filepath.Join(s.dir, "kvorum")); err != nil {
 		t.Fatal(err)
 	}
@@ -148,17 +155,32 @@ func (s *failoverSite) freeze(m *process.Server) {
 	s.run("until kvorum get first; do sleep 0.1; done")
 }
 
-func TestFailover_CommandsSkipAFrozenFirstEndpoint(t *testing.T) {
+func TestFailover_CommandsSkipAFailedFirstEndpoint(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	s := newFailoverSite(t)
-	s.freeze(s.members[0])
-	var running sync.WaitGroup
-	for _, script := range failoverScripts {
-		running.Go(func() { s.run(script) })
+	for _, c := range []struct {
+		name, advice string
+		fail         func(*failoverSite)
+	}{
+		{"frozen", "Start it again", func(s *failoverSite) { s.freeze(s.members[0]) }},
+		{"killed", "Start it again", func(s *failoverSite) { s.members[0].Kill() }},
+		{"cut off", "It is running", func(s *failoverSite) { s.members[0].CutOff(s.list) }},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := newFailoverSite(t)
+			c.fail(s)
+			s.run("until kvorum get first; do sleep 0.1; done")
+			var running sync.WaitGroup
+			for _, script := range failoverScripts {
+				running.Go(func() { s.run(script) })
+			}
+			running.Wait()
+			diagnosis := "says 'm1 is down' kvorum status; says 'm1 is down' kvorum doctor; echo $out | grep '" + c.advice + "'"
+			s.run(diagnosis)
+			s.run(lastFailoverScript)
+			s.run("kvorum auth disable; unset KVORUM_USER; " + diagnosis)
+		})
 	}
-	running.Wait()
-	s.run(lastFailoverScript)
 }
 
 // Each member is frozen in turn, so each program loses the one that it uses. Keepalives are too slow to help.

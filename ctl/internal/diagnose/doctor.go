@@ -157,6 +157,7 @@ func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string
 			}
 			d.Findings = append(d.Findings, findingOf(one))
 		}
+		explainCutOff(ctx, a, cfg, &report, d.Findings)
 		d.Findings = append(d.Findings, clockFindings(report.Time.Time, asked, answered)...)
 		unreachable := unreachable(ctx, a, &report)
 		d.Findings = append(d.Findings, unreachable...)
@@ -204,39 +205,6 @@ func silence(ctx context.Context, a *cli.App, cfg clientv3.Config) string {
 	}
 	return fmt.Sprintf("%d of %d members do not respond to it either: start them. Without a quorum, users cannot log in.\n"+
 		"If they are running, see this member's log. If they are permanently lost, see kvorum recover --help.", session.Silent, session.Members)
-}
-
-// getFrom sends one GET request to the HTTP API with another configuration than that of the command's session.
-func getFrom(ctx context.Context, a *cli.App, cfg clientv3.Config, path string, into any) error {
-	s, err := a.Open(ctx, cfg, cli.Lazy)
-	if err != nil {
-		return err
-	}
-	defer s.Close()
-	_, err = s.Request(ctx, apiclient.Request{Path: path}, into)
-	return err
-}
-
-// askCluster sends GET cluster to the endpoints until one responds, and returns the start and end times of that
-// request. If all fail, a member's rejection takes precedence over the failure to reach another one.
-func askCluster(
-	ctx context.Context, a *cli.App, cfg clientv3.Config, report *health.Cluster,
-) (asked, answered time.Time, err error) {
-	for _, endpoint := range cfg.Endpoints {
-		asked = time.Now()
-		last := getFrom(ctx, a, a.Only(cfg, endpoint), "cluster", report)
-		if last == nil || !errors.As(err, new(*apiclient.Error)) {
-			err = last
-		}
-		if err == nil || ctx.Err() != nil {
-			break
-		}
-	}
-	answered = time.Now()
-	if report.Time.IsZero() {
-		report.Time.Time = answered // older versions do not report their time
-	}
-	return asked, answered, err
 }
 
 // clockFindings compares the clock of this machine with that of the cluster, as far as the duration

@@ -192,7 +192,8 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 	if !quorum && !c.begins() && !tlsFails {
 		add(Todo{
 			ID: "no-quorum", Level: Bad, Title: "If too many members are permanently lost",
-			Text:     "Compare the remaining data directories. The best one can continue as a single-member cluster, which others join.",
+			Text: "Compare the remaining data directories. The best one can continue as a single-member cluster, which others join. " +
+				"First make sure that the others are not running: a member that is cut off sees the same.",
 			Commands: []string{"kvorum recover DIR…"},
 		})
 	}

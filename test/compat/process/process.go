@@ -4,6 +4,7 @@
 package process
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/internal/testenv/launch"
+	"github.com/kvorum/kvorum/test/internal/network"
 	"github.com/kvorum/kvorum/test/internal/program"
 	"github.com/kvorum/kvorum/test/port"
 )
@@ -56,6 +58,9 @@ type Options struct {
 
 	// TLS does the same with a certificate of the cluster's own CA. Flags must then give an https peer URL.
 	TLS bool
+
+	// Relayed routes the traffic between members through the test, as CutOff requires.
+	Relayed bool
 }
 
 // Server is a running process, with its data in a temporary directory of the
@@ -64,6 +69,9 @@ type Server struct {
 	ClientAddr, PeerAddr string // host:port
 	Name, Token          string
 	DataDir              string
+
+	network  *network.Network // nil unless Options.Relayed is set
+	relayURL string
 
 	members string // value of --initial-cluster
 	binary  string
@@ -76,7 +84,7 @@ type Server struct {
 func (s *Server) ClientURL() string { return "http://" + s.ClientAddr }
 
 // PeerURL returns the advertised peer URL.
-func (s *Server) PeerURL() string { return "http://" + s.PeerAddr }
+func (s *Server) PeerURL() string { return cmp.Or(s.relayURL, "http://"+s.PeerAddr) }
 
 // Start starts a new server, waits until it is ready, and stops it after the
 // test.
@@ -90,8 +98,12 @@ func StartCluster(t testing.TB, size int, o Options) []*Server {
 	t.Helper()
 	var servers []*Server
 	var members []string
+	relay := network.New()
 	for i := range size {
 		s := newServer(t, fmt.Sprintf("m%d", i+1), o)
+		if o.Relayed {
+			s.network, s.relayURL = relay, "http://"+relay.Listen(t, s.PeerAddr)
+		}
 		servers = append(servers, s)
 		members = append(members, s.Name+"="+s.PeerURL())
 	}
@@ -138,6 +150,14 @@ func newServer(t testing.TB, name string, o Options) *Server {
 	return s
 }
 
+// CutOff stops the traffic between the server and the other members. Clients still reach it.
+func (s *Server) CutOff(members []*pb.Member) {
+	own := members[slices.IndexFunc(members, func(m *pb.Member) bool { return m.Name == s.Name })].ID
+	for _, other := range members {
+		s.network.Set(network.Fault{Hold: true}, network.Way{From: own, To: other.ID}, network.Way{From: other.ID, To: own})
+	}
+}
+
 // SetBinary changes the program that Run starts.
 func (s *Server) SetBinary(path string) { s.binary = path }
 
@@ -156,7 +176,7 @@ func (s *Server) launch() {
 		"--data-dir=" + s.DataDir,
 		"--listen-client-urls=" + s.ClientURL(),
 		"--advertise-client-urls=" + s.ClientURL(),
-		"--listen-peer-urls=" + s.PeerURL(),
+		"--listen-peer-urls=http://" + s.PeerAddr,
 		"--initial-advertise-peer-urls=" + s.PeerURL(),
 		"--initial-cluster=" + s.members,
 		"--initial-cluster-token=" + s.Token,

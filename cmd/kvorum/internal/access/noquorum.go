@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
@@ -35,15 +36,18 @@ func LoginWithoutQuorum(ctx context.Context, g *cli.Globals) *cli.CertificateLog
 	return &cli.CertificateLogin{}
 }
 
-// certify returns a login with a new certificate for a user. It returns nil if the member at the endpoints has a quorum,
-// or if its CA is not on this host.
+// certify returns a login with a new certificate for a user. It returns nil if any of the endpoints has a quorum, or
+// if their CA is not on this host.
 func certify(ctx context.Context, user string, endpoints []string) *cli.CertificateLogin {
 	cas := readableCAs()
 	if len(cas) == 0 {
 		return nil
 	}
-	named := firstResponding(ctx, endpoints)
+	// No credentials are sent, and certifyAt verifies the server.
+	named, quorum := askHealth(ctx, urlsOf(endpoints), &tls.Config{InsecureSkipVerify: true})
 	switch {
+	case quorum:
+		return nil
 	case strings.HasPrefix(named, "https://"):
 		return certifyAt(ctx, user, cas, func(*certificate.Authority) []string { return []string{named} })
 	case named == "" && slices.Equal(endpoints, []string{cli.DefaultEndpoint}):
@@ -51,15 +55,8 @@ func certify(ctx context.Context, user string, endpoints []string) *cli.Certific
 	case named == "" || !loopback.Only(named):
 		return nil
 	}
-	// A member serves plain text on localhost and TLS on its own address, but so may a member of another cluster. Both
-	// checks wait for a leader, so they run concurrently.
-	lacks := make(chan bool, 1)
-	go func() { lacks <- unhealthy(ctx, []string{named}, nil) }()
-	login := certifyAt(ctx, user, cas, onPortOf(named))
-	if !<-lacks {
-		return nil
-	}
-	return login
+	// A member serves plain text on localhost, and TLS on its own address.
+	return certifyAt(ctx, user, cas, onPortOf(named))
 }
 
 // certifyAt is certify for the first URL whose server has a certificate of one of the CAs, and no quorum.
@@ -99,24 +96,16 @@ func onPortOf(endpoint string) func(*certificate.Authority) []string {
 	}
 }
 
-// firstResponding returns the first endpoint that responds, as a URL, or "".
-func firstResponding(ctx context.Context, endpoints []string) string {
-	// No credentials are sent, and the caller verifies the server.
-	client := newClient(&tls.Config{InsecureSkipVerify: true}, 5*time.Second)
+// urlsOf returns the URLs of endpoints. An endpoint without a scheme has two.
+func urlsOf(endpoints []string) (urls []string) {
 	for _, endpoint := range endpoints {
-		endpoint = strings.TrimSuffix(strings.TrimSpace(endpoint), "/")
-		urls := []string{"https://" + endpoint, "http://" + endpoint}
-		if strings.Contains(endpoint, "://") {
-			urls = []string{endpoint}
-		}
-		for _, u := range urls {
-			if response, err := get(ctx, client, u+"/version"); err == nil {
-				response.Body.Close()
-				return u
-			}
+		if endpoint = strings.TrimSuffix(strings.TrimSpace(endpoint), "/"); strings.Contains(endpoint, "://") {
+			urls = append(urls, endpoint)
+		} else {
+			urls = append(urls, "https://"+endpoint, "http://"+endpoint)
 		}
 	}
-	return ""
+	return urls
 }
 
 // readableCAs returns the CAs of the local members that this user may read.
@@ -143,41 +132,57 @@ func issueClient(a *certificate.Authority, user string) (tls.Certificate, error)
 	return tls.X509KeyPair(cert, key)
 }
 
-// lacksQuorum is unhealthy for the endpoints that can use TLS. Without it, a certificate does not help.
+// lacksQuorum reports whether an endpoint responds over TLS, and none has a quorum. Without TLS, a certificate does
+// not help.
 func lacksQuorum(ctx context.Context, endpoints []string, config *tls.Config) bool {
-	var urls []string
-	for _, endpoint := range endpoints {
-		if address := strings.TrimPrefix(strings.TrimSpace(endpoint), "https://"); !strings.Contains(address, "://") {
-			urls = append(urls, "https://"+address)
-		}
+	urls := slices.DeleteFunc(urlsOf(endpoints), func(u string) bool { return !strings.HasPrefix(u, "https://") })
+	responding, quorum := askHealth(ctx, urls, config)
+	return responding != "" && !quorum
+}
+
+const (
+	healthTimeout = 10 * time.Second // a member that has just lost its quorum waits for a read to time out
+	othersTimeout = 2 * time.Second  // how long the other members may take once one has reported no quorum
+)
+
+// askHealth asks all members at once whether they can confirm a read. If none can, it returns the first URL that has
+// responded, or "".
+func askHealth(ctx context.Context, urls []string, config *tls.Config) (responding string, quorum bool) {
+	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
+	defer cancel()
+	var requests sync.WaitGroup
+	replies := make([]string, len(urls))
+	for i, u := range urls {
+		requests.Go(func() {
+			switch replies[i] = healthAt(ctx, u, config); replies[i] {
+			case "true":
+				cancel()
+			case "false":
+				time.AfterFunc(othersTimeout, cancel)
+			}
+		})
 	}
-	return unhealthy(ctx, urls, config)
-}
-
-// unhealthy reports whether the first member that responds cannot confirm a read. An alarm does not count: passwords
-// can be checked despite it.
-func unhealthy(ctx context.Context, urls []string, config *tls.Config) bool {
-	client := newClient(config, 10*time.Second) // servers wait for a leader
-	for _, u := range urls {
-		response, err := get(ctx, client, u+"/health?exclude=NOSPACE&exclude=CORRUPT")
-		if err != nil {
-			continue
-		}
-		defer response.Body.Close()
-		var reply struct{ Health string }
-		return json.NewDecoder(response.Body).Decode(&reply) == nil && reply.Health == "false"
+	requests.Wait()
+	if i := slices.Index(replies, "false"); i >= 0 {
+		responding = urls[i]
 	}
-	return false
+	return responding, slices.Contains(replies, "true")
 }
 
-func newClient(config *tls.Config, timeout time.Duration) *http.Client {
-	return &http.Client{Timeout: timeout, Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
-}
-
-func get(ctx context.Context, client *http.Client, url string) (*http.Response, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+// healthAt returns "true" or "false", or "" if no member responds. Alarms do not count: passwords can be checked
+// despite them.
+func healthAt(ctx context.Context, url string, config *tls.Config) string {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/health?exclude=NOSPACE&exclude=CORRUPT", nil)
 	if err != nil {
-		return nil, err
+		return ""
 	}
-	return client.Do(request)
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
+	response, err := client.Do(request)
+	if err != nil {
+		return ""
+	}
+	defer response.Body.Close()
+	var reply struct{ Health string }
+	_ = json.NewDecoder(response.Body).Decode(&reply) // Health stays empty
+	return reply.Health
 }

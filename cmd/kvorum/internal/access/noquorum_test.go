@@ -86,6 +86,7 @@ func TestCertify_KeepsToTheNamedMember(t *testing.T) {
 		{"the named member is down", "https://127.0.0.2:" + port, ""},
 		{"the second one has a quorum", "https://127.0.0.2:" + port + "," + start("true", true).URL, ""},
 		{"it has a quorum and no TLS", "127.0.0.2:" + port + "," + start("true", false).URL, ""},
+		{"the first one is cut off", isolated.URL + "," + start("true", true).URL, ""},
 		{"the second one has no quorum", down.URL + "," + isolated.URL, isolated.URL},
 	} {
 		got := ""
