@@ -66,12 +66,14 @@ func newGuest(t *testing.T, number int, m machine) *guest {
 	}
 	// The host does not lose power, so it need not sync what a guest has written to its disks.
 	const disk = ",if=virtio,cache=unsafe"
+	// Emulation makes cryptographic instructions and frequent wake-ups expensive. So the processor lacks the former,
+	// and the kernel has coarse timers.
 	g.args = []string{
-		"-accel", "tcg", "-cpu", "Westmere,+rdrand", "-smp", fmt.Sprint(m.cpus), "-m", fmt.Sprint(2*m.cpus, "G"),
+		"-accel", "tcg", "-cpu", "qemu64,+popcnt,+rdrand", "-smp", fmt.Sprint(m.cpus), "-m", fmt.Sprint(2*m.cpus, "G"),
 		"-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio",
 		"-kernel", filepath.Join(system, "vmlinuz"), "-initrd", filepath.Join(system, "initrd.img"),
 		"-append", fmt.Sprintf("root=/dev/vda rw init=/sbin/guest-init console=ttyS0 quiet panic=-1 mitigations=off apparmor=0 "+
-			"cryptomgr.notests no_timer_check tsc=reliable init_on_alloc=0 net.ifnames=0 node=%d systemd=%t", number, m.systemd),
+			"cryptomgr.notests no_timer_check tsc=reliable highres=off init_on_alloc=0 net.ifnames=0 node=%d systemd=%t", number, m.systemd),
 		"-drive", "format=qcow2,file=" + root + disk,
 		"-drive", "format=raw,readonly=on,file=" + m.payload + disk,
 		"-drive", "format=raw,file=" + data + disk,

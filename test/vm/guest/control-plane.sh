@@ -5,12 +5,20 @@ bash -eu /payload/node.sh --kubeconfig=/etc/kubernetes/kubelet.conf --config=/va
 version=$(kubeadm version -o short)
 ctr -n k8s.io images tag images.invalid/pause:1 images.invalid/kube-{apiserver,controller-manager,scheduler}:"$version"
 programs='extraVolumes: [{name: programs, hostPath: /payload, mountPath: /usr/local/bin, readOnly: true},
-    {name: loader, hostPath: /usr/lib/x86_64-linux-gnu, mountPath: /lib64, readOnly: true}]'
+    {name: loader, hostPath: /usr/lib/x86_64-linux-gnu, mountPath: /lib64, readOnly: true}]
+  extraEnvs: [{name: GOMAXPROCS, value: "1"}, {name: GOGC, value: "400"}]'
+
+# Their probes would take much of the emulated processors, and restart them when these are busy. etcd keeps its probes.
+mkdir /root/patches
+for name in kube-{apiserver,controller-manager,scheduler}; do
+	echo "spec: {containers: [{name: $name, livenessProbe: null, readinessProbe: null, startupProbe: null}]}" >/root/patches/$name.yaml
+done
 
 cat >/root/kubeadm.yaml <<END
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 nodeRegistration: {imagePullPolicy: Never, taints: []}
+patches: {directory: /root/patches}
 skipPhases: [addon]
 timeouts: {controlPlaneComponentHealthCheck: 20m, kubeletHealthCheck: 10m, kubernetesAPICall: 10m}
 ---

@@ -34,7 +34,8 @@ cat >/etc/systemd/system/kubelet.service <<END
 [Unit]
 After=containerd.service
 [Service]
-ExecStart=/payload/kubelet $*
+Environment=GOMAXPROCS=1 GOGC=400
+ExecStart=/payload/kubelet --housekeeping-interval=1m $*
 Restart=always
 RestartSec=5
 [Install]
