@@ -68,6 +68,9 @@ type TLS struct {
 	Report func(error)
 
 	Recheck time.Duration // minimal interval between checks of the files; default 1 s
+
+	// PreferHTTP1 reports whether a client that offers both protocols gets HTTP/1.1 instead of HTTP/2. Default: never.
+	PreferHTTP1 func() bool
 }
 
 // Credentials are the validated contents of the files of a TLS.
@@ -142,7 +145,12 @@ func (t TLS) Load() (*Credentials, error) {
 		NextProtos: []string{"h2", "http/1.1"},
 		MinVersion: t.MinVersion,
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			return c.configFor(hello), nil
+			config := c.configFor(hello)
+			if t.PreferHTTP1 != nil && t.PreferHTTP1() {
+				config = config.Clone()
+				config.NextProtos = []string{"http/1.1", "h2"}
+			}
+			return config, nil
 		},
 	}
 

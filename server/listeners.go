@@ -38,6 +38,7 @@ type listeners struct {
 	foreignCallers *foreignCallers // hosts that call the peer port but trust another CA
 
 	revoked atomic.Pointer[certificate.Revoked] // revoked client certificates; nil until the member is open
+	started atomic.Bool                         // the services exist
 
 	limit *listen.Limit // connection limit shared by all ports
 	web   *listen.HTTP  // access rules and limits of HTTP on all ports
@@ -199,6 +200,7 @@ func clientCredentials(s *config.Server, l *listeners, log *slog.Logger) (*liste
 		return nil, nil
 	}
 	rules.Check = l.checkClient
+	rules.PreferHTTP1 = func() bool { return !l.started.Load() } // HTTP/2 connections wait for the start, and probes must not
 	return rules.Load()
 }
 

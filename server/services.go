@@ -50,6 +50,7 @@ func (s *Server) newServices() (*services, error) {
 	a.Register(grpc)
 	v := &services{grpc: grpc, grpcListeners: []net.Listener{l.clients.Matching(), s.Pipe}, gateway: conn, http: []*httpServer{s.peerHTTP}}
 
+	l.started.Store(true)
 	s.httpPort.handOver(handler)
 	var port net.Listener = s.httpPort
 	if plain != nil {

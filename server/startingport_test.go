@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/tls"
 	"io"
 	"log/slog"
 	"net/http"
@@ -15,9 +16,11 @@ import (
 
 func TestProbes_RespondWhileWaitingToJoin(t *testing.T) {
 	first, clients, metrics := "http://"+port.Free(t), "http://"+port.Free(t), "http://"+port.Free(t)
+	secure := "https://" + port.Free(t)
 	s, _, err := config.Parse([]string{
 		"--name=c", "--data-dir=" + t.TempDir(), "--join=" + first, "--listen-peer-urls=http://127.0.0.1:0",
-		"--listen-client-urls=" + clients, "--advertise-client-urls=" + clients, "--listen-metrics-urls=" + metrics,
+		"--auto-tls", "--listen-client-urls=" + clients + "," + secure,
+		"--advertise-client-urls=" + clients, "--listen-metrics-urls=" + metrics,
 	}, nil, "kvorum")
 	must(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -26,8 +29,10 @@ func TestProbes_RespondWhileWaitingToJoin(t *testing.T) {
 		ended <- Run(ctx, Options{Settings: s, Logger: slog.New(slog.NewTextHandler(io.Discard, nil))})
 	}()
 	defer func() { cancel(); must(t, <-ended) }()
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}}
+	defer client.CloseIdleConnections()
 	get := func(url string) string {
-		r, err := http.Get(url)
+		r, err := client.Get(url)
 		if err != nil {
 			return err.Error()
 		}
@@ -42,6 +47,9 @@ func TestProbes_RespondWhileWaitingToJoin(t *testing.T) {
 	go func() { version <- get(clients + "/version") }()
 	if got := get(clients + "/health"); got != `503 {"health":"false","reason":"`+reason+`"}` {
 		t.Errorf("/health: %s", got)
+	}
+	if got := get(secure + "/readyz"); got != "503 "+reason {
+		t.Errorf("a client that offers HTTP/2: %s", got)
 	}
 
 	run(t, t.TempDir(), "--listen-peer-urls="+first, "--auto-tls")
