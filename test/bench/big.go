@@ -47,15 +47,15 @@ func loadMany(ctx context.Context, h *target) ([]measure, error) {
 }
 
 func memoryOfMany(ctx context.Context, h *target) ([]measure, error) {
-	resident, err := h.steadyMemory(ctx)
+	parts, err := settledMemory("%s after loading")(ctx, h)
 	if err != nil {
 		return nil, err
 	}
 	disk, err := h.disk()
-	return []measure{
-		measure{name: "memory after loading", unit: byteCount, value: float64(resident)}.withGoal(goal{Of: ofBoth, AtMost: 0.7}),
+	return append(parts,
+		measure{name: "memory after loading", unit: byteCount, value: parts[0].value + parts[1].value}.withGoal(goal{Of: ofBoth, AtMost: 0.7}),
 		measure{name: "disk after loading", unit: byteCount, value: float64(disk)}.withGoal(goal{Of: ofBoth, AtMost: 0.6}),
-	}, err
+	), err
 }
 
 func pages(ctx context.Context, h *target) ([]measure, error) {

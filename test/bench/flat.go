@@ -46,15 +46,12 @@ func (h *target) paceWith(ctx context.Context, count uint64) (p pace, _ []measur
 	if err != nil {
 		return p, nil, err
 	}
-	resident, err := h.steadyMemory(ctx)
+	with := func(what string) string { return fmt.Sprintf("%s, %d keys", what, count) }
+	measures, err := settledMemory(with("%s"))(ctx, h)
 	if err != nil {
 		return p, nil, err
 	}
-	with := func(what string) string { return fmt.Sprintf("%s, %d keys", what, count) }
-	measures := []measure{
-		{name: with("loaded"), unit: perSecond, value: filled.Rate() * float64(count) / float64(fill.Requests())},
-		{name: with("memory"), unit: byteCount, value: float64(resident)},
-	}
+	measures = append(measures, measure{name: with("loaded"), unit: perSecond, value: filled.Rate() * float64(count) / float64(fill.Requests())})
 	var seed uint64 // no run repeats the keys of another
 	for _, kind := range []struct {
 		name string

@@ -43,17 +43,16 @@ func manyPods(o options) *section {
 				return nil, err
 			}
 		}
-		resident, err := h.steadyMemory(ctx)
+		memory, err := settledMemory("%s")(ctx, h)
 		if err != nil {
 			return nil, err
 		}
 		disk, err := h.disk()
 		data := written * int64(pods.Mean())
-		return []measure{
-			{name: "values", unit: byteCount, value: float64(data)},
+		return append(memory,
+			measure{name: "values", unit: byteCount, value: float64(data)},
 			measure{name: "disk, as a share of the values", unit: share, value: float64(disk) / float64(data)}.withGoal(goal{AtMost: 0.35}),
-			{name: "memory", unit: byteCount, value: float64(resident)},
-		}, err
+		), err
 	}
 	starts := func(ctx context.Context, h *target) ([]measure, error) {
 		probe := *h // asks for one key, whose size is known
