@@ -25,19 +25,15 @@ const (
 
 // dropRecent frees the memory of writes that are older than age, until ctx ends. For the memtable, see storage.Run.
 func (t *maintenance) dropRecent(ctx context.Context, age time.Duration) {
-	type position struct {
-		index    state.Index
-		revision state.Revision
-	}
-	var past [recentSteps]position // a ring buffer
+	var past [recentSteps]state.Revision // a ring buffer
 	tick := time.NewTicker(age / recentSteps)
 	defer tick.Stop()
 	for i := 0; ; i = (i + 1) % recentSteps {
 		old, now := past[i], t.view()
-		past[i] = position{now.Index, now.Revision}
-		t.replica.DropRecent(uint64(old.index))
-		t.machine.DropRecent(old.revision)
-		t.applied.hub.DropRecent(old.revision)
+		past[i] = now.Revision
+		t.replica.DropRecent(uint64(now.Index)) // nothing reads an applied entry that every member has
+		t.machine.DropRecent(old)
+		t.applied.hub.DropRecent(old)
 		select {
 		case <-ctx.Done():
 			return

@@ -22,7 +22,7 @@ import (
 const (
 	quietPercent = 10
 	busyPercent  = 40
-	burstBytes   = 160 << 20
+	burstBytes   = 64 << 20
 	plentyPart   = 8
 )
 
