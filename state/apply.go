@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/wire"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
 	"github.com/kvorum/kvorum/state/internal/table"
 )
@@ -81,6 +82,7 @@ type batch struct {
 
 	commands     int // number of commands in all entries
 	putResponses []putResponse
+	txns         *wire.TxnDecoder // nil before the first transaction
 }
 
 func (m *Machine) begin() *batch { return m.beginWith(m.View().core.table.Batch()) }
@@ -140,7 +142,10 @@ func (b *batch) entry(e *Entry, outcomes []Outcome) ([]Outcome, error) {
 	b.needsOutcomes = e.NeedsOutcomes
 
 	refused := false
-	for _, encoded := range e.Commands {
+	for i, encoded := range e.Commands {
+		if i%mvcc.WarmKeys == 0 {
+			b.warm(e.Commands[i:min(i+mvcc.WarmKeys, len(e.Commands))])
+		}
 		o, err := b.command(encoded)
 		if err != nil {
 			return nil, err

@@ -12,13 +12,13 @@ import (
 
 var applyKeys = flag.Int("keys", 100_000, "number of keys in the store of BenchmarkApply")
 
-// BenchmarkApply measures Machine.Apply with the default options, for puts and for the transactions of Kubernetes.
+// BenchmarkApply measures Machine.Apply with the options of a member, for puts and for the transactions of Kubernetes.
 // The CPU time includes garbage collection and flushes. As in a cluster of three, every third entry needs outcomes.
 // The store grows with each operation, so compare runs with the same count:
 //
 //	go test ./state -run - -bench Apply -benchtime 500000x -keys 10000000
 func BenchmarkApply(b *testing.B) {
-	m, err := state.Open(state.Options{Dir: b.TempDir()})
+	m, err := state.Open(state.Options{Dir: b.TempDir(), MemtableBytes: 16 << 20, HistoryCacheBytes: 24 << 20})
 	if err != nil {
 		b.Fatal(err)
 	}

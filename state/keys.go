@@ -55,6 +55,23 @@ func (b *batch) put(encoded []byte) (Outcome, error) {
 	return o, nil
 }
 
+// warm passes the keys that some commands will probably write to mvcc.Writer.Warm.
+func (b *batch) warm(commands [][]byte) {
+	if len(commands) < 4 { // too few cache misses to overlap
+		return
+	}
+	keys := make([][]byte, 0, mvcc.WarmKeys)
+	for _, encoded := range commands {
+		switch c, _ := parseCommand(encoded); c.Kind {
+		case Put:
+			keys = append(keys, wire.PutKey(c.Encoded))
+		case Txn:
+			keys = append(keys, wire.ComparedKey(c.Encoded))
+		}
+	}
+	b.keys.Warm(keys)
+}
+
 type putResponse struct {
 	response pb.PutResponse
 	header   pb.ResponseHeader

@@ -75,7 +75,7 @@ var kinds = [256]rule{
 		witness: witnessSkips, readOnly: readOnlyRefuses, leases: noLease, class: ChangesKeys, label: "DeleteRange",
 	},
 	Txn: {
-		format: firstFormat, access: byRequest, apply: decoded((*batch).txn),
+		format: firstFormat, access: byRequest, apply: (*batch).encodedTxn,
 		witness: witnessSkips, readOnly: readOnlyRefuses, leases: noLease, class: ChangesKeys, label: "Txn",
 	},
 	Tree: {

@@ -6,6 +6,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/wire"
 	"github.com/kvorum/kvorum/state/internal/mvcc"
 )
 
@@ -139,6 +141,17 @@ func (p *plan) run(do func(*pb.RequestOp) (*pb.ResponseOp, error)) (*pb.TxnRespo
 	return response, nil
 }
 
+func (b *batch) encodedTxn(encoded []byte) (Outcome, error) {
+	if b.txns == nil {
+		b.txns = new(wire.TxnDecoder)
+	}
+	q, ok := b.txns.Decode(encoded)
+	if !ok {
+		return refuse(fault.Malformed), nil
+	}
+	return b.txn(q)
+}
+
 // txn applies a transaction completely or not at all.
 func (b *batch) txn(q *pb.TxnRequest) (Outcome, error) {
 	if err := CheckTxn(q, 0); err != nil {
@@ -176,7 +189,12 @@ func (b *batch) txn(q *pb.TxnRequest) (Outcome, error) {
 	}
 
 	b.recordBranches(p)
-	response, err := p.run(b.do)
+	var response *pb.TxnResponse
+	if b.needsOutcomes {
+		response, err = p.run(b.do)
+	} else {
+		err = p.each(func(op *pb.RequestOp) error { _, err := b.do(op); return err })
+	}
 	if err != nil {
 		return Outcome{}, err
 	}

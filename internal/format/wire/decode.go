@@ -81,6 +81,19 @@ func Put(b []byte, m *pb.PutRequest) bool {
 	return r.ok()
 }
 
+// PutKey returns the first key in an encoded PutRequest, or nil. It does not validate the request.
+func PutKey(b []byte) []byte { return firstBlock(b, 1) }
+
+// firstBlock returns the bytes of the first occurrence of a field, or nil.
+func firstBlock(b []byte, number tag) []byte {
+	for r := (reader{b: b}); r.next(); r.skip() {
+		if r.tag == field(number, block) {
+			return r.bytes()
+		}
+	}
+	return nil
+}
+
 // DeleteRange decodes a DeleteRangeRequest.
 func DeleteRange(b []byte, m *pb.DeleteRangeRequest) bool {
 	r := reader{b: b}
@@ -99,117 +112,11 @@ func DeleteRange(b []byte, m *pb.DeleteRangeRequest) bool {
 	return r.ok()
 }
 
-// nestedMax is the maximum depth of nested messages in package proto.
-const nestedMax = 10000
-
-// Txn decodes a TxnRequest.
-func Txn(b []byte, m *pb.TxnRequest) bool { return txn(b, m, nestedMax) }
-
-func txn(b []byte, m *pb.TxnRequest, depth int) bool {
-	if depth--; depth < 0 {
-		return false
-	}
-	r := reader{b: b}
-	for r.next() {
-		switch r.tag {
-		case field(1, block):
-			c := new(pb.Compare)
-			r.nested(func(b []byte) bool { return depth > 0 && compare(b, c) })
-			m.Compare = append(m.Compare, c)
-		case field(2, block):
-			op := new(pb.RequestOp)
-			r.nested(func(b []byte) bool { return requestOp(b, op, depth) })
-			m.Success = append(m.Success, op)
-		case field(3, block):
-			op := new(pb.RequestOp)
-			r.nested(func(b []byte) bool { return requestOp(b, op, depth) })
-			m.Failure = append(m.Failure, op)
-		default:
-			r.skip()
-		}
-	}
-	return r.ok()
-}
-
 // nested calls decode for a field that holds an embedded message.
 func (r *reader) nested(decode func([]byte) bool) {
 	if b := r.bytes(); !r.bad && !decode(b) {
 		r.bad = true
 	}
-}
-
-func compare(b []byte, m *pb.Compare) bool {
-	r := reader{b: b}
-	for r.next() {
-		switch r.tag {
-		case field(1, varint):
-			m.Result = pb.Compare_CompareResult(r.uint())
-		case field(2, varint):
-			m.Target = pb.Compare_CompareTarget(r.uint())
-		case field(3, block):
-			m.Key = r.bytes()
-		case field(4, varint):
-			m.TargetUnion = &pb.Compare_Version{Version: r.int()}
-		case field(5, varint):
-			m.TargetUnion = &pb.Compare_CreateRevision{CreateRevision: r.int()}
-		case field(6, varint):
-			m.TargetUnion = &pb.Compare_ModRevision{ModRevision: r.int()}
-		case field(7, block):
-			m.TargetUnion = &pb.Compare_Value{Value: r.bytes()}
-		case field(8, varint):
-			m.TargetUnion = &pb.Compare_Lease{Lease: r.int()}
-		case field(64, block):
-			m.RangeEnd = r.bytes()
-		default:
-			r.skip()
-		}
-	}
-	return r.ok()
-}
-
-// requestOp decodes a RequestOp. As in any oneof, repeated fields of one kind are merged, and otherwise the last kind
-// wins.
-func requestOp(b []byte, m *pb.RequestOp, depth int) bool {
-	if depth--; depth < 0 {
-		return false
-	}
-	leaf := depth > 0 // there is room for a message in this one
-	r := reader{b: b}
-	for r.next() {
-		switch r.tag {
-		case field(1, block):
-			op, ok := m.Request.(*pb.RequestOp_RequestRange)
-			if !ok {
-				op = &pb.RequestOp_RequestRange{RequestRange: new(pb.RangeRequest)}
-				m.Request = op
-			}
-			r.nested(func(b []byte) bool { return leaf && Range(b, op.RequestRange) })
-		case field(2, block):
-			op, ok := m.Request.(*pb.RequestOp_RequestPut)
-			if !ok {
-				op = &pb.RequestOp_RequestPut{RequestPut: new(pb.PutRequest)}
-				m.Request = op
-			}
-			r.nested(func(b []byte) bool { return leaf && Put(b, op.RequestPut) })
-		case field(3, block):
-			op, ok := m.Request.(*pb.RequestOp_RequestDeleteRange)
-			if !ok {
-				op = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: new(pb.DeleteRangeRequest)}
-				m.Request = op
-			}
-			r.nested(func(b []byte) bool { return leaf && DeleteRange(b, op.RequestDeleteRange) })
-		case field(4, block):
-			op, ok := m.Request.(*pb.RequestOp_RequestTxn)
-			if !ok {
-				op = &pb.RequestOp_RequestTxn{RequestTxn: new(pb.TxnRequest)}
-				m.Request = op
-			}
-			r.nested(func(b []byte) bool { return txn(b, op.RequestTxn, depth) })
-		default:
-			r.skip()
-		}
-	}
-	return r.ok()
 }
 
 // KeepAlive decodes a LeaseKeepAliveRequest.

@@ -27,6 +27,9 @@ var decoders = []struct {
 	{func() proto.Message { return new(pb.LeaseKeepAliveRequest) }, func(b []byte, m proto.Message) bool { return KeepAlive(b, m.(*pb.LeaseKeepAliveRequest)) }},
 }
 
+// usedDecoder still holds the previous input.
+var usedDecoder TxnDecoder
+
 // checkDecode compares what this package and package proto say about b.
 func checkDecode(t *testing.T, which int, b []byte) {
 	t.Helper()
@@ -38,6 +41,14 @@ func checkDecode(t *testing.T, which int, b []byte) {
 	}
 	if ok && !proto.Equal(got, want) {
 		t.Fatalf("%T of %x: %v, want %v", got, b, got, want)
+	}
+	if !bytes.Contains(b, PutKey(b)) || !bytes.Contains(b, ComparedKey(b)) {
+		t.Fatalf("%x: a key is not a part of the input", b)
+	}
+	if _, isTxn := want.(*pb.TxnRequest); isTxn {
+		if again, valid := usedDecoder.Decode(b); valid != ok || (ok && !proto.Equal(again, want)) {
+			t.Fatalf("%x: a used decoder returns %v, want %v", b, again, want)
+		}
 	}
 }
 
@@ -75,6 +86,22 @@ func TestDecode_MatchesPackageProto(t *testing.T) {
 			b = append(b, b[r.IntN(len(b)):]...)
 		}
 		checkDecode(t, i, b)
+	}
+}
+
+func TestTxnDecoder_AllocatesNothingForAnUpdate(t *testing.T) {
+	key := []byte("key")
+	put := &pb.PutRequest{Key: key, Value: []byte("value")}
+	b, _ := proto.Marshal(&pb.TxnRequest{
+		Compare: []*pb.Compare{{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: 7}}},
+		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}},
+		Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}},
+	})
+	if n := testing.AllocsPerRun(10, func() { usedDecoder.Decode(b) }); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+	if compared, written := ComparedKey(b), PutKey(AppendPut(nil, put)); !bytes.Equal(compared, key) || !bytes.Equal(written, key) {
+		t.Errorf("the keys are %q and %q", compared, written)
 	}
 }
 

@@ -86,9 +86,12 @@ func (s *Store) dropPair(v *version) {
 	}
 }
 
-// recentBytes limits the recent writes that stay in memory although they have not
-// been read. Most first reads come soon or never.
-const recentBytes = 32 << 20
+// These limit the recent writes that stay in memory although they have not been read. Most first reads come soon or
+// never. The number matters for small values, because the garbage collector visits each of them.
+const (
+	recentBytes    = 32 << 20
+	recentVersions = 12_000
+)
 
 // recent is a queue of versions that were written or replaced, in a ring buffer.
 type recent struct {
@@ -115,7 +118,8 @@ func (q *recent) pop() recentWrite {
 
 // dropUnread shortens the queue of recent writes to its limit.
 func (s *Store) dropUnread() {
-	for s.writer.recent.bytes > min(recentBytes, s.options.ValueCacheBytes/4) {
+	q := &s.writer.recent
+	for q.writes.Len() > recentVersions || q.bytes > min(recentBytes, s.options.ValueCacheBytes/4) {
 		s.popRecent()
 	}
 }

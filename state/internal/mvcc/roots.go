@@ -7,15 +7,25 @@ import (
 // oldRoots is a ring buffer of replaced roots, for clients that read an older revision page by
 // page. Readers search it while the writer changes it. This is safe because each root
 // contains the revisions that it is valid for.
+//
+// Old roots consist of pointers, so they cost the garbage collector more than anything else of their size. The buffer
+// therefore uses its whole limit only while readers search it.
 type oldRoots struct {
 	ring  [oldRootsMax]atomic.Pointer[oldRoot]
 	first atomic.Uint64 // number of the oldest root
 	next  atomic.Uint64
 
-	bytes int64 // owned by the writer: size of the nodes that only old roots contain
+	searched atomic.Bool // a reader has called at since the last push
+
+	// Owned by the writer.
+	bytes  int64 // size of the nodes that only old roots contain
+	demand int64 // bytes that may still be pushed before the buffer counts as unused
 }
 
-const oldRootsMax = 1 << 12
+const (
+	oldRootsMax      = 1 << 12
+	unusedRootsBytes = 1 << 20 // limit of a buffer that no reader searches
+)
 
 type oldRoot struct {
 	root     node
@@ -24,6 +34,12 @@ type oldRoot struct {
 }
 
 func (p *oldRoots) push(r *oldRoot, limit int64) {
+	if p.demand -= r.bytes; p.searched.Swap(false) {
+		p.demand = limit
+	}
+	if p.demand <= 0 {
+		limit = min(limit, unusedRootsBytes)
+	}
 	n := p.next.Load()
 	p.bytes += r.bytes
 	for first := p.first.Load(); first < n && (n-first == oldRootsMax || p.bytes > limit); first++ {
@@ -48,6 +64,7 @@ func (p *oldRoots) pop() {
 
 // at returns the root that is exact at a revision, if there is one.
 func (p *oldRoots) at(rev Revision) (node, bool) {
+	p.searched.Store(true)
 	lo, hi := p.first.Load(), p.next.Load()
 	for lo < hi {
 		mid := lo + (hi-lo)/2

@@ -117,32 +117,40 @@ type version struct {
 	deleted  bool
 	single   bool // the only change of its revision
 	shape    shape
+	reach    uint8 // the jump of this version spans 2^reach - 1 versions
 }
 
 // shape is the type of the struct whose first field a version is.
 type shape uint8
 
 const (
-	shapeFirst shape = iota // version itself
-	shapeLater              // laterVersion
-	shapeNoted              // notedVersion
+	shapeFirst  shape = iota // version itself
+	shapeLater               // laterVersion
+	shapeLeased              // leasedVersion
+	shapeNoted               // notedVersion
 )
 
-// laterVersion is a version with all fields.
+// laterVersion is a version without a lease or a note. It fills one cache line.
 type laterVersion struct {
 	version
-	meta
+	create Revision
+	number int64
 
 	// prev is the previous version. It is nil for the first one, and if a sweep has
 	// removed the older ones. jump points to a version further back, so that a chain of n
 	// versions can be searched in O(log n). See jumpOver.
 	prev, jump atomic.Pointer[version]
-	depth      uint32 // position in the chain, for the length of jumps; may wrap
+}
+
+// leasedVersion is a version with a lease.
+type leasedVersion struct {
+	laterVersion
+	lease int64
 }
 
 // notedVersion is a version with a note, as few have one.
 type notedVersion struct {
-	laterVersion
+	leasedVersion
 	note string
 }
 
@@ -153,17 +161,21 @@ type meta struct {
 	lease  int64
 }
 
-// newVersion returns a version with all fields.
+// newVersion returns a version that can have predecessors.
 func newVersion(at Position, m meta, note string) *version {
 	var l *laterVersion
-	if note == "" {
-		l = &laterVersion{meta: m}
-		l.shape = shapeLater
-	} else {
+	switch {
+	case note != "":
 		n := &notedVersion{note: note}
-		l = &n.laterVersion
-		l.meta, l.shape = m, shapeNoted
+		l, n.lease, n.shape = &n.laterVersion, m.lease, shapeNoted
+	case m.lease != 0:
+		n := &leasedVersion{lease: m.lease}
+		l, n.shape = &n.laterVersion, shapeLeased
+	default:
+		l = new(laterVersion)
+		l.shape = shapeLater
 	}
+	l.create, l.number = m.create, m.number
 	l.main, l.sub, l.deleted = at.Main, at.Sub, m.number == 0
 	return &l.version
 }
@@ -177,10 +189,14 @@ func (v *version) later() *laterVersion {
 }
 
 func (v *version) meta() meta {
-	if l := v.later(); l != nil {
-		return l.meta
+	switch l := v.later(); v.shape {
+	case shapeFirst:
+		return meta{create: v.main, number: 1}
+	case shapeLater:
+		return meta{create: l.create, number: l.number}
+	default:
+		return meta{l.create, l.number, (*leasedVersion)(unsafe.Pointer(v)).lease}
 	}
-	return meta{create: v.main, number: 1}
 }
 
 // note returns the note of the version, or "".
@@ -205,13 +221,6 @@ func (v *version) jump() *version {
 		return l.jump.Load()
 	}
 	return nil
-}
-
-func (v *version) depth() uint32 {
-	if l := v.later(); l != nil {
-		return l.depth
-	}
-	return 0
 }
 
 // cut removes the versions before v from the chain and returns the newest of them, or nil.
@@ -252,23 +261,24 @@ func (r *record) push(v *version) {
 	if p := r.head.Load(); p != nil {
 		l := v.later()
 		must(l != nil, "only the first version of a key has no previous one")
-		l.depth = p.depth() + 1
+		target, reach := jumpOver(p)
+		l.reach = reach
 		l.prev.Store(p)
-		l.jump.Store(jumpOver(p))
+		l.jump.Store(target)
 	}
 	r.head.Store(v)
 }
 
-// jumpOver returns the target of the jump of the version after p. If the two jumps that start
+// jumpOver returns the target and the reach of the jump of the version after p. If the two jumps that start
 // at p have equal lengths, the new jump spans both; otherwise it leads to p. The lengths are
 // those of a skew-binary number system.
-func jumpOver(p *version) *version {
-	if a := p.jump(); a != nil {
-		if b := a.jump(); b != nil && p.depth()-a.depth() == a.depth()-b.depth() {
-			return b
+func jumpOver(p *version) (*version, uint8) {
+	if a := p.jump(); a != nil && a.reach == p.reach {
+		if b := a.jump(); b != nil {
+			return b, p.reach + 1
 		}
 	}
-	return p
+	return p, 1
 }
 
 // visible returns the newest version of r at a revision, or nil.

@@ -16,6 +16,7 @@ type Writer struct {
 	changed    Revision // first revision that changed the tree, or 0
 	pending    []pending
 	note       string // note to store with the next change
+	warmed     byte   // sum of the bytes that Warm has read, which keeps the compiler from omitting those reads
 
 	// See Bulk.
 	bulk    bool
