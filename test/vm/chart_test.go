@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -186,7 +187,7 @@ func (r *release) evict(t *testing.T) {
 // restore deletes all keys, and runs the steps of the manual.
 func (r *release) restore(t *testing.T) {
 	r.asOperator(t, inPod+"backup now")
-	_, err := r.client.Delete(t.Context(), "/", clientv3.WithPrefix())
+	deletion, err := r.client.Delete(t.Context(), "/", clientv3.WithPrefix())
 	must(t, err)
 
 	page, err := os.ReadFile("../../docs/kubernetes.md")
@@ -195,7 +196,8 @@ func (r *release) restore(t *testing.T) {
 	section, _, _ = strings.Cut(strings.ReplaceAll(section, "\n   ", "\n"), "\n## ")
 	_, pod, _ := strings.Cut(section, "```yaml\n")
 	pod, _, _ = strings.Cut(pod, "```")
-	pod = strings.Replace(pod, "registry.example.com/kvorum:VERSION", "images.invalid/kvorum:2", 1)
+	pod = strings.NewReplacer("registry.example.com/kvorum:VERSION", "images.invalid/kvorum:2",
+		"[kvorum, restore,", fmt.Sprintf("[kvorum, restore, --revision=%d,", deletion.Header.Revision-1)).Replace(pod)
 	must(t, os.WriteFile(filepath.Join(r.dir, "restore.yaml"), []byte(pod), 0o600))
 	for _, command := range regexp.MustCompile(`(?m)^\$ (.*)`).FindAllStringSubmatch(section, -1) {
 		t.Logf("%s\n%s", command[0], r.asOperator(t, command[1]))
@@ -203,35 +205,49 @@ func (r *release) restore(t *testing.T) {
 	r.awaitVoters(t, 3)
 }
 
-// load sends each member more data than its memory limit, and requests more than that at once.
+// load gives each member more data than its memory limit, and requests all of it at once. Emulated encryption is slow,
+// so the members themselves copy most values, and the control plane is stopped. No step can follow this one.
 func (r *release) load(t *testing.T) {
-	const restarts = "kubectl get pods -l app.kubernetes.io/component=member -o jsonpath='{..restartCount}'"
-	before := r.asOperator(t, restarts)
-	const keys, writes, readers = 80, 1100, 16
+	r.run(t, "systemctl stop kubelet kube-proxy; pkill -KILL '^(kube-|etcd)'")
+	const keys, versions = 16, 70
 	value := make([]byte, 512<<10)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
-	for i := range writes {
-		eventually(t, "a large write", func() error {
-			_, err := r.client.Put(t.Context(), fmt.Sprint("/large/", i%keys), string(value))
+	commit := func(ops ...clientv3.Op) int64 {
+		var response *clientv3.TxnResponse
+		eventually(t, "a large write", func() (err error) {
+			response, err = r.client.Txn(t.Context()).Then(ops...).Commit()
 			return err
 		})
+		return response.Header.Revision
+	}
+	var rewrites []clientv3.Op
+	for i := range keys {
+		key := fmt.Sprint("/load/", i)
+		commit(clientv3.OpPut(key, string(value)))
+		rewrites = append(rewrites, clientv3.OpPut(key, "", clientv3.WithIgnoreValue()))
+	}
+	var revisions []int64
+	for range versions {
+		revisions = append(revisions, commit(rewrites...))
 	}
 	t.Log("the writes have finished")
 	var reads errgroup.Group
-	for range readers {
+	for _, revision := range revisions {
 		reads.Go(func() error {
-			all, err := r.client.Get(t.Context(), "/large/", clientv3.WithPrefix())
-			if err == nil && len(all.Kvs) != keys {
-				err = fmt.Errorf("read %d of %d keys", len(all.Kvs), keys)
+			all, err := r.client.Get(t.Context(), "/load/", clientv3.WithPrefix(), clientv3.WithRev(revision))
+			if err == nil && (len(all.Kvs) != keys || !bytes.Equal(all.Kvs[0].Value, value)) {
+				err = fmt.Errorf("revision %d has %d of %d keys, or a wrong value", revision, len(all.Kvs), keys)
 			}
 			return err
 		})
 	}
-	must(t, reads.Wait())
+	if err := reads.Wait(); err != nil {
+		t.Error(err)
+	}
 	events := r.run(t, `for limit in $(grep -lx 536870912 /sys/fs/cgroup/kubepods.slice/*/*/memory.max); do
-		cd ${limit%/*}; grep -h -e '^oom_kill ' -e '^anon ' memory.events memory.stat; done`)
+		cd ${limit%/*}; grep -h -e '^oom_kill ' -e '^max ' -e '^anon ' memory.events memory.stat; done`)
 	t.Log(events)
-	if after := r.asOperator(t, restarts); after != before || strings.Count(events, "oom_kill 0\n") != 3 {
-		t.Errorf("a member was killed: the restarts went from %s to %s", before, after)
+	if r.run(t, "pgrep -cx kvorum") != "3\n" || strings.Count(events, "oom_kill 0\n") != 3 {
+		t.Error("a member was killed")
 	}
 }
