@@ -13,7 +13,8 @@ func TestOldRoots_AreKeptOnlyWhileReadersSearchThem(t *testing.T) {
 	push := func(n int, searched bool, want int64) {
 		t.Helper()
 		for range n {
-			if revision++; searched {
+			revision++
+			if searched {
 				roots.at(revision)
 			}
 			roots.push(&oldRoot{from: revision, to: revision, bytes: each}, limit)

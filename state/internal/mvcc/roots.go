@@ -34,7 +34,8 @@ type oldRoot struct {
 }
 
 func (p *oldRoots) push(r *oldRoot, limit int64) {
-	if p.demand -= r.bytes; p.searched.Swap(false) {
+	p.demand -= r.bytes
+	if p.searched.Swap(false) {
 		p.demand = limit
 	}
 	if p.demand <= 0 {
