@@ -26,6 +26,9 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 	if r.Service != "" {
 		return nil, status.Error(codes.NotFound, "unknown service")
 	}
+	if len(metadata.ValueFromIncomingContext(ctx, requestid.ConfirmHeader)) > 0 && h.backend.Barrier(ctx) != nil {
+		return &pb.HealthCheckResponse{Status: pb.HealthCheckResponse_NOT_SERVING}, nil
+	}
 	if position := state.RequestsOf(h.backend.View()).End; position.History != 0 {
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
 	}

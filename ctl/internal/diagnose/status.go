@@ -108,6 +108,13 @@ what else their members did at the time.`,
 func readClusterStatus(ctx context.Context, a *cli.App, c *clientv3.Client, cfg clientv3.Config) (clusterStatus, error) {
 	// Serializable: the status is needed most when there is no quorum.
 	members, err := c.MemberList(ctx, clientv3.WithSerializable())
+	if err != nil && len(cfg.Endpoints) > 1 { // a member that is cut off may have outdated users
+		limited, cancel := context.WithTimeout(ctx, a.DialTimeout)
+		defer cancel()
+		if current, failure := c.MemberList(limited); failure == nil {
+			members, err = current, nil
+		}
+	}
 	if err != nil {
 		return clusterStatus{}, err
 	}

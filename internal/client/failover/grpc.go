@@ -54,7 +54,11 @@ func (p *Pool) invoke(
 	if writes && takesID[method] {
 		return p.write(ctx, send)
 	}
-	_, err := p.deliver(ctx, call{write: writes}, send)
+	c := call{write: writes}
+	if writes {
+		c.avoid = p.unconfirmed(ctx, 0)
+	}
+	_, err := p.deliver(ctx, c, send)
 	return err
 }
 

@@ -38,9 +38,14 @@ const verifyTimeout = 2 * time.Second
 // error. The context of an attempt ends when it returns.
 func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Context, *Endpoint) error) error {
 	err := errors.New("there are no endpoints")
+	var avoid []*Endpoint
+	confirms := safety == Never && !p.options.Proxy
+	if confirms {
+		avoid = p.unconfirmed(ctx, overdueBase) // the request should stay with its endpoint if that is only slower
+	}
 	for tried := []*Endpoint(nil); ; {
 		limited, cancel := context.WithCancelCause(ctx)
-		c := &call{pool: p, tried: tried}
+		c := &call{pool: p, tried: tried, avoid: avoid}
 		_, all := p.candidates(tried)
 		hasNext := len(tried)+1 < all
 		if hasNext && safety == Always {
@@ -52,7 +57,7 @@ func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Con
 			return err
 		}
 		// The kernel accepts connections for a frozen process, so a request that cannot move later needs a probe first.
-		if hasNext && safety != Always && p.failsVerification(ctx, e) {
+		if hasNext && safety != Always && !confirms && p.failsVerification(ctx, e) {
 			err = ErrAbandoned
 		} else {
 			err = causeOf(limited, attempt(limited, e))
@@ -90,12 +95,16 @@ func (p *Pool) moveOn(failed *Endpoint) {
 	p.mu.current = slices.Index(p.mu.endpoints, failed) + 1
 }
 
-func (p *Pool) failsVerification(ctx context.Context, e *Endpoint) bool {
-	limit := verifyTimeout
+// verifyTimeOf returns how long a request may wait for probes.
+func verifyTimeOf(ctx context.Context) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(end)*3/4)
+		return min(verifyTimeout, time.Until(end)*3/4)
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	return verifyTimeout
+}
+
+func (p *Pool) failsVerification(ctx context.Context, e *Endpoint) bool {
+	ctx, cancel := context.WithTimeout(ctx, verifyTimeOf(ctx))
 	defer cancel()
 	return p.shouldLeave(ctx, e)
 }

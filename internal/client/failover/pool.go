@@ -143,6 +143,7 @@ type call struct {
 	pool    *Pool
 	pinned  *Endpoint               // nil: the pool chooses
 	tried   []*Endpoint             // endpoints of earlier attempts
+	avoid   []*Endpoint             // see unconfirmed
 	write   bool                    // the call is not repeatable, so it prefers endpoints that responded recently
 	abandon context.CancelCauseFunc // nil if it must not be abandoned
 
@@ -169,6 +170,7 @@ func (p *Pool) penaltyLocked(e *Endpoint, c *call, now time.Time) (penalty int) 
 		e.standing == LastResort,
 		e.silent,
 		slices.Contains(c.tried, e),
+		slices.Contains(c.avoid, e),
 		e.failing,
 		slices.ContainsFunc(p.mu.timeouts, timedOut),
 		c.history != 0 && c.history != e.history,

@@ -19,6 +19,10 @@ const (
 	// PositionHeader is the gRPC metadata that contains a Position. Servers send it in the trailer of a health check,
 	// and clients send the same value with every attempt of a write.
 	PositionHeader = "kvorum-position"
+
+	// ConfirmHeader makes a health check wait until a quorum has confirmed the member's leader. Clients send it before a
+	// write that takes no ID. etcd and earlier versions ignore it.
+	ConfirmHeader = "kvorum-confirm"
 )
 
 // FromHTTP returns the ID in an HTTP header as gRPC metadata, which permits only printable ASCII.

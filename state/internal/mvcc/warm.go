@@ -7,7 +7,6 @@ const WarmKeys = 32
 //
 // A put follows a chain of pointers, and in a large store each of them is a cache miss. Warm follows the chains of all
 // keys together, one step at a time. The loads within a step are independent, so the processor overlaps their misses.
-// In BenchmarkApply, that reduces the lookups from 15 % of an update to about 5 %.
 func (w *Writer) Warm(keys [][]byte) {
 	x := &w.store.index
 	var all [WarmKeys]struct {
