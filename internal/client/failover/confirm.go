@@ -6,9 +6,21 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/requestid"
+)
+
+// readiness says how well an endpoint suits a write that cannot be repeated. Higher is better.
+type readiness int
+
+const (
+	unresponsive readiness = iota // frozen or unreachable
+	unverified                    // it trusts a leader that no quorum has confirmed
+	leaderless                    // it knows of an election, so it cannot pass the write to a failed leader
+	confirmed
 )
 
 // unconfirmed returns the endpoints that a write should avoid if it cannot be repeated. A member that is cut off passes
@@ -23,28 +35,44 @@ func (p *Pool) unconfirmed(ctx context.Context, grace time.Duration) (avoid []*E
 	}
 
 	// A deadline would count as a timeout of the endpoint.
-	checking, cancel := context.WithCancel(metadata.AppendToOutgoingContext(p.ctx, requestid.ConfirmHeader, "true"))
+	checking, cancel := context.WithCancel(p.ctx)
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
 	defer time.AfterFunc(verifyTimeOf(ctx), cancel).Stop()
-	passed, late := make([]bool, len(endpoints)), make([]bool, len(endpoints))
+	results := make([]readiness, len(endpoints))
 	var checks sync.WaitGroup
 	for i, e := range endpoints {
 		checks.Go(func() {
-			_, err := checkHealth(Pin(checking, e), conn)
-			if passed[i], late[i] = err == nil, checking.Err() != nil; passed[i] {
+			if results[i] = checkReadiness(Pin(checking, e), conn); results[i] == confirmed {
 				time.AfterFunc(grace, cancel)
 			}
 		})
 	}
 	checks.Wait()
 
-	// During an election, a member that knows of it is better than one that still trusts the old leader.
-	electing := !slices.Contains(passed, true)
+	best := slices.Max(results)
 	for i, e := range endpoints {
-		if !passed[i] && (late[i] || !electing) {
+		if results[i] < best {
 			avoid = append(avoid, e)
 		}
 	}
 	return avoid
+}
+
+// checkReadiness asks an endpoint to confirm its leader. An ordinary probe comes first: during a long election no
+// endpoint confirms in time, and only that probe distinguishes a waiting member from a frozen one.
+func checkReadiness(ctx context.Context, conn grpc.ClientConnInterface) readiness {
+	if _, err := checkHealth(ctx, conn); isFault(err, fault.NoLeader) {
+		return leaderless
+	} else if err != nil {
+		return unresponsive
+	}
+	_, err := checkHealth(metadata.AppendToOutgoingContext(ctx, requestid.ConfirmHeader, "true"), conn)
+	switch {
+	case err == nil:
+		return confirmed
+	case ctx.Err() != nil:
+		return unverified
+	}
+	return leaderless
 }

@@ -34,6 +34,7 @@ type member struct {
 
 	frozen, cutOff atomic.Bool
 	hungDisk       atomic.Bool  // only probes get a response
+	unconfirmed    atomic.Bool  // probes that ask for a quorum get no response
 	distance, work atomic.Int64 // delays of all calls, and of all but probes
 
 	history atomic.Uint64               // the history that probes report
@@ -59,10 +60,11 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 		m.handBack.Store(fmt.Sprint(metadata.ValueFromIncomingContext(s.Context(), rpc.HandBack)))
 		delay += time.Duration(m.work.Load())
 	}
+	awaitsQuorum := m.unconfirmed.Load() && len(metadata.ValueFromIncomingContext(s.Context(), requestid.ConfirmHeader)) > 0
 	switch {
 	case isProbe && m.cutOff.Load():
 		return rpctypes.ErrGRPCNoLeader
-	case m.frozen.Load(), m.cutOff.Load(), !isProbe && m.hungDisk.Load(), resumable[method]:
+	case m.frozen.Load(), m.cutOff.Load(), awaitsQuorum, !isProbe && m.hungDisk.Load(), resumable[method]:
 		delay = time.Hour
 	}
 	select {
