@@ -157,22 +157,34 @@ func (s *stream) metadata() metadata.MD {
 // Header returns the first value of a header field of the call. name is in lower case.
 // Unlike package metadata, it copies nothing.
 func Header(ctx context.Context, name string) (value string, said bool) {
-	var values []string
-	if s, ok := ctx.(*stream); ok {
-		if s.requestID != "" && name == requestid.Header {
-			return s.requestID, true
-		}
-		values = s.head.md[name]
-	} else if k := keys.Load(); k != nil {
-		md, _ := ctx.Value(k.metadata).(metadata.MD)
-		values = md[name]
-	} else {
-		values = metadata.ValueFromIncomingContext(ctx, name)
+	if s, ok := ctx.(*stream); ok && s.requestID != "" && name == requestid.Header {
+		return s.requestID, true
 	}
-	if len(values) > 0 {
+	if values := headerValues(ctx, name); len(values) > 0 {
 		return values[0], true
 	}
 	return "", false
+}
+
+// LastHeader returns the last value of a header field to which proxies append, or "". It copies nothing.
+func LastHeader(ctx context.Context, name string) string {
+	values := headerValues(ctx, name)
+	if len(values) == 0 {
+		return ""
+	}
+	return values[len(values)-1]
+}
+
+// headerValues returns the values of a header field other than the request ID. The caller must not change them.
+func headerValues(ctx context.Context, name string) []string {
+	if s, ok := ctx.(*stream); ok {
+		return s.head.md[name]
+	}
+	if k := keys.Load(); k != nil {
+		md, _ := ctx.Value(k.metadata).(metadata.MD)
+		return md[name]
+	}
+	return metadata.ValueFromIncomingContext(ctx, name)
 }
 
 // Keep keeps a value with a call for the next run of its Handler, after this one has

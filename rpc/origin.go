@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 )
 
@@ -39,14 +38,6 @@ func FromPipe(ctx context.Context) bool {
 	return ok
 }
 
-func forwarded(ctx context.Context, field string) string {
-	values := metadata.ValueFromIncomingContext(ctx, field)
-	if len(values) == 0 {
-		return ""
-	}
-	return values[len(values)-1]
-}
-
 // ClientHost returns the address of the client that made a call, without its port.
 func ClientHost(ctx context.Context) string {
 	from, ok := peer.FromContext(ctx)
@@ -54,7 +45,7 @@ func ClientHost(ctx context.Context) string {
 		return ""
 	}
 	if _, ok := from.AuthInfo.(inPipe); ok {
-		hosts := forwarded(ctx, ForwardedFor)
+		hosts := LastHeader(ctx, ForwardedFor)
 		return strings.TrimSpace(hosts[strings.LastIndexByte(hosts, ',')+1:])
 	}
 	host, _, err := net.SplitHostPort(from.Addr.String())
@@ -73,7 +64,7 @@ func CertificateName(ctx context.Context) string {
 	}
 	switch by := from.AuthInfo.(type) {
 	case inPipe:
-		return forwarded(ctx, ForwardedCertificate)
+		return LastHeader(ctx, ForwardedCertificate)
 	case credentials.TLSInfo:
 		if len(by.State.VerifiedChains) > 0 {
 			return by.State.VerifiedChains[0][0].Subject.CommonName

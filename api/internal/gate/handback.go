@@ -11,7 +11,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/singleflight"
-	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/backend"
@@ -71,8 +70,7 @@ func (h *HandBack) inContact(s backend.Status) bool { return !s.CutOff && h.conf
 func (h *HandBack) mayHandBack(ctx context.Context) bool {
 	_, retries := rpc.Header(ctx, "client-api-version") // only etcd's Go client sends it
 	if _, ok := rpc.Header(ctx, rpc.HandBack); ok {
-		values := metadata.ValueFromIncomingContext(ctx, rpc.HandBack)
-		retries = values[len(values)-1] == "true"
+		retries = rpc.LastHeader(ctx, rpc.HandBack) == "true"
 	}
 	return retries && !requiresLeader(ctx) && !rpc.FromPipe(ctx) && len(h.backend.View().Members()) != 1
 }

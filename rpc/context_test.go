@@ -1,0 +1,21 @@
+package rpc
+
+import (
+	"context"
+	"testing"
+
+	"google.golang.org/grpc/metadata"
+)
+
+func TestLastHeader_CopiesNothingForACallWithARequestID(t *testing.T) {
+	md := metadata.Pairs(HandBack, "true", HandBack, "false")
+	call := &stream{head: &head{md: md}, requestID: "id"}
+	for _, ctx := range []context.Context{call, metadata.NewIncomingContext(t.Context(), md)} {
+		if last, absent := LastHeader(ctx, HandBack), LastHeader(ctx, Urgent); last != "false" || absent != "" {
+			t.Errorf("%T: the last value is %q, and that of a missing field is %q", ctx, last, absent)
+		}
+	}
+	if n := testing.AllocsPerRun(10, func() { LastHeader(call, HandBack) }); n > 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
