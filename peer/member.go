@@ -1,17 +1,15 @@
 package peer
 
 import (
+	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/url"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -236,17 +234,6 @@ func (p *Peers) dialFirst(ctx context.Context, addresses []string, own hello) (r
 	return nil, nil, "", err
 }
 
-// closedEarly explains why a connection has ended before the hello of the other member. A member that refuses
-// a certificate says so in an alert, which is lost if the kernel has reset the connection before it was read.
-func closedEarly(raw net.Conn, err error) error {
-	_, secured := raw.(*tls.Conn)
-	closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
-	if secured && closed {
-		return fmt.Errorf("tls: the other member closed the connection, perhaps because it rejects this member's certificate: see its log: %w", err)
-	}
-	return err
-}
-
 // dial opens a connection, sends own, and returns the response.
 func (p *Peers) dial(ctx context.Context, address string, own hello) (_ net.Conn, _ *hello, err error) {
 	ctx, cancel := context.WithTimeout(ctx, p.o.DialTimeout)
@@ -264,12 +251,12 @@ func (p *Peers) dial(ctx context.Context, address string, own hello) (_ net.Conn
 	defer late()
 
 	own.attempt = p.attempts.Add(1)
-	if _, err := raw.Write(own.append(nil)); err != nil {
-		return nil, nil, closedEarly(raw, err)
-	}
-	response, err := readHello(raw)
-	if err != nil {
-		return nil, nil, closedEarly(raw, err)
+	// Read even if the write fails. With TLS 1.3, the other member rejects a certificate after the handshake has
+	// completed here: it sends an alert and closes the connection, and only a read returns that alert.
+	_, writeErr := raw.Write(own.append(nil))
+	response, readErr := readHello(raw)
+	if err := cmp.Or(readErr, writeErr); err != nil {
+		return nil, nil, err
 	}
 	switch {
 	case response.cluster != p.o.Cluster:
