@@ -107,15 +107,16 @@ func (s *sender) encodeCall(w *frameWriter, c *call) {
 		w.close(frameCancel)
 		return
 	}
+	// Hold the lock until the body is copied. A canceled Call takes it in removePending before it returns, after which
+	// its caller may reuse the body.
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	select {
 	case <-c.done:
-		s.mu.Unlock()
 		return
 	default:
 		s.mu.pending[c.id] = c
 	}
-	s.mu.Unlock()
 	var timeout uint32 // milliseconds
 	if !c.deadline.IsZero() {
 		timeout = uint32(max(1, min(time.Until(c.deadline).Milliseconds(), 1<<31)))
