@@ -116,6 +116,9 @@ func (c peerClient) waitForOwn(ctx context.Context, dataDir string, urls []strin
 		}
 		select {
 		case <-ctx.Done():
+			if errors.Is(ctx.Err(), context.Canceled) {
+				return Identity{}, ctx.Err()
+			}
 			if err != nil {
 				return Identity{}, fmt.Errorf("no member of the cluster to join can be reached: %w", err)
 			}
