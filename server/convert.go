@@ -35,11 +35,11 @@ func (s *Server) convertEtcdData(ctx context.Context, dial DialFunc) error {
 			if len(urls) == 0 {
 				urls = slices.Concat(settings.ListenClientURLs, settings.ListenClientHTTPURLs)
 			}
-			p := newSwapPorts(settings, dial, s.log)
+			p := newTemporaryPorts(settings, dial, s.log)
 			return p.close, p.serveProbes(ctx, urls, probes)
 		},
 		Listen: func(peers, probes http.Handler) (etcdimport.DialFunc, func(), error) {
-			p := newSwapPorts(settings, dial, s.log)
+			p := newTemporaryPorts(settings, dial, s.log)
 			if err := cmp.Or(p.servePeers(ctx, peers), p.serveProbes(ctx, settings.ListenMetricsURLs, probes)); err != nil {
 				p.close()
 				return nil, nil, err

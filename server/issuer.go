@@ -68,9 +68,12 @@ func openIssuer(ctx context.Context, s *config.Server, id bootstrap.Identity, di
 	case id.Restored: // a restored member starts a new cluster, even if it still has its old --join flags
 		_, err = certificate.CreateAuthority(dir, time.Now())
 	case s.Witness && (keyless || s.JoinToken != ""):
-		err = enrollWitness(ctx, s, id, enrollOptions(s, dial, log))
+		err = awaitCertificates(ctx, s, log, func() error { return enrollWitness(ctx, s, id, enrollOptions(s, dial, log)) })
 	case s.JoinToken != "":
-		_, err = bootstrap.Enroll(ctx, enrollOptions(s, dial, log))
+		err = awaitCertificates(ctx, s, log, func() error {
+			_, err := bootstrap.Enroll(ctx, enrollOptions(s, dial, log))
+			return err
+		})
 	case id.Certified:
 		err = fmt.Errorf("restore the file from a copy or another member: %w", err)
 	case len(s.Join) > 0:
@@ -88,6 +91,19 @@ func openIssuer(ctx context.Context, s *config.Server, id bootstrap.Identity, di
 	}
 	a.describe(s, id.Member)
 	return a, nil
+}
+
+// awaitCertificates calls enroll, which waits for another member, and responds to probes until it returns. The member's
+// listeners cannot do that, because they need the certificates.
+func awaitCertificates(ctx context.Context, s *config.Server, log *slog.Logger, enroll func() error) error {
+	const waiting = "waiting for the certificates of the cluster"
+	log.Info(waiting, "join", s.Join)
+	ports := newTemporaryPorts(*s, nil, log)
+	defer ports.close()
+	if err := ports.serveStarting(ctx, "starting: "+waiting); err != nil {
+		return err
+	}
+	return enroll()
 }
 
 func enrollOptions(s *config.Server, dial DialFunc, log *slog.Logger) bootstrap.EnrollOptions {

@@ -79,8 +79,7 @@ func (p *startingPort) stop() {
 
 func (p *startingPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var expired <-chan time.Time
-	probe, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
-	if probe == "health" || probe == "livez" || probe == "readyz" {
+	if probe := firstSegment(r); probe == "health" || probe == "livez" || probe == "readyz" {
 		expired = time.After(probeGrace)
 	}
 	select {
@@ -88,13 +87,22 @@ func (p *startingPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		p.handler.ServeHTTP(w, r)
 	case <-r.Context().Done():
 	case <-expired:
-		body := p.reason()
-		if probe == "health" {
-			quoted, _ := json.Marshal(body) // strings always encode
-			body = fmt.Sprintf(`{"health":"false","reason":%s}`, quoted)
-		}
-		http.Error(w, body, http.StatusServiceUnavailable)
+		respondStarting(w, r, p.reason())
 	}
+}
+
+// respondStarting fails a request with the reason why the start is not complete.
+func respondStarting(w http.ResponseWriter, r *http.Request, reason string) {
+	if firstSegment(r) == "health" {
+		quoted, _ := json.Marshal(reason) // strings always encode
+		reason = fmt.Sprintf(`{"health":"false","reason":%s}`, quoted)
+	}
+	http.Error(w, reason, http.StatusServiceUnavailable)
+}
+
+func firstSegment(r *http.Request) string {
+	segment, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+	return segment
 }
 
 // openStartingPorts serves the HTTP ports until the services exist. recent returns the last lines of the log.

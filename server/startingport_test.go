@@ -3,13 +3,20 @@ package server
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/base/logging"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -57,4 +64,99 @@ func TestProbes_RespondWhileWaitingToJoin(t *testing.T) {
 		t.Errorf("a request that is not a probe must wait for the start, got %s", got)
 	}
 	wait.For(t, "readiness", func() bool { return get(metrics+"/readyz") == "200 ok" })
+}
+
+// waitingMember runs a member until the test ends, and returns a function that counts a text in its log.
+func waitingMember(t *testing.T, dial DialFunc, s *config.Server) (logged func(text string) int) {
+	recent := logging.NewRecent(slog.NewTextHandler(io.Discard, nil))
+	o := Options{Settings: s, Logger: slog.New(recent), DialPeer: dial}
+	ended := make(chan error)
+	go func() { ended <- Run(t.Context(), o) }()
+	t.Cleanup(func() { must(t, <-ended) })
+	return func(text string) int { return strings.Count(fmt.Sprintf("%s", recent.Lines()), text) }
+}
+
+// probe returns the status code and the body of a response, or the error.
+func probe(url string) string {
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}}
+	r, err := client.Get(url)
+	if err != nil {
+		return err.Error()
+	}
+	defer r.Body.Close()
+	body, _ := io.ReadAll(r.Body)
+	return r.Status[:4] + strings.TrimSpace(string(body))
+}
+
+func TestProbes_RespondWhileWaitingForCertificates(t *testing.T) {
+	first := run(t, t.TempDir(), "--listen-peer-urls=https://127.0.0.1:0")
+	const reason = "starting: waiting for the certificates of the cluster"
+	token := first.ca().NewJoinToken(time.Now().Add(time.Hour)).String()
+	for _, kind := range []string{"replica", "auto-tls", "witness"} {
+		t.Run(kind, func(t *testing.T) {
+			dialing, reachable := new(atomic.Bool), make(chan struct{})
+			dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+				dialing.Store(true)
+				select {
+				case <-reachable:
+				case <-ctx.Done():
+				}
+				return new(net.Dialer).DialContext(ctx, network, address)
+			}
+			plain, secure, metrics := "http://"+port.Free(t), "https://"+port.Free(t), "http://"+port.Free(t)
+			s := parse(t, t.TempDir(), "--name="+kind, "--join="+first.peerAddress(), "--join-token="+token,
+				fmt.Sprint("--auto-tls=", kind == "auto-tls"),
+				"--listen-peer-urls=https://127.0.0.1:0", "--listen-client-urls="+plain+","+secure, "--listen-metrics-urls="+metrics)
+			s.Replica, s.Witness = kind == "replica", kind == "witness"
+			waitingMember(t, dial, s)
+
+			wait.For(t, "the first attempt", dialing.Load)
+			if got := probe(metrics + "/livez"); got != "503 "+reason {
+				t.Errorf("/livez: %s", got)
+			}
+			if got := probe(plain + "/health"); kind != "witness" && got != `503 {"health":"false","reason":"`+reason+`"}` {
+				t.Errorf("/health: %s", got)
+			}
+			if got := probe(secure + "/readyz"); kind == "auto-tls" && got != "503 "+reason {
+				t.Errorf("a port with its own certificate: %s", got)
+			}
+			if kind == "replica" { // A voter or a witness that stops would cost the first member its quorum.
+				close(reachable)
+				wait.For(t, "readiness", func() bool { return probe(metrics+"/readyz") == "200 ok" && probe(secure+"/readyz") == "200 ok" })
+			}
+		})
+	}
+}
+
+func TestStart_LogsUnreachableMemberOnce(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	ca, err := certificate.CreateAuthority(t.TempDir(), time.Now())
+	must(t, err)
+	var attempts atomic.Int32
+	dial := func(context.Context, string, string) (net.Conn, error) {
+		return nil, fmt.Errorf("attempt %d failed", attempts.Add(1))
+	}
+	logged := waitingMember(t, dial, parse(t, t.TempDir(), "--listen-peer-urls=https://127.0.0.1:0", "--join="+port.Free(t),
+		"--join-token="+ca.NewJoinToken(time.Now().Add(time.Hour)).String()))
+	wait.For(t, "three attempts", func() bool { return attempts.Load() >= 3 })
+	if first, second := logged("attempt 1 failed"), logged("attempt 2 failed"); first != 1 || second != 0 {
+		t.Errorf("the first attempt is logged %d times and the second %d times, want 1 and 0", first, second)
+	}
+}
+
+func TestStart_LogsWhatItWaitsFor(t *testing.T) {
+	own, absent := "http://"+port.Free(t), "http://"+port.Free(t)
+	for reason, flags := range map[string][]string{
+		"looking for the cluster to join":        {"--initial-cluster-state=existing", "--initial-cluster=a=" + own + ",b=" + absent},
+		"registering with the discovery service": {"--discovery-token=t", "--discovery-endpoints=" + absent},
+	} {
+		t.Run(reason, func(t *testing.T) {
+			clients := "http://" + port.Free(t)
+			logged := waitingMember(t, nil, parse(t, t.TempDir(), append(flags, "--name=a", "--listen-peer-urls="+own, "--initial-advertise-peer-urls="+own,
+				"--listen-client-urls="+clients, "--advertise-client-urls="+clients)...))
+			wait.For(t, "a response", func() bool { return strings.HasPrefix(probe(clients+"/livez"), "503 starting") })
+			wait.For(t, "the log line", func() bool { return logged(reason) == 1 })
+		})
+	}
 }

@@ -38,6 +38,7 @@ var (
 // discover registers this member below its token, and returns the initial cluster once all its members have
 // registered.
 func discover(ctx context.Context, s *config.Server, log *slog.Logger) (config.InitialCluster, error) {
+	log.Info("registering with the discovery service", "discovery-endpoints", s.Discovery.Endpoints)
 	c, err := registryClient(s.Discovery, log)
 	if err != nil {
 		return nil, fmt.Errorf("discovery: %w", err)

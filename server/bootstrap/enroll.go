@@ -22,6 +22,9 @@ import (
 // A new member of a cluster that issues its own certificates first needs a copy of the cluster's CA. It gets one in
 // exchange for a join token, and can then authenticate all further requests as a member.
 
+// enrollLogInterval is the minimum time between two log messages about failed requests.
+const enrollLogInterval = 10 * time.Second
+
 // enrollRequest is the body of POST /authority.
 type enrollRequest struct {
 	Token string `json:"token"`
@@ -75,7 +78,7 @@ func (o EnrollOptions) retry(ctx context.Context, request func() ([]byte, error)
 	if len(o.Join) == 0 {
 		return nil, errors.New("--join-token requires --join with the address of a member")
 	}
-	began := time.Now()
+	began, loggedAt := time.Now(), time.Time{}
 	for {
 		text, err := request()
 		if err == nil {
@@ -87,7 +90,10 @@ func (o EnrollOptions) retry(ctx context.Context, request func() ([]byte, error)
 		if time.Since(began) > reachTimeout {
 			return nil, fmt.Errorf("join: no member can be reached: check that one runs at an address of --join, and that it is the address of its peer port: %w", err)
 		}
-		o.Logger.Warn("waiting for a member of the cluster", "reason", err)
+		if time.Since(loggedAt) > enrollLogInterval {
+			loggedAt = time.Now()
+			o.Logger.Warn("waiting for a member of the cluster", "reason", err)
+		}
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
