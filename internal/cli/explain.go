@@ -225,11 +225,17 @@ func NoResponse(err error) bool {
 // ExplainNoResponse probes each endpoint to find out why none has responded.
 func (a *App) ExplainNoResponse(ctx context.Context, cfg clientv3.Config, f *exit.Failure) *exit.Failure {
 	var hints []string
-	reached, silent := false, false
+	reached, quorum := false, false
 	for _, endpoint := range cfg.Endpoints {
 		hint, open := Probe(ctx, endpoint, cfg.TLS, ProbeTimeout)
 		if hint == "" {
-			hint, silent = a.silenceHint(endpoint, cfg.Username != ""), true
+			var h Health
+			if cfg.Username != "" {
+				limited, cancel := context.WithTimeout(ctx, ProbeTimeout)
+				h, _ = ReadHealth(limited, endpoint, cfg.TLS, false) // zero if unknown
+				cancel()
+			}
+			hint, quorum = a.silenceHint(endpoint, cfg.Username != "", h), quorum || h.HasQuorum()
 		}
 		reached = reached || open
 		hints = append(hints, hint)
@@ -237,7 +243,7 @@ func (a *App) ExplainNoResponse(ctx context.Context, cfg clientv3.Config, f *exi
 	if !reached {
 		f.Code = exit.BadConnection
 	}
-	if silent && cfg.Username != "" {
+	if quorum { // otherwise the missing quorum explains the failed login
 		hints = append(hints, failedLoginsHint)
 	}
 	f.Hint = strings.Join(hints, "\n")
@@ -246,7 +252,11 @@ func (a *App) ExplainNoResponse(ctx context.Context, cfg clientv3.Config, f *exi
 
 // silenceHint explains an endpoint that accepts connections but has not responded. With a login, it is unknown which
 // timeout has expired.
-func (a *App) silenceHint(endpoint string, logsIn bool) string {
+func (a *App) silenceHint(endpoint string, logsIn bool, h Health) string {
+	if h.LacksQuorum() {
+		return endpoint + " has no leader or reaches no quorum. Logging in with a password requires a quorum; " +
+			"a client certificate (kvorum cert client USER) does not."
+	}
 	if logsIn {
 		return fmt.Sprintf("%s accepts connections but did not respond in time. Logging in with a password requires a quorum; "+
 			"a client certificate (kvorum cert client USER) does not. If the server is only slow, raise --dial-timeout (%v) "+

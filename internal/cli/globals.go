@@ -130,7 +130,16 @@ func (a *App) ConfigWithoutQuorum(cmd *cobra.Command) (clientv3.Config, error) {
 	if login.TLS == nil {
 		return a.ClientConfig(cmd)
 	}
-	a.Endpoints, a.Cert, a.Key, a.CACert = []string{login.Endpoint}, "", "", ""
+	endpoints := []string{login.Endpoint}
+	for _, endpoint := range a.Endpoints {
+		if a.CACert != "" && !strings.Contains(endpoint, "://") {
+			endpoint = "https://" + endpoint // --cacert implies TLS
+		}
+		if strings.HasPrefix(endpoint, "https://") && !slices.Contains(endpoints, endpoint) {
+			endpoints = append(endpoints, endpoint)
+		}
+	}
+	a.Endpoints, a.Cert, a.Key, a.CACert = endpoints, "", "", ""
 	cfg, err := a.ClientConfig(cmd)
 	cfg.TLS = login.TLS
 	return cfg, err

@@ -44,7 +44,7 @@ func (h *Hook[T]) Set(value T) {
 
 // CertificateLogin replaces a login with a password. The zero value uses the certificate in --cert.
 type CertificateLogin struct {
-	Endpoint string      // replaces --endpoints
+	Endpoint string      // precedes the HTTPS endpoints of --endpoints, and replaces the others
 	TLS      *tls.Config // replaces --cert, --key and --cacert
 }
 

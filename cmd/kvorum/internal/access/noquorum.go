@@ -4,9 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"net"
-	"net/http"
 	"net/url"
 	"path/filepath"
 	"slices"
@@ -151,38 +149,20 @@ func askHealth(ctx context.Context, urls []string, config *tls.Config) (respondi
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	var requests sync.WaitGroup
-	replies := make([]string, len(urls))
+	replies := make([]cli.Health, len(urls))
 	for i, u := range urls {
 		requests.Go(func() {
-			switch replies[i] = healthAt(ctx, u, config); replies[i] {
-			case "true":
+			replies[i], _ = cli.ReadHealth(ctx, u, config, false) // zero if no member responds
+			if replies[i].HasQuorum() {
 				cancel()
-			case "false":
+			} else if replies[i].LacksQuorum() {
 				time.AfterFunc(othersTimeout, cancel)
 			}
 		})
 	}
 	requests.Wait()
-	if i := slices.Index(replies, "false"); i >= 0 {
+	if i := slices.IndexFunc(replies, cli.Health.LacksQuorum); i >= 0 {
 		responding = urls[i]
 	}
-	return responding, slices.Contains(replies, "true")
-}
-
-// healthAt returns "true" or "false", or "" if no member responds. Alarms do not count: passwords can be checked
-// despite them.
-func healthAt(ctx context.Context, url string, config *tls.Config) string {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/health?exclude=NOSPACE&exclude=CORRUPT", nil)
-	if err != nil {
-		return ""
-	}
-	client := http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
-	response, err := client.Do(request)
-	if err != nil {
-		return ""
-	}
-	defer response.Body.Close()
-	var reply struct{ Health string }
-	_ = json.NewDecoder(response.Body).Decode(&reply) // Health stays empty
-	return reply.Health
+	return responding, slices.ContainsFunc(replies, cli.Health.HasQuorum)
 }
