@@ -68,6 +68,9 @@ func (fs *facts) brief() health.Facts {
 		if p.ReportsRemoval {
 			f.Removed = append(f.Removed, p.ID)
 		}
+		if unsettled(p) {
+			f.Unsettled = append(f.Unsettled, p.ID)
+		}
 		if p.DialError != nil {
 			link := health.Link{To: p.ID, Since: p.DialFailing, Error: p.DialError.Error(), Connected: !p.Active.IsZero()}
 			f.Links = append(f.Links, link)
@@ -80,6 +83,15 @@ func (fs *facts) brief() health.Facts {
 		}
 	}
 	return f
+}
+
+// unsettled reports whether the connection to a member has changed within health.SettleTime.
+func unsettled(p peer.Status) bool {
+	recent := func(at time.Time) bool { return time.Since(at) < health.SettleTime }
+	if p.Active.IsZero() {
+		return recent(p.LastAnswer) // a connection that has timed out was silent for longer
+	}
+	return recent(p.Active) || recent(p.DialFailing)
 }
 
 // progressOf returns what a leader knows of the log of another member, or the zero value.

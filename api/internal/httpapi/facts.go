@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/rules/failstop"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/state"
@@ -56,7 +58,8 @@ type records struct {
 const (
 	recordsAge  = time.Second
 	askTimeout  = time.Second
-	silentAfter = 3 * time.Second // a member is unresponsive after this long without a pong; pings are sent each second
+	silentAfter = 3 * time.Second        // a member is unresponsive after this long without a pong; pings are sent each second
+	pongTimeout = 500 * time.Millisecond // how long to wait for a pong after askTimeout
 )
 
 // ask returns what is known of all members. It waits for the slowest one, which must begin to respond within
@@ -97,13 +100,26 @@ func (a *API) ask() []health.Record {
 // askOther adds to r what another member says of itself, and what the pings say about it.
 func (a *API) askOther(ctx context.Context, id state.MemberID, p backend.PeerTraffic, r *health.Record) {
 	r.LastAnswer, r.RoundTrip, r.UsualTrip = p.LastAnswer, p.Last, p.Mean
+	began := time.Now()
 	theirs, err := a.backend.FactsOf(ctx, id)
 	if err != nil {
-		// A busy member may be late.
 		r.Answers = p.Connected && time.Since(p.LastAnswer) < silentAfter
+		if p.Connected && ctx.Err() != nil { // a busy member may be late, but still responds to pings
+			r.Answers = a.awaitPong(id, began)
+			r.Silent = !r.Answers
+		}
 		r.Rejects = health.Rejected(err)
 		return
 	}
 	r.Answers, r.LastAnswer, r.Facts = true, time.Now(), &theirs
 	r.ClockAhead = p.ClockAhead
+}
+
+// awaitPong reports whether a member has responded to a ping after a time, or does so within pongTimeout.
+func (a *API) awaitPong(id state.MemberID, after time.Time) bool {
+	return pause.Until(context.Background(), pongTimeout/10, pongTimeout, func() bool {
+		return slices.ContainsFunc(a.backend.Traffic().Peers, func(p backend.PeerTraffic) bool {
+			return p.ID == id && p.LastAnswer.After(after)
+		})
+	})
 }

@@ -46,8 +46,12 @@ func aboutMachines(c *Cluster) (list []Todo) {
 				})
 			}
 		}
-		if own := c.member(c.Member); m.Replica || (own != nil && own.Replica) {
+		own := c.member(c.Member)
+		if m.Replica || (own != nil && own.Replica) {
 			continue // the distance to a read replica causes no elections
+		}
+		if own != nil && c.settling(own, &m) {
+			continue // a member that is starting responds late
 		}
 		if timeout, err := time.ParseDuration(m.settings["election-timeout"]); err == nil && m.usualTrip*tripsTimeout > timeout {
 			list = append(list, Todo{

@@ -173,6 +173,7 @@ type Record struct {
 	AwaitsSwap           bool
 
 	Answers              bool
+	Silent               bool          // it is connected, but responds to neither a request nor pings
 	Rejects              bool          // it is connected, but does not know the reporting member
 	LastAnswer           time.Time     // zero: never in this run
 	RoundTrip, UsualTrip time.Duration // 0: unknown
@@ -211,8 +212,9 @@ func (c *Cluster) SetMembers(records []Record) {
 	c.Members = make([]Member, 0, len(records))
 	for _, r := range records {
 		m := r.member()
-		// A member also counts as responding if only other members can reach it.
-		m.Answers = m.Answers || slices.ContainsFunc(records, func(other Record) bool {
+		// A member also counts as responding if only other members can reach it. Their connections to a silent
+		// member prove nothing: those to a frozen process stay open until they time out.
+		m.Answers = m.Answers || !r.Silent && slices.ContainsFunc(records, func(other Record) bool {
 			return other.Answers && other.Facts != nil && slices.Contains(other.Facts.Reaches, r.ID)
 		})
 		if leader != nil {
@@ -270,7 +272,8 @@ func (r Record) member() Member {
 	}
 	if r.RoundTrip > 0 && r.Answers {
 		trip := Number(r.RoundTrip.Seconds() * 1000)
-		m.RoundTripMS, m.usualTrip = &trip, r.UsualTrip
+		m.RoundTripMS = &trip
+		m.usualTrip = min(r.UsualTrip, r.RoundTrip) // one late response inflates the mean for a long time
 	}
 	f := r.Facts
 	if f == nil {

@@ -43,6 +43,9 @@ type Facts struct {
 
 	Logs map[uint64]uint64 `json:"logs,omitempty"` // last entry of each member, if it leads
 
+	// Unsettled lists the members whose connection has opened, closed or begun to fail within SettleTime.
+	Unsettled []uint64 `json:"unsettled,omitempty"`
+
 	// Unreached is how long it has had a leader, but no connection to each of these members.
 	Unreached map[uint64]time.Duration `json:"unreached,omitempty"`
 

@@ -29,6 +29,38 @@ type failingLink struct {
 
 func (f *failingLink) from() string { return and(f.members) }
 
+// SettleTime is how long the members may take to connect to one that has started, or to notice that it has stopped.
+// It exceeds the longest delay between two attempts to connect, and is less than the timeout of a silent connection.
+const SettleTime = 4 * time.Second
+
+// SettlingAdvice replaces advice about the network while connections are settling.
+const SettlingAdvice = "This is normal for a few seconds after a member has started or stopped. " +
+	"Check again before you stop another member."
+
+// unsettled reports whether m says that its connection to another member has just changed.
+func (m *Member) unsettled(other *Member) bool {
+	return m.facts != nil && slices.Contains(m.facts.Unsettled, uint64(other.ID))
+}
+
+// arriving reports whether a member has no settled connection to any other, as is the case just after its start.
+func (c *Cluster) arriving(m *Member) bool {
+	settled := func(from, to *Member) bool { return from.reaches(to) && !from.unsettled(to) }
+	known := false
+	for i := range c.Members {
+		other := &c.Members[i]
+		if other.ID != m.ID && (settled(m, other) || settled(other, m)) {
+			return false
+		}
+		known = known || (other.facts != nil && len(other.facts.Reaches) > 0)
+	}
+	return known
+}
+
+// settling reports whether a start or stop may explain the state of the connection between two members.
+func (c *Cluster) settling(a, b *Member) bool {
+	return a.unsettled(b) || b.unsettled(a) || c.arriving(a) || c.arriving(b)
+}
+
 // dnsGrace is how long a name may resolve to the previous address of a restarted member. The DNS of Kubernetes caches
 // addresses for 30 seconds, and a cache on the node may add as much.
 const dnsGrace = time.Minute
@@ -47,7 +79,7 @@ func failingLinks(c *Cluster) (failing []failingLink) {
 		f := failingLink{to: &c.Members[i]}
 		for _, m := range c.Members {
 			for _, l := range m.links {
-				if l.To != uint64(f.to.ID) {
+				if l.To != uint64(f.to.ID) || c.settling(&m, f.to) {
 					continue
 				}
 				if f.members = append(f.members, m.label()); f.Since.IsZero() || l.Since.Before(f.Since) {

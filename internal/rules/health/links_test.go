@@ -1,6 +1,8 @@
 package health
 
 import (
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -56,5 +58,56 @@ func TestSetMembers_LearnsFromOthersWhichMembersAnswer(t *testing.T) {
 	})
 	if !c.Members[2].Answers || c.Members[3].Answers || c.Answering != 3 {
 		t.Errorf("got %+v", c.Members)
+	}
+}
+
+func TestSetMembers_IgnoresOpenConnectionsToASilentMember(t *testing.T) {
+	c := newReplay(3).judge(1, func(r []Record) { r[2].Answers, r[2].Silent, r[2].Facts = false, true, nil })
+	if c.Status.ID != "degraded" || !slices.Equal(findings(c), []string{"member-down"}) {
+		t.Errorf("%+v: %+v", c.Status, c.Todo)
+	}
+}
+
+func TestWhatToDo_DoesNotBlameTheNetworkForARestart(t *testing.T) {
+	refused := func(connected bool) []Link { return []Link{{To: 3, Error: "connection refused", Connected: connected}} }
+	slow := func(r *Record, last time.Duration) {
+		r.RoundTrip, r.UsualTrip = last, time.Second
+		r.Facts.Version, r.Facts.Clock, r.Facts.Settings = "v1", time.Now(), map[string]string{"election-timeout": "1s"}
+	}
+	for name, edit := range map[string]func([]Record){
+		"m3 is stopping": func(r []Record) {
+			disconnect(r, 1, 3)
+			r[0].Facts.Links, r[0].Facts.Unsettled = refused(false), []uint64{3}
+			r[2].Answers, r[2].Facts = false, nil
+		},
+		"only m2 has reached the restarted m3": func(r []Record) {
+			disconnect(r, 1, 3)
+			r[0].Facts.Links, r[1].Facts.Unsettled = refused(false), []uint64{3}
+			r[2].Answers, r[2].Facts = false, nil
+		},
+		"m3 has called back": func(r []Record) { r[0].Facts.Links, r[0].Facts.Unsettled = refused(true), []uint64{3} },
+		"m3 has no leader yet": func(r []Record) {
+			r[2].Facts.Progress, r[0].Facts.Unsettled = &Progress{Starting: true}, []uint64{3}
+		},
+		"the first pong is late":   func(r []Record) { slow(&r[2], time.Second); r[0].Facts.Unsettled = []uint64{3} },
+		"an earlier pong was late": func(r []Record) { slow(&r[2], time.Millisecond) },
+	} {
+		for _, todo := range newReplay(3).judge(1, edit).Todo {
+			if regexp.MustCompile(`firewall|network|timeout`).MatchString(todo.Text) {
+				t.Errorf("%s: %+v", name, todo)
+			}
+		}
+	}
+}
+
+func TestAddFindingsOf_KeepsWhatOnlyTheMinorityKnows(t *testing.T) {
+	minority := newReplay(3).judge(3, func(r []Record) {
+		r[0].Answers, r[0].Facts, r[1].Answers, r[1].Facts = false, nil, false, nil
+		r[2].Facts.Reaches, r[2].Facts.Links = []uint64{3}, []Link{{To: 1, Error: "peer: tls: bad certificate"}}
+	})
+	c := newReplay(3).judge(1, func(r []Record) { r[2].Answers, r[2].Silent, r[2].Facts = false, true, nil })
+	c.AddFindingsOf(minority)
+	if !slices.Equal(findings(c), []string{"member-down", "member-tls-failed"}) {
+		t.Errorf("%+v", c.Todo)
 	}
 }

@@ -54,6 +54,25 @@ func silentMember(c *Cluster, m *Member, quorum bool) Todo {
 	return t
 }
 
+// AddFindingsOf adds the findings that only a member without a quorum knows, such as a certificate that it rejects.
+// It omits those that follow from the missing quorum alone.
+func (c *Cluster) AddFindingsOf(minority *Cluster) {
+	fromIsolation := []string{
+		"no-quorum", "no-leader", "member-down", "member-not-started", "member-not-swapped", "waiting-for-member",
+	}
+	reporter := minority.member(minority.Member)
+	for _, t := range minority.Todo {
+		same := func(other Todo) bool { return other.ID == t.ID && other.Title == t.Title }
+		if t.ID == "" || slices.Contains(fromIsolation, t.ID) || slices.ContainsFunc(c.Todo, same) {
+			continue // without an ID, which older versions omit, the cause is unknown
+		}
+		if reporter != nil {
+			t.Text += " (Reported by " + reporter.label() + ", which reaches no quorum.)"
+		}
+		c.Todo = append(c.Todo, t)
+	}
+}
+
 // afterLostDisk returns the steps that bring back a member whose data are lost. They are the same for every role. Just
 // starting it again is not enough: the first member would bootstrap a second cluster, and a join token expires.
 func (c *Cluster) afterLostDisk(m *Member) string {

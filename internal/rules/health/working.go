@@ -155,8 +155,12 @@ func (c *Cluster) working() (voters []*Member) {
 // reporting member, it cannot ask the other.
 func apart(a, b *Member) bool {
 	known := func(m *Member) bool { return m.facts != nil && len(m.facts.Reaches) > 0 }
-	reaches := func(from, to *Member) bool { return known(from) && slices.Contains(from.facts.Reaches, uint64(to.ID)) }
-	return a != b && (known(a) || known(b)) && !reaches(a, b) && !reaches(b, a)
+	return a != b && (known(a) || known(b)) && !a.reaches(b) && !b.reaches(a)
+}
+
+// reaches reports whether m says that it is connected to another member.
+func (m *Member) reaches(other *Member) bool {
+	return m.facts != nil && slices.Contains(m.facts.Reaches, uint64(other.ID))
 }
 
 // votersMax limits the search of tolerance, whose cost doubles with each voter.
@@ -275,10 +279,14 @@ func aboutProgress(c *Cluster) (all []Todo) {
 	// aboutLinks says more once an attempt to reconnect has failed.
 	explained := slices.ContainsFunc(failingLinks(c), func(f failingLink) bool { return len(f.apart) > 0 })
 	if a, b := c.brokenLink(); a != nil && !explained {
-		all = append(all, Todo{
+		t := Todo{
 			ID: "link-down", Level: Warn, Title: fmt.Sprintf("%s and %s are not connected", a.label(), b.label()),
 			Text: "They cannot vote for each other. Check the network and the firewalls between their peer ports.",
-		})
+		}
+		if c.settling(a, b) {
+			t.Text = SettlingAdvice
+		}
+		all = append(all, t)
 	}
 	return all
 }
@@ -298,6 +306,8 @@ func (c *Cluster) remedy(m *Member) (text string, commands []string) {
 		return "It lacks entries that it has acknowledged: its data directory may be an old copy. " + text, commands
 	case m.Problem == LogStalled:
 		text = fmt.Sprintf("Check its disk, its log, and the network from %s. %s", leader.label(), largePackets)
+	case m.Problem == Leaderless && c.settling(m, leader):
+		text = SettlingAdvice
 	case m.Problem == Leaderless:
 		text = fmt.Sprintf("It accepts no heartbeats from %s. If it has not just started, check the network between "+
 			"them, and its log.", leader.label())
