@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"os"
 	"slices"
 	"strings"
@@ -24,7 +23,6 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/client/apiclient"
-	"github.com/kvorum/kvorum/internal/client/cluster"
 	"github.com/kvorum/kvorum/internal/client/failover"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
@@ -143,25 +141,23 @@ func diagnose(a *cli.App, cmd *cobra.Command, cfg clientv3.Config, dirs []string
 		var workload sync.WaitGroup
 		defer workload.Wait()
 		workload.Go(func() { d.workload = workloadFindings(ctx, s) })
-		asked, answered, err := askCluster(ctx, a, cfg, &report)
+		r, discrepancies, err := askAndContact(ctx, a, cfg)
 		if failover.IsDialError(err) {
 			return a.ExplainNoResponse(ctx, cfg, &exit.Failure{Code: exit.BadConnection, Err: err})
 		}
 		if err != nil {
 			return err
 		}
-		d.Status = &report.Status
+		report, d.Status = r.Cluster, &r.Status
 		for _, one := range report.Todo {
 			if !one.Since.IsZero() {
 				one.Title += " " + inWords(max(time.Second, report.Time.Sub(one.Since.Time)))
 			}
 			d.Findings = append(d.Findings, findingOf(one))
 		}
-		explainCutOff(ctx, a, cfg, &report, d.Findings)
-		d.Findings = append(d.Findings, clockFindings(report.Time.Time, asked, answered)...)
-		unreachable := unreachable(ctx, a, &report)
-		d.Findings = append(d.Findings, unreachable...)
-		if report.Status.Healthy() && len(unreachable) == 0 {
+		d.Findings = append(d.Findings, clockFindings(report.Time.Time, r.asked, r.answered)...)
+		d.addDiscrepancies(&report, discrepancies)
+		if report.Status.Healthy() && len(discrepancies) == 0 {
 			if v, split := splitSeenFromHere(ctx, a, cfg, clientURLs(&report)); split {
 				d.Status = &v
 				d.Findings = append(d.Findings, splitFinding)
@@ -204,7 +200,8 @@ func silence(ctx context.Context, a *cli.App, cfg clientv3.Config) string {
 		return "If members are down, start them: without a quorum, users cannot log in."
 	}
 	return fmt.Sprintf("%d of %d members do not respond to it either: start them. Without a quorum, users cannot log in.\n"+
-		"If they are running, see this member's log. If they are permanently lost, see kvorum recover --help.", session.Silent, session.Members)
+		"If they are running, this member is cut off: add their client URLs to --endpoints, and see its log.\n"+
+		"If they are permanently lost, see kvorum recover --help.", session.Silent, session.Members)
 }
 
 // clockFindings compares the clock of this machine with that of the cluster, as far as the duration
@@ -228,36 +225,6 @@ func clockFindings(cluster, asked, answered time.Time) []finding {
 		ID: "client-clock-skew", Level: health.Soon, Title: fmt.Sprintf("The clock of this machine is %v %s that of the cluster", ahead.Abs().Round(time.Second/10), direction),
 		Text: "Certificates and tokens can seem invalid here. Synchronize the clock.", Commands: []string{"timedatectl set-ntp true"},
 	}}
-}
-
-// unreachable returns a finding for each member that responds to its peers, but that this client cannot reach.
-func unreachable(ctx context.Context, a *cli.App, report *health.Cluster) (all []finding) {
-	var dials sync.WaitGroup
-	found := make([][]finding, len(report.Members))
-	for i, m := range report.Members {
-		if !m.Answers || len(m.ClientURLs) == 0 || report.AwaitsDNS(&m, m.ClientURLs) {
-			continue
-		}
-		dials.Go(func() {
-			var last error
-			for _, url := range m.ClientURLs {
-				network, address, _ := cluster.Target(url)
-				conn, err := (&net.Dialer{Timeout: a.DialTimeout}).DialContext(ctx, network, address)
-				if err == nil {
-					conn.Close()
-					return
-				}
-				last = err
-			}
-			found[i] = []finding{{
-				ID: "member-unreachable", Level: health.Soon, Title: fmt.Sprintf("%s works, but clients cannot reach it from here", cmp.Or(m.Name, m.ID.String())),
-				Text:     fmt.Sprintf("It advertises %s to clients (%v). Check the firewall, or correct its --advertise-client-urls.", strings.Join(m.ClientURLs, ", "), cli.Reason(last)),
-				Commands: []string{},
-			}}
-		})
-	}
-	dials.Wait()
-	return slices.Concat(found...)
 }
 
 // examine returns the problems of a local data directory, unless its member is running and reports them itself. asked

@@ -2,9 +2,7 @@ package diagnose
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -27,71 +25,84 @@ func getFrom(ctx context.Context, a *cli.App, cfg clientv3.Config, path string, 
 	return err
 }
 
-// askCluster requests a member's report on the cluster, and returns the start and end times of that request. A member
-// that is cut off reports a lost quorum, so such a report counts only if no later endpoint has a better one. If all
-// fail, a member's rejection takes precedence over the failure to reach another one.
-func askCluster(
-	ctx context.Context, a *cli.App, cfg clientv3.Config, report *health.Cluster,
-) (asked, answered time.Time, err error) {
-	ctx, cancel := context.WithCancel(ctx)
+// report is a member's report on the cluster.
+type report struct {
+	health.Cluster
+	asked, answered time.Time // start and end of the request
+
+	// elsewhere is set if the first member to respond has no quorum, and the report comes from another one. It is the
+	// configuration for that member.
+	elsewhere *clientv3.Config
+}
+
+func (r *report) hasQuorum() bool { return r.Answering >= r.Needed }
+
+func getReport(ctx context.Context, a *cli.App, cfg clientv3.Config) (r report, err error) {
+	r.asked = time.Now()
+	err = getFrom(ctx, a, cfg, "cluster", &r.Cluster)
+	r.answered = time.Now()
+	if r.Time.IsZero() {
+		r.Time.Time = r.answered // older versions do not report their time
+	}
+	return r, err
+}
+
+// askCluster requests a report on the cluster. A member that is cut off reports a lost quorum, so such a report counts
+// only if no other member has a better one. If all endpoints fail, a member's rejection takes precedence over the
+// failure to reach another one.
+func askCluster(ctx context.Context, a *cli.App, cfg clientv3.Config) (_ report, err error) {
+	for ; len(cfg.Endpoints) > 0 && (err == nil || ctx.Err() == nil); cfg.Endpoints = cfg.Endpoints[1:] {
+		r, failure := getReport(ctx, a, cfg)
+		if failure == nil && r.hasQuorum() {
+			return r, nil
+		}
+		if failure == nil {
+			return askOthers(ctx, a, cfg, r), nil
+		}
+		if !errors.As(err, new(*apiclient.Error)) {
+			err = failure
+		}
+	}
+	return report{}, err
+}
+
+// askOthers returns the first report with a quorum from the configured endpoints or the advertised client URLs of the
+// other voters, together with the findings that only the minority knows. If there is none, it returns minority.
+func askOthers(ctx context.Context, a *cli.App, cfg clientv3.Config, minority report) report {
+	endpoints := slices.Clone(cfg.Endpoints)
+	noQuorum := minority.Status.ID == "no-quorum" // an isolated read replica claims nothing about the quorum
+	for _, m := range minority.Members {
+		if noQuorum && m.Voter && !m.Answers {
+			endpoints = append(endpoints, m.ClientURLs...)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.DialTimeout+cli.ProbeTimeout) // the other members are probably down
 	defer cancel()
-	for found := false; len(cfg.Endpoints) > 0; cfg.Endpoints = cfg.Endpoints[1:] {
-		var next health.Cluster
-		began := time.Now()
-		failure := getFrom(ctx, a, cfg, "cluster", &next)
-		if failure != nil {
-			if !found && !errors.As(err, new(*apiclient.Error)) {
-				err = failure
-			}
-			if ctx.Err() != nil {
-				break
-			}
+	var requests sync.WaitGroup
+	reports := make([]report, len(endpoints))
+	for i, endpoint := range endpoints {
+		if slices.Index(endpoints, endpoint) < i {
 			continue
 		}
-		quorum := next.Answering >= next.Needed
-		if quorum || !found {
-			*report, asked, answered, err, found = next, began, time.Now(), nil, true
-		}
-		if quorum {
-			break
-		}
-		time.AfterFunc(a.DialTimeout, cancel) // the other members are probably down
-	}
-	if report.Time.IsZero() {
-		report.Time.Time = answered // older versions do not report their time
-	}
-	return asked, answered, err
-}
-
-// isLeaderless reports whether a member responds to this client, and knows no leader.
-func isLeaderless(ctx context.Context, a *cli.App, cfg clientv3.Config, m *health.Member) bool {
-	return slices.ContainsFunc(m.ClientURLs, func(url string) bool {
-		request, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/health?exclude=NOSPACE&exclude=CORRUPT", nil)
-		if err != nil {
-			return false
-		}
-		transport := &http.Transport{TLSClientConfig: a.Only(cfg, url).TLS, DisableKeepAlives: true}
-		response, err := (&http.Client{Transport: transport, Timeout: cli.ProbeTimeout}).Do(request)
-		if err != nil {
-			return false
-		}
-		defer response.Body.Close()
-		var reply struct{ Reason string }
-		return json.NewDecoder(response.Body).Decode(&reply) == nil && reply.Reason == "RAFT NO LEADER"
-	})
-}
-
-// explainCutOff corrects the advice to start a member that is running.
-func explainCutOff(ctx context.Context, a *cli.App, cfg clientv3.Config, report *health.Cluster, findings []finding) {
-	var requests sync.WaitGroup
-	defer requests.Wait()
-	for i, f := range findings {
-		down := slices.IndexFunc(report.Members, func(m health.Member) bool { return report.SaysDown(f.ID, f.Title, m.ID) })
 		requests.Go(func() {
-			if down >= 0 && isLeaderless(ctx, a, cfg, &report.Members[down]) {
-				findings[i].Text = "It is running, but is cut off from other members. Check the network and the firewalls " +
-					"between their peer ports, and its log."
+			only := a.Only(cfg, endpoint)
+			r, err := getReport(ctx, a, only)
+			// An advertised URL may now belong to another cluster, or to one that has dropped the minority.
+			includes := slices.ContainsFunc(r.Members, func(m health.Member) bool { return m.ID == minority.Member })
+			if err == nil && r.hasQuorum() && (i < len(cfg.Endpoints) || (r.ID == minority.ID && includes)) {
+				r.elsewhere = &only
+				reports[i] = r
+				cancel()
 			}
 		})
 	}
+	requests.Wait()
+	i := slices.IndexFunc(reports, func(r report) bool { return r.elsewhere != nil })
+	if i < 0 {
+		return minority
+	}
+	if noQuorum && reports[i].Member != minority.Member {
+		reports[i].AddFindingsOf(&minority.Cluster)
+	}
+	return reports[i]
 }

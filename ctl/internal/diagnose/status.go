@@ -146,10 +146,16 @@ func readClusterStatus(ctx context.Context, a *cli.App, c *clientv3.Client, cfg 
 	status.Leader = leader
 
 	// Request the cluster report first: without a quorum, the later requests use up the whole timeout.
-	var known health.Cluster
-	limited, cancel := context.WithTimeout(ctx, a.DialTimeout)
+	limited, cancel := context.WithTimeout(ctx, 2*a.DialTimeout) // for a member that is cut off, and for the others
 	defer cancel()
-	_, _, unknown := askCluster(limited, a, cfg, &known)
+	r, unknown := askCluster(limited, a, cfg)
+	known := r.Cluster
+	if r.elsewhere != nil { // the following requests need a quorum
+		if s, err := a.Open(ctx, *r.elsewhere, cli.StartupWait(0)); err == nil {
+			defer s.Close()
+			c = s.Client
+		}
+	}
 
 	alarms, alarmsErr := c.AlarmList(ctx)
 	if alarmsErr != nil {

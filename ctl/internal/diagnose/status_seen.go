@@ -38,10 +38,15 @@ func overrule(
 	if len(unreachable) == 0 {
 		return v
 	}
-	names := strings.Join(unreachable, ", ")
+	return unreachableVerdict(unreachable)
+}
+
+// unreachableVerdict replaces a healthy verdict if these members do not respond to this client.
+func unreachableVerdict(members []string) health.Verdict {
+	names := strings.Join(members, ", ")
 	return health.Verdict{
 		ID: "member-unreachable", Level: health.Warn, Short: names + " unreachable",
-		Title: "This client cannot reach " + names + ".", Text: "The members report: " + v.Title,
+		Title: "This client cannot reach " + names + ".", Text: "The members report no failure.",
 	}
 }
 
