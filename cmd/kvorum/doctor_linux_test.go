@@ -68,6 +68,9 @@ func TestDoctor_AsksTheOthersAboutACutOffMember(t *testing.T) {
 			t.Errorf("%s: %s", command, out)
 		}
 	}
+	if out := outputAt(t, "doctor", members[0]); strings.Contains(out, "This is normal") {
+		t.Errorf("a partition is taken for a restart: %s", out)
+	}
 }
 
 func TestDoctor_GivesNoFalseAdviceDuringARollingRestart(t *testing.T) {

@@ -36,10 +36,14 @@ func askAndContact(ctx context.Context, a *cli.App, cfg clientv3.Config) (report
 	if len(before) == 0 || !pause.For(ctx, recheckDelay) {
 		return r, before, err
 	}
+	firstTime := r.Time.Time
 	r, err = askCluster(ctx, a, cfg)
 	found := contact(ctx, a, cfg, &r.Cluster)
 	for id, d := range found {
-		if first, ok := before[id]; !ok || first.cutOff != d.cutOff || !first.since.Equal(d.since) {
+		first, ok := before[id]
+		// The reports may come from two members, whose times of the last response differ.
+		sameOutage := first.since.Equal(d.since) || (d.cutOff && d.since.Before(firstTime))
+		if !ok || first.cutOff != d.cutOff || !sameOutage {
 			d.advice = health.SettlingAdvice
 			found[id] = d
 		}
