@@ -42,8 +42,7 @@ func TestDoctor_AddsWhatAMemberCannotKnow(t *testing.T) {
 		}
 	}
 	want := []string{
-		"This client cannot reach m2.",
-		"The members report no failure.",
+		"Healthy.",
 		"URGENT  m3 has not answered for 4 minutes",
 		"SOON    The clock of this machine is an hour ahead of that of the cluster",
 		"SOON    m2 works, but clients cannot reach it from here",

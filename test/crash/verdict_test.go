@@ -397,6 +397,6 @@ func TestStatus_FailsWhileAMemberIsUnreachable(t *testing.T) {
 	c.start(last, "new")
 	c.awaitLog(last, "ready to serve client requests")
 	first.ready(t, first.client)
-	c.await("the members to agree", func() bool { return askDoctor(t, first).Status.ID == "member-unreachable" })
+	c.await("the members to agree", func() bool { return askDoctor(t, first).Status.ID == "healthy" })
 	expect("with a client URL that refuses connections")
 }

@@ -114,9 +114,8 @@ func whyUnreachable(ctx context.Context, a *cli.App, cfg clientv3.Config, m *hea
 	return advice
 }
 
-// addDiscrepancies corrects the verdict and the findings of a report.
+// addDiscrepancies corrects the findings of a report.
 func (d *diagnosis) addDiscrepancies(c *health.Cluster, found map[health.ID]discrepancy) {
-	var unreachable []string
 	for _, m := range c.Members {
 		switch one, name := found[m.ID], cmp.Or(m.Name, m.ID.String()); {
 		case one.cutOff:
@@ -130,13 +129,6 @@ func (d *diagnosis) addDiscrepancies(c *health.Cluster, found map[health.ID]disc
 				ID: "member-unreachable", Level: health.Soon, Title: name + " works, but clients cannot reach it from here",
 				Text: one.advice, Commands: []string{},
 			})
-			// The reporting member has responded at another URL. A read replica may be reachable only from its own site.
-			if m.ID != c.Member && !m.Replica {
-				unreachable = append(unreachable, name)
-			}
 		}
-	}
-	if d.Status.Healthy() && len(unreachable) > 0 {
-		*d.Status = unreachableVerdict(unreachable)
 	}
 }

@@ -38,15 +38,10 @@ func overrule(
 	if len(unreachable) == 0 {
 		return v
 	}
-	return unreachableVerdict(unreachable)
-}
-
-// unreachableVerdict replaces a healthy verdict if these members do not respond to this client.
-func unreachableVerdict(members []string) health.Verdict {
-	names := strings.Join(members, ", ")
+	names := strings.Join(unreachable, ", ")
 	return health.Verdict{
 		ID: "member-unreachable", Level: health.Warn, Short: names + " unreachable",
-		Title: "This client cannot reach " + names + ".", Text: "The members report no failure.",
+		Title: "This client cannot reach " + names + ".", Text: "The members report: " + v.Title,
 	}
 }
 
