@@ -44,6 +44,15 @@ func TestDoctor_NoticesAFrozenMemberAtOnce(t *testing.T) {
 	}
 }
 
+func TestStatus_ReadsTheAlarmsWhileAMemberIsFrozen(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	s := newFailoverSite(t)
+	s.freeze(s.members[0])
+	// With this timeout, the login at the frozen member lasts as long as the whole command may.
+	s.run(`says "alarms *none" kvorum status --dial-timeout=10s`)
+}
+
 func TestDoctor_AsksTheOthersAboutACutOffMember(t *testing.T) {
 	testenv.Full(t)
 	members := process.StartCluster(t, 3, process.Options{Flags: []string{"--console=on"}, Relayed: true})

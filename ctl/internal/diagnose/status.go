@@ -128,22 +128,6 @@ func readClusterStatus(ctx context.Context, a *cli.App, c *clientv3.Client, cfg 
 	for i, m := range members.Members {
 		requests.Go(func() { responses[i], status.Members[i] = readMemberStatus(ctx, a, cfg, m) })
 	}
-	requests.Wait()
-
-	leader := ""
-	for i, r := range responses {
-		if r == nil {
-			continue
-		}
-		status.Revision = max(status.Revision, r.GetHeader().GetRevision())
-		if r.GetRaftTerm() >= status.RaftTerm && r.GetLeader() != 0 {
-			status.RaftTerm, leader = r.GetRaftTerm(), printer.HexID(r.GetLeader())
-		}
-		if r.GetLeader() == r.GetHeader().GetMemberId() {
-			status.Members[i].Role = "leader"
-		}
-	}
-	status.Leader = leader
 
 	// Request the cluster report first: without a quorum, the later requests use up the whole timeout.
 	limited, cancel := context.WithTimeout(ctx, 2*a.DialTimeout) // for a member that is cut off, and for the others
@@ -168,6 +152,22 @@ func readClusterStatus(ctx context.Context, a *cli.App, c *clientv3.Client, cfg 
 	if status.Following, err = cluster.FollowStatusOf(ctx, c); err != nil {
 		status.Following = &cluster.FollowStatus{Error: "unknown: " + message(err), Lag: -1}
 	}
+
+	requests.Wait() // only now, because a member that does not respond may use up the whole timeout
+	leader := ""
+	for i, r := range responses {
+		if r == nil {
+			continue
+		}
+		status.Revision = max(status.Revision, r.GetHeader().GetRevision())
+		if r.GetRaftTerm() >= status.RaftTerm && r.GetLeader() != 0 {
+			status.RaftTerm, leader = r.GetRaftTerm(), printer.HexID(r.GetLeader())
+		}
+		if r.GetLeader() == r.GetHeader().GetMemberId() {
+			status.Members[i].Role = "leader"
+		}
+	}
+	status.Leader = leader
 
 	if unknown != nil {
 		known = judgeFromHere(members.Members, responses, (*pb.AlarmResponse)(alarms), status.Following)
