@@ -129,7 +129,7 @@ func TestSignIn_ShowsWhatAUserMayDo(t *testing.T) {
 	p.address("#/live")
 	p.sees("You may not read all keys here.")
 	p.click("/config/")
-	p.sees("No changes yet")
+	p.sees("new /config/colour blue")
 	p.click("kim")
 	p.click("Sign out")
 	p.sees("The cluster is healthy.")

@@ -510,7 +510,7 @@ func TestReadOnlyConsole(t *testing.T) {
 	p := open(t, cluster.Endpoints()[0], "#/keys/config/colour")
 	p.sees("This console has read-only access to this key")
 	p.address("#/live")
-	p.sees("No changes yet")
+	p.sees("new /config/colour blue")
 	put(t, cluster.Client(), "/config/colour", "green")
 	p.sees("blue green")
 }
