@@ -654,8 +654,8 @@ var mutants = []mutant{
 		like: "a read at the compacted revision misses keys",
 		file: "state/internal/mvcc/sweep.go",
 		edits: []string{
-			`v := r.visible(sw.target)`,
-			`v := r.visible(sw.target + 1)`,
+			`v := s.visible(r, sw.target)`,
+			`v := s.visible(r, sw.target + 1)`,
 		},
 		foundBy: []suite{{"state", "OneLog|Random"}},
 	},

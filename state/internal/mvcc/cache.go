@@ -30,22 +30,16 @@ func (s *Store) loadFrom(rows table.Reader, v *version, at Revision) ([]byte, er
 		return nil, fmt.Errorf("mvcc: read revision %d: %w", v.main, errRow)
 	}
 	pair := value[head:]
-	// If a sweep removes v at the same time, either it drops the cached pair, or the
-	// floor is already above the revision.
-	if s.cachePair(v, pair) && Revision(s.floor.Load()) > at {
-		s.dropPair(v)
-	}
+	s.cachePair(v, pair)
 	return pair, nil
 }
 
-// cachePair caches the pair of v unless the cache is full, and reports whether it did. The
-// cache may exceed its limit slightly until the writer calls evict.
-func (s *Store) cachePair(v *version, pair []byte) bool {
-	if s.cachedBytes.Load() > s.options.ValueCacheBytes || !v.pair.CompareAndSwap(nil, &pair[0]) {
-		return false
+// cachePair caches the pair of v, unless the cache is full or v is retired. The cache may exceed its limit slightly
+// until the writer calls evict.
+func (s *Store) cachePair(v *version, pair []byte) {
+	if s.cachedBytes.Load() <= s.options.ValueCacheBytes && v.pair.CompareAndSwap(nil, &pair[0]) {
+		s.cachedBytes.Add(int64(v.size))
 	}
-	s.cachedBytes.Add(int64(v.size))
-	return true
 }
 
 // prefetch caches current pairs from the row of a hit on, unless its own is cached or has been
@@ -68,10 +62,8 @@ func (s *Store) prefetch(rows table.Reader, h hit) error {
 		}
 		if f, err := parsePair(row.pair); err == nil {
 			if r := s.index.find(f.key); r != nil {
-				head := r.head.Load()
-				if head.at() == row.at && head.cached() == nil &&
-					s.cachePair(head, append(make([]byte, 0, len(row.pair)), row.pair...)) && r.head.Load() != head {
-					s.dropPair(head) // replaced meanwhile, perhaps before the pair was cached
+				if head := r.head.Load(); head.at() == row.at && head.cached() == nil {
+					s.cachePair(head, append(make([]byte, 0, len(row.pair)), row.pair...))
 				}
 			}
 		}
@@ -79,9 +71,17 @@ func (s *Store) prefetch(rows table.Reader, h hit) error {
 	})
 }
 
-// dropPair drops the pair of v from memory.
+// dropPair drops the pair of v from memory. The caller holds the writer's lock.
 func (s *Store) dropPair(v *version) {
-	if v.pair.Swap(nil) != nil {
+	if v.cached() != nil {
+		v.pair.Store(nil)
+		s.cachedBytes.Add(-int64(v.size))
+	}
+}
+
+// retire drops the pair of v from memory, and prevents readers from caching it again.
+func (s *Store) retire(v *version) {
+	if p := v.pair.Swap(retired); p != nil && p != retired {
 		s.cachedBytes.Add(-int64(v.size))
 	}
 }
@@ -90,10 +90,10 @@ func (s *Store) dropPair(v *version) {
 // never. The number matters for small values, because the garbage collector visits each of them.
 const (
 	recentBytes    = 32 << 20
-	recentVersions = 12_000
+	recentVersions = 7000
 )
 
-// recent is a queue of versions that were written or replaced, in a ring buffer.
+// recent is a queue of the last writes, in a ring buffer.
 type recent struct {
 	writes ring.Queue[recentWrite]
 	bytes  int64
@@ -102,17 +102,24 @@ type recent struct {
 type recentWrite struct {
 	record  *record
 	version *version
-	at      Revision // revision at which the version was written or replaced
+	before  *version // nil if the key did not exist
+}
+
+func (x recentWrite) bytes() int64 {
+	if x.before == nil {
+		return int64(x.version.size)
+	}
+	return int64(x.version.size) + int64(x.before.size)
 }
 
 func (q *recent) push(x recentWrite) {
 	q.writes.Push(x)
-	q.bytes += int64(x.version.size)
+	q.bytes += x.bytes()
 }
 
 func (q *recent) pop() recentWrite {
 	x := q.writes.Pop()
-	q.bytes -= int64(x.version.size)
+	q.bytes -= x.bytes()
 	return x
 }
 
@@ -124,23 +131,16 @@ func (s *Store) dropUnread() {
 	}
 }
 
-// popRecent removes the oldest write from the queue, and drops its pair from the cache if it was
-// replaced or never read. All pairs in the queue are committed, so they can be loaded from
-// the table.
+// popRecent removes the oldest write from the queue. It drops the pair that the write has replaced, and the write's own
+// pair unless that is current and was read. All pairs in the queue are committed, so they can be loaded from the table.
 func (s *Store) popRecent() {
 	x := s.writer.recent.pop()
-	s.popped.Store(int64(x.at))
-	if x.record.head.Load() != x.version || x.record.marks.Load()&markRead == 0 {
-		s.dropPair(x.version)
+	if x.before != nil {
+		s.retire(x.before)
 	}
-}
-
-// cacheReplaced caches the pair of a version that was replaced at a revision, so that all watchers of that event share
-// one read. It does so only while the version is in the queue of recent writes, which will drop the pair.
-func (s *Store) cacheReplaced(v *version, pair []byte, at Revision) {
-	queued := func() bool { return Revision(s.popped.Load()) < at }
-	if len(pair) == int(v.size) && queued() && s.cachePair(v, pair) && !queued() {
-		s.dropPair(v)
+	s.undo.releaseBefore(x.version.links().prev)
+	if x.version.deleted || x.record.head.Load() != x.version || x.record.marks.Load()&markRead == 0 {
+		s.dropPair(x.version)
 	}
 }
 
@@ -158,7 +158,7 @@ func (s *Store) dropSomeRecent(upto Revision) (more bool) {
 	s.writer.Lock()
 	defer s.writer.Unlock()
 	q := &s.writer.recent.writes
-	for n := 0; q.Len() > 0 && q.At(0).at <= upto; n++ {
+	for n := 0; q.Len() > 0 && q.At(0).version.main <= upto; n++ {
 		if n == most {
 			return true
 		}
@@ -184,15 +184,10 @@ func (s *Store) evict() {
 			return false
 		}
 		n++
-		head := r.head.Load()
 		if r.marks.Load()&markRead != 0 {
 			r.marks.And(^uint32(markRead))
 		} else {
-			s.dropPair(head)
-		}
-		for v := head.prev(); v != nil && v.pair.Load() != nil && n < steps; v = v.prev() {
-			s.dropPair(v)
-			n++
+			s.dropPair(r.head.Load())
 		}
 		return true
 	})

@@ -31,7 +31,7 @@ func (v View) Versions(key []byte) iter.Seq[Version] {
 		if r == nil {
 			return
 		}
-		for x := r.visible(v.Revision); x != nil; x = x.prev() {
+		for x := v.store.visible(r, v.Revision); x != nil; x = v.store.undo.prev(x) {
 			compacted := x.main <= v.Compacted
 			if (compacted && x.deleted) || !yield(v.version(r, x)) || compacted {
 				return
@@ -48,7 +48,7 @@ func (v View) Deleted(span Span, below Revision, limit int) []Version {
 		return cmp.Or(cmp.Compare(b.Revision, a.Revision), cmp.Compare(a.Key, b.Key))
 	}
 	v.records(span, "", func(r *record) bool {
-		if x := r.visible(v.Revision); x != nil && x.deleted && x.main > v.Compacted && x.main < below {
+		if x := v.store.visible(r, v.Revision); x != nil && x.deleted && x.main > v.Compacted && x.main < below {
 			found = append(found, v.version(r, x))
 			if len(found) >= 2*limit {
 				slices.SortFunc(found, newest)
@@ -72,7 +72,7 @@ type Difference struct {
 // compacted.
 func (v View) Differences(span Span, after string, from Revision, visit func(*Difference) bool) {
 	alive := func(r *record, at Revision) (made Version) {
-		if x := r.alive(at); x != nil {
+		if x := v.store.alive(r, at); x != nil {
 			made = v.version(r, x)
 		}
 		return made

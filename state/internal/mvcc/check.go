@@ -19,12 +19,11 @@ func (s *Store) check() {
 		}
 		must(head.main <= w.revision, "no version is newer than the store")
 		dirty := r.marks.Load()&markDirty != 0
-		must(dirty || (!head.deleted && head.prev() == nil), "records with several versions or a deletion are marked dirty")
-		for v := head; v != nil; v = v.prev() {
-			j := v.jump() // before prev: a sweep may cut the chain at the same time
-			if p := v.prev(); p != nil {
+		must(dirty || (!head.deleted && !s.undo.hasPrev(head)), "records with several versions or a deletion are marked dirty")
+		for v := head; v != nil; v = s.undo.prev(v) {
+			if p, l := s.undo.prev(v), v.links(); p != nil {
 				must(p.at().compare(v.at()) < 0, "a version is newer than its predecessor")
-				must(j != nil && j.main <= p.main, "jumps lead to the previous version or an older one")
+				must(l.jump != 0 && l.jump <= l.prev, "jumps lead to the previous version or an older one")
 			}
 			must(v.deleted == (v.meta().create == 0), "only deletions have no create revision")
 		}

@@ -105,7 +105,7 @@ func (v View) Previous(e Event) ([]byte, error) {
 	}
 	var replaced *version
 	if r := v.store.index.find(e.Key); r != nil {
-		if x := r.visible(e.Before.Main); x != nil && x.at() == e.Before {
+		if x := v.store.visible(r, e.Before.Main); x != nil && x.at() == e.Before {
 			if pair := x.cached(); pair != nil {
 				return pair, nil
 			}
@@ -118,8 +118,8 @@ func (v View) Previous(e Event) ([]byte, error) {
 		return nil, err
 	}
 	r, err := parseRow(key, value)
-	if err == nil && replaced != nil {
-		v.store.cacheReplaced(replaced, r.pair, e.Revision)
+	if err == nil && replaced != nil && len(r.pair) == int(replaced.size) {
+		v.store.cachePair(replaced, r.pair) // all watchers of a recent event share one read
 	}
 	return r.pair, err
 }
@@ -264,6 +264,6 @@ func (v View) visibleAt(p Position, key []byte, at Revision) bool {
 	if r == nil {
 		return false
 	}
-	x := r.visible(at)
+	x := v.store.visible(r, at)
 	return x != nil && x.at() == p
 }

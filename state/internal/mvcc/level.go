@@ -180,7 +180,7 @@ func (l *Level) Page(offset, limit int) ([]LevelEntry, error) {
 		skip := max(0, offset-r.entry)
 		take := min(r.keys-skip, limit-len(entries))
 		existing(l.root, r.rank+skip, func(r *record) bool {
-			x := r.alive(l.Revision)
+			x := l.view.store.alive(r, l.Revision)
 			if x == nil {
 				return false
 			}
@@ -237,7 +237,7 @@ func (v View) rebuild(prefix string) node {
 		return true
 	})
 	var t tree
-	t.build(records, v.Revision)
+	t.build(records, func(*record) bool { return true })
 	if int64(len(records))*bytesPerRecord <= v.store.options.HistoryCacheBytes {
 		v.store.rebuilt.Store(&rebuiltRoot{prefix, v.Revision, t.root})
 	}

@@ -31,7 +31,6 @@ func Open(rows table.Table, revision, compacted Revision, o Options) (*Store, er
 	}
 	s.index.seed, s.pages.seed = maphash.MakeSeed(), maphash.MakeSeed()
 	s.writer.revision, s.writer.compacted, s.writer.exactSince = revision, compacted, revision
-	s.popped.Store(int64(revision))
 	if err := s.readSwept(); err != nil {
 		return nil, err
 	}
@@ -98,7 +97,7 @@ func (l *loader) add(key, head []byte, size int) error {
 		l.records = append(l.records, rec)
 	} else {
 		v = newVersion(r.at, f.meta, string(r.note))
-		rec.push(v)
+		s.undo.push(rec, v, false)
 	}
 	v.single = r.single
 	v.size, v.metaSize = uint32(size-len(head)+len(r.pair)), uint32(f.metaSize)
@@ -109,10 +108,10 @@ func (l *loader) add(key, head []byte, size int) error {
 func (l *loader) finish() {
 	w := &l.store.writer
 	sortRecords(l.records)
-	w.tree.build(l.records, w.revision)
+	w.tree.build(l.records, (*record).exists)
 	for _, r := range l.records {
 		head := r.head.Load()
-		if head.deleted || head.prev() != nil {
+		if head.deleted || l.store.undo.hasPrev(head) {
 			r.marks.Or(markDirty)
 			w.dirty = append(w.dirty, r)
 		}

@@ -32,7 +32,7 @@ func storeOf(keys int) *Store {
 		s.index.insert(records[i])
 	}
 	sortRecords(records)
-	s.writer.tree.build(records, Revision(keys+2))
+	s.writer.tree.build(records, (*record).exists)
 	return s
 }
 

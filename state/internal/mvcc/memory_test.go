@@ -50,12 +50,14 @@ func TestVersions_AreSmallAndFoundInLogarithmicTime(t *testing.T) {
 		t.Errorf("a version has %d bytes", size)
 	}
 	r, _ := newRecord([]byte("key"), Position{Main: 1}, meta{create: 1, number: 1}, "")
+	var undo undoLog
+	jump := func(v *version) *version { return undo.version(v.links().jump) }
 	for n := int64(2); n < 1<<12; n++ {
 		v := newVersion(Position{Main: Revision(n)}, meta{create: 1, number: n, lease: n % 2}, "")
-		r.push(v)
+		undo.push(r, v, false)
 		jumps := 0
-		for ; v.jump() != nil; v, jumps = v.jump(), jumps+1 {
-			if span := v.main - v.jump().main; span != 1<<v.reach-1 || jumps > 12 {
+		for ; jump(v) != nil; v, jumps = jump(v), jumps+1 {
+			if span := v.main - jump(v).main; span != 1<<v.reach-1 || jumps > 12 {
 				t.Fatalf("jump %d from version %d spans %d versions, and has the reach %d", jumps, n, span, v.reach)
 			}
 		}

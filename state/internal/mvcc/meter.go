@@ -118,8 +118,8 @@ func (v View) sizes(prefix string, visit func(key string, u Usage) bool) {
 			return false
 		}
 		var u Usage
-		newest := r.visible(v.Revision)
-		for x := newest; x != nil; x = x.prev() {
+		newest := v.store.visible(r, v.Revision)
+		for x := newest; x != nil; x = v.store.undo.prev(x) {
 			u.Bytes += x.bytes()
 		}
 		live := liveBytes(newest)

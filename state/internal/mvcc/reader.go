@@ -25,10 +25,13 @@ func (s *Store) open(hits []hit, at Revision, keysOnly bool) (*PairReader, error
 	if err != nil {
 		return nil, err
 	}
-	return &PairReader{
-		store: s, rows: rows, hits: hits, at: at, keysOnly: keysOnly,
-		held: cap(hits) * int(unsafe.Sizeof(hit{})),
-	}, nil
+	held := cap(hits) * int(unsafe.Sizeof(hit{}))
+	for _, h := range hits {
+		if h.version.pair.Load() == retired { // a copy from the undo log
+			held += int(unsafe.Sizeof(laterVersion{}))
+		}
+	}
+	return &PairReader{store: s, rows: rows, hits: hits, held: held, at: at, keysOnly: keysOnly}, nil
 }
 
 // Len returns the number of pairs that are not read yet.

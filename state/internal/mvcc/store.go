@@ -31,13 +31,13 @@ type Store struct {
 
 	// Shared without locks.
 	index       index
+	undo        undoLog
 	oldRoots    oldRoots
 	pages       pages
 	rebuilt     atomic.Pointer[rebuiltRoot] // nil: there is none
 	meters      atomic.Pointer[Meters]      // nil: there are none
 	floor       atomic.Int64                // versions below this revision may be missing
 	cachedBytes atomic.Int64                // size of the pairs in memory
-	popped      atomic.Int64                // the newest revision of which a write has left writer.recent
 	bytes       atomic.Int64                // size of the rows
 	swept       atomic.Int64                // compacted revision of the last sweep that has finished
 	options     Options

@@ -11,7 +11,7 @@ import (
 // sweep removes compacted versions. It visits the dirty records, which the writer has listed,
 // cuts their chains of versions, and then deletes the rows of the removed versions. It runs
 // concurrently with the writer. It takes the writer's lock only to unlink deleted keys and to
-// return records to the list, a few at a time.
+// return records to the list, a few at a time, and to trim the undo log.
 //
 // Rows are deleted in order, so the older versions of a key are deleted before the deletion
 // that hides them. Otherwise a key could exist again after a crash.
@@ -65,6 +65,7 @@ func (s *Store) Sweep(compacted Revision, budget int) (more bool, err error) {
 		s.writer.Lock()
 		sw.work, s.writer.dirty = s.writer.dirty, nil
 		s.writer.Unlock()
+		sw.rows = make([]sweptRow, 0, len(sw.work))
 	}
 
 	for budget > 0 && !sw.sorted {
@@ -81,6 +82,9 @@ func (s *Store) Sweep(compacted Revision, budget int) (more bool, err error) {
 			s.visit(r)
 			budget--
 		default:
+			s.writer.Lock()
+			s.undo.trim()
+			s.writer.Unlock()
 			slices.SortFunc(sw.rows, func(a, b sweptRow) int { return a.at.compare(b.at) })
 			sw.sorted = true
 		}
@@ -97,7 +101,7 @@ func (s *Store) Sweep(compacted Revision, budget int) (more bool, err error) {
 // visit removes the versions of a record that are older than the one visible at the target.
 func (s *Store) visit(r *record) {
 	sw := &s.sweep
-	v := r.visible(sw.target)
+	v := s.visible(r, sw.target)
 	seen := visited{record: r}
 	switch {
 	case v == nil:
@@ -105,10 +109,14 @@ func (s *Store) visit(r *record) {
 		seen.tombstone = v // removed by finishVisited, since the writer may be putting the key again
 	default:
 		// A watch may start at the compacted revision, so all its events remain.
-		for p := v.prev(); p != nil && p.main == sw.target; p = v.prev() {
+		for v.main == sw.target {
+			p := s.undo.prev(v)
+			if p == nil || p.main != sw.target {
+				break
+			}
 			v = p
 		}
-		if rest := v.cut(); rest != nil {
+		if rest := s.undo.cut(v); rest != nil {
 			sw.cut = append(sw.cut, cutChain{rest, s.meterOf(r)})
 		}
 	}
@@ -127,15 +135,15 @@ func (s *Store) finishVisited() {
 		r := seen.record
 		if seen.tombstone != nil {
 			sw.cut = append(sw.cut, cutChain{seen.tombstone, s.meterOf(r)})
-			next := r.oldestAbove(seen.tombstone.main)
-			if next == nil {
+			head := r.head.Load()
+			if head == seen.tombstone {
 				s.index.remove(r)
 				w.tree.remove(r.key())
 				continue
 			}
-			next.cut()
+			s.undo.remove(s.undo.search(head, seen.tombstone.main))
 		}
-		if head := r.head.Load(); head.deleted || head.prev() != nil {
+		if head := r.head.Load(); head.deleted || s.undo.hasPrev(head) {
 			w.dirty = append(w.dirty, r)
 		} else {
 			r.marks.And(^uint32(markDirty))
@@ -143,26 +151,6 @@ func (s *Store) finishVisited() {
 	}
 	clear(sw.visited)
 	sw.visited = sw.visited[:0]
-}
-
-// oldestAbove returns the oldest version of r that is newer than a revision,
-// or nil.
-func (r *record) oldestAbove(at Revision) *version {
-	v := r.head.Load()
-	if v.main <= at {
-		return nil
-	}
-	for {
-		if j := v.jump(); j != nil && j.main > at {
-			v = j
-			continue
-		}
-		p := v.prev()
-		if p == nil || p.main <= at {
-			return v
-		}
-		v = p
-	}
 }
 
 // collectRows adds the rows of removed versions to the list of rows to delete.
@@ -176,10 +164,7 @@ func (s *Store) collectRows(budget int) int {
 		if meter != nil {
 			meter.bytes.Add(-v.bytes())
 		}
-		s.dropPair(v)
-		// Remaining versions may jump to this one. Without its pointers, the garbage
-		// collector can free the rest of the chain.
-		v = v.cut()
+		v = s.undo.cut(v)
 	}
 	sw.cut[last].newest = v
 	if v == nil {

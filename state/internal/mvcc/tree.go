@@ -515,9 +515,9 @@ func ascend(n node, key string, visit func(*record) bool) bool {
 	return true
 }
 
-// build creates a tree from sorted records, and marks those that exist at a revision. It fills nodes
+// build creates a tree from sorted records, and marks those that exist. It fills nodes
 // only to three quarters, so that the first puts do not split all of them.
-func (t *tree) build(records []*record, at Revision) {
+func (t *tree) build(records []*record, exists func(*record) bool) {
 	t.begin()
 	if len(records) == 0 {
 		t.root = nil
@@ -529,7 +529,7 @@ func (t *tree) build(records []*record, at Revision) {
 		l := &leaf{edit: t.edit, n: len(chunk)}
 		for i, r := range chunk {
 			l.record[i] = r
-			if r.alive(at) != nil {
+			if exists(r) {
 				l.exists |= 1 << i
 			}
 		}

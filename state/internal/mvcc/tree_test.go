@@ -146,7 +146,7 @@ func TestTreeBuild(t *testing.T) {
 			records = append(records, r)
 		}
 		var tr tree
-		tr.build(records, 1)
+		tr.build(records, (*record).exists)
 		check(t, tr.root, want)
 		if n > 0 {
 			tr.begin()
@@ -207,23 +207,23 @@ func TestIndex(t *testing.T) {
 }
 
 func TestVisible_InLongChains(t *testing.T) {
-	r := testRecord("hot")
+	s, r := new(Store), testRecord("hot")
 	const n = 100_000
 	for i := Revision(2); i <= n; i++ {
-		r.push(newVersion(Position{Main: 2 * i}, meta{create: 2, number: int64(i)}, ""))
+		s.undo.push(r, newVersion(Position{Main: 2 * i}, meta{create: 2, number: int64(i)}, ""), false)
 	}
 	steps := 0
 	for at := Revision(2 * n); at >= 4; at -= 997 {
 		v := r.head.Load()
 		for v.main > at {
 			steps++
-			if j := v.jump(); j != nil && j.main > at {
+			if j := s.undo.version(v.links().jump); j != nil && j.main > at {
 				v = j
 			} else {
-				v = v.prev()
+				v = s.undo.prev(v)
 			}
 		}
-		if want := at &^ 1; v.main != want || r.visible(at) != v {
+		if want := at &^ 1; v.main != want || s.visible(r, at).main != want {
 			t.Fatalf("at %d: version of %d", at, v.main)
 		}
 	}

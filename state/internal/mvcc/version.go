@@ -97,6 +97,9 @@ const (
 	markDirty             // in the writer's list for the next sweep
 )
 
+// exists reports whether the newest version is not a deletion.
+func (r *record) exists() bool { return !r.head.Load().deleted }
+
 func (r *record) mark(bit uint32) {
 	if r.marks.Load()&bit == 0 { // usually it is set, and a load does not invalidate the cache line
 		r.marks.Or(bit)
@@ -104,20 +107,20 @@ func (r *record) mark(bit uint32) {
 }
 
 // version is the state of a key from one revision until the next version. Once a view contains
-// it, only the pointers change.
+// it, only pair changes.
 //
 // Most keys of a large store are written once, so the first version of a key without a lease has
 // only these fields. Other versions are the first field of a laterVersion.
 type version struct {
 	main     Revision
-	pair     atomic.Pointer[byte] // the pair of size bytes, or nil if it is not cached
+	pair     atomic.Pointer[byte] // the pair of size bytes; nil or retired if it is not cached
 	size     uint32
 	metaSize uint32 // size of the pair without its value
 	sub      int32
 	deleted  bool
 	single   bool // the only change of its revision
 	shape    shape
-	reach    uint8 // the jump of this version spans 2^reach - 1 versions
+	reach    uint8 // see links
 }
 
 // shape is the type of the struct whose first field a version is.
@@ -136,10 +139,7 @@ type laterVersion struct {
 	create Revision
 	number int64
 
-	// prev is the previous version. It is nil for the first one, and if a sweep has
-	// removed the older ones. jump points to a version further back, so that a chain of n
-	// versions can be searched in O(log n). See jumpOver.
-	prev, jump atomic.Pointer[version]
+	prev, jump undoRef // see links
 }
 
 // leasedVersion is a version with a lease.
@@ -207,31 +207,18 @@ func (v *version) note() string {
 	return (*notedVersion)(unsafe.Pointer(v)).note
 }
 
-// prev returns the previous version, or nil.
-func (v *version) prev() *version {
+func (v *version) links() links {
 	if l := v.later(); l != nil {
-		return l.prev.Load()
+		return links{v.main, l.prev, l.jump, v.reach}
 	}
-	return nil
+	return links{main: v.main}
 }
 
-// jump returns a version further back, or nil.
-func (v *version) jump() *version {
-	if l := v.later(); l != nil {
-		return l.jump.Load()
-	}
-	return nil
-}
-
-// cut removes the versions before v from the chain and returns the newest of them, or nil.
-func (v *version) cut() *version {
+// link sets the links of a version that readers cannot find yet.
+func (v *version) link(prev, jump undoRef, reach uint8) {
 	l := v.later()
-	if l == nil {
-		return nil
-	}
-	rest := l.prev.Swap(nil)
-	l.jump.Store(nil) // second: check expects a jump if there is a previous version
-	return rest
+	must(l != nil, "only the first version of a key has no previous one")
+	l.prev, l.jump, l.reach = prev, jump, reach
 }
 
 func (v *version) at() Position { return Position{v.main, v.sub} }
@@ -248,56 +235,13 @@ func (v *version) headBytes() int {
 	return rowHeadBytes + varintBytes(uint64(n)) + n
 }
 
+// retired takes the place of a pair that must not be cached, because no eviction would find its version.
+var retired = new(byte)
+
 // cached returns the pair if it is cached, or nil.
 func (v *version) cached() []byte {
-	if p := v.pair.Load(); p != nil {
+	if p := v.pair.Load(); p != nil && p != retired {
 		return unsafe.Slice(p, v.size)
-	}
-	return nil
-}
-
-// push adds v as the newest version of r.
-func (r *record) push(v *version) {
-	if p := r.head.Load(); p != nil {
-		l := v.later()
-		must(l != nil, "only the first version of a key has no previous one")
-		target, reach := jumpOver(p)
-		l.reach = reach
-		l.prev.Store(p)
-		l.jump.Store(target)
-	}
-	r.head.Store(v)
-}
-
-// jumpOver returns the target and the reach of the jump of the version after p. If the two jumps that start
-// at p have equal lengths, the new jump spans both; otherwise it leads to p. The lengths are
-// those of a skew-binary number system.
-func jumpOver(p *version) (*version, uint8) {
-	if a := p.jump(); a != nil && a.reach == p.reach {
-		if b := a.jump(); b != nil {
-			return b, p.reach + 1
-		}
-	}
-	return p, 1
-}
-
-// visible returns the newest version of r at a revision, or nil.
-func (r *record) visible(at Revision) *version {
-	v := r.head.Load()
-	for v != nil && v.main > at {
-		if j := v.jump(); j != nil && j.main > at {
-			v = j
-		} else {
-			v = v.prev()
-		}
-	}
-	return v
-}
-
-// alive is visible, but returns nil for a deletion.
-func (r *record) alive(at Revision) *version {
-	if v := r.visible(at); v != nil && !v.deleted {
-		return v
 	}
 	return nil
 }

@@ -50,7 +50,7 @@ type Response struct {
 // Get returns the pair of a key.
 func (v View) Get(key []byte) Pair {
 	if r := v.store.index.find(key); r != nil {
-		return v.store.pair(r.alive(v.Revision), v.Revision)
+		return v.store.pair(v.store.alive(r, v.Revision), v.Revision)
 	}
 	return Pair{}
 }
@@ -74,7 +74,7 @@ func (v View) Ascend(from, to string) iter.Seq2[string, Pair] {
 			if r.key() >= to {
 				return false
 			}
-			x := r.alive(v.Revision)
+			x := v.store.alive(r, v.Revision)
 			return x == nil || yield(r.key(), v.store.pair(x, v.Revision))
 		}
 		if root, ok := v.rootAt(v.Revision); ok {
@@ -169,7 +169,7 @@ func (v View) collect(q *pb.RangeRequest, at Revision, admit func() error, most 
 		if r == nil {
 			return nil, nil
 		}
-		x := r.alive(at)
+		x := v.store.alive(r, at)
 		if x == nil {
 			return nil, nil
 		}
@@ -425,7 +425,7 @@ func (v View) window(span Span, at Revision, limit int, last bool) (hits []hit, 
 		}
 		hits = make([]hit, 0, take)
 		existing(root, first, func(r *record) bool {
-			x := r.alive(at)
+			x := v.store.alive(r, at)
 			if x == nil { // removed by a sweep; the caller checks the floor
 				must(Revision(v.store.floor.Load()) > at, "K1: a root contains the keys that exist")
 				return false
@@ -475,7 +475,7 @@ func (v View) each(span Span, visit func(*record, *version) bool) {
 func (v View) walk(span Span, at Revision, visit func(*record, *version) bool) {
 	if span.one() {
 		if r := v.store.index.find(span.Key); r != nil {
-			if x := r.alive(at); x != nil {
+			if x := v.store.alive(r, at); x != nil {
 				visit(r, x)
 			}
 		}
@@ -489,7 +489,7 @@ func (v View) walk(span Span, at Revision, visit func(*record, *version) bool) {
 		if !open && r.key() >= end {
 			return false
 		}
-		x := r.alive(at)
+		x := v.store.alive(r, at)
 		return x == nil || visit(r, x)
 	})
 }

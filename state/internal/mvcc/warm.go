@@ -15,6 +15,7 @@ func (w *Writer) Warm(keys [][]byte) {
 		number  uint32
 		record  *record
 		version *version
+		jump    undoRef
 	}
 	chains := all[:len(keys)]
 	for i, key := range keys {
@@ -43,11 +44,14 @@ func (w *Writer) Warm(keys [][]byte) {
 			w.warmed += key[len(key)-1]
 		}
 	}
-	for range 2 { // the newest version, and the target of its jump
-		for i := range chains {
-			if c := &chains[i]; c.version != nil {
-				c.version = c.version.jump()
-			}
+	for i := range chains {
+		if c := &chains[i]; c.version != nil {
+			c.jump = c.version.links().jump
+		}
+	}
+	for i := range chains {
+		if c := w.store.undo.holder(chains[i].jump); c != nil {
+			w.warmed += c.data[chains[i].jump.offset()]
 		}
 	}
 }

@@ -273,7 +273,7 @@ func (w *Writer) setExists(r *record, exists bool) {
 }
 
 func (w *Writer) push(r *record, v *version) {
-	r.push(v)
+	w.store.undo.push(r, v, !w.bulk)
 	w.markDirty(r)
 }
 
@@ -353,9 +353,8 @@ func (w *Writer) cachePending(events []Event) []Event {
 		if p.before != nil {
 			e.Before = p.before.at()
 			e.Previous = p.before.cached()
-			s.writer.recent.push(recentWrite{p.record, p.before, v.main}) // a watcher may still cache it: see cacheReplaced
 		}
-		s.writer.recent.push(recentWrite{p.record, v, v.main})
+		s.writer.recent.push(recentWrite{p.record, v, p.before})
 		cached += int64(v.size)
 		events = append(events, e)
 	}
@@ -378,7 +377,7 @@ func (w *Writer) Publish() View {
 	s := w.store
 	if w.bulk {
 		sortRecords(w.records)
-		s.writer.tree.build(w.records, s.writer.revision)
+		s.writer.tree.build(w.records, (*record).exists)
 	}
 	if to := w.changed - 1; w.changed != 0 && w.exactSince <= to {
 		s.oldRoots.push(&oldRoot{root: w.root, from: w.exactSince, to: to, bytes: s.writer.tree.cost}, s.options.HistoryCacheBytes)
