@@ -36,6 +36,9 @@ func TestReader_ReturnsWhatTheFileDoes(t *testing.T) {
 			if random.IntN(20) == 0 {
 				offset = random.Int64N(int64(len(content)))
 			}
+			if random.IntN(50) == 0 {
+				r.Release()
+			}
 			size := 1 + random.IntN(1<<random.IntN(18))
 			got, want := make([]byte, size), make([]byte, size)
 			n, err := r.ReadAt(got, offset)

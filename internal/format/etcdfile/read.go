@@ -151,6 +151,7 @@ func (f *File) Pairs(bucket string, visit func(key, value []byte) error) error {
 // walk calls visit for all pairs below a root.
 func (f *File) walk(r root, visit func(flags uint32, key, value []byte) error) error {
 	w := walker{file: f, from: readahead.Reader{File: f.from}, visit: visit, budget: f.meta.pages}
+	defer w.from.Release()
 	if r.page == 0 {
 		return w.elements(r.inline, 0, levelsMax)
 	}

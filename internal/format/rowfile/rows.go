@@ -34,6 +34,11 @@ func (f *sequentialFile) ReadAt(p []byte, offset int64) (int, error) {
 	return f.ahead.ReadAt(p, offset)
 }
 
+func (f *sequentialFile) Close() error {
+	f.ahead.Release()
+	return f.File.Close()
+}
+
 // ValueBytes returns the average size of the values in the file.
 func (f *File) ValueBytes() (int, error) {
 	p, err := f.reader.ReadPropertiesBlock(context.Background(), nil)

@@ -1,6 +1,7 @@
 package table
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -28,7 +29,8 @@ type Options struct {
 	// No file contains keys on both sides of SplitKey. Rows below it are written again
 	// with every batch; rows above it are added in order. If both were in the same
 	// files, the key ranges of all files would overlap, and Pebble would have to merge
-	// the files instead of moving them to the next level.
+	// the files instead of moving them to the next level. Scans of snapshots rely on that
+	// order, and on rows above SplitKey never being overwritten.
 	SplitKey []byte
 
 	// Head returns how many bytes of a value from SplitKey on ScanHeads has to pass. Default: all.
@@ -62,6 +64,7 @@ type disk struct {
 	heads     heads
 	unflushed atomic.Int64 // estimated bytes in the memtable; see makeRoom
 	flushing  runningFlush
+	deletions deletions
 
 	opened map[uint64]bool // numbers of files; owned by the caller of KeepOpen
 
@@ -434,10 +437,6 @@ func (s *diskSnapshot) GetWritten(key []byte) ([]byte, bool, error) {
 	return s.table.getWritten(s.snap, key)
 }
 
-func (s *diskSnapshot) Scan(from, to []byte, visit func(key, value []byte) bool) error {
-	return scan(s.snap, from, to, visit)
-}
-
 func (s *diskSnapshot) Close() error {
 	defer s.table.release()
 	if err := s.snap.Close(); err != nil {
@@ -456,9 +455,11 @@ func (t *disk) Flush() error {
 	}
 	t.flushing.wait()
 	t.unflushed.Store(0)
+	committed := t.deletions.committed.Load()
 	if err := t.db.Flush(); err != nil {
 		return fmt.Errorf("table: flush: %w", err)
 	}
+	t.deletions.flushed.Store(committed)
 	t.blocks.adjust(t.db)
 	if err := t.saveHeads(); err != nil {
 		return err
@@ -511,6 +512,8 @@ func (t *disk) Batch() Batch {
 type diskBatch struct {
 	table *disk
 	b     *pebble.Batch
+
+	deletes bool // it deletes rows from SplitKey on
 }
 
 func (b *diskBatch) Set(key, value []byte) {
@@ -525,10 +528,12 @@ func (b *diskBatch) Reserve(keyBytes, valueBytes int) (key, value []byte) {
 }
 
 func (b *diskBatch) Delete(key []byte) {
+	b.deletes = b.deletes || bytes.Compare(key, b.table.opts.SplitKey) >= 0
 	copy(b.b.DeleteDeferred(len(key)).Key, key)
 }
 
 func (b *diskBatch) DeleteRange(from, to []byte) {
+	b.deletes = b.deletes || bytes.Compare(to, b.table.opts.SplitKey) > 0
 	op := b.b.DeleteRangeDeferred(len(from), len(to))
 	copy(op.Key, from)
 	copy(op.Value, to)
@@ -548,10 +553,15 @@ func (b *diskBatch) Commit() error {
 		return fmt.Errorf("table: flush: %w", err)
 	}
 	b.table.changed.Store(true)
+	if b.deletes {
+		b.table.deletions.begun.Add(1)
+		defer b.table.deletions.committed.Add(1)
+	}
 	if err := b.table.db.Apply(b.b, pebble.NoSync); err != nil {
 		return fmt.Errorf("table: commit: %w", err)
 	}
 	b.b.Reset()
+	b.deletes = false
 	return nil
 }
 

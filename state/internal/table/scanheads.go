@@ -67,7 +67,7 @@ func (t *disk) ScanHeads(from []byte, visit func(key, head []byte, size int) boo
 	if t.opts.Head == nil || slices.ContainsFunc(tables, func(info pebble.SSTableInfo) bool { return info.Virtual }) {
 		return scan(t.db, from, []byte{0xff}, func(key, value []byte) bool { return visit(key, value, len(value)) })
 	}
-	slices.SortFunc(tables, func(a, b pebble.SSTableInfo) int { return bytes.Compare(a.Smallest.UserKey, b.Smallest.UserKey) })
+	slices.SortFunc(tables, byFirstKey)
 	m := headsMerger{table: t, from: from, files: tables}
 	if err := m.run(visit); err != nil {
 		return fmt.Errorf("table: scan: %w", err)

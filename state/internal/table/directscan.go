@@ -1,0 +1,148 @@
+package table
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/kvorum/kvorum/internal/format/rowfile"
+)
+
+// directBytes is the size from which a scan is worth listing the files, and a file is worth opening.
+const directBytes = 256 << 10
+
+// Scan reads files directly once it has passed directBytes. Pebble's iterators allocate every block and add it to
+// the cache, which evicts useful blocks. For 100,000 rows they take 44 ms of CPU time instead of 17 (BenchmarkScan).
+//
+// Rows from SplitKey on are added in order and never changed. So a file has exactly the snapshot's rows in its key
+// range if:
+//
+//   - no memtable contains a deletion of such rows,
+//   - no other file overlaps it,
+//   - it contains no deletions, and
+//   - the snapshot contains its last row.
+//
+// Pebble reads everything else. It also takes over if a file cannot be read, and reports any damage.
+func (s *diskSnapshot) Scan(from, to []byte, visit func(key, value []byte) bool) error {
+	c := scanCursor{next: bytes.Clone(from), visit: visit}
+	size := 0
+	err := scan(s.snap, from, to, func(key, value []byte) bool {
+		size += len(key) + len(value)
+		return c.pass(key, value) && size < directBytes
+	})
+	if err != nil || c.stopped || size < directBytes {
+		return err
+	}
+	files, err := s.table.isolatedFiles()
+	if err != nil {
+		return err
+	}
+	for _, f := range files {
+		first, last := f.Smallest.UserKey, f.Largest.UserKey
+		if f.Size < directBytes || bytes.Compare(first, from) < 0 || bytes.Compare(last, to) >= 0 {
+			continue
+		}
+		if err := c.scanTo(s.snap, first); err != nil || c.stopped {
+			return err
+		}
+		s.scanFile(f, &c)
+		if c.stopped {
+			return nil
+		}
+	}
+	return c.scanTo(s.snap, to)
+}
+
+// scanCursor is the position of a scan that reads from several sources in turn.
+type scanCursor struct {
+	visit   func(key, value []byte) bool
+	next    []byte // the lowest key that has not been passed
+	stopped bool   // visit has returned false
+}
+
+// pass visits a row, and reports whether the scan continues.
+func (c *scanCursor) pass(key, value []byte) bool {
+	c.next = append(append(c.next[:0], key...), 0)
+	c.stopped = !c.visit(key, value)
+	return !c.stopped
+}
+
+// scanTo passes the remaining rows below a key, which it reads with Pebble.
+func (c *scanCursor) scanTo(r pebble.Reader, to []byte) error {
+	if to != nil && bytes.Compare(c.next, to) >= 0 {
+		return nil
+	}
+	return scan(r, bytes.Clone(c.next), to, c.pass)
+}
+
+var errLeaveFile = errors.New("table: end of direct scan")
+
+// scanFile passes as many rows of an isolated file as it can, possibly none. It ignores errors, because the caller
+// continues at the cursor with Pebble.
+func (s *diskSnapshot) scanFile(info pebble.TableInfo, c *scanCursor) {
+	if _, found, _ := s.Get(info.Largest.UserKey); !found {
+		return
+	}
+	f, err := rowfile.OpenScan(s.table.opts.FS, s.table.path(fileName(info.FileNum)))
+	if err != nil { // a compaction may have replaced it
+		return
+	}
+	defer f.Close()
+	deletesRanges := false
+	if err := f.Deleted(func(_, _ []byte) { deletesRanges = true }); err != nil || deletesRanges {
+		return
+	}
+	_ = f.Rows(func(key, value []byte, deleted bool) error {
+		if bytes.Compare(key, c.next) < 0 {
+			return nil
+		}
+		if deleted || !c.pass(key, value) { // a deletion precedes the row that it deletes
+			return errLeaveFile
+		}
+		return nil
+	})
+}
+
+// isolatedFiles returns the files from SplitKey on whose rows no memtable or other file deletes or interleaves,
+// in key order.
+func (t *disk) isolatedFiles() ([]pebble.TableInfo, error) {
+	if t.opts.SplitKey == nil || !t.deletions.allFlushed() {
+		return nil, nil
+	}
+	levels, err := t.db.SSTables()
+	if err != nil {
+		return nil, readError("list files", err)
+	}
+	all := slices.Concat(levels...)
+	slices.SortFunc(all, byFirstKey)
+	var isolated []pebble.TableInfo
+	end := t.opts.SplitKey // or the highest key of the preceding files
+	for i, f := range all {
+		first, last := f.Smallest.UserKey, f.Largest.UserKey
+		overlapsNext := i+1 < len(all) && bytes.Compare(all[i+1].Smallest.UserKey, last) <= 0
+		if bytes.Compare(first, end) > 0 && !overlapsNext && !f.Virtual {
+			isolated = append(isolated, f.TableInfo)
+		}
+		if bytes.Compare(last, end) > 0 {
+			end = last
+		}
+	}
+	return isolated, nil
+}
+
+func byFirstKey(a, b pebble.SSTableInfo) int {
+	return bytes.Compare(a.Smallest.UserKey, b.Smallest.UserKey)
+}
+
+// deletions counts the batches that delete rows from SplitKey on.
+type deletions struct {
+	begun     atomic.Int64 // raised before a batch becomes visible
+	committed atomic.Int64 // raised afterwards
+	flushed   atomic.Int64 // the value of committed before the last successful Flush
+}
+
+// allFlushed reports whether every deletion that was visible before the call has left the memtables.
+func (d *deletions) allFlushed() bool { return d.flushed.Load() == d.begun.Load() }
