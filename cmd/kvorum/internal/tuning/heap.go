@@ -17,13 +17,17 @@ import (
 // server: with Go's default of 100, a busy server with few keys would collect continuously, and a quiet one would
 // waste memory, since most of its heap is long-lived. So garbage may always reach quietPercent of the live heap, and
 // more only while the load needs it (see demand). The upper bound is the largest of burstBytes, busyPercent of the
-// live heap, and the whole live heap capped at 1/plentyPart of memory. Marking a million keys takes as long as many
-// requests.
+// live heap, and the live heap beyond smallHeapBytes, capped at 1/plentyPart of memory. Marking a million keys takes as
+// long as many requests.
 const (
 	quietPercent = 10
 	busyPercent  = 40
-	burstBytes   = 64 << 20
+	burstBytes   = 32 << 20
 	plentyPart   = 8
+
+	// smallHeapBytes is about the part of a busy heap that does not depend on the keys: buffers, memtables and recent
+	// values. It has few pointers, so it adds little to the cost of a collection.
+	smallHeapBytes = 32 << 20
 )
 
 // liveMin is the smallest live heap that Go's collector assumes.
@@ -88,7 +92,7 @@ func foreignMemory() int64 {
 type pacer struct {
 	mu      sync.Mutex
 	burst   uint64 // garbage that may pile up under load; 0: the user has set the percentage
-	plenty  uint64 // cap on the garbage allowance that equals the live heap, in bytes
+	plenty  uint64 // cap on the garbage allowance that follows the live heap, in bytes
 	limit   int64  // upper bound on the memory limit of Go's runtime, in bytes
 	demand  demand
 	percent int
@@ -156,7 +160,7 @@ func (p *pacer) garbageOf(live uint64) uint64 {
 
 // garbageMax returns the result of garbageOf under the highest load.
 func (p *pacer) garbageMax(live uint64) uint64 {
-	return max(p.burst, live*busyPercent/100, min(live, p.plenty))
+	return max(p.burst, live*busyPercent/100, min(live-min(live, smallHeapBytes), p.plenty))
 }
 
 // returnMemory returns memory after a burst of requests, until ctx ends, and calls limit once a second.

@@ -76,7 +76,7 @@ var garbage []byte
 func TestPacer_FollowsTheLiveHeap(t *testing.T) {
 	const mib = 1 << 20
 	p := pacer{burst: 160 * mib, plenty: 512 * mib, demand: demand{bytes: 1 << 40}}
-	for live, want := range map[uint64]int{0: 4000, 20 * mib: 800, 160 * mib: 100, 400 * mib: 100, 1024 * mib: 50, 4096 * mib: 40} {
+	for live, want := range map[uint64]int{0: 4000, 20 * mib: 800, 160 * mib: 100, 400 * mib: 92, 1024 * mib: 50, 4096 * mib: 40} {
 		if got := p.percentOf(live); got != want {
 			t.Errorf("with %d MiB, %d %% of garbage may pile up, want %d", live/mib, got, want)
 		}

@@ -11,7 +11,7 @@ func TestPacer_FollowsAChangedMemoryLimit(t *testing.T) {
 	const mib = 1 << 20
 	p := &pacer{burst: burstBytes}
 	for _, tt := range []struct{ memory, garbage uint64 }{
-		{200 * mib, 40 * mib}, {4096 * mib, burstBytes}, {250 * mib, 50 * mib},
+		{100 * mib, 20 * mib}, {4096 * mib, burstBytes}, {150 * mib, 30 * mib},
 	} {
 		limit := int64(tt.memory / 2)
 		p.setMemory(int64(tt.memory), limit)
