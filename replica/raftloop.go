@@ -40,6 +40,9 @@ type loopState[R any] struct {
 	recovery recovery
 	hasTurn  bool // the disk has finished an append since this member last proposed
 
+	interruptions uint64    // see Status.Interruptions
+	frozenAfter   time.Time // without a tick by this time, the process counts as frozen
+
 	appendTick uint64 // tick of the last append
 	unmarked   bool   // no idleMarker has followed the last append
 }
@@ -63,8 +66,7 @@ func (r *Replica[R]) raftLoop(ctx context.Context) {
 		r.core.Campaign()
 	}
 	for ticked := true; ; {
-		r.round()
-		r.publish(ticked)
+		r.round(ticked)
 		r.coreMu.Unlock()
 		select {
 		case <-ctx.Done():
@@ -89,6 +91,10 @@ func (r *Replica[R]) tick(now time.Time) {
 	if late := time.Since(l.ticked) - r.o.Tick; late > r.o.Tick/2 {
 		r.o.Latency.Late(late)
 	}
+	if time.Until(l.frozenAfter) < 0 || !r.core.leaderActive() {
+		l.interruptions++
+	}
+	l.frozenAfter = time.Now().Add(r.o.Tick * time.Duration(1+r.o.Core.ElectionTicks))
 	l.ticked = now
 	r.core.Tick()
 	r.log.Replicated(r.core.replicated)
@@ -102,8 +108,8 @@ func (r *Replica[R]) tick(now time.Time) {
 	}
 }
 
-// round processes the inbox and starts the work that follows from it.
-func (r *Replica[R]) round() {
+// round processes the inbox, starts the work that follows from it, and publishes the status.
+func (r *Replica[R]) round(ticked bool) {
 	l := &r.loop
 	r.takeInbox()
 
@@ -152,6 +158,7 @@ func (r *Replica[R]) round() {
 		r.dispatch()
 	}
 	l.recovery.update(r.core)
+	r.publish(ticked) // before calls end, since their callers may read the status next
 	r.finishReads()
 	r.finishTransfers()
 }

@@ -418,7 +418,7 @@ func (r *Replica[R]) TransferLeader(ctx context.Context, to uint64) error {
 	return err
 }
 
-func (r *Replica[R]) transferLeader(w *singleWaiter[R], to uint64) {
+func (r *Replica[R]) transferLeader(w Waiter[R], to uint64) {
 	q := r.newRequest(w, 1, nil)
 	q.transferee = to
 	if !r.enqueueAndWake(func(in *inbox[R]) { in.transfers = append(in.transfers, q) }) {
@@ -502,8 +502,7 @@ func (r *Replica[R]) tryRound() {
 		r.notify()
 		return
 	}
-	r.round()
-	r.publish(false)
+	r.round(false)
 	r.coreMu.Unlock()
 }
 
@@ -542,6 +541,7 @@ func (r *Replica[R]) timeoutError(start uint64) error {
 func (r *Replica[R]) publish(all bool) {
 	next := r.core.Status(all)
 	next.Recovery = r.loop.recovery.state
+	next.interruptions, next.frozenAfter = r.loop.interruptions, r.loop.frozenAfter
 	prev := r.status.Load()
 	if prev == nil || prev.Recovery != next.Recovery {
 		next.recoveryChanged = make(chan struct{})

@@ -29,8 +29,7 @@ func (r *Replica[R]) Stepper() *Stepper[R] {
 // Tick advances the time by one tick.
 func (s *Stepper[R]) Tick() {
 	s.r.tick(time.Time{})
-	s.r.round()
-	s.r.publish(true)
+	s.r.round(true)
 }
 
 // Round runs one round of the raft loop.
@@ -39,8 +38,7 @@ func (s *Stepper[R]) Round() {
 	case <-s.r.wake:
 	default:
 	}
-	s.r.round()
-	s.r.publish(false)
+	s.r.round(false)
 }
 
 // Queued reports whether Append and Apply have anything to do.
