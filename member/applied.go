@@ -39,6 +39,7 @@ type applied struct {
 	membersChanged chan struct{}
 	compacted      chan struct{} // there are versions to remove
 	flush          chan struct{} // flushBytes or flushEntries was reached
+	logGrew        chan struct{} // another logDropBytes were applied
 
 	flushBytes   int64        // bytes of unflushed commands that trigger a flush
 	flushEntries state.Index  // number of unflushed entries that triggers a flush
@@ -53,6 +54,7 @@ type applied struct {
 	// Owned by the apply loop.
 	entries       []state.Entry  // reused
 	lastCompacted state.Revision // the compacted revision at the last signal on compacted
+	logGrowth     int64          // bytes of commands since the last signal on logGrew
 }
 
 // Apply applies committed entries to the state, and then notifies everything that depends on it.
@@ -92,6 +94,10 @@ func (a *applied) Apply(entries []replica.Entry) ([]state.Outcome, error) {
 	index, durable := a.machine.Applied()
 	if a.unflushed.Add(size) >= a.flushBytes || index-durable >= a.flushEntries {
 		a.requestFlush()
+	}
+	if a.logGrowth += size; a.logGrowth >= logDropBytes {
+		a.logGrowth = 0
+		wake.Up(a.logGrew)
 	}
 	a.countApplied(size)
 	ended := time.Now()

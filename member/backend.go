@@ -68,6 +68,8 @@ func (m *Member) Status() backend.Status {
 		Applied:   state.Index(s.Applied),
 		Stall:     m.progress.stall(),
 		Stuck:     m.progress.watchdog.stuck.Load(),
+
+		Interruptions: s.Interruptions(),
 	}
 	if s.Recovery != replica.Recovered {
 		status.Recovery, status.Isolated = s.RecoveryChanged(), s.Recovery == replica.Isolated

@@ -65,7 +65,7 @@ func (c checksums) of(ctx context.Context, id state.MemberID, at state.Revision)
 	}
 	body := binary.BigEndian.AppendUint32(nil, c.view().Format)
 	body = binary.BigEndian.AppendUint64(body, uint64(at))
-	response, err := c.peers.Call(ctx, uint64(id), callChecksums, body)
+	response, err := c.call(ctx, id, callChecksums, body)
 	if err != nil {
 		return nil, err
 	}

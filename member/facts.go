@@ -60,15 +60,13 @@ func (fs *facts) brief() health.Facts {
 			f.Reaches = append(f.Reaches, uint64(one.ID))
 		}
 	}
-	var peers []peer.Status
-	if fs.peers != nil {
-		peers = fs.peers.Status()
-	}
+	peers := fs.peerStatus()
+	resumed := fs.progress.pauses.recent(time.Now())
 	for _, p := range peers {
 		if p.ReportsRemoval {
 			f.Removed = append(f.Removed, p.ID)
 		}
-		if unsettled(p) {
+		if resumed || unsettled(p) {
 			f.Unsettled = append(f.Unsettled, p.ID)
 		}
 		if p.DialError != nil {

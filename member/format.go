@@ -35,7 +35,7 @@ func (u *upgrades) supportedFormat(ctx context.Context, id state.MemberID) (uint
 	if uint64(id) == u.id {
 		response, err = u.handleFormat(ctx, 0, nil)
 	} else {
-		response, err = u.peers.Call(ctx, uint64(id), callFormat, nil)
+		response, err = u.call(ctx, id, callFormat, nil)
 	}
 	switch {
 	case err != nil && !u.connected(uint64(id)):

@@ -102,7 +102,7 @@ func (i *identity) firstLineage(ctx context.Context, view *state.View) lineage.L
 		if uint64(one.ID) == i.id {
 			continue
 		}
-		response, err := i.peers.Call(ctx, uint64(one.ID), callLineage, nil)
+		response, err := i.call(ctx, one.ID, callLineage, nil)
 		if err != nil {
 			return lineage.Lineage{}
 		}

@@ -25,7 +25,7 @@ type node struct {
 
 	machine *state.Machine
 	replica *replica.Replica[state.Outcome]
-	peers   *peer.Peers // nil: no other members
+	peers   *peer.Peers // nil without Options.Peers, even if the state has other members
 }
 
 func (n *node) self() state.MemberID { return state.MemberID(n.id) }
@@ -66,13 +66,19 @@ func (n *node) awaitReplay(ctx context.Context) error {
 // connected reports whether a member can be reached.
 func (n *node) connected(id uint64) bool { return n.peers != nil && n.peers.Connected(id) }
 
+// peerStatus returns the status of the connections to the other members.
+func (n *node) peerStatus() []peer.Status {
+	if n.peers == nil {
+		return nil
+	}
+	return n.peers.Status()
+}
+
 // reachableSince returns when the connection to a member was opened, or the zero time if there is none.
 func (n *node) reachableSince(id state.MemberID) time.Time {
-	if n.peers != nil {
-		for _, s := range n.peers.Status() {
-			if s.ID == uint64(id) {
-				return s.Active
-			}
+	for _, s := range n.peerStatus() {
+		if s.ID == uint64(id) {
+			return s.Active
 		}
 	}
 	return time.Time{}
@@ -91,7 +97,7 @@ func (n *node) callLeader(ctx context.Context, method string, body []byte, local
 		case s.ID:
 			return local(ctx, body)
 		}
-		response, err = n.peers.Call(ctx, s.Leader, method, body)
+		response, err = n.call(ctx, state.MemberID(s.Leader), method, body)
 		if fault.Of(err) != fault.NotLeader {
 			break
 		}

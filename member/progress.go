@@ -19,6 +19,7 @@ type progress struct {
 	completed *atomic.Uint64 // applied entries that a caller on this member was waiting for
 	stalled   atomic.Bool    // result of the last sample, which requests read without locking mu
 	watchdog  watchdog
+	pauses    pauses
 
 	mu struct {
 		sync.Mutex
@@ -49,6 +50,7 @@ func (p *progress) Run(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
+		p.pauses.observe(time.Now())
 		s := p.sample()
 		unreached := p.countUnreached(s.Leader != 0)
 		p.mu.Lock()
@@ -125,4 +127,36 @@ func (p *progress) confirm(ctx context.Context) error {
 	}
 	_, err := p.replica.Lookahead(ctx)
 	return err
+}
+
+// sampleGapMax is the longest time between two samples that does not count as a pause.
+const sampleGapMax = 2 * health.SampleInterval
+
+// pauses detects from gaps between samples that the process was paused, for example by SIGSTOP. After a pause, the
+// member's view of the cluster is stale although its connections may still be open.
+type pauses struct {
+	mu               sync.Mutex
+	sampled, resumed time.Time // the latest sample, and the first sample after the latest pause
+}
+
+// observe records the time of a sample.
+func (p *pauses) observe(now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.overdue(now) {
+		p.resumed = now
+	}
+	p.sampled = now
+}
+
+// recent reports whether a pause has ended within health.SettleTime, even if no sample has followed it yet.
+func (p *pauses) recent(now time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.overdue(now) || now.Sub(p.resumed) < health.SettleTime
+}
+
+// overdue reports whether the latest sample is older than sampleGapMax. The caller holds mu.
+func (p *pauses) overdue(now time.Time) bool {
+	return !p.sampled.IsZero() && now.Sub(p.sampled) > sampleGapMax
 }

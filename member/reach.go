@@ -38,7 +38,7 @@ func (r reachability) reachedAt(ctx context.Context, addresses []string) []strin
 			continue
 		}
 		calls.Go(func() {
-			if body, err := r.peers.Call(ctx, uint64(other.ID), callReach, request); err == nil {
+			if body, err := r.call(ctx, other.ID, callReach, request); err == nil {
 				_ = json.Unmarshal(body, &responses[i]) // a malformed response counts as empty
 			}
 		})

@@ -21,6 +21,10 @@ const (
 	// The table is flushed after recentAge if at least recentFlushBytes are unflushed, and otherwise after
 	// flushInterval.
 	recentFlushBytes = 1 << 20
+
+	// Under load, log entries are also dropped after each logDropBytes. Those of a whole step would be a quarter of the
+	// live heap of a small store.
+	logDropBytes = 1 << 20
 )
 
 // dropRecent frees the memory of writes that are older than age, until ctx ends. For the memtable, see storage.Run.
@@ -28,16 +32,16 @@ func (t *maintenance) dropRecent(ctx context.Context, age time.Duration) {
 	var past [recentSteps]state.Revision // a ring buffer
 	tick := time.NewTicker(age / recentSteps)
 	defer tick.Stop()
-	for i := 0; ; i = (i + 1) % recentSteps {
-		old, now := past[i], t.view()
-		past[i] = now.Revision
-		t.replica.DropRecent(uint64(now.Index)) // nothing reads an applied entry that every member has
-		t.machine.DropRecent(old)
-		t.applied.hub.DropRecent(old)
+	for i := 0; ; {
 		select {
 		case <-ctx.Done():
 			return
+		case <-t.applied.logGrew:
 		case <-tick.C:
+			t.machine.DropRecent(past[i])
+			t.applied.hub.DropRecent(past[i])
+			past[i], i = t.view().Revision, (i+1)%recentSteps
 		}
+		t.replica.DropRecent(uint64(t.view().Index)) // nothing reads an applied entry that every member has
 	}
 }

@@ -86,7 +86,7 @@ func (s *snapshotSpace) followSize(ctx context.Context, atLeast int64) {
 // clusterSize returns the size of the data of the most advanced other member, or 0 if none responds.
 func (s *snapshotSpace) clusterSize(ctx context.Context) (size int64) {
 	var committed uint64
-	for _, p := range s.peers.Status() { // A member without data does not know the others from its state.
+	for _, p := range s.peerStatus() { // A member without data does not know the others from its state.
 		f, err := s.facts.askBriefly(ctx, state.MemberID(p.ID))
 		isWitness := f.LogFrom > 0
 		if err == nil && !isWitness && f.Committed > committed {

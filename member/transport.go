@@ -52,17 +52,15 @@ func (t *transport) traffic() backend.Traffic {
 	if status.Leader != 0 {
 		all.LeaderSince = time.Now().Add(-time.Duration(t.replica.TicksSinceElection()) * t.tick)
 	}
-	if t.peers != nil {
-		for _, s := range t.peers.Status() {
-			p := backend.PeerTraffic{
-				ID:   state.MemberID(s.ID),
-				Last: s.RoundTrip, Mean: s.RoundTrips.Mean(), Deviation: s.RoundTrips.Deviation(), Min: s.RoundTrips.Min, Max: s.RoundTrips.Max,
-				Answered: s.RoundTrips.Count, Lost: s.LostMessages,
-				Connected: !s.Active.IsZero(), LastAnswer: s.LastAnswer, ClockAhead: s.ClockAhead,
-			}
-			p.Log = state.Index(progressOf(status, s.ID).Match)
-			all.Peers = append(all.Peers, p)
+	for _, s := range t.peerStatus() {
+		p := backend.PeerTraffic{
+			ID:   state.MemberID(s.ID),
+			Last: s.RoundTrip, Mean: s.RoundTrips.Mean(), Deviation: s.RoundTrips.Deviation(), Min: s.RoundTrips.Min, Max: s.RoundTrips.Max,
+			Answered: s.RoundTrips.Count, Lost: s.LostMessages,
+			Connected: !s.Active.IsZero(), LastAnswer: s.LastAnswer, ClockAhead: s.ClockAhead,
 		}
+		p.Log = state.Index(progressOf(status, s.ID).Match)
+		all.Peers = append(all.Peers, p)
 	}
 	return all
 }

@@ -57,6 +57,7 @@ func (m *Member) wireData() {
 		leases: m.expiry.leases, deadlines: m.expiry.deadlines, observeLineage: m.identity.observe,
 		metrics: &m.metrics, latency: o.Latency, tracer: o.Tracer, slow: o.SlowApply,
 		membersChanged: make(chan struct{}, 1), compacted: make(chan struct{}, 1), flush: make(chan struct{}, 1),
+		logGrew:    make(chan struct{}, 1),
 		flushBytes: flushBytes, flushEntries: state.Index(o.FlushEntries),
 		onSlow: func(took time.Duration, entries int) {
 			m.metrics.slowApplies.Inc()

@@ -155,7 +155,7 @@ func (s *stream) metadata() metadata.MD {
 }
 
 // Header returns the first value of a header field of the call. name is in lower case.
-// Unlike package metadata, it copies nothing.
+// It copies the metadata only if ctx is derived from the context of a call with a request ID.
 func Header(ctx context.Context, name string) (value string, said bool) {
 	if s, ok := ctx.(*stream); ok && s.requestID != "" && name == requestid.Header {
 		return s.requestID, true
@@ -166,7 +166,8 @@ func Header(ctx context.Context, name string) (value string, said bool) {
 	return "", false
 }
 
-// LastHeader returns the last value of a header field to which proxies append, or "". It copies nothing.
+// LastHeader returns the last value of a header field to which proxies append, or "".
+// It copies the metadata only if ctx is derived from the context of a call with a request ID.
 func LastHeader(ctx context.Context, name string) string {
 	values := headerValues(ctx, name)
 	if len(values) == 0 {

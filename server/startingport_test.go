@@ -36,26 +36,15 @@ func TestProbes_RespondWhileWaitingToJoin(t *testing.T) {
 		ended <- Run(ctx, Options{Settings: s, Logger: slog.New(slog.NewTextHandler(io.Discard, nil))})
 	}()
 	defer func() { cancel(); must(t, <-ended) }()
-	client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}}
-	defer client.CloseIdleConnections()
-	get := func(url string) string {
-		r, err := client.Get(url)
-		if err != nil {
-			return err.Error()
-		}
-		defer r.Body.Close()
-		body, _ := io.ReadAll(r.Body)
-		return r.Status[:4] + strings.TrimSpace(string(body))
-	}
 
 	const reason = "starting: waiting to be added to the cluster"
-	wait.For(t, "the reason", func() bool { return get(metrics+"/livez") == "503 "+reason })
+	wait.For(t, "the reason", func() bool { return probe(metrics+"/livez") == "503 "+reason })
 	version := make(chan string, 1)
-	go func() { version <- get(clients + "/version") }()
-	if got := get(clients + "/health"); got != `503 {"health":"false","reason":"`+reason+`"}` {
+	go func() { version <- probe(clients + "/version") }()
+	if got := probe(clients + "/health"); got != `503 {"health":"false","reason":"`+reason+`"}` {
 		t.Errorf("/health: %s", got)
 	}
-	if got := get(secure + "/readyz"); got != "503 "+reason {
+	if got := probe(secure + "/readyz"); got != "503 "+reason {
 		t.Errorf("a client that offers HTTP/2: %s", got)
 	}
 
@@ -63,7 +52,7 @@ func TestProbes_RespondWhileWaitingToJoin(t *testing.T) {
 	if got := <-version; !strings.HasPrefix(got, "200 ") {
 		t.Errorf("a request that is not a probe must wait for the start, got %s", got)
 	}
-	wait.For(t, "readiness", func() bool { return get(metrics+"/readyz") == "200 ok" })
+	wait.For(t, "readiness", func() bool { return probe(metrics+"/readyz") == "200 ok" })
 }
 
 // waitingMember runs a member until the test ends, and returns a function that counts a text in its log.
@@ -76,9 +65,11 @@ func waitingMember(t *testing.T, dial DialFunc, s *config.Server) (logged func(t
 	return func(text string) int { return strings.Count(fmt.Sprintf("%s", recent.Lines()), text) }
 }
 
-// probe returns the status code and the body of a response, or the error.
+// probe returns the status code and the body of a response, or the error. Over TLS, it offers HTTP/2.
 func probe(url string) string {
-	client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}}
+	client := http.Client{Transport: &http.Transport{
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true, DisableKeepAlives: true,
+	}}
 	r, err := client.Get(url)
 	if err != nil {
 		return err.Error()

@@ -17,7 +17,7 @@ import (
 const temporaryConnectionsMax = 256
 
 // temporaryPorts respond before the member can open its listeners: while it converts etcd's data, or waits for the
-// certificates of the cluster. They have the same TLS settings as those of the member.
+// certificates of the cluster. They use the member's TLS settings.
 type temporaryPorts struct {
 	settings  *config.Server
 	log       *slog.Logger
@@ -84,8 +84,8 @@ func (p *temporaryPorts) serveStarting(ctx context.Context, reason string) error
 	return err
 }
 
-// listen opens those of urls that need no certificate from the cluster's CA, which the member does not have yet. It
-// returns nil if there are none.
+// listen opens a listener for urls. It skips URLs that need a certificate from the cluster's CA, because the member
+// does not have one yet. It returns nil if no URL remains.
 func (p *temporaryPorts) listen(ctx context.Context, urls config.URLs) (_ *listen.Listener, err error) {
 	s := p.settings
 	options := listen.Options{Limit: p.listeners.limit, KeepAll: true, ReusePort: s.ReusePort, ReuseAddress: s.ReuseAddress}

@@ -24,6 +24,8 @@ type Status struct {
 	Committed state.Index
 	Applied   state.Index
 
+	Interruptions uint64 // increases while it has no leader, and after it was frozen
+
 	Stall health.Stall // work that has made no progress for several seconds; empty: none
 	Stuck bool         // the Raft loop has stopped processing ticks
 

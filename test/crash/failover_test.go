@@ -77,7 +77,7 @@ func eachMemberFailure(t *testing.T, test func(t *testing.T, c *cluster, victim 
 // TestFailover_FailsNoWrite makes 100 puts a second with package client, and as many with etcd's client through a proxy,
 // while one of three members fails. Further writers increment counters and compare-and-swap.
 func TestFailover_FailsNoWrite(t *testing.T) {
-	outage := testenv.ByTier(0, 3*time.Second, 10*time.Second)
+	const outage = 10 * time.Second // long enough for the member to return thousands of entries behind
 	eachMemberFailure(t, func(t *testing.T, c *cluster, victim *clusterMember, fail func() func()) {
 		writers := []*steadyWriter{{t: t, name: "client", kv: c.clusterClient()}, {t: t, name: "proxy", kv: client(t, c.proxy())}}
 		var running sync.WaitGroup

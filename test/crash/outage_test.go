@@ -187,16 +187,19 @@ func TestRollingRestart_ServesClients(t *testing.T) {
 	}
 }
 
+// writesBeyondLog are more entries than the log keeps, unless a member waits for them.
+const writesBeyondLog = 50
+
 // interruptSnapshots lets a member fall behind, and breaks the first connections over which it then receives a
-// snapshot, while clients write.
-func (c *cluster) interruptSnapshots(away *clusterMember, cut int) {
+// snapshot, while a client makes a number of writes.
+func (c *cluster) interruptSnapshots(away *clusterMember, cut, writes int) {
 	t := c.t
 	t.Helper()
 	leader, revive := c.leader(), c.killed(away)
 	c.put(300, 10_000)
 	c.network.TruncateSnapshots(cut)
 	revive()
-	for i := range 50 { // more entries than the log keeps, unless a member waits for them
+	for i := range writes {
 		if err := insist(t, func() error { _, err := leader.client.Put(t.Context(), fmt.Sprint("later", i), ""); return err }); err != nil {
 			t.Fatal(err)
 		}
@@ -221,7 +224,7 @@ func TestSnapshot_ContinuesAfterFailure(t *testing.T) {
 	c.bootstrap(3)
 	leader := c.leader()
 	const cut = 3
-	c.interruptSnapshots(c.others(leader)[0], cut)
+	c.interruptSnapshots(c.others(leader)[0], cut, writesBeyondLog)
 	if text := leader.output.String(); strings.Count(text, "continuing to send a snapshot") != cut || strings.Contains(text, "failed to send snapshot") {
 		t.Errorf("the leader should have continued one snapshot %d times:\n%s", cut, text)
 	}

@@ -72,7 +72,7 @@ func TestUpgrade_ServesClients(t *testing.T) {
 				t.Run("witness", func(t *testing.T) { testUpgradeWitness(t, r, old) })
 			}
 			if r.format >= 5 { // HashKV of earlier versions differs, so wantEqual cannot compare them
-				t.Run("snapshot", func(t *testing.T) { testUpgradeSnapshot(t, old) })
+				t.Run("snapshot", func(t *testing.T) { testUpgradeSnapshot(t, r, old) })
 				t.Run("hold", func(t *testing.T) { testUpgradeHold(t, r, old) })
 			}
 		})
@@ -200,18 +200,22 @@ func testUpgrade(t *testing.T, from release, old string) {
 }
 
 // testUpgradeSnapshot breaks connections over which an old and a new server send a snapshot to each other.
-func testUpgradeSnapshot(t *testing.T, old string) {
+func testUpgradeSnapshot(t *testing.T, from release, old string) {
 	c := &cluster{t: t, program: old, flags: steadyFlags, network: network.New()}
 	c.bootstrap(3)
 	leader := c.leader()
 	others := c.others(leader)
 	others[0].program = kvorum
-	c.interruptSnapshots(others[0], 2)
+	writes := writesBeyondLog
+	if from.format < 7 { // these leaders keep no entries for the receiver, so writes may require a second snapshot
+		writes = 0
+	}
+	c.interruptSnapshots(others[0], 2, writes)
 	if _, err := leader.client.MoveLeader(t.Context(), others[0].id); err != nil {
 		t.Fatal(err)
 	}
 	c.await("the new server to lead", func() bool { return c.status(others[1]).Leader == others[0].id })
-	c.interruptSnapshots(others[1], 2)
+	c.interruptSnapshots(others[1], 2, writesBeyondLog)
 }
 
 // wantUsersRefused expects a member to refuse all changes of users and roles, because

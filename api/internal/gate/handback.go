@@ -19,9 +19,9 @@ import (
 	"github.com/kvorum/kvorum/rpc"
 )
 
-// A member that is cut off, starting or a stale read replica would keep a call until it times out, although the client
-// may know members that work. So it hands the call back with fault.HandedBack, after which etcd's Go client and the
-// proxy try their next endpoint.
+// A member that is cut off, starting, catching up or a stale read replica would keep a call until it times out, although
+// the client may know members that work. So it hands the call back with fault.HandedBack, after which etcd's Go client
+// and the proxy try their next endpoint.
 //
 // That is decided before the handler runs, so nothing of the call was proposed (I11). A call that was admitted is never
 // handed back: those that arrive before the member notices that it is cut off still time out.
@@ -39,10 +39,11 @@ type HandBack struct {
 	admission *Admission
 	auth      *Auth
 
-	// confirmed says that this member has caught up with a leader since its start, or since a call found it cut off.
-	// Knowing a leader is not enough: a member that is far behind would forward a write, but not apply it in time.
-	confirmed atomic.Bool
-	joined    atomic.Bool            // confirmed has been true since the start
+	// confirmed is Status.Interruptions at the start of the last successful barrier, or nil. It shows whether this member
+	// has caught up with a leader since it started, was frozen or was cut off. Knowing a leader is not enough: a member
+	// that is far behind would forward a write, but not apply it in time.
+	confirmed atomic.Pointer[uint64]
+	joined    atomic.Bool            // a barrier has succeeded since the start
 	outage    atomic.Pointer[outage] // nil until a call is held
 	barriers  singleflight.Group
 }
@@ -63,7 +64,22 @@ func (h *HandBack) Holds(ctx context.Context) bool {
 	return unready || (!h.inContact(s) && h.mayHandBack(ctx))
 }
 
-func (h *HandBack) inContact(s backend.Status) bool { return !s.CutOff && h.confirmed.Load() }
+func (h *HandBack) inContact(s backend.Status) bool {
+	confirmed := h.confirmed.Load()
+	return !s.CutOff && confirmed != nil && *confirmed >= s.Interruptions
+}
+
+// CaughtUp reports whether this member has caught up with a leader since its last interruption. It waits briefly, since a
+// member that is not behind needs only one barrier to show that.
+func (h *HandBack) CaughtUp(ctx context.Context) bool {
+	const waitMax = 400 * time.Millisecond // clients regard a member as silent after half a second
+	if h.inContact(h.backend.Status()) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, waitMax)
+	defer cancel()
+	return h.awaitContact(ctx)
+}
 
 // mayHandBack reports whether the client of a call would repeat it, and another member might serve it. A call that
 // requires a leader gets etcd's error instead.
@@ -235,7 +251,7 @@ func (h *HandBack) streamNeeds(ctx context.Context, m *Method) need {
 
 // awaitContact reports whether a call may be admitted before ctx ends.
 func (h *HandBack) awaitContact(ctx context.Context) bool {
-	h.confirmed.Store(false)
+	h.confirmed.Store(nil)
 	select {
 	case r := <-h.confirmContact():
 		return r.Err == nil || errors.Is(r.Err, fault.Stopped) // a stopped member still serves logins for a snapshot
@@ -250,9 +266,10 @@ func (h *HandBack) confirmContact() <-chan singleflight.Result {
 	return h.barriers.DoChan("", func() (any, error) {
 		ctx, cancel := h.limiter.Limited(context.Background())
 		defer cancel()
+		before := h.backend.Status().Interruptions
 		err := h.backend.Barrier(ctx)
 		if err == nil {
-			h.confirmed.Store(true)
+			h.confirmed.Store(&before)
 			h.joined.Store(true)
 			h.outage.Store(nil)
 		}

@@ -9,7 +9,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -18,7 +20,8 @@ import (
 // server, is known.
 type health struct {
 	pb.UnimplementedHealthServer
-	backend Backend
+	backend  Backend
+	handBack *gate.HandBack
 }
 
 // Check also reports the position for the IDs of writes.
@@ -26,13 +29,16 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 	if r.Service != "" {
 		return nil, status.Error(codes.NotFound, "unknown service")
 	}
-	if len(metadata.ValueFromIncomingContext(ctx, requestid.ConfirmHeader)) > 0 && h.backend.Barrier(ctx) != nil {
-		return &pb.HealthCheckResponse{Status: pb.HealthCheckResponse_NOT_SERVING}, nil
+	_, needsQuorum := rpc.Header(ctx, requestid.ConfirmHeader)
+	_, needsCatchUp := rpc.Header(ctx, requestid.CaughtUpHeader)
+	result := pb.HealthCheckResponse_SERVING
+	if (needsQuorum && h.backend.Barrier(ctx) != nil) || (needsCatchUp && !h.handBack.CaughtUp(ctx)) {
+		result = pb.HealthCheckResponse_NOT_SERVING
 	}
 	if position := state.RequestsOf(h.backend.View()).End; position.History != 0 {
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
 	}
-	return &pb.HealthCheckResponse{Status: pb.HealthCheckResponse_SERVING}, nil
+	return &pb.HealthCheckResponse{Status: result}, nil
 }
 
 func (health) List(context.Context, *pb.HealthListRequest) (*pb.HealthListResponse, error) {

@@ -217,7 +217,7 @@ func (c *Client) authenticate(ctx context.Context, login Login, timeout time.Dur
 // Send sends a request as it is, and returns the first response, whatever its status.
 func (c *Client) Send(ctx context.Context, q Request) (Response, error) { return c.send(ctx, q, false) }
 
-// send tries each endpoint at most once. With skipUnavailable, status 503 counts as a failure of the endpoint.
+// send tries each endpoint at most once. With skipUnavailable, it leaves one that responds that it cannot serve.
 func (c *Client) send(ctx context.Context, q Request, skipUnavailable bool) (r Response, err error) {
 	q.Method = cmp.Or(q.Method, http.MethodGet)
 	pool, safety := c.options.Pool, failover.SafetyOf(q.Method, q.Query)
@@ -226,7 +226,7 @@ func (c *Client) send(ctx context.Context, q Request, skipUnavailable bool) (r R
 	}
 	err = pool.Send(ctx, safety, func(ctx context.Context, e *failover.Endpoint) (err error) {
 		r, err = c.sendTo(ctx, slices.Index(pool.Endpoints(), e), q)
-		if err == nil && r.Status == http.StatusServiceUnavailable && skipUnavailable {
+		if err == nil && failover.Unavailable(r.Status) && skipUnavailable {
 			return rejection(q, r)
 		}
 		return err

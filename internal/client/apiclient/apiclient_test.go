@@ -42,6 +42,18 @@ func TestClient_RepeatsOnlyWhatIsSafe(t *testing.T) {
 	}
 }
 
+func TestClient_LeavesAServerThatShutsDown(t *testing.T) {
+	stopping := serve(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(499) })
+	healthy := serve(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "1") })
+	for method, repeated := range map[string]bool{http.MethodGet: true, http.MethodPost: false} {
+		c := New(Options{Endpoints: []Endpoint{stopping, healthy}})
+		defer c.Close()
+		if _, err := Call[int](t.Context(), c, Request{Method: method}); (err == nil) != repeated {
+			t.Errorf("%s returns the error %v", method, err)
+		}
+	}
+}
+
 func TestClient_LogsInAgain(t *testing.T) {
 	var logins atomic.Int64
 	server := serve(t, func(w http.ResponseWriter, r *http.Request) {

@@ -2,8 +2,8 @@
 // and HTTP alike. It also decides which errors are worth another attempt, and how long to wait before it.
 //
 // The duration of a request says little about its member: a watch or a long poll may be silent for hours. So while
-// requests are pending at an endpoint, a Pool probes it with gRPC health checks. If it stops responding or loses its
-// leader while another endpoint works, the pool abandons those requests and repeats them there.
+// requests are pending at an endpoint, a Pool probes it with gRPC health checks. If it stops responding, loses its
+// leader or is catching up while another endpoint works, the pool abandons those requests and repeats them there.
 //
 //	F1: a request that may have been executed is repeated or abandoned only if it is safe to repeat. Request IDs
 //	    make that true for most writes; see write.go.
@@ -72,7 +72,7 @@ type Endpoint struct {
 	silent    bool          // a probe is overdue
 	roundTrip time.Duration // a decaying maximum of the probes' durations
 	history   uint64        // the history in the last position that it has reported; 0 if it ignores request IDs
-	reported  time.Time     // when a probe last passed
+	reported  time.Time     // when a probe last passed or returned a position
 }
 
 // timeout records a call that reached its deadline. Its member may pass probes although its disk hangs.

@@ -35,6 +35,7 @@ type member struct {
 	frozen, cutOff atomic.Bool
 	hungDisk       atomic.Bool  // only probes get a response
 	unconfirmed    atomic.Bool  // probes that ask for a quorum get no response
+	behind         atomic.Bool  // it fails the probes that ask whether it has caught up
 	distance, work atomic.Int64 // delays of all calls, and of all but probes
 
 	history atomic.Uint64               // the history that probes report
@@ -53,6 +54,9 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 		m.probes.Add(1)
 		s.SetTrailer(metadata.Pairs(requestid.PositionHeader, requestid.Position{History: m.history.Load()}.String()))
 		response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}
+		if m.behind.Load() && len(metadata.ValueFromIncomingContext(s.Context(), requestid.CaughtUpHeader)) > 0 {
+			response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_NOT_SERVING}
+		}
 	} else {
 		m.calls.Add(1)
 		fields, _ := metadata.FromIncomingContext(s.Context())
@@ -155,6 +159,23 @@ func eachFault(t *testing.T, size int, test func(t *testing.T, c *cluster, fault
 	})
 	t.Run("cut off", func(t *testing.T) {
 		simulate(t, size, func(t *testing.T, c *cluster) { test(t, c, func(i int) *atomic.Bool { return &c.members[i].cutOff }) })
+	})
+}
+
+func TestWatch_LeavesAMemberThatIsCatchingUp(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		c.members[0].behind.Store(true)
+		select {
+		case err := <-c.watch():
+			if !Moved(err) {
+				t.Errorf("the watch ended with %v", err)
+			}
+		case <-time.After(time.Second):
+			t.Error("the watch has stayed with the member")
+		}
+		if n := c.failures(put); n > 0 || c.members[0].calls.Load() > 1 {
+			t.Errorf("%d puts failed, and the member received %d calls", n, c.members[0].calls.Load())
+		}
 	})
 }
 

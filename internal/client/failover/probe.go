@@ -83,7 +83,7 @@ func (p *Pool) probeLocked(e *Endpoint) *probe {
 	}
 	e.probe = r
 	p.running.Go(func() {
-		position, err := checkHealth(Pin(p.ctx, e), conn)
+		position, err := checkHealth(metadata.AppendToOutgoingContext(Pin(p.ctx, e), requestid.CaughtUpHeader, "true"), conn)
 		r.ok, r.took = err == nil, time.Since(r.began)
 
 		p.mu.Lock()
@@ -92,8 +92,10 @@ func (p *Pool) probeLocked(e *Endpoint) *probe {
 		close(p.mu.position.probed)
 		p.mu.position.probed = make(chan struct{})
 		e.failing, e.silent = !r.ok, !r.ok && r.took > overdueBase
-		if r.ok {
+		if r.ok || position.History != 0 { // a member that is catching up honors IDs too
 			p.reportLocked(e, position)
+		}
+		if r.ok {
 			e.heard, e.roundTrip = time.Now(), min(max(r.took, e.roundTrip*3/4), roundTripMax)
 		}
 	})

@@ -57,14 +57,19 @@ func Repeatable(method string, request any) bool {
 // Moved reports whether a stream has ended only because it belongs at another endpoint. It may be reopened at once.
 func Moved(err error) bool { return errors.Is(err, ErrUnavailable) || errors.Is(err, ErrAbandoned) }
 
+// Unavailable reports whether an HTTP status means that its endpoint cannot serve a request, although another one may.
+func Unavailable(httpStatus int) bool {
+	const canceled = 499 // a server that shuts down cancels its requests
+	return httpStatus == http.StatusServiceUnavailable || httpStatus == canceled
+}
+
 // Transient reports whether a gRPC call or an HTTP request may succeed when it is repeated. It may have been executed.
 func Transient(err error) bool {
 	var response interface{ HTTPStatus() int }
 	if errors.As(err, &response) {
-		const noResponse, canceled = 0, 499 // a server that shuts down cancels its requests
-		switch response.HTTPStatus() {
-		case noResponse, canceled, http.StatusRequestTimeout, http.StatusBadGateway,
-			http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		const noResponse = 0
+		lost := []int{noResponse, http.StatusRequestTimeout, http.StatusBadGateway, http.StatusGatewayTimeout}
+		if s := response.HTTPStatus(); Unavailable(s) || slices.Contains(lost, s) {
 			return true
 		}
 	}

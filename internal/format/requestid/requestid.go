@@ -23,6 +23,10 @@ const (
 	// ConfirmHeader makes a health check wait until a quorum has confirmed the member's leader. Clients send it before a
 	// write that takes no ID. etcd and earlier versions ignore it.
 	ConfirmHeader = "kvorum-confirm"
+
+	// CaughtUpHeader makes a health check fail while the member catches up after a start, a freeze or a partition. At other
+	// times it needs no quorum. etcd and earlier versions ignore it.
+	CaughtUpHeader = "kvorum-caught-up"
 )
 
 // FromHTTP returns the ID in an HTTP header as gRPC metadata, which permits only printable ASCII.

@@ -129,7 +129,7 @@ func aboutSettings(c *Cluster) (list []Todo) {
 			Page: "cluster", PageTitle: "Show the members",
 		})
 	}
-	if c.Backup == nil {
+	if c.Backup == nil && !slices.ContainsFunc(c.Members, mayTakeBackups) {
 		list = append(list, Todo{
 			ID: "no-backups", Level: Hint, Title: "There are no automatic backups",
 			Text: "Losing a majority of the disks, or a mistake, would cause data loss. Start all members with --backup-to and a directory or bucket.",
@@ -143,6 +143,12 @@ func aboutSettings(c *Cluster) (list []Todo) {
 		})
 	}
 	return list
+}
+
+// mayTakeBackups reports whether a member can lead, and either has a backup destination or has not reported whether it
+// has one.
+func mayTakeBackups(m Member) bool {
+	return m.Voter && !m.Witness && (m.facts == nil || m.facts.Version == "" || m.facts.Backup != nil)
 }
 
 // shares returns which members have which value: "m1 and m2 8GiB, m3 2GiB".

@@ -54,7 +54,6 @@ func TestWhatToDo_MachinesAndSettings(t *testing.T) {
 			c.Time, c.Members[0].links = Time{time.Now()}, []Link{{To: uint64(c.Members[1].ID), Connected: true}}
 			c.Members[1].Started, c.Members[1].PeerURLs = Time{c.Time.Add(-2 * time.Minute)}, []string{"https://m2.example.com:2380"}
 		}, []string{"soon m1 has not been able to connect to m2 for"}},
-		{"no backups", func(c *Cluster) { c.Backup = nil }, []string{"hint There are no automatic backups"}},
 		{"four voters", func(c *Cluster) { c.Voters = 4 }, []string{"hint Four voting members survive no more failures than three"}},
 		{"no TLS", func(c *Cluster) { c.Members[0].ClientURLs = []string{"http://127.0.0.1:2379", "http://10.0.0.1:2379"} },
 			[]string{"hint Connections are not encrypted"}},
@@ -76,6 +75,28 @@ func TestWhatToDo_MachinesAndSettings(t *testing.T) {
 		}
 		if !slices.Equal(got, tt.want) {
 			t.Errorf("%s:\ngot  %q\nwant %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestNoBackups_RequiresTheFactsOfAllPossibleLeaders(t *testing.T) {
+	for name, tt := range map[string]struct {
+		third Member
+		want  bool
+	}{
+		"has no destination":       {Member{Voter: true, facts: &Facts{Version: "v1"}}, true},
+		"has a destination":        {Member{Voter: true, facts: &Facts{Version: "v1", Backup: &LastBackup{}}}, false},
+		"is down":                  {Member{Voter: true}, false},
+		"sends only brief facts":   {Member{Voter: true, facts: &Facts{}}, false},
+		"is a witness and is down": {Member{Voter: true, Witness: true}, true},
+		"is a replica and is down": {Member{Replica: true}, true},
+	} {
+		c := scene("vvv")
+		c.Members[0].facts, c.Members[1].facts = &Facts{Version: "v1"}, &Facts{Version: "v1"}
+		c.Backup, c.Members[2] = nil, tt.third
+		c.Todo = aboutSettings(c)
+		if slices.Contains(findings(c), "no-backups") != tt.want {
+			t.Errorf("the third member %s: %v", name, findings(c))
 		}
 	}
 }

@@ -43,7 +43,8 @@ type Facts struct {
 
 	Logs map[uint64]uint64 `json:"logs,omitempty"` // last entry of each member, if it leads
 
-	// Unsettled lists the members whose connection has opened, closed or begun to fail within SettleTime.
+	// Unsettled lists the members whose connection has opened, closed or begun to fail within SettleTime. It lists
+	// all others if this member has resumed from a pause within that time.
 	Unsettled []uint64 `json:"unsettled,omitempty"`
 
 	// Unreached is how long it has had a leader, but no connection to each of these members.

@@ -16,7 +16,7 @@ type Problem string
 const (
 	Diverged   Problem = "member-diverged"     // it has another leader, member list or history
 	Leaderless Problem = "member-leaderless"   // it does not follow the leader
-	CatchingUp Problem = "member-catching-up"  // it is receiving a snapshot
+	CatchingUp Problem = "member-catching-up"  // it is receiving a snapshot, or entries that it missed while down
 	LogStalled Problem = "member-log-stalled"  // it does not store the leader's entries
 	Blocked    Problem = "member-blocked"      // see Stall
 	OutOfSpace Problem = "member-out-of-space" // see Facts.DiskMissing
@@ -100,6 +100,9 @@ func (c *Cluster) problemOf(m *Member, leader *Facts) (_ Problem, reason string)
 			if m.facts != nil && m.facts.Restoring {
 				return CatchingUp, "is catching up from a snapshot"
 			}
+			if c.settling(m, c.member(c.Leader)) { // Idle includes the time for which it was down.
+				return CatchingUp, "is catching up"
+			}
 			return LogStalled, "does not store new entries"
 		}
 	}
@@ -128,6 +131,8 @@ func (c *Cluster) divergence(m *Member, leader *Facts) string {
 	case own == nil:
 	case m.facts.History.Differs(leader.History):
 		return "has the data of another cluster"
+	case m.unsettled(c.member(c.Leader)), c.member(c.Leader).unsettled(m):
+		// After a pause, either of them may not have learned of an election or a membership change yet.
 	case own.Leader != 0 && ID(own.Leader) != c.Leader &&
 		min(own.LeaderFor, leader.Progress.LeaderFor) >= agreementTime:
 		if ID(own.Leader) == m.ID {

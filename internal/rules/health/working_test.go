@@ -102,6 +102,7 @@ func findings(c *Cluster) (ids []string) {
 func TestVerdict_CountsOnlyWorkingVoters(t *testing.T) {
 	stuck := func(r *replay) { r.match[2], r.samples[2].Committed, r.samples[2].Applied = 100, 100, 100 }
 	cutOff := func(r *replay) { r.samples[2].Leader = 0 }
+	resumed := func(r []Record) { r[2].Facts.Unsettled = []uint64{1, 2} }
 	oldVersion := func(ids ...int) func([]Record) {
 		return func(records []Record) {
 			for _, id := range ids {
@@ -130,6 +131,24 @@ func TestVerdict_CountsOnlyWorkingVoters(t *testing.T) {
 		{name: "late facts", seconds: 9, verdict: "healthy", tolerance: 1, edit: func(r []Record) { r[2].Facts = nil }},
 		{name: "old followers", seconds: 9, edit: oldVersion(2, 3), verdict: "healthy", tolerance: 1},
 		{name: "old leader", seconds: 9, by: 2, edit: oldVersion(1), verdict: "healthy", tolerance: 1},
+
+		{name: "former leader has resumed", seconds: 4, fault: func(r *replay) { r.samples[2].Leader = 3 }, edit: resumed,
+			verdict: "healthy", tolerance: 1},
+		{name: "asked at a former leader that has resumed", seconds: 6, verdict: "healthy", tolerance: 1,
+			fault: func(r *replay) {
+				r.samples[1].Leader, r.samples[1].Members = 3, "b"
+				r.samples[2].Leader, r.samples[2].Members = 3, "b"
+			},
+			edit: func(r []Record) { r[0].Facts.Unsettled = []uint64{2, 3} }},
+		{name: "behind after a pause", seconds: 6, fault: stuck, edit: resumed, verdict: "degraded",
+			todo: "member-catching-up"},
+		{name: "behind, and only a follower has reconnected", seconds: 6, fault: stuck, verdict: "degraded",
+			todo: "member-catching-up", edit: func(r []Record) {
+				disconnect(r, 1, 3)
+				r[1].Facts.Unsettled, r[2].Answers, r[2].Facts = []uint64{3}, false, nil
+			}},
+		{name: "other history after a pause", seconds: 1, verdict: "split", todo: "member-diverged",
+			edit: func(r []Record) { resumed(r); r[0].Facts.History[0], r[2].Facts.History[0] = 1, 2 }},
 
 		{name: "stalled log", seconds: 6, fault: stuck, verdict: "degraded", todo: "member-log-stalled", text: "MTU"},
 		{name: "restoring a snapshot", seconds: 6, fault: stuck, verdict: "degraded", todo: "member-catching-up",
