@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"strings"
 	"syscall"
 	"time"
@@ -96,6 +97,9 @@ func probeTLS(ctx context.Context, endpoint, address string, conn net.Conn, conf
 		return fmt.Sprintf("The certificate of %s is not valid for that name (%v): use one of its names in --endpoints.", endpoint, name), false
 	case errors.As(err, &invalid):
 		return fmt.Sprintf("The certificate of %s is not valid: %v.", endpoint, invalid), false
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return fmt.Sprintf("The TLS handshake with %s failed: %v. The server accepts connections but does not respond, "+
+			"so it may be frozen or overloaded.", endpoint, err), false
 	case isAlert(err) && hasCertificate:
 		return fmt.Sprintf("The server at %s rejected the client certificate (%v). It may be revoked, expired or "+
 			"from another CA: the server's log has the reason.", endpoint, Reason(err)), false

@@ -4,25 +4,25 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net"
-	"slices"
+	"net/http/httptrace"
+	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/cli"
-	"github.com/kvorum/kvorum/internal/client/cluster"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 
 // A discrepancy is a difference between a report and what this client finds at the client URLs of a member.
 type discrepancy struct {
-	cutOff bool // it is reported as down, but runs without a leader; otherwise it does not respond to this client
-	advice string
-	since  time.Time // when it last responded if cutOff, or else when it started; changes with each restart
+	runs   bool      // it is reported as down, but responds to this client; otherwise it is the reverse
+	advice string    // empty if this client has nothing to add to the report
+	since  time.Time // when it last responded if runs, or else when it started; changes with each restart
 }
 
 // recheckDelay exceeds the second for which a member reuses what it knows of the others.
@@ -33,22 +33,28 @@ const recheckDelay = 1500 * time.Millisecond
 func askAndContact(ctx context.Context, a *cli.App, cfg clientv3.Config) (report, map[health.ID]discrepancy, error) {
 	r, err := askCluster(ctx, a, cfg)
 	before := contact(ctx, a, cfg, &r.Cluster)
-	if len(before) == 0 || !pause.For(ctx, recheckDelay) {
+	if err != nil || len(before) == 0 || !pause.For(ctx, recheckDelay) {
 		return r, before, err
 	}
-	firstTime := r.Time.Time
-	r, err = askCluster(ctx, a, cfg)
-	found := contact(ctx, a, cfg, &r.Cluster)
+	second, err := askCluster(ctx, a, cfg)
+	if err != nil { // The reporting member may have stopped. Keep its report, with the discrepancies unconfirmed.
+		for id, d := range before {
+			d.advice = health.SettlingAdvice
+			before[id] = d
+		}
+		return r, before, nil
+	}
+	found := contact(ctx, a, cfg, &second.Cluster)
 	for id, d := range found {
 		first, ok := before[id]
 		// The reports may come from two members, whose times of the last response differ.
-		sameOutage := first.since.Equal(d.since) || (d.cutOff && d.since.Before(firstTime))
-		if !ok || first.cutOff != d.cutOff || !sameOutage {
+		sameOutage := first.since.Equal(d.since) || (d.runs && d.since.Before(r.Time.Time))
+		if !ok || first.runs != d.runs || !sameOutage {
 			d.advice = health.SettlingAdvice
 			found[id] = d
 		}
 	}
-	return r, found, err
+	return second, found, nil
 }
 
 const cutOffAdvice = "It is running, but is cut off from other members. Check the network and the firewalls between " +
@@ -63,29 +69,35 @@ func contact(ctx context.Context, a *cli.App, cfg clientv3.Config, c *health.Clu
 			switch {
 			case m.Answers && !c.AwaitsDNS(&m, m.ClientURLs):
 				all[i] = discrepancy{advice: whyUnreachable(ctx, a, cfg, &m), since: m.Started.Time}
-			case !m.Answers && isLeaderless(ctx, a, cfg, &m):
-				all[i] = discrepancy{cutOff: true, advice: cutOffAdvice, since: m.LastAnswer.Time}
+			case !m.Answers:
+				all[i] = contactAbsent(ctx, a, cfg, &m)
 			}
 		})
 	}
 	requests.Wait()
 	found := map[health.ID]discrepancy{}
 	for i, d := range all {
-		if d.advice != "" {
+		if d.runs || d.advice != "" {
 			found[c.Members[i].ID] = d
 		}
 	}
 	return found
 }
 
-// isLeaderless reports whether a member responds to this client, and knows no leader.
-func isLeaderless(ctx context.Context, a *cli.App, cfg clientv3.Config, m *health.Member) bool {
-	return slices.ContainsFunc(m.ClientURLs, func(url string) bool {
-		ctx, cancel := context.WithTimeout(ctx, cli.ProbeTimeout)
-		defer cancel()
-		h, _ := cli.ReadHealth(ctx, url, a.Only(cfg, url).TLS, false) // zero if it does not respond
-		return h.Leaderless()
-	})
+// contactAbsent returns the discrepancy of a member that is reported as down, or zero if it does not respond here either.
+func contactAbsent(ctx context.Context, a *cli.App, cfg clientv3.Config, m *health.Member) discrepancy {
+	for _, url := range m.ClientURLs {
+		limited, cancel := context.WithTimeout(ctx, cli.ProbeTimeout)
+		h, _ := cli.ReadHealth(limited, url, a.Only(cfg, url).TLS, false) // zero if it does not respond
+		cancel()
+		switch {
+		case h.Leaderless():
+			return discrepancy{runs: true, advice: cutOffAdvice, since: m.LastAnswer.Time}
+		case h != cli.Health{}:
+			return discrepancy{runs: true, since: m.LastAnswer.Time}
+		}
+	}
+	return discrepancy{}
 }
 
 // whyUnreachable returns advice if a member responds at none of its client URLs, or "". A rejected TLS handshake counts
@@ -93,23 +105,27 @@ func isLeaderless(ctx context.Context, a *cli.App, cfg clientv3.Config, m *healt
 func whyUnreachable(ctx context.Context, a *cli.App, cfg clientv3.Config, m *health.Member) (advice string) {
 	urls := strings.Join(m.ClientURLs, ", ")
 	for _, url := range m.ClientURLs {
-		network, address, _ := cluster.Target(url)
-		conn, err := (&net.Dialer{Timeout: a.DialTimeout}).DialContext(ctx, network, address)
-		if err != nil {
-			advice = fmt.Sprintf("It advertises %s to clients (%v). Check the firewall, or correct its --advertise-client-urls.", urls, cli.Reason(err))
-			continue
-		}
-		conn.Close()
-
-		// The kernel accepts connections for a frozen process too.
-		limited, cancel := context.WithTimeout(ctx, max(a.DialTimeout, cli.ProbeTimeout))
-		_, err = cli.ReadHealth(limited, url, a.Only(cfg, url).TLS, true)
+		var connected atomic.Bool
+		trace := &httptrace.ClientTrace{ConnectDone: func(_, _ string, err error) {
+			if err == nil {
+				connected.Store(true)
+			}
+		}}
+		limited, cancel := context.WithTimeout(httptrace.WithClientTrace(ctx, trace), max(a.DialTimeout, cli.ProbeTimeout))
+		_, err := cli.ReadHealth(limited, url, a.Only(cfg, url).TLS, true)
 		silent := err != nil && limited.Err() != nil
 		cancel()
-		if !silent {
+		if silent {
+			err = os.ErrDeadlineExceeded // "i/o timeout" is clearer than the context's error
+		}
+		switch {
+		case !connected.Load():
+			advice = fmt.Sprintf("It advertises %s to clients (%v). Check the firewall, or correct its --advertise-client-urls.", urls, cli.Reason(err))
+		case silent: // The kernel accepts connections for a frozen process too.
+			advice = fmt.Sprintf("It accepts connections at %s, but does not respond. Check its load and its log.", urls)
+		default:
 			return ""
 		}
-		advice = fmt.Sprintf("It accepts connections at %s, but does not respond. Check its load and its log.", urls)
 	}
 	return advice
 }
@@ -118,10 +134,10 @@ func whyUnreachable(ctx context.Context, a *cli.App, cfg clientv3.Config, m *hea
 func (d *diagnosis) addDiscrepancies(c *health.Cluster, found map[health.ID]discrepancy) {
 	for _, m := range c.Members {
 		switch one, name := found[m.ID], cmp.Or(m.Name, m.ID.String()); {
-		case one.cutOff:
+		case one.runs:
 			for i, f := range d.Findings {
 				if c.SaysDown(f.ID, f.Title, m.ID) {
-					d.Findings[i].Text = one.advice
+					d.Findings[i].Text = cmp.Or(one.advice, f.Text)
 				}
 			}
 		case one.advice != "":

@@ -197,10 +197,12 @@ func silence(ctx context.Context, a *cli.App, cfg clientv3.Config) string {
 	var session apiclient.Session
 	err := getFrom(ctx, a, cfg, "session", &session)
 	if err != nil || session.Silent == 0 {
-		return "If members are down, start them: without a quorum, users cannot log in."
+		return "If other members are running, add their client URLs to --endpoints.\n" +
+			"If members are down, start them: without a quorum, users cannot log in."
 	}
-	return fmt.Sprintf("%d of %d members do not respond to it either: start them. Without a quorum, users cannot log in.\n"+
+	return fmt.Sprintf("%d of %d members do not respond to it either.\nWithout a quorum, users cannot log in.\n"+
 		"If they are running, this member is cut off: add their client URLs to --endpoints, and see its log.\n"+
+		"If they are down, start them.\n"+
 		"If they are permanently lost, see kvorum recover --help.", session.Silent, session.Members)
 }
 

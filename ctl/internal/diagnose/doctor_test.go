@@ -2,9 +2,13 @@ package diagnose
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 func TestClockFindings(t *testing.T) {
@@ -30,5 +34,17 @@ func TestWrap(t *testing.T) {
 	got := style{width: 12}.wrap("one two three four\nlongerthantheline x", "  ")
 	if want := "  one two\n  three four\n  longerthantheline\n  x"; got != want {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// A member cannot distinguish a partition from the failure of all other members.
+func TestSilence_AdvisesOtherEndpointsBeforeAStart(t *testing.T) {
+	for _, session := range []string{`{"members": 3, "silent": 2}`, `{}`} {
+		member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, session) }))
+		t.Cleanup(member.Close)
+		advice := silence(t.Context(), patientApp(), clientv3.Config{Endpoints: []string{member.URL}})
+		if before, _, ok := strings.Cut(advice, "are down, start them"); !ok || !strings.Contains(before, "--endpoints") {
+			t.Errorf("%s: %s", session, advice)
+		}
 	}
 }

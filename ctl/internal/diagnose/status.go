@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/ctl/internal/cluster"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
@@ -36,6 +37,8 @@ type clusterStatus struct {
 	Members   []memberStatus        `json:"members"`
 	Following *cluster.FollowStatus `json:"following,omitempty"`
 	Autopilot []string              `json:"autopilot,omitempty"` // the autopilot's planned actions
+
+	outdated bool // the verdict counts a member as down that responds to this client and has a leader
 }
 
 type memberStatus struct {
@@ -82,11 +85,7 @@ what else their members did at the time.`,
 			if slow {
 				return slowWrites(a, cmd, cfg)
 			}
-			var status clusterStatus
-			err = a.Connect(cmd, func(ctx context.Context, s *cli.Session) (err error) {
-				status, err = readClusterStatus(ctx, a, s.Client, cfg)
-				return err
-			}, cli.To(cfg))
+			status, err := currentStatus(a, cmd, cfg)
 			if err != nil {
 				return err
 			}
@@ -105,7 +104,32 @@ what else their members did at the time.`,
 	return cmd
 }
 
-func readClusterStatus(ctx context.Context, a *cli.App, c *clientv3.Client, cfg clientv3.Config) (clusterStatus, error) {
+// currentStatus reads the status, and reads it once more if a member has started since the verdict was made.
+func currentStatus(a *cli.App, cmd *cobra.Command, cfg clientv3.Config) (status clusterStatus, _ error) {
+	read := func(ctx context.Context, s *cli.Session) error {
+		next, err := readClusterStatus(ctx, a, s, cfg)
+		if err == nil {
+			status = next
+		}
+		return err
+	}
+	err := a.Connect(cmd, read, cli.To(cfg))
+	if status.outdated && pause.For(cmd.Context(), recheckDelay) {
+		_ = a.Connect(cmd, read, cli.To(cfg), cli.StartupWait(0)) // the first status remains after an error
+	}
+	return status, err
+}
+
+// withToken replaces the password in cfg with the token of a session, for learners, which serve no logins.
+func withToken(ctx context.Context, s *cli.Session, cfg clientv3.Config) clientv3.Config {
+	if token, err := s.API.Token(ctx, s.Timeout); err == nil {
+		cfg.Username, cfg.Password, cfg.Token = "", "", token
+	}
+	return cfg
+}
+
+func readClusterStatus(ctx context.Context, a *cli.App, session *cli.Session, cfg clientv3.Config) (clusterStatus, error) {
+	c := session.Client
 	// Serializable: the status is needed most when there is no quorum.
 	members, err := c.MemberList(ctx, clientv3.WithSerializable())
 	if err != nil && len(cfg.Endpoints) > 1 { // a member that is cut off may have outdated users
@@ -126,7 +150,11 @@ func readClusterStatus(ctx context.Context, a *cli.App, c *clientv3.Client, cfg 
 	responses := make([]*pb.StatusResponse, len(members.Members))
 	var requests sync.WaitGroup
 	for i, m := range members.Members {
-		requests.Go(func() { responses[i], status.Members[i] = readMemberStatus(ctx, a, cfg, m) })
+		direct := cfg
+		if m.GetIsLearner() && !commandpb.IsReplica(m) {
+			direct = withToken(ctx, session, cfg)
+		}
+		requests.Go(func() { responses[i], status.Members[i] = readMemberStatus(ctx, a, direct, m) })
 	}
 
 	// Request the cluster report first: without a quorum, the later requests use up the whole timeout.
@@ -186,6 +214,7 @@ func readClusterStatus(ctx context.Context, a *cli.App, c *clientv3.Client, cfg 
 			continue
 		}
 		s := &status.Members[i]
+		status.outdated = status.outdated || (!m.Answers && responses[i].GetLeader() != 0)
 		if m.Version != nil {
 			s.Kvorum = *m.Version
 		}
