@@ -61,7 +61,10 @@ export function Backups({ cluster }) {
   if (!backup) {
     return (
       <>
-        <Title name="Backups" text="There are no automatic backups. If all machines are lost, the data is lost." />
+        <Title
+          name="Backups"
+          text="This member takes no automatic backups. Without backups, the data is lost if all machines are lost."
+        />
         <section class="begin">
           <h2>Save the store to a file now:</h2>
           <Download />

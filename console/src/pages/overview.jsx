@@ -243,7 +243,7 @@ function Facts({ cluster }) {
           </>
         ) : (
           <>
-            <b>No automatic backups</b>
+            <b>No automatic backups on this member</b>
             <small>{isAdmin() && <a href="#/backups">Set up backups</a>}</small>
           </>
         )}

@@ -28,7 +28,8 @@ export function SignIn() {
         {state.silent && (
           <>
             <small>
-              No user can sign in until they are back. On the machine of a member, this shows which ones are down:
+              If they are running, this member is cut off: sign in at one of them. Otherwise, no user can sign in until
+              they are back. On the machine of a member, this shows which ones are down:
             </small>
             <Command command="kvorum doctor" />
           </>
