@@ -97,6 +97,8 @@ var (
 		"kvorum: this attempt was not executed, because the record of an earlier attempt may have expired")
 	ResponseGone = row(FailedPrecondition,
 		"kvorum: the write was applied by an earlier attempt, but its response cannot be reproduced: read the keys instead")
+	UnchangedResponseGone = row(FailedPrecondition,
+		"kvorum: an earlier attempt of this transaction changed nothing, and its response cannot be reproduced: send it with a new idempotency key")
 )
 
 // Administrative records.

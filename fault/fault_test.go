@@ -47,6 +47,7 @@ func TestTexts_MatchEtcdClient(t *testing.T) {
 		WatchCanceled: true, RequestCanceled: true, RequestDeadline: true, PermissionNotGiven: true,
 		StreamSort: true, StreamRevisions: true, NotPrimary: true, NoPasswordUser: true,
 		NoElectionLeader: true, NotElected: true, LeaderMissing: true, SessionExpired: true, DowngradeAction: true,
+		UnchangedResponseGone: true,
 	}
 	// Their code on the wire is not the one in the client's table.
 	wireCode := map[*Fault]bool{NotEnoughStarted: true, TooManyRequests: true}

@@ -151,7 +151,8 @@ func (b *batch) repeat(c *Command, record []byte) (Outcome, error) {
 	}
 	response, err := replays[c.Kind](newReplay(b, result == resultChanged, record[9:]), c.Encoded)
 	if fault.Of(err) != nil {
-		return Outcome{Repeated: true}, nil // not a refusal, which all members would have to agree on (S3)
+		// This is not a refusal, which all members would have to agree on (S3).
+		return Outcome{Repeated: true, Unchanged: result == resultUnchanged}, nil
 	}
 	return Outcome{Repeated: true, Response: response}, err
 }

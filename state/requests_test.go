@@ -75,6 +75,9 @@ func TestRequestID_RepetitionsGetTheFirstOutcome(t *testing.T) {
 		}
 		if again.Repeated && again.Response == nil && commands[i].Kind == state.Txn {
 			gone++
+			if again.Unchanged != (len(first.Events) == 0) {
+				t.Fatalf("%v: first %+v, then %+v", commands[i].Request, first, again)
+			}
 		} else if d := diff(first.Response, again.Response); d != "" {
 			t.Fatalf("%v: -first +repeated\n%s", commands[i].Request, d)
 		}

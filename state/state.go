@@ -111,7 +111,8 @@ type Outcome struct {
 
 	// Repeated says that an earlier command with the same ID was applied. Response is then the response of that
 	// command, or nil if it cannot be reproduced.
-	Repeated bool
+	Repeated  bool
+	Unchanged bool // the response cannot be reproduced, and that command changed no key
 }
 
 // LeaseChange is a lease that a command granted, revoked or checkpointed.

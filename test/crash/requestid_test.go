@@ -87,12 +87,16 @@ func TestIdempotencyKey_RepeatsTheFirstOutcome(t *testing.T) {
 	}
 	const key = " /api/v1/kv?key=a"
 	previous := keyedRequest{"previous", "POST /v3/kv/put", "", `{"key":"YQ==","prev_kv":true}`}
+	tooEarly := keyedRequest{"too early", "PUT" + key, "If-Match: *", "0"}
+	lostSwap := keyedRequest{"lost swap", "POST /v3/kv/txn", "", `{"compare":[{"key":"YQ==","version":7}],
+		"success":[{"request_put":{"key":"YQ=="}}],"failure":[{"request_range":{"key":"YQ=="}}]}`}
 	outcomes := map[keyedRequest]string{}
 	for i, step := range []struct {
 		keyedRequest
 		want string
 	}{
-		{keyedRequest{"too early", "PUT" + key, "If-Match: *", "0"}, "412 "},
+		{tooEarly, "412 "},
+		{lostSwap, "response_range"},
 		{keyedRequest{"create", "PUT" + key, "If-None-Match: *", "1"}, `{"revision":2}`},
 		{keyedRequest{"swap", "PUT" + key, `If-Match: "9", "2"`, "2"}, `{"revision":3}`},
 		{keyedRequest{"delete", "DELETE" + key, "", ""}, `"deleted":true`},
@@ -132,6 +136,8 @@ func TestIdempotencyKey_RepeatsTheFirstOutcome(t *testing.T) {
 
 	must(c.c.Compact(t.Context(), 9))
 	previous.want(c, hosts[3], fault.ResponseGone.Text)
+	tooEarly.want(c, hosts[3], "412 ")
+	lostSwap.want(c, hosts[3], "an earlier attempt of this transaction changed nothing")
 
 	// Each user has its own IDs.
 	for _, user := range []string{"root", "ann"} {

@@ -209,6 +209,8 @@ func (ws *Writes) conclude(ctx context.Context, kind state.Kind, began time.Time
 	if err == nil {
 		if out.Refusal != nil {
 			err = out.Refusal
+		} else if out.Unchanged {
+			err = fault.UnchangedResponseGone
 		} else if out.Repeated && out.Response == nil {
 			err = fault.ResponseGone
 		} else if _, raised := out.Response.(*pb.AlarmResponse); raised && kind != state.Alarm {

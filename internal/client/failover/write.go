@@ -107,7 +107,7 @@ func isUncertain(err error) bool {
 // isOutcome reports whether the result of an attempt holds for all attempts with its ID.
 func isOutcome(err error) bool {
 	return err == nil || isFault(err, requestid.Refusals...) ||
-		isFault(err, fault.ResponseGone, fault.ResponseLost, fault.RequestIDReused)
+		isFault(err, fault.ResponseGone, fault.UnchangedResponseGone, fault.ResponseLost, fault.RequestIDReused)
 }
 
 func isFault(err error, faults ...*fault.Fault) bool {

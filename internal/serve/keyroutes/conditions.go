@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/kv"
 )
@@ -84,6 +85,9 @@ func writeIf(r *coord.Request, key []byte, write *pb.RequestOp) (*pb.TxnResponse
 		txn = &pb.TxnRequest{Compare: matchesNone(r.Header, ifMatch, key), Success: []kv.Op{read}, Failure: []kv.Op{kv.Nested(txn)}}
 	}
 	result, err := r.Store.KV.Txn(r.WriteContext(), txn)
+	if coord.Is(err, fault.UnchangedResponseGone) { // only the branch of a false condition reads the key
+		return nil, coord.Errorf(http.StatusPreconditionFailed, "a condition was false at the first attempt with this Idempotency-Key")
+	}
 	if err != nil {
 		return nil, err
 	}
