@@ -17,9 +17,10 @@ type watchClient struct{ conn *Conn }
 
 func (c watchClient) Watch(ctx context.Context, o ...grpc.CallOption) (pb.Watch_WatchClient, error) {
 	return watchStream{resumed: resume.Watch(ctx, resume.Options{
-		Open:       func(ctx context.Context) (pb.Watch_WatchClient, error) { return c.conn.Store.Watch.Watch(ctx, o...) },
-		Resumes:    isBreak,
-		LeaderWait: c.conn.Timeout,
+		Open:          func(ctx context.Context) (pb.Watch_WatchClient, error) { return c.conn.Store.Watch.Watch(ctx, o...) },
+		Resumes:       isBreak,
+		LeaderWait:    c.conn.Timeout,
+		TrackProgress: true,
 	})}, nil
 }
 

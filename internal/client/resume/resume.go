@@ -20,6 +20,9 @@ import (
 	"github.com/kvorum/kvorum/internal/client/failover"
 )
 
+// ProgressInterval is the interval between the progress requests that keep idle watchers resumable.
+const ProgressInterval = 10 * time.Second
+
 // Options configures a Stream. Open and Resumes are required.
 type Options struct {
 	// Open opens a watch stream to a member.
@@ -31,6 +34,10 @@ type Options struct {
 	// LeaderWait is how long to try further members after one has ended the stream because it has no leader. That
 	// member may only be starting or cut off. By default, the first such error is final.
 	LeaderWait time.Duration
+
+	// TrackProgress makes the stream request progress notifications for its own use. Without any, an idle watcher resumes
+	// at the revision of its last event, which may have been compacted. Callers that request them regularly leave it unset.
+	TrackProgress bool
 
 	// Receive returns the next response with the events of all its fragments, since a watcher cannot resume within a
 	// revision. By default, their size is not limited.
@@ -159,6 +166,10 @@ func (s *Stream) disconnect() {
 
 // sendLoop has its own goroutine, because a member may not read requests until its responses are received.
 func (s *Stream) sendLoop(c *connection) {
+	var progressDue <-chan time.Time
+	if s.options.TrackProgress {
+		progressDue = time.Tick(ProgressInterval)
+	}
 	for {
 		s.mu.Lock()
 		requests := s.mu.queue
@@ -171,6 +182,10 @@ func (s *Stream) sendLoop(c *connection) {
 		}
 		select {
 		case <-s.wake:
+		case <-progressDue:
+			s.mu.Lock()
+			s.mu.trackProgress()
+			s.mu.Unlock()
 		case <-c.ctx.Done():
 			return
 		}

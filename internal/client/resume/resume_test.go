@@ -20,6 +20,7 @@ type member struct {
 	pb.Watch_WatchClient
 	responses []*pb.WatchResponse
 	requests  []*pb.WatchRequest
+	delay     time.Duration // before each response
 }
 
 func responds(r ...*pb.WatchResponse) *member { return &member{responses: r} }
@@ -30,6 +31,7 @@ func (m *member) Send(r *pb.WatchRequest) error {
 }
 
 func (m *member) Recv() (r *pb.WatchResponse, _ error) {
+	time.Sleep(m.delay)
 	synctest.Wait()
 	if len(m.responses) == 0 {
 		return nil, rpctypes.ErrGRPCNoLeader
@@ -141,6 +143,26 @@ func TestStream_ReportsARejectedResumption(t *testing.T) {
 		}
 		if _, err := rejected(t, rpctypes.ErrGRPCInvalidAuthToken); !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
 			t.Errorf("with an expired token: %v", err)
+		}
+	})
+}
+
+func TestStream_TracksTheProgressOfIdleWatchers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second := responds(created(0, 10), progress(noID, 20), progress(noID, 30)), responds()
+		first.delay = ProgressInterval + time.Second
+		s := streamOver(t, first, second)
+		s.options.TrackProgress = true
+		s.Send(Create(&pb.WatchCreateRequest{}))
+		s.Send(Progress())
+		if got, _ := drain(s); len(got) != 2 || got[1].Header.Revision != 20 {
+			t.Errorf("got %v, want the confirmation and only the requested notification", got)
+		}
+		if len(first.requests) < 3 || first.requests[2].GetProgressRequest() == nil {
+			t.Errorf("the first member received %v", first.requests)
+		}
+		if start := second.requests[0].GetCreateRequest().StartRevision; start != 31 {
+			t.Errorf("the watch resumed at revision %d, want 31", start)
 		}
 	})
 }

@@ -43,7 +43,8 @@ type watcher struct {
 type watchers struct {
 	all           map[int64]*watcher // by watcher.id; without canceled ones
 	nextID        int64
-	wantsProgress bool // a progress request has no response yet
+	wantsProgress bool // a progress request of the caller has no response yet
+	hidesProgress bool // the caller has its response, so further ones result from trackProgress
 
 	// The state of the last connection.
 	connected bool
@@ -91,9 +92,15 @@ func (ws *watchers) request(r *pb.WatchRequest) {
 			ws.send(Cancel(w.memberID))
 		}
 	case *pb.WatchRequest_ProgressRequest:
-		ws.wantsProgress = true
+		ws.wantsProgress, ws.hidesProgress = true, false
 		ws.send(r)
 	}
+}
+
+// trackProgress requests a progress notification, which the caller receives only if it is waiting for one.
+func (ws *watchers) trackProgress() {
+	ws.hidesProgress = !ws.wantsProgress
+	ws.send(Progress())
 }
 
 // translate records a member's response, changes it into the caller's, and reports whether the caller receives it.
@@ -106,7 +113,7 @@ func (ws *watchers) translate(r *pb.WatchResponse) (deliver bool, _ error) {
 		for _, w := range ws.running {
 			w.next = max(w.next, r.Header.GetRevision()+1)
 		}
-		return true, nil
+		return !ws.hidesProgress, nil
 	}
 	w := ws.running[r.WatchId]
 	switch {

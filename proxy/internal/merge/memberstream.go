@@ -16,10 +16,9 @@ import (
 )
 
 const (
-	progressTimeout  = time.Second      // how long to wait for a progress report before asking again
-	progressInterval = 10 * time.Second // interval between progress requests when no client asks for one
-	leaderTimeout    = 5 * time.Second  // how long a client that requires a leader waits for a healthy member
-	leaderWait       = time.Second      // how long other members are tried after one has reported that it has no leader
+	progressTimeout = time.Second     // how long to wait for a progress report before asking again
+	leaderTimeout   = 5 * time.Second // how long a client that requires a leader waits for a healthy member
+	leaderWait      = time.Second     // how long other members are tried after one has reported that it has no leader
 )
 
 // memberStream is a watch stream to a member. It is opened again when it
@@ -204,7 +203,7 @@ func (s *memberStream) progressLoop() {
 		}
 		now := time.Now()
 		unanswered := s.progressPending && now.Sub(s.requestedAt) >= progressTimeout
-		if unanswered || (!s.progressPending && now.Sub(s.progressAt) >= progressInterval) {
+		if unanswered || (!s.progressPending && now.Sub(s.progressAt) >= resume.ProgressInterval) {
 			s.requestProgress()
 		}
 		w.mu.Unlock()
