@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/client/coord"
 	"github.com/kvorum/kvorum/internal/client/failover"
@@ -94,6 +95,15 @@ type Response struct {
 	Header http.Header
 	Body   []byte
 	Sent   time.Time // start of the attempt that received this response
+}
+
+func (r Response) rejectedByLearner() bool {
+	if r.Status < http.StatusBadRequest {
+		return false
+	}
+	var body struct{ Error, Cause string } // the v2 API sets Cause
+	_ = json.Unmarshal(r.Body, &body)      // anything else is not from the API
+	return cmp.Or(body.Error, body.Cause) == fault.LearnerUnsupported.Text
 }
 
 // Error is a response with a status of 400 or more. It wraps the matching error of rpctypes, if there is one.
@@ -214,7 +224,7 @@ func (c *Client) authenticate(ctx context.Context, login Login, timeout time.Dur
 	return token, nil
 }
 
-// Send sends a request as it is, and returns the first response, whatever its status.
+// Send sends a request as it is, and returns the first response, whatever its status. It skips only learners.
 func (c *Client) Send(ctx context.Context, q Request) (Response, error) { return c.send(ctx, q, false) }
 
 // send tries each endpoint at most once. With skipUnavailable, it leaves one that responds that it cannot serve.
@@ -226,11 +236,19 @@ func (c *Client) send(ctx context.Context, q Request, skipUnavailable bool) (r R
 	}
 	err = pool.Send(ctx, safety, func(ctx context.Context, e *failover.Endpoint) (err error) {
 		r, err = c.sendTo(ctx, slices.Index(pool.Endpoints(), e), q)
-		if err == nil && failover.Unavailable(r.Status) && skipUnavailable {
+		switch {
+		case err != nil:
+			return err
+		case r.rejectedByLearner():
+			return failover.ErrLearner
+		case failover.Unavailable(r.Status) && skipUnavailable:
 			return rejection(q, r)
 		}
-		return err
+		return nil
 	})
+	if err == failover.ErrLearner {
+		return r, nil // no endpoint is left, so the rejection is the response
+	}
 	if err != nil && !errors.As(err, new(*Error)) {
 		err = noResponse{err}
 	}

@@ -82,7 +82,7 @@ func (p *Pool) deliver(ctx context.Context, next call, send sender) (*call, erro
 		if c.abandon != nil {
 			c.abandon(nil)
 		}
-		handedBack := hasNext && e != nil && errors.Is(err, ErrUnavailable)
+		handedBack := hasNext && e != nil && (errors.Is(err, ErrUnavailable) || errors.Is(err, ErrLearner))
 		abandoned := err == ErrAbandoned
 		disconnected := hasNext && e != nil && status.Code(err) == codes.Unavailable && !isFault(err, fault.All...)
 		lostEndpoint := abandoned || disconnected
@@ -131,6 +131,9 @@ type stream struct {
 
 func (s *stream) RecvMsg(m any) error {
 	if err := s.ClientStream.RecvMsg(m); err != nil {
+		if errors.Is(err, ErrLearner) && s.leaveLearner() {
+			return status.Error(codes.Unavailable, fault.LearnerUnsupported.Text) // callers resume after this code
+		}
 		return causeOf(s.ctx, err)
 	}
 	s.call.pool.mu.Lock()
@@ -139,6 +142,18 @@ func (s *stream) RecvMsg(m any) error {
 		e.heard = time.Now()
 	}
 	return nil
+}
+
+// leaveLearner makes later calls avoid the endpoint of the stream, and reports whether it can resume at another one.
+func (s *stream) leaveLearner() bool {
+	c, p := s.call, s.call.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c.endpoint == nil || c.abandon == nil || !p.probesLocked() {
+		return false
+	}
+	c.endpoint.failing = true
+	return true
 }
 
 // EndpointOf returns the endpoint that a pool has chosen for a stream, or nil.

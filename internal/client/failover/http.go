@@ -68,7 +68,7 @@ func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Con
 			return err
 		}
 		p.moveOn(e)
-		mayRepeat := safety != Never || err == ErrAbandoned || IsDialError(err)
+		mayRepeat := safety != Never || err == ErrAbandoned || err == ErrLearner || IsDialError(err)
 		if !mayRepeat || ctx.Err() != nil {
 			return err
 		}

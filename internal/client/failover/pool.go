@@ -68,7 +68,7 @@ type Endpoint struct {
 	monitored bool          // a goroutine runs Pool.monitor
 	heard     time.Time     // when a call or probe last succeeded
 	probe     *probe        // the latest, or nil
-	failing   bool          // the last completed probe has failed
+	failing   bool          // the last completed probe has failed, or it has since proved to be a learner
 	silent    bool          // a probe is overdue
 	roundTrip time.Duration // a decaying maximum of the probes' durations
 	history   uint64        // the history in the last position that it has reported; 0 if it ignores request IDs

@@ -24,6 +24,10 @@ var ErrUnavailable = status.Error(codes.Unavailable, fault.HandedBack.Text)
 // ErrAbandoned ends a stream or an attempt at an endpoint that has failed, while another one works.
 var ErrAbandoned = status.Error(codes.Unavailable, "the member has stopped responding or has lost its leader")
 
+// ErrLearner is the error of a request that a learner has rejected without executing it. A member that replaces its
+// disk is a learner for a while, at an address that clients already use.
+var ErrLearner = statusOf(fault.LearnerUnsupported)
+
 // resumable lists the streams that callers open again after an error.
 var resumable = map[string]bool{
 	pb.Watch_Watch_FullMethodName:          true,
