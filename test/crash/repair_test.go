@@ -262,6 +262,12 @@ func TestLostDirectory_OtherMembersContinue(t *testing.T) {
 	m.failsToWrite(t, m.client)
 	other := c.others(m)[0].client
 	wantWritten(t, other, writeRandom(t, other, nil, 5, 10))
+
+	wait.For(t, "doctor to report the loss at another member, without blaming the network", func() bool {
+		doctor := start(t, kvorum, "doctor", "--endpoints", c.others(m)[0].addr)
+		return doctor.code(t) == 1 && strings.Contains(doctor.output.String(), "has lost its data directory") &&
+			!strings.Contains(doctor.output.String(), "firewalls")
+	})
 }
 
 func TestLostDirectory_AllowsALoginForTheSnapshot(t *testing.T) {

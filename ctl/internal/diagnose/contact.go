@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http/httptrace"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,6 +24,7 @@ type discrepancy struct {
 	runs   bool      // it is reported as down, but responds to this client; otherwise it is the reverse
 	advice string    // empty if this client has nothing to add to the report
 	since  time.Time // when it last responded if runs, or else when it started; changes with each restart
+	url    string    // where it responds that it has no leader, if it does
 }
 
 // recheckDelay exceeds the second for which a member reuses what it knows of the others.
@@ -51,8 +53,13 @@ func askAndContact(ctx context.Context, a *cli.App, cfg clientv3.Config) (report
 		sameOutage := first.since.Equal(d.since) || (d.runs && d.since.Before(r.Time.Time))
 		if !ok || first.runs != d.runs || !sameOutage {
 			d.advice = health.SettlingAdvice
-			found[id] = d
+		} else if d.url != "" {
+			if own := reportOfLostData(ctx, a, a.Only(cfg, d.url), id); own != nil {
+				second.AddFindingsOf(own)
+				d.advice = ""
+			}
 		}
+		found[id] = d
 	}
 	return second, found, nil
 }
@@ -92,12 +99,25 @@ func contactAbsent(ctx context.Context, a *cli.App, cfg clientv3.Config, m *heal
 		cancel()
 		switch {
 		case h.Leaderless():
-			return discrepancy{runs: true, advice: cutOffAdvice, since: m.LastAnswer.Time}
+			return discrepancy{runs: true, advice: cutOffAdvice, since: m.LastAnswer.Time, url: url}
 		case h != cli.Health{}:
 			return discrepancy{runs: true, since: m.LastAnswer.Time}
 		}
 	}
 	return discrepancy{}
+}
+
+// reportOfLostData returns the report of a member if it shows that the member has lost its data directory, or else nil.
+// To the other members, such a member appears to be cut off.
+func reportOfLostData(ctx context.Context, a *cli.App, cfg clientv3.Config, id health.ID) *health.Cluster {
+	ctx, cancel := context.WithTimeout(ctx, 2*cli.ProbeTimeout) // a login at a member that is cut off does not return
+	defer cancel()
+	r, err := getReport(ctx, a, cfg)
+	lost := func(m health.Member) bool { return m.ID == id && m.Machine != nil && m.Machine.DataLost }
+	if err != nil || !slices.ContainsFunc(r.Members, lost) {
+		return nil
+	}
+	return &r.Cluster
 }
 
 // whyUnreachable returns advice if a member responds at none of its client URLs, or "". A rejected TLS handshake counts
