@@ -59,6 +59,9 @@ const (
 	lowInodes    = 10_000
 )
 
+// MountPointHint accompanies a du command, which searches only one file system.
+const MountPointHint = "If the data directory is on a separate disk, give du its mount point instead of /."
+
 // Durations of a sync, in milliseconds. A disk for databases takes less than 10.
 const (
 	slowSync     = 30
@@ -89,7 +92,7 @@ func (f Facts) Problems() (all []Problem) {
 	if low := min(f.DiskBytes/lowDiskPart, lowDiskBytes); f.DiskBytes > 0 && f.DiskFree < low {
 		all = append(all, Problem{
 			ID: "disk-almost-full", Urgent: f.DiskFree < low/4, Title: fmt.Sprintf("has only %s free on its disk", humanize.IBytes(uint64(f.DiskFree))),
-			Text:     "A member with a full disk stores no writes. Delete unrelated files, or enlarge the disk.",
+			Text:     "A member with a full disk stores no writes. Delete unrelated files, or enlarge the disk. " + MountPointHint,
 			Commands: []string{"du -xh -d 2 / | sort -h | tail"},
 		})
 	}
@@ -98,7 +101,7 @@ func (f Facts) Problems() (all []Problem) {
 			ID: "inodes-almost-used", Urgent: f.InodesFree < low/4,
 			Title: fmt.Sprintf("has only %d free inodes on its disk", f.InodesFree),
 			Text: "A member stops when it cannot create a file, regardless of free space. " +
-				"Delete unrelated small files.",
+				"Delete unrelated small files. " + MountPointHint,
 			Commands: []string{"du -x --inodes -d 3 / | sort -n | tail"},
 		})
 	}

@@ -5,6 +5,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/kvorum/kvorum/internal/base/host"
 )
 
 type knownAlarm struct {
@@ -82,7 +84,8 @@ func makeSpaceOnDisks(c *Cluster, _ Alarm) Todo {
 	}
 	return c.untilSpace(Todo{
 		ID: "disks-full", Level: Bad, Title: "Disks are almost full: " + strings.Join(names, ", "),
-		Text: "Delete other files there, or enlarge them. If they contain only this store, delete keys that are not needed, and compact the history. " + CompactionCaveat +
+		Text: "Delete other files there, or enlarge them. " + host.MountPointHint +
+			" If the disks contain only this store, delete keys that are not needed, and compact the history. " + CompactionCaveat +
 			" The compaction below frees only keys that are already deleted. ",
 		Commands: []string{"du -xh -d 2 / | sort -h | tail", fmt.Sprintf("kvorum compaction %d", c.Revision)},
 		Page:     "keys/", PageTitle: "Look for large folders",
