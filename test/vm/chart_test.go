@@ -234,7 +234,7 @@ func (r *release) load(t *testing.T) {
 	var reads errgroup.Group
 	for _, revision := range revisions {
 		reads.Go(func() error {
-			all, err := r.client.Get(t.Context(), "/load/", clientv3.WithPrefix(), clientv3.WithRev(revision))
+			all, err := r.readLoad(t.Context(), revision)
 			if err == nil && (len(all.Kvs) != keys || !bytes.Equal(all.Kvs[0].Value, value)) {
 				err = fmt.Errorf("revision %d has %d of %d keys, or a wrong value", revision, len(all.Kvs), keys)
 			}
@@ -249,5 +249,17 @@ func (r *release) load(t *testing.T) {
 	t.Log(events)
 	if r.run(t, "pgrep -cx kvorum") != "3\n" || strings.Count(events, "oom_kill 0\n") != 3 {
 		t.Error("a member was killed")
+	}
+}
+
+// readLoad reads the keys of load at a revision. The concurrent reads exceed the member's memory for unread responses, so
+// it rejects some of them, under emulation for longer than etcd's client retries. Any other error is final.
+func (r *release) readLoad(ctx context.Context, revision int64) (*clientv3.GetResponse, error) {
+	limitReached := regexp.MustCompile("REFUSED_STREAM|too many unread responses")
+	for began := time.Now(); ; time.Sleep(time.Second) {
+		all, err := r.client.Get(ctx, "/load/", clientv3.WithPrefix(), clientv3.WithRev(revision))
+		if err == nil || !limitReached.MatchString(err.Error()) || time.Since(began) > stepTimeout {
+			return all, err
+		}
 	}
 }
