@@ -26,7 +26,7 @@ build: ## the binary, with links named etcd, etcdctl and etcdutl
 	ln -sf kvorum bin/etcd && ln -sf kvorum bin/etcdctl && ln -sf kvorum bin/etcdutl
 
 check: vet tools-test ## required for every commit: format, vet, staticcheck, import rules
-	$(GO) test .
+	$(GO) test ./test/repository
 
 # For another system and processor, vet compiles all dependencies again, which takes half as long without optimization.
 vet: bin/staticcheck ## format, vet and staticcheck

@@ -25,7 +25,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvorum/kvorum/internal/client/cluster"
+	"github.com/kvorum/kvorum/internal/connect/cluster"
 )
 
 // Config is the configuration of etcd's client. Most programs set only Endpoints, TLS, Username and Password.

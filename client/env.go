@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/internal/base/pemfile"
-	"github.com/kvorum/kvorum/internal/client/cluster"
+	"github.com/kvorum/kvorum/internal/connect/cluster"
 )
 
 // NewFromEnv is [New] with these environment variables of the command-line client:

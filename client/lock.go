@@ -11,9 +11,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvorum/kvorum/internal/client/failover"
-	"github.com/kvorum/kvorum/internal/client/lock"
-	"github.com/kvorum/kvorum/internal/client/tenure"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/recipe/lock"
+	"github.com/kvorum/kvorum/internal/recipe/tenure"
 )
 
 var (

@@ -10,9 +10,9 @@ import (
 	"strconv"
 	"time"
 
-	queues "github.com/kvorum/kvorum/internal/client/queue"
-	"github.com/kvorum/kvorum/internal/client/tenure"
-	"github.com/kvorum/kvorum/internal/client/worker"
+	queues "github.com/kvorum/kvorum/internal/recipe/queue"
+	"github.com/kvorum/kvorum/internal/recipe/tenure"
+	"github.com/kvorum/kvorum/internal/recipe/worker"
 )
 
 // EnqueueOptions configures [Client.Enqueue]. A nil pointer selects the defaults.

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/client/registrar"
-	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/recipe/registrar"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // Instance is an instance of a service. The defaults apply to [Client.Register].

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/client/services"
-	"github.com/kvorum/kvorum/internal/client/view"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // ErrNoInstance is the error of [Client.Pick] if no instance should get traffic.

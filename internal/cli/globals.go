@@ -20,7 +20,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pemfile"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/tty"
-	"github.com/kvorum/kvorum/internal/client/cluster"
+	"github.com/kvorum/kvorum/internal/connect/cluster"
 )
 
 // DefaultEndpoint is the default of --endpoints.

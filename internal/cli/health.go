@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/client/cluster"
+	"github.com/kvorum/kvorum/internal/connect/cluster"
 )
 
 // Health is a member's response to GET /health. It is zero if the server has sent anything else.

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/client/cluster"
+	"github.com/kvorum/kvorum/internal/connect/cluster"
 )
 
 // ProbeTimeout bounds each step of a probe. It is short because the request has

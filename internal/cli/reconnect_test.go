@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/kvorum/kvorum/internal/client/view"
+	"github.com/kvorum/kvorum/internal/connect/view"
 )
 
 // emptyStore answers the requests with which a view starts.

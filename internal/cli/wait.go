@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 )
 
 // Wait is a flag for a duration, a number of seconds, or "forever".

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/client/machines"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/kvorumtest"
 )
 

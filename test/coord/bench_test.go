@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/client/queue"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/client/queue"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/metric"
 )

@@ -15,9 +15,9 @@ import (
 
 	clusterclient "github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/internal/base/pause"
-	"github.com/kvorum/kvorum/internal/client/apiclient"
-	connections "github.com/kvorum/kvorum/internal/client/cluster"
-	"github.com/kvorum/kvorum/internal/client/failover"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	connections "github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/wait"
 )

@@ -143,32 +143,32 @@ var mutants = []mutant{
 	{
 		name: "R8: a write without an ID is repeated",
 		like: "etcd executes it twice",
-		file: "internal/client/failover/write.go",
+		file: "internal/connect/failover/write.go",
 		edits: []string{
 			`if !first.recorded || !isUncertain(err) {`,
 			`if !isUncertain(err) {`,
 		},
-		foundBy: []suite{{"internal/client/failover", "^TestWrite_"}},
+		foundBy: []suite{{"internal/connect/failover", "^TestWrite_"}},
 	},
 	{
 		name: "R8: a write is repeated at any endpoint",
 		like: "a cluster that was rolled back to etcd executes it again",
-		file: "internal/client/failover/pool.go",
+		file: "internal/connect/failover/pool.go",
 		edits: []string{
 			`return confirmed || !c.repeatsWrite()`,
 			`return confirmed || true`,
 		},
-		foundBy: []suite{{"internal/client/failover", "^TestWrite_"}},
+		foundBy: []suite{{"internal/connect/failover", "^TestWrite_"}},
 	},
 	{
 		name: "R8: the rejection of a repetition is reported",
 		like: "the caller sends the write again with a new ID",
-		file: "internal/client/failover/write.go",
+		file: "internal/connect/failover/write.go",
 		edits: []string{
 			`if isOutcome(err) {`,
 			`if !isUncertain(err) {`,
 		},
-		foundBy: []suite{{"internal/client/failover", "^TestWrite_"}},
+		foundBy: []suite{{"internal/connect/failover", "^TestWrite_"}},
 	},
 
 	// Identity.

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/internal/client/machines"
-	"github.com/kvorum/kvorum/internal/client/release"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/testenv"
 )
 

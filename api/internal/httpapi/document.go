@@ -3,8 +3,8 @@ package httpapi
 import (
 	"encoding/json"
 
-	"github.com/kvorum/kvorum/internal/client/apiclient"
-	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/format/folder"
 )
 
 const (

@@ -4,8 +4,8 @@ import (
 	"cmp"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
-	"github.com/kvorum/kvorum/internal/client/apiclient"
-	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/format/folder"
 	"github.com/kvorum/kvorum/state"
 )
 

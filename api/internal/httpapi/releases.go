@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/client/grant"
-	"github.com/kvorum/kvorum/internal/client/release"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
 // releases serves the releases of folders. It reads and writes them through the caller's store, as the commands do.
@@ -23,7 +23,7 @@ type releases struct {
 	turns *semaphore.Weighted // limits the requests that hold releases in memory
 }
 
-func releaseRoutes(a *API) []route {
+func (a *API) releaseRoutes() []route {
 	s := releases{a, semaphore.NewWeighted(2)}
 	folder := coord.Text("prefix", "The folder, which ends with a slash.").Required()
 	needs := func(permission string) func(*coord.Request) []grant.Grant {

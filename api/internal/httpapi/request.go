@@ -14,7 +14,7 @@ import (
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/api/internal/usage"
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 )
 
 // request is a request that the gate has admitted.

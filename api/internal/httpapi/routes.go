@@ -5,8 +5,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/base/certificate"
-	"github.com/kvorum/kvorum/internal/client/apiclient"
-	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -72,7 +72,7 @@ func (a *API) Routes() (all []coord.Route) {
 	}
 	add("keys", a.keyRoutes())
 	add("keys", a.documentRoutes())
-	add("releases", releaseRoutes(a))
+	add("releases", a.releaseRoutes())
 	add("cluster", a.statusRoutes())
 	add("cluster", a.quotaRoutes())
 	add("cluster", a.maintenanceRoutes())

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 

@@ -5,7 +5,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/backend"
-	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
 )
 
 var errNoScrubber = status.Error(codes.Unimplemented, "kvorum: this server cannot scrub")

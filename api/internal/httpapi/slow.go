@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/latency"
 	"github.com/kvorum/kvorum/state"

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/client/apiclient"
-	"github.com/kvorum/kvorum/internal/client/plan"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 	"github.com/kvorum/kvorum/state"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
 )
 
 // backupByServer asks a server to make the backup, because the destination is encrypted and only the server has the

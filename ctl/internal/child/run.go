@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/client/tenure"
+	"github.com/kvorum/kvorum/internal/recipe/tenure"
 )
 
 // stopGrace is the time between SIGTERM and SIGKILL in Run.

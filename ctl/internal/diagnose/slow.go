@@ -11,7 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/printer"
-	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
 )
 
 // slowest adds output formats to the response to GET slow.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/cli"
-	"github.com/kvorum/kvorum/internal/client/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 

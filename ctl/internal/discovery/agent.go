@@ -18,8 +18,8 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/client/registrar"
-	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/recipe/registrar"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // agent is the registrar of one run of register.

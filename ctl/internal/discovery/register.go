@@ -15,9 +15,9 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/client/registrar"
-	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/registrar"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // registerFlags are the arguments and flags of register.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/internal/client/folder"
-	"github.com/kvorum/kvorum/internal/client/plan"
+	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 )
 
 // runCheck runs the command of --check on a temporary directory with the files that the folder would have.

@@ -15,7 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/tty"
-	"github.com/kvorum/kvorum/internal/client/plan"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 )
 
 // committed is the result of commit.

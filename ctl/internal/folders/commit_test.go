@@ -7,8 +7,8 @@ import (
 
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/internal/cli"
-	"github.com/kvorum/kvorum/internal/client/cluster"
-	"github.com/kvorum/kvorum/internal/client/plan"
+	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 )
 
 func TestRestoreKeys_LeavesKeysThatChangeMeanwhile(t *testing.T) {

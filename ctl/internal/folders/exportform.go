@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/format/folder"
 )
 
 // exportForm contains the flags that shape an exported document.

@@ -16,8 +16,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/printer"
-	"github.com/kvorum/kvorum/internal/client/folder"
-	"github.com/kvorum/kvorum/internal/client/plan"
+	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 )
 
 // FolderPrefix returns the prefix of the keys in a folder.

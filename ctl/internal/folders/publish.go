@@ -18,10 +18,10 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/tty"
-	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/client/folder"
-	"github.com/kvorum/kvorum/internal/client/plan"
-	"github.com/kvorum/kvorum/internal/client/release"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
+	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
 // releaseFlags are the flags that make apply publish a release.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/internal/client/apiclient"
-	"github.com/kvorum/kvorum/internal/client/plan"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 )
 
 // readQuotas returns the quotas that the user may see. They only improve errors, so it returns none if the server does

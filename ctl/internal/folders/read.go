@@ -14,8 +14,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/tty"
-	"github.com/kvorum/kvorum/internal/client/plan"
 	"github.com/kvorum/kvorum/internal/format/expiring"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 )
 
 // pageBytes is the target size of a range response.

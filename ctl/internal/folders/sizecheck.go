@@ -9,7 +9,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/internal/client/plan"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 )
 
 // assumedLimits are the limits below which changes are not checked against those of the cluster.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/client/lock"
+	"github.com/kvorum/kvorum/internal/recipe/lock"
 )
 
 // fenceFlag is the flag --fence of put and del. An empty value is an error, so that an unset variable does not

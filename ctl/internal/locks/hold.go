@@ -18,9 +18,9 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/client/lock"
-	"github.com/kvorum/kvorum/internal/client/tenure"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/lock"
+	"github.com/kvorum/kvorum/internal/recipe/tenure"
 )
 
 // exitBusy is EX_TEMPFAIL of sysexits.h. Small codes would be mistaken for those of the command.

@@ -16,7 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/client/lock"
+	"github.com/kvorum/kvorum/internal/recipe/lock"
 )
 
 // The commands lock and elect have two implementations. As etcdctl, they use the client library's recipes and behave

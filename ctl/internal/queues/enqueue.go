@@ -15,9 +15,9 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/client/failover"
-	"github.com/kvorum/kvorum/internal/client/queue"
-	"github.com/kvorum/kvorum/internal/client/worker"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/recipe/queue"
+	"github.com/kvorum/kvorum/internal/recipe/worker"
 )
 
 // EnqueueCommand returns the command enqueue.

@@ -16,10 +16,10 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
-	"github.com/kvorum/kvorum/internal/client/kv"
-	"github.com/kvorum/kvorum/internal/client/queue"
-	"github.com/kvorum/kvorum/internal/client/tenure"
-	"github.com/kvorum/kvorum/internal/client/worker"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/queue"
+	"github.com/kvorum/kvorum/internal/recipe/tenure"
+	"github.com/kvorum/kvorum/internal/recipe/worker"
 )
 
 // runner is one run of the command work.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/kvorum/kvorum/internal/client/cluster"
+	"github.com/kvorum/kvorum/internal/connect/cluster"
 )
 
 // confdSettings is the content of confd.toml.

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
-	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/format/folder"
 )
 
 func must(t *testing.T, err error) {

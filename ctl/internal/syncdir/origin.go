@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/kvorum/kvorum/internal/base/durable"
-	"github.com/kvorum/kvorum/internal/client/folder"
-	"github.com/kvorum/kvorum/internal/client/view"
+	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/format/folder"
 )
 
 // originAttribute is the extended attribute that records the origin of a rendered file. A separate file would not do,

@@ -14,8 +14,8 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
 	"github.com/kvorum/kvorum/internal/base/durable"
 	"github.com/kvorum/kvorum/internal/cli/printer"
-	"github.com/kvorum/kvorum/internal/client/folder"
-	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // An output is a directory or a file that a job writes.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/cli"
-	"github.com/kvorum/kvorum/internal/client/failover"
-	"github.com/kvorum/kvorum/internal/client/machines"
-	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // A reporter keeps one report for each job in the store. A failure to report never delays the files.

@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/kvorum/kvorum/internal/client/view"
+	"github.com/kvorum/kvorum/internal/connect/view"
 )
 
 func TestSource_WaitsUntilItIsCurrentAndSettled(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/internal/cli"
-	"github.com/kvorum/kvorum/internal/client/folder"
-	"github.com/kvorum/kvorum/internal/client/release"
-	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 const (

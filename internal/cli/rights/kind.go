@@ -8,10 +8,10 @@ import (
 	"strings"
 
 	"github.com/kvorum/kvorum/internal/base/shell"
-	"github.com/kvorum/kvorum/internal/client/lock"
-	"github.com/kvorum/kvorum/internal/client/queue"
-	"github.com/kvorum/kvorum/internal/client/services"
 	"github.com/kvorum/kvorum/internal/format/subject"
+	"github.com/kvorum/kvorum/internal/recipe/lock"
+	"github.com/kvorum/kvorum/internal/recipe/queue"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // A Kind is services, queues or locks, which grants and quotas select by name.

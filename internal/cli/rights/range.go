@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/kvorum/kvorum/internal/cli/printer"
-	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 )
 
 // Permission is a range of keys that a role permits to read or write.

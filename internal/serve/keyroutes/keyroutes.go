@@ -9,12 +9,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/kvorum/kvorum/internal/client/apiclient"
-	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/client/grant"
-	"github.com/kvorum/kvorum/internal/client/kv"
-	"github.com/kvorum/kvorum/internal/client/release"
-	"github.com/kvorum/kvorum/internal/client/view"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
 // Module is a coord.Module.

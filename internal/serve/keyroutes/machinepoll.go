@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/client/apiclient"
-	"github.com/kvorum/kvorum/internal/client/coord"
-	"github.com/kvorum/kvorum/internal/client/grant"
-	"github.com/kvorum/kvorum/internal/client/machines"
-	"github.com/kvorum/kvorum/internal/client/release"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
 // machineRoute is the folder poll of a machine that takes part in rollouts. It stores a report, so it is not a GET (K2).

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
 

@@ -4,7 +4,7 @@ import (
 	"net/http/httptest"
 	"strings"
 
-	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/serve/router"
 )
 

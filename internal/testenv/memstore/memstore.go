@@ -1,5 +1,5 @@
 // Package memstore serves etcd's KV, lease and watch calls from the real state machine in memory, without a server.
-// It is for the tests of packages below internal/client/coord. Its leases expire by the clock of package time, so a test
+// It is for the tests of packages below internal/connect/coord. Its leases expire by the clock of package time, so a test
 // within testing/synctest covers hours of TTLs in milliseconds.
 package memstore
 
@@ -19,7 +19,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/wake"
-	"github.com/kvorum/kvorum/internal/client/coord"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/state"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/wake"
-	"github.com/kvorum/kvorum/internal/client/resume"
+	"github.com/kvorum/kvorum/internal/connect/resume"
 )
 
 const (

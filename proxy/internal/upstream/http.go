@@ -11,7 +11,7 @@ import (
 	"net/url"
 	"slices"
 
-	"github.com/kvorum/kvorum/internal/client/failover"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 

@@ -25,7 +25,7 @@ import (
 	"google.golang.org/grpc/resolver/manual"
 
 	"github.com/kvorum/kvorum/internal/base/wake"
-	"github.com/kvorum/kvorum/internal/client/failover"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 )
 
 // Options of an Upstream. Endpoints or Lookup is required.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"text/template"
 
-	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/format/folder"
 )
 
 // tree is the keys as confd's functions see them: each name is a clean path that begins with a slash.

@@ -17,8 +17,8 @@ import (
 	"sync"
 	"text/template"
 
-	"github.com/kvorum/kvorum/internal/client/folder"
-	"github.com/kvorum/kvorum/internal/client/services"
+	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // Input is what a template can read.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kvorum/kvorum/internal/client/folder"
+	"github.com/kvorum/kvorum/internal/format/folder"
 )
 
 func execute(t testing.TB, template Template, text string, keys map[string]string) (string, error) {

@@ -1,0 +1,145 @@
+// Package cluster assembles the connections behind a client.Client: etcd's client library and the HTTP client, on one
+// endpoint pool and with one token. The commands reach through it what the public package does not export.
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/kvorum/kvorum/internal/base/resolve/grpcdial"
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+)
+
+// Defaults that commands and programs share.
+const (
+	DefaultEndpoint    = "127.0.0.1:2379"
+	DefaultDialTimeout = 2 * time.Second
+	DefaultTimeout     = 5 * time.Second
+)
+
+// Conn is the connections to one cluster, as one user. They log in again when the token expires, and reconnect within
+// two seconds after an outage.
+type Conn struct {
+	*clientv3.Client
+
+	Store   coord.Store       // its calls wait for a connection, so give them a deadline
+	API     *apiclient.Client // requires a server that serves /api/v1, unlike Client and Store
+	Timeout time.Duration     // for one request
+
+	pool  *failover.Pool
+	login *coord.Login // nil without a user
+}
+
+type timeoutOption struct {
+	grpc.EmptyDialOption
+	timeout time.Duration
+}
+
+// WithTimeout returns a dial option that sets Conn.Timeout.
+func WithTimeout(d time.Duration) grpc.DialOption { return timeoutOption{timeout: d} }
+
+type connKey struct{}
+
+// Of returns the Conn that a client belongs to.
+func Of(c *clientv3.Client) *Conn { return c.Ctx().Value(connKey{}).(*Conn) }
+
+// Open returns a Conn without waiting for a member. The caller must call Close.
+func Open(cfg clientv3.Config) (_ *Conn, err error) {
+	c := &Conn{Timeout: DefaultTimeout, pool: newPool(cfg)}
+	for _, option := range cfg.DialOptions {
+		if o, ok := option.(timeoutOption); ok {
+			c.Timeout = o.timeout
+		}
+	}
+	var loginOptions []grpc.DialOption
+	if cfg.Username != "" && cfg.Token == "" {
+		c.login = coord.NewLogin(cfg.Username, cfg.Password)
+		loginOptions = c.login.DialOptions()
+	}
+	cfg.Username, cfg.Password = "", "" // the client library would log in again for each stream
+	cfg.DialOptions = slices.Concat(
+		[]grpc.DialOption{grpcdial.Option()}, cfg.DialOptions, loginOptions, c.pool.DialOptions(max(cfg.DialTimeout, c.Timeout)))
+	cfg.Context = context.WithValue(cmp.Or(cfg.Context, context.Background()), connKey{}, c)
+	if c.Client, err = clientv3.New(cfg); err != nil {
+		c.pool.Close()
+		return nil, err
+	}
+	c.pool.Attach(c.ActiveConnection())
+	c.Store, c.API = coord.NewStore(c.ActiveConnection(), grpc.WaitForReady(true)), c.apiClient(cfg)
+	c.Watcher = clientv3.NewWatchFromWatchClient(watchClient{c}, c.Client)
+	return c, nil
+}
+
+// LogIn checks the password, if there is one. Otherwise the first request does.
+func (c *Conn) LogIn(ctx context.Context) error {
+	if c.login == nil {
+		return nil
+	}
+	_, err := c.login.Token(ctx, func(ctx context.Context, user, password string) (string, error) {
+		r, err := c.Authenticate(ctx, user, password)
+		if err != nil {
+			return "", err
+		}
+		return r.Token, nil
+	})
+	return err
+}
+
+// Close closes the connections.
+func (c *Conn) Close() {
+	c.API.Close()
+	c.pool.Close()
+	c.Client.Close()
+}
+
+// newPool returns a pool with the endpoints of cfg, under the addresses that the client library passes to gRPC.
+func newPool(cfg clientv3.Config) *failover.Pool {
+	var addresses []string
+	for _, endpoint := range cfg.Endpoints {
+		network, address, _ := Target(endpoint)
+		if network == "unix" && strings.HasPrefix(address, "/") {
+			address = "unix://" + address
+		} else if network == "unix" {
+			address = "unix:" + address
+		}
+		addresses = append(addresses, address)
+	}
+	return failover.NewPool(failover.Options{}, addresses...)
+}
+
+func (c *Conn) apiClient(cfg clientv3.Config) *apiclient.Client {
+	o := apiclient.Options{
+		TLS: cfg.TLS, DialTimeout: cfg.DialTimeout, Token: cfg.Token, Login: c.login, Pool: c.pool,
+	}
+	for _, endpoint := range cfg.Endpoints {
+		network, address, secure := Target(endpoint)
+		secure = secure || (cfg.TLS != nil && !strings.HasPrefix(endpoint, "http://"))
+		o.Endpoints = append(o.Endpoints, apiclient.Endpoint{Network: network, Address: address, TLS: secure})
+	}
+	return apiclient.New(o)
+}
+
+// Target returns the network and address to dial for an endpoint, and whether its
+// scheme requires TLS.
+func Target(endpoint string) (network, address string, secure bool) {
+	u, err := url.Parse(endpoint)
+	if err != nil || (u.Host == "" && u.Path == "") {
+		return "tcp", endpoint, false
+	}
+	switch u.Scheme {
+	case "unix", "unixs":
+		return "unix", u.Host + u.Path, u.Scheme == "unixs"
+	case "http", "https":
+		return "tcp", u.Host, u.Scheme == "https"
+	}
+	return "tcp", endpoint, false
+}

@@ -1,0 +1,168 @@
+package resume
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/connect/failover"
+)
+
+// member returns its responses, and then ends the stream because it has no leader.
+type member struct {
+	pb.Watch_WatchClient
+	responses []*pb.WatchResponse
+	requests  []*pb.WatchRequest
+	delay     time.Duration // before each response
+}
+
+func responds(r ...*pb.WatchResponse) *member { return &member{responses: r} }
+
+func (m *member) Send(r *pb.WatchRequest) error {
+	m.requests = append(m.requests, r)
+	return nil
+}
+
+func (m *member) Recv() (r *pb.WatchResponse, _ error) {
+	time.Sleep(m.delay)
+	synctest.Wait()
+	if len(m.responses) == 0 {
+		return nil, rpctypes.ErrGRPCNoLeader
+	}
+	r, m.responses = m.responses[0], m.responses[1:]
+	return r, nil
+}
+
+func streamOver(t *testing.T, members ...*member) *Stream {
+	open := func(context.Context) (next pb.Watch_WatchClient, _ error) {
+		if len(members) == 0 {
+			return responds(), nil
+		}
+		next, members = members[0], members[1:]
+		return next, nil
+	}
+	return Watch(t.Context(), Options{Open: open, Resumes: failover.Moved, LeaderWait: 5 * time.Second})
+}
+
+func drain(s *Stream) (all []*pb.WatchResponse, _ error) {
+	for {
+		r, err := s.Recv()
+		if err != nil {
+			return all, err
+		}
+		all = append(all, r)
+	}
+}
+
+func progress(id, revision int64) *pb.WatchResponse {
+	return &pb.WatchResponse{WatchId: id, Header: &pb.ResponseHeader{Revision: revision}}
+}
+
+func created(id, revision int64) *pb.WatchResponse {
+	r := progress(id, revision)
+	r.Created = true
+	return r
+}
+
+func event(id, revision int64, fragment bool) *pb.WatchResponse {
+	r := progress(id, 99)
+	r.Events, r.Fragment = []*mvccpb.Event{{Kv: &mvccpb.KeyValue{ModRevision: revision}}}, fragment
+	return r
+}
+
+func TestStream_ContinuesAfterTheLastResponse(t *testing.T) {
+	for _, want := range [][]int64{{0, 11, 11, 15, 31, 41}, {5, 5, 5, 15, 31, 41}} {
+		synctest.Test(t, func(t *testing.T) {
+			members := []*member{
+				responds(created(1, 10)),
+				responds(created(2, 20), event(2, 14, true)),
+				responds(created(3, 20), event(3, 14, true), event(3, 14, false)),
+				responds(created(4, 20), progress(4, 30)),
+				responds(created(5, 20), progress(noID, 40)),
+				responds(),
+			}
+			s, began := streamOver(t, members...), time.Now()
+			s.Send(Create(&pb.WatchCreateRequest{StartRevision: want[0]}))
+			got, err := drain(s)
+			if took := time.Since(began); !errors.Is(err, rpctypes.ErrGRPCNoLeader) || took.Truncate(time.Second) != 5*time.Second {
+				t.Errorf("the stream ended with %v after %v", err, took)
+			}
+			var starts []int64
+			for _, m := range members {
+				starts = append(starts, m.requests[0].GetCreateRequest().StartRevision)
+			}
+			if !slices.Equal(starts, want) {
+				t.Errorf("the watches started at %v, want %v", starts, want)
+			}
+			if len(got) != 4 || !got[0].Created || len(got[1].Events) != 2 || got[1].WatchId != got[0].WatchId {
+				t.Errorf("got %v, want one confirmation, one whole revision, and two progress notifications", got)
+			}
+		})
+	}
+}
+
+func TestStream_CancelsAWatcherWhileItResumes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		second, third := responds(created(7, 1), event(7, 2, false), created(8, 1)), responds()
+		s := streamOver(t, responds(created(0, 1), created(1, 1)), second, third)
+		s.Send(Create(&pb.WatchCreateRequest{}))
+		s.Send(Create(&pb.WatchCreateRequest{}))
+		s.Send(Progress())
+		for range 3 {
+			_, _ = s.Recv()
+		}
+		s.Send(Cancel(1))
+		_, _ = drain(s)
+		if len(second.requests) != 4 || second.requests[3].GetCancelRequest().GetWatchId() != 8 {
+			t.Errorf("the second member received %v", second.requests)
+		}
+		if len(third.requests) != 2 || third.requests[1].GetProgressRequest() == nil {
+			t.Errorf("the third member received %v", third.requests)
+		}
+	})
+}
+
+func TestStream_ReportsARejectedResumption(t *testing.T) {
+	rejected := func(t *testing.T, cause error) ([]*pb.WatchResponse, error) {
+		rejection := &pb.WatchResponse{WatchId: noID, Created: true, Canceled: true, CancelReason: cause.Error()}
+		s := streamOver(t, responds(created(3, 1)), responds(rejection))
+		s.Send(Create(&pb.WatchCreateRequest{}))
+		return drain(s)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		got, _ := rejected(t, rpctypes.ErrGRPCPermissionDenied)
+		if len(got) != 2 || got[1].Created || !got[1].Canceled || got[1].WatchId != got[0].WatchId {
+			t.Errorf("without the permission: %v", got)
+		}
+		if _, err := rejected(t, rpctypes.ErrGRPCInvalidAuthToken); !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
+			t.Errorf("with an expired token: %v", err)
+		}
+	})
+}
+
+func TestStream_TracksTheProgressOfIdleWatchers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second := responds(created(0, 10), progress(noID, 20), progress(noID, 30)), responds()
+		first.delay = ProgressInterval + time.Second
+		s := streamOver(t, first, second)
+		s.options.TrackProgress = true
+		s.Send(Create(&pb.WatchCreateRequest{}))
+		s.Send(Progress())
+		if got, _ := drain(s); len(got) != 2 || got[1].Header.Revision != 20 {
+			t.Errorf("got %v, want the confirmation and only the requested notification", got)
+		}
+		if len(first.requests) < 3 || first.requests[2].GetProgressRequest() == nil {
+			t.Errorf("the first member received %v", first.requests)
+		}
+		if start := second.requests[0].GetCreateRequest().StartRevision; start != 31 {
+			t.Errorf("the watch resumed at revision %d, want 31", start)
+		}
+	})
+}

@@ -1,0 +1,70 @@
+package view
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+)
+
+// A position is how far a copy has followed which store.
+type position struct {
+	cluster  uint64
+	history  lineage.ID
+	revision int64 // a revision that both the store and the copy have reached; 0 if there is no copy
+	from     int64 // the earliest start revision of the watch; may be in the future
+	lost     error // why the watch cannot be resumed, or nil
+}
+
+// isIn reports whether the position is valid in a store, given the header of a linearizable read.
+func (p *position) isIn(header *pb.ResponseHeader, history lineage.ID) bool {
+	return header.ClusterId == p.cluster && header.Revision >= p.revision && !history.Differs(p.history)
+}
+
+// restart reads all keys, and passes them to Options.Apply.
+func (p *position) restart(ctx context.Context, store coord.Store, o Options, history lineage.ID) error {
+	began := time.Now()
+	kvs, header, err := Read(ctx, store, o.Key, o.End, o.Timeout)
+	if err != nil {
+		return err
+	}
+	reset := ResetTo(kvs, header.Revision)
+	reset.Header, reset.History = header, history
+	if err := o.Apply(reset); err != nil {
+		return stop{err}
+	}
+	o.Current(began)
+	*p = position{cluster: header.ClusterId, history: history, revision: header.Revision}
+	return nil
+}
+
+// resume keeps the position if it is valid in the store, and otherwise calls Options.Load.
+func (p *position) resume(ctx context.Context, store coord.Store, o Options, history lineage.ID) error {
+	header, err := currentHeader(ctx, store, o)
+	if err != nil {
+		return err
+	}
+	if p.revision != 0 && !p.isIn(header, history) {
+		p.lost = ErrReplaced
+	}
+	if p.revision != 0 && p.lost == nil {
+		return nil
+	}
+	loaded, err := o.Load(ctx, p.lost)
+	if err != nil {
+		return stop{err}
+	}
+	*p = position{cluster: header.ClusterId, history: history, revision: min(loaded, header.Revision), from: loaded + 1}
+	return nil
+}
+
+// currentHeader returns the header of a linearizable read.
+func currentHeader(ctx context.Context, store coord.Store, o Options) (*pb.ResponseHeader, error) {
+	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
+	defer cancel()
+	r, err := store.KV.Range(ctx, &pb.RangeRequest{Key: []byte(o.Key), CountOnly: true})
+	return r.GetHeader(), err
+}

@@ -1,0 +1,316 @@
+package lock
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+)
+
+// Forever is the Wait of a request without a time limit.
+const Forever time.Duration = math.MaxInt64
+
+// Request asks for a lock. Name and TTL are required.
+type Request struct {
+	Name    string
+	Value   string        // the proposal in an election; requires a Limit of 1
+	Limit   int           // maximum number of holders; default 1
+	TTL     time.Duration // rounded up to seconds
+	Wait    time.Duration // default: try once
+	Timeout time.Duration // limits each call to the store; default 5 s
+	Client  Client
+
+	// Ticket makes the request repeatable: requests with the same ticket share one entry. If they do not get
+	// the lock, the entry keeps its place until its TTL ends.
+	Ticket string
+
+	// Waiting, if not nil, is called when the request begins to wait, and when it is next behind a foreign key.
+	Waiting func(*BusyError)
+}
+
+// BusyError reports that others hold the lock.
+type BusyError struct{ Lock Lock }
+
+func (e *BusyError) Error() string {
+	if foreign, ok := e.Foreign(); ok {
+		return fmt.Sprintf("the lock %q is blocked by %v: delete the key, or choose another name", e.Lock.Name, foreign)
+	}
+	switch holders := e.Lock.Holders; len(holders) {
+	case 0:
+		return fmt.Sprintf("the lock %q was held until a moment ago", e.Lock.Name)
+	case 1:
+		return fmt.Sprintf("the lock %q is held by %v", e.Lock.Name, holders[0])
+	default:
+		return fmt.Sprintf("the lock %q is held by %v and %d more", e.Lock.Name, holders[0], len(holders)-1)
+	}
+}
+
+// Foreign returns a foreign key that blocks the lock, if there is one.
+func (e *BusyError) Foreign() (Entry, bool) {
+	if i := slices.IndexFunc(e.Lock.Holders, func(h Entry) bool { return h.Foreign }); i >= 0 {
+		return e.Lock.Holders[i], true
+	}
+	return Entry{}, false
+}
+
+// ErrLost reports that an entry does not exist any more.
+var ErrLost = coord.Errorf(http.StatusGone, "the lock was lost: its session is expired, or its key was deleted")
+
+// ErrDropped is ErrLost for a client that was still waiting.
+var ErrDropped = coord.Errorf(http.StatusGone,
+	"the lock was not acquired: the client's lease expired, or its key was deleted, while it was waiting")
+
+// Grant is an entry, which holds the lock once Acquire has returned it.
+type Grant struct {
+	Name  string
+	Key   string
+	Lease int64
+	Token int64
+
+	TTL      time.Duration // as granted, which may be more than requested
+	Renewed  time.Time     // when the last confirmed renewal was sent
+	Revision int64         // the revision at which the entry was seen to hold the lock
+}
+
+// Fence returns a comparison that is true as long as the lock is held.
+func (g Grant) Fence() *pb.Compare { return kv.Created(g.Key, g.Token) }
+
+// contender is a request in progress.
+type contender struct {
+	Request
+	store coord.Store
+	grant Grant
+}
+
+// Acquire waits for a lock, and renews its lease meanwhile. Afterwards that is up to the caller; see Hold.
+// If the time to wait ends first, the error is a *BusyError.
+func Acquire(ctx context.Context, s coord.Store, r Request) (Grant, error) {
+	r.Limit, r.Timeout = cmp.Or(r.Limit, 1), cmp.Or(r.Timeout, 5*time.Second)
+	if r.Limit > 1 {
+		value, _ := json.Marshal(semaphore{r.Limit})
+		r.Value = string(value)
+	}
+	r.Client.Since = time.Now().UTC().Truncate(time.Millisecond)
+	c := &contender{Request: r, store: s, grant: Grant{Name: r.Name}}
+	if err := c.grantLease(ctx); err != nil {
+		return Grant{}, err
+	}
+	err := c.wait(ctx)
+	if errors.Is(err, ErrLost) {
+		err = ErrDropped
+	}
+	rejected, _ := errors.AsType[*coord.Error](err)
+	conflict := rejected != nil && rejected.Status == http.StatusConflict
+	if err != nil && (r.Ticket == "" || conflict) {
+		_ = revoke(ctx, s, c.grant.Lease, r.Timeout) // otherwise the lease expires
+	}
+	return c.grant, err
+}
+
+func revoke(ctx context.Context, s coord.Store, lease int64, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	defer cancel()
+	_, err := s.Lease.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease})
+	if coord.Is(err, rpctypes.ErrLeaseNotFound) {
+		return nil
+	}
+	return err
+}
+
+func (c *contender) grantLease(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	g := &c.grant
+	if c.Ticket != "" {
+		sum := sha256.Sum256(fmt.Appendf(nil, "%q%s", c.Name, c.Ticket))
+		g.Lease = int64(binary.BigEndian.Uint64(sum[:])>>1 | 1)
+	}
+	g.Renewed = time.Now()
+	r, err := c.store.Lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: g.Lease, TTL: kv.Seconds(c.TTL)})
+	switch {
+	case err == nil:
+		g.Lease, g.TTL = r.ID, time.Duration(r.TTL)*time.Second
+	case c.Ticket != "" && coord.Is(err, rpctypes.ErrLeaseExist):
+		err = c.renew(ctx)
+	}
+	g.Key = keyOf(c.Name, g.Lease)
+	return err
+}
+
+func (c *contender) renew(ctx context.Context) error {
+	sent := time.Now()
+	ttl, err := kv.KeepAlive(ctx, c.store, c.grant.Lease)
+	if err != nil {
+		return err
+	}
+	if ttl == 0 {
+		return ErrLost
+	}
+	c.grant.TTL, c.grant.Renewed = ttl, sent
+	return nil
+}
+
+// enter creates the entry unless it exists, so it can be repeated after a timeout.
+func (c *contender) enter(ctx context.Context) error {
+	g := &c.grant
+	client, _ := json.Marshal(c.Client)
+	txn := kv.If(kv.Created(g.Key, 0),
+		kv.Put(g.Key, []byte(c.Value), g.Lease), kv.Put(ClientPrefix+g.Key, client, g.Lease))
+	txn.Failure = []kv.Op{kv.Get(g.Key)}
+	r, err := c.store.KV.Txn(ctx, txn)
+	if coord.Is(err, rpctypes.ErrPermissionDenied) {
+		txn.Success = txn.Success[:1]
+		r, err = c.store.KV.Txn(ctx, txn)
+	}
+	switch {
+	case coord.Is(err, rpctypes.ErrLeaseNotFound):
+		return ErrLost
+	case err != nil:
+		return err
+	case r.Succeeded:
+		g.Token = r.Header.Revision
+		return nil
+	}
+	own := kv.First(r.Responses[0].GetResponseRange())
+	if string(own.Value) != c.Value {
+		return coord.Invalid("ticket", "is in use with another value or limit")
+	}
+	g.Token = own.CreateRevision
+	return nil
+}
+
+// ahead returns older keys of which at least one must be deleted before the entry can hold, or nil if it holds.
+func (c *contender) ahead(ctx context.Context) ([]*mvccpb.KeyValue, error) {
+	older := byAge(c.Name, pb.RangeRequest_DESCEND, c.Limit)
+	older.MaxCreateRevision = c.grant.Token - 1
+	r, revision, err := kv.Read(ctx, c.store, kv.Get(c.grant.Key), kv.Range(older))
+	if err != nil {
+		return nil, err
+	}
+	if kv.First(r[0]).GetCreateRevision() != c.grant.Token {
+		return nil, ErrLost
+	}
+	c.grant.Revision = revision
+	for _, pair := range r[1].Kvs {
+		if limitOf(pair) != c.Limit && !isForeign(c.Name, pair) {
+			return []*mvccpb.KeyValue{pair}, c.checkLimit(ctx) // L2
+		}
+	}
+	if len(r[1].Kvs) < c.Limit {
+		return nil, nil // L1
+	}
+	return r[1].Kvs, nil
+}
+
+// checkLimit rejects a limit other than that of the oldest entry.
+func (c *contender) checkLimit(ctx context.Context) error {
+	l, err := Get(ctx, c.store, c.Name)
+	if err != nil || l.Limit == c.Limit || len(l.Holders) == 0 {
+		return err
+	}
+	rejection := coord.Errorf(http.StatusConflict,
+		"the lock %q is in use with the limit %d, not %d: all its clients must use the same limit",
+		c.Name, l.Limit, c.Limit)
+	rejection.Details = conflict{Limit: l.Limit}
+	return rejection
+}
+
+// fresh is the age up to which a renewal is not repeated. A new holder loses at most that much of its TTL.
+const fresh = 100 * time.Millisecond
+
+// step renews the lease, creates the entry if necessary, and returns the keys ahead of it.
+func (c *contender) step(ctx context.Context) (ahead []*mvccpb.KeyValue, err error) {
+	timeout := c.Timeout
+	if c.Wait > 0 {
+		timeout = min(timeout, c.grant.TTL/3) // leaves time to renew the lease at another member
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if time.Since(c.grant.Renewed) > fresh {
+		err = c.renew(ctx)
+	}
+	if err == nil && c.grant.Token == 0 {
+		err = c.enter(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c.ahead(ctx)
+}
+
+func (c *contender) wait(ctx context.Context) error {
+	began, reported := time.Now(), false
+	var foreign string // the last foreign key that was reported
+	var retry failover.Backoff
+	for {
+		ahead, err := c.step(ctx)
+		left := c.Wait - time.Since(began)
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case failover.Transient(err) && left > 0:
+			retry.Wait(ctx)
+			continue
+		case err != nil:
+			return err
+		case ahead == nil:
+			return nil
+		case left <= 0:
+			return c.busy(ctx)
+		}
+		blocked := isForeign(c.Name, ahead[0]) && string(ahead[0].Key) != foreign
+		if c.Waiting != nil && (!reported || blocked) {
+			if busy, ok := errors.AsType[*BusyError](c.busy(ctx)); ok {
+				c.Waiting(busy)
+				if _, named := busy.Foreign(); named {
+					foreign = string(ahead[0].Key)
+				}
+			}
+			reported = true
+		}
+		c.awaitDeletion(ctx, ahead, min(left, c.grant.TTL/3))
+	}
+}
+
+func (c *contender) busy(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout, c.grant.TTL))
+	defer cancel()
+	l, err := read(ctx, c.store, c.Name, c.Limit, 0)
+	if err != nil {
+		return err
+	}
+	l.Holders = slices.DeleteFunc(l.Holders, func(e Entry) bool { return e.Key == c.grant.Key })
+	return &BusyError{l}
+}
+
+// awaitDeletion waits until the entry or one of the keys ahead is deleted, so that a release wakes only the
+// waiters that it can affect.
+func (c *contender) awaitDeletion(ctx context.Context, ahead []*mvccpb.KeyValue, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if len(ahead) == 1 {
+		kv.Await(ctx, c.store, c.grant.Revision, nil, kv.Deletion(c.grant.Key), kv.Deletion(string(ahead[0].Key)))
+		return
+	}
+	keys := map[string]bool{c.grant.Key: true}
+	for _, pair := range ahead {
+		keys[string(pair.Key)] = true
+	}
+	wanted := func(e *mvccpb.Event) bool { return keys[string(e.Kv.Key)] }
+	kv.Await(ctx, c.store, c.grant.Revision, wanted, kv.Changes(c.Name+"/", pb.WatchCreateRequest_NOPUT))
+}

@@ -1,0 +1,80 @@
+package lock
+
+import (
+	"context"
+	"maps"
+	"sync/atomic"
+	"time"
+	"unicode/utf8"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+)
+
+// metricLocksMax limits the locks that have metrics, because each name is a label.
+const metricLocksMax = 100
+
+// Each waiting request has a watch. A host admits one for each memoryPerWaiter of its memory, within these bounds.
+const (
+	memoryPerWaiter                  = 512 << 10
+	waitingLimitMin, waitingLimitMax = 512, 16_384
+)
+
+// Module serves the routes and metrics of locks.
+type Module struct {
+	host    coord.Host
+	locks   atomic.Pointer[[]Lock]
+	waiting chan struct{} // holds a value for each request that may wait
+}
+
+// NewModule registers the metrics with the host.
+func NewModule(host coord.Host) *Module {
+	limit := min(max(host.MemoryBytes/memoryPerWaiter, waitingLimitMin), waitingLimitMax)
+	m := &Module{host: host, waiting: make(chan struct{}, limit)}
+	m.locks.Store(new([]Lock))
+	host.Metrics.GaugesFunc("kvorum_lock_waiters", "Clients that wait for a lock.",
+		func(yield func(float64, ...string)) {
+			for _, l := range *m.locks.Load() {
+				yield(float64(l.Waiting), l.Name)
+			}
+		}, "lock")
+	host.Metrics.GaugesFunc("kvorum_lock_holders", "Clients that hold a lock, by host and command.",
+		func(yield func(float64, ...string)) {
+			holders := map[[3]string]float64{}
+			for _, l := range *m.locks.Load() {
+				for _, h := range l.Holders {
+					holders[[3]string{l.Name, h.Host, h.Command}]++
+				}
+			}
+			for labels, n := range holders {
+				yield(n, labels[:]...)
+			}
+		}, "lock", "host", "command")
+	return m
+}
+
+// admitWait admits a request that may wait for some time. The caller calls done when the request has ended.
+func (m *Module) admitWait(wait time.Duration) (done func(), err error) {
+	if wait == 0 {
+		return func() {}, nil
+	}
+	select {
+	case m.waiting <- struct{}{}:
+		return func() { <-m.waiting }, nil
+	default:
+		return nil, coord.Exceeded("lock-waiters", "%d requests are waiting for locks; "+
+			"retry, use another server, or give this one more memory", cap(m.waiting))
+	}
+}
+
+// Run implements coord.Module.
+func (m *Module) Run(ctx context.Context) {
+	kv.Poll(ctx, m.host, ClientPrefix, func(ctx context.Context) ([]Lock, error) {
+		names, _, err := describedNames(ctx, m.host.Store, metricLocksMax)
+		if err != nil {
+			return nil, err
+		}
+		maps.DeleteFunc(names, func(name string, _ bool) bool { return !utf8.ValidString(name) }) // not a valid label
+		return getAll(ctx, m.host.Store, names)
+	}, func(locks []Lock) { m.locks.Store(&locks) })
+}

@@ -1,0 +1,77 @@
+package machines
+
+import (
+	"maps"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/services"
+)
+
+// A catalog holds the instances of several scopes, by their root.
+type catalog map[string]*services.Catalog
+
+// apply applies an update of the view of a scope.
+func (c catalog) apply(s scope, u view.Update) {
+	if u.Reset {
+		maps.DeleteFunc(c, func(root string, _ *services.Catalog) bool { return s.contains(root + Service + "/") })
+	}
+	for _, e := range u.Events {
+		root := rootOf(string(e.Kv.Key))
+		if c[root] == nil {
+			c[root] = new(services.Catalog)
+			c[root].Apply(view.ResetTo(nil, 0))
+		}
+		moved := &mvccpb.KeyValue{
+			Key: append([]byte(services.Prefix), e.Kv.Key[len(root):]...), Value: e.Kv.Value,
+			Lease: e.Kv.Lease, ModRevision: e.Kv.ModRevision,
+		}
+		c[root].Apply(view.Update{Revision: u.Revision, Events: []*mvccpb.Event{{Type: e.Type, Kv: moved}}})
+	}
+}
+
+// roots returns the roots in order, which puts those of the private copies first.
+func (c catalog) roots() []string { return slices.Sorted(maps.Keys(c)) }
+
+// machines returns each report once (M3). The status of a live machine without an error is Behind.
+func (c catalog) machines() (all []Machine) {
+	listed := map[string]bool{}
+	for _, root := range c.roots() {
+		for _, in := range c[root].Service(Service).Instances {
+			r, ok := reportOf(in)
+			if !ok {
+				continue
+			}
+			m := Machine{Report: r, ID: in.ID, Status: statusOf(in)}
+			isMisplaced := root != services.Prefix && root != Root+r.Folder()
+			if !isMisplaced && !listed[m.identity()] {
+				all, listed[m.identity()] = append(all, m), true
+			}
+		}
+	}
+	return all
+}
+
+func statusOf(in services.Instance) Status {
+	switch in.Status {
+	case services.Drained:
+		return Drained
+	case services.Failing:
+		return Failed
+	case services.Silent:
+		return Silent
+	}
+	return Behind
+}
+
+// Decode returns the reports that some keys contain, each once.
+func Decode(kvs []*mvccpb.KeyValue) (all []Report) {
+	c := catalog{}
+	c.apply(scope{}, view.ResetTo(kvs, 0))
+	for _, m := range c.machines() {
+		all = append(all, m.Report)
+	}
+	return all
+}

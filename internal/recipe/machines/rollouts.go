@@ -1,0 +1,110 @@
+package machines
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/kvorum/kvorum/internal/connect/view"
+)
+
+// Trial is a machine's result for the candidate of a rollout. It remains in the report after the machine has returned
+// to its previous configuration.
+type Trial struct {
+	Rollout int64 // the ID of the rollout; 0 if the machine is not selected by any
+	Round   int
+	Error   string
+	Broken  bool
+}
+
+// The fields for rollouts are stored as tags, and the error of a trial as the note. Earlier versions ignore both.
+const (
+	stagedTag     = "staged"
+	releaseTag    = "release="
+	userTag       = "tag="
+	trialTagShape = "trial=%x,%d,%t"
+)
+
+func (r Report) rolloutTags() (tags []string) {
+	if r.Staged {
+		tags = append(tags, stagedTag)
+	}
+	if r.Release != 0 {
+		tags = append(tags, releaseTag+strconv.FormatInt(r.Release, 10))
+	}
+	if t := r.Trial; t.Rollout != 0 {
+		tags = append(tags, fmt.Sprintf(trialTagShape, t.Rollout, t.Round, t.Broken))
+	}
+	for _, tag := range r.Tags {
+		tags = append(tags, userTag+tag)
+	}
+	return tags
+}
+
+func (r *Report) readRolloutTags(tags []string, note string) {
+	for _, tag := range tags {
+		t := Trial{Error: note}
+		if tag == stagedTag {
+			r.Staged = true
+		} else if name, ok := strings.CutPrefix(tag, userTag); ok {
+			r.Tags = append(r.Tags, name)
+		} else if number, ok := strings.CutPrefix(tag, releaseTag); ok {
+			r.Release, _ = strconv.ParseInt(number, 10, 64) // 0 means unknown
+		} else if _, err := fmt.Sscanf(tag, trialTagShape, &t.Rollout, &t.Round, &t.Broken); err == nil {
+			r.Trial = t
+		}
+	}
+}
+
+// A Roster is a copy of the reports that may steer a rollout of one folder (M4). It is safe for concurrent use.
+type Roster struct {
+	// Immutable.
+	client Client
+	folder string
+	scope  scope
+
+	mu      sync.Mutex
+	catalog catalog
+}
+
+// Roster reads the reports of a folder.
+func (c Client) Roster(ctx context.Context, folder string) (*Roster, error) {
+	limited, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	authenticated, err := authEnabled(limited, c.Store)
+	if err != nil {
+		return nil, err
+	}
+	r := &Roster{client: c, folder: folder, scope: sharedScope, catalog: catalog{}}
+	if authenticated {
+		r.scope = folderScope(folder)
+	}
+	kvs, header, err := view.Read(ctx, c.Store, r.scope.key, r.scope.end, c.Timeout)
+	if err != nil {
+		return nil, err
+	}
+	return r, r.apply(view.ResetTo(kvs, header.Revision))
+}
+
+// Follow keeps the roster current until ctx ends or the user loses the permission.
+func (r *Roster) Follow(ctx context.Context) error {
+	return view.Follow(ctx, r.client.Store,
+		view.Options{Key: r.scope.key, End: r.scope.end, Timeout: r.client.Timeout, Apply: r.apply})
+}
+
+func (r *Roster) apply(u view.Update) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.catalog.apply(r.scope, u)
+	return nil
+}
+
+// Machines returns the reports in the order of their IDs. They are not compared with the store, so none is Current.
+func (r *Roster) Machines() []Machine {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.DeleteFunc(r.catalog.machines(), func(m Machine) bool { return m.Folder() != r.folder })
+}

@@ -1,0 +1,107 @@
+package queue
+
+import (
+	"context"
+	"maps"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/queuelease"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+)
+
+// leases lets the keys of a queue that expire at about the same time share a lease, which saves a grant and a
+// revocation for each job. A lease is granted for a second more than needed, and handed out during that second.
+// A claim is extended by moving it to a newer lease.
+type leases struct {
+	class queuelease.Class
+
+	mu    sync.Mutex
+	byTTL map[int64]*sharedLease
+}
+
+func newLeases(class queuelease.Class) *leases {
+	return &leases{class: class, byTTL: map[int64]*sharedLease{}}
+}
+
+type sharedLease struct {
+	id        int64
+	requested time.Time
+	keys      int
+}
+
+// leaseKeysMax bounds the cost of a put, for which the store checks the user's rights on all keys of the lease.
+const leaseKeysMax = 256
+
+// spentLeasesMax is the number of TTLs for which the last lease is remembered after its second.
+const spentLeasesMax = 64
+
+// get returns a lease that lasts for at least ttl, counted from the call.
+func (l *leases) get(ctx context.Context, s coord.Store, ttl time.Duration) (int64, error) {
+	seconds, called := kv.Seconds(ttl), time.Now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	spent := func(_ int64, s *sharedLease) bool {
+		return called.Sub(s.requested) >= time.Second || s.keys >= leaseKeysMax
+	}
+	shared := l.byTTL[seconds]
+	if shared == nil || spent(seconds, shared) {
+		id, err := l.grant(ctx, s, seconds+1)
+		if coord.Is(err, fault.LeaseQuota) && l.class == queuelease.Worker && shared != nil {
+			// Workers must go on, even with long TTLs. The price is that the other keys of the lease last longer.
+			if renewed, _ := kv.KeepAlive(ctx, s, shared.id); renewed > 0 {
+				id, err = shared.id, nil
+			}
+		}
+		if err != nil {
+			return 0, err
+		}
+		if len(l.byTTL) >= spentLeasesMax {
+			maps.DeleteFunc(l.byTTL, spent)
+		}
+		shared = &sharedLease{id: id, requested: called}
+		l.byTTL[seconds] = shared
+	}
+	shared.keys++
+	return shared.id, nil
+}
+
+func (l *leases) grant(ctx context.Context, s coord.Store, seconds int64) (int64, error) {
+	for {
+		r, err := s.Lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: l.class.ID(rand.Int64()), TTL: seconds})
+		if !coord.Is(err, rpctypes.ErrLeaseExist) {
+			return r.GetID(), err
+		}
+	}
+}
+
+// commit executes the transaction that build returns. It builds it again if a lease has been revoked meanwhile.
+func (l *leases) commit(
+	ctx context.Context, s coord.Store, build func(lease func(ttl time.Duration) int64) *pb.TxnRequest,
+) (*pb.TxnResponse, error) {
+	for again := false; ; again = true {
+		var failed error
+		txn := build(func(ttl time.Duration) (id int64) {
+			if failed == nil {
+				id, failed = l.get(ctx, s, ttl)
+			}
+			return id
+		})
+		if failed != nil {
+			return nil, failed
+		}
+		r, err := s.KV.Txn(ctx, txn)
+		if again || !coord.Is(err, rpctypes.ErrLeaseNotFound) {
+			return r, err
+		}
+		l.mu.Lock()
+		clear(l.byTTL)
+		l.mu.Unlock()
+	}
+}

@@ -1,0 +1,133 @@
+package queue
+
+import (
+	"context"
+	"sync"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+)
+
+// Caller is the identity with which a request uses the store.
+type Caller struct {
+	Store coord.Store
+	Key   string // equal for equal credentials
+}
+
+// call is a request that waits in a line.
+type call struct {
+	Caller
+	ctx  context.Context
+	done chan struct{}
+	err  error // this and the results are set before done is closed
+}
+
+func newCall(ctx context.Context, c Caller) call {
+	return call{Caller: c, ctx: ctx, done: make(chan struct{})}
+}
+
+func (c *call) header() *call { return c }
+
+func (c *call) finish(err error) {
+	c.err = err
+	close(c.done)
+}
+
+type request interface{ header() *call }
+
+// A line combines the concurrent requests of one kind for one queue. One goroutine serves them in rounds, and
+// exists only while there are any. So the requests of a host do not compete for the same keys, and the more of
+// them there are, the more share a transaction.
+type line[R request] struct {
+	// round serves some of the requests, and returns the others. It may wait, but must return when ctx ends:
+	// that happens when the next request arrives.
+	round func(ctx context.Context, requests []R) (rest []R)
+
+	mu struct {
+		sync.Mutex
+		arrived []R
+		running bool
+		wake    context.CancelFunc // cancels the context of the current round
+	}
+}
+
+// do adds a request to the line, and waits for its result.
+func (l *line[R]) do(m *Module, r R) error {
+	l.mu.Lock()
+	if !l.mu.running && !m.start(func() { l.serve(m.ctx) }) {
+		l.mu.Unlock()
+		return errStopping
+	}
+	l.mu.running = true
+	l.mu.arrived = append(l.mu.arrived, r)
+	if l.mu.wake != nil {
+		l.mu.wake()
+	}
+	l.mu.Unlock()
+
+	select {
+	case <-r.header().done:
+		return r.header().err
+	case <-r.header().ctx.Done():
+		return r.header().ctx.Err()
+	}
+}
+
+func (l *line[R]) serve(ctx context.Context) {
+	var requests []R
+	for {
+		untilArrival, wake := context.WithCancel(ctx)
+		l.mu.Lock()
+		requests, l.mu.arrived, l.mu.wake = append(requests, l.mu.arrived...), nil, wake
+		idle := len(requests) == 0
+		l.mu.running = !idle
+		l.mu.Unlock()
+		if idle {
+			wake()
+			return
+		}
+		if ctx.Err() != nil {
+			requests = finishAll(requests, errStopping)
+		}
+		if _, requests = split(requests, func(r R) bool { return r.header().ctx.Err() != nil }); len(requests) > 0 {
+			requests = l.round(untilArrival, requests)
+		}
+		wake()
+	}
+}
+
+// finishAll gives all requests the same result, and returns none.
+func finishAll[R request](requests []R, err error) []R {
+	for _, r := range requests {
+		r.header().finish(err)
+	}
+	return nil
+}
+
+// split returns the requests that are chosen, and the others, both in order.
+func split[R any](requests []R, choose func(R) bool) (chosen, others []R) {
+	for _, r := range requests {
+		if choose(r) {
+			chosen = append(chosen, r)
+		} else {
+			others = append(others, r)
+		}
+	}
+	return chosen, others
+}
+
+// byCaller calls serve for each group of requests with the same credentials, concurrently.
+func byCaller[R request](requests []R, serve func(coord.Store, []R)) {
+	groups := map[string][]R{}
+	for _, r := range requests {
+		groups[r.header().Key] = append(groups[r.header().Key], r)
+	}
+	var calls sync.WaitGroup
+	for _, group := range groups {
+		if len(groups) == 1 {
+			serve(group[0].header().Store, group)
+		} else {
+			calls.Go(func() { serve(group[0].header().Store, group) })
+		}
+	}
+	calls.Wait()
+}

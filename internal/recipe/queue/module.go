@@ -1,0 +1,128 @@
+package queue
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/queuelease"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+)
+
+const (
+	cachedQueuesMax = 10_000
+	metricQueuesMax = 100 // each name is a label
+	warningInterval = time.Hour
+)
+
+var errStopping = coord.Errorf(http.StatusServiceUnavailable, "the server is shutting down")
+
+// Module serves the queues at one member or proxy.
+type Module struct {
+	// Immutable after NewModule.
+	host   coord.Host
+	ctx    context.Context // ends with Run
+	cancel context.CancelFunc
+
+	lines   sync.WaitGroup
+	space   space
+	listing atomic.Pointer[Listing] // for metrics
+
+	mu struct {
+		sync.Mutex
+		queues map[string]*queue
+	}
+}
+
+// queue is what a host remembers of a queue. Dropping it is harmless, even while it is in use.
+type queue struct {
+	keys
+	name   string
+	module *Module
+	reader atomic.Pointer[string] // the last caller whose permission was checked
+
+	producerLeases, workerLeases *leases
+
+	puts  line[*putCall]
+	takes line[*takeCall]
+	acks  line[*ackCall]
+
+	// Owned by the goroutine of takes.
+	cursor int64
+	misses int
+}
+
+// NewModule registers the metrics with the host. The caller must call Run.
+func NewModule(host coord.Host) *Module {
+	m := &Module{host: host}
+	m.ctx, m.cancel = context.WithCancel(context.Background())
+	m.mu.queues = map[string]*queue{}
+	m.listing.Store(&Listing{})
+	host.Metrics.GaugesFunc("kvorum_queue_jobs", "Jobs in a queue, by state.", func(yield func(float64, ...string)) {
+		for _, q := range m.listing.Load().Queues {
+			yield(float64(q.Waiting), q.Name, "waiting")
+			yield(float64(q.Claimed), q.Name, "claimed")
+			yield(float64(q.Delayed), q.Name, "delayed")
+			yield(float64(q.Dead), q.Name, "dead")
+		}
+	}, "queue", "state")
+	host.Metrics.GaugesFunc("kvorum_queue_oldest_job_seconds", "Age of the oldest waiting job of a queue, or 0.",
+		func(yield func(float64, ...string)) {
+			for _, q := range m.listing.Load().Queues {
+				var age time.Duration
+				if q.Oldest != nil {
+					age = max(0, time.Since(*q.Oldest))
+				}
+				yield(age.Seconds(), q.Name)
+			}
+		}, "queue")
+	return m
+}
+
+// Run implements coord.Module.
+func (m *Module) Run(ctx context.Context) {
+	var warned time.Time
+	list := func(ctx context.Context) (Listing, error) { return List(ctx, m.host.Store, metricQueuesMax) }
+	kv.Poll(ctx, m.host, Prefix, list, func(l Listing) {
+		m.listing.Store(&l)
+		if l.Warning != "" && time.Since(warned) > warningInterval {
+			warned = time.Now()
+			m.host.Logger.Warn("queues are filling the store", "reason", l.Warning)
+		}
+	})
+	<-ctx.Done()
+	m.mu.Lock()
+	m.cancel()
+	m.mu.Unlock()
+	m.lines.Wait()
+}
+
+// start runs the goroutine of a line, unless Run has ended.
+func (m *Module) start(serve func()) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.ctx.Err() != nil {
+		return false
+	}
+	m.lines.Go(serve)
+	return true
+}
+
+func (m *Module) queue(name string) *queue {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := m.mu.queues[name]
+	if q == nil {
+		if len(m.mu.queues) >= cachedQueuesMax {
+			clear(m.mu.queues)
+		}
+		q = &queue{keys: keysOf(name), name: name, module: m}
+		q.producerLeases, q.workerLeases = newLeases(queuelease.Producer), newLeases(queuelease.Worker)
+		q.puts.round, q.takes.round, q.acks.round = q.putRound, q.takeRound, q.ackRound
+		m.mu.queues[name] = q
+	}
+	return q
+}

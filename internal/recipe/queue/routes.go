@@ -1,0 +1,323 @@
+package queue
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+)
+
+// The headers of a job that was taken.
+const (
+	HeaderReceipt = "Kvorum-Receipt"
+	HeaderJob     = "Kvorum-Job"
+	HeaderAttempt = "Kvorum-Attempt"
+
+	// HeaderWaited says how long after the client's request the TTL began, at least, in milliseconds.
+	HeaderWaited = "Kvorum-Waited-Ms"
+)
+
+const (
+	waitMax      = time.Hour
+	textBytesMax = 256
+)
+
+// Routes implements coord.Module.
+func (m *Module) Routes() []coord.Route {
+	var (
+		name    = coord.Text("name", "Name of the queue.")
+		receipt = coord.Text("receipt", "The Kvorum-Receipt header of the take response.")
+		job     = coord.Integer("id", "ID of the job.")
+		after   = coord.Integer("after", "The next field of the previous page.")
+
+		reads, writes = needs(grant.Read), needs(grant.ReadWrite)
+	)
+	const (
+		path      = "/api/v1/queues/{name}"
+		ended     = "The claim has expired or ended."
+		noDeadJob = "There is no such dead job."
+	)
+	return coord.Tagged("queues", []coord.Route{
+		{
+			Pattern: "GET /api/v1/queues", Name: "listQueues", Summary: "List the queues",
+			Serve: m.serveList, Returns: Listing{},
+		},
+		{
+			Pattern: "POST " + path, Name: "enqueue", Summary: "Add a job",
+			Parameters: []coord.Parameter{
+				name,
+				coord.Duration("delay", "Time before the job can be taken."),
+				coord.Integer("attempts", "Attempts after which the job is dead; default 5."),
+				coord.Integer("max_length", "Reject it if the queue has this many jobs."),
+				coord.Text("id", "Idempotency key."),
+				coord.Duration("id_ttl", "How long the key is remembered; default 10 minutes."),
+			},
+			RequestHeaders: []coord.Parameter{coord.IdempotencyKey},
+			Body:           coord.RawBody(JobBytesMax),
+			Serve:          named(m.servePut), Needs: writes, Returns: Added{},
+			Statuses: map[int]string{
+				200: "An earlier request with this id or Idempotency-Key has added it.", 201: "The job was added.",
+				413: "The job is larger than 256 KiB.", 429: "The limit queue-length or a quota is reached.",
+				507: "The store is almost full.",
+			},
+		},
+		{
+			Pattern: "GET " + path, Name: "getQueue", Summary: "Read the statistics of a queue",
+			Parameters: []coord.Parameter{name},
+			Serve:      named(serveGet), Needs: reads, Returns: Info{},
+		},
+		{
+			Pattern: "DELETE " + path, Name: "deleteQueue", Summary: "Delete a queue with all its jobs",
+			Parameters: []coord.Parameter{name},
+			Serve:      named(serveDelete), Needs: writes, Returns: Count{},
+			Statuses: map[int]string{404: "There is no such queue."},
+		},
+		{
+			Pattern: "POST " + path + "/take", Name: "take", Summary: "Claim the oldest waiting job",
+			Parameters: []coord.Parameter{
+				name, coord.Duration("ttl", "TTL of the claim; default 30 s."), coord.Wait,
+				coord.Text("worker", "Describes the client."),
+			},
+			Serve: named(m.serveTake), Needs: writes, Returns: []byte{},
+			Headers: []coord.Parameter{
+				coord.Text(HeaderReceipt, "Identifies the claim."),
+				coord.Integer(HeaderJob, "ID of the job."),
+				coord.Integer(HeaderAttempt, "Counts from 1."),
+				coord.Integer(HeaderWaited, "The TTL began no earlier than this long after the request."),
+			},
+			Statuses: map[int]string{200: "The job.", 204: "No job is waiting.", 429: "A quota is reached."},
+		},
+		{
+			Pattern: "GET " + path + "/claims", Name: "listClaims", Summary: "List the claimed jobs",
+			Parameters: []coord.Parameter{name, after},
+			Serve:      named(servePage(Claimed)), Needs: reads, Returns: Page{},
+		},
+		{
+			Pattern: "PUT " + path + "/claims/{receipt}", Name: "renewClaim", Summary: "Renew a claim",
+			Parameters: []coord.Parameter{
+				name, receipt, coord.Duration("ttl", "Defaults to the TTL with which the job was taken."),
+			},
+			Serve: named(m.serveRenew), Urgent: true, Needs: writes, Returns: renewed{},
+			Statuses: map[int]string{410: ended},
+		},
+		{
+			Pattern: "DELETE " + path + "/claims/{receipt}", Name: "acknowledge", Summary: "Acknowledge a job",
+			Parameters: []coord.Parameter{name, receipt},
+			Serve:      named(m.serveAcknowledge), Urgent: true, Needs: writes,
+			Statuses: map[int]string{204: "The job is done.", 410: ended},
+		},
+		{
+			Pattern: "POST " + path + "/claims/{receipt}/release", Name: "releaseJob",
+			Summary: "Release a job after a failure",
+			Parameters: []coord.Parameter{
+				name, receipt,
+				coord.Duration("delay", "Time before the retry; the default doubles with each attempt."),
+				coord.Text("error", "Why the attempt has failed."),
+				coord.Boolean("interrupted",
+					"The job is not at fault: the attempt does not count, and the default delay is 0."),
+			},
+			Serve: named(m.serveRelease), Urgent: true, Needs: writes, Returns: Released{},
+			Statuses: map[int]string{410: ended},
+		},
+		{
+			Pattern: "GET " + path + "/jobs/{id}", Name: "getJob", Summary: "Read the payload of a job",
+			Parameters: []coord.Parameter{name, job},
+			Serve:      named(serveBody), Needs: reads, Returns: []byte{},
+			Statuses: map[int]string{404: "There is no such job."},
+		},
+		{
+			Pattern: "GET " + path + "/dead", Name: "listDead", Summary: "List the dead jobs",
+			Parameters: []coord.Parameter{name, after},
+			Serve:      named(servePage(Dead)), Needs: reads, Returns: Page{},
+		},
+		{
+			Pattern: "DELETE " + path + "/dead", Name: "discardAll", Summary: "Delete all dead jobs",
+			Parameters: []coord.Parameter{name},
+			Serve:      named(serveDead(Discard)), Needs: writes, Returns: Count{},
+		},
+		{
+			Pattern: "DELETE " + path + "/dead/{id}", Name: "discard", Summary: "Delete a dead job",
+			Parameters: []coord.Parameter{name, job},
+			Serve:      named(serveDead(Discard)), Needs: writes, Returns: Count{},
+			Statuses: map[int]string{404: noDeadJob},
+		},
+		{
+			Pattern: "POST " + path + "/retry", Name: "retryAll", Summary: "Retry all dead jobs",
+			Parameters: []coord.Parameter{name},
+			Serve:      named(serveDead(Retry)), Needs: writes, Returns: Count{},
+		},
+		{
+			Pattern: "POST " + path + "/retry/{id}", Name: "retry", Summary: "Retry a dead job",
+			Parameters: []coord.Parameter{name, job},
+			Serve:      named(serveDead(Retry)), Needs: writes, Returns: Count{},
+			Statuses: map[int]string{404: noDeadJob},
+		},
+	})
+}
+
+type serveFunc = func(r *coord.Request, name string) (any, error)
+
+// named returns a handler that passes the name of the queue to serve, if it is valid.
+func named(serve serveFunc) func(*coord.Request) (any, error) {
+	return func(r *coord.Request) (any, error) {
+		if err := CheckName(r.PathValue("name")); err != nil {
+			return nil, err
+		}
+		return serve(r, r.PathValue("name"))
+	}
+}
+
+// Subject returns the keys of a queue.
+func Subject(name string) grant.Subject { return grant.Prefix(PrefixOf(name)).Named("--queue", name) }
+
+func needs(permission string) func(*coord.Request) []grant.Grant {
+	return func(r *coord.Request) []grant.Grant {
+		return []grant.Grant{{Permission: permission, Subject: Subject(r.PathValue("name"))}}
+	}
+}
+
+func callerOf(r *coord.Request) Caller { return Caller{r.Store, r.Caller} }
+
+// clip shortens a text that is only for people, so that it is never a reason to reject a request.
+func clip(text string) string { return strings.ToValidUTF8(text[:min(len(text), textBytesMax)], "") }
+
+// Count is the number of jobs that a request has changed.
+type Count struct {
+	Jobs int64 `json:"jobs"`
+}
+
+func (m *Module) serveList(r *coord.Request) (any, error) {
+	return listVisible(r.Context(), m.host.Store, r.Store, ListMax)
+}
+
+func serveGet(r *coord.Request, name string) (any, error) { return Get(r.Context(), r.Store, name) }
+
+func serveDelete(r *coord.Request, name string) (any, error) {
+	n, err := Delete(r.Context(), r.Store, name)
+	return Count{n}, err
+}
+
+func (m *Module) servePut(r *coord.Request, name string) (any, error) {
+	delay, errDelay := r.Duration("delay", 0, 0, DelayMax)
+	attempts, errAttempts := r.Int("attempts", AttemptsDefault, 1, AttemptsMax)
+	length, errLength := r.Int("max_length", LengthMax, 1, LengthMax)
+	keyTTL, errKeyTTL := r.Duration("id_ttl", KeyTTLDefault, time.Second, DelayMax)
+	if err := cmp.Or(errDelay, errAttempts, errLength, errKeyTTL); err != nil {
+		return nil, err
+	}
+	p := Put{Delay: delay, Attempts: int(attempts), LengthMax: length, Key: r.Params.Get("id"), KeyTTL: keyTTL}
+	if r.Params.Has("id") && (p.Key == "" || len(p.Key) > textBytesMax) {
+		return nil, coord.Invalid("id", "must be 1 to %d bytes long", textBytesMax)
+	}
+	var err error
+	if p.Body, err = r.ReadBody(); err != nil {
+		return nil, err
+	}
+	added, err := m.putOnce(r, name, p)
+	if err != nil || added.Duplicate {
+		return added, err
+	}
+	return coord.JSON(http.StatusCreated, added), nil
+}
+
+func (m *Module) serveTake(r *coord.Request, name string) (any, error) {
+	began := time.Now()
+	ttl, errTTL := r.Duration("ttl", TTLDefault, time.Second, TTLMax)
+	wait, errWait := r.Duration("wait", 0, 0, waitMax)
+	if err := cmp.Or(errTTL, errWait); err != nil {
+		return nil, err
+	}
+	host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for a Unix socket
+	t := Take{TTL: ttl, Wait: wait, Worker: clip(cmp.Or(r.Params.Get("worker"), host))}
+	c, err := m.Take(r.Context(), callerOf(r), name, t)
+	if c == nil {
+		return nil, err
+	}
+	h := r.Writer.Header()
+	h.Set(HeaderReceipt, c.Receipt.String())
+	h.Set(HeaderJob, strconv.FormatInt(c.ID, 10))
+	h.Set(HeaderAttempt, strconv.Itoa(c.Attempts))
+	h.Set(HeaderWaited, strconv.FormatInt(c.Began.Sub(began).Milliseconds(), 10))
+	h.Set("Content-Length", strconv.Itoa(len(c.Body)))
+	return coord.Response{Body: c.Body}, nil
+}
+
+// renewed is the response to the renewal of a claim.
+type renewed struct {
+	TTL int64 `json:"ttl" doc:"In seconds."`
+}
+
+func (m *Module) serveRenew(r *coord.Request, name string) (any, error) {
+	receipt, errReceipt := ParseReceipt(r.PathValue("receipt"))
+	ttl, errTTL := r.Duration("ttl", receipt.TTL(), time.Second, TTLMax)
+	if err := cmp.Or(errReceipt, errTTL); err != nil {
+		return nil, err
+	}
+	return renewed{TTL: kv.Seconds(ttl)}, m.Renew(r.Context(), callerOf(r), name, receipt, ttl)
+}
+
+func (m *Module) serveAcknowledge(r *coord.Request, name string) (any, error) {
+	receipt, err := ParseReceipt(r.PathValue("receipt"))
+	if err != nil {
+		return nil, err
+	}
+	return nil, m.Acknowledge(r.Context(), callerOf(r), name, receipt)
+}
+
+func (m *Module) serveRelease(r *coord.Request, name string) (any, error) {
+	receipt, errReceipt := ParseReceipt(r.PathValue("receipt"))
+	delay, errDelay := r.Duration("delay", BackOff, 0, DelayMax)
+	interrupted, errInterrupted := r.Bool("interrupted")
+	if err := cmp.Or(errReceipt, errDelay, errInterrupted); err != nil {
+		return nil, err
+	}
+	how := Release{Delay: delay, Error: clip(r.Params.Get("error")), Interrupted: interrupted}
+	return m.Release(r.Context(), callerOf(r), name, receipt, how)
+}
+
+// ParseID parses the ID of a job.
+func ParseID(text string) (int64, error) {
+	if id := number([]byte(text)); id != 0 {
+		return id, nil
+	}
+	return 0, coord.Invalid("id", "must be the number of a job")
+}
+
+func serveBody(r *coord.Request, name string) (any, error) {
+	id, err := ParseID(r.PathValue("id"))
+	if err != nil {
+		return nil, err
+	}
+	bytes, err := Body(r.Context(), r.Store, name, id)
+	return coord.Response{Body: bytes}, err
+}
+
+func servePage(read func(context.Context, coord.Store, string, int64) (Page, error)) serveFunc {
+	return func(r *coord.Request, name string) (any, error) {
+		after, err := r.Int("after", 0, 0, idEnd-1)
+		if err != nil {
+			return nil, err
+		}
+		return read(r.Context(), r.Store, name, after)
+	}
+}
+
+func serveDead(change func(context.Context, coord.Store, string, int64) (int64, error)) serveFunc {
+	return func(r *coord.Request, name string) (_ any, err error) {
+		id := int64(All)
+		if text := r.PathValue("id"); text != "" {
+			if id, err = ParseID(text); err != nil {
+				return nil, err
+			}
+		}
+		n, err := change(r.Context(), r.Store, name, id)
+		return Count{n}, err
+	}
+}

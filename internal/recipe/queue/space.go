@@ -1,0 +1,78 @@
+package queue
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+)
+
+// Each job stays in the history of the store until that is compacted, which by default is never. A full store
+// would reject the writes of all its other users too, so queues stop earlier.
+const (
+	warnPercent   = 50 // percentage of the store's quota
+	rejectPercent = 80
+
+	// uncompactedJobsMax is the number of jobs from which a store that was never compacted causes a warning.
+	uncompactedJobsMax = 10_000
+)
+
+const compactAdvice = "finished jobs stay in the history until it is compacted; " +
+	"start the members with --auto-compaction-retention=1h, or with a larger --quota-backend-bytes"
+
+// usage is the size of the store and its quota, both 0 if they are unknown.
+type usage struct{ used, quota int64 }
+
+func usageOf(ctx context.Context, s coord.Store) usage {
+	r, _ := pb.NewMaintenanceClient(s.Conn).Status(ctx, &pb.StatusRequest{})
+	return usage{r.GetDbSize(), r.GetDbSizeQuota()}
+}
+
+func (u usage) reaches(percent int64) bool { return u.quota > 0 && u.used >= u.quota/100*percent }
+
+func (u usage) String() string {
+	return fmt.Sprintf("the store uses %s of its quota of %s",
+		humanize.IBytes(uint64(u.used)), humanize.IBytes(uint64(u.quota)))
+}
+
+// space caches the usage for puts.
+type space struct {
+	mu    sync.Mutex
+	usage usage
+	read  time.Time
+}
+
+// check returns an error if the store is too full for more jobs.
+func (p *space) check(ctx context.Context, s coord.Store) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.read) > 100*time.Millisecond {
+		p.usage, p.read = usageOf(ctx, s), time.Now()
+	}
+	if !p.usage.reaches(rejectPercent) {
+		return nil
+	}
+	return coord.Errorf(http.StatusInsufficientStorage, "%v, and queues accept no jobs above %d %%: %s",
+		p.usage, rejectPercent, compactAdvice)
+}
+
+// warning returns a text if queues that have had a number of jobs are going to fill the store.
+func warning(ctx context.Context, s coord.Store, k keys, jobs int64) string {
+	if u := usageOf(ctx, s); u.reaches(warnPercent) {
+		return fmt.Sprintf("%v, and queues accept no jobs above %d %%: %s", u, rejectPercent, compactAdvice)
+	}
+	if jobs < uncompactedJobsMax {
+		return ""
+	}
+	_, err := s.KV.Range(ctx, &pb.RangeRequest{Key: []byte(k.last()), Revision: 1})
+	if err != nil { // usually because the revision is compacted
+		return ""
+	}
+	return fmt.Sprintf("the store has never been compacted, and queues have had %d jobs: %s", jobs, compactAdvice)
+}

@@ -1,0 +1,338 @@
+// Package registrar keeps an instance of a service registered, for the command register and for client.Register.
+package registrar
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/lock"
+	"github.com/kvorum/kvorum/internal/recipe/services"
+)
+
+// retryInterval is the time between attempts while the store is unavailable.
+const retryInterval = 500 * time.Millisecond
+
+// Monitor checks an instance until ctx ends, and reports its health.
+type Monitor func(ctx context.Context, report func(error))
+
+// Options configures an Agent. Registration and Logf are required.
+type Options struct {
+	Registration services.Registration // see Prepare
+	Logf         func(format string, args ...any)
+
+	// MonitorOf returns the monitor for the complete address, or nil. An instance with a monitor gets no traffic before
+	// the first report.
+	MonitorOf func(addr string) Monitor
+
+	// Note is called for each heartbeat. Unless its result is empty, it replaces the note of the registration.
+	Note func() string
+
+	// KeepTrying retries a rejected registration unless that was the very first attempt.
+	KeepTrying bool
+}
+
+// An Agent keeps the store informed about one instance. Checks, the election and two watches each have a
+// goroutine that updates the agent and wakes the heartbeat, which alone writes the keys.
+type Agent struct {
+	// Immutable after Start.
+	conn     *cluster.Conn
+	options  Options
+	stop     func()        // ends all goroutines and waits for them; may be called repeatedly
+	wake     chan struct{} // capacity 1: a heartbeat is due
+	reelect  chan struct{} // capacity 1: eligible may have changed
+	rejected chan error    // capacity 1: the store has rejected the first registration
+
+	tried     context.Context // ends when an attempt to register has ended without a rejection
+	markTried context.CancelFunc
+
+	mu struct {
+		sync.Mutex
+		base     *services.Registration // nil until the address is known
+		failing  string
+		stopping bool
+		status   services.Status // according to the last heartbeat
+		offered  bool            // a heartbeat that may have given it traffic has had no response
+		routed   time.Time       // when it last got traffic
+		held     *lock.Held      // the election's lock; nil unless the instance leads
+	}
+}
+
+// Start starts an agent. The caller must call Finish or Stop.
+func Start(conn *cluster.Conn, o Options) *Agent {
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	a := &Agent{
+		conn: conn, options: o, stop: func() { cancel(); wg.Wait() },
+		wake: make(chan struct{}, 1), reelect: make(chan struct{}, 1), rejected: make(chan error, 1),
+	}
+	a.tried, a.markTried = context.WithCancel(context.Background())
+	wg.Go(func() {
+		r, ok := a.complete(ctx)
+		if !ok {
+			return
+		}
+		if _, err := netip.ParseAddrPort(r.Addr); err != nil && r.Addr != "" {
+			a.Logf("the address is a host name, so DNS has only SRV records for this instance")
+		}
+		var monitor Monitor
+		if o.MonitorOf != nil {
+			monitor = o.MonitorOf(r.Addr)
+		}
+		a.update(func() {
+			a.mu.base = &r
+			if monitor != nil {
+				a.mu.failing = "starting"
+			}
+		})
+		if monitor != nil {
+			wg.Go(func() { monitor(ctx, a.SetHealth) })
+		}
+		if r.Leader {
+			wg.Go(func() { a.campaign(ctx, r) })
+		}
+		wg.Go(func() { a.follow(ctx, r, services.MarkKey(r.Service, r.ID)) })
+		wg.Go(func() { a.follow(ctx, r, services.RecordKey(r.Service, r.ID)) })
+		a.beat(ctx)
+	})
+	return a
+}
+
+// Logf logs a message about the instance.
+func (a *Agent) Logf(format string, args ...any) {
+	r := &a.options.Registration
+	a.options.Logf("%s/%s: "+format, append([]any{r.Service, r.ID}, args...)...)
+}
+
+// Stop ends the heartbeats, and leaves the registration to expire. It may be called repeatedly.
+func (a *Agent) Stop() { a.stop() }
+
+// Finish ends the heartbeats and removes the instance. With a failure, the instance stays listed with that reason until
+// its record expires.
+func (a *Agent) Finish(failure string) (err error) {
+	a.stop()
+	ctx, cancel := context.WithTimeout(context.Background(), a.conn.Timeout)
+	defer cancel()
+	r, ok := a.Registration()
+	if ok && failure == "" {
+		_, err = services.Deregister(ctx, a.conn.Store, &r)
+	} else if ok {
+		r.Failing = services.Line(failure)
+		_, err = services.Heartbeat(ctx, a.conn.Store, &r)
+	}
+	a.resign(ctx)
+	return err
+}
+
+// update changes the agent, and causes a heartbeat.
+func (a *Agent) update(change func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	change()
+	wake.Up(a.wake)
+	wake.Up(a.reelect)
+}
+
+// SetHealth takes the instance out of traffic, or returns it if err is nil.
+func (a *Agent) SetHealth(err error) {
+	a.update(func() {
+		a.mu.failing = ""
+		if err != nil {
+			a.mu.failing = cmp.Or(services.Line(err.Error()), "unhealthy")
+		}
+	})
+}
+
+// Withdraw takes the instance out of traffic for good. The channel delivers when its clients have had time to notice.
+func (a *Agent) Withdraw(wait time.Duration) <-chan time.Time {
+	a.update(func() {
+		a.mu.stopping = true
+		if time.Since(a.mu.routed) > wait && a.mu.status != services.Passing && !a.mu.offered {
+			wait = 0
+		}
+	})
+	if wait > 0 {
+		a.Logf("stopping the command in %v", wait)
+	}
+	return time.After(wait)
+}
+
+// Rejected delivers the error with which the store has rejected the first registration. The heartbeats have then ended.
+func (a *Agent) Rejected() <-chan error { return a.rejected }
+
+// AwaitFirstAttempt returns the rejection of the first registration, if any. An outage is not a rejection.
+func (a *Agent) AwaitFirstAttempt(ctx context.Context) error {
+	select {
+	case err := <-a.rejected:
+		return err
+	case <-a.tried.Done():
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Registration returns the next heartbeat, or false if the address is not known yet.
+func (a *Agent) Registration() (services.Registration, bool) {
+	var note string
+	if a.options.Note != nil {
+		note = a.options.Note()
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.mu.base == nil {
+		return services.Registration{}, false
+	}
+	r := *a.mu.base
+	r.Failing = a.mu.failing
+	if a.mu.stopping {
+		r.Failing = services.Stopping
+	}
+	if a.mu.held != nil {
+		r.LeaderLease = a.mu.held.Lease
+	}
+	if note != "" {
+		r.Note = note
+	}
+	available := r.Failing == "" && (!r.Leader || a.mu.held != nil)
+	a.mu.offered = a.mu.offered || available
+	return r, true
+}
+
+// beat sends heartbeats until ctx ends: three in each TTL, and one after each change.
+func (a *Agent) beat(ctx context.Context) {
+	var registered bool
+	var logged string
+	for {
+		r, _ := a.Registration()
+		interval := r.TTL / 3
+		// Two hung members must leave time to try a third before the lease ends.
+		attempt, cancel := context.WithTimeout(ctx, min(a.conn.Timeout, max(r.TTL/4, time.Second)))
+		result, err := services.Heartbeat(attempt, a.conn.Store, &r)
+		cancel()
+		if ctx.Err() != nil {
+			return
+		}
+		var line string
+		switch {
+		case err == nil:
+			registered, line = true, describe(r, result.Status)
+			a.setStatus(result.Status)
+		case services.InUse(err):
+			registered, line = true, "not registered until the ID is free: "+err.Error()
+			a.setStatus("")
+		case !permanent(err):
+			interval, line = retryInterval, "the cluster is unavailable; retrying"
+		case registered, a.retriesRejection():
+			line = "the heartbeat was rejected; retrying: " + err.Error()
+		default:
+			a.rejected <- err
+			return
+		}
+		a.markTried()
+		if result.Replaced != "" {
+			logged = ""
+			a.Logf("replaced the registration of another process with this ID (%s); "+
+				"if that process still runs, give each its own --id", result.Replaced)
+		}
+		if line != logged {
+			logged = line
+			if err != nil && !permanent(err) {
+				line += ": " + status.Convert(err).Message()
+			}
+			a.Logf("%s", line)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-a.wake:
+		case <-time.After(interval):
+		}
+	}
+}
+
+func (a *Agent) retriesRejection() bool { return a.options.KeepTrying && a.tried.Err() != nil }
+
+func (a *Agent) setStatus(status services.Status) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.mu.status == services.Passing || (a.mu.offered && status == services.Failing) {
+		a.mu.routed = time.Now()
+	}
+	a.mu.status, a.mu.offered = status, false
+	wake.Up(a.reelect)
+}
+
+// permanent reports whether retrying cannot help.
+func permanent(err error) bool { return coord.Denied(err) || errors.As(err, new(*coord.Error)) }
+
+func describe(r services.Registration, status services.Status) string {
+	switch {
+	case status == services.Failing:
+		return "out of traffic: " + r.Failing
+	case status == services.Passing && r.Addr != "":
+		return "passing at " + r.Addr
+	}
+	return string(status)
+}
+
+// follow causes a heartbeat when another process changes a key of the instance, and after each outage.
+func (a *Agent) follow(ctx context.Context, r services.Registration, key string) {
+	byOther := func(e *mvccpb.Event) bool { return !r.Claim.Granted(e.Kv.Lease) }
+	// Heartbeats read the key too, and report the errors.
+	_ = view.Follow(ctx, a.conn.Store, view.Options{
+		Key: key, ProbeInterval: r.TTL,
+		Apply: func(u view.Update) error {
+			if u.Reset || slices.ContainsFunc(u.Events, byOther) {
+				wake.Up(a.wake)
+			}
+			return nil
+		},
+	})
+}
+
+// complete returns the registration with the host of its address. It returns false if ctx ends first, or if the
+// store rejects the user.
+func (a *Agent) complete(ctx context.Context) (services.Registration, bool) {
+	r := a.options.Registration
+	if !strings.HasPrefix(r.Addr, ":") {
+		return withHost(r, ""), true
+	}
+	var retry failover.Backoff
+	for logged := false; ; logged = true {
+		attempt, cancel := context.WithTimeout(ctx, a.conn.Timeout)
+		list, err := pb.NewClusterClient(a.conn.Store.Conn).MemberList(attempt, &pb.MemberListRequest{})
+		cancel()
+		switch {
+		case err == nil:
+			return withHost(r, localAddress(ctx, list.Members).String()), true
+		case permanent(err) && !a.retriesRejection():
+			a.rejected <- err
+			return r, false
+		case ctx.Err() != nil:
+			return r, false
+		case permanent(err):
+			a.Logf("the registration was rejected; retrying: %v", err)
+			pause.For(ctx, r.TTL)
+		case !logged:
+			a.Logf("the cluster is unavailable; retrying: %s", status.Convert(err).Message())
+		}
+		a.markTried()
+		retry.Wait(ctx)
+	}
+}

@@ -1,0 +1,255 @@
+package release
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
+)
+
+// History is the retained releases of a folder.
+type History struct {
+	Current    int64     `json:"current" doc:"0: none."`
+	Unfinished bool      `json:"unfinished" doc:"The folder contains only a part of the current release."`
+	Releases   []Release `json:"releases" doc:"Newest first."`
+}
+
+// A log is the records of a folder and its state, at one revision.
+type log struct {
+	state
+	records map[int64]record
+}
+
+func (f Folder) readLog(ctx context.Context) (l log, err error) {
+	if err := CheckFolder(f.Prefix); err != nil {
+		return l, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
+	defer cancel()
+	results, revision, err := kv.Read(ctx, f.Store,
+		kv.Range(kv.Prefix(f.key(stateKeys))), kv.Range(kv.Prefix(f.key(logKeys))))
+	if err != nil {
+		return l, err
+	}
+	if l.state, err = stateOf(results[0].Kvs, revision); err != nil {
+		return l, err
+	}
+	l.records = map[int64]record{}
+	for _, pair := range results[1].Kvs {
+		var r record
+		if err := decode(pair, &r); err != nil {
+			return l, err
+		}
+		hasPublisher := l.rollout != nil && l.rollout.Release == r.Number
+		if r.Status == Running && !hasPublisher {
+			r.Status, r.Reason = Interrupted, "its publisher stopped responding, so the candidate was withdrawn"
+		}
+		l.records[r.Number] = r
+	}
+	return l, nil
+}
+
+// numbers returns the numbers of the records, newest first.
+func (l log) numbers() []int64 {
+	numbers := slices.Sorted(maps.Keys(l.records))
+	slices.Reverse(numbers)
+	return numbers
+}
+
+func (l log) find(number int64) (record, error) {
+	r, ok := l.records[number]
+	if !ok {
+		return r, coord.Errorf(http.StatusNotFound,
+			"the folder has no release %d: it never existed, was deleted, or is older than the %d that are retained", number, Retained)
+	}
+	return r, nil
+}
+
+// List returns the retained releases.
+func (f Folder) List(ctx context.Context) (History, error) {
+	l, err := f.readLog(ctx)
+	h := History{Current: l.Current, Unfinished: len(l.Unwritten) > 0, Releases: []Release{}}
+	for _, number := range l.numbers() {
+		h.Releases = append(h.Releases, l.records[number].Release)
+	}
+	return h, err
+}
+
+// Get returns a release, and its values by name.
+func (f Folder) Get(ctx context.Context, number int64) (Release, map[string][]byte, error) {
+	l, err := f.readLog(ctx)
+	if err != nil {
+		return Release{}, nil, err
+	}
+	r, err := l.find(number)
+	if err != nil {
+		return Release{}, nil, err
+	}
+	values, err := f.loadValues(ctx, blobs{}, r.Pages)
+	return r.Release, values, err
+}
+
+// Live stands for the present content of the folder in Diff.
+const Live = -1
+
+// Difference is a key whose values differ. A value is nil if the key does not exist.
+type Difference struct {
+	Name     string
+	From, To []byte
+}
+
+// Diff compares two releases. The number 0 stands for an empty folder.
+func (f Folder) Diff(ctx context.Context, from, to int64) (differences []Difference, err error) {
+	l, err := f.readLog(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all := blobs{}
+	manifestOf := func(number int64) (manifest, error) {
+		if number == Live {
+			kvs, _, err := f.read(ctx, f.Prefix)
+			return all.addFolder(f.Prefix, kvs), err
+		}
+		r, err := l.find(number)
+		if err != nil && number != 0 {
+			return nil, err
+		}
+		return f.loadManifest(ctx, all, r.Pages)
+	}
+	before, err := manifestOf(from)
+	if err != nil {
+		return nil, err
+	}
+	after, err := manifestOf(to)
+	if err != nil {
+		return nil, err
+	}
+	names := differing(before, after)
+	var wanted []blob
+	for _, name := range names {
+		wanted = append(wanted, before[name], after[name])
+	}
+	if err := f.load(ctx, all, wanted); err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		differences = append(differences, Difference{name, all[before[name]], all[after[name]]})
+	}
+	return differences, nil
+}
+
+// A baseline is a folder compared with its current release.
+type baseline struct {
+	log
+	kvs   []*mvccpb.KeyValue
+	blobs blobs
+
+	live    manifest // the content of the folder
+	current manifest // the content of the current release
+	edited  manifest // current with the edits made outside a release; equal to live unless a write is unfinished
+}
+
+func (f Folder) readBaseline(ctx context.Context) (b baseline, err error) {
+	if b.log, err = f.readLog(ctx); err != nil {
+		return b, err
+	}
+	if b.kvs, _, err = f.read(ctx, f.Prefix); err != nil {
+		return b, err
+	}
+	b.blobs = blobs{}
+	b.live = b.blobs.addFolder(f.Prefix, b.kvs)
+	b.edited = maps.Clone(b.live)
+	if b.current, err = f.loadManifest(ctx, b.blobs, b.records[b.Current].Pages); err != nil || len(b.Unwritten) == 0 {
+		return b, err
+	}
+	previous, err := f.loadManifest(ctx, b.blobs, b.records[b.records[b.Current].Previous].Pages)
+	for _, name := range differing(previous, b.current) {
+		if b.live[name] == previous[name] {
+			b.edited.set(name, b.current[name])
+		}
+	}
+	return b, err
+}
+
+func (b baseline) drift() []string { return differing(b.current, b.edited) }
+
+// Drift returns the names of the keys that were edited since the current release, if there is one.
+func (f Folder) Drift(ctx context.Context) ([]string, error) {
+	b, err := f.readBaseline(ctx)
+	if err != nil || b.Current == 0 {
+		return nil, err
+	}
+	return b.drift(), nil
+}
+
+// PlanRollback proposes to give the folder the content of a release. The number 0 selects the predecessor of the
+// current release. It is rejected after edits outside a release, because the user may mean to undo only those.
+func (f Folder) PlanRollback(ctx context.Context, number int64) (p Proposal, err error) {
+	b, err := f.readBaseline(ctx)
+	if err != nil {
+		return p, err
+	}
+	if b.rollout != nil {
+		return p, f.errBusy(b.state)
+	}
+	if number == 0 {
+		if number, err = b.rollbackTarget(); err != nil {
+			return p, err
+		}
+	}
+	r, err := b.find(number)
+	if err != nil {
+		return p, err
+	}
+	if r.Status != Released && r.Status != Drift {
+		return p, conflictf("release %d was never promoted: its status is %s", number, r.Status)
+	}
+	values, err := f.loadValues(ctx, b.blobs, r.Pages)
+	if err != nil {
+		return p, err
+	}
+	changes, err := f.planContent(b.kvs, values)
+	return Proposal{
+		Changes: changes, Revision: b.revision, Restores: number,
+		Message: fmt.Sprintf("Roll back to release %d", number),
+	}, err
+}
+
+// planContent returns the changes that replace the keys of the folder with values.
+func (f Folder) planContent(kvs []*mvccpb.KeyValue, values map[string][]byte) ([]plan.Change, error) {
+	stored := make([]plan.Key, len(kvs))
+	for i, pair := range kvs {
+		stored[i] = plan.Key{Name: string(pair.Key), Value: pair.Value, Revision: pair.ModRevision, Lease: pair.Lease}
+	}
+	target := plan.Target{Folder: plan.Folder{Prefix: f.Prefix, Keys: plan.List(stored)}}
+	planned, err := plan.Apply(folder.Document{Folder: folder.Of(values)}, target, plan.ApplyOptions{Prune: true})
+	return planned.Changes, err
+}
+
+func (b baseline) rollbackTarget() (int64, error) {
+	previous, drift := b.records[b.Current].Previous, b.drift()
+	switch {
+	case b.Current != 0 && len(drift) > 0:
+		choices := fmt.Sprintf("%d undoes only the edits", b.Current)
+		if previous != 0 {
+			choices += fmt.Sprintf(", and %d also undoes that release", previous)
+		}
+		return 0, conflictf("keys such as %.200q were edited after release %d, so name the release to restore: %s",
+			drift[0], b.Current, choices)
+	case previous == 0:
+		return 0, coord.Errorf(http.StatusNotFound, "the folder has no earlier release")
+	}
+	return previous, nil
+}
+
+func conflictf(format string, args ...any) error {
+	return coord.Errorf(http.StatusConflict, format, args...)
+}

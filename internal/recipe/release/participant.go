@@ -1,0 +1,205 @@
+package release
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/recipe/services"
+)
+
+// HealthInterval is the time between the health checks of a machine that has a candidate.
+const HealthInterval = time.Second
+
+// deniedInterval is the time between attempts to follow releases that the user may not read.
+const deniedInterval = time.Minute
+
+// stateProbeInterval is the time between the checks of the state's watch. They can be rarer than those of the folder,
+// because Select reads the state if it is behind.
+const stateProbeInterval = 5 * time.Second
+
+// An assignment is what the state of a folder means for one machine.
+type assignment struct {
+	Release int64
+	rollout int64 // 0 unless Release is a candidate
+	round   int
+}
+
+// IsCandidate reports whether the release is still being rolled out.
+func (a assignment) IsCandidate() bool { return a.rollout != 0 }
+
+// assign returns the assignment of a machine, and the pages of the changes that it must lay over the folder.
+func (s state) assign(machine string) (assignment, []blob) {
+	if r := s.rollout; r != nil && contains(r.Machines, services.Line(machine)) {
+		return assignment{r.Release, r.ID, r.Round}, r.Changes
+	}
+	return assignment{Release: s.Current}, s.Unwritten
+}
+
+// trial returns the result of an assignment, which is zero unless that is a candidate.
+func (a assignment) trial(err error, broken bool) machines.Trial {
+	t := machines.Trial{Rollout: a.rollout, Round: a.round}
+	if err != nil && a.IsCandidate() {
+		t.Error, t.Broken = cmp.Or(services.Line(err.Error()), "unknown error"), broken
+	}
+	return t
+}
+
+// A Selection is the configuration that a machine must use, relative to its copy of the folder.
+type Selection struct {
+	assignment
+	Changes map[string][]byte // by name; nil deletes a key. It is shared, and must not be modified
+}
+
+// ErrStale means that a copy of the folder is too old to be used. It may contain a part of a release.
+var ErrStale = errors.New("the copy of the folder is older than its current release")
+
+// A Participant lets one target of a machine take part in the releases of a folder. The caller keeps a copy of the
+// folder, and runs Watch. After each change of either, it calls Select, applies the result, and calls Record.
+type Participant struct {
+	// Immutable.
+	folder  Folder
+	machine string
+
+	// Owned by the caller of Select and Record.
+	trial   machines.Trial
+	pages   []blob // the pages from which changes was loaded
+	changes map[string][]byte
+
+	mu struct {
+		sync.Mutex
+		state  state // its revision is 0 until it has been read
+		denied bool
+	}
+}
+
+// Participant returns the participant for a machine with a name. If the folder cannot have releases, the
+// machine follows the folder alone.
+func (f Folder) Participant(machine string) *Participant {
+	p := &Participant{folder: f, machine: machine}
+	p.mu.denied = CheckFolder(f.Prefix) != nil
+	return p
+}
+
+// Watch calls changed whenever Select may have another result, until ctx ends. While the user may not read the
+// releases, the machine follows the folder alone; denied is called when that begins.
+func (p *Participant) Watch(ctx context.Context, changed func(), denied func(error)) {
+	if CheckFolder(p.folder.Prefix) != nil {
+		return
+	}
+	var s state
+	wasDenied := false
+	o := view.Options{Timeout: p.folder.Timeout, ProbeInterval: stateProbeInterval}
+	o.Key, o.End = view.Prefix(p.folder.key(stateKeys))
+	o.Apply = func(u view.Update) error {
+		before, _ := s.assign(p.machine)
+		headBefore := s.headRevision
+		if u.Reset {
+			s = state{}
+		}
+		for _, e := range u.Events {
+			if err := s.apply(e); err != nil {
+				return err
+			}
+		}
+		s.revision, wasDenied = u.Revision, false
+		p.set(s, u.Reset, false)
+		if after, _ := s.assign(p.machine); u.Reset || after != before || s.headRevision != headBefore {
+			changed()
+		}
+		return nil
+	}
+	for {
+		err := view.Follow(ctx, p.folder.Store, o)
+		if ctx.Err() != nil {
+			return
+		}
+		p.set(state{}, true, isDenial(err)) // Select reports any other error
+		if isDenial(err) && !wasDenied {
+			wasDenied = true
+			denied(err)
+		}
+		if s.revision != 0 {
+			s = state{}
+			changed()
+		}
+		pause.For(ctx, deniedInterval)
+	}
+}
+
+func isDenial(err error) bool { return coord.Is(err, rpctypes.ErrPermissionDenied) }
+
+// set stores a state unless a newer one is known. After a reset, revisions are not comparable.
+func (p *Participant) set(s state, reset, denied bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if reset || s.revision >= p.mu.state.revision {
+		p.mu.state, p.mu.denied = s, denied
+	}
+}
+
+func (p *Participant) get() (s state, denied bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.state, p.mu.denied
+}
+
+// Select returns the selection for a copy of the folder that last changed at one revision, and is known to be current
+// at the revision asOf. After ErrStale or a transient error, the caller must retry.
+//
+// The copy and the state advance independently. They fit together (R2) if the state is at least as new as the last
+// change of the copy, and the copy is at least as new as the last change of the head. Returning from a failed candidate
+// therefore needs no request, and works while the cluster has no leader.
+func (p *Participant) Select(ctx context.Context, changed, asOf int64) (Selection, error) {
+	s, denied := p.get()
+	if !denied && s.revision < changed {
+		var err error
+		if s, err = p.folder.readState(ctx); err != nil && !isDenial(err) {
+			return Selection{}, err
+		}
+		p.set(s, isDenial(err), isDenial(err))
+	}
+	if asOf < s.headRevision {
+		return Selection{}, ErrStale
+	}
+	if s.rolloutID() != p.trial.Rollout {
+		p.trial = machines.Trial{}
+	}
+	if p.trial.Error != "" {
+		s.rollout = nil
+	}
+	a, pages := s.assign(p.machine)
+	if !slices.Equal(pages, p.pages) {
+		changes, err := p.folder.loadValues(ctx, blobs{}, pages)
+		if errors.Is(err, errMissing) && p.folder.hasMovedOn(ctx, s) {
+			err = ErrStale
+		}
+		if err != nil {
+			return Selection{assignment: a}, err
+		}
+		p.pages, p.changes = pages, changes
+	}
+	return Selection{a, p.changes}, nil
+}
+
+// Record adds the result of applying a selection to a report. If a candidate has failed, the caller must call Select
+// again at once, which returns the previous configuration.
+func (p *Participant) Record(r *machines.Report, s Selection, err error, broken bool) {
+	if s.IsCandidate() {
+		p.trial = s.trial(err, broken)
+	}
+	if err == nil {
+		r.Release = s.Release
+	}
+	_, denied := p.get()
+	r.Staged, r.Trial = !denied, p.trial
+}

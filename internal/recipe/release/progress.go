@@ -1,0 +1,112 @@
+package release
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+)
+
+// Progress is the state of a rollout.
+type Progress struct {
+	Release   int64          `json:"release"`
+	Stages    []string       `json:"stages"`
+	Stage     int            `json:"stage" doc:"Counted from 1."`
+	Observing bool           `json:"observing" doc:"All selected machines have applied the candidate."`
+	Machines  []MachineState `json:"machines"`
+}
+
+// MachineState is what a rollout has done to one target of a machine.
+type MachineState struct {
+	Machine  string           `json:"machine"`
+	Target   string           `json:"target"`
+	Selected bool             `json:"selected"`
+	Outcome  machines.Outcome `json:"outcome" enum:"applied,rejected,broken,pending"`
+	Release  int64            `json:"release" doc:"The last release or candidate that it has applied; 0: none."`
+	Error    string           `json:"error,omitempty"`
+
+	confirmed bool // it has applied the candidate, and said so in the current round
+}
+
+// Count returns how many of the selected targets have applied the candidate.
+func (p Progress) Count() (applied, selected int) {
+	for _, m := range p.Machines {
+		if m.Selected {
+			selected++
+		}
+		if m.Outcome == machines.Applied {
+			applied++
+		}
+	}
+	return applied, selected
+}
+
+// IsConfirmed reports whether all selected targets have responded to the latest round.
+func (p Progress) IsConfirmed() bool { return !slices.ContainsFunc(p.Machines, MachineState.isLate) }
+
+func (m MachineState) isLate() bool { return m.Selected && !m.confirmed }
+
+// RolloutError reports a candidate that was withdrawn before it was written to the folder.
+type RolloutError struct {
+	Release  Release
+	Progress Progress // the state when the rollout ended
+}
+
+func (e *RolloutError) Error() string {
+	return fmt.Sprintf("release %d was rolled back in stage %d of %d: %s",
+		e.Release.Number, e.Progress.Stage, len(e.Progress.Stages), e.Release.Reason)
+}
+
+// Rollout returns the running rollout, or nil.
+func (f Folder) Rollout(ctx context.Context) (*Progress, error) {
+	s, err := f.readState(ctx)
+	if err != nil || s.rollout == nil {
+		return nil, err
+	}
+	roster, err := f.roster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p := s.rollout.progress(roster.Machines())
+	return &p, nil
+}
+
+func (f Folder) roster(ctx context.Context) (*machines.Roster, error) {
+	return machines.Client{Store: f.Store, Timeout: f.Timeout}.Roster(ctx, f.Prefix)
+}
+
+func (r *rollout) progress(all []machines.Machine) Progress {
+	p := Progress{Release: r.Release, Stages: r.Stages, Stage: r.Stage, Machines: []MachineState{}}
+	for _, m := range all {
+		if m.Status != machines.Drained {
+			p.Machines = append(p.Machines, r.stateOf(m))
+		}
+	}
+	slices.SortFunc(p.Machines, func(a, b MachineState) int {
+		return cmp.Or(cmp.Compare(a.Machine, b.Machine), cmp.Compare(a.Target, b.Target))
+	})
+	applied, selected := p.Count()
+	p.Observing = applied == selected
+	return p
+}
+
+func (r *rollout) stateOf(m machines.Machine) MachineState {
+	s := MachineState{
+		Machine: m.Machine, Target: m.Target, Release: m.Release, Outcome: machines.Pending,
+		Selected: m.Staged && contains(r.Machines, m.Machine),
+	}
+	hasTried := s.Selected && m.Trial.Rollout == r.ID
+	switch {
+	case hasTried && m.Trial.Broken:
+		s.Outcome, s.Error = machines.Broken, m.Trial.Error
+	case hasTried && m.Trial.Error != "":
+		s.Outcome, s.Error = machines.Rejected, m.Trial.Error
+	case m.Status == machines.Silent:
+		s.Error = "it has stopped reporting"
+	case hasTried:
+		s.Outcome, s.confirmed = machines.Applied, m.Trial.Round == r.Round
+	}
+	return s
+}

@@ -1,0 +1,303 @@
+package release
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/format/reserve"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
+	"github.com/kvorum/kvorum/internal/recipe/services"
+)
+
+// Proposal is a release to publish.
+type Proposal struct {
+	Changes         []plan.Change
+	Revision        int64 // the revision at which the changes were planned
+	Author, Message string
+	Restores        int64 // set by PlanRollback
+
+	Stages   []Stage        // none: the folder is written at once
+	Limit    time.Duration  // how long the machines of a stage may take to confirm the candidate
+	Progress func(Progress) // if not nil, called repeatedly during the stages
+}
+
+// messageBytesMax limits the message of a release.
+const messageBytesMax = 4096
+
+// CheckMessage returns an error if a text cannot be the message of a release.
+func CheckMessage(text string) error {
+	if strings.TrimSpace(text) == "" || len(text) > messageBytesMax || !utf8.ValidString(text) {
+		return coord.Invalid("message", "must be UTF-8 text of 1 to %d bytes", messageBytesMax)
+	}
+	return nil
+}
+
+// Result is what Publish has done, also if it has failed.
+type Result struct {
+	Release     Release `json:"release"`
+	Unchanged   bool    `json:"unchanged" doc:"The current release already has this content, so none was added."`
+	Saved       int64   `json:"saved,omitempty" doc:"The release that was added to preserve edits made outside a release."`
+	Revision    int64   `json:"-"` // the revision at which the folder was complete
+	Interrupted int64   `json:"-"` // the preceding release, if its publisher disappeared during the rollout
+	PruneErr    error   `json:"-"` // why old releases could not be deleted; the next release tries again
+}
+
+// UnfinishedError reports that the folder may contain only a part of a release.
+type UnfinishedError struct {
+	Release Release
+	Err     error
+}
+
+func (e *UnfinishedError) Error() string {
+	return fmt.Sprintf("release %d may be only partly written: %v", e.Release.Number, e.Err)
+}
+
+func (e *UnfinishedError) Unwrap() error { return e.Err }
+
+// A publisher is one call of Publish.
+type publisher struct {
+	Proposal
+	*writer
+	base    baseline
+	record  record // the new release
+	changes []blob // the pages of its changes
+	result  Result
+}
+
+// Publish records a release, rolls it out, and writes it to the folder. A candidate that was withdrawn yields a
+// *RolloutError. Once Publish has begun to write the folder, it continues even if ctx ends.
+func (f Folder) Publish(ctx context.Context, proposal Proposal) (Result, error) {
+	if err := errors.Join(CheckFolder(f.Prefix), CheckMessage(proposal.Message)); err != nil {
+		return Result{}, err
+	}
+	if proposal.Restores != 0 { // the bad release may be what has filled the quota
+		ctx = reserve.With(ctx)
+	}
+	w, err := f.lock(ctx)
+	if err != nil {
+		return Result{}, err
+	}
+	defer w.close(ctx)
+	p := publisher{Proposal: proposal, writer: w}
+	err = w.retry(ctx, func() (err error) {
+		p.base, err = f.readBaseline(ctx)
+		return err
+	})
+	if err != nil {
+		return Result{}, err
+	}
+	if numbers := p.base.numbers(); len(numbers) > 0 && p.base.records[numbers[0]].Status == Interrupted {
+		p.result.Interrupted = numbers[0]
+	}
+	err = p.publish(ctx)
+	p.result.Release, p.result.PruneErr = p.record.Release, w.prune(ctx, p.base.blobs)
+	return p.result, err
+}
+
+func (p *publisher) publish(ctx context.Context) (err error) {
+	b := &p.base
+	if b.headRevision > p.Revision {
+		return errChanged
+	}
+	if err := p.checkUnchanged(ctx); err != nil {
+		return err
+	}
+	content := p.addContent()
+	current, hasCurrent := b.records[b.Current]
+	isCurrent, isUnfinished := hasCurrent && maps.Equal(content, b.current), len(b.Unwritten) > 0
+	switch {
+	case isUnfinished && !isCurrent && p.Restores == 0:
+		return &UnfinishedError{current.Release, conflictf("complete or undo it before the next release")}
+	case isCurrent && !isUnfinished && len(p.Changes) == 0:
+		p.record, p.result.Unchanged = current, true
+		return nil
+	}
+
+	var stages *stager
+	if len(p.Stages) > 0 && len(p.Changes) > 0 && !isUnfinished {
+		if stages, err = p.newStager(ctx); err != nil {
+			return err
+		}
+	}
+	if err := p.saveDrift(ctx); err != nil {
+		return err
+	}
+	p.record = b.newRecord(content, Release{Status: Running, Author: p.Author, Message: p.Message, Restores: p.Restores})
+	if err := p.store(ctx, b.blobs); err != nil {
+		return err
+	}
+	if stages == nil {
+		return p.promote(ctx)
+	}
+	if err = stages.run(ctx); err == nil {
+		err = p.checkUnchanged(ctx)
+	}
+	if err == nil {
+		err = p.promote(ctx)
+	}
+	if err == nil || errors.As(err, new(*UnfinishedError)) {
+		return err
+	}
+	p.withdraw(ctx, err)
+	return &RolloutError{p.record.Release, stages.progress}
+}
+
+// checkUnchanged returns an error if a key that the release writes has changed since it was planned. The transactions
+// check that too, but only for their own part.
+func (p *publisher) checkUnchanged(ctx context.Context) error {
+	stored, err := p.revisions(ctx, p.folder.Prefix)
+	if err != nil {
+		return err
+	}
+	for _, c := range p.Changes {
+		if stored[c.Key] != c.Revision {
+			return conflictf("the key %.200q was changed concurrently", c.Key)
+		}
+	}
+	return nil
+}
+
+// addContent adds the blobs of the changes, and returns the manifest of the folder after them.
+func (p *publisher) addContent() manifest {
+	content, changes := maps.Clone(p.base.live), manifest{}
+	for _, c := range p.Changes {
+		var value blob
+		if !c.Delete {
+			value = p.base.blobs.add(c.Value)
+		}
+		name := c.Key[len(p.folder.Prefix):]
+		changes[name] = value
+		if c.Lease != 0 || c.KeepLease {
+			value = blob{}
+		}
+		content.set(name, value)
+	}
+	p.changes = p.base.blobs.addPages(changes)
+	return content
+}
+
+// newRecord completes the description of the next release, and adds its pages.
+func (b *baseline) newRecord(content manifest, r Release) record {
+	r.Number, r.Previous = slices.Max(append(b.numbers(), b.Current))+1, b.Current
+	r.Time = time.Now().UTC().Truncate(time.Millisecond)
+	r.Keys, r.Changes = len(content), len(differing(b.current, content))
+	return record{r, b.blobs.addPages(content)}
+}
+
+func (f Folder) putRecord(r record) kv.Op { return kv.Put(f.recordKey(r.Number), encode(r), 0) }
+
+// saveDrift records the edits that were made outside a release as a release of their own (R4).
+func (p *publisher) saveDrift(ctx context.Context) error {
+	b := &p.base
+	if len(p.Changes) == 0 || len(b.drift()) == 0 {
+		return nil
+	}
+	message := "Edits outside a release"
+	if b.Current == 0 {
+		message = "Content before the first release"
+	}
+	r := b.newRecord(b.edited, Release{Status: Drift, Message: message})
+	if err := p.store(ctx, b.blobs); err != nil {
+		return err
+	}
+	ops := []kv.Op{p.folder.putRecord(r)}
+	if len(b.Unwritten) == 0 { // otherwise machines still need the head
+		ops = append(ops, kv.Put(p.folder.key(headKey), encode(head{Current: r.Number}), 0))
+	}
+	if _, err := p.commit(ctx, &pb.TxnRequest{Success: ops}); err != nil {
+		return err
+	}
+	b.Current, b.current, p.result.Saved = r.Number, b.edited, r.Number
+	return nil
+}
+
+// promote writes the folder. Its first transaction makes the release current. Until its last, the head names the
+// changes (R2).
+func (p *publisher) promote(ctx context.Context) (err error) {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	f, stepBefore := p.folder, p.step
+	p.record.Status = Released
+	p.result.Revision, err = p.write(context.WithoutCancel(ctx), p.Changes, func(first, last bool) (ops []kv.Op) {
+		h := head{Current: p.record.Number}
+		if !last {
+			h.Unwritten = p.changes
+		}
+		if first {
+			ops = append(ops, f.putRecord(p.record), kv.Delete(f.key(rolloutKey)))
+		}
+		if first || last {
+			ops = append(ops, kv.Put(f.key(headKey), encode(h), 0))
+		}
+		return ops
+	})
+	mayHaveWritten := p.step > stepBefore || failover.Transient(err)
+	if errors.Is(err, errLockLost) && !mayHaveWritten { // the lock may have expired after a response was lost
+		s, readErr := f.readState(ctx)
+		mayHaveWritten = readErr != nil || s.Current >= p.record.Number
+	}
+	if err != nil && mayHaveWritten {
+		return &UnfinishedError{p.record.Release, err}
+	}
+	return err
+}
+
+// withdraw ends the rollout, and records the cause. If it cannot, the end of the lease withdraws the candidate.
+func (p *publisher) withdraw(ctx context.Context, cause error) {
+	f := p.folder
+	p.record.Status, p.record.Reason = Failed, services.Line(status.Convert(cause).Message())
+	if ctx.Err() != nil {
+		p.record.Status, p.record.Reason = Aborted, "its command was interrupted"
+	}
+	ctx = reserve.With(context.WithoutCancel(ctx))
+	_, err := p.commit(ctx, &pb.TxnRequest{}, f.putRecord(p.record), kv.Delete(f.key(rolloutKey)))
+	if errors.Is(err, errLockLost) {
+		l, _ := f.readLog(ctx) // it only improves the reason
+		if r, ok := l.records[p.record.Number]; ok {
+			p.record = r
+		}
+	}
+}
+
+// Abort withdraws the candidate of the running rollout, and returns its number.
+func (f Folder) Abort(ctx context.Context, user string) (int64, error) {
+	l, err := f.readLog(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if l.rollout == nil {
+		return 0, conflictf("no rollout of %q is running", f.Prefix)
+	}
+	r := l.records[l.rollout.Release]
+	r.Number, r.Status, r.Reason = l.rollout.Release, Aborted, "it was aborted"
+	if user != "" {
+		r.Reason += " by " + user
+	}
+	key := f.key(rolloutKey)
+	running := &pb.Compare{Key: []byte(key), Target: pb.Compare_LEASE, TargetUnion: &pb.Compare_Lease{Lease: l.rollout.ID}}
+	ctx, cancel := context.WithTimeout(reserve.With(ctx), f.Timeout)
+	defer cancel()
+	deletions := []kv.Op{kv.Delete(key), kv.Delete(f.key(lockKey))}
+	response, err := f.Store.KV.Txn(ctx, kv.If(running, append(deletions, f.putRecord(r))...))
+	if coord.Is(err, rpctypes.ErrNoSpace) { // the release then appears as interrupted
+		response, err = f.Store.KV.Txn(ctx, kv.If(running, deletions...))
+	}
+	if err == nil && !response.Succeeded {
+		err = conflictf("the rollout of release %d has already ended", r.Number)
+	}
+	return r.Number, err
+}

@@ -1,0 +1,134 @@
+// Package release records numbered versions of a folder, and rolls them out in stages. It stores them in ordinary keys
+// below Root + FOLDER + ".release/":
+//
+//	log/NUMBER     the record of a release, which names the pages of its manifest
+//	data/HASH      a value, or a page of a manifest, named by its SHA-256
+//	lock           the one publisher's last step, on its lease
+//	state/head     the current release, and its changes until the folder contains them all
+//	state/rollout  the candidate's changes and the selected machines, on the publisher's lease
+//
+// Machines follow the folder itself and the two state keys. They lay the changes that the state names over their copy
+// of the folder, which has the same result however many of those changes the folder already contains.
+//
+//	R1: the folder is not written before all stages have passed.
+//	R2: a machine that takes part sees all changes of a release, or none.
+//	R3: each write of a publisher takes effect at most once, and only while it holds the lock.
+//	R4: before a release changes the folder, some release has the folder's content.
+package release
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/connect/view"
+)
+
+// Root is the prefix of the releases of all folders.
+const Root = "/kvorum/releases/"
+
+const (
+	marker = ".release/" // separates the keys of a folder's releases from those of its subfolders
+
+	logKeys    = "log/"
+	dataKeys   = "data/"
+	lockKey    = "lock"
+	stateKeys  = "state/"
+	headKey    = stateKeys + "head"
+	rolloutKey = stateKeys + "rollout"
+)
+
+// Retained is the number of a folder's newest releases that are kept, besides the current one and its predecessor.
+const Retained = 50
+
+// Status says what has become of a release.
+type Status string
+
+// The statuses of a release. Only the first two mean that the folder has had its content.
+const (
+	Released    Status = "released"
+	Drift       Status = "drift" // it records edits that were made outside a release
+	Running     Status = "running"
+	Failed      Status = "failed"
+	Aborted     Status = "aborted"
+	Interrupted Status = "interrupted" // its publisher has disappeared; it is stored as Running
+)
+
+// Release describes one version of a folder.
+type Release struct {
+	Number   int64     `json:"number"`
+	Status   Status    `json:"status" enum:"released,drift,running,failed,aborted,interrupted"`
+	Reason   string    `json:"reason,omitempty" doc:"Why its rollout has ended early."`
+	Time     time.Time `json:"time"`
+	Author   string    `json:"author"`
+	Message  string    `json:"message"`
+	Previous int64     `json:"previous" doc:"The release that was current before it; 0: none."`
+	Restores int64     `json:"restores,omitempty" doc:"For a rollback: the release whose content it has."`
+	Keys     int       `json:"keys"`
+	Changes  int       `json:"changes" doc:"The number of keys that differ from the previous release."`
+}
+
+// A record is the value of log/NUMBER.
+type record struct {
+	Release
+	Pages []blob `json:"pages"`
+}
+
+// Subject returns the subject of a grant on the releases of a folder and of those below it.
+func Subject(folder string) grant.Subject {
+	return grant.Prefix(Root+folder).Named("--releases", folder)
+}
+
+// CheckFolder returns an error if a folder cannot have releases.
+func CheckFolder(prefix string) error {
+	switch {
+	case strings.HasPrefix(Root, prefix), strings.HasPrefix(prefix, Root):
+		return coord.Invalid("folder", "%q cannot have releases, because they are stored below %s", prefix, Root)
+	case !strings.HasSuffix(prefix, "/"):
+		return coord.Invalid("folder", "%.200q must end with a slash", prefix)
+	case strings.Contains(prefix, "/"+marker):
+		return coord.Invalid("folder", "%.200q cannot have releases, because the name %s is reserved", prefix, marker)
+	}
+	return nil
+}
+
+// Folder gives access to the releases of one folder. Its methods return rejections as *coord.Error.
+type Folder struct {
+	Store   coord.Store
+	Prefix  string
+	Timeout time.Duration // limits each request
+}
+
+func (f Folder) key(name string) string { return Root + f.Prefix + marker + name }
+
+func (f Folder) recordKey(number int64) string { return f.key(fmt.Sprintf("%s%010d", logKeys, number)) }
+
+// read returns the keys with a prefix, and the revision at which they were read.
+func (f Folder) read(ctx context.Context, prefix string) ([]*mvccpb.KeyValue, int64, error) {
+	if err := CheckFolder(f.Prefix); err != nil {
+		return nil, 0, err
+	}
+	kvs, header, err := view.Read(ctx, f.Store, prefix, coord.PrefixEnd(prefix), f.Timeout)
+	return kvs, header.GetRevision(), err
+}
+
+func encode(value any) []byte {
+	b, err := json.Marshal(value)
+	if err != nil {
+		panic("release: values always encode: " + err.Error())
+	}
+	return b
+}
+
+func decode(pair *mvccpb.KeyValue, into any) error {
+	if err := json.Unmarshal(pair.Value, into); err != nil {
+		return fmt.Errorf("the key %q is damaged; delete it: %w", pair.Key, err)
+	}
+	return nil
+}

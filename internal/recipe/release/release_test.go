@@ -1,0 +1,92 @@
+package release
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+)
+
+func TestRollback_RestoresAReleaseAfterACompaction(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		const first = "=unnamed a=1 empty= \xff=\xfe"
+		f.publish(first)
+		wantError(t, f.rollBack(0), "no earlier release")
+		r := f.publish("a=2 added=1")
+		equal(t, f.publish("a=2 added=1").Unchanged, true)
+		_, err := f.Store.KV.Compact(t.Context(), &pb.CompactionRequest{Revision: r.Revision})
+		must(t, err)
+		must(t, f.rollBack(0))
+		equal(t, f.content(), first)
+		equal(t, f.statuses(), "released released released")
+		equal(t, f.store.Leases(), 0)
+	})
+}
+
+func TestPublish_PreservesEditsOutsideARelease(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		lease, err := f.Store.Lease.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 100})
+		must(t, err)
+		f.store.Write(kv.Put("/c/a", []byte("0"), 0), kv.Put("/c/leased", nil, lease.ID))
+		equal(t, f.publish("a=1").Saved, 1)
+		f.store.Write(kv.Put("/c/edit", []byte("x"), 0))
+		drift, err := f.Drift(t.Context())
+		must(t, err)
+		equal(t, fmt.Sprint(drift), "[edit]")
+		wantError(t, f.rollBack(0), "2 undoes only the edits")
+		must(t, f.rollBack(1))
+		equal(t, f.content(), "a=0 leased=")
+		equal(t, f.statuses(), "released drift released drift")
+		_, values, err := f.Get(t.Context(), 3)
+		must(t, err)
+		equal(t, show(values), "a=1 edit=x")
+	})
+}
+
+// manyKeys returns content that needs several transactions and pages.
+func manyKeys(value string) string {
+	var pairs []string
+	for i := range 150 {
+		pairs = append(pairs, fmt.Sprintf("k%03d=%s%d", i, value, i%10))
+	}
+	return strings.Join(pairs, " ")
+}
+
+func TestPublish_BoundsItsStorage(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish(manyKeys("v") + " a=first")
+		first := len(f.store.Keys(Root))
+		for i := range Retained + 5 {
+			f.publish(fmt.Sprint(manyKeys("v"), " a=", i))
+		}
+		const perRelease = 3 // a record, a page and a value
+		equal(t, len(f.store.Keys(Root)), first+perRelease*(Retained-1))
+		wantError(t, f.rollBack(6), "no release 6")
+		must(t, f.rollBack(7))
+	})
+}
+
+func TestCheckFolder_RejectsFoldersThatOverlapReleases(t *testing.T) {
+	for _, prefix := range []string{"", "/", "/kvorum/", Root + "x/", "/c", "/c/.release/data/"} {
+		wantError(t, CheckFolder(prefix), "folder")
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	for _, text := range []string{"1,25%,100%", "tag=a:5m, 3:0", "5,1", "0", "101%", "1:-1s", "7.2.3.ff.1"} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		stages, _ := ParseStages(text, 0)
+		for _, s := range stages {
+			again, ok := parseStage(s.String(), s.observe)
+			equal(t, ok && again == s, true)
+		}
+		if v, err := parseVersion(text); err == nil && text != "" {
+			equal(t, v.String(), text)
+		}
+	})
+}

@@ -1,0 +1,190 @@
+package release
+
+import (
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/testenv/memstore"
+)
+
+func TestRollout_AdvancesInStages(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1 b=1")
+		m1, m2, m3 := f.follow("m1"), f.follow("m2"), f.follow("m3", "canary")
+		wantError(t, f.start("a=2", "1,tag=other")(), "selects no machine")
+		end := f.start("a=2", "tag=canary,50%")
+		const before, after = "a=1 b=1", "a=1 b=1,a=2"
+		histories := func() [3]string { return [3]string{m1.history(), m2.history(), m3.history()} }
+		equal(t, histories(), [3]string{before, before, after})
+		time.Sleep(5 * time.Second)
+		equal(t, histories(), [3]string{after, before, after})
+		equal(t, f.content(), before)
+		must(t, end())
+		equal(t, histories(), [3]string{after, after, after})
+		equal(t, f.content(), "a=2")
+	})
+}
+
+func TestRollout_StopsAtTheFirstFailure(t *testing.T) {
+	for value, want := range map[string]machines.Outcome{"invalid": machines.Rejected, "sick": machines.Broken} {
+		withFolder(t, func(t *testing.T, f fixture) {
+			f.publish("a=1")
+			m1, m2 := f.follow("m1"), f.follow("m2")
+			err := f.start("a="+value, "1,100%")()
+			wantError(t, err, "stage 1 of 2: m1: a is "+value)
+			failure, _ := errors.AsType[*RolloutError](err)
+			equal(t, failure.Progress.Machines[0].Outcome, want)
+			equal(t, failure.Progress.Machines[1].Outcome, machines.Pending)
+			equal(t, m1.history(), "a=1,a="+value+",a=1")
+			equal(t, m2.history(), "a=1")
+			wantError(t, f.rollBack(2), "never promoted")
+		})
+	}
+}
+
+// The observation ends before the report of the machine expires.
+func TestRollout_FailsIfAMachineIsCutOff(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		var isCut atomic.Bool
+		remote := f
+		remote.Store = f.store.Client(func(c memstore.Call) error {
+			if isCut.Load() {
+				return failover.ErrUnavailable
+			}
+			return c.Execute()
+		})
+		m1, m2 := remote.follow("m1"), f.follow("m2")
+		end := f.start("a=sick", "1,100%")
+		isCut.Store(true)
+		wantError(t, end(), "m1: it has stopped reporting")
+		equal(t, m1.history(), "a=1,a=sick,a=1")
+		equal(t, m2.history(), "a=1")
+	})
+}
+
+func TestRollout_ExcludesOtherChanges(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		m := f.follow("m")
+		end := f.start("a=2", "1:1m")
+		time.Sleep(2 * LockTTL)
+		wantError(t, f.start("a=3", "")(), "is being rolled out")
+		_, err := f.Abort(t.Context(), "bob")
+		must(t, err)
+		wantError(t, end(), "aborted by bob")
+
+		end = f.start("a=4", "1")
+		f.store.Write(kv.Put("/c/a", []byte("edit"), 0))
+		wantError(t, end(), "changed concurrently")
+		equal(t, m.history(), "a=1,a=2,a=1,a=4,a=edit")
+		equal(t, f.statuses(), "failed aborted released")
+	})
+}
+
+// publishWithFault loses the response to one write, and with kill all later requests. It reports whether that write
+// has happened.
+func (f fixture) publishWithFault(p Proposal, write int32, kill bool) (reached bool, err error) {
+	var writes atomic.Int32
+	f.Store = f.store.Client(func(c memstore.Call) error {
+		switch {
+		case kill && writes.Load() >= write:
+			return failover.ErrUnavailable
+		case !c.Writes():
+			return c.Execute()
+		case len(c.Request.(*pb.TxnRequest).Success) > 50:
+			return rpctypes.ErrGRPCTooManyOps
+		}
+		err := c.Execute()
+		time.Sleep(time.Second / 2) // machines see each intermediate state
+		if writes.Add(1) == write {
+			return rpctypes.ErrGRPCTimeout
+		}
+		return err
+	})
+	_, err = f.Publish(f.t.Context(), p)
+	return writes.Load() >= write, err
+}
+
+func TestPublish_SurvivesAFaultAtEachWrite(t *testing.T) {
+	before, after := manyKeys("old")+" removed=1", "added=1 "+manyKeys("new")
+	sawUnfinished := false
+	for _, kill := range []bool{false, true} {
+		for write, reached := int32(1), true; reached && !t.Failed(); write++ {
+			withFolder(t, func(t *testing.T, f fixture) {
+				f.publish(before)
+				agents := []*agent{f.follow("m1"), f.follow("m2")}
+				var err error
+				reached, err = f.publishWithFault(f.propose(after, "1:1s"), write, kill)
+				if !kill {
+					must(t, err)
+					equal(t, f.content(), after)
+				}
+				time.Sleep(LockTTL)
+				agents = append(agents, f.follow("late"))
+				h, err := f.List(t.Context())
+				must(t, err)
+				if h.Unfinished {
+					sawUnfinished = true
+					wantError(t, f.start("other=1", "")(), "partly written")
+				}
+				if h.Current == 1 {
+					equal(t, agents[1].history(), before)
+					equal(t, strings.TrimPrefix(f.statuses(), "interrupted "), "released")
+				} else {
+					equal(t, agents[2].history(), after)
+					must(t, f.rollBack(0))
+				}
+				time.Sleep(time.Second)
+				equal(t, f.content(), before)
+				for _, a := range agents {
+					equal(t, strings.HasSuffix(a.history(), before), true)
+					equal(t, strings.NewReplacer(before, "", after, "", ",", "").Replace(a.history()), "")
+				}
+			})
+		}
+	}
+	equal(t, sawUnfinished, true)
+}
+
+func TestPolls_TakePartInARollout(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		polls, p := NewPolls(coord.Host{}, 1<<20), Poll{Machine: Machine{Name: "m"}, Wait: time.Minute}
+		poll := func(failure, want string, candidate bool) {
+			t.Helper()
+			p.Error = failure
+			c, version, err := polls.Do(t.Context(), f.Folder, p)
+			must(t, err)
+			equal(t, show(c.Keys), want)
+			equal(t, c.Candidate, candidate)
+			p.Version = version
+		}
+		poll("", "a=1", false)
+		first, began := p.Version, time.Now()
+		poll("", "a=1", false)
+		equal(t, p.Version, first)
+		equal(t, time.Since(began), time.Minute)
+
+		end := f.start("a=2", "1")
+		poll("", "a=2", true)
+		poll("too high", "a=1", false)
+		wantError(t, end(), "m: too high")
+
+		end = f.start("a=3", "1:30s")
+		poll("", "a=3", true)
+		poll("", "a=3", true) // the round after the observation
+		poll("", "a=3", false)
+		must(t, end())
+	})
+}

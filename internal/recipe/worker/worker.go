@@ -1,0 +1,217 @@
+// Package worker adds jobs to queues and processes them, over the HTTP API. The commands enqueue and work share it with
+// package client.
+package worker
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/recipe/queue"
+	"github.com/kvorum/kvorum/internal/recipe/tenure"
+)
+
+// pollTime is how long a take waits for a job.
+const pollTime = 10 * time.Second
+
+// ConcurrencyMax limits Worker.Concurrency.
+const ConcurrencyMax = 1000
+
+// Worker takes the jobs of a queue, renews their claims, and reports their results. All fields but Drain are required.
+type Worker struct {
+	Conn        *cluster.Conn
+	Queue       string
+	TTL         time.Duration // the TTL of claims
+	Concurrency int
+	Drain       bool // stop when no job is waiting
+
+	Program string // describes the worker to operators
+	CLI     string // the name of the command-line client, for remedies
+	Logf    func(format string, args ...any)
+
+	// Execute runs one attempt of a job. It must stop when the claim is lost.
+	Execute func(ctx context.Context, j *Job, claim *tenure.Tenure) Result
+
+	name    string
+	failing atomic.Bool // an outage was logged and has not ended
+}
+
+// Run processes jobs until ctx ends or a request is rejected, and then waits for the running ones.
+func (w *Worker) Run(ctx context.Context) error {
+	host, _ := os.Hostname()
+	w.name = fmt.Sprintf("%s on %s (PID %d)", filepath.Base(w.Program), host, os.Getpid())
+	loops, ctx := errgroup.WithContext(ctx)
+	for range w.Concurrency {
+		loops.Go(func() error { return w.loop(ctx) })
+	}
+	return loops.Wait()
+}
+
+// Job is a job that was taken.
+type Job struct {
+	ID, Attempt int64
+	Body        []byte
+
+	receipt string
+	claimed time.Time // the TTL began no earlier
+}
+
+func (w *Worker) loop(ctx context.Context) error {
+	var retry failover.Backoff
+	for ctx.Err() == nil {
+		j, err := w.take(ctx)
+		switch {
+		case j != nil:
+			w.recovered()
+			if err := w.process(ctx, j); err != nil {
+				return err
+			}
+		case ctx.Err() != nil:
+		case failover.Transient(err) && !w.Drain:
+			if !w.failing.Swap(true) {
+				w.Logf("cannot take jobs, retrying: %v", err)
+			}
+			retry.Wait(ctx)
+		case err != nil, w.Drain:
+			return err
+		default:
+			w.recovered()
+		}
+	}
+	return nil
+}
+
+func (w *Worker) recovered() {
+	if w.failing.Swap(false) {
+		w.Logf("the queue is available again")
+	}
+}
+
+// take returns nil if no job is waiting.
+func (w *Worker) take(ctx context.Context) (*Job, error) {
+	wait := pollTime
+	if w.Drain {
+		wait = 0
+	}
+	r, err := w.Conn.API.Do(ctx, apiclient.Request{
+		Method: http.MethodPost, Path: "queues/" + w.Queue + "/take", Timeout: wait + w.Conn.Timeout,
+		Query:      url.Values{"ttl": {w.TTL.String()}, "wait": {wait.String()}, "worker": {w.name}},
+		Idempotent: !w.Drain, // the loop would take again anyway; a claim whose response is lost expires
+	})
+	if err != nil || r.Status == http.StatusNoContent {
+		return nil, err
+	}
+	number := func(header string) int64 {
+		n, _ := strconv.ParseInt(r.Header.Get(header), 10, 64)
+		return n
+	}
+	return &Job{
+		ID: number(queue.HeaderJob), Attempt: number(queue.HeaderAttempt), Body: r.Body,
+		receipt: r.Header.Get(queue.HeaderReceipt),
+		claimed: r.Sent.Add(time.Duration(number(queue.HeaderWaited)) * time.Millisecond),
+	}, nil
+}
+
+// onClaim sends a request that concerns the claim of a job.
+func (w *Worker) onClaim(
+	ctx context.Context, j *Job, method, suffix string, query url.Values,
+) (apiclient.Response, error) {
+	r, err := w.Conn.API.Do(ctx, apiclient.Request{
+		Method: method, Path: "queues/" + w.Queue + "/claims/" + j.receipt + suffix, Query: query,
+		Idempotent: true, Timeout: min(w.Conn.Timeout, w.TTL/3),
+	})
+	if StatusOf(err) == http.StatusGone {
+		err = tenure.ErrGone
+	}
+	return r, err
+}
+
+// process executes a job, and reports the result. It returns an error only if the worker cannot go on.
+func (w *Worker) process(ctx context.Context, j *Job) error {
+	claim := tenure.Keep(w.TTL, j.claimed, func(ctx context.Context) error {
+		_, err := w.onClaim(ctx, j, http.MethodPut, "", nil)
+		return err
+	}, nil)
+	result := w.Execute(ctx, j, claim)
+	claim.Close()
+
+	method, suffix, query := http.MethodDelete, "", url.Values{}
+	if result.Failure != nil {
+		w.Logf("job %d, attempt %d: %v", j.ID, j.Attempt, result.Failure)
+		method, suffix = http.MethodPost, "/release"
+		query.Set("error", result.Failure.Error())
+		if ctx.Err() != nil {
+			query.Set("delay", "0") // the job is probably not at fault
+		}
+		if result.Interrupted {
+			query.Set("interrupted", "true")
+		}
+	}
+	// After the TTL, the claim has usually expired, which has the same effect as a release.
+	reporting, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.TTL)
+	defer cancel()
+	r, err := w.report(reporting, j, method, suffix, query)
+	if StatusOf(err) == http.StatusBadRequest && result.Interrupted {
+		w.Logf("job %d uses up an attempt, because the server has an earlier version", j.ID)
+		query.Del("interrupted")
+		r, err = w.report(reporting, j, method, suffix, query)
+	}
+	var released queue.Released
+	switch {
+	case err != nil && result.Failure == nil:
+		w.Logf("job %d is done, but may be delivered again: its acknowledgement was not confirmed: %v", j.ID, err)
+	case json.Unmarshal(r.Body, &released) == nil && released.Dead:
+		w.Logf("job %d is dead; to retry it: %s queues retry %s %d", j.ID, w.CLI, w.Queue, j.ID)
+	}
+	return result.Fatal
+}
+
+// report repeats a request that ends a claim until the server responds, or until ctx ends.
+func (w *Worker) report(ctx context.Context, j *Job, method, suffix string, query url.Values) (apiclient.Response, error) {
+	var retry failover.Backoff
+	for {
+		r, err := w.onClaim(ctx, j, method, suffix, query)
+		if errors.Is(err, tenure.ErrGone) || !failover.Transient(err) || !retry.Wait(ctx) {
+			return r, err
+		}
+	}
+}
+
+// Result is the end of an attempt.
+type Result struct {
+	Failure     error // nil if the job is done
+	Interrupted bool  // the attempt has failed because the worker is stopping
+	Fatal       error // the worker cannot go on
+}
+
+// Unstarted returns the result of an attempt that must not start, because the worker is stopping or the claim is lost.
+func Unstarted(ctx context.Context, claim *tenure.Tenure) (_ Result, ok bool) {
+	if ctx.Err() != nil {
+		return Result{Failure: errors.New("the worker was stopped"), Interrupted: true}, true
+	}
+	if cause := claim.Err(); cause != nil {
+		return Result{Failure: fmt.Errorf("the claim was lost, because %w", cause)}, true
+	}
+	return Result{}, false
+}
+
+// StatusOf returns the HTTP status of a rejected request, or 0.
+func StatusOf(err error) int {
+	if rejected, ok := errors.AsType[*apiclient.Error](err); ok {
+		return rejected.Status
+	}
+	return 0
+}
