@@ -25,7 +25,7 @@ func versionCommand(a *cli.App) *cobra.Command {
 
 func printVersions(a *cli.App, cmd *cobra.Command) error {
 	// Scripts choose flags by the version of etcd's programs.
-	release := version.Version
+	release := build.ServerVersion
 	if a.Called != Etcdctl && a.Called != Etcdutl {
 		release = build.Version()
 	}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
-	"go.etcd.io/etcd/api/v3/version"
 	"golang.org/x/term"
 	"google.golang.org/grpc/grpclog"
 
@@ -102,7 +101,7 @@ func (p process) serve(args []string) int {
 	}
 	about := []slog.Attr{
 		slog.String("kvorum-version", build.Version()),
-		slog.String("etcd-version", version.Version),
+		slog.String("etcd-version", build.ServerVersion),
 		slog.String("go-version", runtime.Version()),
 	}
 	if !console {
@@ -174,7 +173,7 @@ func logger(level slog.Leveler, out io.Writer, console bool) *slog.Logger {
 
 // printVersion writes etcd's four lines, which tools parse, and our version.
 func printVersion(w io.Writer) {
-	fmt.Fprintf(w, "etcd Version: %s\n", version.Version)
+	fmt.Fprintf(w, "etcd Version: %s\n", build.ServerVersion)
 	fmt.Fprintf(w, "Git SHA: %s\n", build.Commit())
 	fmt.Fprintf(w, "Go Version: %s\n", runtime.Version())
 	fmt.Fprintf(w, "Go OS/Arch: %s/%s\n", runtime.GOOS, runtime.GOARCH)
