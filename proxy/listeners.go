@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -11,15 +12,13 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/host"
-	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 	"github.com/kvorum/kvorum/listen"
-	"github.com/kvorum/kvorum/proxy/internal/upstream"
 )
 
-// newDialer returns how to connect to members with TLS, or nil if that is not
+// upstreamTLS returns the source of TLS configurations for connections to members, or nil if TLS is not
 // configured.
-func newDialer(o Options) (upstream.Dialer, error) {
+func upstreamTLS(o Options) (func() *tls.Config, error) {
 	rules := listen.TLS{
 		CertFile: o.Upstream.CertFile, KeyFile: o.Upstream.KeyFile,
 		TrustedCAFile: o.Upstream.TrustedCAFile, ServerName: o.Upstream.ServerName,
@@ -44,11 +43,10 @@ func newDialer(o Options) (upstream.Dialer, error) {
 			return nil, fmt.Errorf("cert has non empty Common Name (%s)", cert.Leaf.Subject.CommonName)
 		}
 	}
-	return func(ctx context.Context, network, address, protocol string) (net.Conn, error) {
+	return func() *tls.Config {
 		config := credentials.Client()
-		config.NextProtos = []string{protocol}
 		config.InsecureSkipVerify = o.Upstream.Insecure
-		return resolve.DialTLS(ctx, network, address, config)
+		return config
 	}, nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
 	"github.com/kvorum/kvorum/tracing"
 )
@@ -116,7 +117,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	if len(o.Endpoints) == 0 && o.SRV.Domain == "" {
 		return errors.New("--endpoints or --discovery-srv is required")
 	}
-	up, err := openUpstream(o)
+	up, err := openUpstream(o, resolve.NewDialer(ctx))
 	if err != nil {
 		return err
 	}
@@ -129,8 +130,8 @@ func Run(ctx context.Context, o Options) (err error) {
 	return serve(ctx, o, up, l)
 }
 
-func openUpstream(o Options) (*upstream.Upstream, error) {
-	dial, err := newDialer(o)
+func openUpstream(o Options, dialer *resolve.Dialer) (*upstream.Upstream, error) {
+	config, err := upstreamTLS(o)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +139,7 @@ func openUpstream(o Options) (*upstream.Upstream, error) {
 		Endpoints: o.Endpoints, SyncInterval: o.SyncInterval,
 		KeepaliveInterval: o.MemberKeepAliveInterval, KeepaliveTimeout: o.MemberKeepAliveTimeout,
 		SendBytesMax: o.SendBytesMax + frameOverhead, ReceiveBytesMax: o.ReceiveBytesMax,
-		TLS: dial, Logger: o.Logger,
+		TLS: config, Dialer: dialer, Logger: o.Logger,
 	}
 	if o.SRV.Domain != "" {
 		options.Endpoints, options.Lookup = nil, o.SRV.Lookup

@@ -82,6 +82,11 @@ func DialTLS(ctx context.Context, network, address string, config *tls.Config) (
 	if err != nil {
 		return nil, err
 	}
+	return Handshake(ctx, raw, address, config)
+}
+
+// Handshake secures a connection to an address with TLS. It closes the connection if that fails.
+func Handshake(ctx context.Context, raw net.Conn, address string, config *tls.Config) (net.Conn, error) {
 	if config.ServerName == "" {
 		host, _, _ := net.SplitHostPort(address) // the name of a Unix socket may have no port
 		config = config.Clone()

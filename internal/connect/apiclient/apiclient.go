@@ -39,11 +39,12 @@ type Endpoint struct {
 // Options configures a Client. Endpoints is required.
 type Options struct {
 	Endpoints   []Endpoint
-	TLS         *tls.Config    // default: the system's CAs
-	DialTimeout time.Duration  // default: none
-	Token       string         // takes precedence over Login
-	Login       *coord.Login   // default: none
-	Pool        *failover.Pool // has the same endpoints in the same order; default: one without probes
+	TLS         *tls.Config     // default: the system's CAs
+	DialTimeout time.Duration   // default: none
+	Token       string          // takes precedence over Login
+	Login       *coord.Login    // default: none
+	Pool        *failover.Pool  // has the same endpoints in the same order; default: one without probes
+	Dialer      *resolve.Dialer // default: one for the network of the operating system
 }
 
 // Client is safe for concurrent use.
@@ -57,13 +58,14 @@ func New(o Options) *Client {
 	if o.Pool == nil {
 		o.Pool = failover.NewPool(failover.Options{}, make([]string, len(o.Endpoints))...)
 	}
+	o.Dialer = cmp.Or(o.Dialer, new(resolve.Dialer))
 	c := &Client{options: o}
 	for _, e := range o.Endpoints {
 		c.transports = append(c.transports, &http.Transport{
 			TLSClientConfig:     o.TLS,
 			MaxIdleConnsPerHost: 64,
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				return resolve.DialTimeout(ctx, e.Network, e.Address, o.DialTimeout)
+				return o.Dialer.Dial(ctx, e.Network, e.Address, o.DialTimeout)
 			},
 		})
 	}

@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/base/resolve/grpcdial"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/coord"
@@ -66,15 +67,16 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 		loginOptions = c.login.DialOptions()
 	}
 	cfg.Username, cfg.Password = "", "" // the client library would log in again for each stream
-	cfg.DialOptions = slices.Concat(
-		[]grpc.DialOption{grpcdial.Option()}, cfg.DialOptions, loginOptions, c.pool.DialOptions(max(cfg.DialTimeout, c.Timeout)))
 	cfg.Context = context.WithValue(cmp.Or(cfg.Context, context.Background()), connKey{}, c)
+	dialer := resolve.NewDialer(cfg.Context)
+	cfg.DialOptions = slices.Concat(
+		[]grpc.DialOption{grpcdial.With(dialer)}, cfg.DialOptions, loginOptions, c.pool.DialOptions(max(cfg.DialTimeout, c.Timeout)))
 	if c.Client, err = clientv3.New(cfg); err != nil {
 		c.pool.Close()
 		return nil, err
 	}
 	c.pool.Attach(c.ActiveConnection())
-	c.Store, c.API = coord.NewStore(c.ActiveConnection(), grpc.WaitForReady(true)), c.apiClient(cfg)
+	c.Store, c.API = coord.NewStore(c.ActiveConnection(), grpc.WaitForReady(true)), c.apiClient(cfg, dialer)
 	c.Watcher = clientv3.NewWatchFromWatchClient(watchClient{c}, c.Client)
 	return c, nil
 }
@@ -116,9 +118,9 @@ func newPool(cfg clientv3.Config) *failover.Pool {
 	return failover.NewPool(failover.Options{}, addresses...)
 }
 
-func (c *Conn) apiClient(cfg clientv3.Config) *apiclient.Client {
+func (c *Conn) apiClient(cfg clientv3.Config, dialer *resolve.Dialer) *apiclient.Client {
 	o := apiclient.Options{
-		TLS: cfg.TLS, DialTimeout: cfg.DialTimeout, Token: cfg.Token, Login: c.login, Pool: c.pool,
+		TLS: cfg.TLS, DialTimeout: cfg.DialTimeout, Token: cfg.Token, Login: c.login, Pool: c.pool, Dialer: dialer,
 	}
 	for _, endpoint := range cfg.Endpoints {
 		network, address, secure := Target(endpoint)

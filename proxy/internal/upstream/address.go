@@ -9,11 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/listen"
 )
-
-// Dialer connects to a TLS server and negotiates an ALPN protocol.
-type Dialer func(ctx context.Context, network, address, protocol string) (net.Conn, error)
 
 // addresses normalizes endpoints and removes duplicates. Endpoints without a
 // scheme use TLS if secure is set.
@@ -57,11 +55,24 @@ func addresses(endpoints []string, secure bool) (all []string, err error) {
 	return all, nil
 }
 
-func dial(ctx context.Context, address, protocol string, secured Dialer) (net.Conn, error) {
-	return listen.Dial(ctx, address, func(ctx context.Context, network, name string) (net.Conn, error) {
-		if secured == nil {
-			return nil, fmt.Errorf("%s requires TLS: set --cacert", address)
-		}
-		return secured(ctx, network, name, protocol)
-	})
+// connect connects to an address. If that requires TLS, it negotiates an ALPN protocol.
+func (u *Upstream) connect(ctx context.Context, address, protocol string) (net.Conn, error) {
+	parsed, err := url.Parse(address)
+	if err != nil {
+		return nil, err
+	}
+	network, name, secure, err := listen.Address(*parsed)
+	if err != nil {
+		return nil, err
+	}
+	if secure && u.options.TLS == nil {
+		return nil, fmt.Errorf("%s requires TLS: set --cacert", address)
+	}
+	conn, err := u.options.Dialer.Dial(ctx, network, name, 0)
+	if err != nil || !secure {
+		return conn, err
+	}
+	config := u.options.TLS()
+	config.NextProtos = []string{protocol}
+	return resolve.Handshake(ctx, conn, name, config)
 }

@@ -29,7 +29,7 @@ func (h *httpForwarder) init(u *Upstream) {
 			if err != nil {
 				return nil, err
 			}
-			conn, err := dial(ctx, address, "http/1.1", u.options.TLS)
+			conn, err := u.connect(ctx, address, "http/1.1")
 			if err != nil {
 				err = failover.DialError{Err: err}
 			}

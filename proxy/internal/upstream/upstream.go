@@ -12,6 +12,7 @@ package upstream
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"math"
@@ -24,6 +25,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver/manual"
 
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 )
@@ -43,8 +45,9 @@ type Options struct {
 	SendBytesMax     int           // maximum request size; default 2 GiB - 1
 	ReceiveBytesMax  int           // maximum response size; default 2 GiB - 1
 
-	TLS    Dialer       // required if any endpoint uses https
-	Logger *slog.Logger // default: none
+	TLS    func() *tls.Config // returns a new value for each connection; required if any endpoint uses https
+	Dialer *resolve.Dialer    // default: one for the network of the operating system
+	Logger *slog.Logger       // default: none
 }
 
 const defaultSync = 10 * time.Second
@@ -57,6 +60,7 @@ func (o Options) withDefaults() Options {
 	o.KeepaliveTimeout = cmp.Or(o.KeepaliveTimeout, 5*time.Second)
 	o.SendBytesMax = cmp.Or(o.SendBytesMax, math.MaxInt32)
 	o.ReceiveBytesMax = cmp.Or(o.ReceiveBytesMax, math.MaxInt32)
+	o.Dialer = cmp.Or(o.Dialer, new(resolve.Dialer))
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -158,7 +162,7 @@ func (u *Upstream) Run(ctx context.Context) {
 
 // dial connects to an address and records the error for its member.
 func (u *Upstream) dial(ctx context.Context, address string) (net.Conn, error) {
-	conn, err := dial(ctx, address, "h2", u.options.TLS)
+	conn, err := u.connect(ctx, address, "h2")
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for _, m := range u.mu.members {
