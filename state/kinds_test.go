@@ -64,13 +64,13 @@ func TestKinds_EachRowStatesEachDecision(t *testing.T) {
 
 // Members of earlier releases apply the same log, so these decisions must never change.
 func TestKinds_KeepTheReleasedRules(t *testing.T) {
-	formats := map[Kind]uint32{17: 3, 18: 4, 19: 5, 20: 5, 21: 7, 22: 8, 23: 8, 24: 9, 25: 9} // all others: 1
+	formats := map[Kind]uint32{17: 3, 18: 4, 19: 5, 20: 5, 21: 7, 22: 8, 23: 8, 24: 9, 25: 9, 26: 10, 27: 10} // all others: 1
 	var (
 		byWitness   = []Kind{Publish, MemberAdd, MemberRemove, MemberUpdate, MemberPromote, WitnessAdd, RaiseFormat, SetHistory, ReplicaAdd}
-		notReadOnly = []Kind{Put, DeleteRange, Txn, Compact, Tree, LeaseGrant, LeaseRevoke, LeaseExpire, LeaseCheckpoint, Administer}
+		notReadOnly = []Kind{Put, DeleteRange, Txn, Compact, Tree, LeaseGrant, LeaseRevoke, LeaseExpire, LeaseCheckpoint, Administer, OwnPassword}
 
 		forAnyone     = []Kind{Put, DeleteRange, Txn, LeaseRevoke, Tree, Alarm}
-		forUsers      = append(slices.Clone(forAnyone), LeaseGrant)
+		forUsers      = append(slices.Clone(forAnyone), LeaseGrant, OwnPassword)
 		forMaintainer = append(slices.Clone(forUsers), Compact)
 		forRoot       = append(slices.Clone(forMaintainer),
 			MemberAdd, ReplicaAdd, MemberRemove, MemberUpdate, MemberPromote, WitnessAdd, Auth, Downgrade, Administer)
@@ -89,7 +89,7 @@ func TestKinds_KeepTheReleasedRules(t *testing.T) {
 	source.setRefusals()
 	follower := &batch{next: &View{Format: Format, follow: source}}
 
-	for kind := Put; kind <= ReplicaAdd; kind++ {
+	for kind := Put; kind <= OwnPassword; kind++ {
 		r := kinds[kind]
 		if want := max(1, formats[kind]); r.format != want {
 			t.Errorf("kind %d has the format %d, want %d", kind, r.format, want)

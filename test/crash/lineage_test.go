@@ -68,7 +68,7 @@ func (c *cluster) awaitFormat() {
 func TestHoldFormat_OutlivesItsMember(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	old := release{"c5150a4613e5", 7, true}.program(t)
+	old := release{"c5150a4613e5", 7, false}.program(t)
 	c := &cluster{t: t, program: old, flags: clusterFlags}
 	c.bootstrap(3)
 	c.await("format 7", func() bool {

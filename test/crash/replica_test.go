@@ -327,7 +327,7 @@ func TestReplica_WaitsForTheUpgrade(t *testing.T) {
 	t.Parallel()
 	c := &cluster{t: t, flags: clusterFlags}
 	old, upgraded := c.newMember(), c.newMember()
-	old.program = release{"c5150a4613e5", 7, true}.program(t)
+	old.program = release{"c5150a4613e5", 7, false}.program(t)
 	c.start(old, "new")
 	c.start(upgraded, "new")
 	c.ready()

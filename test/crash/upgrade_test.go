@@ -25,24 +25,25 @@ import (
 type release struct {
 	commit string
 	format uint32 // the newest format that it supports
-	always bool   // also in the full tier; a campaign builds all of them
+	always bool   // one of the last two releases, which the full tier builds; a campaign builds all
 }
 
 var releases = []release{
-	{"cb55ea2cfdc0e3bcc1d9540339c41b162295f6f8", 1, true},  // the first one
+	{"cb55ea2cfdc0e3bcc1d9540339c41b162295f6f8", 1, false}, // the first one
 	{"80d01cb427794891e7f5b2450342fd79e5d76acd", 2, false}, // the last one without users and roles
 	{"d013f3d31e2471fd8b6447738a173fa15cf0bc1f", 3, false},
 	{"bf7736ae68af222615f4c9639106da5c03561141", 4, false},
 	{"80faf931eed6efaeccf2e4779346b0f7813c7fc3", 5, false},
-	{"0b320a4eab262dc26cd5271a9eb1007a38841511", 5, true},
+	{"0b320a4eab262dc26cd5271a9eb1007a38841511", 5, false},
 	{"fd4b3526d7e171746bf57783ac87c75a5bc3e836", 6, false},
 	{"93d2708662c797b2e3cf51cd57f8ab4ed6f303d2", 7, false},
-	{"c5150a4613e5f1f8dbebf020496347afb95d2027", 7, true},
+	{"c5150a4613e5f1f8dbebf020496347afb95d2027", 7, false},
 	{"1881f7d58af6513edf9452378fb860cb7860c232", 8, false},
 	{"8a61c0c97aba7c60c48f52c926d820fa3f0d4389", 9, false},
-	{"396267ef90d31b3959fc5a65d24471cc4773ef73", 9, true},
+	{"396267ef90d31b3959fc5a65d24471cc4773ef73", 9, false},
 	{"f27ee17baf1bd243e588e305a14ae3c5226604c7", 9, true},
 	{"57b1032cb7be552c65c65bdfb4371f90a18f4a6c", 10, false},
+	{"659834e07408f63a7d54532bd365d0e87216e375", 10, true},
 }
 
 // program returns the server of the release.

@@ -16,7 +16,7 @@ import (
 // A member may be replaced while its cluster holds the format, and get a directory with etcd's layout. Version 0.4.0
 // must find its data through the links.
 func TestEtcdLayout_AllowsARollback(t *testing.T) {
-	testenv.Full(t)
+	testenv.Campaign(t)
 	t.Parallel()
 	release := program.Build(t, program.Releases[position("0.4.0")].Commit)
 	first, url := process.Start(t, process.Options{Binary: release}), "http://"+port.Free(t)

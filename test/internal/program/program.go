@@ -22,6 +22,7 @@ var Releases = []Release{
 	{"0.2.0", "c5150a4613e5f1f8dbebf020496347afb95d2027"},
 	{"0.4.0", "396267ef90d31b3959fc5a65d24471cc4773ef73"},
 	{"0.5.0", "f27ee17baf1bd243e588e305a14ae3c5226604c7"},
+	{"0.6.0", "659834e07408f63a7d54532bd365d0e87216e375"},
 }
 
 // CommitOf returns the commit of a release, which must exist.
