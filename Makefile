@@ -16,10 +16,15 @@ PACKAGES ?= ./...
 VM       ?= .
 KUBE     ?= bin/kube/bin
 
-# The race detector needs cgo; pebblegozstd leaves out the C library that would come with it.
-RACE = -race -tags invariants,pebblegozstd ./state/... ./replica/... ./wal ./listen ./rpc ./web ./watch ./leader ./api/... ./member ./server/... ./proxy/...
+# The race detector covers every package with tests, except these. Most tests below test, examples, cmd and ctl itself drive
+# other processes, in which it sees nothing. The others have no concurrency.
+RACE_EXCLUDED = test/.*|examples|cmd/kvorum|ctl|config|fault|internal/format/.*|internal/rules/.*|internal/recipe/plan
+RACE_PACKAGES = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vE '/kvorum/kvorum/($(RACE_EXCLUDED))$$')
 
-.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim mutants bench run cluster packages packages-test vm
+# The race detector needs cgo; pebblegozstd leaves out the C library that would come with it.
+RACE = -race -tags invariants,pebblegozstd $(RACE_PACKAGES)
+
+.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim mutants bench run cluster packages packages-test packages-reproduce vm
 
 build: ## the binary, with links named etcd, etcdctl and etcdutl
 	$(GO) build -o bin/kvorum ./cmd/kvorum
@@ -58,7 +63,7 @@ campaign: campaign-tests ## all tests at their full length, which takes hours; t
 campaign-tests: ## the campaign tier of PACKAGES, without the race detector
 	$(CAMPAIGN) -p 1 $(PACKAGES)
 
-race: ## the race detector, for the packages with concurrency; SHORT= adds the tests without concurrency, and uses full sizes
+race: ## the race detector; SHORT= adds the tests without concurrency, and uses full sizes
 	CGO_ENABLED=1 KVORUM_TIER=full $(GO) test $(SHORT) -vet=off -timeout 1h $(RACE)
 
 race-compile: ## fills the build cache for race
@@ -98,6 +103,9 @@ packages: ## what operators install, in dist: make packages PLATFORMS=linux/amd6
 packages-test: PLATFORMS = linux/$(shell $(GO) env GOHOSTARCH)
 packages-test: packages ## use the packages as an operator does, in a container that boots systemd; needs root on Debian or Ubuntu
 	test/packages/run.sh dist
+
+packages-reproduce: PLATFORMS = linux/$(shell $(GO) env GOHOSTARCH)
+packages-reproduce: packages ## build the packages again in another folder, and compare them
 	test/packages/reproduce.sh dist $(PLATFORMS)
 
 vm: PLATFORMS = linux/amd64,linux/arm64

@@ -24,6 +24,8 @@ jobs:
           - .ci/run full && make campaign-tests PACKAGES=./test/crash
           - .ci/run full && make campaign-tests PACKAGES=./test/reference
           - .ci/run full && make campaign-tests PACKAGES="$(go list ./... | grep -vE '/test/(vm|compat|crash|reference|mutants)$' | xargs)"
+          - .ci/run fuzz
+          - make packages-reproduce
           - make mutants
           - make race SHORT=
     steps:
