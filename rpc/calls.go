@@ -190,6 +190,9 @@ func (c *conn) processData(f *http2.DataFrame) error {
 
 	s := c.calls[f.StreamID]
 	if s == nil {
+		if c.discarded(f) {
+			return c.countDiscarded(size)
+		}
 		if early, _ := c.closed.find(f.StreamID); !early {
 			c.out.resetStream(f.StreamID, http2.ErrCodeStreamClosed)
 		}

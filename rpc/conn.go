@@ -77,6 +77,7 @@ type conn struct {
 	abandoned     int
 	lastID        uint32 // highest ID of the client's streams
 	closed        closedStreams
+	discards      []discard // oldest first
 	useless       int
 	windowChanges int // changes of calls' windows by settings
 	keepalive     keepalive

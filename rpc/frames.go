@@ -138,6 +138,7 @@ func (c *conn) processReset(f *http2.RSTStreamFrame) error {
 		c.closeCall(s)
 		return nil
 	}
+	c.forgetDiscard(f.StreamID)
 	return c.uselessFrame()
 }
 

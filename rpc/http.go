@@ -280,7 +280,7 @@ func (c *conn) endHTTP(s *stream) {
 		c.sent()
 	}
 	if !s.receivedAll {
-		c.out.resetStream(s.id, http2.ErrCodeNo)
+		c.discardRest(s)
 	}
 	c.closeCall(s)
 }

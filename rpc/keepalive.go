@@ -143,10 +143,8 @@ func (c *conn) tick() {
 		c.out.ping(0, [8]byte{})
 	}
 	if c.out.responses > 0 && !c.closing && due(c.out.progressAt, c.options.WriteTimeout) {
-		c.server.metrics.refused.Inc()
-		c.out.goAway(c.lastID, http2.ErrCodeEnhanceYourCalm, "responses are not read")
-		c.closeCalls()
-		c.close()
+		c.endUnread(now)
+		next = min(next, c.options.WriteTimeout)
 	}
 	if due(k.graceEnds, 0) || (k.pinging && due(k.pingingSince, c.options.KeepaliveTimeout)) {
 		c.closing = true
@@ -156,6 +154,26 @@ func (c *conn) tick() {
 	if next != forever {
 		k.timer.Reset(next)
 	}
+}
+
+// endUnread ends the calls whose responses have waited too long for the client. c.mu is held.
+//
+// A load balancer carries many clients on one connection, and withholds only the window of a stream whose client does not
+// read. So the connection is closed only if it is blocked as a whole.
+func (c *conn) endUnread(now time.Duration) {
+	c.server.metrics.refused.Inc()
+	if c.out.window <= 0 || c.out.backlog.full() || len(c.out.ready) >= readyMax {
+		c.out.goAway(c.lastID, http2.ErrCodeEnhanceYourCalm, "responses are not read")
+		c.closeCalls()
+		c.close()
+		return
+	}
+	for _, s := range c.calls {
+		if s.method.unary != nil && len(s.sending) > 0 && s.sendWindow <= 0 {
+			c.resetCall(s, http2.ErrCodeEnhanceYourCalm)
+		}
+	}
+	c.out.progress, c.out.progressAt = 0, now
 }
 
 // park reports whether tick has interrupted the read that returned err, so that the

@@ -333,6 +333,21 @@ func TestWriteTimeout_UnreadAnswer(t *testing.T) {
 				got += len(data.Data())
 			}
 		}
+		w.expectAfter(20*time.Second, "1 reset ENHANCE_YOUR_CALM")
+
+		// Behind a load balancer, the other streams belong to other clients.
+		w.sendHeaders(3, false, grpcHeaders(unaryCall)...)
+		w.WriteData(3, true, big)
+		w.expect("3 status=200")
+	})
+}
+
+func TestWriteTimeout_ClosesABlockedConnection(t *testing.T) {
+	runInBubble(t, rpc.Options{WriteTimeout: 20 * time.Second}, &service{}, func(t *testing.T, w *frameClient) {
+		w.handshake(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20})
+		w.sendHeaders(1, false, grpcHeaders(unaryCall)...)
+		w.WriteData(1, true, message(&grpc_testing.SimpleRequest{ResponseSize: 500_000}))
+		w.expect("1 status=200", "1 data 16384", "1 data 16384", "1 data 16384", "1 data 16383")
 		w.expectAfter(20*time.Second, "goaway ENHANCE_YOUR_CALM responses are not read", "closed")
 	})
 }
