@@ -147,6 +147,9 @@ func (w *runner) execute(ctx context.Context, j *worker.Job, claim *tenure.Tenur
 		r.Failure = fmt.Errorf("the claim was lost, because %w", o.Lost)
 	case o.Lost != nil:
 		r.Failure = fmt.Errorf("stopped: the claim was lost, because %w", o.Lost)
+	case o.Err != nil && (child.ReaderExited(w.cmd.OutOrStdout()) || child.ReaderExited(w.cmd.ErrOrStderr())):
+		// Every further job would fail too. Discarding the output instead would lose the results of "work -- cat | ...".
+		r.Interrupted, r.Fatal = true, &exit.Failure{Code: exit.Error, Err: errOutputClosed}
 	case o.Err != nil:
 		// A service manager may have signaled the command directly.
 		stoppedByShutdown := ctx.Err() != nil && (o.Signaled() || w.finishWait == 0)
@@ -162,4 +165,7 @@ func (w *runner) execute(ctx context.Context, j *worker.Job, claim *tenure.Tenur
 	return r
 }
 
-var errTimeout = errors.New("timeout")
+var (
+	errTimeout      = errors.New("timeout")
+	errOutputClosed = errors.New("a job has failed after the reader of the output exited; it is left for another worker")
+)

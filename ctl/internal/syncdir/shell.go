@@ -51,6 +51,8 @@ func (s *shell) run(ctx context.Context, command, name string) (err error) {
 		if output, finish, err = s.tee(); err != nil {
 			return err
 		}
+	} else if child.ReaderExited(output) {
+		output = nil // a reload must not fail for lack of a log
 	}
 	if s.timeout > 0 {
 		var cancel context.CancelFunc

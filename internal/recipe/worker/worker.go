@@ -153,7 +153,7 @@ func (w *Worker) process(ctx context.Context, j *Job) error {
 		w.Logf("job %d, attempt %d: %v", j.ID, j.Attempt, result.Failure)
 		method, suffix = http.MethodPost, "/release"
 		query.Set("error", result.Failure.Error())
-		if ctx.Err() != nil {
+		if ctx.Err() != nil || result.Interrupted {
 			query.Set("delay", "0") // the job is probably not at fault
 		}
 		if result.Interrupted {
