@@ -198,7 +198,7 @@ func (v *View) CheckQuota(c Command) error { return v.checkQuota(c, exactly) }
 func (v *View) CheckQuotaWithReserve(c Command) error { return v.checkQuota(c, withReserve) }
 
 // CheckQuotaWithHistory is CheckQuotaWithReserve, but counts the history of queues as well. It is an additional check
-// for a store that is almost full.
+// for a store that is filling up.
 func (v *View) CheckQuotaWithHistory(c Command) error { return v.checkQuota(c, withHistory) }
 
 func (v *View) checkQuota(c Command, mode quotaMode) error {

@@ -74,6 +74,32 @@ func TestQuota_KeepsTheHistoryOfAQueueFromFillingTheStore(t *testing.T) {
 	if !strings.Contains(r.body, noSpace) {
 		t.Fatalf("%d %s", r.status, r.body)
 	}
-	s.send("POST queues/mail", "job", 507, "auto-compaction")
+	s.send("POST queues/mail", string(value), 429, noSpace)
+	s.send("POST queues/other", "job", 201, "")
 	s.send("PUT kv?key=/other", string(value), 200, "")
+}
+
+func TestQuota_StopsABusyQueueBeforeAnyOther(t *testing.T) {
+	testenv.Full(t)
+	s, _ := start(t, "--quota-backend-bytes=16777216")
+	s.run("kvorum quota set --queue busy --bytes 1MiB")
+	s.send("POST queues/busy", "waiting", 201, "")
+	job, random := make([]byte, 200<<10), rand.NewChaCha8([32]byte{})
+	jobs := 0
+	for ; ; jobs++ {
+		_, _ = random.Read(job)
+		if r := s.try(t.Context(), "POST queues/busy", string(job)); r.status != 201 {
+			if r.status != 429 {
+				t.Fatalf("the busy queue was stopped with %d %s", r.status, r.body)
+			}
+			break
+		}
+		s.expect("DELETE "+s.expect("POST queues/busy/take", 200, "").claim("busy"), 204, "")
+	}
+	if jobs < 15 {
+		t.Errorf("the queue was stopped after %d jobs, before the store was half full", jobs)
+	}
+	s.send("POST queues/other", "job", 201, "")
+	s.expect("DELETE "+s.expect("POST queues/busy/take", 200, "").claim("busy"), 204, "")
+	s.expect("GET findings", 200, "prefix-quota-almost-used.*compact")
 }

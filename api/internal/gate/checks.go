@@ -243,11 +243,12 @@ func (ws *Writes) checkQuota(ctx context.Context, w *Write) error {
 		return errMustWait
 	}
 	check := (*state.View).CheckQuota
-	if _, ok := rpc.Header(ctx, reserve.Header); ok {
+	_, byWorker := rpc.Header(ctx, reserve.Header)
+	if byWorker {
 		check = (*state.View).CheckQuotaWithReserve
 	}
 	err := ws.auth.confirm(ctx, func() error { return check(ws.backend.View(), w.command) })
-	if err == nil && ws.space.almostFull(ws.limiter.Limits().QuotaBytes) {
+	if err == nil && ws.space.countsQueueHistory(ws.limiter.Limits().QuotaBytes, byWorker) {
 		err = ws.backend.View().CheckQuotaWithHistory(w.command)
 	}
 	switch fault.Of(err) {

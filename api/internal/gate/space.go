@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -69,11 +70,14 @@ func (s *space) roomFor(adds, quota int64) room {
 	return enoughRoom
 }
 
-// almostFull reports whether the store uses 90 % of its quota. Queues accept no jobs from 80 % on, but a user who
-// writes their keys directly must not fill the rest of the store with history either.
-func (s *space) almostFull(quota int64) bool {
+// countsQueueHistory reports whether finished jobs count towards the quota of their queue. Workers are stopped last, at 90 %
+// of the storage quota, because they drain the queue.
+func (s *space) countsQueueHistory(quota int64, byWorker bool) bool {
 	total, _ := s.backend.Size()
-	return quota > 0 && total >= quota/10*9
+	if byWorker {
+		return quota > 0 && total >= quota/10*9
+	}
+	return health.QueueHistoryCounts(total, quota)
 }
 
 // diskRoomFor is roomFor for the free space of this member's disk. The writes in progress precede an alarm in the log,

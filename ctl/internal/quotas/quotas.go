@@ -191,7 +191,7 @@ func (l list) print(p *printer.Printer) {
 			l.titleCell(printer.Cell(cmp.Or(subject.Title(q.Name()), "-"))))
 	}
 	if slices.ContainsFunc(l.Prefixes, fitsWithoutHistory) {
-		fmt.Fprintln(w, "\nThe history of a queue does not count towards its quota.")
+		fmt.Fprintln(w, "\nThe history of a queue does not count towards its quota.\nIt does once the store is half full.")
 	}
 	if len(l.Users) > 0 {
 		if len(l.Prefixes) > 0 {

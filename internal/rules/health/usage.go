@@ -64,8 +64,12 @@ type PrefixUsage struct {
 	Keys, KeysMax                 int64
 	Bytes, HistoryBytes, BytesMax int64
 	Sender                        ClientName // the client that has sent the most bytes; zero: unknown
-	OfQueues                      bool       // the history consists of finished jobs, and does not count towards BytesMax
+	OfQueues                      bool       // the history consists of finished jobs; see QueueHistoryCounts
 }
+
+// QueueHistoryCounts reports whether finished jobs count towards the quota of their queue when it gets new ones, in a store
+// that uses some bytes of its storage quota. They must count well before the store is so full that all queues reject jobs.
+func QueueHistoryCounts(used, quota int64) bool { return quota > 0 && used >= quota/2 }
 
 func (u Usage) findings() (all []Todo) {
 	for _, p := range u.Prefixes {
@@ -129,8 +133,8 @@ func (p PrefixUsage) describe() string {
 func (u Usage) aboutQuota(p PrefixUsage) (_ Todo, found bool) {
 	var raise string
 	remedy, commands := "Delete keys, or have root raise the quota.", []string{"kvorum quota list"}
-	charged := p.Bytes
-	if p.OfQueues {
+	charged, historyIsFree := p.Bytes, p.OfQueues && !QueueHistoryCounts(u.Bytes, u.BytesMax)
+	if historyIsFree {
 		charged -= p.HistoryBytes
 	}
 	if reaches(charged, p.BytesMax, teamQuotaSoon) {
@@ -139,7 +143,7 @@ func (u Usage) aboutQuota(p PrefixUsage) (_ Todo, found bool) {
 			bytes = min(bytes, u.BytesMax) // the store holds no more
 		}
 		raise += " --bytes " + roundBytes(bytes)
-		if p.OfQueues {
+		if historyIsFree {
 			remedy = "Finish or delete jobs, or have root raise the quota."
 		} else {
 			remedy = "Delete keys and then compact the history, or have root raise the quota. " + CompactionCaveat
