@@ -124,12 +124,14 @@ paths:
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: Key to change.}
         - {name: fence, in: query, required: true, schema: {type: string}, description: 'LOCK:TOKEN, the fence field of the grant.'}
+        - {name: If-Match, in: header, schema: {type: string}, description: 'The key must have one of these ETags, or with * must exist.'}
+        - {name: If-None-Match, in: header, schema: {type: string}, description: 'The key must have none of these ETags, or with * must not exist.'}
       responses:
         "200":
           description: The key was changed.
           content: {application/json: {schema: {$ref: '#/components/schemas/Written'}}}
         "412":
-          description: The token does not hold the lock.
+          description: The token does not hold the lock, or a condition is false.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
     put:
@@ -139,6 +141,8 @@ paths:
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: Key to change.}
         - {name: fence, in: query, required: true, schema: {type: string}, description: 'LOCK:TOKEN, the fence field of the grant.'}
+        - {name: If-Match, in: header, schema: {type: string}, description: 'The key must have one of these ETags, or with * must exist.'}
+        - {name: If-None-Match, in: header, schema: {type: string}, description: 'The key must have none of these ETags, or with * must not exist.'}
       requestBody:
         content: {application/octet-stream: {schema: {type: string, format: binary}}}
       responses:
@@ -146,7 +150,7 @@ paths:
           description: The key was changed.
           content: {application/json: {schema: {$ref: '#/components/schemas/Written'}}}
         "412":
-          description: The token does not hold the lock.
+          description: The token does not hold the lock, or a condition is false.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
   /findings:
@@ -246,11 +250,14 @@ paths:
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: The key. Write any byte as %XX.}
         - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
+        - {name: Kvorum-Position, in: header, schema: {type: string}, description: Rejects an attempt that arrives after its Idempotency-Key may have been forgotten.}
         - {name: If-Match, in: header, schema: {type: string}, description: 'The key must have one of these ETags, or with * must exist.'}
         - {name: If-None-Match, in: header, schema: {type: string}, description: 'The key must have none of these ETags, or with * must not exist.'}
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Idempotency: {schema: {type: string}, description: 'Present if the Idempotency-Key was honored: executed or repeated.'}
           content: {application/json: {schema: {$ref: '#/components/schemas/Deletion'}}}
         "412":
           description: A condition is false.
@@ -287,6 +294,7 @@ paths:
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: The key. Write any byte as %XX.}
         - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
+        - {name: Kvorum-Position, in: header, schema: {type: string}, description: Rejects an attempt that arrives after its Idempotency-Key may have been forgotten.}
         - {name: If-Match, in: header, schema: {type: string}, description: 'The key must have one of these ETags, or with * must exist.'}
         - {name: If-None-Match, in: header, schema: {type: string}, description: 'The key must have none of these ETags, or with * must not exist.'}
       requestBody:
@@ -296,6 +304,7 @@ paths:
           description: Success.
           headers:
             ETag: {schema: {type: string}, description: Identifies this version of the key.}
+            Kvorum-Idempotency: {schema: {type: string}, description: 'Present if the Idempotency-Key was honored: executed or repeated.'}
           content: {application/json: {schema: {$ref: '#/components/schemas/Written'}}}
         "412":
           description: A condition is false.
@@ -514,14 +523,19 @@ paths:
         - {name: id, in: query, schema: {type: string}, description: Idempotency key.}
         - {name: id_ttl, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: How long the key is remembered; default 10 minutes.}
         - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
+        - {name: Kvorum-Position, in: header, schema: {type: string}, description: Rejects an attempt that arrives after its Idempotency-Key may have been forgotten.}
       requestBody:
         content: {application/octet-stream: {schema: {type: string, format: binary}}}
       responses:
         "200":
           description: An earlier request with this id or Idempotency-Key has added it.
+          headers:
+            Kvorum-Idempotency: {schema: {type: string}, description: 'Present if the Idempotency-Key was honored: executed or repeated.'}
           content: {application/json: {schema: {$ref: '#/components/schemas/QueueAdded'}}}
         "201":
           description: The job was added.
+          headers:
+            Kvorum-Idempotency: {schema: {type: string}, description: 'Present if the Idempotency-Key was honored: executed or repeated.'}
           content: {application/json: {schema: {$ref: '#/components/schemas/QueueAdded'}}}
         "413":
           description: The job is larger than 256 KiB.

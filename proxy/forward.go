@@ -189,7 +189,7 @@ func (f *forwarder) forward(ctx context.Context, m *method, in, out []byte) ([]b
 	// The transport may retain the request after the call.
 	asked := bytes.Clone(in)
 	response := raw(out[len(out):])
-	err := f.up.Invoke(ctx, m.path, raw(asked), &response, grpc.ForceCodecV2(codec{}))
+	err := f.invoke(ctx, m.path, raw(asked), &response, grpc.ForceCodecV2(codec{}))
 	if m.path == pb.Maintenance_MoveLeader_FullMethodName && status.Convert(err).Message() == fault.NotLeader.Text {
 		err = f.askLeader(ctx, m, asked, &response)
 	}
@@ -258,7 +258,7 @@ func (f *forwarder) forwardRewritten(ctx context.Context, m *method, in, out []b
 	if err := f.namespace.Request(request); err != nil {
 		return nil, err
 	}
-	if err := f.up.Invoke(ctx, m.path, request, response); err != nil {
+	if err := f.invoke(ctx, m.path, request, response); err != nil {
 		return nil, err
 	}
 	f.namespace.Response(response)

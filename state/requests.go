@@ -72,6 +72,9 @@ func RequestsOf(v *View) Requests {
 	return r
 }
 
+// Full reports whether new records displace the oldest ones.
+func (r Requests) Full() bool { return requests.Full(r.End.Offset - r.Start) }
+
 // Has reports whether an ID has a record now, which may be later than the view.
 func (r Requests) Has(id RequestID) bool { return r.log.Has(id.key) }
 
@@ -90,7 +93,9 @@ func (b *batch) applyOnce(c *Command) (Outcome, error) {
 	}
 	log, since := b.next.core.requests, c.ID.Since
 	if record, found := log.Find(c.ID.key); found {
-		return b.repeat(c, record)
+		o, err := b.repeat(c, record)
+		o.Recorded = o.Repeated
+		return o, err
 	}
 	start, end := log.Bounds()
 	otherHistory := since.History != 0 && since.History != RequestsOf(b.next).End.History
@@ -116,6 +121,7 @@ func (b *batch) applyOnce(c *Command) (Outcome, error) {
 	record := binary.BigEndian.AppendUint64(make([]byte, 0, 64), c.ID.digest)
 	record = binary.AppendUvarint(append(record, byte(result)), uint64(b.keys.Revision()))
 	log.Add(c.ID.key, append(record, b.facts...))
+	o.Recorded = true
 	return o, nil
 }
 
@@ -145,7 +151,7 @@ func (b *batch) repeat(c *Command, record []byte) (Outcome, error) {
 	case digest != c.ID.digest:
 		return refuse(fault.RequestIDReused), nil
 	case result >= resultRefused:
-		return refuse(requestid.Refusals[result-resultRefused]), nil
+		return Outcome{Repeated: true, Refusal: requestid.Refusals[result-resultRefused]}, nil
 	case !b.needsOutcomes:
 		return Outcome{Repeated: true}, nil
 	}

@@ -109,6 +109,8 @@ type Outcome struct {
 	TreeError    *TreeError  // details if Refusal is fault.TreeRefused
 	ExpiredNodes int         // nodes removed at their deadlines
 
+	Recorded bool // the command has an ID, and its repetitions get this outcome
+
 	// Repeated says that an earlier command with the same ID was applied. Response is then the response of that
 	// command, or nil if it cannot be reproduced.
 	Repeated  bool

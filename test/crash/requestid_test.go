@@ -71,6 +71,90 @@ func (q keyedRequest) want(c *cluster, host, part string) string {
 	return got
 }
 
+func TestIdempotencyKey_IsConfirmedByTheResponse(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	c := newCluster(t, 1, clusterFlags)
+	c.position(c.members[0])
+	for _, host := range append(c.addresses(), c.proxy()) {
+		for _, q := range []struct{ line, body, first, second string }{
+			{"PUT /api/v1/kv?key=a", "1", requestid.Executed, requestid.Repeated},
+			{"POST /api/v1/queues/mail", "job", requestid.Executed, requestid.Repeated},
+			{"POST /v3/kv/put", `{"key":"YQ=="}`, requestid.Executed, requestid.Repeated},
+			{"POST /v3/lease/revoke", `{"ID":404}`, requestid.Executed, requestid.Repeated},
+			{"POST /v3/kv/range", `{"key":"YQ=="}`, "", ""},
+			{"POST /api/v1/locks/a?limit=9", "", "", ""},
+		} {
+			method, path, _ := strings.Cut(q.line, " ")
+			for _, want := range []string{q.first, q.second} {
+				var got string
+				c.await("a response to "+q.line, func() bool {
+					r, _ := http.NewRequestWithContext(t.Context(), method, "http://"+host+path, strings.NewReader(q.body))
+					r.Header.Set("Idempotency-Key", host+q.line)
+					response, err := http.DefaultClient.Do(r)
+					if err != nil {
+						return false
+					}
+					defer response.Body.Close()
+					got = response.Header.Get(requestid.ResultHeader)
+					return response.StatusCode != http.StatusServiceUnavailable
+				})
+				if got != want {
+					t.Errorf("%s at %s: the result is %q, want %q", q.line, host, got, want)
+				}
+			}
+		}
+	}
+}
+
+// The key that a command gives its job expires long before the record of its request.
+func TestIdempotencyKey_OutlastsTheKeyOfAJob(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	c := newCluster(t, 1, clusterFlags)
+	c.position(c.members[0])
+	hosts := append(c.addresses(), c.proxy())
+	added := keyedRequest{"added", "POST /api/v1/queues/mail?id=added&id_ttl=1", "", "first"}
+	added.want(c, hosts[0], `201 {"id":1,`)
+	var rejected []keyedRequest // their first attempts end between the two steps
+	for _, host := range hosts {
+		q := keyedRequest{host, "POST /api/v1/queues/full?max_length=1&id=" + host, "", "second"}
+		keyedRequest{"fill " + host, "POST /api/v1/queues/full", "", ""}.want(c, host, "201 ")
+		q.want(c, host, "429 ")
+		rejected = append(rejected, q)
+	}
+	var revision int64
+	c.await("the end of the key", func() bool {
+		r, err := c.c.Get(t.Context(), "/kvorum/queues/mail/ids/added")
+		if err == nil {
+			revision = r.Header.Revision
+		}
+		return err == nil && r.Count == 0
+	})
+
+	for i, host := range hosts {
+		added.want(c, host, `200 {"id":1,"duplicate":true}`)
+		if _, err := c.c.Delete(t.Context(), "/kvorum/queues/full/", clientv3.WithPrefix()); err != nil {
+			t.Fatal(err)
+		}
+		rejected[i].want(c, host, "201 ")
+	}
+
+	if _, err := c.c.Compact(t.Context(), revision+1); err != nil {
+		t.Fatal(err)
+	}
+	r, _ := http.NewRequestWithContext(t.Context(), "POST", "http://"+hosts[0]+strings.Fields(added.line)[1], strings.NewReader(added.body))
+	r.Header.Set("Idempotency-Key", added.id)
+	response, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	if body, _ := io.ReadAll(response.Body); !strings.Contains(string(body), fault.AttemptTooOld.Text) {
+		t.Errorf("after a compaction, the late attempt gets %d %s", response.StatusCode, body)
+	}
+}
+
 func TestIdempotencyKey_RepeatsTheFirstOutcome(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()

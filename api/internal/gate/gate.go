@@ -110,6 +110,9 @@ func New(o Options, b Backend) *Gate {
 	g.Memory = newMemory(o, g.Limiter)
 	g.Reads = newReads(o, g)
 	g.IDs = &RequestIDs{backend: b}
+	o.Metrics.GaugeFunc("kvorum_idempotency_key_lifetime_seconds",
+		"Time for which idempotency keys are remembered. It falls below 600 if many writes have one.",
+		func() float64 { return g.IDs.Lifetime().Seconds() })
 	g.Writes = newWrites(o, g)
 	return g
 }

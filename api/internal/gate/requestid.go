@@ -1,9 +1,13 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
@@ -20,6 +24,8 @@ import (
 type RequestIDs struct {
 	backend Backend                       // immutable
 	past    atomic.Pointer[recordsSample] // nil until the member has recovered
+
+	shortLifetime atomic.Int64 // a time.Duration; 0 while records reach their retention
 }
 
 // recordsSample holds the bounds that the records of requests had at a time.
@@ -39,12 +45,48 @@ const (
 // Run samples the position until ctx ends.
 func (r *RequestIDs) Run(ctx context.Context) {
 	var samples []*recordsSample
+	var ages recordAges
 	for active := true; active; active = pause.For(ctx, sampleInterval) {
 		if r.backend.Status().Recovery == nil {
 			samples = append(samples[max(0, len(samples)+1-sampleSteps):], r.sample())
 			r.past.Store(samples[0])
+			r.shortLifetime.Store(int64(ages.observe(state.RequestsOf(r.backend.View()), time.Now())))
 		}
 	}
+}
+
+// Lifetime returns how long the record of a request lasts at the recent rate of writes.
+func (r *RequestIDs) Lifetime() time.Duration {
+	return cmp.Or(time.Duration(r.shortLifetime.Load()), requestid.Retention)
+}
+
+// recordAges holds the samples that tell how old the oldest record is, oldest first. Records carry no time.
+type recordAges []recordsSample
+
+// observe adds a sample, and returns the age of the oldest record if it is about to be displaced early, and otherwise 0.
+// Records that precede the first sample have an unknown age, which counts as the retention.
+func (a *recordAges) observe(records state.Requests, now time.Time) time.Duration {
+	all := append(*a, recordsSample{records.Start, records.End.Offset, now})
+	for len(all) > 1 && (all[1].end <= records.Start || now.Sub(all[0].at) > requestid.Retention) {
+		all = all[1:]
+	}
+	*a = all
+	if before := all[0]; records.Full() && before.end <= records.Start {
+		return now.Sub(before.at)
+	}
+	return 0
+}
+
+// reportHonored tells the client of a call that the cluster has a record of the ID that it has chosen.
+func reportHonored(ctx context.Context, repeated bool) {
+	if id, _ := rpc.Header(ctx, requestid.Header); !requestid.Chosen(id) {
+		return
+	}
+	result := requestid.Executed
+	if repeated {
+		result = requestid.Repeated
+	}
+	_ = grpc.SetHeader(ctx, metadata.Pairs(requestid.ResultHeader, result)) // the client may have left
 }
 
 func (r *RequestIDs) sample() *recordsSample {

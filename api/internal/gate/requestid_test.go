@@ -63,3 +63,27 @@ func TestRequestIDs_RejectTheCopyOfAFrozenMember(t *testing.T) {
 		}
 	}
 }
+
+func TestRecordAges_FollowTheRateOfWrites(t *testing.T) {
+	const bound = 8 << 20
+	var ages recordAges
+	var records state.Requests
+	now := time.Unix(0, 0)
+	for _, phase := range []struct {
+		bytesPerSecond uint64
+		want           time.Duration
+	}{
+		{bound / 1000, 0}, {bound / 32, 32 * time.Second}, {bound / 256, 256 * time.Second}, {bound / 1000, 0}, {0, 0},
+	} {
+		var got time.Duration
+		for range 1200 {
+			now = now.Add(time.Second)
+			records.End.Offset += phase.bytesPerSecond
+			records.Start = records.End.Offset - min(records.End.Offset, bound)
+			got = ages.observe(records, now)
+		}
+		if got != phase.want || len(ages) > 602 {
+			t.Errorf("%d bytes a second: the lifetime is %v with %d samples, want %v", phase.bytesPerSecond, got, len(ages), phase.want)
+		}
+	}
+}

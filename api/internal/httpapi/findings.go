@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/usage"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/internal/recipe/services"
@@ -31,6 +32,9 @@ func (a *API) findings(r *request) (*apiclient.Findings, error) {
 		if w.History, err = a.uncompactedHistory(ctx, view, w.Usage.Bytes); err != nil {
 			return nil, err
 		}
+	}
+	if lifetime := a.gate.IDs.Lifetime(); lifetime < requestid.Retention {
+		w.ShortKeyLifetime = lifetime
 	}
 	w.PrefixQuotas, w.UserQuotas = a.visibleQuotas(view, access).Usage()
 	addServices(&w, a.options.Services.All(), access)

@@ -33,15 +33,17 @@ type Route struct {
 	// Needs returns the permissions that let a request succeed. A response with status 403 names them. It may be nil.
 	Needs func(*Request) []grant.Grant
 
+	// RequestHeaders are the optional headers that Serve reads. Conditions that it does not list are rejected.
+	RequestHeaders []Parameter
+
 	// The remaining fields are only for the OpenAPI description.
 
-	Name, Summary  string
-	Tag            string         // groups related routes; see Tagged
-	RequestHeaders []Parameter    // optional headers that Serve reads
-	Returns        any            // a value of the response's type; []byte for any bytes; nil if the status is 204
-	Headers        []Parameter    // headers of a successful response
-	Statuses       map[int]string // the meaning of each status that is specific to the route
-	Details        any            // a value of the type of Error.Details, if its errors have any
+	Name, Summary string
+	Tag           string         // groups related routes; see Tagged
+	Returns       any            // a value of the response's type; []byte for any bytes; nil if the status is 204
+	Headers       []Parameter    // headers of a successful response
+	Statuses      map[int]string // the meaning of each status that is specific to the route
+	Details       any            // a value of the type of Error.Details, if its errors have any
 }
 
 // Method returns the HTTP method of the route.
@@ -65,6 +67,25 @@ func (r *Route) InPath(p Parameter) bool { return strings.Contains(r.Pattern, "{
 // QueryParameters returns the parameters that are not wildcards of the pattern.
 func (r *Route) QueryParameters() []Parameter {
 	return slices.DeleteFunc(slices.Clone(r.Parameters), r.InPath)
+}
+
+// The headers of conditional requests (RFC 9110, section 13).
+const (
+	IfMatch     = "If-Match"
+	IfNoneMatch = "If-None-Match"
+)
+
+// CheckConditions rejects a request with a condition that the route would ignore.
+func (r *Route) CheckConditions(h http.Header) error {
+	for _, name := range []string{IfMatch, IfNoneMatch} {
+		honored := slices.ContainsFunc(r.RequestHeaders, func(p Parameter) bool { return p.Name == name })
+		// Caches ask for a response unless it has one of their ETags. That holds for a response without an ETag.
+		holds := name == IfNoneMatch && r.OnlyReads() && h.Get(name) != "*"
+		if h[name] != nil && !honored && !holds {
+			return Invalid(name, "is not supported for this request, which was not executed")
+		}
+	}
+	return nil
 }
 
 // Tagged returns routes with their Tag set.

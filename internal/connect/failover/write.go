@@ -2,7 +2,6 @@ package failover
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"slices"
 	"time"
@@ -49,7 +48,7 @@ func (p *Pool) write(ctx context.Context, send sender) error {
 		}
 		fields := []string{requestid.PositionHeader, position.String()}
 		if !hasID {
-			fields = append(fields, requestid.Header, rand.Text())
+			fields = append(fields, requestid.Header, requestid.New())
 		}
 		err := p.writeOnce(metadata.AppendToOutgoingContext(ctx, fields...), position.History, send)
 		if !isFault(err, fault.AttemptTooOld) {

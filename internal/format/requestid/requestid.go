@@ -5,6 +5,7 @@
 package requestid
 
 import (
+	"crypto/rand"
 	"strconv"
 	"strings"
 	"time"
@@ -20,6 +21,10 @@ const (
 	// and clients send the same value with every attempt of a write.
 	PositionHeader = "kvorum-position"
 
+	// ResultHeader is the gRPC metadata or HTTP header with which a response says that its ID was honored. Its value is
+	// Executed or Repeated.
+	ResultHeader = "kvorum-idempotency"
+
 	// ConfirmHeader makes a health check wait until a quorum has confirmed the member's leader. Clients send it before a
 	// write that takes no ID. etcd and earlier versions ignore it.
 	ConfirmHeader = "kvorum-confirm"
@@ -28,6 +33,21 @@ const (
 	// times it needs no quorum. etcd and earlier versions ignore it.
 	CaughtUpHeader = "kvorum-caught-up"
 )
+
+// The values of ResultHeader.
+const (
+	Executed = "executed" // this attempt was the first to be applied
+	Repeated = "repeated" // this attempt has received the outcome of an earlier one
+)
+
+// generatedPrefix marks the IDs of automatic retries. Nothing reads their ResultHeader, so members omit it.
+const generatedPrefix = "kvorum:"
+
+// New returns the ID for a write whose caller has not chosen one.
+func New() string { return generatedPrefix + rand.Text() }
+
+// Chosen reports whether an application has chosen an ID, and so expects a ResultHeader.
+func Chosen(id string) bool { return id != "" && !strings.HasPrefix(id, generatedPrefix) }
 
 // FromHTTP returns the ID in an HTTP header as gRPC metadata, which permits only printable ASCII.
 func FromHTTP(id string) string {

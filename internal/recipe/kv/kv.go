@@ -1,4 +1,4 @@
-// Package kv has the calls and parts of transactions that locks and queues share.
+// Package kv has the calls and parts of transactions that the recipes and routes share.
 package kv
 
 import (

@@ -35,7 +35,7 @@ func (m *Module) Routes() []coord.Route {
 			coord.Text("key", "Key to change.").Required(),
 			coord.Text("fence", "LOCK:TOKEN, the fence field of the grant.").Required(),
 		}
-		fencedStatuses = map[int]string{200: "The key was changed.", 412: "The token does not hold the lock."}
+		fencedStatuses = map[int]string{200: "The key was changed.", 412: "The token does not hold the lock, or a condition is false."}
 	)
 	const lost, tooManyWaiters = "The lock was lost.", "The limit lock-waiters or a quota is reached."
 	return coord.Tagged("locks", []coord.Route{
@@ -79,13 +79,13 @@ func (m *Module) Routes() []coord.Route {
 		},
 		{
 			Pattern: "PUT /api/v1/fenced", Name: "fencedPut", Summary: "Write a key while a token holds a lock",
-			Parameters: fenced, Body: coord.RawBody(valueBytesMax),
+			Parameters: fenced, RequestHeaders: kv.Conditions, Body: coord.RawBody(valueBytesMax),
 			Serve: serveFenced, Needs: fencedNeeds, Returns: apiclient.Written{}, Statuses: fencedStatuses,
 		},
 		{
 			Pattern: "DELETE /api/v1/fenced", Name: "fencedDelete", Summary: "Delete a key while a token holds a lock",
-			Parameters: fenced,
-			Serve:      serveFenced, Needs: fencedNeeds, Returns: apiclient.Written{}, Statuses: fencedStatuses,
+			Parameters: fenced, RequestHeaders: kv.Conditions,
+			Serve: serveFenced, Needs: fencedNeeds, Returns: apiclient.Written{}, Statuses: fencedStatuses,
 		},
 	})
 }
@@ -104,9 +104,13 @@ func needs(permission string) func(*coord.Request) []grant.Grant {
 
 func fencedNeeds(r *coord.Request) []grant.Grant {
 	fence, _ := ParseFence(r.Params.Get("fence")) // serveFenced has accepted it
+	permission := grant.Write
+	if kv.IsConditional(r.Header) {
+		permission = grant.ReadWrite
+	}
 	return []grant.Grant{
 		{Permission: grant.Read, Subject: Subject(fence.Name)},
-		{Permission: grant.Write, Subject: grant.Key(r.Params.Get("key"))},
+		{Permission: permission, Subject: grant.Key(r.Params.Get("key"))},
 	}
 }
 
@@ -259,6 +263,13 @@ func serveFenced(r *coord.Request) (any, error) {
 		}
 		write = kv.Put(key, value, 0)
 	}
+	if kv.IsConditional(r.Header) {
+		txn, err := kv.WriteIf(r.Header, []byte(key), write)
+		if err != nil {
+			return nil, err
+		}
+		write = kv.Nested(txn)
+	}
 	holder, err := fence.Key(r.Context(), r.Store)
 	if err != nil {
 		return nil, err
@@ -269,6 +280,9 @@ func serveFenced(r *coord.Request) (any, error) {
 	}
 	if !result.Succeeded {
 		return nil, fence.Rejection()
+	}
+	if _, err := kv.Written(r.Header, result); err != nil {
+		return nil, err
 	}
 	return apiclient.Written{Revision: result.Header.Revision}, nil
 }

@@ -3,6 +3,7 @@ package queue
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 )
@@ -26,6 +27,12 @@ func newCall(ctx context.Context, c Caller) call {
 }
 
 func (c *call) header() *call { return c }
+
+// abandoned reports whether the caller has stopped waiting. After a freeze, the timer of its deadline may not have fired yet.
+func (c *call) abandoned() bool {
+	deadline, limited := c.ctx.Deadline()
+	return c.ctx.Err() != nil || (limited && time.Now().After(deadline))
+}
 
 func (c *call) finish(err error) {
 	c.err = err
@@ -88,7 +95,7 @@ func (l *line[R]) serve(ctx context.Context) {
 		if ctx.Err() != nil {
 			requests = finishAll(requests, errStopping)
 		}
-		if _, requests = split(requests, func(r R) bool { return r.header().ctx.Err() != nil }); len(requests) > 0 {
+		if _, requests = split(requests, func(r R) bool { return r.header().abandoned() }); len(requests) > 0 {
 			requests = l.round(untilArrival, requests)
 		}
 		wake()

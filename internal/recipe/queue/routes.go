@@ -59,9 +59,10 @@ func (m *Module) Routes() []coord.Route {
 				coord.Text("id", "Idempotency key."),
 				coord.Duration("id_ttl", "How long the key is remembered; default 10 minutes."),
 			},
-			RequestHeaders: []coord.Parameter{coord.IdempotencyKey},
+			RequestHeaders: coord.IdempotencyHeaders,
 			Body:           coord.RawBody(JobBytesMax),
 			Serve:          named(m.servePut), Needs: writes, Returns: Added{},
+			Headers: []coord.Parameter{coord.IdempotencyResult},
 			Statuses: map[int]string{
 				200: "An earlier request with this id or Idempotency-Key has added it.", 201: "The job was added.",
 				413: "The job is larger than 256 KiB.", 429: "The limit queue-length or a quota is reached.",

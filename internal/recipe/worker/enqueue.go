@@ -10,11 +10,15 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
 )
 
-// Enqueue adds a job with the parameters of the HTTP route, and retries for at most the time limit. Unless the parameters
-// have an idempotency key, it adds one to them. After a transient error, the job may have been added.
+// Enqueue adds a job with the parameters of the HTTP route, and retries for at most the time limit. After a transient
+// error, the job may have been added.
+//
+// All attempts have the same request ID, which protects against one that arrives late. They also name the same key in the
+// queue, which Enqueue adds to the parameters if they have none. At a cluster that ignores IDs, only that key deduplicates.
 func Enqueue(
 	ctx context.Context, conn *cluster.Conn, name string, body []byte, query url.Values, limit time.Duration,
 ) (queue.Added, error) {
@@ -26,13 +30,30 @@ func Enqueue(
 	defer cancel()
 	request := apiclient.Request{
 		Method: http.MethodPost, Path: "queues/" + name, Query: query, Body: body, Idempotent: true, Timeout: conn.Timeout / 2,
+		Header: http.Header{},
 	}
+	request.Header.Set(requestid.Header, rand.Text())
 	var retry failover.Backoff
 	for {
+		// A position is renewed for each attempt, since the key in the queue outlasts this loop.
+		setPosition(ctx, conn, request.Header)
 		added, err := apiclient.Call[queue.Added](ctx, conn.API, request)
 		if !failover.Transient(err) || ctx.Err() != nil {
 			return added, err
 		}
 		retry.Wait(ctx)
+	}
+}
+
+// positionTimeout limits the wait for a position. A load balancer without HTTP/2 may never pass one on.
+const positionTimeout = time.Second
+
+// setPosition lets the cluster reject the request if it arrives too late, wherever it was delayed.
+func setPosition(ctx context.Context, conn *cluster.Conn, h http.Header) {
+	ctx, cancel := context.WithTimeout(ctx, positionTimeout)
+	defer cancel()
+	h.Del(requestid.PositionHeader)
+	if position := conn.Position(ctx); position.History != 0 {
+		h.Set(requestid.PositionHeader, position.String())
 	}
 }

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -17,6 +18,8 @@ type Workload struct {
 	Usage   Usage    // has rows only for a user with the role system:monitor
 	History *History // nil if it is compacted automatically, or unknown
 	Setback *Setback // nil unless the leader's clock went back recently
+
+	ShortKeyLifetime time.Duration // how long idempotency keys are remembered; 0 unless writes displace them early
 
 	PrefixQuotas []PrefixUsage
 	UserQuotas   []ClientUsage
@@ -52,7 +55,7 @@ type DeadJobs struct {
 func (w Workload) Findings() []Todo {
 	all := slices.Concat(aboutServices(w.DownServices), aboutRejections(w.Rejections), aboutSharedReports(w.SharedReportRoles),
 		aboutAbandonedReleases(w.AbandonedReleases), aboutDeadJobs(w.DeadJobs), w.aboutQuotas(), w.aboutHistory(),
-		w.Setback.findings(), w.Usage.findings())
+		w.aboutKeyLifetime(), w.Setback.findings(), w.Usage.findings())
 	return append([]Todo{}, all...) // an empty list in JSON, not null
 }
 
@@ -175,6 +178,24 @@ func (w Workload) aboutQuotas() (all []Todo) {
 		})
 	}
 	return all
+}
+
+func (w Workload) aboutKeyLifetime() []Todo {
+	if w.ShortKeyLifetime == 0 {
+		return nil
+	}
+	text := "All users share the records of these keys, and so many writes have one that the oldest records are dropped " +
+		"early. A write that is repeated after that time is executed again."
+	if len(w.Usage.Clients) > 0 {
+		busiest := slices.MaxFunc(w.Usage.Clients, func(a, b ClientUsage) int { return cmp.Compare(a.Calls, b.Calls) })
+		text += fmt.Sprintf(" The %s makes the most calls, %.0f a second.", busiest.describe(), busiest.Calls)
+	}
+	return []Todo{{
+		ID: "idempotency-keys-short-lived", Level: Hint,
+		Title:    fmt.Sprintf("Idempotency keys are remembered for only %v", w.ShortKeyLifetime.Round(time.Second)),
+		Text:     text + " Repeat writes sooner, or combine that client's writes into transactions.",
+		Commands: []string{"kvorum top --by user"}, Page: "usage", PageTitle: "Show the usage",
+	}}
 }
 
 // Limits from which a history that is not compacted automatically is a finding.

@@ -57,6 +57,7 @@ func New(conn grpc.ClientConnInterface, bodyBytesMax int64, admit Admit) (http.H
 		runtime.WithMetadata(certificate),
 		runtime.WithMetadata(idempotencyKey),
 		runtime.WithIncomingHeaderMatcher(passesOn),
+		runtime.WithOutgoingHeaderMatcher(responseHeader),
 	)
 	// This context would end streams together with the mux. Streams end with their
 	// requests.
@@ -98,6 +99,14 @@ func passesOn(header string) (name string, passes bool) {
 	return runtime.DefaultHeaderMatcher(header)
 }
 
+// responseHeader maps gRPC metadata to an HTTP header. The result of a request ID has the same name as below /api/v1.
+func responseHeader(name string) (header string, passes bool) {
+	if name == requestid.ResultHeader {
+		return name, true
+	}
+	return runtime.MetadataHeaderPrefix + name, true
+}
+
 // certificate passes on whose client certificate a request came with. grpc-gateway does the
 // same with the address.
 func certificate(_ context.Context, r *http.Request) metadata.MD {
@@ -136,7 +145,7 @@ type refusal struct {
 	Message string `json:"message"`
 }
 
-func refuse(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error) {
+func refuse(ctx context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, _ *http.Request, err error) {
 	var direct *runtime.HTTPStatusError
 	code := 0
 	if errors.As(err, &direct) {
@@ -145,6 +154,9 @@ func refuse(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.
 	s := status.Convert(err)
 	if code == 0 {
 		code = runtime.HTTPStatusFromCode(s.Code())
+	}
+	if md, _ := runtime.ServerMetadataFromContext(ctx); md.HeaderMD[requestid.ResultHeader] != nil {
+		w.Header().Set(requestid.ResultHeader, md.HeaderMD[requestid.ResultHeader][0])
 	}
 	w.Header().Del("Trailer")
 	w.Header().Del("Transfer-Encoding")

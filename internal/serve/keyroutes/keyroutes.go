@@ -5,10 +5,12 @@ package keyroutes
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strconv"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
@@ -36,17 +38,13 @@ func (Module) Run(context.Context) {}
 func (m Module) Routes() []coord.Route {
 	// The key is not part of the path, where clients and servers would change "//", "." and "..".
 	key := []coord.Parameter{coord.Text("key", "The key. Write any byte as %XX.").Required()}
-	conditions := []coord.Parameter{
-		coord.Text(ifMatch, "The key must have one of these ETags, or with * must exist."),
-		coord.Text(ifNoneMatch, "The key must have none of these ETags, or with * must not exist."),
-	}
-	writeHeaders := append([]coord.Parameter{coord.IdempotencyKey}, conditions...)
+	writeHeaders := slices.Concat(coord.IdempotencyHeaders, kv.Conditions)
 	version := coord.Text("ETag", "Identifies this version of the key.")
 	const unmet = "A condition is false."
 	return coord.Tagged("keys", []coord.Route{
 		{
 			Pattern: "GET /api/v1/kv", Name: "getKey", Summary: "Read the value of a key",
-			Parameters: key, RequestHeaders: conditions,
+			Parameters: key, RequestHeaders: kv.Conditions,
 			Serve: withKey(get), Needs: needs(grant.Read), Returns: []byte{},
 			Headers:  []coord.Parameter{coord.Integer(coord.RevisionHeader, "Revision of the last change of the key."), version},
 			Statuses: map[int]string{200: "The value.", 304: "If-None-Match has the ETag.", 404: "There is no such key.", 412: unmet},
@@ -55,13 +53,14 @@ func (m Module) Routes() []coord.Route {
 			Pattern: "PUT /api/v1/kv", Name: "putKey", Summary: "Write the body as the value of a key",
 			Parameters: key, RequestHeaders: writeHeaders, Body: coord.RawBody(m.valueBytesMax),
 			Serve: withKey(put), Needs: needs(grant.Write), Returns: apiclient.Written{},
-			Headers:  []coord.Parameter{version},
+			Headers:  []coord.Parameter{version, coord.IdempotencyResult},
 			Statuses: map[int]string{412: unmet, 413: "The request is too large.", 429: "A quota is reached."},
 		},
 		{
 			Pattern: "DELETE /api/v1/kv", Name: "deleteKey", Summary: "Delete a key, if it exists",
 			Parameters: key, RequestHeaders: writeHeaders,
 			Serve: withKey(remove), Needs: needs(grant.Write), Returns: apiclient.Deletion{},
+			Headers:  []coord.Parameter{coord.IdempotencyResult},
 			Statuses: map[int]string{412: unmet},
 		},
 		{
@@ -78,7 +77,7 @@ func (m Module) Routes() []coord.Route {
 func needs(permission string) func(*coord.Request) []grant.Grant {
 	return func(r *coord.Request) []grant.Grant {
 		needed := permission
-		if needed == grant.Write && isConditional(r.Header) {
+		if needed == grant.Write && kv.IsConditional(r.Header) {
 			needed = grant.ReadWrite
 		}
 		return []grant.Grant{{Permission: needed, Subject: grant.Key(r.Params.Get("key"))}}
@@ -106,11 +105,11 @@ func get(r *coord.Request, key []byte) (any, error) {
 	}
 	pair, h := found.Kvs[0], r.Writer.Header()
 	h.Set(coord.RevisionHeader, strconv.FormatInt(pair.ModRevision, 10))
-	h.Set("ETag", etagOf(pair.ModRevision))
-	switch failedCondition(r.Header, pair.ModRevision) {
-	case ifMatch:
-		return nil, conditionError(ifMatch, pair.ModRevision)
-	case ifNoneMatch:
+	h.Set("ETag", kv.ETag(pair.ModRevision))
+	switch kv.FailedCondition(r.Header, pair.ModRevision) {
+	case coord.IfMatch:
+		return nil, kv.ConditionError(coord.IfMatch, pair.ModRevision)
+	case coord.IfNoneMatch:
 		return coord.Response{Status: http.StatusNotModified}, nil
 	}
 	h.Set("Content-Length", strconv.Itoa(len(pair.Value)))
@@ -123,21 +122,21 @@ func put(r *coord.Request, key []byte) (any, error) {
 		return nil, err
 	}
 	var written interface{ GetHeader() *pb.ResponseHeader }
-	if isConditional(r.Header) {
+	if kv.IsConditional(r.Header) {
 		written, err = writeIf(r, key, kv.Put(string(key), value, 0))
 	} else {
-		written, err = r.Store.KV.Put(r.WriteContext(), &pb.PutRequest{Key: key, Value: value})
+		written, err = r.Once().Put(r.Context(), &pb.PutRequest{Key: key, Value: value})
 	}
 	if err != nil {
 		return nil, err
 	}
 	revision := written.GetHeader().GetRevision()
-	r.Writer.Header().Set("ETag", etagOf(revision))
+	r.Writer.Header().Set("ETag", kv.ETag(revision))
 	return apiclient.Written{Revision: revision}, nil
 }
 
 func remove(r *coord.Request, key []byte) (any, error) {
-	if isConditional(r.Header) {
+	if kv.IsConditional(r.Header) {
 		result, err := writeIf(r, key, kv.Delete(string(key)))
 		if err != nil {
 			return nil, err
@@ -145,6 +144,23 @@ func remove(r *coord.Request, key []byte) (any, error) {
 		count := result.Responses[0].GetResponseDeleteRange().GetDeleted()
 		return apiclient.Deletion{Revision: result.Header.GetRevision(), Deleted: count > 0}, nil
 	}
-	deleted, err := r.Store.KV.DeleteRange(r.WriteContext(), &pb.DeleteRangeRequest{Key: key})
+	deleted, err := r.Once().DeleteRange(r.Context(), &pb.DeleteRangeRequest{Key: key})
 	return apiclient.Deletion{Revision: deleted.GetHeader().GetRevision(), Deleted: deleted.GetDeleted() > 0}, err
+}
+
+// writeIf executes a write if the conditions of the request hold. The result contains only the response of that write.
+func writeIf(r *coord.Request, key []byte, write kv.Op) (*pb.TxnResponse, error) {
+	txn, err := kv.WriteIf(r.Header, key, write)
+	if err != nil {
+		return nil, err
+	}
+	result, err := r.Once().Txn(r.Context(), txn)
+	if coord.Is(err, fault.UnchangedResponseGone) { // only the branch of a false condition reads the key
+		return nil, coord.Errorf(http.StatusPreconditionFailed, "a condition was false at the first attempt with this Idempotency-Key")
+	}
+	if err != nil {
+		return nil, err
+	}
+	result.Responses[0], err = kv.Written(r.Header, result)
+	return result, err
 }

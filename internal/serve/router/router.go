@@ -73,6 +73,9 @@ func (ro Router) handlerOf(route *coord.Route, logins *logins) http.HandlerFunc 
 				return nil, err
 			}
 		}
+		if err := route.CheckConditions(r.Header); err != nil {
+			return nil, err
+		}
 		if err := r.Parse(known); err != nil {
 			return nil, err
 		}

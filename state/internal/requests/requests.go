@@ -28,6 +28,10 @@ const (
 	truncateBytes = bytesMax / 64
 )
 
+// Full reports whether a sequence of some length has reached its bound. Seal drops whole rows, so it may fall somewhat
+// short of that.
+func Full(length uint64) bool { return length > bytesMax-4*truncateBytes }
+
 // startKey is the row that contains the offset of the oldest record.
 var startKey = []byte{table.Requests}
 

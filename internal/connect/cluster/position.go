@@ -1,0 +1,10 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/kvorum/kvorum/internal/format/requestid"
+)
+
+// Position returns a recent position for a write over HTTP. Its history is 0 if the cluster has reported none in time.
+func (c *Conn) Position(ctx context.Context) requestid.Position { return c.pool.Position(ctx) }
