@@ -8,7 +8,6 @@ package httpapi
 import (
 	"context"
 	"encoding/json"
-	"sync"
 	"time"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
@@ -79,47 +78,26 @@ type Follower interface {
 	Status(ctx context.Context) *followpb.StatusResponse
 }
 
-// API serves the requests to one member.
-type API struct {
-	// Immutable after New.
+// member is what all routes use. It is immutable.
+type member struct {
 	options Options
 	gate    *gate.Gate
 	calls   *gate.Calls
 	backend Backend
-	started time.Time
+}
 
-	samples samples
-	records records
-	census  *census
+// API passes the requests to one member through its gate. Each subject has a type of its own; Routes lists them.
+type API struct {
+	*member
+	monitor *monitor
 }
 
 // New returns the API of a backend. It must be called before the backend runs, because other
 // members call it.
 func New(o Options, g *gate.Gate, calls *gate.Calls, b Backend) *API {
-	a := &API{options: o, gate: g, calls: calls, backend: b, started: time.Now(), census: newCensus(b.View)}
-	b.Describe(a.describe)
-	b.Handle(callSlow, a.handleSlow)
-	b.Handle(callUsage, a.handleUsage)
-	return a
+	m := &member{options: o, gate: g, calls: calls, backend: b}
+	return &API{member: m, monitor: newMonitor(m)}
 }
 
 // Run collects samples and usage until ctx ends.
-func (a *API) Run(ctx context.Context) {
-	var counting sync.WaitGroup
-	defer counting.Wait()
-	counting.Go(func() { a.census.run(ctx) })
-	second := time.NewTicker(time.Second)
-	defer second.Stop()
-	var totals reading
-	for {
-		behind := isBehind(ctx, a.backend, totals)
-		totals = a.readTotals(time.Now(), behind)
-		a.samples.measure(totals)
-		a.gate.Clients.DrainUsage(time.Now())
-		select {
-		case <-ctx.Done():
-			return
-		case <-second.C:
-		}
-	}
-}
+func (a *API) Run(ctx context.Context) { a.monitor.run(ctx) }

@@ -50,33 +50,36 @@ func backupOf(b Backup) *apiclient.Backup {
 
 var errNoBackups = status.Error(codes.FailedPrecondition, "kvorum: there are no automatic backups: set --backup-to on all members")
 
-func (a *API) listBackups(r *request) (*apiclient.Backups, error) {
+// backupStore serves the routes of automatic backups.
+type backupStore struct{ *member }
+
+func (bs backupStore) listBackups(r *request) (*apiclient.Backups, error) {
 	response := &apiclient.Backups{Backups: []apiclient.Backup{}}
-	if a.options.Backups == nil {
+	if bs.options.Backups == nil {
 		return response, nil
 	}
-	location := a.options.Backups.Location()
+	location := bs.options.Backups.Location()
 	response.Location = &location
-	all, err := a.options.Backups.List(r.ctx)
+	all, err := bs.options.Backups.List(r.ctx)
 	for _, b := range all {
 		response.Backups = append(response.Backups, *backupOf(b))
 	}
 	return response, err
 }
 
-func (a *API) startBackup(r *request) (*apiclient.Backup, error) {
-	if a.options.Backups == nil {
+func (bs backupStore) startBackup(r *request) (*apiclient.Backup, error) {
+	if bs.options.Backups == nil {
 		return nil, errNoBackups
 	}
-	b, err := a.options.Backups.Save(r.Context())
+	b, err := bs.options.Backups.Save(r.Context())
 	return backupOf(b), err
 }
 
-func (a *API) verifyBackup(r *request) (*apiclient.Backup, error) {
-	if a.options.Backups == nil {
+func (bs backupStore) verifyBackup(r *request) (*apiclient.Backup, error) {
+	if bs.options.Backups == nil {
 		return nil, errNoBackups
 	}
-	b, err := a.options.Backups.Verify(r.Context(), r.PathValue("id"))
+	b, err := bs.options.Backups.Verify(r.Context(), r.PathValue("id"))
 	if err != nil && b.ID == "" {
 		return nil, err
 	}

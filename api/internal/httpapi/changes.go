@@ -57,7 +57,7 @@ func (r *request) valueBytes() (int, error) {
 }
 
 // history lists the versions of a key, the newest first.
-func (a *API) history(r *request) (*apiclient.VersionPage, error) {
+func (b browser) history(r *request) (*apiclient.VersionPage, error) {
 	key, before, limit, err := r.Params.Get("key"), int64(0), 0, error(nil)
 	if key == "" {
 		return nil, coord.Invalid("key", "is missing")
@@ -72,7 +72,7 @@ func (a *API) history(r *request) (*apiclient.VersionPage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return read(a, r, func(r *reader) (*apiclient.VersionPage, error) {
+	return read(b.member, r, func(r *reader) (*apiclient.VersionPage, error) {
 		response := &apiclient.VersionPage{Compacted: max(0, int64(r.view.Compacted)), Versions: []apiclient.Entry{}}
 		if err := r.mayRead(key); err != nil {
 			return nil, err
@@ -99,7 +99,7 @@ func (a *API) history(r *request) (*apiclient.VersionPage, error) {
 }
 
 // deleted lists the keys that were deleted and do not exist at a revision, the last one first.
-func (a *API) deleted(r *request) (*apiclient.DeletedPage, error) {
+func (b browser) deleted(r *request) (*apiclient.DeletedPage, error) {
 	limit, err := r.number("limit", entriesDefault, 1, entriesMax)
 	if err != nil {
 		return nil, err
@@ -108,9 +108,9 @@ func (a *API) deleted(r *request) (*apiclient.DeletedPage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return read(a, r, func(r *reader) (*apiclient.DeletedPage, error) {
+	return read(b.member, r, func(r *reader) (*apiclient.DeletedPage, error) {
 		response := &apiclient.DeletedPage{Revision: int64(r.keys.Revision), Changes: []apiclient.Entry{}}
-		done, err := a.gate.Reads.StartRead(r.ctx, true)
+		done, err := b.gate.Reads.StartRead(r.ctx, true)
 		if err != nil {
 			return nil, err
 		}
@@ -142,16 +142,16 @@ const internalPrefix = "/kvorum/"
 
 // rare lists the last changes that are probably made by people. It omits internal keys unless the
 // prefix selects them.
-func (a *API) rare(r *request) (*apiclient.RareChanges, error) {
+func (b browser) rare(r *request) (*apiclient.RareChanges, error) {
 	limit, err := r.number("limit", 20, 1, 100)
 	if err != nil {
 		return nil, err
 	}
-	return read(a, r, func(r *reader) (*apiclient.RareChanges, error) {
+	return read(b.member, r, func(r *reader) (*apiclient.RareChanges, error) {
 		response := &apiclient.RareChanges{Changes: []apiclient.Entry{}}
 		parts := r.below(r.Params.Get("prefix"))
 		wantsInternal := strings.HasPrefix(r.Params.Get("prefix"), internalPrefix)
-		for _, c := range a.backend.RareChanges() {
+		for _, c := range b.backend.RareChanges() {
 			if len(response.Changes) == limit || r.full() {
 				break
 			}
@@ -213,7 +213,7 @@ func (r *reader) previous(of state.Version) (*apiclient.Entry, error) {
 }
 
 // diff lists the keys that differ between two revisions. It searches for a limited time.
-func (a *API) diff(r *request) (*apiclient.DiffPage, error) {
+func (b browser) diff(r *request) (*apiclient.DiffPage, error) {
 	from, err := r.revision("from")
 	if err != nil {
 		return nil, err
@@ -233,7 +233,7 @@ func (a *API) diff(r *request) (*apiclient.DiffPage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return read(a, r, func(r *reader) (*apiclient.DiffPage, error) {
+	return read(b.member, r, func(r *reader) (*apiclient.DiffPage, error) {
 		before, err := r.view.Keys(from)
 		if err == nil && to > 0 {
 			r.keys, err = r.view.Keys(to)
@@ -243,7 +243,7 @@ func (a *API) diff(r *request) (*apiclient.DiffPage, error) {
 		}
 		response := &apiclient.DiffPage{From: from, To: int64(r.keys.Revision), Changes: []apiclient.DiffEntry{}}
 
-		found, next, err := a.differences(r, before.Revision, limit)
+		found, next, err := b.differences(r, before.Revision, limit)
 		if err != nil {
 			return nil, err
 		}
@@ -284,8 +284,8 @@ func (r *reader) side(keys state.Keys, v state.Version, valueBytes int) (*apicli
 
 // differences returns at most limit keys that differ, and after which key to continue, or "" at
 // the end.
-func (a *API) differences(r *reader, from state.Revision, limit int) (found []state.Difference, next string, err error) {
-	done, err := a.gate.Reads.StartRead(r.ctx, true)
+func (b browser) differences(r *reader, from state.Revision, limit int) (found []state.Difference, next string, err error) {
+	done, err := b.gate.Reads.StartRead(r.ctx, true)
 	if err != nil {
 		return nil, "", err
 	}
@@ -326,12 +326,12 @@ func tooEarly(view *state.View) error {
 }
 
 // revision returns the revision at a time, or the time of a revision.
-func (a *API) revision(r *request) (*apiclient.Moment, error) {
+func (b browser) revision(r *request) (*apiclient.Moment, error) {
 	of, err := r.revision("of")
 	if err != nil {
 		return nil, err
 	}
-	view := a.backend.View()
+	view := b.backend.View()
 	if r.Params.Has("at") == (of != 0) {
 		return nil, invalid("either at or of is required")
 	}
@@ -372,9 +372,9 @@ func timeOrAge(text string, now time.Time) (time.Time, error) {
 }
 
 // events lists what happened to the cluster, the last first.
-func (a *API) events(*request) (*apiclient.Events, error) {
+func (mon *monitor) events(*request) (*apiclient.Events, error) {
 	response := &apiclient.Events{Events: []apiclient.Event{}}
-	for _, e := range slices.Backward(a.backend.View().ClusterEvents()) {
+	for _, e := range slices.Backward(mon.backend.View().ClusterEvents()) {
 		response.Events = append(response.Events, apiclient.Event{
 			Time: health.Time{Time: milliseconds(e.Time)}, Kind: e.Kind, Title: e.Title, Text: e.Text,
 		})

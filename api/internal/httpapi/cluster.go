@@ -11,22 +11,22 @@ import (
 )
 
 // cluster returns what this member knows of the cluster.
-func (a *API) cluster(r *request) (*health.Cluster, error) {
-	view, now := a.backend.View(), a.backend.Status()
-	total, used := a.backend.Size()
+func (mon *monitor) cluster(r *request) (*health.Cluster, error) {
+	view, now := mon.backend.View(), mon.backend.Status()
+	total, used := mon.backend.Size()
 	c := &health.Cluster{
-		ID: health.ID(now.Cluster), Version: a.options.Version, Time: health.Time{Time: time.Now()},
-		Member: health.ID(now.Member), Leader: health.ID(now.Leader), LeaderSince: health.Time{Time: a.backend.Traffic().LeaderSince}, Term: uint64(now.Term),
+		ID: health.ID(now.Cluster), Version: mon.options.Version, Time: health.Time{Time: time.Now()},
+		Member: health.ID(now.Member), Leader: health.ID(now.Leader), LeaderSince: health.Time{Time: mon.backend.Traffic().LeaderSince}, Term: uint64(now.Term),
 		Revision: int64(view.Revision), Compacted: max(0, int64(view.Compacted)),
 		Alarms: []health.Alarm{}, Autopilot: []health.Plan[health.ID]{},
-		Space:   health.Space{Used: total, Free: total - used, GrowthPerDay: a.samples.growth()},
+		Space:   health.Space{Used: total, Free: total - used, GrowthPerDay: mon.samples.growth()},
 		Clients: health.Clients{Leases: view.LeaseCount()},
-		Auth:    view.Users().Enabled(), TLS: r.TLS != nil, AutoCompaction: compactsAtAll(a.options.Settings()),
+		Auth:    view.Users().Enabled(), TLS: r.TLS != nil, AutoCompaction: compactsAtAll(mon.options.Settings()),
 	}
-	if a.options.Name != "" {
-		c.Name = &a.options.Name
+	if mon.options.Name != "" {
+		c.Name = &mon.options.Name
 	}
-	if quota := a.gate.Limits().QuotaBytes; quota >= 0 {
+	if quota := mon.gate.Limits().QuotaBytes; quota >= 0 {
 		c.Space.Quota = &quota
 	}
 	keys, err := view.Range(&pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true})
@@ -42,20 +42,20 @@ func (a *API) cluster(r *request) (*health.Cluster, error) {
 		return nil, err
 	}
 	c.HistorySince = health.Time{Time: milliseconds(since)}
-	a.addFollowing(r, c)
-	if b := a.options.Backups; b != nil {
+	mon.addFollowing(r, c)
+	if b := mon.options.Backups; b != nil {
 		c.Backup = &health.Backup{Location: b.Location(), EverySeconds: b.Interval().Seconds()}
 	}
-	c.SetMembers(a.ask())
+	c.SetMembers(mon.ask())
 	c.Judge(time.Now())
 	return c, nil
 }
 
-func (a *API) addFollowing(r *request, c *health.Cluster) {
-	if a.options.Follower == nil || !a.backend.View().Following() {
+func (mon *monitor) addFollowing(r *request, c *health.Cluster) {
+	if mon.options.Follower == nil || !mon.backend.View().Following() {
 		return
 	}
-	s := a.options.Follower.Status(r.ctx)
+	s := mon.options.Follower.Status(r.ctx)
 	c.Following = &health.Following{Source: s.Source, Copying: s.Copying, Error: s.Error, LagMS: known(s.Lag), SourceRevision: known(s.SourceRevision)}
 }
 
@@ -68,9 +68,9 @@ func known(n int64) *int64 {
 }
 
 // getMember returns what only the answering member knows: its settings, and what it has logged.
-func (a *API) getMember(*request) (*apiclient.MemberDetails, error) {
+func (mon *monitor) getMember(*request) (*apiclient.MemberDetails, error) {
 	return &apiclient.MemberDetails{
-		ID: health.ID(a.backend.Status().Member), Settings: a.options.Settings(),
-		Log: append([]json.RawMessage{}, a.options.Log()...),
+		ID: health.ID(mon.backend.Status().Member), Settings: mon.options.Settings(),
+		Log: append([]json.RawMessage{}, mon.options.Log()...),
 	}, nil
 }

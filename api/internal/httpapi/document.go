@@ -20,7 +20,7 @@ const (
 var errDocumentTooLarge = invalid("the document is larger than %d MiB: use 'kvorum apply'", documentBytesMax>>20)
 
 // syntax checks a value in a given format, or else in the one that the extension of its key names.
-func (a *API) syntax(r *request) (*apiclient.SyntaxResult, error) {
+func (b browser) syntax(r *request) (*apiclient.SyntaxResult, error) {
 	var asked apiclient.SyntaxRequest
 	if err := r.Decode(&asked); err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func (a *API) syntax(r *request) (*apiclient.SyntaxResult, error) {
 
 // document returns the keys of a document, as "kvorum apply" reads it, in the form that "kvorum export"
 // writes. It neither reads nor changes the store.
-func (a *API) document(r *request) (json.RawMessage, error) {
+func (b browser) document(r *request) (json.RawMessage, error) {
 	asked := apiclient.DocumentRequest{Format: string(folder.YAML)}
 	if err := r.Decode(&asked); err != nil {
 		return nil, err

@@ -16,7 +16,7 @@ const exportPageKeys = 10_000
 const exportCopies = 5
 
 // export returns a page of the document that "kvorum export" writes. Nested documents and selected keys have one page.
-func (a *API) export(r *request) (*apiclient.ExportPage, error) {
+func (b browser) export(r *request) (*apiclient.ExportPage, error) {
 	var asked apiclient.ExportRequest
 	if err := r.Decode(&asked); err != nil {
 		return nil, err
@@ -25,7 +25,7 @@ func (a *API) export(r *request) (*apiclient.ExportPage, error) {
 	if !folder.Nestable.Has(format) {
 		return nil, invalid("format must be %s", folder.Nestable)
 	}
-	return readSource(a, r, asked.Revision, func(s *source) (*apiclient.ExportPage, error) {
+	return readSource(b.member, r, asked.Revision, func(s *source) (*apiclient.ExportPage, error) {
 		response := &apiclient.ExportPage{Revision: int64(s.keys.Revision)}
 		f := folder.Folder{Revision: response.Revision, Keys: map[string]folder.Entry{}}
 		f.History = s.view.Lineage.ID.String()
@@ -37,7 +37,7 @@ func (a *API) export(r *request) (*apiclient.ExportPage, error) {
 		for k, err := range keys {
 			if err == nil && !paged {
 				textBytes += int64(gate.TextBytes(k.Name) + gate.TextBytes(string(k.Value)))
-				err = a.gate.Memory.FitsBytes(exportCopies * textBytes)
+				err = b.gate.Memory.FitsBytes(exportCopies * textBytes)
 			}
 			if err != nil {
 				return nil, err

@@ -17,22 +17,22 @@ import (
 )
 
 // describe adds to the facts of this member what only its server knows.
-func (a *API) describe(f *health.Facts) {
-	f.Version, f.Started, f.Certificate, f.Clock = a.options.Version, a.started, a.options.Certificate(), time.Now()
-	f.Connections = a.options.Connections()
-	f.Refusals = a.calls.Refusals()
-	f.CatalogAge = time.Duration(a.options.Services.Freshness().Age) * time.Second
-	for _, p := range a.backend.AutopilotPlans() {
+func (mon *monitor) describe(f *health.Facts) {
+	f.Version, f.Started, f.Certificate, f.Clock = mon.options.Version, mon.started, mon.options.Certificate(), time.Now()
+	f.Connections = mon.options.Connections()
+	f.Refusals = mon.calls.Refusals()
+	f.CatalogAge = time.Duration(mon.options.Services.Freshness().Age) * time.Second
+	for _, p := range mon.backend.AutopilotPlans() {
 		f.Plans = append(f.Plans, health.Plan[uint64]{Action: p.Action, Member: uint64(p.Member), Text: p.Text})
 	}
 	f.Settings = map[string]string{}
-	for _, one := range a.options.Settings() {
+	for _, one := range mon.options.Settings() {
 		if one.Equal {
 			f.Settings[one.Name] = fmt.Sprint(one.Value)
 		}
 	}
-	facts := a.options.Machine()
-	recent, usual := a.samples.syncTimes()
+	facts := mon.options.Machine()
+	recent, usual := mon.samples.syncTimes()
 	if !math.IsNaN(recent) {
 		f.Sync = &recent
 	}
@@ -41,8 +41,8 @@ func (a *API) describe(f *health.Facts) {
 	}
 	facts.Files, facts.FilesMax = host.OpenFiles()
 	f.Machine = &facts
-	if a.options.Backups != nil {
-		last := a.options.Backups.Last()
+	if mon.options.Backups != nil {
+		last := mon.options.Backups.Last()
 		f.Backup = &last
 	}
 }
@@ -64,48 +64,48 @@ const (
 
 // ask returns what is known of all members. It waits for the slowest one, which must begin to respond within
 // askTimeout.
-func (a *API) ask() []health.Record {
-	a.records.Lock()
-	defer a.records.Unlock()
-	if time.Since(a.records.at) < recordsAge {
-		return a.records.all
+func (mon *monitor) ask() []health.Record {
+	mon.records.Lock()
+	defer mon.records.Unlock()
+	if time.Since(mon.records.at) < recordsAge {
+		return mon.records.all
 	}
 	peers := map[state.MemberID]backend.PeerTraffic{}
-	for _, p := range a.backend.Traffic().Peers {
+	for _, p := range mon.backend.Traffic().Peers {
 		peers[p.ID] = p
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
 	defer cancel()
-	members := a.backend.View().Members()
-	a.records.all = make([]health.Record, len(members))
+	members := mon.backend.View().Members()
+	mon.records.all = make([]health.Record, len(members))
 	var calls sync.WaitGroup
 	for i, m := range members {
 		calls.Go(func() {
-			r := health.Record{ID: uint64(m.ID), Name: m.Name, InitialName: a.options.InitialNames[uint64(m.ID)], ClientURLs: m.ClientURLs, PeerURLs: m.PeerURLs, Learner: m.Learner, Witness: m.Witness}
-			r.Replica, r.AwaitsSwap = m.Replica, failstop.MissedTakeover(a.backend.View(), m.ID)
-			if m.ID == a.backend.Status().Member {
-				own := a.backend.Facts()
+			r := health.Record{ID: uint64(m.ID), Name: m.Name, InitialName: mon.options.InitialNames[uint64(m.ID)], ClientURLs: m.ClientURLs, PeerURLs: m.PeerURLs, Learner: m.Learner, Witness: m.Witness}
+			r.Replica, r.AwaitsSwap = m.Replica, failstop.MissedTakeover(mon.backend.View(), m.ID)
+			if m.ID == mon.backend.Status().Member {
+				own := mon.backend.Facts()
 				r.Answers, r.LastAnswer, r.Facts = true, time.Now(), &own
 			} else {
-				a.askOther(ctx, m.ID, peers[m.ID], &r)
+				mon.askOther(ctx, m.ID, peers[m.ID], &r)
 			}
-			a.records.all[i] = r
+			mon.records.all[i] = r
 		})
 	}
 	calls.Wait()
-	a.records.at = time.Now()
-	return a.records.all
+	mon.records.at = time.Now()
+	return mon.records.all
 }
 
 // askOther adds to r what another member says of itself, and what the pings say about it.
-func (a *API) askOther(ctx context.Context, id state.MemberID, p backend.PeerTraffic, r *health.Record) {
+func (mon *monitor) askOther(ctx context.Context, id state.MemberID, p backend.PeerTraffic, r *health.Record) {
 	r.LastAnswer, r.RoundTrip, r.UsualTrip = p.LastAnswer, p.Last, p.Mean
 	began := time.Now()
-	theirs, err := a.backend.FactsOf(ctx, id)
+	theirs, err := mon.backend.FactsOf(ctx, id)
 	if err != nil {
 		r.Answers = p.Connected && time.Since(p.LastAnswer) < silentAfter
 		if p.Connected && ctx.Err() != nil { // a busy member may be late, but still responds to pings
-			r.Answers = a.awaitPong(id, began)
+			r.Answers = mon.awaitPong(id, began)
 			r.Silent = !r.Answers
 		}
 		r.Rejects = health.Rejected(err)
@@ -116,9 +116,9 @@ func (a *API) askOther(ctx context.Context, id state.MemberID, p backend.PeerTra
 }
 
 // awaitPong reports whether a member has responded to a ping after a time, or does so within pongTimeout.
-func (a *API) awaitPong(id state.MemberID, after time.Time) bool {
+func (mon *monitor) awaitPong(id state.MemberID, after time.Time) bool {
 	return pause.Until(context.Background(), pongTimeout/10, pongTimeout, func() bool {
-		return slices.ContainsFunc(a.backend.Traffic().Peers, func(p backend.PeerTraffic) bool {
+		return slices.ContainsFunc(mon.backend.Traffic().Peers, func(p backend.PeerTraffic) bool {
 			return p.ID == id && p.LastAnswer.After(after)
 		})
 	})

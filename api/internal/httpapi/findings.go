@@ -17,28 +17,28 @@ import (
 
 // findings returns the problems of the applications that the user may see. It reads only this member's state and
 // needs no quorum.
-func (a *API) findings(r *request) (*apiclient.Findings, error) {
-	view := a.backend.View()
-	access, err := a.gate.Auth.Access(r.ctx, view)
+func (mon *monitor) findings(r *request) (*apiclient.Findings, error) {
+	view := mon.backend.View()
+	access, err := mon.gate.Auth.Access(r.ctx, view)
 	if err != nil {
 		return nil, err
 	}
 	var w health.Workload
-	w.Usage.BytesMax = max(0, a.gate.Limits().QuotaBytes)
+	w.Usage.BytesMax = max(0, mon.gate.Limits().QuotaBytes)
 	if operator(access) == nil {
 		ctx, cancel := context.WithTimeout(r.ctx, askTimeout)
 		defer cancel()
-		w.Usage = a.topOf(ctx, health.UsageSeconds, usage.RowsMax).Usage()
-		if w.History, err = a.uncompactedHistory(ctx, view, w.Usage.Bytes); err != nil {
+		w.Usage = mon.topOf(ctx, health.UsageSeconds, usage.RowsMax).Usage()
+		if w.History, err = mon.uncompactedHistory(ctx, view, w.Usage.Bytes); err != nil {
 			return nil, err
 		}
 	}
-	if lifetime := a.gate.IDs.Lifetime(); lifetime < requestid.Retention {
+	if lifetime := mon.gate.IDs.Lifetime(); lifetime < requestid.Retention {
 		w.ShortKeyLifetime = lifetime
 	}
-	w.PrefixQuotas, w.UserQuotas = a.visibleQuotas(view, access).Usage()
-	addServices(&w, a.options.Services.All(), access)
-	reports, err := read(a, r, (*reader).reports)
+	w.PrefixQuotas, w.UserQuotas = quotas{mon.member}.visibleQuotas(view, access).Usage()
+	addServices(&w, mon.options.Services.All(), access)
+	reports, err := read(mon.member, r, (*reader).reports)
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func (a *API) findings(r *request) (*apiclient.Findings, error) {
 	if view.Users().Enabled() && access.Root() == nil {
 		w.SharedReportRoles = sharedReportRoles(view, *reports)
 	}
-	folders, err := read(a, r, (*reader).releaseFolders)
+	folders, err := read(mon.member, r, (*reader).releaseFolders)
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +55,7 @@ func (a *API) findings(r *request) (*apiclient.Findings, error) {
 			w.AbandonedReleases = append(w.AbandonedReleases, f.Folder)
 		}
 	}
-	dead, err := read(a, r, (*reader).deadJobs)
+	dead, err := read(mon.member, r, (*reader).deadJobs)
 	if err != nil {
 		return nil, err
 	}
@@ -82,11 +82,11 @@ func recentSetback(view *state.View, now time.Time) (*health.Setback, error) {
 }
 
 // uncompactedHistory returns nil if the history is compacted automatically, or has not been counted yet.
-func (a *API) uncompactedHistory(ctx context.Context, view *state.View, diskBytes int64) (*health.History, error) {
-	if compactsAtAll(a.options.Settings()) {
+func (mon *monitor) uncompactedHistory(ctx context.Context, view *state.View, diskBytes int64) (*health.History, error) {
+	if compactsAtAll(mon.options.Settings()) {
 		return nil, nil
 	}
-	counted := a.census.result(ctx)
+	counted := mon.census.result(ctx)
 	since, _, err := view.TimeOf(max(1, view.Compacted))
 	if counted == nil || since == 0 || err != nil {
 		return nil, err

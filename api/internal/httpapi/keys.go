@@ -34,6 +34,9 @@ func text(b string) (plain *string, coded []byte) {
 	return nil, []byte(b)
 }
 
+// browser serves the routes that list, compare and convert keys.
+type browser struct{ *member }
+
 // reader reads keys from one view for one request.
 type reader struct {
 	*request
@@ -67,7 +70,7 @@ func (k *remembered[T]) of(r state.Revision, find func(state.Revision) (T, state
 }
 
 // read calls f with a reader at the revision that the request names, or at the newest one.
-func read[T any](a *API, r *request, f func(*reader) (*T, error)) (*T, error) {
+func read[T any](m *member, r *request, f func(*reader) (*T, error)) (*T, error) {
 	at, err := r.revision("revision")
 	if err != nil {
 		return nil, err
@@ -76,12 +79,12 @@ func read[T any](a *API, r *request, f func(*reader) (*T, error)) (*T, error) {
 	if err != nil {
 		return nil, err
 	}
-	return state.Newest(a.backend.View(), func(v *state.View) (*T, error) {
+	return state.Newest(m.backend.View(), func(v *state.View) (*T, error) {
 		keys, err := v.Keys(at)
 		if err != nil {
 			return nil, err
 		}
-		access, err := a.gate.Auth.Access(r.ctx, v)
+		access, err := m.gate.Auth.Access(r.ctx, v)
 		if err != nil {
 			return nil, err
 		}
@@ -262,12 +265,12 @@ func (r *reader) entry(e state.LevelEntry, preview int) (i apiclient.Entry, err 
 }
 
 // ls lists one level.
-func (a *API) ls(r *request) (*apiclient.KeyPage, error) {
+func (b browser) ls(r *request) (*apiclient.KeyPage, error) {
 	folder := r.Params.Get("prefix")
 	if folder != "" && !strings.HasSuffix(folder, "/") {
 		return nil, coord.Invalid("prefix", "must be empty or end with a slash")
 	}
-	return read(a, r, func(r *reader) (*apiclient.KeyPage, error) {
+	return read(b.member, r, func(r *reader) (*apiclient.KeyPage, error) {
 		l, err := r.level(r.keys.Level, folder)
 		if err != nil {
 			return nil, err
@@ -277,12 +280,12 @@ func (a *API) ls(r *request) (*apiclient.KeyPage, error) {
 }
 
 // listKeys lists keys at any depth with the beginnings of their values.
-func (a *API) listKeys(r *request) (*apiclient.KeyPage, error) {
+func (b browser) listKeys(r *request) (*apiclient.KeyPage, error) {
 	preview, err := r.number("preview", previewDefault, 0, previewMax)
 	if err != nil {
 		return nil, err
 	}
-	return read(a, r, func(r *reader) (*apiclient.KeyPage, error) {
+	return read(b.member, r, func(r *reader) (*apiclient.KeyPage, error) {
 		l, err := r.level(r.keys.Below, r.Params.Get("prefix"))
 		if err != nil {
 			return nil, err
@@ -292,7 +295,7 @@ func (a *API) listKeys(r *request) (*apiclient.KeyPage, error) {
 }
 
 // search looks for a text in keys and values for a limited time.
-func (a *API) search(r *request) (*apiclient.SearchPage, error) {
+func (b browser) search(r *request) (*apiclient.SearchPage, error) {
 	if r.Params.Get("text") == "" {
 		return nil, coord.Invalid("text", "is missing")
 	}
@@ -300,7 +303,7 @@ func (a *API) search(r *request) (*apiclient.SearchPage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return read(a, r, func(r *reader) (*apiclient.SearchPage, error) {
+	return read(b.member, r, func(r *reader) (*apiclient.SearchPage, error) {
 		l, err := r.level(r.keys.Below, r.Params.Get("prefix"))
 		if err != nil {
 			return nil, err

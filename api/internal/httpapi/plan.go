@@ -33,7 +33,7 @@ type planner struct {
 }
 
 // plan returns the transactions of an operation on keys, without executing them.
-func (a *API) plan(r *request) (*apiclient.Plan, error) {
+func (b browser) plan(r *request) (*apiclient.Plan, error) {
 	var asked apiclient.PlanRequest
 	if err := r.Decode(&asked); err != nil {
 		return nil, err
@@ -48,10 +48,10 @@ func (a *API) plan(r *request) (*apiclient.Plan, error) {
 	if asked.Prefix == nil && asked.Keys == nil { // a missing field must not mean every key
 		return nil, invalid(`prefix or keys is required; "prefix": "" selects every key`)
 	}
-	return readSource(a, r, 0, func(s *source) (*apiclient.Plan, error) {
-		p := &planner{source: s, PlanRequest: asked, bytesMax: a.options.RequestBytesMax - commandBytes}
+	return readSource(b.member, r, 0, func(s *source) (*apiclient.Plan, error) {
+		p := &planner{source: s, PlanRequest: asked, bytesMax: b.options.RequestBytesMax - commandBytes}
 		p.limits = plan.Limits{Changes: state.TxnKeysMax / 4, Bytes: p.bytesMax}
-		if ops := a.gate.Limits().TxnOpsMax; ops > 0 {
+		if ops := b.gate.Limits().TxnOpsMax; ops > 0 {
 			p.limits.Changes = min(p.limits.Changes, ops)
 		}
 		p.response = apiclient.Plan{

@@ -17,11 +17,14 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
+// quotas serves the routes of quotas and suspensions.
+type quotas struct{ *member }
+
 // quotasOf returns the quotas of the prefixes and users that are selected.
-func (a *API) quotasOf(view *state.View, prefix, user func(string) bool) *apiclient.Quotas {
+func (qs quotas) quotasOf(view *state.View, prefix, user func(string) bool) *apiclient.Quotas {
 	list := &apiclient.Quotas{
 		Prefixes: []apiclient.PrefixQuota{}, Users: []apiclient.UserQuota{},
-		Auth: view.Users().Enabled(), AutoCompaction: compacts(a.options.Settings()),
+		Auth: view.Users().Enabled(), AutoCompaction: compacts(qs.options.Settings()),
 	}
 	for _, q := range view.Quotas() {
 		if prefix(q.Prefix) {
@@ -74,50 +77,50 @@ func compactsAtAll(settings []apiclient.Setting) bool {
 	return compacts(settings) || (enabled("auto-compaction-when-full") && enabled("autopilot"))
 }
 
-func (a *API) listQuotas(r *request) (*apiclient.Quotas, error) {
-	view, err := a.gate.Reads.View(r.ctx, true)
+func (qs quotas) listQuotas(r *request) (*apiclient.Quotas, error) {
+	view, err := qs.gate.Reads.View(r.ctx, true)
 	if err != nil {
 		return nil, err
 	}
-	access, err := a.gate.Auth.Access(r.ctx, view)
+	access, err := qs.gate.Auth.Access(r.ctx, view)
 	if err != nil {
 		return nil, err
 	}
-	return a.visibleQuotas(view, access), nil
+	return qs.visibleQuotas(view, access), nil
 }
 
 // visibleQuotas returns all quotas to operators. Other users see their own, and those of prefixes that they may read.
-func (a *API) visibleQuotas(view *state.View, access state.Access) *apiclient.Quotas {
+func (qs quotas) visibleQuotas(view *state.View, access state.Access) *apiclient.Quotas {
 	all := operator(access) == nil
-	return a.quotasOf(view, func(prefix string) bool {
+	return qs.quotasOf(view, func(prefix string) bool {
 		span, _ := state.Span{End: []byte{0}}.Below(prefix)
 		return all || access.Read(span.Key, span.End) == nil
 	}, func(user string) bool { return all || access.Self(user) == nil })
 }
 
 // subject returns a required parameter, and a current view, for a request that changes a record.
-func (a *API) subject(r *request, parameter string) (string, *state.View, error) {
+func (qs quotas) subject(r *request, parameter string) (string, *state.View, error) {
 	const bytesMax = 4096
 	name := r.Params.Get(parameter)
 	if name == "" || len(name) > bytesMax {
 		return "", nil, invalid("the %s must be 1 to %d bytes long", parameter, bytesMax)
 	}
-	if err := a.gate.Admission.Enter(r.ctx, false); err != nil {
+	if err := qs.gate.Admission.Enter(r.ctx, false); err != nil {
 		return "", nil, err
 	}
-	view, err := a.gate.Reads.View(r.ctx, true)
+	view, err := qs.gate.Reads.View(r.ctx, true)
 	return name, view, err
 }
 
 // administer changes records, and returns the quotas of one prefix or user afterwards.
-func (a *API) administer(r *request, q *commandpb.AdminRequest) (*apiclient.Quotas, error) {
-	if _, err := a.gate.Writes.Propose(r.ctx, state.Administer, q); err != nil {
+func (qs quotas) administer(r *request, q *commandpb.AdminRequest) (*apiclient.Quotas, error) {
+	if _, err := qs.gate.Writes.Propose(r.ctx, state.Administer, q); err != nil {
 		return nil, err
 	}
 	is := func(parameter string) func(string) bool {
 		return func(name string) bool { return name == r.Params.Get(parameter) }
 	}
-	return a.quotasOf(a.backend.View(), is("prefix"), is("user")), nil
+	return qs.quotasOf(qs.backend.View(), is("prefix"), is("user")), nil
 }
 
 // limit replaces a limit by a parameter, if the request has it.
@@ -129,8 +132,8 @@ func (r *request) limit(name string, limit *int64) error {
 
 var errNoQuota = status.Error(codes.NotFound, "kvorum: there is no such quota")
 
-func (a *API) setPrefixQuota(r *request) (*apiclient.Quotas, error) {
-	prefix, view, err := a.subject(r, "prefix")
+func (qs quotas) setPrefixQuota(r *request) (*apiclient.Quotas, error) {
+	prefix, view, err := qs.subject(r, "prefix")
 	if err != nil {
 		return nil, err
 	}
@@ -138,11 +141,11 @@ func (a *API) setPrefixQuota(r *request) (*apiclient.Quotas, error) {
 	if err := cmp.Or(r.limit("bytes", &q.Bytes), r.limit("keys", &q.Keys)); err != nil {
 		return nil, err
 	}
-	return a.administer(r, q.Request())
+	return qs.administer(r, q.Request())
 }
 
-func (a *API) deletePrefixQuota(r *request) (*apiclient.Quotas, error) {
-	prefix, view, err := a.subject(r, "prefix")
+func (qs quotas) deletePrefixQuota(r *request) (*apiclient.Quotas, error) {
+	prefix, view, err := qs.subject(r, "prefix")
 	if err != nil {
 		return nil, err
 	}
@@ -150,12 +153,12 @@ func (a *API) deletePrefixQuota(r *request) (*apiclient.Quotas, error) {
 	if view.Quota(prefix) == none {
 		return nil, errNoQuota
 	}
-	return a.administer(r, none.Request())
+	return qs.administer(r, none.Request())
 }
 
 // account is subject for a user, which must exist.
-func (a *API) account(r *request) (string, *state.View, error) {
-	user, view, err := a.subject(r, "user")
+func (qs quotas) account(r *request) (string, *state.View, error) {
+	user, view, err := qs.subject(r, "user")
 	if err != nil {
 		return "", nil, err
 	}
@@ -165,8 +168,8 @@ func (a *API) account(r *request) (string, *state.View, error) {
 	return user, view, nil
 }
 
-func (a *API) setUserQuota(r *request) (*apiclient.Quotas, error) {
-	user, view, err := a.account(r)
+func (qs quotas) setUserQuota(r *request) (*apiclient.Quotas, error) {
+	user, view, err := qs.account(r)
 	if err != nil {
 		return nil, err
 	}
@@ -174,11 +177,11 @@ func (a *API) setUserQuota(r *request) (*apiclient.Quotas, error) {
 	if err := cmp.Or(r.limit("leases", &q.Leases), r.limit("watchers", &q.Watchers)); err != nil {
 		return nil, err
 	}
-	return a.administer(r, q.Request())
+	return qs.administer(r, q.Request())
 }
 
-func (a *API) deleteUserQuota(r *request) (*apiclient.Quotas, error) {
-	user, view, err := a.account(r)
+func (qs quotas) deleteUserQuota(r *request) (*apiclient.Quotas, error) {
+	user, view, err := qs.account(r)
 	if err != nil {
 		return nil, err
 	}
@@ -186,18 +189,18 @@ func (a *API) deleteUserQuota(r *request) (*apiclient.Quotas, error) {
 	if view.UserQuota(user) == none {
 		return nil, errNoQuota
 	}
-	return a.administer(r, none.Request())
+	return qs.administer(r, none.Request())
 }
 
-func (a *API) suspend(r *request) (*apiclient.Quotas, error) {
-	user, _, err := a.account(r)
+func (qs quotas) suspend(r *request) (*apiclient.Quotas, error) {
+	user, _, err := qs.account(r)
 	if err != nil {
 		return nil, err
 	}
-	return a.administer(r, state.SuspendUser(user))
+	return qs.administer(r, state.SuspendUser(user))
 }
 
-func (a *API) resume(r *request) (*apiclient.Quotas, error) {
+func (qs quotas) resume(r *request) (*apiclient.Quotas, error) {
 	certificates, err := r.Bool("old_certificates")
 	if err != nil {
 		return nil, err
@@ -205,7 +208,7 @@ func (a *API) resume(r *request) (*apiclient.Quotas, error) {
 	if r.Params.Get("old_certificates") == "" { // an unset variable in a script must not make certificates valid
 		certificates = false
 	}
-	user, _, err := a.account(r)
+	user, _, err := qs.account(r)
 	if err != nil {
 		return nil, err
 	}
@@ -213,5 +216,5 @@ func (a *API) resume(r *request) (*apiclient.Quotas, error) {
 	if certificates {
 		q.Delete = append(q.Delete, state.ForgetDeletedUser(user).Delete...)
 	}
-	return a.administer(r, q)
+	return qs.administer(r, q)
 }

@@ -37,7 +37,7 @@ func (a *API) releaseRoutes() []route {
 	return []route{
 		{
 			Route:   coord.Route{Pattern: "GET /api/v1/releases/folders", Name: "listReleaseFolders", Summary: "List the folders with releases"},
-			handler: handle(func(r *request) (*release.Folders, error) { return read(a, r, (*reader).releaseFolders) }),
+			handler: handle(func(r *request) (*release.Folders, error) { return read(a.member, r, (*reader).releaseFolders) }),
 			right:   anyUser,
 		},
 		{

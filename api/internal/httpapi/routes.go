@@ -70,17 +70,17 @@ func (a *API) Routes() (all []coord.Route) {
 			all = append(all, r)
 		}
 	}
-	add("keys", a.keyRoutes())
-	add("keys", a.documentRoutes())
+	add("keys", browser{a.member}.keyRoutes())
+	add("keys", browser{a.member}.documentRoutes())
 	add("releases", a.releaseRoutes())
-	add("cluster", a.statusRoutes())
-	add("cluster", a.quotaRoutes())
+	add("cluster", a.monitor.statusRoutes())
+	add("cluster", quotas{a.member}.quotaRoutes())
 	add("cluster", a.maintenanceRoutes())
-	add("session", a.sessionRoutes())
+	add("session", sessions{a.member, a.monitor}.sessionRoutes())
 	return all
 }
 
-func (a *API) keyRoutes() []route {
+func (b browser) keyRoutes() []route {
 	var (
 		prefix   = coord.Text("prefix", "Key prefix.")
 		offset   = coord.Integer("offset", "Entries to skip.")
@@ -97,7 +97,7 @@ func (a *API) keyRoutes() []route {
 				Pattern: "GET /api/v1/ls", Name: "ls", Summary: "List one level of keys and folders",
 				Parameters: []coord.Parameter{prefix, offset, around, limit, revision, hide},
 			},
-			handler: handle(a.ls), right: anyUser, subject: aboutPrefix,
+			handler: handle(b.ls), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
@@ -106,14 +106,14 @@ func (a *API) keyRoutes() []route {
 					prefix, offset, around, limit, coord.Integer("preview", "Bytes of each value, at most 4096."), revision, hide,
 				},
 			},
-			handler: handle(a.listKeys), right: anyUser, subject: aboutPrefix,
+			handler: handle(b.listKeys), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/search", Name: "search", Summary: "Search names and values",
 				Parameters: []coord.Parameter{prefix, coord.Text("text", "Text to find.").Required(), after, limit, revision, hide},
 			},
-			handler: handle(a.search), right: anyUser, subject: aboutPrefix,
+			handler: handle(b.search), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
@@ -123,14 +123,14 @@ func (a *API) keyRoutes() []route {
 					limit, full,
 				},
 			},
-			handler: handle(a.history), right: anyUser, subject: aboutKey,
+			handler: handle(b.history), right: anyUser, subject: aboutKey,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/deleted", Name: "deleted", Summary: "List deleted keys",
 				Parameters: []coord.Parameter{prefix, offset, limit, revision, hide},
 			},
-			handler: handle(a.deleted), right: anyUser, subject: aboutPrefix,
+			handler: handle(b.deleted), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
@@ -140,14 +140,14 @@ func (a *API) keyRoutes() []route {
 					after, limit, full,
 				},
 			},
-			handler: handle(a.diff), right: anyUser, subject: aboutPrefix,
+			handler: handle(b.diff), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/rare", Name: "rare", Summary: "List the last changes of keys that seldom change",
 				Parameters: []coord.Parameter{prefix, coord.Integer("limit", "Entries in the response, at most 100.")},
 			},
-			handler: handle(a.rare), right: anyUser, subject: aboutPrefix,
+			handler: handle(b.rare), right: anyUser, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
@@ -157,12 +157,12 @@ func (a *API) keyRoutes() []route {
 					coord.Text("at", "RFC 3339, or a duration before now."), coord.Integer("of", "A revision."),
 				},
 			},
-			handler: handle(a.revision), right: anyUser,
+			handler: handle(b.revision), right: anyUser,
 		},
 	}
 }
 
-func (a *API) documentRoutes() []route {
+func (b browser) documentRoutes() []route {
 	body := func(of any) *coord.Body {
 		return &coord.Body{Type: of, BytesMax: bodyBytesMax, TooLarge: errBodyTooLarge}
 	}
@@ -177,14 +177,14 @@ func (a *API) documentRoutes() []route {
 				},
 				Statuses: map[int]string{200: "The keys in the JSON format of kvorum export, which file-formats.md describes."},
 			},
-			handler: handle(a.document), right: anyUser,
+			handler: handle(b.document), right: anyUser,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "POST /api/v1/syntax", Name: "checkSyntax", Reads: true, Summary: "Check the syntax of a value",
 				Body: body(apiclient.SyntaxRequest{}),
 			},
-			handler: handle(a.syntax), right: anyUser,
+			handler: handle(b.syntax), right: anyUser,
 		},
 		{
 			Route: coord.Route{
@@ -192,33 +192,33 @@ func (a *API) documentRoutes() []route {
 				Summary: "Compute the guarded transactions of a change, without executing them",
 				Body:    body(apiclient.PlanRequest{}),
 			},
-			handler: handle(a.plan), right: anyUser,
+			handler: handle(b.plan), right: anyUser,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "POST /api/v1/export", Name: "export", Reads: true, Summary: "Get a page of a folder as a document",
 				Body: body(apiclient.ExportRequest{}),
 			},
-			handler: handle(a.export), right: anyUser,
+			handler: handle(b.export), right: anyUser,
 		},
 	}
 }
 
-func (a *API) statusRoutes() []route {
+func (mon *monitor) statusRoutes() []route {
 	return []route{
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/cluster", Name: "getCluster", Diagnostic: true,
 				Summary: "Read the members, the health and the findings",
 			},
-			handler: handle(a.cluster), right: anyUser,
+			handler: handle(mon.cluster), right: anyUser,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/findings", Name: "getFindings", Diagnostic: true,
 				Summary: "List the findings about the services, queues, prefixes and users that the caller may see",
 			},
-			handler: handle(a.findings), right: anyUser,
+			handler: handle(mon.findings), right: anyUser,
 		},
 		{
 			Route: coord.Route{
@@ -226,26 +226,26 @@ func (a *API) statusRoutes() []route {
 				Summary:    "Read the traffic and latencies of the last minutes",
 				Parameters: []coord.Parameter{coord.Time("since", "The end field of the previous response.")},
 			},
-			handler: handle(a.getSamples), right: anyUser,
+			handler: handle(mon.getSamples), right: anyUser,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/events", Name: "getEvents", Summary: "List the last events of the cluster",
 			},
-			handler: handle(a.events), right: anyUser,
+			handler: handle(mon.events), right: anyUser,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/member", Name: "getMember", Diagnostic: true,
 				Summary: "Read the settings and last log lines of the member",
 			},
-			handler: handle(a.getMember), right: operator,
+			handler: handle(mon.getMember), right: operator,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/slow", Name: "getSlow", Summary: "List the slowest writes of the last hour",
 			},
-			handler: handle(a.slow), right: anyUser,
+			handler: handle(mon.slow), right: anyUser,
 		},
 		{
 			Route: coord.Route{
@@ -257,12 +257,12 @@ func (a *API) statusRoutes() []route {
 				},
 				Statuses: map[int]string{200: "The usage, the busiest first. A row without a name is the sum of all others."},
 			},
-			handler: handle(a.top), right: operator,
+			handler: handle(mon.top), right: operator,
 		},
 	}
 }
 
-func (a *API) quotaRoutes() []route {
+func (qs quotas) quotaRoutes() []route {
 	prefix, user := coord.Text("prefix", "The prefix.").Required(), coord.Text("user", "The user.").Required()
 	limit := func(name string) coord.Parameter { return coord.Integer(name, "The limit; 0 removes it.") }
 	return []route{
@@ -271,42 +271,42 @@ func (a *API) quotaRoutes() []route {
 				Pattern: "GET /api/v1/quotas", Name: "listQuotas",
 				Summary: "List quotas with their usage, and suspended users",
 			},
-			handler: handle(a.listQuotas), right: anyUser,
+			handler: handle(qs.listQuotas), right: anyUser,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "PUT /api/v1/quotas/prefix", Name: "setPrefixQuota", Summary: "Set the quota of a prefix",
 				Parameters: []coord.Parameter{prefix, limit("bytes"), limit("keys")},
 			},
-			handler: handle(a.setPrefixQuota), right: root, subject: aboutPrefix,
+			handler: handle(qs.setPrefixQuota), right: root, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "DELETE /api/v1/quotas/prefix", Name: "deletePrefixQuota", Summary: "Delete the quota of a prefix",
 				Parameters: []coord.Parameter{prefix},
 			},
-			handler: handle(a.deletePrefixQuota), right: root, subject: aboutPrefix,
+			handler: handle(qs.deletePrefixQuota), right: root, subject: aboutPrefix,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "PUT /api/v1/quotas/user", Name: "setUserQuota", Summary: "Set the quota of a user",
 				Parameters: []coord.Parameter{user, limit("leases"), limit("watchers")},
 			},
-			handler: handle(a.setUserQuota), right: root, subject: aboutUser,
+			handler: handle(qs.setUserQuota), right: root, subject: aboutUser,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "DELETE /api/v1/quotas/user", Name: "deleteUserQuota", Summary: "Delete the quota of a user",
 				Parameters: []coord.Parameter{user},
 			},
-			handler: handle(a.deleteUserQuota), right: root, subject: aboutUser,
+			handler: handle(qs.deleteUserQuota), right: root, subject: aboutUser,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "PUT /api/v1/suspensions", Name: "suspend", Summary: "Suspend a user",
 				Parameters: []coord.Parameter{user},
 			},
-			handler: handle(a.suspend), right: root, subject: aboutUser,
+			handler: handle(qs.suspend), right: root, subject: aboutUser,
 		},
 		{
 			Route: coord.Route{
@@ -315,28 +315,29 @@ func (a *API) quotaRoutes() []route {
 					user, coord.Boolean("old_certificates", "Accept certificates from before a deletion. It needs a value."),
 				},
 			},
-			handler: handle(a.resume), right: root, subject: aboutUser,
+			handler: handle(qs.resume), right: root, subject: aboutUser,
 		},
 	}
 }
 
 func (a *API) maintenanceRoutes() []route {
 	revoked, keys := revocations{a.gate}, tokenKeys{a.gate, a.options.JWT}
+	stored, scrubbed := backupStore{a.member}, scrubs{a.member}
 	return []route{
 		{
 			Route:   coord.Route{Pattern: "GET /api/v1/backups", Name: "listBackups", Summary: "List the backups"},
-			handler: handle(a.listBackups), right: backups,
+			handler: handle(stored.listBackups), right: backups,
 		},
 		{
 			Route:   coord.Route{Pattern: "POST /api/v1/backups", Name: "startBackup", Summary: "Make a backup"},
-			handler: handle(a.startBackup), right: backups,
+			handler: handle(stored.startBackup), right: backups,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "POST /api/v1/backups/{id}/verify", Name: "verifyBackup", Reads: true, Summary: "Verify a backup",
 				Parameters: []coord.Parameter{coord.Text("id", "ID of the backup.")},
 			},
-			handler: handle(a.verifyBackup), right: backups,
+			handler: handle(stored.verifyBackup), right: backups,
 		},
 		{
 			Route: coord.Route{
@@ -378,26 +379,26 @@ func (a *API) maintenanceRoutes() []route {
 			Route: coord.Route{
 				Pattern: "GET /api/v1/scrub", Name: "getScrub", Summary: "Get the state of the last scrub on each member",
 			},
-			handler: handle(a.getScrub), right: root,
+			handler: handle(scrubbed.getScrub), right: root,
 		},
 		{
 			Route: coord.Route{
 				Pattern: "POST /api/v1/scrub", Name: "startScrub",
 				Summary: "Start to remove deleted and compacted values from the files of all members",
 			},
-			handler: handle(a.startScrub), right: root,
+			handler: handle(scrubbed.startScrub), right: root,
 		},
 	}
 }
 
 // sessionRoutes concern the caller's credentials. The audit log records a login as a call of Authenticate.
-func (a *API) sessionRoutes() []route {
+func (ss sessions) sessionRoutes() []route {
 	return []route{
 		{
 			Route: coord.Route{
 				Pattern: "GET /api/v1/session", Name: "getSession", Diagnostic: true, Summary: "Read the user of the request",
 			},
-			handler: handle(a.getSession), public: true,
+			handler: handle(ss.getSession), public: true,
 		},
 		{
 			Route: coord.Route{
@@ -407,11 +408,11 @@ func (a *API) sessionRoutes() []route {
 					Lenient: true,
 				},
 			},
-			handler: handle(a.login), public: true,
+			handler: handle(ss.login), public: true,
 		},
 		{
 			Route:   coord.Route{Pattern: "DELETE /api/v1/session", Name: "logout", Reads: true, Summary: "End the session"},
-			handler: handle(a.logout), public: true,
+			handler: handle(ss.logout), public: true,
 		},
 		{
 			Route: coord.Route{
@@ -422,7 +423,7 @@ func (a *API) sessionRoutes() []route {
 					Example: `{"password": "…", "new_password": "…"}`,
 				},
 			},
-			handler: handle(passwords{a.gate, a.options.Passwords}.changePassword), right: anyUser,
+			handler: handle(passwords{ss.gate, ss.options.Passwords}.changePassword), right: anyUser,
 		},
 	}
 }

@@ -74,11 +74,11 @@ func isBehind(ctx context.Context, b Backend, last reading) bool {
 	return b.Barrier(ctx) != nil
 }
 
-func (a *API) readTotals(now time.Time, behind bool) reading {
-	f := a.backend.BriefFacts()
-	r := reading{at: now, bytes: f.Total, writes: f.Writes, reads: a.gate.Reads.Ranges(), events: f.Events, syncs: *f.Syncs}
+func (mon *monitor) readTotals(now time.Time, behind bool) reading {
+	f := mon.backend.BriefFacts()
+	r := reading{at: now, bytes: f.Total, writes: f.Writes, reads: mon.gate.Reads.Ranges(), events: f.Events, syncs: *f.Syncs}
 	r.behind = behind
-	r.requests.count, _, r.requests.buckets = a.gate.Writes.WriteSeconds().Read()
+	r.requests.count, _, r.requests.buckets = mon.gate.Writes.WriteSeconds().Read()
 	return r
 }
 
@@ -199,12 +199,12 @@ func (s *samples) growth() *int64 {
 	return &perDay
 }
 
-func (a *API) getSamples(r *request) (*apiclient.Samples, error) {
+func (mon *monitor) getSamples(r *request) (*apiclient.Samples, error) {
 	since, err := r.Time("since")
 	if err != nil {
 		return nil, err
 	}
-	s := &a.samples
+	s := &mon.samples
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	from := max(s.mu.end-int64(s.mu.count)+1, since.Unix()+1)

@@ -10,13 +10,16 @@ import (
 
 var errNoScrubber = status.Error(codes.Unimplemented, "kvorum: this server cannot scrub")
 
+// scrubs serves the routes that remove deleted values from the files of all members.
+type scrubs struct{ *member }
+
 // startScrub returns what the scrub does not cover, as of a state that all members have before they begin.
-func (a *API) startScrub(r *request) (*apiclient.StartedScrub, error) {
-	scrubber, ok := a.backend.(backend.Scrubber)
+func (sc scrubs) startScrub(r *request) (*apiclient.StartedScrub, error) {
+	scrubber, ok := sc.backend.(backend.Scrubber)
 	if !ok {
 		return nil, errNoScrubber
 	}
-	view, err := a.gate.Reads.View(r.ctx, true)
+	view, err := sc.gate.Reads.View(r.ctx, true)
 	if err != nil {
 		return nil, err
 	}
@@ -24,8 +27,8 @@ func (a *API) startScrub(r *request) (*apiclient.StartedScrub, error) {
 	if view.ReadOnly() != nil {
 		response.Follows = view.Follow().Source
 	}
-	if a.options.Backups != nil {
-		response.Backups = a.options.Backups.Location()
+	if sc.options.Backups != nil {
+		response.Backups = sc.options.Backups.Location()
 	}
 	if response.Members, err = scrubber.StartScrub(r.ctx); err != nil {
 		return nil, status.Errorf(codes.FailedPrecondition, "kvorum: cannot scrub: %v", err)
@@ -33,8 +36,8 @@ func (a *API) startScrub(r *request) (*apiclient.StartedScrub, error) {
 	return response, nil
 }
 
-func (a *API) getScrub(r *request) (*apiclient.Scrubs, error) {
-	scrubber, ok := a.backend.(backend.Scrubber)
+func (sc scrubs) getScrub(r *request) (*apiclient.Scrubs, error) {
+	scrubber, ok := sc.backend.(backend.Scrubber)
 	if !ok {
 		return nil, errNoScrubber
 	}

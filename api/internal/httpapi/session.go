@@ -34,21 +34,27 @@ func (a *API) Session(next http.Handler) http.Handler {
 	})
 }
 
-func (a *API) cookieName(r *http.Request) string {
-	return router.CookieName(uint64(a.backend.Status().Cluster), r.TLS != nil)
+func (m *member) cookieName(r *http.Request) string {
+	return router.CookieName(uint64(m.backend.Status().Cluster), r.TLS != nil)
 }
 
-func (a *API) cookie(r *request, value string, maxAge int) *http.Cookie {
+// sessions serves the routes that log in and out.
+type sessions struct {
+	*member
+	monitor *monitor // tells the login page why a cluster has no leader
+}
+
+func (ss sessions) cookie(r *request, value string, maxAge int) *http.Cookie {
 	return &http.Cookie{
-		Name: a.cookieName(r.Request.Request), Value: value, MaxAge: maxAge, Path: "/",
+		Name: ss.cookieName(r.Request.Request), Value: value, MaxAge: maxAge, Path: "/",
 		HttpOnly: true, Secure: r.TLS != nil, SameSite: http.SameSiteStrictMode,
 	}
 }
 
-func (a *API) sessionOf(user string) *apiclient.Session {
-	users := a.backend.View().Users()
+func (ss sessions) sessionOf(user string) *apiclient.Session {
+	users := ss.backend.View().Users()
 	s := &apiclient.Session{Auth: users.Enabled(), User: user, Roles: []string{}, Console: "on"}
-	if a.options.ReadOnly {
+	if ss.options.ReadOnly {
 		s.Console = "readonly"
 	}
 	if u, ok := users.User(user); ok && len(u.Roles) > 0 {
@@ -57,14 +63,14 @@ func (a *API) sessionOf(user string) *apiclient.Session {
 	return s
 }
 
-func (a *API) getSession(r *request) (*apiclient.Session, error) {
-	p, err := a.gate.Auth.HTTPPrincipal(r.Request.Request, a.backend.View())
+func (ss sessions) getSession(r *request) (*apiclient.Session, error) {
+	p, err := ss.gate.Auth.HTTPPrincipal(r.Request.Request, ss.backend.View())
 	if err != nil && !gate.Unauthorized(err) { // an expired session counts as no session
 		return nil, err
 	}
-	s := a.sessionOf(p.User)
-	if s.Auth && p.User == "" && a.backend.Status().Leader == 0 {
-		for _, m := range a.ask() {
+	s := ss.sessionOf(p.User)
+	if s.Auth && p.User == "" && ss.backend.Status().Leader == 0 {
+		for _, m := range ss.monitor.ask() {
 			if m.Learner {
 				continue
 			}
@@ -78,7 +84,7 @@ func (a *API) getSession(r *request) (*apiclient.Session, error) {
 }
 
 // login calls the service by which all clients log in, so the same limits apply.
-func (a *API) login(r *request) (*apiclient.Session, error) {
+func (ss sessions) login(r *request) (*apiclient.Session, error) {
 	var asked apiclient.Login
 	if err := r.Decode(&asked); err != nil {
 		return nil, err
@@ -90,15 +96,15 @@ func (a *API) login(r *request) (*apiclient.Session, error) {
 	if err != nil {
 		return nil, err
 	}
-	http.SetCookie(r.Writer, a.cookie(r, token, 0))
-	session := a.sessionOf(asked.Name)
+	http.SetCookie(r.Writer, ss.cookie(r, token, 0))
+	session := ss.sessionOf(asked.Name)
 	if r.Header.Get(router.ConsoleHeader) == "" { // the console's scripts never see the token
 		session.Token = token
 	}
 	return session, nil
 }
 
-func (a *API) logout(r *request) (*apiclient.Session, error) {
-	http.SetCookie(r.Writer, a.cookie(r, "", -1))
-	return a.sessionOf(""), nil
+func (ss sessions) logout(r *request) (*apiclient.Session, error) {
+	http.SetCookie(r.Writer, ss.cookie(r, "", -1))
+	return ss.sessionOf(""), nil
 }

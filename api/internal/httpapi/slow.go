@@ -18,17 +18,17 @@ import (
 // Versions that do not know the call return an error.
 const callSlow = "slow"
 
-func (a *API) handleSlow(context.Context, []byte) ([]byte, error) {
-	return json.Marshal(a.slowWrites())
+func (mon *monitor) handleSlow(context.Context, []byte) ([]byte, error) {
+	return json.Marshal(mon.slowWrites())
 }
 
-func (a *API) slowWrites() []apiclient.SlowWrite {
+func (mon *monitor) slowWrites() []apiclient.SlowWrite {
 	all := []apiclient.SlowWrite{}
-	if a.options.Latency == nil {
+	if mon.options.Latency == nil {
 		return all
 	}
-	own := a.memberName(a.backend.Status().Member)
-	for _, w := range a.options.Latency.Slowest() {
+	own := mon.memberName(mon.backend.Status().Member)
+	for _, w := range mon.options.Latency.Slowest() {
 		s := apiclient.SlowWrite{
 			Time: health.Time{Time: w.Time}, Member: own, Request: w.Request, User: w.User, Took: inMilliseconds(w.Took),
 			Reason: w.Reason(), Stages: map[string]health.Number{}, During: append([]string{}, w.During...),
@@ -43,24 +43,24 @@ func (a *API) slowWrites() []apiclient.SlowWrite {
 
 func inMilliseconds(d time.Duration) health.Number { return health.Number(d.Seconds() * 1000) }
 
-func (a *API) memberName(id state.MemberID) string {
-	if m, ok := a.backend.View().Member(id); ok && m.Name != "" {
+func (mon *monitor) memberName(id state.MemberID) string {
+	if m, ok := mon.backend.View().Member(id); ok && m.Name != "" {
 		return m.Name
 	}
 	return fmt.Sprintf("%x", id)
 }
 
 // slow returns the slowest writes of all members, and which members have not answered. Only operators see the users.
-func (a *API) slow(r *request) (*apiclient.SlowWrites, error) {
-	response := &apiclient.SlowWrites{Writes: a.slowWrites(), Missing: []string{}}
-	for id, other := range a.callOthers(r.ctx, callSlow, nil, func(state.Member) bool { return true }) {
+func (mon *monitor) slow(r *request) (*apiclient.SlowWrites, error) {
+	response := &apiclient.SlowWrites{Writes: mon.slowWrites(), Missing: []string{}}
+	for id, other := range mon.callOthers(r.ctx, callSlow, nil, func(state.Member) bool { return true }) {
 		var theirs []apiclient.SlowWrite
 		if other.err != nil || json.Unmarshal(other.body, &theirs) != nil {
-			response.Missing = append(response.Missing, a.memberName(id))
+			response.Missing = append(response.Missing, mon.memberName(id))
 		}
 		response.Writes = append(response.Writes, theirs...)
 	}
-	if a.gate.Auth.AllowNow(r.ctx, state.Access.Hash) != nil {
+	if mon.gate.Auth.AllowNow(r.ctx, state.Access.Hash) != nil {
 		for i := range response.Writes {
 			response.Writes[i].User = ""
 		}
@@ -79,7 +79,7 @@ type response struct {
 
 // callOthers sends a call to the other members that are selected, all at once. It waits for the slowest
 // response, but not longer than askTimeout.
-func (a *API) callOthers(
+func (mon *monitor) callOthers(
 	ctx context.Context, call string, request []byte, selected func(state.Member) bool,
 ) map[state.MemberID]response {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
@@ -87,13 +87,13 @@ func (a *API) callOthers(
 	var mu sync.Mutex
 	var calls sync.WaitGroup
 	responses := map[state.MemberID]response{}
-	for _, m := range a.backend.View().Members() {
-		if m.ID == a.backend.Status().Member || !selected(m) {
+	for _, m := range mon.backend.View().Members() {
+		if m.ID == mon.backend.Status().Member || !selected(m) {
 			continue
 		}
 		calls.Go(func() {
 			r := response{sent: time.Now()}
-			r.body, r.err = a.backend.Call(ctx, m.ID, call, request)
+			r.body, r.err = mon.backend.Call(ctx, m.ID, call, request)
 			r.received = time.Now()
 			mu.Lock()
 			defer mu.Unlock()

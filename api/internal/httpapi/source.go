@@ -40,14 +40,14 @@ type source struct {
 
 // readSource calls f with a source at a revision; 0 is the newest. The read is linearizable. It holds the turn for
 // large responses, which bounds the memory of concurrent requests.
-func readSource[T any](a *API, r *request, revision int64, f func(*source) (*T, error)) (*T, error) {
-	if _, err := a.gate.Reads.View(r.ctx, true); err != nil {
+func readSource[T any](m *member, r *request, revision int64, f func(*source) (*T, error)) (*T, error) {
+	if _, err := m.gate.Reads.View(r.ctx, true); err != nil {
 		return nil, err
 	}
 	if err := r.takeTextTurn(); err != nil {
 		return nil, err
 	}
-	return read(a, r, func(r *reader) (_ *T, err error) {
+	return read(m, r, func(r *reader) (_ *T, err error) {
 		if r.keys, err = r.view.Keys(revision); err != nil {
 			return nil, err
 		}

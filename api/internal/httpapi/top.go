@@ -21,16 +21,16 @@ import (
 // callUsage is a call to any member. Request: a number of seconds as text. Response: a usage.Report as JSON.
 const callUsage = "usage"
 
-func (a *API) handleUsage(_ context.Context, request []byte) ([]byte, error) {
+func (mon *monitor) handleUsage(_ context.Context, request []byte) ([]byte, error) {
 	seconds, err := strconv.Atoi(string(request))
 	if err != nil || seconds < 1 || seconds > usage.SecondsMax {
 		return nil, fault.Malformed
 	}
-	return json.Marshal(a.gate.Clients.Usage(seconds))
+	return json.Marshal(mon.gate.Clients.Usage(seconds))
 }
 
 // top returns the usage of the cluster by client and by prefix. It needs no quorum, and waits at most askTimeout.
-func (a *API) top(r *request) (*apiclient.Top, error) {
+func (mon *monitor) top(r *request) (*apiclient.Top, error) {
 	seconds, err := r.number("seconds", 5, 1, usage.SecondsMax)
 	if err != nil {
 		return nil, err
@@ -41,17 +41,17 @@ func (a *API) top(r *request) (*apiclient.Top, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, askTimeout)
 	defer cancel()
-	return a.topOf(ctx, seconds, limit), nil
+	return mon.topOf(ctx, seconds, limit), nil
 }
 
 // topOf returns at most limit rows of each kind. It notes what is still missing when ctx ends.
-func (a *API) topOf(ctx context.Context, seconds, limit int) *apiclient.Top {
+func (mon *monitor) topOf(ctx context.Context, seconds, limit int) *apiclient.Top {
 	stored := make(chan *usage.Report, 1)
-	go func() { stored <- a.census.result(ctx) }()
+	go func() { stored <- mon.census.result(ctx) }()
 
-	top := &apiclient.Top{Seconds: seconds, Notes: []string{}, BytesMax: max(0, a.gate.Limits().QuotaBytes)}
-	top.Bytes, _ = a.backend.Size()
-	view, sum := a.backend.View(), a.sumMembers(ctx, top)
+	top := &apiclient.Top{Seconds: seconds, Notes: []string{}, BytesMax: max(0, mon.gate.Limits().QuotaBytes)}
+	top.Bytes, _ = mon.backend.Size()
+	view, sum := mon.backend.View(), mon.sumMembers(ctx, top)
 	for user, n := range view.LeasesByUser() {
 		sum.Clients.Add(gate.ClientID{User: user}.Name(), usage.Set(usage.Leases, float64(n)))
 	}
@@ -65,18 +65,18 @@ func (a *API) topOf(ctx context.Context, seconds, limit int) *apiclient.Top {
 }
 
 // sumMembers returns the traffic of all members, and notes in top which are missing.
-func (a *API) sumMembers(ctx context.Context, top *apiclient.Top) usage.Report {
-	sum := a.gate.Clients.Usage(top.Seconds)
+func (mon *monitor) sumMembers(ctx context.Context, top *apiclient.Top) usage.Report {
+	sum := mon.gate.Clients.Usage(top.Seconds)
 	top.Members = 1
 	missing := func(id state.MemberID, reason string) {
-		top.Notes = append(top.Notes, "The traffic of "+a.memberName(id)+" is missing: "+reason+".")
+		top.Notes = append(top.Notes, "The traffic of "+mon.memberName(id)+" is missing: "+reason+".")
 	}
 	const silent = "it does not respond"
 	responds := map[state.MemberID]bool{}
-	for _, p := range a.backend.Traffic().Peers {
+	for _, p := range mon.backend.Traffic().Peers {
 		responds[p.ID] = p.Connected && (p.LastAnswer.IsZero() || time.Since(p.LastAnswer) < silentAfter)
 	}
-	responses := a.callOthers(ctx, callUsage, strconv.AppendInt(nil, int64(top.Seconds), 10), func(m state.Member) bool {
+	responses := mon.callOthers(ctx, callUsage, strconv.AppendInt(nil, int64(top.Seconds), 10), func(m state.Member) bool {
 		if !m.Witness && !responds[m.ID] {
 			missing(m.ID, silent)
 		}

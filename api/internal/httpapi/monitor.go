@@ -1,0 +1,46 @@
+package httpapi
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// monitor measures its member, asks the others for their measurements, and serves the routes that report them.
+type monitor struct {
+	*member
+	started time.Time
+
+	samples samples
+	records records
+	census  *census
+}
+
+func newMonitor(m *member) *monitor {
+	mon := &monitor{member: m, started: time.Now(), census: newCensus(m.backend.View)}
+	m.backend.Describe(mon.describe)
+	m.backend.Handle(callSlow, mon.handleSlow)
+	m.backend.Handle(callUsage, mon.handleUsage)
+	return mon
+}
+
+// run collects samples and usage until ctx ends.
+func (mon *monitor) run(ctx context.Context) {
+	var counting sync.WaitGroup
+	defer counting.Wait()
+	counting.Go(func() { mon.census.run(ctx) })
+	second := time.NewTicker(time.Second)
+	defer second.Stop()
+	var totals reading
+	for {
+		behind := isBehind(ctx, mon.backend, totals)
+		totals = mon.readTotals(time.Now(), behind)
+		mon.samples.measure(totals)
+		mon.gate.Clients.DrainUsage(time.Now())
+		select {
+		case <-ctx.Done():
+			return
+		case <-second.C:
+		}
+	}
+}
