@@ -27,7 +27,8 @@ type FollowOptions[T any] struct {
 	Apply func(T) error
 
 	// CacheFile, if not empty, is a file that keeps the last accepted keys, other than the candidate of a rollout. Only
-	// its owner may read it. Follow starts with it if the cluster has delivered no acceptable keys within two seconds.
+	// its owner may read it. Follow starts with it if the cluster has delivered no acceptable keys within two seconds,
+	// or rejects the password.
 	CacheFile string
 
 	// Machine, if not empty, is the name under which the program reports what it has applied or rejected, and takes part
@@ -96,7 +97,7 @@ func (f *Folder[T]) awaitValue(ctx context.Context) error {
 	for late := time.After(cacheDelay); ; {
 		select {
 		case err := <-f.started:
-			if errors.As(err, new(rejection)) && f.startFromCache() {
+			if (errors.As(err, new(rejection)) || coord.NeedsLogin(err)) && f.startFromCache() {
 				return nil
 			}
 			return err

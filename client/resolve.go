@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/view"
@@ -20,8 +23,9 @@ var ErrNoInstance = errors.New("the service has no available instance")
 
 // Resolve returns the instances of a service that should get traffic and have all the tags, sorted by ID.
 //
-// The first call for a service waits for the cluster. The client then follows the service until it is closed, so later
-// calls make no request, and return the last known instances during an outage.
+// The first call for a service waits for the cluster. The client then follows the service, so later calls make no
+// request. They return the last known instances during an outage, and while the client's password is rejected. The
+// client stops following a service that no call has named for an hour, or for a minute if it has no instances.
 func (c *Client) Resolve(ctx context.Context, service string, tags ...string) ([]Instance, error) {
 	routed, err := c.routed(ctx, service)
 	var all []Instance
@@ -62,7 +66,13 @@ type resolver struct {
 	catalog services.Catalog
 	loaded  chan struct{} // closed when the first read has ended
 	err     error         // the result of that read
+	used    atomic.Bool   // a call has used it since the last update
 }
+
+// The times after which an unused resolver ends. One without instances would be of little use during an outage.
+const unusedMax, unusedEmptyMax = time.Hour, time.Minute
+
+var errUnused = errors.New("the service is no longer used")
 
 // routed returns the instances that should get traffic. The caller must not change them.
 func (c *Client) routed(ctx context.Context, service string) ([]services.Instance, error) {
@@ -71,6 +81,9 @@ func (c *Client) routed(ctx context.Context, service string) ([]services.Instanc
 	}
 	known, _ := c.resolvers.LoadOrStore(service, &resolver{loaded: make(chan struct{})})
 	r := known.(*resolver)
+	if !r.used.Load() {
+		r.used.Store(true)
+	}
 	r.start.Do(func() {
 		_, _ = c.background(func(ctx context.Context) { r.follow(ctx, c, service) }) // fails only if c.open has ended
 	})
@@ -84,18 +97,37 @@ func (c *Client) routed(ctx context.Context, service string) ([]services.Instanc
 	}
 }
 
-// follow keeps the copy current. If the user is rejected, it discards the copy, so that the next call reports that.
+// follow keeps the copy current until it is no longer used. If the user loses the permission, it discards the copy, so
+// that the next call reports that. A rejected password does not: its rotation would stop the traffic between services.
 func (r *resolver) follow(ctx context.Context, c *Client, service string) {
-	var first sync.Once
+	var (
+		first    sync.Once
+		lastUsed time.Time // zero until the copy is loaded
+		warned   bool
+	)
 	o := view.Options{Timeout: c.conn.Timeout}
 	o.Key, o.End = services.Range(service)
 	o.Apply = func(u view.Update) error {
 		r.catalog.Apply(u)
 		first.Do(func() { close(r.loaded) })
+		warned = false
+		if r.used.Swap(false) {
+			lastUsed = time.Now()
+		}
+		unused := time.Since(lastUsed)
+		if unused > unusedMax || (unused > unusedEmptyMax && len(r.catalog.Service(service).Instances) == 0) {
+			return errUnused
+		}
 		return nil
 	}
 	o.Failed = func(err error) error {
-		if coord.Denied(err) {
+		switch {
+		case coord.NeedsLogin(err) && !lastUsed.IsZero():
+			if !warned {
+				slog.Warn("kvorum: cannot log in; using the last known instances", "service", service, "error", err)
+			}
+			warned = true
+		case coord.Denied(err):
 			return err
 		}
 		return nil

@@ -189,13 +189,16 @@ func TestQuota_LimitsTheWatchersOfAUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	for i := range 2 {
-		if r := <-c.Watch(ctx, "k", clientv3.WithCreatedNotify()); !r.Created || r.Err() != nil {
-			t.Fatalf("watcher %d: %+v", i, r)
+	// The watchers with which agents follow releases leave those for their folders, and are limited too.
+	for _, prefix := range []string{"/kvorum/releases//k/.release/state/", "/k/"} {
+		for i := range 2 {
+			if r := <-c.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify()); !r.Created || r.Err() != nil {
+				t.Fatalf("watcher %d of %s: %+v", i, prefix, r)
+			}
 		}
+		third := <-c.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+		rejected(t, "third watcher of "+prefix, third.Err(), "quota of watchers")
 	}
-	third := <-c.Watch(ctx, "k", clientv3.WithCreatedNotify())
-	rejected(t, "third watcher", third.Err(), "quota of watchers")
 }
 
 func TestQuota_ReachesAFollowingCluster(t *testing.T) {

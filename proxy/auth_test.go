@@ -231,12 +231,6 @@ func TestAuth_WatchersOfOthers(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	wantEnd := func(who string, events clientv3.WatchChan) {
-		t.Helper()
-		if r, open := <-events; open { // clientv3 does not pass the reason on
-			t.Errorf("%s received %v, %v", who, r, r.Err())
-		}
-	}
 
 	ofRoot, ofAlice := open(as("root")), open(as("alice"))
 	for user, want := range map[string]string{"bob": fault.PermissionRefused.Text, "": fault.UserEmpty.Text} {
@@ -258,7 +252,9 @@ func TestAuth_WatchersOfOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	put()
-	wantEnd("alice", ofAlice)
+	if r, open := <-ofAlice; open { // clientv3 does not pass the reason on
+		t.Errorf("alice received %v, %v", r, r.Err())
+	}
 	if r := <-ofRoot; len(r.Events) != 1 {
 		t.Errorf("root received %v, %v", r, r.Err())
 	}
@@ -276,6 +272,9 @@ func TestAuth_WatchersOfOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	put()
-	wantEnd("the first", first)
-	wantEnd("the second", second)
+	for _, events := range []clientv3.WatchChan{first, second} {
+		if r := <-events; r.Err() == nil || r.Err().Error() != fault.UserEmpty.Text {
+			t.Errorf("after auth enable, received %v, %v", r, r.Err())
+		}
+	}
 }

@@ -42,8 +42,9 @@ type Client struct {
 	name  string // see ClientID.Name
 	table *clientTable
 
-	account  usage.Account
-	watchers atomic.Int64
+	account         usage.Account
+	watchers        atomic.Int64
+	releaseWatchers atomic.Int64 // see AdmitReleaseWatcher
 
 	// In nanoseconds since the table was created.
 	found    atomic.Int64 // the last lookup in the table
@@ -130,7 +131,7 @@ func (t *clientTable) sweep(now time.Time) {
 	t.mu.swept = now
 	for id, c := range t.mu.byID {
 		idle := min(t.age(&c.found, now), t.age(&c.competed, now)) > forgetAfter
-		if idle && c.watchers.Load() == 0 && c.account.Idle() {
+		if idle && c.watchers.Load()+c.releaseWatchers.Load() == 0 && c.account.Idle() {
 			c.dropped.Store(true)
 			delete(t.mu.byID, id)
 		}
@@ -210,8 +211,20 @@ func (cs *Clients) findClient(ctx context.Context, address func() netip.Addr) *k
 // AdmitWatcher returns the client of a new watcher, and an error if its user has reached its quota.
 func (cs *Clients) AdmitWatcher(ctx context.Context) (*Client, error) {
 	c := cs.Of(ctx)
-	if limit := cs.backend.View().UserQuota(c.User).Watchers; limit > 0 && c.watchers.Load() >= limit {
-		return c, cs.limiter.reject(watcherQuota)
+	return c, cs.admitWatcher(c, &c.watchers)
+}
+
+// AdmitReleaseWatcher is AdmitWatcher for a watcher of the state of releases, and also returns the counter of those.
+// They are counted separately, because each agent that reports opens one, which must not displace the watcher of
+// another agent's folder.
+func (cs *Clients) AdmitReleaseWatcher(ctx context.Context) (_ *Client, open *atomic.Int64, _ error) {
+	c := cs.Of(ctx)
+	return c, &c.releaseWatchers, cs.admitWatcher(c, &c.releaseWatchers)
+}
+
+func (cs *Clients) admitWatcher(c *Client, open *atomic.Int64) error {
+	if limit := cs.backend.View().UserQuota(c.User).Watchers; limit > 0 && open.Load() >= limit {
+		return cs.limiter.reject(watcherQuota)
 	}
-	return c, nil
+	return nil
 }

@@ -1,9 +1,12 @@
 package v3
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/wire"
+	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/watch"
@@ -119,10 +123,22 @@ func request(ctx context.Context, q *pb.WatchRequest, stream *watch.Stream) erro
 // create adds a watcher to stream, which reports a rejection to the client.
 func (s watches) create(ctx context.Context, r *pb.WatchCreateRequest, stream *watch.Stream) error {
 	began, w := time.Now(), watcher(r)
+	if w.From < 0 && bytes.Equal(r.Key, r.RangeEnd) { // a probe of package resume, which the stream rejects
+		return stream.Watch(ctx, w)
+	}
 	// The stream checks the permission again. This check waits if it may be too new for this member.
 	refusal := s.gate.Auth.Allow(ctx, func(a state.Access) error { return a.Read(w.Span.Key, w.Span.End) })
-	client, overQuota := s.gate.Clients.AdmitWatcher(ctx)
-	w.Count, w.Refusal = client.Watchers(), gate.StatusOf(overQuota)
+	var (
+		client    *gate.Client
+		overQuota error
+	)
+	if release.IsState(r.Key, r.RangeEnd) {
+		client, w.Count, overQuota = s.gate.Clients.AdmitReleaseWatcher(ctx)
+	} else {
+		client, overQuota = s.gate.Clients.AdmitWatcher(ctx)
+		w.Count = client.Watchers()
+	}
+	w.Refusal = gate.StatusOf(overQuota)
 	w.PrefixCount = &s.gate.Clients.Meter(client, w.Span.Key).Watchers
 	if err := stream.Watch(ctx, w); err != nil {
 		return err
@@ -188,6 +204,9 @@ func (w *watchSender) sendAll(m watch.Message, more func() (watch.Message, bool,
 	w.since, w.sentEvents = time.Now(), false
 	w.fill(&w.header)
 	for ok := true; ok; m, ok, err = more() {
+		if outdated := outdatedLogin(m); outdated != nil {
+			return cmp.Or(w.send(), outdated)
+		}
 		if m.Large == nil {
 			w.add(m)
 		} else if err := w.sendLarge(m); err != nil {
@@ -203,6 +222,21 @@ func (w *watchSender) sendAll(m watch.Message, more func() (watch.Message, bool,
 		return err
 	}
 	return w.send()
+}
+
+// outdatedLogin returns an error if a message cancels a watcher because its client must log in again. That concerns all
+// watchers of the stream, and ends it: client libraries deliver the error of a stream, but often not the reason for a
+// cancellation.
+func outdatedLogin(m watch.Message) error {
+	if !m.Canceled || m.Created {
+		return nil
+	}
+	for _, f := range []*fault.Fault{fault.UserEmpty, fault.InvalidAuthToken, fault.AuthOldRevision} {
+		if strings.HasSuffix(m.Reason, f.Text) {
+			return f
+		}
+	}
+	return nil
 }
 
 // describe sets the fields of the response for a message, except its events.

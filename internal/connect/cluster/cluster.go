@@ -77,7 +77,7 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	}
 	c.pool.Attach(c.ActiveConnection())
 	c.Store, c.API = coord.NewStore(c.ActiveConnection(), grpc.WaitForReady(true)), c.apiClient(cfg, dialer)
-	c.Watcher = clientv3.NewWatchFromWatchClient(watchClient{c}, c.Client)
+	c.Watcher = newWatcher(c)
 	return c, nil
 }
 

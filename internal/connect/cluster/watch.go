@@ -1,9 +1,13 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"strings"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -11,16 +15,82 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/resume"
 )
 
+// watcher is the Watcher of etcd's client library, with watches that never end without an error.
+//
+// The library closes the channel of a watcher that its server has canceled, and discards the reason and all unread
+// events. So watchStream passes such a cancellation through the library as a notification with a reason.
+type watcher struct {
+	clientv3.Watcher
+	open    context.Context // ends with Close
+	close   context.CancelFunc
+	mu      sync.Mutex // orders additions to running before the wait of Close
+	running sync.WaitGroup
+}
+
+func newWatcher(c *Conn) *watcher {
+	w := &watcher{Watcher: clientv3.NewWatchFromWatchClient(watchClient{c}, c.Client)}
+	w.open, w.close = context.WithCancel(c.Ctx())
+	return w
+}
+
+func (w *watcher) Watch(ctx context.Context, key string, o ...clientv3.OpOption) clientv3.WatchChan {
+	ctx, cancel := context.WithCancel(ctx)
+	from, to := w.Watcher.Watch(ctx, key, o...), make(chan clientv3.WatchResponse, 1)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.open.Err() != nil {
+		cancel()
+		return from
+	}
+	w.running.Go(func() {
+		defer close(to)
+		defer cancel()
+		w.relay(ctx, from, to)
+	})
+	return to
+}
+
+// relay passes on the responses of a watch until it is canceled.
+func (w *watcher) relay(ctx context.Context, from clientv3.WatchChan, to chan<- clientv3.WatchResponse) {
+	for ended := false; !ended; {
+		r, ok := <-from
+		if !ok && (ctx.Err() != nil || w.open.Err() != nil) {
+			return
+		}
+		if !ok { // the library waits only briefly for a slow reader to take the error of a stream
+			r = clientv3.WatchResponse{Header: new(pb.ResponseHeader), CancelReason: "the watch stream has failed"}
+		}
+		r.Canceled = r.Canceled || r.CancelReason != ""
+		ended = r.Canceled
+		select {
+		case to <- r:
+		case <-ctx.Done():
+			return
+		case <-w.open.Done():
+			return
+		}
+	}
+}
+
+func (w *watcher) Close() error {
+	w.mu.Lock()
+	w.close()
+	w.mu.Unlock()
+	defer w.running.Wait()
+	return w.Watcher.Close()
+}
+
 // watchClient gives etcd's client library streams that resume by themselves. The library's own resumption gives up at a
 // member without a leader, and can deliver an event from before the start of the watch.
 type watchClient struct{ conn *Conn }
 
 func (c watchClient) Watch(ctx context.Context, o ...grpc.CallOption) (pb.Watch_WatchClient, error) {
 	return watchStream{resumed: resume.Watch(ctx, resume.Options{
-		Open:          func(ctx context.Context) (pb.Watch_WatchClient, error) { return c.conn.Store.Watch.Watch(ctx, o...) },
-		Resumes:       isBreak,
-		LeaderWait:    c.conn.Timeout,
-		TrackProgress: true,
+		Open:        func(ctx context.Context) (pb.Watch_WatchClient, error) { return c.conn.Store.Watch.Watch(ctx, o...) },
+		Resumes:     isBreak,
+		LeaderWait:  c.conn.Timeout,
+		LogsIn:      c.conn.login != nil,
+		Transparent: true,
 	})}, nil
 }
 
@@ -34,7 +104,18 @@ type watchStream struct {
 	resumed           *resume.Stream
 }
 
-func (s watchStream) Recv() (*pb.WatchResponse, error) { return s.resumed.Recv() }
+func (s watchStream) Recv() (*pb.WatchResponse, error) {
+	r, err := s.resumed.Recv()
+	switch {
+	case err != nil || !r.Canceled || r.CompactRevision != 0:
+	case r.Created:
+		r.WatchId = clientv3.InvalidWatchID
+	case r.CancelReason != "": // see watcher
+		_, text, _ := strings.Cut(r.CancelReason, " desc = ")
+		r.Canceled, r.CancelReason = false, cmp.Or(text, r.CancelReason)
+	}
+	return r, err
+}
 
 func (s watchStream) Send(r *pb.WatchRequest) error {
 	s.resumed.Send(r)

@@ -4,24 +4,25 @@
 // A Stream trusts that a revision means the same at every endpoint. Package view also handles a restored store.
 //
 //	R1: a watcher receives each event once and in order, however often the connection breaks.
-//	R2: a watcher is confirmed once, in the order of the requests, and keeps its ID.
+//	R2: a watcher is confirmed or rejected once, and keeps its ID.
+//	R3: a progress notification advances a watcher only if its server is known to send it after the events.
+//	R4: a connection on which the server has stopped responding is replaced after six seconds.
 package resume
 
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 )
-
-// ProgressInterval is the interval between the progress requests that keep idle watchers resumable.
-const ProgressInterval = 10 * time.Second
 
 // Options configures a Stream. Open and Resumes are required.
 type Options struct {
@@ -32,12 +33,18 @@ type Options struct {
 	Resumes func(error) bool
 
 	// LeaderWait is how long to try further members after one has ended the stream because it has no leader. That
-	// member may only be starting or cut off. By default, the first such error is final.
+	// member may only be starting or cut off. By default, the first such error is final. It applies only if the
+	// stream's context requires a leader.
 	LeaderWait time.Duration
 
-	// TrackProgress makes the stream request progress notifications for its own use. Without any, an idle watcher resumes
-	// at the revision of its last event, which may have been compacted. Callers that request them regularly leave it unset.
-	TrackProgress bool
+	// LogsIn says that Open obtains a new token if the last one was rejected. The stream then outlasts a change of
+	// authentication, without calling Resumes.
+	LogsIn bool
+
+	// Transparent gives progress requests the meaning that they have at a server: the caller receives only the
+	// notifications that it has requested, and a request may have no response. By default, it also receives those that
+	// the stream requests for itself, and its request is repeated every second until it has a response.
+	Transparent bool
 
 	// Receive returns the next response with the events of all its fragments, since a watcher cannot resume within a
 	// revision. By default, their size is not limited.
@@ -51,6 +58,8 @@ type Stream struct {
 	options Options
 	wake    chan struct{} // capacity 1: requests are queued
 
+	patience atomic.Int64 // the ticks of silence that end a connection
+
 	// Owned by Recv.
 	conn       *connection // nil between connections
 	retry      failover.Backoff
@@ -62,12 +71,14 @@ type Stream struct {
 	}
 }
 
-// connection is a stream to one member, and the goroutine that sends its requests.
+// connection is a stream to one member, with the goroutines that send its requests and monitor it.
 type connection struct {
 	ctx     context.Context
-	cancel  context.CancelFunc
-	stream  pb.Watch_WatchClient
-	sending sync.WaitGroup
+	cancel  context.CancelCauseFunc
+	stream  meteredStream
+	running sync.WaitGroup
+
+	leaderless bool // it does not require a leader; see leaderSearch
 }
 
 // Watch returns a stream that connects with the first call of Recv. To release it, the caller must cancel ctx.
@@ -76,7 +87,8 @@ func Watch(ctx context.Context, o Options) *Stream {
 		o.Receive = receiveWhole
 	}
 	s := &Stream{ctx: ctx, options: o, wake: make(chan struct{}, 1)}
-	s.mu.all = map[int64]*watcher{}
+	s.mu.all, s.mu.logsIn = map[int64]*watcher{}, o.LogsIn
+	s.patience.Store(silentTicks)
 	return s
 }
 
@@ -88,6 +100,24 @@ func (s *Stream) Send(r *pb.WatchRequest) {
 	wake.Up(s.wake)
 }
 
+// Add is Send for the creation of a watcher. It returns the ID that all responses for the watcher have.
+func (s *Stream) Add(r *pb.WatchCreateRequest) int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	wake.Up(s.wake)
+	return s.mu.add(r)
+}
+
+// RequestProgress is Send for a progress request, unless an earlier one is waiting for its response.
+func (s *Stream) RequestProgress() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.mu.wantsProgress {
+		s.mu.request(Progress())
+		wake.Up(s.wake)
+	}
+}
+
 // Recv returns the next response. An error ends the stream.
 func (s *Stream) Recv() (*pb.WatchResponse, error) {
 	for {
@@ -95,21 +125,56 @@ func (s *Stream) Recv() (*pb.WatchResponse, error) {
 		if err == nil {
 			return r, nil
 		}
-		s.disconnect()
-		if s.ctx.Err() != nil || !s.resumes(err) || !s.retry.Wait(s.ctx) {
+		cause := context.Cause(s.conn.ctx)
+		accepted := s.disconnect()
+		if cause == errSearchLeader {
+			continue
+		}
+		if cause == ErrSilent {
+			err = cause
+		}
+		if cause == ErrSilent && accepted {
+			s.extendPatience()
+		}
+		if s.ctx.Err() != nil || !s.resumes(err, accepted) || !s.retry.Wait(s.ctx) {
 			return nil, err
 		}
 	}
 }
 
-func (s *Stream) resumes(err error) bool {
+// Ordering returns what is known about the server of the current connection. If it is called between two calls of Recv,
+// that is the server of the last response.
+func (s *Stream) Ordering() Ordering {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.progress.ordering
+}
+
+// resumes reports whether to replace a connection. A token that no watcher was accepted with is already a new one.
+func (s *Stream) resumes(err error, accepted bool) bool {
+	if s.options.LogsIn && accepted && coord.NeedsLogin(err) {
+		return true
+	}
 	if !coord.Is(err, rpctypes.ErrNoLeader) {
 		return s.options.Resumes(err)
 	}
 	if s.leaderless.IsZero() {
 		s.leaderless = time.Now()
 	}
-	return time.Since(s.leaderless) < s.options.LeaderWait
+	return !requiresLeader(s.ctx) || time.Since(s.leaderless) < s.options.LeaderWait
+}
+
+// RequireLeader returns the context of a stream that a member ends when it has no leader.
+func RequireLeader(ctx context.Context) context.Context {
+	if requiresLeader(ctx) {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+}
+
+func requiresLeader(ctx context.Context) bool {
+	headers, _ := metadata.FromOutgoingContext(ctx)
+	return len(headers[rpctypes.MetadataRequireLeaderKey]) > 0
 }
 
 // receive returns the next response for the caller from the current connection, which it opens if necessary.
@@ -120,10 +185,11 @@ func (s *Stream) receive() (*pb.WatchResponse, error) {
 		}
 	}
 	for {
-		r, err := s.options.Receive(s.conn.ctx, s.conn.stream)
+		r, err := s.options.Receive(s.conn.ctx, &s.conn.stream)
 		if err != nil {
 			return nil, err
 		}
+		s.adjustPatience(r, s.conn.stream.waited)
 		s.retry, s.leaderless = failover.Backoff{}, time.Time{}
 		s.mu.Lock()
 		deliver, err := s.mu.translate(r)
@@ -137,39 +203,42 @@ func (s *Stream) receive() (*pb.WatchResponse, error) {
 	}
 }
 
+// connect sets s.conn, also if it fails.
 func (s *Stream) connect() (err error) {
 	c := new(connection)
-	c.ctx, c.cancel = context.WithCancel(s.ctx)
-	if c.stream, err = s.options.Open(c.ctx); err != nil {
-		c.cancel()
-		return err
+	c.ctx, c.cancel = context.WithCancelCause(s.ctx)
+	c.leaderless = !requiresLeader(s.ctx) && !s.leaderless.IsZero() && time.Since(s.leaderless) >= leaderSearch
+	if !c.leaderless {
+		c.ctx = RequireLeader(c.ctx)
 	}
 	s.conn = c
+	c.stream.waiting.Store(true) // Open may log in at a frozen member
+	c.running.Go(func() { s.monitor(c) })
+	if c.stream.Watch_WatchClient, err = s.options.Open(c.ctx); err != nil {
+		return err
+	}
+	c.stream.silence.Store(0)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.restart()
-	c.sending.Go(func() { s.sendLoop(c) })
+	c.running.Go(func() { s.sendLoop(c) })
 	return nil
 }
 
-func (s *Stream) disconnect() {
-	if s.conn == nil {
-		return
-	}
-	s.conn.cancel()
-	s.conn.sending.Wait()
+// disconnect closes the connection, and reports whether its server has accepted a watcher.
+func (s *Stream) disconnect() (accepted bool) {
+	s.conn.cancel(nil)
+	s.conn.running.Wait()
 	s.conn = nil
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.connected = false
+	accepted = s.mu.accepted
+	s.mu.session = session{}
+	return accepted
 }
 
 // sendLoop has its own goroutine, because a member may not read requests until its responses are received.
 func (s *Stream) sendLoop(c *connection) {
-	var progressDue <-chan time.Time
-	if s.options.TrackProgress {
-		progressDue = time.Tick(ProgressInterval)
-	}
 	for {
 		s.mu.Lock()
 		requests := s.mu.queue
@@ -182,10 +251,6 @@ func (s *Stream) sendLoop(c *connection) {
 		}
 		select {
 		case <-s.wake:
-		case <-progressDue:
-			s.mu.Lock()
-			s.mu.trackProgress()
-			s.mu.Unlock()
 		case <-c.ctx.Done():
 			return
 		}

@@ -20,7 +20,6 @@ type member struct {
 	pb.Watch_WatchClient
 	responses []*pb.WatchResponse
 	requests  []*pb.WatchRequest
-	delay     time.Duration // before each response
 }
 
 func responds(r ...*pb.WatchResponse) *member { return &member{responses: r} }
@@ -31,7 +30,6 @@ func (m *member) Send(r *pb.WatchRequest) error {
 }
 
 func (m *member) Recv() (r *pb.WatchResponse, _ error) {
-	time.Sleep(m.delay)
 	synctest.Wait()
 	if len(m.responses) == 0 {
 		return nil, rpctypes.ErrGRPCNoLeader
@@ -48,7 +46,7 @@ func streamOver(t *testing.T, members ...*member) *Stream {
 		next, members = members[0], members[1:]
 		return next, nil
 	}
-	return Watch(t.Context(), Options{Open: open, Resumes: failover.Moved, LeaderWait: 5 * time.Second})
+	return Watch(RequireLeader(t.Context()), Options{Open: open, Resumes: failover.Moved, LeaderWait: 5 * time.Second})
 }
 
 func drain(s *Stream) (all []*pb.WatchResponse, _ error) {
@@ -61,18 +59,18 @@ func drain(s *Stream) (all []*pb.WatchResponse, _ error) {
 	}
 }
 
-func progress(id, revision int64) *pb.WatchResponse {
+func notification(id, revision int64) *pb.WatchResponse {
 	return &pb.WatchResponse{WatchId: id, Header: &pb.ResponseHeader{Revision: revision}}
 }
 
 func created(id, revision int64) *pb.WatchResponse {
-	r := progress(id, revision)
+	r := notification(id, revision)
 	r.Created = true
 	return r
 }
 
 func event(id, revision int64, fragment bool) *pb.WatchResponse {
-	r := progress(id, 99)
+	r := notification(id, 99)
 	r.Events, r.Fragment = []*mvccpb.Event{{Kv: &mvccpb.KeyValue{ModRevision: revision}}}, fragment
 	return r
 }
@@ -84,8 +82,8 @@ func TestStream_ContinuesAfterTheLastResponse(t *testing.T) {
 				responds(created(1, 10)),
 				responds(created(2, 20), event(2, 14, true)),
 				responds(created(3, 20), event(3, 14, true), event(3, 14, false)),
-				responds(created(4, 20), progress(4, 30)),
-				responds(created(5, 20), progress(noID, 40)),
+				responds(created(4, 20), notification(4, 30)),
+				responds(created(5, 20), notification(5, 40)),
 				responds(),
 			}
 			s, began := streamOver(t, members...), time.Now()
@@ -111,19 +109,18 @@ func TestStream_ContinuesAfterTheLastResponse(t *testing.T) {
 func TestStream_CancelsAWatcherWhileItResumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		second, third := responds(created(7, 1), event(7, 2, false), created(8, 1)), responds()
-		s := streamOver(t, responds(created(0, 1), created(1, 1)), second, third)
+		s := streamOver(t, responds(created(1, 1), created(2, 1)), second, third)
 		s.Send(Create(&pb.WatchCreateRequest{}))
 		s.Send(Create(&pb.WatchCreateRequest{}))
-		s.Send(Progress())
 		for range 3 {
 			_, _ = s.Recv()
 		}
 		s.Send(Cancel(1))
 		_, _ = drain(s)
-		if len(second.requests) != 4 || second.requests[3].GetCancelRequest().GetWatchId() != 8 {
+		if len(second.requests) != 3 || second.requests[2].GetCancelRequest().GetWatchId() != 8 {
 			t.Errorf("the second member received %v", second.requests)
 		}
-		if len(third.requests) != 2 || third.requests[1].GetProgressRequest() == nil {
+		if len(third.requests) != 1 {
 			t.Errorf("the third member received %v", third.requests)
 		}
 	})
@@ -143,26 +140,6 @@ func TestStream_ReportsARejectedResumption(t *testing.T) {
 		}
 		if _, err := rejected(t, rpctypes.ErrGRPCInvalidAuthToken); !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
 			t.Errorf("with an expired token: %v", err)
-		}
-	})
-}
-
-func TestStream_TracksTheProgressOfIdleWatchers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		first, second := responds(created(0, 10), progress(noID, 20), progress(noID, 30)), responds()
-		first.delay = ProgressInterval + time.Second
-		s := streamOver(t, first, second)
-		s.options.TrackProgress = true
-		s.Send(Create(&pb.WatchCreateRequest{}))
-		s.Send(Progress())
-		if got, _ := drain(s); len(got) != 2 || got[1].Header.Revision != 20 {
-			t.Errorf("got %v, want the confirmation and only the requested notification", got)
-		}
-		if len(first.requests) < 3 || first.requests[2].GetProgressRequest() == nil {
-			t.Errorf("the first member received %v", first.requests)
-		}
-		if start := second.requests[0].GetCreateRequest().StartRevision; start != 31 {
-			t.Errorf("the watch resumed at revision %d, want 31", start)
 		}
 	})
 }

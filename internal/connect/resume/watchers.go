@@ -37,30 +37,46 @@ type watcher struct {
 	request   *pb.WatchCreateRequest
 	next      int64 // the first revision that was not received; 0 until it is known
 	confirmed bool  // the caller has received the confirmation
+	isProbe   bool  // see Ordering
 }
+
+// requestedID is the ID that a member is asked to assign. Zero would leave the choice to the member.
+func (w *watcher) requestedID() int64 { return w.id + 1 }
 
 // watchers records the requests and responses of a stream, from which it can restore the stream on a new connection.
 type watchers struct {
 	all           map[int64]*watcher // by watcher.id; without canceled ones
 	nextID        int64
+	logsIn        bool // see Options.LogsIn
 	wantsProgress bool // a progress request of the caller has no response yet
-	hidesProgress bool // the caller has its response, so further ones result from trackProgress
+	hidesProgress bool // the caller has its response, so further ones result from the stream's own requests
 
-	// The state of the last connection.
+	session
+}
+
+// session is the state of one connection. It is zero between connections.
+type session struct {
 	connected bool
+	accepted  bool               // the member has confirmed a watcher
 	queue     []*pb.WatchRequest // not sent yet
 	creating  []*watcher         // not confirmed by the member, in the order of the requests
 	running   map[int64]*watcher // by watcher.memberID
+	progress  progress
+}
+
+func (ws *watchers) newID() int64 {
+	ws.nextID++
+	return ws.nextID - 1
 }
 
 // restart queues the requests that a new connection begins with.
 func (ws *watchers) restart() {
-	ws.connected, ws.queue, ws.creating, ws.running = true, nil, nil, map[int64]*watcher{}
+	ws.session = session{connected: true, running: map[int64]*watcher{}}
 	for _, id := range slices.Sorted(maps.Keys(ws.all)) {
 		ws.create(ws.all[id])
 	}
 	if ws.wantsProgress {
-		ws.send(Progress())
+		ws.requestProgress()
 	}
 }
 
@@ -72,19 +88,26 @@ func (ws *watchers) send(r *pb.WatchRequest) {
 
 func (ws *watchers) create(w *watcher) {
 	r := proto.CloneOf(w.request)
-	r.StartRevision = w.next
+	r.StartRevision, r.WatchId = w.next, w.requestedID()
 	ws.creating = append(ws.creating, w)
 	ws.send(Create(r))
+}
+
+func (ws *watchers) add(r *pb.WatchCreateRequest) (id int64) {
+	w := &watcher{id: ws.newID(), request: r, next: r.StartRevision}
+	ws.all[w.id] = w
+	if w.next != 0 {
+		ws.discardProgress()
+	}
+	ws.create(w)
+	return w.id
 }
 
 // request records a request of the caller.
 func (ws *watchers) request(r *pb.WatchRequest) {
 	switch union := r.RequestUnion.(type) {
 	case *pb.WatchRequest_CreateRequest:
-		w := &watcher{id: ws.nextID, request: union.CreateRequest, next: union.CreateRequest.StartRevision}
-		ws.all[w.id] = w
-		ws.nextID++
-		ws.create(w)
+		ws.add(union.CreateRequest)
 	case *pb.WatchRequest_CancelRequest:
 		w := ws.all[union.CancelRequest.WatchId]
 		delete(ws.all, union.CancelRequest.WatchId)
@@ -92,33 +115,32 @@ func (ws *watchers) request(r *pb.WatchRequest) {
 			ws.send(Cancel(w.memberID))
 		}
 	case *pb.WatchRequest_ProgressRequest:
+		if !ws.wantsProgress {
+			ws.discardProgress()
+		}
 		ws.wantsProgress, ws.hidesProgress = true, false
-		ws.send(r)
+		ws.requestProgress()
 	}
-}
-
-// trackProgress requests a progress notification, which the caller receives only if it is waiting for one.
-func (ws *watchers) trackProgress() {
-	ws.hidesProgress = !ws.wantsProgress
-	ws.send(Progress())
 }
 
 // translate records a member's response, changes it into the caller's, and reports whether the caller receives it.
 func (ws *watchers) translate(r *pb.WatchResponse) (deliver bool, _ error) {
 	if r.Created && len(ws.creating) > 0 {
-		return ws.created(r)
+		deliver, err := ws.created(r)
+		if ws.progress.due {
+			ws.requestProgress()
+		}
+		return deliver, err
 	}
 	if r.WatchId == noID && !r.Canceled {
-		ws.wantsProgress = false
-		for _, w := range ws.running {
-			w.next = max(w.next, r.Header.GetRevision()+1)
-		}
-		return !ws.hidesProgress, nil
+		return ws.notified(r), nil
 	}
 	w := ws.running[r.WatchId]
 	switch {
 	case w == nil:
 		return r.WatchId == noID, nil
+	case r.Canceled && loginError(r) != nil: // kvorum before 0.7.0, after a change of authentication
+		return false, loginError(r)
 	case r.Canceled:
 		delete(ws.running, w.memberID)
 		delete(ws.all, w.id)
@@ -131,22 +153,40 @@ func (ws *watchers) translate(r *pb.WatchResponse) (deliver bool, _ error) {
 	return true, nil
 }
 
-// created is translate for the response to the oldest pending creation.
+// loginError returns the error for which a watcher was canceled if a new token would be the remedy, and otherwise nil.
+func loginError(r *pb.WatchResponse) error {
+	for _, err := range []error{ErrTokenExpired, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCUserEmpty} {
+		if strings.HasSuffix(r.CancelReason, rpctypes.ErrorDesc(err)) {
+			return err
+		}
+	}
+	return nil
+}
+
+// created is translate for the response to a pending creation.
 func (ws *watchers) created(r *pb.WatchResponse) (deliver bool, _ error) {
-	w := ws.creating[0]
-	ws.creating = ws.creating[1:]
+	// kvorum's proxy may confirm watchers in another order. etcd's proxy keeps the order, and assigns IDs below the
+	// requested ones. A rejection has no ID.
+	i := max(0, slices.IndexFunc(ws.creating, func(w *watcher) bool { return w.requestedID() == r.WatchId }))
+	w := ws.creating[i]
+	ws.creating = slices.Delete(ws.creating, i, i+1)
+	if w.isProbe {
+		ws.probed(r)
+		return false, nil
+	}
 	resumed := w.confirmed
 	if r.Canceled {
-		if resumed && strings.HasSuffix(r.CancelReason, rpctypes.ErrInvalidAuthToken.Error()) {
-			return false, ErrTokenExpired
+		if err := loginError(r); err != nil && (resumed || ws.logsIn && ws.accepted) {
+			return false, err
 		}
 		delete(ws.all, w.id)
-		if resumed {
-			r.Created, r.WatchId = false, w.id
+		r.Created, r.WatchId = !resumed, w.id
+		if resumed && r.CancelReason == "" {
+			r.CancelReason = "the server has rejected the resumption of the watch"
 		}
 		return true, nil
 	}
-	w.memberID, w.confirmed = r.WatchId, true
+	w.memberID, w.confirmed, ws.accepted = r.WatchId, true, true
 	ws.running[w.memberID] = w
 	if w.next == 0 {
 		w.next = r.Header.GetRevision() + 1

@@ -2,8 +2,8 @@ package view
 
 import (
 	"context"
+	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -40,28 +40,35 @@ func HasHistory(ctx context.Context, store coord.Store, prefix string, selects f
 	}
 }
 
-// firstResponse watches a prefix from a revision, and returns the first events, the cancellation, or the progress
-// notification which shows that there are no events.
+// historyWait is how long a watcher waits for events at a server that cannot show that there are none. etcd sends
+// history every 100 ms.
+const historyWait = time.Second
+
+// firstResponse watches a prefix from a revision, and returns the first events, the cancellation, or an empty response
+// if there are no events.
 func firstResponse(ctx context.Context, store coord.Store, prefix string, from int64) (*pb.WatchResponse, error) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	stream := watch(ctx, store, failover.Moved)
 	key, end := Prefix(prefix)
-	stream.Send(createRequest(key, end, from))
+	stream.Add(createRequest(key, end, from))
 	if created, err := stream.Recv(); err != nil || created.Canceled {
 		return created, err
 	}
-	wg.Go(func() {
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(progressInterval):
-				stream.Send(resume.Progress())
-			}
+	noEvents := errors.New("no events")
+	defer time.AfterFunc(historyWait, func() {
+		if o := stream.Ordering(); o == resume.Unordered || o == resume.Ignored {
+			cancel(noEvents)
 		}
-	})
-	return stream.Recv()
+	}).Stop()
+	stream.RequestProgress()
+	for {
+		r, err := stream.Recv()
+		if err != nil && context.Cause(ctx) == noEvents {
+			return new(pb.WatchResponse), nil
+		}
+		if err != nil || r.Canceled || len(r.Events) > 0 || stream.Ordering() == resume.Ordered {
+			return r, err
+		}
+	}
 }

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/resume"
 )
 
 // Poll is one long poll for a range of keys.
@@ -216,10 +217,10 @@ func (ps *Polls[T]) stop(s subject, w *sharedWatch) {
 
 // firstEvent returns the revision of the last event in the first response with any, or 0 if the watch fails.
 func firstEvent(ctx context.Context, store coord.Store, key, end string, from int64) int64 {
-	stream, err := store.Watch.Watch(requireLeader(ctx))
+	stream, err := store.Watch.Watch(resume.RequireLeader(ctx))
 	create := createRequest(key, end, from)
-	create.GetCreateRequest().Fragment = true // the first event is enough
-	if err != nil || stream.Send(create) != nil {
+	create.Fragment = true // the first event is enough
+	if err != nil || stream.Send(resume.Create(create)) != nil {
 		return 0
 	}
 	for {

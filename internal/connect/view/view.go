@@ -5,10 +5,12 @@
 // watch waits or skips changes without an error. So a watch only moves from a failed member to a working one of the
 // same store. After any other break all keys are read again, unless Options.Load is set.
 // A proxy may hide the break, so a periodic linearizable read also checks that the store is
-// still the same one, and that the watch has caught up with it.
+// still the same one, and that the watch has caught up with it. All views of a coord.Store share one
+// watch stream and one such probe.
 //
 //	V1: after each Update, the copy equals the range at one revision.
-//	V2: a copy that stops following the store is reported within Options.ProbeInterval plus Options.Timeout.
+//	V2: a copy that stops following the store is reported within Options.ProbeInterval plus the longest
+//	    Options.Timeout of the store's views.
 package view
 
 import (
@@ -16,15 +18,12 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
@@ -34,7 +33,7 @@ import (
 )
 
 const (
-	progressInterval = 50 * time.Millisecond // first delay between progress requests, which a lagging watch ignores
+	progressInterval = 50 * time.Millisecond // first delay between the attempts to catch up with a probe
 
 	// historyProbes is the number of probes per comparison of the history ID. The comparison matters only behind a
 	// proxy, if a restored store has caught up with the old revision between two probes.
@@ -75,14 +74,15 @@ type Options struct {
 	Key, End string        // as in a range request; see Prefix
 	Timeout  time.Duration // limits each request, and the time for the watch to catch up; default 3 s
 
-	ProbeInterval time.Duration // time between the checks that the copy is current; default 1 s
+	ProbeInterval time.Duration // maximum time between the checks that the copy is current; default 1 s
 
-	// Current, if not nil, is called after each reset and each check, possibly on another goroutine: Apply has
+	// Current, if not nil, is called after each reset and each check: Apply has
 	// received all changes that were made before asOf. A value on Probe starts the next check early.
 	Current func(asOf time.Time)
 	Probe   <-chan struct{}
 
-	// Apply receives the updates. An error ends Follow. While Apply runs, changes wait.
+	// Apply receives the updates. An error ends Follow. While Apply runs, changes wait. Without Load, so do those of
+	// the store's other views, so it must return soon.
 	Apply func(Update) error
 
 	// Load, if not nil, replaces the resets of a copy that is not kept in memory. It copies the range, and returns the
@@ -122,6 +122,7 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 			at.lost = rpctypes.ErrCompacted
 			continue
 		case errors.Is(err, failover.ErrAbandoned): // another member works
+		case err == errOldToken: // the next session logs in
 		case o.Failed != nil:
 			if err := o.Failed(err); err != nil {
 				return err
@@ -180,11 +181,6 @@ func read(
 
 // session makes the copy valid, and follows the changes until something fails. It advances at.
 func session(ctx context.Context, store coord.Store, o Options, at *position) error {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-
 	// Read the history ID before the keys: a restore between the two then only causes a redundant reload.
 	history, err := historyOf(ctx, store, o.Timeout)
 	if err != nil {
@@ -199,15 +195,10 @@ func session(ctx context.Context, store coord.Store, o Options, at *position) er
 	}
 	at.history = cmp.Or(at.history, history)
 
-	f := follower{
-		options: o, store: store, first: *at, history: at.history,
-		responses: make(chan *pb.WatchResponse), targets: make(chan int64), reached: make(chan struct{}, 1),
-	}
-	f.revision.Store(at.revision)
-	wg.Go(func() { cancel(f.probe(ctx)) })
-	f.stream = watch(ctx, store, func(err error) bool { return errors.Is(err, failover.ErrAbandoned) && f.isSameStore(ctx) })
-	wg.Go(func() { cancel(f.receive(ctx)) })
-	err = f.apply(ctx)
+	f := newFollower(store, o, *at)
+	f.join(ctx)
+	defer f.leave()
+	err = f.run(ctx)
 	at.revision = f.revision.Load()
 	if errors.Is(err, ErrReplaced) {
 		at.lost = ErrReplaced
@@ -215,66 +206,17 @@ func session(ctx context.Context, store coord.Store, o Options, at *position) er
 	return err
 }
 
-// requireLeader returns the context of a stream that a member ends when it loses its leader.
-func requireLeader(ctx context.Context) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
-}
-
 func watch(ctx context.Context, store coord.Store, resumes func(error) bool) *resume.Stream {
 	open := func(ctx context.Context) (pb.Watch_WatchClient, error) { return store.Watch.Watch(ctx) }
-	return resume.Watch(requireLeader(ctx), resume.Options{Open: open, Resumes: resumes})
+	return resume.Watch(resume.RequireLeader(ctx), resume.Options{Open: open, Resumes: resumes})
 }
 
-func createRequest(key, end string, from int64) *pb.WatchRequest {
-	return resume.Create(&pb.WatchCreateRequest{Key: []byte(key), RangeEnd: []byte(end), StartRevision: from})
-}
-
-// follower is one watch, and the checks that it is current.
-type follower struct {
-	// Immutable once the goroutines that use them have started.
-	options Options
-	store   coord.Store
-	first   position // the position at which the watch starts
-	stream  *resume.Stream
-
-	responses chan *pb.WatchResponse
-	targets   chan int64    // revisions that the store has reached
-	reached   chan struct{} // the copy has reached the last target
-
-	history  lineage.ID   // owned by probe
-	revision atomic.Int64 // the revision of the copy; written by apply
-}
-
-// isSameStore reports whether the store certainly continues the history of the copy.
-func (f *follower) isSameStore(ctx context.Context) bool {
-	at := f.first
-	at.revision = f.revision.Load()
-	history, err := historyOf(ctx, f.store, f.options.Timeout)
-	if err != nil || history.IsZero() || at.history.IsZero() {
-		return false
-	}
-	header, err := currentHeader(ctx, f.store, f.options)
-	return err == nil && at.isIn(header, history)
-}
-
-func (f *follower) receive(ctx context.Context) error {
-	for {
-		r, err := f.stream.Recv()
-		if err != nil {
-			return err
-		}
-		select {
-		case f.responses <- r:
-		case <-ctx.Done():
-			return nil
-		}
-	}
+func createRequest(key, end string, from int64) *pb.WatchCreateRequest {
+	return &pb.WatchCreateRequest{Key: []byte(key), RangeEnd: []byte(end), StartRevision: from}
 }
 
 // ErrReplaced means that the revisions of the copy have another meaning in the store.
 var ErrReplaced = errors.New("the store was restored or replaced")
-
-var errBehind = errors.New("the watch does not keep up with the store")
 
 // historyOf returns the history ID of the store, which is zero if the store has none or does not tell this user.
 func historyOf(ctx context.Context, store coord.Store, timeout time.Duration) (lineage.ID, error) {
@@ -285,106 +227,6 @@ func historyOf(ctx context.Context, store coord.Store, timeout time.Duration) (l
 		err = nil
 	}
 	return lineage.OfStatus(r).ID, err
-}
-
-// probe repeatedly asks the store for its revision, and waits until the copy has reached it.
-func (f *follower) probe(ctx context.Context) error {
-	for n := 1; ; n++ {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(f.options.ProbeInterval):
-		case <-f.options.Probe:
-		}
-		seen, began := f.revision.Load(), time.Now()
-		header, err := currentHeader(ctx, f.store, f.options)
-		if err != nil {
-			return err
-		}
-		if header.ClusterId != f.first.cluster || header.Revision < seen {
-			return ErrReplaced
-		}
-		if n%historyProbes == 0 {
-			history, err := historyOf(ctx, f.store, f.options.Timeout)
-			if err != nil {
-				return err
-			}
-			if history.Differs(f.history) {
-				return ErrReplaced
-			}
-			f.history = cmp.Or(f.history, history)
-		}
-		select {
-		case f.targets <- header.Revision:
-		case <-ctx.Done():
-			return nil
-		}
-		select {
-		case <-f.reached:
-			f.options.Current(began)
-		case <-ctx.Done():
-			return nil
-		}
-	}
-}
-
-// apply passes the responses of the watch to Options.Apply, and requests progress until the copy has reached the
-// revision of the last probe.
-func (f *follower) apply(ctx context.Context) error {
-	f.stream.Send(createRequest(f.options.Key, f.options.End, max(f.first.revision+1, f.first.from)))
-	var (
-		target  int64            // the revision that the copy must reach, or 0
-		again   <-chan time.Time // triggers the next progress request; nil without a target
-		waited  time.Duration    // time spent on progress requests since the last event
-		created bool
-	)
-	for {
-		update := Update{}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case target = <-f.targets:
-			again, waited = time.After(0), 0
-			if target <= f.revision.Load() {
-				update.Revision = f.revision.Load()
-			}
-		case <-again:
-			if waited >= f.options.Timeout {
-				return errBehind
-			}
-			// The delay doubles, so that many clients do not add to the load of a member that is already slow.
-			delay := min(progressInterval+waited, time.Second, f.options.Timeout-waited)
-			again, waited = time.After(delay), waited+delay
-			if created {
-				f.stream.Send(resume.Progress())
-			}
-		case r := <-f.responses:
-			switch {
-			case r.CompactRevision != 0:
-				return rpctypes.ErrCompacted
-			case r.Canceled:
-				return cancelError(r.CancelReason)
-			case r.Created:
-				created = true
-			case len(r.Events) > 0:
-				update = Update{Revision: r.Events[len(r.Events)-1].Kv.ModRevision, Events: r.Events, Header: r.Header}
-				waited = 0
-			case r.Header.GetRevision() > f.revision.Load():
-				update.Revision = r.Header.Revision
-			}
-		}
-		if update.Revision == 0 {
-			continue
-		}
-		f.revision.Store(update.Revision)
-		if err := f.options.Apply(update); err != nil {
-			return stop{err}
-		}
-		if target != 0 && update.Revision >= target {
-			target, again = 0, nil
-			f.reached <- struct{}{}
-		}
-	}
 }
 
 // cancelError converts the reason for which the store has canceled a watcher, the text of a gRPC error.

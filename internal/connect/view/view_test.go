@@ -3,12 +3,15 @@ package view
 import (
 	"context"
 	"io"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -23,15 +26,18 @@ type hidingProxy struct {
 	history lineage.ID
 	stuck   bool // the watch reports no progress
 
+	probeReason string          // see resume.Ordering
+	keys        map[int64]int64 // the number of keys at a revision
+
 	responses chan *pb.WatchResponse
 }
 
-func (p *hidingProxy) Invoke(_ context.Context, _ string, _, out any, _ ...grpc.CallOption) error {
+func (p *hidingProxy) Invoke(_ context.Context, _ string, in, out any, _ ...grpc.CallOption) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch r := out.(type) {
 	case *pb.RangeResponse:
-		r.Header = proto.CloneOf(p.header)
+		r.Header, r.Count = proto.CloneOf(p.header), p.keys[in.(*pb.RangeRequest).Revision]
 	case *pb.StatusResponse:
 		lineage.AddToStatus(r, lineage.Lineage{ID: p.history, Origin: lineage.Restored})
 	}
@@ -53,9 +59,16 @@ type hidingWatch struct {
 func (w hidingWatch) SendMsg(m any) error {
 	w.proxy.mu.Lock()
 	defer w.proxy.mu.Unlock()
-	if create := m.(*pb.WatchRequest).GetCreateRequest() != nil; create || !w.proxy.stuck {
-		w.proxy.responses <- &pb.WatchResponse{Header: proto.CloneOf(w.proxy.header), Created: create}
+	r := &pb.WatchResponse{Header: proto.CloneOf(w.proxy.header), WatchId: -1}
+	switch create := m.(*pb.WatchRequest).GetCreateRequest(); {
+	case create.GetStartRevision() < 0:
+		r.Created, r.Canceled, r.CancelReason = true, true, w.proxy.probeReason
+	case create != nil:
+		r.Created, r.WatchId = true, 0
+	case w.proxy.stuck:
+		return nil
 	}
+	w.proxy.responses <- r
 	return nil
 }
 
@@ -85,8 +98,9 @@ func TestFollow_ReadsAgainWhenTheWatchCannotBeTrusted(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := &hidingProxy{
-				header:  &pb.ResponseHeader{ClusterId: 1, Revision: 10},
-				history: lineage.ID{1}, responses: make(chan *pb.WatchResponse, 10),
+				header:      &pb.ResponseHeader{ClusterId: 1, Revision: 10},
+				probeReason: rpctypes.ErrCompacted.Error(),
+				history:     lineage.ID{1}, responses: make(chan *pb.WatchResponse, 10),
 			}
 			time.AfterFunc(2500*time.Millisecond, func() {
 				p.mu.Lock()
@@ -112,5 +126,43 @@ func TestFollow_ReadsAgainWhenTheWatchCannotBeTrusted(t *testing.T) {
 				t.Errorf("%s: %d resets and %d failures, at revision %d", name, resets, failures, revision)
 			}
 		})
+	}
+}
+
+// Old etcd reports revision 20 at once, and etcd's proxy never does, while the event of revision 15 is still queued.
+func TestFollow_DoesNotAdvanceBeyondQueuedEvents(t *testing.T) {
+	for _, reason := range []string{"mvcc: watcher range is empty", ""} {
+		for _, loads := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				p := &hidingProxy{
+					header: &pb.ResponseHeader{Revision: 10}, probeReason: reason, keys: map[int64]int64{10: 1},
+					responses: make(chan *pb.WatchResponse, 10),
+				}
+				time.AfterFunc(time.Second/2, func() {
+					p.mu.Lock()
+					defer p.mu.Unlock()
+					p.header.Revision = 20
+				})
+				time.AfterFunc(3*time.Second, func() {
+					p.responses <- &pb.WatchResponse{Events: []*mvccpb.Event{{Type: mvccpb.DELETE, Kv: &mvccpb.KeyValue{ModRevision: 15}}}}
+				})
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				var revisions []int64
+				o := Options{
+					Key:    "k",
+					Apply:  func(u Update) error { revisions = append(revisions, u.Revision); return nil },
+					Failed: func(err error) error { t.Error(err); return err },
+				}
+				want := []int64{10, 15, 20}
+				if loads {
+					o.Load, want = func(context.Context, error) (int64, error) { return 10, nil }, want[:2]
+				}
+				_ = Follow(ctx, coord.NewStore(p), o)
+				if got := slices.Compact(revisions); !slices.Equal(got, want) {
+					t.Errorf("%q, Load %v: the copy was at the revisions %v, want %v", reason, loads, got, want)
+				}
+			})
+		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -51,20 +52,26 @@ type watchStream struct {
 	mu struct {
 		sync.Mutex
 		watchers []*pb.WatchCreateRequest // StartRevision advances
-		created  int                      // watchers whose creation was reported
+		replies  []*pb.WatchResponse      // to creations; not sent yet
 		progress bool                     // was requested
 	}
 }
 
 func (w *watchStream) SendMsg(m any) error {
-	create := proto.CloneOf(m.(*pb.WatchRequest).GetCreateRequest())
+	create, cancel := proto.CloneOf(m.(*pb.WatchRequest).GetCreateRequest()), m.(*pb.WatchRequest).GetCancelRequest()
 	return w.conn.intercept(Call{Context: w.ctx, Method: "Watch", Request: m, Execute: func() error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if create == nil {
+		switch {
+		case cancel != nil:
+			w.mu.watchers = slices.DeleteFunc(w.mu.watchers, func(q *pb.WatchCreateRequest) bool { return q.WatchId == cancel.WatchId })
+		case create == nil:
 			w.mu.progress = true
-		} else {
+		case create.StartRevision < 0:
+			w.mu.replies = append(w.mu.replies, &pb.WatchResponse{WatchId: -1, Created: true, Canceled: true, CancelReason: fault.Compacted.Text})
+		default:
 			w.mu.watchers = append(w.mu.watchers, create)
+			w.mu.replies = append(w.mu.replies, &pb.WatchResponse{WatchId: create.WatchId, Created: true})
 		}
 		select {
 		case w.requested <- struct{}{}:
@@ -97,15 +104,18 @@ func (w *watchStream) next(view *state.View) *pb.WatchResponse {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	r := &pb.WatchResponse{Header: headerOf(view)}
-	if r.Created = w.mu.created < len(w.mu.watchers); r.Created {
-		w.mu.created++
+	if len(w.mu.replies) > 0 {
+		proto.Merge(r, w.mu.replies[0])
+		w.mu.replies = w.mu.replies[1:]
 		return r
 	}
-	for _, q := range w.mu.watchers {
+	for i, q := range w.mu.watchers {
+		r.WatchId = q.WatchId
 		span := state.Span{Key: q.Key, End: q.RangeEnd}
 		for e, err := range view.History(span, state.Revision(q.StartRevision), view.Revision) {
 			if err != nil {
-				return &pb.WatchResponse{Canceled: true, CompactRevision: q.StartRevision}
+				w.mu.watchers = slices.Delete(w.mu.watchers, i, i+1)
+				return &pb.WatchResponse{WatchId: q.WatchId, Canceled: true, CompactRevision: q.StartRevision}
 			}
 			kind, filter := mvccpb.PUT, pb.WatchCreateRequest_NOPUT
 			if e.Deleted {
@@ -122,6 +132,6 @@ func (w *watchStream) next(view *state.View) *pb.WatchResponse {
 	if !w.mu.progress {
 		return nil
 	}
-	w.mu.progress = false
+	w.mu.progress, r.WatchId = false, -1
 	return r
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/connect/resume"
 )
 
 // cursor is a watcher at a member, with the client watchers that receive its
@@ -148,13 +149,20 @@ func (w *Watches) joinMain(c *cursor) bool {
 	main := g.mainCursor(c.spec)
 	switch {
 	case main == nil:
-		main = w.openCursor(g.mainStream(), c.spec, c.next)
-		main.accepted = true
+		w.continueOnMain(c, c.next)
 	case main.next == 0 || main.next > c.next:
 		return false
+	default:
+		w.move(c, main)
 	}
-	w.move(c, main)
 	return true
+}
+
+// continueOnMain moves the watchers of c to a new cursor on the main stream.
+func (w *Watches) continueOnMain(c *cursor, next int64) {
+	main := w.openCursor(c.stream.group.mainStream(), c.spec, next)
+	main.accepted = true
+	w.move(c, main)
 }
 
 // mainCursor returns the cursor on the main stream, or nil.
@@ -188,10 +196,10 @@ func (w *Watches) handleCreated(c *cursor, revision int64) {
 		// stream.
 		main := s.group.mainCursor(c.spec)
 		if main == nil || main.next == 0 || main.next > c.next {
-			main = w.openCursor(s.group.mainStream(), c.spec, revision+1)
-			main.accepted = true
+			w.continueOnMain(c, revision+1)
+		} else {
+			w.move(c, main)
 		}
-		w.move(c, main)
 		return
 	}
 	s.requestProgress() // detects when it has caught up
@@ -209,6 +217,9 @@ func (w *Watches) handleRefused(c *cursor, m *pb.WatchResponse) {
 			x.client.out.end(errTokenExpired)
 			continue
 		}
+		if x.next < 0 { // the client may be probing its server
+			x.client.expectsOrder = resume.OrderingOf(m.CancelReason) == resume.Ordered
+		}
 		w.remove(x)
 		response := &pb.WatchResponse{
 			Header: m.Header, WatchId: x.id, Canceled: true,
@@ -219,6 +230,7 @@ func (w *Watches) handleRefused(c *cursor, m *pb.WatchResponse) {
 		}
 		x.client.put(response)
 	}
+	w.requestProgress(c.stream.group) // the remaining watchers may be synced
 }
 
 // handleCanceled processes the cancellation of c by a member. After a
@@ -236,6 +248,7 @@ func (w *Watches) handleCanceled(c *cursor, m *pb.WatchResponse) {
 			CancelReason: m.CancelReason, CompactRevision: m.CompactRevision,
 		})
 	}
+	w.requestProgress(c.stream.group)
 }
 
 // handleEvents sends the events of a cursor to its watchers.

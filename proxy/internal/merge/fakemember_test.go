@@ -21,6 +21,8 @@ import (
 
 // store is the history of a cluster, served by fake members.
 type store struct {
+	early bool // it reports progress ahead of events, like etcd 3.4.23
+
 	mu        sync.Mutex
 	grown     *sync.Cond
 	events    []*mvccpb.Event // of revision 2 and on
@@ -160,7 +162,11 @@ func (m watchMember) Watch(stream pb.Watch_WatchServer) error {
 				switch {
 				case q.GetCreateRequest() != nil:
 					r := q.GetCreateRequest()
-					if r.StartRevision < 0 || bytes.Equal(r.Key, []byte("refused")) {
+					if r.StartRevision < 0 {
+						responses = append(responses, &pb.WatchResponse{Header: m.header(), WatchId: -1, Created: true, Canceled: true, CancelReason: m.probeReason()})
+						break
+					}
+					if bytes.Equal(r.Key, []byte("refused")) {
 						responses = append(responses, &pb.WatchResponse{Header: m.header(), WatchId: -1, Created: true, Canceled: true, CancelReason: "refused"})
 						break
 					}
@@ -215,6 +221,10 @@ func (m watchMember) Watch(stream pb.Watch_WatchServer) error {
 			for _, p := range t.watchers {
 				level = level && p.next == m.head()+1
 			}
+			if progress && m.early {
+				progress = false
+				responses = slices.Insert(responses, 0, &pb.WatchResponse{Header: m.header(), WatchId: -1})
+			}
 			if progress && level {
 				progress = false
 				responses = append(responses, &pb.WatchResponse{Header: m.header(), WatchId: -1})
@@ -233,6 +243,13 @@ func (m watchMember) Watch(stream pb.Watch_WatchServer) error {
 			}
 		}
 	}
+}
+
+func (m watchMember) probeReason() string {
+	if m.early {
+		return "mvcc: watcher range is empty"
+	}
+	return "etcdserver: mvcc: required revision has been compacted"
 }
 
 // waits reports whether t has nothing to send before the next put.

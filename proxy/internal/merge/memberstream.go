@@ -11,14 +11,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/resume"
 )
 
 const (
-	progressTimeout = time.Second     // how long to wait for a progress report before asking again
-	leaderTimeout   = 5 * time.Second // how long a client that requires a leader waits for a healthy member
-	leaderWait      = time.Second     // how long other members are tried after one has reported that it has no leader
+	leaderTimeout = 5 * time.Second // how long a client that requires a leader waits for a healthy member
+	leaderWait    = time.Second     // how long other members are tried after one has reported that it has no leader
 )
 
 // memberStream is a watch stream to a member. It is opened again when it
@@ -33,16 +31,13 @@ type memberStream struct {
 	group  *group
 	ctx    context.Context // ends with the last cursor
 	cancel context.CancelFunc
-	wake   chan struct{} // capacity 1: a progress request may be due
 	stream *resume.Stream
 
 	// Under Watches.mu.
 	cursors         map[*cursor]struct{}
-	progressPending bool      // a progress request has no response yet
-	requestedAt     time.Time // the latest progress request
-	progressAt      time.Time // the latest progress report
+	progressPending bool // a progress request has no response yet
 
-	creating []*cursor         // cursors whose creation is not confirmed, in the order of the requests
+	creating map[int64]*cursor // cursors whose creation is not confirmed, by watch ID
 	running  map[int64]*cursor // by watch ID
 }
 
@@ -55,21 +50,18 @@ func (g *group) mainStream() *memberStream {
 
 func (g *group) newStream() *memberStream {
 	s := &memberStream{
-		group: g, wake: make(chan struct{}, 1), progressAt: time.Now(),
-		cursors: map[*cursor]struct{}{}, running: map[int64]*cursor{},
+		group: g, cursors: map[*cursor]struct{}{}, creating: map[int64]*cursor{}, running: map[int64]*cursor{},
 	}
 	s.ctx, s.cancel = context.WithCancel(metadata.NewOutgoingContext(g.of.ctx, g.headers))
 	s.stream = resume.Watch(s.ctx, resume.Options{
 		Open: s.open, Resumes: s.resumes, LeaderWait: leaderWait, Receive: g.of.receiveWhole,
 	})
 	g.of.running.Go(s.run)
-	g.of.running.Go(s.progressLoop)
 	return s
 }
 
 func (s *memberStream) add(c *cursor) {
 	s.cursors[c] = struct{}{}
-	s.creating = append(s.creating, c)
 	r := &pb.WatchCreateRequest{
 		Key: []byte(c.spec.key), RangeEnd: []byte(c.spec.end), StartRevision: c.next,
 		PrevKv: c.spec.previous, ProgressNotify: true, Fragment: true,
@@ -80,15 +72,15 @@ func (s *memberStream) add(c *cursor) {
 	if c.spec.noDelete {
 		r.Filters = append(r.Filters, pb.WatchCreateRequest_NODELETE)
 	}
-	s.send(resume.Create(r))
+	c.id = s.stream.Add(r)
+	s.creating[c.id] = c
 }
 
 func (s *memberStream) remove(c *cursor) {
-	if c.running {
-		c.running = false
-		delete(s.running, c.id)
-		s.send(resume.Cancel(c.id))
-	}
+	c.running = false
+	delete(s.creating, c.id)
+	delete(s.running, c.id)
+	s.stream.Send(resume.Cancel(c.id))
 	delete(s.cursors, c)
 	if len(s.cursors) == 0 {
 		s.close()
@@ -107,15 +99,10 @@ func (s *memberStream) close() {
 	}
 }
 
-func (s *memberStream) send(r *pb.WatchRequest) {
-	s.stream.Send(r)
-	wake.Up(s.wake)
-}
-
 // requestProgress asks the member to report progress of the stream.
 func (s *memberStream) requestProgress() {
-	s.progressPending, s.requestedAt = true, time.Now()
-	s.send(resume.Progress())
+	s.progressPending = true
+	s.stream.RequestProgress()
 }
 
 // run handles the responses of the stream until its last cursor is closed.
@@ -191,31 +178,6 @@ func (s *memberStream) open(ctx context.Context) (pb.Watch_WatchClient, error) {
 	return stream, err
 }
 
-// progressLoop sends the progress requests that are due.
-func (s *memberStream) progressLoop() {
-	w := s.group.of
-	ticker := time.NewTicker(progressTimeout)
-	defer ticker.Stop()
-	for {
-		w.mu.Lock()
-		if s.group.main == s {
-			w.requestProgress(s.group)
-		}
-		now := time.Now()
-		unanswered := s.progressPending && now.Sub(s.requestedAt) >= progressTimeout
-		if unanswered || (!s.progressPending && now.Sub(s.progressAt) >= resume.ProgressInterval) {
-			s.requestProgress()
-		}
-		w.mu.Unlock()
-		select {
-		case <-s.wake:
-		case <-ticker.C:
-		case <-s.ctx.Done():
-			return
-		}
-	}
-}
-
 // handle processes a response of a member.
 func (w *Watches) handle(s *memberStream, m *pb.WatchResponse) {
 	if h := m.Header; h != nil {
@@ -225,20 +187,17 @@ func (w *Watches) handle(s *memberStream, m *pb.WatchResponse) {
 		m.Header = w.headerOf(s.group)
 	}
 	switch {
-	case m.Created && len(s.creating) > 0:
-		c := s.creating[0]
-		s.creating = s.creating[1:]
+	case m.Created:
+		c := s.creating[m.WatchId]
+		if c == nil {
+			return
+		}
+		delete(s.creating, c.id)
 		if m.Canceled {
-			if !c.closed {
-				w.handleRefused(c, m)
-			}
+			w.handleRefused(c, m)
 			return
 		}
-		if c.closed {
-			s.send(resume.Cancel(m.WatchId))
-			return
-		}
-		c.id, c.running = m.WatchId, true
+		c.running = true
 		s.running[c.id] = c
 		w.handleCreated(c, m.Header.Revision)
 	case m.Canceled:
@@ -262,18 +221,26 @@ func (w *Watches) handle(s *memberStream, m *pb.WatchResponse) {
 }
 
 // handleProgress processes a progress report: all cursors of the stream have
-// reached its revision.
+// reached its revision, unless the member may send it ahead of their events.
 func (w *Watches) handleProgress(s *memberStream, m *pb.WatchResponse) {
-	s.progressPending, s.progressAt = false, time.Now()
-	synced := true
-	for _, c := range s.running {
-		w.advance(c, m.Header)
+	s.progressPending = false
+	ordered, synced := s.stream.Ordering() == resume.Ordered, true
+	if ordered {
+		for _, c := range s.running {
+			w.advance(c, m.Header)
+		}
 	}
 	for _, c := range s.running {
-		synced = w.joinMain(c) && synced
+		switch {
+		case w.joinMain(c):
+		case ordered:
+			synced = false
+		default: // only an event could advance it
+			w.continueOnMain(c, c.next)
+		}
 	}
 	if s.group.main == s {
-		w.sendProgress(s.group, m.Header)
+		w.sendProgress(s.group, m.Header, ordered)
 	} else if !synced {
 		s.requestProgress()
 	}

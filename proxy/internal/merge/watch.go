@@ -197,6 +197,8 @@ type clientStream struct {
 	nextID   int64
 	paused   map[*watcher]struct{} // continue when the client has read its queue
 
+	expectsOrder bool // a member's response to its probe has told it that progress reports follow their events
+
 	// Read without the lock.
 	anyPaused atomic.Bool
 	bytes     atomic.Int64 // estimated memory of the watchers
@@ -421,6 +423,7 @@ func (w *Watches) cancelWatcher(s *clientStream, id int64) {
 	w.sendCreated(x) // clients expect it first
 	w.remove(x)
 	s.put(&pb.WatchResponse{Header: w.headerOf(s.group), WatchId: id, Canceled: true})
+	w.requestProgress(s.group) // the remaining watchers may be synced
 }
 
 // remove removes a watcher.
@@ -567,12 +570,13 @@ func (s *clientStream) synced() bool {
 }
 
 // sendProgress sends a progress report of the main stream to the clients that
-// await it.
-func (w *Watches) sendProgress(g *group, header *pb.ResponseHeader) {
+// await it. One that may be ahead of events is withheld from clients that do not expect that.
+func (w *Watches) sendProgress(g *group, header *pb.ResponseHeader, ordered bool) {
 	var later []*clientStream
 	for s := range g.awaitProgress {
 		delete(g.awaitProgress, s)
 		switch {
+		case s.expectsOrder && !ordered:
 		case !s.synced():
 			g.wantProgress[s] = struct{}{}
 		case s.startsAfter(header.Revision):

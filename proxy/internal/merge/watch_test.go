@@ -482,3 +482,29 @@ func TestPause_AfterTheClientHasReadEverything(t *testing.T) {
 	c.wantEvent("a", f.s.put("a"))
 	c.cancel()
 }
+
+// etcd 3.4.23 reports progress ahead of events. Clients receive such reports as from etcd, and still all events.
+func TestProgress_AheadOfEventsSkipsNone(t *testing.T) {
+	f := newFront(t, WatchOptions{})
+	const revisions = 500
+	f.s.mu.Lock()
+	f.s.early = true
+	f.s.mu.Unlock()
+	first := f.s.put("a")
+	for range revisions {
+		f.s.put("a")
+	}
+	c := f.open()
+	c.watch(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: first})
+	c.progress()
+	for next, reported := first, false; next <= first+revisions || !reported; {
+		m := c.next()
+		reported = reported || m.WatchId == noID
+		for _, e := range m.Events {
+			if e.Kv.ModRevision != next {
+				t.Fatalf("received revision %d, want %d", e.Kv.ModRevision, next)
+			}
+			next++
+		}
+	}
+}

@@ -1,0 +1,257 @@
+package view
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/resume"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+)
+
+// A feed is the watch stream and the probe that the views of one store share.
+//
+// With a stream and a probe for each view, an idle program would send requests in proportion to its views. But a
+// probe only asks for the store's revision and identity, and one progress notification covers all watchers of a stream.
+// So a feed passes both to each of its followers, which compare them with their own positions.
+//
+// A failure of the stream or the probe ends the feed, and the sessions of all its followers. The next session starts a
+// new one.
+type feed struct {
+	// Immutable.
+	store   coord.Store
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	stream  *resume.Stream
+	early   chan struct{} // capacity 1: a follower wants the next probe now
+	joined  chan struct{} // capacity 1: the interval of probes may have changed
+	running sync.WaitGroup
+
+	mu struct {
+		sync.Mutex
+		followers map[int64]*follower // by watch ID
+	}
+}
+
+// feeds has the feed that new followers of a store join. Its lock precedes that of a feed.
+var feeds = struct {
+	sync.Mutex
+	byClient map[pb.WatchClient]*feed
+}{byClient: map[pb.WatchClient]*feed{}}
+
+// A check is the result of a probe for one follower.
+type check struct {
+	began   time.Time
+	seen    int64 // the revision of the copy before the probe
+	header  *pb.ResponseHeader
+	history lineage.ID // zero if it is unknown or was not requested
+	err     error      // the follower may not read its key
+}
+
+// errOldToken ends a feed whose token was valid when its stream was opened, and may no longer be.
+var errOldToken = errors.New("the watch stream needs a new token")
+
+// join creates the watcher of a follower, which must call leave. A follower with Options.Load gets a feed of its own,
+// because it may apply changes slowly.
+func (f *follower) join(ctx context.Context) {
+	feeds.Lock()
+	defer feeds.Unlock()
+	fd := feeds.byClient[f.store.Watch]
+	if f.options.Load != nil {
+		fd = newFeed(ctx, f.store)
+	} else if fd == nil || fd.ctx.Err() != nil {
+		fd = newFeed(ctx, f.store)
+		feeds.byClient[f.store.Watch] = fd
+	}
+	fd.mu.Lock()
+	defer fd.mu.Unlock()
+	f.feed = fd
+	f.id = fd.stream.Add(createRequest(f.options.Key, f.options.End, max(f.first.revision+1, f.first.from)))
+	fd.mu.followers[f.id] = f
+	wake.Up(fd.joined)
+}
+
+// leave undoes join. The last follower ends the feed, and waits for its goroutines.
+func (f *follower) leave() {
+	close(f.left)
+	if f.feed.remove(f) {
+		f.feed.running.Wait()
+	} else {
+		f.feed.stream.Send(resume.Cancel(f.id))
+	}
+}
+
+func (fd *feed) remove(f *follower) (last bool) {
+	feeds.Lock()
+	defer feeds.Unlock()
+	fd.mu.Lock()
+	defer fd.mu.Unlock()
+	delete(fd.mu.followers, f.id)
+	if len(fd.mu.followers) > 0 {
+		return false
+	}
+	fd.cancel(nil)
+	if feeds.byClient[fd.store.Watch] == fd {
+		delete(feeds.byClient, fd.store.Watch)
+	}
+	return true
+}
+
+func newFeed(ctx context.Context, store coord.Store) *feed {
+	fd := &feed{store: store, early: make(chan struct{}, 1), joined: make(chan struct{}, 1)}
+	fd.mu.followers = map[int64]*follower{}
+	fd.ctx, fd.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
+	fd.stream = watch(fd.ctx, store, func(err error) bool { return movesOn(err) && fd.isSameStore() })
+	fd.running.Go(func() { fd.cancel(fd.receive()) })
+	fd.running.Go(func() { fd.cancel(fd.probeLoop()) })
+	return fd
+}
+
+// movesOn reports whether a stream has ended because it should continue at another member.
+func movesOn(err error) bool {
+	return errors.Is(err, failover.ErrAbandoned) || errors.Is(err, resume.ErrSilent)
+}
+
+func (fd *feed) followers() []*follower {
+	fd.mu.Lock()
+	defer fd.mu.Unlock()
+	return slices.Collect(maps.Values(fd.mu.followers))
+}
+
+// receive passes each response of the stream to the followers that it concerns.
+func (fd *feed) receive() error {
+	for accepted := false; ; {
+		r, err := fd.stream.Recv()
+		if err == nil && accepted && r.Created && r.Canceled && coord.Denied(cancelError(r.CancelReason)) {
+			return errOldToken // etcd checks the stream's token for each new watcher, whose user has just read the keys
+		}
+		if accepted && coord.NeedsLogin(err) {
+			return errOldToken
+		}
+		if err != nil {
+			return err
+		}
+		accepted = accepted || !r.Canceled
+		for _, f := range fd.recipients(r) {
+			select {
+			case f.responses <- r:
+			case <-f.left:
+			}
+		}
+	}
+}
+
+func (fd *feed) recipients(r *pb.WatchResponse) []*follower {
+	if r.WatchId < 0 {
+		if !r.Canceled && fd.stream.Ordering() != resume.Ordered {
+			return nil
+		}
+		return fd.followers()
+	}
+	fd.mu.Lock()
+	defer fd.mu.Unlock()
+	if f := fd.mu.followers[r.WatchId]; f != nil {
+		return []*follower{f}
+	}
+	return nil
+}
+
+// requestProgress requests a progress notification. It returns false if those of the server are of no use.
+func (fd *feed) requestProgress() bool {
+	if o := fd.stream.Ordering(); o == resume.Unordered || o == resume.Ignored {
+		return false
+	}
+	fd.stream.RequestProgress()
+	return true
+}
+
+// probeLoop probes the store as often as the most demanding follower requires.
+func (fd *feed) probeLoop() error {
+	for n, last := 1, time.Now(); ; {
+		interval := time.Hour
+		for _, f := range fd.followers() {
+			interval = min(interval, f.options.ProbeInterval)
+		}
+		select {
+		case <-fd.ctx.Done():
+			return nil
+		case <-fd.joined:
+			continue
+		case <-time.After(time.Until(last.Add(interval))):
+		case <-fd.early:
+		}
+		if err := fd.probe(n%historyProbes == 0); err != nil {
+			return err
+		}
+		n, last = n+1, time.Now()
+	}
+}
+
+// probe asks the store for its revision, and passes the result to each follower.
+func (fd *feed) probe(withHistory bool) (err error) {
+	all := fd.followers()
+	if len(all) == 0 {
+		return nil
+	}
+	seen := make([]int64, len(all))
+	for i, f := range all {
+		seen[i] = f.revision.Load()
+	}
+	c, reader := check{began: time.Now()}, mostPatient(all)
+	c.header, err = currentHeader(fd.ctx, fd.store, reader.options)
+	if coord.Is(err, rpctypes.ErrPermissionDenied) {
+		reader.post(check{err: err})
+		return nil
+	}
+	if err == nil && withHistory {
+		c.history, err = historyOf(fd.ctx, fd.store, reader.options.Timeout)
+	}
+	if err != nil {
+		return err
+	}
+	isBehind := false
+	for i, f := range all {
+		c.seen, isBehind = seen[i], isBehind || f.revision.Load() < c.header.Revision
+		f.post(c)
+	}
+	if isBehind {
+		fd.requestProgress()
+	}
+	return nil
+}
+
+// mostPatient returns the follower with the longest timeout. The feed's reads use that, and its key.
+func mostPatient(all []*follower) *follower {
+	return slices.MaxFunc(all, func(a, b *follower) int { return cmp.Compare(a.options.Timeout, b.options.Timeout) })
+}
+
+// isSameStore reports whether the store certainly continues the history of all copies.
+func (fd *feed) isSameStore() bool {
+	all := fd.followers()
+	if len(all) == 0 {
+		return false
+	}
+	o := mostPatient(all).options
+	history, err := historyOf(fd.ctx, fd.store, o.Timeout)
+	if err != nil || history.IsZero() {
+		return false
+	}
+	positions := make([]position, len(all))
+	for i, f := range all {
+		positions[i] = f.first
+		positions[i].revision = f.revision.Load()
+	}
+	header, err := currentHeader(fd.ctx, fd.store, o)
+	isLost := func(at position) bool { return at.history.IsZero() || !at.isIn(header, history) }
+	return err == nil && !slices.ContainsFunc(positions, isLost)
+}

@@ -1,0 +1,175 @@
+package view
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+)
+
+var errBehind = errors.New("the watch does not keep up with the store")
+
+// A follower is the watcher of one session of a view.
+type follower struct {
+	// Immutable after join.
+	options   Options
+	store     coord.Store
+	first     position // the position at which the watch starts
+	feed      *feed
+	id        int64
+	responses chan *pb.WatchResponse
+	checks    chan check    // capacity 1: the latest one
+	left      chan struct{} // closed by leave
+
+	revision atomic.Int64 // the revision of the copy; written by run
+
+	// Owned by run.
+	history lineage.ID
+	created bool
+	target  *check           // the check whose revision the copy must reach, or nil
+	again   <-chan time.Time // triggers catchUp; nil without a target
+	waited  time.Duration    // time spent on the target since the last event
+}
+
+func newFollower(store coord.Store, o Options, at position) *follower {
+	f := &follower{
+		options: o, store: store, first: at, history: at.history,
+		responses: make(chan *pb.WatchResponse), checks: make(chan check, 1), left: make(chan struct{}),
+	}
+	f.revision.Store(at.revision)
+	return f
+}
+
+// post replaces the check that the follower has not taken yet. Only the feed's probe calls it.
+func (f *follower) post(c check) {
+	select {
+	case old := <-f.checks:
+		c.history = cmp.Or(c.history, old.history)
+	default:
+	}
+	f.checks <- c
+}
+
+// run passes the responses of the watch to Options.Apply, and confirms each check once the copy has reached it.
+func (f *follower) run(ctx context.Context) (err error) {
+	for err == nil {
+		checks, probe := f.checks, f.options.Probe
+		if f.target != nil {
+			checks, probe = nil, nil
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-f.feed.ctx.Done():
+			return context.Cause(f.feed.ctx)
+		case <-probe:
+			wake.Up(f.feed.early)
+		case c := <-checks:
+			err = f.aimAt(c)
+		case <-f.again:
+			err = f.catchUp(ctx)
+		case r := <-f.responses:
+			err = f.handle(r)
+		}
+	}
+	if err == ErrReplaced || err == errBehind {
+		f.feed.cancel(err) // the stream may belong to the former store, or be stuck
+	}
+	return err
+}
+
+// aimAt makes a check the target, unless it shows that the store is another one.
+func (f *follower) aimAt(c check) error {
+	if c.err != nil {
+		return c.err
+	}
+	if c.header.ClusterId != f.first.cluster || c.header.Revision < c.seen || c.history.Differs(f.history) {
+		return ErrReplaced
+	}
+	f.history, f.target = cmp.Or(f.history, c.history), &c
+	if revision := f.revision.Load(); revision >= c.header.Revision {
+		return f.apply(Update{Revision: revision})
+	}
+	f.again, f.waited = time.After(progressInterval), progressInterval
+	return nil
+}
+
+// catchUp tries to show that no change of the range lies between the copy and the target.
+func (f *follower) catchUp(ctx context.Context) error {
+	if f.waited > f.options.Timeout {
+		return errBehind
+	}
+	// The delay doubles, so that many clients do not add to the load of a member that is already slow.
+	delay := min(progressInterval+f.waited, time.Second, f.options.Timeout+time.Millisecond-f.waited)
+	f.again, f.waited = time.After(delay), f.waited+delay
+	if !f.created || f.feed.requestProgress() {
+		return nil
+	}
+	if f.options.Load != nil { // it must receive every event, so only events advance it
+		f.target, f.again = nil, nil
+		return f.apply(Update{Revision: f.revision.Load()})
+	}
+	same, err := f.isUnchanged(ctx, f.revision.Load(), f.target.header.Revision)
+	if err != nil || !same {
+		return err
+	}
+	return f.apply(Update{Revision: f.target.header.Revision})
+}
+
+// isUnchanged reports whether the range has the same keys at two revisions. If no key is newer than the first, only a
+// deletion can make them differ, and that changes their number.
+func (f *follower) isUnchanged(ctx context.Context, since, until int64) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, f.options.Timeout)
+	defer cancel()
+	newer := subject{key: f.options.Key, end: f.options.End}.newerThan(since)
+	newer.Revision = until
+	now, err := f.store.KV.Range(ctx, newer)
+	if err != nil || len(now.Kvs) > 0 {
+		return false, err
+	}
+	then, err := f.store.KV.Range(ctx, &pb.RangeRequest{Key: newer.Key, RangeEnd: newer.RangeEnd, Revision: since, CountOnly: true})
+	return then.GetCount() == now.Count, err
+}
+
+func (f *follower) handle(r *pb.WatchResponse) error {
+	switch {
+	case r.CompactRevision != 0:
+		return rpctypes.ErrCompacted
+	case r.Canceled:
+		return cancelError(r.CancelReason)
+	case r.Created:
+		f.created = true
+	case len(r.Events) > 0:
+		f.waited = 0
+		// isUnchanged may have advanced the copy beyond a key that was created and deleted again.
+		first := slices.IndexFunc(r.Events, func(e *mvccpb.Event) bool { return e.Kv.ModRevision > f.revision.Load() })
+		if first >= 0 {
+			return f.apply(Update{Revision: r.Events[len(r.Events)-1].Kv.ModRevision, Events: r.Events[first:], Header: r.Header})
+		}
+	case f.created && r.Header.GetRevision() > f.revision.Load():
+		return f.apply(Update{Revision: r.Header.Revision})
+	}
+	return nil
+}
+
+func (f *follower) apply(u Update) error {
+	f.revision.Store(u.Revision)
+	if err := f.options.Apply(u); err != nil {
+		return stop{err}
+	}
+	if f.target != nil && u.Revision >= f.target.header.Revision {
+		f.options.Current(f.target.began)
+		f.target, f.again = nil, nil
+	}
+	return nil
+}
