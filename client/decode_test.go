@@ -1,11 +1,15 @@
 package client
 
 import (
+	"io/fs"
+	"math"
 	"net/netip"
 	"reflect"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/format/folder"
 )
 
 type database struct {
@@ -51,7 +55,7 @@ func TestDecode_FillsEachKindOfField(t *testing.T) {
 		Bind: netip.IPv6Loopback(), CA: []byte{0xff}, Primary: &database{"default", 5},
 		Replicas: []database{{Host: "a"}, {Host: "1.10"}}, Limits: map[string]int{"New": 2},
 	}
-	if got, err := decode(defaultSettings(), "/c/", keysOf(allSettings)); err != nil || !reflect.DeepEqual(got, want) {
+	if got, _, err := decode(defaultSettings(), "/c/", keysOf(allSettings)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v and %v, want %+v", got, err, want)
 	}
 }
@@ -67,17 +71,93 @@ func TestDecode_NamesTheKeyButNotTheValue(t *testing.T) {
 		"max-conns=1;maxconns=2": `both "/c/max-conns" and "/c/maxconns" match the field MaxConns`,
 		"any=1":                  `"/c/any": the type interface {} is not supported`,
 	} {
-		if _, err := decode(settings{}, "/c/", keysOf(text)); err == nil || err.Error() != want {
+		if _, _, err := decode(settings{}, "/c/", keysOf(text)); err == nil || err.Error() != want {
 			t.Errorf("%s: got %v, want %s", text, err, want)
+		}
+	}
+}
+
+type route struct{ Auth bool }
+
+type application struct {
+	Enabled bool
+	Max     int
+	Limit   *int
+	Ratio   float64
+	Mode    fs.FileMode
+	TLS     *database
+	Server  struct{ DB database }
+	Users   map[string]database
+	Hosts   []database
+	Labels  map[string]string
+	Routes  map[string]route
+	Paths   map[string]map[string]bool
+	Subnets map[netip.Prefix][]string
+	Groups  map[string][]string
+	Limiter route `kvorum:"qos/limit"`
+}
+
+func TestDecode_ReadsFilesAsTheirFormatsDo(t *testing.T) {
+	for _, tt := range []struct {
+		format folder.Format
+		text   string
+		want   application
+		doubt  string
+	}{
+		{folder.YAML, "{enabled: Yes, ratio: -.inf, max: 0x1F, mode: 0640}", application{Enabled: true, Ratio: math.Inf(-1), Max: 31, Mode: 0o640}, ""},
+		{folder.TOML, "max = 1_000\nratio = 1_0.5\nmode = 0o640", application{Max: 1000, Ratio: 10.5, Mode: 0o640}, ""},
+		{folder.JSON, `{"max": null, "limit": null, "mode": 420}`, application{Mode: 0o644}, ""},
+		{folder.YAML, "max: 0640", application{Max: 640}, `"/c/max" has a leading zero`},
+		{folder.JSON, `{"tls": null}`, application{TLS: &database{}}, `"/c/tls" is empty`},
+		{folder.YAML, "listen_address: x", application{}, `"/c/listen_address" matches no field`},
+		{folder.Properties, "tls.crt=x", application{}, `"/c/tls.crt" matches no field`},
+		{
+			folder.Properties, "server.db.port=1\nusers.ann.host=a\nhosts.0.port=2\nlabels.a.b=c\ntls.host=t",
+			application{
+				Server: struct{ DB database }{database{Port: 1}}, Users: map[string]database{"ann": {Host: "a"}},
+				Hosts: []database{{Port: 2}}, Labels: map[string]string{"a.b": "c"}, TLS: &database{Host: "t"},
+			}, "",
+		},
+		{folder.YAML, "users: {a.example: {port: 1}}", application{Users: map[string]database{"a.example": {Port: 1}}}, ""},
+		{folder.YAML, "labels: {app: a, app/name: b, /x: c}", application{Labels: map[string]string{"app": "a", "app/name": "b", "/x": "c"}}, ""},
+		{
+			folder.YAML, "routes: {/: {auth: no}, /admin: {auth: on}, /admin/x: {auth: on}, /auth: {auth: on}, /open: {}}",
+			application{Routes: map[string]route{"/": {}, "/admin": {true}, "/admin/x": {true}, "/auth": {true}, "/open": {}}}, "",
+		},
+		{folder.YAML, "routes: {api/v1: {auth: on}}", application{Routes: map[string]route{"api": {}}}, `"/c/routes/api/v1/auth" matches no field`},
+		{folder.YAML, "paths: {/a: {get: on}}", application{Paths: map[string]map[string]bool{"": {"a/get": true}}}, "below an empty name"},
+		{
+			folder.YAML, "{subnets: {0.0.0.0/0: [a]}, groups: {10.0.0.0/8: [b]}, qos/limit: {auth: on}}",
+			application{
+				Subnets: map[netip.Prefix][]string{netip.MustParsePrefix("0.0.0.0/0"): {"a"}},
+				Groups:  map[string][]string{"10.0.0.0/8": {"b"}}, Limiter: route{true},
+			}, "",
+		},
+	} {
+		document, err := folder.Parse([]byte(tt.text), tt.format, folder.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		keys := map[string][]byte{}
+		for name, entry := range document.Keys {
+			keys[name] = entry.Value
+		}
+		got, doubts, err := decode(application{}, "/c/", keys)
+		if err != nil || !reflect.DeepEqual(got, tt.want) {
+			t.Errorf("%s: got %+v and %v, want %+v", tt.text, got, err, tt.want)
+		}
+		if text := strings.Join(doubts, "; "); !strings.Contains(text, tt.doubt) || (text == "") != (tt.doubt == "") {
+			t.Errorf("%s: the doubts are %q, want %q", tt.text, text, tt.doubt)
 		}
 	}
 }
 
 func FuzzDecode(f *testing.F) {
 	f.Add(allSettings)
+	f.Add("primary.port=0x10;limits//a/b=1_0;replicas.0.host=a;debug=yes;ratio=")
 	f.Fuzz(func(t *testing.T, text string) {
 		defaults := defaultSettings()
-		_, _ = decode(defaults, "/c/", keysOf(text))
+		_, _, _ = decode(defaults, "/c/", keysOf(text))
 		if !reflect.DeepEqual(defaults, defaultSettings()) {
 			t.Errorf("the defaults have changed to %+v", defaults)
 		}

@@ -51,6 +51,7 @@ type Folder[T any] struct {
 	stop    func()
 
 	applying sync.Mutex // held while value is replaced
+	doubts   []string   // of the last decoded keys; guarded by applying
 	value    atomic.Pointer[T]
 	warned   atomic.Value // the text of the last warning
 }
@@ -63,9 +64,9 @@ const cacheDelay = 2 * time.Second
 // transaction. If later keys cannot be decoded or are rejected, the previous value stays.
 //
 // Each part of a key's name selects a field, a map entry, or an element of a slice (0, 1, 2 and so on): db/max_conns sets
-// DB.MaxConns. Case, hyphens and underscores do not matter, and keys without a field are ignored. The tag kvorum:"NAME"
+// DB.MaxConns. Case, hyphens and underscores do not matter, and keys without a field are logged. The tag kvorum:"NAME"
 // gives a field an exact name, and kvorum:"-" omits it. A value can be a string, []byte, bool, number, [time.Duration] or
-// [encoding.TextUnmarshaler], or a pointer to one.
+// [encoding.TextUnmarshaler], or a pointer to one. docs/file-formats.md says how the values and names of a file are read.
 func Follow[T any](ctx context.Context, c *Client, prefix string, o *FollowOptions[T]) (_ *Folder[T], err error) {
 	if !strings.HasSuffix(prefix, "/") {
 		return nil, failed(ctx, "follow", prefix, errors.New("the prefix must end with a slash"))
@@ -177,7 +178,7 @@ func (f *Folder[T]) apply(content release.Content) error {
 }
 
 func (f *Folder[T]) applyLocked(keys map[string][]byte) error {
-	value, err := decode(f.options.Defaults, f.prefix, keys)
+	value, err := f.decode(keys)
 	if err == nil && f.options.Apply != nil {
 		err = f.options.Apply(value)
 	}
