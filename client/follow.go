@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // FollowOptions configures [Follow]. A nil pointer selects the defaults.
@@ -37,8 +38,13 @@ type FollowOptions[T any] struct {
 	Tags    []string
 
 	// Health, if not nil, is called after each change, and repeatedly while the value is the candidate of a rollout. An
-	// error reports the machine as broken, which rolls a candidate back.
-	Health func(context.Context) error
+	// error reports the machine as broken, which rolls a candidate back. The first call may precede the return of Follow,
+	// so take the value from Apply.
+	//
+	// Its context ends after HealthTimeout, by default ten seconds, or when the candidate is withdrawn. A call that has
+	// not returned one second later has failed, and Apply may then be called while it is still running.
+	Health        func(context.Context) error
+	HealthTimeout time.Duration
 }
 
 // Folder is the current value of a folder of keys. It is safe for concurrent use.
@@ -53,6 +59,7 @@ type Folder[T any] struct {
 	applying sync.Mutex // held while value is replaced
 	doubts   []string   // of the last decoded keys; guarded by applying
 	value    atomic.Pointer[T]
+	kept     *lineage.ID  // the store from which the value or the cache has keys, or nil; owned by run
 	warned   atomic.Value // the text of the last warning
 }
 
@@ -61,7 +68,8 @@ const cacheDelay = 2 * time.Second
 
 // Follow decodes the keys below a prefix, which must end with a slash, into a struct or map. It keeps the value current
 // until the folder or the client is closed; ctx limits only the wait for the first one. A value never contains half of a
-// transaction. If later keys cannot be decoded or are rejected, the previous value stays.
+// transaction. If later keys cannot be decoded or are rejected, the previous value stays. It also stays if the folder is
+// empty because the store was replaced, as after the loss of a disk, until the folder has keys again.
 //
 // Each part of a key's name selects a field, a map entry, or an element of a slice (0, 1, 2 and so on): db/max_conns sets
 // DB.MaxConns. Case, hyphens and underscores do not matter, and keys without a field are logged. The tag kvorum:"NAME"
@@ -72,6 +80,9 @@ func Follow[T any](ctx context.Context, c *Client, prefix string, o *FollowOptio
 		return nil, failed(ctx, "follow", prefix, errors.New("the prefix must end with a slash"))
 	}
 	o = cmp.Or(o, new(FollowOptions[T]))
+	if o.HealthTimeout < 0 {
+		return nil, failed(ctx, "follow", prefix, errors.New("HealthTimeout must not be negative"))
+	}
 	f := &Folder[T]{prefix: prefix, options: *o, cache: cache{o.CacheFile, prefix}, started: make(chan error, 1)}
 	if f.stop, err = c.background(func(ctx context.Context) { f.run(ctx, c) }); err != nil {
 		return nil, err
@@ -122,7 +133,7 @@ func (f *Folder[T]) startFromCache() bool {
 	if f.value.Load() != nil {
 		return true
 	}
-	keys, err := f.cache.load()
+	keys, _, err := f.cache.load()
 	if err == nil {
 		err = f.applyLocked(keys)
 	}
@@ -140,8 +151,15 @@ const deniedInterval = 5 * time.Second
 func (f *Folder[T]) run(ctx context.Context, c *Client) {
 	source := release.Folder{Store: c.conn.Store, Prefix: f.prefix, Timeout: c.conn.Timeout}
 	machine := release.Machine{Name: f.options.Machine, Tags: f.options.Tags, Target: filepath.Base(os.Args[0]) + " " + f.prefix}
-	handler := release.Handler{Apply: f.apply, Accepted: f.save, Health: f.options.Health, Failed: f.failed}
+	handler := release.Handler{
+		Apply: f.apply, Health: f.options.Health, HealthTimeout: f.options.HealthTimeout, Accepted: f.save,
+		Withheld: f.withheld, Failed: f.failed, Slow: func(err error) { f.warn("a callback of Follow is slow", err) },
+	}
+	if keys, history, _ := f.cache.load(); len(keys) > 0 { // startFromCache reports errors
+		f.kept = &history
+	}
 	for {
+		handler.Kept = f.kept
 		err := source.Follow(ctx, machine, handler)
 		f.start(err)
 		if ctx.Err() == nil && f.value.Load() != nil {
@@ -164,8 +182,15 @@ func (f *Folder[T]) start(result error) {
 func (f *Folder[T]) apply(content release.Content) error {
 	f.applying.Lock()
 	defer f.applying.Unlock()
+	if len(content.Keys) == 0 && f.value.Load() == nil {
+		slog.Warn("kvorum: the folder has no keys; using the defaults", "folder", f.prefix)
+	}
 	err := f.applyLocked(content.Keys)
 	if err == nil {
+		f.kept = nil
+		if len(content.Keys) > 0 {
+			f.kept = &content.History
+		}
 		f.warned.Store("")
 		f.start(nil)
 		return nil
@@ -189,9 +214,14 @@ func (f *Folder[T]) applyLocked(keys map[string][]byte) error {
 }
 
 func (f *Folder[T]) save(content release.Content) {
-	if err := f.cache.save(content.Keys); err != nil {
+	if err := f.cache.save(content.Keys, content.History); err != nil {
 		f.warn("cannot cache the keys", err)
 	}
+}
+
+func (f *Folder[T]) withheld(err error) {
+	f.warn("keeping the last keys of a folder; to use the defaults instead, delete any cache file and restart", err)
+	f.start(rejection{err})
 }
 
 func (f *Folder[T]) failed(err error) {

@@ -78,16 +78,42 @@ func TestFollow_KeepsTheLastAcceptedValue(t *testing.T) {
 
 func TestFollow_ReadsOnlyItsOwnIntactCache(t *testing.T) {
 	t.Parallel()
-	const stored = `{"prefix":"L2Mv","keys":[["cG9vbA==","NQ=="]]}` // written by 0.6.0
+	const stored = `{"prefix":"L2Mv","keys":[["cG9vbA==","NQ=="]]}`                                                   // written by 0.6.0
+	const withHistory = `{"prefix":"L2Mv","keys":[["cG9vbA==","NQ=="]],"history":"58491c395d5bbac187d0d6b4e08f04c1"}` // by 0.7.0
 	file := filepath.Join(t.TempDir(), "cache")
 	for _, c := range []struct {
 		prefix, text string
 		want         int
-	}{{"/c/", stored, 5}, {"/other/", stored, -1}, {"/c/", stored[:30], -1}, {"/c/", "", -1}} {
+	}{{"/c/", stored, 5}, {"/c/", withHistory, 5}, {"/other/", stored, -1}, {"/c/", stored[:30], -1}, {"/c/", "", -1}} {
 		wantError(t, os.WriteFile(file, []byte(c.text), 0o600), nil)
 		if got := cachedPool(t, c.prefix, file); got != c.want {
 			t.Errorf("%+v: got %d", c, got)
 		}
+	}
+}
+
+func TestFollow_KeepsItsCacheAtAnotherEmptyStore(t *testing.T) {
+	_, c := start(t)
+	ctx, o := t.Context(), &options{Defaults: config{7}, CacheFile: filepath.Join(t.TempDir(), "cache")}
+	startAt := func(c *client.Client) int {
+		f := must(client.Follow(ctx, c, "/kept/", o))
+		defer f.Close()
+		pool := f.Get().Pool
+		if pool != o.Defaults.Pool {
+			wait.For(t, "the cache", func() bool { return cachedPool(t, "/kept/", o.CacheFile) == pool })
+		}
+		return pool
+	}
+	must(c.Put(ctx, "/kept/pool", "1"))
+	startAt(c)
+	other := must(client.NewFromEnv())
+	defer other.Close()
+	if got := startAt(other); got != 1 {
+		t.Errorf("at another store, got %d", got)
+	}
+	must(c.Delete(ctx, "/kept/pool"))
+	if got := startAt(c); got != 7 {
+		t.Errorf("after a deletion, got %d", got)
 	}
 }
 

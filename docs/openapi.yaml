@@ -202,6 +202,9 @@ paths:
         "200":
           description: Success.
           content: {application/json: {schema: {$ref: '#/components/schemas/Configuration'}}}
+        "409":
+          description: The folder is empty, and this store has never had the keys of the version.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         "413":
           description: The folder is larger than 16 MiB.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}

@@ -20,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
 	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
 // A resource is the table "template" in one of confd's resource files.
@@ -166,7 +167,7 @@ func (r resource) job(f *file, warnf logFunc) (*job, error) {
 	for _, key := range r.Keys {
 		j.prefixes = append(j.prefixes, path.Join("/", r.Prefix, key))
 	}
-	j.selected, j.prefixes = j.prefixes, outermost(j.prefixes)
+	j.selected, j.prefixes = j.prefixes, release.Outermost(j.prefixes)
 	var err error
 	if f.access, err = r.access(warnf); err != nil {
 		return nil, err

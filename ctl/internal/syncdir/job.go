@@ -33,37 +33,14 @@ type job struct {
 	check, reload string // commands; "": none
 
 	usesServices atomic.Bool
-	participant  *release.Participant // nil without --report; set before the loop starts
 
 	// Owned by the loop.
 	attempted  bool
-	err        error     // the result of the last update
-	again      time.Time // the time of the next retry or refresh; zero: none
-	current    bool      // it has written its files since the keys were last read in full
-	unfinished bool      // it has replaced files or failed to reload them since its last successful update
-	candidate  int64     // the release that it is trying, or 0
-	presence   presence
+	err        error // the result of the last update
+	current    bool  // it has written its files since the keys were last read in full
+	unfinished bool  // it has replaced files or failed to reload them since its last successful update
+	candidate  int64 // the release that it is trying, or 0
 	repair     repair
-}
-
-// presence is what a job has seen of the existence of its keys.
-type presence int
-
-const (
-	neverSeen presence = iota // it has had no keys yet
-	seen                      // it has keys, or has seen their deletion
-	orphaned                  // its keys have disappeared together with their store
-)
-
-// after returns the presence once a job has received a snapshot.
-func (p presence) after(keys *snapshot) presence {
-	switch {
-	case len(keys.Keys) > 0:
-		return seen
-	case p == seen && keys.replaced:
-		return orphaned
-	}
-	return p
 }
 
 // repair decides when a job restores files that another program has deleted.
@@ -85,13 +62,9 @@ func (j *job) selects(key string) bool {
 	})
 }
 
-// needsUpdate reports whether a retry or refresh is due, or a file was deleted.
-func (j *job) needsUpdate(logf logFunc) bool {
+// needsRepair reports whether a file was deleted, and is to be restored.
+func (j *job) needsRepair(logf logFunc) bool {
 	now := time.Now()
-	if !j.again.IsZero() && !now.Before(j.again) {
-		j.again = time.Time{}
-		return true
-	}
 	if !j.attempted || j.err != nil || j.repair.suspended || now.Before(j.repair.next) {
 		return false
 	}
@@ -111,19 +84,26 @@ func (j *job) needsUpdate(logf logFunc) bool {
 
 func (j *job) missing() bool { return slices.ContainsFunc(j.outputs, output.missing) }
 
-// update writes the files, and runs the reload command if any has changed.
-func (j *job) update(ctx context.Context, s *syncer, keys *snapshot) error {
-	j.current = j.current && !keys.reset
-	j.presence = j.presence.after(keys)
-	j.repair.suspended = false
-	if keys.err != nil {
-		return fmt.Errorf("reading the releases of %q: %w", j.folder(), keys.err)
+func (j *job) folderOf(keys *release.Snapshot) folder.Folder {
+	f := folder.Folder{Revision: keys.Revision, Prefix: j.root, Keys: make(map[string]folder.Entry, len(keys.Keys))}
+	for key, value := range keys.Keys {
+		f.Keys[key[len(j.root):]] = folder.Entry{Value: value}
 	}
-	j.logCandidate(s.logf, keys.selection)
+	return f
+}
+
+// update writes the files, and runs the reload command if any has changed.
+func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) error {
+	j.current = j.current && !keys.Reset
+	j.repair.suspended = false
+	if keys.Err != nil {
+		return keys.Err
+	}
+	j.logCandidate(s.logf, keys.Selection)
 	u := update{
-		keys: keys.Folder, first: !j.attempted, reset: !j.current, from: j.from(), logf: s.logf,
-		presence: j.presence, origin: originOf(keys, j.prefixes), allowEmpty: s.allowEmpty,
-		hadKeys: func() (bool, error) { return s.hadKeys(ctx, j) },
+		keys: j.folderOf(keys), first: !j.attempted, reset: !j.current, from: j.from(), logf: s.logf,
+		origin: originOf(keys.History, j.prefixes), allowEmpty: s.allowEmpty,
+		isDeletion: func(kept release.Origin) (bool, error) { return keys.IsDeletion(ctx, kept) },
 		service: func(name string, tags ...string) ([]services.Instance, int64, error) {
 			j.usesServices.Store(true)
 			return s.services.instances(name, tags...)

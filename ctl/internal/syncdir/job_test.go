@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/ctl/internal/syncdir/internal/render"
-	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
 func must(t *testing.T, err error) {
@@ -30,14 +30,14 @@ func TestJob_DoesNotRestoreFileThatItsCommandRemoves(t *testing.T) {
 	j := &job{outputs: []output{&file{name: filepath.Join("out", "new"), template: render.Template{File: "t"}}}}
 	update := func(reload string) {
 		j.reload = reload
-		must(t, s.update(t.Context(), j, &snapshot{Folder: folder.Folder{}}))
-		must(t, j.err)
+		must(t, j.update(t.Context(), s, new(release.Snapshot)))
+		j.attempted = true
 	}
 	want := func(when string, restore bool) {
 		t.Helper()
 		j.repair.next = time.Time{}
-		if got := j.needsUpdate(s.logf); got != restore {
-			t.Fatalf("%s: needsUpdate returns %v", when, got)
+		if got := j.needsRepair(s.logf); got != restore {
+			t.Fatalf("%s: needsRepair returns %v", when, got)
 		}
 	}
 	update("mv out/new out/conf")

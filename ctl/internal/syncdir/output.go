@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/durable"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
@@ -46,10 +47,9 @@ type update struct {
 	logf    logFunc
 
 	// These decide whether an empty folder may change a rendered file.
-	presence   presence
 	origin     origin
 	allowEmpty bool
-	hadKeys    func() (bool, error)
+	isDeletion func(release.Origin) (bool, error)
 }
 
 // unexpectedlyEmpty reports whether there are no keys, although this process has not seen their deletion. The name

@@ -4,7 +4,6 @@ package syncdir
 
 import (
 	"cmp"
-	"context"
 	"os"
 	"strings"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
 const help = `Write each key of a folder to a file in a directory, then follow the changes until interrupted.
@@ -86,12 +86,7 @@ func Command(a *cli.App) *cobra.Command {
 			if err := s.configure(args); err != nil {
 				return err
 			}
-			err := a.Connect(cmd, func(ctx context.Context, session *cli.Session) error {
-				if s.report {
-					defer s.reporter.start(ctx, session)()
-				}
-				return s.follow(ctx, session)
-			}, cli.NoDeadline, cli.Needs(s.needs()...))
+			err := a.Connect(cmd, s.follow, cli.NoDeadline, cli.Needs(s.needs()...))
 			if cmd.Context().Err() != nil {
 				return exit.ByInterrupt()
 			}
@@ -107,7 +102,7 @@ func Command(a *cli.App) *cobra.Command {
 	fs.StringVar(&o.mode, "mode", "", "octal mode of the files, such as 0640 (default: unchanged, or 0644)")
 	fs.StringVar(&o.owner, "owner", "", "owner of the files, as USER, USER:GROUP or :GROUP (default: unchanged)")
 	fs.BoolVar(&o.once, "once", false, "exit once the files are in sync with the store")
-	fs.DurationVar(&o.settle, "settle", 250*time.Millisecond,
+	fs.DurationVar(&o.settle, "settle", release.DefaultSettle,
 		"wait until the keys have not changed for this time; without the flag, only after large transactions")
 	fs.BoolVar(&o.legacyTemplates, "legacy-templates", false,
 		"as in version 0.2: JSON numbers are floats, lists are sorted as text, and a leading / is part of a name")
@@ -160,12 +155,17 @@ func (s *syncer) configure(args []string) (err error) {
 			err = &exit.Failure{Code: exit.InvalidInput, Err: err}
 		}
 	}
-	if err == nil && s.report {
-		host, _ := os.Hostname() // an empty name is rejected
-		s.machine = cmp.Or(s.machine, host)
-		s.reporter, err = newReporter(s.machine, s.tags, s.jobs, s.logf)
+	if err != nil {
+		return err
 	}
-	return err
+	if s.report {
+		host, _ := os.Hostname()
+		s.machine = cmp.Or(s.machine, host)
+		if s.machine == "" {
+			return exit.BadArgsf("--report requires --machine, because the host has no name")
+		}
+	}
+	return s.prepare()
 }
 
 func (o *options) jobOfFlags(args []string) (*job, error) {

@@ -3,20 +3,25 @@ package syncdir
 import (
 	"context"
 	"errors"
+	"path/filepath"
 	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/folder"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 const (
-	retryInterval  = 10 * time.Second // delay after a failed update
-	repairInterval = 2 * time.Second  // time between searches for deleted files
+	retryInterval  = release.RetryInterval
+	gatherTime     = 100 * time.Millisecond // how long a job waits for further changes, unless its keys must settle
+	repairInterval = 2 * time.Second        // time between searches for deleted files
 	serviceDelay   = 100 * time.Millisecond
 )
 
@@ -27,16 +32,47 @@ type syncer struct {
 	options
 	cmd       *cobra.Command
 	jobs      []*job
-	reporter  *reporter         // nil without --report
+	follower  release.Follower  // it has a target for each job
 	resources map[string]string // with --confd: the files from which the jobs were made
 
 	session  *cli.Session
-	source   *source
 	services *templateServices
 	shell    *shell
+
+	outage         string            // the last failure that was logged
+	reportProblems map[string]string // the last problem of each report, by target
 }
 
 func (s *syncer) logf(format string, args ...any) { cli.Logf(s.cmd, format, args...) }
+
+// prepare creates the follower of the jobs.
+func (s *syncer) prepare() (err error) {
+	s.reportProblems = map[string]string{}
+	s.follower = release.Follower{
+		Machine: s.machine, Tags: s.tags, IgnoresReleases: !s.report, Once: s.once,
+		Settle: s.settle, Gather: gatherTime, AlwaysSettle: s.alwaysSettle,
+		Failed: s.failed, Recovered: s.recovered, Reported: s.logReport,
+	}
+	for _, j := range s.jobs {
+		t := &release.Target{
+			Prefixes: j.prefixes, Selects: j.selects,
+			IsDue: func() bool { return j.needsRepair(s.logf) },
+			Apply: func(ctx context.Context, keys *release.Snapshot) (broken bool, _ error) {
+				j.err = j.update(ctx, s, keys)
+				return j.unfinished, j.err
+			},
+			Done: func(keys *release.Snapshot, err error) (time.Duration, error) { return s.done(j, keys, err) },
+		}
+		if s.report {
+			if t.Name, err = filepath.Abs(j.target()); err != nil {
+				return err
+			}
+		}
+		s.addRollouts(t, j)
+		s.follower.Targets = append(s.follower.Targets, t)
+	}
+	return s.follower.Prepare()
+}
 
 // follow updates the files, and again after each change.
 func (s *syncer) follow(ctx context.Context, session *cli.Session) error {
@@ -45,17 +81,9 @@ func (s *syncer) follow(ctx context.Context, session *cli.Session) error {
 	defer s.shell.close()
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	// A view that fails ends the loop, but not a command that is running.
-	following, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
+	following, cancel := context.WithCancel(ctx)
+	defer cancel()
 
-	s.source = newSource(s.jobs, &s.options, s.logf)
-	for _, v := range s.source.views {
-		wg.Go(func() { cancel(s.source.follow(following, session, v)) })
-	}
-	if s.report {
-		s.joinReleases(following, &wg)
-	}
 	if s.confd != "" {
 		wg.Go(func() { s.watchResources(following) })
 	}
@@ -63,90 +91,58 @@ func (s *syncer) follow(ctx context.Context, session *cli.Session) error {
 		ctx: following, session: session, logf: s.logf, running: &wg,
 		catalogs: map[string]*services.Catalog{}, warned: map[string]bool{},
 		changed: func() {
-			for _, j := range s.jobs {
+			for i, j := range s.jobs {
 				if j.usesServices.Load() {
-					s.source.touch(j, serviceDelay)
+					s.follower.Touch(s.follower.Targets[i], serviceDelay)
 				}
 			}
 		},
 	}
-	for {
-		next, err := s.round(ctx)
-		if err != nil {
-			return err
-		}
-		if s.once && s.jobs[len(s.jobs)-1].attempted {
-			return s.result()
-		}
-		select {
-		case <-following.Done():
-			return context.Cause(following)
-		case <-s.source.wake:
-		case <-time.After(time.Until(next)):
-		}
+	if err := s.follower.Run(ctx, session.Store, session.Timeout); err != nil {
+		return err
 	}
+	return s.result()
 }
 
-// round updates the jobs that are due, and returns when to look again.
-func (s *syncer) round(ctx context.Context) (next time.Time, err error) {
-	next = time.Now().Add(repairInterval)
-	for i, j := range s.jobs {
-		if s.once && j.attempted {
-			continue
-		}
-		if j.needsUpdate(s.logf) {
-			s.source.touch(j, 0)
-		}
-		keys, due := s.source.take(j)
-		if keys != nil && !j.selectRelease(ctx, keys) {
-			keys, due = nil, s.source.putBack(j, keys)
-		}
-		if keys != nil {
-			if err := s.update(ctx, j, keys); err != nil {
-				return next, err
-			}
-			s.reporter.set(i, j, keys)
-		}
-		for _, t := range []time.Time{due, j.again} {
-			if !t.IsZero() && t.Before(next) {
-				next = t
-			}
-		}
-		if !j.attempted { // the first updates are in order, because a check may need an earlier file
-			break
-		}
+// failed logs a failure of the cluster, and returns an error that would recur.
+func (s *syncer) failed(err error) error {
+	if s.once || coord.Is(err, rpctypes.ErrPermissionDenied) {
+		return err
 	}
-	return next, nil
-}
-
-// update updates a job, and schedules its next attempt. It returns only errors that end the command.
-func (s *syncer) update(ctx context.Context, j *job, keys *snapshot) error {
-	endsIfEmpty := !j.attempted && len(s.jobs) == 1 // one resource of confd must not stop the others
-	j.err, j.attempted, j.again = j.update(ctx, s, keys), true, time.Time{}
-	if j.err == nil {
-		j.err = s.checkHealth(ctx)
-		j.unfinished = j.err != nil
-	}
-	switch {
-	case ctx.Err() != nil:
-		return ctx.Err()
-	case s.once:
-	case keys.selection.IsCandidate() && j.err != nil:
-		s.logf("%v.", j.err)
-		j.again = time.Now() // the participant then selects the previous configuration
-	case keys.selection.IsCandidate() && s.health != "":
-		j.again = time.Now().Add(release.HealthInterval)
-	case errors.Is(j.err, folder.ErrForeign), errors.Is(j.err, folder.ErrNoKeys) && endsIfEmpty:
-		return j.failure()
-	case errors.Is(j.err, folder.ErrNoKeys):
-		s.logf("There are no keys below %s. %s stays unchanged until there are some.", j.from(), j.target())
-	case j.err != nil:
-		s.logf("%v. Retrying in %v.", j.err, retryInterval)
-		j.again = time.Now().Add(retryInterval)
-	case s.refresh > 0:
-		j.again = time.Now().Add(s.refresh)
+	if text := status.Convert(err).Message(); s.outage == "" || (text != s.outage && coord.Denied(err)) {
+		s.outage = text
+		s.logf("%s. The files stay unchanged until a member responds.", text)
 	}
 	return nil
+}
+
+func (s *syncer) recovered(revision int64) {
+	s.outage = ""
+	s.logf("A member responds again, at revision %d.", revision)
+}
+
+// done implements release.Target.Done.
+func (s *syncer) done(j *job, keys *release.Snapshot, err error) (again time.Duration, _ error) {
+	endsIfEmpty := !j.attempted && len(s.jobs) == 1 // one resource of confd must not stop the others
+	if j.err == nil {
+		j.unfinished = err != nil // the health check has failed
+	}
+	j.err, j.attempted = err, true
+	switch {
+	case s.once:
+	case err == nil:
+		return s.refresh, nil
+	case keys.IsCandidate():
+		s.logf("%v.", err)
+	case errors.Is(err, folder.ErrForeign), errors.Is(err, folder.ErrNoKeys) && endsIfEmpty:
+		return 0, j.failure()
+	case errors.Is(err, folder.ErrNoKeys):
+		s.logf("There are no keys below %s. %s stays unchanged until there are some.", j.from(), j.target())
+	default:
+		s.logf("%v. Retrying in %v.", err, retryInterval)
+		return retryInterval, nil
+	}
+	return 0, nil
 }
 
 // result returns the failure of the last job that has failed, and logs those of the others.

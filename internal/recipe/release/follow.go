@@ -5,19 +5,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/kvorum/kvorum/internal/base/wake"
-	"github.com/kvorum/kvorum/internal/connect/failover"
-	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
-	"github.com/kvorum/kvorum/internal/recipe/plan"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // Machine identifies a program that follows a folder.
@@ -38,6 +34,7 @@ type Content struct {
 	Revision  int64
 	Release   int64 // 0 if the folder has none
 	Candidate bool
+	History   lineage.ID // of the store; zero if it is unknown
 }
 
 // content lays the changes over a copy of the folder.
@@ -53,220 +50,190 @@ func (s Selection) content(keys map[string][]byte, revision int64) Content {
 	return c
 }
 
-// Handler is the program's side of Follow. Apply and Health are called on the goroutine of Follow.
+// Handler is the program's side of Follow.
 type Handler struct {
 	// Apply receives the first content, and each one with other keys or values. An error rejects it.
 	Apply func(Content) error
 
-	// Health, if not nil, is called after Apply, and every HealthInterval while the content is a candidate.
-	Health func(context.Context) error
+	// Health, if not nil, is called after Apply, and every HealthInterval while the content is a candidate. Its context
+	// ends after HealthTimeout, or when the candidate is withdrawn. A call that then does not return within healthExit
+	// has failed, and no longer delays Apply. Otherwise the two are never called concurrently.
+	Health        func(context.Context) error
+	HealthTimeout time.Duration // default: DefaultHealthTimeout
 
 	// Accepted, if not nil, receives each content that has passed Apply and Health, unless it is a candidate.
 	Accepted func(Content)
 
-	// Failed, if not nil, receives the errors that Follow outlasts. It may be called concurrently.
-	Failed func(error)
+	// Kept, if not nil, says that the program already has keys of the folder, from the store with this history ID.
+	Kept *lineage.ID
+
+	// Withheld, if not nil, is called instead of Apply if the folder is empty, and the program's keys may not have been deleted.
+	Withheld func(error)
+
+	// Failed, if not nil, receives the errors that Follow outlasts, and Slow those of callbacks that take too long.
+	// Both may be called concurrently.
+	Failed, Slow func(error)
 }
 
 const (
-	retryInterval = 10 * time.Second       // delay after the handler has failed
-	outagePause   = 250 * time.Millisecond // delay after a request has failed
+	// DefaultHealthTimeout is the default of Handler.HealthTimeout.
+	DefaultHealthTimeout = 10 * time.Second
 
-	// After a transaction that may be a part of a larger change, the keys must stay unchanged for settleTime. A folder
-	// that keeps changing is delivered after settleMax.
-	settleTime, settleMax = 250 * time.Millisecond, 5 * time.Second
+	healthExit = time.Second
+	slowApply  = 10 * time.Second
+
+	// DefaultSettle is the usual value of Follower.Settle.
+	DefaultSettle = 250 * time.Millisecond
 )
+
+// ErrEmptyStore means that a folder has no keys, although the store has not deleted those that a machine has.
+var ErrEmptyStore = errors.New("the folder has no keys, and the store was replaced or has never had any")
 
 // Follow delivers the folder to a program, and reports the results, until ctx ends or the user may not read the folder.
 // A machine without a name sends no reports, and needs no other permission.
 func (f Folder) Follow(ctx context.Context, m Machine, h Handler) error {
-	report, err := f.newReport(m)
-	if err != nil && m.Name != "" {
+	if _, err := f.newReport(m); err != nil && m.Name != "" {
 		return err
 	}
-	if h.Failed == nil {
-		h.Failed = func(error) {}
+	for _, hook := range []*func(error){&h.Withheld, &h.Failed, &h.Slow} {
+		if *hook == nil {
+			*hook = func(error) {}
+		}
 	}
-	fo := &follower{
-		folder: f, handler: h, participant: f.Participant(m.Name),
-		due: make(chan struct{}, 1), probe: make(chan struct{}, 1), reported: make(chan struct{}, 1),
+	p := &program{Handler: h, prefix: f.Prefix, hasKeys: h.Kept != nil, checking: make(chan struct{}, 1)}
+	defer p.running.Wait()
+	t := &Target{Name: cmp.Or(m.Target, f.Prefix), Prefixes: []string{f.Prefix}, Apply: p.apply, Done: p.done}
+	if h.Health != nil {
+		t.Health, t.HealthTimeout = p.checkHealth, cmp.Or(h.HealthTimeout, DefaultHealthTimeout)
 	}
-	fo.report.Store(&report)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	wg.Go(func() { cancel(fo.copyFolder(ctx)) })
-	denied := func(error) {}
 	if m.Name != "" {
-		denied = h.Failed
-		wg.Go(func() { fo.sendReports(ctx) })
+		t.Denied = h.Failed
 	}
-	wg.Go(func() { fo.participant.Watch(ctx, func() { wake.Up(fo.due) }, denied) })
-	for again := (<-chan time.Time)(nil); ; again = fo.deliver(ctx) {
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-fo.due:
-		case <-again:
-		}
+	follower := Follower{
+		Targets: []*Target{t}, Machine: m.Name, Tags: m.Tags, Settle: DefaultSettle, Failed: p.failed, Reported: p.reported,
 	}
+	if err := follower.Prepare(); err != nil {
+		return err
+	}
+	return follower.Run(ctx, f.Store, f.Timeout)
 }
 
-type follower struct {
+// A program is the target behind a Handler.
+type program struct {
 	// Immutable.
-	folder               Folder
-	handler              Handler
-	participant          *Participant
-	due, probe, reported chan struct{} // capacity 1
+	Handler
+	prefix   string
+	checking chan struct{} // capacity 1: holds a value while Health runs
+	running  sync.WaitGroup
 
-	applied map[string][]byte // what the handler has last accepted; nil after a rejection. Owned by deliver
-	report  atomic.Pointer[machines.Report]
-
-	mu struct {
-		sync.Mutex
-		keys          map[string][]byte // nil until the folder has been read
-		changed, asOf int64
-		unsettled     time.Time // when the keys began to change in large transactions; zero once they have settled
-		lastEvent     time.Time
-	}
+	// Owned by the follower's goroutine.
+	applied map[string][]byte // what Apply has last accepted; nil after a rejection
+	hasKeys bool              // the program has content that an empty folder would erase
 }
 
-func (fo *follower) copyFolder(ctx context.Context) error {
-	o := view.Options{Timeout: fo.folder.Timeout, Probe: fo.probe}
-	o.Key, o.End = view.Prefix(fo.folder.Prefix)
-	o.Failed = func(err error) error {
-		if isDenial(err) {
-			return err
-		}
-		fo.handler.Failed(err)
-		return nil
+func (p *program) failed(err error) error {
+	if isDenial(err) {
+		return err
 	}
-	o.Current = func(asOf time.Time) {
-		fo.mu.Lock()
-		defer fo.mu.Unlock()
-		hasSettled := asOf.Sub(fo.mu.lastEvent) >= settleTime || asOf.Sub(fo.mu.unsettled) >= settleMax
-		if hasSettled && !fo.mu.unsettled.IsZero() {
-			fo.mu.unsettled = time.Time{}
-			wake.Up(fo.due)
-		}
-	}
-	o.Apply = func(u view.Update) error {
-		fo.mu.Lock()
-		defer fo.mu.Unlock()
-		if u.Reset {
-			fo.mu.keys = map[string][]byte{}
-		}
-		var changed []*mvccpb.KeyValue
-		for _, e := range u.Events {
-			changed = append(changed, e.Kv)
-			if name := string(e.Kv.Key[len(fo.folder.Prefix):]); e.Type == mvccpb.DELETE {
-				delete(fo.mu.keys, name)
-			} else {
-				fo.mu.keys[name] = e.Kv.Value
-			}
-		}
-		isFirst := fo.mu.asOf == 0
-		if !isFirst && fo.mu.unsettled.IsZero() && plan.MayBeSplit(changed) {
-			fo.mu.unsettled = time.Now()
-		}
-		fo.mu.asOf = u.Revision
-		if u.Reset || len(u.Events) > 0 {
-			fo.mu.changed, fo.mu.lastEvent = u.Revision, time.Now()
-			wake.Up(fo.due)
-		}
-		return nil
-	}
-	return view.Follow(ctx, fo.folder.Store, o)
-}
-
-// deliver passes the current content to the handler. It returns when to do so again if nothing changes.
-func (fo *follower) deliver(ctx context.Context) <-chan time.Time {
-	fo.mu.Lock()
-	keys, changed, asOf := maps.Clone(fo.mu.keys), fo.mu.changed, fo.mu.asOf
-	isSettled := fo.mu.unsettled.IsZero()
-	fo.mu.Unlock()
-	if keys == nil {
-		return nil
-	}
-	if !isSettled {
-		wake.Up(fo.probe)
-		return time.After(settleTime)
-	}
-	selection, err := fo.participant.Select(ctx, changed, asOf)
-	broken := false
-	switch {
-	case errors.Is(err, ErrStale), failover.Transient(err):
-		wake.Up(fo.probe)
-		return time.After(outagePause)
-	case err != nil:
-		fo.handler.Failed(err)
-	default:
-		broken, err = fo.apply(ctx, selection.content(keys, changed))
-	}
-	report := *fo.report.Load()
-	report.Record(changed, int64(len(keys)), err, broken)
-	fo.participant.Record(&report, selection, err, broken)
-	fo.report.Store(&report)
-	wake.Up(fo.reported)
-
-	switch {
-	case err != nil && selection.IsCandidate():
-		return time.After(0)
-	case err != nil:
-		return time.After(retryInterval)
-	case selection.IsCandidate() && fo.handler.Health != nil:
-		return time.After(HealthInterval)
-	}
+	p.Failed(err)
 	return nil
 }
 
-func (fo *follower) apply(ctx context.Context, c Content) (broken bool, err error) {
-	if fo.applied == nil || !maps.EqualFunc(fo.applied, c.Keys, bytes.Equal) {
-		fo.applied = maps.Clone(c.Keys)
-		if err := fo.handler.Apply(c); err != nil {
-			fo.applied = nil
-			return false, err
-		}
+func (p *program) reported(_ machines.Report, err error, onlyShared bool) {
+	if err == nil && onlyShared { // a rollout would not read the report
+		err = rpctypes.ErrGRPCPermissionDenied
 	}
-	if fo.handler.Health != nil {
-		err = fo.handler.Health(ctx)
+	if err != nil {
+		p.Failed(err)
 	}
-	if err == nil && !c.Candidate && fo.handler.Accepted != nil {
-		c.Keys = maps.Clone(fo.applied) // Apply may have kept the map
-		fo.handler.Accepted(c)
-	}
-	return err != nil, err
 }
 
-// sendReports keeps the report in the store until ctx ends, and then withdraws it.
-func (fo *follower) sendReports(ctx context.Context) {
-	var sender machines.Sender
-	for ctx.Err() == nil {
-		next := machines.Interval
-		if err := fo.folder.send(ctx, &sender, *fo.report.Load()); failover.Transient(err) {
-			next = outagePause
-		} else if err != nil && ctx.Err() == nil {
-			fo.handler.Failed(err)
-		}
-		select {
-		case <-ctx.Done():
-		case <-fo.reported:
-		case <-time.After(next):
-		}
+func (p *program) contentOf(s *Snapshot) Content {
+	c := Content{Keys: map[string][]byte{}, Revision: s.Revision, Release: s.Release, Candidate: s.IsCandidate(), History: s.History}
+	for key, value := range s.Keys {
+		c.Keys[key[len(p.prefix):]] = value
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), machines.Interval)
-	defer cancel()
-	_ = sender.Withdraw(ctx, fo.folder.Store) // otherwise it expires
+	return c
 }
 
-// send sends a report once. It returns a denial unless a rollout would read the report.
-func (f Folder) send(ctx context.Context, sender *machines.Sender, r machines.Report) error {
-	ctx, cancel := context.WithTimeout(ctx, min(f.Timeout, machines.Interval))
-	defer cancel()
-	err := sender.Send(ctx, f.Store, r)
-	if err == nil && sender.OnlyShared() {
-		return rpctypes.ErrGRPCPermissionDenied
+func (p *program) apply(ctx context.Context, s *Snapshot) (broken bool, err error) {
+	if s.Err != nil {
+		p.Failed(s.Err)
+		return false, s.Err
+	}
+	if err := p.checkEmptied(ctx, s); err != nil {
+		p.Withheld(err)
+		return false, err
+	}
+	c := p.contentOf(s)
+	if p.applied != nil && maps.EqualFunc(p.applied, c.Keys, bytes.Equal) {
+		return false, nil
+	}
+	// Apply has no context, and a second call must not overtake it.
+	defer time.AfterFunc(slowApply, func() { p.Slow(fmt.Errorf("the function Apply has run for %v, and changes wait for it", slowApply)) }).Stop()
+	p.applied = maps.Clone(c.Keys) // Apply may keep the map
+	if err := p.Apply(c); err != nil {
+		p.applied = nil
+		return false, err
+	}
+	p.hasKeys = len(p.applied) > 0
+	return false, nil
+}
+
+// checkEmptied returns an error if a snapshot would erase the program's content without a deletion.
+func (p *program) checkEmptied(ctx context.Context, s *Snapshot) error {
+	if len(s.Keys) > 0 || !p.hasKeys || s.IsCandidate() {
+		return nil
+	}
+	kept := UnknownOrigin
+	if p.Kept != nil && p.Kept.Differs(s.History) {
+		kept = OtherOrigin
+	} else if p.Kept != nil && *p.Kept == s.History && !s.History.IsZero() {
+		kept = SameOrigin
+	}
+	deleted, err := s.IsDeletion(ctx, kept)
+	if err == nil && !deleted {
+		return ErrEmptyStore
 	}
 	return err
+}
+
+// checkHealth calls Health on a goroutine of its own, because it may ignore its context.
+func (p *program) checkHealth(ctx context.Context) (err error) {
+	select {
+	case p.checking <- struct{}{}:
+	case <-ctx.Done():
+		return errors.New("an earlier health check is still running")
+	}
+	result := make(chan error, 1)
+	p.running.Go(func() {
+		defer func() { <-p.checking }()
+		result <- p.Health(ctx)
+	})
+	select {
+	case err = <-result:
+	case <-ctx.Done():
+		select {
+		case err = <-result:
+		case <-time.After(healthExit):
+			err = errors.New("it ignores the end of its context")
+		}
+	}
+	if err != nil && ctx.Err() != nil {
+		err = fmt.Errorf("the health check was stopped (%w): %w", context.Cause(ctx), err)
+		if ctx.Err() == context.DeadlineExceeded || errors.Is(err, ErrWithdrawn) {
+			p.Slow(err)
+		}
+	}
+	return err
+}
+
+func (p *program) done(s *Snapshot, err error) (again time.Duration, _ error) {
+	if err != nil {
+		return RetryInterval, nil
+	}
+	if !s.IsCandidate() && p.Accepted != nil {
+		p.Accepted(p.contentOf(s))
+	}
+	return 0, nil
 }

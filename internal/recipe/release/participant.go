@@ -17,9 +17,6 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
-// HealthInterval is the time between the health checks of a machine that has a candidate.
-const HealthInterval = time.Second
-
 // deniedInterval is the time between attempts to follow releases that the user may not read.
 const deniedInterval = time.Minute
 
@@ -91,7 +88,7 @@ func (f Folder) Participant(machine string) *Participant {
 }
 
 // Watch calls changed whenever Select may have another result, until ctx ends. While the user may not read the
-// releases, the machine follows the folder alone; denied is called when that begins.
+// releases, the machine follows the folder alone; denied, if not nil, is called when that begins.
 func (p *Participant) Watch(ctx context.Context, changed func(), denied func(error)) {
 	if CheckFolder(p.folder.Prefix) != nil {
 		return
@@ -124,7 +121,7 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 			return
 		}
 		p.set(state{}, true, isDenial(err)) // Select reports any other error
-		if isDenial(err) && !wasDenied {
+		if isDenial(err) && !wasDenied && denied != nil {
 			wasDenied = true
 			denied(err)
 		}
@@ -151,6 +148,13 @@ func (p *Participant) get() (s state, denied bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.mu.state, p.mu.denied
+}
+
+// assigned returns the release that the machine should have according to the latest state.
+func (p *Participant) assigned() int64 {
+	s, _ := p.get()
+	a, _ := s.assign(p.machine)
+	return a.Release
 }
 
 // Select returns the selection for a copy of the folder that last changed at one revision, and is known to be current

@@ -1,9 +1,12 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"net/http"
 	"sync"
 	"time"
 
@@ -29,12 +32,16 @@ type Poll struct {
 type version struct {
 	assignment
 	revision, keys int64
+
+	// digest identifies the keys and values, because a restored store reuses revisions. Earlier members accept only
+	// five fields, so it takes the place of the round, which only a candidate has. It is 0 if it is unknown.
+	digest int
 }
 
 const versionShape = "%d.%d.%d.%x.%d"
 
 func (v version) String() string {
-	return fmt.Sprintf(versionShape, v.revision, v.keys, v.Release, v.rollout, v.round)
+	return fmt.Sprintf(versionShape, v.revision, v.keys, v.Release, v.rollout, cmp.Or(v.round, v.digest))
 }
 
 func parseVersion(text string) (v version, err error) {
@@ -45,20 +52,37 @@ func parseVersion(text string) (v version, err error) {
 	if err != nil || v.String() != text || v.revision <= 0 {
 		return v, coord.Invalid("version", "%.70q is not valid: pass the version of the last response unchanged", text)
 	}
+	if !v.IsCandidate() {
+		v.round, v.digest = 0, v.round
+	}
 	return v, nil
 }
 
 // Polls serves the long polls of machines. Those of one folder share their watches.
 type Polls struct {
-	ranges   *view.Polls[[]*mvccpb.KeyValue]
+	ranges   *view.Polls[polledRange]
 	changes  *view.Results[map[string][]byte]
 	bytesMax int64
 }
 
+// polledRange is the keys of a range, which its polls share.
+type polledRange struct {
+	kvs    []*mvccpb.KeyValue
+	digest int // positive
+}
+
+func newPolledRange(_ string, kvs []*mvccpb.KeyValue) polledRange {
+	sum := crc32.NewIEEE()
+	for _, pair := range kvs {
+		fmt.Fprintf(sum, "%q %d ", pair.Key, len(pair.Value))
+		sum.Write(pair.Value)
+	}
+	return polledRange{kvs, int(sum.Sum32()>>1 | 1)}
+}
+
 // NewPolls returns the Polls of a host. bytesMax limits the keys and values of a folder, and those of a candidate.
 func NewPolls(host coord.Host, bytesMax int64) *Polls {
-	unchanged := func(_ string, kvs []*mvccpb.KeyValue) []*mvccpb.KeyValue { return kvs }
-	return &Polls{view.NewPolls(host, bytesMax, unchanged), view.NewResults[map[string][]byte](), bytesMax}
+	return &Polls{view.NewPolls(host, bytesMax, newPolledRange), view.NewResults[map[string][]byte](), bytesMax}
 }
 
 // Do stores the machine's report, and renews it until its content may differ from p.Version, or for p.Wait. It returns
@@ -74,7 +98,7 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 	}
 	sender := machines.NewStatelessSender()
 	for deadline := time.Now().Add(p.Wait); ; {
-		kvs, revision, err := ps.poll(ctx, f, f.Prefix, 0, 0)
+		folder, revision, err := ps.poll(ctx, f, f.Prefix, 0, 0)
 		if err != nil {
 			return Content{}, "", err
 		}
@@ -85,17 +109,34 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		if revision < s.headRevision { // see ErrStale
 			continue
 		}
+		a, pages := s.assign(p.Machine.Name)
+		withheld := false
+		if len(folder.kvs) == 0 && len(pages) == 0 && last.keys > 0 {
+			if withheld, err = f.lacksKeysOf(ctx, last); err != nil {
+				return Content{}, "", err
+			}
+		}
+		report := report
+		if withheld {
+			report.Record(revision, 0, ErrEmptyStore, false)
+		}
 		// A full quota must not withhold the configuration. A rollout fails for lack of the report.
 		if err := f.send(ctx, sender, report); err != nil && !coord.Is(err, rpctypes.ErrNoSpace) {
 			return Content{}, "", err
 		}
-		a, pages := s.assign(p.Machine.Name)
-		next := version{a, last.unchangedOr(kvs, revision), int64(len(kvs))}
-		if left := time.Until(deadline); next == last && left > 0 {
+		next := last.after(a, folder, revision)
+		if left := time.Until(deadline); (withheld || next.matches(last)) && left > 0 {
 			if err := ps.await(ctx, f, revision, min(left, machines.Interval)); err != nil {
 				return Content{}, "", err
 			}
 			continue
+		}
+		if withheld {
+			return Content{}, "", coord.Errorf(http.StatusConflict,
+				"%v: keep the last content, or poll without a version to accept the empty folder", ErrEmptyStore)
+		}
+		if next.matches(last) {
+			next = last
 		}
 		changes, err := ps.sharedChanges(ctx, f, pages)
 		if errors.Is(err, errMissing) && f.hasMovedOn(ctx, s) {
@@ -103,8 +144,8 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		} else if err != nil {
 			return Content{}, "", err
 		}
-		keys := make(map[string][]byte, len(kvs))
-		for _, pair := range kvs {
+		keys := make(map[string][]byte, len(folder.kvs))
+		for _, pair := range folder.kvs {
 			keys[string(pair.Key[len(f.Prefix):])] = pair.Value
 		}
 		return Selection{a, changes}.content(keys, next.revision), next.String(), nil
@@ -127,16 +168,44 @@ func (f Folder) reportOfPoll(p Poll, last version) (machines.Report, error) {
 	return r, err
 }
 
-// unchangedOr returns the revision of v if the keys are the same as they were then, and otherwise the given one.
-func (v version) unchangedOr(kvs []*mvccpb.KeyValue, revision int64) int64 {
+// after returns the version of a folder at a revision. It has the revision of v if the keys are still the same.
+func (v version) after(a assignment, folder polledRange, revision int64) version {
+	next := version{assignment: a, revision: revision, keys: int64(len(folder.kvs))}
+	if !a.IsCandidate() {
+		next.digest = folder.digest
+	}
 	newest := int64(1)
-	for _, pair := range kvs {
+	for _, pair := range folder.kvs {
 		newest = max(newest, pair.ModRevision)
 	}
-	if newest <= v.revision && v.revision <= revision && v.keys == int64(len(kvs)) {
-		return v.revision
+	hasSameDigest := v.digest == 0 || v.digest == folder.digest
+	if newest <= v.revision && v.revision <= revision && v.keys == next.keys && hasSameDigest {
+		next.revision = v.revision
 	}
-	return revision
+	return next
+}
+
+// matches reports whether v describes the same response as an earlier version.
+func (v version) matches(earlier version) bool {
+	earlier.digest = cmp.Or(earlier.digest, v.digest)
+	return v == earlier
+}
+
+// lacksKeysOf reports whether the store has not had the keys of a version, and is therefore another one. After a
+// compaction, that is no longer known.
+func (f Folder) lacksKeysOf(ctx context.Context, v version) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
+	defer cancel()
+	then := kv.Prefix(f.Prefix)
+	then.Revision, then.CountOnly = v.revision, true
+	r, err := f.Store.KV.Range(ctx, then)
+	switch {
+	case coord.Is(err, rpctypes.ErrFutureRev):
+		return true, nil
+	case coord.Is(err, rpctypes.ErrCompacted):
+		return false, nil
+	}
+	return r.GetCount() != v.keys, err
 }
 
 // sharedChanges loads changes once for all polls. Each poll still checks its own permission.
@@ -183,7 +252,7 @@ func (ps *Polls) loadChanges(ctx context.Context, f Folder, pages []blob) (map[s
 
 func (ps *Polls) poll(
 	ctx context.Context, f Folder, prefix string, since int64, wait time.Duration,
-) ([]*mvccpb.KeyValue, int64, error) {
+) (polledRange, int64, error) {
 	return ps.ranges.Do(ctx, f.Store, view.Poll{Key: prefix, End: coord.PrefixEnd(prefix), Since: since, Wait: wait})
 }
 
@@ -203,4 +272,15 @@ func (ps *Polls) await(ctx context.Context, f Folder, since int64, wait time.Dur
 		return err
 	}
 	return ctx.Err()
+}
+
+// send sends a report once. It returns a denial unless a rollout would read the report.
+func (f Folder) send(ctx context.Context, sender *machines.Sender, r machines.Report) error {
+	ctx, cancel := context.WithTimeout(ctx, min(f.Timeout, machines.Interval))
+	defer cancel()
+	err := sender.Send(ctx, f.Store, r)
+	if err == nil && sender.OnlyShared() {
+		return rpctypes.ErrGRPCPermissionDenied
+	}
+	return err
 }

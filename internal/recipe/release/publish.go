@@ -162,13 +162,20 @@ func (p *publisher) checkUnchanged(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	return p.compareRevisions(stored)
+}
+
+// compareRevisions is checkUnchanged for the modification revisions of all keys of the folder.
+func (p *publisher) compareRevisions(stored map[string]int64) error {
 	for _, c := range p.Changes {
 		if stored[c.Key] != c.Revision {
-			return conflictf("the key %.200q was changed concurrently", c.Key)
+			return errEdited(c.Key)
 		}
 	}
 	return nil
 }
+
+func errEdited(key string) error { return conflictf("the key %.200q was changed concurrently", key) }
 
 // addContent adds the blobs of the changes, and returns the manifest of the folder after them.
 func (p *publisher) addContent() manifest {

@@ -1,6 +1,7 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 )
@@ -53,15 +55,46 @@ func (s *stager) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	wg.Go(func() { cancel(s.roster.Follow(ctx)) })
+	wg.Go(func() {
+		if err := s.watchEdits(ctx); !isDenial(err) { // promote checks the keys in any case
+			cancel(err)
+		}
+	})
 
 	s.rollout.ID, s.rollout.Release, s.rollout.Changes = s.lease, s.record.Number, s.changes
 	for _, stage := range s.Stages {
 		s.rollout.Stage++
 		if err := s.runStage(ctx, stage); err != nil {
-			return err
+			return cmp.Or(context.Cause(ctx), err)
 		}
 	}
 	return nil
+}
+
+// watchEdits returns an error as soon as a key that the candidate changes is no longer as it was planned. The candidate
+// would hide that edit on the selected machines, and could never be promoted.
+func (s *stager) watchEdits(ctx context.Context) error {
+	planned := map[string]int64{}
+	for _, c := range s.Changes {
+		planned[c.Key] = c.Revision
+	}
+	o := view.Options{Timeout: s.folder.Timeout}
+	o.Key, o.End = view.Prefix(s.folder.Prefix)
+	o.Apply = func(u view.Update) error {
+		stored := map[string]int64{}
+		for _, e := range u.Events {
+			key := string(e.Kv.Key)
+			if _, isPlanned := planned[key]; isPlanned && !u.Reset {
+				return errEdited(key)
+			}
+			stored[key] = e.Kv.ModRevision
+		}
+		if u.Reset {
+			return s.compareRevisions(stored)
+		}
+		return nil
+	}
+	return view.Follow(ctx, s.folder.Store, o)
 }
 
 func (s *stager) runStage(ctx context.Context, stage Stage) error {

@@ -27,7 +27,10 @@ func (m Module) machineRoute() coord.Route {
 			coord.Wait,
 		},
 		Serve: m.pollAsMachine, Needs: machineNeeds, Returns: apiclient.Configuration{},
-		Statuses: map[int]string{413: "The folder is larger than 16 MiB.", 429: "The limit polled-ranges or a quota is reached."},
+		Statuses: map[int]string{
+			409: "The folder is empty, and this store has never had the keys of the version.",
+			413: "The folder is larger than 16 MiB.", 429: "The limit polled-ranges or a quota is reached.",
+		},
 	}
 }
 

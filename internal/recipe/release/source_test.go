@@ -1,4 +1,4 @@
-package syncdir
+package release
 
 import (
 	"fmt"
@@ -14,8 +14,8 @@ import (
 
 func TestSource_WaitsUntilItIsCurrentAndSettled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := &job{prefixes: []string{"/"}}
-		s := newSource([]*job{j}, &options{settle: time.Second, alwaysSettle: true}, func(string, ...any) {})
+		target := &Target{Prefixes: []string{"/"}}
+		s := newSource(&Follower{Targets: []*Target{target}, Settle: time.Second, AlwaysSettle: true})
 		v := s.views[0]
 		receive := func(revision int64, value string, reset bool) {
 			u := view.ResetTo([]*mvccpb.KeyValue{{Key: []byte("/k"), Value: []byte(value)}}, revision)
@@ -26,7 +26,7 @@ func TestSource_WaitsUntilItIsCurrentAndSettled(t *testing.T) {
 		want := func(when string, revision int64) {
 			t.Helper()
 			var got int64
-			if keys, _ := s.take(j); keys != nil {
+			if keys, _ := s.take(target); keys != nil {
 				got = keys.Revision
 			}
 			if got != revision {
@@ -55,7 +55,7 @@ func TestSource_WaitsUntilItIsCurrentAndSettled(t *testing.T) {
 		want("once the keys have settled", 4)
 
 		time.Sleep(time.Minute)
-		s.touch(j, 0)
+		s.touch(target, 0)
 		want("for a repair during an outage", 4)
 
 		for revision := range int64(6) {
@@ -70,12 +70,13 @@ func TestSource_WaitsUntilItIsCurrentAndSettled(t *testing.T) {
 
 func TestSource_SettlesByDefaultOnlyAfterLargeTransactions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := &job{prefixes: []string{"/"}}
-		s := newSource([]*job{j}, &options{settle: time.Second}, func(string, ...any) {})
+		target := &Target{Prefixes: []string{"/"}}
+		const gatherTime = 100 * time.Millisecond
+		s := newSource(&Follower{Targets: []*Target{target}, Settle: time.Second, Gather: gatherTime})
 		v := s.views[0]
 		s.apply(v, view.ResetTo(nil, 1))
-		s.take(j)
-		// delay writes one transaction, then a key every 50 ms, and returns when the job was due.
+		s.take(target)
+		// delay writes one transaction, then a key every 50 ms, and returns when the target was due.
 		delay := func(keys, valueBytes int) time.Duration {
 			for began := time.Now(); ; keys, valueBytes = 1, 1 {
 				u := view.Update{Revision: v.revision + 1}
@@ -87,7 +88,7 @@ func TestSource_SettlesByDefaultOnlyAfterLargeTransactions(t *testing.T) {
 				s.apply(v, u)
 				time.Sleep(50 * time.Millisecond)
 				s.confirm(v, time.Now())
-				if taken, _ := s.take(j); taken != nil {
+				if taken, _ := s.take(target); taken != nil {
 					return time.Since(began)
 				}
 			}

@@ -1,0 +1,260 @@
+package syncdir
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
+	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/testenv/memstore"
+)
+
+// A site is a store that can be replaced, and one machine that follows the key /c/a in it.
+type site struct {
+	release.Folder
+	t       *testing.T
+	current atomic.Pointer[generation]
+	value   func() string // what the machine uses; empty without the key
+}
+
+// A generation is one store of a site, with what a server keeps in memory.
+type generation struct {
+	*memstore.Store
+	history lineage.ID
+	polls   *release.Polls
+	ctx     context.Context
+	stop    context.CancelFunc
+}
+
+func (s *site) Invoke(ctx context.Context, method string, in, out any, o ...grpc.CallOption) error {
+	g := s.current.Load()
+	if r, ok := out.(*pb.StatusResponse); ok {
+		defer lineage.AddToStatus(r, lineage.Lineage{ID: g.history})
+	}
+	return g.Conn.Invoke(ctx, method, in, out, o...)
+}
+
+func (s *site) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, o ...grpc.CallOption) (grpc.ClientStream, error) {
+	g := s.current.Load()
+	return g.Conn.NewStream(g.limit(ctx), d, method, o...)
+}
+
+// limit returns a context that also ends when the store is replaced.
+func (g *generation) limit(ctx context.Context) context.Context {
+	ctx, cancel := context.WithCancel(ctx)
+	context.AfterFunc(g.ctx, cancel)
+	return ctx
+}
+
+// replace starts another store, in which /c/a has a value unless that is empty, and other keys were written afterwards.
+func (s *site) replace(value string, writes int) {
+	g := &generation{Store: memstore.New(s.t), history: lineage.ID{1}, polls: release.NewPolls(coord.Host{}, 1<<20)}
+	g.ctx, g.stop = context.WithCancel(s.t.Context())
+	if value != "" {
+		g.Write(kv.Put("/c/a", []byte(value), 0))
+	}
+	for range writes {
+		g.Write(kv.Put("/other", nil, 0))
+	}
+	if old := s.current.Load(); old != nil {
+		g.history[0] += old.history[0]
+		defer old.stop()
+	}
+	s.current.Store(g)
+}
+
+func (s *site) write(op kv.Op) { s.current.Load().Write(op) }
+
+// rollOut tries a value on the machine, and returns a function that waits for the result.
+func (s *site) rollOut(value string, observe time.Duration) func() error {
+	r, err := s.Store.KV.Range(s.t.Context(), kv.Prefix("/c/a"))
+	must(s.t, err)
+	p := release.Proposal{
+		Changes:  []plan.Change{{Key: "/c/a", Value: []byte(value), Revision: r.Kvs[0].ModRevision}},
+		Revision: r.Header.Revision, Message: "why", Limit: time.Minute,
+	}
+	p.Stages, err = release.ParseStages("1", observe)
+	must(s.t, err)
+	done := make(chan error, 1)
+	go func() {
+		_, err := s.Publish(s.t.Context(), p)
+		done <- err
+	}()
+	return func() error { return <-done }
+}
+
+// want waits, and checks the machine's value and whether its report has an error.
+func (s *site) want(after time.Duration, value string, failed bool) {
+	s.t.Helper()
+	time.Sleep(after)
+	synctest.Wait()
+	roster, err := machines.Client{Store: s.Store, Timeout: s.Timeout}.Roster(s.t.Context(), s.Prefix)
+	must(s.t, err)
+	if all := roster.Machines(); s.value() != value || len(all) != 1 || (all[0].Error != "") != failed {
+		s.t.Fatalf("the machine has %q and reports %+v; want %q, failed: %v", s.value(), all, value, failed)
+	}
+}
+
+const siteHealthTimeout = 20 * time.Second
+
+func (s *site) health(ctx context.Context) error {
+	switch s.value() {
+	case "sick":
+		return errors.New("a is sick")
+	case "hanging":
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	return nil
+}
+
+// inMemory makes the machine a program, and returns the function that gives it a content.
+func (s *site) inMemory() func(release.Content) error {
+	var value atomic.Value
+	value.Store("")
+	s.value = func() string { return value.Load().(string) }
+	return func(c release.Content) error {
+		value.Store(string(c.Keys["a"]))
+		return nil
+	}
+}
+
+// followers are the kinds of machine. Each sets site.value, and returns the function that runs it.
+var followers = map[string]func(*site) func(context.Context){
+	"sync": func(s *site) func(context.Context) {
+		dir := s.t.TempDir()
+		s.value = func() string {
+			value, _ := os.ReadFile(filepath.Join(dir, "a"))
+			return string(value)
+		}
+		sy := &syncer{cmd: &cobra.Command{}, options: options{report: true, machine: "m", health: "below", timeout: siteHealthTimeout}}
+		sy.cmd.SetErr(io.Discard)
+		sy.shell = &shell{output: io.Discard, logf: sy.logf}
+		must(s.t, sy.configure([]string{s.Prefix, dir}))
+		sy.follower.Targets[0].Health = s.health // a process would run in real time
+		return func(ctx context.Context) { _ = sy.follower.Run(ctx, s.Store, s.Timeout) }
+	},
+	"Follow": func(s *site) func(context.Context) {
+		h := release.Handler{Apply: s.inMemory(), Health: s.health, HealthTimeout: siteHealthTimeout}
+		return func(ctx context.Context) { _ = s.Follow(ctx, release.Machine{Name: "m"}, h) }
+	},
+	"poll": func(s *site) func(context.Context) {
+		apply := s.inMemory()
+		return func(ctx context.Context) {
+			for p := (release.Poll{Machine: release.Machine{Name: "m"}, Wait: time.Second}); ctx.Err() == nil; {
+				g := s.current.Load()
+				c, version, err := g.polls.Do(g.limit(ctx), s.Folder, p)
+				if err != nil {
+					time.Sleep(time.Second / 10)
+					continue
+				}
+				checking, cancel := context.WithTimeout(ctx, 3*time.Second) // a program must poll again within 6 s
+				p.Version, p.Error = version, ""
+				if err := cmp.Or(apply(c), s.health(checking)); err != nil {
+					p.Error = err.Error()
+				}
+				cancel()
+			}
+		}
+	},
+}
+
+// scenarios begin with a machine that has the value "good", which has replaced "old".
+var scenarios = map[string]func(*testing.T, *site){
+	"a deletion empties the folder": func(t *testing.T, s *site) {
+		s.write(kv.Delete("/c/a"))
+		s.want(time.Second, "", false)
+	},
+	"an empty store does not": func(t *testing.T, s *site) {
+		s.replace("", 0)
+		s.want(time.Minute+time.Second/2, "good", true)
+		s.write(kv.Put("/c/a", []byte("new"), 0))
+		s.want(2*time.Second, "new", false)
+		s.write(kv.Delete("/c/a"))
+		s.want(time.Second, "", false)
+	},
+	"nor does one that has passed the old revision": func(t *testing.T, s *site) {
+		s.replace("", 50)
+		s.want(time.Minute+time.Second/2, "good", true)
+	},
+	"a restored store replaces newer values": func(t *testing.T, s *site) {
+		s.replace("old", 50)
+		s.want(5*time.Second, "old", false)
+	},
+	"a healthy candidate is promoted": func(t *testing.T, s *site) {
+		must(t, s.rollOut("new", 5*time.Second)())
+		s.want(time.Second, "new", false)
+	},
+	"an unhealthy one is withdrawn": func(t *testing.T, s *site) {
+		if s.rollOut("sick", 5*time.Second)() == nil {
+			t.Error("the candidate was promoted")
+		}
+		s.want(time.Second, "good", false)
+	},
+	"a health check has a deadline": func(t *testing.T, s *site) {
+		began := time.Now()
+		if err := s.rollOut("hanging", 5*time.Second)(); err == nil || time.Since(began) > siteHealthTimeout+time.Second {
+			t.Errorf("the rollout has ended with %v after %v", err, time.Since(began))
+		}
+		s.want(time.Second, "good", false)
+	},
+	"a health check ends with its rollout": func(t *testing.T, s *site) {
+		end := s.rollOut("hanging", time.Hour)
+		time.Sleep(time.Second)
+		_, err := s.Abort(t.Context(), "bob")
+		must(t, err)
+		s.want(3*time.Second, "good", false)
+		_ = end()
+	},
+	"an edit of its key ends a rollout": func(t *testing.T, s *site) {
+		end := s.rollOut("new", time.Hour)
+		s.want(time.Second, "new", false)
+		s.write(kv.Put("/c/other", nil, 0))
+		s.want(time.Second, "new", false)
+		s.write(kv.Put("/c/a", []byte("emergency"), 0))
+		s.want(time.Second, "emergency", false)
+		if end() == nil {
+			t.Error("the candidate was promoted")
+		}
+	},
+}
+
+func TestFollowers_BehaveAlike(t *testing.T) {
+	for kind, newFollower := range followers {
+		for name, scenario := range scenarios {
+			t.Run(kind+"/"+name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					s := &site{t: t}
+					s.Folder = release.Folder{Store: coord.NewStore(s), Prefix: "/c/", Timeout: time.Second}
+					s.replace("old", 0)
+					s.write(kv.Put("/c/a", []byte("good"), 0))
+					run := newFollower(s)
+					ctx, cancel := context.WithCancel(t.Context())
+					var running sync.WaitGroup
+					defer running.Wait()
+					defer cancel()
+					running.Go(func() { run(ctx) })
+					s.want(2*time.Second, "good", false)
+					scenario(t, s)
+				})
+			})
+		}
+	}
+}

@@ -1,0 +1,81 @@
+package release
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+)
+
+// run follows the folder until the test ends, and returns the function that shows the last content.
+func (f fixture) run(h Handler) func() string {
+	var last atomic.Value
+	last.Store("nothing")
+	h.Apply = func(c Content) error {
+		last.Store(show(c.Keys))
+		return nil
+	}
+	var wg sync.WaitGroup
+	f.t.Cleanup(wg.Wait)
+	wg.Go(func() { _ = f.Follow(f.t.Context(), Machine{Name: "m"}, h) })
+	time.Sleep(time.Second)
+	return func() string { return last.Load().(string) }
+}
+
+func TestFollow_OutlastsAHealthCheckThatIgnoresItsContext(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		var hangs atomic.Bool
+		slow := make(chan error, 10)
+		content := f.run(Handler{Slow: func(err error) { slow <- err }, Health: func(context.Context) error {
+			if hangs.Swap(false) {
+				<-t.Context().Done()
+			}
+			return nil
+		}})
+		hangs.Store(true)
+		wantError(t, f.start("a=2", "1")(), "timed out after 10s")
+		equal(t, content(), "a=1")
+		wantError(t, <-slow, "ignores the end of its context")
+	})
+}
+
+// The store of these tests has no history ID, so only its history can show that the keys of a cache were deleted.
+func TestFollow_EmptiesKeptKeysOnlyAfterADeletion(t *testing.T) {
+	for deleted, want := range map[bool]string{false: "nothing", true: ""} {
+		withFolder(t, func(t *testing.T, f fixture) {
+			if deleted {
+				f.store.Write(kv.Put("/c/a", nil, 0))
+				f.store.Write(kv.Delete("/c/a"))
+			}
+			var withheld atomic.Bool
+			content := f.run(Handler{Kept: new(lineage.ID), Withheld: func(err error) { withheld.Store(errors.Is(err, ErrEmptyStore)) }})
+			equal(t, content(), want)
+			equal(t, withheld.Load(), !deleted)
+		})
+	}
+}
+
+func TestPolls_ExchangeVersionsWithEarlierMembers(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.store.Write(kv.Put("/c/a", nil, 0))
+		polls, p := NewPolls(coord.Host{}, 1<<20), Poll{Machine: Machine{Name: "m"}}
+		_, version, err := polls.Do(t.Context(), f.Folder, p)
+		must(t, err)
+		equal(t, strings.Count(version, "."), 4) // 0.6.0 rejects any other number of fields
+
+		p.Version, p.Wait = "2.1.0.0.0", time.Minute // of 0.6.0
+		began := time.Now()
+		_, version, err = polls.Do(t.Context(), f.Folder, p)
+		must(t, err)
+		equal(t, version, p.Version)
+		equal(t, time.Since(began), time.Minute)
+	})
+}

@@ -1,0 +1,297 @@
+package release
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+)
+
+const (
+	// RetryInterval is the usual delay after a failed attempt.
+	RetryInterval = 10 * time.Second
+
+	// HealthInterval is the time between the health checks of a target that has a candidate.
+	HealthInterval = time.Second
+
+	healthPause = 250 * time.Millisecond // between the health checks within Target.HealthGrace
+	dueInterval = 2 * time.Second        // the longest time between calls of Target.IsDue
+
+	// applyGrace is how long Target.Apply may continue with a withdrawn candidate. Stopping it at once would interrupt a
+	// working restart because another machine has failed.
+	applyGrace = 30 * time.Second
+)
+
+// ErrWithdrawn is the cause that ends the callbacks of a candidate whose rollout has failed.
+var ErrWithdrawn = errors.New("the candidate was withdrawn")
+
+// A Follower delivers folders to the targets of one machine. Both sync and Folder.Follow run one, so they agree on when
+// keys have settled, what an empty store means, which candidate applies, how long a callback may take, and what is
+// reported. It calls Apply, Health and Done of all targets on one goroutine. Its fields must not change after Prepare.
+type Follower struct {
+	Targets []*Target
+
+	// Machine is the name in the reports. A follower without one sends none, and receives no candidates.
+	Machine string
+	Tags    []string
+
+	IgnoresReleases bool // it follows only the folders, and may see a part of a large release
+	Once            bool // Run returns after one attempt of each target
+
+	// After a large transaction, or after any with AlwaysSettle, the keys must stay unchanged for Settle. After others,
+	// a target waits for Gather.
+	Settle, Gather time.Duration
+	AlwaysSettle   bool
+
+	// Failed receives each failure to follow the store. An error ends Run. Recovered, if not nil, is called once all
+	// folders are current again. The two are never called concurrently.
+	Failed    func(error) error
+	Recovered func(revision int64)
+
+	// Reported receives the result of each attempt to send a report, except during an outage. It is required with Machine.
+	Reported func(r machines.Report, err error, onlyShared bool)
+
+	source   *source
+	reporter *reporter // nil without Machine
+}
+
+// A Target is something that uses keys, such as a directory or a program.
+type Target struct {
+	Name     string            // in reports
+	Prefixes []string          // they do not overlap
+	Selects  func(string) bool // restricts the keys with these prefixes; nil: all
+
+	// Apply puts a snapshot into use. broken says that the previous state is no longer intact after an error. The context
+	// ends applyGrace after a candidate was withdrawn.
+	Apply func(context.Context, *Snapshot) (broken bool, _ error)
+
+	// Health, if not nil, is called after Apply, and repeatedly during a rollout. Its context ends after HealthTimeout,
+	// or when the candidate is withdrawn. After a failure it is repeated until HealthGrace has passed.
+	Health                     func(context.Context) error
+	HealthTimeout, HealthGrace time.Duration
+
+	// Done receives the result of Apply and Health. It returns the delay of the next attempt if nothing changes, or zero
+	// for none. The follower may choose a shorter one for a candidate. An error ends Run.
+	Done func(*Snapshot, error) (again time.Duration, _ error)
+
+	IsDue  func() bool // if not nil, it is polled, and requests an attempt
+	Denied func(error) // if not nil, it is called when the user turns out to lack the grant on the releases
+
+	participant *Participant // nil if it ignores releases
+
+	// Owned by Run.
+	attempted bool
+	again     time.Time // the time of the next attempt; zero: none
+	presence  presence
+
+	mu struct {
+		sync.Mutex
+		candidate int64                   // the release of the running attempt, if that is a candidate
+		withdraw  context.CancelCauseFunc // ends that attempt
+	}
+}
+
+// Folder returns the folder in whose releases the target takes part.
+func (t *Target) Folder() string { return machines.Report{Prefixes: t.Prefixes}.Folder() }
+
+// Prepare must precede the other methods. It returns an error if a report cannot be stored.
+func (f *Follower) Prepare() (err error) {
+	f.source = newSource(f)
+	if f.Machine != "" {
+		f.reporter, err = newReporter(f)
+	}
+	return err
+}
+
+// Touch requests an attempt of a target within a delay, for a reason other than its keys. It is safe for concurrent use.
+func (f *Follower) Touch(t *Target, delay time.Duration) { f.source.touch(t, delay) }
+
+// Run follows the store until ctx ends, or until Failed or Done returns an error. It then withdraws the reports. The
+// timeout limits each request.
+func (f *Follower) Run(ctx context.Context, store coord.Store, timeout time.Duration) error {
+	if f.reporter != nil {
+		defer f.reporter.start(ctx, store, timeout)()
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	// A view that fails ends the loop, but not a callback that is running.
+	following, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	for _, v := range f.source.views {
+		wg.Go(func() { cancel(f.source.follow(following, store, timeout, v)) })
+	}
+	for _, t := range f.Targets {
+		if f.IgnoresReleases || len(t.Prefixes) == 0 {
+			continue
+		}
+		t.participant = Folder{Store: store, Prefix: t.Folder(), Timeout: timeout}.Participant(f.Machine)
+		changed := func() {
+			t.checkCandidate()
+			f.Touch(t, 0)
+		}
+		wg.Go(func() { t.participant.Watch(following, changed, t.Denied) })
+	}
+	for {
+		next, err := f.round(ctx, store, timeout)
+		if err != nil || (f.Once && f.Targets[len(f.Targets)-1].attempted) {
+			return err
+		}
+		select {
+		case <-following.Done():
+			return context.Cause(following)
+		case <-f.source.wake:
+		case <-time.After(time.Until(next)):
+		}
+	}
+}
+
+// round attempts the targets that are due, and returns when to look again.
+func (f *Follower) round(ctx context.Context, store coord.Store, timeout time.Duration) (next time.Time, err error) {
+	next = time.Now().Add(dueInterval)
+	for i, t := range f.Targets {
+		if f.Once && t.attempted {
+			continue
+		}
+		if t.isDue() {
+			f.Touch(t, 0)
+		}
+		s, due := f.source.take(t)
+		if s != nil && !t.selectRelease(ctx, s) {
+			s, due = nil, f.source.putBack(t, s)
+		}
+		if s != nil {
+			s.store, s.timeout = store, timeout
+			if err := f.attempt(ctx, i, s); err != nil {
+				return next, err
+			}
+		}
+		for _, at := range []time.Time{due, t.again} {
+			if !at.IsZero() && at.Before(next) {
+				next = at
+			}
+		}
+		if !t.attempted { // the first attempts are in order, because a target may need the files of an earlier one
+			break
+		}
+	}
+	return next, nil
+}
+
+func (t *Target) isDue() bool {
+	if !t.again.IsZero() && !time.Now().Before(t.again) {
+		t.again = time.Time{}
+		return true
+	}
+	return t.IsDue != nil && t.IsDue()
+}
+
+func (t *Target) selects(key string) bool { return t.Selects == nil || t.Selects(key) }
+
+// selectRelease lays the changes of a candidate, or of a partly written release, over a snapshot. It returns false if
+// the target must take another snapshot later.
+func (t *Target) selectRelease(ctx context.Context, s *Snapshot) bool {
+	if t.participant == nil {
+		return true
+	}
+	var err error
+	s.Selection, err = t.participant.Select(ctx, s.changed, s.asOf)
+	if errors.Is(err, ErrStale) || failover.Transient(err) || coord.NeedsLogin(err) {
+		return false
+	}
+	prefix := t.Folder()
+	if err != nil {
+		s.Err = fmt.Errorf("reading the releases of %q: %w", prefix, err)
+	}
+	for name, value := range s.Changes {
+		key := prefix + name
+		isBelow := func(p string) bool { return strings.HasPrefix(key, p) }
+		switch {
+		case !slices.ContainsFunc(t.Prefixes, isBelow) || !t.selects(key):
+		case value == nil:
+			delete(s.Keys, key)
+		default:
+			s.Keys[key] = value
+		}
+	}
+	return true
+}
+
+// attempt delivers a snapshot to a target, reports the result, and schedules the next attempt.
+func (f *Follower) attempt(ctx context.Context, index int, s *Snapshot) error {
+	t := f.Targets[index]
+	t.presence = t.presence.after(s)
+	s.presence = t.presence
+	broken, failure := t.try(ctx, s)
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	delay, err := t.Done(s, failure)
+	if err != nil {
+		return err
+	}
+	t.attempted, t.again = true, time.Time{}
+	switch {
+	case s.IsCandidate() && failure != nil:
+		t.again = time.Now() // the participant then selects the previous configuration
+	case s.IsCandidate() && t.Health != nil:
+		t.again = time.Now().Add(HealthInterval)
+	case delay > 0:
+		t.again = time.Now().Add(delay)
+	}
+	if f.reporter != nil {
+		f.reporter.set(index, s, failure, broken)
+	}
+	return nil
+}
+
+// try calls Apply and Health.
+func (t *Target) try(ctx context.Context, s *Snapshot) (broken bool, err error) {
+	selected, withdraw := context.WithCancelCause(ctx)
+	defer withdraw(nil)
+	if s.IsCandidate() {
+		t.setCandidate(s.Release, withdraw)
+		defer t.setCandidate(0, nil)
+		t.checkCandidate()
+	}
+	applying, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	defer context.AfterFunc(selected, func() {
+		if pause.For(applying, applyGrace) {
+			stop(ErrWithdrawn)
+		}
+	})()
+	if broken, err = t.Apply(applying, s); err != nil || t.Health == nil {
+		return broken && err != nil, err
+	}
+	for began := time.Now(); ; {
+		limited, cancel := context.WithTimeoutCause(selected, t.HealthTimeout, fmt.Errorf("timed out after %v", t.HealthTimeout))
+		err = t.Health(limited)
+		cancel()
+		if err == nil || time.Since(began) >= t.HealthGrace || !pause.For(selected, healthPause) {
+			return err != nil, err
+		}
+	}
+}
+
+func (t *Target) setCandidate(release int64, withdraw context.CancelCauseFunc) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.mu.candidate, t.mu.withdraw = release, withdraw
+}
+
+// checkCandidate ends the running attempt of a candidate that is neither selected nor promoted.
+func (t *Target) checkCandidate() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.mu.withdraw != nil && t.participant.assigned() != t.mu.candidate {
+		t.mu.withdraw(ErrWithdrawn)
+	}
+}
