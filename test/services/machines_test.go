@@ -200,3 +200,17 @@ func TestApplyWait_ListsTheOutcomeOfEachMachine(t *testing.T) {
 		t.Errorf("exit code %d: %s", code, apply.text())
 	}
 }
+
+func TestApplyWait_HidesValuesInTheErrorsOfMachines(t *testing.T) {
+	t.Parallel()
+	_, n := startMember(t)
+	n.run("put /c/a good")
+	dir := t.TempDir()
+	n.start("sync", "/c/", dir+"/c", "--report", "--machine=m", "--check=! grep -v good {{.src}}/a")
+	n.awaits("GET machines", `"current"`)
+	apply := n.start("apply", writeFile(t, dir, "c.yaml", "a: hunter2"), "/c/", "--hide-values", "--wait=1h", "--command-timeout=1m")
+	if code := apply.exit(); code != 1 || !strings.Contains(apply.text(), "(hidden)") || strings.Contains(apply.text(), "hunter2") {
+		t.Errorf("exit code %d: %s", code, apply.text())
+	}
+	n.awaits("GET machines", "hunter2")
+}

@@ -86,7 +86,7 @@ written. If one of them fails, all return to the current release.`,
 				return err
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				return flags.wait.around(ctx, cmd, s, FolderPrefix(target), func() (int64, error) {
+				return flags.wait.around(ctx, cmd, s, FolderPrefix(target), flags.input.hideValues, func() (int64, error) {
 					return apply(ctx, a, cmd, s, want, FolderPrefix(target), flags)
 				})
 			}, cli.Needs(flags.needs(FolderPrefix(target))...), cli.NoDeadline)

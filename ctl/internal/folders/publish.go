@@ -215,8 +215,8 @@ func showMachines(p *printer.Printer, progress release.Progress, hideErrors bool
 		if m.Selected {
 			selected = "yes"
 		}
-		if hideErrors && m.Error != "" {
-			m.Error = "(hidden)"
+		if hideErrors {
+			hideError(&m.Error)
 		}
 		rows = append(rows, []string{
 			printer.Cell(m.Machine), printer.Cell(m.Target), selected, string(m.Outcome), NumberCell(m.Release),

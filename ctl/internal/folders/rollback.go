@@ -44,7 +44,9 @@ saved as a release of their own. On a terminal, the command asks before it write
 			}
 			needs := append(flags.wait.needs(r.prefix), need(rights.Prefix(r.prefix)), need(rights.Releases(r.prefix)))
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				return flags.wait.around(ctx, cmd, s, r.prefix, func() (int64, error) { return rollBack(ctx, a, cmd, s, r, flags) })
+				return flags.wait.around(ctx, cmd, s, r.prefix, flags.hideValues, func() (int64, error) {
+					return rollBack(ctx, a, cmd, s, r, flags)
+				})
 			}, cli.NoDeadline, cli.Needs(needs...))
 		},
 	}

@@ -83,7 +83,7 @@ func (w *waitFlag) needs(prefix string) []rights.Need {
 
 // around makes a change, which returns the revision of its last write, and then waits for the machines.
 func (w *waitFlag) around(
-	ctx context.Context, cmd *cobra.Command, s *cli.Session, prefix string, change func() (int64, error),
+	ctx context.Context, cmd *cobra.Command, s *cli.Session, prefix string, hideValues bool, change func() (int64, error),
 ) error {
 	if w.limit != 0 {
 		if err := checkReports(ctx, s, prefix); err != nil {
@@ -94,7 +94,21 @@ func (w *waitFlag) around(
 	if err != nil || w.limit == 0 {
 		return err
 	}
-	return awaitMachines(ctx, cmd, s, prefix, revision, w.limit)
+	err = awaitMachines(ctx, cmd, s, prefix, revision, w.limit)
+	if failure, ok := errors.AsType[*machines.WaitError](err); ok && hideValues {
+		for i := range failure.Machines {
+			hideError(&failure.Machines[i].Error)
+		}
+		return &exit.Failure{Code: exit.Error, Err: failure, Hint: "To see the errors of machines: {{program}} machines"}
+	}
+	return err
+}
+
+// hideError replaces the error of a machine for --hide-values, because it may quote a value.
+func hideError(text *string) {
+	if *text != "" {
+		*text = "(hidden)"
+	}
 }
 
 // checkReports returns an error if the user may not read the reports that awaitMachines needs.
