@@ -18,7 +18,8 @@ import (
 //
 // It sends a probe: the creation of a watcher with an empty range and a negative start revision, which every server
 // rejects at once. All releases of kvorum reject the revision, and so do those of etcd that check it, which are all
-// newer than the two above. Earlier ones reject the range or the user, and etcd's proxy gives no reason.
+// newer than the two above. Earlier ones reject the range or the user. etcd's proxy omits the store's revision or
+// the reason.
 type Ordering int
 
 const (
@@ -28,13 +29,13 @@ const (
 	Ignored                   // the server sends no notifications, and may log the requests or crash
 )
 
-// OrderingOf returns the ordering of a server that has rejected a probe with a reason.
-func OrderingOf(reason string) Ordering {
+// OrderingOf returns the ordering of a server, given its rejection of a probe.
+func OrderingOf(rejection *pb.WatchResponse) Ordering {
 	switch {
-	case strings.HasSuffix(reason, rpctypes.ErrCompacted.Error()):
-		return Ordered
-	case reason == "":
+	case rejection.Header.GetRevision() == 0, rejection.CancelReason == "":
 		return Ignored
+	case strings.HasSuffix(rejection.CancelReason, rpctypes.ErrCompacted.Error()):
+		return Ordered
 	}
 	return Unordered
 }
@@ -83,7 +84,7 @@ func (ws *watchers) probed(r *pb.WatchResponse) {
 	if !r.Canceled {
 		ws.send(Cancel(r.WatchId))
 	}
-	ws.progress.ordering = OrderingOf(r.CancelReason)
+	ws.progress.ordering = OrderingOf(r)
 }
 
 // notified is translate for a progress notification of the whole stream.

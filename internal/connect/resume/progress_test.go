@@ -54,7 +54,9 @@ func (s *server) Send(r *pb.WatchRequest) error {
 	switch create := r.GetCreateRequest(); {
 	case s.frozen:
 	case create.GetStartRevision() < 0:
-		s.responses <- &pb.WatchResponse{WatchId: noID, Created: true, Canceled: true, CancelReason: s.reason}
+		rejection := created(noID, 50)
+		rejection.Canceled, rejection.CancelReason = true, s.reason
+		s.responses <- rejection
 	case create != nil:
 		s.starts = append(s.starts, create.StartRevision)
 		s.responses <- created(create.WatchId, 50)
@@ -110,6 +112,24 @@ func watchAt(t *testing.T, o Options, servers ...*server) (_ *Stream, stop func(
 		cancel()
 		running.Wait()
 		return all, err
+	}
+}
+
+func TestOrderingOf_RecognizesEachServer(t *testing.T) {
+	for server, tt := range map[string]struct {
+		reason   string
+		revision int64
+		want     Ordering
+	}{
+		"kvorum and etcd 3.7":       {ordered, 1, Ordered},
+		"etcd 3.4.23":               {unordered, 1, Unordered},
+		"the same, with a password": {rpctypes.ErrGRPCPermissionDenied.Error(), 1, Unordered},
+		"the proxy of etcd 3.4":     {"", 0, Ignored},
+		"the proxy of etcd 3.7":     {ordered, 0, Ignored},
+	} {
+		if got := OrderingOf(&pb.WatchResponse{Header: &pb.ResponseHeader{Revision: tt.revision}, CancelReason: tt.reason}); got != tt.want {
+			t.Errorf("%s: got %v, want %v", server, got, tt.want)
+		}
 	}
 }
 

@@ -218,7 +218,7 @@ func (w *Watches) handleRefused(c *cursor, m *pb.WatchResponse) {
 			continue
 		}
 		if x.next < 0 { // the client may be probing its server
-			x.client.expectsOrder = resume.OrderingOf(m.CancelReason) == resume.Ordered
+			x.client.expectsOrder = resume.OrderingOf(m) == resume.Ordered
 		}
 		w.remove(x)
 		response := &pb.WatchResponse{
