@@ -309,7 +309,7 @@ func New(o Options, backend Backend) *API {
 		ReadOnly:  o.ReadOnlyConsole, Name: o.ClusterName, InitialNames: o.Founders, Version: build.Version(),
 		Certificate: o.CertificateExpiry, Backups: o.Backups, Follower: o.Follower, Connections: o.Connections, Latency: o.Latency,
 		Machine: o.Machine, Settings: o.Settings, Log: o.RecentLog, JWT: o.JWT != nil,
-		RequestBytesMax: o.RequestBytesMax,
+		RequestBytesMax: o.RequestBytesMax, Metrics: o.Metrics,
 	}, a.gate, a.calls, backend)
 	return a
 }

@@ -839,6 +839,23 @@ paths:
           description: There is no such release.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
+  /releases/edit:
+    post:
+      operationId: releaseEdit
+      tags: [releases]
+      summary: Change one key with a release, without stages
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseEdit'}}}
+      responses:
+        "200":
+          description: The new release.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseResult'}}}
+        "409":
+          description: A rollout is running, or the key has changed.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        default: {$ref: '#/components/responses/Error'}
   /releases/folders:
     get:
       operationId: listReleaseFolders
@@ -848,6 +865,18 @@ paths:
         "200":
           description: Success.
           content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseFolders'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /releases/owner:
+    get:
+      operationId: getReleaseOwner
+      tags: [releases]
+      summary: Find the folder whose releases contain a key
+      parameters:
+        - {name: key, in: query, required: true, schema: {type: string}, description: A key that the caller may write.}
+      responses:
+        "200":
+          description: Success.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseOwner'}}}
         default: {$ref: '#/components/responses/Error'}
   /releases/rollback:
     post:
@@ -1808,6 +1837,13 @@ components:
       properties:
         changes: {type: array, items: {$ref: '#/components/schemas/ReleaseChange'}, description: The first of them.}
         keys: {type: integer, format: int64, description: The number of keys that differ.}
+    ReleaseEdit:
+      type: object
+      properties:
+        key: {type: string, format: byte}
+        message: {type: string}
+        revision: {type: integer, format: int64, description: 'Proceed only if the key was last changed at this revision; 0: if it does not exist.'}
+        value: {type: string, format: byte}
     ReleaseFolders:
       type: object
       required: [folders, complete]
@@ -1816,10 +1852,13 @@ components:
         folders: {type: array, items: {$ref: '#/components/schemas/ReleaseListed'}}
     ReleaseListed:
       type: object
-      required: [folder, abandoned]
+      required: [folder, abandoned, current, failed]
       properties:
         abandoned: {type: boolean, description: The publisher of its newest release has disappeared before it had finished.}
+        current: {type: integer, format: int64, description: 'Its current release; 0: none.'}
+        failed: {type: integer, format: int64, description: The number of machines that report an error for keys of the folder.}
         folder: {type: string}
+        rollout: {type: integer, format: int64, description: The release that is being rolled out.}
     ReleaseMachineState:
       type: object
       required: [machine, target, selected, outcome, release]
@@ -1838,6 +1877,12 @@ components:
         releases: {type: array, items: {$ref: '#/components/schemas/Release'}, description: Newest first.}
         rollout: {allOf: [{$ref: '#/components/schemas/ReleaseProgress'}], description: 'The running rollout, if the caller may read the reports.'}
         unfinished: {type: boolean, description: The folder contains only a part of the current release.}
+    ReleaseOwner:
+      type: object
+      required: [folder, permitted]
+      properties:
+        folder: {type: string, description: The innermost folder with releases; empty if there is none.}
+        permitted: {type: boolean, description: The caller may publish its releases.}
     ReleaseProgress:
       type: object
       required: [release, stages, stage, observing, machines]

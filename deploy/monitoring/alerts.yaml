@@ -134,6 +134,15 @@ groups:
           description: '"kvorum services" names them, and "kvorum services NAME" shows why each instance is out.'
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#services
 
+      - alert: KvorumMachinesFailed
+        expr: min by (job) (kvorum_machines_failed) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: In the cluster {{ $labels.job }}, {{ $value }} machines have failed to apply their configuration
+          description: '"kvorum machines" names them, with their errors.'
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#machines
+
       - alert: KvorumCertificateExpires
         expr: kvorum_certificate_expiry_timestamp_seconds - time() < 21 * 86400
         for: 1h

@@ -93,6 +93,7 @@ tests:
       - {series: 'kvorum_disk_free_bytes{job="kvorum", instance="m1"}', values: "9x3000"}
       - {series: 'kvorum_disk_size_bytes{job="kvorum", instance="m1"}', values: "100x3000"}
       - {series: 'kvorum_services_down{job="kvorum", instance="m1"}', values: "1x3000"}
+      - {series: 'kvorum_machines_failed{job="kvorum", instance="m1"}', values: "1x3000"}
       - {series: 'os_fd_used{job="kvorum", instance="m1"}', values: "81x3000"}
       - {series: 'os_fd_limit{job="kvorum", instance="m1"}', values: "100x3000"}
       - {series: 'kvorum_certificate_expiry_timestamp_seconds{job="kvorum", instance="m1"}', values: "1800000x3000"}
@@ -107,6 +108,7 @@ tests:
           - {labels: '{alertname="KvorumQuotaAlmostUsed"}', value: 1}
           - {labels: '{alertname="KvorumDiskAlmostFull"}', value: 1}
           - {labels: '{alertname="KvorumServiceDown"}', value: 1}
+          - {labels: '{alertname="KvorumMachinesFailed"}', value: 1}
           - {labels: '{alertname="KvorumFilesAlmostUsed"}', value: 1}
           - {labels: '{alertname="KvorumCertificateExpires"}', value: 1}
           - {labels: '{alertname="KvorumNoRecentBackup"}', value: 1}

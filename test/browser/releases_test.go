@@ -1,6 +1,9 @@
 package browser
 
 import (
+	"errors"
+	"io"
+	"net/http"
 	"strings"
 	"sync"
 	"testing"
@@ -71,6 +74,17 @@ func TestReleases_CompareAbortAndRollBack(t *testing.T) {
 	ended := make(chan error, 1)
 	running.Go(func() { ended <- addRelease(t, c, "banner", "Try a banner", stages...) })
 	p.sees("observing 2 of 3 machines")
+	p.address("#/overview")
+	p.sees("Rolling out release 4")
+	p.address("#/keys/shop/limit")
+	p.edit("emergency")
+	p.fill("Message", "During the rollout")
+	p.click("Save")
+	p.click("Continue without a release")
+	p.sees("is not recorded as a release")
+	p.click("Back")
+	p.click("Cancel")
+	p.address("#/releases/shop/")
 	p.click("Abort")
 	p.click("Abort rollout")
 	if err := <-ended; err == nil || !strings.Contains(err.Error(), "aborted") {
@@ -85,4 +99,62 @@ func TestReleases_CompareAbortAndRollBack(t *testing.T) {
 	if err != nil || len(r.Kvs) != 1 || string(r.Kvs[0].Value) != "value of colour" {
 		t.Errorf("after the rollback: %v, %v", r, err)
 	}
+}
+
+// edit types a value for the key of the page, and asks for the review.
+func (p *page) edit(value string) {
+	p.t.Helper()
+	p.click("Edit")
+	p.fill("Value", value)
+	p.click("Review")
+}
+
+func TestReleases_SaveRecordsOneOrWarns(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	c := cluster.Client()
+	mustRelease(t, c, "colour", "Choose a colour")
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() {
+		_ = shopOf(c).Follow(t.Context(), release.Machine{Name: "web1"}, release.Handler{Apply: func(content release.Content) error {
+			if string(content.Keys["colour"]) == "mauve" {
+				return errors.New("unknown colour")
+			}
+			return nil
+		}})
+	})
+
+	p := open(t, cluster.Endpoints()[0], "#/keys/shop/colour")
+	p.edit("mauve")
+	p.sees("Save records a release of")
+	p.fill("Message", "Try <b>mauve</b>")
+	p.click("Save")
+	p.sees("Saved as release 2")
+	p.address("#/overview")
+	p.sees("1 machine has failed")
+	p.address("#/releases/shop/")
+	p.sees("Try <b>mauve</b>")
+	p.sees("1 machine has failed to apply this folder")
+	r, err := http.Get(cluster.Endpoints()[0] + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Body.Close()
+	if metrics, _ := io.ReadAll(r.Body); !strings.Contains(string(metrics), "\nkvorum_machines_failed 1\n") {
+		t.Error("the metrics do not count the failed machine")
+	}
+
+	if err := errors.Join(
+		second(c.RoleAdd(t.Context(), "writer")),
+		second(c.RoleGrantPermission(t.Context(), "writer", "/shop/", "/shop0", clientv3.PermissionType(clientv3.PermReadWrite))),
+	); err != nil {
+		t.Fatal(err)
+	}
+	enableAuth(t, c, "writer")
+	p = open(t, cluster.Endpoints()[0], "#/keys/shop/colour")
+	p.signIn("kim")
+	p.edit("blue")
+	p.sees("is not recorded as a release")
+	p.click("Save")
+	p.sees("Saved")
 }

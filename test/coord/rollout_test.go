@@ -38,13 +38,17 @@ func TestFolderPoll_TakesPartInRollouts(t *testing.T) {
 	ann.expect("POST releases/rollback?prefix=/c/&current=1", 409, "is now 3")
 	ann.expect("POST releases/rollback?prefix=/c/&current=3", 200, `"author":"ann"`)
 	ann.expect("GET folder?prefix=/c/", 200, "blue")
-	ann.expect("GET releases/folders", 200, `{"folder":"/c/","abandoned":false}`)
+	ann.expect("GET releases/folders", 200, `{"folder":"/c/","abandoned":false,"current":4,"failed":1}`) // web1 has not polled again
+	ann.expect("GET releases/owner?key=/c/sub/key", 200, `{"folder":"/c/","permitted":true}`)
+	ann.send("POST releases/edit?prefix=/c/", `{"key":"L2MvY29sb3Vy","revision":1,"message":"stale"}`, 409, "changed concurrently")
+	ann.send("POST releases/edit?prefix=/c/", `{"key":"L2Q=","message":"elsewhere"}`, 400, "below the folder")
 
 	// The record of a rollout whose publisher has disappeared.
 	root.send("PUT kv?key=/kvorum/releases//c/.release/log/0000000005", `{"number":5,"status":"running"}`, 200, "")
 	ann.expect("GET findings", 200, "release-interrupted")
 	stranger := root.as("m\x1b[2Jon")
 	stranger.expect("GET releases/folders", 200, `"folders":\[\]`)
+	stranger.expect("GET releases/owner?key=/c/colour", 403, "")
 	for _, request := range []string{"GET releases", "GET releases/diff", "POST releases/rollback", "POST releases/abort"} {
 		stranger.expect(request+"?prefix=/c/", 403, "--releases")
 	}

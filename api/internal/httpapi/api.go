@@ -19,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/services"
 	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/latency"
+	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -69,6 +70,7 @@ type Options struct {
 	Log          func() []json.RawMessage   // the most recent log lines
 	Connections  func() int64               // number of client connections
 	Latency      *latency.Recorder          // nil: nothing is known of slow writes
+	Metrics      *metric.Registry
 
 	RequestBytesMax int // maximum size of one proposal
 }

@@ -21,6 +21,8 @@ func newMonitor(m *member) *monitor {
 	m.backend.Describe(mon.describe)
 	m.backend.Handle(callSlow, mon.handleSlow)
 	m.backend.Handle(callUsage, mon.handleUsage)
+	m.options.Metrics.GaugeFunc("kvorum_machines_failed", "Machines that report an error for their configuration.",
+		(&failedMachines{view: m.backend.View}).value)
 	return mon
 }
 

@@ -3,11 +3,13 @@ package httpapi
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/state"
 )
@@ -44,10 +46,58 @@ func (r *reader) releaseFolders() (_ *release.Folders, err error) {
 			rest.Key = slices.Concat(first.Key, []byte{0})
 			if folder, prefix, ok := release.FolderOf(string(first.Key)); ok {
 				rest.Key = []byte(coord.PrefixEnd(prefix))
-				list.Folders = append(list.Folders, release.Listed{Folder: folder, Abandoned: release.Abandoned(folder, last)})
+				list.Folders = append(list.Folders, release.Summarize(folder, last))
 			}
 		}
 	}
 	list.Complete = true
 	return list, err
+}
+
+// listFolders adds the failed machines to releaseFolders.
+func (s releases) listFolders(r *request) (*release.Folders, error) {
+	return read(s.api.member, r, func(r *reader) (*release.Folders, error) {
+		list, err := r.releaseFolders()
+		if err != nil || len(list.Folders) == 0 {
+			return list, err
+		}
+		reports, err := r.reports()
+		if err != nil {
+			return nil, err
+		}
+		failed := failedReports(*reports)
+		for i, f := range list.Folders {
+			overlaps := func(prefix string) bool {
+				return strings.HasPrefix(prefix, f.Folder) || strings.HasPrefix(f.Folder, prefix)
+			}
+			list.Folders[i].Failed = countMachines(failed, func(r machines.Report) bool { return slices.ContainsFunc(r.Prefixes, overlaps) })
+		}
+		return list, nil
+	})
+}
+
+// owner tells a user who may write a key whether that bypasses releases, even without a grant on them.
+func (s releases) owner(r *request) (*release.Owner, error) {
+	key := r.Params.Get("key")
+	if key == "" {
+		return nil, coord.Invalid("key", "is required")
+	}
+	return state.Newest(s.api.backend.View(), func(v *state.View) (*release.Owner, error) {
+		access, err := s.api.gate.Auth.Access(r.ctx, v)
+		if err == nil {
+			err = access.Write([]byte(key), nil)
+		}
+		if err != nil {
+			return nil, err
+		}
+		folder := release.OwnerOf(key, func(prefix string) bool {
+			found, failure := v.Range(&pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(coord.PrefixEnd(prefix)), CountOnly: true})
+			err = cmp.Or(err, failure)
+			return found.Count > 0
+		})
+		mayChange := func(prefix string) bool {
+			return access.ReadWrite([]byte(prefix), []byte(coord.PrefixEnd(prefix))) == nil
+		}
+		return &release.Owner{Folder: folder, Permitted: folder != "" && mayChange(folder) && mayChange(release.Root+folder)}, err
+	})
 }

@@ -37,8 +37,23 @@ func (a *API) releaseRoutes() []route {
 	return []route{
 		{
 			Route:   coord.Route{Pattern: "GET /api/v1/releases/folders", Name: "listReleaseFolders", Summary: "List the folders with releases"},
-			handler: handle(func(r *request) (*release.Folders, error) { return read(a.member, r, (*reader).releaseFolders) }),
-			right:   anyUser,
+			handler: handle(s.listFolders), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/releases/owner", Name: "getReleaseOwner", Summary: "Find the folder whose releases contain a key",
+				Parameters: []coord.Parameter{coord.Text("key", "A key that the caller may write.").Required()},
+			},
+			handler: handle(s.owner), right: anyUser, subject: aboutKey,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/releases/edit", Name: "releaseEdit", Summary: "Change one key with a release, without stages",
+				Parameters: []coord.Parameter{folder}, Needs: needs(grant.ReadWrite),
+				Body:     &coord.Body{Type: release.Edit{}, BytesMax: bodyBytesMax, TooLarge: errBodyTooLarge},
+				Statuses: map[int]string{200: "The new release.", 409: "A rollout is running, or the key has changed."},
+			},
+			handler: withFolder(s, s.edit), right: anyUser,
 		},
 		{
 			Route: coord.Route{
@@ -168,6 +183,23 @@ func (s releases) rollBack(r *request, f release.Folder) (none release.Result, e
 		return none, err
 	}
 	f.Store = r.Store // The plan has shown that the folder fits, and the limit must not interrupt the write.
+	return f.Publish(r.Context(), p)
+}
+
+func (s releases) edit(r *request, f release.Folder) (none release.Result, err error) {
+	var e release.Edit
+	user, errUser := s.user(r)
+	if err := cmp.Or(r.Decode(&e), errUser, release.CheckFolder(f.Prefix)); err != nil {
+		return none, err
+	}
+	p, err := f.PlanEdit(r.Context(), e)
+	if err == nil {
+		_, err = f.Diff(r.Context(), 0, release.Live) // shows that the folder fits into the limit
+	}
+	if err != nil {
+		return none, err
+	}
+	p.Author, f.Store = user, r.Store // the limit must not interrupt the write
 	return f.Publish(r.Context(), p)
 }
 

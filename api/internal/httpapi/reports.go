@@ -2,6 +2,8 @@ package httpapi
 
 import (
 	"slices"
+	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -45,6 +47,49 @@ func (r *reader) reports() (*[]machines.Report, error) {
 	}
 	all := machines.Decode(kvs)
 	return &all, nil
+}
+
+func failedReports(all []machines.Report) []machines.Report {
+	return slices.DeleteFunc(all, func(r machines.Report) bool { return r.Error == "" })
+}
+
+// countMachines counts the machines that have a report which matches. A machine may have several.
+func countMachines(reports []machines.Report, matches func(machines.Report) bool) int {
+	names := map[string]bool{}
+	for _, r := range reports {
+		if matches(r) {
+			names[r.Machine] = true
+		}
+	}
+	return len(names)
+}
+
+// failedMachines counts the machines that report an error, for the metrics.
+type failedMachines struct {
+	view func() *state.View
+
+	mu      sync.Mutex
+	count   int
+	counted time.Time
+}
+
+// failedMachinesAge limits how often scrapes read all reports.
+const failedMachinesAge = 5 * time.Second
+
+// value returns the last count if the reports cannot be read.
+func (f *failedMachines) value() float64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if time.Since(f.counted) > failedMachinesAge {
+		reports, err := state.Newest(f.view(), func(v *state.View) (*[]machines.Report, error) {
+			return (&reader{view: v, spans: []state.Span{{End: []byte{0}}}}).reports()
+		})
+		if err == nil {
+			f.count = countMachines(failedReports(*reports), func(machines.Report) bool { return true })
+		}
+		f.counted = time.Now()
+	}
+	return float64(f.count)
 }
 
 func mayReadPrefixes(access state.Access, prefixes []string) bool {

@@ -10,6 +10,7 @@ import { go, isFolder, link, parentOf } from '../route.js';
 import { explain, mayWrite, useResult } from '../server.js';
 import { Progress, useTask } from '../task.jsx';
 import { isBinary } from '../value.js';
+import { OutsideRelease, useOwner } from './released.jsx';
 import { Review, skippedByUndo } from './review.jsx';
 
 let unsaved = ''; // the value of a key that was not created: it is there again the next time
@@ -25,6 +26,7 @@ export function NewKey({ folder, close }) {
   const [warned, setWarned] = useState(null); // {key, value, problem} of the last syntax error
   const syntax = warned?.key === key && warned.value === value && warned.problem;
   const allowed = mayWrite(key);
+  const owner = useOwner(key);
   const choose = async e => {
     const [file] = e.target.files;
     if (file) setValue((unsaved = fromBytes(new Uint8Array(await file.arrayBuffer()))));
@@ -96,6 +98,7 @@ export function NewKey({ folder, close }) {
           <input type="file" onChange={choose} />
         </label>
         <Command command={kvorum(`put ${quote(key || 'KEY')} ${quote(byteLength(value) < 200 ? value : '…')}`)} />
+        <OutsideRelease owner={owner} />
         {syntax && (
           <p class="warn-text" role="alert">
             Syntax error: <Text text={syntax} />.
@@ -143,6 +146,7 @@ export function Delete({ path, keys, close }) {
   const many = total > TYPED;
   const one = keys?.length === 1;
   const name = one ? keys[0] : path;
+  const owner = useOwner(name);
   const run = async () => {
     setError('');
     try {
@@ -184,6 +188,7 @@ export function Delete({ path, keys, close }) {
       {!keys && path !== INTERNAL && INTERNAL.startsWith(path) && (
         <p class="warn-text">This includes the hidden keys of services, locks and queues below {INTERNAL}.</p>
       )}
+      <OutsideRelease owner={owner} />
       {many && (
         <label>
           To confirm, type the number of keys: {total}

@@ -10,6 +10,7 @@ import { Fragment, h, useEffect, useState } from '../preact.js';
 import { go, link } from '../route.js';
 import { explain } from '../server.js';
 import { editable } from '../value.js';
+import { OutsideRelease, releaseEdit, ReleaseMessage, useOwner } from './released.jsx';
 
 // What was typed, by key: it stays while other pages are open.
 const drafts = new Map();
@@ -31,6 +32,12 @@ export function Edit({ name, entry, reload }) {
   const [error, setError] = useState('');
   const [busy, setBusy] = useState(false);
   const [syntax, setSyntax] = useState(null); // the first syntax error in the reviewed value
+  const [message, setMessage] = useState('');
+  const [bypass, setBypass] = useState(false); // a release was rejected, and the user saves without one
+  const folder = useOwner(name);
+  const owner = base?.lease ? null : folder; // releases contain no keys with a lease
+  const releases = owner?.permitted && !bypass;
+  const ready = owner !== undefined && (!releases || message.trim() !== '');
   const value = editor?.store(text);
   const untouched = text === editor?.text;
   const same = value === (base?.value ?? null);
@@ -46,10 +53,29 @@ export function Edit({ name, entry, reload }) {
   };
   const stale = (entry?.revision ?? 0) !== (base?.revision ?? 0) && !isOwnChange(name, entry);
 
+  const release = async () => {
+    try {
+      const added = await releaseEdit({
+        folder: owner.folder,
+        key: name,
+        value,
+        revision: base?.revision ?? 0,
+        message,
+      });
+      notify(`Saved as release ${added}`);
+      leave();
+    } catch (failure) {
+      setError(failure.uncertain ? `${failure.message} The release may have been recorded.` : explain(failure));
+    }
+    await reload();
+    setBusy(false);
+  };
   const save = async () => {
-    if (busy || same) return;
+    if (busy || same || !ready) return;
+    if (releases && stale) return setStep('conflict');
     setBusy(true);
     setError('');
+    if (releases) return release();
     try {
       const result = await write(name, value, base?.revision ?? 0);
       if (!result.done) {
@@ -148,9 +174,9 @@ export function Edit({ name, entry, reload }) {
               key="save"
               type="button"
               class="first"
-              disabled={busy || same}
+              disabled={busy || same || !ready}
               onClick={e => e.detail < 2 && save() /* not the second half of a double click on Review */}
-              ref={focusOnce}
+              ref={ready && !releases ? focusOnce : undefined}
             >
               {busy ? 'Saving …' : 'Save'}
             </button>
@@ -159,9 +185,26 @@ export function Edit({ name, entry, reload }) {
       </header>
       {error && (
         <p class="error banner" role="alert">
-          {error}
+          {error}{' '}
+          {releases && !stale && (
+            <button
+              type="button"
+              onClick={() => {
+                setBypass(true);
+                setError('');
+              }}
+            >
+              Continue without a release
+            </button>
+          )}
         </p>
       )}
+      {step === 'review' &&
+        (releases ? (
+          <ReleaseMessage {...{ owner, message, setMessage }} />
+        ) : (
+          <OutsideRelease owner={owner} style="banner warn" />
+        ))}
       {step === 'review' && syntax && (
         <p class="banner warn" role="alert">
           Syntax error: <Text text={syntax} />. You can still save the value.

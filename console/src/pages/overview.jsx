@@ -8,6 +8,7 @@ import { Fragment, h, useEffect, useRef, useState } from '../preact.js';
 import { link } from '../route.js';
 import { api, events, isAdmin, now, useChanges, useResult } from '../server.js';
 import { summary } from '../value.js';
+import { ReleaseSummary } from './released.jsx';
 
 const FINDINGS_MS = 5000;
 
@@ -27,6 +28,7 @@ export function Overview({ cluster }) {
         {error && <p class="notice warn">Services, queues and quotas could not be checked. {error.message}</p>}
         {cluster.keys === 0 && <FirstSteps />}
         <Traffic changes={changes} />
+        <ReleaseSummary />
         {changes.length > 0 && <RareChanges changes={changes} />}
         <Findings list={suggestions} label="Suggestions" />
       </div>

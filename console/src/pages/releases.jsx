@@ -9,6 +9,7 @@ import { Fragment, h, useState } from '../preact.js';
 import { link } from '../route.js';
 import { api, mayWrite, useResult } from '../server.js';
 import { Title, Unavailable } from '../title.jsx';
+import { FolderTable, useFolders } from './released.jsx';
 import { Row as ChangeRow } from './review.jsx';
 import { Rollout } from './rollout.jsx';
 
@@ -34,35 +35,14 @@ const DRIFT_MS = 15000;
 export const Releases = ({ route: { key } }) => (key ? <OfFolder key={key} folder={key} /> : <Folders />);
 
 function Folders() {
-  const { value, error } = useCurrent(() => api('releases/folders'));
+  const { value, error } = useFolders();
   if (!value) return <Unavailable name="Releases" subject="releases" error={error} />;
   if (!value.folders.length) return <None text="There are no releases that you may view." folder="/config/" />;
   return (
     <>
       <Title name="Releases" text="A release is a numbered version of a folder. It outlasts compactions." />
       {error && <Failure error={error} />}
-      <div class="scroll" tabindex={0} role="region" aria-label="Folders">
-        <table class="stack">
-          <thead>
-            <tr>
-              <th>Folder</th>
-              <th class="wide">Problem</th>
-            </tr>
-          </thead>
-          <tbody>
-            {value.folders.map(({ folder, abandoned }) => (
-              <tr key={folder}>
-                <td class="mono">
-                  <a href={link('releases', folder)}>
-                    <Text text={folder} />
-                  </a>
-                </td>
-                <td class="wide">{abandoned && <Level level="bad">The newest release was interrupted</Level>}</td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
-      </div>
+      <FolderTable folders={value.folders} />
       {!value.complete && <p class="faint">Only the first {count(value.folders.length, 'folder')} are shown.</p>}
     </>
   );
@@ -82,6 +62,7 @@ const None = ({ text, folder }) => (
 /** @param {{ key?: string, folder: string }} props */
 function OfFolder({ folder }) {
   const { value, error, reload } = useCurrent(() => api('releases', { prefix: folder }));
+  const failed = useFolders().value?.folders.find(f => f.folder === folder)?.failed;
   const [dialog, setDialog] = useState(null);
   if (!value) return <Unavailable name="Releases" subject="the releases of this folder" error={error} />;
   /** @type {{ releases: Release[], current: number }} */
@@ -109,6 +90,12 @@ function OfFolder({ folder }) {
         }
       />
       {error && <Failure error={error} />}
+      {failed > 0 && (
+        <p class="notice warn" role="status">
+          {count(failed, 'machine has', 'machines have')} failed to apply this folder.{' '}
+          <a href="#/machines">Show the machines</a>
+        </p>
+      )}
       {value.unfinished && (
         <p class="notice warn" role="status">
           The folder contains only a part of release {current}. If nobody is publishing it, restore it or an earlier

@@ -10,6 +10,24 @@ type Folders struct {
 type Listed struct {
 	Folder    string `json:"folder"`
 	Abandoned bool   `json:"abandoned" doc:"The publisher of its newest release has disappeared before it had finished."`
+
+	Current int64 `json:"current" doc:"Its current release; 0: none."`
+	Rollout int64 `json:"rollout,omitempty" doc:"The release that is being rolled out."`
+	Failed  int   `json:"failed" doc:"The number of machines that report an error for keys of the folder."`
+}
+
+// Owner is the response that says whose releases contain a key.
+type Owner struct {
+	Folder    string `json:"folder" doc:"The innermost folder with releases; empty if there is none."`
+	Permitted bool   `json:"permitted" doc:"The caller may publish its releases."`
+}
+
+// Edit is the request to change one key with a release.
+type Edit struct {
+	Key      []byte `json:"key"`
+	Value    []byte `json:"value"`
+	Revision int64  `json:"revision" doc:"Proceed only if the key was last changed at this revision; 0: if it does not exist."`
+	Message  string `json:"message"`
 }
 
 // Overview is the response that describes the releases of one folder.

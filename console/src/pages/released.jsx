@@ -1,0 +1,138 @@
+// What the pages of keys and the overview show about folders with releases.
+
+import { toBase64 } from '../bytes.js';
+import { useCurrent } from '../current.js';
+import { count } from '../format.js';
+import { Level, Text } from '../parts.jsx';
+import { h } from '../preact.js';
+import { link } from '../route.js';
+import { api, useResult } from '../server.js';
+
+/** @typedef {{ folder: string, permitted: boolean }} Owner */
+/** @typedef {{ folder: string, abandoned: boolean, current: number, rollout?: number, failed: number }} Listed */
+
+/**
+ * The folder whose releases contain a key: undefined while it is loading, and null if there is none.
+ * @param {string} key
+ * @returns {Owner | null | undefined}
+ */
+export function useOwner(key) {
+  const { value, error } = useResult(() => api('releases/owner', { key }), [key]);
+  if (error) return null; // the write will report the cause
+  return value && (value.folder ? value : null);
+}
+
+/**
+ * Changes a key with a release, provided that it still has the revision that was read. Returns the release's number.
+ * @param {{ folder: string, key: string, value: string, revision: number, message: string }} edit
+ * @returns {Promise<number>}
+ */
+export async function releaseEdit({ folder, key, value, revision, message }) {
+  const body = { key: toBase64(key), value: toBase64(value), revision, message };
+  return (await api('releases/edit', { prefix: folder }, { body })).release.number;
+}
+
+/** @param {{ folder: string }} props */
+const FolderLink = ({ folder }) => (
+  <a class="mono" href={link('releases', folder)}>
+    <Text text={folder} />
+  </a>
+);
+
+/** @param {{ owner?: Owner | null, style?: string }} props */
+export const OutsideRelease = ({ owner, style = 'warn-text' }) =>
+  owner ? (
+    <p class={style} role="status">
+      The folder <FolderLink folder={owner.folder} /> has releases. This change reaches all machines at once, and is not
+      recorded as a release.
+    </p>
+  ) : null;
+
+/** @param {{ owner: Owner, message: string, setMessage: (message: string) => void }} props */
+export const ReleaseMessage = ({ owner, message, setMessage }) => (
+  <div class="release-message">
+    <label>
+      Message
+      <input
+        value={message}
+        onInput={e => setMessage(e.target.value)}
+        placeholder="Why do you change this?"
+        maxlength={1000}
+        autocomplete="off"
+        ref={focusIfEmpty}
+      />
+    </label>
+    <small>
+      Save records a release of <FolderLink folder={owner.folder} />, which reaches all machines at once.
+    </small>
+  </div>
+);
+
+/** @param {HTMLInputElement | null} input */
+function focusIfEmpty(input) {
+  if (input && !input.value) input.focus();
+}
+
+/** @param {{ listed: Listed }} props */
+export const FolderState = ({ listed: { abandoned, rollout, failed } }) => (
+  <span class="states">
+    {rollout && <Level level="soon">Rolling out release {rollout}</Level>}
+    {abandoned && <Level level="bad">The newest release was interrupted</Level>}
+    {failed > 0 && (
+      <a href="#/machines">
+        <Level level="bad">{count(failed, 'machine has', 'machines have')} failed</Level>
+      </a>
+    )}
+  </span>
+);
+
+/** @param {{ folders: Listed[] }} props */
+export const FolderTable = ({ folders }) => (
+  <div class="scroll" tabindex={0} role="region" aria-label="Folders">
+    <table class="stack">
+      <thead>
+        <tr>
+          <th>Folder</th>
+          <th>Current release</th>
+          <th class="wide">State</th>
+        </tr>
+      </thead>
+      <tbody>
+        {folders.map(listed => (
+          <tr key={listed.folder}>
+            <td>
+              <FolderLink folder={listed.folder} />
+            </td>
+            <td data-label="Current release">{listed.current || '–'}</td>
+            <td class="wide">
+              <FolderState listed={listed} />
+            </td>
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  </div>
+);
+
+const OVERVIEW_ROWS = 5;
+
+/** The list of folders reads the reports of all machines. */
+const FOLDERS_MS = 5000;
+
+export const useFolders = () => useCurrent(() => api('releases/folders'), [], FOLDERS_MS);
+
+/** The first folders with releases, beginning with those that need attention. */
+export function ReleaseSummary() {
+  /** @type {Listed[]} */
+  const folders = useFolders().value?.folders ?? [];
+  if (!folders.length) return null;
+  /** @param {Listed} f */
+  const urgency = f => Number(f.failed > 0 || f.abandoned) + Number(!!f.rollout);
+  return (
+    <section class="release-summary">
+      <h2>Releases</h2>
+      <FolderTable folders={folders.toSorted((a, b) => urgency(b) - urgency(a)).slice(0, OVERVIEW_ROWS)} />
+      {folders.length > OVERVIEW_ROWS && <a href="#/releases">Show all folders</a>}
+    </section>
+  );
+}

@@ -1,0 +1,62 @@
+package release
+
+import (
+	"context"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
+)
+
+// Summarize describes a folder, except for its machines. last returns the last key with a prefix, or nil.
+func Summarize(folder string, last func(prefix string) *mvccpb.KeyValue) Listed {
+	var s state
+	for _, name := range []string{headKey, rolloutKey} {
+		if pair := last(Folder{Prefix: folder}.key(name)); pair != nil {
+			_ = s.apply(&mvccpb.Event{Kv: pair}) // the folder's own page reports a damaged key
+		}
+	}
+	l := Listed{Folder: folder, Abandoned: Abandoned(folder, last), Current: s.Current}
+	if s.rollout != nil {
+		l.Rollout = s.rollout.Release
+	}
+	return l
+}
+
+// OwnerOf returns the innermost folder with releases that contains a key, or "". exists reports whether any key has a prefix.
+func OwnerOf(key string, exists func(prefix string) bool) (owner string) {
+	folder := ""
+	for name := range strings.SplitAfterSeq(key, "/") {
+		if folder += name; !strings.HasSuffix(name, "/") || !exists(Root+folder) {
+			break
+		}
+		if exists(Folder{Prefix: folder}.key(logKeys)) {
+			owner = folder
+		}
+	}
+	return owner
+}
+
+// PlanEdit returns the proposal that changes one key of the folder.
+func (f Folder) PlanEdit(ctx context.Context, e Edit) (Proposal, error) {
+	key := string(e.Key)
+	if !strings.HasPrefix(key, f.Prefix) || key == f.Prefix {
+		return Proposal{}, coord.Invalid("key", "must be below the folder %.200q", f.Prefix)
+	}
+	read, revision, err := kv.Read(ctx, f.Store, kv.Get(key))
+	if err != nil {
+		return Proposal{}, err
+	}
+	stored := kv.First(read[0])
+	switch {
+	case stored.GetModRevision() != e.Revision:
+		return Proposal{}, conflictf("the key %.200q was changed concurrently", key)
+	case stored.GetLease() != 0:
+		return Proposal{}, conflictf("the key %.200q has a lease, so releases do not contain it", key)
+	}
+	change := plan.Change{Key: key, Value: e.Value, Before: stored.GetValue(), Revision: e.Revision}
+	return Proposal{Changes: []plan.Change{change}, Revision: revision, Message: e.Message}, nil
+}
