@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -271,6 +272,7 @@ Instead of the ID, kvorum also accepts the name of the member.`,
 				return err
 			}
 			var failure error // the first error at an endpoint that may be the leader
+			waitEnd := time.Now().Add(a.CommandTimeout) // endpoints that refuse connections share one wait
 			for _, endpoint := range cfg.Endpoints {
 				one := a.Only(cfg, endpoint)
 				found := false
@@ -289,7 +291,7 @@ Instead of the ID, kvorum also accepts the name of the member.`,
 						return err
 					}
 					return a.Print(cmd, moveLeaderOutput((*pb.MoveLeaderResponse)(r), status.Leader, to))
-				}, cli.Needs(rights.Maintain), cli.To(one))
+				}, cli.Needs(rights.Maintain), cli.To(one), cli.StartupWait(time.Until(waitEnd)))
 				rejected := err != nil && !cli.NoResponse(err)
 				if found || rejected {
 					return err
