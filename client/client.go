@@ -6,7 +6,8 @@
 //   - locks and elections: [Client.Lock] and [Client.Campaign]
 //   - queues: [Client.Enqueue] and [Client.Work]
 //
-// Give the client the endpoints of all members. If one is killed, frozen or cut off, requests and watches move to another.
+// Give the client the endpoints of all members, or a name or balancer that leads to them. If a member is killed, frozen or
+// cut off, requests and watches move to another.
 // While the cluster has no quorum, a call may wait until its context ends.
 //
 // Problems that no call can return, such as a failed heartbeat, are logged to [slog.Default].
@@ -19,6 +20,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
@@ -50,13 +52,17 @@ type Client struct {
 var ErrClosed = errors.New("kvorum: the client is closed")
 
 // New returns a client. It does not wait for a member, so a program can start during an outage; the first request reports
-// a wrong password. Config.AutoSyncInterval is not supported. The caller must call Close.
+// a wrong password. Config.DialKeepAliveTime defaults to 10 s, and a negative value disables pings.
+// Config.AutoSyncInterval is not supported. The caller must call Close.
 func New(cfg Config) (*Client, error) {
 	if cfg.AutoSyncInterval != 0 {
 		return nil, errors.New("kvorum: AutoSyncInterval is not supported: list all members in Endpoints, or use a proxy")
 	}
 	if cfg.Logger == nil && cfg.LogConfig == nil {
 		cfg.Logger = zap.NewNop()
+	}
+	if cfg.DialKeepAliveTime == 0 { // calls that cannot move, such as a snapshot, end only with their connection
+		cfg.DialKeepAliveTime, cfg.DialKeepAliveTimeout = 10*time.Second, cmp.Or(cfg.DialKeepAliveTimeout, 6*time.Second)
 	}
 	conn, err := cluster.Open(cfg)
 	if err != nil {

@@ -48,8 +48,6 @@ func configFromEnv() (cfg Config, err error) {
 	if cfg.TLS, err = pemfile.Client(nil, variable("CERT"), variable("KEY"), variable("CACERT"), warn); err != nil {
 		return cfg, fmt.Errorf("check KVORUM_CACERT, KVORUM_CERT and KVORUM_KEY: %w", err)
 	}
-	// With a single endpoint, only pings detect a dead connection.
-	cfg.DialKeepAliveTime, cfg.DialKeepAliveTimeout = 10*time.Second, 6*time.Second
 	if cfg.DialTimeout, err = duration("DIAL_TIMEOUT", cluster.DefaultDialTimeout); err != nil {
 		return cfg, err
 	}

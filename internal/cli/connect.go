@@ -102,6 +102,9 @@ func (a *App) open(ctx context.Context, cfg clientv3.Config, o options) (_ *Sess
 	if cfg.Password == "" && !o.lazy {
 		cfg.Username = "" // as with etcdctl
 	}
+	if cfg.DialKeepAliveTime == 0 {
+		cfg.DialKeepAliveTime = -1 // --keepalive-time=0 disables pings
+	}
 	cfg.DialOptions = append(slices.Clip(cfg.DialOptions), cluster.WithTimeout(a.CommandTimeout))
 	if s.Public, err = client.New(cfg); err != nil {
 		return nil, err

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"strings"
 	"syscall"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 )
 
@@ -91,7 +91,7 @@ func allRefuse(ctx context.Context, endpoints []string) bool {
 	defer cancel()
 	for _, endpoint := range endpoints {
 		network, address, _ := cluster.Target(endpoint)
-		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		conn, err := resolve.NewDialer(ctx).Dial(ctx, resolve.Proxied, network, address, 0)
 		if err == nil {
 			conn.Close()
 		}

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 )
 
@@ -48,7 +49,7 @@ func ReadHealth(ctx context.Context, endpoint string, config *tls.Config, serial
 		return h, err
 	}
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, address)
+		return resolve.NewDialer(ctx).Dial(ctx, resolve.DirectFirst, network, address, 0)
 	}
 	transport := &http.Transport{DialContext: dial, TLSClientConfig: config, DisableKeepAlives: true}
 	response, err := transport.RoundTrip(request)

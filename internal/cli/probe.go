@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 )
 
@@ -28,8 +29,12 @@ const TryAnother = " Use --endpoints to connect to another one."
 // each step.
 func Probe(ctx context.Context, endpoint string, config *tls.Config, timeout time.Duration) (hint string, open bool) {
 	network, address, secure := cluster.Target(endpoint)
-	dialer := net.Dialer{Timeout: timeout}
-	conn, err := dialer.DialContext(ctx, network, address)
+	dialing, cancel := context.WithTimeout(ctx, timeout) // it also limits the lookup
+	defer cancel()
+	conn, err := resolve.NewDialer(ctx).Dial(dialing, resolve.Proxied, network, address, 0)
+	if failure, ok := errors.AsType[*resolve.ProxyError](err); ok {
+		return fmt.Sprintf("Cannot connect to %s: %v. To connect directly, add its host to NO_PROXY.", endpoint, failure), false
+	}
 	if misspelt := (*net.AddrError)(nil); errors.As(err, &misspelt) {
 		return fmt.Sprintf("%s is not a valid endpoint: write HOST:PORT, http://HOST:PORT or https://HOST:PORT.", endpoint), false
 	}

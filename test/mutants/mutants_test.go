@@ -143,10 +143,10 @@ var mutants = []mutant{
 	{
 		name: "R8: a write without an ID is repeated",
 		like: "etcd executes it twice",
-		file: "internal/connect/failover/write.go",
+		file: "internal/connect/failover/decide.go",
 		edits: []string{
-			`if !first.recorded || !isUncertain(err) {`,
-			`if !isUncertain(err) {`,
+			`case f.recorded && f.ending != rejected:`,
+			`case !f.repeatable && f.ending != rejected:`,
 		},
 		foundBy: []suite{{"internal/connect/failover", "^TestWrite_"}},
 	},

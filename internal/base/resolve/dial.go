@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
-	"net/netip"
 	"time"
 )
 
@@ -19,25 +18,14 @@ func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 
 // DialTimeout is Dial with a timeout for each address of the host, which starts after the lookup. 0 means none.
 func DialTimeout(ctx context.Context, network, address string, timeout time.Duration) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: timeout}
-	host, port, _ := net.SplitHostPort(address) // the dialer reports a malformed address
-	anyFamily := network == "tcp" || network == "udp"
-	if _, err := netip.ParseAddr(host); err == nil || host == "" || !anyFamily {
-		return dialer.DialContext(ctx, network, address)
-	}
-	ips, err := Addresses(ctx, host)
-	if err != nil {
-		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
-	}
-	return dialAny(ctx, ips, func(ctx context.Context, ip net.IPAddr) (net.Conn, error) {
-		return dialer.DialContext(ctx, network, net.JoinHostPort(ip.String(), port))
-	})
+	return new(Dialer).dialHost(ctx, network, address, timeout)
 }
 
-// dialAny returns the first connection to one of the addresses, or else the first error.
-func dialAny(
-	ctx context.Context, ips []net.IPAddr, dial func(context.Context, net.IPAddr) (net.Conn, error),
-) (conn net.Conn, err error) {
+// An attempt connects to one address, or by one route.
+type attempt func(context.Context) (net.Conn, error)
+
+// dialAny returns the first connection of one of the attempts, or else the first error.
+func dialAny(ctx context.Context, attempts []attempt) (conn net.Conn, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {
@@ -45,13 +33,13 @@ func dialAny(
 		err  error
 	}
 	results := make(chan result)
-	for pending := 0; pending > 0 || len(ips) > 0; {
+	for pending := 0; pending > 0 || len(attempts) > 0; {
 		var next <-chan time.Time
-		if len(ips) > 0 {
-			ip := ips[0]
-			ips, pending, next = ips[1:], pending+1, time.After(nextAddressDelay)
+		if len(attempts) > 0 {
+			dial := attempts[0]
+			attempts, pending, next = attempts[1:], pending+1, time.After(nextAddressDelay)
 			go func() {
-				conn, err := dial(ctx, ip)
+				conn, err := dial(ctx)
 				results <- result{conn, err}
 			}()
 		}
@@ -65,7 +53,7 @@ func dialAny(
 			case conn != nil:
 				r.conn.Close()
 			default:
-				conn, ips = r.conn, nil
+				conn, attempts = r.conn, nil
 				cancel()
 			}
 		}

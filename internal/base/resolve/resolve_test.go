@@ -54,20 +54,16 @@ func TestLookups_OutliveShortAttempts(t *testing.T) {
 func TestDialAny_SkipsSilentAndRefusingAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		working, _ := net.Pipe()
-		dial := func(ctx context.Context, ip net.IPAddr) (net.Conn, error) {
-			switch ip.Zone {
-			case "working":
-				return working, nil
-			case "silent":
-				<-ctx.Done()
-			}
+		silent := func(ctx context.Context) (net.Conn, error) {
+			<-ctx.Done()
 			return nil, net.ErrClosed
 		}
-		ips, began := []net.IPAddr{{Zone: "silent"}, {Zone: "refusing"}, {Zone: "working"}}, time.Now()
-		if conn, err := dialAny(t.Context(), ips, dial); conn != working || time.Since(began) != nextAddressDelay {
+		refusing := func(context.Context) (net.Conn, error) { return nil, net.ErrClosed }
+		attempts, began := []attempt{silent, refusing, func(context.Context) (net.Conn, error) { return working, nil }}, time.Now()
+		if conn, err := dialAny(t.Context(), attempts); conn != working || time.Since(began) != nextAddressDelay {
 			t.Errorf("after %v: %v, %v", time.Since(began), conn, err)
 		}
-		if _, err := dialAny(t.Context(), ips[1:2], dial); !errors.Is(err, net.ErrClosed) {
+		if _, err := dialAny(t.Context(), attempts[1:2]); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("got %v", err)
 		}
 	})

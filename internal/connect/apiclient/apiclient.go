@@ -55,17 +55,20 @@ type Client struct {
 
 // New returns a client, which connects with its first request.
 func New(o Options) *Client {
-	if o.Pool == nil {
-		o.Pool = failover.NewPool(failover.Options{}, make([]string, len(o.Endpoints))...)
+	if o.Dialer == nil {
+		o.Dialer = resolve.NewDialer(context.Background())
 	}
-	o.Dialer = cmp.Or(o.Dialer, new(resolve.Dialer))
+	if o.Pool == nil {
+		o.Pool = failover.NewPool(failover.Options{Dialer: o.Dialer}, make([]string, len(o.Endpoints))...)
+	}
 	c := &Client{options: o}
 	for _, e := range o.Endpoints {
 		c.transports = append(c.transports, &http.Transport{
 			TLSClientConfig:     o.TLS,
 			MaxIdleConnsPerHost: 64,
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				return o.Dialer.Dial(ctx, e.Network, e.Address, o.DialTimeout)
+				// A machine may have HTTPS_PROXY for other programs, with a proxy that cannot reach the cluster.
+				return o.Dialer.Dial(ctx, resolve.DirectFirst, e.Network, e.Address, o.DialTimeout)
 			},
 		})
 	}
@@ -292,7 +295,8 @@ func (c *Client) sendTo(ctx context.Context, i int, q Request) (Response, error)
 		request.Header = q.Header
 	}
 	sent := time.Now()
-	response, err := (&http.Client{Transport: c.transports[i]}).Do(request)
+	pool := c.options.Pool
+	response, err := (&http.Client{Transport: pool.Transport(pool.Endpoints()[i], c.transports[i])}).Do(request)
 	if err != nil {
 		return Response{}, err
 	}

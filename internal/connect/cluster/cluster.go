@@ -36,8 +36,9 @@ type Conn struct {
 	API     *apiclient.Client // requires a server that serves /api/v1, unlike Client and Store
 	Timeout time.Duration     // for one request
 
-	pool  *failover.Pool
-	login *coord.Login // nil without a user
+	pool   *failover.Pool
+	dialer *resolve.Dialer
+	login  *coord.Login // nil without a user
 }
 
 type timeoutOption struct {
@@ -55,7 +56,7 @@ func Of(c *clientv3.Client) *Conn { return c.Ctx().Value(connKey{}).(*Conn) }
 
 // Open returns a Conn without waiting for a member. The caller must call Close.
 func Open(cfg clientv3.Config) (_ *Conn, err error) {
-	c := &Conn{Timeout: DefaultTimeout, pool: newPool(cfg)}
+	c := &Conn{Timeout: DefaultTimeout}
 	for _, option := range cfg.DialOptions {
 		if o, ok := option.(timeoutOption); ok {
 			c.Timeout = o.timeout
@@ -68,15 +69,18 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	}
 	cfg.Username, cfg.Password = "", "" // the client library would log in again for each stream
 	cfg.Context = context.WithValue(cmp.Or(cfg.Context, context.Background()), connKey{}, c)
-	dialer := resolve.NewDialer(cfg.Context)
+	c.dialer = resolve.NewDialer(cfg.Context)
+	c.pool = newPool(cfg, failover.Options{Dialer: c.dialer, LearnerWait: c.Timeout})
 	cfg.DialOptions = slices.Concat(
-		[]grpc.DialOption{grpcdial.With(dialer)}, cfg.DialOptions, loginOptions, c.pool.DialOptions(max(cfg.DialTimeout, c.Timeout)))
+		[]grpc.DialOption{c.pool.WithDialer(grpcdial.Func(c.dialer))},
+		cfg.DialOptions, loginOptions, c.pool.DialOptions(max(cfg.DialTimeout, c.Timeout)))
 	if c.Client, err = clientv3.New(cfg); err != nil {
 		c.pool.Close()
 		return nil, err
 	}
 	c.pool.Attach(c.ActiveConnection())
-	c.Store, c.API = coord.NewStore(c.ActiveConnection(), grpc.WaitForReady(true)), c.apiClient(cfg, dialer)
+	c.Store, c.API = coord.NewStore(c.ActiveConnection(), grpc.WaitForReady(true)), c.apiClient(cfg)
+	c.Lease = leases{c.Lease}
 	c.Watcher = newWatcher(c)
 	return c, nil
 }
@@ -104,7 +108,7 @@ func (c *Conn) Close() {
 }
 
 // newPool returns a pool with the endpoints of cfg, under the addresses that the client library passes to gRPC.
-func newPool(cfg clientv3.Config) *failover.Pool {
+func newPool(cfg clientv3.Config, o failover.Options) *failover.Pool {
 	var addresses []string
 	for _, endpoint := range cfg.Endpoints {
 		network, address, _ := Target(endpoint)
@@ -115,12 +119,12 @@ func newPool(cfg clientv3.Config) *failover.Pool {
 		}
 		addresses = append(addresses, address)
 	}
-	return failover.NewPool(failover.Options{}, addresses...)
+	return failover.NewPool(o, addresses...)
 }
 
-func (c *Conn) apiClient(cfg clientv3.Config, dialer *resolve.Dialer) *apiclient.Client {
+func (c *Conn) apiClient(cfg clientv3.Config) *apiclient.Client {
 	o := apiclient.Options{
-		TLS: cfg.TLS, DialTimeout: cfg.DialTimeout, Token: cfg.Token, Login: c.login, Pool: c.pool, Dialer: dialer,
+		TLS: cfg.TLS, DialTimeout: cfg.DialTimeout, Token: cfg.Token, Login: c.login, Pool: c.pool, Dialer: c.dialer,
 	}
 	for _, endpoint := range cfg.Endpoints {
 		network, address, secure := Target(endpoint)

@@ -1,12 +1,15 @@
 package failover
 
 import (
+	"errors"
+	"math/rand/v2"
 	"slices"
+	"sync"
+	"time"
 
 	"google.golang.org/grpc/balancer"
-	"google.golang.org/grpc/balancer/endpointsharding"
-	"google.golang.org/grpc/balancer/roundrobin"
 	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/resolver"
 )
 
 const balancerName = "kvorum_failover"
@@ -16,68 +19,175 @@ func init() { balancer.Register(balancerBuilder{}) }
 
 type callKey struct{}
 
-// balancerBuilder lets gRPC's round-robin balancer maintain the connections, and replaces its picker.
 type balancerBuilder struct{}
 
 func (balancerBuilder) Name() string { return balancerName }
 
-func (balancerBuilder) Build(conn balancer.ClientConn, o balancer.BuildOptions) balancer.Balancer {
-	return balancer.Get(roundrobin.Name).Build(balancerConn{conn}, o)
+func (balancerBuilder) Build(conn balancer.ClientConn, _ balancer.BuildOptions) balancer.Balancer {
+	return &links{conn: conn}
 }
 
-type balancerConn struct{ balancer.ClientConn }
+// links is the balancer of one grpc.ClientConn, and its picker. It keeps one connection to each address, and at times a
+// spare one; see link.go.
+type links struct {
+	conn balancer.ClientConn // immutable
 
-func (c balancerConn) UpdateState(s balancer.State) {
-	p := &picker{roundRobin: s, connections: map[string]balancer.State{}}
-	for _, child := range endpointsharding.ChildStatesFromPicker(s.Picker) {
-		p.connections[child.Endpoint.Addresses[0].Addr] = child.State
+	mu struct { // may be locked while Pool.mu is
+		sync.Mutex
+		routes map[string]*route // by address; nil after Close
 	}
-	s.Picker = p
-	c.ClientConn.UpdateState(s)
 }
 
-type picker struct {
-	roundRobin  balancer.State
-	connections map[string]balancer.State // by address
+var errNoAddress = errors.New("there are no endpoints")
+
+func (b *links) UpdateClientConnState(s balancer.ClientConnState) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	former := b.mu.routes
+	b.mu.routes = map[string]*route{}
+	for _, endpoint := range s.ResolverState.Endpoints {
+		for _, address := range endpoint.Addresses {
+			if err := b.addLocked(address, former); err != nil {
+				return err
+			}
+		}
+	}
+	for _, r := range former {
+		r.closeLocked()
+	}
+	b.publishLocked()
+	return nil
 }
 
-func (k *picker) ready(e *Endpoint) bool {
-	return k.connections[e.Address].ConnectivityState == connectivity.Ready
+// addLocked adds the route to an address. It takes that from former, if it is there.
+func (b *links) addLocked(address resolver.Address, former map[string]*route) (err error) {
+	if b.mu.routes[address.Addr] != nil {
+		return nil
+	}
+	r := former[address.Addr]
+	delete(former, address.Addr)
+	if r == nil {
+		r = &route{links: b, address: address}
+		if r.current, err = r.connectLocked(false); err != nil {
+			return err
+		}
+	}
+	b.mu.routes[address.Addr] = r
+	return nil
 }
 
-func (k *picker) lacks(e *Endpoint) bool { return k.connections[e.Address].Picker == nil }
+func (b *links) Close() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, r := range b.mu.routes {
+		r.closeLocked()
+	}
+	b.mu.routes = nil
+}
 
-func (k *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
-	chosen, err := k.choose(info.Ctx.Value(callKey{}).(*call))
+func (*links) ResolverError(error)                                        {} // the addresses are not looked up
+func (*links) UpdateSubConnState(balancer.SubConn, balancer.SubConnState) {} // each link has a listener
+func (*links) ExitIdle()                                                  {} // links reconnect at once
+
+// publishLocked makes waiting calls pick again.
+func (b *links) publishLocked() {
+	state := connectivity.TransientFailure
+	switch _, err := b.anyLocked(); err {
+	case nil:
+		state = connectivity.Ready
+	case balancer.ErrNoSubConnAvailable:
+		state = connectivity.Connecting
+	}
+	b.conn.UpdateState(balancer.State{ConnectivityState: state, Picker: b})
+}
+
+// anyLocked returns a random link that is ready, or else the error for the picker.
+func (b *links) anyLocked() (found *link, err error) {
+	ready := 0
+	err = errNoAddress
+	for _, r := range b.mu.routes {
+		if r.current.unusable == nil {
+			ready++
+			if rand.N(ready) == 0 {
+				found = r.current
+			}
+		} else if err != balancer.ErrNoSubConnAvailable {
+			err = r.current.unusable
+		}
+	}
+	if found != nil {
+		return found, nil
+	}
+	return nil, err
+}
+
+func (b *links) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
+	c := info.Ctx.Value(callKey{}).(*call)
+	c.pool.mu.Lock()
+	defer c.pool.mu.Unlock()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	l, err := b.chooseLocked(c)
 	if err != nil {
 		return balancer.PickResult{}, err
 	}
-	return chosen.Pick(info)
+	return balancer.PickResult{SubConn: l.conn}, nil
 }
 
-func (k *picker) choose(c *call) (balancer.Picker, error) {
-	if c.pinned != nil {
-		if k.lacks(c.pinned) {
-			return nil, balancer.ErrNoSubConnAvailable // wait until the resolver reports the endpoint
-		}
-		return k.connections[c.pinned.Address].Picker, nil
-	}
+// chooseLocked requires the locks of both the pool and the balancer.
+func (b *links) chooseLocked(c *call) (*link, error) {
 	p := c.pool
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	lacks := func(e *Endpoint) bool { return b.mu.routes[e.Address] == nil }
+	ready := func(e *Endpoint) bool { return !lacks(e) && b.mu.routes[e.Address].current.unusable == nil }
+	use := func(e *Endpoint) (*link, error) {
+		c.link = b.mu.routes[e.Address].current
+		e.useLinkLocked(c.link)
+		return c.link, c.link.unusable
+	}
+	switch {
+	case c.pin.spare != nil:
+		return c.pin.spare, c.pin.spare.unusable
+	case c.pin.endpoint != nil && lacks(c.pin.endpoint):
+		return nil, balancer.ErrNoSubConnAvailable // wait until the resolver reports the endpoint
+	case c.pin.endpoint != nil:
+		return use(c.pin.endpoint)
+	}
+
 	// For maintenance calls, etcd's client connects to a single member with the options of its main connection.
-	sideConnection := !p.options.Proxy && slices.ContainsFunc(p.mu.endpoints, k.lacks)
-	if sideConnection || k.roundRobin.ConnectivityState != connectivity.Ready {
+	sideConnection := !p.options.Proxy && (c.conn != p.mu.conn || slices.ContainsFunc(p.mu.endpoints, lacks))
+	if sideConnection || !slices.ContainsFunc(p.mu.endpoints, ready) {
 		if c.repeatsWrite() {
 			return nil, ErrUnavailable
 		}
 		c.recorded = false
-		return k.roundRobin.Picker, nil
+		return b.anyLocked()
 	}
-	i := p.chooseLocked(c, p.mu.turn, k.ready)
+	i := p.chooseLocked(c, p.mu.turn, ready)
 	if i < 0 {
 		return nil, ErrUnavailable
 	}
 	p.mu.turn = i + 1
-	return k.connections[c.endpoint.Address].Picker, nil
+	return use(c.endpoint)
+}
+
+// raceDelay is how long a connection may take before a spare one is opened beside it.
+const raceDelay = 500 * time.Millisecond
+
+// raceLocked opens spare connections, at doubling intervals, while a route is connecting and no other is ready. The
+// kernel accepts connections for a frozen server, and the next one may reach another.
+func (b *links) raceLocked(r *route, delay time.Duration) {
+	r.stopRaceLocked()
+	var timer *time.Timer
+	timer = time.AfterFunc(delay, func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if r.race != timer {
+			return
+		}
+		if _, err := b.anyLocked(); err != nil {
+			r.openSpareLocked()
+		}
+		b.raceLocked(r, 2*delay)
+	})
+	r.race = timer
 }

@@ -28,9 +28,9 @@ const (
 // others get the time grace. Such writes are rare, except at a proxy, which therefore skips this check.
 func (p *Pool) unconfirmed(ctx context.Context, grace time.Duration) (avoid []*Endpoint) {
 	p.mu.Lock()
-	conn, endpoints, probes := p.mu.conn, p.mu.endpoints, p.probesLocked()
+	conn, endpoints := p.mu.conn, p.mu.endpoints
 	p.mu.Unlock()
-	if !probes || p.options.Proxy || ctx.Value(pinKey{}) != nil {
+	if conn == nil || len(endpoints) < 2 || p.options.Proxy || ctx.Value(pinKey{}) != nil {
 		return nil
 	}
 

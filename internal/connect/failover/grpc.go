@@ -2,15 +2,18 @@ package failover
 
 import (
 	"context"
-	"errors"
+	"reflect"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/rpc"
@@ -21,6 +24,7 @@ func (p *Pool) DialOptions(connectTimeout time.Duration) []grpc.DialOption {
 	return []grpc.DialOption{
 		grpc.WithDisableServiceConfig(), // the service config of etcd's client selects round robin
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"` + balancerName + `": {}}]}`),
+		grpc.WithNoProxy(), // gRPC would replace the addresses with that of the proxy
 		grpc.WithChainUnaryInterceptor(p.invoke),
 		grpc.WithChainStreamInterceptor(p.newStream),
 		grpc.WithConnectParams(grpc.ConnectParams{ // by default, the delay grows to two minutes
@@ -30,68 +34,126 @@ func (p *Pool) DialOptions(connectTimeout time.Duration) []grpc.DialOption {
 	}
 }
 
+// A pin directs calls to one endpoint. The zero value lets the pool choose.
+type pin struct {
+	endpoint *Endpoint
+	spare    *link // nil: the current link
+}
+
 type pinKey struct{}
 
 // Pin returns a context whose gRPC calls go to one endpoint, without failover.
 func Pin(ctx context.Context, e *Endpoint) context.Context {
-	return context.WithValue(ctx, pinKey{}, e)
+	return context.WithValue(ctx, pinKey{}, pin{endpoint: e})
+}
+
+type uncertainKey struct{}
+
+// TrackUncertain returns a context, and a function that reports whether a write with that context has failed although it
+// may have been executed. etcd's client library hides that when it repeats the write.
+func TrackUncertain(ctx context.Context) (_ context.Context, uncertain func() bool) {
+	seen := new(atomic.Bool)
+	return context.WithValue(ctx, uncertainKey{}, seen), seen.Load
 }
 
 func (p *Pool) newCall(ctx context.Context, c call) (context.Context, *call) {
 	c.pool = p
-	c.pinned, _ = ctx.Value(pinKey{}).(*Endpoint)
+	c.pin, _ = ctx.Value(pinKey{}).(pin)
 	return context.WithValue(ctx, callKey{}, &c), &c
 }
 
-// A sender makes one attempt of a unary call.
-type sender func(context.Context) error
+// request is the arguments of a unary call.
+type request struct {
+	method  string
+	in, out any
+	conn    *grpc.ClientConn
+	invoke  grpc.UnaryInvoker
+	options []grpc.CallOption
+}
+
+func (r *request) send(ctx context.Context) error {
+	return r.invoke(ctx, r.method, r.in, r.out, r.conn, r.options...)
+}
+
+// slowLinkRate is the number of bytes a second that a working connection is assumed to carry at least.
+const slowLinkRate = 256 << 10
+
+// uploadTime returns how long the request may take to reach a member.
+func (r *request) uploadTime() time.Duration {
+	size := 0
+	if m, ok := r.in.(proto.Message); ok {
+		size = proto.Size(m)
+	} else if encoded := reflect.ValueOf(r.in); encoded.Kind() == reflect.Slice { // from the proxy
+		size = encoded.Len()
+	}
+	return time.Duration(size) * time.Second / slowLinkRate
+}
 
 func (p *Pool) invoke(
 	ctx context.Context, method string, in, out any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption,
-) error {
-	send := func(ctx context.Context) error { return invoke(ctx, method, in, out, conn, o...) }
-	writes := !Repeatable(method, in)
-	if writes && takesID[method] {
-		return p.write(ctx, send)
+) (err error) {
+	r, rule := &request{method, in, out, conn, invoke, o}, ruleOf(method, in)
+	switch rule {
+	case takesID:
+		err = p.write(ctx, r)
+	case repeats:
+		_, _, err = p.deliver(ctx, call{request: r})
+	default:
+		_, _, err = p.deliver(ctx, call{request: r, write: true, avoid: p.unconfirmed(ctx, 0)})
 	}
-	c := call{write: writes}
-	if writes {
-		c.avoid = p.unconfirmed(ctx, 0)
+	if err == nil {
+		return nil
 	}
-	_, err := p.deliver(ctx, c, send)
+	if end, ok := ctx.Deadline(); ok && !time.Now().Before(end) {
+		<-ctx.Done() // the server has noticed the deadline first
+	}
+	if rule == repeats || conn.GetState() == connectivity.Shutdown {
+		return err
+	}
+	// etcd's client library repeats even a write after these codes, unless its context has ended.
+	if code := status.Code(err); (code == codes.Canceled || code == codes.DeadlineExceeded) && ctx.Err() == nil {
+		err = statusOf(fault.TimeoutConnectionLost)
+	}
+	if seen, ok := ctx.Value(uncertainKey{}).(*atomic.Bool); ok && isUncertain(err) {
+		seen.Store(true)
+	}
 	return err
 }
 
-// deliver tries one endpoint after the other while a call is handed back, or a read loses its endpoint (F1). It returns
-// the last attempt.
-func (p *Pool) deliver(ctx context.Context, next call, send sender) (*call, error) {
+// deliver makes attempts for as long as decide says that the call moves. It returns the last one, and what follows it.
+func (p *Pool) deliver(ctx context.Context, next call) (*call, action, error) {
+	next.conn = next.request.conn
 	for {
 		attempt, c := p.newCall(ctx, next)
-		candidates, all := p.candidates(c.tried)
-		mayMove := c.pinned == nil && all > 1 && len(c.tried) < all
-		hasNext := mayMove && candidates > 1
+		mayMove, hasNext := p.prospects(c)
 		// If no other member could take the call, this one should wait for an election, and name the cause of a failure.
-		libraryRetries := !p.options.Proxy && all > 1
+		libraryRetries := !p.options.Proxy && len(p.Endpoints()) > 1
 		attempt = metadata.AppendToOutgoingContext(attempt, rpc.HandBack, strconv.FormatBool(hasNext || libraryRetries))
-		mayRepeat := !c.write || c.history != 0
-		if mayMove && mayRepeat {
-			attempt, c.abandon = context.WithCancelCause(attempt)
-		}
-		err := causeOf(attempt, send(attempt))
+		err := p.send(attempt, c, mayMove)
 		e := p.finish(c, err)
-		if c.abandon != nil {
-			c.abandon(nil)
+		if e == nil { // it was pinned, used a side connection, or found no connection
+			return c, report, err
 		}
-		handedBack := hasNext && e != nil && (errors.Is(err, ErrUnavailable) || errors.Is(err, ErrLearner))
-		abandoned := err == ErrAbandoned
-		disconnected := hasNext && e != nil && status.Code(err) == codes.Unavailable && !isFault(err, fault.All...)
-		lostEndpoint := abandoned || disconnected
-		readMoves := lostEndpoint && !c.write && ctx.Err() == nil // a caller may cancel ctx with the error of its stream
-		if !handedBack && !readMoves {
-			return c, err
+		then := decide(facts{
+			ending: endingOf(err), repeatable: !c.write, recorded: c.recorded, hasNext: hasNext, canceled: ctx.Err() != nil,
+		})
+		if then != move {
+			return c, then, err
 		}
 		next.tried = append(next.tried, e)
 	}
+}
+
+// send makes one attempt of a unary call.
+func (p *Pool) send(ctx context.Context, c *call, mayAbandon bool) error {
+	if mayAbandon {
+		ctx, c.abandon = context.WithCancelCause(ctx)
+		defer c.abandon(nil)
+	}
+	if c.history != 0 {
+		return causeOf(ctx, p.sendWithCopies(ctx, c))
+	}
+	return causeOf(ctx, c.request.send(ctx))
 }
 
 // causeOf replaces the error of an attempt that the pool has abandoned.
@@ -100,69 +162,4 @@ func causeOf(attempt context.Context, err error) error {
 		return ErrAbandoned
 	}
 	return err
-}
-
-// newStream opens a stream. One that its caller can resume ends with ErrAbandoned if its endpoint fails.
-func (p *Pool) newStream(
-	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption,
-) (grpc.ClientStream, error) {
-	ctx, c := p.newCall(ctx, call{})
-	ctx, cancel := context.WithCancelCause(ctx)
-	if resumable[method] {
-		c.abandon = cancel
-	}
-	finish := func(error) {
-		p.finish(c, context.Canceled) // the deadline of a stream says nothing about its endpoint
-		cancel(nil)
-	}
-	inner, err := open(ctx, desc, conn, method, append(o[:len(o):len(o)], grpc.OnFinish(finish))...)
-	if err != nil {
-		finish(err)
-		return nil, causeOf(ctx, err)
-	}
-	return &stream{inner, ctx, c}, nil
-}
-
-type stream struct {
-	grpc.ClientStream
-	ctx  context.Context
-	call *call
-}
-
-func (s *stream) RecvMsg(m any) error {
-	if err := s.ClientStream.RecvMsg(m); err != nil {
-		if errors.Is(err, ErrLearner) && s.leaveLearner() {
-			return status.Error(codes.Unavailable, fault.LearnerUnsupported.Text) // callers resume after this code
-		}
-		return causeOf(s.ctx, err)
-	}
-	s.call.pool.mu.Lock()
-	defer s.call.pool.mu.Unlock()
-	if e := s.call.endpoint; e != nil {
-		e.heard = time.Now()
-	}
-	return nil
-}
-
-// leaveLearner makes later calls avoid the endpoint of the stream, and reports whether it can resume at another one.
-func (s *stream) leaveLearner() bool {
-	c, p := s.call, s.call.pool
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if c.endpoint == nil || c.abandon == nil || !p.probesLocked() {
-		return false
-	}
-	c.endpoint.failing = true
-	return true
-}
-
-// EndpointOf returns the endpoint that a pool has chosen for a stream, or nil.
-func EndpointOf(s grpc.ClientStream) *Endpoint {
-	c, ok := s.Context().Value(callKey{}).(*call)
-	if !ok {
-		return nil
-	}
-	c.pool.mu.Lock()
-	defer c.pool.mu.Unlock()
-	return c.endpoint
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"slices"
 	"time"
@@ -43,12 +44,13 @@ func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Con
 	if confirms {
 		avoid = p.unconfirmed(ctx, overdueBase) // the request should stay with its endpoint if that is only slower
 	}
-	for tried := []*Endpoint(nil); ; {
+	var tried []*Endpoint
+	for moves := 0; ; moves++ {
 		limited, cancel := context.WithCancelCause(ctx)
 		c := &call{pool: p, tried: tried, avoid: avoid}
-		_, all := p.candidates(tried)
+		all := len(p.Endpoints())
 		hasNext := len(tried)+1 < all
-		if hasNext && safety == Always {
+		if safety == Always && moves < max(all, movesMin) {
 			c.abandon = cancel
 		}
 		e := p.chooseForHTTP(c)
@@ -56,24 +58,40 @@ func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Con
 			cancel(nil)
 			return err
 		}
+		f := facts{repeatable: safety != Never, hasNext: hasNext}
 		// The kernel accepts connections for a frozen process, so a request that cannot move later needs a probe first.
 		if hasNext && safety != Always && !confirms && p.failsVerification(ctx, e) {
-			err = ErrAbandoned
+			f.ending, err = rejected, ErrAbandoned
 		} else {
 			err = causeOf(limited, attempt(limited, e))
+			f.ending = httpEndingOf(err)
 		}
 		cancel(nil)
 		p.finish(c, err)
-		if err == nil || errors.Is(ctx.Err(), context.Canceled) {
-			return err
+		if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
+			p.moveOn(e)
 		}
-		p.moveOn(e)
-		mayRepeat := safety != Never || err == ErrAbandoned || err == ErrLearner || IsDialError(err)
-		if !mayRepeat || ctx.Err() != nil {
+		f.canceled = ctx.Err() != nil
+		if decide(f) != move {
 			return err
 		}
 		tried = append(tried, e)
+		if f.ending == abandoned && !hasNext {
+			tried = nil // the pool knows which endpoint works, and that may be this one
+		}
 	}
+}
+
+func httpEndingOf(err error) ending {
+	switch {
+	case err == nil:
+		return answered
+	case err == ErrAbandoned:
+		return abandoned
+	case err == ErrLearner, IsDialError(err):
+		return rejected
+	}
+	return broken
 }
 
 func (p *Pool) chooseForHTTP(c *call) *Endpoint {
@@ -106,7 +124,38 @@ func verifyTimeOf(ctx context.Context) time.Duration {
 func (p *Pool) failsVerification(ctx context.Context, e *Endpoint) bool {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeOf(ctx))
 	defer cancel()
-	return p.shouldLeave(ctx, e)
+	_, leave := p.examine(ctx, e)
+	return leave
+}
+
+// Transport returns a RoundTripper for the requests that t sends to an endpoint. Each connection may lead to another
+// member, or be dead. So after a failure, it closes the idle ones, and new ones prefer another address of the host.
+func (p *Pool) Transport(e *Endpoint, t *http.Transport) http.RoundTripper { return transport{p, e, t} }
+
+type transport struct {
+	pool     *Pool
+	endpoint *Endpoint
+	inner    *http.Transport
+}
+
+func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	t.pool.mu.Lock()
+	stale := t.endpoint.staleHTTP
+	t.endpoint.staleHTTP = false
+	t.pool.mu.Unlock()
+	if stale {
+		t.inner.CloseIdleConnections()
+	}
+
+	var remote net.Addr
+	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { remote = info.Conn.RemoteAddr() }}
+	response, err := t.inner.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
+	failed := err != nil && !errors.Is(r.Context().Err(), context.Canceled)
+	if remote != nil && (failed || (err == nil && Unavailable(response.StatusCode))) {
+		t.pool.options.Dialer.Demote(remote)
+		t.inner.CloseIdleConnections() // also this one, when it becomes idle
+	}
+	return response, err
 }
 
 // DialError marks an error of a custom dialer, such as a failed handshake.

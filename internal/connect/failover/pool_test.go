@@ -39,8 +39,11 @@ type member struct {
 	distance, work atomic.Int64 // delays of all calls, and of all but probes
 
 	history atomic.Uint64               // the history that probes report
+	offset  atomic.Uint64               // the offset that they report
 	refusal atomic.Pointer[fault.Fault] // the result of all calls but probes
 	id      atomic.Value                // the ID and position of the last call
+
+	losses atomic.Int64 // the number of further calls, other than probes, that get no response
 
 	probes, calls atomic.Int64
 	handBack      atomic.Value // the header field of the last call
@@ -52,7 +55,7 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 	delay, isProbe := time.Duration(m.distance.Load()), method == healthpb.Health_Check_FullMethodName
 	if isProbe {
 		m.probes.Add(1)
-		s.SetTrailer(metadata.Pairs(requestid.PositionHeader, requestid.Position{History: m.history.Load()}.String()))
+		s.SetTrailer(metadata.Pairs(requestid.PositionHeader, requestid.Position{History: m.history.Load(), Offset: m.offset.Load()}.String()))
 		response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}
 		if m.behind.Load() && len(metadata.ValueFromIncomingContext(s.Context(), requestid.CaughtUpHeader)) > 0 {
 			response = &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_NOT_SERVING}
@@ -68,7 +71,8 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 	switch {
 	case isProbe && m.cutOff.Load():
 		return rpctypes.ErrGRPCNoLeader
-	case m.frozen.Load(), m.cutOff.Load(), awaitsQuorum, !isProbe && m.hungDisk.Load(), resumable[method]:
+	case m.frozen.Load(), m.cutOff.Load(), awaitsQuorum, !isProbe && m.hungDisk.Load(), rules[method] == resumes && m.refusal.Load() == nil,
+		!isProbe && m.losses.Add(-1) >= 0:
 		delay = time.Hour
 	}
 	select {
@@ -78,7 +82,11 @@ func (m *member) serve(_ any, s grpc.ServerStream) error {
 	if f := m.refusal.Load(); f != nil && !isProbe {
 		return statusOf(f)
 	}
-	return s.SendMsg(response)
+	err := s.SendMsg(response)
+	if rules[method] == restarts {
+		<-s.Context().Done()
+	}
+	return err
 }
 
 type cluster struct {
@@ -86,10 +94,27 @@ type cluster struct {
 	t       *testing.T
 	pool    *Pool
 	members []*member
+
+	turns, dials atomic.Int64
 }
+
+func (c *cluster) nextMember() int { return int(c.turns.Add(1)-1) % len(c.members) }
 
 // simulate runs a test with a simulated clock. Its first call goes to the first member.
 func simulate(t *testing.T, size int, test func(*testing.T, *cluster)) {
+	simulateRoute(t, size, listed, test)
+}
+
+// A front is what a client sees of the members.
+type front int
+
+const (
+	listed        front = iota
+	tcpBalancer         // one endpoint, whose connections go to the members in turn
+	http2Balancer       // one endpoint, whose calls go to the members in turn
+)
+
+func simulateRoute(t *testing.T, size int, front front, test func(*testing.T, *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		var serving sync.WaitGroup
 		t.Cleanup(serving.Wait)
@@ -97,16 +122,30 @@ func simulate(t *testing.T, size int, test func(*testing.T, *cluster)) {
 		listeners := map[string]*bufconn.Listener{}
 		for i := range size {
 			m := &member{end: t.Context().Done()}
-			m.server = grpc.NewServer(grpc.UnknownServiceHandler(m.serve))
+			serve := m.serve
+			if front == http2Balancer {
+				serve = func(_ any, s grpc.ServerStream) error { return c.members[c.nextMember()].serve(nil, s) }
+			}
+			m.server = grpc.NewServer(grpc.UnknownServiceHandler(serve))
 			address, listener := fmt.Sprint("simulated:", i+1), bufconn.Listen(1<<16)
 			serving.Go(func() { _ = m.server.Serve(listener) })
 			t.Cleanup(m.server.Stop)
 			c.members, cfg.Endpoints, listeners[address] = append(c.members, m), append(cfg.Endpoints, address), listener
 		}
+		addresses := cfg.Endpoints
+		if front != listed {
+			cfg.Endpoints = addresses[:1]
+		}
 		c.pool = NewPool(Options{}, cfg.Endpoints...)
 		c.pool.mu.turn = 0
 		defer c.pool.Close()
-		dial := func(_ context.Context, address string) (net.Conn, error) { return listeners[address].Dial() }
+		dial := func(_ context.Context, address string) (net.Conn, error) {
+			c.dials.Add(1)
+			if front == tcpBalancer {
+				address = addresses[c.nextMember()]
+			}
+			return listeners[address].Dial()
+		}
 		cfg.DialOptions = append(c.pool.DialOptions(time.Second), grpc.WithContextDialer(dial))
 		var err error
 		if c.Client, err = clientv3.New(cfg); err != nil {
@@ -262,12 +301,16 @@ func TestPool_ProbesAndAnnouncesOnlyIfUseful(t *testing.T) {
 			if got := c.members[0].handBack.Load(); got != handBack {
 				t.Errorf("%d endpoints: %s is %s", size, rpc.HandBack, got)
 			}
-			if size == 1 {
-				c.watch()
-			}
 			time.Sleep(time.Minute)
 			if _, probes := c.received(); probes > 0 {
 				t.Errorf("%d endpoints: %d probes", size, probes)
+			}
+			c.watch()
+			time.Sleep(time.Minute)
+			_, before := c.received()
+			time.Sleep(time.Minute)
+			if _, probes := c.received(); probes-before != map[int]int64{1: 30, 3: 120}[size] {
+				t.Errorf("%d endpoints: %d probes in a minute for an idle watch", size, probes-before)
 			}
 		})
 	}

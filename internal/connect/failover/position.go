@@ -4,20 +4,28 @@ import (
 	"context"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
 const (
 	positionInterval = time.Second // age from which a position is renewed in the background
-	positionAgeMax   = time.Minute // age from which writes wait for the renewal
+
+	// positionAgeMax is the age from which writes wait for the renewal. A write cannot be repeated once the records after
+	// its position have been dropped, which takes only seconds in a busy cluster.
+	positionAgeMax = 3 * time.Second
+
+	// unsupportedAgeMax replaces positionAgeMax if the cluster ignores IDs, where waiting rarely gains anything.
+	unsupportedAgeMax = time.Minute
 )
 
 // knownPosition is the position that probes have reported for the IDs of writes.
 type knownPosition struct {
 	requestid.Position
 	asked    time.Time     // when all endpoints were last probed
+	reported time.Time     // when any endpoint last reported
 	required time.Time     // writes wait for a report that is not older than this
-	probed   chan struct{} // closed and replaced when a probe ends
+	probed   wake.Notifier // notified when a probe ends
 }
 
 // Position returns a recent position of the cluster. Its history is 0 if the cluster does not support request IDs, or
@@ -25,8 +33,11 @@ type knownPosition struct {
 func (p *Pool) Position(ctx context.Context) requestid.Position {
 	p.mu.Lock()
 	if age := time.Since(p.mu.position.asked); age > positionInterval {
-		if age > positionAgeMax {
-			p.mu.position.required = time.Now()
+		switch known := &p.mu.position; {
+		case age > unsupportedAgeMax:
+			known.required = time.Now()
+		case known.History != 0 && age > positionAgeMax && time.Since(known.reported) > positionAgeMax:
+			known.required = time.Now()
 		}
 		p.probeAllLocked()
 	}
@@ -58,7 +69,7 @@ func (p *Pool) renewPosition(ctx context.Context, failed *Endpoint) requestid.Po
 func (p *Pool) probeAllLocked() {
 	p.mu.position.asked = time.Now()
 	for _, e := range p.mu.endpoints {
-		if e.standing != Excluded {
+		if e.stateLocked() != excluded {
 			p.probeLocked(e)
 		}
 	}
@@ -69,21 +80,22 @@ func (p *Pool) probeAllLocked() {
 func (p *Pool) awaitReport(ctx context.Context, since time.Time, limit time.Duration, ignored *Endpoint) requestid.Position {
 	for end := time.Now().Add(limit); ; {
 		p.mu.Lock()
-		known, reported, running := p.mu.position, false, false
+		position, probed := p.mu.position.Position, p.mu.position.probed.Next()
+		reported, running := false, false
 		for _, e := range p.mu.endpoints {
-			if e != ignored && !e.reported.Before(since) {
+			if e != ignored && !e.probed.reported.Before(since) {
 				reported = true
 			}
-			if e.probe != nil && !e.probe.ended() {
+			if r := e.probed.latest; r != nil && !r.ended() {
 				running = true
 			}
 		}
 		p.mu.Unlock()
 		if reported || !running || time.Until(end) <= 0 || ctx.Err() != nil {
-			return known.Position
+			return position
 		}
 		select {
-		case <-known.probed:
+		case <-probed:
 		case <-ctx.Done():
 		case <-time.After(time.Until(end)):
 		}
@@ -92,7 +104,8 @@ func (p *Pool) awaitReport(ctx context.Context, since time.Time, limit time.Dura
 
 // reportLocked records the position in the response to a probe.
 func (p *Pool) reportLocked(e *Endpoint, position requestid.Position) {
-	e.history, e.reported = position.History, time.Now()
+	e.probed.history, e.probed.reported = position.History, time.Now()
+	p.mu.position.reported = e.probed.reported
 	if known := &p.mu.position; position.History != known.History || position.Offset > known.Offset {
 		known.Position = position
 	}

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -11,7 +12,6 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/rpc"
 )
@@ -21,22 +21,41 @@ const (
 	probeInterval = 500 * time.Millisecond
 	probeTimeout  = 10 * time.Second
 
-	// A probe is overdue after overdueBase + roundTrips*Endpoint.roundTrip. A new connection needs that many round
+	// A probe is overdue after overdueBase + roundTrips*probeRecord.roundTrip. A new connection needs that many round
 	// trips.
 	overdueBase  = 500 * time.Millisecond
 	roundTrips   = 4
 	roundTripMax = 2 * time.Second
-
-	pollInterval = 20 * time.Millisecond // while an endpoint is compared with the others
 )
 
-// probe is one health check. The fields after done are set before it is closed.
-type probe struct {
-	began time.Time
-	done  chan struct{}
+// probeRecord is what probes have found at an endpoint.
+type probeRecord struct {
+	state       state         // working, failing or silent
+	latest      *probe        // may be nil
+	roundTrip   time.Duration // a decaying maximum of the probes' durations
+	history     uint64        // the history in the last position that it has reported; 0 if it ignores request IDs
+	lost        time.Time     // when a check was last overtaken
+	repetitions int           // how often calls were abandoned for that reason
+	reported    time.Time     // when a probe last passed or returned a position
+}
 
-	ok   bool
-	took time.Duration
+func (e *Endpoint) overdueLocked() time.Duration { return overdueBase + roundTrips*e.probed.roundTrip }
+
+// A probe sends a health check, and another one whenever the last is overdue. The first response is its result.
+type probe struct {
+	began  time.Time
+	cancel context.CancelFunc
+	done   chan struct{}
+
+	response // set before done is closed
+}
+
+// response is the result of a health check.
+type response struct {
+	ok       bool
+	position requestid.Position
+	took     time.Duration
+	overtook bool // the first check of the probe is still pending
 }
 
 func (r *probe) ended() bool {
@@ -60,46 +79,124 @@ func (r *probe) passesWithin(ctx context.Context, limit time.Duration) bool {
 	return r.passed()
 }
 
-func (p *Pool) probesLocked() bool { return p.mu.conn != nil && len(p.mu.endpoints) > 1 }
-
 // refreshLocked returns a probe of an endpoint that is running or recent.
 func (p *Pool) refreshLocked(e *Endpoint) *probe {
-	if e.probe != nil && time.Since(e.probe.began) < probeInterval {
-		return e.probe
+	if r := e.probed.latest; r != nil && time.Since(r.began) < probeInterval {
+		return r
 	}
 	return p.probeLocked(e)
 }
 
-// probeLocked starts a probe of an endpoint, unless one is running. Without a connection, the result has passed.
+// probeLocked starts a probe of an endpoint, unless one is running.
 func (p *Pool) probeLocked(e *Endpoint) *probe {
-	if e.probe != nil && !e.probe.ended() {
-		return e.probe
+	if r := e.probed.latest; r == nil || r.ended() {
+		e.probed.latest = p.startProbeLocked(pin{endpoint: e})
 	}
-	r, conn := &probe{began: time.Now(), done: make(chan struct{})}, p.mu.conn
+	return e.probed.latest
+}
+
+// startProbeLocked starts a probe, whose result is recorded if it is the latest of its endpoint by then. Without a
+// connection, it has passed.
+func (p *Pool) startProbeLocked(to pin) *probe {
+	r := &probe{began: time.Now(), cancel: func() {}, done: make(chan struct{})}
+	conn, e := p.mu.conn, to.endpoint
 	if conn == nil {
 		r.ok = true
 		close(r.done)
 		return r
 	}
-	e.probe = r
+	ctx := metadata.AppendToOutgoingContext(context.WithValue(p.ctx, pinKey{}, to), requestid.CaughtUpHeader, "true")
+	ctx, r.cancel = context.WithCancel(ctx)
+	overdue := e.overdueLocked()
 	p.running.Go(func() {
-		position, err := checkHealth(metadata.AppendToOutgoingContext(Pin(p.ctx, e), requestid.CaughtUpHeader, "true"), conn)
-		r.ok, r.took = err == nil, time.Since(r.began)
+		defer r.cancel()
+		r.response = firstResponse(ctx, conn, overdue)
 
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		close(r.done)
-		close(p.mu.position.probed)
-		p.mu.position.probed = make(chan struct{})
-		e.failing, e.silent = !r.ok, !r.ok && r.took > overdueBase
-		if r.ok || position.History != 0 { // a member that is catching up honors IDs too
-			p.reportLocked(e, position)
-		}
-		if r.ok {
-			e.heard, e.roundTrip = time.Now(), min(max(r.took, e.roundTrip*3/4), roundTripMax)
+		p.mu.position.probed.Broadcast()
+		if e.probed.latest == r {
+			p.recordLocked(e, r)
 		}
 	})
 	return r
+}
+
+func (p *Pool) recordLocked(e *Endpoint, r *probe) {
+	if r.ok || r.position.History != 0 { // a member that is catching up honors IDs too
+		p.reportLocked(e, r.position)
+	}
+	switch {
+	case r.ok:
+		e.probed.state, e.probed.roundTrip = working, min(max(r.took, e.probed.roundTrip*3/4), roundTripMax)
+		e.heard, e.spare.due = time.Now(), time.Time{}
+	case r.took > overdueBase:
+		e.probed.state = silent
+	default:
+		e.probed.state = failing
+	}
+	if r.ok && r.overtook {
+		e.probed.lost = time.Now()
+	}
+	if r.ok && e.losesCallsLocked() {
+		p.repeatLostLocked(e, r)
+	}
+}
+
+// losesCallsLocked reports whether a balancer has recently sent a health check to a member that does not respond.
+func (e *Endpoint) losesCallsLocked() bool { return time.Since(e.probed.lost) < probeTimeout }
+
+// repeatLostLocked abandons the calls whose response is overdue. A call may only be slow, so each repetition gets more
+// time. An HTTP request may be a long poll, so it moves only with each further check that is lost.
+func (p *Pool) repeatLostLocked(e *Endpoint, r *probe) {
+	found := false
+	e.abandonLocked(func(c *call) bool {
+		limit := e.overdueLocked() * time.Duration(2+len(c.tried)) / 2
+		lost := !c.waiting.IsZero() && time.Since(c.waiting) >= limit && (c.conn != nil || r.overtook)
+		found = found || lost
+		return lost
+	})
+	if !found {
+		return
+	}
+	// A balancer that takes its members in turn could send each repetition to the failed one again, if the same number of
+	// checks came between them.
+	e.probed.repetitions++
+	if e.probed.repetitions%2 == 1 {
+		time.AfterFunc(probeDelay, p.startProbeLocked(pin{endpoint: e}).cancel)
+	}
+}
+
+// firstResponse sends health checks at an interval until one of them ends.
+func firstResponse(ctx context.Context, conn grpc.ClientConnInterface, interval time.Duration) response {
+	var checks sync.WaitGroup
+	defer checks.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	first, later := make(chan response, 1), make(chan response, 1)
+	for results := first; ; results = later {
+		checks.Go(func() {
+			began := time.Now()
+			position, err := checkHealth(ctx, conn)
+			select {
+			case results <- response{ok: err == nil, position: position, took: time.Since(began)}:
+			default:
+			}
+		})
+		select {
+		case r := <-first:
+			return r
+		case r := <-later:
+			select {
+			case <-first: // a member that wakes up responds to all checks at once, in any order
+			case <-time.After(probeDelay):
+				r.overtook = true
+			}
+			return r
+		case <-time.After(interval):
+		}
+	}
 }
 
 // checkHealth succeeds if a server responds and knows a leader. That needs no login, no disk and no quorum, so a busy
@@ -120,89 +217,4 @@ func checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (position r
 		return position, ErrUnavailable
 	}
 	return position, err
-}
-
-// monitor checks an endpoint for as long as calls are pending there.
-func (p *Pool) monitor(e *Endpoint) {
-	for wait := probeDelay; pause.For(p.ctx, wait); wait = probeInterval {
-		p.mu.Lock()
-		busy := len(e.pending) > 0
-		e.monitored = busy
-		p.mu.Unlock()
-		if !busy {
-			return
-		}
-		if p.shouldLeave(p.ctx, e) {
-			p.abandonCalls(e)
-		}
-	}
-}
-
-func (p *Pool) abandonCalls(e *Endpoint) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for c := range e.pending {
-		repeatable := !c.write || c.recorded
-		if c.abandon != nil && repeatable {
-			c.abandon(ErrAbandoned)
-		}
-	}
-}
-
-// shouldLeave reports whether an endpoint fails its probe while another passes one (F2).
-func (p *Pool) shouldLeave(ctx context.Context, e *Endpoint) bool {
-	p.mu.Lock()
-	own, limit := p.refreshLocked(e), overdueBase+roundTrips*e.roundTrip
-	p.mu.Unlock()
-	if own.passesWithin(ctx, limit) {
-		return false
-	}
-
-	p.mu.Lock()
-	receiving := !own.ended() && time.Since(e.heard) < limit // the probe is queued behind other traffic
-	if !own.ended() {
-		e.silent = !receiving
-	}
-	p.mu.Unlock()
-	if receiving {
-		return false
-	}
-	other := p.findWorking(ctx, e, own)
-	if other == nil {
-		return false
-	}
-
-	// An election may just have ended, or the client itself may be slow. Both affect the other endpoint too.
-	p.mu.Lock()
-	own = p.probeLocked(e)
-	p.mu.Unlock()
-	return !own.passesWithin(ctx, time.Since(own.began)+pollInterval+roundTrips*min(other.took, roundTripMax))
-}
-
-// findWorking probes the endpoints other than e, and returns the first probe that passes. It returns nil if none does
-// in time, or if the probe of e passes after all.
-func (p *Pool) findWorking(ctx context.Context, e *Endpoint, own *probe) (found *probe) {
-	var others []*probe
-	p.mu.Lock()
-	for _, other := range p.mu.endpoints {
-		if other != e && other.standing == Preferred {
-			others = append(others, p.probeLocked(other))
-		}
-	}
-	p.mu.Unlock()
-	pause.Until(ctx, pollInterval, roundTripMax, func() bool {
-		running := false
-		for _, r := range others {
-			if !r.ended() {
-				running = true
-			} else if r.ok {
-				found = r
-			}
-		}
-		return found != nil || !running || own.passed()
-	})
-	if own.passed() {
-		return nil
-	}
-	return found
 }

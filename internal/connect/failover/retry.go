@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -27,36 +26,6 @@ var ErrAbandoned = status.Error(codes.Unavailable, "the member has stopped respo
 // ErrLearner is the error of a request that a learner has rejected without executing it. A member that replaces its
 // disk is a learner for a while, at an address that clients already use.
 var ErrLearner = statusOf(fault.LearnerUnsupported)
-
-// resumable lists the streams that callers open again after an error.
-var resumable = map[string]bool{
-	pb.Watch_Watch_FullMethodName:          true,
-	pb.Lease_LeaseKeepAlive_FullMethodName: true,
-}
-
-var repeatable = map[string]bool{
-	pb.KV_Range_FullMethodName:              true,
-	pb.Lease_LeaseTimeToLive_FullMethodName: true,
-	pb.Lease_LeaseLeases_FullMethodName:     true,
-	pb.Cluster_MemberList_FullMethodName:    true,
-	pb.Maintenance_Status_FullMethodName:    true,
-	pb.Maintenance_HashKV_FullMethodName:    true,
-	pb.Auth_Authenticate_FullMethodName:     true,
-	pb.Auth_AuthStatus_FullMethodName:       true,
-	pb.Auth_UserGet_FullMethodName:          true,
-	pb.Auth_UserList_FullMethodName:         true,
-	pb.Auth_RoleGet_FullMethodName:          true,
-	pb.Auth_RoleList_FullMethodName:         true,
-}
-
-// Repeatable reports whether a unary call may be sent again although it may have been executed.
-func Repeatable(method string, request any) bool {
-	if txn, ok := request.(*pb.TxnRequest); ok {
-		mayWrite := func(op *pb.RequestOp) bool { return op.GetRequestRange() == nil }
-		return !slices.ContainsFunc(txn.Success, mayWrite) && !slices.ContainsFunc(txn.Failure, mayWrite)
-	}
-	return repeatable[method]
-}
 
 // Moved reports whether a stream has ended only because it belongs at another endpoint. It may be reopened at once.
 func Moved(err error) bool { return errors.Is(err, ErrUnavailable) || errors.Is(err, ErrAbandoned) }
@@ -80,6 +49,7 @@ func Transient(err error) bool {
 	s := status.Convert(err)
 	is := func(target error) bool { return errors.Is(err, target) || s.Message() == target.Error() }
 	return s.Code() == codes.Unavailable || s.Code() == codes.Canceled || isTimeout(err) ||
+		(s.Code() == codes.Internal && isReset(err)) ||
 		is(rpctypes.ErrTooManyRequests) || is(rpctypes.ErrNotLeader)
 }
 

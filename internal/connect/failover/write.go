@@ -2,11 +2,9 @@ package failover
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -15,20 +13,11 @@ import (
 	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
-// takesID lists the writes that a cluster executes once for each ID; see docs/decisions/0030-request-ids.md.
-var takesID = map[string]bool{
-	pb.KV_Put_FullMethodName:            true,
-	pb.KV_DeleteRange_FullMethodName:    true,
-	pb.KV_Txn_FullMethodName:            true,
-	pb.Lease_LeaseGrant_FullMethodName:  true,
-	pb.Lease_LeaseRevoke_FullMethodName: true,
-}
-
 // repeatTimeout is the time since the first attempt of a write after which it is not repeated.
 const repeatTimeout = 10 * time.Second
 
 // write sends a write with an ID and a position, if the cluster supports them. It keeps those of a proxy's client.
-func (p *Pool) write(ctx context.Context, send sender) error {
+func (p *Pool) write(ctx context.Context, r *request) error {
 	given, _ := metadata.FromOutgoingContext(ctx)
 	hasID := slices.ContainsFunc(given[requestid.Header], func(id string) bool { return id != "" })
 	if texts := given[requestid.PositionHeader]; len(texts) > 0 {
@@ -39,7 +28,7 @@ func (p *Pool) write(ctx context.Context, send sender) error {
 		case history != p.Position(ctx).History:
 			return statusOf(fault.AttemptTooOld) // the members may have been replaced by some that ignore IDs
 		}
-		return p.writeOnce(ctx, history, send)
+		return p.writeOnce(ctx, history, r)
 	}
 	for range 2 { // the first position may be outdated
 		position := p.Position(ctx)
@@ -50,22 +39,22 @@ func (p *Pool) write(ctx context.Context, send sender) error {
 		if !hasID {
 			fields = append(fields, requestid.Header, requestid.New())
 		}
-		err := p.writeOnce(metadata.AppendToOutgoingContext(ctx, fields...), position.History, send)
+		err := p.writeOnce(metadata.AppendToOutgoingContext(ctx, fields...), position.History, r)
 		if !isFault(err, fault.AttemptTooOld) {
 			return err
 		}
 	}
-	return p.writeOnce(ctx, 0, send)
+	return p.writeOnce(ctx, 0, r)
 }
 
 // writeOnce sends a write, and repeats it if its outcome is uncertain and its endpoint belongs to a history (R8).
-func (p *Pool) writeOnce(ctx context.Context, history uint64, send sender) error {
+func (p *Pool) writeOnce(ctx context.Context, history uint64, r *request) error {
 	deadline := time.Now().Add(repeatTimeout)
-	first, err := p.deliver(ctx, call{write: true, history: history}, send)
+	first, then, err := p.deliver(ctx, call{request: r, write: true, history: history})
 	if isFault(err, fault.AttemptTooOld) {
 		p.expirePosition()
 	}
-	if !first.recorded || !isUncertain(err) {
+	if then != repeatWithID {
 		return err
 	}
 
@@ -80,7 +69,7 @@ func (p *Pool) writeOnce(ctx context.Context, history uint64, send sender) error
 		if p.renewPosition(ctx, failed).History != history {
 			break
 		}
-		c, err := p.deliver(ctx, call{write: true, history: history, reportedAfter: asked, tried: []*Endpoint{failed}}, send)
+		c, _, err := p.deliver(ctx, call{request: r, write: true, history: history, reportedAfter: asked, tried: []*Endpoint{failed}})
 		if isOutcome(err) {
 			return err
 		}
@@ -92,15 +81,6 @@ func (p *Pool) writeOnce(ctx context.Context, history uint64, send sender) error
 		}
 	}
 	return uncertain
-}
-
-// isUncertain reports whether a write may have been executed although its attempt has failed.
-func isUncertain(err error) bool {
-	code := status.Code(err)
-	if code != codes.Unavailable && code != codes.Canceled {
-		return false
-	}
-	return !errors.Is(err, ErrUnavailable) && !isFault(err, fault.NoLeader, fault.AttemptTooOld)
 }
 
 // isOutcome reports whether the result of an attempt holds for all attempts with its ID.

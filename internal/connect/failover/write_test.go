@@ -3,12 +3,14 @@ package failover
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
 
 	"github.com/kvorum/kvorum/fault"
 )
@@ -115,6 +117,65 @@ func TestWrite_WaitsForASlowReportBeforeItsRepetition(t *testing.T) {
 		defer cancel()
 		if _, err := c.Do(ctx, put); err != nil || c.members[0].calls.Load() != 1 {
 			t.Errorf("%d attempts at the failed member: %v", c.members[0].calls.Load(), err)
+		}
+	})
+}
+
+func TestWrite_IsCopiedIfItIsLost(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.reportHistory()
+		c.members[0].losses.Store(1)
+		began := time.Now()
+		if err := c.putOnce(); err != nil || time.Since(began).Round(time.Millisecond) != copyDelay {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestWrite_ContinuesBesideItsCopies(t *testing.T) {
+	for history, attempts := range []int64{1, 5} {
+		simulate(t, 1, func(t *testing.T, c *cluster) {
+			c.members[0].history.Store(uint64(history))
+			c.members[0].work.Store(int64(12 * time.Second))
+			began := time.Now()
+			if err := c.putOnce(); err != nil || time.Since(began) != 12*time.Second || c.members[0].calls.Load() != attempts {
+				t.Errorf("history %d: %d attempts in %v: %v", history, c.members[0].calls.Load(), time.Since(began), err)
+			}
+		})
+	}
+}
+
+func TestWrite_StaysUncertainAfterACopy(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, c *cluster) {
+		c.reportHistory()
+		c.members[0].work.Store(int64(2 * copyDelay))
+		c.members[1].losses.Store(1)
+		for _, m := range c.members {
+			m.refusal.Store(fault.NoSpace)
+		}
+		if err := c.putOnce(); !errors.Is(err, rpctypes.ErrTimeout) {
+			t.Errorf("got %v, although the copy may have been executed", err)
+		}
+	})
+}
+
+func TestWrite_IsNotRepeatedByTheLibraryAfterAReset(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.members[0].refusal.Store(&fault.Fault{Code: fault.Code(codes.Canceled), Text: "stream terminated by RST_STREAM"})
+		if err := c.putOnce(); err == nil || c.members[0].calls.Load() != 1 {
+			t.Errorf("%d attempts: %v", c.members[0].calls.Load(), err)
+		}
+	})
+}
+
+func TestWrite_RenewsThePositionAfterAnIdleTime(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.reportHistory()
+		c.members[0].distance.Store(int64(time.Millisecond))
+		c.members[0].offset.Store(0x77)
+		time.Sleep(5 * time.Second)
+		if err := c.putOnce(); err != nil || !strings.HasSuffix(c.members[0].id.Load().(string), "[1-77]") {
+			t.Errorf("the write had %v: %v", c.members[0].id.Load(), err)
 		}
 	})
 }

@@ -68,7 +68,7 @@ func (u *Upstream) connect(ctx context.Context, address, protocol string) (net.C
 	if secure && u.options.TLS == nil {
 		return nil, fmt.Errorf("%s requires TLS: set --cacert", address)
 	}
-	conn, err := u.options.Dialer.Dial(ctx, network, name, 0)
+	conn, err := u.options.Dialer.Dial(ctx, resolve.Direct, network, name, 0)
 	if err != nil || !secure {
 		return conn, err
 	}

@@ -2,8 +2,6 @@ package upstream
 
 import (
 	"context"
-	"errors"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -52,8 +50,8 @@ func (u *Upstream) NewStream(ctx context.Context, desc *grpc.StreamDesc, method 
 // EachHealthy calls ask for each healthy member, with a context whose calls go
 // to that member, until ask returns false.
 func (u *Upstream) EachHealthy(ctx context.Context, ask func(context.Context) bool) {
-	for _, m := range u.all() {
-		if m.is(healthy) && !ask(failover.Pin(ctx, m.Endpoint)) {
+	for _, m := range u.Members() {
+		if m.Healthy && !ask(failover.Pin(ctx, m.Endpoint)) {
 			return
 		}
 	}
@@ -62,8 +60,8 @@ func (u *Upstream) EachHealthy(ctx context.Context, ask func(context.Context) bo
 // OnMember returns a context whose calls go to the member with this ID, if that
 // is known and healthy.
 func (u *Upstream) OnMember(ctx context.Context, id uint64) (_ context.Context, ok bool) {
-	for _, m := range u.all() {
-		if m.is(healthy) && u.memberID(m) == id {
+	for _, m := range u.Members() {
+		if m.Healthy && m.ID == id {
 			return failover.Pin(ctx, m.Endpoint), true
 		}
 	}
@@ -100,41 +98,10 @@ func (u *Upstream) HealthyStreams() grpc.ClientConnInterface { return healthyStr
 
 type healthyStreams struct{ *Upstream }
 
-var errUnhealthy = errors.New("the member became unhealthy")
-
 func (u healthyStreams) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	for {
-		u.mu.Lock()
-		changed := u.mu.changed.Next()
-		serving := slices.ContainsFunc(u.mu.members, func(m *member) bool { return m.is(healthy) })
-		u.mu.Unlock()
-		if serving {
-			return u.open(ctx, desc, method, opts...)
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return nil, status.FromContextError(ctx.Err()).Err()
-		}
-	}
-}
-
-func (u healthyStreams) open(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	stream, err := u.Upstream.NewStream(ctx, desc, method, opts...)
+	ctx, err := u.pool.AwaitHealthy(ctx)
 	if err != nil {
-		cancel(nil)
 		return nil, err
 	}
-	chosen := failover.EndpointOf(stream)
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	i := slices.IndexFunc(u.mu.members, func(m *member) bool { return m.Endpoint == chosen })
-	if i < 0 { // its address was removed meanwhile
-		cancel(errUnhealthy)
-		return stream, nil
-	}
-	stop := context.AfterFunc(u.mu.members[i].ctx, func() { cancel(errUnhealthy) })
-	context.AfterFunc(ctx, func() { stop() })
-	return stream, nil
+	return u.Upstream.NewStream(ctx, desc, method, opts...)
 }

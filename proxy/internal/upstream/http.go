@@ -75,9 +75,9 @@ func (u *Upstream) HTTP() http.Handler {
 
 // RoundTrip sends a request to the next healthy member, and to another one if that is safe (U1).
 func (h *httpForwarder) RoundTrip(r *http.Request) (response *http.Response, err error) {
-	usable := func(m *member) bool { return m.standing() != failover.Excluded }
-	if !slices.ContainsFunc(h.up.all(), usable) || h.up.waitReady(r.Context()) != nil {
-		return nil, errors.New(h.up.reasons())
+	usable := func(m failover.Member) bool { return m.Usable }
+	if !slices.ContainsFunc(h.up.Members(), usable) || h.up.waitReady(r.Context()) != nil {
+		return nil, errors.New(reasons(h.up.Members()))
 	}
 	safety := failover.SafetyOf(r.Method, r.URL.Query())
 	if r.Body != nil {
@@ -92,7 +92,7 @@ func (h *httpForwarder) RoundTrip(r *http.Request) (response *http.Response, err
 		if r.Body != nil {
 			out.Body = io.NopCloser(r.Body) // the transport closes it even if the connection fails
 		}
-		response, err = h.transport.RoundTrip(out)
+		response, err = h.up.pool.Transport(e, h.transport).RoundTrip(out)
 		if !detach() && err == nil {
 			response.Body.Close()
 			response, err = nil, attempt.Err()
@@ -111,12 +111,12 @@ func direct(r *http.Request, e *failover.Endpoint) {
 }
 
 // ready reports whether a member passes its readiness probe.
-func (h *httpForwarder) ready(ctx context.Context, m *member) bool {
+func (h *httpForwarder) ready(ctx context.Context, e *failover.Endpoint) bool {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://member/readyz", nil)
 	if err != nil {
 		return false
 	}
-	direct(r, m.Endpoint)
+	direct(r, e)
 	response, err := h.transport.RoundTrip(r)
 	if err != nil {
 		return false

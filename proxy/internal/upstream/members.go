@@ -3,7 +3,6 @@ package upstream
 import (
 	"context"
 	"slices"
-	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
@@ -14,81 +13,13 @@ import (
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 )
 
-// condition is the result of the latest health check.
-type condition int32
+// Members returns all addresses in use, with the results of their checks.
+func (u *Upstream) Members() []failover.Member { return u.pool.Members() }
 
-const (
-	unknown condition = iota
-	healthy
-	unhealthy
-	foreign // belongs to another cluster
-)
-
-// member is the member at one address.
-type member struct {
-	// Immutable.
-	*failover.Endpoint
-
-	condition  atomic.Int32
-	configured atomic.Bool // the address comes from Options.Endpoints or Options.Lookup
-
-	// Under Upstream.mu.
-	id      uint64
-	reason  string          // why it is not healthy
-	dialErr error           // error of the latest attempt to connect
-	ctx     context.Context // ends when it becomes unhealthy
-	cancel  context.CancelFunc
-}
-
-func (m *member) is(c condition) bool { return condition(m.condition.Load()) == c }
-
-func (m *member) standing() failover.Standing {
-	switch {
-	case m.is(healthy):
-		return failover.Preferred
-	case m.configured.Load() && !m.is(foreign):
-		return failover.LastResort
-	}
-	return failover.Excluded // U2
-}
-
-func (u *Upstream) all() []*member {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return u.mu.members
-}
-
-// setMembers sets the addresses in use, and returns the new state of the
-// resolver.
-func (u *Upstream) setMembers(configured, found []string) resolver.State {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	former := u.mu.members
-	u.mu.members = nil
-	var state resolver.State
-	var endpoints []*failover.Endpoint
-	for i, address := range append(slices.Clone(configured), found...) {
-		if slices.ContainsFunc(u.mu.members, func(m *member) bool { return m.Address == address }) {
-			continue
-		}
-		m := &member{Endpoint: &failover.Endpoint{Address: address}, reason: "not checked yet"}
-		if at := slices.IndexFunc(former, func(m *member) bool { return m.Address == address }); at >= 0 {
-			m = former[at]
-		} else {
-			m.ctx, m.cancel = context.WithCancel(context.Background())
-			m.cancel()
-		}
-		m.configured.Store(i < len(configured))
-		u.mu.members = append(u.mu.members, m)
-		u.pool.SetStanding(m.Endpoint, m.standing())
-		endpoints = append(endpoints, m.Endpoint)
-		state.Addresses = append(state.Addresses, resolver.Address{Addr: address})
-	}
-	u.pool.SetEndpoints(endpoints)
-	for _, m := range former {
-		if !slices.Contains(u.mu.members, m) {
-			m.cancel()
-		}
+// resolverState returns the addresses in use for gRPC.
+func (u *Upstream) resolverState() (state resolver.State) {
+	for _, e := range u.pool.Endpoints() {
+		state.Addresses = append(state.Addresses, resolver.Address{Addr: e.Address})
 	}
 	return state
 }
@@ -116,12 +47,10 @@ func (u *Upstream) sync(ctx context.Context) (known bool) {
 			found = advertised
 		}
 	}
-	before := u.all()
-	state := u.setMembers(configured, found)
-	if slices.Equal(before, u.all()) {
+	if !u.pool.SetAddresses(configured, found) {
 		return known
 	}
-	u.resolver.UpdateState(state)
+	u.resolver.UpdateState(u.resolverState())
 	u.conn.ResetConnectBackoff()
 	u.options.Logger.Info("the members' addresses changed", "endpoints", append(u.list(true), u.list(false)...))
 	return known
@@ -140,9 +69,9 @@ func (u *Upstream) advertised(ctx context.Context, configured []string) (found [
 		return nil, status.Code(err) != codes.Unavailable // without permission, another attempt is useless
 	}
 	known := map[uint64]bool{}
-	for _, m := range u.all() {
-		if slices.Contains(configured, m.Address) && m.is(healthy) {
-			known[u.memberID(m)] = true
+	for _, m := range u.Members() {
+		if slices.Contains(configured, m.Address) && m.Healthy {
+			known[m.ID] = true
 		}
 	}
 	all = true
@@ -160,32 +89,12 @@ func (u *Upstream) advertised(ctx context.Context, configured []string) (found [
 	return found, all
 }
 
-func (u *Upstream) memberID(m *member) uint64 {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return m.id
-}
-
 // list returns the configured addresses, or the others.
 func (u *Upstream) list(configured bool) (addresses []string) {
-	for _, m := range u.all() {
-		if m.configured.Load() == configured {
+	for _, m := range u.Members() {
+		if m.Configured == configured {
 			addresses = append(addresses, m.Address)
 		}
 	}
 	return addresses
-}
-
-// Member is the condition of an address.
-type Member struct {
-	Address string
-	Healthy bool
-}
-
-// Members returns all addresses in use.
-func (u *Upstream) Members() (all []Member) {
-	for _, m := range u.all() {
-		all = append(all, Member{m.Address, m.is(healthy)})
-	}
-	return all
 }

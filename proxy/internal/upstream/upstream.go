@@ -1,6 +1,6 @@
 // Package upstream connects a proxy to the members of a cluster. It keeps one
 // connection to each member, and a failover.Pool distributes calls over the healthy ones. Once a
-// second it checks whether each member can answer for the cluster. It updates the
+// second it has the pool check whether each member can answer for the cluster. It updates the
 // addresses from the cluster's member list, and needs no running member to start.
 //
 //	U1: a call that may have reached a member is not repeated on another one,
@@ -17,7 +17,6 @@ import (
 	"log/slog"
 	"math"
 	"net"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -26,7 +25,6 @@ import (
 	"google.golang.org/grpc/resolver/manual"
 
 	"github.com/kvorum/kvorum/internal/base/resolve"
-	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 )
 
@@ -81,13 +79,8 @@ type Upstream struct {
 	resolver *manual.Resolver
 	http     httpForwarder
 
-	mu struct {
-		sync.Mutex
-		members []*member     // in the order of their addresses
-		cluster uint64        // 0: not known yet
-		changed wake.Notifier // notified when a member's condition changes
-		logged  *bool         // whether a member was healthy according to the log; nil: not logged yet
-	}
+	// Owned by Run.
+	logged *bool // whether a member was healthy according to the log; nil: not logged yet
 }
 
 const (
@@ -100,19 +93,19 @@ func New(o Options) (*Upstream, error) {
 	o = o.withDefaults()
 	u := &Upstream{options: o, resolver: manual.NewBuilderWithScheme("kvorum")}
 	u.BeginRead = func() func(uint64, int64) { return func(uint64, int64) {} }
-	u.pool = failover.NewPool(failover.Options{Proxy: true})
+	u.pool = failover.NewPool(failover.Options{Proxy: true, Dialer: o.Dialer})
 	u.http.init(u)
 	configured, err := addresses(o.Endpoints, o.TLS != nil)
 	if err != nil {
 		return nil, err
 	}
-	u.resolver.InitialState(u.setMembers(configured, nil))
+	u.pool.SetAddresses(configured, nil)
+	u.resolver.InitialState(u.resolverState())
 
 	dialOptions := []grpc.DialOption{
 		grpc.WithResolvers(u.resolver),
-		grpc.WithContextDialer(u.dial),
-		grpc.WithTransportCredentials(insecure.NewCredentials()), // dial does the TLS handshake
-		grpc.WithNoProxy(),
+		u.pool.WithDialer(func(ctx context.Context, address string) (net.Conn, error) { return u.connect(ctx, address, "h2") }),
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // connect does the TLS handshake
 		grpc.WithIdleTimeout(0),
 		grpc.WithDisableRetry(), // it would change members' error texts
 		grpc.WithDefaultCallOptions(grpc.MaxCallSendMsgSize(o.SendBytesMax), grpc.MaxCallRecvMsgSize(o.ReceiveBytesMax)),
@@ -158,17 +151,4 @@ func (u *Upstream) Run(ctx context.Context) {
 		case <-time.After(u.options.ProbeInterval):
 		}
 	}
-}
-
-// dial connects to an address and records the error for its member.
-func (u *Upstream) dial(ctx context.Context, address string) (net.Conn, error) {
-	conn, err := u.connect(ctx, address, "h2")
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	for _, m := range u.mu.members {
-		if m.Address == address {
-			m.dialErr = err
-		}
-	}
-	return conn, err
 }

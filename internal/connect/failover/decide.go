@@ -1,0 +1,96 @@
+package failover
+
+import (
+	"errors"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/fault"
+)
+
+// An ending says how an attempt has ended.
+type ending int
+
+const (
+	answered  ending = iota // with a result, or an error that another member would return too
+	rejected                // without being executed: it was handed back, reached a learner or found no connection
+	abandoned               // by the pool, which knows a working route (F2)
+	broken                  // with its connection, or with an error of a balancer
+	undecided               // with the member's report that it has given up, for example after an election
+)
+
+// facts describe an attempt that has ended.
+type facts struct {
+	ending     ending
+	repeatable bool // executing the request twice does no harm
+	recorded   bool // the request has an ID, and its endpoint honors that
+	hasNext    bool // another endpoint is worth an attempt
+	canceled   bool // the caller no longer waits
+}
+
+// An action is what follows an attempt.
+type action int
+
+const (
+	report       action = iota // return its result
+	move                       // make another attempt at once
+	repeatWithID               // make another attempt where the ID is known to be honored; see Pool.writeOnce
+)
+
+// decide says whether a gRPC call or an HTTP request is sent again (F1).
+func decide(f facts) action {
+	switch {
+	case f.ending == answered:
+		return report
+	case f.recorded && f.ending != rejected:
+		// This comes before cancellation, because writeOnce also chooses the error for an uncertain write.
+		return repeatWithID
+	case f.canceled:
+		return report
+	case f.ending == rejected && f.hasNext:
+		return move
+	case !f.repeatable:
+		return report
+	case f.ending == abandoned:
+		// The working route may be a new connection to the same endpoint.
+		return move
+	case f.ending == broken && f.hasNext:
+		return move
+	}
+	// An undecided read has already waited for its member's timeout, so its caller chooses whether to wait again.
+	return report
+}
+
+// endingOf classifies the result of a gRPC call.
+func endingOf(err error) ending {
+	switch code := status.Code(err); {
+	case err == nil:
+		return answered
+	case err == ErrAbandoned:
+		return abandoned
+	case errors.Is(err, ErrUnavailable), errors.Is(err, ErrLearner):
+		return rejected
+	case code == codes.Canceled, code == codes.Internal && isReset(err):
+		return broken
+	case code != codes.Unavailable, isFault(err, fault.NoLeader, fault.AttemptTooOld):
+		return answered
+	case isFault(err, fault.All...):
+		return undecided
+	}
+	return broken
+}
+
+// isReset reports whether an error with the code Internal comes from a balancer that has lost its server. gRPC has no
+// other sign of that than its text.
+func isReset(err error) bool {
+	text := status.Convert(err).Message()
+	return strings.Contains(text, "RST_STREAM") || strings.Contains(text, "without sending trailers")
+}
+
+// isUncertain reports whether a write may have been executed although its attempt has failed.
+func isUncertain(err error) bool {
+	ending := endingOf(err)
+	return ending != answered && ending != rejected
+}

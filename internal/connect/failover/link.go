@@ -1,0 +1,217 @@
+package failover
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/balancer"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/resolver"
+)
+
+// route is the connections to one address. Calls use the current one. A spare one takes its place if it is ready while
+// the current one is not, or if the pool promotes it.
+type route struct {
+	// Immutable.
+	links   *links
+	address resolver.Address
+
+	// Protected by links.mu.
+	current *link
+	spare   *link       // may be nil
+	race    *time.Timer // set while current is connecting; see links.raceLocked
+}
+
+// link is a gRPC connection that reconnects when it is lost.
+type link struct {
+	// Immutable.
+	route    *route
+	conn     balancer.SubConn
+	wasSpare bool
+
+	socket atomic.Pointer[socket] // the latest; nil if the application has its own dialer
+
+	// Protected by links.mu.
+	unusable error // the error for the picker; nil if the link is ready
+	closed   bool
+}
+
+type linkKey struct{}
+
+func (r *route) connectLocked(spare bool) (_ *link, err error) {
+	l := &link{route: r, wasSpare: spare, unusable: balancer.ErrNoSubConnAvailable}
+	address := r.address
+	address.Attributes = address.Attributes.WithValue(linkKey{}, linkAttribute{l})
+	l.conn, err = r.links.conn.NewSubConn([]resolver.Address{address}, balancer.NewSubConnOptions{StateListener: l.update})
+	if err != nil {
+		return nil, err
+	}
+	l.conn.Connect()
+	return l, nil
+}
+
+// linkAttribute passes a link to the dialer. Its method String keeps gRPC's log from reading the link.
+type linkAttribute struct{ link *link }
+
+func (linkAttribute) String() string { return "link" }
+
+func (l *link) update(s balancer.SubConnState) {
+	r, b := l.route, l.route.links
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if l.closed {
+		return
+	}
+	if l == r.current {
+		r.stopRaceLocked()
+	}
+	switch state := s.ConnectivityState; {
+	case state == connectivity.Connecting:
+		if l == r.current {
+			b.raceLocked(r, raceDelay)
+		}
+	case state == connectivity.Ready:
+		l.unusable = nil
+		if l == r.current {
+			r.closeSpareLocked()
+		}
+	case l == r.spare:
+		l.demote()
+		r.closeSpareLocked()
+	case state == connectivity.TransientFailure:
+		l.demote()
+		l.unusable = s.ConnectionError // until the link is ready, so that calls do not wait for each further attempt
+	case state == connectivity.Idle:
+		if l.unusable == nil {
+			l.unusable = balancer.ErrNoSubConnAvailable
+		}
+		l.conn.Connect()
+	}
+	if r.spare != nil && r.spare.unusable == nil && r.current.unusable != nil {
+		r.promoteLocked()
+	}
+	b.publishLocked()
+}
+
+// openSpareLocked replaces the spare link with a new one, which prefers another address of the host.
+func (r *route) openSpareLocked() {
+	r.current.demote()
+	if r.spare != nil {
+		r.spare.demote()
+		r.closeSpareLocked()
+	}
+	r.spare, _ = r.connectLocked(true) // it fails only if the ClientConn is closing
+}
+
+func (r *route) promoteLocked() {
+	r.stopRaceLocked()
+	r.current.closeLocked()
+	r.current, r.spare = r.spare, nil
+}
+
+func (r *route) closeSpareLocked() {
+	if r.spare != nil {
+		r.spare.closeLocked()
+		r.spare = nil
+	}
+}
+
+func (r *route) stopRaceLocked() {
+	if r.race != nil {
+		r.race.Stop()
+		r.race = nil
+	}
+}
+
+func (r *route) closeLocked() {
+	r.stopRaceLocked()
+	r.closeSpareLocked()
+	r.current.closeLocked()
+}
+
+// closeLocked closes the connection once its pending calls have ended.
+func (l *link) closeLocked() {
+	l.closed, l.unusable = true, ErrUnavailable
+	l.conn.Shutdown()
+}
+
+func (l *link) ready() bool {
+	l.route.links.mu.Lock()
+	defer l.route.links.mu.Unlock()
+	return l.unusable == nil
+}
+
+// openSpare returns a new link to the same address, or nil if l is not ready. The caller must call settle on it.
+func (l *link) openSpare() *link {
+	l.route.links.mu.Lock()
+	defer l.route.links.mu.Unlock()
+	if l.unusable != nil {
+		return nil
+	}
+	l.route.openSpareLocked()
+	return l.route.spare
+}
+
+// settle promotes or closes a spare link, and reports whether it is the current one now.
+func (l *link) settle(promote bool) bool {
+	r := l.route
+	r.links.mu.Lock()
+	defer r.links.mu.Unlock()
+	if l == r.spare {
+		if promote {
+			r.promoteLocked()
+		} else {
+			l.demote()
+			r.closeSpareLocked()
+		}
+		r.links.publishLocked()
+	}
+	return !l.closed
+}
+
+// demote makes new connections prefer the other addresses of the link's host.
+func (l *link) demote() {
+	if s := l.socket.Load(); s != nil {
+		s.pool.options.Dialer.Demote(s.RemoteAddr())
+	}
+}
+
+// socket is the network connection of a link.
+type socket struct {
+	net.Conn
+	pool     *Pool
+	opened   time.Time
+	received atomic.Int64 // time from opened until the last read
+}
+
+func (s *socket) Read(b []byte) (int, error) {
+	n, err := s.Conn.Read(b)
+	if n > 0 {
+		s.received.Store(int64(time.Since(s.opened)))
+	}
+	return n, err
+}
+
+func (s *socket) silence() time.Duration {
+	return time.Since(s.opened) - time.Duration(s.received.Load())
+}
+
+// WithDialer is grpc.WithContextDialer for a connection with the pool's DialOptions. It lets the pool distinguish a slow
+// connection from a silent one, and avoid the failed addresses of a host.
+func (p *Pool) WithDialer(dial func(context.Context, string) (net.Conn, error)) grpc.DialOption {
+	return grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := dial(ctx, address)
+		p.recordDial(address, err)
+		attribute, ok := credentials.ClientHandshakeInfoFromContext(ctx).Attributes.Value(linkKey{}).(linkAttribute)
+		if err != nil || !ok {
+			return conn, err
+		}
+		s := &socket{Conn: conn, pool: p, opened: time.Now()}
+		attribute.link.socket.Store(s)
+		return s, nil
+	})
+}

@@ -1,0 +1,154 @@
+package failover
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/kvorum/kvorum/fault"
+)
+
+func TestOneEndpoint_ReplacesAConnectionToAFailedMember(t *testing.T) {
+	for name, fault := range map[string]func(*member) *atomic.Bool{
+		"frozen":  func(m *member) *atomic.Bool { return &m.frozen },
+		"cut off": func(m *member) *atomic.Bool { return &m.cutOff },
+	} {
+		simulateRoute(t, 3, tcpBalancer, func(t *testing.T, c *cluster) {
+			c.reportHistory()
+			ended := c.watch()
+			fault(c.members[0]).Store(true)
+			if n := c.failures(put) + c.failures(get); n > 0 || c.dials.Load() != 2 {
+				t.Errorf("%s: %d calls failed, with %d connections", name, n, c.dials.Load())
+			}
+			if err := <-ended; err != ErrAbandoned {
+				t.Errorf("%s: the watch ended with %v", name, err)
+			}
+		})
+	}
+}
+
+func TestOneEndpoint_KeepsItsCallsWhileNoMemberWorks(t *testing.T) {
+	simulateRoute(t, 3, tcpBalancer, func(t *testing.T, c *cluster) {
+		ended := c.watch()
+		for _, m := range c.members {
+			m.cutOff.Store(true)
+		}
+		time.Sleep(time.Minute)
+		if len(ended) > 0 || c.dials.Load() > 20 {
+			t.Errorf("%d watches ended, and %d connections were opened", len(ended), c.dials.Load())
+		}
+	})
+}
+
+func TestOneEndpoint_RepeatsCallsThatABalancerSendsToAFrozenMember(t *testing.T) {
+	simulateRoute(t, 3, http2Balancer, func(t *testing.T, c *cluster) {
+		c.reportHistory()
+		c.members[0].frozen.Store(true)
+		for range 10 {
+			for _, call := range []func(context.Context) error{
+				func(ctx context.Context) error { _, err := c.Do(ctx, get); return err },
+				func(ctx context.Context) error { _, err := c.Do(ctx, put); return err },
+			} {
+				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+				if err := call(ctx); err != nil {
+					t.Error(err)
+				}
+				cancel()
+			}
+		}
+	})
+}
+
+func TestConnect_PassesAFrozenMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		working, server := bufconn.Listen(1<<16), grpc.NewServer(grpc.UnknownServiceHandler(new(member).serve))
+		go func() { _ = server.Serve(working) }()
+		defer server.Stop()
+		p := NewPool(Options{}, "name")
+		defer p.Close()
+		var dials atomic.Int64
+		dial := func(context.Context, string) (net.Conn, error) {
+			if dials.Add(1) > 1 {
+				return working.Dial()
+			}
+			unread, _ := net.Pipe()
+			return unread, nil
+		}
+		conn, err := grpc.NewClient("passthrough:///name",
+			append(p.DialOptions(time.Minute), p.WithDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials()))...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		p.Attach(conn)
+		began := time.Now()
+		if _, err := pb.NewKVClient(conn).Range(t.Context(), new(pb.RangeRequest)); err != nil || time.Since(began) != raceDelay {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+		if p.Endpoints()[0].link.socket.Load() == nil {
+			t.Error("gRPC has not passed the link to the dialer")
+		}
+	})
+}
+
+// request opens a stream of responses to one request.
+func (c *cluster) request(method string) grpc.ClientStream {
+	s, err := c.ActiveConnection().NewStream(c.t.Context(), &grpc.StreamDesc{ServerStreams: true}, method)
+	if err == nil {
+		err = errors.Join(s.SendMsg(new(emptypb.Empty)), s.CloseSend())
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return s
+}
+
+func TestStreamedList_IsRepeatedAtAnotherMember(t *testing.T) {
+	eachFault(t, 3, func(t *testing.T, c *cluster, fault func(int) *atomic.Bool) {
+		fault(0).Store(true)
+		began := time.Now()
+		if err := c.request(pb.KV_RangeStream_FullMethodName).RecvMsg(new(emptypb.Empty)); err != nil || time.Since(began) > time.Second {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestObserve_EndsIfItsMemberFails(t *testing.T) {
+	eachFault(t, 3, func(t *testing.T, c *cluster, fault func(int) *atomic.Bool) {
+		s := c.request("/v3electionpb.Election/Observe")
+		if err := s.RecvMsg(new(emptypb.Empty)); err != nil {
+			t.Fatal(err)
+		}
+		fault(0).Store(true)
+		began := time.Now()
+		if err := s.RecvMsg(new(emptypb.Empty)); err != ErrAbandoned || time.Since(began) > time.Second {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestWatch_FailsIfItFindsOnlyLearners(t *testing.T) {
+	simulate(t, 2, func(t *testing.T, c *cluster) {
+		c.members[0].refusal.Store(fault.LearnerUnsupported)
+		c.members[1].server.Stop()
+		synctest.Wait()
+		var retry Backoff
+		began, err := time.Now(), <-c.watch()
+		for Transient(err) && time.Since(began) < time.Minute && retry.Wait(t.Context()) {
+			err = <-c.watch()
+		}
+		if waited := time.Since(began); !errors.Is(err, ErrLearner) || waited < 5*time.Second || waited > 6*time.Second {
+			t.Errorf("after %v: %v", waited, err)
+		}
+	})
+}

@@ -1,0 +1,113 @@
+package failover
+
+import (
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+)
+
+// A rule says what happens to a gRPC call whose member fails.
+type rule int
+
+const (
+	// stays is for a call that must not be executed twice, or that concerns its member. It moves only if that member
+	// has rejected it. Unknown methods have this rule too.
+	stays rule = iota
+
+	// repeats is for a unary call that changes nothing. It is sent again.
+	repeats
+
+	// takesID is for a write that a cluster executes once for each ID; see docs/decisions/0030-request-ids.md. It is
+	// sent again where that holds.
+	takesID
+
+	// resumes is for a stream that its caller opens again. It ends with ErrAbandoned.
+	resumes
+
+	// restarts is for a stream of responses to one request that changes nothing. It is sent again until its first
+	// response, and afterwards ends with ErrAbandoned.
+	restarts
+
+	// restartsList is like restarts, but a member needs no leader to finish the list. So after its first response, the
+	// stream ends only if its member is silent.
+	restartsList
+)
+
+// rules has all methods of the services that kvorum serves. Those of locks and elections are spelled out, so that
+// programs do not link their packages.
+var rules = map[string]rule{
+	pb.KV_Range_FullMethodName:       repeats,
+	pb.KV_RangeStream_FullMethodName: restartsList,
+	pb.KV_Put_FullMethodName:         takesID,
+	pb.KV_DeleteRange_FullMethodName: takesID,
+	pb.KV_Txn_FullMethodName:         takesID, // but see ruleOf
+	pb.KV_Compact_FullMethodName:     stays,
+
+	pb.Watch_Watch_FullMethodName: resumes,
+
+	pb.Lease_LeaseGrant_FullMethodName:      takesID,
+	pb.Lease_LeaseRevoke_FullMethodName:     takesID,
+	pb.Lease_LeaseKeepAlive_FullMethodName:  resumes,
+	pb.Lease_LeaseTimeToLive_FullMethodName: repeats,
+	pb.Lease_LeaseLeases_FullMethodName:     repeats,
+
+	pb.Cluster_MemberList_FullMethodName:    repeats,
+	pb.Cluster_MemberAdd_FullMethodName:     stays,
+	pb.Cluster_MemberRemove_FullMethodName:  stays,
+	pb.Cluster_MemberUpdate_FullMethodName:  stays,
+	pb.Cluster_MemberPromote_FullMethodName: stays,
+
+	pb.Maintenance_Status_FullMethodName:     repeats,
+	pb.Maintenance_HashKV_FullMethodName:     repeats,
+	pb.Maintenance_Hash_FullMethodName:       stays,
+	pb.Maintenance_Alarm_FullMethodName:      stays,
+	pb.Maintenance_Defragment_FullMethodName: stays,
+	pb.Maintenance_Snapshot_FullMethodName:   stays, // a member without a quorum must be able to finish it
+	pb.Maintenance_MoveLeader_FullMethodName: stays,
+	pb.Maintenance_Downgrade_FullMethodName:  stays,
+
+	pb.Auth_Authenticate_FullMethodName:         repeats,
+	pb.Auth_AuthStatus_FullMethodName:           repeats,
+	pb.Auth_UserGet_FullMethodName:              repeats,
+	pb.Auth_UserList_FullMethodName:             repeats,
+	pb.Auth_RoleGet_FullMethodName:              repeats,
+	pb.Auth_RoleList_FullMethodName:             repeats,
+	pb.Auth_AuthEnable_FullMethodName:           stays,
+	pb.Auth_AuthDisable_FullMethodName:          stays,
+	pb.Auth_UserAdd_FullMethodName:              stays,
+	pb.Auth_UserDelete_FullMethodName:           stays,
+	pb.Auth_UserChangePassword_FullMethodName:   stays,
+	pb.Auth_UserGrantRole_FullMethodName:        stays,
+	pb.Auth_UserRevokeRole_FullMethodName:       stays,
+	pb.Auth_RoleAdd_FullMethodName:              stays,
+	pb.Auth_RoleDelete_FullMethodName:           stays,
+	pb.Auth_RoleGrantPermission_FullMethodName:  stays,
+	pb.Auth_RoleRevokePermission_FullMethodName: stays,
+
+	"/v3lockpb.Lock/Lock":   stays,
+	"/v3lockpb.Lock/Unlock": stays,
+
+	"/v3electionpb.Election/Leader":   repeats,
+	"/v3electionpb.Election/Observe":  restarts,
+	"/v3electionpb.Election/Campaign": stays,
+	"/v3electionpb.Election/Proclaim": stays,
+	"/v3electionpb.Election/Resign":   stays,
+
+	healthpb.Health_Check_FullMethodName: repeats,
+	healthpb.Health_List_FullMethodName:  repeats,
+	healthpb.Health_Watch_FullMethodName: restarts,
+}
+
+// ruleOf returns the rule of a call. A transaction that only reads counts as a read.
+func ruleOf(method string, request any) rule {
+	mayWrite := func(op *pb.RequestOp) bool { return op.GetRequestRange() == nil }
+	txn, ok := request.(*pb.TxnRequest)
+	if ok && !slices.ContainsFunc(txn.Success, mayWrite) && !slices.ContainsFunc(txn.Failure, mayWrite) {
+		return repeats
+	}
+	return rules[method]
+}
+
+// Repeatable reports whether a unary call may be sent again although it may have been executed.
+func Repeatable(method string, request any) bool { return ruleOf(method, request) == repeats }

@@ -1,0 +1,87 @@
+package failover
+
+import (
+	"time"
+)
+
+// A failed endpoint gets its first spare connection after spareDelay, which outlasts most elections. The pause doubles
+// after each one that does not help, so that clients do not flood a cluster without a quorum with handshakes.
+const (
+	spareDelay    = time.Second
+	sparePauseMax = 4 * time.Second
+)
+
+// spareRecord schedules the spare connections of an endpoint.
+type spareRecord struct {
+	due    time.Time // zero while the endpoint passes its probes
+	pause  time.Duration
+	trying bool // a goroutine runs Pool.trySpare
+}
+
+// considerSpare is called while an endpoint fails a probe and no other endpoint passes one.
+func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if e.probed.state == working { // a spare connection has just replaced the failed one
+		return
+	}
+	s := &e.spare
+	if s.due.IsZero() {
+		s.due, s.pause = failed.began.Add(spareDelay), spareDelay/4
+	}
+	if s.trying || time.Now().Before(s.due) || e.link == nil || p.mu.conn == nil {
+		return
+	}
+	for c := range e.pending {
+		if c.request != nil && time.Since(c.waiting) < c.request.uploadTime() {
+			return // the probe may be queued behind it
+		}
+	}
+	s.trying = true
+	current, limit := e.link, e.overdueLocked()+s.pause
+	p.running.Go(func() {
+		p.trySpare(e, current, limit)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		s.trying = false
+		if !s.due.IsZero() {
+			s.due, s.pause = time.Now().Add(s.pause), min(2*s.pause, sparePauseMax)
+		}
+	})
+}
+
+// trySpare replaces the link of an endpoint if a new one passes a probe within limit, and the old one still fails (F2).
+func (p *Pool) trySpare(e *Endpoint, current *link, limit time.Duration) {
+	spare := current.openSpare()
+	if spare == nil {
+		return
+	}
+	p.mu.Lock()
+	r := p.startProbeLocked(pin{e, spare})
+	p.mu.Unlock()
+	defer r.cancel()
+	passed := r.passesWithin(p.ctx, limit)
+	if !spare.settle(passed && p.stillFails(p.ctx, e, r)) || !passed {
+		return
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	e.probed.latest.cancel()
+	e.probed.latest = r
+	p.recordLocked(e, r)
+	e.useLinkLocked(spare)
+}
+
+// useLinkLocked records the current link of an endpoint. If a spare one has replaced its predecessor, the endpoint's other
+// connections probably lead to the failed member too, so their calls move.
+func (e *Endpoint) useLinkLocked(l *link) {
+	if e.link == l {
+		return
+	}
+	e.link = l
+	if l.wasSpare {
+		e.staleHTTP = true
+		e.abandonLocked(func(c *call) bool { return c.link != l })
+	}
+}
