@@ -178,6 +178,29 @@ func (m *machine) refuse(from *machine) {
 		"ip saddr %[1]s tcp dport 2380 reject with tcp reset; }; }", from.address))
 }
 
+// drop drops the incoming packets that match one of these expressions of nftables.
+func (m *machine) drop(matches ...string) {
+	m.t.Helper()
+	m.run("nft", "table ip fault { chain in { type filter hook input priority 0; "+strings.Join(matches, " drop; ")+" drop; }; }")
+}
+
+// dropConnections drops the packets of the connections that are open from an address, in both directions.
+func (m *machine) dropConnections(from string) {
+	m.t.Helper()
+	var ports []string
+	for field := range strings.FieldsSeq(m.output("ss", "-Htn", "state", "established", "dst", from)) {
+		if port, ok := strings.CutPrefix(field, from+":"); ok {
+			ports = append(ports, port)
+		}
+	}
+	if len(ports) == 0 {
+		m.t.Fatalf("%s has no connection from %s", m.address, from)
+	}
+	m.run("nft", fmt.Sprintf("table ip fault { "+
+		"chain in { type filter hook input priority 0; ip saddr %[1]s tcp sport { %[2]s } drop; }; "+
+		"chain out { type filter hook output priority 0; ip daddr %[1]s tcp dport { %[2]s } drop; }; }", from, strings.Join(ports, ", ")))
+}
+
 func (m *machine) permit() {
 	m.t.Helper()
 	m.run("nft", "delete table ip fault")
@@ -187,6 +210,7 @@ func (m *machine) permit() {
 type resident struct {
 	name, dir string
 	at        *machine
+	argv      []string // the program and its command; default: the server of this tree
 	*process
 	client *clientv3.Client
 }
@@ -198,9 +222,13 @@ func (r *resident) start(at *machine, url string, flags ...string) {
 		at.t.Fatal(err)
 	}
 	client, peer := "http://"+at.address+":2379", "http://"+at.address+":2380"
+	if r.argv == nil {
+		r.argv = []string{kvorum, "server"}
+	}
 	r.process = start(at.t, slices.Concat([]string{
 		"ip", "netns", "exec", at.space, "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, at.hosts,
-		kvorum, "server", "--name=" + r.name, "--data-dir=" + r.dir,
+	}, r.argv, []string{
+		"--name=" + r.name, "--data-dir=" + r.dir,
 		"--listen-client-urls=" + client, "--advertise-client-urls=" + client,
 		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + url,
 		"--heartbeat-interval=50", "--election-timeout=500",
