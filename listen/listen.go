@@ -186,7 +186,7 @@ func open(ctx context.Context, network, name string, o Options) (net.Listener, e
 		}
 		return reuse(raw, o.ReusePort, o.ReuseAddress)
 	}}
-	socket, err := lc.Listen(ctx, network, name)
+	l, err := socket.Listen(ctx, lc, network, name)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("listen: %s is in use%s: %w", name, holder(name), err)
 	}
@@ -196,7 +196,7 @@ func open(ctx context.Context, network, name string, o Options) (net.Listener, e
 	if err != nil {
 		return nil, fmt.Errorf("listen: %w", err)
 	}
-	return socket, nil
+	return l, nil
 }
 
 // ownAddresses returns ", which has ADDRESS, ADDRESS".

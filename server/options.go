@@ -81,7 +81,7 @@ func memberOptions(s *config.Server, dir *bootstrap.DataDir, genesis state.Genes
 			Log: replica.LogOptions{
 				KeepEntries:  int(min(s.SnapshotCatchUpEntries, math.MaxInt32)),
 				AwaitedBytes: awaitedBytes(memory.AwaitedLog, host.Look(logDir(s, dir)).DiskFree),
-				WAL:          wal.Options{Dir: logDir(s, dir), UnsafeNoSync: s.UnsafeNoFsync, DiskThread: true},
+				WAL:          wal.Options{Dir: logDir(s, dir), UnsafeNoSync: s.UnsafeNoFsync},
 			},
 		},
 		PeerListener: l.peers.Matching(),

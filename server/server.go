@@ -71,6 +71,10 @@ type Options struct {
 	// DialPeer connects to the address of another member. TLS, if its URL requires
 	// it, is added on top. Default: a net.Dialer.
 	DialPeer DialFunc
+
+	// NoDiskThread makes the log sync with ordinary system calls, which takes more CPU time. A server in a bubble of
+	// testing/synctest needs it, because virtual time does not advance while a goroutine waits for that thread.
+	NoDiskThread bool
 }
 
 // Server is one member with its listeners and services.
@@ -82,6 +86,7 @@ type Server struct {
 	reloaded   atomic.Pointer[config.Server] // the settings of the last reload; initially configured
 	reloads    <-chan *config.Server
 	level      *slog.LevelVar // may be nil
+	diskThread bool
 
 	log       *slog.Logger
 	ready     func()
@@ -146,7 +151,8 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	recent := logging.NewRecent(o.Logger.Handler())
 	o.Logger = slog.New(recent)
 	s := &Server{Settings: &settings, Pipe: rpc.NewPipe(), log: o.Logger, ready: sync.OnceFunc(o.Ready), metrics: o.Metrics,
-		latency: latency.New(o.Metrics), configured: o.Settings, reloads: o.Reloads, level: o.Level, progress: o.Progress}
+		latency: latency.New(o.Metrics), configured: o.Settings, reloads: o.Reloads, level: o.Level, progress: o.Progress,
+		diskThread: !o.NoDiskThread}
 	s.reloaded.Store(o.Settings)
 	s.stopping, s.stop = context.WithCancelCause(context.Background())
 	defer func() {

@@ -56,7 +56,7 @@ func (s *Server) openMember(
 	}
 	s.listeners.identify(s.Settings, s.dir.Identity.Member)
 	options := memberOptions(s.Settings, s.dir, genesis, s.listeners, s.metrics, s.log)
-	options.Latency, options.Tracer = s.latency, s.tracer
+	options.Latency, options.Tracer, options.Replica.Log.WAL.DiskThread = s.latency, s.tracer, s.diskThread
 	forced := s.Settings.ForceNewCluster // The flag is recorded also if there is nothing to force.
 	if start.Action == startup.Force {
 		options.Check = func(v *state.View) error {

@@ -105,6 +105,9 @@ func (a *App) open(ctx context.Context, cfg clientv3.Config, o options) (_ *Sess
 	if cfg.DialKeepAliveTime == 0 {
 		cfg.DialKeepAliveTime = -1 // --keepalive-time=0 disables pings
 	}
+	if cfg.Context == nil {
+		cfg.Context = context.WithoutCancel(ctx) // selects the network; an interrupted command still cleans up
+	}
 	cfg.DialOptions = append(slices.Clip(cfg.DialOptions), cluster.WithTimeout(a.CommandTimeout))
 	if s.Public, err = client.New(cfg); err != nil {
 		return nil, err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
 	"github.com/kvorum/kvorum/internal/base/logging"
+	sh "github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
@@ -40,9 +41,30 @@ func (s *shell) close() {
 	}
 }
 
-// run runs a command, which errors call by the given name. After the timeout, or when ctx ends, it stops all
-// processes of the command except daemons. Otherwise those that the command leaves behind keep running.
-func (s *shell) run(ctx context.Context, command, name string) (err error) {
+// run runs a command, which errors call by the given name. It stops the command after the timeout, or when ctx ends.
+func (s *shell) run(ctx context.Context, command, name string) error {
+	if s.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, s.timeout, fmt.Errorf("timed out after %v", s.timeout))
+		defer cancel()
+	}
+	slow := time.AfterFunc(slowCommand, func() {
+		s.logf("%s: still running after %v. Changes wait for it; --exec-timeout sets a limit.", name, slowCommand)
+	})
+	err := sh.RunnerOf(ctx, s.spawn)(ctx, command)
+	slow.Stop()
+	if err == nil {
+		return nil
+	}
+	if ctx.Err() != nil && errors.As(err, new(*child.StopError)) {
+		s.logf("%.200s: %v", name, err) // the caller reports no errors while it shuts down
+	}
+	return fmt.Errorf("%.200s: %w", name, err)
+}
+
+// spawn runs a command as a child process. When ctx ends, it stops all processes of the command except daemons.
+// Otherwise those that the command leaves behind keep running.
+func (s *shell) spawn(ctx context.Context, command string) (err error) {
 	if s.closed == nil {
 		s.closed, s.cancel = context.WithCancel(context.Background())
 	}
@@ -54,29 +76,13 @@ func (s *shell) run(ctx context.Context, command, name string) (err error) {
 	} else if child.ReaderExited(output) {
 		output = nil // a reload must not fail for lack of a log
 	}
-	if s.timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, s.timeout, fmt.Errorf("timed out after %v", s.timeout))
-		defer cancel()
-	}
-	slow := time.AfterFunc(slowCommand, func() {
-		s.logf("%s: still running after %v. Changes wait for it; --exec-timeout sets a limit.", name, slowCommand)
-	})
 	err = s.guard.Run(ctx, child.Command{
 		Args: []string{"sh", "-c", command}, Stdout: output, Stderr: output, KeepDaemons: true,
 	})
-	slow.Stop()
-	if ctx.Err() != nil && errors.As(err, new(*child.StopError)) {
-		s.logf("%.200s: %v", name, err) // the caller reports no errors while it shuts down
+	if tail := finish(); err != nil && tail != "" {
+		return fmt.Errorf("%w: %s", err, tail)
 	}
-	switch tail := finish(); {
-	case err == nil:
-		return nil
-	case tail == "":
-		return fmt.Errorf("%.200s: %w", name, err)
-	default:
-		return fmt.Errorf("%.200s: %w: %s", name, err, tail)
-	}
+	return err
 }
 
 // tee returns a pipe that leads to the output, and a function that returns the end of what was written. The pipe

@@ -1,4 +1,5 @@
-// Package shell formats the arguments of commands that are printed for an operator to paste.
+// Package shell formats the arguments of commands that are printed for an operator to paste, and selects what runs the
+// commands that an operator has configured.
 package shell
 
 import "strings"
