@@ -10,6 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/base/longlock"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/rules/failstop"
 	"github.com/kvorum/kvorum/internal/rules/health"
@@ -50,7 +51,7 @@ func (mon *monitor) describe(f *health.Facts) {
 // records are what is known of all members at a time. Requests within recordsAge share them, so that
 // any number of consoles costs the cluster the same.
 type records struct {
-	sync.Mutex
+	longlock.Mutex
 	at  time.Time
 	all []health.Record
 }

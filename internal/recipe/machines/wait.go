@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/longlock"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/services"
@@ -135,7 +136,7 @@ type waiter struct {
 	Change
 	scopes []scope // immutable once the views have started
 
-	mu        sync.Mutex // protects all below while the views run
+	mu        longlock.Mutex // protects all below while the views run
 	comparer  *comparer
 	catalog   catalog
 	revisions map[scope]int64    // the revision of each view that has been loaded

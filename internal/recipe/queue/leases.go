@@ -4,13 +4,13 @@ import (
 	"context"
 	"maps"
 	"math/rand/v2"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/longlock"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/format/queuelease"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
@@ -22,7 +22,7 @@ import (
 type leases struct {
 	class queuelease.Class
 
-	mu    sync.Mutex
+	mu    longlock.Mutex
 	byTTL map[int64]*sharedLease
 }
 

@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/dustin/go-humanize"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/base/longlock"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 )
 
@@ -43,7 +43,7 @@ func (u usage) String() string {
 
 // space caches the usage for puts.
 type space struct {
-	mu    sync.Mutex
+	mu    longlock.Mutex
 	usage usage
 	read  time.Time
 }
