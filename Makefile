@@ -24,7 +24,7 @@ RACE_PACKAGES = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.Im
 # The race detector needs cgo; pebblegozstd leaves out the C library that would come with it.
 RACE = -race -tags invariants,pebblegozstd $(RACE_PACKAGES)
 
-.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim mutants bench run cluster packages packages-test packages-reproduce vm
+.PHONY: build check vet tools-test test full campaign campaign-tests race race-compile invariants fuzz h2spec proto console lint browser monitoring compat kubernetes helm promises crash hostile upgrade earlier sim world mutants bench run cluster packages packages-test packages-reproduce vm
 
 build: ## the binary, with links named etcd, etcdctl and etcdutl
 	$(GO) build -o bin/kvorum ./cmd/kvorum
@@ -171,6 +171,9 @@ hostile: ## attacks on real servers, including long ones, with strict limits
 
 sim: ## simulated clusters with injected faults, one per seed: make sim SEED=1 RUNS=2000
 	$(GO) test ./test/sim -count=1 -timeout 0 -run TestSeeds -v -seed $(SEED) -runs $(RUNS)
+
+world: ## the whole product on virtual time, for ten simulated minutes per seed: make world SEED=1 RUNS=100
+	$(CAMPAIGN) ./test/world -run TestSeeds -v -seed $(SEED) -runs $(RUNS)
 
 mutants: ## deliberate bugs, which the general tests must find: make mutants MUTANTS=lease
 	$(CAMPAIGN) ./test/mutants -run '^TestMutants$$/($(MUTANTS))' -v

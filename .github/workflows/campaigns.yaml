@@ -23,10 +23,11 @@ jobs:
           - .ci/run helm && make kubernetes
           - .ci/run full && make campaign-tests PACKAGES=./test/crash
           - .ci/run full && make campaign-tests PACKAGES=./test/reference
-          - .ci/run full && make campaign-tests PACKAGES="$(go list ./... | grep -vE '/test/(vm|compat|crash|reference|mutants)$' | xargs)"
+          - .ci/run full && make campaign-tests PACKAGES="$(go list ./... | grep -vE '/test/(vm|compat|crash|reference|mutants|world)$' | xargs)"
           - .ci/run fuzz
           - make packages-reproduce
           - make mutants
+          - make world SEED=0 RUNS=1000
           - make race SHORT=
     steps:
       - uses: actions/checkout@v4

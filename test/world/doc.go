@@ -1,0 +1,31 @@
+// Package world runs the whole product in one process on virtual time, under random schedules of faults and operator
+// actions, and checks the numbered guarantees of docs/reliability.md.
+//
+// # What runs
+//
+// Three servers, a proxy, three programs that use every part of package client, two agents that run "kvorum sync", and
+// an operator who types real commands. They run in a bubble of testing/synctest, and talk through package memnet. Their
+// files are in a tmpfs if the host has one. Functions replace the child processes of sync.
+//
+// Each run is a child process of the test, so that a panic or a deadlock of the product is an ordinary failure.
+//
+// # Schedules
+//
+// A schedule is a setup and a list of steps. generate derives one from a seed, with a random subset of the actions.
+// When a run fails, the test removes steps while the same guarantee still breaks, and prints the result. Save it in
+// testdata to make it a regression test. A seed repeats the schedule, but not the order of goroutines, so a failure may
+// need several attempts. Package sim replays consensus and storage exactly.
+//
+//	go test ./test/world -run TestSeeds -seed 17 -runs 1     one seed
+//	go test ./test/world -run TestSaved/NAME -log -v         a saved schedule, with the logs of all processes
+//	go test ./test/world -run TestSeeds -runs 50 -unkept     also the actions that break a guarantee today
+//
+// # What virtual time cannot show
+//
+//   - A goroutine cannot be suspended, so a frozen process loses its network I/O, but its timers keep running.
+//   - A killed server keeps the files that it had at that moment, synced or not. Packages sim and member lose power.
+//   - The disk thread of the log and DNS wait in the kernel, where virtual time stops. Both are off.
+//   - Computing takes no time, and writes to the network never block, so nothing is ever overloaded.
+//   - There is no TLS: a handshake holds a mutex while it waits, which can stop virtual time too.
+//   - The race detector is of no use, since the commands share a process, and each sets variables of gRPC and cobra.
+package world

@@ -1,0 +1,106 @@
+package world
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"github.com/kvorum/kvorum/ctl"
+)
+
+// The users, and what the team "shop" owns.
+const (
+	rootUser = "root"
+	shopUser = "shop"
+
+	keysPrefix   = "/shop/keys/"
+	folderPrefix = "/shop/config/"
+	queueName    = "shop-jobs"
+	lockName     = "shop-lock"
+	serviceName  = "shop-web"
+)
+
+func (w *world) passwordOf(user string) string {
+	if user == shopUser {
+		return fmt.Sprint("secret", w.password.Load())
+	}
+	return "secret"
+}
+
+// command runs the command-line client in a process, and returns its standard output.
+func (p *process) command(ctx context.Context, user, input string, args ...string) (string, error) {
+	args = append(args, "--endpoints="+strings.Join(p.w.endpoints(), ","))
+	if p.w.has(withPasswords) && user != "" {
+		args = append(args, "--user="+user+":"+p.w.passwordOf(user))
+	}
+	var stdout, stderr bytes.Buffer
+	root := ctl.New("kvorum")
+	root.SetArgs(args)
+	root.SetIn(strings.NewReader(input))
+	root.SetOut(&stdout)
+	root.SetErr(io.MultiWriter(&stderr, p.w.output(p.name)))
+	if code := ctl.Run(ctx, root); code != 0 {
+		lines := strings.Split(strings.TrimSpace(stderr.String()), "\n")
+		return stdout.String(), fmt.Errorf("%s: exit code %d: %s", args[0], code, strings.Join(lines[max(0, len(lines)-3):], " "))
+	}
+	return stdout.String(), nil
+}
+
+// operate runs a command on the operator's machine. Faults may make it fail, so most callers ignore the error.
+func (w *world) operate(user, input, format string, args ...any) (output string, err error) {
+	line := fmt.Sprintf(format, args...)
+	err = w.machines[operatorName].start().run(func(p *process) error {
+		output, err = p.command(p.ctx, user, input, strings.Fields(line)...)
+		return err
+	})
+	if err != nil {
+		w.logf("kvorum %s: %v", line, err)
+	}
+	return output, err
+}
+
+// insist repeats a command of root until it succeeds. It gives up once the other steps have long ended.
+func (w *world) insist(input, format string, args ...any) {
+	w.await(progress, 3*time.Hour, func() error {
+		_, err := w.operate(rootUser, input, format, args...)
+		return err
+	})
+}
+
+// provision sets up two teams as docs/sharing.md describes, and the first release of the folder.
+func (w *world) provision() {
+	setUp := func(format string, args ...any) {
+		_, err := w.operate("", "", format, args...)
+		w.broken(progress, err)
+	}
+	if w.has(withPasswords) {
+		for _, team := range []string{shopUser, carelessName} {
+			setUp("role add %s", team)
+			setUp("user add %s:%s", team, w.passwordOf(team))
+			setUp("user grant-role %s %[1]s", team)
+			for _, flag := range []string{"--prefix", "--reports", "--releases"} {
+				setUp("role grant-permission %s readwrite %s /%[1]s/", team, flag)
+			}
+			setUp("role grant-permission %s readwrite --prefix --service %[1]s- --queue %[1]s- --lock %[1]s-", team)
+		}
+		setUp("quota set /%s/ --keys %d", carelessName, carelessKeysMax)
+		setUp("quota set --for-user %s --leases %d --watchers %[2]d", carelessName, carelessKeysMax)
+		setUp("user add root:%s", w.passwordOf(rootUser))
+		setUp("user grant-role root root")
+		setUp("auth enable")
+	}
+	w.broken(progress, w.apply(w.newName(goodRelease), ""))
+}
+
+// editFolder keeps changing a key of the folder, so that a stale copy differs.
+func (w *world) editFolder() {
+	w.repeat(w.ctx, 10*time.Second, func(*rand.Rand) {
+		ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+		defer cancel()
+		_, _ = w.observer.Put(ctx, folderPrefix+"edit", w.newName("edit")) // the checker reads what is stored
+	})
+}

@@ -1,0 +1,201 @@
+package world
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/host"
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/testenv"
+)
+
+var (
+	runsFlag   = flag.Int("runs", 0, "number of consecutive seeds; default: depends on the tier")
+	unkeptFlag = flag.Bool("unkept", false, "also generate the actions that are known to break a guarantee")
+	reduceFlag = flag.Bool("reduce", true, "reduce the schedules that fail")
+	logFlag    = flag.Bool("log", false, "print the logs of all simulated processes")
+)
+
+func TestSeeds(t *testing.T) {
+	first, length := testenv.Seed(t), testenv.Duration(10*time.Second, 3*time.Minute, 10*time.Minute)
+	for i := range uint64(cmp.Or(*runsFlag, testenv.ByTier(1, 4, 1000))) {
+		t.Run(fmt.Sprint(first+i), func(t *testing.T) {
+			t.Parallel()
+			s := generate(first+i, length, *unkeptFlag)
+			found := execute(t, s)
+			if found == nil {
+				return
+			}
+			if *reduceFlag {
+				s = reduce(s, func(s schedule) bool {
+					again := execute(t, s)
+					if again == nil || again.kind != found.kind {
+						return false
+					}
+					found = again
+					return true
+				})
+			}
+			t.Errorf("%s\nRepeat it with -seed %d -runs 1 -duration %v, or save this as testdata/NAME.json:\n%v",
+				found.output, first+i, length, s)
+		})
+	}
+}
+
+// TestSaved runs the schedules that have found a fault.
+func TestSaved(t *testing.T) {
+	testenv.Full(t)
+	names, _ := filepath.Glob("testdata/*.json") // the pattern is valid
+	for _, name := range names {
+		t.Run(strings.TrimSuffix(filepath.Base(name), ".json"), func(t *testing.T) {
+			t.Parallel()
+			if found := execute(t, readSchedule(t, name)); found != nil {
+				t.Error(found.output)
+			}
+		})
+	}
+}
+
+func readSchedule(t *testing.T, name string) (s schedule) {
+	text, err := os.ReadFile(name)
+	if err == nil {
+		decoder := json.NewDecoder(bytes.NewReader(text))
+		decoder.DisallowUnknownFields()
+		err = decoder.Decode(&s)
+	}
+	if err != nil {
+		t.Fatalf("%s: %v", name, err)
+	}
+	return s
+}
+
+// A failure is the result of a run that has not passed.
+type failure struct {
+	kind   string // the number of the broken guarantee; empty after a panic or a deadlock
+	output string
+}
+
+const (
+	directoryVariable = "WORLD_DIRECTORY" // names the directory of a run, which holds scheduleFile
+	scheduleFile      = "schedule.json"
+)
+
+var brokenLine = regexp.MustCompile(`guarantee (G\d+) is broken`)
+
+// execute runs a schedule in a child process, and returns nil if it passes.
+func execute(t *testing.T, s schedule) *failure {
+	dir, err := os.MkdirTemp(memoryDirectory(), "kvorum-world-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	if err := os.WriteFile(filepath.Join(dir, scheduleFile), []byte(s.String()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	child := exec.Command(os.Args[0], "-test.run=^TestChild$", "-test.timeout=1h", fmt.Sprint("-log=", *logFlag))
+	if testing.CoverMode() != "" {
+		child.Args = append(child.Args, "-test.gocoverdir="+flag.Lookup("test.gocoverdir").Value.String())
+	}
+	// One thread needs the least CPU time, since the simulated processes mostly wake each other.
+	child.Env = append(os.Environ(), directoryVariable+"="+dir, "GOMAXPROCS=1", "GOGC=400")
+	output, err := child.CombinedOutput()
+	if err == nil {
+		if *logFlag {
+			t.Logf("%s", output)
+		}
+		return nil
+	}
+	found := &failure{output: fmt.Sprintf("%s%v", output, err)}
+	if match := brokenLine.FindSubmatch(output); match != nil {
+		found.kind = string(match[1])
+	}
+	return found
+}
+
+// memoryDirectory returns a tmpfs with enough space, or else "" for the usual temporary directory.
+func memoryDirectory() string {
+	const name = "/dev/shm"
+	if host.Look(name).DiskFree < 4<<30 {
+		return ""
+	}
+	return name
+}
+
+// TestChild is the child process of execute.
+func TestChild(t *testing.T) {
+	dir := os.Getenv(directoryVariable)
+	if dir == "" {
+		t.Skip("only for child processes")
+	}
+	s := readSchedule(t, filepath.Join(dir, scheduleFile))
+	var seconds atomic.Int64
+	go detectStandstill(&seconds)
+	synctest.Test(t, func(t *testing.T) {
+		go func() {
+			for pause.For(t.Context(), time.Second) {
+				seconds.Add(1)
+			}
+		}()
+		newWorld(s, dir).run()
+	})
+}
+
+// detectStandstill ends the process if virtual time has not advanced for a real minute, and prints the goroutines that
+// prevent it. Usually one of them waits for a sync.Mutex whose holder waits for the network: use package longlock there.
+func detectStandstill(seconds *atomic.Int64) {
+	for last := int64(-1); last != seconds.Load(); time.Sleep(time.Minute) {
+		last = seconds.Load()
+	}
+	stacks := make([]byte, 16<<20)
+	for stack := range strings.SplitSeq(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
+		if state, _, _ := strings.Cut(stack, "\n"); strings.Contains(state, "bubble") && !strings.Contains(state, "durable") {
+			fmt.Printf("virtual time stands still because of %s\n", stack)
+		}
+	}
+	os.Exit(1)
+}
+
+func TestGenerate_RepeatsItsSeedAndUsesEveryAction(t *testing.T) {
+	used := map[string]bool{}
+	for seed := range uint64(100) {
+		s := generate(seed, 10*time.Minute, true)
+		if again := generate(seed, 10*time.Minute, true); s.String() != again.String() {
+			t.Fatalf("seed %d yields\n%v\nand\n%v", seed, s, again)
+		}
+		for _, one := range s.Steps {
+			used[one.Action] = true
+		}
+	}
+	if len(used) != len(actions) {
+		t.Errorf("uses %d of %d actions: %v", len(used), len(actions), used)
+	}
+}
+
+func TestReduce_KeepsOnlyWhatTheFailureNeeds(t *testing.T) {
+	s := schedule{Length: duration(time.Hour), Setup: []string{withAgents, withPasswords}}
+	for i := range 21 {
+		s.Steps = append(s.Steps, step{At: duration(time.Duration(i) * time.Minute), Action: fmt.Sprint("a", i)})
+	}
+	got := reduce(s, func(s schedule) bool {
+		return s.has(withPasswords) && strings.Contains(s.String(), `"a4"`) && strings.Contains(s.String(), `"a17"`)
+	})
+	want := schedule{Setup: []string{withPasswords}, Steps: []step{
+		{At: duration(10 * time.Second), Action: "a4"}, {At: duration(13*time.Minute + 10*time.Second), Action: "a17"},
+	}}
+	if got.String() != want.String() {
+		t.Errorf("got %v\nwant %v", got, want)
+	}
+}

@@ -1,0 +1,150 @@
+package world
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A schedule describes a run.
+type schedule struct {
+	Seed   uint64 // for latencies and the choices of programs
+	Length duration
+	Setup  []string // the options that are on
+	Steps  []step   // may overlap
+}
+
+// The options of a setup.
+const (
+	withPasswords = "passwords" // each team has a user
+	withAgents    = "agents"    // machines that run sync; their names come first, so rollouts begin there
+	withDistance  = "distance"  // packets take 20 to 40 ms instead of 0.5 to 1 ms
+	withoutPings  = "no-pings"  // programs set no keepalive, like a minimal client.Config
+)
+
+func (s schedule) has(option string) bool { return slices.Contains(s.Setup, option) }
+
+// A step is one use of an action.
+type step struct {
+	At     duration
+	Action string
+	Target string   `json:",omitempty"`
+	For    duration `json:",omitempty"`
+}
+
+func (s step) String() string {
+	return fmt.Sprintf("%s %s for %v", s.Action, s.Target, time.Duration(s.For))
+}
+
+// duration is a time.Duration that JSON shows as text.
+type duration time.Duration
+
+func (d duration) MarshalText() ([]byte, error) { return []byte(time.Duration(d).String()), nil }
+
+func (d *duration) UnmarshalText(text []byte) error {
+	parsed, err := time.ParseDuration(string(text))
+	*d = duration(parsed)
+	return err
+}
+
+// String returns the schedule as JSON, with a line for each step.
+func (s schedule) String() string {
+	text, _ := json.Marshal(s) // all fields can be encoded
+	return strings.ReplaceAll(string(text), `{"At"`, "\n\t"+`{"At"`)
+}
+
+// generate returns the schedule of a seed. Its steps come in bursts, so that they strike during each other's recovery.
+// Most pauses between bursts exceed recoveryTime, which lets the checkers notice what does not recover.
+func generate(seed uint64, length time.Duration, unkept bool) schedule {
+	random := rand.New(rand.NewPCG(seed, 0))
+	s := schedule{Seed: seed, Length: duration(length)}
+	for _, option := range []string{withPasswords, withAgents, withDistance, withoutPings} {
+		if random.IntN(2) == 0 && (unkept || option != withoutPings) {
+			s.Setup = append(s.Setup, option)
+		}
+	}
+	var chosen []action
+	for len(chosen) == 0 {
+		for _, a := range actions {
+			if random.IntN(2) == 0 && a.name != breakForGood && (unkept || !a.unkept) {
+				chosen = append(chosen, a)
+			}
+		}
+	}
+	add := func(a action, at time.Duration) step {
+		one := step{At: duration(at), Action: a.name, For: duration(randomLength(random, length))}
+		if len(a.targets) > 0 {
+			one.Target = pick(random, a.targets)
+		}
+		s.Steps = append(s.Steps, one)
+		return one
+	}
+	for at := between(random, 0, 10*time.Second); at < length; at += between(random, 10*time.Second, 2*recoveryTime) {
+		end := at
+		for range 1 + random.IntN(6) {
+			end = max(end, at+time.Duration(add(pick(random, chosen), at).For))
+			at += between(random, 0, pick(random, []time.Duration{100 * time.Millisecond, 3 * time.Second, 15 * time.Second}))
+		}
+		at = max(at, end)
+	}
+	if random.IntN(2) == 0 {
+		add(actionNamed(breakForGood), between(random, 0, length))
+	}
+	slices.SortStableFunc(s.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
+	return s
+}
+
+// randomLength returns the length of a step: around an election, around a TTL, beyond the minute that several timeouts
+// have, or rarely beyond the two hours of a server's keepalive. Short runs have only short steps.
+func randomLength(random *rand.Rand, run time.Duration) time.Duration {
+	switch n := random.IntN(2000); {
+	case run < time.Minute:
+	case n == 0 && run >= 10*time.Minute:
+		return between(random, 2*time.Hour, 130*time.Minute)
+	case n < 300:
+		return between(random, time.Minute, 160*time.Second)
+	case n < 1200:
+		return between(random, 3*time.Second, 30*time.Second)
+	}
+	return between(random, 10*time.Millisecond, 3*time.Second)
+}
+
+func between(random *rand.Rand, least, most time.Duration) time.Duration {
+	return (least + time.Duration(random.Int64N(int64(most-least)))).Truncate(time.Millisecond)
+}
+
+func pick[T any](random *rand.Rand, all []T) T { return all[random.IntN(len(all))] }
+
+// reduce returns a part of a schedule that still fails. It removes ever smaller groups of steps, then the idle time
+// before and after them, and then options.
+func reduce(s schedule, fails func(schedule) bool) schedule {
+	try := func(change func(*schedule)) bool {
+		smaller := s
+		smaller.Steps, smaller.Setup = slices.Clone(s.Steps), slices.Clone(s.Setup)
+		change(&smaller)
+		if !fails(smaller) {
+			return false
+		}
+		s = smaller
+		return true
+	}
+	for size := len(s.Steps); size > 0; size /= 2 {
+		for end := len(s.Steps); end > 0; end -= size {
+			try(func(s *schedule) { s.Steps = slices.Delete(s.Steps, max(0, end-size), end) })
+		}
+	}
+	try(func(s *schedule) {
+		s.Length = 0 // a run lasts until its steps have ended
+		for i := len(s.Steps) - 1; i >= 0; i-- {
+			s.Steps[i].At -= max(0, s.Steps[0].At-duration(10*time.Second))
+		}
+	})
+	for i := len(s.Setup) - 1; i >= 0; i-- {
+		try(func(s *schedule) { s.Setup = slices.Delete(s.Setup, i, i+1) })
+	}
+	return s
+}

@@ -1,0 +1,231 @@
+package world
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/test/internal/memnet"
+)
+
+// The names of the machines.
+var (
+	memberNames  = []string{"m1", "m2", "m3"}
+	programNames = []string{"program1", "program2", "program3"}
+	agentNames   = []string{"agent1", "agent2"}
+)
+
+const (
+	proxyName    = "proxy"
+	operatorName = "operator" // runs the commands
+	carelessName = "careless" // the other team
+	observerName = "observer" // the checkers, which no fault strikes
+)
+
+// A world is one run.
+type world struct {
+	// Immutable after newWorld.
+	schedule
+	dir      string
+	began    time.Time
+	network  *memnet.Network
+	machines map[string]*machine
+	ctx      context.Context // ends with the run
+	end      context.CancelFunc
+	quiet    chan struct{} // capacity 1; held during synctest.Wait, which allows only one caller
+
+	running  sync.WaitGroup // all goroutines of the world
+	observer *client.Client // logged in as root; set before the first step
+	baseline usage          // set before the first step
+
+	// Faults that the guarantees of recovery must wait for.
+	disturbances atomic.Int64 // in progress
+	disturbed    atomic.Int64 // ever begun
+
+	// reduced is set while a member is broken or has not yet replaced its data. No step may then destroy more.
+	reduced atomic.Bool
+
+	// era increases when a backup begins, and again when it replaces the cluster. Odd eras are thus rolled back.
+	era atomic.Int64
+
+	busyUntil atomic.Int64 // see load
+	password  atomic.Int64 // the number of the team's current password
+	unique    atomic.Int64
+
+	history  history
+	jobs     jobs
+	lock     lockHolders
+	releases releases
+}
+
+func newWorld(s schedule, dir string) *world {
+	latency := 500 * time.Microsecond
+	if s.has(withDistance) {
+		latency = 20 * time.Millisecond
+	}
+	w := &world{
+		schedule: s, dir: dir, began: time.Now(), network: memnet.New(s.Seed, latency), machines: map[string]*machine{},
+		quiet: make(chan struct{}, 1),
+	}
+	w.ctx, w.end = context.WithCancel(context.Background())
+	w.addMachines(memberNames...)
+	w.addMachines(programNames...)
+	w.addMachines(agentNames...)
+	w.addMachines(proxyName, operatorName, carelessName, observerName, cloneName)
+	slog.SetDefault(w.logger("client"))
+	return w
+}
+
+// run deploys the product, executes the steps, and checks the guarantees.
+func (w *world) run() {
+	w.deploy()
+	w.running.Go(w.monitor)
+	var steps sync.WaitGroup
+	for _, s := range w.Steps {
+		steps.Go(func() { w.execute(s) })
+	}
+	time.Sleep(time.Duration(w.Length))
+	steps.Wait()
+
+	w.logf("all steps have ended")
+	w.checkEnd()
+	w.end()
+	w.running.Wait()
+	w.observer.Close()
+	time.Sleep(time.Minute) // synctest then reports the goroutines that are left
+}
+
+// deploy starts all machines, and waits until they work.
+func (w *world) deploy() {
+	for _, name := range memberNames {
+		w.machines[name].supervise(w.runMember)
+	}
+	w.machines[proxyName].supervise(w.runProxy)
+	w.await(progress, recoveryTime, w.checkMembers)
+	w.provision()
+	w.observer = w.machines[observerName].start().connect(w.endpoints(), rootUser)
+	w.running.Go(w.editFolder)
+	for _, name := range programNames {
+		w.machines[name].supervise(w.runProgram)
+	}
+	if w.has(withAgents) {
+		for _, name := range agentNames {
+			w.machines[name].supervise(w.runAgent)
+		}
+	}
+	w.awaitRecovery()
+	w.await(boundedGrowth, recoveryTime, func() (err error) {
+		w.baseline, err = w.measure()
+		return err
+	})
+}
+
+func (w *world) execute(s step) {
+	for _, edge := range []duration{s.At, s.At + s.For} {
+		time.AfterFunc(time.Duration(edge)-busyTime/2, func() { w.busyUntil.Store(int64(w.now() + busyTime)) })
+	}
+	time.Sleep(time.Duration(s.At))
+	a := actionNamed(s.Action)
+	w.logf("begin: %v", s)
+	defer w.logf("end:   %v", s)
+	if !a.harmless {
+		defer w.disturb()()
+	}
+	a.do(w, s.Target, time.Duration(s.For))
+}
+
+// disturb suspends the guarantees of recovery until end is called.
+func (w *world) disturb() (end func()) {
+	w.disturbed.Add(1)
+	w.disturbances.Add(1)
+	return func() { w.disturbances.Add(-1) }
+}
+
+// await waits until check passes. If that takes longer than limit, the guarantee is broken.
+func (w *world) await(g guarantee, limit time.Duration, check func() error) {
+	for began := time.Now(); ; time.Sleep(min(limit/60, 15*time.Second)) {
+		err := check()
+		if err == nil {
+			return
+		}
+		fmt.Fprintf(w.output(observerName), "waiting for G%d: %v\n", g, err)
+		if time.Since(began) > limit {
+			w.broken(g, fmt.Errorf("after %v: %w", limit, err))
+		}
+	}
+}
+
+// broken ends the process, unless err is nil.
+func (w *world) broken(g guarantee, err error) {
+	if err != nil {
+		w.logf("guarantee G%d is broken: %v", g, err)
+		os.Exit(1)
+	}
+}
+
+// now returns the time since the start of the run.
+func (w *world) now() time.Duration { return time.Since(w.began) }
+
+func (w *world) logf(format string, args ...any) {
+	fmt.Printf("%s %s\n", time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
+}
+
+// output returns the standard error of a simulated process.
+func (w *world) output(name string) io.Writer {
+	if !*logFlag {
+		return io.Discard
+	}
+	return writerFunc(func(p []byte) (int, error) {
+		fmt.Printf("%s   %s: %s", time.Now().Format("15:04:05.000"), name, p)
+		return len(p), nil
+	})
+}
+
+type writerFunc func([]byte) (int, error)
+
+func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
+
+func (w *world) logger(name string) *slog.Logger {
+	return slog.New(slog.NewTextHandler(w.output(name), nil))
+}
+
+// newName returns a text that no other call returns.
+func (w *world) newName(prefix string) string { return fmt.Sprint(prefix, w.unique.Add(1)) }
+
+// repeat calls do at random intervals around a mean, until ctx ends.
+func (w *world) repeat(ctx context.Context, mean time.Duration, do func(*rand.Rand)) {
+	random := rand.New(rand.NewPCG(w.Seed, uint64(w.unique.Add(1))))
+	for pause.For(ctx, between(random, 0, 2*mean)) {
+		do(random)
+	}
+}
+
+// busyTime is how long the programs are busy around the begin and the end of each step.
+const busyTime = 4 * time.Second
+
+// load is repeat at an eighth of the rate, except while the programs are busy. Requests take most of the CPU time, and
+// those that meet a change find the faults.
+func (w *world) load(ctx context.Context, mean time.Duration, do func(*rand.Rand)) {
+	turn := 0
+	w.repeat(ctx, mean, func(random *rand.Rand) {
+		if turn%8 == 0 || w.now() < time.Duration(w.busyUntil.Load()) {
+			do(random)
+		}
+		turn++
+	})
+}
+
+// must ends the run after an error of the test itself.
+func must(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
