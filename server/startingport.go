@@ -22,12 +22,16 @@ type startingPort struct {
 	reason func() string
 
 	started chan struct{} // closed by handOver
+	stopped chan struct{} // closed by stop
 	handler http.Handler  // set before started is closed
 	next    chan net.Conn // holds the first connection after handOver; closed when accept returns
 }
 
 func newStartingPort(web *listen.HTTP, l net.Listener, reason func() string) *startingPort {
-	p := &startingPort{Listener: web.Listener(l), reason: reason, started: make(chan struct{}), next: make(chan net.Conn, 1)}
+	p := &startingPort{
+		Listener: web.Listener(l), reason: reason,
+		started: make(chan struct{}), stopped: make(chan struct{}), next: make(chan net.Conn, 1),
+	}
 	early := listen.NewHandover(l.Addr())
 	p.server = serveHTTP(web.Server(p), early)
 	go p.accept(early)
@@ -72,6 +76,7 @@ func (p *startingPort) stop() {
 	}
 	p.Close()
 	p.server.stop()
+	close(p.stopped)
 	for c := range p.next {
 		c.Close()
 	}
@@ -86,6 +91,7 @@ func (p *startingPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case <-p.started:
 		p.handler.ServeHTTP(w, r)
 	case <-r.Context().Done():
+	case <-p.stopped: // closing the connection does not end the context of a request whose body is unread
 	case <-expired:
 		respondStarting(w, r, p.reason())
 	}
