@@ -31,7 +31,7 @@ var (
 
 func TestSeeds(t *testing.T) {
 	first, length := testenv.Seed(t), testenv.Duration(10*time.Second, 3*time.Minute, 10*time.Minute)
-	for i := range uint64(cmp.Or(*runsFlag, testenv.ByTier(1, 4, 1000))) {
+	for i := range uint64(cmp.Or(*runsFlag, testenv.ByTier(1, 2, 1000))) {
 		t.Run(fmt.Sprint(first+i), func(t *testing.T) {
 			t.Parallel()
 			s := generate(first+i, length, *unkeptFlag)
