@@ -150,9 +150,6 @@ func (p *process) connect(endpoints []string, user string) *client.Client {
 	if p.w.has(withPasswords) {
 		cfg.Username, cfg.Password = user, p.w.passwordOf(user)
 	}
-	if !p.w.has(withoutPings) {
-		cfg.DialKeepAliveTime, cfg.DialKeepAliveTimeout = 10*time.Second, 6*time.Second // as NewFromEnv does
-	}
 	c, err := client.New(cfg)
 	must(err)
 	return c

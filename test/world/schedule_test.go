@@ -23,7 +23,6 @@ const (
 	withPasswords = "passwords" // each team has a user
 	withAgents    = "agents"    // machines that run sync; their names come first, so rollouts begin there
 	withDistance  = "distance"  // packets take 20 to 40 ms instead of 0.5 to 1 ms
-	withoutPings  = "no-pings"  // programs set no keepalive, like a minimal client.Config
 )
 
 func (s schedule) has(option string) bool { return slices.Contains(s.Setup, option) }
@@ -62,8 +61,8 @@ func (s schedule) String() string {
 func generate(seed uint64, length time.Duration, unkept bool) schedule {
 	random := rand.New(rand.NewPCG(seed, 0))
 	s := schedule{Seed: seed, Length: duration(length)}
-	for _, option := range []string{withPasswords, withAgents, withDistance, withoutPings} {
-		if random.IntN(2) == 0 && (unkept || option != withoutPings) {
+	for _, option := range []string{withPasswords, withAgents, withDistance} {
+		if random.IntN(2) == 0 {
 			s.Setup = append(s.Setup, option)
 		}
 	}
