@@ -16,9 +16,9 @@
 // testdata to make it a regression test. A seed repeats the schedule, but not the order of goroutines, so a failure may
 // need several attempts. Package sim replays consensus and storage exactly.
 //
-//	go test ./test/world -run TestSeeds -seed 17 -runs 1     one seed
-//	go test ./test/world -run TestSaved/NAME -log -v         a saved schedule, with the logs of all processes
-//	go test ./test/world -run TestSeeds -runs 50 -unkept     also the actions that break a guarantee today
+//	make world SEED=17 RUNS=1                                          one seed
+//	KVORUM_TIER=full go test ./test/world -run TestSaved/NAME -v -log  a saved schedule, with the logs of all processes
+//	KVORUM_TIER=full go test ./test/world -run TestSeeds -unkept       also the actions that the guarantees exclude
 //
 // # What virtual time cannot show
 //
