@@ -54,7 +54,16 @@ type Loader struct {
 	// values. Commands could not read those, and a file for each later batch would be too small. So incremental is
 	// set by the first command, or when that batch is committed.
 	incremental bool
+
+	holdsFormat bool
 }
+
+// heldFormat is the oldest format that has everything that a Loader writes. Versions from 0.4.0 on support it.
+const heldFormat = adminFormat
+
+// HoldFormat makes Finish use the oldest format that can store the loaded data, instead of the newest. Like any other
+// cluster, the new one then raises its format only when all members support that and none holds it.
+func (l *Loader) HoldFormat() { l.holdsFormat = true }
 
 // loadBytes is the size of the batches that a Loader commits.
 const loadBytes = 512 << 10
@@ -307,8 +316,9 @@ func (l *Loader) Compact(at Revision) error {
 	return nil
 }
 
-// Apply applies a command as Machine.Apply does, and returns its outcome without a response. The cost of a transaction
-// is not limited, since the other store has accepted it. The command is not a log entry: the index remains 0.
+// Apply applies a command as Machine.Apply does, and returns its outcome without a response. The other store has accepted
+// the command, so a transaction may have any cost, and may both delete and put a key. The command is not a log entry:
+// the index remains 0.
 func (l *Loader) Apply(c Command) (Outcome, error) {
 	if !l.incremental {
 		_ = l.Commit() // sets l.failed
@@ -334,9 +344,9 @@ func (l *Loader) Apply(c Command) (Outcome, error) {
 	return out, nil
 }
 
-// Finish adds the first state of the cluster and makes everything durable. The format is
-// the newest one. A key whose lease does not exist, which etcd permits, gets one that
-// practically never ends: such keys do not expire in etcd either.
+// Finish adds the first state of the cluster and makes everything durable. The format is the newest one, unless
+// HoldFormat was called. A key whose lease does not exist, which etcd permits, gets one that practically never ends:
+// such keys do not expire in etcd either.
 func (l *Loader) Finish(g Genesis) error {
 	if err := l.addGenesis(g); err != nil {
 		return err
@@ -382,6 +392,9 @@ func (l *Loader) addGenesis(g Genesis) error {
 		b.fork(lineage.Lineage{}, 0) // the source has no history ID
 	}
 	g.Format = Format
+	if l.holdsFormat {
+		g.Format = heldFormat
+	}
 	b.writeGenesis(g)
 	return nil
 }

@@ -154,7 +154,8 @@ func (b *batch) encodedTxn(encoded []byte) (Outcome, error) {
 
 // txn applies a transaction completely or not at all.
 func (b *batch) txn(q *pb.TxnRequest) (Outcome, error) {
-	if err := CheckTxn(q, 0); err != nil {
+	// Another store may have executed it: etcd overlooks that a deletion without an end covers a key that is put.
+	if err := CheckTxn(q, 0); err != nil && !(b.unlimited && err == fault.DuplicateKey) {
 		return refused(err)
 	}
 	if err := b.access.Txn(q); err != nil {
