@@ -28,6 +28,9 @@ type Checked struct {
 	V2Keys           bool // The store of the v2 API has keys.
 	V2Authentication bool // The v2 API requires passwords.
 
+	// EarlierMembers names the swapped members whose version makes a takeover keep the previous data format.
+	EarlierMembers []string
+
 	Problems []string // what prevents the conversion, as sentences
 }
 
@@ -84,7 +87,7 @@ func check(ctx context.Context, o Options, settings *config.Server, dial DialFun
 	c.addProblem(s.checkName(settings))
 	c.addProblem(s.checkContent(settings, r))
 	if dial != nil {
-		c.addProblem(s.checkVoters(ctx, o, dial))
+		c.addProblem(s.checkVoters(ctx, o, dial, &c))
 	}
 	if !s.members.has(s.log.Member) {
 		c.Problems = append(c.Problems, "This member was removed, or has not received the data of its cluster yet.")
@@ -102,8 +105,8 @@ func check(ctx context.Context, o Options, settings *config.Server, dial DialFun
 }
 
 // checkVoters returns an error unless this member may join a takeover, or all other voters respond and most confirm its
-// keys.
-func (s *source) checkVoters(ctx context.Context, o Options, dial DialFunc) error {
+// keys. It sets c.EarlierMembers.
+func (s *source) checkVoters(ctx context.Context, o Options, dial DialFunc, c *Checked) error {
 	others := newSurvey(ctx, dial, s.log.Cluster, s.log.Member)
 	others.add(s.otherVoters())
 	for !others.complete() && ctx.Err() == nil {
@@ -114,7 +117,11 @@ func (s *source) checkVoters(ctx context.Context, o Options, dial DialFunc) erro
 		return s.checkJoin(o.From, running[0])
 	}
 	for _, m := range s.otherVoters() {
-		if _, responds := others.find(m); !responds {
+		r, responds := others.find(m)
+		if r.program == swappedMember && isEarliest(r.report) {
+			c.EarlierMembers = append(c.EarlierMembers, m.label())
+		}
+		if !responds {
 			return fmt.Errorf("voter %s cannot be reached (%s). Start it, or correct the peer certificates", m.label(),
 				cmp.Or(strings.Join(others.failures(), "; "), "it is starting, or belongs to another cluster"))
 		}
@@ -122,7 +129,7 @@ func (s *source) checkVoters(ctx context.Context, o Options, dial DialFunc) erro
 	return s.compareWithVoters(ctx, o.peek, dial)
 }
 
-// compareWithVoters compares the keys of this member with those of the other voters, as a rehearsal does.
+// compareWithVoters compares the keys of this member with those of the other voters, one at a time.
 func (s *source) compareWithVoters(ctx context.Context, running bool, dial DialFunc) error {
 	remote := func(m etcdMember) hasher { return remoteHasher(dial, s.log.Cluster, cmp.Or(m.PeerURLs...)) }
 	own := remote(s.member())
@@ -136,8 +143,9 @@ func (s *source) compareWithVoters(ctx context.Context, running bool, dial DialF
 		}
 	}
 	var results []compared
+	with := comparer{own: rememberNewest(own), serving: true, patience: s.hashPatience()}
 	for _, m := range s.otherVoters() {
-		c, err := compare(ctx, own, remote(m))
+		c, err := with.compare(ctx, remote(m))
 		results = append(results, compared{c, m, err})
 	}
 	return s.verify(results)

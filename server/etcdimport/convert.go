@@ -83,12 +83,15 @@ type conversion struct {
 	source *source
 	read   Options // how source is read
 
+	// holdsFormat is set if a swapped member holds the data format, or could not read the newest one.
+	holdsFormat bool
+
 	phase      phase
 	stopProbes func() // may be called repeatedly
 }
 
 func newConversion(o ConvertOptions, files *bootstrap.Conversion) *conversion {
-	c := &conversion{ConvertOptions: o, files: files, stopProbes: func() {}}
+	c := &conversion{ConvertOptions: o, files: files, holdsFormat: o.Settings.HoldFormat, stopProbes: func() {}}
 	c.phase.Store(phaseConverting)
 	var notified atomic.Int64 // in Unix nanoseconds
 	c.Progress = func() {
@@ -198,7 +201,9 @@ func (s *source) isOnlyVoter() bool {
 func (c *conversion) stage(ctx context.Context, members []etcdMember) error {
 	r := c.rehearse(ctx)
 	defer r.stop()
-	if err := r.finish(c.source.ownEnding(members)); err != nil {
+	e := c.source.ownEnding(members)
+	e.holdsFormat = c.holdsFormat
+	if err := r.finish(e); err != nil {
 		return err
 	}
 	return c.checkRoomToRun()

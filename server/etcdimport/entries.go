@@ -27,6 +27,9 @@ const (
 type entriesRequest struct {
 	After lineage.EtcdPosition `json:"after"` // Its term is 0 if it is unknown.
 	Last  lineage.EtcdPosition `json:"last"`
+
+	// Verifies promises that the result is compared with the database. Version 0.6.0 does not, and gets no entries.
+	Verifies bool `json:"verifies"`
 }
 
 // serveEntries responds to an entriesRequest.
@@ -38,8 +41,8 @@ func (s *source) serveEntries(w http.ResponseWriter, r *http.Request) {
 	term := s.log.TermAt(q.After.Index)
 	diverged := term != 0 && q.After.Term != 0 && term != q.After.Term
 	available := q.After.Index == q.Last.Index || (s.log.Has(q.After.Index+1) && s.log.Has(q.Last.Index))
-	if q.Last != s.position(s.log.Last()) || diverged || !available {
-		http.Error(w, "the log does not have these entries", http.StatusGone)
+	if q.Last != s.position(s.log.Last()) || diverged || !available || !q.Verifies {
+		http.Error(w, "these entries are not available", http.StatusGone)
 		return
 	}
 	for e, err := range s.log.Entries(q.After.Index, q.Last.Index) {
@@ -72,12 +75,14 @@ func fetchEntries(
 	if response.StatusCode != http.StatusOK {
 		return fmt.Errorf("the member cannot send the entries after %d: %s", q.After.Index, response.Status)
 	}
+	stalled.Stop()
 	body := bufio.NewReader(response.Body)
 	return use(func(yield func(etcdwal.Entry, error) bool) {
 		for index := q.After.Index + 1; index <= q.Last.Index; index++ {
 			stalled.Reset(entryTimeout)
 			var e raftpb.Entry
 			err := protodelim.UnmarshalOptions{MaxSize: entryBytesMax}.UnmarshalFrom(body, &e)
+			stalled.Stop() // Applying the entry may take long.
 			if err == nil && e.GetIndex() != index {
 				err = fmt.Errorf("entry %d has arrived instead", e.GetIndex())
 			}

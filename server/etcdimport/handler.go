@@ -20,6 +20,8 @@ func (s *swap) servePeer(w http.ResponseWriter, r *http.Request) {
 		s.serveHash(w, r)
 	case ours && r.URL.Path == entriesPath:
 		s.source.serveEntries(w, r)
+	case ours && r.URL.Path == databasePath:
+		s.source.serveDatabase(w, r)
 	default:
 		http.Error(w, "this member is replacing etcd", http.StatusServiceUnavailable)
 	}

@@ -24,6 +24,8 @@ const hashPath = "/members/hashkv"
 const (
 	hashTimeout = 10 * time.Minute // etcd reads its whole database for a response.
 
+	hashBytesPerSecond = 10 << 20 // well below the speed of a busy member
+
 	// A member may be in the middle of a compaction, so a comparison is tried several times.
 	compareAttempts = 3
 	compareInterval = 100 * time.Millisecond
@@ -47,7 +49,15 @@ type hasher func(ctx context.Context, want keyHash) (keyHash, error)
 var (
 	errIncomparable = errors.New("the members have no revision in common that can be compared")
 	errNoHashes     = errors.New("this version of etcd does not serve hashes to its peers")
+
+	// etcd hashes no revision at or below a compaction, unless that revision is its newest.
+	errCompactedAtNewest = errors.New("etcd was compacted at the newest revision of this member, and has changed since")
 )
+
+// hashPatience returns the longest time that another member is expected to need for a hash of its keys.
+func (s *source) hashPatience() time.Duration {
+	return pollTimeout + time.Duration(s.file.Size()/hashBytesPerSecond)*time.Second
+}
 
 // remoteHasher returns the hasher of the member at a peer URL.
 func remoteHasher(dial DialFunc, cluster uint64, address string) hasher {
@@ -82,35 +92,56 @@ func remoteHasher(dial DialFunc, cluster uint64, address string) hasher {
 	}
 }
 
-// compare compares the keys of two members, at the newest revision that both have.
-func compare(ctx context.Context, own, other hasher) (c takeover.Comparison, err error) {
-	for range compareAttempts {
-		c, err = compareOnce(ctx, own, other)
-		if !errors.Is(err, errIncomparable) || !pause.For(ctx, compareInterval) {
-			break
-		}
-	}
-	return c, err
+// A comparer compares the keys of this member with those of others.
+//
+// etcd applies no writes while it hashes, so each member should hash once. A member that serves clients is probably
+// ahead, and is asked for this member's newest revision. Any other may be behind, and is asked for its own, to which
+// this member's hash adapts. Only a wrong guess costs a second hash.
+type comparer struct {
+	own     hasher
+	serving bool // etcd has a quorum
+
+	// patience limits a request for a given revision. etcd 3.4 never responds if it lacks that revision.
+	patience time.Duration
 }
 
-// compareOnce first asks both members for their newest revision, so that it never requests one that they lack. etcd 3.4
-// may leave such a request without a response.
-func compareOnce(ctx context.Context, own, other hasher) (c takeover.Comparison, err error) {
-	began := time.Now()
-	theirs, err := other(ctx, keyHash{})
-	if err != nil {
-		return c, err
+// compare compares the keys at the newest revision that both members have.
+func (c comparer) compare(ctx context.Context, other hasher) (takeover.Comparison, error) {
+	for attempt := 1; ; attempt++ {
+		result, final, err := c.compareOnce(ctx, other)
+		if final || !errors.Is(err, errIncomparable) || attempt == compareAttempts || !pause.For(ctx, compareInterval) {
+			return result, err
+		}
 	}
-	ours, err := own(ctx, keyHash{})
+}
+
+// compareOnce is one attempt of compare. final is set if another one cannot succeed.
+func (c comparer) compareOnce(ctx context.Context, other hasher) (_ takeover.Comparison, final bool, err error) {
+	var none takeover.Comparison
+	ours, err := c.own(ctx, keyHash{})
 	if err != nil {
-		return c, err
+		return none, false, err
 	}
+	theirs, err := keyHash{}, errIncomparable
+	if c.serving && ours.Revision > ours.Compacted {
+		theirs, err = c.hashAt(ctx, other, ours)
+	}
+	if errors.Is(err, errIncomparable) {
+		theirs, err = other(ctx, keyHash{})
+	}
+	switch {
+	case err != nil:
+		return none, false, err
+	case theirs.Compacted == ours.Revision && theirs.Revision > ours.Revision:
+		return none, true, errCompactedAtNewest
+	case theirs.Compacted > ours.Revision:
+		return none, true, errIncomparable
+	}
+
 	common := keyHash{Revision: min(ours.Revision, theirs.Revision), Compacted: max(ours.Compacted, theirs.Compacted)}
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout+10*time.Since(began)) // A compaction may come in between.
-	defer cancel()
 	sum := func(hash hasher, h keyHash) (_ uint32, err error) {
 		if !h.coversSame(common) && common.Revision > common.Compacted {
-			h, err = hash(ctx, common)
+			h, err = c.hashAt(ctx, hash, common)
 		}
 		if err == nil && !h.coversSame(common) {
 			err = errIncomparable
@@ -118,8 +149,33 @@ func compareOnce(ctx context.Context, own, other hasher) (c takeover.Comparison,
 		return h.Sum, err
 	}
 	theirSum, theirErr := sum(other, theirs)
-	ourSum, ourErr := sum(own, ours)
-	return takeover.Comparison{Revision: common.Revision, Equal: ourSum == theirSum}, cmp.Or(theirErr, ourErr)
+	ourSum, ourErr := sum(c.own, ours)
+	return takeover.Comparison{Revision: common.Revision, Equal: ourSum == theirSum}, false, cmp.Or(theirErr, ourErr)
+}
+
+// hashAt requests the hash of a revision, and treats a missing response as a refusal.
+func (c comparer) hashAt(ctx context.Context, hash hasher, want keyHash) (keyHash, error) {
+	limited, cancel := context.WithTimeout(ctx, c.patience)
+	defer cancel()
+	h, err := hash(limited, keyHash{Revision: want.Revision, Compacted: want.Compacted})
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		err = errIncomparable
+	}
+	return h, err
+}
+
+// rememberNewest returns a hasher that requests the newest hash only once.
+func rememberNewest(hash hasher) hasher {
+	var newest keyHash
+	return func(ctx context.Context, want keyHash) (h keyHash, err error) {
+		if want.Revision == 0 && newest.Revision != 0 {
+			return newest, nil
+		}
+		if h, err = hash(ctx, want); err == nil && (want.Revision == 0 || want.Revision == newest.Revision) {
+			newest = h
+		}
+		return h, err
+	}
 }
 
 // compared is the result of compare for one voter.
@@ -132,7 +188,8 @@ type compared struct {
 // errUnconfirmed is wrapped by the error of verify if no voter disputes the data.
 var errUnconfirmed = errors.New("too few voters have confirmed the keys of this member")
 
-// verify returns nil if most voters have the same keys as this member, or cannot serve hashes at all.
+// verify returns nil if most voters have the same keys as this member, or if none disputes them and etcd cannot
+// serve a hash to compare.
 func (s *source) verify(results []compared) error {
 	var comparisons []takeover.Comparison
 	var differing, failures []string
@@ -140,7 +197,7 @@ func (s *source) verify(results []compared) error {
 	for _, r := range results {
 		if r.err != nil {
 			failures = append(failures, fmt.Sprintf("%s: %v", r.member.label(), r.err))
-			unsupported = unsupported || errors.Is(r.err, errNoHashes)
+			unsupported = unsupported || errors.Is(r.err, errNoHashes) || errors.Is(r.err, errCompactedAtNewest)
 			continue
 		}
 		comparisons = append(comparisons, r.Comparison)
@@ -167,23 +224,31 @@ func (s *source) otherVoters() []etcdMember {
 
 // comparisons compares a rehearsal with each other voter in the background. Only one goroutine may call its methods.
 type comparisons struct {
-	log     *slog.Logger
-	running sync.WaitGroup
-	pending map[uint64]chan compared // by member ID; nil once the result is in results
-	results []compared
+	log      *slog.Logger
+	patience time.Duration // see comparer
+	running  sync.WaitGroup
+	pending  map[uint64]chan compared // by member ID; nil once the result is in results
+	results  []compared
 }
 
-// update starts a comparison with each voter that responds, and reports whether all of those have ended.
+// update starts a comparison with each voter that responds, and reports whether all of those have ended. Only one etcd
+// member hashes at a time, so that the others keep applying writes.
 func (c *comparisons) update(others *survey, voters []etcdMember, own hasher) (complete bool) {
 	complete = others.complete()
+	hashing := slices.ContainsFunc(voters, func(m etcdMember) bool {
+		r, _ := others.find(m)
+		return r.program == etcd && c.pending[m.ID] != nil
+	})
 	for _, m := range voters {
 		r, responds := others.find(m)
 		result, started := c.pending[m.ID]
 		if responds && !started && r.servesHashes() {
-			result = make(chan compared, 1)
-			c.pending[m.ID] = result
-			other := remoteHasher(others.dial, others.cluster, r.from)
-			c.running.Go(func() { result <- c.await(others.ctx, m, own, other) })
+			if r.program == etcd && hashing {
+				complete = false
+				continue
+			}
+			hashing = hashing || r.program == etcd
+			result = c.start(others, m, r, own)
 		}
 		select {
 		case one := <-result:
@@ -197,12 +262,25 @@ func (c *comparisons) update(others *survey, voters []etcdMember, own hasher) (c
 	return complete
 }
 
+// start starts the comparison with a voter that has sent a response.
+func (c *comparisons) start(others *survey, m etcdMember, r response, own hasher) chan compared {
+	result := make(chan compared, 1)
+	c.pending[m.ID] = result
+	with := comparer{own: own, serving: r.program == etcd && len(others.etcdQuorum()) > 0, patience: c.patience}
+	if with.serving {
+		c.log.Info("comparing the keys with another member, which applies no writes meanwhile", "member", m.label())
+	}
+	other := remoteHasher(others.dial, others.cluster, r.from)
+	c.running.Go(func() { result <- c.await(others.ctx, m, with, other) })
+	return result
+}
+
 // await repeats a comparison while the other member is unreachable or still converting.
-func (c *comparisons) await(ctx context.Context, m etcdMember, own, other hasher) compared {
+func (c *comparisons) await(ctx context.Context, m etcdMember, with comparer, other hasher) compared {
 	for {
-		result, err := compare(ctx, own, other)
+		result, err := with.compare(ctx, other)
 		switch {
-		case errors.Is(err, errIncomparable), errors.Is(err, errNoHashes):
+		case errors.Is(err, errIncomparable), errors.Is(err, errNoHashes), errors.Is(err, errCompactedAtNewest):
 			c.log.Warn("could not compare the keys with another member", "member", m.label(), "error", err)
 		case err != nil:
 			if pause.For(ctx, compareInterval) {

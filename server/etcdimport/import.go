@@ -47,6 +47,9 @@ type Options struct {
 	// WAL is the directory of etcd's log. Default: member/wal within From.
 	WAL string
 
+	// HoldFormat writes a data format that earlier versions can read. See state.Loader.HoldFormat.
+	HoldFormat bool
+
 	// Progress receives how much of a step is done, from time to time.
 	Progress func(step string, done, total int64)
 
@@ -107,6 +110,9 @@ func Run(ctx context.Context, o Options) (summary Summary, err error) {
 	defer s.close()
 	id := bootstrap.NewIdentity()
 	err = bootstrap.Fill(o.To, id, func(m *state.Machine, l *state.Loader) error {
+		if o.HoldFormat {
+			l.HoldFormat()
+		}
 		own := s.member()
 		own.ID, own.IsLearner = id.Member, false
 		summary, err = s.importAll(ctx, o, genesis(id.Cluster, []etcdMember{own}), m, l)
@@ -273,10 +279,15 @@ func (s *source) load(
 	if err := backup.Load(ctx, s.file, loader); err != nil {
 		return nil, fmt.Errorf("read %s: %w", s.database.Name(), err)
 	}
-	r := &replay{machine: machine, loader: loader}
+	permissions, err := readPermissions(s.file)
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", s.database.Name(), err)
+	}
+	r := &replay{machine: machine, loader: loader, permissions: permissions}
 	if err := r.readUsers(); err != nil {
 		return nil, err
 	}
+	r.compacted = int64(machine.View().Compacted)
 	return r, s.replay(ctx, o, r, last)
 }
 
@@ -330,7 +341,8 @@ func genesis(cluster uint64, members []etcdMember) state.Genesis {
 
 // replay opens the v2 store of r, and applies the entries up to an index that it or the database lacks.
 func (s *source) replay(ctx context.Context, o Options, r *replay, last uint64) (err error) {
-	r.alarms, r.after, r.lenient = maps.Clone(s.facts.alarms), s.facts.applied, olderThan(s.facts.version, 7)
+	r.alarms, r.after, r.version = maps.Clone(s.facts.alarms), s.facts.applied, parseVersion(s.facts.version)
+	r.enforceAlarms()
 	if r.v2, err = openV2Store(snapDir(o.From), s.log.Last()); err != nil {
 		return err
 	}
@@ -344,10 +356,13 @@ func (s *source) replay(ctx context.Context, o Options, r *replay, last uint64) 
 	return nil
 }
 
-// olderThan reports whether a version is older than 3.minor.
-func olderThan(version string, minor int) bool {
-	var ownMajor, ownMinor int
-	n, _ := fmt.Sscanf(version, "%d.%d", &ownMajor, &ownMinor)
-	older := ownMajor < 3 || (ownMajor == 3 && ownMinor < minor)
-	return n == 2 && older
+// version is the minor number of etcd's cluster version, or 0 if that is unknown.
+type version int
+
+func parseVersion(text string) (v version) {
+	_, _ = fmt.Sscanf(text, "3.%d", &v)
+	return v
 }
+
+// before reports whether the version is known to be older than 3.minor.
+func (v version) before(minor version) bool { return v != 0 && v < minor }

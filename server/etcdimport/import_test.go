@@ -64,6 +64,10 @@ func unpack(t testing.TB, name string) (dir string, want contents) {
 			must(t, os.MkdirAll(filepath.Join(dir, h.Name), 0o700))
 			continue
 		}
+		if h.Typeflag == tar.TypeSymlink {
+			must(t, os.Symlink(h.Linkname, filepath.Join(dir, h.Name)))
+			continue
+		}
 		size, err := strconv.ParseInt(h.PAXRecords["KVORUM.size"], 10, 64)
 		must(t, err)
 		path := filepath.Join(dir, h.Name)
@@ -94,6 +98,20 @@ func contentsOf(t *testing.T, dir string) (c contents) {
 		c.Users = append(c.Users, fmt.Sprint(u.Name, u.Roles))
 	}
 	return c
+}
+
+func TestRun_HoldsTheFormat(t *testing.T) {
+	dir, _ := unpack(t, "etcd37.tar.gz")
+	o := options(t, dir)
+	o.HoldFormat = true
+	_, err := Run(t.Context(), o)
+	must(t, err)
+	m, err := state.Open(state.Options{Dir: filepath.Join(o.To, "table")})
+	must(t, err)
+	defer m.Close()
+	if format := m.View().Format; format != 9 {
+		t.Errorf("got format %d, want that of version 0.5.0", format)
+	}
 }
 
 // The servers were killed while clients changed keys, leases and users at random.

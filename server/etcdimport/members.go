@@ -182,7 +182,7 @@ func (m *membership) apply(e etcdwal.Entry, database facts) error {
 // admitsLearner reports whether etcd had room for the learner that an entry adds. Since 3.6 that depends on a setting,
 // so only the database can show that it had none.
 func (m *membership) admitsLearner(id, index uint64, database facts) bool {
-	if olderThan(database.version, 6) {
+	if parseVersion(database.version).before(6) {
 		return len(m.currentVoters()) == len(m.all)
 	}
 	stored := slices.ContainsFunc(database.members, func(one etcdMember) bool { return one.ID == id })

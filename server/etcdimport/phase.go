@@ -2,7 +2,6 @@ package etcdimport
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -58,7 +57,7 @@ func (s *swap) holdClients(candidate uint64) error {
 	if !s.enter(name, candidate) && time.Now().After(s.remindAt) {
 		s.remindAt = time.Now().Add(remindInterval)
 		attrs := []any{"phase", name, "remedy", s.remedy(name, candidate)}
-		if s.problem != nil && !errors.Is(s.problem, errUnconfirmed) {
+		if s.report.Load().Unfit {
 			attrs = append(attrs, "error", s.problem)
 		}
 		s.Logger.Warn("clients are waiting for the takeover", attrs...)
@@ -85,14 +84,14 @@ func (s *swap) remedy(name string, candidate uint64) string {
 		next = "Wait until this member is ready"
 	case name == phaseForwarding:
 		next = "Swap the next member"
+	case s.report.Load().Unfit:
+		next = "Swap another member, so that most voters can confirm one copy of the data"
 	case name == phaseWaiting:
 		next = "If etcd has lost its quorum, swap the next member now, and check the logs of those that are swapped. " +
 			"If etcd still serves, do not: correct the peer certificates or the network of this member"
 		if failures := s.others.failures(); len(failures) > 0 {
 			next += " (" + strings.Join(failures, "; ") + ")"
 		}
-	case s.problem != nil:
-		next = "Swap another member, so that most voters can confirm one copy of the data"
 	case candidate == s.source.log.Member:
 		next = "Wait, and check the logs of the other swapped members"
 	case s.report.Load().Fenced:

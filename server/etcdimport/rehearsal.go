@@ -39,6 +39,9 @@ type ending struct {
 	last    lineage.EtcdPosition            // The log ends here.
 	term    uint64                          // No etcd leader has had a later term.
 	members []etcdMember
+
+	holdsFormat bool
+	database    *ownerDatabase // nil unless the log is another member's
 }
 
 // rehearse starts a rehearsal. The caller must stop it.
@@ -146,6 +149,9 @@ func (s *source) ownEnding(members []etcdMember) ending {
 // complete applies the last entries, and writes the first state of the cluster. Its term and index continue etcd's,
 // because clients such as Patroni reject lower ones from the same cluster.
 func (c *conversion) complete(ctx context.Context, r *replay, e ending) error {
+	if e.database != nil {
+		e.entries = e.database.verify(r, c.source.committed(), e.entries)
+	}
 	if err := r.entries(ctx, c.read, e.entries, c.source.committed(), e.last.Index); err != nil {
 		return err
 	}
@@ -158,6 +164,9 @@ func (c *conversion) complete(ctx context.Context, r *replay, e ending) error {
 	v2Keys, err := c.convertV2(r)
 	if err != nil {
 		return err
+	}
+	if e.holdsFormat {
+		r.loader.HoldFormat()
 	}
 	first := genesis(c.source.log.Cluster, e.members)
 	first.Index, first.Term = state.Index(e.last.GenesisIndex()), state.Term(max(e.term, e.last.Term)+1)

@@ -3,14 +3,14 @@ package etcdimport
 import (
 	"cmp"
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
@@ -25,14 +25,18 @@ import (
 type replay struct {
 	machine *state.Machine
 	loader  *state.Loader // If it is nil, v3 requests other than alarms are only decoded.
-	users   *state.Users  // users and roles after the last change of either
-	alarms  map[alarm]bool
+	version version
 	after   uint64 // index of the last entry that the state contains
 	v2      *v2Store
 
-	// lenient is set for etcd before 3.7, which checked fewer permissions in a transaction: none for nested
-	// transactions, and for a put only the permission to write its key.
-	lenient bool
+	compacted int64 // the compacted revision, or -1
+
+	users       *state.Users                    // users and roles after the last change of either
+	permissions map[string][]*authpb.Permission // by role; see changePermissions
+
+	alarms    map[alarm]bool
+	enforced  pb.AlarmType // the alarm by which etcd refuses requests
+	unchecked bool         // an alarm has disabled the permission checks of earlyRules
 
 	changes int // requests that were applied
 }
@@ -88,22 +92,21 @@ func (r *replay) apply(e etcdwal.Entry) error {
 }
 
 func (r *replay) request(q *pb.InternalRaftRequest) error {
-	if r.suspended(q) {
-		return nil
-	}
 	if q.Alarm != nil {
 		r.alarm(q.Alarm)
 		return nil
 	}
-	c, err := commandOf(q)
+	c, err := r.commandOf(q)
 	if err != nil || c.Request == nil || r.loader == nil {
 		return err
 	}
-	principal, permitted, err := r.principal(q, c.Kind)
-	if err != nil || !permitted {
+	if admitted, err := r.admits(q, c.Kind); err != nil || !admitted {
 		return err
 	}
-	c.Principal = principal
+	if q.AuthRoleGrantPermission != nil || q.AuthRoleRevokePermission != nil {
+		return r.changePermissions(q)
+	}
+	c.Principal = r.principal(q, c.Kind)
 	out, err := r.loader.Apply(c)
 	if err != nil {
 		return err
@@ -115,6 +118,12 @@ func (r *replay) request(q *pb.InternalRaftRequest) error {
 		return nil
 	}
 	r.changes++
+	if q.Compaction != nil {
+		r.compacted = q.Compaction.Revision
+	}
+	if q.AuthRoleDelete != nil {
+		delete(r.permissions, q.AuthRoleDelete.Role)
+	}
 	if c.Kind == state.Auth {
 		return r.readUsers()
 	}
@@ -124,30 +133,61 @@ func (r *replay) request(q *pb.InternalRaftRequest) error {
 // impossible are refusals of requests that etcd does not even write to its log.
 var impossible = []*fault.Fault{
 	fault.Malformed, fault.NotCapable, fault.EmptyKey, fault.ValueProvided, fault.LeaseProvided,
-	fault.TooManyOps, fault.DuplicateKey, fault.InvalidSortOption, fault.TxnTooCostly,
+	fault.TooManyOps, fault.InvalidSortOption, fault.TxnTooCostly,
 }
 
-// readUsers reads the users from the state.
-func (r *replay) readUsers() error {
-	if err := r.loader.Commit(); err != nil {
-		return err
+// rules are the checks that etcd makes before it executes a request.
+type rules int
+
+const (
+	// earlyRules, those of etcd 3.4.23, ignore nested transactions, and check no permissions after an alarm was raised.
+	earlyRules rules = iota
+
+	// currentRules are those of etcd 3.7.
+	currentRules
+)
+
+var errUndecidable = errors.New("only etcd can tell whether it was executed: start etcd on this member, write a key, " +
+	"and stop etcd with SIGTERM, so that its database contains the result")
+
+// admits reports whether etcd has executed a request, as far as alarms and permissions decide that. Patch releases of
+// 3.5 and 3.6 have changed the rules, and etcd's files do not name the patch release. So both rules must agree for those.
+func (r *replay) admits(q *pb.InternalRaftRequest, kind state.Kind) (bool, error) {
+	by := func(which rules) (bool, error) {
+		if r.suspended(q, which) {
+			return false, nil
+		}
+		return r.permits(q, kind, which)
 	}
-	r.users = r.machine.View().Users()
-	return nil
+	if r.version.before(5) {
+		return by(earlyRules)
+	}
+	admitted, err := by(currentRules)
+	if admitted || err != nil || !r.version.before(7) {
+		return admitted, err
+	}
+	if admitted, err = by(earlyRules); admitted {
+		err = fmt.Errorf("the releases of etcd 3.%d differ in whether they refuse it, so %w", r.version, errUndecidable)
+	}
+	return false, err
 }
 
 // suspended reports whether an alarm prevents a request.
-func (r *replay) suspended(q *pb.InternalRaftRequest) bool {
-	if r.alarmed(pb.AlarmType_CORRUPT) {
+func (r *replay) suspended(q *pb.InternalRaftRequest, by rules) bool {
+	switch r.enforced {
+	case pb.AlarmType_CORRUPT:
 		return q.Put != nil || q.DeleteRange != nil || q.Txn != nil || q.Compaction != nil || q.LeaseGrant != nil || q.LeaseRevoke != nil
+	case pb.AlarmType_NOSPACE:
+		return q.Put != nil || q.LeaseGrant != nil || putsIn(q.Txn, by)
 	}
-	addsData := q.Put != nil || q.LeaseGrant != nil || putsIn(q.Txn)
-	return r.alarmed(pb.AlarmType_NOSPACE) && addsData
+	return false
 }
 
-func putsIn(q *pb.TxnRequest) bool {
-	put := func(op *pb.RequestOp) bool { return op.GetRequestPut() != nil }
-	return slices.ContainsFunc(q.GetSuccess(), put) || slices.ContainsFunc(q.GetFailure(), put)
+func putsIn(q *pb.TxnRequest, by rules) bool {
+	puts := func(op *pb.RequestOp) bool {
+		return op.GetRequestPut() != nil || (by == currentRules && putsIn(op.GetRequestTxn(), by))
+	}
+	return slices.ContainsFunc(q.GetSuccess(), puts) || slices.ContainsFunc(q.GetFailure(), puts)
 }
 
 func (r *replay) alarmed(kind pb.AlarmType) bool {
@@ -159,80 +199,46 @@ func (r *replay) alarmed(kind pb.AlarmType) bool {
 	return false
 }
 
+// enforceAlarms enforces the most severe alarm, as etcd does when it starts.
+func (r *replay) enforceAlarms() {
+	r.enforced = pb.AlarmType_NONE
+	for _, kind := range []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT} {
+		if r.alarmed(kind) {
+			r.enforced = kind
+		}
+	}
+}
+
 func (r *replay) alarm(q *pb.AlarmRequest) {
-	a := alarm{q.Alarm, q.MemberID}
+	a, before := alarm{q.Alarm, q.MemberID}, r.alarmed(q.Alarm)
 	switch {
 	case q.Action == pb.AlarmRequest_ACTIVATE && q.Alarm != pb.AlarmType_NONE:
 		r.alarms[a] = true
 	case q.Action == pb.AlarmRequest_DEACTIVATE:
 		delete(r.alarms, a)
 	}
-}
 
-// principal returns the user for whom a command is applied. It returns false if etcd has
-// refused the request: unlike this program, etcd refuses requests for keys if any user or
-// role has changed since they were admitted.
-func (r *replay) principal(q *pb.InternalRaftRequest, kind state.Kind) (p state.Principal, permitted bool, err error) {
-	if !r.users.Enabled() {
-		return state.Cluster, true, nil
+	// Before 3.6, etcd replaces all its checks when the first alarm of a kind is raised, or the last one is cleared.
+	known := q.Alarm == pb.AlarmType_NOSPACE || q.Alarm == pb.AlarmType_CORRUPT
+	switch after := r.alarmed(q.Alarm); {
+	case !r.version.before(6):
+		r.enforceAlarms()
+	case known && after && !before:
+		r.enforced, r.unchecked = q.Alarm, true
+	case known && before && !after:
+		r.enforced, r.unchecked = pb.AlarmType_NONE, false
 	}
-	name := q.GetHeader().GetUsername()
-	user, exists := r.users.User(name)
-	root := exists && user.Has(state.RootRole)
-	switch kind {
-	case state.Auth:
-		return state.Cluster, root, nil
-	case state.LeaseRevoke:
-		if err := r.loader.Commit(); err != nil {
-			return p, false, err
-		}
-		if root || empty(r.machine.View().LeaseKeys(state.LeaseID(q.LeaseRevoke.ID))) {
-			return state.Cluster, true, nil
-		}
-	case state.Put, state.DeleteRange, state.Txn:
-	default:
-		return state.Cluster, true, nil
-	}
-	now := uint64(r.users.Revision())
-	if !exists || q.Header.AuthRevision < now {
-		return p, false, nil
-	}
-	p = state.Principal{User: name, Revision: now}
-	if kind == state.Txn && r.lenient {
-		return state.Cluster, r.machine.View().Access(p).Txn(checkedBefore37(q.Txn)) == nil, nil
-	}
-	return p, true, nil
-}
-
-// checkedBefore37 returns the parts of a transaction whose permissions etcd checked before 3.7.
-func checkedBefore37(q *pb.TxnRequest) *pb.TxnRequest {
-	checked := &pb.TxnRequest{Compare: q.Compare}
-	for _, op := range slices.Concat(q.Success, q.Failure) {
-		if put := op.GetRequestPut(); put != nil {
-			op = &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: put.Key}}}
-		}
-		if op.GetRequestTxn() == nil {
-			checked.Success = append(checked.Success, op)
-		}
-	}
-	return checked
-}
-
-func empty(keys iter.Seq[string]) bool {
-	for range keys {
-		return false
-	}
-	return true
 }
 
 // commandOf returns the command for a request, without a request if it changes nothing.
-func commandOf(q *pb.InternalRaftRequest) (c state.Command, err error) {
+func (r *replay) commandOf(q *pb.InternalRaftRequest) (c state.Command, err error) {
 	switch {
 	case q.Put != nil:
 		return state.Command{Kind: state.Put, Request: q.Put}, nil
 	case q.DeleteRange != nil:
 		return state.Command{Kind: state.DeleteRange, Request: q.DeleteRange}, nil
 	case q.Txn != nil:
+		r.adaptRanges(q.Txn)
 		return state.Command{Kind: state.Txn, Request: q.Txn}, nil
 	case q.Compaction != nil:
 		return state.Command{Kind: state.Compact, Request: q.Compaction}, nil
@@ -244,14 +250,28 @@ func commandOf(q *pb.InternalRaftRequest) (c state.Command, err error) {
 	case q.LeaseCheckpoint != nil:
 		return state.Command{Kind: state.LeaseCheckpoint, Request: q.LeaseCheckpoint}, nil
 	}
-	change, err := authChangeOf(q)
-	if err != nil || change != nil {
-		return state.Command{Kind: state.Auth, Request: &commandpb.AuthRequest{Changes: []*commandpb.AuthChange{change}}}, err
-	}
-	if !withoutEffect(q) {
+	switch change, accepted := r.authChangeOf(q); {
+	case change != nil && accepted:
+		return state.Command{Kind: state.Auth, Request: &commandpb.AuthRequest{Changes: []*commandpb.AuthChange{change}}}, nil
+	case change == nil && !withoutEffect(q):
 		return c, errors.New("this version does not know the request: the log was written by a newer etcd")
 	}
 	return c, nil
+}
+
+// adaptRanges makes the ranges of a transaction fail exactly when they do in etcd. Their results change nothing.
+func (r *replay) adaptRanges(q *pb.TxnRequest) {
+	for _, op := range slices.Concat(q.GetSuccess(), q.GetFailure()) {
+		if get := op.GetRequestRange(); get != nil {
+			get.SortOrder, get.SortTarget = pb.RangeRequest_NONE, pb.RangeRequest_KEY // etcd 3.4 accepts invalid ones.
+
+			// etcd reports such a revision as compacted, and kvorum would read the newest.
+			if get.Revision < min(0, r.compacted) {
+				get.Revision = math.MaxInt64
+			}
+		}
+		r.adaptRanges(op.GetRequestTxn())
+	}
 }
 
 // withoutEffect reports whether a request changes neither keys nor leases nor users.
@@ -259,59 +279,4 @@ func withoutEffect(q *pb.InternalRaftRequest) bool {
 	return q.Range != nil || q.Authenticate != nil || q.AuthStatus != nil ||
 		q.AuthUserGet != nil || q.AuthUserList != nil || q.AuthRoleGet != nil || q.AuthRoleList != nil ||
 		q.ClusterVersionSet != nil || q.ClusterMemberAttrSet != nil || q.DowngradeInfoSet != nil || q.DowngradeVersionTest != nil
-}
-
-// authChangeOf returns the change of users or roles that a request asks for, or nil.
-func authChangeOf(q *pb.InternalRaftRequest) (*commandpb.AuthChange, error) {
-	switch {
-	case q.AuthEnable != nil:
-		return &commandpb.AuthChange{Op: commandpb.AuthChange_ENABLE}, nil
-	case q.AuthDisable != nil:
-		return &commandpb.AuthChange{Op: commandpb.AuthChange_DISABLE}, nil
-	case q.AuthUserAdd != nil:
-		u := q.AuthUserAdd
-		c := &commandpb.AuthChange{Op: commandpb.AuthChange_ADD_USER, User: u.Name, NoPassword: u.Options.GetNoPassword()}
-		if c.NoPassword {
-			return c, nil
-		}
-		var err error
-		c.PasswordHash, err = passwordHash(u.Password, u.HashedPassword)
-		return c, err
-	case q.AuthUserChangePassword != nil:
-		u := q.AuthUserChangePassword
-		hash, err := passwordHash(u.Password, u.HashedPassword)
-		return &commandpb.AuthChange{Op: commandpb.AuthChange_CHANGE_PASSWORD, User: u.Name, PasswordHash: hash}, err
-	case q.AuthUserDelete != nil:
-		return &commandpb.AuthChange{Op: commandpb.AuthChange_DELETE_USER, User: q.AuthUserDelete.Name}, nil
-	case q.AuthUserGrantRole != nil:
-		return &commandpb.AuthChange{Op: commandpb.AuthChange_GRANT_ROLE, User: q.AuthUserGrantRole.User, Role: q.AuthUserGrantRole.Role}, nil
-	case q.AuthUserRevokeRole != nil:
-		return &commandpb.AuthChange{Op: commandpb.AuthChange_REVOKE_ROLE, User: q.AuthUserRevokeRole.Name, Role: q.AuthUserRevokeRole.Role}, nil
-	case q.AuthRoleAdd != nil:
-		return &commandpb.AuthChange{Op: commandpb.AuthChange_ADD_ROLE, Role: q.AuthRoleAdd.Name}, nil
-	case q.AuthRoleDelete != nil:
-		return &commandpb.AuthChange{Op: commandpb.AuthChange_DELETE_ROLE, Role: q.AuthRoleDelete.Role}, nil
-	case q.AuthRoleGrantPermission != nil:
-		g := q.AuthRoleGrantPermission
-		return &commandpb.AuthChange{Op: commandpb.AuthChange_GRANT, Role: g.Name, Key: g.Perm.GetKey(), RangeEnd: g.Perm.GetRangeEnd(), Right: int32(g.Perm.GetPermType())}, nil
-	case q.AuthRoleRevokePermission != nil:
-		g := q.AuthRoleRevokePermission
-		return &commandpb.AuthChange{Op: commandpb.AuthChange_REVOKE, Role: g.Role, Key: g.Key, RangeEnd: g.RangeEnd}, nil
-	}
-	return nil, nil
-}
-
-// passwordHash returns the hash of a password. etcd 3.4 writes the password itself to its
-// log, later versions the hash.
-func passwordHash(password, hashed string) (string, error) {
-	const bytesMax = 72 // bcrypt, and therefore etcd 3.4, ignores further bytes
-	if password == "" {
-		hash, err := base64.StdEncoding.DecodeString(hashed)
-		if err != nil {
-			return "", errors.New("a password's hash cannot be read")
-		}
-		return string(hash), nil
-	}
-	hash, err := bcrypt.GenerateFromPassword([]byte(password)[:min(bytesMax, len(password))], bcrypt.DefaultCost)
-	return string(hash), err
 }

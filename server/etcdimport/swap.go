@@ -30,14 +30,17 @@ type swap struct {
 	staged      bool  // The files for a takeover with the reported log are complete.
 	verified    bool  // Most voters have confirmed the converted keys.
 	problem     error // Why the keys are not verified; nil while that is undecided.
-	cannotAdopt bool  // An attempt to adopt a log has failed since etcd last served.
 	remindAt    time.Time
+
+	candidate   uint64          // the last result of takeover.Decide
+	unadoptable map[uint64]bool // the members whose log could not be adopted since etcd last served
 }
 
 // swap returns when it has staged the files with which the member continues: the converted data if it takes over, or
 // none if another member has.
 func (c *conversion) swap(ctx context.Context) error {
-	s := &swap{conversion: c, comparisons: comparisons{log: c.Logger, pending: map[uint64]chan compared{}}}
+	s := &swap{conversion: c, unadoptable: map[uint64]bool{}}
+	s.comparisons = comparisons{log: c.Logger, patience: c.source.hashPatience(), pending: map[uint64]chan compared{}}
 	if err := s.loadReport(); err != nil {
 		return err
 	}
@@ -75,6 +78,7 @@ func (s *swap) loadReport() (err error) {
 		}
 	}
 	own.Fenced, own.Supports, err = s.files.Fenced()
+	own.HoldsFormat = s.Settings.HoldFormat
 	s.report.Store(own)
 	return err
 }
@@ -119,12 +123,14 @@ func (s *swap) step(ctx context.Context) (done bool, err error) {
 	if running := s.others.running(); len(running) > 0 {
 		return s.join(running)
 	}
+	s.checkFormats()
 	s.checkRehearsal()
 	if voters := s.others.etcdQuorum(); len(voters) > 0 {
 		return false, s.forward(ctx, voters)
 	}
 
 	action, candidate := takeover.Decide(*s.report.Load(), s.others.reports())
+	s.candidate = candidate
 	if err := s.holdClients(candidate); err != nil {
 		return false, err
 	}
@@ -134,7 +140,9 @@ func (s *swap) step(ctx context.Context) (done bool, err error) {
 	}
 	switch action {
 	case takeover.Adopt:
-		s.adopt(ctx, candidate)
+		if !s.unadoptable[candidate] {
+			s.adopt(ctx, candidate)
+		}
 	case takeover.Stand:
 		return false, s.stand()
 	case takeover.Support:
@@ -143,6 +151,17 @@ func (s *swap) step(ctx context.Context) (done bool, err error) {
 		return true, s.takeOver(ctx)
 	}
 	return false, nil
+}
+
+// checkFormats notices a swapped member for which a takeover must not use the newest data format.
+func (s *swap) checkFormats() {
+	for _, r := range s.others.reports() {
+		if !s.holdsFormat && (r.HoldsFormat || isEarliest(r)) {
+			s.holdsFormat = true
+			s.Logger.Info("a takeover will keep the previous data format, because another member runs an earlier "+
+				"version or has --hold-format", "member", s.name(r.Member))
+		}
+	}
 }
 
 // forward is the step while etcd has a quorum. Any problem is fatal then, so that an installer stops in time.
@@ -158,7 +177,7 @@ func (s *swap) forward(ctx context.Context, voters []etcdMember) error {
 			return err
 		}
 	}
-	s.cannotAdopt = false
+	clear(s.unadoptable)
 	s.startRehearsal(ctx)
 	if !s.verified && !fenced {
 		s.enter(phaseRehearsing, 0)
@@ -194,22 +213,28 @@ func (s *swap) checkRehearsal() {
 		}
 	}
 	open := isClosed(r.converted) && !isClosed(r.done)
-	s.updateReport(func(own *takeover.Report) { own.Rehearsed = s.verified && open && !s.cannotAdopt })
+	s.updateReport(func(own *takeover.Report) {
+		own.Rehearsed = s.verified && open && !s.unadoptable[s.candidate]
+		own.Unfit = s.problem != nil && !errors.Is(s.problem, errUnconfirmed)
+	})
 }
 
-// adopt completes the rehearsal with the newer log of another member. If that fails, the other one converts its data.
+// adopt completes the rehearsal with the newer log of another member, and compares the result with that member's
+// database. If that fails, the other member converts its data.
 func (s *swap) adopt(ctx context.Context, candidate uint64) {
 	from, r := s.others.swapped(candidate), s.rehearsal.Load()
 	peer := newPeerClient(s.others.dial, s.source.log.Cluster, from.from)
 	defer peer.close()
-	q := entriesRequest{After: s.source.position(s.source.committed()), Last: from.report.Log()}
-	err := fetchEntries(ctx, peer, q, func(entries iter.Seq2[etcdwal.Entry, error]) error {
-		return s.finish(ending{entries: entries, last: q.Last, members: from.members})
+	q := entriesRequest{After: s.source.position(s.source.committed()), Last: from.report.Log(), Verifies: true}
+	err := fetchDatabase(ctx, peer, s.source.hashPatience(), func(db *ownerDatabase) error {
+		return fetchEntries(ctx, peer, q, func(entries iter.Seq2[etcdwal.Entry, error]) error {
+			return s.finish(ending{entries: entries, last: q.Last, members: from.members, database: db})
+		})
 	})
 	if err != nil {
 		s.Logger.Warn("could not continue the rehearsal with the log of another member, which converts its own data "+
 			"instead", "member", s.name(candidate), "error", err)
-		s.cannotAdopt = true
+		s.unadoptable[candidate] = true
 		if isClosed(r.done) {
 			s.rehearsal.Store(nil)
 		}
@@ -227,6 +252,7 @@ func (s *swap) finish(e ending) error {
 	for _, r := range append(s.others.reports(), *s.report.Load()) {
 		e.term = max(e.term, r.CurrentTerm)
 	}
+	e.holdsFormat = s.holdsFormat
 	err := s.rehearsal.Load().finish(e)
 	s.staged = err == nil
 	s.others.forget()
@@ -270,7 +296,9 @@ func (s *swap) support(candidate uint64) error {
 
 func (s *swap) fenced(supports uint64) {
 	s.problem = nil
-	s.updateReport(func(own *takeover.Report) { own.Fenced, own.Supports, own.Rehearsed = true, supports, false })
+	s.updateReport(func(own *takeover.Report) {
+		own.Fenced, own.Supports, own.Rehearsed, own.Unfit = true, supports, false, false
+	})
 	s.Logger.Info("etcd can no longer start on this member", "voted-for", hex(cmp.Or(supports, s.source.log.Member)),
 		"rollback", s.rollbackCommand())
 }

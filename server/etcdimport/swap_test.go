@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -20,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/server"
+	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/etcdimport"
 	"github.com/kvorum/kvorum/server/restore"
 	"github.com/kvorum/kvorum/test/port"
@@ -202,6 +204,7 @@ func TestSwap_ContinuesAStoredTakeover(t *testing.T) {
 	for commit, hasPosition := range map[string]bool{
 		"f27ee17": false, // fences, a vote, and committed files that are not in place yet
 		"a5f5363": true,  // a candidacy with its staged files, whose history has etcd's position as its parent
+		"659834e": true,  // m2 has taken over, and m1 waits for its data
 	} {
 		t.Run(commit, func(t *testing.T) {
 			c := &storedCluster{t: t, dir: etcdimport.UnpackTakeover(t, commit)}
@@ -217,5 +220,48 @@ func TestSwap_ContinuesAStoredTakeover(t *testing.T) {
 				t.Errorf("the history continues %+v, and etcd's log ends at entry %d of term %d", position, log.Index, log.Term)
 			}
 		})
+	}
+}
+
+// Besides its members, the sample of version 0.6.0 has the directories "stopped", of a member that has stopped itself,
+// and "rollback", of an interrupted rollback-to-etcd.
+func TestSwap_ReadsTheFilesOfVersion060(t *testing.T) {
+	dir := etcdimport.UnpackTakeover(t, "659834e")
+	start := func(name string) error {
+		s, _, err := config.Parse([]string{"--data-dir=" + filepath.Join(dir, name)}, nil, "etcd")
+		if err == nil {
+			_, err = bootstrap.Inspect(s, slog.New(slog.DiscardHandler))
+		}
+		return err
+	}
+	if id, err := bootstrap.ReadIdentity(dir + "/m1"); err != nil || !id.Converted || id.Source != "http://"+recordedAddress(2) {
+		t.Errorf("the waiting member has the identity %+v, %v", id, err)
+	}
+
+	if err := start("stopped"); err == nil || !strings.Contains(err.Error(), "found at an earlier start") {
+		t.Errorf("the stopped member gets %v", err)
+	}
+	for _, name := range []string{"LOCK", "STOPPED"} {
+		if !datadir.IsLink(dir+"/stopped", name) || datadir.HasOwn(dir+"/stopped", name) {
+			t.Errorf("%s is not recognized as a link", name)
+		}
+	}
+
+	if err := start("rollback"); err == nil || !strings.Contains(err.Error(), "rollback to etcd was interrupted") {
+		t.Errorf("the interrupted member gets %v", err)
+	}
+	for _, name := range []string{"rollback", "stopped"} {
+		from := filepath.Join(dir, name)
+		aside, err := bootstrap.RollBack(from, "", func(string) error { return nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+		top, _ := os.ReadDir(from)
+		if r := restore.Examine([]string{aside})[0]; r.Err != nil || r.Cluster != storedClusterID || len(top) != 1 {
+			t.Errorf("%s: the rollback has left %v, and has set aside cluster %x: %v", name, top, r.Cluster, r.Err)
+		}
+		if _, err := etcdimport.Check(t.Context(), etcdimport.Options{From: from, Progress: func(string, int64, int64) {}}); err != nil {
+			t.Errorf("%s: the files of etcd are not back: %v", name, err)
+		}
 	}
 }

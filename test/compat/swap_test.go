@@ -25,7 +25,7 @@ import (
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-var swapMegabytes = flag.Int("swap-megabytes", 100, "size of the data in TestSwap_Pause")
+var swapMegabytes = flag.Int("swap-megabytes", 100, "size of the data in TestSwap_Pause and TestSwap_StallsOfTheCheck")
 
 // Lines in the log of a member during a swap.
 const (

@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/testenv"
@@ -82,6 +84,97 @@ func TestSwap_DamagedDataNeverWins(t *testing.T) {
 	damaged.AwaitOutput(t, "Swap another member")
 	d.finishSwap(d.members)
 	d.verify(d.members)
+}
+
+// hashes returns how often etcd has read its database for a hash.
+func (c *swapCluster) hashes(m *swapMember) string {
+	r, err := http.Get(m.probes + "/metrics")
+	want(c.t, err)
+	defer r.Body.Close()
+	text, err := io.ReadAll(r.Body)
+	want(c.t, err)
+	_, rest, _ := strings.Cut(string(text), "\netcd_mvcc_hash_rev_duration_seconds_count ")
+	count, _, _ := strings.Cut(rest, "\n")
+	return count
+}
+
+// The check and the rehearsal each hash a member once. etcd is then compacted at the newest revision of the first
+// member, so that the second rehearsal has nothing to compare.
+func TestSwap_HashesOnce(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	d := &swapDrill{swapCluster: newSwapCluster(t, builds.Etcd(t, "server"), 3)}
+	d.startWithData()
+	first, others := d.members[0], d.members[1:]
+	mustHaveHashed := func(times string, members ...*swapMember) {
+		t.Helper()
+		for _, m := range members {
+			if got := d.hashes(m); got != times {
+				t.Errorf("%s has hashed %s times, want %s", m.name, got, times)
+			}
+		}
+	}
+	catchUp := func() {
+		for _, m := range d.members {
+			want(t, second(d.connect("root", m).Get(t.Context(), "key")))
+		}
+	}
+	catchUp()
+	if out, err := d.check(first); err != nil || !strings.Contains(out, "requests to that member wait") {
+		t.Errorf("import --check: %v\n%s", err, out)
+	}
+	mustHaveHashed("1", d.members...)
+	first.Stop()
+	d.write(others[0])
+	d.write(others[1])
+	d.run(d.kvorum, first)
+	mustHaveHashed("2", others...)
+
+	d.run(d.etcd, first)
+	d.write(first)
+	want(t, second(d.connect("root", first).Compact(t.Context(), d.revision, clientv3.WithCompactPhysical())))
+	first.Stop()
+	d.write(others[0])
+	d.write(others[1])
+	d.run(d.kvorum, first)
+	first.AwaitOutput(t, "compacted at the newest revision")
+	d.run(d.kvorum, others[0])
+	d.verify(d.members[:2])
+}
+
+// TestSwap_StallsOfTheCheck logs the slowest put at each member of etcd while "import --check" runs. A put should wait
+// only while its own member hashes. -swap-megabytes sets the size.
+func TestSwap_StallsOfTheCheck(t *testing.T) {
+	testenv.Campaign(t)
+	forEachEtcd(t, func(t *testing.T, etcd string) {
+		c := newSwapCluster(t, etcd, 3)
+		c.run(etcd, c.members...)
+		c.fill(*swapMegabytes)
+		ctx, stop := context.WithCancel(t.Context())
+		var writers sync.WaitGroup
+		began := time.Now()
+		for _, m := range c.members {
+			client, status := c.connect("root", m), c.status(m)
+			writers.Go(func() {
+				var slowest time.Duration
+				for pause.For(ctx, 10*time.Millisecond) {
+					sent := time.Now()
+					_, err := client.Put(t.Context(), m.name, "")
+					took := time.Since(sent)
+					if slowest = max(slowest, took); took > time.Second || err != nil {
+						t.Logf("%s: a put from %v to %v: %v", m.name, sent.Sub(began), time.Since(began), err)
+					}
+				}
+				t.Logf("%s (leader: %t): the slowest put took %v", m.name, status.Leader == status.Header.MemberId, slowest)
+			})
+		}
+		out, err := c.check(c.members[0])
+		stop()
+		writers.Wait()
+		if err != nil {
+			t.Errorf("import --check: %v\n%s", err, out)
+		}
+	})
 }
 
 // etcd compacts while the first member is down.

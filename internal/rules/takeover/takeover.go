@@ -43,8 +43,15 @@ type Report struct {
 	// Adopted is set if it has added them. Term, Index and Voters then describe that log.
 	Adopted bool `json:"adopted,omitempty"`
 
+	// Unfit is set if the member cannot be a candidate, because its database is unreadable or other voters dispute it.
+	// It can still vote.
+	Unfit bool `json:"unfit,omitempty"`
+
 	// Abstains is set if the log may lack entries that the member has acknowledged.
 	Abstains bool `json:"abstains,omitempty"`
+
+	// HoldsFormat is set if the member has --hold-format.
+	HoldsFormat bool `json:"holds_format,omitempty"`
 
 	// Fenced is set if etcd can no longer start on the log. It is durable, and only a rollback clears it.
 	Fenced bool `json:"fenced,omitempty"`
@@ -60,7 +67,7 @@ type Action int
 const (
 	Wait     Action = iota
 	Stand           // convert and verify the log, and then set Fenced
-	Adopt           // add the entries of the candidate's log to the rehearsal, and then set Adopted
+	Adopt           // add the entries of the candidate's log to the rehearsal, verify the result, and then set Adopted
 	Support         // set Fenced and Supports
 	TakeOver        // start the cluster with the converted log
 )
@@ -75,7 +82,7 @@ func Decide(own Report, others []Report) (action Action, candidate uint64) {
 	var best Report
 	for _, c := range all {
 		mayVote := func(root Report) bool { return !root.ahead(c) }
-		electable := c.Supports == 0 && all.majority(c, mayVote)
+		electable := c.Supports == 0 && !c.Unfit && all.majority(c, mayVote)
 		if electable && (best.Member == 0 || c.ahead(best)) {
 			best = c
 		}

@@ -23,6 +23,7 @@ func TestDecide(t *testing.T) {
 	abstains := func(r *Report) { r.Abstains = true }
 	rehearsed := func(r *Report) { r.Rehearsed = true }
 	adopted := func(r *Report) { r.Adopted = true }
+	unfit := func(r *Report) { r.Unfit = true }
 	growing := func(r *Report) { r.Voters = [][]uint64{{1, 2, 3}, {1, 2, 3, 4}} }
 	supports := func(id uint64) func(*Report) { return func(r *Report) { r.Fenced, r.Supports = true, id } }
 	for name, c := range map[string]struct {
@@ -45,6 +46,9 @@ func TestDecide(t *testing.T) {
 		"the newest log waits":     {report(2, 3, 13), []Report{report(1, 2, 9, rehearsed)}, Wait, 2},
 		"the adopter stands":       {report(1, 3, 13, adopted), []Report{report(2, 3, 13)}, Stand, 1},
 		"both have rehearsed":      {report(2, 3, 13, rehearsed), []Report{report(1, 2, 9, rehearsed)}, Stand, 2},
+		"an unfit newest log":      {report(1, 2, 9, rehearsed), []Report{report(2, 3, 13, unfit)}, Wait, 0},
+		"two fit members suffice":  {report(3, 3, 12), []Report{report(1, 2, 9), report(2, 3, 13, unfit)}, Stand, 3},
+		"an unfit member votes":    {report(2, 2, 9, unfit), []Report{report(1, 3, 13, fenced)}, Support, 1},
 		"a removed member":         {report(1, 3, 13), []Report{report(7, 2, 9)}, Wait, 0},
 	} {
 		if action, candidate := Decide(c.own, c.others); action != c.action || candidate != c.candidate {
@@ -105,6 +109,7 @@ type node struct {
 	matched   map[uint64]int    // of a leader
 	heard     map[uint64]Report // of a swapped member
 	rehearsed bool
+	unfit     bool
 	adopted   *node // a copy of the member whose log it has adopted
 }
 
@@ -114,7 +119,7 @@ func (n *node) report() Report {
 	from := cmp.Or(n.adopted, n)
 	r := Report{
 		Member: n.id, Term: from.last().term, Index: uint64(len(from.log)), Fenced: n.fenced, Supports: n.supports,
-		Rehearsed: n.rehearsed, Adopted: n.adopted != nil,
+		Rehearsed: n.rehearsed, Adopted: n.adopted != nil, Unfit: n.unfit && !n.fenced,
 	}
 	for _, e := range from.log[from.commit-1:] {
 		r.Voters = append(r.Voters, e.voters)
@@ -148,6 +153,7 @@ func (s *simulation) start(n *node, p program) {
 	}
 	n.runs, n.matched, n.heard = p, nil, map[uint64]Report{}
 	n.adopted, n.rehearsed = n.stood, !n.fenced && s.random.IntN(2) == 0
+	n.unfit = !n.rehearsed && s.random.IntN(8) == 0
 }
 
 func (s *simulation) step() {
@@ -266,6 +272,7 @@ func (s *simulation) finish() {
 	for _, n := range s.nodes {
 		if n != s.winner {
 			s.start(n, kvorum)
+			n.unfit = false
 		}
 	}
 	for range 2 * len(s.nodes) {

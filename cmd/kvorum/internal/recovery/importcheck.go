@@ -23,6 +23,8 @@ func checkImport(cmd *cobra.Command, o etcdimport.Options, serverFlags []string)
 	o.Progress = progress.Set
 	check, withSettings := etcdimport.Check, cmd.ArgsLenAtDash() > 0
 	if withSettings {
+		fmt.Fprintln(cmd.ErrOrStderr(), "To compare their keys, the members read their databases one after the other. "+
+			"Meanwhile, requests to that member wait.")
 		check = func(ctx context.Context, o etcdimport.Options) (etcdimport.Checked, error) {
 			return checkWithSettings(ctx, o, serverFlags)
 		}
@@ -74,6 +76,10 @@ func printChecked(w io.Writer, c etcdimport.Checked) {
 	}
 	if c.V2Authentication {
 		fmt.Fprintln(w, "The v2 API has users of its own, which prevent a swap with --enable-v2.")
+	}
+	if len(c.EarlierMembers) > 0 {
+		fmt.Fprintf(w, "An earlier version of kvorum runs on %s. The cluster will keep that version's data format until "+
+			"all members are upgraded.\n", strings.Join(c.EarlierMembers, " and "))
 	}
 	switch majority := c.Voters/2 + 1; {
 	case c.Voters%2 == 0:
