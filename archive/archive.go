@@ -242,6 +242,12 @@ var ErrNoIdentity = errors.New("the backup is encrypted: its private key is requ
 // because of missing rights.
 var ErrUnreadable = errors.New("could not be read")
 
+// MayRecover reports whether an error of List or Read may be due to an outage: the store has not rejected the request,
+// and has not reported that a file is missing.
+func (a *Archive) MayRecover(err error) bool {
+	return !errors.Is(err, os.ErrNotExist) && !errors.Is(err, os.ErrPermission) && !isRejected(err)
+}
+
 // unreadable wraps a store's error in ErrUnreadable. It returns nil and io.EOF unchanged.
 func unreadable(err error) error {
 	if err == nil || err == io.EOF {

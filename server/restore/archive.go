@@ -33,6 +33,9 @@ type ArchiveOptions struct {
 	// 0 keeps revisions and history.
 	BumpRevision uint64
 
+	// HoldFormat writes a data format that earlier versions can read. See state.Loader.HoldFormat.
+	HoldFormat bool
+
 	// Progress receives how much of a step is done, from time to time.
 	Progress func(step string, done, total int64)
 }
@@ -84,6 +87,9 @@ func FromArchive(ctx context.Context, o ArchiveOptions) (r Restored, err error) 
 			if err := l.Compact(state.Revision(all.HighestRevision()) + state.Revision(o.BumpRevision)); err != nil {
 				return err
 			}
+		}
+		if o.HoldFormat {
+			l.HoldFormat()
 		}
 		return l.FinishOnDisk(onlyMember(id))
 	})

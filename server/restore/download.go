@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/archive"
 	"github.com/kvorum/kvorum/backup"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/state"
@@ -117,45 +118,62 @@ type step struct {
 	after, to int64
 }
 
-// chooseRetrying is choose with several attempts: a server that still runs may replace a file of changes after it was
-// listed.
+const (
+	// readAttempts limits the attempts of a restore that fail after the archive was listed.
+	readAttempts = 4
+
+	// outageMax is how long a restore that has begun waits until the archive can be listed again.
+	outageMax      = 30 * time.Second
+	outageInterval = 500 * time.Millisecond
+)
+
+// chooseRetrying is choose with several attempts: the store may have an outage, and a server that still runs may
+// replace a file of changes after it was listed. An archive that cannot be listed at first is an error at once, because
+// its location is probably wrong.
 func (d *download) chooseRetrying(ctx context.Context) (all archive.Content, p *plan, err error) {
-	for range 4 {
-		if all, p, err = d.choose(ctx); !errors.Is(err, archive.ErrUnreadable) {
+	all, err = d.archive.List(ctx)
+	for attempt := 1; err == nil; attempt++ {
+		if p, err = d.choose(all); !errors.Is(err, archive.ErrUnreadable) || attempt == readAttempts {
 			break
 		}
+		all, err = d.listAfterOutage(ctx)
 	}
 	return all, p, err
 }
 
-// choose lists the archive, and fetches the backup and the changes that the options ask for. It
-// replaces what an earlier call has fetched.
-func (d *download) choose(ctx context.Context) (archive.Content, *plan, error) {
-	all, err := d.archive.List(ctx)
-	if err != nil {
-		return all, nil, err
+func (d *download) listAfterOutage(ctx context.Context) (archive.Content, error) {
+	deadline := time.Now().Add(outageMax)
+	for {
+		all, err := d.archive.List(ctx)
+		if err == nil || !d.archive.MayRecover(err) || time.Now().After(deadline) || !pause.For(ctx, outageInterval) {
+			return all, err
+		}
 	}
+}
+
+// choose fetches the backup and the changes that the options ask for. It replaces what an earlier call has fetched.
+func (d *download) choose(all archive.Content) (*plan, error) {
 	own, err := all.Select(d.o.History)
 	if err != nil {
-		return all, nil, err
+		return nil, err
 	}
 	base, err := d.o.choose(own.Backups)
 	if err != nil {
-		return all, nil, err
+		return nil, err
 	}
 	if !base.History.IsZero() && base.History != own.Latest().History {
 		// The backup belongs to an ancestor of the selected history. Fail if that ancestor has forked, because its
 		// changes would be ambiguous.
 		if _, err := all.Select(base.History.String()); err != nil {
-			return all, nil, err
+			return nil, err
 		}
 	}
 	changes := own.Continue(base)
 	p, err := d.fetch(base, changes)
 	if err != nil {
-		return all, nil, err
+		return nil, err
 	}
-	return all, p, d.chooseUsers(p, changes[slices.Index(changes, p.wholeName)+1:], own)
+	return p, d.chooseUsers(p, changes[slices.Index(changes, p.wholeName)+1:], own)
 }
 
 // fetch downloads a backup and the changes that continue it, up to the requested time or revision.

@@ -56,6 +56,35 @@ func TestFromArchive_ReadsAgainAfterHalfABackup(t *testing.T) {
 	}
 }
 
+// The bucket fails in the middle of a full backup, and recovers only after the client has given up a listing.
+func TestFromArchive_OutlastsAnOutage(t *testing.T) {
+	testenv.Full(t)
+	bucket := s3server.New(t)
+	s := start(t, kvorum.Config{})
+	addBackup(t, archiveIn(t, bucket.Location), s.Client(), noon, put(t, s.Client(), "a"))
+
+	const sdkAttempts = 3
+	var failing atomic.Bool
+	var lists atomic.Int32
+	bucket.Filter(func(w http.ResponseWriter, r *http.Request) bool {
+		switch {
+		case lists.Load() > sdkAttempts:
+			return false
+		case strings.HasSuffix(r.URL.Path, ".db.zst"):
+			failing.Store(true)
+		case !failing.Load():
+			return false
+		case r.URL.Query().Has("list-type"):
+			lists.Add(1)
+		}
+		w.WriteHeader(http.StatusServiceUnavailable)
+		return true
+	})
+	if _, err := restore.FromArchive(t.Context(), fromArchive(bucket.Location, t.TempDir())); err != nil || !failing.Load() {
+		t.Errorf("the bucket has failed: %t; the restore returns %v", failing.Load(), err)
+	}
+}
+
 func TestFromArchive_ReportsTheTimeOfARevisionAndReadsTheBackupOnce(t *testing.T) {
 	testenv.Full(t)
 	bucket := s3server.New(t)

@@ -154,6 +154,9 @@ type RecoverOptions struct {
 	// BumpRevision is as in ArchiveOptions.
 	BumpRevision uint64
 
+	// HoldFormat is as in ArchiveOptions. It is implied if the cluster of From had not raised its format.
+	HoldFormat bool
+
 	// Progress receives how much of a step is done, from time to time.
 	Progress func(step string, done, total int64)
 }
@@ -171,6 +174,9 @@ func Recover(ctx context.Context, o RecoverOptions) error {
 				if err := l.Compact(l.Revision() + state.Revision(o.BumpRevision)); err != nil {
 					return err
 				}
+			}
+			if o.HoldFormat || m.View().Format < state.Format {
+				l.HoldFormat()
 			}
 			return l.FinishOnDisk(onlyMember(id))
 		})

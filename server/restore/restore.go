@@ -19,7 +19,7 @@ import (
 )
 
 // Options of a restore. Members that restore the same file with the same InitialCluster,
-// Token and BumpRevision form a cluster.
+// Token, BumpRevision and HoldFormat form a cluster.
 type Options struct {
 	Snapshot       string // name of the file
 	DataDir        string // must be empty or not exist
@@ -38,6 +38,9 @@ type Options struct {
 	// BumpRevision is added to the revision, and everything before is compacted. So clients
 	// that have seen later revisions than the snapshot's notice that they have to read again.
 	BumpRevision uint64
+
+	// HoldFormat writes a data format that earlier versions can read. See state.Loader.HoldFormat.
+	HoldFormat bool
 
 	// Progress receives how much of a step is done, from time to time.
 	Progress func(step string, done, total int64)
@@ -119,6 +122,9 @@ func (o *Options) load(ctx context.Context, id bootstrap.Identity, l *state.Load
 		if err := l.Compact(l.Revision() + state.Revision(o.BumpRevision)); err != nil {
 			return err
 		}
+	}
+	if o.HoldFormat {
+		l.HoldFormat()
 	}
 	var initialMembers []state.Member
 	for _, seed := range o.InitialCluster {

@@ -62,6 +62,17 @@ func ServerSettings(name string) (*config.Server, error) {
 	return s, err
 }
 
+// ServerVariables returns the definitions of one setting, such as HOLD_FORMAT, in the environment of the server on this
+// machine.
+func ServerVariables(setting string) (pairs []string) {
+	for _, pair := range serverEnv() {
+		if name, _, _ := strings.Cut(pair, "="); name == "KVORUM_"+setting || name == "ETCD_"+setting {
+			pairs = append(pairs, pair)
+		}
+	}
+	return pairs
+}
+
 // UseServiceBackups copies the service's backup variables into this process's environment, unless they are already
 // set.
 func UseServiceBackups() {

@@ -68,7 +68,7 @@ kvorum import --check /var/lib/etcd -- --config-file /etc/etcd/etcd.yaml`,
 				return checkImport(cmd, o, args[1:])
 			}
 			flag := o.To
-			o.From = args[0]
+			o.From, o.HoldFormat = args[0], holdsFormat()
 			if flag == "" {
 				settings, err := local.ServerSettings("")
 				if err != nil {

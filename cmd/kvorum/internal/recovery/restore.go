@@ -54,6 +54,7 @@ func restoreSnapshot(ctx context.Context, o cli.RestoreOptions, etcdLayout bool)
 			Snapshot: o.Snapshot, DataDir: o.DataDir, WALDir: o.WALDir, EtcdLayout: etcdLayout,
 			Name: o.Name, InitialCluster: cluster, Token: o.Token, PeerURLs: peerURLs,
 			SkipHashCheck: o.SkipHashCheck, BumpRevision: o.BumpRevision, Progress: o.Progress,
+			HoldFormat: holdsFormat(),
 		})
 	}
 	return local.KeepOwner(o.DataDir, func() error {
@@ -62,6 +63,13 @@ func restoreSnapshot(ctx context.Context, o cli.RestoreOptions, etcdLayout bool)
 		}
 		return local.KeepOwner(o.WALDir, run)
 	})
+}
+
+// holdsFormat reports whether the variables of the server on this machine hold the data format. They may be invalid
+// otherwise, for example if they are meant for etcd.
+func holdsFormat() bool {
+	settings, _, err := config.Parse(nil, local.ServerVariables("HOLD_FORMAT"), "kvorum")
+	return err == nil && settings.HoldFormat
 }
 
 // ServerRestorer is "snapshot restore" under the name kvorum. It uses the data directory of "kvorum server" by default,
@@ -205,6 +213,7 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 			}
 			progress := tty.NewProgress(cmd)
 			o.Progress = progress.Set
+			o.HoldFormat = settings.HoldFormat
 			o.From = archive.Options{Location: location, IdentityFile: identity}
 			var r restore.Restored
 			err = local.KeepOwner(o.DataDir, func() (err error) {
