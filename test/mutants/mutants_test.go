@@ -20,6 +20,7 @@ var (
 	simulation       = suite{"test/sim", "^TestSeeds$"}
 	followSimulation = suite{"test/sim", "^TestFollowSeeds$"}
 
+	lyingDiskSimulation  = suite{"test/sim", "^TestLyingDiskSeeds$"}
 	suspicionSimulation  = suite{"test/sim", "^TestSuspicionSeeds$"}
 	autopilotSimulation  = suite{"test/sim", "^TestAutopilotSeeds$"}
 	moveLeaderSimulation = suite{"test/sim", "^TestMoveLeaderSeeds$"}
@@ -1135,6 +1136,42 @@ var mutants = []mutant{
 			`r.lookAhead()); known > r.offset || r.offset+4 < int64(len(r.data)) && le.Uint32(r.data[r.offset:]) != 0 {`,
 		},
 		foundBy: []suite{simulation},
+	},
+	{
+		name: "damage taken for the end of the log",
+		like: "a member votes without entries that it has acknowledged",
+		file: "wal/open.go",
+		edits: []string{
+			`known := max(r.header.started, r.lookAhead()); known`,
+			`known := min(r.offset, max(r.header.started, r.lookAhead())); known`,
+		},
+		foundBy: []suite{lyingDiskSimulation},
+	},
+	{
+		name: "payload of a synced frame not checked",
+		like: "a flipped bit is applied and served",
+		file: "wal/open.go",
+		edits: []string{
+			`le.Uint32(b[4:]) != checksum(b[frameHeaderBytes:size]) {`,
+			`(r.lookAhead() <= r.offset && le.Uint32(b[4:]) != checksum(b[frameHeaderBytes:size])) {`,
+		},
+		foundBy: []suite{lyingDiskSimulation},
+	},
+	{
+		name: "read error taken for the end of a segment",
+		like: "a member starts with a part of its log",
+		file: "wal/open.go",
+		edits: []string{
+			`n, err := l.readFile(r.name, r.data)
+	if err != nil {
+		return err
+	}`,
+			`n, err := l.readFile(r.name, r.data)
+	if err != nil {
+		n, _ = l.readFile(r.name, r.data[:h.started])
+	}`,
+		},
+		foundBy: []suite{lyingDiskSimulation},
 	},
 	{
 		name: "segment renamed without a sync",

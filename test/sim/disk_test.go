@@ -29,6 +29,9 @@ type disk struct {
 	failIn   int  // number of changes until one fails; 0: none
 	failed   bool // a change has failed, so all later ones do
 	unsynced bool // the change that failed was a sync, so the content of the disk is undefined
+
+	failReadIn int // number of reads until one fails; 0: none
+	liar
 }
 
 // tearing describes what a power loss does to unsynced sectors.
@@ -285,6 +288,12 @@ func (f *file) Close() error { return nil }
 func (f *file) Fd() uintptr  { return vfs.InvalidFd }
 
 func (f *file) ReadAt(b []byte, offset int64) (int, error) {
+	if f.d.failReadIn > 0 {
+		if f.d.failReadIn--; f.d.failReadIn == 0 {
+			f.d.mark("read failed")
+			return 0, errDisk
+		}
+	}
 	if offset >= int64(len(f.n.data)) {
 		return 0, io.EOF
 	}
@@ -305,7 +314,9 @@ func (f *file) WriteAt(b []byte, offset int64) (int, error) {
 		f.d.failed = true
 		return 0, syscall.ENOSPC
 	}
-	f.n.write(b, int(offset))
+	if !f.d.divertWrite(f.n, b) {
+		f.n.write(b, int(offset))
+	}
 	return len(b), nil
 }
 
@@ -314,7 +325,9 @@ func (f *file) Sync() error {
 		f.d.unsynced = true
 		return err
 	}
-	f.n.sync()
+	if !f.d.skipSync(f.n) {
+		f.n.sync()
+	}
 	return nil
 }
 

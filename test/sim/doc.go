@@ -6,6 +6,7 @@
 //
 // Faults are: processes that are killed, paused or stopped; power losses, after which each unsynced
 // sector of 512 bytes is kept, lost, partly written, zero or random; disks that fail, are full or slow;
+// logs with flipped bits, lost and misdirected writes, read errors and false syncs (TestLyingDiskSeeds);
 // clocks that jump or run at a wrong rate; members that others cannot dial; connections that are interrupted in one or both directions,
 // slow or lossy, with messages that arrive late, twice or out of order; transfers of leadership, and
 // members that are added, promoted, moved, removed and replaced.

@@ -134,6 +134,11 @@ func (m *member) start() {
 	}
 	if err := m.open(); err != nil {
 		m.w.note("start fails", m.id, 0, 0)
+		if errors.Is(err, errReplace) {
+			m.end(false)
+			m.diskLost = true
+			return
+		}
 		if m.disk.full || errors.Is(err, errDisk) {
 			m.w.mark("start failed")
 			m.end(false)
@@ -199,7 +204,12 @@ func (m *member) open() error {
 		o.Core.MessageBytes, o.Core.Inflight, o.Core.ApplyBytes = 256, 4, 512
 		o.BatchBytes = 100
 	}
+	m.disk.planned = ""
+	provable := m.disk.syncsToProof == 0
 	m.r, err = replica.Open(machine{m}, o)
+	if m.judgeLie(err, provable) {
+		return errReplace
+	}
 	if err != nil {
 		return err
 	}
@@ -406,6 +416,9 @@ func (m *member) observeStatus() {
 	w.oracle.checkVoters(m, s)
 	if s.Ahead {
 		w.fail("%v is ahead of its leader, although no quorum has lost its data", m)
+	}
+	if s.LostLog && w.nemesis.lying {
+		w.fail("%v runs without entries that it has acknowledged", m)
 	}
 	m.observeRecovery()
 	if s.Role == replica.Leader {

@@ -22,6 +22,8 @@ type nemesis struct {
 	changes []*op // member changes
 	ids     uint64
 	over    bool // all faults have ended
+	lying   bool // disks lie
+	final   bool // members are no longer replaced
 
 	ambushes []ambush
 }
@@ -427,12 +429,12 @@ func (n *nemesis) pendingChanges() int {
 	return under
 }
 
-// loseDisk destroys the disk of a member if a quorum remains, even if a member
+// canLose reports whether a quorum remains without the disk of a member, even if a member
 // change with an unknown outcome is committed.
-func (n *nemesis) loseDisk(m *member) {
+func (n *nemesis) canLose(m *member) bool {
 	w := n.w
 	if n.memberWithoutDisk() != nil || len(w.oracle.voters.GetVotersOutgoing()) > 0 {
-		return
+		return false
 	}
 	voters := w.oracle.membersAt(w.oracle.last()).voters
 	after := len(voters)
@@ -440,9 +442,16 @@ func (n *nemesis) loseDisk(m *member) {
 		after--
 	}
 	if !w.changing || !w.oracle.voter(m.id) || after-1 < after/2+1 || n.count["lost"] > 2 {
-		return
+		return false
 	}
-	if w.spare > 0 && !w.oracle.votersAreKnown() || w.initialWitness != 0 && !m.witness && !w.othersHaveData(m) {
+	needed := w.spare > 0 && !w.oracle.votersAreKnown() || w.initialWitness != 0 && !m.witness && !w.othersHaveData(m)
+	return !needed
+}
+
+// loseDisk destroys the disk of a member if a quorum remains.
+func (n *nemesis) loseDisk(m *member) {
+	w := n.w
+	if !n.canLose(m) {
 		return
 	}
 	w.note("lost disk", m.id, 0, 0)
@@ -460,10 +469,10 @@ func (n *nemesis) loseDisk(m *member) {
 	m.diskLost = true
 }
 
-// memberWithoutDisk returns a member that has lost its disk, or nil.
+// memberWithoutDisk returns a member that has lost its disk or whose disk lies, or nil.
 func (n *nemesis) memberWithoutDisk() *member {
 	for _, m := range n.w.membership() {
-		if m.diskLost {
+		if m.diskLost || m.disk.lies() {
 			return m
 		}
 	}
@@ -474,6 +483,9 @@ func (n *nemesis) memberWithoutDisk() *member {
 // have ended.
 func (n *nemesis) replace() {
 	w := n.w
+	if n.final {
+		return
+	}
 	lost, leader := n.memberWithoutDisk(), n.leader()
 	if lost == nil {
 		return
@@ -491,6 +503,7 @@ func (n *nemesis) heal() {
 	w := n.w
 	w.note("heal", 0, 0, 0)
 	n.over = true
+	n.exposeLies()
 	clear(w.network.cut)
 	clear(w.network.connections.blocked)
 	clear(w.network.slow)

@@ -144,6 +144,7 @@ type world struct {
 	watchClients   []*watchClient
 	watchedEvents  int                       // received by watch clients
 	distort        func(*watch.Message) bool // changes messages to watch clients; nil: none. If it returns false, the message is dropped
+	epilogue       func()                    // called after all checks; nil: nothing
 	history        []*op
 	site           *site             // nil: members do not compare identities
 	follower       *follower         // what this cluster does to follow another one; nil: it does not
@@ -285,6 +286,9 @@ func (w *world) run() {
 	checkHistory(w)
 	if w.plain {
 		checkWithPorcupine(w)
+	}
+	if w.epilogue != nil {
+		w.epilogue()
 	}
 }
 
