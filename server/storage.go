@@ -54,7 +54,7 @@ func (s *Server) openStorage(ctx context.Context, o member.Options) (*member.Mem
 	if err == nil {
 		s.dir.KeepReserve()
 	}
-	return m, err
+	return m, s.dir.RemedyDamage(s.Settings, err)
 }
 
 // runRepairing calls run again whenever the server has stopped because its table is damaged, so that

@@ -9,6 +9,8 @@ import (
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/member"
+	"github.com/kvorum/kvorum/replica"
+	"github.com/kvorum/kvorum/wal"
 )
 
 // Remedy adds to the error of a member that has stopped what the operator has to do. If the data directory is
@@ -46,6 +48,20 @@ func (d *DataDir) Remedy(s *config.Server, stopped error) error {
 		rejoin = "when it is started again, it joins as a new member"
 	}
 	return errors.Join(d.recordStop(fmt.Errorf("%w: %s. If %s", a, rejoin, quorumAdvice(d.Path))), requestErr)
+}
+
+// RemedyDamage requests a rejoin if a member with --initial-cluster-state=auto cannot start because its log is damaged,
+// and adds that to the error. The log of another member is no damage, but probably a wrong setting.
+func (d *DataDir) RemedyDamage(s *config.Server, opened error) error {
+	damaged := replica.LogDamaged(opened) && !errors.As(opened, new(*wal.IdentityError))
+	if !damaged || !d.Identity.Started || s.InitialClusterState != "auto" {
+		return opened
+	}
+	if _, err := d.requestRejoin(s.Join, ""); err != nil {
+		return errors.Join(opened, err)
+	}
+	return fmt.Errorf("%w. When this member is started again, it joins as a new one, and keeps its data aside. If you "+
+		"correct the files instead, delete %s", opened, filepath.Join(d.Path, rejoinName))
 }
 
 // RefuseBootstrap records and returns the error for a server without data to which members of an existing cluster

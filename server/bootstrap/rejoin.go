@@ -18,7 +18,7 @@ import (
 // A member whose data is lost or wrong returns as a new member, because it may have forgotten votes. Its usual flags
 // may not allow that: those of the first member would bootstrap a second cluster. So "kvorum rejoin" leaves a request
 // in the data directory, which overrides the flags until the member has joined. With --initial-cluster-state=auto, a
-// member that was rolled back or removed leaves the same request.
+// member that was rolled back or removed, or whose log is damaged, leaves the same request.
 //
 // The request gives up no data. The server first asks the cluster to replace the member, which a quorum has to commit.
 // Only then does Adopt set the data aside. Without a quorum the data stay in place, for "kvorum recover".
