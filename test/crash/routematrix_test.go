@@ -8,6 +8,7 @@ import (
 	"net"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
@@ -329,7 +331,7 @@ func (c *routedCluster) register(own *clusterclient.Client, m *meter) {
 func (c *routedCluster) writes(m *meter, write func(ctx context.Context, name string) error) (check func(executed map[string]int64)) {
 	var acknowledged []string
 	c.repeat(func(ctx context.Context, n int) {
-		name := fmt.Sprint("/", m.route.name, "/", n)
+		name := fmt.Sprint("/", m.route.name, "/", n, "/")
 		if err := write(ctx, name); err == nil {
 			acknowledged = append(acknowledged, name)
 			m.step()
@@ -357,12 +359,8 @@ func (c *routedCluster) put(own *clusterclient.Client, m *meter) {
 		return err
 	})
 	c.checks = append(c.checks, func() {
-		stored, err := c.control.Get(c.t.Context(), "/"+m.route.name+"/", clientv3.WithPrefix())
-		if err != nil {
-			c.t.Fatal(err)
-		}
 		executed := map[string]int64{}
-		for _, pair := range stored.Kvs {
+		for _, pair := range c.stored("/" + m.route.name + "/") {
 			executed[string(pair.Key)] = pair.Version
 		}
 		check(executed)
@@ -375,26 +373,20 @@ func (c *routedCluster) enqueue(own *clusterclient.Client, m *meter) {
 		return err
 	})
 	c.checks = append(c.checks, func() {
-		ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
-		defer cancel()
-		reader := c.connect(clusterclient.Config{Endpoints: c.endpoints()})
-		last, err := reader.Enqueue(ctx, m.route.name, nil, nil)
-		if err != nil {
-			c.t.Fatal(err)
-		}
-		executed := map[string]int64{}
-		err = reader.Work(ctx, m.route.name, func(_ context.Context, job clusterclient.Job) error {
-			if job.Attempt == 1 {
-				executed[string(job.Body)]++
+		executed, body := map[string]int64{}, regexp.MustCompile("/"+m.route.name+"/[0-9]+/")
+		for _, pair := range c.stored("/kvorum/queues/" + m.route.name + "/") {
+			if name := body.Find(pair.Value); name != nil {
+				executed[string(name)]++
 			}
-			if job.ID == last {
-				cancel()
-			}
-			return nil
-		}, nil)
-		if executed[""] == 0 {
-			c.t.Fatalf("%s: the queue was not drained: %v", m, err)
 		}
 		check(executed)
 	})
+}
+
+func (c *routedCluster) stored(prefix string) []*mvccpb.KeyValue {
+	r, err := c.control.Get(c.t.Context(), prefix, clientv3.WithPrefix())
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return r.Kvs
 }
