@@ -34,7 +34,8 @@ type probeRecord struct {
 	latest      *probe        // may be nil
 	roundTrip   time.Duration // a decaying maximum of the probes' durations
 	history     uint64        // the history in the last position that it has reported; 0 if it ignores request IDs
-	lost        time.Time     // when a check was last overtaken
+	lost        time.Time     // when checks last showed that some calls reach a failed member
+	recovered   time.Time     // when a probe last passed after one that failed
 	repetitions int           // how often calls were abandoned for that reason
 	reported    time.Time     // when a probe last passed or returned a position
 }
@@ -127,6 +128,12 @@ func (p *Pool) recordLocked(e *Endpoint, r *probe) {
 	if r.ok || r.position.History != 0 { // a member that is catching up honors IDs too
 		p.reportLocked(e, r.position)
 	}
+	// One recovery follows each election. Two in a short time suggest a balancer with a member that is cut off.
+	alternates := false
+	if r.ok && e.probed.state == failing && len(p.mu.endpoints) == 1 {
+		alternates = time.Since(e.probed.recovered) < probeTimeout
+		e.probed.recovered = time.Now()
+	}
 	switch {
 	case r.ok:
 		e.probed.state, e.probed.roundTrip = working, min(max(r.took, e.probed.roundTrip*3/4), roundTripMax)
@@ -136,7 +143,7 @@ func (p *Pool) recordLocked(e *Endpoint, r *probe) {
 	default:
 		e.probed.state = failing
 	}
-	if r.ok && r.overtook {
+	if alternates || (r.ok && r.overtook) {
 		e.probed.lost = time.Now()
 	}
 	if r.ok && e.losesCallsLocked() {
@@ -144,7 +151,7 @@ func (p *Pool) recordLocked(e *Endpoint, r *probe) {
 	}
 }
 
-// losesCallsLocked reports whether a balancer has recently sent a health check to a member that does not respond.
+// losesCallsLocked reports whether a balancer has recently sent a health check to a failed member.
 func (e *Endpoint) losesCallsLocked() bool { return time.Since(e.probed.lost) < probeTimeout }
 
 // repeatLostLocked abandons the calls whose response is overdue. A call may only be slow, so each repetition gets more

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
@@ -18,11 +19,13 @@ import (
 	"github.com/kvorum/kvorum/fault"
 )
 
+var memberFaults = map[string]func(*member) *atomic.Bool{
+	"frozen":  func(m *member) *atomic.Bool { return &m.frozen },
+	"cut off": func(m *member) *atomic.Bool { return &m.cutOff },
+}
+
 func TestOneEndpoint_ReplacesAConnectionToAFailedMember(t *testing.T) {
-	for name, fault := range map[string]func(*member) *atomic.Bool{
-		"frozen":  func(m *member) *atomic.Bool { return &m.frozen },
-		"cut off": func(m *member) *atomic.Bool { return &m.cutOff },
-	} {
+	for name, fault := range memberFaults {
 		simulateRoute(t, 3, tcpBalancer, func(t *testing.T, c *cluster) {
 			c.reportHistory()
 			ended := c.watch()
@@ -50,23 +53,20 @@ func TestOneEndpoint_KeepsItsCallsWhileNoMemberWorks(t *testing.T) {
 	})
 }
 
-func TestOneEndpoint_RepeatsCallsThatABalancerSendsToAFrozenMember(t *testing.T) {
-	simulateRoute(t, 3, http2Balancer, func(t *testing.T, c *cluster) {
-		c.reportHistory()
-		c.members[0].frozen.Store(true)
-		for range 10 {
-			for _, call := range []func(context.Context) error{
-				func(ctx context.Context) error { _, err := c.Do(ctx, get); return err },
-				func(ctx context.Context) error { _, err := c.Do(ctx, put); return err },
-			} {
+func TestOneEndpoint_RepeatsCallsThatABalancerSendsToAFailedMember(t *testing.T) {
+	for name, fault := range memberFaults {
+		simulateRoute(t, 3, http2Balancer, func(t *testing.T, c *cluster) {
+			c.reportHistory()
+			fault(c.members[0]).Store(true)
+			for i := range 20 {
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-				if err := call(ctx); err != nil {
-					t.Error(err)
+				if _, err := c.Do(ctx, []clientv3.Op{get, put}[i/10]); err != nil {
+					t.Errorf("%s, call %d: %v", name, i, err)
 				}
 				cancel()
 			}
-		}
-	})
+		})
+	}
 }
 
 func TestConnect_PassesAFrozenMember(t *testing.T) {
