@@ -40,6 +40,25 @@ func TestOneEndpoint_ReplacesAConnectionToAFailedMember(t *testing.T) {
 	}
 }
 
+func TestOneEndpoint_FindsAMemberSoonAfterALongSilence(t *testing.T) {
+	for outage := 5 * time.Second; outage < 15*time.Second; outage += time.Second {
+		simulateRoute(t, 3, tcpBalancer, func(t *testing.T, c *cluster) {
+			ended := c.watch()
+			for _, m := range c.members {
+				m.frozen.Store(true)
+			}
+			time.Sleep(outage)
+			c.members[1].frozen.Store(false)
+			c.members[2].frozen.Store(false)
+			c.turns.Store(1)
+			began := time.Now()
+			if err := <-ended; err != ErrAbandoned || time.Since(began) > 3*time.Second {
+				t.Errorf("after an outage of %v and another %v: %v", outage, time.Since(began), err)
+			}
+		})
+	}
+}
+
 func TestOneEndpoint_KeepsItsCallsWhileNoMemberWorks(t *testing.T) {
 	simulateRoute(t, 3, tcpBalancer, func(t *testing.T, c *cluster) {
 		ended := c.watch()

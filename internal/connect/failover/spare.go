@@ -5,7 +5,7 @@ import (
 )
 
 // A failed endpoint gets its first spare connection after spareDelay, which outlasts most elections. The pause doubles
-// after each one that does not help, so that clients do not flood a cluster without a quorum with handshakes.
+// after each one that fails, so that clients do not flood a cluster without a quorum with handshakes.
 const (
 	spareDelay    = time.Second
 	sparePauseMax = 4 * time.Second
@@ -38,15 +38,18 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 		}
 	}
 	s.trying = true
-	current, limit := e.link, e.overdueLocked()+s.pause
+	current, limit := e.link, e.overdueLocked()+min(s.pause, spareDelay)
 	p.running.Go(func() {
+		began := time.Now()
 		p.trySpare(e, current, limit)
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		s.trying = false
-		if !s.due.IsZero() {
-			s.due, s.pause = time.Now().Add(s.pause), min(2*s.pause, sparePauseMax)
+		wasSilent := time.Since(began) >= limit // that wait replaces the pause, since a balancer may soon choose another member
+		if !s.due.IsZero() && !wasSilent {
+			s.due = time.Now().Add(s.pause)
 		}
+		s.pause = min(2*s.pause, sparePauseMax)
 	})
 }
 
