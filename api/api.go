@@ -6,6 +6,8 @@
 //	HTTP       serves everything else on the client ports
 //	Monitoring serves the separate port for metrics and probes
 //	Members    serves other members
+//
+// This package is not a supported API.
 package api
 
 import (

@@ -13,6 +13,8 @@
 // unfinished upload, and is ignored.
 // R2: nothing but the names is needed to find a backup, and nothing is ever changed. So several
 // members may use an archive at a time.
+//
+// This package is not a supported API.
 package archive
 
 import (

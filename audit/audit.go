@@ -8,6 +8,8 @@
 // A2: lines that do not fit into memory are lost, but counted: in the file at the place where
 // they are missing, in a metric, and in the server's log.
 // A3: Reconfigure loses no line. Each one is in the old file or in the new one.
+//
+// This package is not a supported API.
 package audit
 
 import (

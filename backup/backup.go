@@ -9,6 +9,8 @@
 // the v2 API and roles for guests. If etcd has written a key since, the key has no note, as
 // after any v3 write. Other buckets contain when and by whom revisions were made, the history
 // ID, administrative records such as quotas, and the format of all this.
+//
+// This package is not a supported API.
 package backup
 
 import (

@@ -12,6 +12,8 @@
 // G2: every command line of etcd 3.4 to 3.7 is accepted. Removed flags set their
 // replacement or are ignored with a note. The exception is a new member that
 // would store data in the wrong place without them: see checkUnmet.
+//
+// This package is not a supported API.
 package config
 
 import (

@@ -3,6 +3,8 @@
 //
 // The names of all files but index.html and licences.txt contain a hash of
 // their content, so they can be cached without limit.
+//
+// This package is not a supported API.
 package console
 
 import (

@@ -11,6 +11,8 @@
 // C1: standard output contains data only.
 // C2: an error comes with its remedy, if there is one.
 // C3: a flag wins over an environment variable, and that over the default.
+//
+// This package is not a supported API.
 package ctl
 
 import (

@@ -2,6 +2,8 @@
 // things out. The user can kill, stop and start its members from the keyboard.
 //
 // It is not for data that matter: when the process ends, all members end at once.
+//
+// This package is not a supported API.
 package dev
 
 import (

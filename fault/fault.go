@@ -1,6 +1,8 @@
 // Package fault lists all errors that a client may receive, with their gRPC codes and texts. Most texts are those of
 // etcd byte for byte, since clients compare them. A fault is the refusal of a request rather than a failure of the
 // server, and it is not logged.
+//
+// This package is not a supported API.
 package fault
 
 import (

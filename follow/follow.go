@@ -6,6 +6,8 @@
 // left out or applied twice, whatever happens to leaders and connections.
 // F2: once writes at the source are stopped, only an operator permits them again. So there are
 // never two clusters that accept writes.
+//
+// This package is not a supported API.
 package follow
 
 import (

@@ -7,6 +7,8 @@
 //	work.go     what else the member did at a time
 //
 // The times of an entry are also the spans of a trace: see package tracing.
+//
+// This package is not a supported API.
 package latency
 
 import (

@@ -4,6 +4,8 @@
 //
 // It is the only package that measures the time of leases. It changes the state only by
 // commands that contain the leader's term, which are refused in any other term.
+//
+// This package is not a supported API.
 package leader
 
 import (

@@ -8,6 +8,8 @@
 // D2: a slow or silent client never delays another, and is disconnected if its
 // handshake takes longer than the timeout.
 // D3: after Close returns, no goroutine of the listener is left.
+//
+// This package is not a supported API.
 package listen
 
 import (

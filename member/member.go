@@ -1,6 +1,8 @@
 // Package member is one member of a cluster without its listeners for clients:
 // the replica, the state, watches, the tasks of the leader, and the connections
 // to other members. applied.go lists every effect of an applied entry.
+//
+// This package is not a supported API.
 package member
 
 import (

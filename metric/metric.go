@@ -2,6 +2,8 @@
 // and each package registers those that it updates itself. Nothing is global: a
 // process may hold several servers. All methods may be called from any goroutine.
 // Those of metrics also work on nil.
+//
+// This package is not a supported API.
 package metric
 
 import (

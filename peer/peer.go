@@ -18,6 +18,8 @@
 //	    checksums are right. It is never held in memory. If its connection breaks,
 //	    it continues on the next one.
 //	P6: after Run returns, no goroutine is left.
+//
+// This package is not a supported API.
 package peer
 
 import (

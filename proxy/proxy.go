@@ -5,6 +5,8 @@
 //
 //	X1: a proxy never answers for the cluster from memory, except with lists of services, which it marks when stale.
 //	X2: a proxy follows changes of the members without new settings.
+//
+// This package is not a supported API.
 package proxy
 
 import (

@@ -14,6 +14,8 @@
 //
 // Core, Applier and package raftlog state further ones. DESIGN.md explains how the
 // parts work together.
+//
+// This package is not a supported API.
 package replica
 
 import (

@@ -10,4 +10,6 @@
 // socket to accept output only if the client has left too much of it unread.
 // R3: after Stop or GracefulStop has returned, no handler runs, and no goroutine of the
 // server is left.
+//
+// This package is not a supported API.
 package rpc

@@ -1,6 +1,8 @@
 // Package server runs one member with its listeners and services. It opens, connects
 // and stops them; what a request or an entry does is decided elsewhere. Open and serve,
 // read from top to bottom, are the order of start and shutdown.
+//
+// This package is not a supported API.
 package server
 
 import (

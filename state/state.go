@@ -18,6 +18,8 @@
 //
 // Each command has a Kind (command.go), exists from a certain format on
 // (format.go), and is applied by one method of batch (see kinds.go).
+//
+// This package is not a supported API.
 package state
 
 import (

@@ -6,6 +6,8 @@
 //	export.go   the way to the collector, which never delays a call
 //
 // A nil Tracer traces nothing.
+//
+// This package is not a supported API.
 package tracing
 
 import (

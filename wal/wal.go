@@ -17,6 +17,8 @@
 //
 // All methods of a Log are called by one goroutine, except Size. FORMAT.md
 // defines the files.
+//
+// This package is not a supported API.
 package wal
 
 import (

@@ -18,4 +18,6 @@
 // except that a single revision is never split.
 //
 // DESIGN.md explains how the parts work together.
+//
+// This package is not a supported API.
 package watch

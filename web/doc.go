@@ -7,6 +7,8 @@
 // A connection has one goroutine. While it is idle, or its client waits for an event, that
 // goroutine reads, and the connection needs a kilobyte of memory. Events are sent by
 // goroutines that exist only for as long as there is something to send.
+//
+// This package is not a supported API.
 package web
 
 import (

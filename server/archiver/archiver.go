@@ -1,6 +1,8 @@
 // Package archiver makes backups at intervals. The leader does it, and has nothing to remember:
 // the archive itself shows when the next backup is due. So another member takes over as soon as
 // it leads, and a backup that a client has made counts too.
+//
+// This package is not a supported API.
 package archiver
 
 import (

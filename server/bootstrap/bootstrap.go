@@ -4,6 +4,8 @@
 //	B1: Inspect decides how a server starts without changing a file.
 //	B2: a rejoin sets the old data aside only after the cluster has accepted the new member.
 //	B3: a server never uses the data of an unfinished Fill.
+//
+// This package is not a supported API.
 package bootstrap
 
 import (

@@ -9,6 +9,8 @@
 //	EI1: Run, Check and Examine change nothing in etcd's data directory.
 //	EI2: Convert never deletes etcd's database or log; it sets them aside for a rollback.
 //	EI3: Convert fences etcd before it moves any of etcd's files.
+//
+// This package is not a supported API.
 package etcdimport
 
 import (

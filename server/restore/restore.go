@@ -1,5 +1,7 @@
 // Package restore makes the data directory of a new cluster's member from a snapshot, from
 // backups, or from the data directory of a stopped member.
+//
+// This package is not a supported API.
 package restore
 
 import (

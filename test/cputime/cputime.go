@@ -1,4 +1,6 @@
 // Package cputime reads how much time of the processors another process has used.
+//
+// This package is not a supported API.
 package cputime
 
 import (

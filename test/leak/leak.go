@@ -1,4 +1,6 @@
 // Package leak detects goroutines that tests leave behind.
+//
+// This package is not a supported API.
 package leak
 
 import (

@@ -1,4 +1,6 @@
 // Package terminal opens pseudo-terminals for tests.
+//
+// This package is not a supported API.
 package terminal
 
 import (

@@ -1,4 +1,6 @@
 // Package wait waits for conditions in tests.
+//
+// This package is not a supported API.
 package wait
 
 import (

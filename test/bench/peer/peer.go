@@ -1,5 +1,7 @@
 // Package peer puts values into other stores than etcd, in their own protocols. Like package load it is a
 // closed loop of many callers on few connections, and needs little CPU.
+//
+// This package is not a supported API.
 package peer
 
 import (

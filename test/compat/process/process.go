@@ -1,6 +1,8 @@
 // Package process runs servers for tests: kvorum built from this module, or the
 // binary that the test flag -server names. Both are started like etcd, with its
 // flags and its name.
+//
+// This package is not a supported API.
 package process
 
 import (
