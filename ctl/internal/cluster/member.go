@@ -271,7 +271,7 @@ Instead of the ID, kvorum also accepts the name of the member.`,
 			if err != nil {
 				return err
 			}
-			var failure error // the first error at an endpoint that may be the leader
+			var failure error                           // the first error at an endpoint that may be the leader
 			waitEnd := time.Now().Add(a.CommandTimeout) // endpoints that refuse connections share one wait
 			for _, endpoint := range cfg.Endpoints {
 				one := a.Only(cfg, endpoint)
