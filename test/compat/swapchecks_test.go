@@ -161,7 +161,8 @@ func TestSwap_StallsOfTheCheck(t *testing.T) {
 					sent := time.Now()
 					_, err := client.Put(t.Context(), m.name, "")
 					took := time.Since(sent)
-					if slowest = max(slowest, took); took > time.Second || err != nil {
+					slowest = max(slowest, took)
+					if took > time.Second || err != nil {
 						t.Logf("%s: a put from %v to %v: %v", m.name, sent.Sub(began), time.Since(began), err)
 					}
 				}

@@ -24,7 +24,8 @@ func (c *cluster) saveSnapshot() (file string) {
 	}
 	defer stream.Close()
 	content, err := io.ReadAll(stream)
-	if file = filepath.Join(c.t.TempDir(), "snapshot.db"); err == nil {
+	file = filepath.Join(c.t.TempDir(), "snapshot.db")
+	if err == nil {
 		err = os.WriteFile(file, content, 0o600)
 	}
 	if err != nil {

@@ -118,7 +118,8 @@ func (n *nemesis) lie() {
 			return
 		}
 		w.note(string(kind), m.id, 0, 0)
-		if m.disk.planned = kind; kind == flippedBit {
+		m.disk.planned = kind
+		if kind == flippedBit {
 			m.disk.flipBit()
 		}
 		// The log is read only at a start. An early one finds lies that are not provable yet.
