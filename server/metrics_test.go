@@ -50,7 +50,7 @@ etcd_server_client_requests_total grpc_server_started_total grpc_server_handled_
 grpc_server_handling_seconds
 etcd_network_client_grpc_received_bytes_total etcd_network_client_grpc_sent_bytes_total
 kvorum_value_cache_hits_total kvorum_value_cache_misses_total kvorum_block_cache_hits_total kvorum_block_cache_misses_total
-kvorum_history_cache_misses_total kvorum_idempotency_key_lifetime_seconds kvorum_machines_failed
+kvorum_history_cache_misses_total kvorum_idempotency_key_lifetime_seconds
 kvorum_connections_limit kvorum_cluster_member_working
 kvorum_connections kvorum_client_connections kvorum_write_duration_seconds kvorum_write_stage_seconds kvorum_web_pages_refused_total kvorum_audit_records_total
 kvorum_backup_newest_timestamp_seconds kvorum_backup_changes_timestamp_seconds
@@ -71,6 +71,7 @@ var still = map[string]string{
 	"kvorum_disk_inodes":                            "some file systems have no fixed number",
 	"kvorum_disk_free_inodes":                       "some file systems have no fixed number",
 	"kvorum_service_instances":                      "there are no services",
+	"kvorum_machines_failed":                        "there are no machines",
 	"kvorum_services_down":                          "there are no services",
 	"kvorum_services_stale_seconds":                 "there are no services",
 	"kvorum_server_is_replica":                      "both members vote",

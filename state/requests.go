@@ -94,7 +94,7 @@ func (b *batch) applyOnce(c *Command) (Outcome, error) {
 	log, since := b.next.core.requests, c.ID.Since
 	if record, found := log.Find(c.ID.key); found {
 		o, err := b.repeat(c, record)
-		o.Recorded = o.Repeated
+		o.Recalled = o.Refusal != fault.RequestIDReused
 		return o, err
 	}
 	start, end := log.Bounds()
@@ -151,7 +151,7 @@ func (b *batch) repeat(c *Command, record []byte) (Outcome, error) {
 	case digest != c.ID.digest:
 		return refuse(fault.RequestIDReused), nil
 	case result >= resultRefused:
-		return Outcome{Repeated: true, Refusal: requestid.Refusals[result-resultRefused]}, nil
+		return refuse(requestid.Refusals[result-resultRefused]), nil
 	case !b.needsOutcomes:
 		return Outcome{Repeated: true}, nil
 	}

@@ -111,7 +111,8 @@ type Outcome struct {
 	TreeError    *TreeError  // details if Refusal is fault.TreeRefused
 	ExpiredNodes int         // nodes removed at their deadlines
 
-	Recorded bool // the command has an ID, and its repetitions get this outcome
+	Recorded bool // the command is the first with its ID, and its repetitions get this outcome
+	Recalled bool // the outcome, which may be a refusal, comes from the record of an earlier command
 
 	// Repeated says that an earlier command with the same ID was applied. Response is then the response of that
 	// command, or nil if it cannot be reproduced.

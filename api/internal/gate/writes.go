@@ -207,8 +207,8 @@ func (ws *Writes) Configure(ctx context.Context, kind state.Kind, request proto.
 // out may be nil if there is an error.
 func (ws *Writes) conclude(ctx context.Context, kind state.Kind, began time.Time, out *state.Outcome, err error) error {
 	if err == nil {
-		if out.Recorded {
-			reportHonored(ctx, out.Repeated)
+		if out.Recorded || out.Recalled {
+			reportHonored(ctx, out.Recalled)
 		}
 		if out.Refusal != nil {
 			err = out.Refusal
