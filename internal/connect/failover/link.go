@@ -46,6 +46,7 @@ func (r *route) connectLocked(spare bool) (_ *link, err error) {
 	l := &link{route: r, wasSpare: spare, unusable: balancer.ErrNoSubConnAvailable}
 	address := r.address
 	address.Attributes = address.Attributes.WithValue(linkKey{}, linkAttribute{l})
+	//lint:ignore SA1019 Only calls with several addresses are deprecated, and gRPC has no other way to open a connection.
 	l.conn, err = r.links.conn.NewSubConn([]resolver.Address{address}, balancer.NewSubConnOptions{StateListener: l.update})
 	if err != nil {
 		return nil, err

@@ -73,7 +73,7 @@ func (s *Stream) monitor(c *connection) {
 			c.stream.silence.Store(0)
 		}
 		switch {
-		case silence >= s.patience.Load():
+		case silence >= s.timeoutTicks.Load():
 			c.cancel(ErrSilent)
 		case silence == requestTicks && c.leaderless && len(s.mu.creating) == 0 && s.mu.connected:
 			c.cancel(errSearchLeader)
@@ -89,16 +89,16 @@ func (s *Stream) monitor(c *connection) {
 	}
 }
 
-// A large response on a slow link looks like silence too, and would be requested again for ever. So the patience
+// A large response on a slow link looks like silence too, and would be requested again for ever. So the timeout
 // doubles whenever a server that has responded goes silent, and afterwards follows the time that responses take.
 
-func (s *Stream) extendPatience() { s.patience.Store(2 * s.patience.Load()) }
+func (s *Stream) extendTimeout() { s.timeoutTicks.Store(2 * s.timeoutTicks.Load()) }
 
-func (s *Stream) adjustPatience(r *pb.WatchResponse, waited int64) {
+func (s *Stream) adjustTimeout(r *pb.WatchResponse, waited int64) {
 	switch {
 	case len(r.Events) > 0 && waited > requestTicks:
-		s.patience.Store(2 * waited)
+		s.timeoutTicks.Store(2 * waited)
 	case len(r.Events) > 0, waited >= requestTicks:
-		s.patience.Store(silentTicks)
+		s.timeoutTicks.Store(silentTicks)
 	}
 }

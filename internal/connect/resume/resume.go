@@ -58,7 +58,7 @@ type Stream struct {
 	options Options
 	wake    chan struct{} // capacity 1: requests are queued
 
-	patience atomic.Int64 // the ticks of silence that end a connection
+	timeoutTicks atomic.Int64 // the ticks of silence that end a connection
 
 	// Owned by Recv.
 	conn       *connection // nil between connections
@@ -88,7 +88,7 @@ func Watch(ctx context.Context, o Options) *Stream {
 	}
 	s := &Stream{ctx: ctx, options: o, wake: make(chan struct{}, 1)}
 	s.mu.all, s.mu.logsIn = map[int64]*watcher{}, o.LogsIn
-	s.patience.Store(silentTicks)
+	s.timeoutTicks.Store(silentTicks)
 	return s
 }
 
@@ -134,7 +134,7 @@ func (s *Stream) Recv() (*pb.WatchResponse, error) {
 			err = cause
 		}
 		if cause == ErrSilent && accepted {
-			s.extendPatience()
+			s.extendTimeout()
 		}
 		if s.ctx.Err() != nil || !s.resumes(err, accepted) || !s.retry.Wait(s.ctx) {
 			return nil, err
@@ -189,7 +189,7 @@ func (s *Stream) receive() (*pb.WatchResponse, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.adjustPatience(r, s.conn.stream.waited)
+		s.adjustTimeout(r, s.conn.stream.waited)
 		s.retry, s.leaderless = failover.Backoff{}, time.Time{}
 		s.mu.Lock()
 		deliver, err := s.mu.translate(r)
