@@ -18,11 +18,11 @@ KUBE     ?= bin/kube/bin
 
 # The race detector covers every package with tests, except these:
 #   - test, examples and cmd/kvorum mostly drive other processes, in which it sees nothing.
-#   - ctl and ctl/internal/bench run commands beside other clients in one process, and each sets gRPC's global logger.
+#   - ctl, ctl/internal/bench and kvorumtest run commands beside other clients in one process, and each sets gRPC's global logger.
 #   - archive takes over four minutes with it.
 #   - internal/testenv checks the signals that children inherit, and the C library reserves one of them.
 #   - The others have no concurrency.
-RACE_EXCLUDED = test/.*|examples|cmd/kvorum|ctl|ctl/internal/bench|archive|internal/testenv|config|fault|internal/format/.*|internal/rules/.*|internal/recipe/plan
+RACE_EXCLUDED = test/.*|examples|cmd/kvorum|ctl|ctl/internal/bench|kvorumtest|archive|internal/testenv|config|fault|internal/format/.*|internal/rules/.*|internal/recipe/plan
 RACE_PACKAGES = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -vE '/kvorum/kvorum/($(RACE_EXCLUDED))$$')
 
 # The race detector needs cgo; pebblegozstd leaves out the C library that would come with it.
