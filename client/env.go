@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/internal/base/pemfile"
+	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 )
 
@@ -66,7 +67,7 @@ func duration(name string, otherwise time.Duration) (time.Duration, error) {
 	if text == "" {
 		return otherwise, nil
 	}
-	d, err := time.ParseDuration(text)
+	d, err := when.ParseDuration(text)
 	if err != nil || d <= 0 {
 		return 0, fmt.Errorf("%s must be a positive duration such as 5s, not %q", full, text)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/loopback"
+	"github.com/kvorum/kvorum/internal/base/when"
 )
 
 const (
@@ -298,7 +299,7 @@ func (a *AutoCompaction) derive() error {
 		a.Period = time.Duration(n) * time.Hour
 		return nil
 	}
-	if a.Period, err = time.ParseDuration(a.Retention); err != nil || a.Period < 0 {
+	if a.Period, err = when.ParseWithUnit(a.Retention); err != nil || a.Period < 0 {
 		return fmt.Errorf("config: --auto-compaction-retention=%s: must be a number of hours, or a duration such as 30m", a.Retention)
 	}
 	return nil

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/kvorum/kvorum/internal/base/when"
 )
 
 // value gives access to a field of a Server: it parses text, and returns the
@@ -132,7 +134,7 @@ func showDuration(d time.Duration) any { return d.String() }
 // accepted only in a file, where it means nanoseconds as in etcd.
 func duration(field *time.Duration, least time.Duration) value {
 	v := of(field, func(text string) (time.Duration, error) {
-		d, err := time.ParseDuration(text)
+		d, err := when.ParseWithUnit(text)
 		if err != nil {
 			return 0, errors.New("must be a duration with a unit, such as 500ms, 10s or 2h")
 		}
@@ -156,7 +158,7 @@ func unitDuration(field *time.Duration, least time.Duration) value {
 // counted accepts a duration, or a number of units.
 func counted(field *time.Duration, unit, least time.Duration) value {
 	v := of(field, func(text string) (time.Duration, error) {
-		d, err := time.ParseDuration(text)
+		d, err := when.ParseWithUnit(text)
 		if n, ierr := strconv.ParseInt(text, 10, 64); ierr == nil {
 			if n > int64(math.MaxInt64/unit) || n < 0 {
 				return 0, fmt.Errorf("must be less than %v", time.Duration(math.MaxInt64))
@@ -384,7 +386,7 @@ func parseAuthToken(text string) (AuthToken, error) {
 		case "priv-key":
 			t.PrivateKeyFile = value
 		case "ttl":
-			ttl, err := time.ParseDuration(value)
+			ttl, err := when.ParseWithUnit(value)
 			if err != nil || ttl <= 0 {
 				return t, fmt.Errorf("ttl=%s: must be a duration with a unit, such as 5m", value)
 			}

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/kvorum/kvorum/ctl/internal/history"
 	"github.com/kvorum/kvorum/ctl/internal/v2"
+	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/tty"
 )
@@ -53,7 +53,7 @@ func AddDefragment(root *cobra.Command, defragment func(ctx context.Context, dat
 func SetDataDirs(root *cobra.Command, dirs []string) { cli.Of(root).Hooks.DataDirs = dirs }
 
 // ParseTime parses an absolute time, or one relative to now, as the flags of the commands accept it.
-func ParseTime(text string, now time.Time) (time.Time, error) { return history.ParseTime(text, now) }
+func ParseTime(text string, now time.Time) (time.Time, error) { return when.ParseTime(text, now) }
 
 // Progress shows the progress of a command with several steps, each with its own bar.
 type Progress = tty.Progress

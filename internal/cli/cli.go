@@ -3,6 +3,9 @@
 //	list a command   an Entry, passed to App.Add
 //	connect          App.Connect, which passes a Session
 //	print            App.Print with a printer.Output, whose tables escape their cells
+//	print as it goes Narrated, with SetResult for -w json
+//	accept "list"    App.Listing
+//	read a duration  any flag of the type duration; App.Add extends its syntax
 //	confirm          App.Confirm, or a Confirmation
 //	fail             return an error; an exit.Failure chooses its exit code and hint
 //	use server code  a field of Hooks, which the program sets
@@ -58,6 +61,9 @@ func (a *App) NewRoot() *cobra.Command {
 	debug := flags.Lookup("debug")
 	debug.Value = appCarrier{debug.Value, a}
 
+	if a.place() == InKvorum {
+		extendDurations(root)
+	}
 	a.setHelp(root)
 	return root
 }

@@ -85,10 +85,13 @@ func (a *App) Add(root *cobra.Command, entries ...Entry) {
 	}
 }
 
-// AddBelow completes the help texts of commands, and adds them to a parent that is already part of the root.
+// AddBelow completes the help texts and flags of commands, and adds them to a parent that is already part of the root.
 func (a *App) AddBelow(parent *cobra.Command, commands ...*cobra.Command) {
 	for _, cmd := range commands {
 		nameExamples(cmd, a.Called)
+		if a.place() == InKvorum {
+			extendDurations(cmd)
+		}
 	}
 	parent.AddCommand(commands...)
 }

@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/base/when"
 )
 
 // Wait is a flag for a duration, a number of seconds, or "forever".
@@ -30,7 +30,7 @@ func (w *Wait) String() string {
 
 // Set implements pflag.Value.
 func (w *Wait) Set(text string) error {
-	d, err := coord.ParseDuration(text)
+	d, err := when.ParseDuration(text)
 	if text == "forever" {
 		d, err = time.Duration(Forever), nil
 	}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/rules/health"
@@ -361,7 +362,7 @@ func (b browser) revision(r *request) (*apiclient.Moment, error) {
 
 // timeOrAge parses a time as in RFC 3339, or a duration back from now.
 func timeOrAge(text string, now time.Time) (time.Time, error) {
-	if age, err := time.ParseDuration(text); err == nil && age >= 0 {
+	if age, err := when.ParseWithUnit(text); err == nil && age >= 0 {
 		return now.Add(-age), nil
 	}
 	t, err := time.Parse(time.RFC3339, text)

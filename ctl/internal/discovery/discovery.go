@@ -20,7 +20,7 @@ import (
 
 // ServicesCommand returns the command services.
 func ServicesCommand(a *cli.App) *cobra.Command {
-	return &cobra.Command{
+	return a.Listing(&cobra.Command{
 		Use:   "services [service]",
 		Short: "List services, or the instances of one with their health",
 		Long: `List all services with the number of instances in each status, or the instances of one service.
@@ -57,7 +57,12 @@ func ServicesCommand(a *cli.App) *cobra.Command {
 				return a.Print(cmd, instances(service))
 			}, cli.NoDeadline, cli.Needs(rights.Read(rights.Service(name))))
 		},
-	}
+	}, hasInstances)
+}
+
+func hasInstances(ctx context.Context, s *cli.Session, name string) (bool, error) {
+	catalog, err := services.Read(ctx, s.Store, name, s.Timeout)
+	return err == nil && len(catalog.Service(name).Instances) > 0, err
 }
 
 // listServices prints the services that the user may read.

@@ -13,9 +13,9 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/check"
 	"github.com/kvorum/kvorum/ctl/internal/child"
+	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
-	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/registrar"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
@@ -110,7 +110,7 @@ func (s *seconds) String() string { return time.Duration(*s).String() }
 func (s *seconds) Type() string   { return "duration" }
 
 func (s *seconds) Set(text string) error {
-	d, err := coord.ParseDuration(text)
+	d, err := when.ParseDuration(text)
 	*s = seconds(d)
 	return err
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/ctl/internal/history"
+	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
@@ -71,7 +72,7 @@ With two folders, compare their keys by name. --from then applies to the first, 
 				return exit.BadArgsf("diff takes one prefix, or two folders whose names end with a slash")
 			}
 			if from.Text == "" && len(args) < 2 {
-				return exit.BadArgsf("--from is missing: a revision, or a time such as %s", history.MomentHelp)
+				return exit.BadArgsf("--from is missing: %s", when.PointHelp)
 			}
 			prefix := ""
 			if len(args) > 0 {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/ctl/internal/history"
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
@@ -52,7 +53,7 @@ they exceed the limits of a transaction.`,
 		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if flags.at.Text == "" {
-				return exit.BadArgsf("--at is missing: a revision, or a time such as %s", history.MomentHelp)
+				return exit.BadArgsf("--at is missing: %s", when.PointHelp)
 			}
 			need := rights.Write(rights.Prefix(args[0]))
 			if flags.dryRun {

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
@@ -52,15 +53,19 @@ func (w *waitFlag) register(cmd *cobra.Command, required int) {
 	w.flags = cmd.Flags()
 	w.flags.Var(w, "wait", "fail unless all machines that report on this folder apply the change in time")
 	w.flags.Lookup("wait").NoOptDefVal = "1m"
+	check, run := cmd.Args, cmd.RunE
 	split := func(args []string) (rest []string, limit time.Duration) {
+		parse := time.ParseDuration
+		if check(cmd, args) != nil { // otherwise 30 or 1d is the name of a folder
+			parse = when.ParseDuration
+		}
 		if w.limit == defaultWait && len(args) > max(required, w.next) {
-			if limit, err := time.ParseDuration(args[w.next]); err == nil {
+			if limit, err := parse(args[w.next]); err == nil {
 				return slices.Concat(args[:w.next], args[w.next+1:]), limit
 			}
 		}
 		return args, w.limit
 	}
-	check, run := cmd.Args, cmd.RunE
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		args, _ = split(args)
 		return check(cmd, args)

@@ -55,7 +55,17 @@ times and users.`,
 		},
 	}
 	cmd.Flags().IntVar(&limit, "limit", limit, "maximum number of changes of keys, up to 1000")
-	return cmd
+	return a.Listing(cmd, hasChanges)
+}
+
+// hasChanges reports whether a key with a prefix exists, or was deleted since the last compaction.
+func hasChanges(ctx context.Context, s *cli.Session, prefix string) (bool, error) {
+	present, err := s.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	if err != nil || present.Count > 0 {
+		return err == nil, err
+	}
+	deleted, _, err := s.Getter(ctx).Deleted(prefix, 1)
+	return len(deleted) > 0, err
 }
 
 // keyEvents prints the latest changes of the keys with a prefix. It needs to read only the histories of the most

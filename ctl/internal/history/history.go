@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
@@ -46,7 +46,7 @@ type RevisionFlag struct{ Text string }
 
 // Register adds the flag to a flag set.
 func (f *RevisionFlag) Register(fs *pflag.FlagSet, name, usage string) {
-	fs.StringVar(&f.Text, name, "", usage+": a revision, or a time such as "+MomentHelp)
+	fs.StringVar(&f.Text, name, "", usage+": "+when.PointHelp)
 }
 
 // Resolve returns the revision, or 0 if the flag is not set.
@@ -54,14 +54,14 @@ func (f *RevisionFlag) Resolve(get apiclient.Getter) (int64, error) {
 	if f.Text == "" {
 		return 0, nil
 	}
-	if n, err := strconv.ParseInt(f.Text, 10, 64); err == nil && n > 0 {
-		return n, nil
-	}
-	at, err := ParseTime(f.Text, time.Now())
+	at, err := when.ParsePoint(f.Text, time.Now())
 	if err != nil {
 		return 0, exit.BadArgsf("%w", err)
 	}
-	return get.RevisionAt(at.UTC().Format(time.RFC3339Nano))
+	if at.Revision > 0 {
+		return at.Revision, nil
+	}
+	return get.RevisionAt(at.Time.UTC().Format(time.RFC3339Nano))
 }
 
 // Command returns the command history.
@@ -111,9 +111,9 @@ keys are listed by "events <prefix>".`,
 					return f
 				}
 				var rows [][]string
-				for i, when := range times(get, found.Versions) {
+				for i, written := range times(get, found.Versions) {
 					v := found.Versions[i]
-					rows = append(rows, []string{fmt.Sprint(v.Revision), when, v.User, v.Type, printer.Shorten(Shown(&v), 60)})
+					rows = append(rows, []string{fmt.Sprint(v.Revision), written, v.User, v.Type, printer.Shorten(Shown(&v), 60)})
 				}
 				return printHistory(a, cmd, found.Raw, []string{"revision", "time", "user", "change", "value"}, rows, found.More)
 			}, cli.Needs(rights.Read(keys)), cli.NoDeadline)
@@ -183,8 +183,8 @@ func printChanges(a *cli.App, cmd *cobra.Command, get apiclient.Getter, all []Ch
 		versions = append(versions, one.Version)
 	}
 	var rows [][]string
-	for i, when := range times(get, versions) {
-		rows = append(rows, []string{fmt.Sprint(all[i].Revision), when, all[i].User, all[i].Type, printer.Shorten(all[i].Name(), 100)})
+	for i, written := range times(get, versions) {
+		rows = append(rows, []string{fmt.Sprint(all[i].Revision), written, all[i].User, all[i].Type, printer.Shorten(all[i].Name(), 100)})
 	}
 	return printHistory(a, cmd, raw, []string{"revision", "time", "user", "change", "key"}, rows, more)
 }

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
@@ -46,7 +47,11 @@ func leaseGrantCommand(a *cli.App) *cobra.Command {
 				return exit.BadArgsf("lease grant command needs TTL argument")
 			}
 			ttl, err := strconv.ParseInt(args[0], 10, 64)
-			if d, unit := time.ParseDuration(args[0]); err != nil && unit == nil && d >= time.Second {
+			parse := when.ParseWithUnit
+			if a.Called == cli.Etcdctl {
+				parse = time.ParseDuration
+			}
+			if d, unit := parse(args[0]); err != nil && unit == nil && d >= time.Second {
 				ttl, err = int64(d/time.Second), nil
 			}
 			if err != nil {

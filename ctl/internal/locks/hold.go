@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/ctl/internal/child"
+	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/connect/coord"
@@ -70,7 +71,7 @@ func (w *waitFlag) String() string {
 }
 
 func (w *waitFlag) Set(text string) error {
-	d, err := coord.ParseDuration(text)
+	d, err := when.ParseDuration(text)
 	if err != nil || d < 0 {
 		return errors.New("must be 0, a number of seconds, or a duration such as 5m")
 	}

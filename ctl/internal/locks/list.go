@@ -16,7 +16,7 @@ import (
 
 // ListCommand returns the command locks.
 func ListCommand(a *cli.App) *cobra.Command {
-	return &cobra.Command{
+	return a.Listing(&cobra.Command{
 		Use:   "locks [name]",
 		Short: "List the locks and elections with their holders",
 		Long: `List the locks, semaphores and elections that are in use. With a name, list the
@@ -39,7 +39,12 @@ To take a lock from its holder, revoke the lease that is shown as ID.`,
 				return a.Print(cmd, details(l))
 			}, cli.Needs(rights.Read(rights.Lock(args[0]))))
 		},
-	}
+	}, inUse)
+}
+
+func inUse(ctx context.Context, s *cli.Session, name string) (bool, error) {
+	l, err := lock.Get(ctx, s.Store, name)
+	return len(l.Holders) > 0 || l.Waiting > 0, err
 }
 
 // list prints the locks that the user may read.

@@ -62,7 +62,7 @@ func Command(a *cli.App) *cobra.Command {
 			return queue.Delete(ctx, s, name)
 		}))
 	a.Confirm(deletion, cli.About("Delete the queue %q with all its jobs?"))
-	return cmd
+	return a.Listing(cmd, nil)
 }
 
 // list prints the queues that the user may read.

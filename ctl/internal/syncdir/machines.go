@@ -21,7 +21,7 @@ const releaseColumn = 5
 
 // MachinesCommand returns the command machines.
 func MachinesCommand(a *cli.App) *cobra.Command {
-	return &cobra.Command{
+	return a.Listing(&cobra.Command{
 		Use:   "machines [folder]",
 		Short: "List the hosts that run sync, with the revision that each has applied",
 		Long: `List the machines that run "sync --report", or those that follow keys of one folder.
@@ -71,5 +71,11 @@ To drain a machine, run "drain kvorum-sync/ID" with the ID that -w json shows.`,
 				return a.Print(cmd, printer.Tabular(all, header, rows))
 			}, cli.NoDeadline, cli.Needs(rights.Read(subject)))
 		},
-	}
+	}, hasMachines)
+}
+
+// hasMachines reports whether a machine follows the folder with a name.
+func hasMachines(ctx context.Context, s *cli.Session, name string) (bool, error) {
+	all, err := s.Machines().List(ctx, folders.FolderPrefix(name))
+	return len(all.Machines) > 0, err
 }

@@ -26,6 +26,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/resolve"
+	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 )
@@ -177,7 +178,7 @@ func (c *Client) Do(ctx context.Context, q Request) (Response, error) {
 			return r, rejection(q, r)
 		}
 		c.options.Login.Forget(token)
-		wait, _ := coord.ParseDuration(q.Query.Get("wait"))
+		wait, _ := when.ParseDuration(q.Query.Get("wait"))
 		if waited := time.Since(r.Sent); wait > 0 && waited > expiryDelay {
 			q.Query = maps.Clone(q.Query)
 			q.Query.Set("wait", max(0, wait-waited).String())

@@ -14,6 +14,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/when"
 )
 
 // Request is a request whose parameters are all known to its route.
@@ -206,7 +208,7 @@ func (r *Request) Duration(name string, otherwise, least, most time.Duration) (t
 	if !r.Params.Has(name) {
 		return otherwise, nil
 	}
-	d, err := ParseDuration(r.Params.Get(name))
+	d, err := when.ParseDuration(r.Params.Get(name))
 	if err != nil || d < least || d > most {
 		return 0, Invalid(name, "must be a number of seconds or a duration such as 30s, from %v to %v", least, most)
 	}
@@ -238,12 +240,4 @@ func (r *Request) LongPoll() (since int64, wait time.Duration, err error) {
 	}
 	wait, err = r.Duration("wait", time.Minute, 0, WaitMax)
 	return since, wait, err
-}
-
-// ParseDuration parses a duration such as 1m30s, or a number of seconds.
-func ParseDuration(text string) (time.Duration, error) {
-	if seconds, err := strconv.ParseFloat(text, 64); err == nil && math.Abs(seconds) < 1e9 {
-		return time.Duration(seconds * float64(time.Second)), nil
-	}
-	return time.ParseDuration(text)
 }

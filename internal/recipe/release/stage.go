@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/services"
@@ -52,7 +53,7 @@ func parseStage(text string, observe time.Duration) (s Stage, ok bool) {
 	var err error
 	size, duration, hasTime := strings.Cut(text, ":")
 	if hasTime {
-		observe, err = time.ParseDuration(duration)
+		observe, err = when.ParseDuration(duration)
 	}
 	if err != nil || observe < 0 {
 		return s, false

@@ -1,4 +1,4 @@
-package history
+package when
 
 import (
 	"strings"
@@ -11,6 +11,9 @@ func TestParseTime(t *testing.T) {
 	now := time.Date(2026, 12, 23, 12, 0, 0, 0, zone)
 	for text, want := range map[string]string{
 		"10m":                  "2026-12-23T11:50:00+01:00",
+		"1d":                   "2026-12-22T12:00:00+01:00",
+		"2h ago":               "2026-12-23T10:00:00+01:00",
+		"2026-12-22T15:04":     "2026-12-22T15:04:00+01:00",
 		"0s":                   "2026-12-23T12:00:00+01:00",
 		"10 minutes ago":       "2026-12-23T11:50:00+01:00",
 		"1 hour ago":           "2026-12-23T11:00:00+01:00",
@@ -42,6 +45,15 @@ func TestParseTime_RefusesUnknownZones(t *testing.T) {
 		}
 		if _, err := ParseTime("2026-12-22T15:04:05Z", time.Now()); err != nil {
 			t.Errorf("TZ=%s, with an offset: %v", zone, err)
+		}
+	}
+}
+
+func TestParsePoint_ReadsNumbersAsRevisions(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	for text, want := range map[string]Point{"1200": {Revision: 1200}, "0": {Time: now}, "1s": {Time: now.Add(-time.Second)}} {
+		if got, err := ParsePoint(text, now); got != want || err != nil {
+			t.Errorf("%q is %+v, want %+v: %v", text, got, want, err)
 		}
 	}
 }

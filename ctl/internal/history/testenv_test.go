@@ -1,3 +1,0 @@
-package history
-
-import _ "github.com/kvorum/kvorum/internal/testenv" // isolates the tests from their caller
