@@ -22,7 +22,7 @@ import (
 
 const (
 	// copyDelay is how long an attempt waits before its first copy. It is longer than a member holds a call that it
-	// hands back, and than the pool needs to leave a frozen member.
+	// hands back, and than the pool needs to leave a frozen member. But see firstCopyDelay.
 	copyDelay = 1500 * time.Millisecond
 
 	// copiesMax limits the concurrent copies of a pool, which add to the load of a cluster that is only slow.
@@ -35,9 +35,10 @@ func (p *Pool) sendWithCopies(ctx context.Context, c *call) error {
 	defer cancel()
 	var result copyResult
 	done := make(chan struct{})
-	timer := time.AfterFunc(copyDelay, func() {
+	delay := p.firstCopyDelay()
+	timer := time.AfterFunc(delay, func() {
 		defer close(done)
-		result = p.sendCopies(ctx, c)
+		result = p.sendCopies(ctx, c, delay)
 		if result.adopt != nil {
 			cancel()
 		}
@@ -66,10 +67,11 @@ type copyResult struct {
 	err   error  // that outcome
 }
 
-// sendCopies sends one copy after the other, until one finds the outcome or ctx ends.
-func (p *Pool) sendCopies(ctx context.Context, original *call) (result copyResult) {
+// sendCopies sends one copy after the other, until one finds the outcome or ctx ends. The first one has a time limit,
+// and each further one half as much again.
+func (p *Pool) sendCopies(ctx context.Context, original *call, limit time.Duration) (result copyResult) {
 	pause.For(ctx, original.request.uploadTime())
-	for limit := copyDelay; ctx.Err() == nil; limit += limit / 2 {
+	for ; ctx.Err() == nil; limit += limit / 2 {
 		turn, cancel := context.WithCancel(ctx) // a deadline would count as a timeout of the endpoint
 		timer := time.AfterFunc(limit, cancel)
 		request, adopt := original.request.clone()

@@ -86,7 +86,7 @@ func checkRule(t *testing.T, prefix string, m protoreflect.MethodDescriptor) {
 	rule, stated := rules[prefix+string(m.Name())]
 	fits := rule == repeats || rule == takesID
 	if m.IsStreamingClient() {
-		fits = rule == resumes
+		fits = rule == resumes || rule == renews
 	} else if m.IsStreamingServer() {
 		fits = rule == restarts || rule == restartsList
 	}

@@ -20,7 +20,8 @@
 //   - No other endpoint passes, but a new connection to the same one does. The endpoint is a name with several addresses
 //     or a TCP balancer, or the old connection has lost its packets. The new connection replaces it (spare.go).
 //   - A health check has no response although a later one on the same connection does, or checks fail and pass by turns.
-//     The endpoint is an HTTP/2 balancer, which sends some requests to a failed member. Overdue requests are sent again.
+//     The endpoint is an HTTP/2 balancer, which sends some requests to a failed member. Overdue requests are sent again
+//     (lost.go).
 //
 // The last case is found only while the balancer still uses that member. So package resume also checks each watch on its
 // own stream.

@@ -97,7 +97,7 @@ func (p *Pool) invoke(
 	case takesID:
 		err = p.write(ctx, r)
 	case repeats:
-		_, _, err = p.deliver(ctx, call{request: r})
+		_, _, err = p.deliver(ctx, call{request: r, prompt: true})
 	default:
 		_, _, err = p.deliver(ctx, call{request: r, write: true, avoid: p.unconfirmed(ctx, 0)})
 	}

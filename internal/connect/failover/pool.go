@@ -98,6 +98,7 @@ type call struct {
 	tried       []*Endpoint             // endpoints of earlier attempts
 	avoid       []*Endpoint             // see unconfirmed
 	write       bool                    // the call is not repeatable, so it prefers endpoints that responded recently
+	prompt      bool                    // a read or a renewal, whose response depends on no disk and no event
 	abandon     context.CancelCauseFunc // nil if it must not be abandoned
 
 	history       uint64    // the history in the position of a write with an ID; otherwise 0
@@ -154,7 +155,7 @@ func (p *Pool) assignLocked(c *call, e *Endpoint) {
 	}
 	c.endpoint, e.pending[c] = e, struct{}{}
 	c.recorded = c.history != 0 && c.history == e.probed.history
-	c.waiting = time.Now()
+	p.awaitResponseLocked(c)
 	p.monitorLocked(e)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -96,9 +97,16 @@ type cluster struct {
 	members []*member
 
 	turns, dials atomic.Int64
+	shuffled     atomic.Bool // a balancer has other clients too, so its choices look random
 }
 
-func (c *cluster) nextMember() int { return int(c.turns.Add(1)-1) % len(c.members) }
+func (c *cluster) nextMember() int {
+	turn := int(c.turns.Add(1) - 1)
+	if c.shuffled.Load() {
+		return rand.New(rand.NewPCG(uint64(turn), 0)).IntN(len(c.members))
+	}
+	return turn % len(c.members)
+}
 
 // simulate runs a test with a simulated clock. Its first call goes to the first member.
 func simulate(t *testing.T, size int, test func(*testing.T, *cluster)) {

@@ -109,9 +109,13 @@ func (p *Pool) startProbeLocked(to pin) *probe {
 	ctx := metadata.AppendToOutgoingContext(context.WithValue(p.ctx, pinKey{}, to), requestid.CaughtUpHeader, "true")
 	ctx, r.cancel = context.WithCancel(ctx)
 	overdue := e.overdueLocked()
+	second := overdue
+	if delay, loses := e.lostDelayLocked(); loses {
+		second = delay
+	}
 	p.running.Go(func() {
 		defer r.cancel()
-		r.response = firstResponse(ctx, conn, overdue)
+		r.response = firstResponse(ctx, conn, second, overdue)
 
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -151,38 +155,14 @@ func (p *Pool) recordLocked(e *Endpoint, r *probe) {
 	}
 }
 
-// losesCallsLocked reports whether a balancer has recently sent a health check to a failed member.
-func (e *Endpoint) losesCallsLocked() bool { return time.Since(e.probed.lost) < probeTimeout }
-
-// repeatLostLocked abandons the calls whose response is overdue. A call may only be slow, so each repetition gets more
-// time. An HTTP request may be a long poll, so it moves only with each further check that is lost.
-func (p *Pool) repeatLostLocked(e *Endpoint, r *probe) {
-	found := false
-	e.abandonLocked(func(c *call) bool {
-		limit := e.overdueLocked() * time.Duration(2+len(c.tried)) / 2
-		lost := !c.waiting.IsZero() && time.Since(c.waiting) >= limit && (c.conn != nil || r.overtook)
-		found = found || lost
-		return lost
-	})
-	if !found {
-		return
-	}
-	// A balancer that takes its members in turn could send each repetition to the failed one again, if the same number of
-	// checks came between them.
-	e.probed.repetitions++
-	if e.probed.repetitions%2 == 1 {
-		time.AfterFunc(probeDelay, p.startProbeLocked(pin{endpoint: e}).cancel)
-	}
-}
-
-// firstResponse sends health checks at an interval until one of them ends.
-func firstResponse(ctx context.Context, conn grpc.ClientConnInterface, interval time.Duration) response {
+// firstResponse sends health checks until one of them ends: the second after a delay, and further ones at an interval.
+func firstResponse(ctx context.Context, conn grpc.ClientConnInterface, delay, interval time.Duration) response {
 	var checks sync.WaitGroup
 	defer checks.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	first, later := make(chan response, 1), make(chan response, 1)
-	for results := first; ; results = later {
+	for results := first; ; results, delay = later, interval {
 		checks.Go(func() {
 			began := time.Now()
 			position, err := checkHealth(ctx, conn)
@@ -201,7 +181,7 @@ func firstResponse(ctx context.Context, conn grpc.ClientConnInterface, interval 
 				r.overtook = true
 			}
 			return r
-		case <-time.After(interval):
+		case <-time.After(delay):
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -86,6 +87,62 @@ func TestOneEndpoint_RepeatsCallsThatABalancerSendsToAFailedMember(t *testing.T)
 			}
 		})
 	}
+}
+
+// heartbeat makes the calls with which an instance of a service returns to traffic.
+func (c *cluster) heartbeat() error {
+	ctx, cancel := context.WithTimeout(c.t.Context(), 2500*time.Millisecond)
+	defer cancel()
+	_, err := c.Do(ctx, get)
+	if err == nil {
+		if _, err = c.KeepAliveOnce(ctx, 1); errors.Is(err, rpctypes.ErrLeaseNotFound) { // an empty response has no TTL
+			err = nil
+		}
+	}
+	for i := 0; i < 3 && err == nil; i++ {
+		_, err = c.Do(ctx, put)
+	}
+	return err
+}
+
+func TestOneEndpoint_FinishesSeveralCallsInTimeWhileABalancerLosesSome(t *testing.T) {
+	for name, fault := range memberFaults {
+		for _, shuffled := range []bool{false, true} {
+			simulateRoute(t, 3, http2Balancer, func(t *testing.T, c *cluster) {
+				c.reportHistory()
+				c.shuffled.Store(shuffled)
+				fault(c.members[0]).Store(true)
+				failed := 0
+				for range 100 {
+					if c.heartbeat() != nil {
+						failed++
+					}
+					time.Sleep(400 * time.Millisecond)
+				}
+				if failed > 30 { // about 10 fail; without early repetitions, 50 to 90
+					t.Errorf("%s, shuffled %t: %d of 100 heartbeats failed", name, shuffled, failed)
+				}
+			})
+		}
+	}
+}
+
+func TestOneEndpoint_FinishesSlowCallsWhileABalancerLosesSome(t *testing.T) {
+	simulateRoute(t, 3, http2Balancer, func(t *testing.T, c *cluster) {
+		c.reportHistory()
+		c.members[0].frozen.Store(true)
+		c.failures(get) // the pool finds out
+		for _, m := range c.members {
+			m.work.Store(int64(450 * time.Millisecond))
+		}
+		for i := range 20 {
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			if _, err := c.Do(ctx, []clientv3.Op{get, put}[i/10]); err != nil {
+				t.Errorf("call %d: %v", i, err)
+			}
+			cancel()
+		}
+	})
 }
 
 func TestConnect_PassesAFrozenMember(t *testing.T) {

@@ -25,6 +25,9 @@ const (
 	// resumes is for a stream that its caller opens again. It ends with ErrAbandoned.
 	resumes
 
+	// renews is like resumes, but a working member responds to each request of the stream at once.
+	renews
+
 	// restarts is for a stream of responses to one request that changes nothing. It is sent again until its first
 	// response, and afterwards ends with ErrAbandoned.
 	restarts
@@ -48,7 +51,7 @@ var rules = map[string]rule{
 
 	pb.Lease_LeaseGrant_FullMethodName:      takesID,
 	pb.Lease_LeaseRevoke_FullMethodName:     takesID,
-	pb.Lease_LeaseKeepAlive_FullMethodName:  resumes,
+	pb.Lease_LeaseKeepAlive_FullMethodName:  renews,
 	pb.Lease_LeaseTimeToLive_FullMethodName: repeats,
 	pb.Lease_LeaseLeases_FullMethodName:     repeats,
 

@@ -21,7 +21,7 @@ func (p *Pool) newStream(
 	s.open = func(ctx context.Context, finish func(error)) (grpc.ClientStream, error) {
 		return open(ctx, desc, conn, method, append(o[:len(o):len(o)], grpc.OnFinish(finish))...)
 	}
-	if err := s.attempt(call{conn: conn, needsHealth: ctx.Value(needsHealthKey{}) != nil}); err != nil {
+	if err := s.attempt(call{conn: conn, needsHealth: ctx.Value(needsHealthKey{}) != nil, prompt: s.rule == renews}); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -41,6 +41,7 @@ type stream struct {
 	request any // set while the stream can restart
 }
 
+func (s *stream) resumes() bool  { return s.rule == resumes || s.rule == renews }
 func (s *stream) restarts() bool { return s.rule == restarts || s.rule == restartsList }
 
 func (s *stream) attempt(next call) error {
@@ -68,7 +69,7 @@ func (s *stream) SendMsg(m any) error {
 	}
 	s.pool.mu.Lock()
 	if s.call.waiting.IsZero() {
-		s.call.waiting = time.Now()
+		s.pool.awaitResponseLocked(s.call)
 	}
 	s.pool.mu.Unlock()
 	return s.ClientStream.SendMsg(m)
@@ -80,7 +81,7 @@ func (s *stream) RecvMsg(m any) error {
 		if err == io.EOF {
 			return err
 		}
-		if s.rule == resumes && errors.Is(err, ErrLearner) && s.leaveLearner() {
+		if s.resumes() && errors.Is(err, ErrLearner) && s.leaveLearner() {
 			return status.Error(codes.Unavailable, fault.LearnerUnsupported.Text) // callers resume after this code
 		}
 		if err = s.restart(causeOf(s.ctx, err)); err != nil {
