@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
+	"github.com/kvorum/kvorum/internal/rules/health"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -22,9 +23,11 @@ type quotas struct{ *member }
 
 // quotasOf returns the quotas of the prefixes and users that are selected.
 func (qs quotas) quotasOf(view *state.View, prefix, user func(string) bool) *apiclient.Quotas {
+	total, _ := qs.backend.Size()
 	list := &apiclient.Quotas{
 		Prefixes: []apiclient.PrefixQuota{}, Users: []apiclient.UserQuota{},
 		Auth: view.Users().Enabled(), AutoCompaction: compacts(qs.options.Settings()),
+		FinishedJobsCount: health.QueueHistoryCounts(total, qs.gate.Limits().QuotaBytes),
 	}
 	for _, q := range view.Quotas() {
 		if prefix(q.Prefix) {

@@ -190,7 +190,7 @@ func (l list) print(p *printer.Printer) {
 			humanize.IBytes(q.HistoryBytes), limit(q.BytesMax, humanize.IBytes), q.Keys, limit(q.KeysMax, count),
 			l.titleCell(printer.Cell(cmp.Or(subject.Title(q.Name()), "-"))))
 	}
-	if slices.ContainsFunc(l.Prefixes, fitsWithoutHistory) {
+	if slices.ContainsFunc(l.Prefixes, l.fitsWithoutHistory) {
 		fmt.Fprintln(w, "\nThe history of a queue does not count towards its quota.\nIt does once the store is half full.")
 	}
 	if len(l.Users) > 0 {
@@ -206,8 +206,8 @@ func (l list) print(p *printer.Printer) {
 }
 
 // fitsWithoutHistory reports whether a prefix is within its quota only because its history does not count.
-func fitsWithoutHistory(q apiclient.PrefixQuota) bool {
-	return q.Bytes > q.BytesMax && subject.ChargedBytes(q.Name(), q.Bytes, q.HistoryBytes) < q.BytesMax
+func (l list) fitsWithoutHistory(q apiclient.PrefixQuota) bool {
+	return q.Bytes > q.BytesMax && apiclient.Quotas(l).ChargedBytes(q) < q.BytesMax
 }
 
 // warn prints why a change may not have the intended effect.
@@ -215,7 +215,7 @@ func (l list) warn(cmd *cobra.Command) {
 	limitsBytes, reached := false, false
 	for _, q := range l.Prefixes {
 		limitsBytes = limitsBytes || (q.BytesMax > 0 && !strings.HasPrefix(q.Name(), subject.Queues))
-		bytes := subject.ChargedBytes(q.Name(), q.Bytes, q.HistoryBytes)
+		bytes := apiclient.Quotas(l).ChargedBytes(q)
 		reached = reached || (q.BytesMax > 0 && bytes >= q.BytesMax) || (q.KeysMax > 0 && q.Keys >= q.KeysMax)
 	}
 	if limitsBytes && !l.AutoCompaction {

@@ -1,11 +1,23 @@
 package apiclient
 
+import "github.com/kvorum/kvorum/internal/format/subject"
+
 // Quotas is the response of all routes for quotas and suspensions.
 type Quotas struct {
 	Prefixes       []PrefixQuota `json:"prefixes"`
 	Users          []UserQuota   `json:"users"`
 	Auth           bool          `json:"auth" doc:"Without authentication, the quotas of users have no effect."`
 	AutoCompaction bool          `json:"auto_compaction"`
+
+	FinishedJobsCount bool `json:"finished_jobs_count,omitempty" doc:"The store is half full, so the history of a queue counts towards its quota."`
+}
+
+// ChargedBytes returns how many of the bytes below a prefix count towards its quota.
+func (l Quotas) ChargedBytes(q PrefixQuota) uint64 {
+	if l.FinishedJobsCount {
+		return q.Bytes
+	}
+	return subject.ChargedBytes(q.Name(), q.Bytes, q.HistoryBytes)
 }
 
 // PrefixQuota is the usage and the limits of a prefix. A limit of 0 is none.
