@@ -13,6 +13,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/resume"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 )
@@ -81,8 +82,7 @@ func jobSince(ctx context.Context, s coord.Store, key string, revision int64) (i
 	if err != nil {
 		return 0, err
 	}
-	create := &pb.WatchCreateRequest{Key: []byte(key), StartRevision: revision + 1, PrevKv: true}
-	request := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
+	request := resume.Create(&pb.WatchCreateRequest{Key: []byte(key), StartRevision: revision + 1, PrevKv: true})
 	for {
 		_ = stream.Send(request) // Recv returns the reason of a failure
 		r, err := stream.Recv()
@@ -101,7 +101,6 @@ func jobSince(ctx context.Context, s coord.Store, key string, revision int64) (i
 		case !r.Created:
 			pause.For(ctx, kv.RetryPause) // the member of this stream is behind the one that was read
 		}
-		// The response follows all earlier events.
-		request = &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
+		request = resume.Progress() // its response follows all earlier events
 	}
 }

@@ -32,6 +32,7 @@ func Enqueue(
 		Method: http.MethodPost, Path: "queues/" + name, Query: query, Body: body, Idempotent: true, Timeout: conn.Timeout / 2,
 		Header: http.Header{},
 	}
+	// The route has to recognize a repetition, which members do not report for an ID from requestid.New.
 	request.Header.Set(requestid.Header, rand.Text())
 	var retry failover.Backoff
 	for {
