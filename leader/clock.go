@@ -17,6 +17,8 @@ type Clock interface {
 // waitWatching calls c.Wait, and reports whether the wait overran by more than late, which indicates that the process
 // was suspended. It waits at most late/2, so that a long wait cannot hide a suspension. If late is 0 or d is never, it
 // only waits.
+//
+// The rest of a member learns of a freeze from the replica. The leader's tasks cannot, because they run on their own Clock.
 func waitWatching(ctx context.Context, c Clock, d time.Duration, wake <-chan struct{}, late time.Duration) bool {
 	if late == 0 || d == never {
 		c.Wait(ctx, d, wake)

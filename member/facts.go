@@ -61,7 +61,7 @@ func (fs *facts) brief() health.Facts {
 		}
 	}
 	peers := fs.peerStatus()
-	resumed := fs.progress.pauses.recent(time.Now())
+	resumed := fs.progress.justResumed()
 	for _, p := range peers {
 		if p.ReportsRemoval {
 			f.Removed = append(f.Removed, p.ID)

@@ -19,7 +19,6 @@ type progress struct {
 	completed *atomic.Uint64 // applied entries that a caller on this member was waiting for
 	stalled   atomic.Bool    // result of the last sample, which requests read without locking mu
 	watchdog  watchdog
-	pauses    pauses
 
 	mu struct {
 		sync.Mutex
@@ -50,7 +49,6 @@ func (p *progress) Run(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		p.pauses.observe(time.Now())
 		s := p.sample()
 		unreached := p.countUnreached(s.Leader != 0)
 		p.mu.Lock()
@@ -129,34 +127,8 @@ func (p *progress) confirm(ctx context.Context) error {
 	return err
 }
 
-// sampleGapMax is the longest time between two samples that does not count as a pause.
-const sampleGapMax = 2 * health.SampleInterval
-
-// pauses detects from gaps between samples that the process was paused, for example by SIGSTOP. After a pause, the
-// member's view of the cluster is stale although its connections may still be open.
-type pauses struct {
-	mu               sync.Mutex
-	sampled, resumed time.Time // the latest sample, and the first sample after the latest pause
-}
-
-// observe records the time of a sample.
-func (p *pauses) observe(now time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.overdue(now) {
-		p.resumed = now
-	}
-	p.sampled = now
-}
-
-// recent reports whether a pause has ended within health.SettleTime, even if no sample has followed it yet.
-func (p *pauses) recent(now time.Time) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.overdue(now) || now.Sub(p.resumed) < health.SettleTime
-}
-
-// overdue reports whether the latest sample is older than sampleGapMax. The caller holds mu.
-func (p *pauses) overdue(now time.Time) bool {
-	return !p.sampled.IsZero() && now.Sub(p.sampled) > sampleGapMax
+// justResumed reports whether the member was frozen within health.SettleTime. Its view of the cluster is then stale,
+// although its connections may still be open. A Raft loop that hangs is a fault of its own.
+func (p *progress) justResumed() bool {
+	return p.replica.Status().FrozenSince(time.Now().Add(-health.SettleTime)) && !p.watchdog.stuck.Load()
 }

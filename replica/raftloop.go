@@ -40,8 +40,8 @@ type loopState[R any] struct {
 	recovery recovery
 	hasTurn  bool // the disk has finished an append since this member last proposed
 
-	interruptions uint64    // see Status.Interruptions
-	frozenAfter   time.Time // without a tick by this time, the process counts as frozen
+	interruptions uint64 // see Status.Interruptions
+	freezes       freezes
 
 	appendTick uint64 // tick of the last append
 	unmarked   bool   // no idleMarker has followed the last append
@@ -91,10 +91,10 @@ func (r *Replica[R]) tick(now time.Time) {
 	if late := time.Since(l.ticked) - r.o.Tick; late > r.o.Tick/2 {
 		r.o.Latency.Late(late)
 	}
-	if time.Until(l.frozenAfter) < 0 || !r.core.leaderActive() {
+	// Before the first tick, the member has not been in contact with a leader either.
+	if first := l.freezes.due.IsZero(); l.freezes.tick(r.o.Tick) > r.electionTimeout() || first || !r.core.leaderActive() {
 		l.interruptions++
 	}
-	l.frozenAfter = time.Now().Add(r.o.Tick * time.Duration(1+r.o.Core.ElectionTicks))
 	l.ticked = now
 	r.core.Tick()
 	r.log.Replicated(r.core.replicated)
@@ -106,6 +106,10 @@ func (r *Replica[R]) tick(now time.Time) {
 		l.unmarked = false
 		r.appends.put(idleMarker)
 	}
+}
+
+func (r *Replica[R]) electionTimeout() time.Duration {
+	return r.o.Tick * time.Duration(r.o.Core.ElectionTicks)
 }
 
 // round processes the inbox, starts the work that follows from it, and publishes the status.

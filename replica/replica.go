@@ -543,7 +543,8 @@ func (r *Replica[R]) timeoutError(start uint64) error {
 func (r *Replica[R]) publish(all bool) {
 	next := r.core.Status(all)
 	next.Recovery = r.loop.recovery.state
-	next.interruptions, next.frozenAfter = r.loop.interruptions, r.loop.frozenAfter
+	next.interruptions, next.freezes = r.loop.interruptions, r.loop.freezes
+	next.electionTimeout = r.electionTimeout()
 	prev := r.status.Load()
 	if prev == nil || prev.Recovery != next.Recovery {
 		next.recoveryChanged = make(chan struct{})

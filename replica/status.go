@@ -49,21 +49,13 @@ type Status struct {
 	SlowReads uint64 // ReadIndex requests that were repeated
 	Dropped   uint64 // messages from other members that were not acceptable
 
-	interruptions uint64    // see Interruptions
-	frozenAfter   time.Time // see loopState.frozenAfter
+	// See Interruptions.
+	interruptions   uint64
+	freezes         freezes
+	electionTimeout time.Duration
 
 	Recovery        Recovery
 	recoveryChanged chan struct{}
-}
-
-// Interruptions returns a number that increases whenever this member may have fallen behind: while it has no active
-// leader, and when its process was frozen for an election timeout. It reads the clock, because a process that resumes
-// may serve requests before its next tick.
-func (s *Status) Interruptions() uint64 {
-	if !s.frozenAfter.IsZero() && time.Until(s.frozenAfter) < 0 {
-		return s.interruptions + 1
-	}
-	return s.interruptions
 }
 
 // RecoveryChanged returns a channel that is closed when a later status has another Recovery.

@@ -35,8 +35,10 @@ func (mon *monitor) run(ctx context.Context) {
 	defer second.Stop()
 	var totals reading
 	for {
-		behind := isBehind(ctx, mon.backend, totals)
+		status := mon.backend.Status()
+		behind := isBehind(ctx, mon.backend, status, totals)
 		totals = mon.readTotals(time.Now(), behind)
+		totals.interruptions = status.Interruptions
 		mon.samples.measure(totals)
 		mon.gate.Clients.DrainUsage(time.Now())
 		select {

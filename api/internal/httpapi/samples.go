@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/rules/health"
 )
@@ -51,7 +52,8 @@ type reading struct {
 	writes, reads, events uint64
 	requests              distribution
 	syncs                 health.Syncs
-	behind                bool // the member may not have applied all writes of the cluster
+	behind                bool   // the member may not have applied all writes of the cluster
+	interruptions         uint64 // see backend.Status
 }
 
 // distribution is the state of a histogram.
@@ -62,11 +64,9 @@ type distribution struct {
 
 // isBehind reports whether this member may lack writes of the cluster, given the last reading. After an interruption,
 // it waits briefly for the member to catch up: the missed writes must not count towards the second that applies them.
-func isBehind(ctx context.Context, b Backend, last reading) bool {
-	const frozenAfter, catchUpTimeout = 2 * time.Second, time.Second / 2
-	s := b.Status()
-	frozen := !last.at.IsZero() && time.Since(last.at) > frozenAfter
-	if interrupted := frozen || last.behind || s.CutOff || s.Recovery != nil; !interrupted {
+func isBehind(ctx context.Context, b Backend, s backend.Status, last reading) bool {
+	const catchUpTimeout = time.Second / 2 // half the time between two samples
+	if s.Interruptions == last.interruptions && !last.behind && !s.CutOff && s.Recovery == nil {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
