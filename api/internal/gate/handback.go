@@ -190,7 +190,7 @@ func (h *HandBack) await(ctx context.Context, diagnostic bool, n need) bool {
 		select {
 		case <-ctx.Done():
 			return false
-		case <-time.After(h.limiter.timeout / 64):
+		case <-time.After(shortestHold(h.limiter.timeout)):
 		}
 	}
 }

@@ -28,29 +28,62 @@ type attempt struct {
 	starting   bool // the member has not been in contact with a leader since its start
 }
 
+// The simple way to hand a call back is at once. That suits a client that knows a working member, but etcd's Go client
+// makes only 100 attempts, about 25 ms apart. It would use them up within three seconds, and fail in an election or a restart
+// that it outlasts with etcd, where each attempt waits for the request timeout. The other simple way, to hold each call for
+// that timeout, is no better than etcd for a client that could have gone elsewhere.
+//
+// A member cannot know which client it has, so it goes by what the client has done during this outage:
+//
+//   - Its first call may be its only attempt. If the whole cluster may be down, that call waits as it would with etcd.
+//   - If that call does not come back but other calls arrive, it was served elsewhere. These get a short hold.
+//   - If a call comes back, no other member has served it, and it gets a long hold.
+//
+// Two invariants hold whatever the member concludes. The 100 attempts of a call together last longer than one request
+// timeout, and a hold leaves a part of the call's time for another member. The factors below follow from them, and are
+// rounded to powers of two. The figures are those for the default request timeout of 7 s.
+
+// shortestHold is 0.1 s. It is the shortest that lets 100 attempts last for longer than the timeout.
+func shortestHold(timeout time.Duration) time.Duration { return timeout / 64 }
+
+// electionTime is 0.9 s. The request timeout is 5 s plus two election timeouts, so this is about one of the latter.
+func electionTime(timeout time.Duration) time.Duration { return timeout / 8 }
+
 // hold returns how long the call waits before it is handed back. timeout is the request timeout, which is how long an
 // attempt lasts with etcd.
 func (a attempt) hold(timeout time.Duration) time.Duration {
-	short := timeout / 64
-	if a.reads || a.announced {
-		// 100 attempts last until the deadline, or for more than a minute.
-		short = min(max(short, a.left/32), timeout/8)
-	}
-	short = max(short, timeout/8-a.outage) // most elections end before any call is handed back
-	short = min(short, a.left/4)
+	// After a long hold, one other member still needs time to serve the call. A second is enough for an election.
+	forOthers := max(a.left/4, time.Second)
+	return max(a.shortHold(timeout), min(a.longHold(timeout), a.left-forOthers))
+}
 
-	var long time.Duration
+// shortHold is the hold for a client that probably knows a working member.
+func (a attempt) shortHold(timeout time.Duration) time.Duration {
+	hold := shortestHold(timeout)
+	if a.reads || a.announced {
+		// These clients would repeat the call until its deadline. If each attempt takes 1/32 of the remaining time, 100 of
+		// them take 96 %. With a distant deadline, they last for more than a minute.
+		hold = min(max(hold, a.left/32), electionTime(timeout))
+	}
+	hold = max(hold, electionTime(timeout)-a.outage) // most elections end before any call is handed back
+	return min(hold, a.left/4)                       // after three failed members of seven, 42 % of the time is left
+}
+
+// longHold is the hold for a client that may have to outlast the outage here, and 0 for other clients.
+func (a attempt) longHold(timeout time.Duration) time.Duration {
 	switch {
 	case a.stream, a.announced, a.history == movedOn:
+		return 0
 	case a.leaderless && a.starting:
-		long = 4 * timeout // etcd accepts no connections in this state, so its clients use no attempts
+		// etcd accepts no connections in this state, so its clients wait without using attempts. No hold can match that,
+		// and the factor is a compromise: 100 attempts last for 47 minutes, while a client with a working member loses 28 s once.
+		return 4 * timeout
 	case a.history == returned:
-		long = 2 * timeout // makes up for a short first hold
+		return 2 * timeout // with etcd, this attempt and the previous one would have lasted that long together
 	case a.leaderless:
-		long = timeout // this may be the client's only attempt
+		return timeout // this may be the client's only attempt
 	}
-	forOthers := max(a.left/4, time.Second)
-	return max(short, min(long, a.left-forOthers))
+	return 0
 }
 
 // history is what a member has seen of a call and its connection during an outage.

@@ -18,9 +18,17 @@ import (
 
 // RequestIDs gives commands the IDs that their clients have sent.
 //
-// A member that wakes from a freeze may catch up before it reads the requests that have waited in its sockets. Its
-// current position would make them look new, so it remembers its position of a few steps ago (R6 in
-// docs/decisions/0030-request-ids.md). The steps stop while the process does.
+// The state executes a command with an ID unless it has a record of that ID. Records are dropped in order, so a command
+// also needs a position: a point in the sequence of records that precedes any record of an earlier attempt. If nothing after
+// it was dropped, a missing record proves that the command is new (R6 in docs/decisions/0030-request-ids.md).
+//
+// Clients that repeat writes automatically send a position. For others, such as curl, the member has to choose one. The
+// simple choice is its current position, since the request has only just arrived. But a member that wakes from a freeze
+// may catch up before it reads the requests that have waited in its sockets. The client may have repeated such a request
+// elsewhere an hour ago, and the current position would make it look new.
+//
+// So the member uses the position that it had a few steps ago. The steps stop while the process does, so that position
+// precedes the freeze for as long as the member needs to read its sockets.
 type RequestIDs struct {
 	backend Backend                       // immutable
 	past    atomic.Pointer[recordsSample] // nil until the member has recovered
@@ -35,11 +43,14 @@ type recordsSample struct {
 }
 
 const (
+	// The oldest of the samples is two to three seconds of running time old. A member that wakes up reads its sockets
+	// sooner, and only the busiest cluster drops a record sooner, which would reject writes that are not late.
 	sampleSteps    = 3
 	sampleInterval = time.Second
 
-	// frozenAge is the age of the oldest sample from which the member assumes that it was frozen.
-	frozenAge = 10 * time.Second
+	// pastAgeMax is the age of that sample from which a request may have waited while its client has repeated it
+	// elsewhere. It exceeds the usual age by one request timeout.
+	pastAgeMax = 10 * time.Second
 )
 
 // Run samples the position until ctx ends.
@@ -122,7 +133,7 @@ func (r *RequestIDs) identify(ctx context.Context, w *Write) error {
 		return nil
 	}
 	// Unless the client has chosen the position, the record of an earlier attempt may precede it.
-	if w.began.Sub(past.at) > frozenAge {
+	if w.began.Sub(past.at) > pastAgeMax {
 		since.Offset = min(since.Offset, past.start)
 	}
 	w.command.Identify(id, w.sent, since)
