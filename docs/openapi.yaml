@@ -1803,6 +1803,7 @@ components:
       properties:
         auth: {type: boolean, description: 'Without authentication, the quotas of users have no effect.'}
         auto_compaction: {type: boolean}
+        finished_jobs_count: {type: boolean, description: 'The store is half full, so the history of a queue counts towards its quota.'}
         prefixes: {type: array, items: {$ref: '#/components/schemas/PrefixQuota'}}
         users: {type: array, items: {$ref: '#/components/schemas/UserQuota'}}
     RareChanges:
