@@ -9,9 +9,9 @@
 // The file may instead be a list of pieces, which several backups share (pieces.go). Two empty files may accompany it:
 // a tag names the cluster's history (history.go), and a link distinguishes a cluster from its clones (writers.go).
 //
-// R1: the checksum is written only after the file was read back and verified. A file without a checksum is an
+// AR1: the checksum is written only after the file was read back and verified. A file without a checksum is an
 // unfinished upload, and is ignored.
-// R2: nothing but the names is needed to find a backup, and nothing is ever changed. So several
+// AR2: nothing but the names is needed to find a backup, and nothing is ever changed. So several
 // members may use an archive at a time.
 //
 // This package is not a supported API.

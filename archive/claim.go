@@ -34,7 +34,7 @@ func (cluster Cluster) compare(x Backup) (same, known bool) {
 type Claim struct {
 	id, parent lineage.ID // history IDs to write into tags
 
-	history  lineage.ID // the history that the cluster's files belong to; equals id unless that is zero
+	history  lineage.ID // the lineage that the cluster's files belong to; equals id unless that is zero
 	restored bool       // the cluster was restored, so files without a history ID belong to an ancestor
 
 	link    link
@@ -48,7 +48,7 @@ var ErrForeign = errors.New("the backup destination belongs to another cluster")
 // to a cluster whose disks were reverted, until it makes a change of its own.
 var ErrBehind = errors.New("the backup destination has later changes of this cluster than the cluster itself")
 
-// Claim permits a cluster to write to an archive that is empty, or contains its history or a related one.
+// Claim permits a cluster to write to an archive that is empty, or contains its lineage or a related one.
 func (c Content) Claim(cluster Cluster) (Claim, error) {
 	claim, err := c.claimHistory(cluster)
 	if err != nil || claim.id.IsZero() || cluster.Writer.IsZero() {
@@ -123,7 +123,7 @@ func (cluster Cluster) hasMade(c Content, newest Backup) bool {
 	return cluster.Lineage.ID.IsZero() || (cluster.Lineage.Origin != lineage.Bootstrapped && !stray)
 }
 
-// newestFile returns the newest backup or changes of any history, or zero.
+// newestFile returns the newest backup or changes of any lineage, or zero.
 func (c Content) newestFile() Backup {
 	if all := slices.Concat(c.Backups, c.Changes); len(all) > 0 {
 		return slices.MaxFunc(all, byAge)
@@ -139,7 +139,7 @@ func (claim Claim) Tag(b Backup) Backup {
 	return b
 }
 
-// Owns reports whether the file b belongs to the history of the claiming cluster, rather than to an ancestor or another
+// Owns reports whether the file b belongs to the lineage of the claiming cluster, rather than to an ancestor or another
 // cluster.
 func (claim Claim) Owns(b Backup) bool {
 	return b.History == claim.history || (b.History.IsZero() && !claim.restored)
@@ -158,10 +158,10 @@ func (claim Claim) Select(c Content) Content {
 }
 
 // Relinks reports whether the claim links to a file that the cluster's earlier links did not cover, such as a late
-// upload by a former leader. The history appears forked until the cluster saves changes with this claim.
+// upload by a former leader. The lineage appears forked until the cluster saves changes with this claim.
 func (claim Claim) Relinks() bool { return claim.adopted }
 
-// Rival returns the newest changes that a second writer has saved in the history of the cluster, if that was recently
+// Rival returns the newest changes that a second writer has saved in the lineage of the cluster, if that was recently
 // enough for it to be still running.
 func (claim Claim) Rival(c Content, now time.Time) (Backup, bool) {
 	_, x, found := claim.rival(c)
@@ -186,7 +186,7 @@ func (claim Claim) Superseded(c Content) bool {
 	return ok && all.superseded(claim.history)
 }
 
-// otherHistoryAge is how long the files of another history are kept after it has last written: it may still be running.
+// otherHistoryAge is how long the files of another lineage are kept after it has last written: it may still be running.
 const otherHistoryAge = 24 * time.Hour
 
 // expired returns the files that a cluster may delete. Its retention also covers the backups of its ancestors. Another

@@ -147,7 +147,7 @@ func findPlaces(all []Backup, now time.Time) {
 	}
 }
 
-// Content is what an archive contains, oldest first. If it may contain several histories, call Select before the
+// Content is what an archive contains, oldest first. If it may contain several lineages, call Select before the
 // methods that choose files.
 type Content struct {
 	Backups []Backup
@@ -374,7 +374,7 @@ func (a *Archive) prune(ctx context.Context, now time.Time, expired func(Content
 
 // Delete deletes a backup or changes.
 func (a *Archive) Delete(ctx context.Context, b Backup) error {
-	// Delete the checksum first, so that List ignores the file even if the remaining steps fail (R1).
+	// Delete the checksum first, so that List ignores the file even if the remaining steps fail (AR1).
 	err := a.store.remove(ctx, b.name()+sumSuffix)
 	if err == nil {
 		err = a.store.remove(ctx, b.name())

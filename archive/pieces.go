@@ -32,13 +32,13 @@ import (
 // Pieces end at rows, chosen by the content of the row alone. So a row that is new or missing changes only its piece, and the
 // next backup adds only that one. CONTENT is a hash of what is in the piece, CHECKSUM the SHA-256 of the file.
 //
-// P1: a piece is read back before a list names it. The list is stored last. Later backups read it again in turn,
+// PI1: a piece is read back before a list names it. The list is stored last. Later backups read it again in turn,
 // and read all pieces if one of them fails.
-// P2: a backup in progress is marked by an empty list file with the size 0. While a marker exists, no piece is deleted.
-// P3: a backup uses only pieces that it adds, that the newest complete backup uses, or that are younger than youngAge.
+// PI2: a backup in progress is marked by an empty list file with the size 0. While a marker exists, no piece is deleted.
+// PI3: a backup uses only pieces that it adds, that the newest complete backup uses, or that are younger than youngAge.
 //
 // So no member deletes a piece that a concurrent backup needs. prunePieces lists the pieces first, and then the
-// backups. If it sees no marker, the backup started later, and every piece that P3 permits was then unlisted, still in
+// backups. If it sees no marker, the backup started later, and every piece that PI3 permits was then unlisted, still in
 // use, or too young to delete.
 
 const (
@@ -53,7 +53,7 @@ const (
 	piecesAtOnce = 4 // maximum number of concurrent uploads or prefetches
 
 	savingMax     = unfinishedAge / 2  // timeout for a backup; the next one reuses the stored pieces
-	youngAge      = 2 * 24 * time.Hour // age below which P3 permits reusing a piece
+	youngAge      = 2 * 24 * time.Hour // age below which PI3 permits reusing a piece
 	unneededAge   = 3 * 24 * time.Hour // age from which an unused piece may be deleted
 	pruneInterval = 24 * time.Hour     // time between searches for unused pieces, which read all lists
 	checkTurns    = 29                 // number of backups over which all old pieces are verified; a prime, see isDue
@@ -227,7 +227,7 @@ func (a *Archive) addPieces(ctx context.Context, b *Backup, file *etcdfile.Write
 		return nil, err
 	}
 
-	// Check that all pieces still exist: P3 relies on clocks, so a member whose clock is days off may have deleted
+	// Check that all pieces still exist: PI3 relies on clocks, so a member whose clock is days off may have deleted
 	// some.
 	there, err := a.pieces.list(ctx, "")
 	if err != nil {
@@ -287,7 +287,7 @@ func (p piece) isDue(backup time.Time) bool {
 	return int64(crc32.Checksum([]byte(p.content), castagnoli))%checkTurns == backup.Unix()/3600%checkTurns
 }
 
-// knownPieces returns the pieces that P3 permits, by the hashes of their content. Old ones that turn out to be damaged are not
+// knownPieces returns the pieces that PI3 permits, by the hashes of their content. Old ones that turn out to be damaged are not
 // among them, and are counted in b.Damaged. They are not deleted: the storage may have failed only for a while.
 func (a *Archive) knownPieces(ctx context.Context, b *Backup) (map[string]knownPiece, error) {
 	there, err := a.pieces.list(ctx, "")
@@ -533,7 +533,7 @@ func (a *Archive) prunePieces(ctx context.Context, before time.Time) (done bool,
 			continue
 		}
 		if _, finished := files[name+sumSuffix]; !finished {
-			return false, nil // a backup is in progress, and may need any piece (P2)
+			return false, nil // a backup is in progress, and may need any piece (PI2)
 		}
 		names, err := a.pieceNames(ctx, b)
 		if errors.Is(err, fs.ErrNotExist) {

@@ -22,11 +22,11 @@ import (
 // writer, so their files may overlap. A copy of a disk must start before it saves anything, which makes it a new
 // writer.
 //
-// The links of one history normally form a line. If two writers have saved changes that the other does not continue,
-// the history has forked, and each end is a Branch. Earlier versions ignore links, and their files have none: such
+// The links of one lineage normally form a line. If two writers have saved changes that the other does not continue,
+// the lineage has forked, and each end is a Branch. Earlier versions ignore links, and their files have none: such
 // files belong to every branch.
 //
-// W1: a writer names only changes that it has compared with its own data, unless compaction prevents that. In that
+// WR1: a writer names only changes that it has compared with its own data, unless compaction prevents that. In that
 // case it saves a new beginning, so no changes are applied across the link.
 
 // link is the parsed name of a link file. It is zero for a backup without a link.
@@ -72,7 +72,7 @@ func (r reach) shared(other reach) (revision int64) {
 	return revision
 }
 
-// writers is the graph of the links in one history.
+// writers is the graph of the links in one lineage.
 type writers struct {
 	history lineage.ID
 	changes []Backup              // files of changes that have a link, oldest first
@@ -157,7 +157,7 @@ func (w *writers) lastChanges() []Backup {
 	})
 }
 
-// ends returns the writers whose changes no other one contains. There are several if the history has forked.
+// ends returns the writers whose changes no other one contains. There are several if the lineage has forked.
 func (w *writers) ends() (ends []lineage.ID) {
 	for _, x := range w.lastChanges() {
 		if !slices.ContainsFunc(ends, func(end lineage.ID) bool { return w.contains(end, x) }) {

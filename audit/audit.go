@@ -4,10 +4,10 @@
 // Add never waits for the disk. Lines wait in memory, at most for flushInterval if the disk
 // is fast enough. If the file cannot be written, they wait until it can.
 //
-// A1: a file consists of whole lines, in the order of Add.
-// A2: lines that do not fit into memory are lost, but counted: in the file at the place where
+// AU1: a file consists of whole lines, in the order of Add.
+// AU2: lines that do not fit into memory are lost, but counted: in the file at the place where
 // they are missing, in a metric, and in the server's log.
-// A3: Reconfigure loses no line. Each one is in the old file or in the new one.
+// AU3: Reconfigure loses no line. Each one is in the old file or in the new one.
 //
 // This package is not a supported API.
 package audit

@@ -17,7 +17,7 @@ import (
 // guarantees:
 //   - Its names for full files differ, and its limits are whole megabytes and days.
 //   - A second rotation within a millisecond overwrites the file of the first.
-//   - It leaves a partial line after a failed write (A1), and keeps writing to a file that was removed.
+//   - It leaves a partial line after a failed write (AU1), and keeps writing to a file that was removed.
 //   - Each logger leaves a goroutine behind, and Reconfigure would create one for each reload.
 type file struct {
 	*os.File
@@ -84,7 +84,7 @@ func (f *file) write(lines []byte) (n int, err error) {
 		return n, err
 	}
 	whole := bytes.LastIndexByte(lines[:n], '\n') + 1
-	if cut := int64(n - whole); cut > 0 { // A1
+	if cut := int64(n - whole); cut > 0 { // AU1
 		info, err := f.Stat()
 		if err == nil {
 			err = f.Truncate(info.Size() - cut)

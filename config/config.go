@@ -6,10 +6,10 @@
 // keys of the file, the help text and the settings in the start-up log are
 // derived from that table.
 //
-// G1: a flag wins over a variable, a variable over the file, the file over
+// CF1: a flag wins over a variable, a variable over the file, the file over
 // the default. A setting given twice is never an error; a note names the source
 // that won.
-// G2: every command line of etcd 3.4 to 3.7 is accepted. Removed flags set their
+// CF2: every command line of etcd 3.4 to 3.7 is accepted. Removed flags set their
 // replacement or are ignored with a note. The exception is a new member that
 // would store data in the wrong place without them: see checkUnmet.
 //

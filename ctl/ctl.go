@@ -6,11 +6,11 @@
 // The commands are available as subcommands of kvorum, and under the name
 // etcdctl. There, output and exit codes are those of etcdctl 3.7.3, byte for
 // byte. Exceptions: superfluous arguments of put and of role grant-permission are
-// errors, where etcdctl ignores them, and prompts are on standard error (C1).
+// errors, where etcdctl ignores them, and prompts are on standard error (CT1).
 //
-// C1: standard output contains data only.
-// C2: an error comes with its remedy, if there is one.
-// C3: a flag wins over an environment variable, and that over the default.
+// CT1: standard output contains data only.
+// CT2: an error comes with its remedy, if there is one.
+// CT3: a flag wins over an environment variable, and that over the default.
 //
 // This package is not a supported API.
 package ctl

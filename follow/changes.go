@@ -24,7 +24,7 @@ const (
 	changeBytes   = 64       // upper bound on the size of a change, excluding its key and value
 )
 
-// pieces collects changes and proposes them, in commands of whole revisions (F1).
+// pieces collects changes and proposes them, in commands of whole revisions (FO1).
 type pieces struct {
 	follower *Follower
 	ctx      context.Context

@@ -2,9 +2,9 @@
 // keys, revisions, leases and users. The leader reads from the other cluster, the source, and
 // proposes what it has read. See docs/decisions/0020-follow.md.
 //
-// F1: each command continues at the revision that the one before has reached, so no change is
+// FO1: each command continues at the revision that the one before has reached, so no change is
 // left out or applied twice, whatever happens to leaders and connections.
-// F2: once writes at the source are stopped, only an operator permits them again. So there are
+// FO2: once writes at the source are stopped, only an operator permits them again. So there are
 // never two clusters that accept writes.
 //
 // This package is not a supported API.

@@ -3,11 +3,11 @@
 // connections, and for HTTP it decides which web pages are served (Access) and how
 // much memory slow clients may hold (HTTP).
 //
-// D1: a connection that Accept returns has passed every rule of TLS, also if it
+// LI1: a connection that Accept returns has passed every rule of TLS, also if it
 // resumes a session. All ports use the same code.
-// D2: a slow or silent client never delays another, and is disconnected if its
+// LI2: a slow or silent client never delays another, and is disconnected if its
 // handshake takes longer than the timeout.
-// D3: after Close returns, no goroutine of the listener is left.
+// LI3: after Close returns, no goroutine of the listener is left.
 //
 // This package is not a supported API.
 package listen

@@ -31,7 +31,7 @@ import (
 
 // A member's votes and acknowledged entries are in its log, not in its table. So a member with an
 // intact log may replace its table by that of any other member which the log can continue, provided
-// that both are of the same history. It does so before it starts raft, and until then it is like a
+// that both are of the same lineage. It does so before it starts raft, and until then it is like a
 // member that is down.
 //
 // A repair keeps no state. After a crash at any step the table is still damaged, missing or behind
@@ -242,7 +242,7 @@ func (r *repair) copyFrom(ctx context.Context, id uint64) (err error) {
 	return replica.RebaseLog(r.o.logOptions(), uint64(v.Index), uint64(v.Term), v.Configuration)
 }
 
-// checkHistory returns an error unless a copy belongs to the same history as the log. recorded is the last start of
+// checkHistory returns an error unless a copy belongs to the same lineage as the log. recorded is the last start of
 // this member that the copy contains.
 //
 // The history ID of the log is unknown if a version up to 0.4.0 wrote it, or if the member has never had data. The

@@ -60,7 +60,7 @@ type storage struct {
 	opened atomic.Bool // set at the end of Open, which returns earlier errors directly
 }
 
-// newStorage returns a storage without a machine, which the caller sets once it has opened the table.
+// newStorage returns a storage without a state machine, which the caller sets once it has opened the table.
 func newStorage(o *Options, failed tableFailure) *storage {
 	s := &storage{
 		log: o.Log, tableFailed: failed, markSuspect: o.markSuspect, newFiles: make(chan struct{}, 1),

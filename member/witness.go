@@ -7,7 +7,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// A witness is a Member whose machine has no data (state/witness.go), which leads only to hand over entries that
+// A witness is a Member whose state machine has no data (state/witness.go), which leads only to hand over entries that
 // it alone has (replica/witness.go), and which then does none of the leader's tasks.
 
 // Limits on the log that a witness retains. Memory may hold up to twice witnessKeepEntries.

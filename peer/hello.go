@@ -76,7 +76,7 @@ const (
 	TooManyConnections  Reason = 7
 	Malformed           Reason = 8  // the hello has invalid fields
 	Unverified          Reason = 9  // the certificate does not belong to the member that the hello names
-	WrongHistory        Reason = 10 // the members have the same cluster ID, but different histories
+	WrongHistory        Reason = 10 // the members have the same cluster ID, but different lineages
 	Outdated            Reason = 11 // the caller's data directory was emptied or rolled back
 	Duplicate           Reason = 12 // the caller is a clone of a running member
 	OutdatedMember      Reason = 13 // Outdated, but for the member that was dialed; never sent

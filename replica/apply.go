@@ -44,7 +44,7 @@ type Machine[R any] interface {
 
 	// Applied returns the index of the last applied entry, and of the last one
 	// whose changes survive a power loss. They are equal when a member starts. 0
-	// means that the machine waits for a snapshot, 1 that it holds the genesis.
+	// means that the state machine waits for a snapshot, 1 that it holds the genesis.
 	Applied() (applied, durable uint64)
 
 	// Configuration returns the encoded membership as of Applied.
@@ -55,7 +55,7 @@ type Machine[R any] interface {
 	Restore(m Mark) error
 }
 
-// Applier applies committed entries to a machine and passes the results to the
+// Applier applies committed entries to a state machine and passes the results to the
 // callers. It is not safe for concurrent use.
 //
 // Invariants:
@@ -73,14 +73,14 @@ type Applier[R any] struct {
 
 	at Mark // the last entry applied
 
-	// Entries that are ready for the machine.
+	// Entries that are ready for the state machine.
 	entries  []Entry
 	batches  []*batch[R] // parallel to entries; an element is nil if no caller waits
 	commands [][]byte
 	size     int // total size of the entries' data, in bytes
 }
 
-// applyBytesMax bounds the commands given to the machine in one call. More would make the memtable of a small store grow.
+// applyBytesMax bounds the commands given to the state machine in one call. More would make the memtable of a small store grow.
 const applyBytesMax = 1 << 20
 
 func newApplier[R any](machine Machine[R], accepted func(R) bool, pending *pending[R], at Mark) *Applier[R] {
@@ -97,7 +97,7 @@ type Applied struct {
 	At      Mark // the last entry of the message
 }
 
-// Apply applies the entries of messages, in as few calls of the machine as
+// Apply applies the entries of messages, in as few calls of the state machine as
 // possible, and appends an Applied for each message to done.
 func (a *Applier[R]) Apply(messages []*pb.Message, done []Applied) ([]Applied, error) {
 	done, err := a.apply(messages, done)
@@ -125,7 +125,7 @@ func (a *Applier[R]) apply(messages []*pb.Message, done []Applied) ([]Applied, e
 			if change == nil && a.size < applyBytesMax {
 				continue
 			}
-			// The machine decides whether the membership changes, and the entries
+			// The state machine decides whether the membership changes, and the entries
 			// after a change depend on that, so it has to answer first.
 			accepted, err := a.flush()
 			if err != nil {
@@ -157,8 +157,8 @@ type memberChange struct {
 	members *pb.ConfState
 }
 
-// add prepares an entry for the machine. It returns the membership change that
-// the entry contains, which the machine may still refuse.
+// add prepares an entry for the state machine. It returns the membership change that
+// the entry contains, which the state machine may still refuse.
 //
 // An entry that cannot be decoded changes nothing, on every member. No version
 // proposes one, but a faulty member may.

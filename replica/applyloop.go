@@ -12,7 +12,7 @@ type applyJob struct {
 	snapshot *pb.Snapshot
 }
 
-// applyLoop owns the machine.
+// applyLoop owns the state machine.
 func (r *Replica[R]) applyLoop() error {
 	bell := r.newBell()
 	defer bell.Close()

@@ -16,7 +16,7 @@ import (
 )
 
 // A cluster runs members in one goroutine, with a network and disks that lose
-// what the test chooses. The machine is a list to which each command is appended;
+// what the test chooses. The state machine is a list to which each command is appended;
 // the result is its position. So the lists show whether anything was lost,
 // executed twice or read stale.
 type cluster struct {
@@ -51,7 +51,7 @@ type member struct {
 	step    *Stepper[int]
 }
 
-// list is the machine.
+// list is the state machine.
 type list struct {
 	m       *member
 	now     listState

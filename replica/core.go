@@ -21,7 +21,7 @@ type CoreOptions struct {
 	ID          uint64
 	Incarnation uint64 // identifies this run; a member never reuses one
 	Storage     raft.Storage
-	Applied     uint64 // index that the machine holds durably
+	Applied     uint64 // index that the state machine holds durably
 
 	ElectionTicks  int // default 10
 	HeartbeatTicks int // default 1
@@ -33,7 +33,7 @@ type CoreOptions struct {
 	ApplyBytes    uint64 // maximum size of the entries waiting in the apply loop; default 64 MiB
 	PendingBytes  uint64 // maximum size of a leader's uncommitted entries; default 256 MiB
 
-	// Supported reports whether the machine can apply a command. Entries from
+	// Supported reports whether the state machine can apply a command. Entries from
 	// other members are checked before they enter the log, so that none of them
 	// can stop this member. Default: all commands are supported.
 	Supported func(command []byte) bool
@@ -92,7 +92,7 @@ type Core struct {
 	//
 	//	applied <= applying <= commit <= lastIndex
 	//
-	// Entries up to applied are in the machine. Those up to applying, which only
+	// Entries up to applied are in the state machine. Those up to applying, which only
 	// raft stores, were returned as work for the apply loop. Those up to commit are
 	// synced on a quorum and never change. Those after it may be replaced by a new
 	// leader, and need not be synced here.

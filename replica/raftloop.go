@@ -54,7 +54,7 @@ type readRound[R any] struct {
 }
 
 // raftLoop runs a round at each tick, and when tryRound has found the core
-// locked. It never waits for the disk or the machine.
+// locked. It never waits for the disk or the state machine.
 func (r *Replica[R]) raftLoop(ctx context.Context) {
 	defer r.appends.close()
 	defer r.applies.close()

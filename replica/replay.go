@@ -16,11 +16,11 @@ type Tail struct {
 	Commit      uint64 // the last entry that the log knows to be committed
 
 	// Memberships are those that were in force when the entries after the durable state of
-	// the machine were written, oldest first.
+	// the state machine were written, oldest first.
 	Memberships []*pb.ConfState
 }
 
-// Replay applies everything in the log of a stopped member to its machine, also the last
+// Replay applies everything in the log of a stopped member to its state machine, also the last
 // entries, which may or may not be committed. It starts no replica. Of the options it uses Log
 // and Accepted.
 func Replay[R any](machine Machine[R], o Options[R]) (_ Tail, err error) {

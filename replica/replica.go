@@ -6,7 +6,7 @@
 //
 //	I4: a result is returned only after the command is synced in the logs of a
 //	    quorum and applied here.
-//	I5: the log is truncated only below what the machine holds durably.
+//	I5: the log is truncated only below what the state machine holds durably.
 //	I11: an error that says that a command was not executed is true. If that is
 //	    not known, the error is a timeout.
 //	I12: once Status says Recovered, the state is not older than any that this
@@ -42,7 +42,7 @@ import (
 // proposal that arrives twice would be executed twice. It must not keep the slice;
 // the messages are immutable.
 //
-// A MsgSnap contains no data. The transport sends a snapshot of the machine that is
+// A MsgSnap contains no data. The transport sends a snapshot of the state machine that is
 // at least as new as the message says, sets the message's metadata to match it, and
 // calls ReportSnapshot when it has succeeded or failed.
 type Transport interface {
@@ -145,7 +145,7 @@ type Replica[R any] struct {
 	ticks       atomic.Uint64
 	leaderSince atomic.Uint64 // tick at which the current leader became known
 	leaderless  atomic.Uint64 // see TicksWithoutLeader
-	durable     atomic.Uint64 // index that the machine holds durably
+	durable     atomic.Uint64 // index that the state machine holds durably
 	reads       atomic.Int64  // number of pending reads
 
 	waitingMax, waitingBytes atomic.Int64 // see SetWaiting
@@ -197,7 +197,7 @@ type report struct {
 // those that are dropped.
 const messagesMax = 8192
 
-// Open opens the log of a machine. If a crash has interrupted the restore of a
+// Open opens the log of a state machine. If a crash has interrupted the restore of a
 // snapshot, it restores the snapshot again. The caller must call Run, which closes
 // the log.
 func Open[R any](machine Machine[R], o Options[R]) (*Replica[R], error) {

@@ -13,7 +13,7 @@ import (
 	"github.com/kvorum/kvorum/wal"
 )
 
-// sum is a machine that adds the numbers in its commands. The result of a command
+// sum is a state machine that adds the numbers in its commands. The result of a command
 // is the sum after it.
 type sum struct {
 	now, durable sumState
@@ -95,7 +95,7 @@ func TestSingleMember_ReplaysItsLog(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// A new machine receives everything from the log.
+	// A new state machine receives everything from the log.
 	again := newSum(1)
 	r, stop = start(t, again, fs, "log", nil)
 	if err := r.Barrier(t.Context()); err != nil {

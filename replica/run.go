@@ -10,7 +10,7 @@ import (
 )
 
 // Run runs the member until ctx ends, and returns nil then, or until the log or the
-// machine fails. When it returns, all calls have ended and the log is closed.
+// state machine fails. When it returns, all calls have ended and the log is closed.
 func (r *Replica[R]) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	// When raftLoop ends, it closes the queues of the other two, which end after what is in them.

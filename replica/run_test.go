@@ -308,7 +308,7 @@ func TestPowerLoss_KeepsAcknowledgedCommands(t *testing.T) {
 			stop()
 			wg.Wait()
 
-			again := newSum(1) // the machine has lost everything
+			again := newSum(1) // the state machine has lost everything
 			r, stop = start(t, again, disk, "log", func(o *Options[uint64]) { o.Log.Fresh = false })
 			if err := r.Barrier(t.Context()); err != nil {
 				t.Fatal(err)

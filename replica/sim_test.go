@@ -255,7 +255,7 @@ func (s *sim) outcomes() {
 			if len(items) < o.length {
 				s.t.Fatalf("%v: a barrier shows %d items, of %d acknowledged before", o.at, len(items), o.length)
 			}
-		case position < 0: // the machine refused it
+		case position < 0: // the state machine refused it
 		default:
 			if len(items) < position || items[position-1] != o.command {
 				s.t.Fatalf("%v: %q has the result %d, which is not its position", o.at, o.command, position)

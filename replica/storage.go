@@ -10,12 +10,12 @@ import (
 	"github.com/kvorum/kvorum/wal"
 )
 
-// This file handles logs whose machine is damaged, and logs that are damaged themselves.
+// This file handles logs whose state machine is damaged, and logs that are damaged themselves.
 
 // LogSummary describes a log that has been read and verified.
 type LogSummary = raftlog.Summary
 
-// ErrLogGap means that the log is intact, but does not reach back to the state of the machine.
+// ErrLogGap means that the log is intact, but does not reach back to the state of the state machine.
 var ErrLogGap = raftlog.ErrGap
 
 // LogDamaged reports whether an error of Open means that the log has lost something.
@@ -34,10 +34,10 @@ func RecordedCommit(o wal.Options) uint64 {
 	return binary.LittleEndian.Uint64(f.data[:])
 }
 
-// InspectLog verifies a log without its machine, and changes nothing.
+// InspectLog verifies a log without its state machine, and changes nothing.
 func InspectLog(o LogOptions) (LogSummary, error) { return raftlog.Inspect(o) }
 
-// RebaseLog prepares a log for a machine that was copied from another member at an entry, which
+// RebaseLog prepares a log for a state machine that was copied from another member at an entry, which
 // must not be before LogSummary.Base. Everything that the member has promised stays in the log.
 func RebaseLog(o LogOptions, index, term uint64, configuration []byte) error {
 	members, err := decodeMembers(configuration)
@@ -47,13 +47,13 @@ func RebaseLog(o LogOptions, index, term uint64, configuration []byte) error {
 	return raftlog.Rebase(o, Mark{Index: index, Term: term, Configuration: members})
 }
 
-// SalvagedLog is what a damaged log can add to a machine.
+// SalvagedLog is what a damaged log can add to a state machine.
 type SalvagedLog = raftlog.Salvaged
 
 // SalvageLog reads the entries after o.Applied from a log that may be damaged, and changes nothing.
 func SalvageLog(o LogOptions) (SalvagedLog, error) { return raftlog.Salvage(o) }
 
-// ReplaySalvaged is Replay for salvaged entries. term is that of the last entry in the machine.
+// ReplaySalvaged is Replay for salvaged entries. term is that of the last entry in the state machine.
 func ReplaySalvaged[R any](machine Machine[R], term uint64, log SalvagedLog, accepted func(R) bool) (Tail, error) {
 	applied, _ := machine.Applied()
 	members, err := decodeMembers(machine.Configuration())

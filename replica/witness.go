@@ -5,7 +5,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// A witness is a voter whose machine contains no data: it has the log, and can give
+// A witness is a voter whose state machine contains no data: it has the log, and can give
 // entries to other members, but no snapshots. Its log decides an election like that
 // of any voter. So that it leads only when it must, it has no election timer.
 //

@@ -5,10 +5,10 @@
 //
 // DESIGN.md explains connections, goroutines and locks.
 //
-// R1: the memory that clients can make the server hold is bounded by Options.
-// R2: the goroutine that reads a connection never waits for a handler, and waits for the
+// RP1: the memory that clients can make the server hold is bounded by Options.
+// RP2: the goroutine that reads a connection never waits for a handler, and waits for the
 // socket to accept output only if the client has left too much of it unread.
-// R3: after Stop or GracefulStop has returned, no handler runs, and no goroutine of the
+// RP3: after Stop or GracefulStop has returned, no handler runs, and no goroutine of the
 // server is left.
 //
 // This package is not a supported API.

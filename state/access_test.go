@@ -140,7 +140,7 @@ func (r generator) permissions(m *accessModel, users []string) (changes []*comma
 }
 
 // A command of a user is refused exactly if the model refuses it, and otherwise does what
-// it does without users: the second machine applies only the permitted commands, as the
+// it does without users: the second state machine applies only the permitted commands, as the
 // cluster's. Reads, and the early check of commands, decide alike.
 func TestRandomAccess_MatchesModel(t *testing.T) {
 	testenv.SingleGoroutine(t)

@@ -26,7 +26,7 @@ const batchBytesMax = 64 << 20
 // finds the last one that was applied in View().Index and calls Apply again with
 // the rest.
 //
-// An error means that the disk or the log is damaged. The machine applies nothing
+// An error means that the disk or the log is damaged. The state machine applies nothing
 // afterwards and has to be closed.
 func (m *Machine) Apply(entries []Entry) ([]Outcome, error) {
 	if m.broken != nil {
@@ -65,7 +65,7 @@ func (m *Machine) apply(entries []Entry) ([]Outcome, error) {
 // three steps: validate, change, report. After the first, only the disk can fail.
 type batch struct {
 	machine *Machine
-	next    *View // becomes the machine's view
+	next    *View // becomes the state machine's view
 	rows    rows
 	keys    *mvcc.Writer
 	events  []Event // events of all commands; each outcome holds a subslice

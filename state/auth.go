@@ -37,7 +37,7 @@ func RoleOf(m *authpb.Role) Role { return auth.RoleOf(m) }
 // It may return false although they are equal.
 func (v *View) SameUsers(other *View) bool { return v.auth == other.auth }
 
-// UsersChanged returns a channel that is closed once the machine has a newer view for which SameUsers is false.
+// UsersChanged returns a channel that is closed once the state machine has a newer view for which SameUsers is false.
 func (v *View) UsersChanged() <-chan struct{} { return v.usersChanged }
 
 // Users returns the users and roles. Its methods are safe to call even if it is nil.

@@ -19,7 +19,7 @@ const (
 	benchBatch = 64
 )
 
-// benchMachine is a machine on disk with many keys, which benchmarks share.
+// benchMachine is a state machine on disk with many keys, which benchmarks share.
 type benchMachine struct {
 	*state.Machine
 	options state.Options

@@ -16,7 +16,7 @@ type Genesis struct {
 	Term          Term
 }
 
-// Bootstrap writes the first state into an empty machine. It is durable when
+// Bootstrap writes the first state into an empty state machine. It is durable when
 // Bootstrap returns.
 func (m *Machine) Bootstrap(g Genesis) error {
 	if m.broken != nil {

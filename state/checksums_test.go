@@ -8,7 +8,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// One machine is ahead of another: there must be an index whose checksum both remember.
+// One state machine is ahead of another: there must be an index whose checksum both remember.
 func TestChecksums_HaveCommonIndex(t *testing.T) {
 	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))

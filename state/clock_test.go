@@ -9,7 +9,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// stampedMachine returns a machine whose revisions from 2 on have the given times, in seconds. A negative time is a
+// stampedMachine returns a state machine whose revisions from 2 on have the given times, in seconds. A negative time is a
 // timestamp without a new revision.
 func stampedMachine(t *testing.T, seconds ...int64) *testMachine {
 	m := newTestMachineWithFormat(t, state.Format, false)

@@ -6,10 +6,10 @@ import (
 	"github.com/kvorum/kvorum/state/internal/table"
 )
 
-// File is a file of rows of a machine's table.
+// File is a file of rows of a state machine's table.
 type File = table.File
 
-// ErrNoRoom is wrapped by an Options.FS that rejects a write of a compaction for lack of space. The machine remains
+// ErrNoRoom is wrapped by an Options.FS that rejects a write of a compaction for lack of space. The state machine remains
 // usable.
 var ErrNoRoom = table.ErrNoRoom
 
@@ -27,7 +27,7 @@ func (m *Machine) onDisk(f func(table.OnDisk) error) error {
 	return nil
 }
 
-// Activate makes a machine writable that was opened with Options.ReadOnly. It must not run
+// Activate makes a state machine writable that was opened with Options.ReadOnly. It must not run
 // concurrently with other methods.
 func (m *Machine) Activate() error {
 	if !m.options.ReadOnly {
@@ -71,6 +71,6 @@ func (m *Machine) blockLookups() (hits, misses int64) {
 	return 0, 0
 }
 
-// DiscardRestore removes the files of an interrupted Restore from the directory of a closed machine, and reports
+// DiscardRestore removes the files of an interrupted Restore from the directory of a closed state machine, and reports
 // whether there were any. Open does that too, unless it is read-only.
 func DiscardRestore(fs FS, dir string) (found bool, err error) { return table.RemoveStage(fs, dir) }

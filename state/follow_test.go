@@ -15,7 +15,7 @@ func follow(q *commandpb.FollowRequest) state.Command {
 	return state.Command{Kind: state.FollowSource, Principal: state.Cluster, Request: q}
 }
 
-// takeOverWithNewMachine replaces the machine by one that has followed it and was promoted.
+// takeOverWithNewMachine replaces the state machine by one that has followed it and was promoted.
 func takeOverWithNewMachine(t *testing.T, r generator, b *testMachine) {
 	t.Helper()
 	other := newTestMachineWithFormat(t, state.Format, false)

@@ -10,7 +10,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// newLeaseMachine returns a machine with 100,000 leases, and a function that applies n
+// newLeaseMachine returns a state machine with 100,000 leases, and a function that applies n
 // commands.
 func newLeaseMachine(b *testing.B) (m *testMachine, do func(n int, command func(i int) state.Command)) {
 	m = newTestMachine(b, false)

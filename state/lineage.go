@@ -118,8 +118,8 @@ func (b *batch) followHistory(encoded []byte) (Outcome, error) {
 	return Outcome{}, nil
 }
 
-// Continue records that the loaded data come from a history. The new cluster gets an ID of its own when it starts,
-// with that history as its ancestor up to the revision that is loaded now. So Continue comes after the last record,
+// Continue records that the loaded data come from a lineage. The new cluster gets an ID of its own when it starts,
+// with that lineage as its ancestor up to the revision that is loaded now. So Continue comes after the last record,
 // and before Skip or Compact raise the revision beyond that of the source. A later call replaces an earlier one.
 func (l *Loader) Continue(from lineage.Lineage) error {
 	b, err := l.begin()

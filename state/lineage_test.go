@@ -48,7 +48,7 @@ func (f initialMember) do(c Command) *fault.Fault {
 	return out[0].Refusal
 }
 
-// publish publishes a run. With a history of 0, the command is applied as an earlier version would.
+// publish publishes a run. With a history ID of 0, the command is applied as an earlier version would.
 func (f initialMember) publish(run Run, history byte) {
 	q := &pb.Member{ID: uint64(run.Member), Name: "name"}
 	if history != 0 {

@@ -16,7 +16,7 @@ import (
 // the version and the lease of the key after the change.
 type Record = mvcc.Record
 
-// Loader fills an empty machine with the state of another store. Keys keep their revisions,
+// Loader fills an empty state machine with the state of another store. Keys keep their revisions,
 // versions and leases, also if some revisions are missing.
 //
 //	l, err := machine.Load()
@@ -31,15 +31,15 @@ type Record = mvcc.Record
 // Add and Apply may alternate: a command gets the revision after that of the last record,
 // and a record may have any revision above that of the last command. The caller may keep a
 // Loader open for long, for example to follow another cluster: it needs memory only for what
-// the machine itself keeps in memory.
+// the state machine itself keeps in memory.
 //
-// After Finish the machine is ready: Machine.Apply continues with the entry after
+// After Finish the state machine is ready: Machine.Apply continues with the entry after
 // Genesis.Index. Until then the index is 0, and neither Bootstrap nor another Loader accepts
-// the machine; after an error or a crash, its directory has to be deleted. The result is a
+// the state machine; after an error or a crash, its directory has to be deleted. The result is a
 // function of the calls, so members that load the same have equal states.
 //
 // The methods must not be called concurrently, nor together with other methods that change
-// the machine. Once one of them fails, all others return its error.
+// the state machine. Once one of them fails, all others return its error.
 type Loader struct {
 	machine *Machine
 	b       *batch // nil if nothing has changed since Commit
@@ -68,7 +68,7 @@ func (l *Loader) HoldFormat() { l.holdsFormat = true }
 // loadBytes is the size of the batches that a Loader commits.
 const loadBytes = 512 << 10
 
-// Load returns a Loader for a machine that has no state yet.
+// Load returns a Loader for a state machine that has no state yet.
 func (m *Machine) Load() (*Loader, error) {
 	if m.broken != nil {
 		return nil, m.broken
@@ -358,7 +358,7 @@ func (l *Loader) Finish(g Genesis) error {
 	return l.machine.Flush()
 }
 
-// FinishOnDisk is Finish for a caller that will only close the machine. It publishes no view, and so need not sort the
+// FinishOnDisk is Finish for a caller that will only close the state machine. It publishes no view, and so need not sort the
 // keys, which saves a tenth of a restore.
 func (l *Loader) FinishOnDisk(g Genesis) error {
 	if err := l.addGenesis(g); err != nil {

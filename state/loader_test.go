@@ -10,7 +10,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// loadIntoNewMachine replaces the machine by one into which its records were loaded.
+// loadIntoNewMachine replaces the state machine by one into which its records were loaded.
 func loadIntoNewMachine(t *testing.T, b *testMachine) {
 	t.Helper()
 	other := b.empty(t)
@@ -23,7 +23,7 @@ func loadIntoNewMachine(t *testing.T, b *testMachine) {
 	*b = other
 }
 
-// load loads the state of a machine into another one.
+// load loads the state of a state machine into another one.
 func load(t *testing.T, from, to *state.Machine, index state.Index) {
 	t.Helper()
 	ok := func(err error) bool {

@@ -33,7 +33,7 @@ type Options struct {
 	MemtableBytes     uint64 // size at which the table writes a file; default 64 MiB
 	FilesMax          int    // open files of the table; default 1000
 	NoCompactions     bool   // do not merge the table's files, since they will be discarded soon
-	Witness           bool   // the machine contains no data: see witness.go
+	Witness           bool   // the state machine contains no data: see witness.go
 
 	// Cluster and Member are the expected ids. Open fails if the table belongs to
 	// another cluster or member. 0 is not checked.
@@ -68,7 +68,7 @@ type Machine struct {
 	sweeping sync.Mutex // held by Sweep, while a meter starts, and by Restore while it replaces the table
 }
 
-// core is the part of a machine that Restore replaces.
+// core is the part of a state machine that Restore replaces.
 type core struct {
 	table    table.Table
 	keys     *mvcc.Store
@@ -133,7 +133,7 @@ func parseIdentity(b []byte) (identity, error) {
 	return i, nil
 }
 
-// Open opens the machine in a directory, or creates an empty one. It reads all
+// Open opens the state machine in a directory, or creates an empty one. It reads all
 // rows once, but of large values only the beginning.
 func Open(o Options) (*Machine, error) {
 	var t table.Table = o.Memory
@@ -306,7 +306,7 @@ func (m *Machine) writeMember(b table.Batch) error {
 func (m *Machine) View() *View { return m.view.Load() }
 
 // Applied returns the index of the last entry that was applied, and that of the last
-// one whose changes are durable. The machine does not need the log up to the latter.
+// one whose changes are durable. The state machine does not need the log up to the latter.
 func (m *Machine) Applied() (applied, durable Index) {
 	return m.View().Index, Index(m.durable.Load())
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // model is a second, simple implementation of the rules for keys and leases, with a map for
-// every revision. Random tests compare it with the machine.
+// every revision. Random tests compare it with the state machine.
 type model struct {
 	at        []map[string]*mvccpb.KeyValue // by revision
 	notes     []map[string]note             // the same

@@ -185,11 +185,11 @@ func (r generator) command(revision, compacted int64) state.Command {
 	}}
 }
 
-// testMachine is a machine that tests can crash and restart.
+// testMachine is a state machine that tests can crash and restart.
 type testMachine struct {
 	*state.Machine
 	options state.Options
-	fs      *vfs.MemFS // nil for a machine in memory
+	fs      *vfs.MemFS // nil for a state machine in memory
 	applied state.Index
 }
 
@@ -197,7 +197,7 @@ func newTestMachine(t testing.TB, disk bool) *testMachine {
 	return newTestMachineWithFormat(t, 1, disk)
 }
 
-// newTestMachineWithFormat returns a bootstrapped machine whose state has the given format.
+// newTestMachineWithFormat returns a bootstrapped state machine whose state has the given format.
 func newTestMachineWithFormat(t testing.TB, format uint32, disk bool) *testMachine {
 	b := &testMachine{options: state.Options{ValueCacheBytes: 400, Dir: "data", MemtableBytes: 1 << 20}}
 	if disk {
@@ -227,7 +227,7 @@ func (b *testMachine) open(t testing.TB) {
 	b.Machine = m
 }
 
-// crash restarts the machine after a crash. In memory, the first kept batches that were not
+// crash restarts the state machine after a crash. In memory, the first kept batches that were not
 // flushed survive.
 func (b *testMachine) crash(t testing.TB, kept int) {
 	t.Helper()
@@ -272,7 +272,7 @@ func diff(want, got proto.Message) string {
 	return cmp.Diff(want, got, protocmp.Transform())
 }
 
-// The machine is swept, restarted and restored meanwhile, and its cache is emptied.
+// The state machine is swept, restarted and restored meanwhile, and its cache is emptied.
 func TestRandomCommands_MatchModel(t *testing.T) {
 	runs := testenv.ByTier(5, 60, 600)
 	first := testenv.Seed(t)
@@ -514,7 +514,7 @@ func wantEvent(t *testing.T, want change, got state.Event) {
 	}
 }
 
-// empty returns an empty machine with the options of b.
+// empty returns an empty state machine with the options of b.
 func (b *testMachine) empty(t testing.TB) testMachine {
 	t.Helper()
 	other := *b
@@ -528,7 +528,7 @@ func (b *testMachine) empty(t testing.TB) testMachine {
 	return other
 }
 
-// restoreToNewMachine replaces the machine by a new one that has restored its snapshot.
+// restoreToNewMachine replaces the state machine by a new one that has restored its snapshot.
 func restoreToNewMachine(t *testing.T, b *testMachine) {
 	t.Helper()
 	other := b.empty(t)

@@ -19,7 +19,7 @@ type RequestID struct {
 	key    uint64 // hash of the user and the client's ID; never 0
 	digest uint64 // hash of the request
 
-	// Since is a position that the cluster had reached before the first attempt. An unknown history is not checked.
+	// Since is a position that the cluster had reached before the first attempt. An unknown lineage is not checked.
 	Since requestid.Position
 }
 

@@ -24,7 +24,7 @@ func setHistoryID(id, replaces byte) state.Command {
 	return state.Command{Kind: state.SetHistory, Principal: state.Cluster, Encoded: q.Append(nil)}
 }
 
-// withID gives a command an ID and the machine's current position.
+// withID gives a command an ID and the state machine's current position.
 func (b *testMachine) withID(t *testing.T, id any, c state.Command) state.Command {
 	c.Identify(fmt.Sprint(id), encode(t, c)[c.HeaderBytes():], state.RequestsOf(b.View()).End)
 	return c

@@ -38,7 +38,7 @@ func MendTable(o Options) error { return table.Mend(table.Options{FS: o.FS, Dir:
 // table can be opened then only if its earlier files still exist. o.FS should keep the changes in memory.
 func RewindTable(o Options) (bool, error) { return table.Rewind(table.Options{FS: o.FS, Dir: o.Dir}) }
 
-// Salvage creates a machine in the empty directory o.Dir from all rows that can be read in the
+// Salvage creates a state machine in the empty directory o.Dir from all rows that can be read in the
 // damaged table in from, which it does not change.
 func Salvage(o Options, from string) (*Machine, Loss, error) {
 	splitKey := []byte{table.History}

@@ -18,10 +18,10 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// TestScripts runs testdata/scripts on a machine in memory and on one on disk.
+// TestScripts runs testdata/scripts on a state machine in memory and on one on disk.
 //
 // A line of input is an entry: one command, or several separated by ";". A line that begins with
-// a slash reads the state or calls a method of the machine.
+// a slash reads the state or calls a method of the state machine.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {
 		for _, disk := range []bool{false, true} {

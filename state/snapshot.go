@@ -72,7 +72,7 @@ func (m *Machine) Snapshot() (*Snapshot, error) {
 
 func (s *Snapshot) read() error {
 	// The position is read from the snapshot of the table, so it matches the rows. The
-	// machine's view may already be newer.
+	// state machine's view may already be newer.
 	encoded, found, err := s.rows.Get(positionKey)
 	if err != nil {
 		return err
@@ -274,7 +274,7 @@ func unexpectedEOF(err error) error {
 
 // Restore replaces the state by that of a snapshot, which must be newer. It first
 // writes the snapshot into a second table, verifies it and makes it durable. After a
-// crash or an error the machine has either the old state or the new one. Old views can
+// crash or an error the state machine has either the old state or the new one. Old views can
 // still read what is in memory.
 func (m *Machine) Restore(r io.Reader) error {
 	if m.broken != nil {
@@ -404,7 +404,7 @@ func (m *Machine) readRows(r io.Reader, old *View, row func(key, value []byte), 
 // checkIdentity returns an error if a snapshot belongs to another cluster.
 func (m *Machine) checkIdentity(encoded []byte, old *View) error {
 	if len(encoded) == 0 {
-		return nil // written by a machine that was never bootstrapped
+		return nil // written by a state machine that was never bootstrapped
 	}
 	id, err := parseIdentity(encoded)
 	if err != nil {

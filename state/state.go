@@ -80,7 +80,7 @@ type (
 func NewMemory() *Memory { return table.NewMemory() }
 
 // Entry is a committed entry of the raft log. An entry without commands only
-// advances the applied index. The machine does not keep the bytes after Apply
+// advances the applied index. The state machine does not keep the bytes after Apply
 // returns.
 type Entry struct {
 	Index    Index

@@ -9,7 +9,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// newTreeMachine returns a machine with a directory of 10,000 files, and one of 10,000 directories with
+// newTreeMachine returns a state machine with a directory of 10,000 files, and one of 10,000 directories with
 // ten files each. One was written by a v2 client and one by a v3 client.
 func newTreeMachine(b *testing.B) *testMachine {
 	m := newTestMachine(b, false)

@@ -66,7 +66,7 @@ type View struct {
 }
 
 // Newest calls read with the view. If the view can no longer be read, it tries again
-// with the machine's current view. This happens only to a view that is kept while a
+// with the state machine's current view. This happens only to a view that is kept while a
 // newer compaction is applied and swept, or while a snapshot replaces the table.
 func Newest[T any](v *View, read func(*View) (T, error)) (T, error) {
 	for {
@@ -78,7 +78,7 @@ func Newest[T any](v *View, read func(*View) (T, error)) (T, error) {
 		case !errors.Is(err, table.ErrClosed):
 			return response, err
 		case next.core == v.core:
-			return response, fault.Stopped // the machine itself is closed
+			return response, fault.Stopped // the state machine itself is closed
 		}
 		v = next
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/kvorum/kvorum/state/internal/table"
 )
 
-// A witness is a member that votes and has the log, but whose machine contains only what
+// A witness is a member that votes and has the log, but whose state machine contains only what
 // a voter must know: the members, raft's configuration, the format and the history ID. It skips all other
 // commands. So the outcome of a command that it applies must depend on nothing else.
 // Whether a user may change the members is checked before the command is proposed, and its

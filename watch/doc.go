@@ -8,13 +8,13 @@
 // queues. It never waits for a client: if a queue is full, its cursors become
 // unsynced.
 //
-// W1: a watcher receives each event of its range once, in revision order, and all
+// WA1: a watcher receives each event of its range once, in revision order, and all
 // events of one revision in one message (I7).
-// W2: every event that a synced cursor has not yet sent is in the queue of its
+// WA2: every event that a synced cursor has not yet sent is in the queue of its
 // stream. Queued events are skipped for unsynced cursors, which will read them
 // from history.
-// W3: progress is reported only after all earlier events were sent.
-// W4: the memory that a stream uses for a client that does not read is bounded,
+// WA3: progress is reported only after all earlier events were sent.
+// WA4: the memory that a stream uses for a client that does not read is bounded,
 // except that a single revision is never split.
 //
 // DESIGN.md explains how the parts work together.

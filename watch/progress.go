@@ -6,7 +6,7 @@ import (
 	"github.com/kvorum/kvorum/state"
 )
 
-// progress decides when a stream reports how far its watchers are (W3).
+// progress decides when a stream reports how far its watchers are (WA3).
 type progress struct {
 	requested bool // the client asked for the position of all watchers
 	interval  time.Duration

@@ -72,7 +72,7 @@ const (
 	duplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
 )
 
-// limits bound the memory of a stream (W4). A single revision may exceed them, unless the
+// limits bound the memory of a stream (WA4). A single revision may exceed them, unless the
 // stream has AllowLarge.
 type limits struct {
 	// Published events for a client that does not read. Beyond these, cursors

@@ -40,7 +40,7 @@ func (r Remains) copy() lineage.Copy {
 }
 
 // compare is like lineage.Copy.Compare, but also uses the samples and logs of the two directories to detect divergence.
-// If the relation is unknown, ahead is computed as if both had the same history.
+// If the relation is unknown, ahead is computed as if both had the same lineage.
 func (r Remains) compare(other Remains) (relation lineage.Relation, ahead int) {
 	if r.Cluster != other.Cluster {
 		return lineage.Foreign, 0
@@ -55,7 +55,7 @@ func (r Remains) compare(other Remains) (relation lineage.Relation, ahead int) {
 		r, other = other, r
 	}
 
-	// In one history, the log that is ahead contains everything that the other one knows to be committed.
+	// In one lineage, the log that is ahead contains everything that the other one knows to be committed.
 	content := r.Sample.compare(other.Sample)
 	tooShort := r.Index > 0 && r.Index < min(other.Commit, other.Index) // Index is 0 if the log is lost
 	if content == lineage.Diverged || tooShort || r.startedApart(other) {
@@ -80,7 +80,7 @@ func (r Remains) conflicts(other Remains) bool {
 	return relation == lineage.Diverged || relation == lineage.Foreign
 }
 
-// ConflictError is returned by Best for directories that do not have one history.
+// ConflictError is returned by Best for directories that do not have one lineage.
 type ConflictError struct {
 	Groups [][]Remains // at least two groups, each free of conflicts
 
@@ -89,7 +89,7 @@ type ConflictError struct {
 
 func (e *ConflictError) Error() string { return e.text }
 
-// checkConflicts returns a *ConflictError unless all directories may have one history.
+// checkConflicts returns a *ConflictError unless all directories may have one lineage.
 func checkConflicts(usable []Remains) error {
 	e := new(ConflictError)
 	for _, r := range usable {
@@ -115,7 +115,7 @@ func checkConflicts(usable []Remains) error {
 
 // Best returns the directory with the newest data, chosen by Raft's election rule, so it contains everything that the
 // others know to be committed. A directory with Holes is chosen only if all have holes. If the directories have
-// conflicting histories, Best returns a *ConflictError.
+// conflicting lineages, Best returns a *ConflictError.
 func Best(all []Remains) (Remains, error) {
 	usable := slices.DeleteFunc(slices.Clone(all), func(r Remains) bool { return r.Err != nil })
 	if len(usable) == 0 {
@@ -135,7 +135,7 @@ func Best(all []Remains) (Remains, error) {
 }
 
 // Unproven returns why the directory r cannot prove which changes its member has acknowledged, or "" if it can. For
-// example, r may be an outdated copy, or have a different history than best, which is the result of Best(all). r.Err
+// example, r may be an outdated copy, or have a different lineage than best, which is the result of Best(all). r.Err
 // must be nil. The result is a clause for use in a message.
 func (r Remains) Unproven(best Remains, all []Remains) string {
 	for _, other := range all {

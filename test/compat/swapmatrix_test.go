@@ -29,7 +29,7 @@ import (
 
 // The failure matrix of a swap: in each phase, each fault strikes each of three members, and the operator then either
 // continues or rolls back. Besides starting and stopping programs, the operator runs only commands that kvorum prints.
-// The members must end with one history and every acknowledged write, unless the operator chose to discard it.
+// The members must end with one lineage and every acknowledged write, unless the operator chose to discard it.
 var (
 	swapPhases = []string{"forwarding", "voting", "transferring", "serving"}
 	swapFaults = []string{"lost", "reverted", "emptied", "damaged", "full", "late"}

@@ -15,7 +15,7 @@ import (
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-// lineage waits until a member knows its history.
+// lineage waits until a member knows its history ID.
 func (c *cluster) lineage(m *clusterMember) (l lineage.Lineage) {
 	c.t.Helper()
 	c.await("the history ID of "+m.name, func() bool {
@@ -160,7 +160,7 @@ func TestHistory_TellsClustersWithTheSameIDApart(t *testing.T) {
 		return strings.Contains(following.output.String(), "recorded the history")
 	})
 
-	// The new cluster reaches the same revision, so only its history differs.
+	// The new cluster reaches the same revision, so only its lineage differs.
 	_ = first.Process.Kill()
 	<-first.ended
 	source.dir += "2"

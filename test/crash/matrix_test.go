@@ -26,7 +26,7 @@ import (
 // Each cell must end with one cluster that has every key that a surviving member had.
 //
 // The key "early" is written before disks are copied, and "late" afterwards. A client writes "stray" wherever "late"
-// is missing, so a state with both is a mixture of two histories.
+// is missing, so a state with both is a mixture of two lineages.
 
 // cell is one combination.
 type cell struct {
@@ -384,7 +384,7 @@ func (s *scene) recover(command string, addOthers bool) {
 	target := filepath.Join(s.t.TempDir(), "recovered")
 	out, err := exec.Command(kvorum, append(argv[1:], "--data-dir="+target)...).CombinedOutput()
 	for _, choice := range historyChoice.FindAllSubmatch(out, -1) {
-		// The directories have several histories. The operator chooses that of the member without a failure.
+		// The directories have several lineages. The operator chooses that of the member without a failure.
 		if argv = strings.Fields(string(choice[1])); err != nil && slices.Contains(argv, s.members[len(s.members)-1].dir) {
 			out, err = exec.Command(kvorum, argv[1:]...).CombinedOutput()
 		}

@@ -8,7 +8,7 @@
 // A request updates one Meter, that of its client and prefix. Once a second, the Ledger drains all meters into a row
 // for each client and a row for each prefix.
 //
-// U1: memory is bounded. Traffic beyond a bound is added to the row Others, so totals stay correct.
+// US1: memory is bounded. Traffic beyond a bound is added to the row Others, so totals stay correct.
 package usage
 
 import (

@@ -162,7 +162,7 @@ func backupsOutput(all archive.Content) printer.Output {
 		Backups []archive.Backup `json:"backups"`
 		Latest  *archive.Backup  `json:"latest,omitempty"` // the newest state that can be restored
 
-		Histories []archive.Branch `json:"histories,omitempty"` // set only if there are several histories
+		Histories []archive.Branch `json:"histories,omitempty"` // set only if there are several lineages
 	}
 	shown := list{Backups: append([]archive.Backup{}, all.Backups...)}
 	branches := all.Branches()

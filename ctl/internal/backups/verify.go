@@ -28,7 +28,7 @@ type verification struct {
 	results map[fileID]error
 }
 
-// A fileID identifies a file across listings, which may attribute it to different histories.
+// A fileID identifies a file across listings, which may attribute it to different lineages.
 type fileID struct{ millis, after, revision, size int64 }
 
 func idOf(b archive.Backup) fileID { return fileID{b.Time.UnixMilli(), b.After, b.Revision, b.Size} }
@@ -41,7 +41,7 @@ type selection struct {
 	listed   map[fileID]bool  // all files, including those that are not selected
 }
 
-// verifyArchive verifies the newest backup and the changes since, of one history or of each branch. With o.CheckOnce it
+// verifyArchive verifies the newest backup and the changes since, of one lineage or of each branch. With o.CheckOnce it
 // verifies all files.
 func verifyArchive(cmd *cobra.Command, o archive.Options, history string) error {
 	from, err := archive.Open(o)
@@ -162,7 +162,7 @@ func (v *verification) summarize(all []archive.Backup) error {
 	return nil
 }
 
-// checkForks returns an error if several writers have saved different changes in one history.
+// checkForks returns an error if several writers have saved different changes in one lineage.
 func checkForks(branches []archive.Branch) error {
 	var forks []string
 	for _, b := range branches {

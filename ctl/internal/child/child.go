@@ -4,10 +4,10 @@
 // whatever their process groups, sessions and parents. On other Unix systems it is the command's process group, and on
 // Windows its job object.
 //
-//	P1: after Stop, no process of the tree runs, or the error says which do.
-//	P2: until Close, the tree is killed if this program or its guard process dies, even by SIGKILL.
-//	P3: on Unix, the tree is killed at the time given to KillAt, even if this program is suspended.
-//	P4: on Linux, only descendants receive signals, even if PIDs are reused, and none remains a zombie.
+//	CH1: after Stop, no process of the tree runs, or the error says which do.
+//	CH2: until Close, the tree is killed if this program or its guard process dies, even by SIGKILL.
+//	CH3: on Unix, the tree is killed at the time given to KillAt, even if this program is suspended.
+//	CH4: on Linux, only descendants receive signals, even if PIDs are reused, and none remains a zombie.
 package child
 
 import (

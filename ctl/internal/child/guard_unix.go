@@ -16,7 +16,7 @@ import (
 // Guard starts commands. The zero value is ready for use. The caller must call Close.
 //
 // All its commands are children of one guard process, which is a second process of this executable. This program
-// cannot be the parent itself, because it may be killed or suspended (P2, P3).
+// cannot be the parent itself, because it may be killed or suspended (CH2, CH3).
 type Guard struct {
 	mu      sync.Mutex    // held throughout a start, so that the streams of only one command are in transit
 	current *guardProcess // nil if none runs

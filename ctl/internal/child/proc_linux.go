@@ -53,7 +53,7 @@ func allProcesses() (all []process) {
 // descendants returns the descendants of root in a listing, parents first. It may miss some that start meanwhile.
 //
 // /proc is not a snapshot: a parent's PID may be reused while it is being read. So the listing only yields candidates.
-// Each is read again, and counts only if its parent is a known descendant both before and after that (P4).
+// Each is read again, and counts only if its parent is a known descendant both before and after that (CH4).
 func descendants(all []process, root process) []process {
 	candidates := map[int][]int{} // by parent
 	for _, p := range all {

@@ -115,7 +115,7 @@ func (p *Process) follow(terminal jobControl, s *streams) {
 	}
 }
 
-// killWithoutGuard kills the tree after its guard process has died, since nothing would enforce P2 and P3 any more.
+// killWithoutGuard kills the tree after its guard process has died, since nothing would enforce CH2 and CH3 any more.
 func (p *Process) killWithoutGuard(group int) {
 	// One search misses a process whose parent starts it and exits meanwhile, so two in a row must find nothing.
 	for began, empty := time.Now(), 0; empty < 2; time.Sleep(pollInterval) {

@@ -70,7 +70,7 @@ var splitFinding = finding{
 	Commands: []string{"kvorum endpoint status -w table"},
 }
 
-// disagreeing returns two endpoints with the same cluster ID but different leaders or histories, or nil.
+// disagreeing returns two endpoints with the same cluster ID but different leaders or lineages, or nil.
 func disagreeing(ctx context.Context, a *cli.App, cfg clientv3.Config, endpoints []string) []string {
 	responses := make([]*pb.StatusResponse, len(endpoints))
 	var requests sync.WaitGroup

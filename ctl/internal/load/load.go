@@ -1,7 +1,7 @@
 // Package load generates load: a number of callers make requests, at a given
 // rate or one after the other, and their latencies and errors are counted.
 //
-// D1: requests are numbered from 0 without a gap, and each number is used once. A
+// LO1: requests are numbered from 0 without a gap, and each number is used once. A
 // request that depends on its number only is the same in every run.
 package load
 

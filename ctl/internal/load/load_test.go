@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// D1.
+// LO1.
 func TestRun_UsesEachNumberOnce(t *testing.T) {
 	const total = 1000
 	var requests [total]atomic.Int32

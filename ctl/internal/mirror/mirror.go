@@ -199,7 +199,7 @@ func (m *mirror) load(ctx context.Context, cause error) (revision int64, err err
 	}
 	if replaced {
 		for key := range m.known {
-			m.known[key] = 0 // revisions of another history
+			m.known[key] = 0 // revisions of another lineage
 		}
 	}
 	for {

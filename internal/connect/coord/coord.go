@@ -2,8 +2,8 @@
 // identity, their errors, and the declaration of their routes, which internal/serve/router serves. Modules use etcd's gRPC
 // services alone, so the same code runs in members, proxies and clients.
 //
-//	K1: a module calls the store with the identity of its caller, so permissions, limits and the audit log apply.
-//	K2: a GET changes nothing, because a link on any web page can cause one.
+//	CO1: a module calls the store with the identity of its caller, so permissions, limits and the audit log apply.
+//	CO2: a GET changes nothing, because a link on any web page can cause one.
 package coord
 
 import (
@@ -31,7 +31,7 @@ type Module interface {
 // Host is the member or proxy that runs a Module.
 type Host struct {
 	// Store has the identity of the host. A member may read all keys; a proxy has the permissions of its own user,
-	// if any. Never return data from it without checking that the caller may read it (K1).
+	// if any. Never return data from it without checking that the caller may read it (CO1).
 	Store Store
 
 	// HasKeys reports whether keys with a prefix exist, without a request. Modules use it to stay idle in clusters

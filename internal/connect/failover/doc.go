@@ -38,7 +38,7 @@
 //  3. Pool.write gives the put an ID and a position. If the first attempt is rejected because that position is too old,
 //     it starts over with a new one.
 //  4. Pool.writeOnce repeats a put whose outcome is uncertain, with the same ID, for at most repeatTimeout. Before each
-//     attempt it confirms that the cluster still has the history in which the ID is recorded.
+//     attempt it confirms that the cluster still has the lineage in which the ID is recorded.
 //  5. Pool.deliver tries one endpoint after the other while they reject the put without executing it. That needs no ID
 //     and no pause, so it serves all calls. The function decide chooses between this loop and the previous one.
 //  6. Pool.sendWithCopies sends a copy of an attempt that has no response although its endpoint passes the probes. The

@@ -102,7 +102,7 @@ type call struct {
 	abandon     context.CancelCauseFunc // nil if it must not be abandoned
 
 	history       uint64    // the history in the position of a write with an ID; otherwise 0
-	reportedAfter time.Time // if set, the call repeats a write, and needs an endpoint that has reported its history since
+	reportedAfter time.Time // if set, the call repeats a write, and needs an endpoint that has reported its lineage since
 
 	// Protected by Pool.mu.
 	endpoint      *Endpoint // nil until one is chosen

@@ -47,7 +47,7 @@ func (p *Pool) write(ctx context.Context, r *request) error {
 	return p.writeOnce(ctx, 0, r)
 }
 
-// writeOnce sends a write, and repeats it if its outcome is uncertain and its endpoint belongs to a history (R8).
+// writeOnce sends a write, and repeats it if its outcome is uncertain and its endpoint belongs to a lineage (R8).
 func (p *Pool) writeOnce(ctx context.Context, history uint64, r *request) error {
 	deadline := time.Now().Add(repeatTimeout)
 	first, then, err := p.deliver(ctx, call{request: r, write: true, history: history})

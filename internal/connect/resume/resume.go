@@ -3,10 +3,10 @@
 //
 // A Stream trusts that a revision means the same at every endpoint. Package view also handles a restored store.
 //
-//	R1: a watcher receives each event once and in order, however often the connection breaks.
-//	R2: a watcher is confirmed or rejected once, and keeps its ID.
-//	R3: a progress notification advances a watcher only if its server is known to send it after the events.
-//	R4: a connection on which the server has stopped responding is replaced after six seconds.
+//	RS1: a watcher receives each event once and in order, however often the connection breaks.
+//	RS2: a watcher is confirmed or rejected once, and keeps its ID.
+//	RS3: a progress notification advances a watcher only if its server is known to send it after the events.
+//	RS4: a connection on which the server has stopped responding is replaced after six seconds.
 package resume
 
 import (

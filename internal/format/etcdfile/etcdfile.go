@@ -6,8 +6,8 @@
 // Two meta pages contain the root of the tree of buckets. A snapshot ends with the SHA-256
 // of all bytes before it.
 //
-// F1: writing needs memory for a few pages, and no temporary file.
-// F2: a file may be truncated, damaged or hostile. Reading it returns an error that names the
+// EF1: writing needs memory for a few pages, and no temporary file.
+// EF2: a file may be truncated, damaged or hostile. Reading it returns an error that names the
 // page, and takes no more time and memory than its size justifies.
 package etcdfile
 

@@ -1,8 +1,8 @@
 // Package folder converts folders of keys to documents and files, and back.
 //
-// F1: what Read returns for the output of Write is equal to its input, for all keys and values.
-// F2: no key leads out of the directory that it is written to.
-// F3: an error names the place in the document, or the file.
+// FD1: what Read returns for the output of Write is equal to its input, for all keys and values.
+// FD2: no key leads out of the directory that it is written to.
+// FD3: an error names the place in the document, or the file.
 package folder
 
 import (

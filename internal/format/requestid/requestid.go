@@ -77,7 +77,7 @@ func (p Position) String() string {
 	return strconv.FormatUint(p.History, 16) + "-" + strconv.FormatUint(p.Offset, 16)
 }
 
-// ParsePosition is the inverse of String. It returns the zero value for invalid text or an unknown history.
+// ParsePosition is the inverse of String. It returns the zero value for invalid text or an unknown lineage.
 func ParsePosition(text string) Position {
 	first, second, _ := strings.Cut(text, "-")
 	history, errHistory := strconv.ParseUint(first, 16, 64)

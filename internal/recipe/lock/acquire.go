@@ -208,11 +208,11 @@ func (c *contender) ahead(ctx context.Context) ([]*mvccpb.KeyValue, error) {
 	c.grant.Revision = revision
 	for _, pair := range r[1].Kvs {
 		if limitOf(pair) != c.Limit && !isForeign(c.Name, pair) {
-			return []*mvccpb.KeyValue{pair}, c.checkLimit(ctx) // L2
+			return []*mvccpb.KeyValue{pair}, c.checkLimit(ctx) // LK2
 		}
 	}
 	if len(r[1].Kvs) < c.Limit {
-		return nil, nil // L1
+		return nil, nil // LK1
 	}
 	return r[1].Kvs, nil
 }

@@ -30,7 +30,7 @@ func ParseFence(text string) (Fence, error) {
 }
 
 // Key returns the key of the holder. A write is fenced if its transaction requires that this key has the token as
-// its create revision (L3). The error is Rejection if the token does not hold the lock.
+// its create revision (LK3). The error is Rejection if the token does not hold the lock.
 func (f Fence) Key(ctx context.Context, s coord.Store) (string, error) {
 	l, err := Get(ctx, s, f.Name)
 	if err != nil {

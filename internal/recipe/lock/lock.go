@@ -7,9 +7,9 @@
 // Observers read that value, so the description of a client is in a second key on the same lease, below
 // ClientPrefix. It is optional: other clients do not write it, and a user may lack the permission.
 //
-//	L1: an entry holds once fewer than its limit of older keys exist below NAME/, and then until it is deleted.
-//	L2: an entry never holds while an older entry has another limit.
-//	L3: the fencing token is the create revision of the entry.
+//	LK1: an entry holds once fewer than its limit of older keys exist below NAME/, and then until it is deleted.
+//	LK2: an entry never holds while an older entry has another limit.
+//	LK3: the fencing token is the create revision of the entry.
 package lock
 
 import (

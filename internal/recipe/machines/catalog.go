@@ -35,7 +35,7 @@ func (c catalog) apply(s scope, u view.Update) {
 // roots returns the roots in order, which puts those of the private copies first.
 func (c catalog) roots() []string { return slices.Sorted(maps.Keys(c)) }
 
-// machines returns each report once (M3). The status of a live machine without an error is Behind.
+// machines returns each report once (MA3). The status of a live machine without an error is Behind.
 func (c catalog) machines() (all []Machine) {
 	listed := map[string]bool{}
 	for _, root := range c.roots() {

@@ -84,7 +84,7 @@ type tip struct {
 	denied   bool
 }
 
-// A comparer compares reports with the store (M1). It reads the tip of each prefix once.
+// A comparer compares reports with the store (MA1). It reads the tip of each prefix once.
 type comparer struct {
 	store   coord.Store
 	timeout time.Duration

@@ -10,10 +10,10 @@
 //
 // Writers and readers use the copies that their permissions allow.
 //
-//	M1: a report is not rewritten while its keys are unchanged; readers compare it with the store.
-//	M2: with authentication, the shared copy does not contain the text of an error, which may quote values.
-//	M3: a reader that sees the private copy ignores the shared one, which other teams may be able to change.
-//	M4: with authentication, only private copies steer a rollout.
+//	MA1: a report is not rewritten while its keys are unchanged; readers compare it with the store.
+//	MA2: with authentication, the shared copy does not contain the text of an error, which may quote values.
+//	MA3: a reader that sees the private copy ignores the shared one, which other teams may be able to change.
+//	MA4: with authentication, only private copies steer a rollout.
 package machines
 
 import (
@@ -50,7 +50,7 @@ type Report struct {
 	Error    string `json:"error,omitempty"`
 	Broken   bool   `json:"broken,omitempty" doc:"The error occurred after files were replaced."`
 
-	protected bool // its writer follows M2, and does not count private copies among its keys
+	protected bool // its writer follows MA2, and does not count private copies among its keys
 }
 
 // The tags of an instance.

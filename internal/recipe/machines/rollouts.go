@@ -59,7 +59,7 @@ func (r *Report) readRolloutTags(tags []string, note string) {
 	}
 }
 
-// A Roster is a copy of the reports that may steer a rollout of one folder (M4). It is safe for concurrent use.
+// A Roster is a copy of the reports that may steer a rollout of one folder (MA4). It is safe for concurrent use.
 type Roster struct {
 	// Immutable.
 	client Client

@@ -28,7 +28,7 @@ const (
 
 // Copy plans to copy or move the keys of one folder to another. ttls applies to the originals of a move.
 //
-// Keys that are already equal are written too. Watchers of the destination see every copy, and only that write (P1)
+// Keys that are already equal are written too. Watchers of the destination see every copy, and only that write (PL1)
 // keeps a move from deleting an original whose copy another client has deleted meanwhile.
 func Copy(from, to Folder, mode Mode, ttls TTLs) (*Copied, error) {
 	p := &Copied{}
@@ -66,7 +66,7 @@ func Copy(from, to Folder, mode Mode, ttls TTLs) (*Copied, error) {
 	return p, err
 }
 
-// checkDisjoint enforces P2 for two sorted lists. They can overlap if selected keys are moved to a subfolder.
+// checkDisjoint enforces PL2 for two sorted lists. They can overlap if selected keys are moved to a subfolder.
 func checkDisjoint(puts, deletions []Change) error {
 	for len(puts) > 0 && len(deletions) > 0 {
 		switch key := puts[0].Key; strings.Compare(key, deletions[0].Key) {

@@ -1,9 +1,9 @@
 // Package plan computes the guarded transactions that apply, copy, move, delete and restore keys. It does no I/O of
 // its own: the CLI supplies the keys from the v3 API, and a member supplies them from its view for the console.
 //
-//	P1: a transaction fails if a key that it writes has changed since it was read, so it takes effect at most once.
-//	P2: a key appears at most once in a plan, so the changes can be split into transactions at any point.
-//	P3: a move writes all copies before it deletes the first original.
+//	PL1: a transaction fails if a key that it writes has changed since it was read, so it takes effect at most once.
+//	PL2: a key appears at most once in a plan, so the changes can be split into transactions at any point.
+//	PL3: a move writes all copies before it deletes the first original.
 package plan
 
 import (

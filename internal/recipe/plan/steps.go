@@ -48,7 +48,7 @@ func (l Limits) Steps(changes []Change) iter.Seq[Step] {
 	}
 }
 
-// Txn returns the transaction that makes changes if none of their keys has changed (P1).
+// Txn returns the transaction that makes changes if none of their keys has changed (PL1).
 func Txn(changes []Change) *pb.TxnRequest {
 	t := &pb.TxnRequest{Compare: make([]*pb.Compare, len(changes)), Success: make([]*pb.RequestOp, len(changes))}
 	for i, c := range changes {

@@ -160,7 +160,7 @@ func (p *Participant) assigned() int64 {
 // Select returns the selection for a copy of the folder that last changed at one revision, and is known to be current
 // at the revision asOf. After ErrStale or a transient error, the caller must retry.
 //
-// The copy and the state advance independently. They fit together (R2) if the state is at least as new as the last
+// The copy and the state advance independently. They fit together (RO2) if the state is at least as new as the last
 // change of the copy, and the copy is at least as new as the last change of the head. Returning from a failed candidate
 // therefore needs no request, and works while the cluster has no leader.
 func (p *Participant) Select(ctx context.Context, changed, asOf int64) (Selection, error) {

@@ -206,7 +206,7 @@ func (b *baseline) newRecord(content manifest, r Release) record {
 
 func (f Folder) putRecord(r record) kv.Op { return kv.Put(f.recordKey(r.Number), encode(r), 0) }
 
-// saveDrift records the edits that were made outside a release as a release of their own (R4).
+// saveDrift records the edits that were made outside a release as a release of their own (RO4).
 func (p *publisher) saveDrift(ctx context.Context) error {
 	b := &p.base
 	if len(p.Changes) == 0 || len(b.drift()) == 0 {
@@ -232,7 +232,7 @@ func (p *publisher) saveDrift(ctx context.Context) error {
 }
 
 // promote writes the folder. Its first transaction makes the release current. Until its last, the head names the
-// changes (R2).
+// changes (RO2).
 func (p *publisher) promote(ctx context.Context) (err error) {
 	if err := ctx.Err(); err != nil {
 		return err

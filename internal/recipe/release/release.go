@@ -10,10 +10,10 @@
 // Machines follow the folder itself and the two state keys. They lay the changes that the state names over their copy
 // of the folder, which has the same result however many of those changes the folder already contains.
 //
-//	R1: the folder is not written before all stages have passed.
-//	R2: a machine that takes part sees all changes of a release, or none.
-//	R3: each write of a publisher takes effect at most once, and only while it holds the lock.
-//	R4: before a release changes the folder, some release has the folder's content.
+//	RO1: the folder is not written before all stages have passed.
+//	RO2: a machine that takes part sees all changes of a release, or none.
+//	RO3: each write of a publisher takes effect at most once, and only while it holds the lock.
+//	RO4: before a release changes the folder, some release has the folder's content.
 package release
 
 import (

@@ -26,7 +26,7 @@ var (
 	errChanged  = conflictf("the folder was changed concurrently")
 )
 
-// A writer holds the lock of a folder's releases, and writes under it (R3).
+// A writer holds the lock of a folder's releases, and writes under it (RO3).
 //
 // Each transaction compares the lock's value with the previous step, and replaces it with its own. So a transaction
 // whose response was lost can be repeated: if the repetition finds its own step, the first attempt has succeeded.

@@ -27,7 +27,7 @@ type Result struct {
 	Revision int64  `json:"-"` // revision of the write; 0 if nothing changed
 }
 
-// Heartbeat registers an instance, or renews its registration (S1).
+// Heartbeat registers an instance, or renews its registration (SV1).
 func Heartbeat(ctx context.Context, store coord.Store, r *Registration) (Result, error) {
 	if err := r.Check(); err != nil {
 		return Result{}, err
@@ -51,7 +51,7 @@ func Heartbeat(ctx context.Context, store coord.Store, r *Registration) (Result,
 }
 
 // Deregister removes an instance, but keeps its drain mark. If r has a claim, Deregister leaves another process's
-// registration unchanged (S4).
+// registration unchanged (SV4).
 func Deregister(ctx context.Context, store coord.Store, r *Registration) (Result, error) {
 	return update(ctx, store, r.address(), nil, func(c *change) (Status, error) {
 		if err := c.checkOwned(endpointKey, recordKey); err != nil {
@@ -195,7 +195,7 @@ func foreignKey(key string) error {
 		"the key %q belongs to another program or instance, and is left unchanged", key)
 }
 
-// checkOwned returns an error if one of the keys exists and was written by another program (S2).
+// checkOwned returns an error if one of the keys exists and was written by another program (SV2).
 func (c *change) checkOwned(kinds ...kind) error {
 	owned := [...]bool{endpointKey: c.owns(c.keys[endpointKey]), recordKey: c.record != nil, markKey: c.mark != nil}
 	for _, k := range kinds {

@@ -7,10 +7,10 @@
 // Other readers, such as CoreDNS and etcd's gRPC resolver, send traffic to every key below NAME/, so everything
 // else lies beside it. All keys of a service form one range, for permissions and watches.
 //
-//	S1: a heartbeat that changes nothing creates no revision.
-//	S2: a key that this package has not written is never changed or deleted.
-//	S3: no stored value is dialed or executed.
-//	S4: of two live processes with the same ID and a Claim, one keeps the instance, and the other leaves it alone.
+//	SV1: a heartbeat that changes nothing creates no revision.
+//	SV2: a key that this package has not written is never changed or deleted.
+//	SV3: no stored value is dialed or executed.
+//	SV4: of two live processes with the same ID and a Claim, one keeps the instance, and the other leaves it alone.
 package services
 
 import (

@@ -4,8 +4,8 @@
 // The store counts a TTL from when it receives a renewal. The holder counts from when it sent the last
 // renewal that was confirmed, which is earlier however slow the network is.
 //
-//	T1: the store does not expire the lease before Deadline, if the clocks' rates differ by less than 5 %.
-//	T2: unless a renewal is confirmed, Lost is closed a quarter of the TTL, at most GraceMax, before Deadline.
+//	TE1: the store does not expire the lease before Deadline, if the clocks' rates differ by less than 5 %.
+//	TE2: unless a renewal is confirmed, Lost is closed a quarter of the TTL, at most GraceMax, before Deadline.
 package tenure
 
 import (
@@ -116,7 +116,7 @@ func (t *Tenure) renewOnce(ctx context.Context, renew func(context.Context) erro
 	}
 }
 
-// Deadline is the time at which the holder must have stopped (T1).
+// Deadline is the time at which the holder must have stopped (TE1).
 func (t *Tenure) Deadline() time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -132,7 +132,7 @@ func (t *Tenure) Grace() time.Duration { return min(GraceMax, time.Until(t.Deadl
 // Extended receives a value after Deadline has moved. It is for one receiver.
 func (t *Tenure) Extended() <-chan struct{} { return t.extended }
 
-// Lost is closed when the holder must stop (T2). A loss is final.
+// Lost is closed when the holder must stop (TE2). A loss is final.
 func (t *Tenure) Lost() <-chan struct{} { return t.lost.Done() }
 
 // AfterLoss calls f on its own goroutine when the holder must stop.

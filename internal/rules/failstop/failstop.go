@@ -32,7 +32,7 @@ type Rejection struct {
 	Reversed bool
 }
 
-// Foreigner is an authenticated caller of another history that takes this member for one of its own cluster.
+// Foreigner is an authenticated caller of another lineage that takes this member for one of its own cluster.
 type Foreigner struct {
 	URLs      []string
 	HasLeader bool // its cluster is working
@@ -114,7 +114,7 @@ func (e Evidence) Judge() *Verdict {
 	return nil
 }
 
-// isSecondCluster reports whether a call from another history shows that this cluster was bootstrapped by mistake,
+// isSecondCluster reports whether a call from another lineage shows that this cluster was bootstrapped by mistake,
 // either by kvorum or by the etcd whose data it has converted.
 func isSecondCluster(v *state.View, caller Foreigner) bool {
 	_, converted := v.Lineage.Etcd()

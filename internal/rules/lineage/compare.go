@@ -5,15 +5,15 @@ import (
 	"slices"
 )
 
-// Relation is how one history, or one copy of data, relates to another.
+// Relation is how one lineage, or one copy of data, relates to another.
 type Relation uint8
 
 const (
 	Unknown    Relation = iota // an ID is missing, so they may or may not be the same
-	Same                       // one history
+	Same                       // one lineage
 	AncestorOf                 // the other one continues this one
 	Descendant                 // this one continues the other one
-	Diverged                   // both continue a common history, or each has changes that the other lacks
+	Diverged                   // both continue a common lineage, or each has changes that the other lacks
 	Foreign                    // they have nothing in common
 )
 
@@ -21,10 +21,10 @@ func (r Relation) String() string {
 	return [...]string{"unknown", "same history", "ancestor", "descendant", "diverged", "foreign"}[r]
 }
 
-// Different reports whether the histories are certainly not the same. Only Same proves the opposite.
+// Different reports whether the lineages are certainly not the same. Only Same proves the opposite.
 func (r Relation) Different() bool { return r != Unknown && r != Same }
 
-// Compare returns how the history l relates to another. It is the only comparison of histories: peers, repairs and
+// Compare returns how the lineage l relates to another. It is the only comparison of lineages: peers, repairs and
 // the tools for stopped members and backups all use it.
 func (l Lineage) Compare(other Lineage) Relation {
 	_, ancestor := other.Shares(l.ID)
@@ -65,11 +65,11 @@ type Copy struct {
 	Term, Index uint64 // position of its last log entry; both 0 if it has no log
 }
 
-// Compare returns how c relates to another copy. In contrast to its history, a copy is an ancestor only if it ends
+// Compare returns how c relates to another copy. In contrast to its lineage, a copy is an ancestor only if it ends
 // before the fork; otherwise the two have diverged.
 //
 // ahead is positive if c contains everything that the other one knows to be committed and may contain more, negative
-// for the reverse, and otherwise 0. Within a history this is Raft's rule for elections: the later term wins, and then
+// for the reverse, and otherwise 0. Within a lineage this is Raft's rule for elections: the later term wins, and then
 // the longer log. Copies without a log are ordered by revision.
 func (c Copy) Compare(other Copy) (r Relation, ahead int) {
 	switch r = c.Lineage.Compare(other.Lineage); r {

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 )
 
-// EtcdPosition is an entry in the log of an etcd cluster. etcd has no history ID, so a history that takes over from etcd
+// EtcdPosition is an entry in the log of an etcd cluster. etcd has no history ID, so a lineage that takes over from etcd
 // has the position at which it did so as the ID of its parent.
 type EtcdPosition struct {
 	Term  uint64 `json:"term"`
@@ -21,7 +21,7 @@ func (p EtcdPosition) ID() ID {
 	return ID(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32([]byte(etcdPrefix), uint32(p.Term)), p.Index))
 }
 
-// Etcd returns the position at which the history has taken over from etcd, if it continues etcd directly.
+// Etcd returns the position at which the lineage has taken over from etcd, if it continues etcd directly.
 func (l Lineage) Etcd() (EtcdPosition, bool) { return l.Parent().etcd() }
 
 func (id ID) etcd() (EtcdPosition, bool) {
@@ -32,7 +32,7 @@ func (id ID) etcd() (EtcdPosition, bool) {
 	return EtcdPosition{uint64(binary.BigEndian.Uint32(b)), binary.BigEndian.Uint64(b[4:])}, true
 }
 
-// GenesisIndex returns the index of the first state of a history that takes over at p.
+// GenesisIndex returns the index of the first state of a lineage that takes over at p.
 func (p EtcdPosition) GenesisIndex() uint64 { return p.Index + 1 }
 
 // Compare orders the logs of one etcd cluster that end at two positions, as Copy.Compare does.

@@ -1,9 +1,9 @@
-// Package lineage identifies the history of a cluster.
+// Package lineage identifies the line of descent of a cluster's data.
 //
 // The cluster ID that etcd's clients see is computed from settings, so two clusters with different data can
 // share it. A history ID is random. It is committed when a cluster is bootstrapped, and renewed when the cluster
 // continues from data that may be incomplete: by a restore, by recover and by --force-new-cluster. Within one
-// history, a revision always denotes the same change.
+// lineage, a revision always denotes the same change.
 package lineage
 
 import (
@@ -15,13 +15,13 @@ import (
 	"slices"
 )
 
-// ID identifies a history. The zero value means that the history is unknown.
+// ID identifies a lineage. The zero value means that the lineage is unknown.
 type ID [16]byte
 
-// IsZero reports whether the history is unknown.
+// IsZero reports whether the lineage is unknown.
 func (id ID) IsZero() bool { return id == ID{} }
 
-// Differs reports whether both histories are known and are not the same.
+// Differs reports whether both lineages are known and are not the same.
 func (id ID) Differs(other ID) bool { return !id.IsZero() && !other.IsZero() && id != other }
 
 // String returns 32 hexadecimal digits, or "" for the zero value.
@@ -51,7 +51,7 @@ func (id *ID) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-// Ancestor is a history that another one continues.
+// Ancestor is a lineage that another one continues.
 type Ancestor struct {
 	ID       ID
 	Revision int64 // the last revision that both have in common
@@ -60,23 +60,23 @@ type Ancestor struct {
 // AncestorsMax is how many ancestors a Lineage keeps. Older ones are dropped.
 const AncestorsMax = 64
 
-// Origin is how a history began. The numbers are stored.
+// Origin is how a lineage began. The numbers are stored.
 type Origin byte
 
 const (
 	Bootstrapped Origin = 0 // it began as an empty store
 	Upgraded     Origin = 1 // the cluster ran without an ID before
-	Restored     Origin = 2 // it began with the data of another history, which is an ancestor if it had an ID
+	Restored     Origin = 2 // it began with the data of another lineage, which is an ancestor if it had an ID
 )
 
-// Lineage is a history and those that it continues.
+// Lineage is the ID of a lineage, with the ancestors that it continues.
 type Lineage struct {
 	ID        ID
 	Origin    Origin
 	Ancestors []Ancestor // the most recent first; must not be modified
 }
 
-// Fork returns the lineage of a history that continues l after a revision. Its ID is not assigned yet.
+// Fork returns a lineage that continues l after a revision. Its ID is not assigned yet.
 func (l Lineage) Fork(revision int64) Lineage {
 	next := Lineage{Origin: Restored}
 	for _, a := range slices.Concat([]Ancestor{{l.ID, revision}}, l.Ancestors) {
@@ -87,8 +87,8 @@ func (l Lineage) Fork(revision int64) Lineage {
 	return next
 }
 
-// Shares returns the last revision that l has in common with a history: math.MaxInt64 if that is l's own. ok is
-// false if the history is unknown or is not an ancestor.
+// Shares returns the last revision that l has in common with a lineage: math.MaxInt64 if that is l's own. ok is
+// false if the lineage is unknown or is not an ancestor.
 func (l Lineage) Shares(id ID) (revision int64, ok bool) {
 	if !id.IsZero() && id == l.ID {
 		return math.MaxInt64, true
@@ -101,7 +101,7 @@ func (l Lineage) Shares(id ID) (revision int64, ok bool) {
 	return 0, false
 }
 
-// Parent returns the history that l continues directly, or the zero value.
+// Parent returns the lineage that l continues directly, or the zero value.
 func (l Lineage) Parent() ID {
 	if len(l.Ancestors) == 0 {
 		return ID{}

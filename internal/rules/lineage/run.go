@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Cluster and member IDs follow from settings, or are copied with a disk. So a member also names its history and its
+// Cluster and member IDs follow from settings, or are copied with a disk. So a member also names its lineage and its
 // run when it connects, and may be rejected although its IDs are right. What either side does not know never causes a
 // rejection. Package peer and the simulator both apply these rules.
 

@@ -9,7 +9,7 @@ import (
 // proxies pass it on.
 const statusField = 1000
 
-// AddToStatus adds a lineage to the response of the RPC Status, unless its history is unknown.
+// AddToStatus adds a lineage to the response of the RPC Status, unless its ID is unknown.
 func AddToStatus(r *pb.StatusResponse, l Lineage) {
 	if l.ID.IsZero() {
 		return

@@ -11,7 +11,7 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
-// machineRoute is the folder poll of a machine that takes part in rollouts. It stores a report, so it is not a GET (K2).
+// machineRoute is the folder poll of a machine that takes part in rollouts. It stores a report, so it is not a GET (CO2).
 func (m Module) machineRoute() coord.Route {
 	return coord.Route{
 		Pattern: "POST /api/v1/folder", Name: "followFolder",

@@ -18,7 +18,7 @@ import (
 // events. It stays on one stream. All fields are under Watches.mu.
 //
 // A watcher can be attached to any cursor of its spec that has not passed it:
-// earlier events than its own next are not sent to it (M1).
+// earlier events than its own next are not sent to it (MG1).
 type cursor struct {
 	stream   *memberStream
 	spec     spec

@@ -10,15 +10,15 @@
 // starts in the past gets a new cursor on a separate stream. Once that has caught
 // up, its watchers move to the cursor on the main stream.
 //
-//	M1: a watcher receives each event of its keys once, in revision order, and all
+//	MG1: a watcher receives each event of its keys once, in revision order, and all
 //	    events of a revision together unless it requested fragments, whatever
 //	    breaks at the members.
-//	M2: progress is reported only if a member reported it after the last event that
+//	MG2: progress is reported only if a member reported it after the last event that
 //	    the client's watchers received.
-//	M3: a client that does not read delays no other client and uses a bounded amount
+//	MG3: a client that does not read delays no other client and uses a bounded amount
 //	    of memory: its watchers are paused, and later read from a member what they
 //	    missed.
-//	M4: after Close returns, no goroutine is left.
+//	MG4: after Close returns, no goroutine is left.
 package merge
 
 import (

@@ -506,7 +506,7 @@ func encode(events []*mvccpb.Event) (b []byte) {
 }
 
 // pause detaches a watcher whose client does not read. It later continues where
-// it stopped (M3).
+// it stopped (MG3).
 func (w *Watches) pause(x *watcher) {
 	w.detach(x)
 	x.client.paused[x] = struct{}{}

@@ -361,8 +361,8 @@ func TestFragments(t *testing.T) {
 }
 
 // Watchers of all kinds come and go while streams break. Each receives every
-// event of its keys once and in order (M1), and progress only after the events
-// (M2).
+// event of its keys once and in order (MG1), and progress only after the events
+// (MG2).
 func TestWatch_RandomFailures(t *testing.T) {
 	seed := testenv.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))

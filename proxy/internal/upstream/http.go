@@ -73,7 +73,7 @@ func (u *Upstream) HTTP() http.Handler {
 	}
 }
 
-// RoundTrip sends a request to the next healthy member, and to another one if that is safe (U1).
+// RoundTrip sends a request to the next healthy member, and to another one if that is safe (UP1).
 func (h *httpForwarder) RoundTrip(r *http.Request) (response *http.Response, err error) {
 	usable := func(m failover.Member) bool { return m.Usable }
 	if !slices.ContainsFunc(h.up.Members(), usable) || h.up.waitReady(r.Context()) != nil {

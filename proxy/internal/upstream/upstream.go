@@ -3,9 +3,9 @@
 // second it has the pool check whether each member can answer for the cluster. It updates the
 // addresses from the cluster's member list, and needs no running member to start.
 //
-//	U1: a call that may have reached a member is not repeated on another one,
+//	UP1: a call that may have reached a member is not repeated on another one,
 //	    unless it only reads, has a request ID, or the member has handed it back.
-//	U2: an address that is not configured is used only after its member has shown
+//	UP2: an address that is not configured is used only after its member has shown
 //	    that it belongs to the same cluster.
 package upstream
 

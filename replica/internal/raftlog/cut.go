@@ -29,7 +29,7 @@ func (l *Log) Cut() (Cut, error) {
 }
 
 // Erase removes the files before a cut, regardless of what the options keep for followers. Entries in memory stay. The
-// machine must hold c.Last durably (RL2). It must not be called concurrently with Append.
+// state machine must hold c.Last durably (RL2). It must not be called concurrently with Append.
 //
 // The head of the next file has the index and term of c.Last, the hard state and the mark. So the log then looks like
 // one that Release has shortened, also after a crash between two files.

@@ -8,7 +8,7 @@ import (
 
 // The options retain applied entries for followers that are behind. An entry that every member already has is never
 // sent again, so DropReplicated removes it from memory early. The entry still counts as retained: its file stays, from
-// which a damaged machine can be rebuilt, and a digest of it remains in memory.
+// which a damaged state machine can be rebuilt, and a digest of it remains in memory.
 
 // digest stands for an entry that DropReplicated has removed.
 type digest struct {

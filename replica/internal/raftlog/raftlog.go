@@ -7,7 +7,7 @@
 //
 //	RL1: when Append returns, everything that raft waits for is durable. A new commit index alone is not worth a
 //	     sync: it is written with the next entries.
-//	RL2: an entry is removed from disk only when the machine holds it durably, and from memory only when raft
+//	RL2: an entry is removed from disk only when the state machine holds it durably, and from memory only when raft
 //	     knows that it is applied.
 //	RL3: a log that ends before the last entry that was applied or committed does not open, because this member
 //	     has acknowledged more than the log contains.
@@ -27,7 +27,7 @@ import (
 	"github.com/kvorum/kvorum/wal"
 )
 
-// Options are the options of a log and the state of the machine that belongs to it.
+// Options are the options of a log and the state of the state machine that belongs to it.
 type Options struct {
 	WAL wal.Options // Head and Verified are set by Open
 
@@ -39,7 +39,7 @@ type Options struct {
 	// program. The log then begins after that index and term, instead of after GenesisIndex and term 1.
 	GenesisTerm uint64
 
-	Applied       uint64        // last index that the machine holds durably
+	Applied       uint64        // last index that the state machine holds durably
 	Configuration *pb.ConfState // as of Applied; default: no members
 	Committed     uint64        // an entry that the log is known to have contained, or 0
 
@@ -402,7 +402,7 @@ func (l *Log) trim() {
 	l.mu.bytes = size
 }
 
-// Release removes files whose entries are all durable in the machine and no
+// Release removes files whose entries are all durable in the state machine and no
 // longer retained. The last such entry stays, because the term before the next
 // one must be known.
 func (l *Log) Release(durable uint64) error {
@@ -527,7 +527,7 @@ func (l *Log) FirstIndex() (uint64, error) {
 }
 
 // Snapshot returns the metadata of a snapshot taken now. It contains no data: the
-// transport reads that from the machine.
+// transport reads that from the state machine.
 func (l *Log) Snapshot() (*pb.Snapshot, error) {
 	l.mu.Lock()
 	at := l.mu.applied

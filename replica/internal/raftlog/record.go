@@ -162,7 +162,7 @@ func appendMark(b []byte, m Mark) []byte {
 // replay restores the state of a log from its records.
 type replay struct {
 	log        *Log
-	applied    uint64 // index that the machine holds
+	applied    uint64 // index that the state machine holds
 	hasRecords bool
 	anchored   bool // the entry before the next one is known
 }

@@ -28,7 +28,7 @@ func (l *Log) summary() Summary {
 	return s
 }
 
-// Inspect verifies a log without its machine, and changes nothing. It reads all entries into memory.
+// Inspect verifies a log without its state machine, and changes nothing. It reads all entries into memory.
 func Inspect(o Options) (s Summary, err error) {
 	errInspected := errors.New("inspected")
 	o.Applied, o.Fresh = 0, false
@@ -42,7 +42,7 @@ func Inspect(o Options) (s Summary, err error) {
 	return s, err
 }
 
-// Rebase prepares a log for a machine that was copied from another member at an entry, which must
+// Rebase prepares a log for a state machine that was copied from another member at an entry, which must
 // not be before Summary.Base. It uses up one incarnation.
 //
 // It does what raft does with a snapshot from the leader. If the log contains the entry, all

@@ -8,7 +8,7 @@ import (
 	"github.com/kvorum/kvorum/wal"
 )
 
-// Salvaged is what a damaged log can add to a machine.
+// Salvaged is what a damaged log can add to a state machine.
 type Salvaged struct {
 	Entries []*pb.Entry   // consecutive entries after the applied index
 	Genesis *pb.ConfState // the initial members; nil if unknown, or if a snapshot has replaced the genesis
@@ -43,7 +43,7 @@ type salvager struct {
 
 func (s *salvager) end() uint64 { return s.base + uint64(len(s.Entries)) }
 
-// has reports whether an entry is the one that the machine or Entries have at its index.
+// has reports whether an entry is the one that the state machine or Entries have at its index.
 func (s *salvager) has(id entryID) bool {
 	return id.index <= s.base || (id.index <= s.end() && s.Entries[id.index-s.base-1].GetTerm() == id.term)
 }

@@ -1,6 +1,6 @@
 // Package alarm stores the alarms that are active.
 //
-// A1: a set never changes; a change returns another set.
+// AL1: a set never changes; a change returns another set.
 package alarm
 
 import (

@@ -2,7 +2,7 @@
 // configuration, which contains the voters, is stored apart from it. The ids of removed members
 // are kept, since no id is used twice.
 //
-// M1: a set never changes; a change returns another set.
+// MB1: a set never changes; a change returns another set.
 package member
 
 import (

@@ -4,10 +4,10 @@
 // There is no write-ahead log: a committed batch survives a crash only after the next Flush.
 // This is enough because the raft log contains everything.
 //
-// T1: a batch is committed completely or not at all, also if there is a crash.
-// T2: after a crash the table contains a prefix of the committed batches, with at least those
+// TB1: a batch is committed completely or not at all, also if there is a crash.
+// TB2: after a crash the table contains a prefix of the committed batches, with at least those
 // that were committed before the last successful Flush began.
-// T3: a snapshot never changes.
+// TB3: a snapshot never changes.
 package table
 
 import (
@@ -55,7 +55,7 @@ type Table interface {
 	// BulkBatch returns a batch that fills a new table faster, and in constant memory. Its rows from
 	// Options.SplitKey on must ascend and be above all rows of the table, and Reserve is only for those.
 	//
-	// They may become visible and durable before Commit, so T1 and T2 do not hold: after an error or a crash, the
+	// They may become visible and durable before Commit, so TB1 and TB2 do not hold: after an error or a crash, the
 	// table must be discarded. Bytes does not count them. After an error it returns the highest int, so that the
 	// caller commits soon and receives the error. Only one such batch may be open.
 	BulkBatch() Batch

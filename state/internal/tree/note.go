@@ -7,7 +7,7 @@ import (
 	"github.com/kvorum/kvorum/state/internal/mvcc"
 )
 
-// note is stored beside the first event of a request (T1, T2). It is encoded as
+// note is stored beside the first event of a request (TR1, TR2). It is encoded as
 //
 //	action and flags 1 | length of the path uvarint | created uvarint | deadline varint
 //

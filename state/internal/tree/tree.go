@@ -6,12 +6,12 @@
 // no value. The directory also exists without a marker while there are keys below it,
 // since clients of the v3 API write no markers.
 //
-// T1: the deadline and the created revision of a node are in a note beside the version
+// TR1: the deadline and the created revision of a node are in a note beside the version
 // of its key. A client of the v3 API that writes the key writes no note, and so makes a
 // new node without a deadline.
-// T2: the change that a request made can be read later from the history: from the note
+// TR2: the change that a request made can be read later from the history: from the note
 // beside the first event of its revision, and from the keys before and after it.
-// T3: if both a key and its marker exist, the node is a directory, and the file is
+// TR3: if both a key and its marker exist, the node is a directory, and the file is
 // hidden. If a key has no marker but other keys below it, the node is a file, and what
 // is below it is hidden.
 package tree

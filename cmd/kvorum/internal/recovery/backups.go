@@ -10,7 +10,7 @@ import (
 	"github.com/kvorum/kvorum/server/restore"
 )
 
-// addHistoryFlag lets "kvorum restore" choose among the histories at a destination.
+// addHistoryFlag lets "kvorum restore" choose among the lineages at a destination.
 func addHistoryFlag(cmd *cobra.Command, o *restore.ArchiveOptions) {
 	cmd.Flags().StringVar(&o.History, "history", "",
 		"ID of the history to restore, or its first digits; needed only if the backups belong to several")
