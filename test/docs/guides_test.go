@@ -3,6 +3,7 @@ package docs
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,10 +19,16 @@ import (
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-// guides are the pages whose commands all run, with TLS and users.
-var guides = []string{"applications.md", "services.md", "configuration.md", "releases.md", "locks.md", "queues.md", "proxy.md", "retries.md", "consul.md"}
+// guides are the pages whose commands all run, on kvorum dev and with TLS and users.
+var guides = []string{"applications.md", "services.md", "configuration.md", "locks.md", "queues.md", "proxy.md", "consul.md"}
 
-// TestGuides follows each guide on a new server, and compares what its commands print.
+const (
+	devCommand    = "kvorum dev &"
+	securityTitle = "Add security"
+)
+
+// TestGuides follows each guide twice, and compares what its commands print. The first reader runs kvorum dev, and skips
+// the section on security. The second has a secured cluster, and begins with that section, whose grants must suffice.
 func TestGuides(t *testing.T) {
 	testenv.Full(t)
 	for _, program := range []string{"curl", "dig", "nginx", "python3"} {
@@ -32,16 +39,22 @@ func TestGuides(t *testing.T) {
 	for _, name := range guides {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			text, r := read(t, "../../docs/"+name), newSecuredReader(t)
-			if strings.Contains(text, "nginx -s reload") {
-				r.startNginx(t)
+			text := read(t, "../../docs/"+name)
+			security, rest := cutSection(t, text, securityTitle)
+			ran := []string{devCommand}
+			followOn := func(newReader func(*testing.T) *reader, text string) func(*testing.T) {
+				return func(t *testing.T) {
+					r := newReader(t)
+					if strings.Contains(text, "nginx -s reload") {
+						r.startNginx(t)
+					}
+					ran = append(ran, r.follow(t, steps(strings.Replace(text, "$ "+devCommand, "", 1)))...)
+				}
 			}
-			if strings.Contains(text, "./greeter") {
-				r.buildExample(t, "greeter")
-			}
-			ran := r.follow(t, steps(text))
-			if len(ran) < 5 {
-				t.Errorf("ran only %q", ran)
+			t.Run("dev", followOn(newDevReader, rest))
+			t.Run("secured", followOn(newSecuredClient, security+rest))
+			if t.Failed() {
+				return
 			}
 			for _, command := range missed(text, ran) {
 				t.Errorf("no test runs %q: move it to a console block", command)
@@ -50,34 +63,96 @@ func TestGuides(t *testing.T) {
 	}
 }
 
+func TestGuides_BeginOnDevAndThenAddSecurity(t *testing.T) {
+	for _, name := range guides {
+		text := read(t, "../../docs/"+name)
+		if first := commands(text)[0]; first != devCommand {
+			t.Errorf("%s begins with %q", name, first)
+		}
+		_, rest, _ := strings.Cut(text, "\n## "+securityTitle+"\n")
+		if !strings.Contains(rest, "\n## What can go wrong\n") {
+			t.Errorf("%s needs the section %q, and after it %q", name, securityTitle, "What can go wrong")
+		}
+	}
+}
+
+// newDevReader returns a reader who has started kvorum dev.
+func newDevReader(t *testing.T) *reader {
+	t.Helper()
+	r := newShell(t, "bash")
+	addr, number := devAddress(t)
+	r.clientEnv = append(r.clientEnv, "KVORUM_ENDPOINTS="+addr, "TMPDIR="+r.dir)
+	r.env = r.clientEnv
+	r.here = r.guidePlaces(t, "localhost:2379", addr)
+	r.start(t, r.env, fmt.Sprint("kvorum dev --port ", number))
+	r.expect(t, r.env, step{command: "kvorum status", prints: "healthy"}, true)
+	return r
+}
+
+// devAddress reserves the ports of kvorum dev, which derives that for members from that for clients.
+func devAddress(t *testing.T) (addr string, number int) {
+	t.Helper()
+	for range 100 {
+		addr = port.Free(t)
+		number = int(netip.MustParseAddrPort(addr).Port())
+		if peer := number + 10001; peer < 1<<15 && port.Take(t, fmt.Sprint("127.0.0.1:", peer)) { // below the ephemeral range
+			return addr, number
+		}
+	}
+	t.Fatal("found no free pair of ports")
+	return "", 0
+}
+
 // newSecuredReader returns a reader whose server requires a user. Its working directory contains ca.crt.
 func newSecuredReader(t *testing.T) *reader {
 	t.Helper()
 	r := newReader(t, "bash")
 	r.run(t, "kvorum user add root && kvorum auth enable && cp /var/lib/kvorum/m1/tls/ca.crt .")
-
-	// These stand for the reader's own programs.
-	r.write(t, "bin/systemctl", "#!/bin/sh\n")
-	r.write(t, "usr/local/bin/report", "#!/bin/sh\n")
-
-	number := func() string { return strings.TrimPrefix(port.Free(t), "127.0.0.1:") }
-	member, balancer, dns := r.server.ClientAddr, port.Free(t), number()
-	r.here = strings.NewReplacer(
-		"10.0.0.1:2379", member, "10.0.0.2:2379", member, "10.0.0.3:2379", member, "127.0.0.1:23790", port.Free(t),
-		"localhost:8080", balancer, "8080", balancer, "8000", number(), "8001", number(),
-		"127.0.0.1:8053", "127.0.0.2:"+dns, "8053 @127.0.0.1", dns+" @127.0.0.2", // port.Free holds the UDP port of 127.0.0.1
-		"-m http.server", "-m http.server --bind 127.0.0.1", "/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/",
-		":PASSWORD", ":secret", "--min-hold 1m", "--min-hold 1s")
+	member := r.server.ClientAddr
+	r.here = r.guidePlaces(t, "localhost:2379", "https://"+member,
+		"10.0.0.1:2379", member, "10.0.0.2:2379", member, "10.0.0.3:2379", member)
 	return r
 }
 
-// buildExample installs a program of the folder examples.
-func (r *reader) buildExample(t *testing.T, name string) {
+// newSecuredClient is newSecuredReader for a reader who gives curl the CA and the user, as the guides say.
+func newSecuredClient(t *testing.T) *reader {
 	t.Helper()
-	build := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", filepath.Join(r.dir, "bin"), "../../examples/"+name)
-	build.Env = testenv.CallerEnviron()
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v:\n%s", err, out)
+	r := newSecuredReader(t)
+	program, err := exec.LookPath("curl")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.write(t, "bin/curl", fmt.Sprintf("#!/bin/sh\nexec %s --cacert ca.crt -u \"$KVORUM_USER\" \"$@\"\n", program))
+	return r
+}
+
+// guidePlaces maps the ports, paths and passwords of the guides to those of the test, after some pairs for the server.
+func (r *reader) guidePlaces(t *testing.T, server ...string) *strings.Replacer {
+	t.Helper()
+	r.write(t, "usr/local/bin/report", "#!/bin/sh\n") // stands for the reader's own program
+	number := func() string { return strings.TrimPrefix(port.Free(t), "127.0.0.1:") }
+	balancer, dns := port.Free(t), number()
+	return strings.NewReplacer(append(server, "127.0.0.1:23790", port.Free(t),
+		"localhost:8080", balancer, "8080", balancer, "8000", number(), "8001", number(),
+		"127.0.0.1:8053", "127.0.0.2:"+dns, "8053 @127.0.0.1", dns+" @127.0.0.2", // port.Free holds the UDP port of 127.0.0.1
+		"-m http.server", "-m http.server --bind 127.0.0.1", "/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/",
+		":PASSWORD", ":secret", "--min-hold 1m", "--min-hold 1s")...)
+}
+
+// runGo runs a command of the Go tool with the caller's caches, and without a time limit. This source is the checkout.
+func (r *reader) runGo(t *testing.T, command string) {
+	t.Helper()
+	source, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), "go", strings.Fields(command)[1:]...)
+	for i, argument := range cmd.Args {
+		cmd.Args[i] = strings.Replace(argument, "$HOME/kvorum", source, 1)
+	}
+	cmd.Dir, cmd.Env = r.work, testenv.CallerEnviron()
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%s\n%v: %s", command, err, out)
 	}
 }
 
@@ -127,6 +202,8 @@ func (r *reader) follow(t *testing.T, all []step) (ran []string) {
 			continue
 		case strings.HasSuffix(s.command, " &"):
 			background = append(background, r.start(t, env, strings.TrimSuffix(s.command, " &")))
+		case strings.HasPrefix(s.command, "go "):
+			r.runGo(t, s.command)
 		case strings.HasPrefix(s.command, "export "):
 			out, err := r.try(t.Context(), env, s.command+" && env -0")
 			if err != nil {
@@ -147,18 +224,23 @@ func (r *reader) follow(t *testing.T, all []step) (ran []string) {
 }
 
 // expect runs a command, whose output must contain the documented one; "…" stands for any text. With retry, it repeats
-// the command until the commands in the background have had their effect.
+// the command until the commands in the background have had their effect. If the documented output begins with "Error:",
+// the command runs once and must fail.
 func (r *reader) expect(t *testing.T, env []string, s step, retry bool) {
 	t.Helper()
 	want := regexp.MustCompile(`(^| )` + strings.ReplaceAll(regexp.QuoteMeta(oneLine(s.prints)), "…", ".*") + `( |$)`)
+	fails := strings.HasPrefix(s.prints, "Error:")
 	retries, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for {
 		out, err := r.try(t.Context(), env, s.command)
-		if err == nil && (s.prints == "" || want.MatchString(oneLine(out))) {
+		if fails && err != nil {
+			out = err.Error()
+		}
+		if fails == (err != nil) && (s.prints == "" || want.MatchString(oneLine(out))) {
 			return
 		}
-		if !retry || retries.Err() != nil {
+		if fails || !retry || retries.Err() != nil {
 			t.Fatalf("%s\nerror: %v\nprinted:\n%s\ndocumented:\n%s", s.command, err, out, s.prints)
 		}
 		time.Sleep(100 * time.Millisecond)

@@ -4,7 +4,6 @@ import (
 	"io"
 	"math"
 	"net/http"
-	"os"
 	"os/exec"
 	"regexp"
 	"strconv"
@@ -18,31 +17,37 @@ import (
 	"github.com/kvorum/kvorum/test/compat/process"
 )
 
-// A limit is a row of docs/limits.md.
+// A limit is a row in a table of limits.
 type limit struct{ section, what, value, flag, metric string }
+
+// limitDocuments have tables of limits: the manual those that users meet, and the designs the others.
+var limitDocuments = []string{"docs/limits.md", "api/DESIGN.md", "rpc/DESIGN.md", "peer/PROTOCOL.md", "docs/decisions/0017-proxy.md"}
 
 func limits(t *testing.T) (all []limit) {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/limits.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	section := ""
-	for line := range strings.Lines(string(text)) {
-		if title, ok := strings.CutPrefix(line, "## "); ok {
-			section = strings.TrimSpace(title)
+	for _, document := range limitDocuments {
+		section, inTable, before := "", false, len(all)
+		for line := range strings.Lines(read(t, "../../"+document)) {
+			if title, ok := strings.CutPrefix(line, "## "); ok {
+				section = strings.TrimSpace(title)
+			}
+			isHeader := strings.HasPrefix(line, "| limit |")
+			inTable = isHeader || inTable && strings.HasPrefix(line, "|")
+			if !inTable || isHeader || strings.HasPrefix(line, "|-") {
+				continue
+			}
+			cells := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), "|")
+			if len(cells) != 5 {
+				t.Fatalf("%s: not five columns: %s", document, line)
+			}
+			for i := range cells {
+				cells[i] = strings.TrimSpace(cells[i])
+			}
+			all = append(all, limit{section, cells[0], cells[1], cells[2], cells[4]})
 		}
-		if !strings.HasPrefix(line, "|") || strings.HasPrefix(line, "| limit |") || strings.HasPrefix(line, "|-") {
-			continue
+		if len(all) == before {
+			t.Fatalf("%s has no table of limits", document)
 		}
-		cells := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), "|")
-		if len(cells) != 5 {
-			t.Fatalf("%s: not five columns: %s", section, line)
-		}
-		for i := range cells {
-			cells[i] = strings.TrimSpace(cells[i])
-		}
-		all = append(all, limit{section, cells[0], cells[1], cells[2], cells[4]})
 	}
 	return all
 }
@@ -76,7 +81,7 @@ var (
 	bounding = regexp.MustCompile(`^max-|^quota-|^grpc-keepalive-|^raft-.*-timeout$`)
 )
 
-// TestLimits_Settings compares the page with the settings, in both directions.
+// TestLimits_Settings compares the tables with the settings, in both directions.
 func TestLimits_Settings(t *testing.T) {
 	server, proxy := settings(t, "server", serverFlag), settings(t, "proxy", proxyFlag)
 	named := map[string]bool{}
@@ -86,7 +91,7 @@ func TestLimits_Settings(t *testing.T) {
 		}
 		name := strings.TrimPrefix(strings.Trim(l.flag, "`"), "--")
 		flags := server
-		if l.section == "Proxies" {
+		if l.section == "Proxies" || l.section == "Limits of a proxy" {
 			flags = proxy
 		} else {
 			named[name] = true
@@ -114,7 +119,7 @@ func TestLimits_Settings(t *testing.T) {
 	}
 	for name, s := range server {
 		if bounding.MatchString(name) && !strings.HasPrefix(s.help, "Has no effect") && !named[name] {
-			t.Errorf("--%s is a limit and not on the page", name)
+			t.Errorf("--%s is a limit and in no table", name)
 		}
 	}
 }
@@ -137,7 +142,7 @@ func amount(text string) (float64, bool) {
 
 var metricName = regexp.MustCompile("`([a-z_]+)(\\{[^`]*\\})?`")
 
-// TestLimits_Metrics looks for each metric of the page where operators would, on
+// TestLimits_Metrics looks for each metric of the tables where operators would, on
 // a member that has lost another one and has raised an alarm.
 func TestLimits_Metrics(t *testing.T) {
 	servers := process.StartCluster(t, 3, process.Options{Flags: []string{"--audit-log=writes"}})

@@ -24,7 +24,7 @@ var taskCommands = map[string][]string{
 		until kvorum machines | grep "m$N .*current"; do ! grep -i permission log$N || exit; done`},
 	"list machines":       {"until kvorum machines >list || exit; ! grep behind list; do :; done; grep current list"},
 	"apply with `--wait`": {`echo "a: $N" | kvorum apply - /config/ --wait`},
-	"record or roll back a [release](releases.md)": {
+	"record or roll back a [release](configuration.md)": {
 		`echo "a: $N" | kvorum apply - /config/ --message why`, "kvorum release rollback /config/",
 	},
 	"register or drain an instance": {
@@ -55,8 +55,7 @@ var (
 // TestPermissions checks that each row of the table permits its task, and that no permission in it can be omitted.
 func TestPermissions(t *testing.T) {
 	testenv.Full(t)
-	_, section, _ := strings.Cut(read(t, "../../docs/users.md"), "\n## Permissions\n")
-	section, _, _ = strings.Cut(section, "\n## ")
+	section, _ := cutSection(t, read(t, "../../docs/users.md"), "Permissions")
 	rows := permissionRow.FindAllStringSubmatch(section, -1)
 	if len(rows) != len(taskCommands) {
 		t.Fatalf("the table has %d rows, and the test %d", len(rows), len(taskCommands))

@@ -39,6 +39,7 @@ var notRun = []omission{
 	{"kvorum import", "needs the data of an etcd; server/etcdimport has some"},
 	{"kvorum recover", "needs the data of stopped members"},
 	{"kvorum restore --", "needs backups of the time or revision in the document"},
+	{"curl --cacert", "needs a secured cluster; TestGuides gives curl these arguments"},
 	{"kvorum --endpoints http", "needs a second cluster"},
 	{"kvorum apply old.yaml", "TestGuides_RestoreOnePrefix runs it"},
 	{"kvorum --user shop put /other", "fails, as the document says"},
@@ -81,7 +82,11 @@ func TestCommands_Run(t *testing.T) {
 		if name := filepath.Base(document); name == "v2-api.md" || name == "concepts.md" || slices.Contains(guides, name) {
 			continue // TestCurl, TestTutorial and TestGuides compare what their commands print
 		}
-		all, skip := commands(t, document), map[string]bool{}
+		text := read(t, document)
+		if document == "../../README.md" {
+			_, text = cutSection(t, text, releaseTitle) // TestReadme_StopsABadChange runs it
+		}
+		all, skip := commands(text), map[string]bool{}
 		for _, c := range all {
 			for i, n := range notRun {
 				if strings.HasPrefix(c, n.begin) {
@@ -122,18 +127,10 @@ type reader struct {
 	here      *strings.Replacer // from the places and numbers in the documents to those of the test
 }
 
-func newReader(t *testing.T, shell string) *reader {
+// newShell returns a reader who has installed the programs, but has no server yet.
+func newShell(t *testing.T, shell string) *reader {
 	t.Helper()
 	r := &reader{shell: shell, dir: t.TempDir()}
-	peer := "https://" + port.Free(t) // https: it makes its own certificates
-	data := filepath.Join(r.dir, "var/lib/kvorum/m1")
-	server := process.Start(t, process.Options{DataDir: data, TLS: true, Flags: []string{
-		"--enable-v2=true", "--bcrypt-cost=4", "--backup-to=" + filepath.Join(r.dir, "mnt/backups"),
-		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer, "--initial-cluster=m1=" + peer,
-	}})
-
-	r.server = server
-
 	bin := filepath.Join(r.dir, "bin")
 	if err := os.MkdirAll(bin, 0o755); err != nil {
 		t.Fatal(err)
@@ -143,8 +140,23 @@ func newReader(t *testing.T, shell string) *reader {
 			t.Fatal(err)
 		}
 	}
-	r.clientEnv = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "HOME="+r.dir,
+	r.clientEnv = append(os.Environ(), "PATH="+bin+":"+r.dir+":"+os.Getenv("PATH"), "HOME="+r.dir,
 		"KVORUM_COMMAND_TIMEOUT=1m", "KVORUM_DIAL_TIMEOUT=1m")
+	r.work = r.dir
+	return r
+}
+
+// newReader returns a reader with a server that has TLS and automatic backups.
+func newReader(t *testing.T, shell string) *reader {
+	t.Helper()
+	r := newShell(t, shell)
+	peer := "https://" + port.Free(t) // https: it makes its own certificates
+	data := filepath.Join(r.dir, "var/lib/kvorum/m1")
+	server := process.Start(t, process.Options{DataDir: data, TLS: true, Flags: []string{
+		"--enable-v2=true", "--bcrypt-cost=4", "--backup-to=" + filepath.Join(r.dir, "mnt/backups"),
+		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer, "--initial-cluster=m1=" + peer,
+	}})
+	r.server = server
 	r.env = append(slices.Clone(r.clientEnv), "XDG_STATE_HOME="+filepath.Join(r.dir, "var/lib"),
 		"KVORUM_ENDPOINTS="+server.ClientURL(), "ETCDCTL_ENDPOINTS="+server.ClientURL(), "KVORUM_BACKUP_TO="+filepath.Join(r.dir, "mnt/backups"),
 		"KVORUM_USER=root", "KVORUM_PASSWORD=secret", "ETCDCTL_USER=root", "ETCDCTL_PASSWORD=secret")
@@ -152,7 +164,6 @@ func newReader(t *testing.T, shell string) *reader {
 		"localhost:2379", server.ClientAddr, "127.0.0.1:2379", server.ClientAddr,
 		"/mnt/", r.dir+"/mnt/", "/var/lib/", r.dir+"/var/lib/", "/etc/", r.dir+"/etc/", "/usr/local/", r.dir+"/usr/local/",
 		"10 minutes ago", "3", "/shop/ --at 2", "/shop/ --at 3", "4711", "2", "sleep 5", "true")
-	r.work = r.dir
 	return r
 }
 

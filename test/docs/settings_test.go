@@ -86,7 +86,7 @@ func TestSettings_Deprecated(t *testing.T) {
 	checkGenerated(t, "../../docs/settings.md", "removed", table(removed.String(), "flags", "note"))
 }
 
-// TestErrors compares the errors in docs/v3-api.md with those that clients can receive.
+// TestErrors compares the errors in docs/errors.md with those that clients can receive.
 func TestErrors(t *testing.T) {
 	names := map[fault.Code]string{
 		fault.Canceled: "Canceled", fault.Unknown: "Unknown", fault.InvalidArgument: "InvalidArgument", fault.DeadlineExceeded: "DeadlineExceeded",
@@ -103,7 +103,7 @@ func TestErrors(t *testing.T) {
 	for _, code := range slices.Sorted(maps.Keys(texts)) {
 		fmt.Fprintf(&table, "| %d | %s | %s |\n", code, cmp.Or(names[code], "?"), strings.Join(texts[code], "<br>"))
 	}
-	checkGenerated(t, "../../docs/v3-api.md", "errors", table.String())
+	checkGenerated(t, "../../docs/errors.md", "errors", table.String())
 }
 
 // cell returns text for a cell of a Markdown table.

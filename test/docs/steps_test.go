@@ -81,14 +81,24 @@ func blockSteps(language, body string) (all []step) {
 }
 
 // commands returns the commands in the blocks of a document.
-func commands(t *testing.T, document string) (all []string) {
-	t.Helper()
-	for _, s := range steps(read(t, document)) {
+func commands(text string) (all []string) {
+	for _, s := range steps(text) {
 		if s.command != "" && !s.inline {
 			all = append(all, s.command)
 		}
 	}
 	return all
+}
+
+// cutSection returns the section of a document that has a second-level title, and the document without it.
+func cutSection(t *testing.T, text, title string) (section, rest string) {
+	t.Helper()
+	before, after, found := strings.Cut(text, "\n## "+title+"\n")
+	if !found {
+		t.Fatalf("there is no section %q", title)
+	}
+	section, after, _ = strings.Cut(after, "\n## ")
+	return section, before + "\n## " + after
 }
 
 // oneLine replaces each run of white space with one space.

@@ -18,7 +18,7 @@ func TestCommands_Exist(t *testing.T) {
 		t.Fatal(err)
 	}
 	c, checked := syntaxChecker{process.Binary(t), map[string]string{}}, 0
-	for _, document := range append(documents, "../../README.md") {
+	for _, document := range append(documents, "../../README.md", "../../CHANGELOG.md") {
 		for _, s := range steps(read(t, document)) {
 			for _, m := range own.FindAllStringSubmatch(s.command, -1) {
 				if m[1] != "kvorum" {
