@@ -6,12 +6,12 @@ import (
 	"net/http"
 	"sync/atomic"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
+	"github.com/kvorum/kvorum/api/internal/httpapi"
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/serve/dnsserver"
@@ -31,9 +31,8 @@ func (a *API) host() coord.Host {
 		RequestBytesMax:  a.options.RequestBytesMax,
 		ConsulDatacenter: a.options.Requests.ConsulDatacenter,
 		HasKeys: func(prefix string) bool {
-			keys := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(coord.PrefixEnd(prefix)), CountOnly: true}
-			result, err := a.backend.View().Range(keys)
-			return err == nil && result.Count > 0
+			found, _ := httpapi.HasKeys(a.backend.View(), prefix) // a module asks again
+			return found
 		},
 	}
 }

@@ -27,13 +27,20 @@ type FollowOptions[T any] struct {
 	// Apply, if not nil, receives each value before Get returns it, one at a time. An error rejects the value.
 	Apply func(T) error
 
+	// ApplyContext is an alternative to Apply for a function that may block. Its context ends after ApplyTimeout, by
+	// default one minute, 30 seconds after its candidate is withdrawn, or with Close. While a call of either function
+	// exceeds ApplyTimeout, the machine is reported as failed. Later values still wait for that call.
+	ApplyContext func(context.Context, T) error
+	ApplyTimeout time.Duration
+
 	// CacheFile, if not empty, is a file that keeps the last accepted keys, other than the candidate of a rollout. Only
 	// its owner may read it. Follow starts with it if the cluster has delivered no acceptable keys within two seconds,
 	// or rejects the password.
 	CacheFile string
 
 	// Machine, if not empty, is the name under which the program reports what it has applied or rejected, and takes part
-	// in staged rollouts. A stage can also select it by its Tags.
+	// in staged rollouts. A stage can also select it by its Tags. Each process of a program needs its own name, and should
+	// call Close before it exits: a rollout takes any other end for a crash.
 	Machine string
 	Tags    []string
 
@@ -80,8 +87,11 @@ func Follow[T any](ctx context.Context, c *Client, prefix string, o *FollowOptio
 		return nil, failed(ctx, "follow", prefix, errors.New("the prefix must end with a slash"))
 	}
 	o = cmp.Or(o, new(FollowOptions[T]))
-	if o.HealthTimeout < 0 {
-		return nil, failed(ctx, "follow", prefix, errors.New("HealthTimeout must not be negative"))
+	if o.HealthTimeout < 0 || o.ApplyTimeout < 0 {
+		return nil, failed(ctx, "follow", prefix, errors.New("HealthTimeout and ApplyTimeout must not be negative"))
+	}
+	if o.Apply != nil && o.ApplyContext != nil {
+		return nil, failed(ctx, "follow", prefix, errors.New("only one of Apply and ApplyContext may be set"))
 	}
 	f := &Folder[T]{prefix: prefix, options: *o, cache: cache{o.CacheFile, prefix}, started: make(chan error, 1)}
 	if f.stop, err = c.background(func(ctx context.Context) { f.run(ctx, c) }); err != nil {
@@ -135,7 +145,10 @@ func (f *Folder[T]) startFromCache() bool {
 	}
 	keys, _, err := f.cache.load()
 	if err == nil {
-		err = f.applyLocked(keys)
+		// The cache is also the last resort after the context of Follow has ended.
+		ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(f.options.ApplyTimeout, release.DefaultApplyTimeout))
+		defer cancel()
+		err = f.applyLocked(ctx, keys)
 	}
 	if err == nil {
 		slog.Warn("kvorum: starting with cached keys", "folder", f.prefix, "file", f.cache.file)
@@ -152,7 +165,8 @@ func (f *Folder[T]) run(ctx context.Context, c *Client) {
 	source := release.Folder{Store: c.conn.Store, Prefix: f.prefix, Timeout: c.conn.Timeout}
 	machine := release.Machine{Name: f.options.Machine, Tags: f.options.Tags, Target: filepath.Base(os.Args[0]) + " " + f.prefix}
 	handler := release.Handler{
-		Apply: f.apply, Health: f.options.Health, HealthTimeout: f.options.HealthTimeout, Accepted: f.save,
+		Apply: f.apply, ApplyTimeout: f.options.ApplyTimeout, Accepted: f.save,
+		Health: f.options.Health, HealthTimeout: f.options.HealthTimeout,
 		Withheld: f.withheld, Failed: f.failed, Slow: func(err error) { f.warn("a callback of Follow is slow", err) },
 	}
 	if keys, history, _ := f.cache.load(); len(keys) > 0 { // startFromCache reports errors
@@ -179,13 +193,13 @@ func (f *Folder[T]) start(result error) {
 	}
 }
 
-func (f *Folder[T]) apply(content release.Content) error {
+func (f *Folder[T]) apply(ctx context.Context, content release.Content) error {
 	f.applying.Lock()
 	defer f.applying.Unlock()
 	if len(content.Keys) == 0 && f.value.Load() == nil {
 		slog.Warn("kvorum: the folder has no keys; using the defaults", "folder", f.prefix)
 	}
-	err := f.applyLocked(content.Keys)
+	err := f.applyLocked(ctx, content.Keys)
 	if err == nil {
 		f.kept = nil
 		if len(content.Keys) > 0 {
@@ -202,10 +216,13 @@ func (f *Folder[T]) apply(content release.Content) error {
 	return err
 }
 
-func (f *Folder[T]) applyLocked(keys map[string][]byte) error {
+func (f *Folder[T]) applyLocked(ctx context.Context, keys map[string][]byte) error {
 	value, err := f.decode(keys)
 	if err == nil && f.options.Apply != nil {
 		err = f.options.Apply(value)
+	}
+	if err == nil && f.options.ApplyContext != nil {
+		err = f.options.ApplyContext(ctx, value)
 	}
 	if err == nil {
 		f.value.Store(&value)

@@ -197,6 +197,8 @@ paths:
         - {name: version, in: query, schema: {type: string}, description: 'The version of the previous response. Without error, it confirms that content.'}
         - {name: error, in: query, schema: {type: string}, description: Why the machine could not use that content.}
         - {name: broken, in: query, schema: {type: boolean}, description: The error occurred after the content was put into use.}
+        - {name: process, in: query, schema: {type: string}, description: A random text that the program chooses at each start. It reveals processes that share a name.}
+        - {name: stopping, in: query, schema: {type: boolean}, description: 'The program is stopping in order. Its report is withdrawn, and the request does not wait.'}
         - {name: wait, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: Maximum time to wait.}
       responses:
         "200":
@@ -861,6 +863,8 @@ paths:
       operationId: listReleaseFolders
       tags: [releases]
       summary: List the folders with releases
+      parameters:
+        - {name: prefix, in: query, schema: {type: string}, description: Only folders that begin with this prefix.}
       responses:
         "200":
           description: Success.
@@ -1649,6 +1653,7 @@ components:
         release: {type: integer, format: int64, description: The last release or candidate that was applied.}
         revision: {type: integer, format: int64, description: 'The last revision that was written and reloaded; 0: none since the start.'}
         seen: {type: integer, format: int64, description: The last revision that was attempted.}
+        shared: {type: boolean, description: 'Several processes use this name and target, and only one of them reports.'}
         staged: {type: boolean, description: The machine takes part in staged rollouts.}
         status: {type: string, enum: [current, behind, failed, silent, drained, unknown]}
         tags: {type: array, items: {type: string}}
@@ -1869,6 +1874,7 @@ components:
         outcome: {type: string, enum: [applied, rejected, broken, pending]}
         release: {type: integer, format: int64, description: 'The last release or candidate that it has applied; 0: none.'}
         selected: {type: boolean}
+        shared: {type: boolean, description: Several processes use this name and target.}
         target: {type: string}
     ReleaseOverview:
       type: object

@@ -91,3 +91,53 @@ func TestRollout_TrustsOnlyTheFoldersTeam(t *testing.T) {
 		awaitFile(t, dir+"/m/a", "good")
 	}
 }
+
+// The machine quotes the value that it rejects, and so do the parser and the check.
+func TestReleases_PrintJSONAndHideValues(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	_, n := startMember(t)
+	dir := t.TempDir()
+	apply := func(text, rest string) string {
+		return "apply " + writeFile(t, t.TempDir(), "c.yaml", text) + " " + rest
+	}
+	n.run(apply("a: hunter2-old", "/c/ -m=first"))
+	n.run(apply("a: good", "/c/ -m=second"))
+	n.run(apply("x: 1", "/c/web/ -m=first"))
+	n.start("sync", "/c/", dir+"/c", "--report", "--machine=m", "--check=! grep -v good {{.src}}/a")
+	n.awaits("GET machines", `"current"`)
+	const patient = " --command-timeout=1m --dial-timeout=1m"
+	for _, c := range []struct {
+		command    string
+		code       exit.Code
+		text, json string
+	}{
+		{apply("a: [hunter2", "/c/"), exit.InvalidInput, "omit --hide-values", ""},
+		{apply("a: hunter2", "/c/ --check=cat<{{.src}}/a;false"), exit.InvalidInput, "Omit --hide-values", `"changes":1`},
+		{apply("{a: hunter2, web: {x: 2}}", "/c/ -m=why --dry-run"), 0, "own: /c/web/", `"changes":1,"left_out":["/c/web/"]`},
+		{apply("a: hunter2", "/c/ -m=why --stages=1:1h"), exit.Error, "Recovered: m", `"outcome":"rejected"`},
+		{"release diff /c/ 1 2", 0, "+++ a", `"key":"a"`},
+		{"release rollback /c/ 1 --wait=1h", exit.Error, "(hidden)", `"outcome":"rejected"`},
+	} {
+		for flag, want := range map[string]string{"-w=simple": c.text, "-w=json": c.json} {
+			p := n.start(strings.Fields(c.command + " --hide-values " + flag + patient)...)
+			if code := p.exit(); code != int(c.code) || !strings.Contains(p.text(), want) || strings.Contains(p.text(), "hunter2") {
+				t.Errorf("%s %s: exit code %d, want %q: %s", c.command, flag, code, want, p.text())
+			}
+		}
+	}
+	n.fails(0, `{"folder":"/c/web/","abandoned":false,"current":1`, "release", "list", "-w=json")
+}
+
+func TestMachines_ShowASharedName(t *testing.T) {
+	t.Parallel()
+	_, n := startMember(t)
+	n.run("put /c/a 1")
+	const poll = "POST folder?prefix=/c/&machine=m&wait=0&process="
+	n.want(poll+"first", "", 200, "")
+	n.want(poll+"second", "", 200, "")
+	n.want(poll+"first&version=2.1.0.0.0", "", 200, "")
+	n.fails(0, "several processes report as m", "machines")
+	n.want("GET findings", "", 200, "machine-name-shared")
+	n.fails(1, "several processes use its name", "apply", writeFile(t, t.TempDir(), "c.yaml", "a: 2"), "/c/", "-m=why", "--stages=1")
+}

@@ -94,7 +94,7 @@ func (f *fleet) killAtEachStep(victim string, directives ...string) (slowest tim
 			f.t.Logf("%q, %s, step %d: killed %t, promoted %t, reached %d, recovery %v",
 				directive, victim, step, killed, isPromoted, count, recovery.Round(time.Millisecond))
 			switch {
-			case directive == works && victim != "apply" && !isPromoted:
+			case directive == works && victim == "leader" && !isPromoted: // a machine that crashes fails its stage
 				f.t.Error("the good release was not promoted")
 			case directive == works:
 			case isPromoted || count > 1:
@@ -176,12 +176,12 @@ func BenchmarkRollout(b *testing.B) {
 	f := connect(0)
 	awaitMachines := func(want int) {
 		wait.For(b, fmt.Sprint(want, " machines"), func() bool {
-			total, err := machines.Client{Store: f.Store, Timeout: f.Timeout}.Wait(ctx, machines.Change{Prefix: f.Prefix, Limit: time.Minute})
-			return err == nil && total == want
+			all, err := machines.Client{Store: f.Store, Timeout: f.Timeout}.Wait(ctx, machines.Change{Prefix: f.Prefix, Limit: time.Minute})
+			return err == nil && len(all) == want
 		})
 	}
 	for i := range size {
-		f, accept := connect(i), release.Handler{Apply: func(release.Content) error { return nil }}
+		f, accept := connect(i), release.Handler{Apply: func(context.Context, release.Content) error { return nil }}
 		running.Go(func() { _ = f.Follow(ctx, release.Machine{Name: fmt.Sprint("web", i)}, accept) })
 		if started := i + 1; started%100 == 0 {
 			awaitMachines(started)

@@ -42,7 +42,7 @@ func (mon *monitor) findings(r *request) (*apiclient.Findings, error) {
 	if err != nil {
 		return nil, err
 	}
-	w.Rejections = rejections(*reports, access)
+	w.Rejections, w.SharedNames = rejections(*reports, access), sharedNames(*reports, access)
 	if view.Users().Enabled() && access.Root() == nil {
 		w.SharedReportRoles = sharedReportRoles(view, *reports)
 	}

@@ -17,8 +17,10 @@ import (
 // releaseFoldersMax limits the folders that one request visits.
 const releaseFoldersMax = 1000
 
-// releaseFolders returns the folders whose releases the user may read. It reads a few keys of each.
-func (r *reader) releaseFolders() (_ *release.Folders, err error) {
+func (r *reader) releaseFolders() (*release.Folders, error) { return r.releaseFoldersBelow("") }
+
+// releaseFoldersBelow returns the folders with a prefix whose releases the user may read. It reads a few keys of each.
+func (r *reader) releaseFoldersBelow(outer string) (_ *release.Folders, err error) {
 	end := func(span state.Span, order pb.RangeRequest_SortOrder, keysOnly bool) *mvccpb.KeyValue {
 		page, failure := r.view.Range(&pb.RangeRequest{Key: span.Key, RangeEnd: span.End, Limit: 1, SortOrder: order, KeysOnly: keysOnly})
 		err = cmp.Or(err, failure)
@@ -35,7 +37,7 @@ func (r *reader) releaseFolders() (_ *release.Folders, err error) {
 			}
 			return nil
 		}
-		for rest, some := span.Below(release.Root); some && len(rest.End) > 0; visited++ {
+		for rest, some := span.Below(release.Root + outer); some && len(rest.End) > 0; visited++ {
 			first := end(rest, pb.RangeRequest_NONE, true)
 			if first == nil {
 				break
@@ -56,8 +58,9 @@ func (r *reader) releaseFolders() (_ *release.Folders, err error) {
 
 // listFolders adds the failed machines to releaseFolders.
 func (s releases) listFolders(r *request) (*release.Folders, error) {
+	outer := r.Params.Get("prefix")
 	return read(s.api.member, r, func(r *reader) (*release.Folders, error) {
-		list, err := r.releaseFolders()
+		list, err := r.releaseFoldersBelow(outer)
 		if err != nil || len(list.Folders) == 0 {
 			return list, err
 		}
@@ -76,6 +79,12 @@ func (s releases) listFolders(r *request) (*release.Folders, error) {
 	})
 }
 
+// HasKeys reports whether any key has a prefix.
+func HasKeys(v *state.View, prefix string) (bool, error) {
+	found, err := v.Range(&pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(coord.PrefixEnd(prefix)), CountOnly: true})
+	return err == nil && found.Count > 0, err
+}
+
 // owner tells a user who may write a key whether that bypasses releases, even without a grant on them.
 func (s releases) owner(r *request) (*release.Owner, error) {
 	key := r.Params.Get("key")
@@ -91,9 +100,9 @@ func (s releases) owner(r *request) (*release.Owner, error) {
 			return nil, err
 		}
 		folder := release.OwnerOf(key, func(prefix string) bool {
-			found, failure := v.Range(&pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte(coord.PrefixEnd(prefix)), CountOnly: true})
+			found, failure := HasKeys(v, prefix)
 			err = cmp.Or(err, failure)
-			return found.Count > 0
+			return found
 		})
 		mayChange := func(prefix string) bool {
 			return access.ReadWrite([]byte(prefix), []byte(coord.PrefixEnd(prefix))) == nil

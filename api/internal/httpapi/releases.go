@@ -36,7 +36,10 @@ func (a *API) releaseRoutes() []route {
 	}
 	return []route{
 		{
-			Route:   coord.Route{Pattern: "GET /api/v1/releases/folders", Name: "listReleaseFolders", Summary: "List the folders with releases"},
+			Route: coord.Route{
+				Pattern: "GET /api/v1/releases/folders", Name: "listReleaseFolders", Summary: "List the folders with releases",
+				Parameters: []coord.Parameter{coord.Text("prefix", "Only folders that begin with this prefix.")},
+			},
 			handler: handle(s.listFolders), right: anyUser,
 		},
 		{
@@ -193,13 +196,11 @@ func (s releases) edit(r *request, f release.Folder) (none release.Result, err e
 		return none, err
 	}
 	p, err := f.PlanEdit(r.Context(), e)
-	if err == nil {
-		_, err = f.Diff(r.Context(), 0, release.Live) // shows that the folder fits into the limit
-	}
 	if err != nil {
 		return none, err
 	}
-	p.Author, f.Store = user, r.Store // the limit must not interrupt the write
+	limited := f
+	p.Author, p.Reader, f.Store = user, &limited, r.Store // the limit must not interrupt the write
 	return f.Publish(r.Context(), p)
 }
 

@@ -109,6 +109,16 @@ func rejections(reports []machines.Report, access state.Access) (all []health.Re
 	return all
 }
 
+// sharedNames returns the names that several processes use, among the machines whose keys the user may read.
+func sharedNames(reports []machines.Report, access state.Access) (names []string) {
+	for _, r := range reports {
+		if r.Shared && mayReadPrefixes(access, r.Prefixes) {
+			names = append(names, r.Machine)
+		}
+	}
+	return names
+}
+
 // sharedReportRoles returns the roles that grant the shared reports to a user who may not read all reported folders.
 // A grant on all services does not count, because DNS requires it.
 func sharedReportRoles(v *state.View, reports []machines.Report) (roles []string) {

@@ -57,7 +57,8 @@ store since then, nothing is written without --force.
 
 --message records the result as a numbered release, which "release rollback" can undo at any time.
 With --stages, the machines that run "sync --report" receive it in stages before the folder is
-written. If one of them fails, all return to the current release.`,
+written. If one of them fails, all return to the current release. A release leaves out the
+subfolders that have releases of their own.`,
 		Example: `
 {{program}} export /config/ config.yaml && vi config.yaml
 {{program}} apply config.yaml /config/
@@ -86,9 +87,11 @@ written. If one of them fails, all return to the current release.`,
 				return err
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				return flags.wait.around(ctx, cmd, s, FolderPrefix(target), flags.input.hideValues, func() (int64, error) {
-					return apply(ctx, a, cmd, s, want, FolderPrefix(target), flags)
+				r := newResult(FolderPrefix(target), flags.dryRun)
+				err := flags.wait.around(ctx, cmd, s, r.Folder, func() (int64, error) {
+					return apply(ctx, a, cmd, s, want, flags, r)
 				})
+				return r.conclude(ctx, cmd, flags.input.hider, flags.wait.awaited, err)
 			}, cli.Needs(flags.needs(FolderPrefix(target))...), cli.NoDeadline)
 		},
 	}
@@ -103,19 +106,15 @@ written. If one of them fails, all return to the current release.`,
 	fs.BoolVar(&flags.trim, "trim", false, "remove a trailing newline from each value, unless the stored value has one")
 	registerSkipTTL(fs, &flags.skipTTL)
 	registerFull(fs, &flags.full)
-	registerHideValues(fs, &flags.input.hideValues)
+	flags.input.hider.register(fs)
 	fs.StringVar(&flags.check, "check", "", "shell command that must accept the proposed files, in the directory {{.src}}")
 	flags.wait.register(cmd, 2)
 	flags.release.register(fs)
-	return cmd
+	return cli.Narrated(cmd)
 }
 
 func registerFull(fs *pflag.FlagSet, full *bool) {
 	fs.BoolVar(full, "full", false, "show all differences, not only the first hundred")
-}
-
-func registerHideValues(fs *pflag.FlagSet, hide *bool) {
-	fs.BoolVar(hide, "hide-values", false, "show only the names of the keys that differ, as for a CI log")
 }
 
 func (f *applyFlags) validate(fs *pflag.FlagSet, prefix string) error {
@@ -146,12 +145,11 @@ func (f applyFlags) needs(prefix string) []rights.Need {
 	return needs
 }
 
-// apply makes the keys with a prefix equal to a document, and returns the revision of its last write, if any.
+// apply makes the folder of a result equal to a document, and returns the revision of its last write, if any.
 func apply(
-	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, doc folder.Document,
-	prefix string, flags applyFlags,
+	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, doc folder.Document, flags applyFlags, r *result,
 ) (revision int64, err error) {
-	c, get := s.Client, s.Getter(ctx)
+	c, get, prefix := s.Client, s.Getter(ctx), r.Folder
 	now := readFolder(a, cmd, c, prefix, 0)
 	if err := now.pin(ctx); err != nil {
 		return 0, err
@@ -161,9 +159,13 @@ func apply(
 		target.Lineage = cli.LineageOf(ctx, c)
 	}
 	target.KeysAt = func(revision int64) plan.Keys { return now.namesAt(ctx, revision) }
-	planned, err := plan.Apply(doc, target, plan.ApplyOptions{
-		Prune: flags.prune, Trim: flags.trim, Force: flags.force, TTLs: plan.TTLs(flags.skipTTL),
-	})
+	options := plan.ApplyOptions{Prune: flags.prune, Trim: flags.trim, Force: flags.force, TTLs: plan.TTLs(flags.skipTTL)}
+	if flags.release.message != "" {
+		if options.Without, err = releasesOf(s, prefix).Subfolders(ctx); err != nil {
+			return 0, err
+		}
+	}
+	planned, err := plan.Apply(doc, target, options)
 	if err != nil {
 		return 0, err
 	}
@@ -173,6 +175,7 @@ func apply(
 	p := printer.New(cmd.OutOrStdout())
 	defer p.Finish(&err)
 	flags.show(cmd, p, planned, prefix)
+	r.planned(cmd, p, planned.Changes, options.Without)
 	_ = p.Flush() // the output of the check follows; a failed write is reported later
 	if err := flags.release.checkSyntax(planned.Malformed); err != nil {
 		return 0, err
@@ -185,7 +188,7 @@ func apply(
 		if flags.dryRun || flags.release.message == "" {
 			return 0, nil
 		}
-		return flags.publication(target, nil).publish(ctx, a, cmd, s, p)
+		return publish(ctx, a, cmd, s, p, flags.proposal(target, nil), r)
 	}
 	if stale := planned.Conflicts(plan.Stale); len(stale) > 0 && !flags.force {
 		return 0, staleError(stale, prefix, planned.Base)
@@ -229,13 +232,14 @@ func apply(
 		return last, flags.updateSource(cmd, p, doc, planned, target)
 	}
 	if flags.release.message != "" {
-		last, err := flags.publication(target, planned.Changes).publish(ctx, a, cmd, s, p)
+		last, err := publish(ctx, a, cmd, s, p, flags.proposal(target, planned.Changes), r)
 		if err != nil {
 			return 0, err
 		}
 		return finish(last)
 	}
 	done, err := commit(ctx, a, cmd, s, planned.Changes, false)
+	r.Revision = done.last
 	if done.changes() > 0 {
 		defer showUndo(a, p, prefix, done)
 	}
@@ -247,11 +251,11 @@ func apply(
 	return finish(done.last)
 }
 
-func (f applyFlags) publication(target plan.Target, changes []plan.Change) publication {
-	return publication{prefix: target.Prefix, hideValues: f.input.hideValues, Proposal: release.Proposal{
+func (f applyFlags) proposal(target plan.Target, changes []plan.Change) release.Proposal {
+	return release.Proposal{
 		Changes: changes, Revision: target.Revision, Message: f.release.message,
-		Stages: f.release.stages, Limit: cmp.Or(f.wait.limit, defaultWait),
-	}}
+		Stages: f.release.stages, Limit: cmp.Or(f.wait.limit, defaultWait), Elsewhere: f.release.elsewhere,
+	}
 }
 
 // updateSource gives an applied export the revision of the folder, or says why it cannot.
@@ -294,12 +298,9 @@ func below(prefix string) string {
 func (f applyFlags) show(cmd *cobra.Command, p *printer.Printer, planned *plan.Applied, prefix string) {
 	showWarnings(cmd, planned.Warnings)
 	for _, m := range planned.Malformed {
-		if f.input.hideValues {
-			m.Err = withoutValues(m.Err)
-		}
-		warnf(cmd, "the value of %s has a syntax error: %v.", m.Key, m.Err)
+		warnf(cmd, "the value of %s has a syntax error: %v.", m.Key, f.input.hider.syntaxError(m.Err))
 	}
-	showChanges(p, &planned.Plan, prefix, f.full, f.input.hideValues)
+	showChanges(p, &planned.Plan, prefix, f.full, f.input.hider)
 	if planned.Kept > 0 {
 		p.Linef("%s %s that the document does not have: --prune deletes them.",
 			printer.Plural(planned.Kept, "key", "keys"), below(prefix))
@@ -314,7 +315,7 @@ func (f applyFlags) show(cmd *cobra.Command, p *printer.Printer, planned *plan.A
 	}
 }
 
-func showChanges(p *printer.Printer, planned *plan.Plan, prefix string, full, hideValues bool) {
+func showChanges(p *printer.Printer, planned *plan.Plan, prefix string, full bool, h hider) {
 	shown := 0
 	for change := range planned.ForReview() {
 		if shown == shownMax && !full {
@@ -322,7 +323,7 @@ func showChanges(p *printer.Printer, planned *plan.Plan, prefix string, full, hi
 				printer.Plural(len(planned.Changes)-shown, "more difference is", "more differences are"))
 			break
 		}
-		showChange(p, change, prefix, hideValues)
+		showChange(p, change, prefix, h)
 		shown++
 	}
 }

@@ -3,7 +3,6 @@ package folders
 import (
 	"context"
 	"fmt"
-	"io"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -42,16 +41,13 @@ func (f applyFlags) runCheck(ctx context.Context, cmd *cobra.Command, stored pla
 		return &exit.Failure{Code: exit.IO, Err: fmt.Errorf("writing the files for --check: %w", err)}
 	}
 
-	output, hint := cmd.ErrOrStderr(), "Nothing was changed."
-	if f.input.hideValues {
-		output, hint = io.Discard, hint+" Omit --hide-values to see the output of the check."
-	}
+	output, hint := f.input.hider.checkOutput(cmd.ErrOrStderr())
 	command, _ := child.CheckCommand(f.check, dir) // validate has accepted it
 	var guard child.Guard
 	defer guard.Close()
 	err = guard.Run(ctx, child.Command{Args: []string{"sh", "-c", command}, Stdout: output, Stderr: output})
 	if err != nil && ctx.Err() == nil {
-		return &exit.Failure{Code: exit.InvalidInput, Err: fmt.Errorf("the check failed: %w", err), Hint: hint}
+		return &exit.Failure{Code: exit.InvalidInput, Err: fmt.Errorf("the check failed: %w", err), Hint: "Nothing was changed." + hint}
 	}
 	return ctx.Err()
 }

@@ -47,7 +47,7 @@ func compareFolders(
 			p.Linef("%s", folder.PrintableLine(p.Bytes([]byte(name))))
 		default:
 			showValues(p, left.prefix+name, right.prefix+name,
-				orNil(l.Value, l.Exists()), orNil(r.Value, r.Exists()), false)
+				orNil(l.Value, l.Exists()), orNil(r.Value, r.Exists()), hider{})
 		}
 	})
 	if err == nil && empty { // most likely misspelled

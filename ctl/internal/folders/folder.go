@@ -29,9 +29,9 @@ func FolderPrefix(path string) string {
 }
 
 // showChange writes a change in the format of diff -u. The key is shown without a prefix.
-func showChange(p *printer.Printer, c plan.Change, prefix string, hide bool) {
+func showChange(p *printer.Printer, c plan.Change, prefix string, h hider) {
 	name := c.Key[len(prefix):]
-	showValues(p, name, name, orNil(c.Before, c.Revision != 0), orNil(c.Value, !c.Delete), hide)
+	showValues(p, name, name, orNil(c.Before, c.Revision != 0), orNil(c.Value, !c.Delete), h)
 }
 
 // orNil returns a value that is nil if and only if its key does not exist.
@@ -45,9 +45,9 @@ func orNil(value []byte, exists bool) []byte {
 	return value
 }
 
-// showValues writes how two values differ, in the format of diff -u. nil means that the key does not exist. With
-// hide, only the two header lines are written.
-func showValues(p *printer.Printer, fromKey, toKey string, from, to []byte, hide bool) {
+// showValues writes how two values differ, in the format of diff -u. nil means that the key does not exist. If the
+// values are hidden, only the two header lines are written.
+func showValues(p *printer.Printer, fromKey, toKey string, from, to []byte, h hider) {
 	label := func(key string, value []byte) string {
 		if value == nil {
 			key += " (does not exist)"
@@ -55,10 +55,12 @@ func showValues(p *printer.Printer, fromKey, toKey string, from, to []byte, hide
 		return folder.PrintableLine(key)
 	}
 	fromKey, toKey = label(fromKey, from), label(toKey, to)
-	if hide {
+	if !h.values(func() { showDiff(p, fromKey, toKey, from, to) }) {
 		p.Linef("--- %s\n+++ %s", fromKey, toKey)
-		return
 	}
+}
+
+func showDiff(p *printer.Printer, fromKey, toKey string, from, to []byte) {
 	text := func(value []byte) string {
 		if (len(value) > 0 && p.Bytes(value) != string(value)) || strings.ContainsRune(string(value), 0) {
 			return fmt.Sprintf("(binary, %d bytes)", len(value))

@@ -29,6 +29,7 @@ type releaseFlags struct {
 	message, stageList string
 	observe            time.Duration
 	allowInvalid       bool
+	elsewhere          bool
 
 	stages []release.Stage // set by validate
 }
@@ -38,10 +39,13 @@ func (f *releaseFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.stageList, "stages", "", "roll the release out in stages, such as 1,25%,100% or tag=canary:5m,100%")
 	fs.DurationVar(&f.observe, "observe", 30*time.Second, "how long to observe each stage that has no time of its own")
 	fs.BoolVar(&f.allowInvalid, "allow-invalid", false, "release .json, .yaml and .toml values that do not parse")
+	fs.BoolVar(&f.elsewhere, "retry-elsewhere", false, "try changes that have just failed on other machines, if theirs are gone")
 }
 
 func (f *releaseFlags) validate(fs *pflag.FlagSet, prefix string) (err error) {
-	for _, pair := range [][2]string{{"stages", "message"}, {"allow-invalid", "message"}, {"observe", "stages"}} {
+	for _, pair := range [][2]string{
+		{"stages", "message"}, {"allow-invalid", "message"}, {"observe", "stages"}, {"retry-elsewhere", "stages"},
+	} {
 		if fs.Changed(pair[0]) && !fs.Changed(pair[1]) {
 			return exit.BadArgsf("--%s requires --%s", pair[0], pair[1])
 		}
@@ -89,23 +93,17 @@ func author(ctx context.Context, s *cli.Session) string {
 	return ""
 }
 
-// A publication is a release that a command publishes and reports.
-type publication struct {
-	release.Proposal
-	prefix     string
-	hideValues bool // the errors of machines may quote values
-}
-
-// publish returns the revision of the last write to the folder, or 0 if there was none.
-func (pub publication) publish(
-	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, p *printer.Printer,
+// publish publishes a release of the folder of a result. It returns the revision of the last write to the folder, or 0 if
+// there was none. It does not explain a failed rollout: result.conclude does.
+func publish(
+	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, p *printer.Printer, proposal release.Proposal, out *result,
 ) (int64, error) {
-	if err := checkQuotas(s.Getter(ctx), pub.Changes); err != nil {
+	if err := checkQuotas(s.Getter(ctx), proposal.Changes); err != nil {
 		return 0, err
 	}
-	display := stageDisplay{p: p, bar: tty.NewProgress(cmd)}
-	pub.Author, pub.Progress = author(ctx, s), display.show
-	r, err := releasesOf(s, pub.prefix).Publish(ctx, pub.Proposal)
+	display := stageDisplay{cmd: cmd, p: p, bar: tty.NewProgress(cmd)}
+	proposal.Author, proposal.Progress = author(ctx, s), display.show
+	r, err := releasesOf(s, out.Folder).Publish(ctx, proposal)
 	display.bar.Finish()
 	if r.Interrupted != 0 {
 		warnf(cmd, "the rollout of release %d was interrupted, and never reached the folder.", r.Interrupted)
@@ -114,8 +112,9 @@ func (pub publication) publish(
 		p.Linef("The earlier content was not in any release, and is saved as release %d.", r.Saved)
 	}
 	if err != nil {
-		return 0, pub.explain(ctx, s, p, err)
+		return 0, explainPublish(ctx, s, out.Folder, proposal.Changes, err)
 	}
+	out.Release, out.Rollout = &r.Release, display.last
 	if r.PruneErr != nil {
 		warnf(cmd, "old releases were not deleted: %v.", r.PruneErr)
 	}
@@ -123,14 +122,15 @@ func (pub publication) publish(
 		p.Linef("Release %d already has this content.", r.Release.Number)
 		return 0, nil
 	}
-	if len(pub.Changes) == 0 {
+	if len(proposal.Changes) == 0 {
 		p.Linef("Recorded the folder as release %d.", r.Release.Number)
 		return 0, nil
 	}
+	out.Revision = r.Revision
 	p.Linef("Release %d changed %s %s at revision %d.",
-		r.Release.Number, printer.Plural(len(pub.Changes), "key", "keys"), below(pub.prefix), r.Revision)
+		r.Release.Number, printer.Plural(len(proposal.Changes), "key", "keys"), below(out.Folder), r.Revision)
 	if r.Release.Previous != 0 {
-		p.Linef("To undo this: %s", rollbackCommand(a.Called, pub.prefix, r.Release.Previous))
+		p.Linef("To undo this: %s", rollbackCommand(a.Called, out.Folder, r.Release.Previous))
 	}
 	return r.Revision, nil
 }
@@ -148,25 +148,19 @@ func unfinishedHint(program, prefix string, r release.Release) string {
 	return hint
 }
 
-func (pub publication) explain(ctx context.Context, s *cli.Session, p *printer.Printer, err error) error {
-	if failed, ok := errors.AsType[*release.RolloutError](err); ok {
-		showMachines(p, failed.Progress, pub.hideValues)
-		f := &exit.Failure{Code: exit.Error, Err: err, Hint: "The folder is unchanged."}
-		if pub.hideValues {
-			failed.Release.Reason = "the reason is hidden"
-			f.Hint += fmt.Sprintf(" To see the reason: {{program}} release show %s %d", shell.Quote(pub.prefix), failed.Release.Number)
-		}
-		if ctx.Err() != nil {
-			f.Code = exit.Interrupted
-		}
-		return f
+func explainPublish(ctx context.Context, s *cli.Session, prefix string, changes []plan.Change, err error) error {
+	if retry, ok := errors.AsType[*release.RetryError](err); ok {
+		return &exit.Failure{Code: exit.Error, Err: err, Hint: fmt.Sprintf(
+			"Nothing was changed. To see what happened: {{program}} release show %s %d\n"+
+				"Correct the changes, or repair that machine. To risk another machine, add --retry-elsewhere.",
+			shell.Quote(prefix), retry.Release)}
 	}
 	if partial, ok := errors.AsType[*release.UnfinishedError](err); ok {
-		return &exit.Failure{Code: exit.Error, Err: err, Hint: unfinishedHint("{{program}}", pub.prefix, partial.Release)}
+		return &exit.Failure{Code: exit.Error, Err: err, Hint: unfinishedHint("{{program}}", prefix, partial.Release)}
 	}
 	if coord.Is(err, rpctypes.ErrNoSpace) {
-		f := explainNoSpace(ctx, s, pub.Changes, rpctypes.ErrNoSpace)
-		f.Hint += "\nA release also needs space below " + folder.PrintableLine(release.Root+pub.prefix) + "."
+		f := explainNoSpace(ctx, s, changes, rpctypes.ErrNoSpace)
+		f.Hint += "\nA release also needs space below " + folder.PrintableLine(release.Root+prefix) + "."
 		return f
 	}
 	return err
@@ -174,12 +168,18 @@ func (pub publication) explain(ctx context.Context, s *cli.Session, p *printer.P
 
 // A stageDisplay prints a line for each stage, and shows a progress bar on a terminal.
 type stageDisplay struct {
+	cmd     *cobra.Command
 	p       *printer.Printer
 	bar     *tty.Progress
 	printed int // the last stage whose line was printed
+	last    *release.Progress
 }
 
 func (d *stageDisplay) show(progress release.Progress) {
+	if d.last == nil {
+		WarnOfSharedNames(d.cmd, progress.SharedNames())
+	}
+	d.last = &progress
 	if progress.Stage == d.printed {
 		return
 	}
@@ -208,15 +208,12 @@ func NumberCell(n int64) string {
 }
 
 // showMachines prints the outcome of a rollout for each machine.
-func showMachines(p *printer.Printer, progress release.Progress, hideErrors bool) {
+func showMachines(p *printer.Printer, progress release.Progress) {
 	var rows [][]string
 	for _, m := range progress.Machines {
 		selected := "no"
 		if m.Selected {
 			selected = "yes"
-		}
-		if hideErrors {
-			hideError(&m.Error)
 		}
 		rows = append(rows, []string{
 			printer.Cell(m.Machine), printer.Cell(m.Target), selected, string(m.Outcome), NumberCell(m.Release),

@@ -98,11 +98,14 @@ type releaseListing struct {
 }
 
 func releaseListCommand(a *cli.App) *cobra.Command {
-	return &cobra.Command{
-		Use:     "list <folder>",
-		Short:   "List the releases of a folder, its drift, and the running rollout",
-		Example: "\n{{program}} release list /config/",
-		Args:    cli.OneArg("folder"),
+	cmd := &cobra.Command{
+		Use:   "list [folder]",
+		Short: "List the releases of a folder, its drift, and the running rollout",
+		Long:  "List the releases of a folder, its drift, and the running rollout. Without a folder, list the folders with releases.",
+		Example: `
+{{program}} release list
+{{program}} release list /config/`,
+		Args: cli.AtMost(1),
 		RunE: readReleases(a, func(ctx context.Context, r releaseReader) error {
 			drift, err := r.Drift(ctx)
 			if cli.IsDenial(err) {
@@ -125,6 +128,37 @@ func releaseListCommand(a *cli.App) *cobra.Command {
 			}})
 		}),
 	}
+	listReleases := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			return listReleases(cmd, args)
+		}
+		return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error { return listFolders(a, cmd, s.Getter(ctx)) })
+	}
+	return cmd
+}
+
+// listFolders prints the folders whose releases the user may read.
+func listFolders(a *cli.App, cmd *cobra.Command, get apiclient.Getter) error {
+	var all release.Folders
+	if _, err := get("releases/folders", nil, &all); err != nil {
+		return err
+	}
+	switch {
+	case len(all.Folders) == 0:
+		cmd.PrintErrln("No folder has a release that you may read.", firstReleaseHint)
+	case !all.Complete:
+		warnf(cmd, "only the first %d folders are listed.", len(all.Folders))
+	}
+	var rows [][]string
+	for _, f := range all.Folders {
+		rollout := NumberCell(f.Rollout)
+		if f.Abandoned {
+			rollout = string(release.Interrupted)
+		}
+		rows = append(rows, []string{printer.Cell(f.Folder), NumberCell(f.Current), rollout, fmt.Sprint(f.Failed)})
+	}
+	return a.Print(cmd, printer.Tabular(all, []string{"folder", "current", "rollout", "failed machines"}, rows))
 }
 
 func (l releaseListing) table() (header []string, rows [][]string) {
@@ -153,7 +187,7 @@ func (l releaseListing) showNotes(p *printer.Printer, program, prefix string) {
 	}
 	if l.Rollout != nil {
 		p.Linef("\n%s:", stageTitle(*l.Rollout))
-		showMachines(p, *l.Rollout, false)
+		showMachines(p, *l.Rollout)
 	}
 }
 
@@ -207,7 +241,8 @@ func describeRelease(p *printer.Printer, r release.Release) {
 }
 
 func releaseDiffCommand(a *cli.App) *cobra.Command {
-	var hideValues, exitCode bool
+	var h hider
+	var exitCode bool
 	cmd := &cobra.Command{
 		Use:   "diff <folder> [from [to]]",
 		Short: "Compare two releases, or a release with the folder",
@@ -230,9 +265,9 @@ Without any, show the edits that were made after the current release. With -w js
 			defer p.Finish(&err)
 			for _, d := range differences {
 				if a.WriteOut == printer.FormatJSON {
-					_ = json.NewEncoder(p).Encode(differenceJSON(d, hideValues)) // Finish reports a failed write
+					_ = json.NewEncoder(p).Encode(differenceJSON(d, h)) // Finish reports a failed write
 				} else {
-					showValues(p, d.Name, d.Name, d.From, d.To, hideValues)
+					showValues(p, d.Name, d.Name, d.From, d.To, h)
 				}
 			}
 			if exitCode && len(differences) > 0 {
@@ -241,20 +276,18 @@ Without any, show the edits that were made after the current release. With -w js
 			return nil
 		}),
 	}
-	registerHideValues(cmd.Flags(), &hideValues)
+	h.register(cmd.Flags())
 	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "exit with 8 if there is a difference")
 	return cmd
 }
 
-func differenceJSON(d release.Difference, hideValues bool) (out apiclient.Difference) {
+func differenceJSON(d release.Difference, h hider) (out apiclient.Difference) {
 	side := func(value []byte) *apiclient.Version {
 		if value == nil {
 			return nil
 		}
 		v := &apiclient.Version{Size: len(value)}
-		if !hideValues {
-			v.Value, v.ValueBase64 = textOrBytes(value)
-		}
+		h.values(func() { v.Value, v.ValueBase64 = textOrBytes(value) })
 		return v
 	}
 	out.Key, out.KeyBase64 = textOrBytes([]byte(d.Name))

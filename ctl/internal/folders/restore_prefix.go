@@ -60,7 +60,7 @@ they exceed the limits of a transaction.`,
 				need, flags.wait.limit = rights.Read(rights.Prefix(args[0])), 0
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				return flags.wait.around(ctx, cmd, s, args[0], false, func() (int64, error) {
+				return flags.wait.around(ctx, cmd, s, args[0], func() (int64, error) {
 					return restorePrefix(ctx, a, cmd, s, args[0], flags)
 				})
 			}, cli.Needs(append(flags.wait.needs(args[0]), need)...), cli.NoDeadline)

@@ -15,10 +15,11 @@ import (
 )
 
 type rollbackFlags struct {
-	message                  string
-	dryRun, full, hideValues bool
-	wait                     waitFlag
-	confirmation             cli.Confirmation
+	message      string
+	dryRun, full bool
+	hider        hider
+	wait         waitFlag
+	confirmation cli.Confirmation
 }
 
 func rollbackSubcommand(a *cli.App) *cobra.Command {
@@ -28,7 +29,8 @@ func rollbackSubcommand(a *cli.App) *cobra.Command {
 		Short: "Restore an earlier release, by default the one before the current one",
 		Long: `Give a folder the content of an earlier release, and record that as a new release. Keys that were
 added since are deleted, except those with a lease. Edits that were made outside a release are first
-saved as a release of their own. On a terminal, the command asks before it writes.`,
+saved as a release of their own. Subfolders that have releases of their own are left out. On a
+terminal, the command asks before it writes.`,
 		Example: `
 {{program}} release rollback /config/ --wait
 {{program}} release rollback /config/ 12 --message "The new pool is too small"`,
@@ -44,9 +46,11 @@ saved as a release of their own. On a terminal, the command asks before it write
 			}
 			needs := append(flags.wait.needs(r.prefix), need(rights.Prefix(r.prefix)), need(rights.Releases(r.prefix)))
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				return flags.wait.around(ctx, cmd, s, r.prefix, flags.hideValues, func() (int64, error) {
-					return rollBack(ctx, a, cmd, s, r, flags)
+				out := newResult(r.prefix, flags.dryRun)
+				err := flags.wait.around(ctx, cmd, s, r.prefix, func() (int64, error) {
+					return rollBack(ctx, a, cmd, s, r, flags, out)
 				})
+				return out.conclude(ctx, cmd, flags.hider, flags.wait.awaited, err)
 			}, cli.NoDeadline, cli.Needs(needs...))
 		},
 	}
@@ -54,14 +58,14 @@ saved as a release of their own. On a terminal, the command asks before it write
 	fs.StringVarP(&flags.message, "message", "m", "", "message of the new release")
 	fs.BoolVar(&flags.dryRun, "dry-run", false, "show the difference, and change nothing")
 	registerFull(fs, &flags.full)
-	registerHideValues(fs, &flags.hideValues)
+	flags.hider.register(fs)
 	flags.confirmation.Register(cmd)
 	flags.wait.register(cmd, 1)
-	return cmd
+	return cli.Narrated(cmd)
 }
 
 func rollBack(
-	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, r releaseArgs, flags rollbackFlags,
+	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, r releaseArgs, flags rollbackFlags, out *result,
 ) (revision int64, err error) {
 	proposal, err := releasesOf(s, r.prefix).PlanRollback(ctx, r.numbers[0])
 	if err != nil {
@@ -70,7 +74,8 @@ func rollBack(
 	proposal.Message = cmp.Or(flags.message, proposal.Message)
 	p := printer.New(cmd.OutOrStdout())
 	defer p.Finish(&err)
-	showChanges(p, &plan.Plan{Changes: proposal.Changes}, r.prefix, flags.full, flags.hideValues)
+	showChanges(p, &plan.Plan{Changes: proposal.Changes}, r.prefix, flags.full, flags.hider)
+	out.planned(cmd, p, proposal.Changes, proposal.LeftOut)
 	what := describeChanges(proposal.Changes) + " " + below(r.prefix)
 	if flags.dryRun {
 		p.Linef("Restoring release %d would %s.", proposal.Restores, what)
@@ -82,7 +87,7 @@ func rollBack(
 	if err := flags.confirmation.Ask(cmd, fmt.Sprintf("Restore release %d, and %s?", proposal.Restores, what)); err != nil {
 		return 0, err
 	}
-	return publication{Proposal: proposal, prefix: r.prefix}.publish(ctx, a, cmd, s, p)
+	return publish(ctx, a, cmd, s, p, proposal, out)
 }
 
 func abortCommand(a *cli.App) *cobra.Command {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 
 	"github.com/spf13/cobra"
 
@@ -22,7 +21,7 @@ var sourceFormats = folder.Readable.WithDirectory()
 type sourceFlags struct {
 	format      string
 	stripPrefix string
-	hideValues  bool
+	hider       hider
 	options     folder.Options
 	heap        heap
 }
@@ -76,8 +75,8 @@ func readSource(
 	if exit.IsFailure(err) { // an interrupt
 		return d, err
 	}
-	if err != nil && flags.hideValues && format != folder.Directory {
-		err = withoutValues(err)
+	if format != folder.Directory {
+		err = flags.hider.syntaxError(err)
 	}
 	place := ""
 	if source != "-" {
@@ -121,20 +120,6 @@ func readDocument(
 		format = folder.GuessFormat(text)
 	}
 	return folder.Parse(text, format, flags.options)
-}
-
-var lineNumber = regexp.MustCompile(`^(?:not YAML: )?(line \d+)`)
-
-// withoutValues replaces a syntax error, which may quote a value, with one that names only its line.
-func withoutValues(err error) error {
-	if errors.As(err, new(*os.PathError)) {
-		return err
-	}
-	place := "the text"
-	if found := lineNumber.FindStringSubmatch(err.Error()); found != nil {
-		place = found[1]
-	}
-	return fmt.Errorf("%s is not valid; omit --hide-values to see the cause", place)
 }
 
 func showWarnings(cmd *cobra.Command, warnings []string) {

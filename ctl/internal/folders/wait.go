@@ -30,6 +30,8 @@ type waitFlag struct {
 	limit time.Duration // 0: do not wait
 	flags *pflag.FlagSet
 	next  int // the index of the argument that follows the flag
+
+	awaited []machines.Machine // set by around
 }
 
 func (w *waitFlag) Type() string { return "duration" }
@@ -88,7 +90,7 @@ func (w *waitFlag) needs(prefix string) []rights.Need {
 
 // around makes a change, which returns the revision of its last write, and then waits for the machines.
 func (w *waitFlag) around(
-	ctx context.Context, cmd *cobra.Command, s *cli.Session, prefix string, hideValues bool, change func() (int64, error),
+	ctx context.Context, cmd *cobra.Command, s *cli.Session, prefix string, change func() (int64, error),
 ) error {
 	if w.limit != 0 {
 		if err := checkReports(ctx, s, prefix); err != nil {
@@ -99,21 +101,8 @@ func (w *waitFlag) around(
 	if err != nil || w.limit == 0 {
 		return err
 	}
-	err = awaitMachines(ctx, cmd, s, prefix, revision, w.limit)
-	if failure, ok := errors.AsType[*machines.WaitError](err); ok && hideValues {
-		for i := range failure.Machines {
-			hideError(&failure.Machines[i].Error)
-		}
-		return &exit.Failure{Code: exit.Error, Err: failure, Hint: "To see the errors of machines: {{program}} machines"}
-	}
+	w.awaited, err = awaitMachines(ctx, cmd, s, prefix, revision, w.limit)
 	return err
-}
-
-// hideError replaces the error of a machine for --hide-values, because it may quote a value.
-func hideError(text *string) {
-	if *text != "" {
-		*text = "(hidden)"
-	}
 }
 
 // checkReports returns an error if the user may not read the reports that awaitMachines needs.
@@ -133,23 +122,24 @@ func reportsDenied(outcome string) error {
 }
 
 // awaitMachines waits until the machines that follow a folder have applied a revision, or its current state if the
-// revision is 0.
+// revision is 0. It returns their reports, also with an error.
 func awaitMachines(
 	ctx context.Context, cmd *cobra.Command, s *cli.Session, prefix string, revision int64, limit time.Duration,
-) (err error) {
+) ([]machines.Machine, error) {
 	progress := tty.NewProgress(cmd)
-	total, err := s.Machines().Wait(ctx, machines.Change{
+	all, err := s.Machines().Wait(ctx, machines.Change{
 		Prefix: prefix, Revision: revision, Limit: limit,
 		Progress: func(done, total int) { progress.Set("Waiting for machines", int64(done), int64(total)) },
 	})
 	progress.Finish()
+	WarnOfSharedNames(cmd, SharedNames(all))
 	if errors.As(err, new(*machines.WaitError)) {
-		return &exit.Failure{Code: exit.Error, Err: err}
+		return all, &exit.Failure{Code: exit.Error, Err: err}
 	} else if coord.Is(err, rpctypes.ErrPermissionDenied) {
-		return reportsDenied("The change is applied.")
+		return all, reportsDenied("The change is applied.")
 	} else if err != nil {
-		return clientv3.ContextError(ctx, err)
+		return all, clientv3.ContextError(ctx, err)
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "Confirmed by %s.\n", printer.Plural(total, "machine report", "machine reports"))
-	return nil
+	fmt.Fprintf(cmd.OutOrStdout(), "Confirmed by %s.\n", printer.Plural(len(all), "machine report", "machine reports"))
+	return all, nil
 }

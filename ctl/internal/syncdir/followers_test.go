@@ -3,10 +3,12 @@ package syncdir
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -32,6 +34,9 @@ type site struct {
 	t       *testing.T
 	current atomic.Pointer[generation]
 	value   func() string // what the machine uses; empty without the key
+
+	start func()           // starts another process of the machine, to which value and stop then refer
+	stop  func(crash bool) // ends it
 }
 
 // A generation is one store of a site, with what a server keeps in memory.
@@ -43,7 +48,13 @@ type generation struct {
 	stop    context.CancelFunc
 }
 
+// dead is a key of the context of a process. Its value is an *atomic.Bool that is set when the process is killed.
+type dead struct{}
+
 func (s *site) Invoke(ctx context.Context, method string, in, out any, o ...grpc.CallOption) error {
+	if isDead, ok := ctx.Value(dead{}).(*atomic.Bool); ok && isDead.Load() {
+		return errors.New("the process is dead")
+	}
 	g := s.current.Load()
 	if r, ok := out.(*pb.StatusResponse); ok {
 		defer lineage.AddToStatus(r, lineage.Lineage{ID: g.history})
@@ -112,25 +123,48 @@ func (s *site) want(after time.Duration, value string, failed bool) {
 	}
 }
 
+// restartTime is how long restart takes.
+const restartTime = 6 * time.Second
+
+// restart ends the machine's process after a while, and soon starts another.
+func (s *site) restart(crash bool) {
+	time.Sleep(restartTime / 2)
+	s.stop(crash)
+	time.Sleep(restartTime / 2)
+	s.start()
+}
+
+func (s *site) wantFailure(err error, reason string, state release.RecoveryState) {
+	s.t.Helper()
+	failed, ok := errors.AsType[*release.RolloutError](err)
+	if !ok || !strings.Contains(failed.Release.Reason, reason) || len(failed.Recoveries) != 1 || failed.Recoveries[0].State != state {
+		s.t.Fatalf("the rollout has ended with %v: %#v; want %q and %s", err, failed, reason, state)
+	}
+}
+
 const siteHealthTimeout = 20 * time.Second
 
-func (s *site) health(ctx context.Context) error {
-	switch s.value() {
-	case "sick":
-		return errors.New("a is sick")
-	case "hanging":
-		<-ctx.Done()
-		return ctx.Err()
+// health returns the health check of the process to which value refers.
+func (s *site) health() func(context.Context) error {
+	value := s.value
+	return func(ctx context.Context) error {
+		switch value() {
+		case "sick":
+			return errors.New("a is sick")
+		case "hanging":
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		return nil
 	}
-	return nil
 }
 
 // inMemory makes the machine a program, and returns the function that gives it a content.
-func (s *site) inMemory() func(release.Content) error {
+func (s *site) inMemory() func(context.Context, release.Content) error {
 	var value atomic.Value
 	value.Store("")
 	s.value = func() string { return value.Load().(string) }
-	return func(c release.Content) error {
+	return func(_ context.Context, c release.Content) error {
 		value.Store(string(c.Keys["a"]))
 		return nil
 	}
@@ -148,17 +182,25 @@ var followers = map[string]func(*site) func(context.Context){
 		sy.cmd.SetErr(io.Discard)
 		sy.shell = &shell{output: io.Discard, logf: sy.logf}
 		must(s.t, sy.configure([]string{s.Prefix, dir}))
-		sy.follower.Targets[0].Health = s.health // a process would run in real time
+		sy.follower.Targets[0].Health = s.health() // a process would run in real time
+		sy.follower.Targets[0].Name = "etc"        // as if each process had its own disk
+		must(s.t, sy.follower.Prepare())
 		return func(ctx context.Context) { _ = sy.follower.Run(ctx, s.Store, s.Timeout) }
 	},
 	"Follow": func(s *site) func(context.Context) {
-		h := release.Handler{Apply: s.inMemory(), Health: s.health, HealthTimeout: siteHealthTimeout}
+		apply := s.inMemory()
+		h := release.Handler{Apply: apply, Health: s.health(), HealthTimeout: siteHealthTimeout}
 		return func(ctx context.Context) { _ = s.Follow(ctx, release.Machine{Name: "m"}, h) }
 	},
 	"poll": func(s *site) func(context.Context) {
-		apply := s.inMemory()
+		apply, health := s.inMemory(), s.health()
 		return func(ctx context.Context) {
-			for p := (release.Poll{Machine: release.Machine{Name: "m"}, Wait: time.Second}); ctx.Err() == nil; {
+			p := release.Poll{Machine: release.Machine{Name: "m"}, Process: rand.Text(), Wait: time.Second}
+			defer func() {
+				p.Stopping = true
+				_, _, _ = s.current.Load().polls.Do(context.WithoutCancel(ctx), s.Folder, p)
+			}()
+			for ctx.Err() == nil {
 				g := s.current.Load()
 				c, version, err := g.polls.Do(g.limit(ctx), s.Folder, p)
 				if err != nil {
@@ -167,7 +209,7 @@ var followers = map[string]func(*site) func(context.Context){
 				}
 				checking, cancel := context.WithTimeout(ctx, 3*time.Second) // a program must poll again within 6 s
 				p.Version, p.Error = version, ""
-				if err := cmp.Or(apply(c), s.health(checking)); err != nil {
+				if err := cmp.Or(apply(ctx, c), health(checking)); err != nil {
 					p.Error = err.Error()
 				}
 				cancel()
@@ -223,6 +265,45 @@ var scenarios = map[string]func(*testing.T, *site){
 		s.want(3*time.Second, "good", false)
 		_ = end()
 	},
+	"a crash fails the stage": func(t *testing.T, s *site) {
+		end := s.rollOut("new", time.Hour)
+		s.restart(true)
+		s.wantFailure(end(), "has crashed", release.Recovered)
+		s.want(time.Second, "good", false)
+	},
+	"an orderly restart repeats the observation": func(t *testing.T, s *site) {
+		began, end := time.Now(), s.rollOut("new", time.Minute)
+		s.restart(false)
+		if err := end(); err != nil || time.Since(began) < restartTime+time.Minute {
+			t.Errorf("the rollout has ended with %v after %v", err, time.Since(began))
+		}
+	},
+	"a second one fails the stage": func(t *testing.T, s *site) {
+		end := s.rollOut("new", time.Hour)
+		s.restart(false)
+		s.restart(false)
+		s.wantFailure(end(), "restarted twice", release.Recovered)
+	},
+	"so does a stop": func(t *testing.T, s *site) {
+		end := s.rollOut("new", time.Hour)
+		s.want(time.Second, "new", false)
+		s.stop(false)
+		s.wantFailure(end(), "stopped reporting", release.Unconfirmed)
+	},
+	"a twin takes no candidate, and is visible until it stops": func(t *testing.T, s *site) {
+		end := s.rollOut("new", time.Hour)
+		s.want(time.Second, "new", false)
+		s.start()
+		s.want(time.Second/2, "good", false)
+		s.wantFailure(end(), "uses its name", release.Recovered)
+		time.Sleep(time.Minute)
+		if err := s.rollOut("newer", 0)(); err == nil || !strings.Contains(err.Error(), "several processes use its name") {
+			t.Errorf("a rollout to the shared name has ended with %v", err)
+		}
+		s.stop(false)
+		time.Sleep(time.Minute)
+		must(t, s.rollOut("newer", 0)())
+	},
 	"an edit of its key ends a rollout": func(t *testing.T, s *site) {
 		end := s.rollOut("new", time.Hour)
 		s.want(time.Second, "new", false)
@@ -245,12 +326,24 @@ func TestFollowers_BehaveAlike(t *testing.T) {
 					s.Folder = release.Folder{Store: coord.NewStore(s), Prefix: "/c/", Timeout: time.Second}
 					s.replace("old", 0)
 					s.write(kv.Put("/c/a", []byte("good"), 0))
-					run := newFollower(s)
 					ctx, cancel := context.WithCancel(t.Context())
 					var running sync.WaitGroup
 					defer running.Wait()
 					defer cancel()
-					running.Go(func() { run(ctx) })
+					s.start = func() {
+						run, isDead, exited := newFollower(s), new(atomic.Bool), make(chan struct{})
+						ctx, cancel := context.WithCancel(context.WithValue(ctx, dead{}, isDead))
+						running.Go(func() {
+							defer close(exited)
+							run(ctx)
+						})
+						s.stop = func(crash bool) {
+							isDead.Store(crash)
+							cancel()
+							<-exited
+						}
+					}
+					s.start()
 					s.want(2*time.Second, "good", false)
 					scenario(t, s)
 				})

@@ -34,6 +34,7 @@ The revision is the last one that the machine has written and reloaded. The stat
   drained   "apply --wait" ignores it
   unknown   you lack the permission to read its keys
 
+A warning names the machines whose name several processes use. With -w json, these have "shared".
 To drain a machine, run "drain kvorum-sync/ID" with the ID that -w json shows.`,
 		Example: `
 {{program}} machines
@@ -46,12 +47,16 @@ To drain a machine, run "drain kvorum-sync/ID" with the ID that -w json shows.`,
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				all, err := s.Machines().List(ctx, prefix)
+				if len(all.Machines) == 0 && len(args) > 0 && !strings.Contains(args[0], "/") {
+					cmd.PrintErrf("%q is taken for a folder. To find a machine, omit the argument.\n", args[0])
+				}
 				if err != nil {
 					return err
 				}
 				if len(all.Machines) == 0 {
 					fmt.Fprintln(cmd.ErrOrStderr(), "No machine reports. Run sync with --report.")
 				}
+				folders.WarnOfSharedNames(cmd, folders.SharedNames(all.Machines))
 				header := []string{"machine", "target", "keys", "revision", "status", "error"}
 				hasReleases := slices.ContainsFunc(all.Machines, func(m machines.Machine) bool { return m.Release != 0 })
 				if hasReleases {

@@ -60,7 +60,8 @@ func (s *syncer) logReport(report machines.Report, err error, onlyShared bool) {
 	var problem string
 	switch text := status.Convert(err).Message(); {
 	case services.InUse(err):
-		problem = "Cannot report " + report.Target + ": another process reports it with the same machine name."
+		problem = "Cannot report " + report.Target + ": another process reports it with the same machine name. " +
+			"This one takes no part in rollouts; give it its own name with --machine."
 	case cli.IsDenial(err):
 		problem = "Cannot report: " + text + ". To allow it, run: " + s.session.ReportGrantCommand(report)
 	case err != nil:

@@ -40,6 +40,7 @@ type syncer struct {
 	shell    *shell
 
 	outage         string            // the last failure that was logged
+	wasRejected    bool              // that failure concerned the user
 	reportProblems map[string]string // the last problem of each report, by target
 }
 
@@ -110,14 +111,22 @@ func (s *syncer) failed(err error) error {
 		return err
 	}
 	if text := status.Convert(err).Message(); s.outage == "" || (text != s.outage && coord.Denied(err)) {
-		s.outage = text
-		s.logf("%s. The files stay unchanged until a member responds.", text)
+		until := "a member responds"
+		if coord.Denied(err) {
+			until = "the cluster accepts the user. If its password has changed, restart sync with the new one"
+		}
+		s.outage, s.wasRejected = text, coord.Denied(err)
+		s.logf("%s. The files stay unchanged until %s.", text, until)
 	}
 	return nil
 }
 
 func (s *syncer) recovered(revision int64) {
 	s.outage = ""
+	if s.wasRejected {
+		s.logf("The cluster accepts the user again, at revision %d.", revision)
+		return
+	}
 	s.logf("A member responds again, at revision %d.", revision)
 }
 

@@ -3,6 +3,7 @@ package machines
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -26,7 +27,7 @@ func (c catalog) apply(s scope, u view.Update) {
 		}
 		moved := &mvccpb.KeyValue{
 			Key: append([]byte(services.Prefix), e.Kv.Key[len(root):]...), Value: e.Kv.Value,
-			Lease: e.Kv.Lease, ModRevision: e.Kv.ModRevision,
+			Lease: e.Kv.Lease, CreateRevision: e.Kv.CreateRevision, ModRevision: e.Kv.ModRevision,
 		}
 		c[root].Apply(view.Update{Revision: u.Revision, Events: []*mvccpb.Event{{Type: e.Type, Kv: moved}}})
 	}
@@ -39,12 +40,14 @@ func (c catalog) roots() []string { return slices.Sorted(maps.Keys(c)) }
 func (c catalog) machines() (all []Machine) {
 	listed := map[string]bool{}
 	for _, root := range c.roots() {
-		for _, in := range c[root].Service(Service).Instances {
+		instances := c[root].Service(Service).Instances
+		for _, in := range instances {
 			r, ok := reportOf(in)
 			if !ok {
 				continue
 			}
-			m := Machine{Report: r, ID: in.ID, Status: statusOf(in)}
+			r.Shared = hasTwin(instances, in.ID)
+			m := Machine{Report: r, ID: in.ID, Status: statusOf(in), Writer: c[root].Writer(Service, in.ID)}
 			isMisplaced := root != services.Prefix && root != Root+r.Folder()
 			if !isMisplaced && !listed[m.identity()] {
 				all, listed[m.identity()] = append(all, m), true
@@ -52,6 +55,13 @@ func (c catalog) machines() (all []Machine) {
 		}
 	}
 	return all
+}
+
+// hasTwin reports whether sorted instances contain a live mark for a report.
+func hasTwin(instances []services.Instance, id string) bool {
+	byID := func(in services.Instance, id string) int { return strings.Compare(in.ID, id) }
+	i, found := slices.BinarySearchFunc(instances, id+twinSuffix, byID)
+	return found && instances[i].Status == services.Passing
 }
 
 func statusOf(in services.Instance) Status {

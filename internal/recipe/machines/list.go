@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // Status summarizes a report.
@@ -34,6 +35,8 @@ type Machine struct {
 	Report
 	ID     string `json:"id"`
 	Status Status `json:"status" enum:"current,behind,failed,silent,drained,unknown"`
+
+	Writer services.Writer `json:"-"`
 
 	caughtUp bool // Seen includes all changes of its keys
 }

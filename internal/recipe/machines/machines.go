@@ -10,6 +10,9 @@
 //
 // Writers and readers use the copies that their permissions allow.
 //
+// Of several processes with the same machine name and target, one owns the report. The others are its twins. They keep a
+// mark alive beside it, which is an instance without a report, so versions up to 0.6.0 ignore it.
+//
 //	MA1: a report is not rewritten while its keys are unchanged; readers compare it with the store.
 //	MA2: with authentication, the shared copy does not contain the text of an error, which may quote values.
 //	MA3: a reader that sees the private copy ignores the shared one, which other teams may be able to change.
@@ -43,6 +46,10 @@ type Report struct {
 	Staged  bool     `json:"staged,omitempty" doc:"The machine takes part in staged rollouts."`
 	Tags    []string `json:"tags,omitempty"`
 	Trial   Trial    `json:"-"`
+	Trying  bool     `json:"-"` // it is applying a candidate, and has no result yet
+
+	// Shared is not stored in the report: readers derive it from the mark of a twin.
+	Shared bool `json:"shared,omitempty" doc:"Several processes use this name and target, and only one of them reports."`
 
 	Revision int64  `json:"revision" doc:"The last revision that was written and reloaded; 0: none since the start."`
 	Seen     int64  `json:"seen" doc:"The last revision that was attempted."`
@@ -58,6 +65,9 @@ const (
 	brokenTag    = "broken"
 	protectedTag = "protected"
 )
+
+// twinSuffix turns the ID of a report into that of its twins' mark.
+const twinSuffix = "-twin"
 
 // IsReport reports whether a key belongs to a report. A machine that reports must ignore these keys, or else each
 // report would cause another one.
@@ -135,9 +145,18 @@ func reportOf(in services.Instance) (Report, bool) {
 	}
 }
 
+// Reads reports whether the target follows any of some sorted keys. For confd, /app includes /app/port but not /apple.
+func (r Report) Reads(keys []string) bool {
+	return slices.ContainsFunc(r.Prefixes, func(prefix string) bool {
+		_, isKey := slices.BinarySearch(keys, prefix)
+		first, _ := slices.BinarySearch(keys, AsFolder(prefix))
+		return isKey || (first < len(keys) && strings.HasPrefix(keys[first], AsFolder(prefix)))
+	})
+}
+
 // Redacted returns the report without the text of its error, and without its part in rollouts.
 func (r Report) Redacted() Report {
-	r.Staged, r.Trial = false, Trial{}
+	r.Staged, r.Trial, r.Trying = false, Trial{}, false
 	if r.Error != "" {
 		r.Error = "the update failed; the cause is in the machine's log, and is shown here if both its user and you " +
 			"may read the keys and have a grant on " + r.Subject().Arguments("")

@@ -23,6 +23,7 @@ type Trial struct {
 // The fields for rollouts are stored as tags, and the error of a trial as the note. Earlier versions ignore both.
 const (
 	stagedTag     = "staged"
+	tryingTag     = "trying"
 	releaseTag    = "release="
 	userTag       = "tag="
 	trialTagShape = "trial=%x,%d,%t"
@@ -31,6 +32,9 @@ const (
 func (r Report) rolloutTags() (tags []string) {
 	if r.Staged {
 		tags = append(tags, stagedTag)
+	}
+	if r.Trying {
+		tags = append(tags, tryingTag)
 	}
 	if r.Release != 0 {
 		tags = append(tags, releaseTag+strconv.FormatInt(r.Release, 10))
@@ -49,6 +53,8 @@ func (r *Report) readRolloutTags(tags []string, note string) {
 		t := Trial{Error: note}
 		if tag == stagedTag {
 			r.Staged = true
+		} else if tag == tryingTag {
+			r.Trying = true
 		} else if name, ok := strings.CutPrefix(tag, userTag); ok {
 			r.Tags = append(r.Tags, name)
 		} else if number, ok := strings.CutPrefix(tag, releaseTag); ok {

@@ -1,8 +1,8 @@
 package machines
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,30 +14,38 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
-// deniedInterval is the time between attempts to write a denied copy, while the other copy is permitted.
+// deniedInterval is the time between attempts to write a denied copy, while the other copy is permitted. It is also the
+// time between the checks that authentication is still enabled.
 const deniedInterval = time.Minute
 
 // A Sender writes the copies of one report. Its zero value is ready to use. It is not safe for concurrent use.
 type Sender struct {
-	authenticated   bool // authentication has been seen enabled
+	authenticated   time.Time // when authentication was last seen enabled; zero if it is disabled
 	private, shared copyWriter
 }
 
-// NewStatelessSender returns a Sender for a machine whose successive reports may be sent by different processes.
-func NewStatelessSender() *Sender {
-	unclaimed := copyWriter{last: new(services.Registration)}
-	return &Sender{private: unclaimed, shared: unclaimed}
+// NewStatelessSender returns a Sender for one request of a process that keeps no connection. token identifies the
+// process. If it is empty, the first request of a process is all that distinguishes it from its predecessor.
+func NewStatelessSender(token string, isFirst bool) *Sender {
+	w := copyWriter{claim: func(r *services.Registration) *services.Claim {
+		switch {
+		case token != "":
+			return services.ClaimOf(r, token, isFirst)
+		case isFirst:
+			return services.NewClaim()
+		}
+		return nil
+	}}
+	return &Sender{private: w, shared: w}
 }
 
 // Send stores or renews a report. The caller repeats it every Interval. A denial of only one copy is not an error.
-func (s *Sender) Send(ctx context.Context, store coord.Store, r Report) (err error) {
-	if !s.authenticated {
-		if s.authenticated, err = authEnabled(ctx, store); err != nil {
-			return err
-		}
+func (s *Sender) Send(ctx context.Context, store coord.Store, r Report) error {
+	if err := s.checkAuthentication(ctx, store); err != nil {
+		return err
 	}
-	if !s.authenticated {
-		return s.shared.send(ctx, store, r.registration())
+	if s.authenticated.IsZero() {
+		return s.shared.markTwin(ctx, store, s.shared.send(ctx, store, r.registration()))
 	}
 
 	r.protected = true
@@ -46,12 +54,42 @@ func (s *Sender) Send(ctx context.Context, store coord.Store, r Report) (err err
 	privateErr := s.private.sendUnlessDenied(ctx, store, private)
 	sharedErr := s.shared.sendUnlessDenied(ctx, store, r.Redacted().registration())
 	if !isDenial(privateErr) {
-		return privateErr
+		return s.private.markTwin(ctx, store, privateErr)
 	}
 	if isDenial(sharedErr) {
 		s.private.retryAt, s.shared.retryAt = time.Time{}, time.Time{}
 	}
-	return sharedErr
+	return s.shared.markTwin(ctx, store, sharedErr)
+}
+
+// checkAuthentication updates s.authenticated. Once it is disabled, it withdraws the private copy, which would hide the
+// shared one.
+func (s *Sender) checkAuthentication(ctx context.Context, store coord.Store) error {
+	if !s.authenticated.IsZero() && time.Since(s.authenticated) < deniedInterval {
+		return nil
+	}
+	switch enabled, err := authEnabled(ctx, store); {
+	case err != nil:
+		return err
+	case enabled:
+		s.authenticated = time.Now()
+	case !s.authenticated.IsZero():
+		if err := s.private.withdraw(ctx, store); err != nil {
+			return err
+		}
+		s.authenticated, s.private = time.Time{}, copyWriter{claim: s.private.claim}
+	}
+	return nil
+}
+
+// IsOwner reports whether the process alone owns the copy that steers rollouts, after a Send that has succeeded or has
+// found the report in use.
+func (s *Sender) IsOwner() bool {
+	w := &s.private
+	if s.authenticated.IsZero() {
+		w = &s.shared
+	}
+	return w.last != nil && !s.OnlyShared() && !w.last.Claim.IsContested()
 }
 
 // OnlyShared reports whether the user lacks the permission for the private copy, but may write the shared one.
@@ -59,7 +97,7 @@ func (s *Sender) OnlyShared() bool { return !s.private.retryAt.IsZero() }
 
 // Withdraw deletes the report.
 func (s *Sender) Withdraw(ctx context.Context, store coord.Store) error {
-	return errors.Join(s.private.withdraw(ctx, store), s.shared.withdraw(ctx, store))
+	return cmp.Or(s.private.withdraw(ctx, store), s.shared.withdraw(ctx, store))
 }
 
 func isDenial(err error) bool { return coord.Is(err, rpctypes.ErrPermissionDenied) }
@@ -78,19 +116,46 @@ func authEnabled(ctx context.Context, store coord.Store) (bool, error) {
 
 // A copyWriter writes one copy of a report.
 type copyWriter struct {
+	claim func(*services.Registration) *services.Claim // nil: the process keeps one claim
+
 	last    *services.Registration // nil before the first attempt
+	mark    *services.Registration // nil unless the process is a twin
 	retryAt time.Time              // zero unless the last attempt was denied
 }
 
 func (w *copyWriter) send(ctx context.Context, store coord.Store, r *services.Registration) error {
-	if w.last == nil {
+	switch {
+	case w.claim != nil:
+		r.Claim = w.claim(r)
+	case w.last == nil:
 		r.Claim = services.NewClaim()
-	} else {
+	default:
 		r.Claim = w.last.Claim
 	}
 	w.last = r
 	_, err := services.Heartbeat(ctx, store, r)
 	return err
+}
+
+// markTwin renews or removes the mark, given the result of sending the report, and returns that result. All twins share
+// one mark, which has no claim.
+func (w *copyWriter) markTwin(ctx context.Context, store coord.Store, result error) error {
+	if services.InUse(result) {
+		w.mark = &services.Registration{
+			Root: w.last.Root, Service: Service, ID: w.last.ID + twinSuffix, Weight: w.last.Weight, TTL: w.last.TTL,
+		}
+		_, _ = services.Heartbeat(ctx, store, w.mark) // the next report repeats it
+	} else if result == nil {
+		w.unmark(ctx, store)
+	}
+	return result
+}
+
+func (w *copyWriter) unmark(ctx context.Context, store coord.Store) {
+	if w.mark != nil {
+		_, _ = services.Deregister(ctx, store, w.mark) // otherwise it falls silent
+		w.mark = nil
+	}
 }
 
 func (w *copyWriter) sendUnlessDenied(ctx context.Context, store coord.Store, r *services.Registration) error {
@@ -109,6 +174,7 @@ func (w *copyWriter) withdraw(ctx context.Context, store coord.Store) error {
 	if w.last == nil || !w.retryAt.IsZero() {
 		return nil
 	}
+	w.unmark(ctx, store)
 	_, err := services.Deregister(ctx, store, w.last)
 	return err
 }

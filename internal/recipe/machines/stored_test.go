@@ -24,3 +24,24 @@ func TestDecode_ReadsAStoredPrivateReport(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
+
+// The samples have the tag and the mark that version 0.7.0 has added.
+func TestDecode_ReadsTheMarkOfATwin(t *testing.T) {
+	const id = "m-00b8c7187d6f"
+	got := Decode([]*mvccpb.KeyValue{
+		{
+			Key: []byte("/kvorum/services/kvorum-sync.state/" + id), Lease: 1,
+			Value: []byte(`{"weight":100,"tags":["staged","trying"],"meta":{"machine":"m","prefix-0":"\"/c/\"","target":"/c/"},` +
+				`"heartbeat_ttl":10,"lease":"2","since":"2000-01-01T00:00:00Z"}`),
+		},
+		{
+			Key: []byte("/kvorum/services/kvorum-sync.state/" + id + "-twin"), Lease: 3,
+			Value: []byte(`{"weight":100,"heartbeat_ttl":10,"lease":"4","since":"2000-01-01T00:00:00Z"}`),
+		},
+		{Key: []byte("/kvorum/services/kvorum-sync/" + id + "-twin"), Lease: 4, Value: []byte(`{"weight":100,"ttl":5}`)},
+	})
+	want := []Report{{Machine: "m", Target: "/c/", Prefixes: []string{"/c/"}, Staged: true, Trying: true, Shared: true}}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}

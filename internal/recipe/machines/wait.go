@@ -45,7 +45,8 @@ const (
 	Pending  Outcome = "pending"
 )
 
-func (m Machine) outcome() Outcome {
+// Outcome returns what the latest change of its keys has done to a machine.
+func (m Machine) Outcome() Outcome {
 	switch {
 	case !m.caughtUp:
 		return Pending
@@ -99,10 +100,10 @@ const largeFleet, evaluationPause = 50, 100 * time.Millisecond
 
 var errSettled = errors.New("no further report is expected")
 
-// Wait waits until all machines that follow keys with the prefix have applied their current state, and returns the
-// number of reports. It returns a *WaitError if no machine reports, if the limit expires, or if a machine fails. After a
-// failure it waits for up to failureGrace for the other machines, so that the error shows the outcome of each.
-func (c Client) Wait(ctx context.Context, change Change) (total int, err error) {
+// Wait waits until all machines that follow keys with the prefix have applied their current state, and returns their
+// reports, also with an error. That is a *WaitError if no machine reports, if the limit expires, or if a machine fails.
+// After a failure it waits for up to failureGrace for the other machines, so that the error shows the outcome of each.
+func (c Client) Wait(ctx context.Context, change Change) (all []Machine, err error) {
 	limited, cancel := context.WithTimeout(ctx, change.Limit)
 	defer cancel()
 	w := waiter{
@@ -110,11 +111,14 @@ func (c Client) Wait(ctx context.Context, change Change) (total int, err error) 
 		catalog: catalog{}, revisions: map[scope]int64{}, known: map[string]Machine{},
 	}
 	err = w.follow(limited, c)
+	for _, id := range slices.Sorted(maps.Keys(w.known)) {
+		all = append(all, w.known[id])
+	}
 	settled, expired := err == errSettled, limited.Err() != nil && ctx.Err() == nil
 	failure := &WaitError{outcomes: w.outcomes}
 	switch {
 	case !settled && !expired:
-		return len(w.known), err
+		return all, err
 	case w.outcomes == nil:
 		failure.Summary = fmt.Sprintf("the reports of the machines could not be read in %v", change.Limit)
 	case len(w.known) == 0:
@@ -127,9 +131,9 @@ func (c Client) Wait(ctx context.Context, change Change) (total int, err error) 
 		failure.Summary = fmt.Sprintf("the change was not confirmed in %v by:", change.Limit)
 		failure.Machines = w.outcomes[Pending]
 	default:
-		return len(w.known), nil
+		return all, nil
 	}
-	return len(w.known), failure
+	return all, failure
 }
 
 type waiter struct {
@@ -231,6 +235,6 @@ func (w *waiter) classify(ctx context.Context, listed []Machine) {
 	w.outcomes = map[Outcome][]Machine{}
 	for _, id := range slices.Sorted(maps.Keys(w.known)) {
 		m := w.known[id]
-		w.outcomes[m.outcome()] = append(w.outcomes[m.outcome()], m)
+		w.outcomes[m.Outcome()] = append(w.outcomes[m.Outcome()], m)
 	}
 }

@@ -27,6 +27,17 @@ type ApplyOptions struct {
 	Trim  bool // ignore the final newline of a value, unless the stored value has one
 	Force bool // the caller ignores conflicts, so keys that were deleted since the export need not be marked
 	TTLs  TTLs
+
+	Without Subfolders // their keys are neither written nor deleted
+}
+
+// Subfolders are names within a folder that end with a slash. They are sorted, and none contains another.
+type Subfolders []string
+
+// Contain reports whether a name is in one of the subfolders.
+func (all Subfolders) Contain(name string) bool {
+	i, found := slices.BinarySearch(all, name)
+	return found || (i > 0 && strings.HasPrefix(name, all[i-1]))
 }
 
 // Applied is the plan for a document.
@@ -79,6 +90,7 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 		// The document has no value for a stored key if it lacks the name, or has an empty mapping there.
 		surplus := !inDoc.Exists() || (doc.IsEmptyMapping(name) && len(stored.Value) > 0)
 		switch {
+		case o.Without.Contain(name):
 		case surplus && !o.Prune && !doc.Replaces(name):
 			p.Kept++
 		case surplus && (spared || stored.Lease != 0):

@@ -12,7 +12,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
@@ -37,23 +39,12 @@ type Content struct {
 	History   lineage.ID // of the store; zero if it is unknown
 }
 
-// content lays the changes over a copy of the folder.
-func (s Selection) content(keys map[string][]byte, revision int64) Content {
-	c := Content{Keys: maps.Clone(keys), Revision: revision, Release: s.Release, Candidate: s.IsCandidate()}
-	for name, value := range s.Changes {
-		if value == nil {
-			delete(c.Keys, name)
-		} else {
-			c.Keys[name] = value
-		}
-	}
-	return c
-}
-
 // Handler is the program's side of Follow.
 type Handler struct {
-	// Apply receives the first content, and each one with other keys or values. An error rejects it.
-	Apply func(Content) error
+	// Apply receives the first content, and each one with other keys or values. An error rejects it. Target.Apply
+	// says when its context ends.
+	Apply        func(context.Context, Content) error
+	ApplyTimeout time.Duration // default: DefaultApplyTimeout
 
 	// Health, if not nil, is called after Apply, and every HealthInterval while the content is a candidate. Its context
 	// ends after HealthTimeout, or when the candidate is withdrawn. A call that then does not return within healthExit
@@ -77,10 +68,13 @@ type Handler struct {
 
 const (
 	// DefaultHealthTimeout is the default of Handler.HealthTimeout.
-	DefaultHealthTimeout = 10 * time.Second
+	DefaultHealthTimeout = services.DefaultTTL
 
-	healthExit = time.Second
-	slowApply  = 10 * time.Second
+	// DefaultApplyTimeout is the default of Handler.ApplyTimeout: the time that a stage waits for a machine by default.
+	DefaultApplyTimeout = time.Minute
+
+	healthExit = HealthInterval
+	slowApply  = services.DefaultTTL
 
 	// DefaultSettle is the usual value of Follower.Settle.
 	DefaultSettle = 250 * time.Millisecond
@@ -103,11 +97,12 @@ func (f Folder) Follow(ctx context.Context, m Machine, h Handler) error {
 	p := &program{Handler: h, prefix: f.Prefix, hasKeys: h.Kept != nil, checking: make(chan struct{}, 1)}
 	defer p.running.Wait()
 	t := &Target{Name: cmp.Or(m.Target, f.Prefix), Prefixes: []string{f.Prefix}, Apply: p.apply, Done: p.done}
+	t.ApplyTimeout = cmp.Or(h.ApplyTimeout, DefaultApplyTimeout)
 	if h.Health != nil {
 		t.Health, t.HealthTimeout = p.checkHealth, cmp.Or(h.HealthTimeout, DefaultHealthTimeout)
 	}
 	if m.Name != "" {
-		t.Denied = h.Failed
+		t.Denied = func(err error) { h.Failed(needsGrant(err, grant.Read, Subject(f.Prefix))) }
 	}
 	follower := Follower{
 		Targets: []*Target{t}, Machine: m.Name, Tags: m.Tags, Settle: DefaultSettle, Failed: p.failed, Reported: p.reported,
@@ -139,13 +134,27 @@ func (p *program) failed(err error) error {
 	return nil
 }
 
-func (p *program) reported(_ machines.Report, err error, onlyShared bool) {
-	if err == nil && onlyShared { // a rollout would not read the report
-		err = rpctypes.ErrGRPCPermissionDenied
-	}
-	if err != nil {
+func (p *program) reported(r machines.Report, err error, onlyShared bool) {
+	switch err = forRollouts(err, onlyShared); {
+	case isDenial(err):
+		p.Failed(needsGrant(err, grant.ReadWrite, r.Subject()))
+	case services.InUse(err):
+		p.Failed(fmt.Errorf("another process reports as %q, so this one takes no part in rollouts: %w", r.Machine, err))
+	case err != nil:
 		p.Failed(err)
 	}
+}
+
+// forRollouts turns the result of sending a report into a denial if a rollout would not read that report.
+func forRollouts(err error, onlyShared bool) error {
+	if err == nil && onlyShared {
+		return rpctypes.ErrGRPCPermissionDenied
+	}
+	return err
+}
+
+func needsGrant(denial error, permission string, subject grant.Subject) error {
+	return fmt.Errorf("%w; to take part in rollouts, run: %s", denial, grant.Command("kvorum", grant.AnyRole, permission, subject.Arguments("")))
 }
 
 func (p *program) contentOf(s *Snapshot) Content {
@@ -169,10 +178,9 @@ func (p *program) apply(ctx context.Context, s *Snapshot) (broken bool, err erro
 	if p.applied != nil && maps.EqualFunc(p.applied, c.Keys, bytes.Equal) {
 		return false, nil
 	}
-	// Apply has no context, and a second call must not overtake it.
 	defer time.AfterFunc(slowApply, func() { p.Slow(fmt.Errorf("the function Apply has run for %v, and changes wait for it", slowApply)) }).Stop()
 	p.applied = maps.Clone(c.Keys) // Apply may keep the map
-	if err := p.Apply(c); err != nil {
+	if err := p.Apply(ctx, c); err != nil {
 		p.applied = nil
 		return false, err
 	}

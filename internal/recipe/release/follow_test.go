@@ -18,9 +18,13 @@ import (
 func (f fixture) run(h Handler) func() string {
 	var last atomic.Value
 	last.Store("nothing")
-	h.Apply = func(c Content) error {
+	apply := h.Apply
+	h.Apply = func(ctx context.Context, c Content) error {
 		last.Store(show(c.Keys))
-		return nil
+		if apply == nil {
+			return nil
+		}
+		return apply(ctx, c)
 	}
 	var wg sync.WaitGroup
 	f.t.Cleanup(wg.Wait)
@@ -44,6 +48,22 @@ func TestFollow_OutlastsAHealthCheckThatIgnoresItsContext(t *testing.T) {
 		wantError(t, f.start("a=2", "1")(), "timed out after 10s")
 		equal(t, content(), "a=1")
 		wantError(t, <-slow, "ignores the end of its context")
+	})
+}
+
+func TestFollow_ReportsAnApplyThatOutlastsItsDeadline(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.run(Handler{Apply: func(ctx context.Context, _ Content) error {
+			<-ctx.Done()
+			time.Sleep(time.Minute) // as a function without a context would
+			return nil
+		}})
+		for _, want := range []string{"the update has not finished within 1m0s", ""} {
+			time.Sleep(DefaultApplyTimeout)
+			roster, err := f.roster(t.Context())
+			must(t, err)
+			equal(t, roster.Machines()[0].Error, want)
+		}
 	})
 }
 

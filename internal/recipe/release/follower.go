@@ -13,17 +13,22 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 const (
-	// RetryInterval is the usual delay after a failed attempt.
-	RetryInterval = 10 * time.Second
+	// RetryInterval is the usual delay after a failed attempt. A machine whose fault has passed thus recovers within the
+	// time in which a dead one is noticed, and a broken reload runs only six times a minute.
+	RetryInterval = services.DefaultTTL
 
 	// HealthInterval is the time between the health checks of a target that has a candidate.
 	HealthInterval = time.Second
 
 	healthPause = 250 * time.Millisecond // between the health checks within Target.HealthGrace
 	dueInterval = 2 * time.Second        // the longest time between calls of Target.IsDue
+
+	// tryingDelay is how long a candidate may be applied before the report says so. Most are faster, and save that write.
+	tryingDelay = 250 * time.Millisecond
 
 	// applyGrace is how long Target.Apply may continue with a withdrawn candidate. Stopping it at once would interrupt a
 	// working restart because another machine has failed.
@@ -70,8 +75,10 @@ type Target struct {
 	Selects  func(string) bool // restricts the keys with these prefixes; nil: all
 
 	// Apply puts a snapshot into use. broken says that the previous state is no longer intact after an error. The context
-	// ends applyGrace after a candidate was withdrawn.
-	Apply func(context.Context, *Snapshot) (broken bool, _ error)
+	// ends applyGrace after a candidate was withdrawn, or after ApplyTimeout unless that is zero. A call that outlasts
+	// ApplyTimeout is reported as an error until it returns. It is never abandoned, because the next would overtake it.
+	Apply        func(context.Context, *Snapshot) (broken bool, _ error)
+	ApplyTimeout time.Duration
 
 	// Health, if not nil, is called after Apply, and repeatedly during a rollout. Its context ends after HealthTimeout,
 	// or when the candidate is withdrawn. After a failure it is repeated until HealthGrace has passed.
@@ -117,6 +124,11 @@ func (f *Follower) Touch(t *Target, delay time.Duration) { f.source.touch(t, del
 // Run follows the store until ctx ends, or until Failed or Done returns an error. It then withdraws the reports. The
 // timeout limits each request.
 func (f *Follower) Run(ctx context.Context, store coord.Store, timeout time.Duration) error {
+	for _, t := range f.Targets {
+		if !f.IgnoresReleases && len(t.Prefixes) > 0 {
+			t.participant = Folder{Store: store, Prefix: t.Folder(), Timeout: timeout}.Participant(f.Machine)
+		}
+	}
 	if f.reporter != nil {
 		defer f.reporter.start(ctx, store, timeout)()
 	}
@@ -129,10 +141,9 @@ func (f *Follower) Run(ctx context.Context, store coord.Store, timeout time.Dura
 		wg.Go(func() { cancel(f.source.follow(following, store, timeout, v)) })
 	}
 	for _, t := range f.Targets {
-		if f.IgnoresReleases || len(t.Prefixes) == 0 {
+		if t.participant == nil {
 			continue
 		}
-		t.participant = Folder{Store: store, Prefix: t.Folder(), Timeout: timeout}.Participant(f.Machine)
 		changed := func() {
 			t.checkCandidate()
 			f.Touch(t, 0)
@@ -210,17 +221,9 @@ func (t *Target) selectRelease(ctx context.Context, s *Snapshot) bool {
 	if err != nil {
 		s.Err = fmt.Errorf("reading the releases of %q: %w", prefix, err)
 	}
-	for name, value := range s.Changes {
-		key := prefix + name
-		isBelow := func(p string) bool { return strings.HasPrefix(key, p) }
-		switch {
-		case !slices.ContainsFunc(t.Prefixes, isBelow) || !t.selects(key):
-		case value == nil:
-			delete(s.Keys, key)
-		default:
-			s.Keys[key] = value
-		}
-	}
+	s.layOver(s.Keys, prefix, func(key string) bool {
+		return t.selects(key) && slices.ContainsFunc(t.Prefixes, func(p string) bool { return strings.HasPrefix(key, p) })
+	})
 	return true
 }
 
@@ -229,7 +232,7 @@ func (f *Follower) attempt(ctx context.Context, index int, s *Snapshot) error {
 	t := f.Targets[index]
 	t.presence = t.presence.after(s)
 	s.presence = t.presence
-	broken, failure := t.try(ctx, s)
+	broken, failure := f.try(ctx, index, s)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -253,22 +256,17 @@ func (f *Follower) attempt(ctx context.Context, index int, s *Snapshot) error {
 }
 
 // try calls Apply and Health.
-func (t *Target) try(ctx context.Context, s *Snapshot) (broken bool, err error) {
+func (f *Follower) try(ctx context.Context, index int, s *Snapshot) (broken bool, err error) {
+	t := f.Targets[index]
 	selected, withdraw := context.WithCancelCause(ctx)
 	defer withdraw(nil)
 	if s.IsCandidate() {
 		t.setCandidate(s.Release, withdraw)
 		defer t.setCandidate(0, nil)
 		t.checkCandidate()
+		defer f.reporter.after(tryingDelay, index, func(r *machines.Report) { r.Trying = r.Trial.Rollout != s.rollout })()
 	}
-	applying, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	defer context.AfterFunc(selected, func() {
-		if pause.For(applying, applyGrace) {
-			stop(ErrWithdrawn)
-		}
-	})()
-	if broken, err = t.Apply(applying, s); err != nil || t.Health == nil {
+	if broken, err = f.apply(ctx, selected, index, s); err != nil || t.Health == nil {
 		return broken && err != nil, err
 	}
 	for began := time.Now(); ; {
@@ -279,6 +277,26 @@ func (t *Target) try(ctx context.Context, s *Snapshot) (broken bool, err error) 
 			return err != nil, err
 		}
 	}
+}
+
+// apply calls Apply within its limits. selected ends when a candidate is withdrawn.
+func (f *Follower) apply(ctx, selected context.Context, index int, s *Snapshot) (broken bool, err error) {
+	t := f.Targets[index]
+	applying, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	defer context.AfterFunc(selected, func() {
+		if pause.For(applying, applyGrace) {
+			stop(ErrWithdrawn)
+		}
+	})()
+	if t.ApplyTimeout == 0 {
+		return t.Apply(applying, s)
+	}
+	overdue := fmt.Errorf("the update has not finished within %v", t.ApplyTimeout)
+	defer f.reporter.after(t.ApplyTimeout, index, func(r *machines.Report) { r.Error = overdue.Error() })()
+	limited, cancel := context.WithTimeoutCause(applying, t.ApplyTimeout, overdue)
+	defer cancel()
+	return t.Apply(limited, s)
 }
 
 func (t *Target) setCandidate(release int64, withdraw context.CancelCauseFunc) {

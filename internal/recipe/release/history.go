@@ -93,7 +93,12 @@ func (f Folder) Get(ctx context.Context, number int64) (Release, map[string][]by
 	if err != nil {
 		return Release{}, nil, err
 	}
-	values, err := f.loadValues(ctx, blobs{}, r.Pages)
+	all := blobs{}
+	content, err := f.loadContent(ctx, all, r, nil)
+	if err != nil {
+		return Release{}, nil, err
+	}
+	values, err := f.valuesOf(ctx, all, content)
 	return r.Release, values, err
 }
 
@@ -106,23 +111,30 @@ type Difference struct {
 	From, To []byte
 }
 
-// Diff compares two releases. The number 0 stands for an empty folder.
+// Diff compares two releases. The number 0 stands for an empty folder. It ignores the subfolders that have releases of
+// their own, and those that either release has left out.
 func (f Folder) Diff(ctx context.Context, from, to int64) (differences []Difference, err error) {
 	l, err := f.readLog(ctx)
 	if err != nil {
 		return nil, err
 	}
+	without, err := f.Subfolders(ctx)
+	if err != nil {
+		return nil, err
+	}
+	without = l.records[from].leftOut(l.records[to].leftOut(without))
 	all := blobs{}
 	manifestOf := func(number int64) (manifest, error) {
 		if number == Live {
 			kvs, _, err := f.read(ctx, f.Prefix)
-			return all.addFolder(f.Prefix, kvs), err
+			own, _ := all.addFolder(f.Prefix, kvs, without)
+			return own, err
 		}
 		r, err := l.find(number)
 		if err != nil && number != 0 {
 			return nil, err
 		}
-		return f.loadManifest(ctx, all, r.Pages)
+		return f.loadContent(ctx, all, r, without)
 	}
 	before, err := manifestOf(from)
 	if err != nil {
@@ -152,6 +164,9 @@ type baseline struct {
 	kvs   []*mvccpb.KeyValue
 	blobs blobs
 
+	subfolders plan.Subfolders // those with releases of their own; the manifests below exclude them
+	foreign    manifest        // their content
+
 	live    manifest // the content of the folder
 	current manifest // the content of the current release
 	edited  manifest // current with the edits made outside a release; equal to live unless a write is unfinished
@@ -164,13 +179,16 @@ func (f Folder) readBaseline(ctx context.Context) (b baseline, err error) {
 	if b.kvs, _, err = f.read(ctx, f.Prefix); err != nil {
 		return b, err
 	}
-	b.blobs = blobs{}
-	b.live = b.blobs.addFolder(f.Prefix, b.kvs)
-	b.edited = maps.Clone(b.live)
-	if b.current, err = f.loadManifest(ctx, b.blobs, b.records[b.Current].Pages); err != nil || len(b.Unwritten) == 0 {
+	if b.subfolders, err = f.Subfolders(ctx); err != nil {
 		return b, err
 	}
-	previous, err := f.loadManifest(ctx, b.blobs, b.records[b.records[b.Current].Previous].Pages)
+	b.blobs = blobs{}
+	b.live, b.foreign = b.blobs.addFolder(f.Prefix, b.kvs, b.subfolders)
+	b.edited = maps.Clone(b.live)
+	if b.current, err = f.loadContent(ctx, b.blobs, b.records[b.Current], b.subfolders); err != nil || len(b.Unwritten) == 0 {
+		return b, err
+	}
+	previous, err := f.loadContent(ctx, b.blobs, b.records[b.records[b.Current].Previous], b.subfolders)
 	for _, name := range differing(previous, b.current) {
 		if b.live[name] == previous[name] {
 			b.edited.set(name, b.current[name])
@@ -212,25 +230,30 @@ func (f Folder) PlanRollback(ctx context.Context, number int64) (p Proposal, err
 	if r.Status != Released && r.Status != Drift {
 		return p, conflictf("release %d was never promoted: its status is %s", number, r.Status)
 	}
-	values, err := f.loadValues(ctx, b.blobs, r.Pages)
+	without := r.leftOut(b.subfolders)
+	content, err := f.loadContent(ctx, b.blobs, r, without)
 	if err != nil {
 		return p, err
 	}
-	changes, err := f.planContent(b.kvs, values)
+	values, err := f.valuesOf(ctx, b.blobs, content)
+	if err != nil {
+		return p, err
+	}
+	changes, err := f.planContent(b.kvs, values, without)
 	return Proposal{
-		Changes: changes, Revision: b.revision, Restores: number,
+		Changes: changes, Revision: b.revision, Restores: number, LeftOut: without,
 		Message: fmt.Sprintf("Roll back to release %d", number),
 	}, err
 }
 
 // planContent returns the changes that replace the keys of the folder with values.
-func (f Folder) planContent(kvs []*mvccpb.KeyValue, values map[string][]byte) ([]plan.Change, error) {
+func (f Folder) planContent(kvs []*mvccpb.KeyValue, values map[string][]byte, without plan.Subfolders) ([]plan.Change, error) {
 	stored := make([]plan.Key, len(kvs))
 	for i, pair := range kvs {
 		stored[i] = plan.Key{Name: string(pair.Key), Value: pair.Value, Revision: pair.ModRevision, Lease: pair.Lease}
 	}
 	target := plan.Target{Folder: plan.Folder{Prefix: f.Prefix, Keys: plan.List(stored)}}
-	planned, err := plan.Apply(folder.Document{Folder: folder.Of(values)}, target, plan.ApplyOptions{Prune: true})
+	planned, err := plan.Apply(folder.Document{Folder: folder.Of(values)}, target, plan.ApplyOptions{Prune: true, Without: without})
 	return planned.Changes, err
 }
 

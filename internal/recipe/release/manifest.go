@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 )
 
 // A blob refers to the value of a data key. The zero value stands for a key that does not exist.
@@ -28,6 +29,9 @@ func blobOf(value []byte) blob {
 	sum := sha256.Sum256(value)
 	return blob{base64.RawURLEncoding.EncodeToString(sum[:]), len(value)}
 }
+
+// hashOf identifies the manifest that some pages contain.
+func hashOf(pages []blob) string { return blobOf(encode(pages)).Hash }
 
 // blobs holds values in memory. None is nil, so that nil can stand for a key that does not exist.
 type blobs map[blob][]byte
@@ -69,15 +73,19 @@ func (all blobs) addPages(m manifest) (pages []blob) {
 }
 
 // addFolder adds the values of a folder, and returns its manifest. Keys with a lease belong to running programs, and
-// are not part of a release.
-func (all blobs) addFolder(prefix string, kvs []*mvccpb.KeyValue) manifest {
-	m := manifest{}
+// are not part of a release. The keys of the subfolders are returned separately, and their values are not added.
+func (all blobs) addFolder(prefix string, kvs []*mvccpb.KeyValue, without plan.Subfolders) (own, foreign manifest) {
+	own, foreign = manifest{}, manifest{}
 	for _, pair := range kvs {
-		if pair.Lease == 0 {
-			m[string(pair.Key[len(prefix):])] = all.add(pair.Value)
+		switch name := string(pair.Key[len(prefix):]); {
+		case pair.Lease != 0:
+		case without.Contain(name):
+			foreign[name] = blobOf(pair.Value)
+		default:
+			own[name] = all.add(pair.Value)
 		}
 	}
-	return m
+	return own, foreign
 }
 
 func (m manifest) set(name string, b blob) {
@@ -158,12 +166,24 @@ func (f Folder) loadManifest(ctx context.Context, all blobs, pages []blob) (mani
 	return m, err
 }
 
+// loadContent returns the manifest of a release without the subfolders that it has left out, and without some more.
+func (f Folder) loadContent(ctx context.Context, all blobs, r record, without plan.Subfolders) (manifest, error) {
+	m, err := f.loadManifest(ctx, all, r.Pages)
+	without = r.leftOut(without)
+	maps.DeleteFunc(m, func(name string, _ blob) bool { return without.Contain(name) })
+	return m, err
+}
+
 // loadValues returns the values that some pages name. That of a deletion is nil.
 func (f Folder) loadValues(ctx context.Context, all blobs, pages []blob) (map[string][]byte, error) {
 	m, err := f.loadManifest(ctx, all, pages)
 	if err != nil {
 		return nil, err
 	}
+	return f.valuesOf(ctx, all, m)
+}
+
+func (f Folder) valuesOf(ctx context.Context, all blobs, m manifest) (map[string][]byte, error) {
 	if err := f.load(ctx, all, slices.Collect(maps.Values(m))); err != nil {
 		return nil, err
 	}

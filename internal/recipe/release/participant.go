@@ -22,7 +22,7 @@ const deniedInterval = time.Minute
 
 // stateProbeInterval is the time between the checks of the state's watch. They can be rarer than those of the folder,
 // because Select reads the state if it is behind.
-const stateProbeInterval = 5 * time.Second
+const stateProbeInterval = services.DefaultTTL / 2
 
 // An assignment is what the state of a folder means for one machine.
 type assignment struct {
@@ -34,9 +34,14 @@ type assignment struct {
 // IsCandidate reports whether the release is still being rolled out.
 func (a assignment) IsCandidate() bool { return a.rollout != 0 }
 
-// assign returns the assignment of a machine, and the pages of the changes that it must lay over the folder.
-func (s state) assign(machine string) (assignment, []blob) {
-	if r := s.rollout; r != nil && contains(r.Machines, services.Line(machine)) {
+// selects reports whether a running rollout has selected a machine.
+func (s state) selects(machine string) bool {
+	return s.rollout != nil && contains(s.rollout.Machines, services.Line(machine))
+}
+
+// assign returns the assignment of a process, and the pages of the changes that it must lay over the folder.
+func (s state) assign(machine string, mayTry bool) (assignment, []blob) {
+	if r := s.rollout; mayTry && s.selects(machine) {
 		return assignment{r.Release, r.ID, r.Round}, r.Changes
 	}
 	return assignment{Release: s.Current}, s.Unwritten
@@ -57,8 +62,33 @@ type Selection struct {
 	Changes map[string][]byte // by name; nil deletes a key. It is shared, and must not be modified
 }
 
+// layOver applies the changes to a copy of the folder whose keys have a prefix. wanted restricts those keys.
+func (s Selection) layOver(keys map[string][]byte, prefix string, wanted func(key string) bool) {
+	for name, value := range s.Changes {
+		switch key := prefix + name; {
+		case !wanted(key):
+		case value == nil:
+			delete(keys, key)
+		default:
+			keys[key] = value
+		}
+	}
+}
+
 // ErrStale means that a copy of the folder is too old to be used. It may contain a part of a release.
 var ErrStale = errors.New("the copy of the folder is older than its current release")
+
+// A title is what the last heartbeat of a report has shown about its owner.
+type title struct {
+	sent    time.Time // zero before the first one
+	isOwner bool
+}
+
+// permits reports whether the process may have a candidate (RO5). After one TTL without a heartbeat, a twin may own the
+// report, so the process takes no new candidate. It keeps one that it has, which may have been promoted meanwhile.
+func (t title) permits(hasCandidate bool) bool {
+	return t.isOwner && (hasCandidate || time.Since(t.sent) < services.DefaultTTL)
+}
 
 // A Participant lets one target of a machine take part in the releases of a folder. The caller keeps a copy of the
 // folder, and runs Watch. After each change of either, it calls Select, applies the result, and calls Record.
@@ -66,6 +96,7 @@ type Participant struct {
 	// Immutable.
 	folder  Folder
 	machine string
+	created time.Time
 
 	// Owned by the caller of Select and Record.
 	trial   machines.Trial
@@ -76,13 +107,14 @@ type Participant struct {
 		sync.Mutex
 		state  state // its revision is 0 until it has been read
 		denied bool
+		title  title
 	}
 }
 
 // Participant returns the participant for a machine with a name. If the folder cannot have releases, the
 // machine follows the folder alone.
 func (f Folder) Participant(machine string) *Participant {
-	p := &Participant{folder: f, machine: machine}
+	p := &Participant{folder: f, machine: machine, created: time.Now()}
 	p.mu.denied = CheckFolder(f.Prefix) != nil
 	return p
 }
@@ -98,7 +130,7 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 	o := view.Options{Timeout: p.folder.Timeout, ProbeInterval: stateProbeInterval}
 	o.Key, o.End = view.Prefix(p.folder.key(stateKeys))
 	o.Apply = func(u view.Update) error {
-		before, _ := s.assign(p.machine)
+		before, _ := s.assign(p.machine, true)
 		headBefore := s.headRevision
 		if u.Reset {
 			s = state{}
@@ -110,7 +142,7 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 		}
 		s.revision, wasDenied = u.Revision, false
 		p.set(s, u.Reset, false)
-		if after, _ := s.assign(p.machine); u.Reset || after != before || s.headRevision != headBefore {
+		if after, _ := s.assign(p.machine, true); u.Reset || after != before || s.headRevision != headBefore {
 			changed()
 		}
 		return nil
@@ -150,10 +182,25 @@ func (p *Participant) get() (s state, denied bool) {
 	return p.mu.state, p.mu.denied
 }
 
+// setTitle records the result of a heartbeat, and reports whether Select may now have another result.
+func (p *Participant) setTitle(t title) (changed bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	old := p.mu.title
+	p.mu.title = t
+	return p.mu.state.selects(p.machine) && (old.isOwner != t.isOwner || old.permits(false) != t.permits(false))
+}
+
+func (p *Participant) title() title {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.title
+}
+
 // assigned returns the release that the machine should have according to the latest state.
 func (p *Participant) assigned() int64 {
 	s, _ := p.get()
-	a, _ := s.assign(p.machine)
+	a, _ := s.assign(p.machine, true)
 	return a.Release
 }
 
@@ -172,23 +219,20 @@ func (p *Participant) Select(ctx context.Context, changed, asOf int64) (Selectio
 		}
 		p.set(s, isDenial(err), isDenial(err))
 	}
-	if asOf < s.headRevision {
+	// A process that has just started waits for its first heartbeat, so that a restart does not undo its candidate.
+	title := p.title()
+	isUndecided := s.selects(p.machine) && title.sent.IsZero() && time.Since(p.created) < machines.Interval
+	if !s.fits(asOf) || isUndecided {
 		return Selection{}, ErrStale
 	}
 	if s.rolloutID() != p.trial.Rollout {
 		p.trial = machines.Trial{}
 	}
-	if p.trial.Error != "" {
-		s.rollout = nil
-	}
-	a, pages := s.assign(p.machine)
+	a, pages := s.assign(p.machine, p.trial.Error == "" && title.permits(p.trial.Rollout != 0))
 	if !slices.Equal(pages, p.pages) {
 		changes, err := p.folder.loadValues(ctx, blobs{}, pages)
-		if errors.Is(err, errMissing) && p.folder.hasMovedOn(ctx, s) {
-			err = ErrStale
-		}
 		if err != nil {
-			return Selection{assignment: a}, err
+			return Selection{assignment: a}, p.folder.explainMissing(ctx, s, err)
 		}
 		p.pages, p.changes = pages, changes
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // Poll is one long poll of a machine that keeps no connection. It reports the result of the previous response.
@@ -26,6 +27,9 @@ type Poll struct {
 	Error   string // why the machine could not use that content
 	Broken  bool   // the error occurred after the content was put into use
 	Wait    time.Duration
+
+	Process  string // identifies the process among those with the same name; may be empty
+	Stopping bool   // it is the last poll of the process, which withdraws its report
 }
 
 // A version describes a response, so that the server need not remember it.
@@ -59,6 +63,9 @@ func parseVersion(text string) (v version, err error) {
 }
 
 // Polls serves the long polls of machines. Those of one folder share their watches.
+//
+// It selects content by the same rules as a Follower: state.fits, state.assign, Selection.layOver and Sender.IsOwner.
+// What a Follower remembers between attempts travels in the version instead, because any member may receive the next poll.
 type Polls struct {
 	ranges   *view.Polls[polledRange]
 	changes  *view.Results[map[string][]byte]
@@ -96,7 +103,10 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 	if err != nil {
 		return Content{}, "", err
 	}
-	sender := machines.NewStatelessSender()
+	sender := machines.NewStatelessSender(p.Process, p.Version == "")
+	if p.Stopping {
+		p.Wait = 0
+	}
 	for deadline := time.Now().Add(p.Wait); ; {
 		folder, revision, err := ps.poll(ctx, f, f.Prefix, 0, 0)
 		if err != nil {
@@ -106,10 +116,10 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		if err != nil {
 			return Content{}, "", err
 		}
-		if revision < s.headRevision { // see ErrStale
+		if !s.fits(revision) {
 			continue
 		}
-		a, pages := s.assign(p.Machine.Name)
+		a, pages := s.assign(p.Machine.Name, !p.Stopping)
 		withheld := false
 		if len(folder.kvs) == 0 && len(pages) == 0 && last.keys > 0 {
 			if withheld, err = f.lacksKeysOf(ctx, last); err != nil {
@@ -120,9 +130,13 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		if withheld {
 			report.Record(revision, 0, ErrEmptyStore, false)
 		}
-		// A full quota must not withhold the configuration. A rollout fails for lack of the report.
-		if err := f.send(ctx, sender, report); err != nil && !coord.Is(err, rpctypes.ErrNoSpace) {
+		report.Trying = a.IsCandidate() && a.rollout != last.rollout
+		isOwner, err := f.send(ctx, sender, report, p.Stopping)
+		if err != nil {
 			return Content{}, "", err
+		}
+		if !isOwner {
+			a, pages = s.assign(p.Machine.Name, false)
 		}
 		next := last.after(a, folder, revision)
 		if left := time.Until(deadline); (withheld || next.matches(last)) && left > 0 {
@@ -139,7 +153,7 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 			next = last
 		}
 		changes, err := ps.sharedChanges(ctx, f, pages)
-		if errors.Is(err, errMissing) && f.hasMovedOn(ctx, s) {
+		if err = f.explainMissing(ctx, s, err); err == ErrStale {
 			continue
 		} else if err != nil {
 			return Content{}, "", err
@@ -148,7 +162,8 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		for _, pair := range folder.kvs {
 			keys[string(pair.Key[len(f.Prefix):])] = pair.Value
 		}
-		return Selection{a, changes}.content(keys, next.revision), next.String(), nil
+		Selection{a, changes}.layOver(keys, "", func(string) bool { return true })
+		return Content{Keys: keys, Revision: next.revision, Release: a.Release, Candidate: a.IsCandidate()}, next.String(), nil
 	}
 }
 
@@ -228,7 +243,7 @@ func (ps *Polls) sharedChanges(ctx context.Context, f Folder, pages []blob) (map
 		return changes, size, err
 	}
 	alwaysUsable := func(map[string][]byte) bool { return true }
-	changes, _, err := ps.changes.Get(ctx, blobOf(encode(pages)).Hash+f.Prefix, alwaysUsable, load)
+	changes, _, err := ps.changes.Get(ctx, hashOf(pages)+f.Prefix, alwaysUsable, load)
 	return changes, err
 }
 
@@ -274,13 +289,19 @@ func (ps *Polls) await(ctx context.Context, f Folder, since int64, wait time.Dur
 	return ctx.Err()
 }
 
-// send sends a report once. It returns a denial unless a rollout would read the report.
-func (f Folder) send(ctx context.Context, sender *machines.Sender, r machines.Report) error {
+// send sends a report once, and withdraws it if it is the last. It reports whether the process owns it (RO5).
+func (f Folder) send(ctx context.Context, sender *machines.Sender, r machines.Report, isLast bool) (isOwner bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, min(f.Timeout, machines.Interval))
 	defer cancel()
-	err := sender.Send(ctx, f.Store, r)
-	if err == nil && sender.OnlyShared() {
-		return rpctypes.ErrGRPCPermissionDenied
+	err = sender.Send(ctx, f.Store, r)
+	// Neither a twin nor a full quota may withhold the configuration. A rollout fails for lack of the report.
+	if !services.InUse(err) && !coord.Is(err, rpctypes.ErrNoSpace) {
+		if err := forRollouts(err, sender.OnlyShared()); err != nil {
+			return false, err
+		}
 	}
-	return err
+	if isLast {
+		return false, sender.Withdraw(ctx, f.Store)
+	}
+	return sender.IsOwner(), nil
 }

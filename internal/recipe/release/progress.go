@@ -26,8 +26,10 @@ type MachineState struct {
 	Outcome  machines.Outcome `json:"outcome" enum:"applied,rejected,broken,pending"`
 	Release  int64            `json:"release" doc:"The last release or candidate that it has applied; 0: none."`
 	Error    string           `json:"error,omitempty"`
+	Shared   bool             `json:"shared,omitempty" doc:"Several processes use this name and target."`
 
 	confirmed bool // it has applied the candidate, and said so in the current round
+	overdue   bool // it has not confirmed that round in time
 }
 
 // Count returns how many of the selected targets have applied the candidate.
@@ -48,10 +50,32 @@ func (p Progress) IsConfirmed() bool { return !slices.ContainsFunc(p.Machines, M
 
 func (m MachineState) isLate() bool { return m.Selected && !m.confirmed }
 
+// SharedNames returns the names that several processes use.
+func (p Progress) SharedNames() []string {
+	return p.names(func(m MachineState) bool { return m.Shared })
+}
+
+// culprits returns the names of the machines that have failed the stage.
+func (p Progress) culprits() []string {
+	return p.names(func(m MachineState) bool { return m.Selected && (m.Error != "" || m.overdue) })
+}
+
+func (p Progress) names(matches func(MachineState) bool) (names []string) {
+	for _, m := range p.Machines {
+		if matches(m) {
+			names = append(names, m.Machine)
+		}
+	}
+	return slices.Compact(names)
+}
+
 // RolloutError reports a candidate that was withdrawn before it was written to the folder.
 type RolloutError struct {
-	Release  Release
-	Progress Progress // the state when the rollout ended
+	Release    Release
+	Progress   Progress   // the state when the rollout ended
+	Recoveries []Recovery // of the selected targets; none if the publisher was interrupted
+
+	rollout int64
 }
 
 func (e *RolloutError) Error() string {
@@ -94,7 +118,7 @@ func (r *rollout) progress(all []machines.Machine) Progress {
 
 func (r *rollout) stateOf(m machines.Machine) MachineState {
 	s := MachineState{
-		Machine: m.Machine, Target: m.Target, Release: m.Release, Outcome: machines.Pending,
+		Machine: m.Machine, Target: m.Target, Release: m.Release, Outcome: machines.Pending, Shared: m.Shared,
 		Selected: m.Staged && contains(r.Machines, m.Machine),
 	}
 	hasTried := s.Selected && m.Trial.Rollout == r.ID

@@ -1,6 +1,7 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,11 +28,20 @@ type Proposal struct {
 	Changes         []plan.Change
 	Revision        int64 // the revision at which the changes were planned
 	Author, Message string
-	Restores        int64 // set by PlanRollback
+
+	// Set by PlanRollback.
+	Restores int64
+	LeftOut  plan.Subfolders
 
 	Stages   []Stage        // none: the folder is written at once
 	Limit    time.Duration  // how long the machines of a stage may take to confirm the candidate
 	Progress func(Progress) // if not nil, called repeatedly during the stages
+
+	// Elsewhere permits other machines if those on which the same changes have just failed cannot be selected.
+	Elsewhere bool
+
+	// Reader, if not nil, is used for reading the folder, which precedes all changes. Unlike the writes, it may have a limit.
+	Reader *Folder
 }
 
 // messageBytesMax limits the message of a release.
@@ -78,8 +88,18 @@ type publisher struct {
 }
 
 // Publish records a release, rolls it out, and writes it to the folder. A candidate that was withdrawn yields a
-// *RolloutError. Once Publish has begun to write the folder, it continues even if ctx ends.
+// *RolloutError, after its machines have had time to recover. Once Publish has begun to write the folder, it continues
+// even if ctx ends.
 func (f Folder) Publish(ctx context.Context, proposal Proposal) (Result, error) {
+	result, err := f.publishLocked(ctx, proposal)
+	// The lock is released, so a machine that hangs does not delay a repair.
+	if failed, ok := errors.AsType[*RolloutError](err); ok && ctx.Err() == nil {
+		failed.Recoveries = f.awaitRecovery(ctx, failed.rollout, failed.Progress)
+	}
+	return result, err
+}
+
+func (f Folder) publishLocked(ctx context.Context, proposal Proposal) (Result, error) {
 	if err := errors.Join(CheckFolder(f.Prefix), CheckMessage(proposal.Message)); err != nil {
 		return Result{}, err
 	}
@@ -93,7 +113,7 @@ func (f Folder) Publish(ctx context.Context, proposal Proposal) (Result, error) 
 	defer w.close(ctx)
 	p := publisher{Proposal: proposal, writer: w}
 	err = w.retry(ctx, func() (err error) {
-		p.base, err = f.readBaseline(ctx)
+		p.base, err = cmp.Or(proposal.Reader, &f).readBaseline(ctx)
 		return err
 	})
 	if err != nil {
@@ -114,6 +134,11 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 	}
 	if err := p.checkUnchanged(ctx); err != nil {
 		return err
+	}
+	for _, c := range p.Changes {
+		if b.subfolders.Contain(c.Key[len(p.folder.Prefix):]) {
+			return conflictf("the key %.200q is in a subfolder that has releases of its own", c.Key)
+		}
 	}
 	content := p.addContent()
 	current, hasCurrent := b.records[b.Current]
@@ -152,7 +177,7 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 		return err
 	}
 	p.withdraw(ctx, err)
-	return &RolloutError{p.record.Release, stages.progress}
+	return &RolloutError{Release: p.record.Release, Progress: stages.progress, rollout: p.lease}
 }
 
 // checkUnchanged returns an error if a key that the release writes has changed since it was planned. The transactions
@@ -201,7 +226,13 @@ func (b *baseline) newRecord(content manifest, r Release) record {
 	r.Number, r.Previous = slices.Max(append(b.numbers(), b.Current))+1, b.Current
 	r.Time = time.Now().UTC().Truncate(time.Millisecond)
 	r.Keys, r.Changes = len(content), len(differing(b.current, content))
-	return record{r, b.blobs.addPages(content)}
+	listed := maps.Clone(b.foreign)
+	maps.Copy(listed, content)
+	next := record{Release: r, Pages: b.blobs.addPages(listed)}
+	for _, name := range b.subfolders {
+		next.Without = append(next.Without, []byte(name))
+	}
+	return next
 }
 
 func (f Folder) putRecord(r record) kv.Op { return kv.Put(f.recordKey(r.Number), encode(r), 0) }

@@ -7,13 +7,41 @@
 //	state/head     the current release, and its changes until the folder contains them all
 //	state/rollout  the candidate's changes and the selected machines, on the publisher's lease
 //
-// Machines follow the folder itself and the two state keys. They lay the changes that the state names over their copy
-// of the folder, which has the same result however many of those changes the folder already contains.
+// # The rollout protocol
+//
+// The simple design writes the folder, waits, and writes the old values back if a machine complains. But every machine
+// then has the bad values at once, and the undo needs a publisher that is still alive. So the folder is written last.
+// Until then the changes exist only in state/rollout, which names the machines that must lay them over their copy of the
+// folder, and which ends with the publisher's lease. Laying changes over a copy has the same result however many of them
+// the copy already contains. That also hides a write of several transactions, whose changes state/head names.
+//
+// It remains to decide when a stage has passed. Waiting for errors is not enough: a machine that is dead, hung or cut off
+// reports none. So the publisher asks for evidence, in rounds. It increments the round in state/rollout, and each selected
+// machine applies the candidate, checks its health, and reports that round. A stage is one round, a time of observation,
+// and another round.
+//
+// Rounds are not enough either, because a report belongs to a name, and the evidence must come from a process. A program
+// that the candidate crashes is restarted, and each new process confirms the round before it dies. A clone with the same
+// name uses the candidate, and its failure is never seen. So the publisher also tracks which process writes each report
+// (subject.go), and a process takes a candidate only while no other contests its report (participant.go). An orderly stop
+// deletes the report and a crash does not, so the report's creation revision tells them apart, even if the publisher has
+// missed the events in between.
+//
+// Finally, the conditions of a rollout can end while it runs. The publisher watches the keys that it is going to write, a
+// restore revokes its lease, and its record remembers the machines that a repetition must select (attempt.go).
 //
 //	RO1: the folder is not written before all stages have passed.
 //	RO2: a machine that takes part sees all changes of a release, or none.
 //	RO3: each write of a publisher takes effect at most once, and only while it holds the lock.
 //	RO4: before a release changes the folder, some release has the folder's content.
+//	RO5: only the process that owns a report takes a candidate.
+//	RO6: a stage passes only if, for each selected target, one process has confirmed the candidate before and after the
+//	     whole observation.
+//	RO7: changes that have just failed are tried again on the same machines first, or not at all.
+//	RO8: a machine counts as recovered only by a report that it has made without the candidate.
+//	RO9: a release neither stores nor changes the values of a subfolder that has releases of its own.
+//
+// docs/decisions/0031-releases.md derives the times.
 package release
 
 import (
@@ -78,7 +106,12 @@ type Release struct {
 // A record is the value of log/NUMBER.
 type record struct {
 	Release
-	Pages []blob `json:"pages"`
+	Pages   []blob   `json:"pages"`
+	Attempt *attempt `json:"attempt,omitempty"` // nil without stages
+
+	// Without names the subfolders that had releases of their own. The pages still list their keys, but the values are
+	// not stored. Version 0.6.0 would otherwise delete those keys in a rollback; now it fails if their values differ.
+	Without [][]byte `json:"without,omitempty"`
 }
 
 // Subject returns the subject of a grant on the releases of a folder and of those below it.
@@ -90,6 +123,12 @@ func Subject(folder string) grant.Subject {
 func IsState(key, end []byte) bool {
 	return bytes.HasPrefix(key, []byte(Root)) && bytes.HasSuffix(key, []byte(marker+stateKeys)) &&
 		string(end) == coord.PrefixEnd(string(key))
+}
+
+// IsLock reports whether a key is the lock of a publisher, whose lease also holds its candidate. The key may begin with the
+// namespace of a proxy.
+func IsLock(key string) bool {
+	return strings.HasSuffix(key, "/"+marker+lockKey) && strings.Contains(key, Root)
 }
 
 // CheckFolder returns an error if a folder cannot have releases.

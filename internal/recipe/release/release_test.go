@@ -46,6 +46,36 @@ func TestPublish_PreservesEditsOutsideARelease(t *testing.T) {
 	})
 }
 
+func TestReleases_LeaveOutSubfoldersWithReleases(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		web := f
+		web.Prefix += "web/"
+		f.publish("a=1 web/x=0 web-old/x=1")
+		stale := f.propose("a=1 web/x=0 web/late=1 web-old/x=1", "")
+		web.publish("x=secret")
+		_, err := f.Publish(t.Context(), stale)
+		wantError(t, err, "in a subfolder that has releases")
+		equal(t, f.publish("a=2 web/x=ignored").Saved, 0)
+		web.publish("x=2 y=1")
+
+		_, values, err := f.Get(t.Context(), 2)
+		must(t, err)
+		equal(t, show(values), "a=2")
+		equal(t, len(f.store.Keys(f.key(dataKeys+blobOf([]byte("secret")).Hash))), 0)
+		differences, err := f.Diff(t.Context(), 1, Live)
+		must(t, err)
+		equal(t, len(differences), 2)
+		must(t, f.rollBack(0))
+		equal(t, f.content(), "a=1 web-old/x=1 web/x=2 web/y=1")
+
+		for _, key := range f.store.Keys(web.key("")) {
+			f.store.Write(kv.Delete(key))
+		}
+		must(t, f.rollBack(2)) // it has never contained the subfolder
+		equal(t, f.content(), "a=2 web/x=2 web/y=1")
+	})
+}
+
 // manyKeys returns content that needs several transactions and pages.
 func manyKeys(value string) string {
 	var pairs []string

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
@@ -46,17 +47,40 @@ func (r *reporter) set(index int, s *Snapshot, err error, broken bool) {
 	defer r.mu.Unlock()
 	report := &r.reports[index]
 	report.Record(s.Revision, s.count, err, broken)
+	report.Trying = false
 	if p := s.target.participant; p != nil {
 		p.Record(report, s.Selection, err, broken)
 	}
 	wake.Up(r.wake)
 }
 
-// current returns the reports of the targets that follow any keys.
+// after changes a report after a delay, unless cancel is called first. The reporter may be nil.
+func (r *reporter) after(delay time.Duration, index int, change func(*machines.Report)) (cancel func()) {
+	if r == nil {
+		return func() {}
+	}
+	canceled := false // guarded by r.mu
+	timer := time.AfterFunc(delay, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if !canceled {
+			change(&r.reports[index])
+			wake.Up(r.wake)
+		}
+	})
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		canceled = true
+		timer.Stop()
+	}
+}
+
+// current returns the reports, by target.
 func (r *reporter) current() []machines.Report {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(r.reports), func(r machines.Report) bool { return len(r.Prefixes) == 0 })
+	return slices.Clone(r.reports)
 }
 
 // start sends the reports until stop is called, which withdraws them.
@@ -72,7 +96,9 @@ func (r *reporter) start(ctx context.Context, store coord.Store, timeout time.Du
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 		defer cancel()
 		for _, sender := range r.senders {
-			_ = sender.Withdraw(ctx, store) // otherwise it expires
+			// A rollout takes a report that is left behind for a crash, so this outlasts an election.
+			for failover.Transient(sender.Withdraw(ctx, store)) && pause.For(ctx, outagePause) {
+			}
 		}
 	}
 }
@@ -80,14 +106,21 @@ func (r *reporter) start(ctx context.Context, store coord.Store, timeout time.Du
 func (r *reporter) run(ctx context.Context, store coord.Store, timeout time.Duration) {
 	for {
 		next := machines.Interval
-		for _, report := range r.current() {
-			sender := r.senders[report.Target]
+		for i, report := range r.current() {
+			if len(report.Prefixes) == 0 {
+				continue
+			}
+			t, sender, sent := r.follower.Targets[i], r.senders[report.Target], time.Now()
 			limited, cancel := context.WithTimeout(ctx, timeout)
 			err := sender.Send(limited, store, report)
 			cancel()
 			if ctx.Err() != nil || (failover.Transient(err) && !services.InUse(err)) { // the views report an outage
 				next = outagePause
 				break
+			}
+			isConclusive := err == nil || services.InUse(err)
+			if isConclusive && t.participant != nil && t.participant.setTitle(title{sent, sender.IsOwner()}) {
+				r.follower.Touch(t, 0)
 			}
 			r.follower.Reported(report, err, sender.OnlyShared())
 		}

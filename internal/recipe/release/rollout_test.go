@@ -1,7 +1,9 @@
 package release
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -90,6 +92,76 @@ func TestRollout_ExcludesOtherChanges(t *testing.T) {
 		equal(t, m.history(), "a=1,a=2,a=1,a=4,a=edit")
 		equal(t, f.statuses(), "failed aborted released")
 	})
+}
+
+func recoveries(t *testing.T, err error) string {
+	t.Helper()
+	failure, ok := errors.AsType[*RolloutError](err)
+	if !ok {
+		t.Fatalf("got the error %v, want a failed rollout", err)
+	}
+	return fmt.Sprint(failure.Recoveries)
+}
+
+func TestRollout_RetriesOnTheMachineThatFailed(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		m1, m2, m3 := f.follow("m1"), f.follow("m2"), f.follow("m3")
+		for range 3 {
+			equal(t, recoveries(t, f.start("a=fatal", "1,100%")()), "[{m1 /c/ failed the service is down}]")
+		}
+		equal(t, m2.history(), "a=1")
+		must(t, f.start("a=2", "1")()) // other changes avoid m1
+
+		m1.stop()
+		wantError(t, f.start("a=fatal", "1,100%")(), `release 4 has tried the same changes on "m1"`)
+		p := f.propose("a=fatal", "1,100%")
+		p.Elsewhere = true
+		_, err := f.Publish(t.Context(), p)
+		wantError(t, err, "m2: the service is down")
+		equal(t, m3.history(), "a=1,a=2")
+	})
+}
+
+func TestRollout_DoesNotTakeAHangingMachineForRecovered(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		f.follow("a")
+		f.run(Handler{Apply: func(ctx context.Context, c Content) error {
+			if c.Candidate {
+				<-ctx.Done()
+			}
+			return ctx.Err()
+		}})
+		equal(t, recoveries(t, f.start("a=invalid", "100%")()), "[{a /c/ recovered } {m /c/ unconfirmed }]")
+	})
+}
+
+func TestSelector_PrefersReadersOfAChangedKey(t *testing.T) {
+	var all []machines.Machine
+	for _, name := range []string{"db1", "db2", "web1", "web2", "web3", "web4", "clone"} {
+		part := strings.TrimRight(name, "1234")
+		all = append(all, machines.Machine{Report: machines.Report{
+			Machine: name, Prefixes: []string{"/c/" + part, "/c/common"}, Tags: []string{part}, Staged: true, Shared: name == "clone",
+		}})
+	}
+	for _, c := range [][3]string{
+		{"/c/web/port", "1", "[web1]"},
+		{"/c/web", "50%", "[web1 web2]"},
+		{"/c/web/port", "tag=db,1", "[db1 db2 web1]"},
+		{"/c/website", "1", "[db1]"}, // nobody reads it
+		{"/c/common/zone", "6", "[db1 db2 web1 web2 web3 web4]"},
+		{"/c/common/zone", "100%", `cannot observe "clone"`},
+	} {
+		stages, err := ParseStages(c[1], 0)
+		var selected []string
+		for _, stage := range stages {
+			selected, err = selector{keys: []string{c[0]}}.extend(stage, selected, all)
+		}
+		if got := fmt.Sprint(selected, err); !strings.Contains(got, c[2]) {
+			t.Errorf("%v: got %s", c, got)
+		}
+	}
 }
 
 // publishWithFault loses the response to one write, and with kill all later requests. It reports whether that write

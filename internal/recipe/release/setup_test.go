@@ -78,7 +78,9 @@ func (f fixture) propose(content, stages string) Proposal {
 	}
 	kvs, revision, err := f.read(f.t.Context(), f.Prefix)
 	must(f.t, err)
-	changes, err := f.planContent(kvs, values)
+	without, err := f.Subfolders(f.t.Context())
+	must(f.t, err)
+	changes, err := f.planContent(kvs, values, without)
 	must(f.t, err)
 	p := Proposal{Changes: changes, Revision: revision, Author: "alice", Message: "why", Limit: time.Minute}
 	if stages != "" {
@@ -128,10 +130,12 @@ func (f fixture) statuses() string {
 	return strings.Join(all, " ")
 }
 
-// An agent follows the folder. It rejects a=invalid, and becomes unhealthy two seconds after a=sick.
+// An agent follows the folder. It rejects a=invalid, and becomes unhealthy two seconds after a=sick. After a=fatal, it
+// remains unhealthy.
 type agent struct {
 	mu   sync.Mutex
 	seen []string
+	stop func()
 }
 
 func (a *agent) history() string {
@@ -144,11 +148,17 @@ func (f fixture) follow(name string, tags ...string) *agent {
 	a := new(agent)
 	var value string
 	var since time.Time
+	var isDown bool
+	ctx, cancel := context.WithCancel(f.t.Context())
 	var wg sync.WaitGroup
 	f.t.Cleanup(wg.Wait)
+	a.stop = func() {
+		cancel()
+		wg.Wait()
+	}
 	wg.Go(func() {
-		_ = f.Follow(f.t.Context(), Machine{Name: name, Tags: tags}, Handler{
-			Apply: func(c Content) error {
+		_ = f.Follow(ctx, Machine{Name: name, Tags: tags}, Handler{
+			Apply: func(_ context.Context, c Content) error {
 				a.mu.Lock()
 				defer a.mu.Unlock()
 				a.seen, value, since = append(a.seen, show(c.Keys)), string(c.Keys["a"]), time.Now()
@@ -158,6 +168,9 @@ func (f fixture) follow(name string, tags ...string) *agent {
 				return nil
 			},
 			Health: func(context.Context) error {
+				if isDown = isDown || value == "fatal"; isDown {
+					return errors.New("the service is down")
+				}
 				if value == "sick" && time.Since(since) >= 2*time.Second {
 					return errors.New("a is sick")
 				}

@@ -1,7 +1,6 @@
 package release
 
 import (
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -9,7 +8,6 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/connect/coord"
-	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
@@ -67,41 +65,6 @@ func parseStage(text string, observe time.Duration) (s Stage, ok bool) {
 		return Stage{percent: n, observe: observe}, err == nil && 0 < n && n <= 100
 	}
 	return Stage{count: n, observe: observe}, err == nil && n > 0
-}
-
-func isEligible(m machines.Machine) bool {
-	return m.Staged && m.Status != machines.Silent && m.Status != machines.Drained
-}
-
-// extend returns the sorted names of the machines that have the candidate during the stage. It adds machines in the
-// order of their names, but failed ones last, because their result says little about the candidate.
-func (s Stage) extend(earlier []string, all []machines.Machine) ([]string, error) {
-	hasFailed := map[string]bool{} // has an entry for each machine that the stage may select
-	for _, m := range all {
-		matches := s.tag == "" || slices.Contains(m.Tags, s.tag)
-		if matches && isEligible(m) {
-			hasFailed[m.Machine] = hasFailed[m.Machine] || m.Status == machines.Failed
-		}
-	}
-	if len(hasFailed) == 0 && slices.ContainsFunc(all, isEligible) {
-		return nil, conflictf("stage %v selects no machine: none of those that take part runs with --tag %s", s, s.tag)
-	}
-	if len(hasFailed) == 0 {
-		return nil, conflictf("stage %v selects no machine: a machine takes part if it runs sync with --report on this "+
-			"folder, and its user has grants on the folder's --reports and --releases", s)
-	}
-	wanted := max(s.count, (len(hasFailed)*s.percent+99)/100)
-	selected := slices.Clone(earlier)
-	for _, failed := range []bool{false, true} {
-		for _, name := range slices.Sorted(maps.Keys(hasFailed)) {
-			hasRoom := s.tag != "" || s.percent == 100 || len(selected) < wanted
-			if hasRoom && hasFailed[name] == failed && !contains(earlier, name) {
-				selected = append(selected, name)
-			}
-		}
-	}
-	slices.Sort(selected)
-	return selected, nil
 }
 
 func contains(sorted []string, name string) bool {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -17,21 +16,26 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 )
 
-// judgeInterval is the time between evaluations of the reports. Evaluating each event would take quadratic time.
+// judgeInterval is the time between evaluations of the reports. Evaluating each event would take quadratic time, and
+// people do not notice this delay.
 const judgeInterval = 50 * time.Millisecond
 
 // A stager takes a candidate through its stages.
 type stager struct {
 	*publisher
 	roster   *machines.Roster
+	selector selector
+	attempt  attempt
 	rollout  rollout
-	awaited  map[string]machines.Machine // the last reports of the selected targets, by ID
+	subjects map[string]*subject // by the ID of the report
+	restarts int                 // the orderly restarts of all subjects
 	progress Progress
 }
 
-// newStager returns an error if any stage would select no machine.
+// newStager returns an error if any stage cannot select its machines.
 func (p *publisher) newStager(ctx context.Context) (*stager, error) {
-	s := &stager{publisher: p, awaited: map[string]machines.Machine{}}
+	s := &stager{publisher: p, attempt: attempt{Changes: hashOf(p.changes)}, subjects: map[string]*subject{}}
+	s.rollout.ID = p.lease
 	err := p.retry(ctx, func() (err error) {
 		s.roster, err = p.folder.roster(ctx)
 		return err
@@ -39,12 +43,34 @@ func (p *publisher) newStager(ctx context.Context) (*stager, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, stage := range p.Stages {
-		if _, err := stage.extend(nil, s.roster.Machines()); err != nil {
+	for _, c := range p.Changes {
+		s.selector.keys = append(s.selector.keys, c.Key)
+	}
+	slices.Sort(s.selector.keys)
+	last, isRetry := p.base.lastAttempt(s.attempt.Changes)
+	if isRetry {
+		s.selector.suspects = last.Attempt.Machines
+	}
+	// An operator has decided on an abort, and chooses the machines with a tag.
+	needsSuspects := isRetry && !p.Elsewhere && last.Status != Aborted && p.Stages[0].tag == "" && time.Since(last.Time) < retryWindow
+
+	var selected []string
+	all := s.roster.Machines()
+	for i, stage := range p.Stages {
+		if selected, err = s.selector.extend(stage, selected, all); err != nil {
 			return nil, err
+		}
+		if i == 0 && needsSuspects {
+			if name := s.selector.missingSuspect(selected, all); name != "" {
+				return nil, &RetryError{last.Number, name}
+			}
+		}
+		if i == 0 {
+			s.rollout.Machines = selected // a machine that disappears from now on fails the stage, and is not replaced
 		}
 		s.rollout.Stages = append(s.rollout.Stages, stage.String())
 	}
+	s.update()
 	return s, nil
 }
 
@@ -61,14 +87,27 @@ func (s *stager) run(ctx context.Context) error {
 		}
 	})
 
-	s.rollout.ID, s.rollout.Release, s.rollout.Changes = s.lease, s.record.Number, s.changes
+	s.rollout.Release, s.rollout.Changes = s.record.Number, s.changes
+	s.record.Attempt = &s.attempt
+	s.attempt.suspect(s.rollout.Machines)
 	for _, stage := range s.Stages {
 		s.rollout.Stage++
 		if err := s.runStage(ctx, stage); err != nil {
+			s.blame()
 			return cmp.Or(context.Cause(ctx), err)
 		}
 	}
+	s.attempt.Machines = nil
 	return nil
+}
+
+// blame makes suspects of the machines that have failed. Those of the first stage remain suspects only if it has failed.
+func (s *stager) blame() {
+	culprits := s.progress.culprits()
+	if len(culprits) > 0 && s.rollout.Stage > 1 {
+		s.attempt.Machines = nil
+	}
+	s.attempt.suspect(culprits)
 }
 
 // watchEdits returns an error as soon as a key that the candidate changes is no longer as it was planned. The candidate
@@ -98,21 +137,32 @@ func (s *stager) watchEdits(ctx context.Context) error {
 }
 
 func (s *stager) runStage(ctx context.Context, stage Stage) error {
-	s.update()
-	selected, err := stage.extend(s.rollout.Machines, s.roster.Machines())
-	if err != nil {
-		return err
+	if s.rollout.Stage > 1 {
+		selected, err := s.selector.extend(stage, s.rollout.Machines, s.roster.Machines())
+		if err != nil {
+			return err
+		}
+		s.rollout.Machines = selected
 	}
-	s.rollout.Machines = selected
+	for _, one := range s.subjects {
+		one.restarted = false
+	}
 	s.update()
 	if err := s.confirm(ctx); err != nil || stage.observe == 0 {
 		return err
 	}
-	if err := s.watch(ctx, stage.observe, func(Progress) bool { return false }); err != nil {
-		return err
+	// Each subject restarts at most once, so this ends.
+	for {
+		before := s.restarts
+		hasRestarted := func(Progress) bool { return s.restarts != before }
+		if err := s.watch(ctx, stage.observe, hasRestarted); err != nil {
+			return err
+		}
+		// The absence of a failure proves nothing: a machine may have died less than one TTL ago, or its check may hang.
+		if err := s.confirm(ctx); err != nil || s.restarts == before {
+			return err
+		}
 	}
-	// The absence of a failure proves nothing: a machine may have died less than one TTL ago, or its check may hang.
-	return s.confirm(ctx)
 }
 
 // confirm starts a round, and waits until all selected machines have confirmed the candidate in it.
@@ -127,6 +177,9 @@ func (s *stager) confirm(ctx context.Context) error {
 	}
 	err := s.watch(ctx, s.Limit, Progress.IsConfirmed)
 	if late := slices.IndexFunc(s.progress.Machines, MachineState.isLate); err == nil && late >= 0 {
+		for i, m := range s.progress.Machines {
+			s.progress.Machines[i].overdue = m.isLate()
+		}
 		return fmt.Errorf("%s has not confirmed it within %v; check its log, and the quota of the reports",
 			s.progress.Machines[late].Machine, s.Limit)
 	}
@@ -161,23 +214,26 @@ func (s *stager) watch(ctx context.Context, limit time.Duration, done func(Progr
 	}
 }
 
-// update computes the progress. A selected target remains awaited if it restarts or withdraws its report. One that was
-// already silent when its machine was selected is not awaited.
+// update computes the progress. A target that was already silent when its machine was selected is not a subject.
 func (s *stager) update() {
-	for id, m := range s.awaited {
-		m.Status = machines.Silent // unless it is still listed
-		s.awaited[id] = m
-	}
-	var others []machines.Machine
+	var all []machines.Machine
+	listed := map[string]*machines.Machine{}
 	for _, m := range s.roster.Machines() {
-		_, wasSelected := s.awaited[m.ID]
-		isSelected := isEligible(m) && contains(s.rollout.Machines, m.Machine)
-		m.Staged = wasSelected || isSelected
-		if m.Staged {
-			s.awaited[m.ID] = m
+		if s.subjects[m.ID] == nil && isEligible(m) && contains(s.rollout.Machines, m.Machine) {
+			s.subjects[m.ID] = &subject{last: m}
+		}
+		if s.subjects[m.ID] != nil {
+			listed[m.ID] = &m
 		} else {
-			others = append(others, m)
+			m.Staged = false
+			all = append(all, m)
 		}
 	}
-	s.progress = s.rollout.progress(slices.AppendSeq(others, maps.Values(s.awaited)))
+	for id, one := range s.subjects {
+		if one.update(listed[id]) {
+			s.restarts++
+		}
+		all = append(all, one.report(s.rollout.ID))
+	}
+	s.progress = s.rollout.progress(all)
 }

@@ -2,6 +2,7 @@ package release
 
 import (
 	"context"
+	"errors"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -66,11 +67,19 @@ func (s *state) apply(e *mvccpb.Event) error {
 	return decode(e.Kv, into)
 }
 
-// hasMovedOn reports whether a state may no longer be current. The pages of changes are deleted soon after the state
-// stops naming them, so that their absence is then no error.
-func (f Folder) hasMovedOn(ctx context.Context, s state) bool {
-	now, err := f.readState(ctx)
-	return err != nil || now.headRevision != s.headRevision || now.rolloutID() != s.rolloutID()
+// fits reports whether the state may be laid over a copy of the folder that was current at a revision.
+func (s state) fits(asOf int64) bool { return asOf >= s.headRevision }
+
+// explainMissing returns ErrStale instead of an error from loading the changes of a state that may no longer be current.
+// Their pages are deleted soon after the state stops naming them.
+func (f Folder) explainMissing(ctx context.Context, s state, cause error) error {
+	if !errors.Is(cause, errMissing) {
+		return cause
+	}
+	if now, err := f.readState(ctx); err != nil || now.headRevision != s.headRevision || now.rolloutID() != s.rolloutID() {
+		return ErrStale
+	}
+	return cause
 }
 
 func (s state) rolloutID() int64 {

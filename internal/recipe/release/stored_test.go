@@ -5,11 +5,13 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // The sample has the format of commit 14c355d2, which every later version must read. Each line is a key and its value.
@@ -37,12 +39,30 @@ func TestStoredKeys_RemainReadable(t *testing.T) {
 		equal(t, p.Machines[0], MachineState{
 			Machine: "m", Target: "/c/", Selected: true, Outcome: machines.Applied, Release: 2, confirmed: true,
 		})
-		equal(t, f.follow("m").history(), "a=2")
+		m := f.follow("m")
+		time.Sleep(services.DefaultTTL + machines.Interval) // the writer of the sample's report could still be alive
+		equal(t, m.history(), "a=1 b=1,a=2")
 
 		f.Prefix = "/d/"
 		equal(t, f.content(), "a=2 b=1")
 		equal(t, f.follow("").history(), "a=2 b=2")
 		must(t, f.rollBack(0))
 		equal(t, f.content(), "a=1 b=1")
+	})
+}
+
+// The sample has the fields that version 0.7.0 has added, which every later version must read.
+func TestStoredRecord_NamesItsAttemptAndSubfolders(t *testing.T) {
+	const sample = `{"number":2,"status":"failed","time":"2000-01-01T00:00:00Z","author":"alice","message":"why","previous":1,` +
+		`"keys":1,"changes":1,"pages":[],"attempt":{"changes":"T1PNoYwrqgwDVLtfmj7L5e0Sq02OEbqHPC8RFhICuUU","machines":["m"]},` +
+		`"without":["d2ViLw=="]}`
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.store.Write(kv.Put(f.recordKey(2), []byte(sample), 0))
+		l, err := f.readLog(t.Context())
+		must(t, err)
+		r, ok := l.lastAttempt(hashOf([]blob{}))
+		equal(t, ok, true)
+		equal(t, fmt.Sprint(r.Attempt.Machines, r.leftOut(nil)), "[m] [web/]")
+		equal(t, string(encode(r)), sample)
 	})
 }

@@ -15,11 +15,13 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/plan"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 	"github.com/kvorum/kvorum/internal/recipe/tenure"
 )
 
-// LockTTL is how long the lock and the candidate of a publisher outlive it.
-const LockTTL = 15 * time.Second
+// LockTTL is how long the lock and the candidate of a publisher outlive it. Package tenure gives a lease up after three
+// quarters of its TTL, so this is the TTL with which a publisher outlasts the same outage as a machine's report.
+const LockTTL = services.DefaultTTL * 3 / 2
 
 var (
 	errLockLost = conflictf("the release has lost its lock on the folder")

@@ -2,6 +2,8 @@ package services
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -40,10 +42,39 @@ type Claim struct {
 	waiting     bool      // the process waits for the current owner to stop
 }
 
-const grantBits = 16
+const (
+	grantBits = 16
+	claimsMax = 1<<(63-grantBits) - 1
+)
 
 // NewClaim returns the claim of a new process.
-func NewClaim() *Claim { return &Claim{id: 1 + rand.Int64N(1<<(63-grantBits)-1)} }
+func NewClaim() *Claim { return &Claim{id: 1 + rand.Int64N(claimsMax)} }
+
+// ClaimOf returns the claim for one heartbeat of a process that keeps no connection, and identifies itself by a token.
+// Nothing remembers its contests, so only its first heartbeat replaces a live registration: the last process to start
+// keeps the instance.
+func ClaimOf(r *Registration, token string, isFirst bool) *Claim {
+	sum := sha256.Sum256([]byte(r.address().key(recordKey) + "\x00" + token))
+	return &Claim{id: 1 + int64(binary.BigEndian.Uint64(sum[:])%claimsMax), grants: uint16(rand.Uint32()), waiting: !isFirst}
+}
+
+// IsContested reports whether another live process has the instance, or may still take it back.
+func (cl *Claim) IsContested() bool {
+	return cl != nil && (cl.waiting || time.Now().Before(cl.contestEnds))
+}
+
+// A Writer says which process has written the record of an instance. If Process changes and Created does not, the
+// earlier process has not deregistered: it has crashed, or it is still alive.
+type Writer struct {
+	Process int64 // the ID of its claim
+	Created int64 // the revision that has created the record
+}
+
+// Writer returns the writer of an instance, which is zero if it has no record.
+func (c *Catalog) Writer(service, id string) Writer {
+	s, _ := c.stored(service, id)
+	return Writer{s.keys[recordKey].GetLease() >> grantBits, s.keys[recordKey].GetCreateRevision()}
+}
 
 // Granted reports whether the lease of a record is one of the claim's. It may be called concurrently with heartbeats.
 func (cl *Claim) Granted(lease int64) bool { return lease>>grantBits == cl.id }
@@ -78,7 +109,7 @@ func (c *change) contest(r *Registration) error {
 	if live, err := c.live(); err != nil || !live {
 		return err
 	}
-	if cl := r.Claim; cl != nil && (cl.waiting || time.Now().Before(cl.contestEnds) || isFinal(r.Failing)) {
+	if cl := r.Claim; cl != nil && (cl.IsContested() || isFinal(r.Failing)) {
 		cl.waiting = true
 		return fmt.Errorf("%w (%s)", errInUse, c.record.describe())
 	}

@@ -29,6 +29,7 @@ type Workload struct {
 	DeadJobs     []DeadJobs
 
 	AbandonedReleases []string // folders whose newest release has lost its publisher
+	SharedNames       []string // machine names that several processes use
 	SharedReportRoles []string // roles that expose the sync reports of other teams; only for root
 }
 
@@ -55,7 +56,7 @@ type DeadJobs struct {
 func (w Workload) Findings() []Todo {
 	all := slices.Concat(aboutServices(w.DownServices), aboutRejections(w.Rejections), aboutSharedReports(w.SharedReportRoles),
 		aboutAbandonedReleases(w.AbandonedReleases), aboutDeadJobs(w.DeadJobs), w.aboutQuotas(), w.aboutHistory(),
-		w.aboutKeyLifetime(), w.Setback.findings(), w.Usage.findings())
+		aboutSharedNames(w.SharedNames), w.aboutKeyLifetime(), w.Setback.findings(), w.Usage.findings())
 	return append([]Todo{}, all...) // an empty list in JSON, not null
 }
 

@@ -24,6 +24,8 @@ func (m Module) machineRoute() coord.Route {
 			coord.Text("version", "The version of the previous response. Without error, it confirms that content."),
 			coord.Text("error", "Why the machine could not use that content."),
 			coord.Boolean("broken", "The error occurred after the content was put into use."),
+			coord.Text("process", "A random text that the program chooses at each start. It reveals processes that share a name."),
+			coord.Boolean("stopping", "The program is stopping in order. Its report is withdrawn, and the request does not wait."),
 			coord.Wait,
 		},
 		Serve: m.pollAsMachine, Needs: machineNeeds, Returns: apiclient.Configuration{},
@@ -50,8 +52,9 @@ func (m Module) pollAsMachine(r *coord.Request) (any, error) {
 		return nil, coord.Invalid("machine", "is required; to read a folder without reporting, use GET")
 	}
 	broken, errBroken := r.Bool("broken")
+	stopping, errStopping := r.Bool("stopping")
 	_, wait, errWait := r.LongPoll()
-	if err := cmp.Or(release.CheckFolder(f.Prefix), errBroken, errWait); err != nil {
+	if err := cmp.Or(release.CheckFolder(f.Prefix), errBroken, errStopping, errWait); err != nil {
 		return nil, err
 	}
 	if !r.Params.Has("wait") {
@@ -59,6 +62,7 @@ func (m Module) pollAsMachine(r *coord.Request) (any, error) {
 	}
 	content, version, err := m.machines.Do(r.Context(), f, release.Poll{
 		Machine: machine, Version: r.Params.Get("version"), Error: r.Params.Get("error"), Broken: broken, Wait: wait,
+		Process: r.Params.Get("process"), Stopping: stopping,
 	})
 	if err != nil {
 		return nil, explainSize(err)

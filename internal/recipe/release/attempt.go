@@ -1,0 +1,50 @@
+package release
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// An attempt is what the record of a staged release tells a later rollout of the same changes (RO7). It is stored with
+// the first stage, so that it outlasts a publisher that is killed.
+type attempt struct {
+	Changes  string   `json:"changes"`            // the hash of their pages
+	Machines []string `json:"machines,omitempty"` // the suspects; none once the release is promoted
+}
+
+const (
+	suspectsMax = 100 // keeps a record small
+
+	// retryWindow is how long a repetition needs the suspects. It covers the retries of a pipeline, and ends because
+	// machines are eventually replaced. Afterwards the suspects are only preferred.
+	retryWindow = 24 * time.Hour
+)
+
+// suspect puts machines first among the suspects.
+func (a *attempt) suspect(names []string) {
+	others := slices.DeleteFunc(a.Machines, func(name string) bool { return slices.Contains(names, name) })
+	all := slices.Concat(names, others)
+	a.Machines = all[:min(len(all), suspectsMax)]
+}
+
+// lastAttempt returns the newest record that has tried some changes, if any.
+func (l log) lastAttempt(changes string) (record, bool) {
+	for _, number := range l.numbers() {
+		if r := l.records[number]; r.Attempt != nil && r.Attempt.Changes == changes {
+			return r, true
+		}
+	}
+	return record{}, false
+}
+
+// RetryError rejects a rollout that would try the changes of a failed one on another machine.
+type RetryError struct {
+	Release int64 // the failed one
+	Machine string
+}
+
+func (e *RetryError) Error() string {
+	return fmt.Sprintf("release %d has tried the same changes on %.200q without success, and that machine cannot be selected now",
+		e.Release, e.Machine)
+}

@@ -1,0 +1,101 @@
+package release
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+)
+
+// A selector chooses the machines for the stages of one candidate.
+type selector struct {
+	keys     []string // that the candidate changes, sorted
+	suspects []string // the machines of the last attempt with the same changes, in the order of preference
+}
+
+// A prospect is what the targets of one machine have in common.
+type prospect struct{ reads, hasFailed, isShared bool }
+
+func isEligible(m machines.Machine) bool {
+	return m.Staged && m.Status != machines.Silent && m.Status != machines.Drained
+}
+
+// prospects returns the machines that take part, by name. With a tag, it considers only the targets that have it.
+func (sel selector) prospects(all []machines.Machine, tag string) map[string]prospect {
+	found := map[string]prospect{}
+	for _, m := range all {
+		if p := found[m.Machine]; isEligible(m) && (tag == "" || slices.Contains(m.Tags, tag)) {
+			found[m.Machine] = prospect{p.reads || m.Reads(sel.keys), p.hasFailed || m.Status == machines.Failed, p.isShared || m.Shared}
+		}
+	}
+	return found
+}
+
+// extend returns the sorted names of the machines that have the candidate during a stage. If any machine reads a changed
+// key, only those are added and counted, because the others cannot fail on the candidate.
+func (sel selector) extend(s Stage, earlier []string, all []machines.Machine) ([]string, error) {
+	prospects := sel.prospects(all, s.tag)
+	if len(prospects) == 0 && slices.ContainsFunc(all, isEligible) {
+		return nil, conflictf("stage %v selects no machine: none of those that take part runs with --tag %s", s, s.tag)
+	}
+	if len(prospects) == 0 {
+		return nil, conflictf("stage %v selects no machine: a machine takes part if it runs sync with --report on this "+
+			"folder, and its user has grants on the folder's --reports and --releases; it notices a new grant within a minute", s)
+	}
+	names, counted := slices.Collect(maps.Keys(prospects)), len(earlier)
+	if slices.ContainsFunc(names, func(name string) bool { return prospects[name].reads }) {
+		names = slices.DeleteFunc(names, func(name string) bool { return !prospects[name].reads })
+		for _, name := range earlier {
+			if p, ok := prospects[name]; ok && !p.reads {
+				counted--
+			}
+		}
+	}
+	slices.SortFunc(names, func(a, b string) int {
+		return cmp.Or(cmp.Compare(sel.rank(a, prospects[a]), sel.rank(b, prospects[b])), cmp.Compare(a, b))
+	})
+	wanted := max(s.count, (len(names)*s.percent+99)/100)
+	selected := slices.Clone(earlier)
+	for _, name := range names {
+		hasRoom := s.tag != "" || s.percent == 100 || counted < wanted
+		if !hasRoom || contains(earlier, name) {
+			continue
+		}
+		if prospects[name].isShared {
+			return nil, conflictf("stage %v cannot observe %.200q: %s", s, name, sharedName)
+		}
+		selected, counted = append(selected, name), counted+1
+	}
+	slices.Sort(selected)
+	return selected, nil
+}
+
+// rank orders the machines. A suspect comes first, so that a bad candidate harms no other machine (RO7). Otherwise the
+// result of a machine that has already failed says little about the candidate, and a shared name cannot be observed.
+func (sel selector) rank(name string, p prospect) int {
+	switch i := slices.Index(sel.suspects, name); {
+	case p.isShared:
+		return 2
+	case i >= 0:
+		return i - len(sel.suspects)
+	case p.hasFailed:
+		return 1
+	}
+	return 0
+}
+
+// missingSuspect returns a suspect that another machine replaces in the first stage, or "". An operator who has drained
+// a suspect has given it up.
+func (sel selector) missingSuspect(first []string, all []machines.Machine) string {
+	if !slices.ContainsFunc(first, func(name string) bool { return !slices.Contains(sel.suspects, name) }) {
+		return ""
+	}
+	for _, name := range sel.suspects {
+		isDrained := func(m machines.Machine) bool { return m.Machine == name && m.Status == machines.Drained }
+		if !contains(first, name) && !slices.ContainsFunc(all, isDrained) {
+			return name
+		}
+	}
+	return ""
+}

@@ -1,0 +1,47 @@
+package release
+
+import (
+	"context"
+	"slices"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
+)
+
+// Subfolders returns the subfolders that have releases of their own, which the folder's releases leave out (RO9). It reads
+// one key of each. The grant on a folder's releases covers them, and a user with a narrower one finds none.
+func (f Folder) Subfolders(ctx context.Context) (plan.Subfolders, error) {
+	var names []string
+	rest := kv.Prefix(Root + f.Prefix)
+	rest.KeysOnly, rest.Limit = true, 1
+	for {
+		limited, cancel := context.WithTimeout(ctx, f.Timeout)
+		page, err := f.Store.KV.Range(limited, rest)
+		cancel()
+		if err != nil && !isDenial(err) {
+			return nil, err
+		}
+		first := kv.First(page)
+		if first == nil {
+			return Outermost(names), nil
+		}
+		switch folder, prefix, ok := FolderOf(string(first.Key)); {
+		case ok && folder == f.Prefix:
+			rest.Key = []byte(coord.PrefixEnd(prefix))
+		case ok && len(folder) > len(f.Prefix):
+			names, rest.Key = append(names, folder[len(f.Prefix):]), []byte(coord.PrefixEnd(Root+folder))
+		default:
+			rest.Key = slices.Concat(first.Key, []byte{0})
+		}
+	}
+}
+
+// leftOut returns the subfolders that a release has left out, together with some more.
+func (r record) leftOut(more plan.Subfolders) plan.Subfolders {
+	names := slices.Clone(more)
+	for _, name := range r.Without {
+		names = append(names, string(name))
+	}
+	return Outermost(names)
+}
