@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/state/internal/auth"
@@ -190,6 +191,43 @@ func (l *Loader) RemoveLease(id LeaseID) error {
 		b.next.leases = b.next.leases.Remove(&b.rows, id)
 	}
 	return err
+}
+
+// RevokeLeasesOf removes each lease that has a matching key, and deletes all its keys. If there are any, that takes one new
+// revision, so it comes after Continue.
+func (l *Loader) RevokeLeasesOf(matches func(key string) bool) error {
+	l.seal()
+	b, err := l.begin()
+	if err != nil {
+		return err
+	}
+	var ids []LeaseID
+	var keys []string
+	for x := range b.next.leases.All() {
+		if attached := slices.Collect(b.next.leases.Keys(x.ID)); slices.ContainsFunc(attached, matches) {
+			ids, keys = append(ids, x.ID), append(keys, attached...)
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	deletion := Record{Revision: l.Revision() + 1}
+	if err := l.SetAuthor(deletion.Revision, Author{}); err != nil {
+		return err
+	}
+	for _, key := range keys {
+		deletion.Key = []byte(key)
+		if err := l.Add(&deletion); err != nil {
+			return err
+		}
+		deletion.Sub++
+	}
+	for _, id := range ids {
+		if err := l.RemoveLease(id); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Add adds the next record. It does not keep its bytes.

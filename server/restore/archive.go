@@ -83,6 +83,9 @@ func FromArchive(ctx context.Context, o ArchiveOptions) (r Restored, err error) 
 		if err := p.loadChanges(ctx, m, l, &o); err != nil {
 			return err
 		}
+		if err := endRollouts(l); err != nil {
+			return err
+		}
 		if o.BumpRevision > 0 {
 			if err := l.Compact(state.Revision(all.HighestRevision()) + state.Revision(o.BumpRevision)); err != nil {
 				return err

@@ -170,6 +170,9 @@ func Recover(ctx context.Context, o RecoverOptions) error {
 			if err := o.copy(ctx, m, l, from); err != nil {
 				return err
 			}
+			if err := endRollouts(l); err != nil {
+				return err
+			}
 			if o.BumpRevision > 0 {
 				if err := l.Compact(l.Revision() + state.Revision(o.BumpRevision)); err != nil {
 					return err

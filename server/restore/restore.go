@@ -120,6 +120,9 @@ func (o *Options) load(ctx context.Context, id bootstrap.Identity, l *state.Load
 	if err := backup.Load(ctx, f, l); err != nil {
 		return err
 	}
+	if err := endRollouts(l); err != nil {
+		return err
+	}
 	if o.BumpRevision > 0 {
 		if err := l.Compact(l.Revision() + state.Revision(o.BumpRevision)); err != nil {
 			return err
