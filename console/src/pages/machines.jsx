@@ -17,6 +17,7 @@ import { BringBack } from './change.jsx';
  * @property {number} [release]
  * @property {keyof typeof levels} status
  * @property {string} [error]
+ * @property {boolean} [shared]
  */
 /** @typedef {{ path: string, revision: number }} Undo */
 
@@ -100,7 +101,10 @@ function Row({ report: m, undo }) {
       <td class="n" data-label="Revision">
         {m.revision || '–'}
       </td>
-      <td class="wide">{m.error && <Text text={m.error} />}</td>
+      <td class="wide">
+        {m.shared && <b class="warn-text">Several processes use this name. </b>}
+        {m.error && <Text text={m.error} />}
+      </td>
     </tr>
   );
 }

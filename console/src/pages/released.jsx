@@ -17,7 +17,7 @@ import { api, useResult } from '../server.js';
  * @returns {Owner | null | undefined}
  */
 export function useOwner(key) {
-  const { value, error } = useResult(() => api('releases/owner', { key }), [key]);
+  const { value, error } = useResult(async () => (key ? api('releases/owner', { key }) : {}), [key]);
   if (error) return null; // the write will report the cause
   return value && (value.folder ? value : null);
 }
@@ -119,7 +119,8 @@ const OVERVIEW_ROWS = 5;
 /** The list of folders reads the reports of all machines. */
 const FOLDERS_MS = 5000;
 
-export const useFolders = () => useCurrent(() => api('releases/folders'), [], FOLDERS_MS);
+export const useFolders = (prefix = '') =>
+  useCurrent(() => api('releases/folders', prefix ? { prefix } : {}), [prefix], FOLDERS_MS);
 
 /** The first folders with releases, beginning with those that need attention. */
 export function ReleaseSummary() {

@@ -62,7 +62,7 @@ const None = ({ text, folder }) => (
 /** @param {{ key?: string, folder: string }} props */
 function OfFolder({ folder }) {
   const { value, error, reload } = useCurrent(() => api('releases', { prefix: folder }));
-  const failed = useFolders().value?.folders.find(f => f.folder === folder)?.failed;
+  const failed = useFolders(folder).value?.folders.find(f => f.folder === folder)?.failed;
   const [dialog, setDialog] = useState(null);
   if (!value) return <Unavailable name="Releases" subject="the releases of this folder" error={error} />;
   /** @type {{ releases: Release[], current: number }} */

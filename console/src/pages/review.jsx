@@ -8,6 +8,7 @@ import { Fragment, h, useState } from '../preact.js';
 import { explain, useResult } from '../server.js';
 import { Progress, useTask } from '../task.jsx';
 import { preview, summary } from '../value.js';
+import { OutsideRelease, useOwner } from './released.jsx';
 
 const conflicts = { stale: 'Changed since the export', differs: 'Exists' };
 
@@ -27,6 +28,7 @@ export function Review({ title, request, first, action, said, note = '', command
   const [confirmed, setConfirmed] = useState(null); // the plan whose conflicts the user has accepted
   const task = useTask();
   const changes = plan?.changes ?? [];
+  const owner = useOwner(changes[0]?.key ?? '');
   const hint = changes.length > 1 ? 'Select one to see its difference. ' : '';
   const reason = failure => (failure.name === 'AbortError' ? 'Stopped.' : explain(failure));
   const run = async () => {
@@ -64,6 +66,7 @@ export function Review({ title, request, first, action, said, note = '', command
           Warning: <Text text={warning} />.
         </p>
       ))}
+      <OutsideRelease owner={owner} />
       <ul class="review" tabindex="0" aria-label="Changes">
         {changes.map(c => (
           <Row key={c.key} change={c} single={changes.length === 1} />
