@@ -11,6 +11,8 @@ type mutant struct {
 	edits []string
 
 	foundBy []suite // each of them has to find it
+
+	actions string // for worldSimulation: those that its generator mixes
 }
 
 // A suite is a package and the tests in it that are run.
@@ -18,6 +20,7 @@ type suite struct{ dir, tests string }
 
 var (
 	simulation       = suite{"test/sim", "^TestSeeds$"}
+	worldSimulation  = suite{"test/world", "^TestSeeds$"}
 	followSimulation = suite{"test/sim", "^TestFollowSeeds$"}
 
 	lyingDiskSimulation  = suite{"test/sim", "^TestLyingDiskSeeds$"}
@@ -30,6 +33,41 @@ var (
 )
 
 var mutants = []mutant{
+	// Rollouts, by the rules of package release.
+	{
+		name: "a restore keeps the rollouts that it contains",
+		like: "a restore to before a bad release gives that release to all machines",
+		file: "server/restore/rollouts.go",
+		edits: []string{
+			`l.RevokeLeasesOf(release.IsLock)`,
+			`l.RevokeLeasesOf(func(key string) bool { return release.IsLock(key) && false })`,
+		},
+		foundBy: []suite{worldSimulation},
+		actions: "release,release,restore",
+	},
+	{
+		name: "an edit does not end a rollout",
+		like: "later stages take an emergency edit back",
+		file: "internal/recipe/release/stager.go",
+		edits: []string{
+			`isPlanned && !u.Reset {`,
+			`isPlanned && false {`,
+		},
+		foundBy: []suite{worldSimulation},
+		actions: "release,override",
+	},
+	{
+		name: "RO5: a twin takes the candidate",
+		like: "the stage 1 selects all clones of a machine",
+		file: "internal/recipe/release/participant.go",
+		edits: []string{
+			`p.trial.Error == "" && title.permits(p.trial.Rollout != 0)`,
+			`p.trial.Error == ""`,
+		},
+		foundBy: []suite{worldSimulation},
+		actions: "release,clone",
+	},
+
 	// Request IDs, by the rules of docs/decisions/0030-request-ids.md.
 	{
 		name: "R1: a repetition is executed",

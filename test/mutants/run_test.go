@@ -40,6 +40,9 @@ func TestMutants(t *testing.T) {
 				if s.dir == simulation.dir {
 					args = append(args, "-runs", *seeds, "-failures", "1")
 				}
+				if s == worldSimulation {
+					args = append(args, "-actions", m.actions, "-runs", "12", "-duration", "10m", "-reduce=false")
+				}
 				began := time.Now()
 				out, err := command(t, filepath.Join(root, s.dir), binary, args...).CombinedOutput()
 				took := time.Since(began).Round(time.Millisecond)

@@ -19,7 +19,7 @@ type action struct {
 	do      func(w *world, target string, length time.Duration)
 
 	harmless bool // the guarantees of recovery hold even while it is in progress
-	unkept   bool // it is known to break a guarantee, which the manual therefore excludes; see the flag -unkept
+	manual   bool // it is generated only if the flag -actions names it
 }
 
 const (
@@ -31,8 +31,8 @@ const (
 var anyMachine = slices.Concat(memberNames, memberNames, programNames, agentNames[:1], []string{proxyName, operatorName})
 
 var actions = []action{
-	{name: "kill", targets: anyMachine, do: fault(func(m *machine) func() { return m.stop((*process).kill) })},
-	{name: "stop", targets: anyMachine, do: fault(func(m *machine) func() { return m.stop((*process).terminate) })},
+	{name: "kill", targets: anyMachine, do: fault(injections["kill"])},
+	{name: "stop", targets: anyMachine, do: fault(injections["stop"])},
 	{name: "freeze", targets: anyMachine, do: fault((*machine).Freeze)},
 	{name: "cut-off", targets: anyMachine, do: fault((*machine).CutOff)},
 	{name: "isolate", targets: memberNames, do: fault(isolate)},
@@ -44,22 +44,23 @@ var actions = []action{
 	{name: "lose-disk", targets: memberNames, do: loseDisk},
 	{name: breakForGood, targets: []string{"kill m1", "kill m2", "freeze m1", "freeze m3", "cut-off m1", "isolate m1", "isolate m2"}, do: breakMember},
 
-	{name: "release", targets: []string{goodRelease, goodRelease, invalidRelease, sickRelease, hangingRelease}, do: release, harmless: true},
+	{name: "release", targets: []string{goodRelease, goodRelease, invalidRelease, sickRelease, hangingRelease, crashingRelease}, do: release, harmless: true},
 	{name: "roll-back", targets: []string{"1", "2", "3"}, do: command(shopUser, "release rollback "+folderPrefix+" %s"), harmless: true},
 	{name: "override", do: override, harmless: true},
-	{name: "abort", targets: []string{folderPrefix}, do: command(shopUser, "release abort %s"), harmless: true},
+	{name: "retried-release", targets: []string{fatalRelease, fatalRelease, hangingRelease, crashingRelease}, do: retryRelease},
+	{name: "subfolder-release", do: releaseSubfolder, harmless: true},
+	{name: "clone", targets: programNames, do: clone, harmless: true},
+	{name: "abort", do: abort, harmless: true},
 	{name: "inspect", targets: []string{"status", "doctor", "machines", "locks", "queues", "services", "defrag"}, do: command(rootUser, "%s"), harmless: true},
 	{name: "compact", do: compact, harmless: true},
 	{name: "careless", do: (*world).runCareless, harmless: true},
 	{name: "quota", targets: []string{"/shop/", "/kvorum/releases//shop/", "/kvorum/reports//shop/"}, do: exhaustQuota},
 	{name: "replace", targets: memberNames, do: replaceMember},
-	{name: "restore", do: restoreBackup},
+	{name: "restore", targets: []string{"bumped", "unbumped"}, do: restoreBackup},
 	{name: "password", targets: []string{"same", "new"}, do: setPassword},
 
-	{name: "subtle-release", targets: []string{crashingRelease}, do: release, harmless: true, unkept: true},
-	{name: "retried-release", do: retryRelease, unkept: true},
-	{name: "clone", targets: programNames, do: clone, harmless: true, unkept: true},
-	{name: "lose-all-disks", do: loseAllDisks, unkept: true},
+	{name: "lose-all-disks", do: loseAllDisks, manual: true}, // the guarantees exclude it
+	{name: seriesAction, targets: []string{"3"}, do: releaseSeries, manual: true},
 }
 
 func actionNamed(name string) action {
@@ -68,6 +69,13 @@ func actionNamed(name string) action {
 		panic("there is no action " + name)
 	}
 	return actions[i]
+}
+
+// injections are the faults that other actions combine, by the names of their own actions.
+var injections = map[string]func(*machine) (end func()){
+	"kill":   func(m *machine) func() { return m.stop((*process).kill) },
+	"stop":   func(m *machine) func() { return m.stop((*process).terminate) },
+	"freeze": (*machine).Freeze, "cut-off": (*machine).CutOff, "isolate": isolate,
 }
 
 // fault returns an action that injects a fault into its target for the length of the step.
@@ -136,10 +144,7 @@ func breakMember(w *world, target string, _ time.Duration) {
 			kind, name, _ := strings.Cut(target, " ")
 			m := w.machines[name]
 			m.lost.Store(true)
-			context.AfterFunc(w.ctx, map[string]func(*machine) func(){
-				"kill": func(m *machine) func() { return m.stop((*process).kill) }, "isolate": isolate,
-				"freeze": (*machine).Freeze, "cut-off": (*machine).CutOff,
-			}[kind](m))
+			context.AfterFunc(w.ctx, injections[kind](m))
 			return
 		}
 		time.Sleep(time.Second)
@@ -175,8 +180,13 @@ func replaceMember(w *world, target string, _ time.Duration) {
 	})
 }
 
-// restoreBackup saves a snapshot, and later replaces the cluster with it, as docs/backup.md describes.
-func restoreBackup(w *world, _ string, length time.Duration) {
+// restoreBackup saves a snapshot, and later replaces the cluster with it, as docs/backup.md describes. Plain
+// watches need the bump of the revision, so only a fleet is restored without it.
+func restoreBackup(w *world, target string, length time.Duration) {
+	bump := uint64(1e9)
+	if target == "unbumped" && w.has(withFleet) {
+		bump = 0
+	}
 	w.withSpareMember(func() {
 		file, first := filepath.Join(w.dir, "backup.db"), w.machines[memberNames[0]]
 		w.era.Add(1)
@@ -190,9 +200,11 @@ func restoreBackup(w *world, _ string, length time.Duration) {
 		must(err)
 		must(restore.Run(w.ctx, restore.Options{
 			Snapshot: file, DataDir: first.dataDir(), Name: first.name, InitialCluster: seeds,
-			PeerURLs: config.URLs{{Scheme: "http", Host: first.address(peerPort)}}, BumpRevision: 1e9, Progress: func(string, int64, int64) {},
+			PeerURLs: config.URLs{{Scheme: "http", Host: first.address(peerPort)}}, BumpRevision: bump, Progress: func(string, int64, int64) {},
 		}))
 		must(os.Remove(file))
+		restored := time.Now()
+		w.running.Go(func() { w.checkNoRolloutFromBefore(restored) })
 	})
 }
 
@@ -217,41 +229,6 @@ func (w *world) restartServices() {
 	for name := range w.services() {
 		w.machines[name].stop((*process).terminate)()
 	}
-}
-
-// retryRelease is a pipeline that applies a bad release again after it has failed.
-func retryRelease(w *world, _ string, length time.Duration) {
-	version := w.newName(fatalRelease)
-	for range 2 {
-		w.rollOut(version, length)
-		time.Sleep(5 * time.Second)
-	}
-	w.restartServices()
-}
-
-// override edits the key that releases change. That must take effect even during a rollout.
-func override(w *world, _ string, _ time.Duration) {
-	var earlier []any
-	w.releases.candidates.Range(func(version, _ any) bool {
-		earlier = append(earlier, version)
-		return true
-	})
-	if _, err := w.operate(shopUser, "", "put %sversion %s", folderPrefix, w.newName(goodRelease)); err == nil {
-		for _, version := range earlier {
-			w.releases.candidates.Delete(version)
-		}
-	}
-}
-
-// clone runs a copy of a program's machine, which reports under the same name.
-func clone(w *world, target string, length time.Duration) {
-	_ = w.machines[cloneName].start().run(func(process *process) error {
-		p := &program{process: process, client: process.connect(w.endpoints(), shopUser)}
-		defer p.client.Close()
-		ctx, cancel := context.WithTimeout(p.ctx, length)
-		defer cancel()
-		return p.followAs(target)(ctx)
-	})
 }
 
 // loseAllDisks lets the members start a new cluster, which the operator sets up after a while.

@@ -5,7 +5,8 @@
 //
 // Three servers, a proxy, three programs that use every part of package client, two agents that run "kvorum sync", and
 // an operator who types real commands. They run in a bubble of testing/synctest, and talk through package memnet. Their
-// files are in a tmpfs if the host has one. Functions replace the child processes of sync.
+// files are in a tmpfs if the host has one. Functions replace the child processes of sync. One run in five has a fleet
+// instead of the programs and agents: twenty machines that follow a folder with Follow, sync or the HTTP poll.
 //
 // Each run is a child process of the test, so that a panic or a deadlock of the product is an ordinary failure.
 //
@@ -18,7 +19,8 @@
 //
 //	make world SEED=17 RUNS=1                                          one seed
 //	KVORUM_TIER=full go test ./test/world -run TestSaved/NAME -v -log  a saved schedule, with the logs of all processes
-//	KVORUM_TIER=full go test ./test/world -run TestSeeds -unkept       also the actions that the guarantees exclude
+//	KVORUM_TIER=full go test ./test/world -run TestSeeds -actions A,B  only these actions
+//	KVORUM_TIER=campaign go test ./test/world -run TestRollouts -v     counts of promoted and contained releases
 //
 // # What virtual time cannot show
 //

@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -27,9 +28,9 @@ const (
 	jobsOnce                                // jobs.checkOnce
 	noLostJob                               // jobs.doneCheck
 	progress                                // world.checkProgress
-	freshConfiguration                      // world.checkConfiguration
+	freshConfiguration                      // world.checkConfiguration, world.checkNoRolloutFromBefore
 	freshDiscovery                          // world.checkDiscovery
-	containedReleases                       // releases.reached
+	containedReleases                       // releases.reached, override, world.checkSubfolder
 	separateTeams                           // trespass, world.checkQuota
 	boundedGrowth                           // world.checkGrowth
 )
@@ -79,12 +80,13 @@ func (w *world) awaitRecovery() {
 
 // checkEnd checks all guarantees after the last step.
 func (w *world) checkEnd() {
-	for _, name := range programNames {
+	for _, name := range w.programNames() {
 		if p, err := w.program(name); err == nil {
 			p.succeeded.Clear() // successes from before the last fault must not count
 		}
 	}
 	w.awaitRecovery()
+	w.broken(containedReleases, w.checkSubfolder())
 	w.await(noLostJob, cleanupTime, w.jobs.doneCheck())
 	w.await(separateTeams, recoveryTime, w.checkQuota)
 	w.await(boundedGrowth, cleanupTime, w.checkGrowth)
@@ -98,7 +100,7 @@ func (w *world) checkEnd() {
 const recentTime = 20 * time.Second
 
 func (w *world) checkProgress() error {
-	for _, name := range programNames {
+	for _, name := range w.programNames() {
 		p, err := w.program(name)
 		if err != nil {
 			return err
@@ -123,7 +125,7 @@ func (w *world) program(name string) (*program, error) {
 func (w *world) checkDiscovery() error {
 	var programs []*program
 	var want []string
-	for _, name := range programNames {
+	for _, name := range w.programNames() {
 		p, err := w.program(name)
 		if err != nil {
 			return err
@@ -163,7 +165,7 @@ func (w *world) measure() (usage, error) {
 		return nil, err
 	}
 	remembered := w.jobs.remembered()
-	u := usage{"goroutines": runtime.NumGoroutine(), "leases": len(leases.Leases) - remembered, "keys below " + queuesPrefix: -remembered}
+	u := usage{"goroutines": busyGoroutines(), "leases": len(leases.Leases) - remembered, "keys below " + queuesPrefix: -remembered}
 	for _, prefix := range []string{queuesPrefix, "/kvorum/services/", "/kvorum/reports/", lockName} {
 		keys, err := w.observer.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err != nil {
@@ -180,6 +182,24 @@ func (w *world) measure() (usage, error) {
 		}
 	}
 	return u, nil
+}
+
+// busyGoroutines counts all goroutines except the idle workers of package rpc. A server keeps a bounded number of those
+// after any burst of requests.
+func busyGoroutines() (count int) {
+	records := make([]runtime.StackRecord, 2*runtime.NumGoroutine())
+	n, _ := runtime.GoroutineProfile(records)
+	for _, r := range records[:min(n, len(records))] {
+		frames := runtime.CallersFrames(r.Stack())
+		frame, more := frames.Next()
+		for more && strings.HasPrefix(frame.Function, "runtime.") {
+			frame, more = frames.Next()
+		}
+		if !strings.HasSuffix(frame.Function, "/rpc.(*workers).work") {
+			count++
+		}
+	}
+	return count
 }
 
 func (u usage) addMetrics(c *http.Client, m *machine) error {

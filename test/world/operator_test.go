@@ -17,11 +17,12 @@ const (
 	rootUser = "root"
 	shopUser = "shop"
 
-	keysPrefix   = "/shop/keys/"
-	folderPrefix = "/shop/config/"
-	queueName    = "shop-jobs"
-	lockName     = "shop-lock"
-	serviceName  = "shop-web"
+	keysPrefix      = "/shop/keys/"
+	folderPrefix    = "/shop/config/"
+	subfolderPrefix = folderPrefix + "team/" // it has releases of its own
+	queueName       = "shop-jobs"
+	lockName        = "shop-lock"
+	serviceName     = "shop-web"
 )
 
 func (w *world) passwordOf(user string) string {
@@ -71,7 +72,7 @@ func (w *world) insist(input, format string, args ...any) {
 	})
 }
 
-// provision sets up two teams as docs/sharing.md describes, and the first release of the folder.
+// provision sets up two teams as docs/sharing.md describes, and the first releases of the folder and its subfolder.
 func (w *world) provision() {
 	setUp := func(format string, args ...any) {
 		_, err := w.operate("", "", format, args...)
@@ -94,6 +95,7 @@ func (w *world) provision() {
 		setUp("auth enable")
 	}
 	w.broken(progress, w.apply(w.newName(goodRelease), ""))
+	w.applySubfolder()
 }
 
 // editFolder keeps changing a key of the folder, so that a stale copy differs.

@@ -50,7 +50,7 @@ func (w *world) runProgram(process *process) error {
 
 	var parts sync.WaitGroup
 	ctx, cancel := context.WithCancelCause(p.ctx)
-	for _, part := range []func(context.Context) error{p.useKeys, p.watch, p.enqueue, p.work, p.lock, p.register, p.followAs(p.name)} {
+	for _, part := range []func(context.Context) error{p.useKeys, p.watch, p.enqueue, p.work, p.lock, p.register, p.follow} {
 		parts.Go(func() { cancel(part(ctx)) })
 	}
 	parts.Wait()
@@ -212,17 +212,23 @@ func (p *program) register(ctx context.Context) error {
 	return nil
 }
 
-// followAs returns the part of a program that follows the folder, and reports under a machine's name.
-func (p *program) followAs(name string) func(context.Context) error {
-	return func(ctx context.Context) error {
-		_, err := client.Follow(ctx, p.client, folderPrefix, &client.FollowOptions[settings]{
-			Machine: name, CacheFile: filepath.Join(p.dir, "cache"), Apply: p.service.load, Health: p.service.check,
-		})
-		if err == nil {
-			<-ctx.Done()
-		}
-		return err
+func (p *program) follow(ctx context.Context) error { return p.followWith(ctx, p.client, p.name) }
+
+// runFollower runs a program that only follows the folder, and reports under a name.
+func (p *process) runFollower(ctx context.Context, name string) error {
+	c := p.connect(p.w.endpoints(), shopUser)
+	defer c.Close()
+	return p.followWith(ctx, c, name)
+}
+
+func (p *process) followWith(ctx context.Context, c *client.Client, name string) error {
+	_, err := client.Follow(ctx, c, folderPrefix, &client.FollowOptions[settings]{
+		Machine: name, CacheFile: filepath.Join(p.dir, "cache"), Apply: p.service.load, Health: p.service.check,
+	})
+	if err == nil {
+		<-ctx.Done()
 	}
+	return err
 }
 
 // runAgent runs sync for a service that reads files.
@@ -242,7 +248,7 @@ func (w *world) runAgent(p *process) error {
 		}
 		return p.service.check(ctx)
 	})
-	_, err := p.command(ctx, shopUser, "", "sync", folderPrefix, dir, "--report", "--machine="+p.name, "--exec=reload", "--health=check")
+	_, err := p.command(ctx, shopUser, "", "sync", folderPrefix, dir, "--report", "--machine="+w.reportName(p.name), "--exec=reload", "--health=check")
 	return err
 }
 

@@ -2,6 +2,7 @@ package world
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -38,6 +39,19 @@ type service struct {
 	p       *process
 	loaded  atomic.Pointer[settings]
 	stopped atomic.Bool
+
+	// Of a clone.
+	original string
+	started  time.Duration
+}
+
+// machine returns the machine for which the service counts. After a fault, a clone may have succeeded its original, just
+// as a restarted process would.
+func (s *service) machine() string {
+	if s.original != "" && !s.p.w.isCalmSince(s.started-recentTime) {
+		return s.original
+	}
+	return s.p.name
 }
 
 func (s *service) load(next settings) error {
@@ -51,7 +65,7 @@ func (s *service) load(next settings) error {
 	if next.Version == "" {
 		w.broken(freshConfiguration, fmt.Errorf("%s got %+v, which the folder never held", p.name, next))
 	}
-	w.broken(containedReleases, w.releases.reached(next.Version, p.name))
+	w.broken(containedReleases, w.releases.reached(next.Version, s.machine()))
 	switch kindOf(next.Version) {
 	case invalidRelease:
 		return errors.New("the settings are not valid")
@@ -86,7 +100,12 @@ type releases struct {
 	mu       sync.Mutex
 	machines map[string][]string // by bad version
 
-	candidates sync.Map // the set of versions that machines may have instead of the folder's
+	// candidates has the versions that machines may have instead of the folder's, each with a channel that is closed when
+	// its command has ended.
+	candidates sync.Map
+
+	aborts        atomic.Int64 // increases when an abort begins, and when it ends
+	subfolderBusy atomic.Bool
 }
 
 // reached records that a machine got a version. Every rollout has a first stage of one machine.
@@ -107,24 +126,145 @@ func (r *releases) reached(version, machine string) error {
 
 // apply releases a version.
 func (w *world) apply(version, flags string) error {
-	w.releases.candidates.Store(version, true)
+	ended := make(chan struct{})
+	defer close(ended)
+	w.releases.candidates.Store(version, ended)
 	defer w.releases.candidates.Delete(version)
 	_, err := w.operate(shopUser, fmt.Sprintf(`{"version": %q}`, version), "apply - %s --message %s %s", folderPrefix, version, flags)
 	return err
 }
 
 // rollOut releases a version in stages. The observation is long enough for every kind of release to show its effect.
-func (w *world) rollOut(version string, observe time.Duration) {
-	flags := fmt.Sprint("--stages 1,50%,100% --observe ", min(4*time.Second+observe, 30*time.Second))
-	if w.apply(version, flags) == nil && kindOf(version) != goodRelease {
+func (w *world) rollOut(version string, observe time.Duration) error {
+	err := w.apply(version, fmt.Sprint("--stages 1,50%,100% --observe ", min(observeMin+observe, 30*time.Second)))
+	if err == nil && kindOf(version) != goodRelease {
 		w.broken(containedReleases, fmt.Errorf("the release %s was promoted", version))
+	}
+	return err
+}
+
+const observeMin = 4 * time.Second
+
+// retryRelease is a pipeline that applies a bad release three times. It stops after an abort, which is an operator's
+// decision, and after a restore, which may discard the record of the failure.
+func retryRelease(w *world, kind string, length time.Duration) {
+	version, era, aborts := w.newName(kind), w.era.Load(), w.releases.aborts.Load()
+	for range 3 {
+		w.logf("attempt: %v", w.rollOut(version, length))
+		time.Sleep(2 * time.Second)
+		if era%2 == 1 || w.era.Load() != era || w.releases.aborts.Load() != aborts {
+			break
+		}
+	}
+	for name, p := range w.services() {
+		if p != nil && p.service.stopped.Load() {
+			w.machines[name].stop((*process).terminate)()
+		}
 	}
 }
 
-// services returns the processes of the programs and agents, which are nil while they do not run.
+func abort(w *world, _ string, _ time.Duration) {
+	w.releases.aborts.Add(1)
+	defer w.releases.aborts.Add(1)
+	w.operate(shopUser, "", "release abort %s", folderPrefix)
+}
+
+// override edits the key that releases change. That must take effect even during a rollout, and end it.
+func override(w *world, _ string, _ time.Duration) {
+	earlier, inUse := map[any]any{}, map[any]bool{}
+	w.releases.candidates.Range(func(version, ended any) bool {
+		earlier[version] = ended
+		return true
+	})
+	for _, p := range w.services() {
+		if p != nil && p.service.loaded.Load() != nil {
+			inUse[p.service.loaded.Load().Version] = true
+		}
+	}
+	began := w.now()
+	if _, err := w.operate(shopUser, "", "put %sversion %s", folderPrefix, w.newName(goodRelease)); err != nil {
+		return
+	}
+	for version := range earlier {
+		w.releases.candidates.Delete(version)
+	}
+	const limit = 15 * time.Second // apply waits ten seconds for the machines to recover
+	for version, ended := range earlier {
+		if !inUse[version] || kindOf(version.(string)) != goodRelease { // another may have been planned after the edit
+			continue
+		}
+		select {
+		case <-ended.(chan struct{}):
+		case <-time.After(limit):
+			if w.isCalmSince(began - recoveryTime) {
+				w.broken(containedReleases, fmt.Errorf("the rollout of %s still runs %v after an edit of its key", version, limit))
+			}
+		}
+	}
+}
+
+// clone runs a copy of a program's machine, which reports under the same name.
+func clone(w *world, target string, length time.Duration) {
+	_ = w.machines[cloneName].start().run(func(process *process) error {
+		process.service.original, process.service.started = target, w.now()
+		ctx, cancel := context.WithTimeout(process.ctx, length)
+		defer cancel()
+		return process.runFollower(ctx, w.reportName(target))
+	})
+}
+
+// releaseSubfolder publishes a release of a subfolder, after checking that nothing has undone the previous one.
+func releaseSubfolder(w *world, _ string, _ time.Duration) {
+	if w.releases.subfolderBusy.CompareAndSwap(false, true) {
+		defer w.releases.subfolderBusy.Store(false)
+		w.broken(containedReleases, w.checkSubfolder())
+		w.applySubfolder()
+	}
+}
+
+func (w *world) applySubfolder() {
+	w.operate(shopUser, fmt.Sprintf(`{"limit": %q}`, w.newName("")), "apply - %s --message limit", subfolderPrefix)
+}
+
+// checkSubfolder returns an error if the subfolder differs from its current release. It looks twice, because a delayed
+// release can take effect between the reads of one comparison.
+func (w *world) checkSubfolder() error {
+	var difference string
+	for range 2 {
+		if difference, _ = w.operate(shopUser, "", "release diff %s", subfolderPrefix); difference == "" {
+			return nil
+		}
+	}
+	return fmt.Errorf("the subfolder has lost its release: %s", difference)
+}
+
+// checkNoRolloutFromBefore waits until a restored cluster responds, and checks that it runs no earlier rollout.
+func (w *world) checkNoRolloutFromBefore(restored time.Time) {
+	for pause.For(w.ctx, time.Second) {
+		output, err := w.operate(rootUser, "", "release list %s -w json", folderPrefix)
+		if err != nil {
+			continue
+		}
+		var list struct {
+			Releases []struct {
+				Status, Message string
+				Time            time.Time
+			}
+		}
+		must(json.Unmarshal([]byte(output), &list))
+		for _, r := range list.Releases {
+			if r.Status == "running" && r.Time.Before(restored) {
+				w.broken(freshConfiguration, fmt.Errorf("the restore has brought the rollout of %s back", r.Message))
+			}
+		}
+		return
+	}
+}
+
+// services returns the processes of all machines that follow the folder, which are nil while they do not run.
 func (w *world) services() map[string]*process {
 	all := map[string]*process{}
-	for _, name := range slices.Concat(programNames, agentNames) {
+	for _, name := range fleetNames {
 		if m := w.machines[name]; m.current.Load() != nil {
 			all[name] = m.live()
 		}

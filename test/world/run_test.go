@@ -23,10 +23,10 @@ import (
 )
 
 var (
-	runsFlag   = flag.Int("runs", 0, "number of consecutive seeds; default: depends on the tier")
-	unkeptFlag = flag.Bool("unkept", false, "also generate the actions that are known to break a guarantee")
-	reduceFlag = flag.Bool("reduce", true, "reduce the schedules that fail")
-	logFlag    = flag.Bool("log", false, "print the logs of all simulated processes")
+	runsFlag    = flag.Int("runs", 0, "number of consecutive seeds; default: depends on the tier")
+	actionsFlag = flag.String("actions", "", "generate only these actions, separated by commas")
+	reduceFlag  = flag.Bool("reduce", true, "reduce the schedules that fail")
+	logFlag     = flag.Bool("log", false, "print the logs of all simulated processes")
 )
 
 func TestSeeds(t *testing.T) {
@@ -34,7 +34,7 @@ func TestSeeds(t *testing.T) {
 	for i := range uint64(cmp.Or(*runsFlag, testenv.ByTier(1, 2, 1000))) {
 		t.Run(fmt.Sprint(first+i), func(t *testing.T) {
 			t.Parallel()
-			s := generate(first+i, length, *unkeptFlag)
+			s := generate(first+i, length, strings.FieldsFunc(*actionsFlag, func(r rune) bool { return r == ',' }))
 			found := execute(t, s)
 			if found == nil {
 				return
@@ -49,8 +49,8 @@ func TestSeeds(t *testing.T) {
 					return true
 				})
 			}
-			t.Errorf("%s\nRepeat it with -seed %d -runs 1 -duration %v, or save this as testdata/NAME.json:\n%v",
-				found.output, first+i, length, s)
+			t.Errorf("%s\nRepeat it with -seed %d -runs 1 -duration %v -actions=%s, or save this as testdata/NAME.json:\n%v",
+				found.output, first+i, length, *actionsFlag, s)
 		})
 	}
 }
@@ -97,6 +97,11 @@ var brokenLine = regexp.MustCompile(`guarantee (G\d+) is broken`)
 
 // execute runs a schedule in a child process, and returns nil if it passes.
 func execute(t *testing.T, s schedule) *failure {
+	_, found := executeWithOutput(t, s)
+	return found
+}
+
+func executeWithOutput(t *testing.T, s schedule) (string, *failure) {
 	dir, err := os.MkdirTemp(memoryDirectory(), "kvorum-world-")
 	if err != nil {
 		t.Fatal(err)
@@ -116,13 +121,13 @@ func execute(t *testing.T, s schedule) *failure {
 		if *logFlag {
 			t.Logf("%s", output)
 		}
-		return nil
+		return string(output), nil
 	}
 	found := &failure{output: fmt.Sprintf("%s%v", output, err)}
 	if match := brokenLine.FindSubmatch(output); match != nil {
 		found.kind = string(match[1])
 	}
-	return found
+	return found.output, found
 }
 
 // memoryDirectory returns a tmpfs with enough space, or else "" for the usual temporary directory.
@@ -171,16 +176,18 @@ func detectStandstill(seconds *atomic.Int64) {
 func TestGenerate_RepeatsItsSeedAndUsesEveryAction(t *testing.T) {
 	used := map[string]bool{}
 	for seed := range uint64(100) {
-		s := generate(seed, 10*time.Minute, true)
-		if again := generate(seed, 10*time.Minute, true); s.String() != again.String() {
+		s := generate(seed, 10*time.Minute, nil)
+		if again := generate(seed, 10*time.Minute, nil); s.String() != again.String() {
 			t.Fatalf("seed %d yields\n%v\nand\n%v", seed, s, again)
 		}
 		for _, one := range s.Steps {
 			used[one.Action] = true
 		}
 	}
-	if len(used) != len(actions) {
-		t.Errorf("uses %d of %d actions: %v", len(used), len(actions), used)
+	for _, a := range actions {
+		if used[a.name] == a.manual {
+			t.Errorf("the action %s is used: %t", a.name, used[a.name])
+		}
 	}
 }
 

@@ -23,6 +23,9 @@ const (
 	withPasswords = "passwords" // each team has a user
 	withAgents    = "agents"    // machines that run sync; their names come first, so rollouts begin there
 	withDistance  = "distance"  // packets take 20 to 40 ms instead of 0.5 to 1 ms
+
+	// withFleet replaces the programs and agents with twenty machines of all three kinds, which only follow the folder.
+	withFleet = "fleet"
 )
 
 func (s schedule) has(option string) bool { return slices.Contains(s.Setup, option) }
@@ -57,8 +60,9 @@ func (s schedule) String() string {
 }
 
 // generate returns the schedule of a seed. Its steps come in bursts, so that they strike during each other's recovery.
-// Most pauses between bursts exceed recoveryTime, which lets the checkers notice what does not recover.
-func generate(seed uint64, length time.Duration, unkept bool) schedule {
+// Most pauses between bursts exceed recoveryTime, which lets the checkers notice what does not recover. It uses the named
+// actions, or else a random half of those that are not manual.
+func generate(seed uint64, length time.Duration, names []string) schedule {
 	random := rand.New(rand.NewPCG(seed, 0))
 	s := schedule{Seed: seed, Length: duration(length)}
 	for _, option := range []string{withPasswords, withAgents, withDistance} {
@@ -66,10 +70,16 @@ func generate(seed uint64, length time.Duration, unkept bool) schedule {
 			s.Setup = append(s.Setup, option)
 		}
 	}
+	if random.IntN(5) == 0 {
+		s.Setup = append(s.Setup, withFleet)
+	}
 	var chosen []action
+	for _, name := range names {
+		chosen = append(chosen, actionNamed(name))
+	}
 	for len(chosen) == 0 {
 		for _, a := range actions {
-			if random.IntN(2) == 0 && a.name != breakForGood && (unkept || !a.unkept) {
+			if random.IntN(2) == 0 && a.name != breakForGood && !a.manual {
 				chosen = append(chosen, a)
 			}
 		}
@@ -90,7 +100,7 @@ func generate(seed uint64, length time.Duration, unkept bool) schedule {
 		}
 		at = max(at, end)
 	}
-	if random.IntN(2) == 0 {
+	if random.IntN(2) == 0 && len(names) == 0 {
 		add(actionNamed(breakForGood), between(random, 0, length))
 	}
 	slices.SortStableFunc(s.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })

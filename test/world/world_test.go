@@ -49,6 +49,7 @@ type world struct {
 	// Faults that the guarantees of recovery must wait for.
 	disturbances atomic.Int64 // in progress
 	disturbed    atomic.Int64 // ever begun
+	calmSince    atomic.Int64 // the time.Duration at which the last one ended; 0: none has
 
 	// reduced is set while a member is broken or has not yet replaced its data. No step may then destroy more.
 	reduced atomic.Bool
@@ -77,8 +78,7 @@ func newWorld(s schedule, dir string) *world {
 	}
 	w.ctx, w.end = context.WithCancel(context.Background())
 	w.addMachines(memberNames...)
-	w.addMachines(programNames...)
-	w.addMachines(agentNames...)
+	w.addMachines(fleetNames...)
 	w.addMachines(proxyName, operatorName, carelessName, observerName, cloneName)
 	slog.SetDefault(w.logger("client"))
 	return w
@@ -113,10 +113,12 @@ func (w *world) deploy() {
 	w.provision()
 	w.observer = w.machines[observerName].start().connect(w.endpoints(), rootUser)
 	w.running.Go(w.editFolder)
-	for _, name := range programNames {
+	for _, name := range w.programNames() {
 		w.machines[name].supervise(w.runProgram)
 	}
-	if w.has(withAgents) {
+	if w.has(withFleet) {
+		w.deployFleet()
+	} else if w.has(withAgents) {
 		for _, name := range agentNames {
 			w.machines[name].supervise(w.runAgent)
 		}
@@ -146,7 +148,23 @@ func (w *world) execute(s step) {
 func (w *world) disturb() (end func()) {
 	w.disturbed.Add(1)
 	w.disturbances.Add(1)
-	return func() { w.disturbances.Add(-1) }
+	return func() {
+		w.calmSince.Store(int64(w.now()))
+		w.disturbances.Add(-1)
+	}
+}
+
+// isCalmSince reports whether no fault has been in progress since a time.
+func (w *world) isCalmSince(t time.Duration) bool {
+	return w.disturbances.Load() == 0 && time.Duration(w.calmSince.Load()) <= max(t, 0)
+}
+
+// programNames returns the machines that run a program which uses all of package client.
+func (w *world) programNames() []string {
+	if w.has(withFleet) {
+		return nil
+	}
+	return programNames
 }
 
 // await waits until check passes. If that takes longer than limit, the guarantee is broken.
