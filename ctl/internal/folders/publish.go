@@ -111,6 +111,9 @@ func publish(
 	if r.Saved != 0 {
 		p.Linef("The earlier content was not in any release, and is saved as release %d.", r.Saved)
 	}
+	if errors.As(err, new(*release.UnfinishedError)) {
+		out.Release = &r.Release
+	}
 	if err != nil {
 		return 0, explainPublish(ctx, s, out.Folder, proposal.Changes, err)
 	}
