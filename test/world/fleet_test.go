@@ -73,7 +73,8 @@ func (w *world) runPoller(process *process) error {
 			continue
 		}
 		p.use(content)
-		if wait = 20 * time.Second; content.Candidate || p.failure != nil {
+		wait = 20 * time.Second
+		if content.Candidate || p.failure != nil {
 			wait = time.Second
 		}
 	}
