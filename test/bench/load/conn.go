@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -66,6 +67,12 @@ type conn struct {
 	peerFrameMax  int
 	peerStreams   uint32
 	unreturned    uint32 // received bytes without a window update
+
+	// Streams.RequestProgress sets wanted, and interrupts the read with a deadline in the past. Both change together.
+	progress struct {
+		sync.Mutex
+		wanted bool
+	}
 
 	// Counted during the measured part.
 	done    int64
@@ -176,6 +183,7 @@ func (c *conn) loop() {
 	for err == nil && (c.inFlight > 0 || len(c.idle) > 0) {
 		if err = c.receive(); err == nil {
 			c.startDue()
+			c.sendProgressRequests()
 			err = c.flush()
 		}
 	}
@@ -364,7 +372,7 @@ func (c *conn) receive() error {
 	}
 	n, err := c.net.Read(c.in[c.filled:])
 	c.filled += n
-	if waiting && errors.Is(err, os.ErrDeadlineExceeded) {
+	if (waiting || c.run.streamLoad != nil) && errors.Is(err, os.ErrDeadlineExceeded) {
 		err = nil
 	}
 	if err != nil {

@@ -77,6 +77,10 @@ func appendWatch(b, key, end []byte, from int64, prevKV bool) []byte {
 	})
 }
 
+func appendProgressRequest(b []byte) []byte {
+	return appendNested(b, 3, func(b []byte) []byte { return b })
+}
+
 type rangeRequest struct {
 	key, end     []byte
 	limit        int64
@@ -263,6 +267,21 @@ func readWatch(message []byte, each func(event []byte) error) (t watchResponse, 
 		}
 	}
 	return t, f.err
+}
+
+// readReached returns the revision of the last event in a WatchResponse, or without events, that of its header. The
+// header of a response with events may be ahead of them.
+func readReached(message []byte) (int64, error) {
+	var last []byte
+	if _, err := readWatch(message, func(event []byte) error { last = event; return nil }); err != nil {
+		return 0, err
+	}
+	if last == nil {
+		a, err := readPut(message)
+		return a.revision, err
+	}
+	p, err := readEvent(last)
+	return p.modRevision, err
 }
 
 // readEvent returns the pair of an encoded event.

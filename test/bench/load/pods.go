@@ -43,6 +43,14 @@ func (l PutPods) Mean() int {
 	return sum / len(all)
 }
 
+// Values returns a function that returns a new value with each call. It is safe for concurrent use.
+func (l PutPods) Values() func() []byte {
+	all := l.deployments()
+	return func() []byte {
+		return all[rand.IntN(len(all))].pod(nil, rand.New(rand.NewPCG(rand.Uint64(), 0)))
+	}
+}
+
 func (l PutPods) Caller(number, of int, random *rand.Rand) Caller {
 	put := Put{Keys: l.Keys, Order: l.Order}.Caller(number, of, random).(*putter)
 	return &podPutter{put, l.deployments()}

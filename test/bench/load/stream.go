@@ -163,6 +163,32 @@ func (t *Streams) Received() (sum int64) {
 	return sum
 }
 
+// RequestProgress sends a progress request on each stream of a Watch. Any goroutine may call it, also after Close. It
+// does not block, and requests that are not yet sent are merged.
+func (t *Streams) RequestProgress() {
+	for _, c := range t.conns {
+		c.progress.Lock()
+		c.progress.wanted = true
+		_ = c.net.SetReadDeadline(time.Unix(1, 0)) // fails only if the connection is closed
+		c.progress.Unlock()
+	}
+}
+
+func (c *conn) sendProgressRequests() {
+	c.progress.Lock()
+	defer c.progress.Unlock()
+	if !c.progress.wanted {
+		return
+	}
+	c.progress.wanted = false
+	_ = c.net.SetReadDeadline(time.Time{}) // if the connection is closed, the next read fails too
+	for i := range c.streams {
+		line := Call{c, &c.streams[i]}
+		line.Send(appendProgressRequest)
+		c.sendStream(line.stream)
+	}
+}
+
 // Measure measures the streams for a duration, or until ctx ends.
 func (t *Streams) Measure(ctx context.Context, d time.Duration) error {
 	server, errBefore := t.run.options.Meter()
@@ -197,6 +223,10 @@ type Watch struct {
 	Timed bool  // values contain the time of their put: measure latencies
 
 	PrevKV bool // events also contain the previous value
+
+	// Reached is called with the revision up to which a watcher has all events, after each response with events or
+	// progress. It runs on the goroutine of the connection. Default: none.
+	Reached func(revision int64)
 }
 
 func (l Watch) Caller(number, _ int, _ *rand.Rand) StreamCaller {
@@ -241,6 +271,12 @@ func (w *watcher) Receive(line *Call, message []byte) error {
 		if w.created++; w.created == w.Watchers {
 			line.Ready()
 		}
+	case w.Reached != nil:
+		revision, err := readReached(message)
+		if err != nil {
+			return err
+		}
+		w.Reached(revision)
 	}
 	line.Count(t.events)
 	return nil
