@@ -65,9 +65,9 @@ func TestReport_FailedLoadHasNoFigures(t *testing.T) {
 func TestCurve_HasALineForEachPoint(t *testing.T) {
 	s := curve("scale-x", "More keys", "keys", "memory", counts(nil, 10, 10_000_000)...)
 	s.Figures = []figure{
-		{Name: "memory", At: "10", Unit: byteCount, Values: [2]float64{1 << 20, 0}},
-		{Name: "puts", At: "10", Unit: perSecond, Values: [2]float64{7, 0}},
-		{Name: "memory", At: "10,000,000", Unit: byteCount, Values: [2]float64{3 << 20, 0}},
+		{Name: "memory", At: "10", Unit: byteCount, Values: [columns]float64{1 << 20, 0}},
+		{Name: "puts", At: "10", Unit: perSecond, Values: [columns]float64{7, 0}},
+		{Name: "memory", At: "10,000,000", Unit: byteCount, Values: [columns]float64{3 << 20, 0}},
 	}
 	r := report{Sections: []*section{s}}
 	want := `
@@ -119,8 +119,8 @@ func TestChoose_ByNameAndGroup(t *testing.T) {
 }
 
 func TestGoal_Verdict(t *testing.T) {
-	ours := figure{Unit: microseconds, Values: [2]float64{60_000, 0}, Goal: &goal{AtMost: 50_000}}
-	both := figure{Unit: byteCount, Values: [2]float64{2 << 20, 4 << 20}, Goal: &goal{Of: ofBoth, AtMost: 0.5}}
+	ours := figure{Unit: microseconds, Values: [columns]float64{60_000, 0}, Goal: &goal{AtMost: 50_000}}
+	both := figure{Unit: byteCount, Values: [columns]float64{2 << 20, 4 << 20}, Goal: &goal{Of: ofBoth, AtMost: 0.5}}
 	tail := row{RateRatio: 9, P99Ratio: 0.6, Goal: &goal{Of: ofTail, AtMost: 0.5}}
 	for _, c := range []struct{ got, want string }{
 		{ours.verdict(), "≤ 50.00 ms ✗"},

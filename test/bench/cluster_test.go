@@ -78,7 +78,7 @@ func TestKubernetes_RunsAfterAnAbortedStep(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
 	ctx, s := t.Context(), startSecure(t, 1)
-	c, err := kube.Connect([]string{s.client}, s.trust())
+	c, err := kube.Connect([]string{s.client}, s.trust(), kube.Model{Minor: 37, Encrypted: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,8 +110,36 @@ func TestKubernetes_RunsAfterAnAbortedStep(t *testing.T) {
 	// 400 nodes send 160 requests per second. Each of the 12 connections may round up.
 	r := step(400, 3*time.Second, time.Minute)
 	requests := r.Writes.Count() + r.Gets.Count()
-	if r.Overload != nil || requests < 480 || requests > 492 || r.Pages.Count() < kube.APIServers {
-		t.Errorf("%d requests, %d gets, %d pages, overload: %v", requests, r.Gets.Count(), r.Pages.Count(), r.Overload)
+	if r.Overload != nil || requests < 480 || requests > 492 || r.Cached.Count() == 0 || r.Comparison == 0 || r.Restart == 0 {
+		t.Errorf("%d requests, %d gets, %d reads from caches, comparison in %v, restart in %v, overload: %v",
+			requests, r.Gets.Count(), r.Cached.Count(), r.Comparison, r.Restart, r.Overload)
+	}
+}
+
+func TestLarge_SurvivesEachOperation(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	o := options{size: 0.002, objects: compressible, rate: 50, seconds: 0.2, conns: 1, streams: 4, big: 100}
+	h := newTarget(o, startSecure(t, 3))
+	first := urls(h.all())
+	values := map[string]float64{}
+	for _, step := range largeStore(o).steps {
+		measures, err := step(t.Context(), h)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range measures {
+			values[m.name] = m.value
+		}
+	}
+	for _, name := range []string{"killed leader, elections", "killed leader, longest pause of writes", "replacement, duration", "backup, duration"} {
+		if values[name] == 0 {
+			t.Errorf("no %q in %v", name, values)
+		}
+	}
+	added := slices.DeleteFunc(urls(h.all()), func(url string) bool { return slices.Contains(first, url) })
+	if len(h.all()) != 3 || len(added) != 1 {
+		t.Errorf("the members were %v, and are %v", first, urls(h.all()))
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -87,8 +86,7 @@ type turn struct {
 	ServerCPU float64 `json:"server_cpu_micros"` // for a request
 	ClientCPU float64 `json:"client_cpu_micros"` // for a request
 
-	// Others is the share of all cores, 0 to 1, that neither the client nor the
-	// server used, but threads of the kernel and other processes.
+	// Others is the share of all cores, 0 to 1, that other processes used.
 	Others float64 `json:"others"`
 }
 
@@ -146,6 +144,18 @@ type row struct {
 	Goal      *goal   `json:"goal,omitempty"`
 
 	Failed [2]string `json:"failed"` // empty: all responses were correct
+}
+
+// others returns the mean of turn.Others, for the server that had the largest.
+func (r row) others() (largest float64) {
+	for _, turns := range r.Rounds {
+		var mean float64
+		for _, t := range turns {
+			mean += t.Others / float64(len(turns))
+		}
+		largest = max(largest, mean)
+	}
+	return largest
 }
 
 // compare runs a load with new clusters of both servers, several rounds in turn.
@@ -235,15 +245,7 @@ func runTurn(ctx context.Context, o options, c comparison, s *server, round uint
 		how.Warmup = how.Duration / 5
 	}
 
-	var machine []time.Duration // CPU time before and after the measured part
-	how.Meter = func() (time.Duration, error) {
-		all, err := machineCPU()
-		if err != nil {
-			return 0, err
-		}
-		machine = append(machine, all)
-		return s.cpu()
-	}
+	how.Meter = s.cpu
 	if c.spread {
 		how.Others = s.addresses()
 	}
@@ -253,12 +255,13 @@ func runTurn(ctx context.Context, o options, c comparison, s *server, round uint
 			return s.run(ctx, c.load, l)
 		}
 	}
-	result, err := measure(ctx, o, s, how)
-	if err != nil {
-		return nil, 0, err
-	}
-	others := machine[1] - machine[0] - result.ClientCPU - result.ServerCPU
-	return result, max(others.Seconds(), 0) / (result.Elapsed.Seconds() * float64(runtime.NumCPU())), nil
+	var others othersMeter
+	var result *load.Result
+	err := others.during(func() (err error) {
+		result, err = measure(ctx, o, s, how)
+		return err
+	})
+	return result, others.share(), err
 }
 
 // fillUp puts all keys.

@@ -125,11 +125,15 @@ func (h *target) failLeader(ctx context.Context, times int, clients [][]*server,
 }
 
 func clientTo(ctx context.Context, members []*server) (*clientv3.Client, error) {
-	c := clientv3.Config{Context: ctx, TLS: members[0].trust(), Logger: zap.NewNop()}
+	return clientv3.New(clientv3.Config{Context: ctx, Endpoints: urls(members), TLS: members[0].trust(), Logger: zap.NewNop()})
+}
+
+// urls returns the client URLs of members.
+func urls(members []*server) (all []string) {
 	for _, s := range members {
-		c.Endpoints = append(c.Endpoints, s.url(s.client))
+		all = append(all, s.url(s.client))
 	}
-	return clientv3.New(c)
+	return all
 }
 
 // successes records when writes succeed.
@@ -153,12 +157,17 @@ func (s *successes) write(ctx context.Context, c *clientv3.Client, key string) {
 			_ = wait(ctx, time.Millisecond)
 			continue
 		}
-		s.Lock()
-		now := time.Now()
-		s.longest = max(s.longest, now.Sub(cmp.Or(s.last, now)))
-		s.last = now
-		s.Unlock()
+		s.add()
 	}
+}
+
+// add records a write that has just succeeded.
+func (s *successes) add() {
+	s.Lock()
+	defer s.Unlock()
+	now := time.Now()
+	s.longest = max(s.longest, now.Sub(cmp.Or(s.last, now)))
+	s.last = now
 }
 
 func (s *successes) begin() {

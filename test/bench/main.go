@@ -53,6 +53,28 @@ type options struct {
 	etcdNodes  int
 	step       time.Duration
 	searchTime time.Duration
+
+	baseline   string
+	busy       bool
+	trace      string
+	kubernetes string
+	objects    string
+	size       float64
+}
+
+// validate checks the flags whose mistakes would show only late in a run.
+func (o options) validate() error {
+	switch {
+	case kubernetesMinors[o.kubernetes] == 0:
+		return fmt.Errorf("--kubernetes must be 1.37 or 1.38, not %q", o.kubernetes)
+	case o.objects != encrypted && o.objects != compressible:
+		return fmt.Errorf("--objects must be %s or %s, not %q", encrypted, compressible, o.objects)
+	case !(o.size > 0 && o.size <= largeSizeMax):
+		return fmt.Errorf("--size must be above 0 and at most %d", largeSizeMax)
+	case o.trace != "" && o.page != "":
+		return errors.New("--trace slows the servers, so it cannot be combined with --page")
+	}
+	return nil
 }
 
 // duration returns the length of the measured part of a round.
@@ -89,7 +111,7 @@ func parse() options {
 	flag.Float64Var(&o.seconds, "seconds", 3, "measured seconds in each round, after a warm-up of a fifth of that")
 	flag.IntVar(&o.conns, "conns", 8, "number of connections for loads with many callers")
 	flag.IntVar(&o.streams, "streams", 64, "number of callers on each of these connections")
-	flag.IntVar(&o.members, "members", 1, "number of members in each cluster; clients use the leader, CPU is the sum of all; of group "+longGroup+" only for nodes")
+	flag.IntVar(&o.members, "members", 1, "number of members in each cluster; clients use the leader, CPU is the sum of all; of the long loads only for nodes and stalls")
 	flag.IntVar(&o.value, "value", 256, "size of a value in bytes")
 	flag.Uint64Var(&o.keys, "keys", 100_000, "number of keys")
 	flag.Uint64Var(&o.big, "big", 1_000_000, "number of keys for big, of puts for burst, and of old events for watch-behind")
@@ -100,18 +122,24 @@ func parse() options {
 	flag.StringVar(&o.etcd34, "etcd34", "etcd", "path of etcd 3.4, the last version with the v2 API, for group "+v2Group)
 	flag.StringVar(&o.dir, "dir", "", "directory for the data; default: the system's temporary directory")
 	flag.BoolVar(&o.tls, "tls", false, "use TLS for both")
-	flag.BoolVar(&o.alone, "alone", false, "run only kvorum in loads of several steps")
+	flag.BoolVar(&o.alone, "alone", false, "do not run etcd in loads of several steps")
 	flag.BoolVar(&o.peers, "peers", false, "compare puts with those of Redis, ZooKeeper and NATS, and run nothing else")
 	flag.StringVar(&o.chart, "chart", "", "with -peers: draw the results into this SVG file; for group scale: one for each load into this directory")
 	flag.BoolVar(&o.json, "json", false, "print JSON instead of tables")
 	flag.StringVar(&o.etcdutl, "etcdutl", "", "path of etcdutl, for footprint; default: built from test/bench/etcd")
 	flag.StringVar(&o.benchmark, "benchmark", "", "path of etcd's benchmark, for etcd-tool; default: built from test/bench/etcd")
 	flag.StringVar(&o.page, "page", "", "Markdown files, separated by commas: run their loads and update their tables")
-	flag.Float64Var(&o.rate, "rate", 300, "requests per second for steady and slow-disk")
-	flag.IntVar(&o.nodes, "nodes", 4000, "number of nodes at which the search of nodes starts")
+	flag.Float64Var(&o.rate, "rate", 300, "requests per second for steady, slow-disk and large")
+	flag.IntVar(&o.nodes, "nodes", 4000, "number of nodes at which the search of nodes starts, and that stalls holds")
 	flag.IntVar(&o.etcdNodes, "etcd-nodes", 0, "the same for etcd; default: as --nodes")
-	flag.DurationVar(&o.step, "step", time.Minute, "how long nodes holds each number of nodes")
+	flag.DurationVar(&o.step, "step", time.Minute, "how long nodes and stalls hold a number of nodes, and large measures undisturbed puts")
 	flag.DurationVar(&o.searchTime, "search", 0, "time limit of that search for each server; default: none")
+	flag.StringVar(&o.baseline, "baseline", "", "path or commit of another version of kvorum, which runs too in loads of several steps")
+	flag.BoolVar(&o.busy, "busy", false, "print tables even if other processes used over a tenth of the cores; pages and charts never get them")
+	flag.StringVar(&o.trace, "trace", "", "directory for execution traces of the longest writes and CPU profiles, for nodes, stalls and large")
+	flag.StringVar(&o.kubernetes, "kubernetes", "1.37", "version of the API servers that nodes and stalls simulate: 1.37 or 1.38")
+	flag.StringVar(&o.objects, "objects", encrypted, "values of nodes, stalls and large: "+encrypted+" or "+compressible)
+	flag.Float64Var(&o.size, "size", 1, "gigabytes of objects for large")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		fmt.Fprintf(os.Stderr, "bench: unknown argument %q\n", flag.Arg(0))
@@ -129,12 +157,16 @@ func parse() options {
 	if *quick {
 		o.rounds, o.seconds, o.keys, o.big, o.clients, o.fails = 1, 0.5, 10_000, 20_000, 2000, 5
 		o.nodes, o.step, o.searchTime = 100, 2*time.Second, 10*time.Second
+		o.size, o.busy = 0.02, true
 	}
 	return o
 }
 
 // bench runs the chosen loads and prints the report, also if some have failed.
 func bench(ctx context.Context, o options) error {
+	if err := o.validate(); err != nil {
+		return err
+	}
 	docs, err := openPages(o.page)
 	if err != nil {
 		return err
@@ -145,6 +177,14 @@ func bench(ctx context.Context, o options) error {
 	chosen, long, err := choose(o)
 	if err != nil {
 		return err
+	}
+	if o.baseline != "" && (len(chosen) > 0 || o.peers) {
+		return errors.New("--baseline requires loads of several steps, such as --only headline; for the others, give that program as --etcd")
+	}
+	if o.trace != "" {
+		if err := os.MkdirAll(o.trace, 0o755); err != nil {
+			return err
+		}
 	}
 	dir, err := os.MkdirTemp(o.dir, "kvorum-bench-")
 	if err != nil {
@@ -161,6 +201,14 @@ func bench(ctx context.Context, o options) error {
 	products, err := build(ctx, o, root, dir)
 	if err != nil {
 		return err
+	}
+	var baseline *product
+	if o.baseline != "" {
+		p, err := baselineProduct(ctx, products[kvorumColumn], o.baseline, root, dir)
+		if err != nil {
+			return err
+		}
+		baseline = &p
 	}
 	for _, tool := range []struct {
 		path               *string
@@ -187,9 +235,7 @@ func bench(ctx context.Context, o options) error {
 	if o.peers {
 		return comparePeers(ctx, o, products, r.Machine, root, dir)
 	}
-	if err := docs.setMachine(r.Machine, o); err != nil {
-		return err
-	}
+	docs.setMachine(r.Machine, o)
 	if r.Floor, err = measureFloor(ctx, o); err != nil {
 		return err
 	}
@@ -208,11 +254,11 @@ func bench(ctx context.Context, o options) error {
 		if ctx.Err() != nil {
 			break
 		}
-		err := l.compare(ctx, o, products, dir)
+		err := l.compare(ctx, o, products, baseline, dir)
 		if ctx.Err() == nil {
 			err = errors.Join(err, docs.setSection(l, err != nil))
 		}
-		if err == nil && o.chart != "" && l.Grows != "" {
+		if err == nil && o.chart != "" && l.Grows != "" && checkOthers(l.Others) == nil {
 			err = writeChart(filepath.Join(o.chart, l.Name+".svg"), l.panel())
 		}
 		if err != nil {
@@ -224,6 +270,9 @@ func bench(ctx context.Context, o options) error {
 		return context.Cause(ctx)
 	}
 
+	if !o.busy {
+		r.withholdBusy()
+	}
 	if o.json {
 		encoder := json.NewEncoder(os.Stdout)
 		encoder.SetIndent("", "  ")
@@ -243,10 +292,13 @@ const (
 
 	longGroup = "long"
 	v2Group   = "v2"
+
+	kubernetesGroup = "kubernetes" // loads whose size a user must choose
 )
 
 func sections(o options) []*section {
-	return []*section{bigSection(o), watchIdle(o), watchBehind(o), leaseExpiry(o), idleConnections(o), flat(o), longPolls(o), authCost(o), logins(o), manyUsers(o), savingSnapshots(o), savingChanges(o), followerLag(o), sharedConnection(o), largestCluster(o), putTails(o), manyPods(o), failoverTimes(o),
+	nodes, stalls := kubernetesSections(o)
+	return []*section{bigSection(o), watchIdle(o), watchBehind(o), leaseExpiry(o), idleConnections(o), flat(o), longPolls(o), authCost(o), logins(o), manyUsers(o), savingSnapshots(o), savingChanges(o), followerLag(o), sharedConnection(o), nodes, stalls, largeStore(o), putTails(o), manyPods(o), failoverTimes(o),
 		moreKeys(o), largerValues(), moreWatchers(o), hotKey(), moreConnections(o), moreMembers(), proxies(o),
 		readReplica(), steady(o), saturated(o), slowDisk(o), otherRequests(o), footprint(o), etcdTool(o), smallStore(o),
 		burst(o, "burst", false), burst(o, "burst-compacted", true)}
@@ -329,7 +381,7 @@ func moduleRoot() (string, error) {
 
 // build builds the programs that are not given as flags.
 func build(ctx context.Context, o options, root, dir string) ([2]product, error) {
-	products := [2]product{{name: "kvorum", binary: o.kvorum}, {name: "etcd", binary: o.etcd}}
+	products := [2]product{{name: "kvorum", binary: o.kvorum}, {name: "etcd", column: etcdColumn, binary: o.etcd}}
 	secure, err := newCertificate(dir)
 	if err != nil {
 		return products, err

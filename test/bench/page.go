@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"flag"
 	"fmt"
 	"math"
@@ -19,9 +20,10 @@ const machineBlock = "machine"
 
 // pageSet is the files of --page. They are rewritten after each load, so a later failure loses nothing.
 type pageSet struct {
-	files []string
-	loads []string  // the names of their blocks
-	names [2]string // of the servers, with their versions
+	files   []string
+	loads   []string  // the names of their blocks
+	names   [2]string // of the servers, with their versions
+	machine string    // the text of machineBlock
 }
 
 // openPages finds the blocks in a list of files that are separated by commas.
@@ -48,8 +50,8 @@ func openPages(list string) (*pageSet, error) {
 	return p, nil
 }
 
-// setMachine states where and how the figures are measured.
-func (p *pageSet) setMachine(m machine, o options) error {
+// setMachine records where and how the figures are measured. The pages state it once they have a new table.
+func (p *pageSet) setMachine(m machine, o options) {
 	for i, version := range []string{m.Kvorum, m.Etcd} {
 		words := strings.Fields(version) // such as "etcd Version: 3.7.3"
 		if len(words) > 0 {
@@ -59,25 +61,29 @@ func (p *pageSet) setMachine(m machine, o options) error {
 	command := "go run ./test/bench"
 	flag.Visit(func(f *flag.Flag) {
 		// Local paths mean nothing to a reader, and --only repeats a part of a run.
-		if !slices.Contains([]string{"kvorum", "etcd", "etcdutl", "benchmark", "dir", "only", "json"}, f.Name) {
+		if !slices.Contains([]string{"kvorum", "etcd", "etcdutl", "benchmark", "dir", "only", "json", "baseline", "busy"}, f.Name) {
 			command += fmt.Sprintf(" -%s=%s", f.Name, f.Value)
 		}
 	})
-	return p.update(machineBlock, fmt.Sprintf(
+	p.machine = fmt.Sprintf(
 		"All members and the client share one machine: %s, %d cores, %.0f GiB.\n"+
 			"A sync on %s takes %.0f µs. Except for Kubernetes, the store holds %s random values of %d bytes,\n"+
 			"and request figures are medians of %d rounds of %g s in which the servers alternate.\n\n```\n%s\n```\n",
 		m.CPU, m.Cores, m.MemoryGiB, m.FileSystem, m.SyncMicros, grouped(int(o.keys)), o.value,
-		o.rounds, o.seconds, command), nil)
+		o.rounds, o.seconds, command)
 }
 
 // setSection writes the table of a load. If it has failed, the figures of an earlier run are removed nevertheless.
+// A load that was measured on a busy machine changes nothing.
 func (p *pageSet) setSection(s *section, failed bool) error {
+	if err := checkOthers(s.Others); err != nil && len(p.files) > 0 {
+		return fmt.Errorf("the pages are unchanged: %w", err)
+	}
 	text := fmt.Sprintf("| %s | %s | %s | ratio |\n|---|---:|---:|---:|\n", s.What, p.names[0], p.names[1])
 	rows := map[string]string{}
 	for _, f := range s.Figures {
 		cells := f.cells()
-		for i := range f.Rounds {
+		for i := range p.names {
 			cells[1+i] += f.spread(i)
 		}
 		rows[f.Name] = "| " + strings.Join(cells, " | ") + " |\n"
@@ -86,7 +92,7 @@ func (p *pageSet) setSection(s *section, failed bool) error {
 	if failed {
 		text += "\n**This measurement failed and is incomplete.**\n"
 	}
-	return p.update(s.Name, text, rows)
+	return errors.Join(p.update(machineBlock, p.machine, nil), p.update(s.Name, text, rows))
 }
 
 // update replaces a block's text. In files without blocks, such as a README that quotes some figures, it replaces the
@@ -137,7 +143,7 @@ const tie = 1.1
 func (f figure) cells() []string {
 	var values [2]float64
 	row := []string{f.Name, "–", "–", ""}
-	for i, value := range f.Values {
+	for i, value := range f.Values[:len(values)] {
 		if value != 0 || f.Unit == failures && f.Rounds[i] != nil {
 			values[i], row[1+i] = f.Unit.rounded(value)
 		}

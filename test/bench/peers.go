@@ -61,15 +61,23 @@ func comparePeers(ctx context.Context, o options, products [2]product, on machin
 
 	many, one := make([][]turn, len(stores)), make([][]turn, len(stores))
 	var failures []error
+	var busiest float64
 	for i, s := range stores {
 		own, err := os.MkdirTemp(dir, "peer-")
 		if err != nil {
 			return err
 		}
-		if err := s.measure(ctx, o, own, &many[i], &one[i]); err != nil {
+		var others othersMeter
+		err = others.during(func() error { return s.measure(ctx, o, own, &many[i], &one[i]) })
+		busiest = max(busiest, others.share())
+		if err != nil {
 			failures = append(failures, fmt.Errorf("%s: %w", s.name, err))
 			progress("%v", failures[len(failures)-1])
 		}
+	}
+	busy := checkOthers(busiest)
+	if busy != nil && !o.busy {
+		return errors.Join(append(failures, fmt.Errorf("no table: %w", busy))...)
 	}
 	rows := table{{fmt.Sprintf("puts of %d bytes", o.value), fmt.Sprintf("%d×%d callers", o.conns, o.streams), "p50", "p99", "CPU", "one caller, p50", "p99", "what it lacks"}}
 	rates, tails := panel{title: "puts per second"}, panel{title: "p99 of these puts"}
@@ -79,8 +87,8 @@ func comparePeers(ctx context.Context, o options, products [2]product, on machin
 		tails.bars = append(tails.bars, bar{s.name, m.P99, latency(m.P99), i > 0})
 		rows = append(rows, []string{s.name, rate(m.Rate) + "/s", latency(m.P50), latency(m.P99), duration(m.ServerCPU), latency(x.P50), latency(x.P99), s.lacks})
 	}
-	fmt.Print(on, "\n\n", rows)
-	if o.chart != "" {
+	fmt.Print(on, "\n", othersLine(busiest), "\n", rows)
+	if o.chart != "" && busy == nil {
 		failures = append(failures, writeChart(o.chart, rates, tails))
 	}
 	return errors.Join(failures...)

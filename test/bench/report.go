@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -43,17 +44,34 @@ func (r *report) failures() error {
 	return errors.Join(all...)
 }
 
-// others returns the median of turn.Others.
-func (r *report) others() float64 {
-	var all []float64
+// others returns the largest share of the cores that other processes used during any load of Loads.
+func (r *report) others() (largest float64) {
 	for _, row := range r.Loads {
-		for _, turns := range row.Rounds {
-			for _, t := range turns {
-				all = append(all, t.Others)
-			}
-		}
+		largest = max(largest, row.others())
 	}
-	return median(all)
+	return largest
+}
+
+// withholdBusy removes the loads that were measured on a busy machine, and reports them as failed.
+func (r *report) withholdBusy() {
+	busy := func(name string, others float64) bool {
+		err := checkOthers(others)
+		if err != nil {
+			r.fail(name, fmt.Errorf("no table: %w; repeat it on an idle machine, or use --busy", err))
+		}
+		return err != nil
+	}
+	r.Loads = slices.DeleteFunc(r.Loads, func(l row) bool { return busy(l.Name, l.others()) })
+	r.Sections = slices.DeleteFunc(r.Sections, func(s *section) bool { return busy(s.Name, s.Others) })
+}
+
+// othersLine states how busy the machine was.
+func othersLine(others float64) string {
+	line := fmt.Sprintf("\nOther processes used %.0f %% of the cores.", 100*others)
+	if checkOthers(others) != nil {
+		line += " **These figures are not reliable.**"
+	}
+	return line + "\n"
 }
 
 // goal is a target for a figure.
@@ -130,8 +148,7 @@ func (r *report) markdown() string {
 				row.verdict(),
 			})
 		}
-		fmt.Fprintf(&b, "\nOther processes and threads of the kernel used %.0f %% of the cores (median of the rounds).\n",
-			100*r.others())
+		b.WriteString(othersLine(r.others()))
 		fmt.Fprintf(&b, "\nRates are requests per second; CPU is the server's CPU time for one request. All are medians of the rounds.\n"+
 			"× is the median ratio of %s to %s within a round: higher is better for rates, lower for p99.\n\n%s", a, z, rates)
 	}
@@ -146,13 +163,22 @@ func (r *report) markdown() string {
 // markdown returns the section's table for the servers with the names a and z.
 func (s *section) markdown(a, z string) string {
 	if s.Grows != "" {
-		return fmt.Sprintf("\n%s:\n\n%s", s.What, s.lines())
+		return fmt.Sprintf("%s\n%s:\n\n%s", othersLine(s.Others), s.What, s.lines())
 	}
 	figures := table{{s.What, a, z, a + " / " + z, "goal"}}
-	for _, f := range s.Figures {
-		figures = append(figures, []string{f.Name, f.show(0), f.show(1), f.ratio(), f.verdict()})
+	withBaseline := slices.ContainsFunc(s.Figures, func(f figure) bool { return f.Rounds[baselineColumn] != nil })
+	if withBaseline {
+		figures[0] = append(figures[0], baselineName, a+" / "+baselineName)
 	}
-	return fmt.Sprintf("\n%s", figures)
+	for _, f := range s.Figures {
+		row := []string{f.Name, f.show(kvorumColumn), f.show(etcdColumn), ratio(f.quotient(etcdColumn)), f.verdict()}
+		if withBaseline {
+			row[1] += f.extremes(kvorumColumn) // a difference between versions must exceed the noise
+			row = append(row, f.show(baselineColumn)+f.extremes(baselineColumn), ratio(f.quotient(baselineColumn)))
+		}
+		figures = append(figures, row)
+	}
+	return fmt.Sprintf("%s\n%s", othersLine(s.Others), figures)
 }
 
 func (r row) show(i int, text string) string {

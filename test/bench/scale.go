@@ -432,38 +432,42 @@ func proxies(o options) *section {
 	)
 }
 
-// addLearner adds a member without a vote to the cluster, and waits until it answers a get.
-func (s *server) addLearner(ctx context.Context, get load.Get) (*server, error) {
-	own, err := os.MkdirTemp(filepath.Dir(s.dir), s.name+"-")
-	if err != nil {
-		return nil, err
+// startLearner adds a member without a vote to the cluster, starts it, and also returns its ID.
+func (s *server) startLearner(ctx context.Context) (l *server, id uint64, err error) {
+	if l, err = newMember(s.product, filepath.Dir(s.dir)); err != nil {
+		return nil, 0, err
 	}
-	l := &server{product: s.product, dir: own}
 	l.flags = append(slices.Clone(l.flags), "--initial-cluster-state", "existing")
-	if l.client, err = port.Find(); err != nil {
-		return nil, err
-	}
-	if l.peer, err = port.Find(); err != nil {
-		return nil, err
-	}
-	l.initial = s.initial + "," + l.member() + "=http://" + l.peer
+	l.initial = initialCluster(append(s.all(), l))
 	client, err := s.dial(ctx)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	defer client.Close()
 	ready, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	// A member is added only when the others have been connected for some seconds.
-	if err := s.poll(ready, 500*time.Millisecond, func() error {
-		_, err := client.MemberAddAsLearner(ready, []string{"http://" + l.peer})
+	err = s.poll(ready, 500*time.Millisecond, func() error {
+		added, err := client.MemberAddAsLearner(ready, []string{l.peerURL(l.peer)})
+		if err == nil {
+			id = added.Member.ID
+		}
 		return err
-	}); err != nil {
+	})
+	if err != nil {
+		return nil, 0, fmt.Errorf("add a learner: %w", err)
+	}
+	return l, id, l.start()
+}
+
+// addLearner starts a learner, and waits until it answers a get.
+func (s *server) addLearner(ctx context.Context, get load.Get) (*server, error) {
+	l, _, err := s.startLearner(ctx)
+	if err != nil {
 		return nil, err
 	}
-	if err := l.start(); err != nil {
-		return nil, err
-	}
+	ready, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
 	err = l.poll(ready, 10*time.Millisecond, func() error {
 		_, err := l.run(ready, get, load.Options{Requests: 1})
 		return err

@@ -15,9 +15,12 @@ type section struct {
 	What    string   `json:"what"`
 	Figures []figure `json:"figures"`
 
+	// Others is the share of all cores that other processes used during the steps, for the server that had the largest.
+	Others float64 `json:"others"`
+
 	steps   []step
 	v2      bool // use the version of etcd with the v2 API
-	alone   bool // run only the first server
+	alone   bool // do not run etcd
 	cluster bool // start as many members as in options
 	members int  // start this many; 0: one
 
@@ -39,15 +42,25 @@ type section struct {
 // step runs with one server.
 type step func(context.Context, *target) ([]measure, error)
 
-// figure is a measure of both servers.
-type figure struct {
-	Name   string     `json:"name"`
-	At     string     `json:"at,omitempty"` // the point of a curve
-	Unit   unit       `json:"unit"`
-	Values [2]float64 `json:"values"`
-	Goal   *goal      `json:"goal,omitempty"`
+// The columns of a figure, one for each server. Only --baseline fills the last.
+const (
+	kvorumColumn = iota
+	etcdColumn
+	baselineColumn
+	columns
+)
 
-	Rounds [2][]float64 `json:"rounds"` // what Values summarize
+const baselineName = "baseline"
+
+// figure is a measure of all servers.
+type figure struct {
+	Name   string           `json:"name"`
+	At     string           `json:"at,omitempty"` // the point of a curve
+	Unit   unit             `json:"unit"`
+	Values [columns]float64 `json:"values"`
+	Goal   *goal            `json:"goal,omitempty"`
+
+	Rounds [columns][]float64 `json:"rounds"` // what Values summarize
 
 	step   int
 	unlike bool // as in measure
@@ -88,6 +101,14 @@ func (f figure) show(i int) string {
 	return f.Unit.show(f.Values[i])
 }
 
+// extremes returns the smallest and the largest of a server's rounds, or "" if there is only one.
+func (f figure) extremes(i int) string {
+	if len(f.Rounds[i]) < 2 || f.Unit == failures {
+		return ""
+	}
+	return fmt.Sprintf(" (%s to %s)", f.Unit.show(slices.Min(f.Rounds[i])), f.Unit.show(slices.Max(f.Rounds[i])))
+}
+
 func (u unit) show(value float64) string {
 	if value == 0 {
 		return "–" // no result
@@ -107,13 +128,12 @@ func (u unit) show(value float64) string {
 	return duration(value)
 }
 
-func (f figure) ratio() string { return ratio(f.quotient()) }
-
-func (f figure) quotient() float64 {
-	if f.Values[1] == 0 || f.unlike {
+// quotient returns kvorum's value divided by that in a column, or 0 if there is none.
+func (f figure) quotient(column int) float64 {
+	if f.Values[column] == 0 || f.unlike {
 		return 0
 	}
-	return f.Values[0] / f.Values[1]
+	return f.Values[kvorumColumn] / f.Values[column]
 }
 
 func (f figure) verdict() string {
@@ -123,7 +143,7 @@ func (f figure) verdict() string {
 	if f.Goal.Of == ofKvorum {
 		return f.Goal.verdict(f.Values[0], f.Unit.show)
 	}
-	return f.Goal.verdict(f.quotient(), ratio)
+	return f.Goal.verdict(f.quotient(etcdColumn), ratio)
 }
 
 // measure is a figure of one server.
@@ -146,28 +166,38 @@ func (m measure) withGoal(g goal) measure {
 	return m
 }
 
-// compare runs each step with both servers in turn, so that their measurements
+// compare runs each step with all servers in turn, so that their measurements
 // are only seconds apart. After an error, the section contains the figures
-// until then.
-func (s *section) compare(ctx context.Context, o options, products [2]product, dir string) error {
+// until then. baseline may be nil.
+func (s *section) compare(ctx context.Context, o options, products [2]product, baseline *product, dir string) (err error) {
 	if s.v2 {
 		products = o.withV2(products)
 	}
-	switch {
-	case s.alone || o.alone:
-		return s.run(ctx, o, dir, 0, products[:1])
-	case s.apart:
-		return errors.Join(s.run(ctx, o, dir, 0, products[:1]), s.run(ctx, o, dir, 1, products[1:]))
+	chosen := []product{products[kvorumColumn]}
+	if baseline != nil && s.Grows == "" && !s.v2 {
+		chosen = append(chosen, *baseline)
 	}
-	return s.run(ctx, o, dir, 0, products[:])
+	if !s.alone && !o.alone {
+		chosen = append(chosen, products[etcdColumn])
+	}
+	if !s.apart {
+		return s.run(ctx, o, dir, chosen)
+	}
+	for _, p := range chosen {
+		err = errors.Join(err, s.run(ctx, o, dir, []product{p}))
+	}
+	return err
 }
 
-// run starts the products and runs the steps. Their values begin at the given column of the figures.
-func (s *section) run(ctx context.Context, o options, dir string, column int, products []product) error {
+// run starts the products and runs the steps.
+func (s *section) run(ctx context.Context, o options, dir string, products []product) error {
 	var targets []*target
 	var servers []*server
 	for _, p := range products {
 		p.mutual, p.wrappers = s.mutual, s.wrappers
+		if o.trace != "" && !p.isEtcd() {
+			p.flags = append(slices.Clone(p.flags), "--enable-pprof")
+		}
 		if !o.tls && !s.mutual {
 			p.secure = nil
 		}
@@ -188,6 +218,12 @@ func (s *section) run(ctx context.Context, o options, dir string, column int, pr
 			}
 		}
 	}
+	others := make([]othersMeter, len(targets))
+	defer func() {
+		for _, m := range others {
+			s.Others = max(s.Others, m.share())
+		}
+	}()
 	rounds := 1
 	if s.repeated {
 		rounds = o.rounds
@@ -200,7 +236,11 @@ func (s *section) run(ctx context.Context, o options, dir string, column int, pr
 					return err
 				}
 				targets[i].round = round
-				measures, err := step(ctx, targets[i])
+				var measures []measure
+				err := others[i].during(func() (err error) {
+					measures, err = step(ctx, targets[i])
+					return err
+				})
 				if err != nil {
 					return fmt.Errorf("%s of %s: %w", s.Name, targets[i].name, err)
 				}
@@ -209,7 +249,7 @@ func (s *section) run(ctx context.Context, o options, dir string, column int, pr
 						m.goal = nil // it compares both
 					}
 					f := s.figure(number, m)
-					f.add(column+i, m.value)
+					f.add(targets[i].column, m.value)
 					progress("%-15s %-7s %s %s: %s", s.Name, targets[i].name, f.At, f.Name, m.show())
 				}
 			}

@@ -26,6 +26,7 @@ import (
 // product is a server program under test.
 type product struct {
 	name   string
+	column int // of its figures
 	binary string
 	secure *certificate // nil: no TLS
 	mutual bool         // with secure: mTLS, for clients and between members
@@ -94,24 +95,16 @@ func newServer(ctx context.Context, p product, dir string, members int) (_ *serv
 			}
 		}
 	}()
-	var initial []string
 	for number := range members {
-		own, err := os.MkdirTemp(dir, p.name+"-")
+		s, err := newMember(p, dir)
 		if err != nil {
 			return nil, err
 		}
-		s := &server{product: p, dir: own, number: number}
+		s.number = number
 		all = append(all, s)
-		if s.client, err = port.Find(); err != nil {
-			return nil, err
-		}
-		if s.peer, err = port.Find(); err != nil {
-			return nil, err
-		}
-		initial = append(initial, s.member()+"="+p.peerURL(s.peer))
 	}
 	for _, s := range all {
-		s.initial = strings.Join(initial, ",")
+		s.initial = initialCluster(all)
 		if err := s.start(); err != nil {
 			return nil, err
 		}
@@ -127,6 +120,28 @@ func newServer(ctx context.Context, p product, dir string, members int) (_ *serv
 	}
 	lead.others = slices.DeleteFunc(slices.Clone(all), func(s *server) bool { return s == lead })
 	return lead, nil
+}
+
+// newMember returns a server with a new directory in dir and free ports, without starting it.
+func newMember(p product, dir string) (s *server, err error) {
+	s = &server{product: p}
+	if s.client, err = port.Find(); err != nil {
+		return nil, err
+	}
+	if s.peer, err = port.Find(); err != nil {
+		return nil, err
+	}
+	s.dir, err = os.MkdirTemp(dir, p.name+"-")
+	return s, err
+}
+
+// initialCluster returns the value of --initial-cluster.
+func initialCluster(members []*server) string {
+	var all []string
+	for _, s := range members {
+		all = append(all, s.member()+"="+s.peerURL(s.peer))
+	}
+	return strings.Join(all, ",")
 }
 
 // leader waits until there is a leader, and returns it.
@@ -316,28 +331,6 @@ func (s *server) remove() {
 	}
 }
 
-// machineCPU returns the CPU time that all processes have used on all cores.
-func machineCPU() (time.Duration, error) {
-	text, err := os.ReadFile("/proc/stat")
-	if err != nil {
-		return 0, err
-	}
-	first, _, _ := strings.Cut(string(text), "\n")
-	fields := strings.Fields(first) // cpu user nice system idle iowait irq softirq steal ...
-	if len(fields) < 9 {
-		return 0, fmt.Errorf("/proc/stat begins with %q", first)
-	}
-	var ticks int64
-	for _, i := range []int{1, 2, 3, 6, 7, 8} {
-		n, err := strconv.ParseInt(fields[i], 10, 64)
-		if err != nil {
-			return 0, err
-		}
-		ticks += n
-	}
-	return time.Duration(ticks) * 10 * time.Millisecond, nil
-}
-
 // run calls load.Run with this server. Any wrong response is an error.
 func (s *server) run(ctx context.Context, l load.Load, o load.Options) (*load.Result, error) {
 	result, err := load.Run(ctx, l, s.at(o))
@@ -417,9 +410,13 @@ func (s *server) steadyMemory(ctx context.Context) (int64, error) {
 // awaitIdle waits until the processes use less than a tenth of a core, but at
 // most ten seconds, so that background work of one does not affect the other.
 func awaitIdle(ctx context.Context, servers ...*server) error {
+	return awaitIdleWithin(ctx, 10*time.Second, servers...)
+}
+
+func awaitIdleWithin(ctx context.Context, limit time.Duration, servers ...*server) error {
 	const step = 200 * time.Millisecond
 	var before time.Duration
-	for range 10 * time.Second / step {
+	for range limit / step {
 		var used time.Duration
 		for _, s := range servers {
 			cpu, err := s.cpu()

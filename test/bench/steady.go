@@ -69,10 +69,14 @@ func storeKeys(ctx context.Context, h *target) error {
 type request func(ctx context.Context, kv clientv3.KV, key string, size int) error
 
 func putRequest(ctx context.Context, kv clientv3.KV, key string, size int) error {
+	_, err := kv.Put(ctx, key, string(randomValue(size)))
+	return err
+}
+
+func randomValue(size int) []byte {
 	value := make([]byte, size)
 	crand.Read(value)
-	_, err := kv.Put(ctx, key, string(value))
-	return err
+	return value
 }
 
 func getRequest(ctx context.Context, kv clientv3.KV, key string, size int) error {

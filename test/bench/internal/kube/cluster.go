@@ -18,6 +18,10 @@ import (
 
 // Cluster is a simulated Kubernetes cluster. Call Resize before each Run.
 type Cluster struct {
+	// OnWrite, if set, receives the latency of each write of a Run, from several goroutines.
+	OnWrite func(took time.Duration)
+
+	model   Model
 	addrs   [APIServers]string
 	tls     *tls.Config
 	clients []*clientv3.Client // of each API server, for all but the frequent requests
@@ -27,8 +31,8 @@ type Cluster struct {
 }
 
 // Connect returns a cluster without nodes that is stored in the members at addrs. trust is nil without TLS.
-func Connect(addrs []string, trust *tls.Config) (*Cluster, error) {
-	c := &Cluster{tls: trust, objects: map[*resource][]object{}}
+func Connect(addrs []string, trust *tls.Config, model Model) (*Cluster, error) {
+	c := &Cluster{model: model, tls: trust, objects: map[*resource][]object{}}
 	for i := range c.addrs {
 		c.addrs[i] = addrs[i%len(addrs)]
 		client, err := clientv3.New(clientv3.Config{Endpoints: c.addrs[i : i+1], TLS: trust, Logger: zap.NewNop()})
@@ -59,7 +63,7 @@ func (c *Cluster) Resize(ctx context.Context, nodes int) error {
 	c.nodes = nodes
 	var deletedAt int64
 	for _, r := range resources {
-		if r.perNode == 0 {
+		if !r.listed() {
 			continue
 		}
 		objects := make([]object, nodes*r.perNode)
@@ -133,7 +137,7 @@ func (c *Cluster) createMissing(ctx context.Context, r *resource) error {
 		group.Go(func() error {
 			var puts []clientv3.Op
 			for _, o := range batch {
-				puts = append(puts, clientv3.OpPut(r.key(o), string(r.value())))
+				puts = append(puts, clientv3.OpPut(r.key(o), string(c.model.value(r))))
 			}
 			response, err := c.clients[0].Txn(ctx).Then(puts...).Commit()
 			if err != nil {

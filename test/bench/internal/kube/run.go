@@ -5,13 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/internal/base/histogram"
 	"github.com/kvorum/kvorum/internal/base/pause"
@@ -20,8 +18,12 @@ import (
 
 // Result is the outcome of a Run. Latencies count from the time at which a request was due.
 type Result struct {
-	Writes, Gets, Pages histogram.Histogram
-	Elapsed             time.Duration
+	Writes, Gets histogram.Histogram // requests to the store
+	Cached       histogram.Histogram // consistent reads, until the cache has reached their revision
+	Elapsed      time.Duration       // of the writes and gets
+
+	Comparison time.Duration // of one API server's caches with the store
+	Restart    time.Duration // of one API server, until its caches are current
 
 	// Overload is why the store did not keep up, or nil if it did.
 	Overload error
@@ -34,14 +36,25 @@ type step struct {
 	context.Context
 	abort context.CancelCauseFunc
 
+	model     Model
+	onWrite   func(time.Duration) // may be nil
 	limit     time.Duration
 	lateQuota atomic.Int64 // writes that may still exceed limit
 }
 
 func (s *step) aborted() bool { return s.Err() != nil }
 
+func (s *step) abortOn(err error) {
+	if err != nil {
+		s.abort(err)
+	}
+}
+
 // wrote aborts the step as soon as its p99 must exceed the limit, however fast the remaining writes are.
 func (s *step) wrote(took time.Duration) {
+	if s.onWrite != nil {
+		s.onWrite(took)
+	}
 	if took > s.limit && s.lateQuota.Add(-1) < 0 {
 		s.abort(fmt.Errorf("over 1 %% of the writes took more than %v", s.limit))
 	}
@@ -49,13 +62,15 @@ func (s *step) wrote(took time.Duration) {
 
 // Run sends the cluster's traffic for a duration. Requests are due at fixed times, whatever the store does.
 //
-// The store keeps up if no request fails, the p99 of writes and that of gets are within limit, and every API server
-// has every event at most ten times that after the last write. An incorrect response is an error.
+// The store keeps up if no request fails, the p99 of writes and that of gets are within limit, and that of reads from
+// caches is within ten times the limit. The comparison and the restart must end within a minute after the traffic, so
+// that a store cannot pass by starving them, and then every cache must have every event within ten times the limit. An
+// incorrect response is an error.
 func (c *Cluster) Run(ctx context.Context, duration, limit time.Duration) (*Result, error) {
-	// A store that hangs must not hang the run.
-	bounded, cancel := context.WithTimeout(ctx, duration+10*limit+time.Minute)
+	bounded, cancel := context.WithTimeoutCause(ctx, duration+10*limit+time.Minute,
+		errors.New("requests or lists had not ended a minute after the step"))
 	defer cancel()
-	s := &step{limit: limit}
+	s := &step{model: c.model, onWrite: c.OnWrite, limit: limit}
 	s.Context, s.abort = context.WithCancelCause(bounded)
 	defer s.abort(nil)
 
@@ -67,58 +82,50 @@ func (c *Cluster) Run(ctx context.Context, duration, limit time.Duration) (*Resu
 	if err != nil {
 		return nil, err
 	}
-	watches, err := c.watch(s, start+1)
-	if err != nil {
-		return nil, err
-	}
-
-	var background, requests sync.WaitGroup
-	var pages [APIServers]histogram.Histogram
-	abortOn := func(err error) {
-		if err != nil {
-			s.abort(err)
+	for _, t := range all {
+		defer t.cache.stop() // after an early return
+		if err := t.cache.watch(s, start); err != nil {
+			return nil, err
 		}
 	}
-	began, sent := time.Now(), make(chan struct{})
-	background.Go(func() { abortOn(c.compactAt(s, start, duration/2)) })
-	for i, client := range c.clients {
-		background.Go(func() {
-			pause.For(s, pageInterval*time.Duration(i)/APIServers) // API servers are not synchronized
-			abortOn(c.listPods(s, client, sent, &pages[i]))
-		})
-	}
+
+	result, began := &Result{}, time.Now()
+	var requesters, background, requests sync.WaitGroup
+	sending, sent := context.WithCancel(s)
+	watching, watched := context.WithCancel(s)
+	background.Go(func() { s.abortOn(c.maintain(s, all, start, duration/2, result)) })
 	failures := make([]error, len(all))
 	for i, t := range all {
+		requesters.Go(func() { t.cache.requestProgress(watching) })
+		if t.listed() {
+			offset := listInterval * time.Duration(i) / time.Duration(len(all)) // clients are not synchronized
+			background.Go(func() { s.abortOn(t.cache.serveLists(sending, offset)) })
+		}
 		requests.Go(func() {
-			result, err := load.Run(s, t, load.Options{
-				Addr: c.addrs[i%APIServers], TLS: c.tls, Streams: t.callers(),
-				Rate: t.rate, Requests: int64(math.Ceil(t.rate * duration.Seconds())),
-			})
-			if err == nil {
-				err = result.FirstError
-			}
-			failures[i] = err
-			abortOn(err)
+			failures[i] = t.send(duration)
+			s.abortOn(failures[i])
 		})
 	}
 	requests.Wait()
-	close(sent)
+	result.Elapsed = time.Since(began)
+	sent()
+	background.Wait()
+	wrong := s.awaitEvents(all)
+	watched()
+	requesters.Wait()
 
-	result := &Result{Elapsed: time.Since(began)}
-	var wrong error
 	for _, t := range all {
+		s.abortOn(t.cache.stop())
 		result.Writes.Merge(&t.writes)
 		result.Gets.Merge(&t.gets)
+		result.Cached.Merge(&t.cache.mu.reads) // nothing else uses the cache any more
 		wrong = errors.Join(wrong, t.wrong)
-	}
-	wrong = errors.Join(wrong, s.awaitEvents(watches, APIServers*result.Writes.Count()))
-	abortOn(watches.Close().FirstError)
-	background.Wait()
-	for i := range pages {
-		result.Pages.Merge(&pages[i])
 	}
 	if tail := max(result.Writes.Quantile(0.99), result.Gets.Quantile(0.99)); tail > limit {
 		s.abort(fmt.Errorf("the p99 of writes or gets is %v", tail))
+	}
+	if tail := result.Cached.Quantile(0.99); tail > 10*limit {
+		s.abort(fmt.Errorf("the p99 of reads from caches is %v", tail))
 	}
 	if result.Overload = context.Cause(s); result.Overload == errFailed {
 		result.Overload = fmt.Errorf("%w: %w", errFailed, cmp.Or(failures...))
@@ -134,6 +141,7 @@ func (c *Cluster) plan(s *step, duration time.Duration) (all []*traffic, err err
 		objects := c.objects[r]
 		for i, client := range c.clients {
 			t := &traffic{resource: r, step: s, rate: r.rate(c.nodes) / APIServers}
+			t.cache = newCache(r, c.model, client, load.Options{Addr: c.addrs[i], TLS: c.tls})
 			t.objects = objects[i*len(objects)/APIServers : (i+1)*len(objects)/APIServers]
 			for r.perNode == 0 && float64(len(t.leases)*eventsPerLease) < t.rate*duration.Seconds() {
 				lease, err := client.Grant(s, int64(eventTTL.Seconds()))
@@ -153,75 +161,82 @@ func (c *Cluster) revision(ctx context.Context) (int64, error) {
 	return load.Head(ctx, load.Options{Addr: c.addrs[0], TLS: c.tls})
 }
 
-// watch opens the watches that fill each API server's caches.
-func (c *Cluster) watch(ctx context.Context, from int64) (*load.Streams, error) {
-	span := func(watcher int) (key, end []byte) {
-		r := resources[watcher%len(resources)]
-		return []byte(r.prefix), []byte(r.end())
-	}
-	return load.Open(ctx, load.Watch{Span: span, From: from, PrevKV: true}, load.Options{
-		Addr: c.addrs[0], Others: c.addrs[1:], TLS: c.tls, Conns: APIServers, Streams: len(resources),
-	})
-}
-
-// awaitEvents aborts the step if the watches stay behind, and returns an error if they receive too much.
-func (s *step) awaitEvents(watches *load.Streams, want int64) error {
-	for deadline := time.Now().Add(10 * s.limit); !s.aborted(); time.Sleep(5 * time.Millisecond) {
-		switch got := watches.Received(); {
-		case got == want:
-			return nil
-		case got > want:
-			return fmt.Errorf("the watches received %d events instead of %d", got, want)
-		case time.Now().After(deadline):
-			s.abort(fmt.Errorf("the watches are %d events behind", want-got))
+// awaitEvents aborts the step if a cache stays behind, and returns an error if one receives too much.
+func (s *step) awaitEvents(all []*traffic) error {
+	deadline := time.Now().Add(10 * s.limit)
+	for _, t := range all {
+		from, _, _ := t.cache.state()
+		want := writesAfter(all, t.resource, from)
+		for ; !s.aborted(); time.Sleep(5 * time.Millisecond) {
+			_, got, waiting := t.cache.state()
+			if got == want && waiting == 0 {
+				break
+			}
+			if got > want {
+				return fmt.Errorf("a watch of %s received %d events instead of %d", t.prefix, got, want)
+			}
+			if time.Now().After(deadline) {
+				s.abort(fmt.Errorf("a cache of %s is %d events behind, and %d reads wait for it", t.prefix, want-got, waiting))
+			}
 		}
 	}
 	return nil
 }
 
-// compactAt compacts after a delay, except for the last seconds of history and at least up to the given revision.
-func (c *Cluster) compactAt(ctx context.Context, revision int64, delay time.Duration) (err error) {
-	if delay > retention {
-		pause.For(ctx, delay-retention)
-		if revision, err = c.revision(ctx); err != nil {
-			return err
-		}
-	}
-	pause.For(ctx, min(delay, retention))
-	return c.compact(ctx, revision)
-}
-
-// listPods lists all pods page by page, repeatedly, until stop is closed. All pages of a list have the revision of the
-// first. If that is compacted, the list continues at the current one, as a client of Kubernetes may.
-func (c *Cluster) listPods(ctx context.Context, kv clientv3.KV, stop <-chan struct{}, took *histogram.Histogram) error {
-	ticker := time.NewTicker(pageInterval)
-	defer ticker.Stop()
-	from, revision := pods.prefix, int64(0)
-	for {
-		began := time.Now()
-		page, err := kv.Get(ctx, from,
-			clientv3.WithRange(pods.end()), clientv3.WithLimit(pageSize), clientv3.WithRev(revision))
-		switch {
-		case errors.Is(err, rpctypes.ErrCompacted):
-			revision = 0
-			continue
-		case err != nil:
-			return fmt.Errorf("list pods: %w", err)
-		case int64(len(page.Kvs)) != min(page.Count, pageSize) || page.Count == 0:
-			return fmt.Errorf("list pods: a page has %d of %d pods", len(page.Kvs), page.Count)
-		case !page.More:
-			from, revision = pods.prefix, 0
-		default:
-			from = string(page.Kvs[pageSize-1].Key) + "\x00"
-			if revision == 0 {
-				revision = page.Header.Revision
+// writesAfter counts the writes of all API servers to a resource after a revision.
+func writesAfter(all []*traffic, r *resource, revision int64) (count int64) {
+	for _, t := range all {
+		for _, written := range t.revisions {
+			if t.resource == r && written > revision {
+				count++
 			}
 		}
-		took.Add(time.Since(began))
-		select {
-		case <-ticker.C:
-		case <-stop:
-			return nil
+	}
+	return count
+}
+
+// maintain does once what a real cluster does every few minutes, or rarely. The first API server compares its caches
+// with the store. After that, and not before the delay, the history is compacted while the second one restarts.
+//
+// A real compaction keeps five minutes of history, which is longer than a step. This order ensures instead that it
+// removes no revision that a list needs. It keeps the last seconds before the delay, and all since start if the delay
+// is shorter than that.
+func (c *Cluster) maintain(ctx context.Context, all []*traffic, start int64, delay time.Duration, result *Result) error {
+	compactTo := start
+	first, firstCtx := errgroup.WithContext(ctx)
+	first.Go(func() (err error) {
+		result.Comparison, err = eachCache(firstCtx, all, 0, (*cache).compare)
+		return err
+	})
+	first.Go(func() (err error) {
+		if delay > retention && pause.For(firstCtx, delay-retention) {
+			compactTo, err = c.revision(firstCtx)
+		}
+		pause.For(firstCtx, min(delay, retention))
+		return err
+	})
+	if err := cmp.Or(first.Wait(), ctx.Err()); err != nil {
+		return err
+	}
+
+	second, secondCtx := errgroup.WithContext(ctx)
+	second.Go(func() error { return c.compact(secondCtx, compactTo) })
+	second.Go(func() (err error) {
+		result.Restart, err = eachCache(secondCtx, all, 1, (*cache).restart)
+		return err
+	})
+	return second.Wait()
+}
+
+// eachCache calls do concurrently for the listed caches of an API server, and returns how long that took.
+func eachCache(ctx context.Context, all []*traffic, server int, do func(*cache, context.Context) error) (time.Duration, error) {
+	began := time.Now()
+	group, ctx := errgroup.WithContext(ctx)
+	for i, t := range all {
+		if i%APIServers == server && t.listed() {
+			group.Go(func() error { return do(t.cache, ctx) })
 		}
 	}
+	err := group.Wait()
+	return time.Since(began), err
 }

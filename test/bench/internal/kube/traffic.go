@@ -3,6 +3,7 @@ package kube
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 type traffic struct {
 	*resource
 	step    *step
+	cache   *cache // of this API server
 	rate    float64
 	objects []object // this API server's share; none for events
 	leases  []int64  // for events
@@ -27,7 +29,19 @@ type traffic struct {
 	waiting []*object // in a cycle, between two requests
 
 	writes, gets histogram.Histogram
-	wrong        error // the first incorrect response
+	revisions    []int64 // of the writes
+	wrong        error   // the first incorrect response
+}
+
+// send sends the requests that are due within the duration, and returns the first failure.
+func (t *traffic) send(duration time.Duration) error {
+	o := t.cache.member
+	o.Streams, o.Rate, o.Requests = t.callers(), t.rate, int64(math.Ceil(t.rate*duration.Seconds()))
+	result, err := load.Run(t.step, t, o)
+	if err != nil {
+		return err
+	}
+	return result.FirstError
 }
 
 // callers returns how many requests may be in flight. At least one object is always free to begin a cycle.
@@ -68,6 +82,7 @@ type caller struct {
 	*traffic
 	object *object // of the request in flight
 	due    time.Time
+	cached bool // it is a get that the cache serves
 }
 
 func (c *caller) Request(message []byte, turn uint64) (load.Method, []byte) {
@@ -102,17 +117,21 @@ func (c *caller) request(turn uint64) (load.Method, proto.Message) {
 	verb := c.cycle[o.stage]
 	switch verb {
 	case get:
+		c.cached = c.step.model.getsFromCache() && c.cache.ready()
+		if c.cached {
+			read.Key = []byte(c.prefix) // only for the revision
+		}
 		return load.KVRange, read
 	case remove:
 		txn.Success[0].Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}
 	default:
-		put := &pb.PutRequest{Key: key, Value: c.value()}
+		put := &pb.PutRequest{Key: key, Value: c.step.model.value(c.resource)}
 		if c.perNode == 0 {
 			put.Lease = c.leases[turn/eventsPerLease]
 		}
 		txn.Success[0].Request = &pb.RequestOp_RequestPut{RequestPut: put}
 	}
-	if verb != create {
+	if verb != create && !c.step.model.getsFromCache() {
 		txn.Failure = []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: read}}}
 	}
 	return load.KVTxn, txn
@@ -149,6 +168,14 @@ func (c *caller) checkGet(message []byte) error {
 	if err := proto.Unmarshal(message, &response); err != nil {
 		return err
 	}
+	if c.cached {
+		revision := response.GetHeader().GetRevision()
+		if revision < c.object.revision {
+			return fmt.Errorf("a get returned revision %d after a write at %d", revision, c.object.revision)
+		}
+		c.cache.read(revision, c.due)
+		return nil
+	}
 	if kvs := response.Kvs; len(kvs) != 1 || kvs[0].ModRevision != c.object.revision || len(kvs[0].Value) != c.bytes {
 		return fmt.Errorf("get of %s did not return revision %d", c.key(c.object), c.object.revision)
 	}
@@ -165,6 +192,7 @@ func (c *caller) checkWrite(message []byte) error {
 		return fmt.Errorf("%s is not at revision %d, where the last write left it", c.key(o), o.revision)
 	}
 	o.revision = response.GetHeader().GetRevision()
+	c.revisions = append(c.revisions, o.revision)
 	if c.cycle[o.stage] == remove {
 		o.suffix, o.revision = o.revision, 0
 	}
