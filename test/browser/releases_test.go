@@ -1,6 +1,7 @@
 package browser
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -51,7 +52,7 @@ func TestReleases_CompareAbortAndRollBack(t *testing.T) {
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	for _, name := range []string{"web1", "web2", "web3"} {
-		accept := release.Handler{Apply: func(release.Content) error { return nil }}
+		accept := release.Handler{Apply: func(context.Context, release.Content) error { return nil }}
 		running.Go(func() { _ = shopOf(c).Follow(t.Context(), release.Machine{Name: name}, accept) })
 	}
 
@@ -116,7 +117,7 @@ func TestReleases_SaveRecordsOneOrWarns(t *testing.T) {
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	running.Go(func() {
-		_ = shopOf(c).Follow(t.Context(), release.Machine{Name: "web1"}, release.Handler{Apply: func(content release.Content) error {
+		_ = shopOf(c).Follow(t.Context(), release.Machine{Name: "web1"}, release.Handler{Apply: func(_ context.Context, content release.Content) error {
 			if string(content.Keys["colour"]) == "mauve" {
 				return errors.New("unknown colour")
 			}
@@ -130,6 +131,10 @@ func TestReleases_SaveRecordsOneOrWarns(t *testing.T) {
 	p.fill("Message", "Try <b>mauve</b>")
 	p.click("Save")
 	p.sees("Saved as release 2")
+	p.address("#/keys/shop/colour?view=history")
+	p.click("Undo this change")
+	p.sees("is not recorded as a release")
+	p.click("Cancel")
 	p.address("#/overview")
 	p.sees("1 machine has failed")
 	p.address("#/releases/shop/")
