@@ -4,10 +4,12 @@ import (
 	"context"
 
 	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/lock"
 )
 
@@ -68,4 +70,21 @@ func (f *fenceFlag) do(ctx context.Context, s *cli.Session, op clientv3.Op) (cli
 	del := r.Responses[0].GetResponseDeleteRange()
 	del.Header = r.Header
 	return (*clientv3.DeleteResponse)(del).OpResponse(), nil
+}
+
+// commit is do for an operation of package kv. It always uses a transaction.
+func (f *fenceFlag) commit(ctx context.Context, s *cli.Session, op kv.Op) (*pb.TxnResponse, error) {
+	txn := &pb.TxnRequest{Success: []kv.Op{op}}
+	if f.fence != nil {
+		key, err := f.fence.Key(ctx, s.Store)
+		if err != nil {
+			return nil, err
+		}
+		txn = kv.If(kv.Created(key, f.fence.Token), op)
+	}
+	r, err := s.Store.KV.Txn(ctx, txn)
+	if err == nil && !r.Succeeded {
+		return nil, f.fence.Rejection()
+	}
+	return r, err
 }

@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -13,6 +14,8 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/ttl"
 )
 
 // putFlags are the flags of put, on the command line and in transactions.
@@ -73,6 +76,7 @@ func (f *putFlags) op(args []string, value func() (string, error)) (clientv3.Op,
 func PutCommand(a *cli.App) *cobra.Command {
 	var flags putFlags
 	var fence fenceFlag
+	var seconds int64
 	cmd := &cobra.Command{
 		Use:        "put <key> [value]",
 		Short:      "Store a value under a key",
@@ -89,6 +93,13 @@ any newline at the end. Write "--" before a key or value that begins with a dash
 {{program}} put -- -5 minus-five               # the key is "-5"`,
 		ValidArgsFunction: a.CompleteKey(0),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			expires := cmd.Flags().Changed("ttl")
+			if expires && (seconds < 1 || seconds > int64(ttl.Max/time.Second)) {
+				return exit.BadArgsf("--ttl must be from 1 second to 10 years")
+			}
+			if expires && (flags.lease != "0" || flags.ignoreLease) {
+				return exit.BadArgsf("--ttl gives the key a lease of its own, so it cannot be combined with --lease or --ignore-lease")
+			}
 			op, err := flags.op(args, func() (string, error) { return tty.ReadValue(cmd, "KEY") })
 			if err != nil {
 				return err
@@ -97,7 +108,19 @@ any newline at the end. Write "--" before a key or value that begins with a dash
 			if flags.lease != "0" {
 				needs = append(needs, rights.Write(rights.LeaseKeys()))
 			}
+			if expires {
+				needs = append(needs, rights.Read(rights.Key(args[0])))
+			}
 			return uncertain(a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+				if expires {
+					put := &pb.PutRequest{Key: op.KeyBytes(), Value: op.ValueBytes(), PrevKv: flags.prevKV, IgnoreValue: flags.ignoreValue}
+					commit := func(op kv.Op) (*pb.TxnResponse, error) { return fence.commit(ctx, s, op) }
+					r, err := ttl.Write{Store: s.Store, Put: put, Seconds: seconds, Commit: commit}.Do(ctx)
+					if err != nil {
+						return clientv3.ContextError(ctx, err)
+					}
+					return a.Print(cmd, putOutput(r))
+				}
 				r, err := fence.do(ctx, s, op)
 				if err != nil {
 					return err
@@ -108,5 +131,10 @@ any newline at the end. Write "--" before a key or value that begins with a dash
 	}
 	flags.register(cmd.Flags())
 	addFence(a, cmd, &fence)
+	if a.Called != cli.Etcdctl {
+		cli.SecondsVar(cmd.Flags(), &seconds, "ttl", 0, "seconds after which the key is deleted, unless it is written again")
+		cmd.Example += `
+{{program}} put --ttl 30s host/a up            # repeat it as a heartbeat`
+	}
 	return cmd
 }

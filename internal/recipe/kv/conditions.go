@@ -91,7 +91,7 @@ func WriteIf(h http.Header, key []byte, write Op) (*pb.TxnRequest, error) {
 // the condition that was false.
 func Written(h http.Header, result *pb.TxnResponse) (*pb.ResponseOp, error) {
 	op := result.Responses[0]
-	if nested := op.GetResponseTxn(); nested != nil {
+	if nested := op.GetResponseTxn(); len(nested.GetResponses()) > 0 {
 		return Written(h, nested)
 	}
 	if found := op.GetResponseRange(); found != nil {

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -15,8 +16,10 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/recipe/ttl"
 )
 
 // Module is a coord.Module.
@@ -24,11 +27,15 @@ type Module struct {
 	polls         *view.Polls[[]byte]
 	machines      *release.Polls
 	valueBytesMax int64
+	namespace     string
 }
 
 // New returns the module of a host.
 func New(host coord.Host) Module {
-	return Module{view.NewPolls(host, folderBytesMax, encodeFolder), release.NewPolls(host, folderBytesMax), int64(host.RequestBytesMax)}
+	return Module{
+		view.NewPolls(host, folderBytesMax, encodeFolder), release.NewPolls(host, folderBytesMax),
+		int64(host.RequestBytesMax), host.Namespace,
+	}
 }
 
 // Run returns at once: there is no background work.
@@ -51,8 +58,9 @@ func (m Module) Routes() []coord.Route {
 		},
 		{
 			Pattern: "PUT /api/v1/kv", Name: "putKey", Summary: "Write the body as the value of a key",
-			Parameters: key, RequestHeaders: writeHeaders, Body: coord.RawBody(m.valueBytesMax),
-			Serve: withKey(put), Needs: needs(grant.Write), Returns: apiclient.Written{},
+			Parameters:     append(key, coord.Duration("ttl", "Time after which the key is deleted, unless it is written again.")),
+			RequestHeaders: writeHeaders, Body: coord.RawBody(m.valueBytesMax),
+			Serve: withKey(m.put), Needs: needs(grant.Write), Returns: apiclient.Written{},
 			Headers:  []coord.Parameter{version, coord.IdempotencyResult},
 			Statuses: map[int]string{412: unmet, 413: "The request is too large.", 429: "A quota is reached."},
 		},
@@ -77,7 +85,7 @@ func (m Module) Routes() []coord.Route {
 func needs(permission string) func(*coord.Request) []grant.Grant {
 	return func(r *coord.Request) []grant.Grant {
 		needed := permission
-		if needed == grant.Write && kv.IsConditional(r.Header) {
+		if needed == grant.Write && (kv.IsConditional(r.Header) || r.Params.Has("ttl")) {
 			needed = grant.ReadWrite
 		}
 		return []grant.Grant{{Permission: needed, Subject: grant.Key(r.Params.Get("key"))}}
@@ -116,15 +124,29 @@ func get(r *coord.Request, key []byte) (any, error) {
 	return coord.Response{Body: pair.Value}, nil
 }
 
-func put(r *coord.Request, key []byte) (any, error) {
+func (m Module) put(r *coord.Request, key []byte) (any, error) {
+	lifetime, err := r.Duration("ttl", 0, time.Second, ttl.Max)
+	if err != nil {
+		return nil, err
+	}
 	value, err := r.ReadBody()
 	if err != nil {
 		return nil, err
 	}
 	var written interface{ GetHeader() *pb.ResponseHeader }
-	if kv.IsConditional(r.Header) {
+	switch {
+	case lifetime > 0:
+		w := ttl.Write{
+			Store: r.Store, Put: &pb.PutRequest{Key: key, Value: value}, Seconds: kv.Seconds(lifetime), Repeated: r.Repeated,
+			Commit: func(op kv.Op) (*pb.TxnResponse, error) { return writeIf(r, key, op) },
+		}
+		if id := r.Header.Get(requestid.Header); id != "" {
+			w.ID = m.namespace + "\x00" + id // all namespaces share the IDs of leases
+		}
+		written, err = w.Do(r.Context())
+	case kv.IsConditional(r.Header):
 		written, err = writeIf(r, key, kv.Put(string(key), value, 0))
-	} else {
+	default:
 		written, err = r.Once().Put(r.Context(), &pb.PutRequest{Key: key, Value: value})
 	}
 	if err != nil {
