@@ -188,3 +188,25 @@ func TestDoctor_NoticesAStaleCatalog(t *testing.T) {
 	cluster.Heal()
 	awaitFindings(t, down, "--endpoints="+endpoint)
 }
+
+func TestDoctor_NamesTheFolderThatFillsTheStore(t *testing.T) {
+	testenv.Full(t)
+	cluster := kvorumtest.Start(t, 1, "--quota-backend-bytes=8388608")
+	at := "--endpoints=" + cluster.Endpoints()[0]
+	mustRun(t, cluster.Endpoints()[0], "put /apps/shop/a 1000", "put /apps/readme 1")
+	for i := range 70 {
+		value := make([]byte, 100<<10)
+		_, _ = rand.Read(value) // it never fails
+		if _, err := cluster.Client().Put(t.Context(), fmt.Sprint("/apps/billing/", i), string(value)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	rows := regexp.MustCompile(`^PREFIX .*\n/apps/billing/ +70 .*\n/apps/shop/ +1 .*\n\(others\) +1 .*\n$`)
+	if _, out, errs := runCommand("kvorum", "", "top", "/apps", at); !rows.MatchString(out) {
+		t.Errorf("top prints:\n%s%s", out, errs)
+	}
+	wait.For(t, "a quota for /apps/billing/ alone", func() bool {
+		_, out, _ := runCommand("kvorum", "", "doctor", at)
+		return strings.Contains(out, `quota set "/apps/billing/"`) && strings.Count(out, "quota set") == 1
+	})
+}

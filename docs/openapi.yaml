@@ -39,6 +39,18 @@ paths:
           description: Success.
           content: {application/json: {schema: {$ref: '#/components/schemas/Backup'}}}
         default: {$ref: '#/components/responses/Error'}
+  /backups/steps:
+    get:
+      operationId: getRestoreSteps
+      tags: [cluster]
+      summary: Read the steps that restore a backup
+      parameters:
+        - {name: revision, in: query, schema: {type: integer, format: int64}, description: 'The revision to restore; default: the newest.'}
+      responses:
+        "200":
+          description: Success.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ProcedureRestore'}}}
+        default: {$ref: '#/components/responses/Error'}
   /cluster:
     get:
       operationId: getCluster
@@ -298,6 +310,7 @@ paths:
       summary: Write the body as the value of a key
       parameters:
         - {name: key, in: query, required: true, schema: {type: string}, description: The key. Write any byte as %XX.}
+        - {name: ttl, in: query, schema: {$ref: '#/components/schemas/Duration'}, description: 'Time after which the key is deleted, unless it is written again.'}
         - {name: Idempotency-Key, in: header, schema: {type: string}, description: 'Unique text. Repetitions with it are not executed, and get the first outcome.'}
         - {name: Kvorum-Position, in: header, schema: {type: string}, description: Rejects an attempt that arrives after its Idempotency-Key may have been forgotten.}
         - {name: If-Match, in: header, schema: {type: string}, description: 'The key must have one of these ETags, or with * must exist.'}
@@ -1217,6 +1230,7 @@ paths:
       parameters:
         - {name: seconds, in: query, schema: {type: integer, format: int64}, description: 'The period that the rates cover, from 1 to 60; default 5.'}
         - {name: limit, in: query, schema: {type: integer, format: int64}, description: 'The number of clients and of prefixes, from 1 to 250; default 100. Those with the largest share of any column are returned.'}
+        - {name: prefix, in: query, schema: {type: string}, description: 'List only the keys and sizes of the next level below this prefix, such as /apps/.'}
       responses:
         "200":
           description: The usage, the busiest first. A row without a name is the sum of all others.
@@ -1744,6 +1758,18 @@ components:
         keys_max: {type: integer, format: int64}
         prefix: {type: string}
         prefix_base64: {type: string, format: byte, description: Replaces a prefix that is not UTF-8.}
+    ProcedureRestore:
+      type: object
+      required: [cluster, copy]
+      properties:
+        cluster: {type: array, items: {$ref: '#/components/schemas/ProcedureStep'}, description: Replaces the data of the whole cluster.}
+        copy: {type: array, items: {$ref: '#/components/schemas/ProcedureStep'}, description: Starts a separate server.}
+    ProcedureStep:
+      type: object
+      required: [text]
+      properties:
+        command: {type: string}
+        text: {type: string, description: Without punctuation at the end. Its line breaks are for terminals.}
     QueueAdded:
       type: object
       required: [id, duplicate]

@@ -71,6 +71,7 @@ var still = map[string]string{
 	"kvorum_disk_inodes":                            "some file systems have no fixed number",
 	"kvorum_disk_free_inodes":                       "some file systems have no fixed number",
 	"kvorum_service_instances":                      "there are no services",
+	"kvorum_prefix_quota_used_ratio":                "there are no quotas of prefixes",
 	"kvorum_machines_failed":                        "there are no machines",
 	"kvorum_services_down":                          "there are no services",
 	"kvorum_services_stale_seconds":                 "there are no services",

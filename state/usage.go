@@ -109,6 +109,20 @@ func (v *View) SubjectUsage(pause func() error) (all []PrefixUsage, err error) {
 	return all, nil
 }
 
+// UsageBelow is TopLevelUsage for the next level below a prefix: /apps/a/ and /apps/b/ for /apps/.
+func (v *View) UsageBelow(prefix string, pause func() error) (all []PrefixUsage, err error) {
+	all, rest, err := v.usageBy(prefix, func(key string) string {
+		if i := strings.IndexByte(key[len(prefix):], '/'); i >= 0 && i < topLevelBytesMax {
+			return key[:len(prefix)+i+1]
+		}
+		return ""
+	}, pause)
+	if rest.Bytes > 0 {
+		all = append(all, rest)
+	}
+	return all, err
+}
+
 // usageBy groups the keys that begin with within by prefixOf. rest is the sum of the keys for which that returns "",
 // and of the groups beyond the largest topLevelMax.
 func (v *View) usageBy(within string, prefixOf func(key string) string, pause func() error) (all []PrefixUsage, rest PrefixUsage, err error) {

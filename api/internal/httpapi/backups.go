@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/rules/health"
+	"github.com/kvorum/kvorum/internal/rules/procedure"
 )
 
 // Backups are the automatic backups of a cluster.
@@ -88,4 +90,20 @@ func (bs backupStore) verifyBackup(r *request) (*apiclient.Backup, error) {
 		response.Verified, response.Error = false, err.Error()
 	}
 	return response, nil
+}
+
+// restoreSteps returns how to restore the cluster on the machine of this member, or a copy anywhere.
+func (bs backupStore) restoreSteps(r *request) (*procedure.Restore, error) {
+	if bs.options.Backups == nil {
+		return nil, errNoBackups
+	}
+	revision, err := r.number64("revision", 0, 1, math.MaxInt64)
+	if err != nil {
+		return nil, err
+	}
+	own, _ := bs.backend.View().Member(bs.backend.Status().Member)
+	steps := procedure.ToRestore(bs.options.Backups.Location(), revision, procedure.Member{
+		Name: own.Name, PeerURLs: own.PeerURLs, OwnCA: bs.options.Machine().OwnCA,
+	})
+	return &steps, nil
 }

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -18,6 +19,7 @@ const censusRest = 50
 type census struct {
 	// Immutable.
 	view   func() *state.View
+	count  func(context.Context, *state.View) (usage.Report, error)
 	wanted chan struct{}
 
 	mu struct {
@@ -28,8 +30,8 @@ type census struct {
 	}
 }
 
-func newCensus(view func() *state.View) *census {
-	return &census{view: view, wanted: make(chan struct{}, 1)}
+func newCensus(view func() *state.View, count func(context.Context, *state.View) (usage.Report, error)) *census {
+	return &census{view: view, count: count, wanted: make(chan struct{}, 1)}
 }
 
 // result returns a current count, which the caller must not change. If ctx ends first, it returns the previous one,
@@ -60,7 +62,7 @@ func (c *census) run(ctx context.Context) {
 		case <-c.wanted:
 		}
 		began := time.Now()
-		report, err := countPrefixes(ctx, c.view())
+		report, err := c.count(ctx, c.view())
 		if err != nil {
 			return
 		}
@@ -79,11 +81,7 @@ func (c *census) run(ctx context.Context) {
 // fails only if ctx ends.
 func countPrefixes(ctx context.Context, view *state.View) (usage.Report, error) {
 	r := usage.NewReport()
-	add := func(prefix string, u state.Usage) {
-		r.Prefixes.Add(prefix, usage.Row{Values: usage.Values{
-			usage.Keys: float64(u.Keys), usage.Bytes: float64(u.Bytes), usage.HistoryBytes: float64(u.HistoryBytes),
-		}})
-	}
+	add := func(prefix string, u state.Usage) { r.Prefixes.Add(prefix, storedRow(u)) }
 	all, err := view.TopLevelUsage(ctx.Err)
 	for _, u := range all {
 		add(u.Prefix, u.Usage)
@@ -113,6 +111,43 @@ func countPrefixes(ctx context.Context, view *state.View) (usage.Report, error) 
 				}
 			}
 		}
+	}
+	return r, err
+}
+
+func storedRow(u state.Usage) usage.Row {
+	return usage.Row{Values: usage.Values{
+		usage.Keys: float64(u.Keys), usage.Bytes: float64(u.Bytes), usage.HistoryBytes: float64(u.HistoryBytes),
+	}}
+}
+
+// Limits of countLarge. Each level costs at most one more pass over the store.
+const (
+	largeLevels = 4
+	largeShare  = 5 // a large prefix has at least the reciprocal of this as its share of all bytes
+)
+
+// countLarge returns the keys and sizes of the large prefixes of several levels. It fails only if ctx ends.
+func countLarge(ctx context.Context, view *state.View) (usage.Report, error) {
+	r := usage.NewReport()
+	level, err := view.TopLevelUsage(ctx.Err)
+	var total int64
+	for _, u := range level {
+		total += u.Bytes
+	}
+	for depth := 1; len(level) > 0 && err == nil; depth++ {
+		var next []state.PrefixUsage
+		for _, u := range level {
+			if u.Prefix == "" || u.Bytes < total/largeShare {
+				continue
+			}
+			r.Prefixes.Add(u.Prefix, storedRow(u.Usage))
+			if depth < largeLevels {
+				below, failed := view.UsageBelow(u.Prefix, ctx.Err)
+				next, err = append(next, below...), cmp.Or(err, failed)
+			}
+		}
+		level = next
 	}
 	return r, err
 }

@@ -32,6 +32,9 @@ func (mon *monitor) findings(r *request) (*apiclient.Findings, error) {
 		if w.History, err = mon.uncompactedHistory(ctx, view, w.Usage.Bytes); err != nil {
 			return nil, err
 		}
+		if w.Usage.AlmostFull() {
+			w.Usage.Large = mon.largePrefixes(r.ctx, view)
+		}
 	}
 	if lifetime := mon.gate.IDs.Lifetime(); lifetime < requestid.Retention {
 		w.ShortKeyLifetime = lifetime
@@ -64,6 +67,17 @@ func (mon *monitor) findings(r *request) (*apiclient.Findings, error) {
 		return nil, err
 	}
 	return &apiclient.Findings{Findings: w.Findings()}, nil
+}
+
+// largePrefixes returns the result of countLarge, or nil if that takes too long.
+func (mon *monitor) largePrefixes(ctx context.Context, view *state.View) []health.PrefixUsage {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	var top apiclient.Top
+	if counted := mon.large.result(ctx); counted != nil {
+		setRows(&top, view, *counted)
+	}
+	return top.Usage().Prefixes
 }
 
 // recentSetback returns the last step back of the leader's clock, or nil if it is compacted or older than a day.

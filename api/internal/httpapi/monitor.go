@@ -14,15 +14,21 @@ type monitor struct {
 	samples samples
 	records records
 	census  *census
+	large   *census // finds the cause of a store that is almost full
 }
 
 func newMonitor(m *member) *monitor {
-	mon := &monitor{member: m, started: time.Now(), census: newCensus(m.backend.View)}
+	mon := &monitor{
+		member: m, started: time.Now(),
+		census: newCensus(m.backend.View, countPrefixes), large: newCensus(m.backend.View, countLarge),
+	}
 	m.backend.Describe(mon.describe)
 	m.backend.Handle(callSlow, mon.handleSlow)
 	m.backend.Handle(callUsage, mon.handleUsage)
 	m.options.Metrics.GaugeFunc("kvorum_machines_failed", "Machines that report an error for their configuration.",
 		(&failedMachines{view: m.backend.View}).value)
+	m.options.Metrics.GaugeFunc("kvorum_prefix_quota_used_ratio",
+		"Highest used share of the bytes or keys that the quota of a prefix permits; 0 without quotas.", quotas{m}.highestShare)
 	return mon
 }
 
@@ -31,6 +37,7 @@ func (mon *monitor) run(ctx context.Context) {
 	var counting sync.WaitGroup
 	defer counting.Wait()
 	counting.Go(func() { mon.census.run(ctx) })
+	counting.Go(func() { mon.large.run(ctx) })
 	second := time.NewTicker(time.Second)
 	defer second.Stop()
 	var totals reading

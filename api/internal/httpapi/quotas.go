@@ -101,6 +101,21 @@ func (qs quotas) visibleQuotas(view *state.View, access state.Access) *apiclient
 	}, func(user string) bool { return all || access.Self(user) == nil })
 }
 
+// highestShare returns the used share of the prefix quota that is closest to its limit. Metrics need no login, so it
+// names no prefix.
+func (qs quotas) highestShare() (share float64) {
+	all := qs.quotasOf(qs.backend.View(), func(string) bool { return true }, func(string) bool { return false })
+	for _, q := range all.Prefixes {
+		if q.BytesMax > 0 {
+			share = max(share, float64(all.ChargedBytes(q))/float64(q.BytesMax))
+		}
+		if q.KeysMax > 0 {
+			share = max(share, float64(q.Keys)/float64(q.KeysMax))
+		}
+	}
+	return share
+}
+
 // subject returns a required parameter, and a current view, for a request that changes a record.
 func (qs quotas) subject(r *request, parameter string) (string, *state.View, error) {
 	const bytesMax = 4096

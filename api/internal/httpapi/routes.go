@@ -254,6 +254,7 @@ func (mon *monitor) statusRoutes() []route {
 					coord.Integer("seconds", "The period that the rates cover, from 1 to 60; default 5."),
 					coord.Integer("limit", "The number of clients and of prefixes, from 1 to 250; default 100. "+
 						"Those with the largest share of any column are returned."),
+					coord.Text("prefix", "List only the keys and sizes of the next level below this prefix, such as /apps/."),
 				},
 				Statuses: map[int]string{200: "The usage, the busiest first. A row without a name is the sum of all others."},
 			},
@@ -331,6 +332,13 @@ func (a *API) maintenanceRoutes() []route {
 		{
 			Route:   coord.Route{Pattern: "POST /api/v1/backups", Name: "startBackup", Summary: "Make a backup"},
 			handler: handle(stored.startBackup), right: backups,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/backups/steps", Name: "getRestoreSteps", Summary: "Read the steps that restore a backup",
+				Parameters: []coord.Parameter{coord.Integer("revision", "The revision to restore; default: the newest.")},
+			},
+			handler: handle(stored.restoreSteps), right: anyUser,
 		},
 		{
 			Route: coord.Route{

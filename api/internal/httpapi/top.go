@@ -39,9 +39,33 @@ func (mon *monitor) top(r *request) (*apiclient.Top, error) {
 	if err != nil {
 		return nil, err
 	}
+	if prefix := r.Params.Get("prefix"); prefix != "" {
+		return mon.topBelow(r.ctx, prefix, limit)
+	}
 	ctx, cancel := context.WithTimeout(r.ctx, askTimeout)
 	defer cancel()
 	return mon.topOf(ctx, seconds, limit), nil
+}
+
+// topBelow returns what the next level below a prefix stores. Traffic is not measured at such levels.
+func (mon *monitor) topBelow(ctx context.Context, prefix string, limit int) (*apiclient.Top, error) {
+	view, stored := mon.backend.View(), usage.NewReport()
+	all, err := view.UsageBelow(prefix, ctx.Err)
+	if err != nil {
+		return nil, err
+	}
+	for _, u := range all {
+		stored.Prefixes.Add(u.Prefix, storedRow(u.Usage))
+	}
+	top := mon.emptyTop(0)
+	setRows(top, view, stored.Trim(limit))
+	return top, nil
+}
+
+func (mon *monitor) emptyTop(seconds int) *apiclient.Top {
+	top := &apiclient.Top{Seconds: seconds, Notes: []string{}, BytesMax: max(0, mon.gate.Limits().QuotaBytes)}
+	top.Bytes, _ = mon.backend.Size()
+	return top
 }
 
 // topOf returns at most limit rows of each kind. It notes what is still missing when ctx ends.
@@ -49,8 +73,7 @@ func (mon *monitor) topOf(ctx context.Context, seconds, limit int) *apiclient.To
 	stored := make(chan *usage.Report, 1)
 	go func() { stored <- mon.census.result(ctx) }()
 
-	top := &apiclient.Top{Seconds: seconds, Notes: []string{}, BytesMax: max(0, mon.gate.Limits().QuotaBytes)}
-	top.Bytes, _ = mon.backend.Size()
+	top := mon.emptyTop(seconds)
 	view, sum := mon.backend.View(), mon.sumMembers(ctx, top)
 	for user, n := range view.LeasesByUser() {
 		sum.Clients.Add(gate.ClientID{User: user}.Name(), usage.Set(usage.Leases, float64(n)))

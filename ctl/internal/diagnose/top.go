@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -41,6 +42,7 @@ type topOptions struct {
 	interval time.Duration
 	limit    int
 	once     bool
+	below    string // the folder whose next level is listed, or ""
 }
 
 // topRow has the columns of both tables, for sorting.
@@ -68,7 +70,7 @@ var topColumns = map[string]func(topRow) float64{
 func TopCommand(a *cli.App) *cobra.Command {
 	var o topOptions
 	cmd := &cobra.Command{
-		Use:   "top",
+		Use:   "top [folder]",
 		Short: "Show which users and prefixes use the cluster",
 		Long: `Show the usage of all members by user and by prefix. A client without a user is
 shown by its address, as are logins and the health checks of a proxy. Rates are
@@ -82,14 +84,23 @@ not wait. On a terminal, the tables refresh every second.
   SIZE      bytes stored, including HISTORY, which a compaction can free
   SENDER    the client that sends the most to the prefix
 
-Top-level prefixes are shown, longer ones that have a quota, queues and services. With
-authentication, the command requires the role system:monitor.`,
+Top-level prefixes are shown, longer ones that have a quota, queues and services. With a
+folder, the command prints once what each folder in it stores, the largest first. With
+authentication, it requires the role system:monitor.`,
 		Example: `
 {{program}} top
 {{program}} top --by prefix --sort history
+{{program}} top /apps/
 {{program}} top --interval 1m -w json`,
-		Args: cli.AtMost(0),
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		Args:              cli.AtMost(1),
+		ValidArgsFunction: a.CompleteKey(0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				o.below = strings.TrimSuffix(args[0], "/") + "/"
+				if !cmd.Flags().Changed("sort") {
+					o.sort = "size"
+				}
+			}
 			if err := cmp.Or(a.NoTable(), o.check()); err != nil {
 				return err
 			}
@@ -98,6 +109,9 @@ authentication, the command requires the role system:monitor.`,
 				top, err := o.read(get)
 				if err != nil {
 					return err
+				}
+				if o.below != "" {
+					return a.Print(cmd, printer.Output{JSON: top, Simple: func(p *printer.Printer) { o.writeBelow(p, top) }})
 				}
 				out, _ := cmd.OutOrStdout().(*os.File)
 				if out != nil && term.IsTerminal(int(out.Fd())) && os.Getenv("TERM") != "dumb" &&
@@ -121,6 +135,8 @@ func (o topOptions) check() error {
 	switch {
 	case o.by != "" && o.by != "user" && o.by != "prefix":
 		return exit.BadArgsf("--by must be user or prefix, not %q", o.by)
+	case o.below != "" && (o.by == "user" || !slices.Contains([]string{"keys", "size", "history"}, o.sort)):
+		return exit.BadArgsf("below a folder, only keys, size and history are counted: --sort must be one of them, and --by cannot be user")
 	case topColumns[o.sort] == nil:
 		names := slices.Sorted(maps.Keys(topColumns))
 		return exit.BadArgsf("--sort must be one of %s, not %q", strings.Join(names, ", "), o.sort)
@@ -133,11 +149,16 @@ func (o topOptions) check() error {
 }
 
 // read returns the rows that the options select, in their order.
-func (o topOptions) read(get apiclient.Getter) (apiclient.Top, error) {
-	top, err := get.Top(int(o.interval/time.Second), topRowsMax)
-	if isNotFound(err) {
+func (o topOptions) read(get apiclient.Getter) (top apiclient.Top, err error) {
+	if o.below == "" {
+		top, err = get.Top(int(o.interval/time.Second), topRowsMax)
+	} else {
+		top, err = get.TopBelow(o.below, topRowsMax)
+	}
+	rejected, _ := errors.AsType[*apiclient.Error](err)
+	if isNotFound(err) || (o.below != "" && rejected != nil && rejected.Status == http.StatusBadRequest) {
 		return top, &exit.Failure{
-			Code: exit.Error, Err: errors.New("this member runs a version without top"),
+			Code: exit.Error, Err: errors.New(strings.TrimSpace("this member runs a version without top " + showName(o.below))),
 			Hint: "Upgrade it, or select an upgraded member with --endpoints.",
 		}
 	}
@@ -205,6 +226,20 @@ func fitted(top apiclient.Top, height int) apiclient.Top {
 		}
 	}
 	return top
+}
+
+// writeBelow writes the next level below a folder.
+func (o topOptions) writeBelow(p *printer.Printer, top apiclient.Top) {
+	if len(top.Prefixes) == 0 {
+		p.Linef("Nothing is stored below %s.", printer.Cell(o.below))
+		return
+	}
+	var rows [][]string
+	for _, u := range top.Prefixes {
+		name := cmp.Or(subject.Title(u.Name()), u.Name(), "(others)")
+		rows = append(rows, []string{name, strconv.FormatInt(u.Keys, 10), showBytes(u.Bytes), showBytes(u.HistoryBytes)})
+	}
+	p.Columns([]string{"prefix", "keys", "size", "history"}, rows)
 }
 
 func (o topOptions) write(out io.Writer, top apiclient.Top) {

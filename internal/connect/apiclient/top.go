@@ -64,3 +64,9 @@ func (get Getter) Top(seconds, limit int) (top Top, err error) {
 	_, err = get("top", url.Values{"seconds": {strconv.Itoa(seconds)}, "limit": {strconv.Itoa(limit)}}, &top)
 	return top, err
 }
+
+// TopBelow returns what the next level below a prefix stores. It has the limit most significant prefixes.
+func (get Getter) TopBelow(prefix string, limit int) (top Top, err error) {
+	_, err = get("top", url.Values{"prefix": {prefix}, "limit": {strconv.Itoa(limit)}}, &top)
+	return top, err
+}

@@ -36,7 +36,13 @@ type Usage struct {
 	Bytes, BytesMax int64
 	Clients         []ClientUsage // without suspended users
 	Prefixes        []PrefixUsage
+
+	// Large has the largest prefixes of several levels, all counted at one time. It is needed only if AlmostFull.
+	Large []PrefixUsage
 }
+
+// AlmostFull reports whether the store is so full that its largest prefixes are findings.
+func (u Usage) AlmostFull() bool { return reaches(u.Bytes, u.BytesMax, quotaSoon) }
 
 // ClientName is a user, or the address of a client without one.
 type ClientName struct{ User, Address string }
@@ -75,8 +81,10 @@ func (u Usage) findings() (all []Todo) {
 	for _, p := range u.Prefixes {
 		if t, found := u.aboutQuota(p); found {
 			all = append(all, t)
-		} else if t, found := u.aboutShare(p); found {
-			all = append(all, t)
+		} else if u.AlmostFull() && u.fills(p) {
+			for _, cause := range u.causes(p) {
+				all = append(all, u.aboutShare(cause, p))
+			}
 		}
 	}
 	for _, c := range u.Clients {
@@ -165,14 +173,53 @@ func (u Usage) aboutQuota(p PrefixUsage) (_ Todo, found bool) {
 	}, true
 }
 
-// aboutShare returns the finding for a prefix that takes a large part of a store which is almost full.
-func (u Usage) aboutShare(p PrefixUsage) (_ Todo, found bool) {
-	if !reaches(u.Bytes, u.BytesMax, quotaSoon) || !reaches(p.Bytes, u.Bytes, storeShare) {
-		return Todo{}, false
+func (p PrefixUsage) hasQuota() bool { return p.BytesMax+p.KeysMax > 0 }
+
+func (u Usage) fills(p PrefixUsage) bool { return reaches(p.Bytes, u.Bytes, storeShare) }
+
+// causes returns the prefixes to blame for the size of p, so that a quota does not stop their neighbors: those within p
+// that fill the store themselves if they make up most of it, and otherwise p. It omits those that are in Prefixes,
+// which get their own findings.
+func (u Usage) causes(p PrefixUsage) (found []PrefixUsage) {
+	named := func(prefix string) func(PrefixUsage) bool {
+		return func(other PrefixUsage) bool { return other.Prefix == prefix }
 	}
+	whole := slices.IndexFunc(u.Large, named(p.Prefix))
+	if whole < 0 || p.hasQuota() { // quotas cannot overlap
+		return []PrefixUsage{p}
+	}
+	var sum int64
+	for _, part := range u.Large {
+		name, within := strings.CutPrefix(part.Prefix, p.Prefix)
+		if !within || strings.Count(name, "/") != 1 || !u.fills(part) {
+			continue
+		}
+		sum += part.Bytes
+		if !slices.ContainsFunc(u.Prefixes, named(part.Prefix)) {
+			found = append(found, u.causes(part)...)
+		}
+	}
+	hasNoNeighbors := len(found) == 1 && found[0].Bytes == u.Large[whole].Bytes
+	if sum <= u.Large[whole].Bytes/2 || hasNoNeighbors {
+		return []PrefixUsage{p}
+	}
+	return found
+}
+
+// aboutShare returns the finding for a prefix that takes a large part of a store which is almost full. It is one of the
+// causes of outer.
+func (u Usage) aboutShare(p, outer PrefixUsage) Todo {
 	text, commands := p.describe(), []string{"kvorum top --by prefix --sort size"}
+	if p.Prefix != outer.Prefix {
+		parent := p.Prefix[:strings.LastIndexByte(p.Prefix[:len(p.Prefix)-1], '/')+1]
+		commands = append([]string{}, commandFor("kvorum top", parent, "")...)
+		if outer.Sender != (ClientName{}) {
+			text += " Most of the recent traffic to " + showName(outer.Prefix) + " came from " + outer.Sender.describe() + "."
+		}
+	}
 	overlaps := slices.ContainsFunc(u.Prefixes, func(other PrefixUsage) bool {
-		return other.BytesMax+other.KeysMax > 0 && other.Prefix != p.Prefix && strings.HasPrefix(other.Prefix, p.Prefix)
+		nested := strings.HasPrefix(other.Prefix, p.Prefix) || strings.HasPrefix(p.Prefix, other.Prefix)
+		return other.hasQuota() && other.Prefix != p.Prefix && nested
 	})
 	if !overlaps && (p.BytesMax == 0 || p.BytesMax > u.BytesMax/2) {
 		text += " A quota keeps it from filling the store for everyone."
@@ -185,7 +232,7 @@ func (u Usage) aboutShare(p PrefixUsage) (_ Todo, found bool) {
 		ID: "prefix-fills-store", Level: Soon,
 		Title: fmt.Sprintf("%s uses %d %% of the store", showName(p.Prefix), 100*p.Bytes/u.Bytes),
 		Text:  text, Commands: commands, Page: "usage", PageTitle: "Show the usage",
-	}, true
+	}
 }
 
 func reaches(n, limit int64, part float64) bool {

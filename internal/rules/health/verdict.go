@@ -210,7 +210,7 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 		every := time.Duration(c.Backup.EverySeconds * float64(time.Second))
 		switch last := c.Backup.Last; {
 		case c.Backup.Error != "":
-			add(Todo{ID: "backup-failed", Level: Warn, Title: "The last backup failed", Text: c.Backup.Error, Commands: []string{"kvorum backup list"}, Page: "backups", PageTitle: "Show the backups"})
+			add(Todo{ID: "backup-failed", Level: Warn, Title: "The last backup failed", Text: c.Backup.Error, Commands: []string{"kvorum backup list", "kvorum backup now"}, Page: "backups", PageTitle: "Show the backups"})
 		case !last.IsZero() && now.Sub(last.Time) > 2*every:
 			add(Todo{ID: "backup-overdue", Level: Warn, Title: "No backup has been made for", Since: last, Text: "The log of the leader contains the reason.", Page: "backups", PageTitle: "Show the backups"})
 		}

@@ -57,6 +57,33 @@ func TestUsage_NamesTheClientAndTheRemedy(t *testing.T) {
 	}
 }
 
+func TestUsage_BlamesTheNarrowestPrefix(t *testing.T) {
+	for _, tt := range []struct {
+		name  string
+		large map[string]int64 // MiB
+		quota string
+		want  string
+	}{
+		{"not counted", nil, "", `kvorum quota set "/a/" --bytes 512MiB`},
+		{"one of many", map[string]int64{"/a/": 900, "/a/b/": 800}, "", `kvorum quota set "/a/b/" --bytes 512MiB`},
+		{"two levels", map[string]int64{"/a/": 900, "/a/b/": 900, "/a/b/c/": 700}, "", `kvorum quota set "/a/b/c/" --bytes 512MiB`},
+		{"no neighbors", map[string]int64{"/a/": 900, "/a/b/": 800, "/a/b/c/": 800}, "", `kvorum quota set "/a/b/" --bytes 512MiB`},
+		{"a minor part", map[string]int64{"/a/": 900, "/a/b/": 300}, "", `kvorum quota set "/a/" --bytes 512MiB`},
+		{"within a quota", map[string]int64{"/a/": 900, "/a/bc/": 800}, "/a/b", `kvorum top "/a/"`},
+	} {
+		u := Usage{Bytes: 900 << 20, BytesMax: 1 << 30, Prefixes: []PrefixUsage{{Prefix: "/a/", Bytes: 900 << 20}}}
+		if tt.quota != "" {
+			u.Prefixes = append(u.Prefixes, PrefixUsage{Prefix: tt.quota, KeysMax: 10})
+		}
+		for prefix, mib := range tt.large {
+			u.Large = append(u.Large, PrefixUsage{Prefix: prefix, Bytes: mib << 20})
+		}
+		if got := u.findings(); len(got) != 1 || got[0].Commands[len(got[0].Commands)-1] != tt.want {
+			t.Errorf("%s: got %+v, want %s", tt.name, got, tt.want)
+		}
+	}
+}
+
 func TestWorkload_Findings(t *testing.T) {
 	const day = 24 * time.Hour
 	full := []PrefixUsage{{Prefix: "/a/", Keys: 9, KeysMax: 10}, {Prefix: "/b/", Keys: 8, KeysMax: 10}}
