@@ -1,11 +1,20 @@
 package browser
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/lock"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/recipe/queue"
+	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/recipe/services"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )
@@ -38,4 +47,71 @@ func TestAccess_OpensWithAKeyOfTheUser(t *testing.T) {
 	p.signIn("kim")
 	p.await("the user's folder", `document.querySelector('input[aria-label=Key]').value === '/config/'`)
 	p.seesNo("No access")
+}
+
+func TestAccess_ANewRoleHasOnlyTheChosenGrant(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	enableAuth(t, cluster.Client())
+	root, err := clientv3.New(clientv3.Config{Endpoints: cluster.Endpoints(), Username: "root", Password: "rootpw"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer root.Close()
+	p := open(t, cluster.Endpoints()[0], "#/access")
+	p.signIn("root")
+	choose := func(field, value string) {
+		eval[bool](p, fmt.Sprintf(`(e => (e.value = %s, e.dispatchEvent(new Event('change'))))(
+			document.querySelector('dialog select[name=%s]'))`, quote(value), field))
+	}
+	type keys struct{ from, to string }
+	wantGrants := func(role string, want []keys) {
+		t.Helper()
+		p.sees(role + " was created.")
+		r, err := root.RoleGet(t.Context(), role)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, perm := range r.Perm {
+			if !slices.Contains(want, keys{string(perm.Key), string(perm.RangeEnd)}) {
+				t.Errorf("%s has %v, want %v", role, perm, want)
+			}
+		}
+		if len(r.Perm) != len(want) {
+			t.Errorf("%s has %v, want %v", role, r.Perm, want)
+		}
+	}
+
+	p.click("New role")
+	p.fill("Name", "empty")
+	choose("kind", "READ")
+	p.click("Create")
+	p.sees("Fill in “Key prefix”")
+	choose("kind", "")
+	p.click("Create")
+	wantGrants("empty", nil)
+
+	below := func(prefix string) keys { return keys{prefix, coord.PrefixEnd(prefix)} }
+	from, to := services.Range("pay-db")
+	entries, clients := lock.Prefixes("backup")
+	for _, tt := range []struct {
+		scope, name, title string
+		want               []keys
+	}{
+		{"Queue", "mail", "queue mail", []keys{below(queue.PrefixOf("mail"))}},
+		{"Service", "pay-db", "service pay-db", []keys{{from, to}}},
+		{"Lock", "backup", "lock backup", []keys{below(entries), below(clients)}},
+		{"Reports of the folder", "/shop", "reports of /shop/", []keys{below(machines.Root + "/shop/")}},
+		{"Releases of the folder", "/shop/", "releases of /shop/", []keys{below(release.Root + "/shop/")}},
+	} {
+		role := strings.Fields(tt.scope)[0]
+		p.click("New role")
+		p.fill("Name", role)
+		choose("kind", "READWRITE")
+		choose("scope", tt.scope)
+		p.fill(tt.scope, tt.name)
+		p.click("Create")
+		wantGrants(role, tt.want)
+		p.sees("read and write " + tt.title)
+	}
+	p.seesNo("/kvorum/")
 }

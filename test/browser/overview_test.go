@@ -102,6 +102,9 @@ func TestOverview_ShowsTheNewestRestorableState(t *testing.T) {
 	p.click("Restore the newest state")
 	p.sees("kvorum restore /")
 	p.seesNo("--revision")
+	p.sees("kvorum rejoin --join")
+	p.click("A copy to inspect")
+	p.sees("--backup-to= ")
 }
 
 func TestOverview_ChartLabelsDoNotOverlap(t *testing.T) {

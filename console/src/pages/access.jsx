@@ -6,6 +6,7 @@ import { Fragment, h, useState } from '../preact.js';
 import { link } from '../route.js';
 import { api, covers, isAdmin, mayManage, rightsOf, shared, signIn, useResult, v3 } from '../server.js';
 import { INTERNAL } from '../store.js';
+import { kinds, subjectOf } from '../subjects.js';
 
 const everything = { role: 'root', read: true, write: true, from: '\0', to: '\0' };
 
@@ -46,12 +47,12 @@ function Range({ right }) {
   const { prefix, key, from, to } = rangeOf(right);
   const address = prefix ?? key ?? from;
   if (prefix === '') return 'everything';
-  const service = /^\/kvorum\/services\/([a-z0-9-]+)\.$/.exec(from ?? '')?.[1];
-  if (service && to === `/kvorum/services/${service}0`) {
+  const subject = subjectOf({ prefix, from, to });
+  if (subject) {
     return (
-      <>
-        the service <a href={link('services', service)}>{service}</a>
-      </>
+      <a href={link(subject.page)}>
+        <Text text={subject.title} />
+      </a>
     );
   }
   return (
@@ -351,25 +352,39 @@ function UserForm({ user, roles, close }) {
   );
 }
 
-const kinds = [
+const permissions = [
+  ['', 'none'],
   ['READ', 'read'],
   ['WRITE', 'write'],
   ['READWRITE', 'read and write'],
 ];
 
+// What a permission may cover. The last one takes no name, so that an empty field never grants everything.
+const scopes = [
+  { label: 'Key prefix', keys: prefix => [{ prefix }] },
+  ...kinds,
+  { label: 'Everything', keys: () => [{ prefix: '' }], whole: true },
+];
+
+/** The key and range end of a permission. */
+const bounds = ({ prefix, from, to }) =>
+  prefix === undefined
+    ? { key: toBase64(from), range_end: toBase64(to) }
+    : { key: prefix === '' ? 'AA==' : toBase64(prefix), range_end: endOf(prefix) };
+
 function RoleForm({ role, close }) {
   const [removed, setRemoved] = useState(new Set());
+  const [scope, setScope] = useState(scopes[0]);
   const write = async fields => {
     const name = role.name ?? fields.name.value.trim();
-    const prefix = fields.prefix.value;
+    const [permType, subject] = [fields.kind.value, fields.subject?.value ?? ''];
+    if (!permType && (subject || scope.whole)) throw new Error('Choose the permission to grant.');
+    if (permType && !subject && !scope.whole) throw new Error(`Fill in “${scope.label}”, or choose “Everything”.`);
     if (!role.name) await v3('auth/role/add', { name });
     for (const { from, to } of removed)
       await v3('auth/role/revoke', { role: name, key: btoa(from), range_end: btoa(to) });
-    if (fields.kind.value)
-      await v3('auth/role/grant', {
-        name,
-        perm: { permType: fields.kind.value, key: prefix === '' ? 'AA==' : toBase64(prefix), range_end: endOf(prefix) },
-      });
+    for (const keys of permType ? scope.keys(subject) : [])
+      await v3('auth/role/grant', { name, perm: { permType, ...bounds(keys) } });
     return role.name ? `${name} was updated.` : `${name} was created. Grant it to users.`;
   };
   const remove = async () => {
@@ -415,24 +430,26 @@ function RoleForm({ role, close }) {
         <label>
           {role.name ? 'Add a permission' : 'Permission'}
           <select name="kind">
-            {role.name && <option value="">none</option>}
-            {kinds.map(([value, text]) => (
+            {permissions.map(([value, text]) => (
               <option value={value}>{text}</option>
             ))}
           </select>
         </label>
         <label>
-          Key prefix
-          <input
-            name="prefix"
-            class="mono"
-            placeholder="everything"
-            autocomplete="off"
-            autocapitalize="none"
-            spellcheck={false}
-          />
+          Applies to
+          <select name="scope" onChange={e => setScope(scopes[e.target.selectedIndex])}>
+            {scopes.map(s => (
+              <option selected={s === scope}>{s.label}</option>
+            ))}
+          </select>
         </label>
       </div>
+      {!scope.whole && (
+        <label>
+          {scope.label}
+          <input name="subject" class="mono" autocomplete="off" autocapitalize="none" spellcheck={false} />
+        </label>
+      )}
     </Ask>
   );
 }

@@ -1,5 +1,5 @@
 import { bytesOf } from '../bytes.js';
-import { ago, bytes, dateAndClock, inWords, number, quote } from '../format.js';
+import { ago, bytes, dateAndClock, inWords, number } from '../format.js';
 import { Ago, attempt, Command, Dialog, download, Failure, Level, notify } from '../parts.jsx';
 import { Fragment, h, useState } from '../preact.js';
 import { link } from '../route.js';
@@ -194,9 +194,9 @@ const ways = [
 function Restore({ backup: b, cluster, close }) {
   const [way, setWay] = useState(b.revision ? 'folder' : 'all');
   const kept = b.revision > cluster.compacted;
-  const command = `kvorum restore ${quote(cluster.backup.location)}${b.revision ? ` --revision=${b.revision}` : ''}`;
-  const peer = cluster.members[0].peer_urls[0] ?? '';
-  const clients = '--listen-client-urls=http://127.0.0.1:3379 --advertise-client-urls=http://127.0.0.1:3379';
+  const { value, error } = useResult(() => api('backups/steps', b.revision ? { revision: b.revision } : {}), []);
+  /** @param {{ text: string, command?: string }[]} [all] */
+  const listed = all => (all ?? []).map(({ text, command }) => [text + (command ? ':' : '.'), command]);
   const steps = {
     folder: kept
       ? [
@@ -214,27 +214,8 @@ function Restore({ backup: b, cluster, close }) {
               'Restore a copy, as described under “A copy to inspect”, and copy the keys from there.',
           ],
         ],
-    all: [
-      ['Stop all members.'],
-      ['On one machine, restore the data. The previous content of the data directory is kept beside it.', command],
-      ['Start the member. It serves the restored keys.', 'kvorum server'],
-      peer.startsWith('https')
-        ? [
-            'On each other machine, empty the data directory, and run the command that this prints on the first one.',
-            'kvorum join-token',
-          ]
-        : [
-            'On each other machine, empty the data directory and join.',
-            `kvorum server --join ${peer.replace('http://', '')}`,
-          ],
-    ],
-    copy: [
-      ['Restore into a new directory.', `${command} --data-dir=copy`],
-      [
-        'Start a member that only your machine can reach.',
-        `kvorum server --data-dir=copy --listen-peer-urls=http://127.0.0.1:3380 ${clients}`,
-      ],
-    ],
+    all: listed(value?.cluster),
+    copy: listed(value?.copy),
   }[way];
   return (
     <Dialog title={b.revision ? `Restore from ${dateAndClock(b.time)}` : 'Restore the newest state'} close={close} wide>
@@ -248,6 +229,7 @@ function Restore({ backup: b, cluster, close }) {
             </button>
           ))}
       </div>
+      {error && <Failure error={error} />}
       <ol class="steps">
         {steps.map(([text, line, more]) => (
           <li>

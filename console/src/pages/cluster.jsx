@@ -250,7 +250,7 @@ function Add({ cluster, instead, close }) {
   const joined = cluster.members.find(m => !before.has(m.id) && !m.replica);
   const votes = cluster.voters + (joined?.voter ? 0 : 1);
   const peer = cluster.members.find(m => m.answers && m.peer_urls[0])?.peer_urls[0] ?? '';
-  const secure = peer.startsWith('https');
+  const issues = cluster.members.some(m => m.machine?.own_ca); // only such a cluster has join tokens
   const command = `kvorum server --name ${name || 'NAME'} --join ${peer.replace(/^http:\/\//, '')}`;
   if (cluster.members.find(m => m.name === instead)?.witness)
     return (
@@ -259,10 +259,10 @@ function Add({ cluster, instead, close }) {
         <Command command={kvorum(`member remove ${instead}`)} />
         <p>
           Then start another one, or the same one without its data.
-          {secure && ' “kvorum join-token” prints its token on a machine of the cluster.'}
+          {issues && ' “kvorum join-token” prints its token on a machine of the cluster.'}
         </p>
         <Command
-          command={`kvorum witness --join ${peer.replace(/^https?:\/\//, '')}${secure ? ' --join-token TOKEN' : ''}`}
+          command={`kvorum witness --join ${peer.replace(/^https?:\/\//, '')}${issues ? ' --join-token TOKEN' : ''}`}
         />
         <div class="choices">
           <button type="button" onClick={close}>
@@ -273,7 +273,7 @@ function Add({ cluster, instead, close }) {
     );
   return (
     <Dialog title={instead ? `Replace ${instead}` : 'Add a member'} close={close}>
-      {secure ? (
+      {issues ? (
         <div>
           <p>On a machine of the cluster, print the command for the new machine. It is valid for an hour:</p>
           <Command command="kvorum join-token" />
@@ -291,7 +291,7 @@ function Add({ cluster, instead, close }) {
             />
           </label>
           <div>
-            <p>On the new machine:</p>
+            <p>On the new machine{peer.startsWith('https') && ', with the TLS flags of the other members'}:</p>
             <Command command={command} />
           </div>
         </>

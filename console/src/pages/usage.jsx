@@ -5,6 +5,7 @@ import { Bar, Command, Failure, Level, Text } from '../parts.jsx';
 import { Fragment, h, useState } from '../preact.js';
 import { link } from '../route.js';
 import { api } from '../server.js';
+import { subjectOf } from '../subjects.js';
 import { Title, Unavailable } from '../title.jsx';
 
 const SECONDS = 10;
@@ -24,6 +25,9 @@ const size = n => bytes(Math.round(n));
 const rate = n => `${size(n)}/s`;
 /** @param {number} n */
 const average = n => n.toFixed(2);
+
+/** @param {string} prefix */
+const nameOf = prefix => subjectOf({ prefix })?.title ?? prefix;
 
 const traffic = [
   column('calls_per_second', 'Calls', 'per second', 'Calls per second', rounded),
@@ -87,10 +91,12 @@ function Quotas() {
   if (!value) return error && <Failure error={error} />;
   const limits = [
     ...value.prefixes.flatMap(q => {
-      const name = q.prefix_base64 ? fromBase64(q.prefix_base64) : q.prefix;
-      const size = name.startsWith('/kvorum/queues/')
-        ? { what: 'Size, without finished jobs', used: q.bytes - q.history_bytes }
-        : { what: 'Size, with history', used: q.bytes };
+      const prefix = q.prefix_base64 ? fromBase64(q.prefix_base64) : q.prefix;
+      const name = nameOf(prefix);
+      const size =
+        prefix.startsWith('/kvorum/queues/') && !value.finished_jobs_count
+          ? { what: 'Size, without finished jobs', used: q.bytes - q.history_bytes }
+          : { what: 'Size, with history', used: q.bytes };
       return [
         { name, ...size, limit: q.bytes_max, format: bytes },
         { name, what: 'Keys', used: q.keys, limit: q.keys_max, format: number },
@@ -164,7 +170,7 @@ function PrefixName({ row }) {
   return (
     <>
       <a href={link('keys', prefix)}>
-        <Text text={prefix} />
+        <Text text={nameOf(prefix)} />
       </a>
       {row.sender && (
         <span class="faint">
