@@ -14,13 +14,13 @@ import (
 )
 
 func versionCommand(a *cli.App) *cobra.Command {
-	return &cobra.Command{
+	return cli.Narrated(&cobra.Command{
 		Use:     "version",
 		Short:   "Print the versions of the client and of the API",
 		Args:    cobra.NoArgs,
 		Example: "{{program}} version",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return printVersions(a, cmd) },
-	}
+	})
 }
 
 func printVersions(a *cli.App, cmd *cobra.Command) error {
@@ -29,6 +29,7 @@ func printVersions(a *cli.App, cmd *cobra.Command) error {
 	if a.Called != Etcdctl && a.Called != Etcdutl {
 		release = build.Version()
 	}
+	cli.SetResult(cmd, cli.Object{"version": release, "api_version": version.APIVersion})
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s version: %s\nAPI version: %s\n", a.Called, release, version.APIVersion)
 	return err
 }

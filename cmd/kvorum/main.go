@@ -58,6 +58,7 @@ func newRoot() *cobra.Command {
 	a.Hooks.Defragment.Set(server.Defragment)
 	a.Hooks.CertCommands.Set(access.CertCommands())
 	a.Hooks.DataDirs = local.DoctorDirs()
+	a.Hooks.LocalCAs = local.RunningCAFiles
 	a.Hooks.BeforeBackup = local.UseServiceBackups
 	a.Hooks.CertificateLogin = access.LoginWithoutQuorum
 	return root

@@ -31,7 +31,8 @@ type App struct {
 	Globals
 	Hooks Hooks
 
-	listed []listed // the top-level commands, in the order of App.Add
+	localCAs func() []string // calls Hooks.LocalCAs at most once; nil until the endpoints are known
+	listed   []listed        // the top-level commands, in the order of App.Add
 }
 
 // appCarrier is the value of the flag --debug. It also links a root to its App, because a cobra command has no field

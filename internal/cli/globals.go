@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -103,6 +105,16 @@ func FromEnvironment(fs *pflag.FlagSet) error {
 	return failed
 }
 
+// EndpointsOf returns the value of --endpoints or its variable, for a command that does not connect.
+func EndpointsOf(cmd *cobra.Command) []string {
+	if flags := cmd.Root().PersistentFlags(); flags.Changed("endpoints") {
+		endpoints, _ := flags.GetStringSlice("endpoints") // the flag has this type
+		return endpoints
+	}
+	variable, _ := cluster.Variable("ENDPOINTS")
+	return strings.Split(cmp.Or(variable, DefaultEndpoint), ",")
+}
+
 // Config returns the configuration of a client according to the flags.
 func (a *App) Config(cmd *cobra.Command) (clientv3.Config, error) {
 	if err := a.resolve(cmd); err != nil {
@@ -168,7 +180,13 @@ func (a *App) resolve(cmd *cobra.Command) error {
 	if _, err := a.Format(); err != nil {
 		return err // before any request: a put must not be executed and then fail
 	}
-	return a.Discover(cmd.ErrOrStderr())
+	if err := a.Discover(cmd.ErrOrStderr()); err != nil {
+		return err
+	}
+	if endpoints := a.Endpoints; a.Hooks.LocalCAs != nil {
+		a.localCAs = sync.OnceValue(func() []string { return a.Hooks.LocalCAs(endpoints) })
+	}
+	return nil
 }
 
 // ClientConfig returns the configuration of a client according to the globals.
@@ -219,15 +237,22 @@ func (a *App) Only(cfg clientv3.Config, endpoint string) clientv3.Config {
 // trust adds the trusted CA certificates if all endpoints require TLS and no flag
 // says how to verify them.
 func (a *App) trust(cfg *clientv3.Config) {
-	if cfg.TLS != nil || len(a.Trusted) == 0 ||
+	if cfg.TLS != nil ||
 		slices.ContainsFunc(cfg.Endpoints, func(e string) bool { return !strings.HasPrefix(e, "https://") }) {
+		return
+	}
+	files := a.Trusted
+	if a.localCAs != nil {
+		files = slices.Concat(files, a.localCAs())
+	}
+	if len(files) == 0 {
 		return
 	}
 	roots, err := x509.SystemCertPool()
 	if err != nil {
 		roots = x509.NewCertPool()
 	}
-	for _, name := range a.Trusted {
+	for _, name := range files {
 		if text, err := os.ReadFile(name); err == nil {
 			roots.AppendCertsFromPEM(text)
 		}

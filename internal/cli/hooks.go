@@ -21,6 +21,10 @@ type Hooks struct {
 	// DataDirs are the data directories that doctor and support-bundle examine if the user names none.
 	DataDirs []string
 
+	// LocalCAs returns files with the CA certificates of the servers on this machine that listen at some endpoints.
+	// They are trusted like those in App.Trusted.
+	LocalCAs func(endpoints []string) []string
+
 	// BeforeBackup is called before each subcommand of backup reads its environment variables.
 	BeforeBackup func()
 

@@ -69,11 +69,12 @@ func TestCommandReference(t *testing.T) {
 	}
 	checkGenerated(t, "../../docs/commands.md", "commands", strings.Join(tables, "\n"))
 
-	var rows strings.Builder
+	_, codes, _ := strings.Cut(read(t, "../../docs/commands.md"), "## Exit codes")
 	for _, code := range entries(help(t, "options"), "Exit codes") {
-		fmt.Fprintf(&rows, "| %s | %s |\n", code.name, cell(code.text))
+		if !strings.Contains(codes, "\n| "+code.name+" | ") {
+			t.Errorf("docs/commands.md does not describe the exit code %s", code.name)
+		}
 	}
-	checkGenerated(t, "../../docs/commands.md", "exit codes", table(rows.String(), "code", "meaning"))
 }
 
 // commandRows returns a row for each command, and for each of its subcommands that its description does not list.

@@ -35,7 +35,14 @@ func Command(a *cli.App) *cobra.Command {
 		Short:   "List the backups, oldest first",
 		Example: "{{program}} backup list /mnt/backups",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			from, err := openArchive(archive.Options{}, args)
+			location, err := locate(a, cmd, args)
+			if remote, ok := errors.AsType[*remoteError](err); ok && history == "" {
+				return a.Print(cmd, backupsOutput(remote.backups, nil))
+			}
+			if err != nil {
+				return err
+			}
+			from, err := archive.Open(archive.Options{Location: location})
 			if err != nil {
 				return err
 			}
@@ -48,7 +55,7 @@ func Command(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
-			return a.Print(cmd, backupsOutput(all))
+			return a.Print(cmd, backupsOutput(all.Backups, all.Branches()))
 		},
 	}
 	historyFlag(list, &history)
@@ -56,7 +63,7 @@ func Command(a *cli.App) *cobra.Command {
 	var identity string
 	var every bool
 	var restore trial
-	verify := &cobra.Command{
+	verify := cli.Narrated(&cobra.Command{
 		Use:   "verify [LOCATION]",
 		Short: "Read the newest backup and check that it is complete and undamaged",
 		Long: `Read the newest backup and the later changes (or all files), and check that they are
@@ -65,17 +72,18 @@ checksums. The command also fails if a copy of the cluster has saved different c
 unless --history chooses one branch.`,
 		Example: "{{program}} backup verify /mnt/backups --all",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			location, err := locationOf(args)
+			location, err := locate(a, cmd, args)
 			if err != nil {
 				return err
 			}
 			o := archive.Options{Location: location, IdentityFile: identity, CheckOnce: every}
-			if err := verifyArchive(cmd, o, history); err != nil {
+			var result verified
+			if err := verifyArchive(cmd, o, history, &result); err != nil {
 				return err
 			}
-			return restore.run(a, cmd, cli.TrialOptions{From: o, History: history})
+			return restore.run(a, cmd, cli.TrialOptions{From: o, History: history}, &result)
 		},
-	}
+	})
 	historyFlag(verify, &history)
 	restore.register(a, verify)
 	verify.Flags().BoolVar(&every, "all", false, "verify all backups and changes")
@@ -83,7 +91,7 @@ unless --history chooses one branch.`,
 
 	var recipients []string
 	var pieces bool
-	now := &cobra.Command{
+	now := cli.Narrated(&cobra.Command{
 		Use:        "now [LOCATION]",
 		Short:      "Create a backup",
 		SuggestFor: []string{"create", "make", "run", "save"},
@@ -107,12 +115,18 @@ the backup with its own settings. The command never adds an unencrypted backup t
 				}
 			}
 			location, err := locationOf(args)
+			if errors.Is(err, errNoLocation) && len(recipients) == 0 && !pieces {
+				return backupAtServer(a, cmd)
+			}
+			if errors.Is(err, errNoLocation) { // the server would use its own settings
+				location, err = locate(a, cmd, args)
+			}
 			if err != nil {
 				return err
 			}
 			return backupNow(a, cmd, archive.Options{Location: location, Recipients: recipients}, pieces)
 		},
-	}
+	})
 	now.Flags().StringSliceVar(&recipients, "recipients", nil, "age public keys to encrypt the backup for (default $KVORUM_BACKUP_RECIPIENTS)")
 	now.Flags().BoolVar(&pieces, "pieces", false, "incremental backup: store only the pieces that earlier backups lack (default $KVORUM_BACKUP_PIECES)")
 
@@ -123,49 +137,30 @@ the backup with its own settings. The command never adds an unencrypted backup t
 --backup-to; "{{program}} restore" restores them.
 
 LOCATION is the value of --backup-to: a directory, or ` + backupurl.Forms() + `.
-It is not needed if KVORUM_BACKUP_TO is set, which servers read too.`,
+The default is KVORUM_BACKUP_TO, which servers read too, or else the destination of the
+cluster at --endpoints.`,
 		Example: "{{program}} backup list /mnt/backups",
 		PersistentPreRun: func(*cobra.Command, []string) {
 			if a.Hooks.BeforeBackup != nil {
 				a.Hooks.BeforeBackup()
 			}
 		},
-	}, now, list, verify, downloadCommand())
+	}, now, list, verify, downloadCommand(a))
 }
 
 func historyFlag(cmd *cobra.Command, history *string) {
 	cmd.Flags().StringVar(history, "history", "", "use only the backups of the history with this ID, or its first digits")
 }
 
-func locationOf(args []string) (string, error) {
-	location, _ := cluster.Variable("BACKUP_TO")
-	switch {
-	case len(args) == 1:
-		return args[0], nil
-	case len(args) > 1:
-		return "", exit.BadArgsf("only one location can be given")
-	case location == "":
-		return "", exit.BadArgsf("the backup location is missing: pass it as an argument, or set KVORUM_BACKUP_TO")
-	}
-	return location, nil
-}
-
-func openArchive(o archive.Options, args []string) (_ *archive.Archive, err error) {
-	if o.Location, err = locationOf(args); err != nil {
-		return nil, err
-	}
-	return archive.Open(o)
-}
-
-func backupsOutput(all archive.Content) printer.Output {
+// backupsOutput lists backups. Without branches, it omits the newest state that can be restored.
+func backupsOutput(backups []archive.Backup, branches []archive.Branch) printer.Output {
 	type list struct {
 		Backups []archive.Backup `json:"backups"`
 		Latest  *archive.Backup  `json:"latest,omitempty"` // the newest state that can be restored
 
 		Histories []archive.Branch `json:"histories,omitempty"` // set only if there are several lineages
 	}
-	shown := list{Backups: append([]archive.Backup{}, all.Backups...)}
-	branches := all.Branches()
+	shown := list{Backups: cli.List(backups)}
 	var latest archive.Backup
 	if len(branches) > 0 {
 		latest = branches[len(branches)-1].State
@@ -175,7 +170,7 @@ func backupsOutput(all archive.Content) printer.Output {
 		shown.Histories = branches
 	}
 	table := func() (header []string, rows [][]string) {
-		for _, b := range all.Backups {
+		for _, b := range backups {
 			rows = append(rows, []string{
 				b.Time.Local().Format(time.DateTime), fmt.Sprint(b.Revision), humanize.IBytes(uint64(b.Size)), fmt.Sprint(b.Encrypted),
 			})
@@ -186,7 +181,7 @@ func backupsOutput(all archive.Content) printer.Output {
 		JSON:  shown,
 		Table: table,
 		Simple: func(p *printer.Printer) {
-			if len(all.Backups) == 0 {
+			if len(backups) == 0 {
 				p.Linef("There is no backup.")
 				return
 			}
@@ -194,7 +189,9 @@ func backupsOutput(all archive.Content) printer.Output {
 			for _, row := range append([][]string{header}, rows...) {
 				p.Row("%-20s %12s %10s  %s", row...)
 			}
-			p.Linef("\nThe newest state that can be restored is of %s, revision %d.", latest.Time.Local().Format(time.DateTime), latest.Revision)
+			if len(branches) > 0 {
+				p.Linef("\nThe newest state that can be restored is of %s, revision %d.", latest.Time.Local().Format(time.DateTime), latest.Revision)
+			}
 			if len(branches) > 1 {
 				p.Linef("\nThe backups belong to %d histories. To restore, choose one:", len(branches))
 				for _, b := range branches {
@@ -203,7 +200,7 @@ func backupsOutput(all archive.Content) printer.Output {
 			}
 		},
 		Fields: func(p *printer.Printer) {
-			for _, b := range all.Backups {
+			for _, b := range backups {
 				p.Field("Time", b.Time.Unix())
 				p.Field("Revision", b.Revision)
 				p.Field("Size", b.Size)
@@ -315,6 +312,7 @@ func backupNow(a *cli.App, cmd *cobra.Command, o archive.Options, pieces bool) e
 		if err != nil {
 			return err
 		}
+		cli.SetResult(cmd, b)
 		fmt.Fprintf(cmd.OutOrStdout(), "Saved revision %d with %d keys in %s, of which %s are new\n",
 			b.Revision, status.Keys, humanize.IBytes(uint64(b.Size)), humanize.IBytes(uint64(b.Added)))
 		if b.Damaged > 0 {
@@ -332,6 +330,7 @@ func backupNow(a *cli.App, cmd *cobra.Command, o archive.Options, pieces bool) e
 	if err != nil {
 		return err
 	}
+	cli.SetResult(cmd, b)
 	fmt.Fprintf(cmd.OutOrStdout(), "Saved revision %d with %d keys in %s\n", b.Revision, status.Keys, humanize.IBytes(uint64(b.Size)))
 	return nil
 }

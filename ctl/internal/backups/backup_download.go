@@ -11,14 +11,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/archive"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
 )
 
-func downloadCommand() *cobra.Command {
+func downloadCommand(a *cli.App) *cobra.Command {
 	var identity, history string
 	var revision int64
-	cmd := &cobra.Command{
+	cmd := cli.Narrated(&cobra.Command{
 		Use:   "download FILE [LOCATION]",
 		Short: "Write a backup to a file, in the format of \"snapshot save\"",
 		Long: `Write the newest backup, or another one, to a file. "{{program}} snapshot restore" and etcd
@@ -28,7 +29,11 @@ can restore it. It does not contain the changes since the backup.`,
 			if len(args) == 0 {
 				return exit.BadArgsf("the output file is missing")
 			}
-			from, err := openArchive(archive.Options{IdentityFile: identity}, args[1:])
+			location, err := locate(a, cmd, args[1:])
+			if err != nil {
+				return err
+			}
+			from, err := archive.Open(archive.Options{Location: location, IdentityFile: identity})
 			if err != nil {
 				return err
 			}
@@ -52,10 +57,11 @@ can restore it. It does not contain the changes since the backup.`,
 			if err := download(cmd, from, b, args[0]); err != nil {
 				return err
 			}
+			cli.SetResult(cmd, cli.Object{"file": args[0], "revision": b.Revision})
 			fmt.Fprintf(cmd.OutOrStdout(), "Revision %d is in %s\n", b.Revision, args[0])
 			return nil
 		},
-	}
+	})
 	cmd.Flags().StringVar(&identity, "identity", "", "file with the age private key for encrypted backups")
 	cmd.Flags().Int64Var(&revision, "revision", 0, "revision of the backup (default: the newest one)")
 	historyFlag(cmd, &history)

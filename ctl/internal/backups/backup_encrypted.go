@@ -58,6 +58,7 @@ func backupByServer(a *cli.App, cmd *cobra.Command, to *archive.Archive, locatio
 		if !b.Encrypted { // a server of an earlier version does not check
 			return rejected("the server created one without encryption: delete %s*", b.ID())
 		}
+		cli.SetResult(cmd, b)
 		fmt.Fprintf(cmd.OutOrStdout(), "Saved revision %d in %s, encrypted by the server\n",
 			b.Revision, humanize.IBytes(uint64(b.Size)))
 		return nil

@@ -34,7 +34,7 @@ func (t *trial) register(a *cli.App, cmd *cobra.Command) {
 }
 
 // run runs a trial restore, if the flags ask for one.
-func (t *trial) run(a *cli.App, cmd *cobra.Command, o cli.TrialOptions) error {
+func (t *trial) run(a *cli.App, cmd *cobra.Command, o cli.TrialOptions, summary *verified) error {
 	if !t.wanted && !t.compare {
 		return nil
 	}
@@ -55,6 +55,7 @@ func (t *trial) run(a *cli.App, cmd *cobra.Command, o cli.TrialOptions) error {
 	case err != nil:
 		return fmt.Errorf("the trial restore failed: %w", err)
 	}
+	summary.Restore = cli.Object{"revision": result.Revision, "time": result.Time, "hash": result.Hash, "compared": result.Cluster}
 	out := cmd.OutOrStdout()
 	fmt.Fprintf(out, "Trial restore of revision %d, the state at %s: hash %d\n",
 		result.Revision, result.Time.Local().Format(time.DateTime), result.Hash)

@@ -33,6 +33,7 @@ func DefragmentOffline(cmd *cobra.Command, defragment cli.Defragmenter, dataDir 
 	if err := defragment(cmd.Context(), dataDir); err != nil {
 		return fmt.Errorf("defragment %s: %w", dataDir, err)
 	}
+	cli.SetResult(cmd, cli.Object{"data_dir": dataDir})
 	fmt.Fprintf(cmd.ErrOrStderr(), "Defragmented %s\n", dataDir)
 	return nil
 }

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"sync"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/base/durable"
@@ -44,7 +46,7 @@ func SnapshotCommand(a *cli.App) *cobra.Command {
 			})
 		},
 	}
-	save := &cobra.Command{
+	save := cli.Narrated(&cobra.Command{
 		Use:   "save FILE",
 		Short: "Save the data of the cluster to a file",
 		Long: `Save all keys with their history, leases, users and roles to a file, which etcd can
@@ -56,7 +58,7 @@ restore too. The file appears only once it is complete, verified and on disk.`,
 			}
 			return saveSnapshot(a, cmd, args[0])
 		},
-	}
+	})
 	cmd := cli.Family(&cobra.Command{
 		Use:     "snapshot",
 		Short:   "Save and restore the data of a cluster: save, status, restore",
@@ -138,6 +140,13 @@ func saveSnapshot(a *cli.App, cmd *cobra.Command, name string) error {
 	if err != nil {
 		return err
 	}
+	if len(cfg.Endpoints) > 1 && a.Called != cli.Etcdctl && a.Called != cli.Etcdutl {
+		if endpoint := upToDate(cmd.Context(), a, cfg); endpoint != "" {
+			cfg = a.Only(cfg, endpoint)
+		} else {
+			cmd.PrintErrln("No endpoint has confirmed that it is up to date.")
+		}
+	}
 	if len(cfg.Endpoints) > 1 {
 		return &exit.Failure{
 			Code: exit.BadArgs,
@@ -161,11 +170,31 @@ func saveSnapshot(a *cli.App, cmd *cobra.Command, name string) error {
 	if err != nil {
 		return err
 	}
+	cli.SetResult(cmd, cli.Object{"file": name, "endpoint": cfg.Endpoints[0], "version": version})
 	fmt.Fprintf(cmd.OutOrStdout(), "Snapshot saved at %s\n", name)
 	if version != "" {
 		fmt.Fprintf(cmd.OutOrStdout(), "Server version %s\n", version)
 	}
 	return nil
+}
+
+// upToDate returns the first endpoint that confirms a linearizable read, or "". A member that is cut off would send an
+// outdated snapshot without any error.
+func upToDate(ctx context.Context, a *cli.App, cfg clientv3.Config) (first string) {
+	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+	defer cancel()
+	var requests sync.WaitGroup
+	var once sync.Once
+	for _, endpoint := range cfg.Endpoints {
+		requests.Go(func() {
+			if h, _ := cli.ReadHealth(ctx, endpoint, a.Only(cfg, endpoint).TLS, false); h.HasQuorum() {
+				once.Do(func() { first = endpoint })
+				cancel()
+			}
+		})
+	}
+	requests.Wait()
+	return first
 }
 
 // receiveSnapshot writes a snapshot to a file, verifies its hash, and returns the version

@@ -15,7 +15,7 @@ func restoreCommand(r cli.Restorer) *cobra.Command {
 	var o cli.RestoreOptions
 	var compacted bool
 	var unused uint64
-	cmd := &cobra.Command{
+	cmd := cli.Narrated(&cobra.Command{
 		Use:   "restore FILE --data-dir DIR",
 		Short: "Create the data directory of a new cluster from a snapshot",
 		Long: `Create the data directory of a member of a new cluster from a snapshot of kvorum or
@@ -64,10 +64,11 @@ snapshot.`,
 				return err
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), "Restored %s to %s\n", o.Snapshot, o.DataDir)
+			cli.SetResult(cmd, cli.Object{"file": o.Snapshot, "data_dir": o.DataDir})
 			finish()
 			return nil
 		},
-	}
+	})
 	fs := cmd.Flags()
 	fs.StringVar(&o.DataDir, "data-dir", "",
 		"directory to create, which must be empty or not exist "+cmp.Or(r.DefaultDataDir, "(default NAME.etcd)"))

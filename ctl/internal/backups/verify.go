@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/archive"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
 )
@@ -26,6 +27,21 @@ type verification struct {
 	allFiles bool   // otherwise the newest backup and the changes since
 
 	results map[fileID]error
+	summary *verified
+}
+
+// verified is the result of "backup verify".
+type verified struct {
+	Files      []verifiedFile `json:"files,omitempty"` // the backups, and the files of changes that have failed
+	Changes    int            `json:"changes"`         // undamaged files of changes
+	Damaged    int            `json:"damaged"`
+	Unreadable int            `json:"unreadable"`
+	Restore    cli.Object     `json:"restore,omitempty"`
+}
+
+type verifiedFile struct {
+	archive.Backup
+	Error string `json:"error,omitempty"`
 }
 
 // A fileID identifies a file across listings, which may attribute it to different lineages.
@@ -43,16 +59,17 @@ type selection struct {
 
 // verifyArchive verifies the newest backup and the changes since, of one lineage or of each branch. With o.CheckOnce it
 // verifies all files.
-func verifyArchive(cmd *cobra.Command, o archive.Options, history string) error {
+func verifyArchive(cmd *cobra.Command, o archive.Options, history string, summary *verified) error {
 	from, err := archive.Open(o)
 	if err != nil {
 		return err
 	}
-	v := verification{cmd: cmd, from: from, history: history, allFiles: o.CheckOnce, results: map[fileID]error{}}
+	v := verification{cmd: cmd, from: from, history: history, allFiles: o.CheckOnce, results: map[fileID]error{}, summary: summary}
 	selected, err := v.list()
 	if err != nil {
 		return err
 	}
+	cli.SetResult(cmd, summary)
 	for pending, replacements := selected.files, 0; len(pending) > 0; {
 		b := pending[0]
 		pending = pending[1:]
@@ -127,11 +144,13 @@ func (v *verification) read(b archive.Backup, isNewest bool) (result string, err
 // record stores the result for a file, and prints it unless the file is an undamaged file of changes.
 func (v *verification) record(b archive.Backup, result string, failure error) {
 	v.results[idOf(b)] = failure
+	file := verifiedFile{Backup: b}
 	if failure != nil {
-		result = "Error: " + failure.Error()
+		result, file.Error = "Error: "+failure.Error(), failure.Error()
 	} else if b.IsChanges() {
 		return
 	}
+	v.summary.Files = append(v.summary.Files, file)
 	fmt.Fprintf(v.cmd.OutOrStdout(), "%s  revision %d: %s\n", b.Time.Local().Format(time.DateTime), b.Revision, result)
 }
 
@@ -148,6 +167,7 @@ func (v *verification) summarize(all []archive.Backup) error {
 			changes++
 		}
 	}
+	v.summary.Changes, v.summary.Damaged, v.summary.Unreadable = changes, damaged, unread
 	if changes > 0 {
 		fmt.Fprintf(v.cmd.OutOrStdout(), "%d files with changes between backups are undamaged\n", changes)
 	}

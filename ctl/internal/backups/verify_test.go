@@ -51,7 +51,7 @@ func TestVerify_ReadsTheReplacementOfAFileOfChanges(t *testing.T) {
 		cmd.SetContext(t.Context())
 		cmd.SetOut(&out)
 		got := ""
-		if err := verifyArchive(cmd, o, ""); err != nil {
+		if err := verifyArchive(cmd, o, "", new(verified)); err != nil {
 			got = err.Error()
 		}
 		if got != want || strings.Count(out.String(), "complete and undamaged") != 1 {

@@ -103,7 +103,7 @@ func checkFlags(cmd *cobra.Command, size, prefix *string, then *afterCheck) {
 func perfCommand(a *cli.App) *cobra.Command {
 	var size, prefix string
 	var then afterCheck
-	cmd := &cobra.Command{
+	cmd := cli.Narrated(&cobra.Command{
 		Use:   "perf",
 		Short: "Check whether the cluster sustains a rate of writes",
 		Long: `Write keys of 256 bytes and values of 1 KiB for a minute, and delete them again.
@@ -127,7 +127,7 @@ the exit code is 1.`,
 			}
 			return perf(a, cmd, l, prefix, then)
 		},
-	}
+	})
 	checkFlags(cmd, &size, &prefix, &then)
 	return cmd
 }
@@ -158,7 +158,12 @@ func perf(a *cli.App, cmd *cobra.Command, l perfLoad, prefix string, then afterC
 	if cmd.Context().Err() != nil {
 		return &exit.Failure{Code: exit.Interrupted, Err: errors.New("interrupted; the keys were deleted")}
 	}
-	if !judge(out, l, result) {
+	passed, s := judge(out, l, result), putStats(result)
+	cli.SetResult(cmd, cli.Object{
+		"passed": passed, "failed_writes": s.Failed, "writes_per_second": float64(s.Latency.Count()) / result.Elapsed.Seconds(),
+		"slowest_seconds": s.Latency.Max().Seconds(), "deviation_seconds": s.Latency.Deviation().Seconds(),
+	})
+	if !passed {
 		fmt.Fprintln(out, "FAIL")
 		return &exit.Failure{Code: exit.Error} // judge has printed the reason
 	}
@@ -206,7 +211,7 @@ func printErrors(out io.Writer, s *load.Stats) {
 func datascaleCommand(a *cli.App) *cobra.Command {
 	var size, prefix string
 	var then afterCheck
-	cmd := &cobra.Command{
+	cmd := cli.Narrated(&cobra.Command{
 		Use:   "datascale",
 		Short: "Measure the memory that a server needs for its data",
 		Long: `Store keys with values of 1 KiB, print how much the resident memory of the first
@@ -227,7 +232,7 @@ endpoint has grown (from its /metrics), and delete the keys again.
 			}
 			return datascale(a, cmd, l, prefix, then)
 		},
-	}
+	})
 	checkFlags(cmd, &size, &prefix, &then)
 	return cmd
 }
@@ -270,7 +275,9 @@ func datascale(a *cli.App, cmd *cobra.Command, l scaleLoad, prefix string, then 
 	case memoryErr != nil:
 		fmt.Fprintln(out, "FAIL: Could not read process_resident_memory_bytes after the put operations.")
 		return memoryErr
-	case s.Failed > 0:
+	}
+	cli.SetResult(cmd, cli.Object{"passed": s.Failed == 0, "failed_writes": s.Failed, "memory_bytes": int64(after - before)})
+	if s.Failed > 0 {
 		printErrors(out, s)
 		return &exit.Failure{Code: exit.Error}
 	}

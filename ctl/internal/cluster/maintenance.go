@@ -65,7 +65,7 @@ func DefragCommand(a *cli.App) *cobra.Command {
 	var cluster bool
 	var dataDir string
 	var defragment cli.Defragmenter
-	cmd := &cobra.Command{
+	cmd := cli.Narrated(&cobra.Command{
 		Use:   "defrag",
 		Short: "Defragment the store to free the disk space of deleted data",
 		Example: `
@@ -84,6 +84,7 @@ func DefragCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			var failed error
+			var results []cli.Object
 			for _, endpoint := range endpoints {
 				one := a.Only(cfg, endpoint)
 				start := time.Now()
@@ -92,16 +93,20 @@ func DefragCommand(a *cli.App) *cobra.Command {
 					return err
 				}, cli.Needs(rights.Maintain), cli.To(one))
 				took := time.Since(start)
+				result := cli.Object{"endpoint": endpoint, "seconds": took.Seconds()}
+				results = append(results, result)
 				if err != nil {
+					result["error"] = err.Error()
 					fmt.Fprintf(cmd.ErrOrStderr(), "Failed to defragment etcd member[%s]. took %s. (%v)\n", endpoint, took, err)
 					failed = err
 					continue
 				}
 				fmt.Fprintf(cmd.OutOrStdout(), "Finished defragmenting etcd member[%s]. took %s\n", endpoint, took)
 			}
+			cli.SetResult(cmd, cli.Object{"members": cli.List(results)})
 			return exit.Printed(failed)
 		},
-	}
+	})
 	cmd.Flags().BoolVar(&cluster, "cluster", false, "defragment all members of the cluster, not only --endpoints")
 	a.Hooks.Defragment.WhenSet(func(f cli.Defragmenter) {
 		defragment = f

@@ -5,6 +5,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvorum/kvorum/internal/cli"
@@ -168,7 +170,8 @@ func memberUpdateCommand(a *cli.App) *cobra.Command {
 }
 
 func memberRemoveCommand(a *cli.App) *cobra.Command {
-	return a.Confirm(&cobra.Command{
+	var ifExists bool
+	cmd := &cobra.Command{
 		Use:   "remove <id>",
 		Short: "Remove a member permanently",
 		Long: `Remove a member. Its process exits, and its data directory cannot be used again: to
@@ -183,18 +186,29 @@ Instead of the ID, kvorum also accepts the name of the member.`,
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				id, err := find(ctx, s.Client)
-				if err != nil {
-					return err
+				var r *clientv3.MemberRemoveResponse
+				if err == nil {
+					r, err = s.MemberRemove(ctx, id)
 				}
-				r, err := s.MemberRemove(ctx, id)
+				if ifExists && (errors.Is(err, errNoMember) || errors.Is(err, rpctypes.ErrMemberNotFound)) {
+					return a.Print(cmd, printer.Output{
+						JSON: cli.Object{}, Simple: func(p *printer.Printer) { p.Linef("%s is not a member.", printer.Cell(args[0])) },
+					})
+				}
 				if err != nil {
 					return err
 				}
 				return a.Print(cmd, memberChangeOutput((*pb.MemberRemoveResponse)(r), id, "removed from"))
 			})
 		},
-	}, cli.About("Remove the member %s from the cluster?"))
+	}
+	if a.Called != cli.Etcdctl {
+		cmd.Flags().BoolVar(&ifExists, "if-exists", false, "succeed if there is no such member")
+	}
+	return a.Confirm(cmd, cli.About("Remove the member %s from the cluster?"))
 }
+
+var errNoMember = errors.New("no member has the ID or name")
 
 // member returns a function that finds the ID of the member that an argument means: its name or its ID or, for etcdctl,
 // only the ID.
@@ -233,7 +247,7 @@ func findMember(all []*pb.Member, called string) (uint64, error) {
 	}
 	id, err := strconv.ParseUint(called, 16, 64)
 	if err != nil {
-		return 0, fmt.Errorf("no member has the ID or name %q: see the command \"member list\"", called)
+		return 0, fmt.Errorf("%w %q: see the command \"member list\"", errNoMember, called)
 	}
 	return id, nil
 }

@@ -37,7 +37,7 @@ func SupportBundleCommand(a *cli.App) *cobra.Command {
 	var dirs *[]string
 	var keys bool
 	profile := 5 * time.Second
-	cmd := &cobra.Command{
+	cmd := cli.Narrated(&cobra.Command{
 		Use:   "support-bundle",
 		Short: "Collect diagnostics for a bug report, without secrets",
 		Long: `Write a .tar.gz with the findings of "doctor", and the status, settings,
@@ -69,10 +69,11 @@ tar -tzf bug.tar.gz                      # lists what it contains`,
 			if err != nil {
 				return &exit.Failure{Code: exit.IO, Err: err}
 			}
+			cli.SetResult(cmd, cli.Object{"file": file, "size": size})
 			fmt.Fprintf(cmd.OutOrStdout(), "%s\n%s, %s\n", summary, file, humanize.IBytes(uint64(size)))
 			return nil
 		},
-	}
+	})
 	cmd.Flags().StringVarP(&file, "output", "o", "", "file to write (default kvorum-support-TIME.tar.gz)")
 	cmd.Flags().BoolVar(&keys, "with-keys", false, "include names of keys")
 	cmd.Flags().DurationVar(&profile, "profile", profile, "duration of the CPU profile of each member; 0 for none")

@@ -39,7 +39,7 @@ func (f *copyFlags) register(fs *pflag.FlagSet) {
 // CopyCommand returns the command cp.
 func CopyCommand(a *cli.App) *cobra.Command {
 	var flags copyFlags
-	cmd := &cobra.Command{
+	cmd := cli.Narrated(&cobra.Command{
 		Use:        "cp <key|folder/> <key|folder/>",
 		Short:      "Copy a key, or a folder of keys",
 		SuggestFor: []string{"copy"},
@@ -52,7 +52,7 @@ not replaced without --force. Leases are not copied, so the copies do not expire
 {{program}} cp /config/ /config/ --dest 10.0.0.9:2379      # to another cluster`,
 		Args: cli.Between(2, 2, "a key or folder, and its new name"),
 		RunE: func(cmd *cobra.Command, args []string) error { return copyKeys(a, cmd, args[0], args[1], flags, false) },
-	}
+	})
 	flags.register(cmd.Flags())
 	return cmd
 }
@@ -60,7 +60,7 @@ not replaced without --force. Leases are not copied, so the copies do not expire
 // MoveCommand returns the command mv.
 func MoveCommand(a *cli.App) *cobra.Command {
 	var flags copyFlags
-	cmd := &cobra.Command{
+	cmd := cli.Narrated(&cobra.Command{
 		Use:        "mv <key|folder/> <key|folder/>",
 		Short:      "Rename a key, or a folder of keys",
 		SuggestFor: []string{"move", "rename"},
@@ -73,7 +73,7 @@ not replaced without --force.`,
 {{program}} mv /staging/ /production/ --dry-run`,
 		Args: cli.Between(2, 2, "a key or folder, and its new name"),
 		RunE: func(cmd *cobra.Command, args []string) error { return copyKeys(a, cmd, args[0], args[1], flags, true) },
-	}
+	})
 	flags.register(cmd.Flags())
 	registerSkipTTL(cmd.Flags(), &flags.skipTTL)
 	return cmd
@@ -210,6 +210,8 @@ func copyBetween(
 	if mode == plan.MoveAway {
 		changes, deletions = changes[:keys], changes[keys:]
 	}
+	summary := cli.Object{"from": from, "to": to, "dry_run": flags.dryRun, "keys": keys}
+	cli.SetResult(cmd, summary)
 	if flags.dryRun {
 		if !fits(ctx, a, destination.Client, changes) {
 			warnf(cmd, "%s", severalSteps)
@@ -217,6 +219,7 @@ func copyBetween(
 		return cmp.Or(checkSize(ctx, a, destination.Client, changes), checkQuotas(destination.Getter(ctx), changes))
 	}
 	result, err := commit(ctx, a, cmd, destination, changes, false)
+	summary["keys"], summary["revision"] = result.written, result.last
 	if err != nil {
 		progress := fmt.Sprintf("%d of %s were copied", result.written, printer.Plural(keys, "key", "keys"))
 		if move {

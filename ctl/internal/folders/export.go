@@ -118,7 +118,10 @@ to one folder.`,
 				if err := e.read(ctx, source); err != nil {
 					return err
 				}
-				return e.write(cmd, target, source.revision)
+				if err := e.write(cmd, target, source.revision); err != nil || target == "-" || a.WriteOut != printer.FormatJSON {
+					return err
+				}
+				return a.Print(cmd, printer.Output{JSON: cli.Object{"file": target, "keys": e.keys, "revision": source.revision}})
 			}, cli.NoDeadline, cli.Needs(rights.Read(rights.Prefix(prefix))))
 		},
 	}

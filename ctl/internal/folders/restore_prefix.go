@@ -28,6 +28,20 @@ type restoreFlags struct {
 	confirmation    cli.Confirmation
 }
 
+// restored is the result of restore-prefix.
+type restored struct {
+	Prefix   string `json:"prefix"`
+	At       int64  `json:"at"`
+	DryRun   bool   `json:"dry_run"`
+	Changes  int    `json:"changes"` // planned
+	Kept     int    `json:"kept"`    // keys that differ but stay, because of a lease, a TTL or --until
+	Written  int    `json:"written"`
+	Deleted  int    `json:"deleted"`
+	Revision int64  `json:"revision"` // of the last write, or 0
+
+	Machines []awaitedMachine `json:"machines"` // with --wait
+}
+
 // RestorePrefixCommand returns the command restore-prefix.
 func RestorePrefixCommand(a *cli.App) *cobra.Command {
 	var flags restoreFlags
@@ -60,9 +74,12 @@ they exceed the limits of a transaction.`,
 				need, flags.wait.limit = rights.Read(rights.Prefix(args[0])), 0
 			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				return flags.wait.around(ctx, cmd, s, args[0], func() (int64, error) {
-					return restorePrefix(ctx, a, cmd, s, args[0], flags)
+				result := &restored{Prefix: args[0], DryRun: flags.dryRun}
+				err := flags.wait.around(ctx, cmd, s, args[0], func() (int64, error) {
+					return restorePrefix(ctx, a, cmd, s, args[0], flags, result)
 				})
+				result.Machines = withOutcomes(flags.wait.awaited)
+				return err
 			}, cli.Needs(append(flags.wait.needs(args[0]), need)...), cli.NoDeadline)
 		},
 	}
@@ -72,7 +89,7 @@ they exceed the limits of a transaction.`,
 	flags.confirmation.Register(cmd)
 	registerSkipTTL(cmd.Flags(), &flags.skipTTL)
 	flags.wait.register(cmd, 1)
-	return cmd
+	return cli.Narrated(cmd)
 }
 
 // checkReadable returns an error if the user may not read the whole prefix: the server omits such keys from the
@@ -129,9 +146,9 @@ func explainCompacted(ctx context.Context, a *cli.App, c *clientv3.Client, prefi
 	return &exit.Failure{Code: exit.Error, Err: rpctypes.ErrCompacted, Hint: hint}
 }
 
-// restorePrefix returns the revision of its last write, if any.
+// restorePrefix fills in result, and returns the revision of its last write, if any.
 func restorePrefix(
-	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, prefix string, flags restoreFlags,
+	ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, prefix string, flags restoreFlags, result *restored,
 ) (last int64, err error) {
 	get := s.Getter(ctx)
 	revision, err := flags.at.Resolve(get)
@@ -170,6 +187,8 @@ func restorePrefix(
 	defer p.Finish(&err)
 	showWarnings(cmd, planned.Warnings)
 	all, leased, later := planned.Changes, planned.Owned-planned.Expiring, planned.Later
+	result.At, result.Changes, result.Kept = revision, len(all), planned.Owned+later
+	cli.SetResult(cmd, result)
 	for i, change := range all {
 		if d := details[change.Key]; flags.dryRun || (ask && i < shownMax) {
 			diff(p, change.Key, d.To, d.From)
@@ -206,6 +225,7 @@ func restorePrefix(
 		}
 	}
 	done, err := commit(ctx, a, cmd, s, all, true)
+	result.Written, result.Deleted, result.Revision = done.written, done.deleted, done.last
 	if err != nil && done.changes() == 0 {
 		return 0, err
 	}

@@ -40,6 +40,14 @@ type awaitedMachine struct {
 	Outcome machines.Outcome `json:"outcome"`
 }
 
+func withOutcomes(awaited []machines.Machine) []awaitedMachine {
+	all := []awaitedMachine{}
+	for _, m := range awaited {
+		all = append(all, awaitedMachine{m, m.Outcome()})
+	}
+	return all
+}
+
 func newResult(prefix string, dryRun bool) *result {
 	return &result{Folder: prefix, DryRun: dryRun, LeftOut: []string{}, Recoveries: []release.Recovery{}, Machines: []awaitedMachine{}}
 }
@@ -59,9 +67,7 @@ func (r *result) planned(cmd *cobra.Command, p *printer.Printer, changes []plan.
 // conclude adds what the machines have reported, and returns the error of the command. Every text of a machine passes
 // through it, and is hidden here.
 func (r *result) conclude(ctx context.Context, cmd *cobra.Command, h hider, awaited []machines.Machine, err error) error {
-	for _, m := range awaited {
-		r.Machines = append(r.Machines, awaitedMachine{m, m.Outcome()})
-	}
+	r.Machines = withOutcomes(awaited)
 	hidden := h.machineErrors(r, err)
 	if failure, ok := errors.AsType[*machines.WaitError](err); ok && hidden {
 		return &exit.Failure{Code: exit.Error, Err: failure, Hint: "To see the errors of machines: {{program}} machines"}

@@ -16,7 +16,7 @@ import (
 // CompactionCommand returns the command compaction.
 func CompactionCommand(a *cli.App) *cobra.Command {
 	var physical bool
-	cmd := &cobra.Command{
+	cmd := cli.Narrated(&cobra.Command{
 		Use:     "compaction <revision>",
 		Aliases: []string{"compact"},
 		Short:   "Compact the history: delete old versions of keys",
@@ -42,12 +42,13 @@ and users. The command requires the role system:maintain.`,
 				if _, err := s.Compact(ctx, rev, opts...); err != nil {
 					return err
 				}
-				// The same text in all formats, as in etcdctl.
+				cli.SetResult(cmd, cli.Object{"revision": rev})
+				// The same text in all other formats, as in etcdctl.
 				_, err := fmt.Fprintln(cmd.OutOrStdout(), "compacted revision", rev)
 				return err
 			}, cli.Needs(rights.Maintain))
 		},
-	}
+	})
 	cmd.Flags().BoolVar(&physical, "physical", false, "wait until the old versions are deleted from disk")
 	return a.Confirm(cmd, cli.About("Discard the history before revision %s?"))
 }

@@ -27,18 +27,32 @@ import (
 // list adds the output of the commands to a response.
 type list apiclient.Quotas
 
-// send sends a request, and prints the response with simple unless JSON is requested.
-func send(a *cli.App, cmd *cobra.Command, method, path string, query url.Values, simple func(list, *printer.Printer)) error {
+// send sends a request for each query, and prints the responses as one: with simple, unless JSON is requested. A service
+// or lock may have only one of its two quotas, so an error does not end a deletion.
+func send(a *cli.App, cmd *cobra.Command, method, path string, simple func(list, *printer.Printer), queries ...url.Values) error {
 	if err := a.NoTable(); err != nil {
 		return err
 	}
-	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-		var l list
-		body, err := s.Request(ctx, apiclient.Request{Method: method, Path: path, Query: query}, &l)
-		if err != nil {
-			return err
+	return a.Connect(cmd, func(ctx context.Context, s *cli.Session) (failed error) {
+		var all list
+		var result any
+		for i, query := range queries {
+			var l list
+			body, err := s.Request(ctx, apiclient.Request{Method: method, Path: path, Query: query}, &l)
+			failed = cmp.Or(failed, err)
+			if err != nil && method != http.MethodDelete {
+				break
+			}
+			l.Prefixes = cli.List(append(all.Prefixes, l.Prefixes...)) // each response lists only its own quota
+			all, result = l, l
+			if i == 0 {
+				result = body // includes the fields of later versions
+			}
 		}
-		return a.Print(cmd, printer.Output{JSON: body, Simple: func(p *printer.Printer) { simple(l, p) }})
+		if failed != nil {
+			return failed
+		}
+		return a.Print(cmd, printer.Output{JSON: result, Simple: func(p *printer.Printer) { simple(all, p) }})
 	})
 }
 
@@ -97,26 +111,17 @@ begin with the given one share the quota.`,
 				}
 				limits.Set("bytes", strconv.FormatUint(n, 10))
 			}
-			var changes list // each response lists only its own quota
-			for i, query := range queries {
+			for _, query := range queries {
 				maps.Copy(query, limits)
-				err := send(a, cmd, http.MethodPut, path, query, func(l list, p *printer.Printer) {
-					l.Prefixes = append(changes.Prefixes, l.Prefixes...)
-					changes = l
-					switch {
-					case i < len(queries)-1:
-					case len(l.Prefixes)+len(l.Users) == 0:
-						p.Linef("Quota deleted")
-					default:
-						l.print(p)
-						l.warn(cmd)
-					}
-				})
-				if err != nil {
-					return err
-				}
 			}
-			return nil
+			return send(a, cmd, http.MethodPut, path, func(l list, p *printer.Printer) {
+				if len(l.Prefixes)+len(l.Users) == 0 {
+					p.Linef("Quota deleted")
+					return
+				}
+				l.print(p)
+				l.warn(cmd)
+			}, queries...)
 		},
 	}
 	cmd.Flags().StringVar(&size, "bytes", "", "size of the keys, values and history below the prefix, such as 1GiB")
@@ -134,7 +139,7 @@ func listCommand(a *cli.App) *cobra.Command {
 		Example: "{{program}} quota list",
 		Args:    cli.AtMost(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return send(a, cmd, http.MethodGet, "quotas", nil, list.print)
+			return send(a, cmd, http.MethodGet, "quotas", list.print, nil)
 		},
 	}
 }
@@ -152,15 +157,7 @@ func deleteCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return exit.BadArgsf("%w", err)
 			}
-			// A service or lock may have only one of its quotas, so an error does not end the loop.
-			for i, query := range queries {
-				err = cmp.Or(err, send(a, cmd, http.MethodDelete, path, query, func(_ list, p *printer.Printer) {
-					if i == len(queries)-1 && err == nil {
-						p.Linef("Quota deleted")
-					}
-				}))
-			}
-			return err
+			return send(a, cmd, http.MethodDelete, path, func(_ list, p *printer.Printer) { p.Linef("Quota deleted") }, queries...)
 		},
 	}
 	t.register(cmd.Flags(), "delete")

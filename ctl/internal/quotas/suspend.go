@@ -21,10 +21,10 @@ leases are no longer renewed, so they expire with their keys. It keeps its roles
 		Example: "{{program}} user suspend alice",
 		Args:    cli.OneArg("user name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return send(a, cmd, http.MethodPut, "suspensions", url.Values{"user": args}, func(l list, p *printer.Printer) {
+			return send(a, cmd, http.MethodPut, "suspensions", func(l list, p *printer.Printer) {
 				p.Linef("User %s suspended", args[0])
 				l.warn(cmd)
-			})
+			}, url.Values{"user": args})
 		},
 	}
 	var certificates bool
@@ -35,9 +35,9 @@ leases are no longer renewed, so they expire with their keys. It keeps its roles
 		Args:    cli.OneArg("user name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query := url.Values{"user": args, "old_certificates": {strconv.FormatBool(certificates)}}
-			return send(a, cmd, http.MethodDelete, "suspensions", query, func(_ list, p *printer.Printer) {
+			return send(a, cmd, http.MethodDelete, "suspensions", func(_ list, p *printer.Printer) {
 				p.Linef("User %s resumed", args[0])
-			})
+			}, query)
 		},
 	}
 	resume.Flags().BoolVar(&certificates, "old-certificates", false,

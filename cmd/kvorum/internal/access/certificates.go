@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,7 +26,7 @@ func JoinTokenCommand(*cli.App) *cobra.Command {
 	var from local.DataFlags
 	var validity time.Duration
 	var rejoin, replica bool
-	c := &cobra.Command{
+	c := cli.Narrated(&cobra.Command{
 		Use:        "join-token",
 		Short:      "Print the command that adds another machine to the cluster",
 		SuggestFor: []string{"join"},
@@ -61,14 +62,20 @@ new member.`,
 			if replica {
 				command = local.ForReplica(command)
 			}
-			fmt.Fprintf(c.OutOrStdout(), command+"\n", hosts(member.PeerURLs), a.NewJoinToken(expiry))
+			join, token := hosts(member.PeerURLs), a.NewJoinToken(expiry)
+			command = fmt.Sprintf(command, join, token)
+			cli.SetResult(c, cli.Object{"command": command, "join": join, "token": token, "expires": expiry})
+			fmt.Fprintln(c.OutOrStdout(), command)
+			if dir := filepath.Dir(filepath.Dir(a.File())); rejoin && !local.Packaged() && !slices.Contains(local.DataDirs(), dir) {
+				fmt.Fprintf(c.ErrOrStderr(), "This member has its own --data-dir, %s. If that one has too, append the flag with its directory.\n", dir)
+			}
 			fmt.Fprintf(c.ErrOrStderr(), "The token is valid until %s.\n", expiry.Format(time.DateTime))
 			if loopback.Only(member.PeerURLs...) {
 				fmt.Fprintln(c.ErrOrStderr(), ifLoopback)
 			}
 			return nil
 		},
-	}
+	})
 	from.Add(c)
 	c.Flags().DurationVar(&validity, "validity", time.Hour, "time until the token expires")
 	c.Flags().BoolVar(&rejoin, "rejoin", false, "print the command for a member that has lost its data")
@@ -100,7 +107,7 @@ func CertCommands() []*cobra.Command {
 
 func createCACommand() *cobra.Command {
 	var out string
-	c := &cobra.Command{
+	c := cli.Narrated(&cobra.Command{
 		Use:   "authority",
 		Short: "Create the CA of a new cluster before its members start",
 		Long: `Create the CA of a new cluster before its members start.
@@ -118,10 +125,11 @@ verify members with ca.crt.`,
 			if err != nil {
 				return err
 			}
+			cli.SetResult(c, cli.Object{"authority": a.File(), "ca": certificate.ClientFile(out)})
 			fmt.Fprintf(c.OutOrStdout(), "%s\n%s\n", a.File(), certificate.ClientFile(out))
 			return nil
 		},
-	}
+	})
 	c.Flags().StringVar(&out, "dir", ".", "directory for the files")
 	return c
 }
@@ -130,7 +138,7 @@ func clientCertCommand() *cobra.Command {
 	var from local.DataFlags
 	var out, authorityFile string
 	var validity time.Duration
-	c := &cobra.Command{
+	c := cli.Narrated(&cobra.Command{
 		Use:   "client USER",
 		Short: "Issue a client certificate for a user",
 		Long: `Issue a client certificate for a user.
@@ -175,10 +183,11 @@ password. "kvorum cert revoke" revokes it.`,
 					return err
 				}
 			}
+			cli.SetResult(c, cli.Object{"cert": path(user + ".crt"), "key": path(user + ".key"), "ca": path("ca.crt")})
 			fmt.Fprintf(c.OutOrStdout(), "%s\n%s\n%s\n", path(user+".crt"), path(user+".key"), path("ca.crt"))
 			return nil
 		},
-	}
+	})
 	from.Add(c)
 	c.Flags().StringVar(&authorityFile, "authority-file", "", "authority.pem of the cluster, if there is no member on this machine")
 	c.Flags().StringVar(&out, "dir", ".", "directory for the files")

@@ -37,7 +37,7 @@ func LoginWithoutQuorum(ctx context.Context, g *cli.Globals) *cli.CertificateLog
 // certify returns a login with a new certificate for a user. It returns nil if any of the endpoints has a quorum, or
 // if their CA is not on this host.
 func certify(ctx context.Context, user string, endpoints []string) *cli.CertificateLogin {
-	cas := readableCAs()
+	cas := readableCAs(endpoints)
 	if len(cas) == 0 {
 		return nil
 	}
@@ -107,8 +107,8 @@ func urlsOf(endpoints []string) (urls []string) {
 }
 
 // readableCAs returns the CAs of the local members that this user may read.
-func readableCAs() (all []*certificate.Authority) {
-	for _, file := range local.CAFiles() {
+func readableCAs(endpoints []string) (all []*certificate.Authority) {
+	for _, file := range slices.Concat(local.CAFiles(), local.RunningCAFiles(endpoints)) {
 		if a, err := certificate.OpenAuthority(filepath.Dir(file)); err == nil {
 			all = append(all, a)
 		}

@@ -21,7 +21,7 @@ const resetTimeout = 30 * time.Second
 // ResetRootPasswordCommand returns the command reset-root-password.
 func ResetRootPasswordCommand(*cli.App) *cobra.Command {
 	var member local.DataFlags
-	c := &cobra.Command{
+	c := cli.Narrated(&cobra.Command{
 		Use:   "reset-root-password",
 		Short: "Reset the password of root to a random one, without logging in",
 		Long: `Reset the password of the user root to a random one, and print it.
@@ -33,7 +33,7 @@ Afterwards, "kvorum user passwd root" sets a password of your choice.`,
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			local.KeepFilesPrivate()
-			dir, err := member.DataDir()
+			dir, err := member.LiveDataDir()
 			if err != nil {
 				return err
 			}
@@ -60,10 +60,11 @@ Afterwards, "kvorum user passwd root" sets a password of your choice.`,
 			if err := awaitRootPassword(c, dir); err != nil {
 				return err
 			}
+			cli.SetResult(c, cli.Object{"password": password})
 			fmt.Fprintln(c.OutOrStdout(), password)
 			return nil
 		},
-	}
+	})
 	member.Add(c)
 	return c
 }

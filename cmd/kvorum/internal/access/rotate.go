@@ -19,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
 
@@ -29,12 +30,20 @@ type rotation struct {
 	token, file   string
 	finish, force bool
 
-	out io.Writer
+	out    io.Writer
+	result rotationResult
+}
+
+// rotationResult is what "cert rotate" prints with -w json.
+type rotationResult struct {
+	Finished bool     `json:"finished"`
+	Pending  []string `json:"pending,omitempty"` // the members that lack the new CA
+	Command  string   `json:"command,omitempty"` // what to run on their machines
 }
 
 func rotateCommand() *cobra.Command {
 	var r rotation
-	c := &cobra.Command{
+	c := cli.Narrated(&cobra.Command{
 		Use:   "rotate",
 		Short: "Replace the CA of the cluster, without a restart",
 		Long: `Replace the CA of a cluster that issues its own certificates, without a restart.
@@ -51,19 +60,26 @@ to the new CA when their copies of the file change.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			local.KeepFilesPrivate()
 			r.out = c.OutOrStdout()
+			var err error
 			switch {
 			case r.force && !r.finish:
-				return errors.New("--force requires --finish")
+				err = errors.New("--force requires --finish")
 			case r.file != "":
-				return r.rotateFile()
+				err = r.rotateFile()
 			case r.token != "":
-				return r.follow(c.Context(), slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)))
+				err = r.follow(c.Context(), slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)))
 			case r.finish:
-				return r.finishAll(c.Context())
+				err = r.finishAll(c.Context())
+			default:
+				err = r.begin(c.Context())
 			}
-			return r.begin(c.Context())
+			if err == nil {
+				r.result.Finished = r.finish
+				cli.SetResult(c, r.result)
+			}
+			return err
 		},
-	}
+	})
 	r.member.Add(c)
 	f := c.Flags()
 	f.StringSliceVar(&r.join, "join", nil, "peer address of a member that has the new CA")
@@ -138,9 +154,11 @@ func (r *rotation) begin(ctx context.Context) error {
 	}
 	fmt.Fprint(r.out, "This member has the new CA, and also trusts the former one.\n\n")
 	if left := names(s, func(m bootstrap.Surveyed) bool { return !a.Signed(m.Certificate) }); len(left) > 0 {
+		r.result.Pending = left
+		r.result.Command = fmt.Sprintf("kvorum cert rotate --join %s --join-token %s",
+			hosts(own.PeerURLs), a.NewJoinToken(time.Now().Add(time.Hour)))
 		fmt.Fprintf(r.out, "Within an hour, run this on the machines of %s, with the --name or --data-dir of the "+
-			"server\nif there are several:\n\n  kvorum cert rotate --join %s --join-token %s\n\n",
-			strings.Join(left, ", "), hosts(own.PeerURLs), a.NewJoinToken(time.Now().Add(time.Hour)))
+			"server\nif there are several:\n\n  %s\n\n", strings.Join(left, ", "), r.result.Command)
 	}
 	fmt.Fprintf(r.out, clientSteps, r.member.String(), r.member.String())
 	return nil
@@ -182,7 +200,7 @@ func awaitSwitch(ctx context.Context, dir string) error {
 
 // follow gets the new CA from another member. A witness gets only a certificate.
 func (r *rotation) follow(ctx context.Context, log *slog.Logger) error {
-	dataDir, err := r.member.DataDir()
+	dataDir, err := r.member.LiveDataDir()
 	if err != nil {
 		return err
 	}

@@ -16,14 +16,19 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/cli"
 )
 
 // Commands that use the CA of a local member need no login: only the user that runs the server can read its files.
 
 // DataFlags select a member on this machine.
-type DataFlags struct{ name, dir string }
+type DataFlags struct {
+	name, dir string
+	cmd       *cobra.Command // has the flag --endpoints; may be nil
+}
 
 func (f *DataFlags) Add(c *cobra.Command) {
+	f.cmd = c
 	c.Flags().StringVar(&f.name, "name", "", "name of the member on this machine")
 	c.Flags().StringVar(&f.dir, "data-dir", "", "data directory of the member on this machine")
 }
@@ -38,6 +43,9 @@ func (f *DataFlags) Authority() (*certificate.Authority, error) {
 			return nil, err
 		}
 		dataDir = settings.DataDir
+	}
+	if running := f.running(); len(running) > 0 {
+		dataDir = running[0] // the members of a cluster have the same CA
 	}
 	any := f.name == "" && f.dir == ""
 	if all := CAFiles(); any && len(all) == 1 {
@@ -58,6 +66,42 @@ func (f *DataFlags) Authority() (*certificate.Authority, error) {
 		return nil, fmt.Errorf("%w: run this command as the user of the server", err)
 	}
 	return a, err
+}
+
+// running returns the data directories of the servers at --endpoints, unless the flags, the variables or the default
+// location lead to a member.
+func (f *DataFlags) running() []string {
+	if f.cmd == nil || f.name != "" || f.dir != "" || len(DataDirs()) > 0 {
+		return nil
+	}
+	if settings, err := ServerSettings(""); err != nil || IsMember(settings.DataDir) {
+		return nil
+	}
+	return runningAt(cli.EndpointsOf(f.cmd))
+}
+
+// LiveDataDir is DataDir for commands that work while the server runs. It also finds the server at --endpoints.
+func (f *DataFlags) LiveDataDir() (string, error) {
+	switch running := f.running(); len(running) {
+	case 0:
+		return f.DataDir()
+	case 1:
+		return running[0], nil
+	default:
+		return "", fmt.Errorf("%d members are on this machine: add --data-dir with one of %s", len(running),
+			strings.Join(running, ", "))
+	}
+}
+
+// RunningCAFiles returns the paths of the CA certificates of the local servers at some endpoints or the default one.
+func RunningCAFiles(endpoints []string) (files []string) {
+	for _, dir := range runningAt(append(slices.Clip(endpoints), cli.DefaultEndpoint)) {
+		files = append(files, certificate.ClientFile(certificate.Dir(dir)))
+	}
+	return slices.DeleteFunc(files, func(file string) bool {
+		_, err := os.Stat(file)
+		return err != nil
+	})
 }
 
 // DataDirs returns the data directories of members on this machine, as far as this user may

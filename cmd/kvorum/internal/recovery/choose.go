@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/server/restore"
 )
@@ -104,4 +105,19 @@ func printRemains(w io.Writer, all []restore.Remains) {
 			fmt.Fprintf(w, "%s cannot be used: %v\n", r.Dir, r.Err)
 		}
 	}
+}
+
+// describeRemains returns the rows of printRemains for -w json.
+func describeRemains(all []restore.Remains) (rows []cli.Object) {
+	for _, r := range all {
+		if r.Err != nil {
+			rows = append(rows, cli.Object{"directory": r.Dir, "error": r.Err.Error()})
+			continue
+		}
+		rows = append(rows, cli.Object{
+			"directory": r.Dir, "member": r.Name, "cluster": printer.HexID(r.Cluster), "term": r.Term, "last_entry": r.Index,
+			"committed": r.Commit, "revision": r.Revision, "last_write": r.Written, "missing": cli.List(r.Missing),
+		})
+	}
+	return rows
 }

@@ -22,7 +22,7 @@ import (
 func ImportCommand(*cli.App) *cobra.Command {
 	var o etcdimport.Options
 	var check bool
-	cmd := &cobra.Command{
+	cmd := cli.Narrated(&cobra.Command{
 		Use:   "import <etcd's data directory>...",
 		Short: "Import the data of a stopped etcd server",
 		Long: `Write the data of a stopped etcd server of version 3.4 to 3.7 into a new data
@@ -103,10 +103,14 @@ kvorum import --check /var/lib/etcd -- --config-file /etc/etcd/etcd.yaml`,
 			if err != nil {
 				return fmt.Errorf("%w; nothing was imported, and %s is unchanged", err, o.From)
 			}
+			cli.SetResult(cmd, cli.Object{
+				"from": o.From, "data_dir": o.To, "version": summary.Version, "member": summary.Member,
+				"revision": summary.Revision, "keys": summary.Keys, "leases": summary.Leases, "users": summary.Users,
+			})
 			printSummary(cmd.OutOrStdout(), o, summary, len(args) > 1, local.StartCommand(flag, o.To))
 			return nil
 		},
-	}
+	})
 	cmd.Flags().StringVar(&o.To, "data-dir", "", "the new data directory (default: that of kvorum server)")
 	cmd.Flags().StringVar(&o.WAL, "wal-dir", "", "the --wal-dir of etcd, if it had one")
 	cmd.Flags().BoolVar(&check, "check", false, "import nothing; report whether a server can convert the directory in place")

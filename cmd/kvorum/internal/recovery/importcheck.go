@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/config"
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/server"
 	"github.com/kvorum/kvorum/server/etcdimport"
@@ -34,6 +35,10 @@ func checkImport(cmd *cobra.Command, o etcdimport.Options, serverFlags []string)
 	if err != nil {
 		return err
 	}
+	cli.SetResult(cmd, cli.Object{
+		"version": c.Version, "member": c.Member, "ready": len(c.Problems) == 0, "problems": cli.List(c.Problems),
+		"needed_bytes": c.NeededBytes, "free_bytes": c.FreeBytes,
+	})
 	printChecked(cmd.OutOrStdout(), c)
 	if !withSettings {
 		if c.Running {

@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/rules/procedure"
 )
 
 // checkPrefixRestore validates the flags of "restore --prefix", which must never replace the data of a member.
@@ -23,13 +24,12 @@ func checkPrefixRestore(prefix, dataDir string) error {
 
 // printPrefixSteps prints how to copy a prefix from a restored directory to the running cluster.
 func printPrefixSteps(w io.Writer, prefix, dataDir string) {
-	const clientURL, peerURL = "http://127.0.0.1:23791", "http://127.0.0.1:23801"
+	start := procedure.StartCopy(dataDir)
 	fmt.Fprintf(w, `The cluster is unchanged so far. To copy %[1]s to it:
 
-1. Start a temporary server, which saves no backups:
+1. %[4]s:
 
-  kvorum server --data-dir %[2]s --backup-to= --listen-peer-urls %[4]s \
-    --listen-client-urls %[3]s --advertise-client-urls %[3]s &
+  %[5]s
 
 2. Export the prefix. That server has the users and passwords of the restored time:
 
@@ -41,5 +41,5 @@ func printPrefixSteps(w io.Writer, prefix, dataDir string) {
   kvorum apply old.yaml %[1]s --prune
 
 4. Stop the temporary server, and delete old.yaml and %[2]s, which holds the whole store unencrypted.
-`, shell.Quote(prefix), shell.Quote(dataDir), clientURL, peerURL)
+`, shell.Quote(prefix), shell.Quote(dataDir), procedure.CopyURL, start.Text, start.Command)
 }

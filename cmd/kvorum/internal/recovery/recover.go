@@ -12,13 +12,14 @@ import (
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/rules/procedure"
 	"github.com/kvorum/kvorum/server/restore"
 )
 
 // RecoverCommand returns the command recover.
 func RecoverCommand(*cli.App) *cobra.Command {
 	var dataDir string
-	cmd := &cobra.Command{
+	cmd := cli.Narrated(&cobra.Command{
 		Use:   "recover DIRECTORY...",
 		Short: "Recover from a permanent loss of quorum, or from a damaged data directory",
 		Long: `When a majority of the members is permanently lost, the others cannot continue. This command
@@ -43,6 +44,8 @@ kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
 			tuning.PrepareProcess(cmd.Context())
 			out := cmd.OutOrStdout()
 			all := restore.Examine(args)
+			result := cli.Object{"directories": describeRemains(all)}
+			cli.SetResult(cmd, result)
 			printRemains(out, all)
 			printDamage(out, all)
 			if err := checkUsable(all, "recovered"); err != nil && dataDir != "" {
@@ -52,6 +55,7 @@ kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
 			if err != nil {
 				return err
 			}
+			result["best"], result["complete"] = best.Dir, best.complete
 			if dataDir == "" {
 				fmt.Fprintf(out, "To continue with it as a new cluster:\n\n  %s\n", commandFor("recover", all, "NEW-DIRECTORY"))
 				return nil
@@ -67,6 +71,7 @@ kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
 			if err != nil {
 				return fmt.Errorf("%w; nothing was recovered, and %s is unchanged", err, best.Dir)
 			}
+			result["data_dir"], result["revision"] = dataDir, best.Revision
 			printRecovered(out, best.Remains, o)
 			kept, err := keepCA(best.Dir, dataDir)
 			if !kept && datadir.IsEarlierContent(filepath.Base(best.Dir)) { // a rejoin leaves the CA in place
@@ -75,7 +80,7 @@ kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
 			printAfterRestore(out, dataDir, kept, best.PeerURLs)
 			return err
 		},
-	}
+	})
 	cmd.Flags().StringVar(&dataDir, "data-dir", "", "create this data directory, which must be empty or not exist, from the best one")
 	return cmd
 }
@@ -88,5 +93,5 @@ func printRecovered(w io.Writer, from restore.Remains, o restore.RecoverOptions)
 	if from.ReadReplica {
 		fmt.Fprintln(w, "The read replica has become a voter: remove --replica from its flags.")
 	}
-	fmt.Fprintf(w, "Start the server, with its other flags but without --initial-cluster:\n\n  %s\n\n", local.StartCommand(o.DataDir, o.DataDir))
+	fmt.Fprintln(w, procedure.StartRestored(local.StartCommand(o.DataDir, o.DataDir)))
 }

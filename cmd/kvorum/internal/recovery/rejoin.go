@@ -11,8 +11,8 @@ import (
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/certificate"
-	"github.com/kvorum/kvorum/internal/base/shell"
 	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/rules/procedure"
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
 
@@ -21,7 +21,7 @@ func RejoinCommand(*cli.App) *cobra.Command {
 	var member local.DataFlags
 	var join []string
 	var token string
-	c := &cobra.Command{
+	c := cli.Narrated(&cobra.Command{
 		Use:   "rejoin --join ADDRESS,...",
 		Short: "Rejoin a member to its cluster after its data was lost or damaged",
 		Long: `Rejoin a member to its cluster if its data directory is lost, damaged, rolled back or left
@@ -58,12 +58,15 @@ another member. It prints this command with a token.`,
 			}
 			fmt.Fprintf(c.OutOrStdout(), "Start the server of %s as before. It joins as a new member, in place of "+
 				"the old one.\n", dir)
+			result := cli.Object{"data_dir": dir, "previous_data": ""}
+			cli.SetResult(c, result)
 			if local.IsMember(dir) {
+				result["previous_data"] = kept
 				fmt.Fprintf(c.OutOrStdout(), "It keeps its old data in %s.\n", kept)
 			}
 			return nil
 		},
-	}
+	})
 	member.Add(c)
 	c.Flags().StringSliceVar(&join, "join", nil, "peer addresses of running members, as HOST:PORT or URLs")
 	c.Flags().StringVar(&token, "join-token", "", "token from 'kvorum join-token --rejoin', if the certificates of "+
@@ -107,14 +110,11 @@ func keepCA(former, restored string) (kept bool, err error) {
 // printAfterRestore prints what follows the start of a restored member: what happens to the certificates, and how
 // the other members return. peerURLs are those of the member, if they are known.
 func printAfterRestore(w io.Writer, dataDir string, keptCA bool, peerURLs []string) {
-	tokenCommand := "kvorum join-token --rejoin --data-dir " + shell.Quote(dataDir)
 	switch {
 	case keptCA:
 		fmt.Fprintln(w, "The cluster keeps its CA, so the certificates of clients stay valid.")
 	case len(peerURLs) > 0:
-		fmt.Fprintf(w, "Then stop the other members, run this on each of their machines with the --name or "+
-			"--data-dir of the server\nif it has one, and start them as before:\n\n  kvorum rejoin --join %s\n",
-			shell.Quote(strings.Join(peerURLs, ",")))
+		fmt.Fprint(w, procedure.Rejoin(peerURLs))
 		return
 	default:
 		fmt.Fprintf(w, "If the cluster issued its own certificates and has no --authority-file, it gets a new CA: "+
@@ -122,6 +122,5 @@ func printAfterRestore(w io.Writer, dataDir string, keptCA bool, peerURLs []stri
 			certificate.ClientFile(certificate.Dir(dataDir)))
 		fmt.Fprintln(w, "If it did not issue its own, the server logs the command for the other members instead.")
 	}
-	fmt.Fprintf(w, "Then stop the other members. This prints the command to run on each of their machines before you "+
-		"start\nthem as before:\n\n  %s\n", tokenCommand)
+	fmt.Fprint(w, procedure.RejoinWithToken(dataDir))
 }

@@ -19,11 +19,12 @@ import (
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/ctl"
 	"github.com/kvorum/kvorum/internal/base/backupurl"
 	"github.com/kvorum/kvorum/internal/base/shell"
+	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/rules/procedure"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/restore"
 )
@@ -156,7 +157,7 @@ const bumpDefault = 1_000_000_000
 func RestoreCommand(*cli.App) *cobra.Command {
 	var o restore.ArchiveOptions
 	var at, identity, name, prefix string
-	cmd := &cobra.Command{
+	cmd := cli.Narrated(&cobra.Command{
 		Use:   "restore [LOCATION]",
 		Short: "Restore the data of a cluster from its backups",
 		Long: `Restore the data of a cluster from its automatic backups (--backup-to), to the latest state
@@ -207,9 +208,14 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 					location, shell.Quote(location))
 			}
 			if at != "" {
-				if o.At, err = ctl.ParseTime(at, time.Now()); err != nil {
+				point, err := when.ParsePoint(at, time.Now())
+				if err != nil {
 					return fmt.Errorf("--at: %w", err)
 				}
+				if point.Revision > 0 && o.Revision > 0 {
+					return errors.New("--at and --revision both name a revision: remove one of them")
+				}
+				o.At, o.Revision = point.Time, cmp.Or(point.Revision, o.Revision)
 			}
 			progress := tty.NewProgress(cmd)
 			o.Progress = progress.Set
@@ -224,6 +230,10 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 			if err != nil {
 				return fmt.Errorf("%w; nothing was restored, and %s is unchanged", err, o.DataDir)
 			}
+			cli.SetResult(cmd, cli.Object{
+				"revision": r.Revision, "time": r.Time, "data_dir": o.DataDir, "previous_data": r.Kept,
+				"warnings": cli.List(strings.FieldsFunc(r.Warning, func(r rune) bool { return r == '\n' })),
+			})
 			out := cmd.OutOrStdout()
 			fmt.Fprintf(out, "Restored revision %d, the state at %s, to %s.\n", r.Revision, r.Time.Local().Format(time.DateTime), o.DataDir)
 			for line := range strings.Lines(r.Warning) {
@@ -235,9 +245,9 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 			}
 			return finishRestore(out, o.DataDir, r.Kept, chosen)
 		},
-	}
+	})
 	fs := cmd.Flags()
-	fs.StringVar(&at, "at", "", "restore the state at this time: \"2026-12-22 15:04\", 2026-12-22T15:04:05Z, \"10 minutes ago\" or 10m")
+	fs.StringVar(&at, "at", "", "state to restore: "+when.PointHelp)
 	fs.Int64Var(&o.Revision, "revision", 0, "restore the state at this revision")
 	fs.StringVar(&o.DataDir, "data-dir", "", "data directory of the server (default: as for kvorum server)")
 	fs.StringVar(&name, "name", "", "name of the member on this machine, if its server has --name but no --data-dir")
@@ -255,8 +265,7 @@ func finishRestore(out io.Writer, dataDir, previous string, chosen bool) error {
 	if previous != "" {
 		fmt.Fprintf(out, "The previous data is now in %s. Delete it when you no longer need it.\n", previous)
 	}
-	fmt.Fprintf(out, "Start the server, with its other flags but without --initial-cluster:\n\n  %s\n",
-		local.StartCommand(dataDir, dataDir))
+	fmt.Fprint(out, procedure.StartRestored(local.StartCommand(dataDir, dataDir)))
 	if all := local.DataDirs(); !chosen && previous == "" && len(all) > 1 {
 		fmt.Fprintf(out, "\nThe other members on this machine are unchanged. To restore in place of one, add "+
 			"--name with one of %s.\n", strings.Join(local.BaseNames(all), ", "))

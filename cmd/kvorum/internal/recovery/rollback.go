@@ -19,7 +19,7 @@ import (
 func RollbackCommand(*cli.App) *cobra.Command {
 	var walDir string
 	var discard bool
-	cmd := &cobra.Command{
+	cmd := cli.Narrated(&cobra.Command{
 		Use:   "rollback-to-etcd DATA-DIRECTORY",
 		Short: "Put the files of etcd back after a swap",
 		Long: `Prepare the data directory of a stopped member for etcd again, at any stage of a swap. Stop all
@@ -54,13 +54,14 @@ restore it with etcd's tools instead.`,
 			if err != nil {
 				return err
 			}
+			cli.SetResult(cmd, cli.Object{"data_dir": dir, "previous_data": aside})
 			if aside != "" {
 				fmt.Fprintf(cmd.OutOrStdout(), "The data of kvorum is now in %s.\n", aside)
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "etcd can start on %s. Roll back the other swapped members too.\n", dir)
 			return nil
 		},
-	}
+	})
 	cmd.Flags().StringVar(&walDir, "wal-dir", "", "the --wal-dir of etcd, if it had one")
 	cmd.Flags().BoolVar(&discard, "discard-changes", false, "roll back although etcd lacks the changes since the takeover")
 	return cmd

@@ -1,0 +1,262 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/kvorum/kvorum/internal/base/when"
+	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/port"
+)
+
+// The tests of this file check conventions for all commands, which they take from the command tree.
+
+// leaves returns the commands below cmd that do something themselves, by their names without the program.
+func leaves(cmd *cobra.Command) map[string]*cobra.Command {
+	all := map[string]*cobra.Command{}
+	for _, sub := range cmd.Commands() {
+		if !sub.HasSubCommands() || isPlural(sub) {
+			all[nameOf(sub)] = sub
+		}
+		maps.Copy(all, leaves(sub))
+	}
+	return all
+}
+
+func nameOf(cmd *cobra.Command) string { return strings.TrimPrefix(cmd.CommandPath(), "kvorum ") }
+
+// isPlural reports whether a top-level command is named after the things that it lists.
+func isPlural(cmd *cobra.Command) bool {
+	return !cmd.Parent().HasParent() && strings.HasSuffix(cmd.Name(), "s") &&
+		!slices.Contains([]string{"ls", "options", "status", "witness"}, cmd.Name())
+}
+
+func TestGrammar_AllDurationsAcceptSecondsAndDays(t *testing.T) {
+	root, flags := newRoot(), 0
+	all := leaves(root)
+	all[""] = root
+	for name, cmd := range all {
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			if f.Value.Type() != "duration" && f.Name != "ttl" {
+				return
+			}
+			flags++
+			for text, same := range map[string]string{"90": "1m30s", "2d": "48h"} {
+				err := f.Value.Set(text)
+				got := f.Value.String()
+				if err := cmp.Or(err, f.Value.Set(same)); err != nil || got != f.Value.String() {
+					t.Errorf("%s --%s %s is %s, want %s: %v", name, f.Name, text, got, f.Value, err)
+				}
+			}
+		})
+	}
+	if flags < 30 {
+		t.Errorf("found only %d flags", flags)
+	}
+}
+
+func TestGrammar_AllPointsInTimeHaveOneSyntax(t *testing.T) {
+	for name, cmd := range leaves(newRoot()) {
+		for _, flag := range []string{"at", "from", "to", "until"} {
+			if f := cmd.Flags().Lookup(flag); f != nil && !strings.HasSuffix(f.Usage, when.PointHelp) {
+				t.Errorf("%s --%s: %s", name, flag, f.Usage)
+			}
+		}
+	}
+}
+
+// A documented output is a row of docs/output.md.
+type documented struct{ section, text string }
+
+// oneValue reports whether the command prints exactly one JSON value.
+func (d documented) oneValue() bool { return d.section != "Streams" && d.section != "No result" }
+
+var quoted = regexp.MustCompile("`([^`]+)`")
+
+func documentedOutput(t *testing.T) map[string]documented {
+	text, err := os.ReadFile("../../docs/output.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	all, section := map[string]documented{}, ""
+	for line := range strings.Lines(string(text)) {
+		if title, ok := strings.CutPrefix(line, "## "); ok {
+			section = strings.TrimSpace(title)
+		}
+		if cells := strings.Split(line, "|"); len(cells) == 4 {
+			for _, name := range quoted.FindAllStringSubmatch(cells[1], -1) {
+				all[name[1]] = documented{section, cells[2]}
+			}
+		}
+	}
+	return all
+}
+
+// scriptLines returns the lines of testdata/json.txt, without comments.
+func scriptLines(t *testing.T) []string {
+	text, err := os.ReadFile("testdata/json.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return slices.DeleteFunc(strings.Split(string(text), "\n"), func(line string) bool { return line == "" || line[0] == '#' })
+}
+
+func commandOf(root *cobra.Command, line string) string {
+	cmd, _, _ := root.Find(strings.Fields(strings.TrimLeft(line, "!?"))) // the result is the root for other lines
+	return nameOf(cmd)
+}
+
+func TestGrammar_AllCommandsHaveADocumentedOutput(t *testing.T) {
+	root, rows, tried := newRoot(), documentedOutput(t), map[string]bool{}
+	root.InitDefaultHelpCmd()
+	for _, line := range scriptLines(t) {
+		tried[commandOf(root, line)] = true
+	}
+	for name := range leaves(root) {
+		if row, ok := rows[name]; !ok {
+			t.Errorf("docs/output.md has no row for %s", name)
+		} else if row.oneValue() && !tried[name] {
+			t.Errorf("testdata/json.txt does not run %s", name)
+		}
+		delete(rows, name)
+	}
+	for name := range rows {
+		t.Errorf("docs/output.md describes %s, which is not a command", name)
+	}
+}
+
+// A terminal runs command lines in one directory, against a server with its own data directory and CA.
+type terminal struct {
+	t   *testing.T
+	dir string
+	env []string
+}
+
+func newTerminal(t *testing.T) terminal {
+	testenv.Full(t)
+	t.Parallel()
+	dir, peer := t.TempDir(), "https://"+port.Free(t)
+	server := process.Start(t, process.Options{TLS: true, Flags: []string{
+		"--bcrypt-cost=4", "--backup-to=" + filepath.Join(dir, "backups"),
+		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer, "--initial-cluster=m1=" + peer,
+	}})
+	return terminal{t, dir, []string{
+		"PATH=" + filepath.Dir(process.Binary(t)) + ":" + os.Getenv("PATH"), "HOME=" + dir, "KVORUM_COMMAND_TIMEOUT=1m",
+		"KVORUM_ENDPOINTS=" + server.ClientAddr, "DATA=" + server.DataDir, "FREE=" + port.Free(t),
+		fmt.Sprint("PID=", server.PID()),
+	}}
+}
+
+func (term terminal) try(line string) (stdout string, err error) {
+	var stderr strings.Builder
+	cmd := exec.CommandContext(term.t.Context(), "sh", "-c", line)
+	cmd.Dir, cmd.Env, cmd.Stderr = term.dir, term.env, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("%s: %w\n%s", line, err, &stderr)
+	}
+	return string(out), err
+}
+
+func (term terminal) run(line string) string {
+	term.t.Helper()
+	out, err := term.try(line)
+	if err != nil {
+		term.t.Fatal(err)
+	}
+	return out
+}
+
+func TestGrammar_AllCommandsPrintTheDocumentedJSON(t *testing.T) {
+	term, root, rows := newTerminal(t), newRoot(), documentedOutput(t)
+	for _, line := range scriptLines(t) {
+		if setup, ok := strings.CutPrefix(line, "$ "); ok {
+			term.run(setup)
+			continue
+		}
+		out, err := term.try("kvorum " + strings.TrimLeft(line, "!?") + " -w json")
+		if line[0] != '?' && (err != nil) != (line[0] == '!') {
+			t.Errorf("%s: the error is %v", line, err)
+			continue
+		}
+		if err != nil && out == "" {
+			continue
+		}
+		var value any
+		if err := json.Unmarshal([]byte(out), &value); err != nil {
+			t.Errorf("%s: %v:\n%s", line, err, out)
+			continue
+		}
+		row := rows[commandOf(root, line)].text
+		elements, isArray := value.([]any)
+		if !isArray {
+			elements = []any{value}
+		} else if !strings.Contains(row, "array") {
+			t.Errorf("%s: docs/output.md does not say that it prints an array", line)
+		}
+		missing := map[string]bool{}
+		for _, element := range elements {
+			object, isObject := element.(map[string]any)
+			if !isObject {
+				t.Errorf("%s prints %v instead of an object", line, element)
+			}
+			for field := range object {
+				if field != "header" && !strings.Contains(row, "`"+field+"`") {
+					missing[field] = true
+				}
+			}
+		}
+		if len(missing) > 0 {
+			t.Errorf("%s: docs/output.md lacks %q", line, slices.Sorted(maps.Keys(missing)))
+		}
+	}
+}
+
+func TestGrammar_PluralCommandsAcceptList(t *testing.T) {
+	term := newTerminal(t)
+	term.run(`kvorum enqueue mail job && kvorum put --ttl 1h /a 1`)
+	for name, cmd := range leaves(newRoot()) {
+		if !isPlural(cmd) {
+			continue
+		}
+		if got, want := term.run("kvorum "+name+" list -w json"), term.run("kvorum "+name+" -w json"); got != want {
+			t.Errorf("%s list prints %s, want %s", name, got, want)
+		}
+	}
+	// Something with that name takes precedence.
+	term.run(`kvorum lock held kvorum locks list | grep held`)
+	term.run(`kvorum lock list kvorum locks list | grep holds`)
+	term.run(`kvorum put list/a 1 && kvorum events list | grep list/a`)
+}
+
+func TestGrammar_CommandsFindTheLocalServer(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux shows which process listens at a port")
+	}
+	term := newTerminal(t)
+	term.run(`kvorum put a 1 --endpoints https://$KVORUM_ENDPOINTS`)
+	term.run(`kvorum join-token && kvorum cert client ann`)
+	for _, line := range []string{
+		`kvorum join-token --endpoints $FREE`,
+		`kvorum rejoin --join $FREE`, // it must not select a member that is running
+		`ln -s "$(command -v kvorum)" etcdctl && ./etcdctl get a --endpoints https://$KVORUM_ENDPOINTS --command-timeout 1s`,
+	} {
+		if out, err := term.try(line); err == nil {
+			t.Errorf("%s succeeds: %s", line, out)
+		}
+	}
+}

@@ -1,0 +1,131 @@
+package local
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/connect/cluster"
+)
+
+// A server with its own --data-dir leaves no trace in the default location. On Linux, it is found by its port instead:
+// /proc shows which process listens at an endpoint, and which data directory that process has locked.
+
+// runningAt returns the data directories of the servers on this machine that listen at any of the endpoints.
+func runningAt(endpoints []string) (dirs []string) {
+	sockets := map[string]bool{}
+	listeners := trustedListeners()
+	for _, endpoint := range endpoints {
+		for _, l := range listeners {
+			if l.serves(endpoint) {
+				sockets["socket:["+l.inode+"]"] = true
+			}
+		}
+	}
+	if len(sockets) == 0 {
+		return nil
+	}
+	processes, _ := filepath.Glob("/proc/[0-9]*/fd") // the pattern is valid
+	for _, process := range processes {
+		var locked []string
+		listens := false
+		files, _ := os.ReadDir(process) // it may have exited, or belong to another user
+		for _, file := range files {
+			link := filepath.Join(process, file.Name())
+			target, _ := os.Readlink(link)
+			listens = listens || sockets[target]
+			// The path of a process in a container may name another file here.
+			if dir := filepath.Dir(target); filepath.Base(target) == "LOCK" && IsMember(dir) && sameFile(link, target) {
+				locked = append(locked, dir)
+			}
+		}
+		if listens {
+			dirs = append(dirs, locked...)
+		}
+	}
+	return dirs
+}
+
+func sameFile(a, b string) bool {
+	one, errOne := os.Stat(a)
+	other, errOther := os.Stat(b)
+	return errOne == nil && errOther == nil && os.SameFile(one, other)
+}
+
+// A listener is a listening TCP socket.
+type listener struct {
+	address netip.AddrPort
+	owner   int
+	inode   string
+}
+
+// firstLoginUser is the lowest ID of a user that is not a system account.
+const firstLoginUser = 1000
+
+// trustedListeners returns the listeners of this user and of system accounts. Any other user could listen at the port of a
+// stopped server, and must not get its CA trusted that way.
+func trustedListeners() (all []listener) {
+	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
+		text, _ := os.ReadFile(table) // other systems have none
+		for line := range strings.Lines(string(text)) {
+			if l, ok := parseListener(line); ok && l.trustedBy(os.Geteuid()) {
+				all = append(all, l)
+			}
+		}
+	}
+	return all
+}
+
+func (l listener) trustedBy(user int) bool { return l.owner == user || l.owner < firstLoginUser }
+
+// parseListener parses a line of /proc/net/tcp or tcp6, whose addresses consist of words in the machine's byte order.
+func parseListener(line string) (l listener, ok bool) {
+	const local, state, owner, inode, listening = 1, 3, 7, 9, "0A"
+	fields := strings.Fields(line)
+	if len(fields) <= inode || fields[state] != listening {
+		return l, false
+	}
+	host, portText, _ := strings.Cut(fields[local], ":")
+	words, errHost := hex.DecodeString(host)
+	for i := 0; i+4 <= len(words); i += 4 {
+		binary.NativeEndian.PutUint32(words[i:], binary.BigEndian.Uint32(words[i:]))
+	}
+	ip, ok := netip.AddrFromSlice(words)
+	port, errPort := strconv.ParseUint(portText, 16, 16)
+	user, errUser := strconv.Atoi(fields[owner])
+	l = listener{netip.AddrPortFrom(ip.Unmap(), uint16(port)), user, fields[inode]}
+	return l, ok && errors.Join(errHost, errPort, errUser) == nil
+}
+
+// serves reports whether a connection to an endpoint may reach the listener.
+func (l listener) serves(endpoint string) bool {
+	_, address, _ := cluster.Target(strings.TrimSpace(endpoint))
+	host, port, _ := net.SplitHostPort(address)
+	if port != strconv.Itoa(int(l.address.Port())) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // the command reports a name that does not resolve
+	return slices.ContainsFunc(ips, func(ip netip.Addr) bool {
+		return ip.Unmap() == l.address.Addr() || (l.address.Addr().IsUnspecified() && isOwn(ip.Unmap()))
+	})
+}
+
+// isOwn reports whether an address belongs to this machine.
+func isOwn(ip netip.Addr) bool {
+	own, _ := net.InterfaceAddrs()
+	return ip.IsLoopback() || slices.ContainsFunc(own, func(a net.Addr) bool {
+		prefix, err := netip.ParsePrefix(a.String())
+		return err == nil && prefix.Addr() == ip
+	})
+}
