@@ -1,5 +1,6 @@
 # Alerting rules for Prometheus. The job of the members must contain "kvorum" or "etcd".
 # docs/monitoring.md describes how to install them, and each alert. runbook_url names the copy that the packages install.
+# findings lists the IDs with which "kvorum doctor" reports the same problem.
 groups:
   - name: kvorum
     rules:
@@ -13,6 +14,7 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} has no quorum or no leader
           description: Writes and linearizable reads wait. Start the members that are down. "kvorum doctor" names them.
+          findings: no-quorum no-leader no-response waiting-for-member waiting-for-data
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
 
       - alert: KvorumMemberDown
@@ -22,6 +24,7 @@ groups:
         annotations:
           summary: The member {{ $labels.instance }} does not respond
           description: The others continue, but fewer of them may fail. Start it again; if its machine is lost, replace it.
+          findings: member-down member-not-started member-not-swapped
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
 
       - alert: KvorumWritesStalled
@@ -33,6 +36,7 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} has a leader, but writes do not complete
           description: Look for a hung disk, or a link that drops large packets. "kvorum doctor" names the members.
+          findings: leaders-step-down
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
 
       - alert: KvorumMemberNotWorking
@@ -44,6 +48,50 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} cannot rely on the member {{ $labels.member }}
           description: It is cut off, stores no new entries, or disagrees with the leader. "kvorum doctor" names the cause.
+          findings: member-tls-failed member-log-stalled member-blocked member-leaderless member-catching-up member-out-of-space member-diverged behind-witness
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
+
+      - alert: KvorumSeveralLeaders
+        expr: count by (job) (etcd_server_is_leader == 1) > 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster {{ $labels.job }} has {{ $value }} leaders
+          description: Clients may read and write different data. A member may have bootstrapped a second cluster; "kvorum doctor" names it.
+          findings: several-leaders second-cluster
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
+
+      - alert: KvorumLinkDown
+        expr: |
+          (etcd_network_known_peers unless on (job, instance, Remote) etcd_network_active_peers == 1)
+          and on (job, instance) etcd_server_is_learner == 0
+          and on (job, Remote) label_replace(etcd_server_id and on (job, instance) etcd_server_is_learner == 0, "Remote", "$1", "server_id", "(.*)")
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The voter {{ $labels.instance }} is not connected to the running voter {{ $labels.Remote }}
+          description: The cluster survives fewer failures. Check the network and the firewalls between their peer ports.
+          findings: link-down
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
+
+      - alert: KvorumReplicaStale
+        expr: kvorum_replica_staleness_seconds > 60
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: The read replica {{ $labels.instance }} has not been up to date for {{ $value | humanizeDuration }}
+          description: It reaches no voter. Check the network between its site and the cluster.
+          findings: replica-isolated
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
+
+      - alert: KvorumNotFollowing
+        expr: max by (job) (kvorum_follow_failing) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The standby cluster {{ $labels.job }} receives no changes
+          description: A failover would lose the changes since then. "kvorum status" shows the error.
+          findings: not-following
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
 
       - alert: KvorumLeaderChanges
@@ -70,6 +118,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to sync
           description: Look for other programs that write to it, or give the log a faster, dedicated disk (--wal-dir).
+          findings: disk-slow
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#slow-writes
 
       - alert: KvorumAlarm
@@ -78,6 +127,7 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} has the alarm {{ $labels.alarm_type }}
           description: With NOSPACE, the quota is reached or disks are almost full, and writes are rejected. With CORRUPT, a member holds different data and has to be replaced.
+          findings: quota-reached disks-full writes-stopped member-corrupt cluster-corrupt alarm
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumQuotaAlmostUsed
@@ -87,6 +137,17 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota
           description: At the quota, writes are rejected. Delete keys that are not needed, compact the history, or raise --quota-backend-bytes.
+          findings: quota-almost-used prefix-fills-store
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
+
+      - alert: KvorumPrefixQuotaAlmostUsed
+        expr: max by (job) (kvorum_prefix_quota_used_ratio) >= 0.9
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: In the cluster {{ $labels.job }}, a prefix uses {{ $value | humanizePercentage }} of its quota
+          description: At the quota, its writes are rejected. "kvorum doctor" names the prefix, and the command that raises the quota.
+          findings: prefix-quota-almost-used
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumDiskAlmostFull
@@ -96,6 +157,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B free
           description: A member with a full disk stores no writes. Delete unrelated files, or enlarge the disk.
+          findings: disk-almost-full
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumInodesAlmostUsed
@@ -105,6 +167,7 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} has only {{ $value }} free inodes
           description: A member stops when it cannot create a file. Delete unrelated small files.
+          findings: inodes-almost-used
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumConnectionsAlmostUsed
@@ -114,6 +177,7 @@ groups:
         annotations:
           summary: The member {{ $labels.instance }} has {{ $value | humanizePercentage }} of its connections open
           description: At the limit it rejects clients. "kvorum doctor" names the address that holds the most.
+          findings: connections-almost-used
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumFilesAlmostUsed
@@ -123,6 +187,7 @@ groups:
         annotations:
           summary: The member {{ $labels.instance }} has {{ $value | humanizePercentage }} of its files and connections open
           description: At the limit it rejects connections. Raise its open file limit.
+          findings: files-almost-used
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumServiceDown
@@ -132,6 +197,7 @@ groups:
         annotations:
           summary: In the cluster {{ $labels.job }}, {{ $value }} registered services have no passing instance
           description: '"kvorum services" names them, and "kvorum services NAME" shows why each instance is out.'
+          findings: service-down
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#services
 
       - alert: KvorumMachinesFailed
@@ -141,6 +207,7 @@ groups:
         annotations:
           summary: In the cluster {{ $labels.job }}, {{ $value }} machines have failed to apply their configuration
           description: '"kvorum machines" names them, with their errors.'
+          findings: configuration-rejected
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#machines
 
       - alert: KvorumCertificateExpires
@@ -150,6 +217,19 @@ groups:
         annotations:
           summary: A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: It may be a CA certificate; "kvorum doctor" names the file. Members reload it without a restart.
+          findings: certificate-expires certificate-expired
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#certificates-and-backups
+
+      - alert: KvorumBackupsFailing
+        expr: |
+          sum by (job) (increase(kvorum_backup_failures_total[3m])) > 0
+          or time() - max by (job) (kvorum_backup_changes_timestamp_seconds > 0) > 180 # a destination that hangs
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster {{ $labels.job }} has failed to save backups or changes for ten minutes
+          description: A restore would lose the changes since then. "kvorum doctor" shows the error.
+          findings: backup-failed backup-fork
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#certificates-and-backups
 
       - alert: KvorumNoRecentBackup
@@ -159,4 +239,5 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} has made no backup for a day
           description: The log of the leader contains the reason. "kvorum backup now" retries immediately.
+          findings: backup-overdue
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#certificates-and-backups

@@ -65,6 +65,7 @@ tests:
             exp_annotations:
               summary: The cluster kvorum has no quorum or no leader
               description: Writes and linearizable reads wait. Start the members that are down. "kvorum doctor" names them.
+              findings: no-quorum no-leader no-response waiting-for-member waiting-for-data
               runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#members-and-quorum
 
   - name: all members run without a leader, and have elected many
@@ -137,3 +138,90 @@ tests:
           - {labels: '{alertname="KvorumMemberNotWorking"}', value: 1}
           - {labels: '{alertname="KvorumInodesAlmostUsed"}', value: 1}
           - {labels: '{alertname="KvorumConnectionsAlmostUsed"}', value: 1}
+
+  - name: backups fail from minute 5, and alert within 15 minutes
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_backup_failures_total{job="kvorum", instance="m1"}', values: "0x4 1+1x30"}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 16m
+        exp_samples: [{labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumBackupsFailing", severity="warning"}', value: 1}]
+
+  - name: backups fail for five minutes
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_backup_failures_total{job="kvorum", instance="m1"}', values: "0x4 1+1x4 5x30"}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 16m, exp_samples: []}
+
+  - name: the backup destination hangs from minute 5
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_backup_changes_timestamp_seconds{job="kvorum", instance="m1"}', values: "0+60x5 300x30"}
+      - {series: 'kvorum_backup_changes_timestamp_seconds{job="kvorum", instance="m2"}', values: "0x40"}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 20m
+        exp_samples: [{labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumBackupsFailing", severity="warning"}', value: 1}]
+
+  - name: a prefix nears its quota
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_prefix_quota_used_ratio{job="kvorum", instance="m1"}', values: "0.89x9 0.91x10"}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 11m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 12m
+        exp_samples: [{labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumPrefixQuotaAlmostUsed", severity="warning"}', value: 1}]
+
+  - name: two members lead
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_is_leader{job="kvorum", instance="m1"}', values: "1x20"}
+      - {series: 'etcd_server_is_leader{job="kvorum", instance="m2"}', values: "0x4 1x15"}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 6m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 7m
+        exp_samples: [{labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumSeveralLeaders", severity="critical"}', value: 1}]
+
+  - name: a link between voters fails; those to a learner and to a stopped member do not count
+    interval: 1m
+    input_series:
+      - {series: 'etcd_network_known_peers{job="kvorum", instance="m1", Remote="b"}', values: "1x20"}
+      - {series: 'etcd_network_known_peers{job="kvorum", instance="m1", Remote="c"}', values: "1x20"}
+      - {series: 'etcd_network_known_peers{job="kvorum", instance="m1", Remote="d"}', values: "1x20"}
+      - {series: 'etcd_network_active_peers{job="kvorum", instance="m1", Remote="b"}', values: "1x4 0x15"}
+      - {series: 'etcd_server_is_learner{job="kvorum", instance="m1"}', values: "0x20"}
+      - {series: 'etcd_server_is_learner{job="kvorum", instance="m2"}', values: "0x20"}
+      - {series: 'etcd_server_is_learner{job="kvorum", instance="m3"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="m2", server_id="b"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="m3", server_id="c"}', values: "1x20"}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 9m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 10m
+        exp_samples: [{labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumLinkDown", instance="m1", Remote="b", severity="warning"}', value: 1}]
+
+  - name: a read replica is cut off
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_replica_staleness_seconds{job="kvorum", instance="m1"}', values: "0+60x20"}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 5m
+        exp_samples: [{labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumReplicaStale", instance="m1", severity="warning"}', value: 1}]
+
+  - name: a standby cluster stops following
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_follow_failing{job="kvorum", instance="m1"}', values: "0x4 1x15"}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 9m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 10m
+        exp_samples: [{labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumNotFollowing", severity="warning"}', value: 1}]
