@@ -24,9 +24,11 @@ contents:
   - { src: kvorum, dst: /usr/bin/etcdutl, type: symlink }
   - { src: "${SOURCE}/deploy/systemd/kvorum.service", dst: /usr/lib/systemd/system/kvorum.service }
   - { src: "${SOURCE}/deploy/systemd/kvorum-witness.service", dst: /usr/lib/systemd/system/kvorum-witness.service }
+  - { src: "${SOURCE}/deploy/systemd/kvorum-proxy.service", dst: /usr/lib/systemd/system/kvorum-proxy.service }
   - { src: "${SOURCE}/deploy/systemd/kvorum-sync@.service", dst: "/usr/lib/systemd/system/kvorum-sync@.service" }
   - { src: "${SOURCE}/deploy/systemd/kvorum-register@.service", dst: "/usr/lib/systemd/system/kvorum-register@.service" }
   - { src: "${SOURCE}/deploy/systemd/etcd.conf", dst: /etc/etcd/etcd.conf, type: config|noreplace, file_info: { mode: 0640 } } # may contain passwords
+  - { src: "${SOURCE}/deploy/systemd/proxy.conf", dst: /etc/kvorum/proxy.conf, type: config|noreplace, file_info: { mode: 0640 } }
   - { src: "${TREE}/share/doc/kvorum", dst: /usr/share/doc/kvorum, type: tree }
   - { src: "${TREE}/share/man/man1", dst: /usr/share/man/man1, type: tree }
   - { src: "${TREE}/share/bash-completion/completions", dst: /usr/share/bash-completion/completions, type: tree }

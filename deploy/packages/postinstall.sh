@@ -31,6 +31,9 @@ esac
 
 [ -d /run/systemd/system ] || exit 0
 systemctl daemon-reload
+if systemctl --quiet is-active kvorum-proxy; then
+	echo "The proxy still runs the previous version. Restart it: systemctl restart kvorum-proxy"
+fi
 if systemctl --quiet is-active kvorum; then
 	echo "kvorum still runs the previous version. Restart the members one at a time: systemctl restart kvorum"
 elif systemctl --quiet is-active kvorum-witness; then

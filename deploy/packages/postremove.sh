@@ -7,6 +7,6 @@ if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload
 fi
 case "$1" in purge | 0) ;; *) exit 0 ;; esac
-for dir in /etc/etcd /var/lib/etcd /var/lib/kvorum; do
+for dir in /etc/etcd /etc/kvorum /var/lib/etcd /var/lib/kvorum; do
 	[ ! -d "$dir" ] || rmdir "$dir" 2>/dev/null || echo "$dir is not empty and remains."
 done

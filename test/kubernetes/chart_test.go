@@ -148,7 +148,7 @@ func TestChart(t *testing.T) {
 	k.wantRejected("set auth.existingSecret", "auth.existingSecret=")
 	k.wantRejected("replicas", "replicas=1")
 	k.wantRejected("enabld", "auth.enabld=false")
-	k.wantRejected("must be a number of revisions", "compaction.mode=revision")
+	k.wantRejected("add --set compaction.retention=", "compaction.mode=revision")
 	k.render("compaction.mode=revision", "compaction.retention=10000")
 	k.wantRejected("set only one of", "backup.to=s3://a/b", "backup.existingClaim=backups")
 	k.render("tls.clients=false", "auth.enabled=false", "networkPolicy.enabled=false", "disruptionBudget.enabled=false",
@@ -199,8 +199,19 @@ func TestChart(t *testing.T) {
 	s.start(0)
 
 	k.must("helm", helm("upgrade", backups, "replicas=5")...)
+	k.reportReady(2)
+	k.wantRejected("set replicas=4 first", backups, "replicas=3")
+	k.reportReady(3) // the new pods have never started
+	s.runJob(k.render(backups, "replicas=3")["Job"])
 	s.start(3, 4)
+	k.wantRejected(`patch pvc data-kvorum-0 data-kvorum-1`, backups, "replicas=5", "persistence.size=30Gi")
+	k.render(backups, "replicas=5", "persistence.size=20480Mi")
 	k.reportReady(4)
+	k.must("kubectl", "create", "serviceaccount", "default")
+	k.must("kubectl", "label", "namespace", "shop", "pod-security.kubernetes.io/warn-") // the pod only has a status
+	k.must("kubectl", "run", "kvorum-4", "--image=kvorum")
+	k.must("kubectl", "label", "namespace", "shop", "pod-security.kubernetes.io/warn=restricted")
+	k.must("kubectl", "patch", "pod/kvorum-4", "--subresource=status", "--type=merge", `--patch={"status": {"phase": "Running"}}`)
 	k.wantRejected("only 4 of 5 members are ready", backups, "replicas=4")
 	k.wantRejected("would stop another one", backups, "replicas=5", "image.tag=next")
 	k.render(backups, "replicas=5", "image.tag=next", "restartWhileUnready=true")

@@ -17,7 +17,7 @@ files >/tmp/before
 apt install "$deb"
 grep 'systemctl enable --now kvorum' /tmp/apt
 never systemctl --quiet is-active kvorum
-systemd-analyze verify kvorum.service kvorum-witness.service
+systemd-analyze verify kvorum.service kvorum-witness.service kvorum-proxy.service
 man --where etcd etcdctl kvorum-server >/dev/null
 
 step "only a new installation compacts its history"
@@ -66,10 +66,17 @@ step "reload"
 systemctl reload kvorum
 timeout 60 grep -q --max-count 1 'reloaded the configuration' <(journalctl --follow --unit kvorum)
 
+step "a proxy"
+echo KVORUM_ENDPOINTS=127.0.0.1:2479 >>/etc/kvorum/proxy.conf
+systemctl enable --now kvorum-proxy
+[ "$(kvorum get greeting --print-value-only --endpoints 127.0.0.1:23790)" = hello ]
+[ "$(ps -o uid= -p "$(systemctl show -P MainPID kvorum-proxy)")" -ne 0 ]
+
 step "upgrade: the member goes on, and the configuration is kept"
 member=$(systemctl show -P MainPID kvorum)
 apt install --reinstall "$deb"
 grep 'Restart the members one at a time' /tmp/apt
+grep 'systemctl restart kvorum-proxy' /tmp/apt
 [ "$(systemctl show -P MainPID kvorum)" = "$member" ]
 systemctl restart kvorum
 [ "$(etcdctl get greeting --print-value-only)" = hello ]
@@ -95,7 +102,7 @@ grep m1.etcd /etc/etcd/etcd.conf
 step "purge: only the data remain"
 apt purge kvorum
 [ -d /var/lib/etcd/m1.etcd ]
-never grep -v '^/var/lib/\(kvorum\|etcd\|dpkg\|systemd\)\|^/var/lib/apt/extended_states' <(files | comm -13 /tmp/before -)
+never grep -v '^/var/lib/\(kvorum\|etcd\|dpkg\|systemd\|private\)\|^/var/lib/apt/extended_states' <(files | comm -13 /tmp/before -)
 
 step "image: runs with nothing but its own files"
 mkdir image root

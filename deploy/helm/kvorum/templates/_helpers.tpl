@@ -26,6 +26,13 @@ app.kubernetes.io/component: member
 {{ kindIs "string" . | ternary . (int64 .) }}
 {{- end }}
 
+{{/* The number of bytes in a quantity. Kubernetes stores 1024Mi as 1Gi, so their texts cannot be compared. */}}
+{{- define "kvorum.bytes" -}}
+{{- $units := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "Pi" 1125899906842624 }}
+{{- $unit := regexFind "[A-Za-z]*$" . }}
+{{- mulf (trimSuffix $unit . | float64) (get $units $unit) | ceil | int64 }}
+{{- end }}
+
 {{/*
 The history that a release keeps if compaction.retention is empty. An upgrade must not change it, so the StatefulSet
 records it; one without that record keeps 1h. The list of StatefulSets is an empty value only if helm has no connection.
