@@ -42,7 +42,7 @@ func findingsInSource(t *testing.T) map[string]bool {
 				name := strings.TrimPrefix(types.ExprString(level), "health.")
 				urgent = name != "Soon" && name != "Hint"
 			}
-			if fields["Short"] == nil { // otherwise it is a verdict
+			if n.Type == nil || !strings.HasSuffix(types.ExprString(n.Type), "Verdict") {
 				add(fields["ID"], urgent)
 			}
 		case *ast.AssignStmt:
