@@ -309,12 +309,14 @@ func (m *Machine) Restore(r io.Reader) error {
 func (m *Machine) stage(stage table.Stage, r io.Reader, old *View) (*View, error) {
 	batch := stage.BulkBatch()
 	defer batch.Close()
-	set := batch.Set
-	if m.options.Witness {
-		set = func(key, value []byte) {
-			if isWitnessRow(key) {
-				batch.Set(key, value)
-			}
+	// The position is written last. A disk that loses the end of Pebble's manifest leaves only the first rows, and those
+	// must not pass for a complete state.
+	var position []byte
+	set := func(key, value []byte) {
+		if bytes.Equal(key, positionKey) {
+			position = bytes.Clone(value)
+		} else if !m.options.Witness || isWitnessRow(key) {
+			batch.Set(key, value)
 		}
 	}
 	commitLarge := func() error {
@@ -325,6 +327,9 @@ func (m *Machine) stage(stage table.Stage, r io.Reader, old *View) (*View, error
 	}
 	if err := m.readRows(r, old, set, commitLarge); err != nil {
 		return nil, err
+	}
+	if position != nil {
+		batch.Set(positionKey, position)
 	}
 	if err := batch.Commit(); err != nil {
 		return nil, err

@@ -47,8 +47,8 @@ type File struct {
 	Bytes int64
 }
 
-// checkFolder returns an error if Pebble would take a folder with rows for a new database. It
-// would then delete the rows.
+// checkFolder returns an error if Pebble would take a folder with rows for a new database, or
+// overlook some of its files. It would then delete the rows.
 func checkFolder(o Options, name string) error {
 	dir := o.FS.PathJoin(o.Dir, name)
 	entries, err := o.FS.List(dir)
@@ -66,7 +66,7 @@ func checkFolder(o Options, name string) error {
 			return missingMarker(o.FS.PathJoin(dir, marker))
 		}
 	}
-	return nil
+	return checkManifest(o.FS, dir)
 }
 
 func isRowFile(name string) bool { return strings.HasSuffix(name, ".sst") }

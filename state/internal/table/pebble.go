@@ -250,6 +250,7 @@ func (t *disk) pebbleOptions() *pebble.Options {
 		LBaseMaxBytes:             256 << 20,
 
 		DisableAutomaticCompactions: o.NoCompactions,
+		DisableTableStats:           o.NoCompactions, // only compactions need them
 
 		// Free the disk space soon after a sweep.
 		FlushDelayDeleteRange: 0,
