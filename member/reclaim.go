@@ -22,7 +22,7 @@ type reclaimer struct {
 
 	// Owned by Run.
 	swept   state.Revision // the last compaction whose space was reclaimed
-	erased  state.Index    // the applied index when the log was last erased
+	erased  state.Index    // the entry up to which the log was last erased
 	retryAt time.Time
 }
 
@@ -68,23 +68,25 @@ func (r *reclaimer) reclaim(ctx context.Context) error {
 }
 
 // eraseLog removes the files of the log, including those kept for reuse. Entries that followers need stay in memory.
+//
+// The log may end in entries that are not known to be committed. A suspended member drops all Raft messages, so it
+// cannot apply them before it has freed space. Only the files with those entries stay.
 func (r *reclaimer) eraseLog(ctx context.Context) error {
-	applied := r.view().Index
-	if applied == r.erased {
+	if r.view().Index == r.erased {
 		return nil
 	}
-	r.erased = applied
 	cut, err := r.replica.CutLog(ctx)
 	if err != nil {
 		return err
 	}
-	isApplied := func() bool { return uint64(r.view().Index) >= cut.Last }
-	pause.Until(ctx, 5*time.Millisecond, eraseTimeout, isApplied)
-	if !isApplied() {
-		return nil
-	}
+	pause.Until(ctx, 5*time.Millisecond, eraseTimeout, func() bool { return uint64(r.view().Index) >= cut.Last })
+	applied := r.view().Index
 	if err := r.machine.Flush(); err != nil {
 		return err
+	}
+	r.erased = min(applied, state.Index(cut.Last)) // Later entries are in the new file.
+	if uint64(applied) < cut.Last {
+		return r.replica.EraseDurableLog(ctx)
 	}
 	return r.replica.EraseLog(ctx, cut)
 }

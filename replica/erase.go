@@ -35,6 +35,13 @@ func (r *Replica[R]) EraseLog(ctx context.Context, cut LogCut) error {
 	return r.inAppendLoop(ctx, func() error { return r.log.Erase(cut, durable) })
 }
 
+// EraseDurableLog is EraseLog for a log that ends in entries which the machine does not hold durably. It keeps the files
+// that have such entries.
+func (r *Replica[R]) EraseDurableLog(ctx context.Context) error {
+	_, durable := r.machine.Applied()
+	return r.inAppendLoop(ctx, func() error { return r.log.ReleaseUpTo(durable) })
+}
+
 // logTask is a change of the log's files that the append loop makes between two appends.
 type logTask struct {
 	run  func() error

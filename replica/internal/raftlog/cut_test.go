@@ -90,6 +90,30 @@ func TestErase_LeavesNoEarlierEntry(t *testing.T) {
 	}
 }
 
+// The last entries are never applied, so only their file may stay.
+func TestReleaseUpTo_KeepsOnlyLaterEntries(t *testing.T) {
+	fs := vfs.NewMem()
+	o := options(fs, 1)
+	o.KeepEntries = 1 << 20
+	f := cutFixture{reopen(t, nil, o), t, 1, 2}
+	f.append(1000, "early"+strings.Repeat(".", 100))
+	f.append(500, strings.Repeat(".", 100))
+	f.cut()
+	durable := f.last - 3
+	if err := f.ReleaseUpTo(durable); err != nil {
+		t.Fatal(err)
+	}
+	if found := filesWith(t, fs, "early"); len(found) > 0 {
+		t.Errorf("applied entries remain in %v", found)
+	}
+	o.Fresh, o.Applied = false, durable
+	f.Log = reopen(t, f.Log, o)
+	defer f.Close()
+	if entries, err := f.Entries(durable+1, f.last+1, 1<<20); err != nil || len(entries) != 3 {
+		t.Errorf("got %d of the last 3 entries: %v", len(entries), err)
+	}
+}
+
 // A power loss at any step keeps the term, the vote and every entry that the machine lacks.
 func TestErase_SurvivesPowerLoss(t *testing.T) {
 	for _, replaced := range []bool{false, true} { // whether a new leader replaces the last entry before the cut

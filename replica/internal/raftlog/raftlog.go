@@ -412,7 +412,12 @@ func (l *Log) Release(durable uint64) error {
 	if l.keepOnDisk > 0 {
 		return l.releaseBeyond(needed)
 	}
+	return l.ReleaseUpTo(needed)
+}
 
+// ReleaseUpTo removes the files that have no entry after needed, regardless of what the options keep for followers.
+// Entries in memory stay. The machine must hold needed durably (RL2). It must not be called concurrently with Append.
+func (l *Log) ReleaseUpTo(needed uint64) error {
 	i, found := slices.BinarySearchFunc(l.positions, needed, func(p entryPosition, index uint64) int {
 		return cmp.Compare(p.index, index)
 	})
