@@ -1212,6 +1212,78 @@ var mutants = []mutant{
 		foundBy: []suite{lyingDiskSimulation},
 	},
 	{
+		name: "frames do not record syncs",
+		like: "a write is lost outside the stated condition: after a later sync that was real",
+		file: "wal/segment.go",
+		edits: []string{
+			`synced:  w.synced,`,
+			`synced:  w.started,`,
+		},
+		foundBy: []suite{lyingDiskSimulation},
+	},
+
+	// Disks that lie under the storage engine.
+	{
+		name: "a state behind the log is accepted",
+		like: "a member continues without the flush that a false sync has lost",
+		file: "replica/internal/raftlog/raftlog.go",
+		edits: []string{
+			`if l.mu.prev.index > max(o.Applied, l.mark.Index) {`,
+			`if false {`,
+		},
+		foundBy: []suite{lyingDiskSimulation},
+	},
+	{
+		name: "a repair drops the entries after the copy",
+		like: "a repaired member has lost entries that it has acknowledged",
+		file: "replica/internal/raftlog/repair.go",
+		edits: []string{
+			`if !contained {`,
+			`if true {`,
+		},
+		foundBy: []suite{lyingDiskSimulation},
+	},
+	{
+		name: "a misplaced record of the manifest is accepted",
+		like: "a member serves a recent index without most of its keys",
+		file: "state/internal/table/manifest.go",
+		edits: []string{
+			`case (tag[0] == comparerTag) != (number == 0):`,
+			`case false:`,
+		},
+		foundBy: []suite{lyingDiskSimulation},
+	},
+	{
+		name: "a damaged block ends a scan without an error",
+		like: "a watch, a snapshot or a backup lacks keys",
+		file: "state/internal/table/pebble.go",
+		edits: []string{
+			`return readError("scan", err)`,
+			`return nil`,
+		},
+		foundBy: []suite{lyingDiskSimulation},
+	},
+	{
+		name: "a backup ignores an error of its keys",
+		like: "a backup succeeds without some keys",
+		file: "backup/backup.go",
+		edits: []string{
+			`if err != nil || failed != nil {`,
+			`if failed != nil {`,
+		},
+		foundBy: []suite{lyingDiskSimulation},
+	},
+	{
+		name: "the payload of a snapshot is not checked",
+		like: "a damaged value spreads to another member",
+		file: "state/snapshot.go",
+		edits: []string{
+			`if crc32.Checksum(f.payload.Bytes(), castagnoli) != crc {`,
+			`if false {`,
+		},
+		foundBy: []suite{lyingDiskSimulation},
+	},
+	{
 		name: "segment renamed without a sync",
 		like: "11488: the name of a file was not synced",
 		file: "wal/segment.go",

@@ -296,8 +296,9 @@ func (o *op) read() {
 	if o.denied = refusal != nil; o.denied {
 		w.mark("read refused")
 		o.response = refusal.Text
-	} else {
-		o.response = readView(m, q)
+	} else if o.response = readView(m, q); o.response == "" {
+		o.abandon()
+		return
 	}
 	o.seen = int64(v.Revision)
 	if o.kind == opRange && uint64(v.Index) < o.floor {
@@ -311,14 +312,15 @@ func (o *op) read() {
 	o.finish(false, nil)
 }
 
-// readView returns a member's response to a range request as text.
+// readView returns a member's response to a range request as text, or "" if its storage engine is damaged.
 func readView(m *member, q *pb.RangeRequest) string {
 	v := m.state.View()
 	a, err := v.Range(q)
 	if err != nil {
 		f := fault.Of(err)
 		if f == nil {
-			m.w.fail("%v: range: %v", m, err)
+			m.readFailed("range", err)
+			return ""
 		}
 		if errors.Is(err, fault.Compacted) {
 			m.w.mark("read of a compacted revision")
@@ -384,6 +386,7 @@ func (o *op) makeRequest() proto.Message {
 	lease := func() int64 { return 1 + r.Int64N(6) }
 	put := func(key []byte) *pb.PutRequest {
 		q := &pb.PutRequest{Key: key, Value: fmt.Appendf(nil, "v%d", o.id), PrevKv: r.IntN(4) == 0}
+		q.Value = append(q.Value, make([]byte, w.padding)...)
 		if w.leases && r.IntN(3) == 0 {
 			q.Lease = lease()
 		}

@@ -9,28 +9,34 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// disk is the file system for the log of a member. It stores the synced content
-// of each sector and the synced meaning of each file name, so it can simulate
-// what a power loss leaves.
+// disk is the file system for the log or the storage engine of a member. It stores the
+// synced content of each sector and the synced meaning of each file name, so it can
+// simulate what a power loss leaves. Directories exist implicitly.
 type disk struct {
-	vfs.FS // nil: methods that the log does not use panic
+	vfs.FS // nil: methods that neither of the two uses panic
 
-	rng            *rand.Rand
+	rng  *rand.Rand
+	tear tearing
+	mark func(name string)
+
+	// Pebble opens and removes files in the background, but only until the next event. So only the methods of vfs.FS
+	// and vfs.File lock mu.
+	mu             sync.Mutex
 	names, durable map[string]*inode
-	tear           tearing
-	mark           func(name string)
 
 	full     bool // no file can grow
 	failIn   int  // number of changes until one fails; 0: none
 	failed   bool // a change has failed, so all later ones do
 	unsynced bool // the change that failed was a sync, so the content of the disk is undefined
 
-	failReadIn int // number of reads until one fails; 0: none
+	failReadIn int  // number of reads until one fails; 0: none
+	ofEngine   bool // it may lie about every file, not only about segments
 	liar
 }
 
@@ -44,6 +50,8 @@ type inode struct {
 	data   []byte
 	synced int            // length at the last sync
 	dirty  map[int][]byte // synced content of the sectors that have changed
+
+	unreadable []int64 // offsets that no read may cover
 }
 
 const sectorBytes = 512
@@ -80,10 +88,14 @@ func (n *inode) write(b []byte, offset int) {
 			n.dirty[s] = before
 		}
 	}
-	if grow := end - len(n.data); grow > 0 {
+	n.extend(end)
+	copy(n.data[offset:], b)
+}
+
+func (n *inode) extend(size int) {
+	if grow := size - len(n.data); grow > 0 {
 		n.data = append(n.data, make([]byte, grow)...)
 	}
-	copy(n.data[offset:], b)
 }
 
 func (n *inode) sync() {
@@ -183,14 +195,28 @@ func (d *disk) tearFile(n *inode) {
 	n.sync()
 }
 
-func (d *disk) PathBase(p string) string               { return path.Base(p) }
-func (d *disk) PathJoin(elem ...string) string         { return path.Join(elem...) }
-func (d *disk) PathDir(p string) string                { return path.Dir(p) }
-func (d *disk) MkdirAll(string, os.FileMode) error     { return d.change() }
-func (d *disk) Lock(string) (io.Closer, error)         { return io.NopCloser(nil), nil }
-func (d *disk) OpenDir(name string) (vfs.File, error)  { return &folder{d: d, name: name}, nil }
-func (d *disk) Stat(name string) (vfs.FileInfo, error) { return d.stat(name) }
+func (d *disk) PathBase(p string) string              { return path.Base(p) }
+func (d *disk) PathJoin(elem ...string) string        { return path.Join(elem...) }
+func (d *disk) PathDir(p string) string               { return path.Dir(p) }
+func (d *disk) MkdirAll(string, os.FileMode) error    { return d.change() }
+func (d *disk) Lock(string) (io.Closer, error)        { return io.NopCloser(nil), nil }
+func (d *disk) OpenDir(name string) (vfs.File, error) { return &folder{d: d, name: name}, nil }
+func (d *disk) Unwrap() vfs.FS                        { return nil }
+
+func (d *disk) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{}, vfs.ErrUnsupported
+}
+
+func (d *disk) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if err := d.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	return d.OpenReadWrite(name, category)
+}
+
 func (d *disk) Open(name string, _ ...vfs.OpenOption) (vfs.File, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	n := d.names[name]
 	if n == nil {
 		return nil, os.ErrNotExist
@@ -199,6 +225,8 @@ func (d *disk) Open(name string, _ ...vfs.OpenOption) (vfs.File, error) {
 }
 
 func (d *disk) OpenReadWrite(name string, _ vfs.DiskWriteCategory, _ ...vfs.OpenOption) (vfs.File, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	n := d.names[name]
 	if n == nil {
 		if err := d.change(); err != nil {
@@ -215,16 +243,22 @@ func (d *disk) OpenReadWrite(name string, _ vfs.DiskWriteCategory, _ ...vfs.Open
 }
 
 func (d *disk) List(dir string) ([]string, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	var names []string
-	for _, name := range slices.Sorted(maps.Keys(d.names)) {
+	for name := range d.names {
 		if rest, ok := strings.CutPrefix(name, dir+"/"); ok {
-			names = append(names, rest)
+			entry, _, _ := strings.Cut(rest, "/")
+			names = append(names, entry)
 		}
 	}
-	return names, nil
+	slices.Sort(names)
+	return slices.Compact(names), nil
 }
 
 func (d *disk) Rename(from, to string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	if err := d.change(); err != nil {
 		return err
 	}
@@ -237,6 +271,8 @@ func (d *disk) Rename(from, to string) error {
 }
 
 func (d *disk) Remove(name string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	if err := d.change(); err != nil {
 		return err
 	}
@@ -247,6 +283,13 @@ func (d *disk) Remove(name string) error {
 	return nil
 }
 
+func (d *disk) RemoveAll(dir string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	maps.DeleteFunc(d.names, func(name string, _ *inode) bool { return strings.HasPrefix(name, dir+"/") })
+	return nil
+}
+
 type fileInfo struct {
 	vfs.FileInfo
 	size int64
@@ -254,7 +297,9 @@ type fileInfo struct {
 
 func (i fileInfo) Size() int64 { return i.size }
 
-func (d *disk) stat(name string) (vfs.FileInfo, error) {
+func (d *disk) Stat(name string) (vfs.FileInfo, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	n := d.names[name]
 	if n == nil {
 		return nil, os.ErrNotExist
@@ -271,6 +316,8 @@ type folder struct {
 func (f *folder) Close() error { return nil }
 
 func (f *folder) Sync() error {
+	f.d.mu.Lock()
+	defer f.d.mu.Unlock()
 	if err := f.d.change(); err != nil {
 		return err
 	}
@@ -280,14 +327,36 @@ func (f *folder) Sync() error {
 
 type file struct {
 	vfs.File
-	d *disk
-	n *inode
+	d      *disk
+	n      *inode
+	offset int64 // of Read and Write
 }
 
 func (f *file) Close() error { return nil }
 func (f *file) Fd() uintptr  { return vfs.InvalidFd }
 
+func (f *file) Stat() (vfs.FileInfo, error) { return fileInfo{size: int64(len(f.n.data))}, nil }
+func (f *file) Prefetch(_, _ int64) error   { return nil }
+func (f *file) SyncTo(int64) (bool, error)  { return false, nil }
+
+func (f *file) Read(b []byte) (int, error) {
+	n, err := f.ReadAt(b, f.offset)
+	f.offset += int64(n)
+	return n, err
+}
+
+func (f *file) Write(b []byte) (int, error) {
+	n, err := f.WriteAt(b, f.offset)
+	f.offset += int64(n)
+	return n, err
+}
+
 func (f *file) ReadAt(b []byte, offset int64) (int, error) {
+	for _, bad := range f.n.unreadable {
+		if offset <= bad && bad < offset+int64(len(b)) {
+			return 0, errDisk
+		}
+	}
 	if f.d.failReadIn > 0 {
 		if f.d.failReadIn--; f.d.failReadIn == 0 {
 			f.d.mark("read failed")
@@ -314,7 +383,9 @@ func (f *file) WriteAt(b []byte, offset int64) (int, error) {
 		f.d.failed = true
 		return 0, syscall.ENOSPC
 	}
-	if !f.d.divertWrite(f.n, b) {
+	if f.d.divertWrite(f.n, b, int(offset)) {
+		f.n.extend(int(offset) + len(b))
+	} else {
 		f.n.write(b, int(offset))
 	}
 	return len(b), nil

@@ -6,7 +6,8 @@
 //
 // Faults are: processes that are killed, paused or stopped; power losses, after which each unsynced
 // sector of 512 bytes is kept, lost, partly written, zero or random; disks that fail, are full or slow;
-// logs with flipped bits, lost and misdirected writes, read errors and false syncs (TestLyingDiskSeeds);
+// flipped bits, lost and misdirected writes, read errors and false syncs under the log, Pebble and
+// received snapshots (TestLyingDiskSeeds);
 // clocks that jump or run at a wrong rate; members that others cannot dial; connections that are interrupted in one or both directions,
 // slow or lossy, with messages that arrive late, twice or out of order; transfers of leadership, and
 // members that are added, promoted, moved, removed and replaced.
@@ -27,6 +28,7 @@
 //   - The keys of a lease are deleted at one revision, only in the term of the current leader, and no key
 //     outlives its lease. No lease expires before its time to live has passed since the request that
 //     granted or renewed it, by the clock of the leader that revokes it, whose rate may be wrong.
+//   - A backup either fails, or has exactly the keys, history, leases and users of its index.
 //   - After the faults, all members respond, and the history of all clients is strictly serializable in
 //     the order of revisions.
 //

@@ -28,11 +28,11 @@ type member struct {
 	initial  bool
 	witness  bool // it has a vote and the log, but no data
 	disk     *disk
-	table    *state.Memory
-	staged   map[uint64][]byte // received snapshots, by index
-	ran      bool              // it has run before
-	diskLost bool              // the member cannot start any more
-	removed  bool              // from the cluster, and it has noticed
+	table    *state.Memory // unless it uses Pebble
+	engine   engine
+	ran      bool // it has run before
+	diskLost bool // the member cannot start any more
+	removed  bool // from the cluster, and it has noticed
 
 	rate       int           // percent of the time between ticks
 	elapsed    time.Duration // on its clock when the rate was set
@@ -92,7 +92,7 @@ func (w *world) addMember(id uint64, initial bool) *member {
 		w: w, id: id, initial: initial, witness: w.oracle.model.isWitness(id), rate: 100,
 		disk:   newDisk(rand.New(rand.NewPCG(w.seed, 1000+id)), w.tear, w.mark),
 		table:  state.NewMemory(),
-		staged: map[uint64][]byte{},
+		engine: engine{disk: w.newEngineDisk(id)},
 		votes:  map[uint64]uint64{},
 	}
 	w.members = append(w.members, m)
@@ -139,6 +139,11 @@ func (m *member) start() {
 			m.diskLost = true
 			return
 		}
+		if errors.Is(err, errEngineDamaged) {
+			m.end(false)
+			m.w.after(m.w.tick, m.repair)
+			return
+		}
 		if m.disk.full || errors.Is(err, errDisk) {
 			m.w.mark("start failed")
 			m.end(false)
@@ -153,8 +158,7 @@ func (m *member) open() error {
 	w := m.w
 	var err error
 	m.run++
-	m.state, err = state.Open(state.Options{Memory: m.table, Cluster: cluster, Member: state.MemberID(m.id), ValueCacheBytes: 1 << 20, Witness: m.witness})
-	if err != nil {
+	if err := m.openState(); err != nil {
 		return err
 	}
 	if index, _ := m.state.Applied(); index == 0 && m.initial && !m.ran {
@@ -179,16 +183,8 @@ func (m *member) open() error {
 	m.membershipDelay = 0
 	m.hub = watch.New(watch.Options{View: m.state.View, RecentBytes: int64(w.recentBytes)})
 	o := replica.Options[state.Outcome]{
-		ID: m.id,
-		Log: replica.LogOptions{
-			WAL: wal.Options{
-				FS: m.disk, Dir: "/log", Identity: [16]byte{0: 1, 15: byte(m.id)}, SegmentBytes: 8 << 10,
-				Salt: m.disk.rng.Uint64,
-			},
-			Fresh:        !m.ran,
-			KeepEntries:  w.keepEntries,
-			AwaitedBytes: 16 << 10, // members also need a second snapshot
-		},
+		ID:                m.id,
+		Log:               m.logOptions(),
 		Core:              replica.CoreOptions{ElectionTicks: w.electionTicks, Witness: m.witness, Traits: m.handover.Traits},
 		CampaignEarly:     w.seed%2 == 0,
 		Tick:              w.tick,
@@ -204,11 +200,17 @@ func (m *member) open() error {
 		o.Core.MessageBytes, o.Core.Inflight, o.Core.ApplyBytes = 256, 4, 512
 		o.BatchBytes = 100
 	}
+	if m.usesPebble() {
+		o.Log.Verified = m.activate
+	}
 	m.disk.planned = ""
 	provable := m.disk.syncsToProof == 0
 	m.r, err = replica.Open(machine{m}, o)
 	if m.judgeLie(err, provable) {
 		return errReplace
+	}
+	if errors.Is(err, replica.ErrLogGap) {
+		return m.engineDamaged(err)
 	}
 	if err != nil {
 		return err
@@ -230,10 +232,23 @@ func (m *member) open() error {
 	m.scheduleRound()
 	m.sweep()
 	m.reconnect()
+	m.verifyLater()
 	if w.follower != nil {
 		w.follower.start(m)
 	}
 	return nil
+}
+
+func (m *member) logOptions() replica.LogOptions {
+	return replica.LogOptions{
+		WAL: wal.Options{
+			FS: m.disk, Dir: "/log", Identity: [16]byte{0: 1, 15: byte(m.id)}, SegmentBytes: 8 << 10,
+			Salt: m.disk.rng.Uint64,
+		},
+		Fresh:        !m.ran,
+		KeepEntries:  m.w.keepEntries,
+		AwaitedBytes: 16 << 10, // members also need a second snapshot
+	}
 }
 
 // end ends the process. Parts of the unflushed table may survive, because the
@@ -255,7 +270,9 @@ func (m *member) end(power bool) {
 	m.up, m.paused, m.deferred = false, false, nil
 	m.run++
 	m.r, m.step = nil, nil
-	if m.state != nil {
+	if m.usesPebble() {
+		m.closeEngine(power)
+	} else if m.state != nil {
 		before := m.table.Unflushed()
 		kept := 0
 		if before > 0 && w.disks.IntN(2) == 0 {
@@ -488,7 +505,9 @@ func (m *member) finishLoop(_ bool, err error) {
 func (m *member) failed(err error) {
 	w := m.w
 	if !m.disk.failed && !m.failRestore {
-		w.fail("%v: %v", m, err)
+		m.readFailed("apply or restore", err)
+		m.restartDamaged()
+		return
 	}
 	w.note("disk fails", m.id, 0, 0)
 	if m.disk.unsynced {
@@ -554,7 +573,11 @@ func (m *member) Send(messages []*pb.Message) {
 // flush makes the table durable if enough entries are not.
 func (m *member) flush() {
 	index, durable := m.state.Applied()
-	if m.busy.flushing || index-durable < state.Index(m.w.flushEntries) {
+	entries := m.w.flushEntries
+	if m.usesPebble() { // Its flushes are slow, but must precede a full memtable.
+		entries = min(max(entries, 15), 50)
+	}
+	if m.busy.flushing || index-durable < state.Index(entries) {
 		return
 	}
 	m.busy.flushing = true
@@ -567,7 +590,9 @@ func (m *member) flush() {
 func (m *member) flushed() {
 	m.busy.flushing = false
 	if err := m.state.Flush(); err != nil {
-		m.w.fail("%v: %v", m, err)
+		m.engineFailed("flush", err)
+	} else if m.usesPebble() {
+		m.compactSometimes()
 	}
 }
 
@@ -581,7 +606,7 @@ func (m *member) sweep() {
 	next = func() {
 		more, err := m.state.Sweep(3)
 		if err != nil {
-			m.w.fail("%v: sweep: %v", m, err)
+			m.engineFailed("sweep", err)
 		}
 		if more {
 			m.later(time.Duration(1+m.w.schedule.IntN(50))*time.Millisecond, next)
@@ -650,18 +675,9 @@ func (a machine) Restore(at replica.Mark) error {
 	if m.failRestore {
 		return errDisk
 	}
-	data, ok := m.staged[at.Index]
-	if !ok {
-		return fmt.Errorf("no snapshot at %d has arrived", at.Index)
-	}
 	before := m.state.View()
-	if err := m.state.Restore(bytes.NewReader(data)); err != nil {
+	if err := m.restoreReceived(at.Index); err != nil {
 		return err
-	}
-	for index := range m.staged {
-		if index <= at.Index {
-			delete(m.staged, index)
-		}
 	}
 	if !m.state.View().SameUsers(before) {
 		m.hub.Recheck()
@@ -681,13 +697,17 @@ func (a machine) Restore(at replica.Mark) error {
 }
 
 // snapshot returns a snapshot of the current state and the message that announces
-// it.
+// it, or nil if the storage engine is damaged.
 func (m *member) snapshot(msg *pb.Message) (*pb.Message, []byte) {
 	var b bytes.Buffer
 	v := m.state.View()
 	index, err := m.writeSnapshot(&b, msg.GetTo())
-	if err != nil || index != v.Index {
-		m.w.fail("%v: snapshot of index %d at %d: %v", m, index, v.Index, err)
+	if err != nil {
+		m.readFailed("snapshot", err)
+		return nil, nil
+	}
+	if index != v.Index {
+		m.w.fail("%v: snapshot of index %d at %d", m, index, v.Index)
 	}
 	members := &pb.ConfState{}
 	if err := proto.Unmarshal(v.Configuration, members); err != nil {

@@ -459,10 +459,13 @@ func (n *nemesis) loseDisk(m *member) {
 	if m.up {
 		m.end(true)
 	}
-	m.disk, m.table = newDisk(m.disk.rng, w.tear, w.mark), state.NewMemory()
+	m.disk, m.table, m.engine.disk = newDisk(m.disk.rng, w.tear, w.mark), state.NewMemory(), w.newEngineDisk(m.id)
 	if m.ran {
 		if err := m.open(); err == nil {
 			w.fail("%v starts without its log", m)
+		}
+		if m.usesPebble() {
+			m.closeEngine(false)
 		}
 		w.mark("start without a log refused")
 	}
@@ -472,7 +475,7 @@ func (n *nemesis) loseDisk(m *member) {
 // memberWithoutDisk returns a member that has lost its disk or whose disk lies, or nil.
 func (n *nemesis) memberWithoutDisk() *member {
 	for _, m := range n.w.membership() {
-		if m.diskLost || m.disk.lies() {
+		if m.diskLost || m.disk.lies() || m.engine.disk.lies() {
 			return m
 		}
 	}
@@ -492,7 +495,7 @@ func (n *nemesis) replace() {
 	}
 	if w.spare > 0 {
 		n.addSpare()
-	} else if n.pendingChanges() == 0 && leader.up && !leader.witness {
+	} else if lost.diskLost && n.pendingChanges() == 0 && leader.up && !leader.witness {
 		n.propose(leader, opRemove, &pb.MemberRemoveRequest{ID: lost.id})
 	}
 	w.after(w.election(), n.replace)

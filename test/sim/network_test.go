@@ -147,6 +147,11 @@ func (n *network) sendSnapshot(m *member, msg *pb.Message) {
 	var begin func()
 	begin = func() {
 		full, data := m.snapshot(msg)
+		if full == nil {
+			m.r.ReportSnapshot(msg.GetTo(), false)
+			m.scheduleRound()
+			return
+		}
 		n.w.note("snapshot", m.id<<8|msg.GetTo(), full.GetSnapshot().GetMetadata().GetIndex(), uint64(len(data)))
 		n.transfer(m, full, data, len(data), func() {
 			n.w.mark("snapshot transfer interrupted")
@@ -174,8 +179,9 @@ func (n *network) transfer(m *member, msg *pb.Message, data []byte, left int, fa
 			fail()
 		case left > piece:
 			n.transfer(m, msg, data, left-piece, fail)
+		case !to.storeReceived(msg.GetSnapshot().GetMetadata().GetIndex(), data):
+			fail()
 		default:
-			to.staged[msg.GetSnapshot().GetMetadata().GetIndex()] = data
 			to.receive(msg)
 			m.r.ReportSnapshot(l.to, true)
 			m.scheduleRound()

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 	"testing/cryptotest"
+	"testing/synctest"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/testenv"
@@ -54,7 +55,16 @@ func simulateWith(t *testing.T, seed uint64, change func(*world)) (r result) {
 	cryptotest.SetGlobalRandom(t, seed) // raft's election timeouts
 	w := newWorld(seed)
 	change(w)
+	if w.pebbleEvery > 0 { // see usePebble
+		synctest.Test(t, func(*testing.T) { r = w.simulate() })
+		return r
+	}
+	return w.simulate()
+}
+
+func (w *world) simulate() (r result) {
 	r.setup, r.world = w.setup, w
+	defer w.release()
 	defer func() {
 		r.hash = w.trace.hash
 		switch p := recover().(type) {
@@ -66,12 +76,19 @@ func simulateWith(t *testing.T, seed uint64, change func(*world)) (r result) {
 		}
 	}()
 	w.run()
+	return r
+}
+
+// release ends the goroutines of a run, which would keep the world in memory.
+func (w *world) release() {
 	for _, m := range w.members {
 		if m.up {
-			m.endCoroutines() // otherwise they keep the world in memory
+			m.endCoroutines()
+		}
+		if m.usesPebble() {
+			m.closeEngine(false)
 		}
 	}
-	return r
 }
 
 // report prints the failure, the setup and the end of the trace.
@@ -269,6 +286,16 @@ func TestMembershipSeeds(t *testing.T) {
 func TestDeterminism(t *testing.T) {
 	for seed := *seedFlag; seed < *seedFlag+5; seed++ {
 		if a, b := simulate(t, seed), simulate(t, seed); a.hash != b.hash {
+			t.Errorf("seed %d: trace %x, and %x when repeated", seed, a.hash, b.hash)
+		}
+	}
+}
+
+// Pebble's goroutines must not influence a run.
+func TestDeterminism_WithPebble(t *testing.T) {
+	for seed := *seedFlag; seed < *seedFlag+max(1, *runsFlag/20); seed++ {
+		a, b := simulateWith(t, seed, (*world).addLyingDisks), simulateWith(t, seed, (*world).addLyingDisks)
+		if a.hash != b.hash {
 			t.Errorf("seed %d: trace %x, and %x when repeated", seed, a.hash, b.hash)
 		}
 	}

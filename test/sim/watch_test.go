@@ -228,7 +228,9 @@ func (l *watchClient) drain() {
 			break
 		}
 		if err != nil {
-			l.w.fail("watch client %d at %v: %v", l.id, l.member, err)
+			l.member.readFailed("watch", err)
+			l.close()
+			return
 		}
 		if w := l.w; w.distort == nil || w.distort(&m) {
 			l.receive(m)

@@ -19,9 +19,10 @@ type setup struct {
 	placement     bool          // leaders move leadership by priority and by the speed of disks
 	tick          time.Duration
 	electionTicks int
-	keepEntries   int  // applied entries kept in the log
-	flushEntries  int  // entries applied before the table is flushed
-	small         bool // messages, batches and flow control windows
+	keepEntries   int    // applied entries kept in the log
+	flushEntries  int    // entries applied before the table is flushed
+	small         bool   // messages, batches and flow control windows
+	pebbleEvery   uint64 // one in this many members has its table in Pebble, and not in memory; 0: none
 	traffic       time.Duration
 
 	clients      int
@@ -30,6 +31,7 @@ type setup struct {
 	think        time.Duration // pause of a client between two operations
 	timeout      time.Duration // timeout of an operation
 	keys         int
+	padding      int  // zeros at the end of each value
 	plain        bool // operations on single keys only, which porcupine can check
 	mix          [kinds]int
 	leases       bool
