@@ -143,7 +143,7 @@ func (s *source) compareWithVoters(ctx context.Context, running bool, dial DialF
 		}
 	}
 	var results []compared
-	with := comparer{own: rememberNewest(own), serving: true, patience: s.hashPatience()}
+	with := comparer{own: rememberNewest(own), serving: true, timeout: s.hashTimeout()}
 	for _, m := range s.otherVoters() {
 		c, err := with.compare(ctx, remote(m))
 		results = append(results, compared{c, m, err})

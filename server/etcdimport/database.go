@@ -156,8 +156,8 @@ type ownerDatabase struct {
 	keys func() (keyHash, error) // waits for the hash of its keys
 }
 
-// fetchDatabase passes the description of another member's database to use. patience limits the wait for its keys.
-func fetchDatabase(ctx context.Context, peer peerClient, patience time.Duration, use func(*ownerDatabase) error) error {
+// fetchDatabase passes the description of another member's database to use. timeout limits the wait for its keys.
+func fetchDatabase(ctx context.Context, peer peerClient, timeout time.Duration, use func(*ownerDatabase) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stalled := time.AfterFunc(entryTimeout, cancel)
@@ -172,7 +172,7 @@ func fetchDatabase(ctx context.Context, peer peerClient, patience time.Duration,
 	}
 	body := json.NewDecoder(io.LimitReader(response.Body, responseBytesMax))
 	db := &ownerDatabase{keys: func() (h keyHash, err error) {
-		stalled.Reset(patience)
+		stalled.Reset(timeout)
 		if err := body.Decode(&h); err != nil {
 			return h, fmt.Errorf("receive the hash of the member's keys: %w", err)
 		}

@@ -19,7 +19,10 @@ import (
 const entriesPath = "/swap/entries"
 
 const (
-	entryTimeout  = 10 * time.Second // The transfer fails if no entry arrives for this long.
+	// A transfer fails if nothing arrives for entryTimeout, and the owner of the log converts instead. That is the time
+	// for the largest request that etcd recommends, 10 MiB, at a tenth of hashBytesPerSecond.
+	entryTimeout = 10 * time.Second
+
 	entryBytesMax = 512 << 20
 )
 

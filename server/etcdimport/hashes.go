@@ -22,11 +22,14 @@ import (
 const hashPath = "/members/hashkv"
 
 const (
-	hashTimeout = 10 * time.Minute // etcd reads its whole database for a response.
+	// etcd reads its whole database for a hash. This is a lower bound: 2,500 pages a second from a disk, without a cache.
+	hashBytesPerSecond = 10 << 20
 
-	hashBytesPerSecond = 10 << 20 // well below the speed of a busy member
+	// hashTimeoutMax is the time for 8 GiB, the largest database that etcd recommends.
+	hashTimeoutMax = (8 << 30) / hashBytesPerSecond * time.Second
 
-	// A member may be in the middle of a compaction, so a comparison is tried several times.
+	// A compaction between the two hashes of a comparison makes them incomparable. The next attempt waits until etcd has
+	// committed its batch, which it does every 100 ms by default. The third allows for a member that was behind.
 	compareAttempts = 3
 	compareInterval = 100 * time.Millisecond
 )
@@ -50,19 +53,20 @@ var (
 	errIncomparable = errors.New("the members have no revision in common that can be compared")
 	errNoHashes     = errors.New("this version of etcd does not serve hashes to its peers")
 
-	// etcd hashes no revision at or below a compaction, unless that revision is its newest.
+	// etcd hashes no revision at or below a compaction, unless that revision is its newest. The swap continues without
+	// this comparison. etcd has changed, so this member will adopt a newer log, and compare all keys with its owner's.
 	errCompactedAtNewest = errors.New("etcd was compacted at the newest revision of this member, and has changed since")
 )
 
-// hashPatience returns the longest time that another member is expected to need for a hash of its keys.
-func (s *source) hashPatience() time.Duration {
+// hashTimeout returns the longest time that another member is expected to need for a hash of its keys.
+func (s *source) hashTimeout() time.Duration {
 	return pollTimeout + time.Duration(s.file.Size()/hashBytesPerSecond)*time.Second
 }
 
 // remoteHasher returns the hasher of the member at a peer URL.
 func remoteHasher(dial DialFunc, cluster uint64, address string) hasher {
 	return func(ctx context.Context, want keyHash) (keyHash, error) {
-		ctx, cancel := context.WithTimeout(ctx, hashTimeout)
+		ctx, cancel := context.WithTimeout(ctx, hashTimeoutMax)
 		defer cancel()
 		peer := newPeerClient(dial, cluster, address)
 		defer peer.close()
@@ -101,8 +105,8 @@ type comparer struct {
 	own     hasher
 	serving bool // etcd has a quorum
 
-	// patience limits a request for a given revision. etcd 3.4 never responds if it lacks that revision.
-	patience time.Duration
+	// timeout limits a request for a given revision. etcd 3.4 never responds if it lacks that revision.
+	timeout time.Duration
 }
 
 // compare compares the keys at the newest revision that both members have.
@@ -155,7 +159,7 @@ func (c comparer) compareOnce(ctx context.Context, other hasher) (_ takeover.Com
 
 // hashAt requests the hash of a revision, and treats a missing response as a refusal.
 func (c comparer) hashAt(ctx context.Context, hash hasher, want keyHash) (keyHash, error) {
-	limited, cancel := context.WithTimeout(ctx, c.patience)
+	limited, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	h, err := hash(limited, keyHash{Revision: want.Revision, Compacted: want.Compacted})
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
@@ -224,11 +228,11 @@ func (s *source) otherVoters() []etcdMember {
 
 // comparisons compares a rehearsal with each other voter in the background. Only one goroutine may call its methods.
 type comparisons struct {
-	log      *slog.Logger
-	patience time.Duration // see comparer
-	running  sync.WaitGroup
-	pending  map[uint64]chan compared // by member ID; nil once the result is in results
-	results  []compared
+	log     *slog.Logger
+	timeout time.Duration // see comparer
+	running sync.WaitGroup
+	pending map[uint64]chan compared // by member ID; nil once the result is in results
+	results []compared
 }
 
 // update starts a comparison with each voter that responds, and reports whether all of those have ended. Only one etcd
@@ -266,7 +270,7 @@ func (c *comparisons) update(others *survey, voters []etcdMember, own hasher) (c
 func (c *comparisons) start(others *survey, m etcdMember, r response, own hasher) chan compared {
 	result := make(chan compared, 1)
 	c.pending[m.ID] = result
-	with := comparer{own: own, serving: r.program == etcd && len(others.etcdQuorum()) > 0, patience: c.patience}
+	with := comparer{own: own, serving: r.program == etcd && len(others.etcdQuorum()) > 0, timeout: c.timeout}
 	if with.serving {
 		c.log.Info("comparing the keys with another member, which applies no writes meanwhile", "member", m.label())
 	}

@@ -45,7 +45,7 @@ func TestCompare_HashesEachMemberOnce(t *testing.T) {
 				at, compacted := cmp.Or(want.Revision, 10), max(want.Compacted, c.compacted)
 				return keyHash{at, compacted, uint32(100*at + compacted)}, nil
 			}
-			got, err := comparer{own: rehearsed, serving: true, patience: time.Minute}.compare(t.Context(), c.other.hash)
+			got, err := comparer{own: rehearsed, serving: true, timeout: time.Minute}.compare(t.Context(), c.other.hash)
 			if !errors.Is(err, c.err) || got.Revision != c.revision || got.Equal != (err == nil) || c.other.hashes != 1 {
 				t.Errorf("%s: got %+v, %v after %d hashes", name, got, err, c.other.hashes)
 			}

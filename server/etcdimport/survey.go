@@ -25,9 +25,17 @@ const (
 const surveyAgent = "kvorum-swap"
 
 const (
-	pollInterval     = 50 * time.Millisecond
-	hurriedInterval  = 10 * time.Millisecond // used during the takeover; writes pause for about four of these
-	pollTimeout      = 3 * time.Second
+	// pollInterval is half of etcd's default heartbeat interval, so a member notices a stopped peer as soon as etcd could.
+	pollInterval = 50 * time.Millisecond
+
+	// hurriedInterval applies while writes pause. The takeover then waits for four polls in turn: for the newest log,
+	// the fence, the vote and the running winner. Together they take less than one pollInterval.
+	hurriedInterval = pollInterval / 5
+
+	// pollTimeout is three of etcd's default election timeouts. A member that is silent for so long has no part in its
+	// quorum either.
+	pollTimeout = 3 * time.Second
+
 	responseBytesMax = 1 << 20
 )
 

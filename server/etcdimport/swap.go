@@ -40,7 +40,7 @@ type swap struct {
 // none if another member has.
 func (c *conversion) swap(ctx context.Context) error {
 	s := &swap{conversion: c, unadoptable: map[uint64]bool{}}
-	s.comparisons = comparisons{log: c.Logger, patience: c.source.hashPatience(), pending: map[uint64]chan compared{}}
+	s.comparisons = comparisons{log: c.Logger, timeout: c.source.hashTimeout(), pending: map[uint64]chan compared{}}
 	if err := s.loadReport(); err != nil {
 		return err
 	}
@@ -226,7 +226,7 @@ func (s *swap) adopt(ctx context.Context, candidate uint64) {
 	peer := newPeerClient(s.others.dial, s.source.log.Cluster, from.from)
 	defer peer.close()
 	q := entriesRequest{After: s.source.position(s.source.committed()), Last: from.report.Log(), Verifies: true}
-	err := fetchDatabase(ctx, peer, s.source.hashPatience(), func(db *ownerDatabase) error {
+	err := fetchDatabase(ctx, peer, s.source.hashTimeout(), func(db *ownerDatabase) error {
 		return fetchEntries(ctx, peer, q, func(entries iter.Seq2[etcdwal.Entry, error]) error {
 			return s.finish(ending{entries: entries, last: q.Last, members: from.members, database: db})
 		})

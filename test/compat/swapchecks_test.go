@@ -142,6 +142,29 @@ func TestSwap_HashesOnce(t *testing.T) {
 	d.verify(d.members[:2])
 }
 
+// No hash can confirm the first member, because etcd was compacted at its newest revision. Its database is damaged, which
+// it must notice when it adopts a log.
+func TestSwap_ComparesAfterACompaction(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	d := &swapDrill{swapCluster: newSwapCluster(t, builds.Etcd(t, "server"), 3)}
+	d.startWithData()
+	first, next := d.members[0], d.members[1]
+	d.write(first)
+	want(t, second(d.connect("root", first).Compact(t.Context(), d.revision, clientv3.WithCompactPhysical())))
+	first.Stop()
+	d.damage(first)
+	d.write(next)
+	d.write(d.members[2])
+	d.run(d.kvorum, first)
+	first.AwaitOutput(t, "compacted at the newest revision")
+	d.run(d.kvorum, next)
+	if log := first.Log.String(); !strings.Contains(log, "differs from the member's database") || !strings.Contains(log, ": keys") {
+		t.Errorf("%s has not noticed its damaged keys", first.name)
+	}
+	d.verify(d.members[:2])
+}
+
 // TestSwap_StallsOfTheCheck logs the slowest put at each member of etcd while "import --check" runs. A put should wait
 // only while its own member hashes. -swap-megabytes sets the size.
 func TestSwap_StallsOfTheCheck(t *testing.T) {

@@ -1,8 +1,23 @@
 // Package takeover decides when, and with whose log, kvorum takes over a cluster whose members are swapped from etcd
-// one at a time. It does no I/O. docs/decisions/0029-swap.md explains the protocol.
+// one at a time. It does no I/O. docs/decisions/0029-swap.md has the whole protocol.
 //
-// T1: at most one member takes over.
-// T2: its log has every entry that etcd has committed, and etcd cannot commit another one.
+// The simple design lets each member convert its own data. But the members stop at different entries, and kvorum's
+// log does not continue etcd's, so nothing would reconcile them. One log must become the first state of all members.
+//
+// Choosing the newest log of a majority, as Raft does, is not enough either. An installer may put etcd back on any
+// member at any time. That member could form a quorum with the remaining etcd members, and commit entries that the
+// chosen log lacks. Nor is there a later term in which to repair a split vote: the winner's first state is final.
+//
+// So a member fences its log before it stands or votes, which stops etcd from starting on it. And it never withdraws
+// its vote. A candidate that meets a better one votes for it, and the votes that it has received pass on. Reports
+// are totally ordered, and a vote moves only upwards in that order. So the votes form trees, and each is held by the
+// root of its tree.
+//
+// T1: at most one member takes over. Two roots cannot both hold a majority, and a winner never votes.
+// T2: its log has every entry that etcd has committed, and etcd cannot commit another one. Each quorum of etcd contains
+// a fenced member, whose log is no newer than the winner's.
+//
+// Both rest on durable facts only. A missing or outdated report can delay a step, but cannot break them.
 package takeover
 
 import (
