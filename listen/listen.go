@@ -46,6 +46,9 @@ type Options struct {
 	// Credentials serve https and unixs addresses.
 	Credentials *Credentials
 
+	// Sockets lends the sockets, which then outlast the listener. Default: the listener has its own.
+	Sockets *socket.Pool
+
 	ReusePort    bool // set SO_REUSEPORT
 	ReuseAddress bool // set SO_REUSEADDR on systems where Go does not
 
@@ -177,6 +180,10 @@ func Address(u url.URL) (network, name string, secure bool, err error) {
 }
 
 func open(ctx context.Context, network, name string, o Options) (net.Listener, error) {
+	if pool := o.Sockets; pool != nil {
+		o.Sockets = nil
+		return pool.Borrow(name, func() (net.Listener, error) { return open(ctx, network, name, o) })
+	}
 	if network == "unix" {
 		if err := removeStale(ctx, name); err != nil {
 			return nil, err

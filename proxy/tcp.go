@@ -23,6 +23,7 @@ type TCPOptions struct {
 	Lookup    func(context.Context) ([]string, error)
 
 	Listen     string        // default DefaultListen
+	Listener   net.Listener  // replaces Listen; RunTCP closes it
 	RetryDelay time.Duration // time before an unreachable endpoint is tried again; default 1 min
 	Logger     *slog.Logger  // default: none
 
@@ -44,14 +45,19 @@ func RunTCP(ctx context.Context, o TCPOptions) error {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
+	if o.Listener != nil {
+		defer o.Listener.Close()
+	}
 	p := &tcpProxy{options: o}
 	if err := p.lookup(ctx); err != nil {
 		return err
 	}
-	var listening net.ListenConfig
-	l, err := listening.Listen(ctx, "tcp", o.Listen)
-	if err != nil {
-		return fmt.Errorf("listen: %w", err)
+	l := o.Listener
+	if l == nil {
+		var err error
+		if l, err = new(net.ListenConfig).Listen(ctx, "tcp", o.Listen); err != nil {
+			return fmt.Errorf("listen: %w", err)
+		}
 	}
 	if o.Listening != nil {
 		o.Listening(l.Addr())

@@ -22,29 +22,22 @@ var errSwapNeedsPeerFlags = errors.New("the cluster has several members: start t
 	"certificates that etcd had")
 
 // convertEtcdData converts an etcd member's data directory in place, keeping its member and cluster IDs.
-func (s *Server) convertEtcdData(ctx context.Context, dial DialFunc) error {
+func (s *Server) convertEtcdData(ctx context.Context) error {
 	settings := *s.Settings
 	settings.DataDir = filepath.Join(settings.DataDir, datadir.Member) // for self-signed certificates
 	if err := keepSelfSigned(s.Settings.DataDir, &settings); err != nil {
 		return fmt.Errorf("copy the self-signed certificates of etcd: %w", err)
 	}
 	return etcdimport.Convert(ctx, etcdimport.ConvertOptions{
-		Settings: s.Settings, Ready: s.ready, Progress: s.progress, Logger: s.log,
+		Settings: s.Settings, Ready: s.ready, Progress: s.progress, Logger: s.log, ClientSockets: &s.ports.clients,
 		Probes: func(probes http.Handler) (func(), error) {
-			urls := settings.ListenMetricsURLs
-			if len(urls) == 0 {
-				urls = slices.Concat(settings.ListenClientURLs, settings.ListenClientHTTPURLs)
-			}
-			p := newTemporaryPorts(settings, dial, s.log)
-			return p.close, p.serveProbes(ctx, urls, probes)
+			return s.ports.leave, s.ports.enter(ctx, converting, settings, handlers{probes: probes})
 		},
 		Listen: func(peers, probes http.Handler) (etcdimport.DialFunc, func(), error) {
-			p := newTemporaryPorts(settings, dial, s.log)
-			if err := cmp.Or(p.servePeers(ctx, peers), p.serveProbes(ctx, settings.ListenMetricsURLs, probes)); err != nil {
-				p.close()
+			if err := s.ports.enter(ctx, swapping, settings, handlers{probes, peers}); err != nil {
 				return nil, nil, err
 			}
-			return etcdimport.DialFunc(newPeerDialer(p.settings, p.listeners)), p.close, nil
+			return etcdimport.DialFunc(newPeerDialer(&settings, s.ports.early)), s.ports.leave, nil
 		},
 	})
 }

@@ -48,7 +48,7 @@ func TestForeignCallers_PreventOnlyTheFirstBootstrap(t *testing.T) {
 			return err
 		}
 		var err error
-		s.listeners, err = openListeners(t.Context(), settings, bootstrap.Identity{}, nil, nil, log)
+		s.listeners, err = openListeners(t.Context(), settings, bootstrap.Identity{}, new(ports), nil, log)
 		must(t, err)
 		defer s.listeners.close()
 		s.dir, err = bootstrap.OpenDataDir(dir)

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"net"
+	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -35,7 +36,7 @@ type issuer struct {
 
 // openIssuer returns the issuer for the cluster's CA, or nil if the settings name
 // certificates for all ports. A member that joins gets the CA from the cluster.
-func openIssuer(ctx context.Context, s *config.Server, id bootstrap.Identity, dial DialFunc, log *slog.Logger) (*issuer, error) {
+func openIssuer(ctx context.Context, s *config.Server, id bootstrap.Identity, p *ports, log *slog.Logger) (*issuer, error) {
 	dir, hasData := certificate.Dir(s.DataDir), id != bootstrap.Identity{}
 	opened, err := certificate.OpenAuthority(dir)
 	missing := errors.Is(err, fs.ErrNotExist)
@@ -68,10 +69,10 @@ func openIssuer(ctx context.Context, s *config.Server, id bootstrap.Identity, di
 	case id.Restored: // a restored member starts a new cluster, even if it still has its old --join flags
 		_, err = certificate.CreateAuthority(dir, time.Now())
 	case s.Witness && (keyless || s.JoinToken != ""):
-		err = awaitCertificates(ctx, s, log, func() error { return enrollWitness(ctx, s, id, enrollOptions(s, dial, log)) })
+		err = awaitCertificates(ctx, s, p, func() error { return enrollWitness(ctx, s, id, enrollOptions(s, p.dial, log)) })
 	case s.JoinToken != "":
-		err = awaitCertificates(ctx, s, log, func() error {
-			_, err := bootstrap.Enroll(ctx, enrollOptions(s, dial, log))
+		err = awaitCertificates(ctx, s, p, func() error {
+			_, err := bootstrap.Enroll(ctx, enrollOptions(s, p.dial, log))
 			return err
 		})
 	case id.Certified:
@@ -93,14 +94,13 @@ func openIssuer(ctx context.Context, s *config.Server, id bootstrap.Identity, di
 	return a, nil
 }
 
-// awaitCertificates calls enroll, which waits for another member, and responds to probes until it returns. The member's
-// listeners cannot do that, because they need the certificates.
-func awaitCertificates(ctx context.Context, s *config.Server, log *slog.Logger, enroll func() error) error {
+// awaitCertificates calls enroll, which waits for another member. All HTTP requests fail meanwhile, because their
+// connections end with this phase.
+func awaitCertificates(ctx context.Context, s *config.Server, p *ports, enroll func() error) error {
 	const waiting = "waiting for the certificates of the cluster"
-	log.Info(waiting, "join", s.Join)
-	ports := newTemporaryPorts(*s, nil, log)
-	defer ports.close()
-	if err := ports.serveStarting(ctx, "starting: "+waiting); err != nil {
+	p.log.Info(waiting, "join", s.Join)
+	probes := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { respondStarting(w, r, "starting: "+waiting) })
+	if err := p.enter(ctx, enrolling, *s, handlers{probes: probes}); err != nil {
 		return err
 	}
 	return enroll()

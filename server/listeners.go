@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/api"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/base/socket"
 	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/metric"
@@ -23,7 +24,7 @@ import (
 	"github.com/kvorum/kvorum/server/bootstrap"
 )
 
-// listeners are the sockets of a server.
+// listeners accept the connections of a member, at the sockets of its ports.
 type listeners struct {
 	clients *listen.Splitter
 	peers   *listen.Splitter
@@ -49,18 +50,22 @@ type listeners struct {
 
 // openListeners replaces port 0 in the settings by the port that the system has
 // chosen.
-func openListeners(ctx context.Context, s *config.Server, id bootstrap.Identity, dial DialFunc, metrics *metric.Registry, log *slog.Logger) (_ *listeners, err error) {
+func openListeners(ctx context.Context, s *config.Server, id bootstrap.Identity, p *ports, metrics *metric.Registry, log *slog.Logger) (_ *listeners, err error) {
 	foreignCallers := newForeignCallers(s, log)
-	ca, err := openIssuer(ctx, s, id, dial, log)
+	ca, err := openIssuer(ctx, s, id, p, log)
 	if err != nil {
 		return nil, err
 	}
+	if err := p.enter(ctx, opening, *s, handlers{}); err != nil {
+		return nil, err
+	}
 	limit := connectionLimit(s, metrics, log)
-	l := &listeners{issuer: ca, dial: dial, limit: limit, foreignCallers: foreignCallers}
+	l := &listeners{issuer: ca, dial: p.dial, limit: limit, foreignCallers: foreignCallers}
 	if l.credentials, err = clientCredentials(s, l, log); err != nil {
 		return nil, err
 	}
 	options := listen.Options{
+		Sockets:      &p.clients,
 		Limit:        limit,
 		Reserve:      reserved(limit),
 		Credentials:  l.credentials,
@@ -88,11 +93,12 @@ func openListeners(ctx context.Context, s *config.Server, id bootstrap.Identity,
 		s.ListenClientURLs = clients.URLs()
 		l.clients = listen.Split(clients, listen.HTTP2)
 	}
-	if l.peers, err = listenForPeers(ctx, s, l, limit, log); err != nil {
+	if l.peers, err = listenForPeers(ctx, s, l, &p.peers, log); err != nil {
 		return nil, err
 	}
 	options.KeepAll = true // the HTTP servers close idle connections
 	if len(s.ListenClientHTTPURLs) > 0 {
+		options.Sockets = &p.http
 		http, err := listen.Listen(ctx, s.ListenClientHTTPURLs, options)
 		if err != nil {
 			return nil, err
@@ -102,6 +108,7 @@ func openListeners(ctx context.Context, s *config.Server, id bootstrap.Identity,
 	}
 	if len(s.ListenMetricsURLs) > 0 {
 		options.Reserve /= 2 // may use half of the peers' reserve, so that probes succeed while clients are at their limit
+		options.Sockets = &p.metrics
 		monitoring, err := listen.Listen(ctx, s.ListenMetricsURLs, options)
 		if err != nil {
 			return nil, err
@@ -144,13 +151,14 @@ func nameFlag(err error, flag string) error {
 }
 
 // listenForPeers opens the peer port and loads its credentials.
-func listenForPeers(ctx context.Context, s *config.Server, l *listeners, limit *listen.Limit, log *slog.Logger) (*listen.Splitter, error) {
+func listenForPeers(ctx context.Context, s *config.Server, l *listeners, sockets *socket.Pool, log *slog.Logger) (*listen.Splitter, error) {
 	var err error
 	if l.peerCredentials, err = peerCredentials(s, l.issuer, log); err != nil {
 		return nil, err
 	}
 	peers, err := listen.Listen(ctx, s.ListenPeerURLs, listen.Options{
-		Limit:        limit,
+		Sockets:      sockets,
+		Limit:        l.limit,
 		Credentials:  l.peerCredentials,
 		ReusePort:    s.ReusePort,
 		ReuseAddress: s.ReuseAddress,

@@ -8,15 +8,12 @@ import (
 	"io/fs"
 	"log/slog"
 	"net"
-	"net/url"
 	"os"
 	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/resolve"
-	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/etcdimport"
@@ -74,47 +71,6 @@ func checkAppendable(name, dataDir string) error {
 	return f.Close()
 }
 
-// checkPorts opens and closes the network ports of a server, and returns the errors.
-func checkPorts(ctx context.Context, s *config.Server) (errs []error) {
-	clients := s.ListenClientURLs
-	if s.Witness {
-		clients = nil
-	}
-	for _, port := range []struct {
-		flag string
-		urls config.URLs
-		tls  config.TLS
-	}{
-		{"--listen-client-urls", clients, s.ClientTLS},
-		{"--listen-peer-urls", s.ListenPeerURLs, s.PeerTLS},
-		{"--listen-client-http-urls", s.ListenClientHTTPURLs, s.ClientTLS},
-		{"--listen-metrics-urls", s.ListenMetricsURLs, s.ClientTLS},
-	} {
-		urls := slices.DeleteFunc(slices.Clone(port.urls), func(u url.URL) bool { return strings.HasPrefix(u.Scheme, "unix") })
-		if len(urls) == 0 {
-			continue
-		}
-		if hasCertificate(port.tls) { // The certificate may not exist yet, and Listen rejects https without one.
-			urls = clearText(urls)
-		}
-		l, err := listen.Listen(ctx, urls, listen.Options{ReusePort: s.ReusePort, ReuseAddress: s.ReuseAddress})
-		if err != nil {
-			errs = append(errs, nameFlag(err, port.flag))
-			continue
-		}
-		defer l.Close() // The ports stay open together, in case two settings name the same one.
-	}
-	copied := *s
-	dns, err := listenForDNS(&copied)
-	if err != nil {
-		return append(errs, err)
-	}
-	if dns != nil {
-		dns.Close()
-	}
-	return errs
-}
-
 // CheckConversion makes the checks of a server that is about to replace etcd with these settings, and changes nothing.
 // etcd may be running; ports that are in use are then assumed to be its own.
 func CheckConversion(
@@ -137,7 +93,9 @@ func CheckConversion(
 	if err != nil {
 		return c, err
 	}
-	errs := slices.DeleteFunc(checkPorts(ctx, &s), func(err error) bool {
+	var p ports
+	defer p.close()
+	errs := slices.DeleteFunc(p.reserve(ctx, &s), func(err error) bool {
 		return c.Running && errors.Is(err, syscall.EADDRINUSE)
 	})
 	return c, cmp.Or(errs...)

@@ -96,6 +96,7 @@ type Server struct {
 	metrics   *metric.Registry
 	latency   *latency.Recorder
 	tracer    *tracing.Tracer // nil: off
+	ports     *ports
 	listeners *listeners
 	dir       *bootstrap.DataDir
 	copies    *copyGuard
@@ -154,7 +155,7 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	o.Logger = slog.New(recent)
 	s := &Server{Settings: &settings, Pipe: rpc.NewPipe(), log: o.Logger, ready: sync.OnceFunc(o.Ready), metrics: o.Metrics,
 		latency: latency.New(o.Metrics), configured: o.Settings, reloads: o.Reloads, level: o.Level, progress: o.Progress,
-		diskThread: !o.NoDiskThread}
+		diskThread: !o.NoDiskThread, ports: &ports{dial: o.DialPeer, log: o.Logger}}
 	s.reloaded.Store(o.Settings)
 	s.stopping, s.stop = context.WithCancelCause(context.Background())
 	defer func() {
@@ -174,14 +175,14 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 		}
 	}
 
-	start, err := s.planStart(ctx, o.DialPeer)
+	start, err := s.planStart(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if err := start.Prepare(s.Settings, s.log); err != nil {
 		return nil, err
 	}
-	if s.listeners, err = openListeners(ctx, s.Settings, start.Identity, o.DialPeer, s.metrics, s.log); err != nil {
+	if s.listeners, err = openListeners(ctx, s.Settings, start.Identity, s.ports, s.metrics, s.log); err != nil {
 		return nil, err
 	}
 	s.openStartingPorts(recent.Lines)
@@ -241,6 +242,7 @@ func (s *Server) close() {
 	if s.listeners != nil {
 		s.listeners.close()
 	}
+	s.ports.close()
 	s.Pipe.Close()
 	s.tracer.Close(traceTimeout)
 }

@@ -14,7 +14,7 @@ import (
 
 // planStart decides how the server starts, and validates its settings before any file changes. If the data directory
 // belongs to etcd, it converts that and returns the plan for the result.
-func (s *Server) planStart(ctx context.Context, dial DialFunc) (*bootstrap.Start, error) {
+func (s *Server) planStart(ctx context.Context) (*bootstrap.Start, error) {
 	start, err := bootstrap.Inspect(s.Settings, s.log)
 	if err != nil {
 		return nil, err
@@ -22,13 +22,13 @@ func (s *Server) planStart(ctx context.Context, dial DialFunc) (*bootstrap.Start
 	if err := checkFiles(s.Settings); err != nil {
 		return nil, err
 	}
-	if start.HasData() { // No need to check the ports: this start changes no file before they are open.
+	if start.HasData() { // No need to reserve the ports: this start changes no file before they are open.
 		return start, nil
 	}
-	if err := cmp.Or(checkPorts(ctx, s.Settings)...); err != nil || start.Action != startup.Convert {
+	if err := cmp.Or(s.ports.reserve(ctx, s.Settings)...); err != nil || start.Action != startup.Convert {
 		return start, err
 	}
-	if err := s.convertEtcdData(ctx, dial); err != nil {
+	if err := s.convertEtcdData(ctx); err != nil {
 		return nil, err
 	}
 	return bootstrap.Inspect(s.Settings, s.log)

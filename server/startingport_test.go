@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/logging"
+	"github.com/kvorum/kvorum/internal/base/socket"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/port"
 	"github.com/kvorum/kvorum/test/wait"
@@ -116,6 +117,41 @@ func TestProbes_RespondWhileWaitingForCertificates(t *testing.T) {
 				wait.For(t, "readiness", func() bool { return probe(metrics+"/readyz") == "200 ok" && probe(secure+"/readyz") == "200 ok" })
 			}
 		})
+	}
+}
+
+// A member opens each socket once, although it passes through three phases. Its peer port has no handler at first.
+func TestStart_ListensOnce(t *testing.T) {
+	first := run(t, t.TempDir(), "--listen-peer-urls=https://127.0.0.1:0")
+	var opened atomic.Int32
+	ctx, cancel := context.WithCancel(socket.WithListen(t.Context(), func(ctx context.Context, network, address string) (net.Listener, error) {
+		opened.Add(1)
+		return new(net.ListenConfig).Listen(ctx, network, address)
+	}))
+	reachable := make(chan struct{})
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		select {
+		case <-reachable:
+		case <-ctx.Done():
+		}
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}
+	clients, peers := "http://"+port.Free(t), "https://"+port.Free(t)
+	s := parse(t, t.TempDir(), "--name=b", "--join="+first.peerAddress(), "--listen-peer-urls="+peers,
+		"--listen-client-urls="+clients, "--join-token="+first.ca().NewJoinToken(time.Now().Add(time.Hour)).String())
+	s.Replica = true
+	ended := make(chan error)
+	go func() { ended <- Run(ctx, Options{Settings: s, DialPeer: dial}) }()
+	defer func() { cancel(); must(t, <-ended) }()
+
+	wait.For(t, "the wait for certificates", func() bool { return strings.Contains(probe(clients+"/livez"), "certificates") })
+	if got := probe(peers + "/members"); !strings.HasSuffix(got, "EOF") && !strings.Contains(got, "reset") {
+		t.Errorf("the peer port has not closed the connection: %s", got)
+	}
+	close(reachable)
+	wait.For(t, "readiness", func() bool { return probe(clients+"/readyz") == "200 ok" })
+	if got := opened.Load(); got != 2 {
+		t.Errorf("opened %d sockets for 2 URLs", got)
 	}
 }
 

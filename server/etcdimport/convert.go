@@ -16,12 +16,13 @@ import (
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/base/socket"
 	"github.com/kvorum/kvorum/internal/format/etcdwal"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"
 )
 
-// ConvertOptions configures Convert. The fields have no defaults.
+// ConvertOptions configures Convert. Only the fields that say so may be nil.
 type ConvertOptions struct {
 	Settings *config.Server
 
@@ -31,6 +32,9 @@ type ConvertOptions struct {
 
 	// Probes serves health checks until stop is called, which happens before Listen. It may be nil.
 	Probes func(http.Handler) (stop func(), err error)
+
+	// ClientSockets has the sockets of the client URLs. If it is nil, Convert opens and closes them.
+	ClientSockets *socket.Pool
 
 	// Ready is called when the member has rehearsed, and forwards its clients to etcd. It may be called repeatedly.
 	Ready func()
@@ -86,13 +90,12 @@ type conversion struct {
 	// holdsFormat is set if a swapped member holds the data format, or could not read the newest one.
 	holdsFormat bool
 
-	phase      phase
+	phase      currentPhase
 	stopProbes func() // may be called repeatedly
 }
 
 func newConversion(o ConvertOptions, files *bootstrap.Conversion) *conversion {
 	c := &conversion{ConvertOptions: o, files: files, holdsFormat: o.Settings.HoldFormat, stopProbes: func() {}}
-	c.phase.Store(phaseConverting)
 	var notified atomic.Int64 // in Unix nanoseconds
 	c.Progress = func() {
 		if now := time.Now(); o.Progress != nil && now.Sub(time.Unix(0, notified.Load())).Abs() >= progressInterval {

@@ -51,7 +51,7 @@ func (s *swap) serveHash(w http.ResponseWriter, r *http.Request) {
 	case s.report.Load().Fenced, own != nil && isClosed(own.done):
 		http.Error(w, "this member has no converted keys to compare", http.StatusGone)
 	case own == nil || !isClosed(own.converted):
-		http.Error(w, phaseConverting, http.StatusServiceUnavailable)
+		http.Error(w, phaseConverting.String(), http.StatusServiceUnavailable)
 	default:
 		h, err := own.hash(r.Context(), want)
 		if err != nil {

@@ -48,7 +48,7 @@ type ending struct {
 func (c *conversion) rehearse(ctx context.Context) *rehearsal {
 	r := &rehearsal{converted: make(chan struct{}), ending: make(chan ending), done: make(chan struct{})}
 	ctx, r.cancel = context.WithCancel(ctx)
-	c.Logger.Info("converting the data of etcd")
+	c.Logger.Info(phaseConverting.String())
 	go func() {
 		defer close(r.done)
 		id := bootstrap.Identity{Cluster: c.source.log.Cluster, Member: c.source.log.Member}

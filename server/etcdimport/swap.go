@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/socket"
 	"github.com/kvorum/kvorum/internal/format/etcdwal"
 	"github.com/kvorum/kvorum/internal/rules/takeover"
 	"github.com/kvorum/kvorum/server/bootstrap"
@@ -24,7 +25,7 @@ type swap struct {
 	hashWanted atomic.Bool               // Another member waits for the hash of the rehearsal.
 
 	// Owned by run.
-	clients     *clientPorts
+	clients     *clientHandler
 	others      *survey
 	comparisons comparisons
 	staged      bool  // The files for a takeover with the reported log are complete.
@@ -91,9 +92,13 @@ func (s *swap) updateReport(change func(*takeover.Report)) {
 
 // run takes a step whenever a member has responded or failed to.
 func (s *swap) run(ctx context.Context, dial DialFunc) error {
-	s.clients = &clientPorts{urls: s.Settings.ListenClientURLs, log: s.Logger}
-	defer s.clients.close()
-	if err := s.clients.hold(); err != nil {
+	s.clients = &clientHandler{urls: s.Settings.ListenClientURLs, sockets: s.ClientSockets, log: s.Logger}
+	if s.ClientSockets == nil {
+		s.clients.sockets = new(socket.Pool)
+		defer s.clients.sockets.Close()
+	}
+	defer s.clients.stopForwarding()
+	if err := s.clients.hold(ctx); err != nil {
 		return err
 	}
 	s.others = newSurvey(ctx, dial, s.source.log.Cluster, s.source.log.Member)
@@ -131,7 +136,7 @@ func (s *swap) step(ctx context.Context) (done bool, err error) {
 
 	action, candidate := takeover.Decide(*s.report.Load(), s.others.reports())
 	s.candidate = candidate
-	if err := s.holdClients(candidate); err != nil {
+	if err := s.holdClients(ctx, candidate); err != nil {
 		return false, err
 	}
 	idle := candidate == 0 && s.others.complete()

@@ -13,34 +13,47 @@ import (
 
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/loopback"
+	"github.com/kvorum/kvorum/internal/base/socket"
 	"github.com/kvorum/kvorum/proxy"
 )
 
-// retargetInterval is how often a port that forwards looks for changed etcd members.
+// retargetInterval is how often a port that forwards looks for changed etcd members, and tries one again that was
+// unreachable. It is etcd's default election timeout, the time that etcd needs to recover from such a change.
 const retargetInterval = time.Second
 
-// clientPorts are the TCP ports for clients during a swap. They either forward connections to etcd or hold them.
+// clientHandler handles the TCP ports for clients during a swap. It either forwards connections to etcd or holds them.
 //
-// They forward bytes, not calls. If this member ended the TLS connection, etcd would see the member's certificate in
+// It forwards bytes, not calls. If this member ended the TLS connection, etcd would see the member's certificate in
 // place of the client's, and give every client that user's permissions.
-type clientPorts struct {
-	urls config.URLs
-	log  *slog.Logger
+type clientHandler struct {
+	urls    config.URLs
+	sockets *socket.Pool
+	log     *slog.Logger
 
-	targets    atomic.Pointer[[]etcdMember]
-	forwarding bool
-	stop       func() // closes the ports; nil if they are closed
+	targets atomic.Pointer[[]etcdMember]
+	stop    func() // nil unless it forwards
 }
 
-func (c *clientPorts) close() {
+// stopForwarding closes the forwarded connections.
+func (c *clientHandler) stopForwarding() {
 	if c.stop != nil {
 		c.stop()
 	}
-	c.stop, c.forwarding = nil, false
+	c.stop = nil
+}
+
+func (c *clientHandler) borrow(ctx context.Context, u url.URL) (net.Listener, error) {
+	l, err := c.sockets.Borrow(u.Host, func() (net.Listener, error) {
+		return socket.Listen(ctx, net.ListenConfig{}, "tcp", u.Host)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("--listen-client-urls: %w", err)
+	}
+	return l, nil
 }
 
 // ports returns one URL for each TCP address. An http and an https URL may share one.
-func (c *clientPorts) ports() (ports []url.URL) {
+func (c *clientHandler) ports() (ports []url.URL) {
 	for _, u := range c.urls {
 		shared := slices.ContainsFunc(ports, func(other url.URL) bool { return other.Host == u.Host })
 		if (u.Scheme == "http" || u.Scheme == "https") && !shared {
@@ -51,38 +64,29 @@ func (c *clientPorts) ports() (ports []url.URL) {
 }
 
 // hold listens without accepting. Clients then wait, whereas refused ones would back off for longer and longer.
-func (c *clientPorts) hold() error {
-	if c.stop != nil && !c.forwarding {
-		return nil
-	}
-	c.close()
-	var listeners []net.Listener
-	c.stop = func() {
-		for _, l := range listeners {
-			l.Close()
-		}
-	}
+func (c *clientHandler) hold(ctx context.Context) error {
+	c.stopForwarding()
 	for _, u := range c.ports() {
-		l, err := net.Listen("tcp", u.Host)
+		l, err := c.borrow(ctx, u)
 		if err != nil {
-			return fmt.Errorf("--listen-client-urls: %w", err)
+			return err
 		}
-		listeners = append(listeners, l)
+		l.Close() // The socket stays open.
 	}
 	return nil
 }
 
 // forward forwards new connections to these members.
-func (c *clientPorts) forward(ctx context.Context, members []etcdMember) error {
+func (c *clientHandler) forward(ctx context.Context, members []etcdMember) error {
 	c.targets.Store(&members)
-	if c.forwarding {
+	if c.stop != nil {
 		return nil
 	}
-	c.close()
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
-	c.forwarding = true
+	stopRejecting := func() {}
 	c.stop = func() {
+		stopRejecting()
 		cancel()
 		running.Wait()
 	}
@@ -92,11 +96,15 @@ func (c *clientPorts) forward(ctx context.Context, members []etcdMember) error {
 				"listen-client-url", u.String())
 			continue
 		}
+		l, err := c.borrow(ctx, u)
+		if err != nil {
+			return err
+		}
 		started := make(chan error, 2)
 		running.Go(func() {
 			started <- proxy.RunTCP(ctx, proxy.TCPOptions{
-				Lookup: func(context.Context) ([]string, error) { return c.endpoints(u), nil },
-				Listen: u.Host, RetryDelay: retargetInterval, Logger: c.log,
+				Lookup:   func(context.Context) ([]string, error) { return c.endpoints(u), nil },
+				Listener: l, RetryDelay: retargetInterval, Logger: c.log,
 				Listening: func(net.Addr) { started <- nil },
 			})
 		})
@@ -104,12 +112,13 @@ func (c *clientPorts) forward(ctx context.Context, members []etcdMember) error {
 			return fmt.Errorf("--listen-client-urls: %w", err)
 		}
 	}
+	stopRejecting = c.sockets.RejectUnused()
 	return nil
 }
 
 // endpoints returns the addresses to which a port forwards. It leaves out the loopback addresses of members on other
 // hosts, which would lead back to this one.
-func (c *clientPorts) endpoints(port url.URL) (addresses []string) {
+func (c *clientHandler) endpoints(port url.URL) (addresses []string) {
 	for _, m := range *c.targets.Load() {
 		for _, address := range m.ClientURLs {
 			u, err := url.Parse(address)
@@ -126,7 +135,7 @@ func (c *clientPorts) endpoints(port url.URL) (addresses []string) {
 }
 
 // listensOn reports whether a local address may be that of this member.
-func (c *clientPorts) listensOn(local url.URL) bool {
+func (c *clientHandler) listensOn(local url.URL) bool {
 	ip := net.ParseIP(local.Hostname())
 	return slices.ContainsFunc(c.urls, func(u url.URL) bool {
 		own := net.ParseIP(u.Hostname())
