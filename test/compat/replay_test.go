@@ -96,7 +96,9 @@ func TestSwap_RandomRequests(t *testing.T) {
 				r.send(120)
 				r.settle()
 				c.mustTakeOverExactly(first, second, run%2 == 0)
-				t.Logf("adopted: %t", !strings.Contains(first.Log.String(), logAdoptionFailed))
+				_, rest, failed := strings.Cut(first.Log.String(), logAdoptionFailed)
+				reason, _, _ := strings.Cut(rest, "\n")
+				t.Logf("adopted: %t%s", !failed, reason)
 			})
 		}
 	})

@@ -25,7 +25,7 @@ import (
 	"github.com/kvorum/kvorum/test/wait"
 )
 
-var swapMegabytes = flag.Int("swap-megabytes", 100, "size of the data in TestSwap_Pause and TestSwap_StallsOfTheCheck")
+var swapMegabytes = flag.Int("swap-megabytes", 100, "size of the data in TestSwap_StallsAndPause")
 
 // Lines in the log of a member during a swap.
 const (
@@ -306,13 +306,15 @@ func TestSwap_ChangedMembers(t *testing.T) {
 	})
 }
 
-// TestSwap_Pause logs the longest pause in writes. -swap-megabytes sets the size.
-func TestSwap_Pause(t *testing.T) {
+// TestSwap_StallsAndPause logs the stalls of "import --check", and the longest pause in writes during the swap.
+// -swap-megabytes sets the size.
+func TestSwap_StallsAndPause(t *testing.T) {
 	testenv.Campaign(t)
 	forEachEtcd(t, func(t *testing.T, etcd string) {
 		c := newSwapCluster(t, etcd, 3)
 		c.run(etcd, c.members...)
 		c.fill(*swapMegabytes)
+		c.checkStalls()
 		c.enableUsers()
 		c.run(c.kvorum, c.members[0])
 		load := c.startLoad()

@@ -86,16 +86,18 @@ func TestSwap_DamagedDataNeverWins(t *testing.T) {
 	d.verify(d.members)
 }
 
-// hashes returns how often etcd has read its database for a hash.
-func (c *swapCluster) hashes(m *swapMember) string {
+// hashes returns how often etcd has read its database for a hash, and how long that took in all.
+func (c *swapCluster) hashes(m *swapMember) (count int, took time.Duration) {
 	r, err := http.Get(m.probes + "/metrics")
 	want(c.t, err)
 	defer r.Body.Close()
 	text, err := io.ReadAll(r.Body)
 	want(c.t, err)
-	_, rest, _ := strings.Cut(string(text), "\netcd_mvcc_hash_rev_duration_seconds_count ")
-	count, _, _ := strings.Cut(rest, "\n")
-	return count
+	_, rest, _ := strings.Cut(string(text), "\netcd_mvcc_hash_rev_duration_seconds_sum ")
+	var seconds float64
+	_, err = fmt.Sscanf(rest, "%g\netcd_mvcc_hash_rev_duration_seconds_count %d", &seconds, &count)
+	want(c.t, err)
+	return count, time.Duration(seconds * float64(time.Second))
 }
 
 // The check and the rehearsal each hash a member once. etcd is then compacted at the newest revision of the first
@@ -106,11 +108,11 @@ func TestSwap_HashesOnce(t *testing.T) {
 	d := &swapDrill{swapCluster: newSwapCluster(t, builds.Etcd(t, "server"), 3)}
 	d.startWithData()
 	first, others := d.members[0], d.members[1:]
-	mustHaveHashed := func(times string, members ...*swapMember) {
+	mustHaveHashed := func(times int, members ...*swapMember) {
 		t.Helper()
 		for _, m := range members {
-			if got := d.hashes(m); got != times {
-				t.Errorf("%s has hashed %s times, want %s", m.name, got, times)
+			if got, _ := d.hashes(m); got != times {
+				t.Errorf("%s has hashed %d times, want %d", m.name, got, times)
 			}
 		}
 	}
@@ -123,12 +125,12 @@ func TestSwap_HashesOnce(t *testing.T) {
 	if out, err := d.check(first); err != nil || !strings.Contains(out, "requests to that member wait") {
 		t.Errorf("import --check: %v\n%s", err, out)
 	}
-	mustHaveHashed("1", d.members...)
+	mustHaveHashed(1, d.members...)
 	first.Stop()
 	d.write(others[0])
 	d.write(others[1])
 	d.run(d.kvorum, first)
-	mustHaveHashed("2", others...)
+	mustHaveHashed(2, others...)
 
 	d.run(d.etcd, first)
 	d.write(first)
@@ -165,40 +167,70 @@ func TestSwap_ComparesAfterACompaction(t *testing.T) {
 	d.verify(d.members[:2])
 }
 
-// TestSwap_StallsOfTheCheck logs the slowest put at each member of etcd while "import --check" runs. A put should wait
-// only while its own member hashes. -swap-megabytes sets the size.
-func TestSwap_StallsOfTheCheck(t *testing.T) {
-	testenv.Campaign(t)
-	forEachEtcd(t, func(t *testing.T, etcd string) {
-		c := newSwapCluster(t, etcd, 3)
-		c.run(etcd, c.members...)
-		c.fill(*swapMegabytes)
-		ctx, stop := context.WithCancel(t.Context())
-		var writers sync.WaitGroup
-		began := time.Now()
-		for _, m := range c.members {
-			client, status := c.connect("root", m), c.status(m)
-			writers.Go(func() {
-				var slowest time.Duration
-				for pause.For(ctx, 10*time.Millisecond) {
-					sent := time.Now()
-					_, err := client.Put(t.Context(), m.name, "")
-					took := time.Since(sent)
-					slowest = max(slowest, took)
-					if took > time.Second || err != nil {
-						t.Logf("%s: a put from %v to %v: %v", m.name, sent.Sub(began), time.Since(began), err)
-					}
-				}
-				t.Logf("%s (leader: %t): the slowest put took %v", m.name, status.Leader == status.Header.MemberId, slowest)
-			})
+// interval is a part of the time that a test takes.
+type interval struct{ from, to time.Time }
+
+func (i interval) overlap(other interval) time.Duration {
+	return max(0, min(i.to.Sub(i.from), i.to.Sub(other.from), other.to.Sub(i.from), other.to.Sub(other.from)))
+}
+
+// checkStalls writes at each member of etcd while "import --check" runs. A put may take a second, plus the time during
+// which its own member or the leader hashes.
+func (c *swapCluster) checkStalls() {
+	t := c.t
+	ctx, stop := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer stop()
+	puts, leader := make([][]interval, len(c.members)), 0
+	for i, m := range c.members {
+		client, status := c.connect("root", m), c.status(m)
+		if status.Leader == status.Header.MemberId {
+			leader = i
 		}
-		out, err := c.check(c.members[0])
-		stop()
-		writers.Wait()
-		if err != nil {
+		running.Go(func() {
+			for pause.For(ctx, 10*time.Millisecond) {
+				sent := time.Now()
+				if _, err := client.Put(t.Context(), m.name, ""); err != nil {
+					t.Logf("a put at %s: %v", m.name, err)
+				}
+				puts[i] = append(puts[i], interval{sent, time.Now()})
+			}
+		})
+	}
+	running.Go(func() {
+		defer stop()
+		if out, err := c.check(c.members[0]); err != nil {
 			t.Errorf("import --check: %v\n%s", err, out)
 		}
 	})
+	hashing := make([]interval, len(c.members))
+	for more := true; more; {
+		more = pause.For(ctx, 200*time.Millisecond)
+		for i, m := range c.members {
+			if count, took := c.hashes(m); count > 0 && hashing[i].to.IsZero() {
+				hashing[i] = interval{time.Now().Add(-took), time.Now()}
+			}
+		}
+	}
+	running.Wait()
+
+	for i, m := range c.members {
+		var slowest, besideLeader, otherwise time.Duration
+		for _, put := range puts[i] {
+			took := put.to.Sub(put.from) - put.overlap(hashing[i])
+			slowest = max(slowest, put.to.Sub(put.from))
+			if overlap := put.overlap(hashing[leader]); i != leader && overlap > 0 {
+				besideLeader, took = max(besideLeader, took), took-overlap
+			}
+			otherwise = max(otherwise, took)
+		}
+		t.Logf("%s (leader: %t) has hashed for %v. Its slowest put took %v; while the leader hashed, %v; otherwise %v", m.name,
+			i == leader, hashing[i].to.Sub(hashing[i].from), slowest, besideLeader, otherwise)
+		if otherwise > time.Second {
+			t.Errorf("a put at %s has waited for %v while neither it nor the leader hashed", m.name, otherwise)
+		}
+	}
 }
 
 // etcd compacts while the first member is down.

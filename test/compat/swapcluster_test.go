@@ -147,11 +147,14 @@ func (c *swapCluster) awaitHealthy(members ...*swapMember) {
 				c.t.Fatalf("%s has exited", m.name)
 			}
 			r, err := probe.Get(m.probes + "/health")
-			if err != nil {
-				return false
+			if err == nil {
+				r.Body.Close()
 			}
-			r.Body.Close()
-			return r.StatusCode == http.StatusOK
+			healthy := err == nil && r.StatusCode == http.StatusOK
+			if !healthy {
+				time.Sleep(40 * time.Millisecond) // limits the rate, since each probe needs a connection
+			}
+			return healthy
 		})
 	}
 }
