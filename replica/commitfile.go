@@ -2,8 +2,11 @@ package replica
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
+	"os"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/raft/v3"
@@ -28,6 +31,8 @@ type commitFile struct {
 	seed uint32   // checksum of the identity
 	file vfs.File // nil before the first write
 	data [commitFileBytes]byte
+
+	unreadable bool // load has met an error of the disk, so the file may have a later entry
 }
 
 const commitFileBytes = 20
@@ -46,10 +51,12 @@ func newCommitFile(o wal.Options) *commitFile {
 func (f *commitFile) load() bool {
 	file, err := f.fs.Open(f.path)
 	if err != nil {
+		f.unreadable = !errors.Is(err, os.ErrNotExist)
 		return false
 	}
 	defer file.Close()
-	n, _ := file.ReadAt(f.data[:], 0)
+	n, err := file.ReadAt(f.data[:], 0)
+	f.unreadable = err != nil && !errors.Is(err, io.EOF)
 	return n == len(f.data) && binary.LittleEndian.Uint32(f.data[16:]) == f.checksum()
 }
 

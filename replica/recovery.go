@@ -31,12 +31,15 @@ const recoveryTimeouts = 2
 //   - The index of a read round. The end of the log may never be committed, and only a
 //     leader can tell.
 //   - Its own commit index, once it has found no leader for recoveryTimeouts. commitFile
-//     keeps that index exact unless the machine lost power.
+//     keeps that index exact unless the machine lost power. This bound does not hold if the
+//     disk failed to read that file.
 type recovery struct {
 	state      Recovery
 	target     uint64
 	round      uint64 // the read round; 0: not started
 	leaderless int    // ticks since a leader was last known
+
+	commitUnknown bool // see commitFile.unreadable
 }
 
 func newRecovery(c *Core) recovery {
@@ -71,7 +74,7 @@ func (v *recovery) update(c *Core) {
 		return
 	}
 	alone, hasData := v.leaderless >= recoveryTimeouts*c.o.ElectionTicks, c.commit > raftlog.GenesisIndex
-	if alone && hasData {
+	if alone && hasData && !v.commitUnknown {
 		v.target = min(v.target, c.commit)
 	}
 	switch {

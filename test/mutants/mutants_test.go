@@ -1221,6 +1221,16 @@ var mutants = []mutant{
 		},
 		foundBy: []suite{lyingDiskSimulation},
 	},
+	{
+		name: "an unreadable commit file is taken for a missing one",
+		like: "a member without a leader serves an older state than before its restart",
+		file: "replica/recovery.go",
+		edits: []string{
+			`hasData && !v.commitUnknown {`,
+			`hasData {`,
+		},
+		foundBy: []suite{{"test/sim", "^TestLyingDisk_UnreadableCommitFile$"}},
+	},
 
 	// Disks that lie under the storage engine.
 	{

@@ -246,6 +246,31 @@ func (w *world) addLyingDisks() {
 	w.nemesis.lie()
 }
 
+// A start fails to read the file with the commit index, and then finds no leader. It must not serve an older state.
+func TestLyingDisk_UnreadableCommitFile(t *testing.T) {
+	runFewSeeds(t, func(w *world) {
+		w.calm(15 * time.Second)
+		w.after(6*time.Second, func() {
+			members := w.withData()
+			for _, m := range members {
+				m.observeServed(uint64(m.state.View().Index))
+				m.end(false)
+			}
+			commit := members[0].disk.names["/log/commit"]
+			commit.unreadable = []int64{0}
+			members[0].start()
+			reader := &client{w: w, id: 1003, stopped: true, member: members[0], login: certificate("root")}
+			reader.begin(opSerializable)
+			w.after(4*w.election(), func() {
+				commit.unreadable = nil
+				for _, m := range members {
+					m.start()
+				}
+			})
+		})
+	})
+}
+
 func TestLyingDiskSeeds(t *testing.T) {
 	s := runSomeSeeds(t, max(1, *runsFlag/4), (*world).addLyingDisks)
 	if *runsFlag < runsDefault {
