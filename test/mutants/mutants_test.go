@@ -43,7 +43,7 @@ var mutants = []mutant{
 			`l.RevokeLeasesOf(func(key string) bool { return release.IsLock(key) && false })`,
 		},
 		foundBy: []suite{worldSimulation},
-		actions: "release,release,restore",
+		actions: "restore",
 	},
 	{
 		name: "an edit does not end a rollout",
@@ -54,7 +54,7 @@ var mutants = []mutant{
 			`isPlanned && false {`,
 		},
 		foundBy: []suite{worldSimulation},
-		actions: "release,override",
+		actions: "override",
 	},
 	{
 		name: "RO5: a twin takes the candidate",
@@ -65,7 +65,7 @@ var mutants = []mutant{
 			`p.trial.Error == ""`,
 		},
 		foundBy: []suite{worldSimulation},
-		actions: "release,clone",
+		actions: "clone",
 	},
 
 	// Request IDs, by the rules of docs/decisions/0030-request-ids.md.

@@ -41,7 +41,7 @@ func TestMutants(t *testing.T) {
 					args = append(args, "-runs", *seeds, "-failures", "1")
 				}
 				if s == worldSimulation {
-					args = append(args, "-actions", m.actions, "-runs", "12", "-duration", "10m", "-reduce=false")
+					args = append(args, "-actions", m.actions, "-runs", "6", "-duration", "5m", "-reduce=false")
 				}
 				began := time.Now()
 				out, err := command(t, filepath.Join(root, s.dir), binary, args...).CombinedOutput()

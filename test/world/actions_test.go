@@ -20,6 +20,8 @@ type action struct {
 
 	harmless bool // the guarantees of recovery hold even while it is in progress
 	manual   bool // it is generated only if the flag -actions names it
+
+	meetsRollout bool // the generator often starts a good release shortly before it
 }
 
 const (
@@ -46,17 +48,17 @@ var actions = []action{
 
 	{name: "release", targets: []string{goodRelease, goodRelease, invalidRelease, sickRelease, hangingRelease, crashingRelease}, do: release, harmless: true},
 	{name: "roll-back", targets: []string{"1", "2", "3"}, do: command(shopUser, "release rollback "+folderPrefix+" %s"), harmless: true},
-	{name: "override", do: override, harmless: true},
+	{name: "override", do: override, harmless: true, meetsRollout: true},
 	{name: "retried-release", targets: []string{fatalRelease, fatalRelease, hangingRelease, crashingRelease}, do: retryRelease},
 	{name: "subfolder-release", do: releaseSubfolder, harmless: true},
-	{name: "clone", targets: programNames, do: clone, harmless: true},
+	{name: "clone", targets: programNames, do: clone, harmless: true, meetsRollout: true},
 	{name: "abort", do: abort, harmless: true},
 	{name: "inspect", targets: []string{"status", "doctor", "machines", "locks", "queues", "services", "defrag"}, do: command(rootUser, "%s"), harmless: true},
 	{name: "compact", do: compact, harmless: true},
 	{name: "careless", do: (*world).runCareless, harmless: true},
 	{name: "quota", targets: []string{"/shop/", "/kvorum/releases//shop/", "/kvorum/reports//shop/"}, do: exhaustQuota},
 	{name: "replace", targets: memberNames, do: replaceMember},
-	{name: "restore", targets: []string{"bumped", "unbumped"}, do: restoreBackup},
+	{name: "restore", targets: []string{"bumped", "unbumped"}, do: restoreBackup, meetsRollout: true},
 	{name: "password", targets: []string{"same", "new"}, do: setPassword},
 
 	{name: "lose-all-disks", do: loseAllDisks, manual: true}, // the guarantees exclude it

@@ -66,6 +66,9 @@ func (s *service) load(next settings) error {
 		w.broken(freshConfiguration, fmt.Errorf("%s got %+v, which the folder never held", p.name, next))
 	}
 	w.broken(containedReleases, w.releases.reached(next.Version, s.machine()))
+	if s.original != "" {
+		w.running.Go(func() { w.broken(containedReleases, s.checkClone(next.Version)) })
+	}
 	switch kindOf(next.Version) {
 	case invalidRelease:
 		return errors.New("the settings are not valid")
@@ -79,6 +82,19 @@ func (s *service) load(next settings) error {
 		})
 	}
 	s.loaded.Store(&next)
+	return nil
+}
+
+// checkClone returns an error if a clone has got a candidate, good or bad, although its original owns the report.
+func (s *service) checkClone(version string) error {
+	w := s.p.w
+	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
+	defer cancel()
+	stored, err := w.observer.Get(ctx, folderPrefix+"version")
+	_, isRunning := w.releases.candidates.Load(version)
+	if err == nil && isRunning && stored.Count == 1 && string(stored.Kvs[0].Value) != version && s.machine() != s.original {
+		return fmt.Errorf("a clone of %s has got the candidate %s", s.original, version)
+	}
 	return nil
 }
 

@@ -95,7 +95,12 @@ func generate(seed uint64, length time.Duration, names []string) schedule {
 	for at := between(random, 0, 10*time.Second); at < length; at += between(random, 10*time.Second, 2*recoveryTime) {
 		end := at
 		for range 1 + random.IntN(6) {
-			end = max(end, at+time.Duration(add(pick(random, chosen), at).For))
+			a := pick(random, chosen)
+			if a.meetsRollout && random.IntN(2) == 0 {
+				s.Steps = append(s.Steps, step{At: duration(at), Action: "release", Target: goodRelease})
+				at += between(random, time.Second, 3*observeMin) // its three stages take at least that long
+			}
+			end = max(end, at+time.Duration(add(a, at).For))
 			at += between(random, 0, pick(random, []time.Duration{100 * time.Millisecond, 3 * time.Second, 15 * time.Second}))
 		}
 		at = max(at, end)
