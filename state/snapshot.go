@@ -311,10 +311,10 @@ func (m *Machine) stage(stage table.Stage, r io.Reader, old *View) (*View, error
 	defer batch.Close()
 	// The position is written last. A disk that loses the end of Pebble's manifest leaves only the first rows, and those
 	// must not pass for a complete state.
-	var position []byte
+	var positionRow []byte
 	set := func(key, value []byte) {
 		if bytes.Equal(key, positionKey) {
-			position = bytes.Clone(value)
+			positionRow = bytes.Clone(value)
 		} else if !m.options.Witness || isWitnessRow(key) {
 			batch.Set(key, value)
 		}
@@ -328,8 +328,8 @@ func (m *Machine) stage(stage table.Stage, r io.Reader, old *View) (*View, error
 	if err := m.readRows(r, old, set, commitLarge); err != nil {
 		return nil, err
 	}
-	if position != nil {
-		batch.Set(positionKey, position)
+	if positionRow != nil {
+		batch.Set(positionKey, positionRow)
 	}
 	if err := batch.Commit(); err != nil {
 		return nil, err
