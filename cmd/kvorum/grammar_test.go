@@ -249,7 +249,12 @@ func TestGrammar_CommandsFindTheLocalServer(t *testing.T) {
 	}
 	term := newTerminal(t)
 	term.run(`kvorum put a 1 --endpoints https://$KVORUM_ENDPOINTS`)
-	term.run(`kvorum join-token && kvorum cert client ann`)
+	term.run(`kvorum cert client ann`)
+	var join struct{ Command, Join, Token string }
+	err := json.Unmarshal([]byte(term.run(`kvorum join-token -w json`)), &join)
+	if err != nil || !strings.HasSuffix(join.Command, " --join "+join.Join+" --join-token "+join.Token) {
+		t.Errorf("join-token prints %+v: %v", join, err)
+	}
 	for _, line := range []string{
 		`kvorum join-token --endpoints $FREE`,
 		`kvorum rejoin --join $FREE`, // it must not select a member that is running

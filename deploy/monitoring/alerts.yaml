@@ -66,6 +66,7 @@ groups:
           (etcd_network_known_peers unless on (job, instance, Remote) etcd_network_active_peers == 1)
           and on (job, instance) etcd_server_is_learner == 0
           and on (job, Remote) label_replace(etcd_server_id and on (job, instance) etcd_server_is_learner == 0, "Remote", "$1", "server_id", "(.*)")
+          unless on (job, instance, Remote) label_replace(etcd_server_id, "Remote", "$1", "server_id", "(.*)") # a member knows itself
         for: 5m
         labels: {severity: warning}
         annotations:

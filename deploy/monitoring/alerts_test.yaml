@@ -188,9 +188,11 @@ tests:
         eval_time: 7m
         exp_samples: [{labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumSeveralLeaders", severity="critical"}', value: 1}]
 
-  - name: a link between voters fails; those to a learner and to a stopped member do not count
+  - name: a link between voters fails; those to itself, to a learner and to a stopped member do not count
     interval: 1m
     input_series:
+      - {series: 'etcd_network_known_peers{job="kvorum", instance="m1", Remote="a"}', values: "1x20"}
+      - {series: 'etcd_server_id{job="kvorum", instance="m1", server_id="a"}', values: "1x20"}
       - {series: 'etcd_network_known_peers{job="kvorum", instance="m1", Remote="b"}', values: "1x20"}
       - {series: 'etcd_network_known_peers{job="kvorum", instance="m1", Remote="c"}', values: "1x20"}
       - {series: 'etcd_network_known_peers{job="kvorum", instance="m1", Remote="d"}', values: "1x20"}

@@ -62,7 +62,7 @@ new member.`,
 			if replica {
 				command = local.ForReplica(command)
 			}
-			join, token := hosts(member.PeerURLs), a.NewJoinToken(expiry)
+			join, token := hosts(member.PeerURLs), a.NewJoinToken(expiry).String()
 			command = fmt.Sprintf(command, join, token)
 			cli.SetResult(c, cli.Object{"command": command, "join": join, "token": token, "expires": expiry})
 			fmt.Fprintln(c.OutOrStdout(), command)
