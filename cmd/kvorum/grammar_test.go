@@ -21,6 +21,7 @@ import (
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/test/compat/process"
 	"github.com/kvorum/kvorum/test/port"
+	"github.com/kvorum/kvorum/test/wait"
 )
 
 // The tests of this file check conventions for all commands, which they take from the command tree.
@@ -233,9 +234,9 @@ func TestGrammar_PluralCommandsAcceptList(t *testing.T) {
 		if !isPlural(cmd) {
 			continue
 		}
-		if got, want := term.run("kvorum "+name+" list -w json"), term.run("kvorum "+name+" -w json"); got != want {
-			t.Errorf("%s list prints %s, want %s", name, got, want)
-		}
+		wait.For(t, name+" list to print the same as "+name, func() bool { // a new cluster may still record events
+			return term.run("kvorum "+name+" list -w json") == term.run("kvorum "+name+" -w json")
+		})
 	}
 	// Something with that name takes precedence.
 	term.run(`kvorum lock held kvorum locks list | grep held`)

@@ -116,7 +116,12 @@ func readDocument(
 	if len(text) > largeInput {
 		flags.heap.compact()
 	}
-	if source == "-" && flags.format == "" && format != folder.JSON {
+	if source == "-" && flags.format == "" {
+		if format == folder.JSON { // -w json selects it, but may be meant only for the output
+			if d, err := folder.Parse(text, format, flags.options); err == nil {
+				return d, nil
+			}
+		}
 		format = folder.GuessFormat(text)
 	}
 	return folder.Parse(text, format, flags.options)
