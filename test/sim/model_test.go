@@ -318,7 +318,7 @@ func (m *model) do(q any) string {
 	case *pb.LeaseCheckpointRequest:
 		for _, one := range q.Checkpoints {
 			if l := m.lease(one.ID); l != nil {
-				l.remaining = one.Remaining_TTL
+				l.remaining = min(one.Remaining_TTL, l.ttl) // The ID may belong to a new lease.
 			}
 		}
 	case *commandpb.AuthRequest:

@@ -368,7 +368,11 @@ func (o *oracle) checkLeases(m *member) {
 			o.w.fail("%v has keys %v on lease %d, expected %v", m, keys, one.ID, want)
 		}
 	}
-	if want := o.model.leases; !slices.EqualFunc(held, want, func(a lease, b *lease) bool { return a == *b }) {
-		o.w.fail("%v has %d leases %v, expected %d", m, len(held), held, len(want))
+	var want []lease
+	for _, l := range o.model.leases {
+		want = append(want, *l)
+	}
+	if !slices.Equal(held, want) {
+		o.w.fail("%v has the leases %v, expected %v", m, held, want)
 	}
 }
