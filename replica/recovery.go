@@ -32,14 +32,14 @@ const recoveryTimeouts = 2
 //     leader can tell.
 //   - Its own commit index, once it has found no leader for recoveryTimeouts. commitFile
 //     keeps that index exact unless the machine lost power. This bound does not hold if the
-//     disk failed to read that file.
+//     disk failed to read that file, nor for the only voter, which does not write it.
 type recovery struct {
 	state      Recovery
 	target     uint64
 	round      uint64 // the read round; 0: not started
 	leaderless int    // ticks since a leader was last known
 
-	commitUnknown bool // see commitFile.unreadable
+	commitUnknown bool // commitFile may lack entries that were served
 }
 
 func newRecovery(c *Core) recovery {
