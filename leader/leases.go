@@ -67,6 +67,30 @@ func (o LeaseOptions) withDefaults() LeaseOptions {
 // A new leader starts with the granted TTL of each lease, or its last checkpoint,
 // and adds some grace.
 //
+// The simple design stores the time of expiry with each lease, and changes it
+// by a command for each renewal. That writes to every disk three times per TTL
+// and lease, and compares the clocks of different members. So a renewal is not
+// replicated: it only restarts a timer in the leader's memory, and the state
+// has no more than the granted TTL. That leaves three problems.
+//
+// A leader can be replaced without noticing. If it then answered a renewal, the
+// client would hold a lock that the new leader is about to expire. So a renewal
+// first restarts the timer, and then waits for a quorum to confirm the leader.
+// Any later leader is elected after that, and starts its own timer later (E2).
+// The former leader might also expire a lease that its successor has renewed.
+// So the command names its term, and the state refuses it in another (E3).
+//
+// A new leader does not know how much of a TTL has passed. Starting with all of
+// it is safe (E1), but an abandoned lease would never expire if elections were
+// more frequent than its TTL. Checkpoints carry the elapsed time into the next
+// term; see leaseTimers. A renewal must remove the checkpoint before it is
+// answered, or the next leader would count from before that renewal.
+//
+// Finally, a client cannot renew while the cluster cannot answer. Time in which
+// the leader was missing, suspended or busy with one long command therefore
+// must not count against it (AfterOutage, Suspension, E4). Every such rule only
+// lengthens a lease, so none of them can break E1.
+//
 //	E1: a lease never expires before its TTL has passed since the last renewal
 //	    that was answered.
 //	E2: only a leader answers a renewal. One that is elected later counts from a

@@ -65,7 +65,7 @@ func (k TokenKeys) replace(ctx context.Context, term state.Term, now time.Time) 
 // days. Age is checked only once an hour, so that a member with a wrong clock does not lose each new key at once.
 func isExpired(view *state.View, now time.Time) func(state.TokenKey) bool {
 	_, witness := view.Witness()
-	due := untilScheduled(now, time.Hour) <= 2*tokenKeyInterval
+	due := untilScheduled(now, time.Hour) <= 2*tokenKeyInterval // two checks, in case one is late
 	return func(key state.TokenKey) bool {
 		return (witness && !key.Public) || (due && now.Sub(time.Unix(key.Created, 0)).Abs() > 3*tokenKeyAge)
 	}

@@ -202,6 +202,7 @@ func (b *leaseBatcher) newRequest(ctx context.Context, calls []*leaseCall, now t
 	ctx, cancel := context.WithCancel(ctx)
 	r := &leaseRequest{calls: calls, leader: b.leader(), sent: now, retryAt: now.Add(b.overdue), cancel: cancel}
 	b.requests = append(b.requests, r)
+	// At this spacing, half of the allowed requests cover one round trip, and the others remain for retries.
 	b.nextRequest = now.Add(min(max(b.tick/10, 2*b.duration/leaseRequestsMax), b.tick))
 	var ids []state.LeaseID
 	for _, c := range calls {

@@ -51,7 +51,7 @@ func newExpiry(n *node, leadership *leader.Leadership, cluster leader.Cluster, r
 }
 
 // afterOutage reports whether this leader's term follows a restart, or more time without a leader than
-// elections take.
+// elections take. Raft starts an election after at most two election timeouts, and the third allows for a second one.
 func (e *expiry) afterOutage() bool {
 	leaderless := time.Duration(e.replica.TicksWithoutLeader()) * e.tick
 	return leaderless == 0 || leaderless > 3*e.electionTimeout

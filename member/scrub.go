@@ -128,7 +128,7 @@ func (s *scrubber) scrub(ctx context.Context) error {
 
 // readyToScrub returns an error unless this member has applied all committed entries, and has enough disk space.
 func (s *scrubber) readyToScrub(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, scrubCallTimeout*2/3)
+	ctx, cancel := context.WithTimeout(ctx, scrubCallTimeout*2/3) // so that the reason reaches the caller in time
 	defer cancel()
 	if err := s.replica.Barrier(ctx); err != nil {
 		return errors.New("it is behind the cluster, or has no leader: wait until 'kvorum status' reports it healthy")

@@ -193,7 +193,7 @@ func (p *Peers) answerHello(ctx context.Context, raw net.Conn, h *hello) (in *in
 		confirmed, refusal = p.checkClone(ctx, raw, h)
 	}
 	if refusal == nil && h.channel != None {
-		in, refusal = p.acceptor.occupy(h, raw, 2*p.o.DialTimeout, confirmed)
+		in, refusal = p.acceptor.occupy(h, raw, 2*p.o.DialTimeout, confirmed) // how long a caller waits, with a margin
 		if refusal == nil {
 			// The member may have been removed since the check, before closeFormer
 			// could find the connection in its slot.

@@ -167,7 +167,7 @@ func (o Options) withDefaults() Options {
 	o.BackoffMax = cmp.Or(o.BackoffMax, 3*time.Second)
 	// Long enough for a round trip. Raft repeats what is still queued then.
 	o.DrainTime = cmp.Or(o.DrainTime, 200*time.Millisecond)
-	o.PingInterval = min(o.PingInterval, o.ReadTimeout/4)
+	o.PingInterval = min(o.PingInterval, o.ReadTimeout/4) // a ping may be three intervals late
 	o.MessageBytes = max(o.MessageBytes, chunkBytes)
 	if o.Dial == nil {
 		o.Dial = dialPlain

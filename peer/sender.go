@@ -297,7 +297,7 @@ func (s *sender) writeLoop(ctx context.Context, conn *connection, ended <-chan s
 	var pinged time.Time
 	for {
 		now := time.Now()
-		ping := now.Sub(pinged) >= interval-interval/8
+		ping := now.Sub(pinged) >= interval-interval/8 // a tick that follows a late one comes a little early
 		if ping {
 			pinged = now
 		}

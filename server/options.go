@@ -235,7 +235,7 @@ func apiOptions(s *config.Server, metrics *metric.Registry, log *slog.Logger) (a
 		RequestBytesMax: int(s.MaxRequestBytes),
 		TxnOpsMax:       s.MaxTxnOps,
 		RequestTimeout:  requestTimeout(s),
-		LeaderTimeout:   3 * s.ElectionTimeout,
+		LeaderTimeout:   3 * s.ElectionTimeout, // as in etcd; longer than an election
 		QuotaBytes:      s.QuotaBackendBytes,
 		LargeReadsMax:   s.MaxLargeReads,
 		Requests:        s.Requests,

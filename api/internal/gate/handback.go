@@ -114,7 +114,7 @@ func (h *HandBack) serveOrHandBack(ctx context.Context, m *Method, request any) 
 	o, call := h.currentOutage(), identify(ctx, m.name, request)
 	_, announced := rpc.Header(ctx, rpc.HandBack)
 	a := attempt{
-		left: timeLeft(ctx), outage: time.Since(o.began), history: o.historyOf(call), reads: reads, announced: announced,
+		left: timeLeft(ctx), outage: time.Since(o.began), fate: o.fateOf(call), reads: reads, announced: announced,
 		leaderless: s.CutOff && !s.Stale, starting: !h.joined.Load(),
 	}
 	// etcd's client logs in, without a deadline, whenever it opens a stream.

@@ -16,9 +16,9 @@ const noDeadline time.Duration = math.MaxInt64
 
 // attempt describes a call that this member cannot serve yet.
 type attempt struct {
-	left    time.Duration // time until the call's deadline, or noDeadline
-	outage  time.Duration // time since the member held the first call of this outage
-	history history
+	left   time.Duration // time until the call's deadline, or noDeadline
+	outage time.Duration // time since the member held the first call of this outage
+	fate   fate
 
 	reads     bool
 	stream    bool // clients reopen streams indefinitely, and leases expire while a stream is held
@@ -72,13 +72,13 @@ func (a attempt) shortHold(timeout time.Duration) time.Duration {
 // longHold is the hold for a client that may have to outlast the outage here, and 0 for other clients.
 func (a attempt) longHold(timeout time.Duration) time.Duration {
 	switch {
-	case a.stream, a.announced, a.history == movedOn:
+	case a.stream, a.announced, a.fate == movedOn:
 		return 0
 	case a.leaderless && a.starting:
 		// etcd accepts no connections in this state, so its clients wait without using attempts. No hold can match that,
 		// and the factor is a compromise: 100 attempts last for 47 minutes, while a client with a working member loses 28 s once.
 		return 4 * timeout
-	case a.history == returned:
+	case a.fate == returned:
 		return 2 * timeout // with etcd, this attempt and the previous one would have lasted that long together
 	case a.leaderless:
 		return timeout // this may be the client's only attempt
@@ -86,13 +86,13 @@ func (a attempt) longHold(timeout time.Duration) time.Duration {
 	return 0
 }
 
-// history is what a member has seen of a call and its connection during an outage.
-type history int
+// fate is what has become of a call and its connection so far during an outage.
+type fate int
 
 const (
-	untried  history = iota // no call of the connection was handed back
-	movedOn                 // other calls were handed back, so the client probably knows a working member
-	returned                // this call was handed back before, so the client probably knows no working member
+	untried  fate = iota // no call of the connection was handed back
+	movedOn              // other calls were handed back, so the client probably knows a working member
+	returned             // this call was handed back before, so the client probably knows no working member
 )
 
 // callID recognizes the attempts of one call, which have the same connection, request and deadline. A mistake only
@@ -168,7 +168,7 @@ func (o *outage) handBack(id callID) {
 	}
 }
 
-func (o *outage) historyOf(id callID) history {
+func (o *outage) fateOf(id callID) fate {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if cmp.Or(id.deadline, id.arrived).Before(o.mu.calls[id.callKey]) {

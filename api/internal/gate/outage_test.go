@@ -18,14 +18,14 @@ func TestHold_IsLongOnlyIfTheClientMayNeedIt(t *testing.T) {
 		want time.Duration
 	}{
 		"first call":         {attempt{left: noDeadline, leaderless: true}, timeout},
-		"later call":         {attempt{left: noDeadline, leaderless: true, history: movedOn}, timeout / 64},
-		"returning call":     {attempt{left: noDeadline, leaderless: true, history: returned}, 2 * timeout},
+		"later call":         {attempt{left: noDeadline, leaderless: true, fate: movedOn}, timeout / 64},
+		"returning call":     {attempt{left: noDeadline, leaderless: true, fate: returned}, 2 * timeout},
 		"restarted cluster":  {attempt{left: noDeadline, leaderless: true, starting: true}, 4 * timeout},
 		"member catching up": {attempt{left: noDeadline, starting: true}, timeout / 64},
 		"stream":             {attempt{left: noDeadline, leaderless: true, stream: true}, timeout / 64},
 		"proxy":              {attempt{left: 8 * s, leaderless: true, announced: true}, s / 4},
 		"deadline":           {attempt{left: 8 * s, leaderless: true}, 6 * s},
-		"imminent deadline":  {attempt{left: s / 10, leaderless: true, history: returned}, s / 40},
+		"imminent deadline":  {attempt{left: s / 10, leaderless: true, fate: returned}, s / 40},
 	} {
 		c.outage = time.Minute
 		if got := c.hold(timeout); got != c.want {
@@ -46,8 +46,8 @@ func TestOutage_RecognizesReturningCalls(t *testing.T) {
 			return identify(ctx, "put", &pb.PutRequest{Key: []byte(key)})
 		}
 		o := newOutage()
-		want := func(what string, id callID, h history) {
-			if got := o.historyOf(id); got != h {
+		want := func(what string, id callID, h fate) {
+			if got := o.fateOf(id); got != h {
 				t.Errorf("%s: %d, want %d", what, got, h)
 			}
 		}

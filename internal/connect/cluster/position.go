@@ -6,5 +6,5 @@ import (
 	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
-// Position returns a recent position for a write over HTTP. Its history is 0 if the cluster has reported none in time.
+// Position returns a recent position for a write over HTTP. Its history ID is 0 if the cluster has reported none in time.
 func (c *Conn) Position(ctx context.Context) requestid.Position { return c.pool.Position(ctx) }

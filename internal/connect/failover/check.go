@@ -156,6 +156,7 @@ func (p *Pool) check(ctx context.Context, e *Endpoint, o CheckOptions) (changed 
 	timed, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	ready := make(chan bool, 1)
+	// A read is slow after the time that makes a probe overdue. The rest remains for asking whether the member is only busy.
 	slow := time.AfterFunc(checkTimeout/3, func() {
 		p.mu.Lock()
 		p.suspectLocked(e)

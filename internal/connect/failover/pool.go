@@ -101,7 +101,7 @@ type call struct {
 	prompt      bool                    // a read or a renewal, whose response depends on no disk and no event
 	abandon     context.CancelCauseFunc // nil if it must not be abandoned
 
-	history       uint64    // the history in the position of a write with an ID; otherwise 0
+	history       uint64    // the history ID in the position of a write with an ID; otherwise 0
 	reportedAfter time.Time // if set, the call repeats a write, and needs an endpoint that has reported its lineage since
 
 	// Protected by Pool.mu.

@@ -28,7 +28,7 @@ type knownPosition struct {
 	probed   wake.Notifier // notified when a probe ends
 }
 
-// Position returns a recent position of the cluster. Its history is 0 if the cluster does not support request IDs, or
+// Position returns a recent position of the cluster. Its history ID is 0 if the cluster does not support request IDs, or
 // has not responded in time.
 func (p *Pool) Position(ctx context.Context) requestid.Position {
 	p.mu.Lock()

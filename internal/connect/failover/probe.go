@@ -33,7 +33,7 @@ type probeRecord struct {
 	state       state         // working, failing or silent
 	latest      *probe        // may be nil
 	roundTrip   time.Duration // a decaying maximum of the probes' durations
-	history     uint64        // the history in the last position that it has reported; 0 if it ignores request IDs
+	history     uint64        // the history ID in the last position that it has reported; 0 if it ignores request IDs
 	lost        time.Time     // when checks last showed that some calls reach a failed member
 	recovered   time.Time     // when a probe last passed after one that failed
 	repetitions int           // how often calls were abandoned for that reason

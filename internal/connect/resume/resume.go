@@ -1,6 +1,22 @@
 // Package resume continues watches at another member when their stream breaks. The package client, the commands, views
 // and the proxy all use its Stream.
 //
+// The simple design remembers the revision of each watcher's last event, and after an error creates the watcher again at
+// the next one. It fails in three ways.
+//
+// A watcher without events keeps an old revision, which has been compacted by the time it is needed. So the stream
+// requests progress notifications, and advances all watchers to their revision. But some servers send such a notification
+// ahead of events that they have already queued. A watcher that resumed there would skip them, so each connection first
+// finds out what kind of server it has reached (progress.go).
+//
+// A stream may end without an error. A member can be frozen, or cut off from the others, while a balancer keeps the
+// connection alive. Silence alone proves nothing, since the keys may not have changed. So the stream sends requests that a
+// working server must respond to, and replaces a connection on which they get no response (monitor.go).
+//
+// The caller must not notice any of this. A server assigns its own IDs to the watchers of each connection, confirms them
+// again, and responds to requests that the caller has never sent. The stream translates the IDs, and drops those responses
+// (watchers.go).
+//
 // A Stream trusts that a revision means the same at every endpoint. Package view also handles a restored store.
 //
 //	RS1: a watcher receives each event once and in order, however often the connection breaks.

@@ -235,7 +235,7 @@ func mostPatient(all []*follower) *follower {
 	return slices.MaxFunc(all, func(a, b *follower) int { return cmp.Compare(a.options.Timeout, b.options.Timeout) })
 }
 
-// isSameStore reports whether the store certainly continues the history of all copies.
+// isSameStore reports whether the store certainly has the lineage of all copies.
 func (fd *feed) isSameStore() bool {
 	all := fd.followers()
 	if len(all) == 0 {

@@ -1,12 +1,19 @@
 // Package view keeps a local copy of a range of keys correct through compactions, restores, a replaced cluster and
 // outages.
 //
-// A watch that resumes at its last revision is not enough: after a restore, the store reuses revisions, and the
-// watch waits or skips changes without an error. So a watch only moves from a failed member to a working one of the
-// same store. After any other break all keys are read again, unless Options.Load is set.
-// A proxy may hide the break, so a periodic linearizable read also checks that the store is
-// still the same one, and that the watch has caught up with it. All views of a coord.Store share one
-// watch stream and one such probe.
+// The simple design reads the range, watches it from the next revision, and resumes the watch whenever it breaks. That
+// is correct for as long as a revision always means the same. But a restored or replaced store uses the same revisions for
+// other changes. The watch then waits for a revision that lies in the future, or continues after changes that the copy
+// has never had, and neither is an error.
+//
+// So a watch only moves from a failed member to a working one that has the same history ID. After any other break, the view
+// reads all keys again, unless Options.Load is set.
+//
+// That still relies on the break, which a proxy may hide by resuming the watch itself. And a caller cannot tell a range
+// that has not changed from a watch that has stopped. So a periodic linearizable read asks for the store's revision. If that
+// is lower than the copy's was before the read, the store was replaced. If it is higher, the watch has to reach it within
+// the timeout, by events or by a progress notification. All views of a coord.Store share one watch stream and one such
+// probe (feed.go).
 //
 //	V1: after each Update, the copy equals the range at one revision.
 //	V2: a copy that stops following the store is reported within Options.ProbeInterval plus the longest

@@ -283,7 +283,7 @@ func (c *contender) wait(ctx context.Context) error {
 			}
 			reported = true
 		}
-		c.awaitDeletion(ctx, ahead, min(left, c.grant.TTL/3))
+		c.awaitDeletion(ctx, ahead, min(left, c.grant.TTL/3)) // the next turn renews the lease
 	}
 }
 

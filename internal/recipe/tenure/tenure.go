@@ -1,8 +1,19 @@
 // Package tenure renews something that expires, such as a lock or the claim of a job, and tells its
 // holder to stop before it can expire.
 //
+// The simple design renews every third of the TTL, and stops the holder when the store reports that the
+// lease has expired. But that report comes after the store has given the lock to another client, and a
+// holder that is cut off never receives it. So the holder has to stop by its own clock, before the store
+// can expire the lease.
+//
 // The store counts a TTL from when it receives a renewal. The holder counts from when it sent the last
-// renewal that was confirmed, which is earlier however slow the network is.
+// renewal that was confirmed, which is earlier however slow the network is. The end of the TTL is reserved:
+// 5 % for clocks of different rates, 100 ms to kill a process, and before that a quarter for an orderly
+// stop. That leaves 70 % of the TTL in which one renewal has to succeed.
+//
+// Renewals every third of the TTL would then get two attempts, and one that hangs at a frozen member would
+// use up both. So a renewal starts every tenth of the TTL, whether or not the earlier ones have ended. An
+// outage that begins just before one is sent may last for half of the TTL, and the holder continues.
 //
 //	TE1: the store does not expire the lease before Deadline, if the clocks' rates differ by less than 5 %.
 //	TE2: unless a renewal is confirmed, Lost is closed a quarter of the TTL, at most GraceMax, before Deadline.
@@ -80,8 +91,8 @@ func (t *Tenure) run(ctx context.Context, renew func(context.Context) error) {
 		case <-tick.C:
 			t.running.Go(func() { t.renewOnce(ctx, renew) })
 			if t.overdue() {
-				// A client uses its endpoints in turn, so its other periodic calls can direct every renewal to the one
-				// endpoint that hangs. Two renewals in a row go to different endpoints.
+				// A gRPC client uses its endpoints in turn, so its other periodic calls can direct every renewal to the one
+				// endpoint that hangs. Two calls in a row go to different endpoints.
 				t.running.Go(func() { t.renewOnce(ctx, renew) })
 			}
 		}

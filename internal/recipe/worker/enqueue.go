@@ -29,8 +29,8 @@ func Enqueue(
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	request := apiclient.Request{
-		Method: http.MethodPost, Path: "queues/" + name, Query: query, Body: body, Idempotent: true, Timeout: conn.Timeout / 2,
-		Header: http.Header{},
+		Method: http.MethodPost, Path: "queues/" + name, Query: query, Body: body, Idempotent: true, Header: http.Header{},
+		Timeout: conn.Timeout / 2, // leaves time for a second attempt
 	}
 	// The route has to recognize a repetition, which members do not report for an ID from requestid.New.
 	request.Header.Set(requestid.Header, rand.Text())

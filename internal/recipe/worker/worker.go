@@ -131,7 +131,7 @@ func (w *Worker) onClaim(
 ) (apiclient.Response, error) {
 	r, err := w.Conn.API.Do(ctx, apiclient.Request{
 		Method: method, Path: "queues/" + w.Queue + "/claims/" + j.receipt + suffix, Query: query,
-		Idempotent: true, Timeout: min(w.Conn.Timeout, w.TTL/3),
+		Idempotent: true, Timeout: min(w.Conn.Timeout, w.TTL/3), // leaves time for another member before the claim expires
 	})
 	if StatusOf(err) == http.StatusGone {
 		err = tenure.ErrGone

@@ -3,6 +3,12 @@
 // stream. Only anonymous requests are combined: a member authenticates a stream when
 // it is opened, so each client with credentials has streams of its own.
 //
+// The simple design has one watcher at a member for each range, and copies its events
+// to the clients. But a client may start at an earlier revision than that watcher has
+// reached, or read too slowly to keep up with it. Keeping its events would take unbounded
+// memory, and waiting for it would delay all the others. So the proxy keeps no history.
+// Such a client reads from a member for itself, until it has caught up.
+//
 // A client opens a clientStream with any number of watchers. Each watcher receives
 // events from a cursor, which is a watcher at a member, on a memberStream. Several
 // watchers can share a cursor if they watch the same keys with the same filters, and
