@@ -100,6 +100,9 @@ any newline at the end. Write "--" before a key or value that begins with a dash
 			if expires && (flags.lease != "0" || flags.ignoreLease) {
 				return exit.BadArgsf("--ttl gives the key a lease of its own, so it cannot be combined with --lease or --ignore-lease")
 			}
+			if id, err := a.ParseLeaseID(flags.lease); err == nil { // flags.op reports an error in the words of etcdctl
+				flags.lease = strconv.FormatInt(int64(id), 16)
+			}
 			op, err := flags.op(args, func() (string, error) { return tty.ReadValue(cmd, "KEY") })
 			if err != nil {
 				return err

@@ -25,8 +25,9 @@ import (
 // Command returns the command lease.
 func Command(a *cli.App) *cobra.Command {
 	return cli.Family(&cobra.Command{
-		Use:   "lease",
-		Short: "Manage leases: grant, revoke, timetolive, list, keep-alive",
+		Use:        "lease",
+		SuggestFor: []string{"ttl", "expire"},
+		Short:      "Manage leases: grant, revoke, timetolive, list, keep-alive",
 		Long: `A lease expires after its TTL unless it is kept alive. Keys that are attached to
 it (put --lease) are deleted when it expires.`,
 		Example: `
@@ -81,7 +82,7 @@ func leaseRevokeCommand(a *cli.App) *cobra.Command {
 			if len(args) != 1 {
 				return exit.BadArgsf("lease revoke command needs 1 argument")
 			}
-			id, err := leaseID(args[0])
+			id, err := leaseID(a, args[0])
 			if err != nil {
 				return err
 			}
@@ -112,7 +113,7 @@ func leaseTimeToLiveCommand(a *cli.App) *cobra.Command {
 			if len(args) != 1 {
 				return exit.BadArgsf("lease timetolive command needs lease ID as argument")
 			}
-			id, err := leaseID(args[0])
+			id, err := leaseID(a, args[0])
 			if err != nil {
 				return err
 			}
@@ -164,7 +165,7 @@ print a line for each renewal. While the cluster is unavailable, keep trying.`,
 			if len(args) != 1 {
 				return exit.BadArgsf("lease keep-alive command needs lease ID as argument")
 			}
-			id, err := leaseID(args[0])
+			id, err := leaseID(a, args[0])
 			if err != nil {
 				return err
 			}
@@ -249,10 +250,10 @@ func callLeases(a *cli.App, cmd *cobra.Command, need rights.Need, do func(contex
 	return err
 }
 
-func leaseID(text string) (clientv3.LeaseID, error) {
-	id, err := strconv.ParseInt(text, 16, 64)
+func leaseID(a *cli.App, text string) (clientv3.LeaseID, error) {
+	id, err := a.ParseLeaseID(text)
 	if err != nil {
 		return 0, exit.BadArgsf("bad lease ID arg (%w), expecting ID in Hex", err)
 	}
-	return clientv3.LeaseID(id), nil
+	return id, nil
 }

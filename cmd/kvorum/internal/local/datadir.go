@@ -60,6 +60,9 @@ func (f *DataFlags) Authority() (*certificate.Authority, error) {
 	}
 	a, err := certificate.OpenAuthority(certificate.Dir(dataDir))
 	switch {
+	case errors.Is(err, fs.ErrNotExist) && IsMember(dataDir):
+		return nil, fmt.Errorf("no member in %s issues its own certificates: its cluster has no peer TLS, or certificates from "+
+			"files. A new member of it needs no token, only --join with the peer address of a member", dataDir)
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("no member in %s issues its own certificates: run this command on the machine of a member, with the same --name or --data-dir", dataDir)
 	case errors.Is(err, fs.ErrPermission):
