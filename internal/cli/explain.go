@@ -68,10 +68,7 @@ func (a *App) Explain(ctx context.Context, cfg clientv3.Config, err error) *exit
 	case errors.Is(err, rpctypes.ErrInvalidAuthMgmt):
 		f.Hint = "While authentication is enabled, the user root and its role root cannot be removed. The end of a range must be greater than its key."
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		f.Hint = prefixQuotaHint
-		if a.hasSpaceAlarm(ctx, cfg) {
-			f.Hint = noSpaceHint
-		}
+		f.Hint = a.spaceHint(ctx, cfg)
 	case errors.Is(err, rpctypes.ErrCompacted):
 		f.Hint = "That revision was deleted by a compaction. Use a later one; older data is only in backups.\n" +
 			"To resume a watch without missing changes, read the keys again, and watch from the revision after that read."
@@ -170,35 +167,6 @@ const failedLoginsHint = "After failed logins of a user, its logins from the sam
 
 const unhealthyHint = `Members can be changed only while enough of them are connected, and for at least five seconds. To see which one is down: kvorum doctor
 Start it. If it is permanently lost, remove it before you add another one: {{program}} member remove NAME`
-
-const noSpaceHint = `The store accepts only reads and deletes: it has reached its quota, or disks are almost full. To see which: kvorum doctor
-For a disk, delete other files on it, or enlarge it. For the quota, or if there are no other files:
-  {{program}} del KEY              # delete what is not needed
-  ` + health.CompactCommand + `
-` + health.CompactionCaveat + `
-Writes are accepted again within seconds. If the quota was reached, a larger --quota-backend-bytes on all servers helps, too.
-An alarm that was raised manually, or with --autopilot=false, stays until: {{program}} alarm disarm`
-
-const prefixQuotaHint = `The write exceeds a quota, probably that of its prefix. To see the usage: kvorum quota list
-A full queue accepts jobs again once workers have finished some; it needs no compaction.
-Have root raise the quota, or delete keys below the prefix. Deleted keys and old values count toward its bytes until this is run:
-  ` + health.CompactCommand + `
-` + health.CompactionCaveat + `
-If no prefix is near its quota, the store or a disk is full: kvorum doctor`
-
-// hasSpaceAlarm reports whether a server confirms a NOSPACE alarm. The quota of a prefix causes the same error, but no
-// alarm.
-func (a *App) hasSpaceAlarm(ctx context.Context, cfg clientv3.Config) bool {
-	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
-	defer cancel()
-	s, err := a.Open(ctx, cfg, Lazy)
-	if err != nil {
-		return false
-	}
-	defer s.Close()
-	r, err := s.API.Send(ctx, apiclient.Request{Path: "/health"})
-	return err == nil && strings.Contains(string(r.Body), "NOSPACE")
-}
 
 // oldestRevision returns the revision of the last compaction, or 0 if there was none or no server reports it.
 func (a *App) oldestRevision(ctx context.Context, cfg clientv3.Config) int64 {

@@ -1,0 +1,62 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/kvorum/kvorum/internal/connect/apiclient"
+	"github.com/kvorum/kvorum/internal/rules/health"
+)
+
+const noSpaceHint = `The store accepts only reads and deletes: it has reached its quota, or disks are almost full. To see which: kvorum doctor
+For a disk, delete other files on it, or enlarge it. For the quota, or if there are no other files:
+  {{program}} del KEY              # delete what is not needed
+  ` + health.CompactCommand + `
+` + health.CompactionCaveat + `
+Writes are accepted again within seconds. If the quota was reached, a larger --quota-backend-bytes on all servers helps, too.
+An alarm that was raised manually, or with --autopilot=false, stays until: {{program}} alarm disarm`
+
+const prefixQuotaHint = `The write exceeds a quota, probably that of its prefix. To see the usage: kvorum quota list
+A full queue accepts jobs again once workers have finished some; it needs no compaction.
+Have root raise the quota, or delete keys below the prefix. Deleted keys and old values count toward its bytes until this is run:
+  ` + health.CompactCommand + `
+` + health.CompactionCaveat + `
+If no prefix is near its quota, the store or a disk is full: kvorum doctor`
+
+// spaceHint explains a write that was rejected for lack of space. A full store and the quota of a prefix cause the same
+// error, but only the store raises an alarm.
+func (a *App) spaceHint(ctx context.Context, cfg clientv3.Config) string {
+	ctx, cancel := context.WithTimeout(ctx, a.CommandTimeout)
+	defer cancel()
+	s, err := a.Open(ctx, cfg, Lazy)
+	if err != nil {
+		return prefixQuotaHint
+	}
+	defer s.Close()
+	if r, err := s.API.Send(ctx, apiclient.Request{Path: "/health"}); err == nil && strings.Contains(string(r.Body), "NOSPACE") {
+		return noSpaceHint
+	}
+	if a.Called == Etcdctl {
+		return prefixQuotaHint
+	}
+	quotas, _ := apiclient.Call[apiclient.Quotas](ctx, s.API, apiclient.Request{Path: "quotas"}) // the hint is valid without them
+	return quotaHint(quotas)
+}
+
+// quotaHint is prefixQuotaHint with the prefixes that have as many keys as they may. The error does not say which limit a
+// write has reached, and a user must not erase the history for one that a compaction does not change.
+func quotaHint(quotas apiclient.Quotas) string {
+	const namedMax = 3
+	var full []string
+	for _, q := range quotas.Prefixes {
+		if q.KeysMax > 0 && q.Keys >= q.KeysMax && len(full) < namedMax {
+			full = append(full, fmt.Sprintf("The prefix %q has reached its limit of keys (%d). A compaction does not help there: "+
+				"delete keys, or have root raise --keys.\n", q.Name(), q.KeysMax))
+		}
+	}
+	first, rest, _ := strings.Cut(prefixQuotaHint, "\n")
+	return first + "\n" + strings.Join(full, "") + rest
+}
