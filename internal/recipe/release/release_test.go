@@ -46,6 +46,18 @@ func TestPublish_PreservesEditsOutsideARelease(t *testing.T) {
 	})
 }
 
+func TestReleases_KeepASubfolderWhoseOnlyRolloutHasFailed(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		web := f
+		web.Prefix += "web/"
+		f.publish("web/a=1")
+		web.follow("m")
+		wantError(t, web.start("a=invalid", "1")(), "a is invalid")
+		f.publish("web/a=2")
+		equal(t, f.content(), "web/a=2")
+	})
+}
+
 func TestReleases_LeaveOutSubfoldersWithReleases(t *testing.T) {
 	withFolder(t, func(t *testing.T, f fixture) {
 		web := f

@@ -9,8 +9,8 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/plan"
 )
 
-// Subfolders returns the subfolders that have releases of their own, which the folder's releases leave out (RO9). It reads
-// one key of each. The grant on a folder's releases covers them, and a user with a narrower one finds none.
+// Subfolders returns the subfolders that have releases of their own, which the folder's releases leave out (RO9). The
+// grant on a folder's releases covers them, and a user with a narrower one finds none.
 func (f Folder) Subfolders(ctx context.Context) (plan.Subfolders, error) {
 	var names []string
 	rest := kv.Prefix(Root + f.Prefix)
@@ -26,15 +26,36 @@ func (f Folder) Subfolders(ctx context.Context) (plan.Subfolders, error) {
 		if first == nil {
 			return Outermost(names), nil
 		}
-		switch folder, prefix, ok := FolderOf(string(first.Key)); {
-		case ok && folder == f.Prefix:
-			rest.Key = []byte(coord.PrefixEnd(prefix))
-		case ok && len(folder) > len(f.Prefix):
-			names, rest.Key = append(names, folder[len(f.Prefix):]), []byte(coord.PrefixEnd(Root+folder))
-		default:
+		folder, prefix, ok := FolderOf(string(first.Key))
+		if !ok || len(folder) < len(f.Prefix) {
 			rest.Key = slices.Concat(first.Key, []byte{0})
+			continue
+		}
+		rest.Key = []byte(coord.PrefixEnd(prefix))
+		if folder == f.Prefix {
+			continue
+		}
+		if own, err := (Folder{Store: f.Store, Prefix: folder, Timeout: f.Timeout}).hasOwnReleases(ctx); err != nil {
+			return nil, err
+		} else if own {
+			names, rest.Key = append(names, folder[len(f.Prefix):]), []byte(coord.PrefixEnd(Root+folder))
 		}
 	}
+}
+
+// hasOwnReleases reports whether a release of the folder has been promoted or is running. An attempt that has failed leaves
+// records too, but the keys still belong to whoever has released them before.
+func (f Folder) hasOwnReleases(ctx context.Context) (bool, error) {
+	if CheckFolder(f.Prefix) != nil {
+		return false, nil
+	}
+	l, err := f.readLog(ctx)
+	for _, r := range l.records {
+		if r.Status == Released || r.Status == Running {
+			return true, err
+		}
+	}
+	return false, err
 }
 
 // leftOut returns the subfolders that a release has left out, together with some more.
