@@ -28,7 +28,7 @@ type stager struct {
 	attempt  attempt
 	rollout  rollout
 	subjects map[string]*subject // by the ID of the report
-	restarts int                 // the orderly restarts of all subjects
+	restarts int                 // the tolerated restarts of all subjects
 	progress Progress
 }
 
@@ -230,7 +230,7 @@ func (s *stager) update() {
 		}
 	}
 	for id, one := range s.subjects {
-		if one.update(listed[id]) {
+		if one.update(listed[id], s.rollout.ID) {
 			s.restarts++
 		}
 		all = append(all, one.report(s.rollout.ID))

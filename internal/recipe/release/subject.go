@@ -19,16 +19,22 @@ const (
 const restartMax = services.DefaultTTL
 
 // A subject is a selected target, with what the publisher has seen of its processes (RO6).
+//
+// A crash normally fails the stage. But a report outlives its process for some seconds, so a process that has said nothing
+// about the candidate may have died before the rollout, or else at the first touch of the candidate. The publisher cannot
+// tell which, so it repeats the experiment once: the successor must first run without the candidate, and then take it.
 type subject struct {
 	last      machines.Machine
 	withdrawn time.Time // when its report disappeared; zero while it is listed
 	restarted bool      // in the current stage
+	tried     bool      // a report has mentioned the candidate
+	replacing bool      // the process follows one that has crashed, and has not yet run without the candidate
 	failure   string
 }
 
-// update records the target's report, which is nil if it is not listed. It reports whether a new process has followed one
-// that has stopped in order.
-func (s *subject) update(m *machines.Machine) (restarted bool) {
+// update records the target's report, which is nil if it is not listed. It reports whether the observation begins again
+// with a new process.
+func (s *subject) update(m *machines.Machine, rollout int64) (restarted bool) {
 	if m == nil {
 		if s.withdrawn.IsZero() {
 			s.withdrawn = time.Now()
@@ -42,15 +48,21 @@ func (s *subject) update(m *machines.Machine) (restarted bool) {
 	case m.Shared:
 		s.failure = cmp.Or(s.failure, sharedName)
 	case m.Writer == before:
-	case m.Writer.Created == before.Created:
+	case m.Writer.Created == before.Created && (s.tried || s.restarted):
 		s.failure = cmp.Or(s.failure, crashed)
 	case s.restarted:
 		s.failure = cmp.Or(s.failure, restartedTwice)
 	default:
-		s.restarted = true
-		return true
+		s.restarted, s.replacing, restarted = true, m.Writer.Created == before.Created, true
 	}
-	return false
+
+	hasCandidate := m.Trying || m.Trial.Rollout == rollout
+	if s.replacing && hasCandidate {
+		s.failure = cmp.Or(s.failure, crashed)
+	}
+	s.tried = s.tried || hasCandidate
+	s.replacing = s.replacing && m.Seen == 0
+	return restarted
 }
 
 // report returns the report by which the rollout judges the target.
