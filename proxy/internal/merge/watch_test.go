@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -370,6 +371,7 @@ func TestWatch_RandomFailures(t *testing.T) {
 	keys := []string{"a", "b", "c", "d"}
 	const revisions = 3000
 	var clients sync.WaitGroup
+	var advanced atomic.Bool // a client has come closer to its end
 	begin := func(n uint64) {
 		clients.Go(func() {
 			rnd := rand.New(rand.NewPCG(seed, n))
@@ -404,6 +406,9 @@ func TestWatch_RandomFailures(t *testing.T) {
 				} else {
 					next = max(next, m.Header.Revision+1) // of progress
 				}
+				if next > from {
+					advanced.Store(true)
+				}
 				if n := f.happened(r, from, next); n != len(m.Events) {
 					t.Errorf("%s %s: received %d events of [%d, %d), there were %d", r.Key, r.RangeEnd, len(m.Events), from, next, n)
 				}
@@ -436,14 +441,16 @@ func TestWatch_RandomFailures(t *testing.T) {
 	}()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(30 * time.Second); ; {
+	for last := time.Now(); ; {
 		select {
 		case <-done:
 			f.wantUpstream(0, 0)
 			return
 		case <-tick.C:
 			f.s.put(keys...)
-			if time.Now().After(end) {
+			if advanced.Swap(false) { // a slow machine may need any time in all
+				last = time.Now()
+			} else if time.Since(last) > 30*time.Second {
 				buf := make([]byte, 1<<20)
 				t.Fatalf("clients did not receive everything:\n%s", buf[:runtime.Stack(buf, true)])
 			}
