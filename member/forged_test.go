@@ -3,6 +3,7 @@ package member
 import (
 	"encoding/binary"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,7 +15,9 @@ import (
 
 // A false leader appends entries that the member cannot apply. The member
 // continues, also after a restart.
-func TestForgedEntries_DoNotStopAMember(t *testing.T) {
+func TestForgedEntries_DoNotStopAMember(t *testing.T) { synctest.Test(t, testForgedEntries) }
+
+func testForgedEntries(t *testing.T) {
 	frame := func(commands ...[]byte) []byte { // as in package replica
 		b := append([]byte{1}, make([]byte, 8)...)
 		b = append(b, 1, 1, byte(len(commands)))
@@ -47,6 +50,9 @@ func TestForgedEntries_DoNotStopAMember(t *testing.T) {
 			t.Fatal(err)
 		}
 		if round == 0 {
+			// The forged entries must follow the last entry of the log. Once the member is idle, it has applied
+			// that entry, and it appends no other before time passes or the test proposes one.
+			synctest.Wait()
 			at, term := uint64(r.View().Index), uint64(r.View().Term) // Status may be older
 			for i, e := range entries {
 				e.Index, e.Term = proto.Uint64(at+1+uint64(i)), proto.Uint64(term+1)
@@ -56,6 +62,10 @@ func TestForgedEntries_DoNotStopAMember(t *testing.T) {
 				Type: raftpb.MsgApp.Enum(), From: proto.Uint64(9), To: proto.Uint64(testID), Term: proto.Uint64(term + 1),
 				Index: &at, LogTerm: &term, Entries: entries, Commit: &last,
 			})
+			synctest.Wait()
+			if applied := r.View(); uint64(applied.Index) != last || uint64(applied.Term) != term+1 {
+				t.Errorf("applied entry %d of term %d, want the last forged one: %d of term %d", applied.Index, applied.Term, last, term+1)
+			}
 			if out, err := r.Propose(t.Context(), put); err != nil || out.Revision != 3 {
 				t.Errorf("a put after the forged entries: revision %d, %v", out.Revision, err)
 			}
