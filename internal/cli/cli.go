@@ -31,7 +31,7 @@ type App struct {
 	Globals
 	Hooks Hooks
 
-	localCAs func() []string // calls Hooks.LocalCAs at most once; nil until the endpoints are known
+	localCAs func() []string // calls Hooks.LocalCAs at most once; ClientConfig sets it for its endpoints
 	listed   []listed        // the top-level commands, in the order of App.Add
 }
 

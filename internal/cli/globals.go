@@ -180,13 +180,7 @@ func (a *App) resolve(cmd *cobra.Command) error {
 	if _, err := a.Format(); err != nil {
 		return err // before any request: a put must not be executed and then fail
 	}
-	if err := a.Discover(cmd.ErrOrStderr()); err != nil {
-		return err
-	}
-	if endpoints := a.Endpoints; a.Hooks.LocalCAs != nil {
-		a.localCAs = sync.OnceValue(func() []string { return a.Hooks.LocalCAs(endpoints) })
-	}
-	return nil
+	return a.Discover(cmd.ErrOrStderr())
 }
 
 // ClientConfig returns the configuration of a client according to the globals.
@@ -222,12 +216,15 @@ func (a *App) ClientConfig(cmd *cobra.Command) (clientv3.Config, error) {
 		return clientv3.Config{}, &exit.Failure{Code: exit.BadArgs, Err: err, Hint: "Check the files given as --cacert, --cert and --key."}
 	}
 	cfg.Logger = logger
+	if endpoints := a.Endpoints; a.Hooks.LocalCAs != nil {
+		a.localCAs = sync.OnceValue(func() []string { return a.Hooks.LocalCAs(endpoints) })
+	}
 	a.trust(cfg)
 	a.resolveMark(cmd, cfg)
 	return *cfg, nil
 }
 
-// Only returns the configuration for one endpoint, which may be that of another member.
+// Only returns the configuration for one endpoint, which may be that of another member, but not of another cluster.
 func (a *App) Only(cfg clientv3.Config, endpoint string) clientv3.Config {
 	cfg.Endpoints = []string{endpoint}
 	a.trust(&cfg)

@@ -21,8 +21,9 @@ type Hooks struct {
 	// DataDirs are the data directories that doctor and support-bundle examine if the user names none.
 	DataDirs []string
 
-	// LocalCAs returns files with the CA certificates of the servers on this machine that listen at some endpoints.
-	// They are trusted like those in App.Trusted.
+	// LocalCAs returns files with the CA certificates of the servers on this machine that listen at some endpoints, or
+	// none if any endpoint is on another machine. They are trusted for these endpoints, and for the members that these
+	// servers name.
 	LocalCAs func(endpoints []string) []string
 
 	// BeforeBackup is called before each subcommand of backup reads its environment variables.

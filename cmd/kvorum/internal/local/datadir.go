@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -96,9 +97,19 @@ func (f *DataFlags) LiveDataDir() (string, error) {
 	}
 }
 
-// RunningCAFiles returns the paths of the CA certificates of the local servers at some endpoints or the default one.
+// RunningCAFiles returns the paths of the CA certificates of the local servers at some endpoints. A client verifies all
+// its endpoints with the same CAs, and a local process must not vouch for another machine that the user has named. So
+// the result is empty unless all endpoints are on this machine.
 func RunningCAFiles(endpoints []string) (files []string) {
-	for _, dir := range runningAt(append(slices.Clip(endpoints), cli.DefaultEndpoint)) {
+	var all []netip.AddrPort
+	for _, endpoint := range endpoints {
+		addresses := addressesOf(endpoint)
+		if len(addresses) == 0 || slices.ContainsFunc(addresses, isRemote) {
+			return nil
+		}
+		all = append(all, addresses...)
+	}
+	for _, dir := range listeningAt(all) {
 		files = append(files, certificate.ClientFile(certificate.Dir(dir)))
 	}
 	return slices.DeleteFunc(files, func(file string) bool {

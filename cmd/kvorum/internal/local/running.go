@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,14 +22,23 @@ import (
 // /proc shows which process listens at an endpoint, and which data directory that process has locked.
 
 // runningAt returns the data directories of the servers on this machine that listen at any of the endpoints.
-func runningAt(endpoints []string) (dirs []string) {
-	sockets := map[string]bool{}
-	listeners := trustedListeners()
+func runningAt(endpoints []string) []string {
+	var addresses []netip.AddrPort
 	for _, endpoint := range endpoints {
-		for _, l := range listeners {
-			if l.serves(endpoint) {
-				sockets["socket:["+l.inode+"]"] = true
-			}
+		addresses = append(addresses, slices.DeleteFunc(addressesOf(endpoint), isRemote)...)
+	}
+	return listeningAt(addresses)
+}
+
+// listeningAt is runningAt for addresses of this machine.
+func listeningAt(addresses []netip.AddrPort) (dirs []string) {
+	if len(addresses) == 0 {
+		return nil
+	}
+	sockets := map[string]bool{}
+	for _, l := range trustedListeners() {
+		if slices.ContainsFunc(addresses, l.serves) {
+			sockets["socket:["+l.inode+"]"] = true
 		}
 	}
 	if len(sockets) == 0 {
@@ -106,25 +116,36 @@ func parseListener(line string) (l listener, ok bool) {
 	return l, ok && errors.Join(errHost, errPort, errUser) == nil
 }
 
-// serves reports whether a connection to an endpoint may reach the listener.
-func (l listener) serves(endpoint string) bool {
+// serves reports whether a connection to an address of this machine reaches the listener.
+func (l listener) serves(address netip.AddrPort) bool {
+	return address == l.address || (address.Port() == l.address.Port() && l.address.Addr().IsUnspecified())
+}
+
+// addressesOf resolves an endpoint. It returns nil on a system without /proc/net/tcp, where the addresses are of no use.
+func addressesOf(endpoint string) (all []netip.AddrPort) {
 	_, address, _ := cluster.Target(strings.TrimSpace(endpoint))
-	host, port, _ := net.SplitHostPort(address)
-	if port != strconv.Itoa(int(l.address.Port())) {
-		return false
+	host, portText, _ := net.SplitHostPort(address)
+	port, err := strconv.ParseUint(portText, 10, 16)
+	if err != nil || runtime.GOOS != "linux" {
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // the command reports a name that does not resolve
-	return slices.ContainsFunc(ips, func(ip netip.Addr) bool {
-		return ip.Unmap() == l.address.Addr() || (l.address.Addr().IsUnspecified() && isOwn(ip.Unmap()))
-	})
+	for _, ip := range ips {
+		all = append(all, netip.AddrPortFrom(ip.Unmap(), uint16(port)))
+	}
+	return all
 }
 
-// isOwn reports whether an address belongs to this machine.
-func isOwn(ip netip.Addr) bool {
+// isRemote reports whether an address belongs to another machine.
+func isRemote(address netip.AddrPort) bool {
+	ip := address.Addr()
+	if ip.IsLoopback() || ip.IsUnspecified() {
+		return false
+	}
 	own, _ := net.InterfaceAddrs()
-	return ip.IsLoopback() || slices.ContainsFunc(own, func(a net.Addr) bool {
+	return !slices.ContainsFunc(own, func(a net.Addr) bool {
 		prefix, err := netip.ParsePrefix(a.String())
 		return err == nil && prefix.Addr() == ip
 	})

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"errors"
 	"net"
 	"os"
 	"path/filepath"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/datadir"
 )
 
@@ -38,6 +40,17 @@ func TestRunningAt_FindsTheDirectoryOfTheListener(t *testing.T) {
 	}
 	if got := runningAt([]string{"192.0.2.1:" + port, "127.0.0.1:0"}); got != nil {
 		t.Errorf("found %q at other addresses", got)
+	}
+
+	ca := certificate.ClientFile(certificate.Dir(dir))
+	if err := errors.Join(os.MkdirAll(filepath.Dir(ca), 0o700), os.WriteFile(ca, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if got := RunningCAFiles([]string{"https://127.0.0.1:" + port, "https://127.0.0.1:0"}); !slices.Equal(got, []string{ca}) {
+		t.Errorf("trusts %q for this machine, want %s", got, ca)
+	}
+	if got := RunningCAFiles([]string{"https://127.0.0.1:" + port, "https://192.0.2.1:" + port}); len(got) > 0 {
+		t.Errorf("trusts %q for another machine", got)
 	}
 }
 
