@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -91,11 +90,8 @@ func (g *Globals) Register(fs *pflag.FlagSet) {
 func FromEnvironment(fs *pflag.FlagSet) error {
 	var failed error
 	fs.VisitAll(func(f *pflag.Flag) {
-		if f.Changed || failed != nil {
-			return
-		}
-		value, name := cluster.Variable(strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_")))
-		if value == "" {
+		value, name := variableFor(fs, f.Name)
+		if value == "" || failed != nil {
 			return
 		}
 		if err := fs.Set(f.Name, value); err != nil {
@@ -105,14 +101,23 @@ func FromEnvironment(fs *pflag.FlagSet) error {
 	return failed
 }
 
+// variableFor returns the value and the name of the variable that sets a flag. The value is empty if the flag is on the
+// command line. Commands that do not connect read single variables with it, so that the others cannot make them fail.
+func variableFor(fs *pflag.FlagSet, flag string) (value, name string) {
+	if fs.Changed(flag) {
+		return "", ""
+	}
+	return cluster.Variable(strings.ToUpper(strings.ReplaceAll(flag, "-", "_")))
+}
+
 // EndpointsOf returns the value of --endpoints or its variable, for a command that does not connect.
 func EndpointsOf(cmd *cobra.Command) []string {
-	if flags := cmd.Root().PersistentFlags(); flags.Changed("endpoints") {
-		endpoints, _ := flags.GetStringSlice("endpoints") // the flag has this type
-		return endpoints
+	flags := cmd.Root().PersistentFlags()
+	if value, _ := variableFor(flags, "endpoints"); value != "" {
+		return strings.Split(value, ",")
 	}
-	variable, _ := cluster.Variable("ENDPOINTS")
-	return strings.Split(cmp.Or(variable, DefaultEndpoint), ",")
+	endpoints, _ := flags.GetStringSlice("endpoints") // the flag has this type
+	return endpoints
 }
 
 // Config returns the configuration of a client according to the flags.

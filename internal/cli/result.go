@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -9,7 +10,6 @@ import (
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/printer"
-	"github.com/kvorum/kvorum/internal/connect/cluster"
 )
 
 // Narrated gives a JSON result to a command that prints text as it works, and returns the command. Its RunE must be
@@ -65,9 +65,6 @@ func wantsJSON(cmd *cobra.Command) bool {
 	if f == nil || root.Name() == Etcdctl || root.Name() == Etcdutl {
 		return false
 	}
-	format := f.Value.String()
-	if !f.Changed {
-		format, _ = cluster.Variable("WRITE_OUT")
-	}
-	return format == printer.FormatJSON
+	variable, _ := variableFor(root.PersistentFlags(), f.Name)
+	return cmp.Or(variable, f.Value.String()) == printer.FormatJSON
 }
