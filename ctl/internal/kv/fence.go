@@ -6,9 +6,11 @@ import (
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/rights"
+	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/lock"
 )
@@ -52,16 +54,9 @@ func (f *fenceFlag) do(ctx context.Context, s *cli.Session, op clientv3.Op) (cli
 	if f.fence == nil {
 		return s.Do(ctx, op)
 	}
-	key, err := f.fence.Key(ctx, s.Store)
+	r, err := clientv3.NewKVFromKVClient(f.client(s), s.Client).Txn(ctx).Then(op).Commit()
 	if err != nil {
 		return clientv3.OpResponse{}, err
-	}
-	r, err := s.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", f.fence.Token)).Then(op).Commit()
-	if err != nil {
-		return clientv3.OpResponse{}, err
-	}
-	if !r.Succeeded {
-		return clientv3.OpResponse{}, f.fence.Rejection()
 	}
 	if put := r.Responses[0].GetResponsePut(); put != nil {
 		put.Header = r.Header
@@ -72,19 +67,30 @@ func (f *fenceFlag) do(ctx context.Context, s *cli.Session, op clientv3.Op) (cli
 	return (*clientv3.DeleteResponse)(del).OpResponse(), nil
 }
 
-// commit is do for an operation of package kv. It always uses a transaction.
-func (f *fenceFlag) commit(ctx context.Context, s *cli.Session, op kv.Op) (*pb.TxnResponse, error) {
-	txn := &pb.TxnRequest{Success: []kv.Op{op}}
-	if f.fence != nil {
-		key, err := f.fence.Key(ctx, s.Store)
-		if err != nil {
-			return nil, err
-		}
-		txn = kv.If(kv.Created(key, f.fence.Token), op)
+// client returns a client whose transactions are guarded by the fence, if there is one.
+func (f *fenceFlag) client(s *cli.Session) pb.KVClient {
+	if f.fence == nil {
+		return s.Store.KV
 	}
-	r, err := s.Store.KV.Txn(ctx, txn)
+	return fencedClient{s.Store.KV, s.Store, *f.fence}
+}
+
+// A fencedClient makes a fence the condition of each transaction, which must have none of its own. Its other methods are
+// not guarded.
+type fencedClient struct {
+	pb.KVClient
+	store coord.Store
+	fence lock.Fence
+}
+
+func (c fencedClient) Txn(ctx context.Context, t *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
+	key, err := c.fence.Key(ctx, c.store)
+	if err != nil {
+		return nil, err
+	}
+	r, err := c.KVClient.Txn(ctx, kv.If(kv.Created(key, c.fence.Token), t.Success...), o...)
 	if err == nil && !r.Succeeded {
-		return nil, f.fence.Rejection()
+		return nil, c.fence.Rejection()
 	}
 	return r, err
 }

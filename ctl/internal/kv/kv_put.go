@@ -2,7 +2,6 @@ package kv
 
 import (
 	"context"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -22,6 +21,8 @@ import (
 type putFlags struct {
 	lease                            string
 	prevKV, ignoreValue, ignoreLease bool
+
+	leaseID clientv3.LeaseID // set by op
 }
 
 func (f *putFlags) register(fs *pflag.FlagSet) {
@@ -32,7 +33,7 @@ func (f *putFlags) register(fs *pflag.FlagSet) {
 }
 
 // op returns the operation. It calls value if args do not contain the value.
-func (f *putFlags) op(args []string, value func() (string, error)) (clientv3.Op, error) {
+func (f *putFlags) op(a *cli.App, args []string, value func() (string, error)) (clientv3.Op, error) {
 	var op clientv3.Op
 	if len(args) == 0 || len(args) > 2 {
 		return op, exit.BadArgsf("put command needs 1 argument and input from stdin or 2 arguments")
@@ -51,14 +52,14 @@ func (f *putFlags) op(args []string, value func() (string, error)) (clientv3.Op,
 			return op, err
 		}
 	}
-	lease, err := strconv.ParseInt(f.lease, 16, 64)
-	if err != nil {
+	var err error
+	if f.leaseID, err = a.ParseLeaseID(f.lease); err != nil {
 		return op, exit.BadArgsf("bad lease ID (%w), expecting ID in Hex", err)
 	}
 
 	var opts []clientv3.OpOption
-	if lease != 0 {
-		opts = append(opts, clientv3.WithLease(clientv3.LeaseID(lease)))
+	if f.leaseID != 0 {
+		opts = append(opts, clientv3.WithLease(f.leaseID))
 	}
 	if f.prevKV {
 		opts = append(opts, clientv3.WithPrevKV())
@@ -100,15 +101,12 @@ any newline at the end. Write "--" before a key or value that begins with a dash
 			if expires && (flags.lease != "0" || flags.ignoreLease) {
 				return exit.BadArgsf("--ttl gives the key a lease of its own, so it cannot be combined with --lease or --ignore-lease")
 			}
-			if id, err := a.ParseLeaseID(flags.lease); err == nil { // flags.op reports an error in the words of etcdctl
-				flags.lease = strconv.FormatInt(int64(id), 16)
-			}
-			op, err := flags.op(args, func() (string, error) { return tty.ReadValue(cmd, "KEY") })
+			op, err := flags.op(a, args, func() (string, error) { return tty.ReadValue(cmd, "KEY") })
 			if err != nil {
 				return err
 			}
 			needs := fence.needs(op)
-			if flags.lease != "0" {
+			if flags.leaseID != 0 {
 				needs = append(needs, rights.Write(rights.LeaseKeys()))
 			}
 			if expires {
@@ -117,7 +115,9 @@ any newline at the end. Write "--" before a key or value that begins with a dash
 			return uncertain(a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				if expires {
 					put := &pb.PutRequest{Key: op.KeyBytes(), Value: op.ValueBytes(), PrevKv: flags.prevKV, IgnoreValue: flags.ignoreValue}
-					commit := func(op kv.Op) (*pb.TxnResponse, error) { return fence.commit(ctx, s, op) }
+					commit := func(op kv.Op) (*pb.TxnResponse, error) {
+						return fence.client(s).Txn(ctx, &pb.TxnRequest{Success: []kv.Op{op}})
+					}
 					r, err := ttl.Write{Store: s.Store, Put: put, Seconds: seconds, Commit: commit}.Do(ctx)
 					if err != nil {
 						return clientv3.ContextError(ctx, err)

@@ -59,7 +59,7 @@ END`,
 				}
 			}
 			txn, err := tty.UntilInterrupted(cmd, func() (txnText, error) {
-				return readTxn(cmd.InOrStdin(), interactive || a.Called == cli.Etcdctl, prompt)
+				return readTxn(a, cmd.InOrStdin(), interactive || a.Called == cli.Etcdctl, prompt)
 			})
 			if err != nil {
 				return err
@@ -94,7 +94,7 @@ func (t txnText) needs() []rights.Need {
 
 // readTxn reads a transaction. The end of the input may terminate the last block, because editors can drop a final
 // empty line. strict rejects that, as etcdctl does: on a terminal, users press Ctrl-D to cancel.
-func readTxn(r io.Reader, strict bool, prompt func(string)) (txnText, error) {
+func readTxn(a *cli.App, r io.Reader, strict bool, prompt func(string)) (txnText, error) {
 	var txn txnText
 	lines := bufio.NewReader(r)
 	prompt("compares:")
@@ -104,7 +104,7 @@ func readTxn(r io.Reader, strict bool, prompt func(string)) (txnText, error) {
 		}
 	}
 	err := readBlock(lines, "compares", false, func(line string) error {
-		cmp, err := parseCompare(line)
+		cmp, err := parseCompare(a, line)
 		txn.compares = append(txn.compares, cmp)
 		return err
 	})
@@ -118,7 +118,7 @@ func readTxn(r io.Reader, strict bool, prompt func(string)) (txnText, error) {
 		}
 		prompt(block.name + " (get, put, del):")
 		err = readBlock(lines, block.name, block.last, func(line string) error {
-			op, err := parseRequest(line)
+			op, err := parseRequest(a, line)
 			*block.ops = append(*block.ops, op)
 			return err
 		})
@@ -155,7 +155,7 @@ func readBlock(r *bufio.Reader, name string, last bool, each func(string) error)
 }
 
 // parseCompare parses a line such as: mod("key") > "0"
-func parseCompare(line string) (clientv3.Cmp, error) {
+func parseCompare(a *cli.App, line string) (clientv3.Cmp, error) {
 	malformed := func(why string) (clientv3.Cmp, error) {
 		return clientv3.Cmp{}, fmt.Errorf("malformed comparison: %s (%s)", line, why)
 	}
@@ -183,22 +183,23 @@ func parseCompare(line string) (clientv3.Cmp, error) {
 		return malformed("expected one value in double quotes after the operator")
 	}
 
-	number := func(base int, of func(string) clientv3.Cmp) (clientv3.Cmp, error) {
-		n, err := strconv.ParseInt(value, base, 64)
+	number := func(target clientv3.Cmp, n int64, err error) (clientv3.Cmp, error) {
 		if err != nil {
 			return malformed(fmt.Sprintf("%q is not a number", value))
 		}
-		return clientv3.Compare(of(key), operator, n), nil
+		return clientv3.Compare(target, operator, n), nil
 	}
+	n, err := strconv.ParseInt(value, 10, 64)
 	switch strings.TrimSpace(target) {
 	case "ver", "version":
-		return number(10, clientv3.Version)
+		return number(clientv3.Version(key), n, err)
 	case "c", "create":
-		return number(10, clientv3.CreateRevision)
+		return number(clientv3.CreateRevision(key), n, err)
 	case "m", "mod":
-		return number(10, clientv3.ModRevision)
+		return number(clientv3.ModRevision(key), n, err)
 	case "lease":
-		return number(16, func(key string) clientv3.Cmp { return clientv3.LeaseValue(key) })
+		id, err := a.ParseLeaseID(value)
+		return number(clientv3.LeaseValue(key), int64(id), err)
 	case "val", "value":
 		return clientv3.Compare(clientv3.Value(key), operator, value), nil
 	}
@@ -218,7 +219,7 @@ func cutQuoted(s string) (value, rest string, err error) {
 }
 
 // parseRequest parses a line such as: put key "some value" --lease=123
-func parseRequest(line string) (clientv3.Op, error) {
+func parseRequest(a *cli.App, line string) (clientv3.Op, error) {
 	wrong := func(err error) (clientv3.Op, error) {
 		return clientv3.Op{}, fmt.Errorf("invalid txn request: %s (%w)", line, err)
 	}
@@ -238,7 +239,7 @@ func parseRequest(line string) (clientv3.Op, error) {
 		var flags putFlags
 		flags.register(fs)
 		make = func(args []string) (clientv3.Op, error) {
-			return flags.op(args, func() (string, error) { return "", errors.New("the value is missing") })
+			return flags.op(a, args, func() (string, error) { return "", errors.New("the value is missing") })
 		}
 	case "get":
 		var flags getFlags

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 )
 
@@ -27,14 +28,14 @@ func TestTxn_Grammar(t *testing.T) {
 				}
 				fmt.Fprintf(&out, "%q\n", words)
 			case "compare":
-				cmp, err := parseCompare(line)
+				cmp, err := parseCompare(new(cli.App), line)
 				if err != nil {
 					fmt.Fprintln(&out, "error:", err)
 					continue
 				}
 				fmt.Fprintln(&out, showCompare(cmp))
 			case "request":
-				op, err := parseRequest(line)
+				op, err := parseRequest(new(cli.App), line)
 				if err != nil {
 					fmt.Fprintln(&out, "error:", err)
 					continue
@@ -71,7 +72,7 @@ func TestReadTxn(t *testing.T) {
 	const text = "ver(\"a\") = \"1\"\n\nput a 1\nget a\n\ndel a\n\n"
 	// The last line may have no line end.
 	for _, ends := range []string{text, strings.TrimSuffix(text, "\n"), strings.TrimSuffix(text, "\n") + "  "} {
-		txn, err := readTxn(strings.NewReader(ends), false, func(string) {})
+		txn, err := readTxn(new(cli.App), strings.NewReader(ends), false, func(string) {})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -83,7 +84,7 @@ func TestReadTxn(t *testing.T) {
 	blocks := strings.Index(text, "del")
 	for end := range len(text) {
 		for _, interactive := range []bool{false, true} {
-			_, err := readTxn(strings.NewReader(text[:end]), interactive, func(string) {})
+			_, err := readTxn(new(cli.App), strings.NewReader(text[:end]), interactive, func(string) {})
 			if whole := !interactive && end >= blocks && text[end-1] == '\n'; (err == nil) != whole {
 				t.Errorf("the first %d bytes, interactive %t: %v", end, interactive, err)
 			}
@@ -98,7 +99,7 @@ func FuzzReadTxn(f *testing.F) {
 	f.Add("lease(\"\\x00\") != \"694d81417acd4754\"\n\ndel a b\n\nput -- -1 -2\n\n")
 	f.Add("val(\"k\")=\"\"\n\n\n\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		txn, err := readTxn(strings.NewReader(text), false, func(string) {})
+		txn, err := readTxn(new(cli.App), strings.NewReader(text), false, func(string) {})
 		if err != nil {
 			if !exit.IsFailure(err) {
 				t.Errorf("%q: an error without an exit code: %v", text, err)
