@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
@@ -28,14 +29,20 @@ type log struct {
 	records map[int64]record
 }
 
-func (f Folder) readLog(ctx context.Context) (l log, err error) {
+func (f Folder) readLog(ctx context.Context) (log, error) { return f.readNewest(ctx, 0) }
+
+// readNewest is readLog for a limited number of the newest records. The limit 0 selects all.
+func (f Folder) readNewest(ctx context.Context, limit int64) (l log, err error) {
 	if err := CheckFolder(f.Prefix); err != nil {
 		return l, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()
-	results, revision, err := kv.Read(ctx, f.Store,
-		kv.Range(kv.Prefix(f.key(stateKeys))), kv.Range(kv.Prefix(f.key(logKeys))))
+	records := kv.Prefix(f.key(logKeys))
+	if limit > 0 {
+		records.Limit, records.SortOrder = limit, pb.RangeRequest_DESCEND
+	}
+	results, revision, err := kv.Read(ctx, f.Store, kv.Range(kv.Prefix(f.key(stateKeys))), kv.Range(records))
 	if err != nil {
 		return l, err
 	}
@@ -50,7 +57,7 @@ func (f Folder) readLog(ctx context.Context) (l log, err error) {
 		}
 		hasPublisher := l.rollout != nil && l.rollout.Release == r.Number
 		if r.Status == Running && !hasPublisher {
-			r.Status, r.Reason = Interrupted, "its publisher stopped responding, so the candidate was withdrawn"
+			r.Status, r.Reason = Interrupted, "its publisher stopped responding or the cluster was restored, so the candidate was withdrawn"
 		}
 		l.records[r.Number] = r
 	}
@@ -179,6 +186,7 @@ func (f Folder) readBaseline(ctx context.Context) (b baseline, err error) {
 	if b.kvs, _, err = f.read(ctx, f.Prefix); err != nil {
 		return b, err
 	}
+	// The subfolders of a proposal's plan do not suffice: another one may have got a release since.
 	if b.subfolders, err = f.Subfolders(ctx); err != nil {
 		return b, err
 	}

@@ -260,3 +260,16 @@ func TestPolls_TakePartInARollout(t *testing.T) {
 		must(t, end())
 	})
 }
+
+func TestRollout_NamesARestoreAsAPossibleCauseOfItsEnd(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		f.follow("m")
+		wait := f.start("a=2", "1:1h")
+		s, err := f.readState(t.Context())
+		must(t, err)
+		_, err = f.Store.Lease.LeaseRevoke(t.Context(), &pb.LeaseRevokeRequest{ID: s.rolloutID()}) // as a restore does
+		must(t, err)
+		wantError(t, wait(), "the cluster was restored")
+	})
+}

@@ -49,13 +49,18 @@ func (f Folder) hasOwnReleases(ctx context.Context) (bool, error) {
 	if CheckFolder(f.Prefix) != nil {
 		return false, nil
 	}
-	l, err := f.readLog(ctx)
-	for _, r := range l.records {
-		if r.Status == Released || r.Status == Running {
-			return true, err
+	for _, limit := range []int64{1, 0} { // the newest record usually decides, so that the others need not be read
+		l, err := f.readNewest(ctx, limit)
+		if err != nil {
+			return false, err
+		}
+		for _, r := range l.records {
+			if r.Status == Released || r.Status == Running {
+				return true, nil
+			}
 		}
 	}
-	return false, err
+	return false, nil
 }
 
 // leftOut returns the subfolders that a release has left out, together with some more.
