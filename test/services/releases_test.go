@@ -77,7 +77,7 @@ func TestRollout_TrustsOnlyTheFoldersTeam(t *testing.T) {
 	n.hides("SECRET", "other", "release show /c/ 2", "release diff /c/ 1 2", "machines", "get --prefix "+sharedReports)
 
 	for reason, stop := range map[string]func(*program){
-		"aborted by team":             func(*program) { n.run("release abort /c/ --user=team:pw") },
+		"aborted by team":             func(*program) { n.fails(0, `{"aborted":`, "release", "abort", "/c/", "--user=team:pw", "-w=json") },
 		"its command was interrupted": func(p *program) { p.signal(syscall.SIGINT) },
 	} {
 		p := apply("new")
@@ -115,6 +115,8 @@ func TestReleases_PrintJSONAndHideValues(t *testing.T) {
 		{apply("a: [hunter2", "/c/"), exit.InvalidInput, "omit --hide-values", ""},
 		{apply("a: hunter2", "/c/ --check=cat<{{.src}}/a;false"), exit.InvalidInput, "Omit --hide-values", `"changes":1`},
 		{apply("{a: hunter2, web: {x: 2}}", "/c/ -m=why --dry-run"), 0, "own: /c/web/", `"changes":1,"left_out":["/c/web/"]`},
+		{apply("{a: good, web: {x: 2}}", "/c/ -m=why --dry-run"), 0, "No difference outside", `"changes":0`},
+		{apply("{a: good, web: {x: 1}}", "/c/ -m=why --dry-run"), 0, "No difference.", `"changes":0`},
 		{apply("a: hunter2", "/c/ -m=why --stages=1:1h"), exit.Error, "Recovered: m", `"outcome":"rejected"`},
 		{"release diff /c/ 1 2", 0, "+++ a", `"key":"a"`},
 		{"release rollback /c/ 1 --wait=1h", exit.Error, "(hidden)", `"outcome":"rejected"`},

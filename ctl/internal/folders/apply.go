@@ -184,7 +184,11 @@ func apply(
 		return 0, err
 	}
 	if len(planned.Changes) == 0 {
-		p.Linef("No difference.")
+		if planned.LeftOutDiffers {
+			p.Linef("No difference outside the subfolders that are left out. To change their keys, apply a document to them.")
+		} else {
+			p.Linef("No difference.")
+		}
 		if flags.dryRun || flags.release.message == "" {
 			return 0, nil
 		}

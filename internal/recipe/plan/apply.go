@@ -46,6 +46,9 @@ type Applied struct {
 	Kept     int // stored keys that the document does not have, and that stay
 	Newlines int // values that differ only by a final newline
 
+	// LeftOutDiffers is true if the document differs from the folder within ApplyOptions.Without.
+	LeftOutDiffers bool
+
 	// Base is the revision of the target at which the document was exported, or 0 if the document is not known to be
 	// an export of this folder and cluster.
 	Base int64
@@ -89,9 +92,12 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 		}
 		// The document has no value for a stored key if it lacks the name, or has an empty mapping there.
 		surplus := !inDoc.Exists() || (doc.IsEmptyMapping(name) && len(stored.Value) > 0)
+		kept := surplus && !o.Prune && !doc.Replaces(name)
+		equal := inDoc.Exists() && stored.Exists() && bytes.Equal(want.Value, stored.Value)
 		switch {
 		case o.Without.Contain(name):
-		case surplus && !o.Prune && !doc.Replaces(name):
+			p.LeftOutDiffers = p.LeftOutDiffers || !(kept || equal)
+		case kept:
 			p.Kept++
 		case surplus && (spared || stored.Lease != 0):
 			p.skip(spared)
@@ -99,7 +105,7 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 			deleted.addIf(stored.Expires, stored.Name)
 			deletions = append(deletions, remove(stored))
 			return
-		case stored.Exists() && bytes.Equal(want.Value, stored.Value) && (want.Lease == 0 || stored.Lease != 0):
+		case equal && (want.Lease == 0 || stored.Lease != 0):
 		case spared:
 			p.skip(true)
 		default:
