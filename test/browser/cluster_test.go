@@ -40,7 +40,26 @@ func TestOverview_NamesTheMemberThatIsDown(t *testing.T) {
 	p.click("Remove")
 	p.sees(fmt.Sprintf("m%d was removed.", silent))
 	p.sees("2 members")
+
+	p.click("Add a member")
+	p.sees("kvorum server --name m3 --join")
+	p.seesNo("join-token")
+	eval[any](p, withOwnCA)
+	p.sees("kvorum join-token")
+	p.seesNo("kvorum server --name")
 }
+
+// withOwnCA makes the members report that the cluster issues their certificates.
+const withOwnCA = `{
+	const fetch = window.fetch;
+	window.fetch = async (url, options) => {
+		const response = await fetch(url, options);
+		if (!url.includes('/v1/cluster') || !response.ok) return response;
+		const cluster = await response.json();
+		for (const m of cluster.members) m.machine = { ...m.machine, own_ca: true };
+		return Response.json(cluster);
+	};
+}; void 0`
 
 func TestOverview_WithoutQuorum(t *testing.T) {
 	cluster := kvorumtest.Start(t, 3)

@@ -39,7 +39,11 @@ func testFollow(t *testing.T, binary string) {
 	want(t, err)
 	next := before.Revision + 1
 
-	t.Log(run(t, process.Binary(t), "--endpoints="+own.ClientAddr, "--user=root:root", "follow", "promote"))
+	var promoted struct{ Revision int64 }
+	out := run(t, process.Binary(t), "--endpoints="+own.ClientAddr, "--user=root:root", "follow", "promote", "-w=json")
+	if err := json.Unmarshal([]byte(out), &promoted); err != nil || promoted.Revision < before.Revision {
+		t.Errorf("follow promote prints %s: %v", out, err)
+	}
 	if _, err := watched.Put(deadline(t), "moved", "lost"); err == nil || !strings.Contains(err.Error(), "corrupt") {
 		t.Errorf("a write to etcd after the promotion: %v", err)
 	}
