@@ -230,9 +230,7 @@ func TestConsole_Rights(t *testing.T) {
 	wantLines(t, "deleted keys", lines(alice.get("deleted"), "changes", "key", "user"), "/a/gone root")
 	wantLines(t, "differences", lines(alice.get("diff?from=1"), "changes", "key"), "/a/sub/y", "/a/x")
 	wantLines(t, "rare changes", lines(alice.get("rare?limit=1"), "changes", "key", "user"), "/a/gone root")
-	for path, want := range map[string]int{
-		"history?key=/a/x": 200, "history?key=/b/z": 403, "cluster": 200, "backups": 403, "backups/steps": 403,
-	} {
+	for path, want := range map[string]int{"history?key=/a/x": 200, "history?key=/b/z": 403, "cluster": 200, "backups": 403} {
 		if status, response := alice.do("GET", "/api/v1/"+path, ""); status != want {
 			t.Errorf("alice, GET %s: %d %v, want %d", path, status, response, want)
 		}

@@ -114,8 +114,6 @@ func TestPages_WorkOnAPhoneForEveryUser(t *testing.T) {
 			}
 			visited[eval[string](p, "document.querySelector('main').className")] = true
 		}
-		const restoreButton = `[...document.querySelectorAll('button')].find(b => b.textContent.includes('Restore the newest'))`
-		p.await("the steps of a restore only for root", fmt.Sprintf("%s.disabled === %t", restoreButton, user != "root"))
 		if pages := eval[int](p, "document.querySelectorAll('[aria-label=Pages] a').length"); len(visited) != pages {
 			t.Errorf("only %d of %d pages were checked: %v", len(visited), pages, visited)
 		}

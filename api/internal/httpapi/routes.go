@@ -338,7 +338,7 @@ func (a *API) maintenanceRoutes() []route {
 				Pattern: "GET /api/v1/backups/steps", Name: "getRestoreSteps", Summary: "Read the steps that restore a backup",
 				Parameters: []coord.Parameter{coord.Integer("revision", "The revision to restore; default: the newest.")},
 			},
-			handler: handle(stored.restoreSteps), right: backups,
+			handler: handle(stored.restoreSteps), right: anyUser,
 		},
 		{
 			Route: coord.Route{

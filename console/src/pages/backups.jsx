@@ -90,11 +90,7 @@ export function Backups({ cluster }) {
   return (
     <>
       <Title name={heading} text={<Schedule backup={backup} />}>
-        <button
-          type="button"
-          disabled={!backup.restorable || !!error?.denied}
-          onClick={() => setRestoring({ time: backup.restorable })}
-        >
+        <button type="button" disabled={!backup.restorable} onClick={() => setRestoring({ time: backup.restorable })}>
           Restore the newest state …
         </button>
         <Download />
@@ -105,7 +101,7 @@ export function Backups({ cluster }) {
       {backup.error && <p class="notice bad">The last attempt failed: {backup.error}</p>}
       {error?.denied ? (
         <p>
-          Listing, taking and restoring backups requires the role <code>system:backup</code>.
+          Listing and taking backups requires the role <code>system:backup</code>.
         </p>
       ) : (
         error && <Failure error={error} />
