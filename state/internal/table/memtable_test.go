@@ -57,6 +57,13 @@ func TestMemtable_GrowsOnlyWithManyFiles(t *testing.T) {
 	}
 }
 
+func TestFlush_NeverWaitsForDisabledCompactions(t *testing.T) {
+	w := tableWithFiles(t, Options{FS: vfs.NewMem(), NoCompactions: true}, 0)
+	for n := range uint64(70) { // Each flush overlaps all earlier ones. Pebble would stall after 64.
+		fill(t, w, n, n+1)
+	}
+}
+
 func TestRunningFlush_WaitsOnlyForTheCurrentFlush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var f runningFlush

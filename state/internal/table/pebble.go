@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -287,6 +288,9 @@ func (t *disk) pebbleOptions() *pebble.Options {
 			WriteStallBegin: func(pebble.WriteStallBeginInfo) { working(stall, true) },
 			WriteStallEnd:   func() { working(stall, false) },
 		},
+	}
+	if o.NoCompactions {
+		p.L0StopWritesThreshold = math.MaxInt32 // Only a compaction would end the stall.
 	}
 	fileBytes := t.fileBytes()
 	for i := range p.TargetFileSizes {
