@@ -56,7 +56,16 @@ func simulateWith(t *testing.T, seed uint64, change func(*world)) (r result) {
 	w := newWorld(seed)
 	change(w)
 	if w.pebbleEvery > 0 { // see usePebble
-		synctest.Test(t, func(*testing.T) { r = w.simulate() })
+		synctest.Test(t, func(*testing.T) {
+			// The bubble's clock advances only while the simulation is blocked. synctest reports no deadlock then,
+			// because Pebble has tickers.
+			blocked := time.AfterFunc(time.Hour, func() {
+				debug.SetTraceback("all")
+				panic(fmt.Sprintf("seed %d: the simulation is blocked", seed))
+			})
+			defer blocked.Stop()
+			r = w.simulate()
+		})
 		return r
 	}
 	return w.simulate()
