@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"slices"
+
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/kvorum/kvorum/internal/base/wake"
@@ -38,13 +40,18 @@ func (r *Replica[R]) applyBell(bell *wake.Bell) *wake.Bell {
 	return bell
 }
 
-// recordCommit records that the entries of m are committed, before any client can see them.
-// The only voter need not: it commits its whole log when it starts.
-func (r *Replica[R]) recordCommit(m *pb.Message) error {
-	if isOnlyVoter(r.applier.at.Configuration, r.o.ID) {
+// recordCommit records that the entries of the messages are committed, before any client can see them.
+// A member that remains the only voter need not: it commits its whole log when it starts.
+func (r *Replica[R]) recordCommit(messages []*pb.Message) error {
+	if isOnlyVoter(r.applier.at.Configuration, r.o.ID) && !slices.ContainsFunc(messages, changesMembers) {
 		return nil
 	}
-	return r.commits.write(m.Entries[len(m.Entries)-1])
+	entries := messages[len(messages)-1].Entries
+	return r.commits.write(entries[len(entries)-1], r.Status().Recovery == Recovered)
+}
+
+func changesMembers(m *pb.Message) bool {
+	return slices.ContainsFunc(m.Entries, func(e *pb.Entry) bool { return e.GetType() != pb.EntryNormal })
 }
 
 // apply does the jobs. Entries of successive jobs are applied together.
@@ -64,7 +71,7 @@ func (r *Replica[R]) apply(jobs []applyJob) error {
 			messages = append(messages, jobs[0].message)
 			jobs = jobs[1:]
 		}
-		if err := r.recordCommit(messages[len(messages)-1]); err != nil {
+		if err := r.recordCommit(messages); err != nil {
 			return err
 		}
 		done, err := r.applier.Apply(messages, r.done[:0])

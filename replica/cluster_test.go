@@ -49,6 +49,8 @@ type member struct {
 	started bool
 	r       *Replica[int]
 	step    *Stepper[int]
+
+	unreadable string // the path of a file that cannot be read
 }
 
 // list is the state machine.
@@ -179,6 +181,9 @@ var errDisk = errors.New("disk failure")
 
 // MaybeError implements errorfs.Injector.
 func (m *member) MaybeError(op errorfs.Op) error {
+	if op.Kind == errorfs.OpFileReadAt && op.Path == m.unreadable {
+		return errDisk
+	}
 	if m.failing && (op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData || op.Kind == errorfs.OpFileWrite && m.down) {
 		m.down = true
 		return errDisk

@@ -20,11 +20,15 @@ import (
 //
 // The log cannot do this: it stores the commit index with the next entries, and an apply
 // would have to wait for the sync in progress to store it earlier. This file is never
-// synced. It survives the process, but perhaps not a power loss, so it is only a hint: it is
-// ignored if it is missing or damaged. RecordedCommit uses it to detect a truncated log.
+// synced. It survives the process, but a power loss may leave it old, missing or empty.
+// RecordedCommit uses it to detect a truncated log.
 //
-// It contains the index and the term, 8 bytes each, and the CRC-32C of the log's identity
-// followed by these, 4 bytes, all little-endian.
+// If the file is unreadable or damaged, the member cannot tell what it has served. It then
+// replays entries that may precede the lost one, and the next start must not take those for
+// the newest. So they are recorded with the term 0 until the member has recovered.
+//
+// The file contains the index and the term, 8 bytes each, and the CRC-32C of the log's
+// identity followed by these, 4 bytes, all little-endian.
 type commitFile struct {
 	fs   vfs.FS
 	path string
@@ -32,7 +36,7 @@ type commitFile struct {
 	file vfs.File // nil before the first write
 	data [commitFileBytes]byte
 
-	unreadable bool // load has met an error of the disk, so the file may have a later entry
+	lost bool // set by load: the newest entry was lost to a fault of the disk
 }
 
 const commitFileBytes = 20
@@ -51,18 +55,23 @@ func newCommitFile(o wal.Options) *commitFile {
 func (f *commitFile) load() bool {
 	file, err := f.fs.Open(f.path)
 	if err != nil {
-		f.unreadable = !errors.Is(err, os.ErrNotExist)
+		f.lost = !errors.Is(err, os.ErrNotExist)
 		return false
 	}
 	defer file.Close()
 	n, err := file.ReadAt(f.data[:], 0)
-	f.unreadable = err != nil && !errors.Is(err, io.EOF)
-	return n == len(f.data) && binary.LittleEndian.Uint32(f.data[16:]) == f.checksum()
+	if n < len(f.data) || f.data == [commitFileBytes]byte{} {
+		f.lost = err != nil && !errors.Is(err, io.EOF)
+		return false
+	}
+	valid := binary.LittleEndian.Uint32(f.data[16:]) == f.checksum()
+	f.lost = !valid || binary.LittleEndian.Uint64(f.data[8:]) == 0
+	return valid
 }
 
 // read returns the index of the recorded entry if log contains it, and otherwise 0.
 func (f *commitFile) read(log raft.Storage) uint64 {
-	if !f.load() {
+	if !f.load() || f.lost {
 		return 0
 	}
 	b := f.data[:]
@@ -73,14 +82,19 @@ func (f *commitFile) read(log raft.Storage) uint64 {
 	return index
 }
 
-func (f *commitFile) write(e *pb.Entry) (err error) {
+// write records an entry. recovered says that the member has applied all that it served before its start.
+func (f *commitFile) write(e *pb.Entry, recovered bool) (err error) {
 	if f.file == nil {
 		if f.file, err = f.fs.OpenReadWrite(f.path, vfs.WriteCategoryUnspecified); err != nil {
 			return fmt.Errorf("replica: record the commit index: %w", err)
 		}
 	}
+	term := e.GetTerm()
+	if f.lost && !recovered {
+		term = 0
+	}
 	binary.LittleEndian.PutUint64(f.data[0:], e.GetIndex())
-	binary.LittleEndian.PutUint64(f.data[8:], e.GetTerm())
+	binary.LittleEndian.PutUint64(f.data[8:], term)
 	binary.LittleEndian.PutUint32(f.data[16:], f.checksum())
 	if _, err := f.file.WriteAt(f.data[:], 0); err != nil {
 		return fmt.Errorf("replica: record the commit index: %w", err)

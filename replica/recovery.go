@@ -31,15 +31,17 @@ const recoveryTimeouts = 2
 //   - The index of a read round. The end of the log may never be committed, and only a
 //     leader can tell.
 //   - Its own commit index, once it has found no leader for recoveryTimeouts. commitFile
-//     keeps that index exact unless the machine lost power. This bound does not hold if the
-//     disk failed to read that file, nor for the only voter, which does not write it.
+//     keeps that index exact unless the machine lost power. This bound does not hold if that
+//     file was unreadable or damaged. Nor does it hold for the only voter, which does not
+//     write the file. The membership at the commit index decides that, so the member first
+//     applies the entries up to it.
 type recovery struct {
 	state      Recovery
 	target     uint64
 	round      uint64 // the read round; 0: not started
 	leaderless int    // ticks since a leader was last known
 
-	commitUnknown bool // commitFile may lack entries that were served
+	commitLost bool // see commitFile.lost
 }
 
 func newRecovery(c *Core) recovery {
@@ -74,7 +76,8 @@ func (v *recovery) update(c *Core) {
 		return
 	}
 	alone, hasData := v.leaderless >= recoveryTimeouts*c.o.ElectionTicks, c.commit > raftlog.GenesisIndex
-	if alone && hasData && !v.commitUnknown {
+	commitIsExact := !v.commitLost && c.applied >= c.commit && !c.isOnlyVoter()
+	if alone && hasData && commitIsExact {
 		v.target = min(v.target, c.commit)
 	}
 	switch {

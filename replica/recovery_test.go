@@ -158,6 +158,118 @@ func TestRecovery_NewMemberWaitsForData(t *testing.T) {
 	wantRecovery(t, m, Recovered, leader.machine.now.items...)
 }
 
+// The replay overwrites the file with an older entry, so the fault must outlast a second crash.
+func TestRecovery_AfterFaultOfCommitFileNeedsLeader(t *testing.T) {
+	const path = "log/commit"
+	for name, fault := range map[string]func(*testing.T, *member){
+		"unreadable": func(_ *testing.T, m *member) { m.unreadable = path },
+		"damaged": func(t *testing.T, m *member) {
+			f, err := m.fs.OpenReadWrite(path, vfs.WriteCategoryUnspecified)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer f.Close()
+			if _, err := f.WriteAt([]byte{0xff}, 0); err != nil {
+				t.Fatal(err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := lazyCluster(t, 0)
+			m := c.members[2]
+			write := func(item string) {
+				c.members[1].step.Propose([]byte(item))
+				settle(t, c)
+			}
+			restartAlone := func() {
+				isolate(c, m.id)
+				m.crash(100)
+				restart(t, m)
+				beat(t, c, 25)
+			}
+			write("a")
+			write("b")
+			fault(t, m)
+			for range 2 {
+				restartAlone()
+				wantRecovery(t, m, Recovering)
+				m.unreadable = ""
+			}
+			clear(c.cut)
+			beat(t, c, 2)
+			wantRecovery(t, m, Recovered, "a", "b")
+
+			write("c")
+			restartAlone()
+			wantRecovery(t, m, Recovered, "a", "b", "c")
+		})
+	}
+}
+
+// leaderOf returns the leader of a new cluster. Its machine never flushes.
+func leaderOf(t *testing.T, size int) *member {
+	t.Helper()
+	c := newCluster(rand.New(rand.NewPCG(1, 1)), size)
+	for _, id := range c.ids {
+		restart(t, c.members[id])
+	}
+	m := c.members[1]
+	m.machine.lazy = true
+	m.r.core.Campaign()
+	settle(t, c)
+	return m
+}
+
+func changeMember(m *member, change pb.ConfChangeType, id uint64) {
+	m.step.Configure(&pb.ConfChangeV2{
+		Changes: []*pb.ConfChangeSingle{{Type: change.Enum(), NodeId: &id}},
+		Context: []byte("change"),
+	})
+}
+
+// restartWithSlowDisk restarts a member after a crash of its process, and lets time pass while no write completes.
+func restartWithSlowDisk(t *testing.T, m *member) {
+	t.Helper()
+	m.crash(100)
+	restart(t, m)
+	for range 25 {
+		m.step.Tick()
+		if _, err := m.step.Apply(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// The only voter does not record its commit index, so it must wait for its election, however slow its disk is.
+func TestRecovery_OnlyVoterWaitsForItsElection(t *testing.T) {
+	for _, size := range []int{1, 2} {
+		m := leaderOf(t, size)
+		items := []string{"a"}
+		if size == 2 { // It becomes the only voter during the replay.
+			changeMember(m, pb.ConfChangeRemoveNode, 2)
+			settle(t, m.c)
+			items = []string{"change", "a"}
+		}
+		m.step.Propose([]byte("a"))
+		settle(t, m.c)
+		restartWithSlowDisk(t, m)
+		wantRecovery(t, m, Recovering)
+		beat(t, m.c, 2)
+		wantRecovery(t, m, Recovered, items...)
+	}
+}
+
+func TestRecovery_FormerOnlyVoterNeedsNoQuorum(t *testing.T) {
+	m := leaderOf(t, 1)
+	changeMember(m, pb.ConfChangeAddNode, 2)
+	m.step.Propose([]byte("a")) // It is applied together with the change.
+	settle(t, m.c)
+	m.step.Propose([]byte("uncommitted"))
+	settle(t, m.c)
+	restartWithSlowDisk(t, m)
+	wantRecovery(t, m, Recovered, "change", "a")
+}
+
 // oneEntry is a log that contains only the entry 7 of term 3.
 type oneEntry struct{ withCommit }
 
@@ -175,7 +287,7 @@ func TestCommitFile_IgnoresWhatDoesNotMatch(t *testing.T) {
 		t.Errorf("without a file: %d", got)
 	}
 	for _, c := range []struct{ index, term, want uint64 }{{8, 3, 0}, {7, 2, 0}, {7, 3, 7}} {
-		if err := f.write(&pb.Entry{Index: &c.index, Term: &c.term}); err != nil {
+		if err := f.write(&pb.Entry{Index: &c.index, Term: &c.term}, true); err != nil {
 			t.Fatal(err)
 		}
 		if got := newCommitFile(o).read(oneEntry{}); got != c.want {

@@ -270,7 +270,7 @@ func open[R any](machine Machine[R], o Options[R], log *raftlog.Log, applied uin
 		return nil, fmt.Errorf("replica: start raft: %w", err)
 	}
 	r.loop.recovery = newRecovery(r.core)
-	r.loop.recovery.commitUnknown = r.commits.unreadable || isOnlyVoter(at.Configuration, o.ID)
+	r.loop.recovery.commitLost = r.commits.lost
 	r.publish(true)
 	r.registerStatus()
 	return r, nil

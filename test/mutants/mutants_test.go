@@ -308,7 +308,7 @@ var mutants = []mutant{
 		like: "a member that restarts without a quorum lacks the last writes",
 		file: "replica/applyloop.go",
 		edits: []string{
-			`if isOnlyVoter(r.applier.at.Configuration, r.o.ID) {`,
+			`if isOnlyVoter(r.applier.at.Configuration, r.o.ID) && !slices.ContainsFunc(messages, changesMembers) {`,
 			`if true {`,
 		},
 		foundBy: []suite{simulation},
@@ -1226,10 +1226,30 @@ var mutants = []mutant{
 		like: "a member without a leader serves an older state than before its restart",
 		file: "replica/recovery.go",
 		edits: []string{
-			`hasData && !v.commitUnknown {`,
-			`hasData {`,
+			`!v.commitLost && `,
+			``,
 		},
 		foundBy: []suite{{"test/sim", "^TestLyingDisk_UnreadableCommitFile$"}},
+	},
+	{
+		name: "a replay hides the loss of the commit file",
+		like: "a member without a leader serves an older state after its second restart",
+		file: "replica/commitfile.go",
+		edits: []string{
+			`if f.lost && !recovered {`,
+			`if false {`,
+		},
+		foundBy: []suite{{"replica", "^TestRecovery_"}},
+	},
+	{
+		name: "the only voter trusts its commit index",
+		like: "a member with a slow disk serves an older state than before its restart",
+		file: "replica/recovery.go",
+		edits: []string{
+			` && !c.isOnlyVoter()`,
+			``,
+		},
+		foundBy: []suite{{"replica", "^TestRecovery_"}},
 	},
 
 	// Disks that lie under the storage engine.
