@@ -108,6 +108,21 @@ func TestReplay_NeverGuesses(t *testing.T) {
 	}
 }
 
+func TestReplay_InvalidPermissionChangesTheRevisionOfEtcd34(t *testing.T) {
+	invalid := &authpb.Permission{Key: []byte("b"), RangeEnd: []byte("a")}
+	for v, want := range map[version]uint64{4: 3, 7: 2} {
+		r := newReplay(t, v)
+		must(t, applyAll(t, r, entriesOf(t,
+			&pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "r"}},
+			&pb.InternalRaftRequest{AuthRoleGrantPermission: &pb.AuthRoleGrantPermissionRequest{Name: "r", Perm: invalid}},
+		)))
+		role, _ := r.users.Role("r")
+		if got := uint64(r.users.Revision()); got != want || len(role.Permissions) > 0 {
+			t.Errorf("etcd 3.%d: revision %d and permissions %v, want revision %d and none", v, got, role.Permissions, want)
+		}
+	}
+}
+
 // An entry that etcd cannot have written ends in an error.
 func FuzzReplay(f *testing.F) {
 	for _, q := range []*pb.InternalRaftRequest{

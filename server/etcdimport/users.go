@@ -153,7 +153,9 @@ func (r *replay) changePermissions(q *pb.InternalRaftRequest) error {
 	}
 	list, changed := withoutPermission(r.permissions[name], revoke)
 	if grant != nil {
-		list, changed = withPermission(list, grant.Perm)
+		if changed = r.acceptsPermission(grant.Perm); changed {
+			list = withPermission(list, grant.Perm)
+		}
 	}
 	if !changed {
 		return nil
@@ -168,20 +170,24 @@ func (r *replay) changePermissions(q *pb.InternalRaftRequest) error {
 	return r.readUsers()
 }
 
-// withPermission adds a permission to etcd's list. It returns false if the range is invalid.
-func withPermission(list []*authpb.Permission, p *authpb.Permission) (_ []*authpb.Permission, valid bool) {
+// acceptsPermission reports whether etcd grants a permission. etcd 3.4.23 also stores one with an invalid range, which
+// permits nothing, but raises the revision of the users.
+func (r *replay) acceptsPermission(p *authpb.Permission) bool {
 	key, end := p.GetKey(), p.GetRangeEnd()
-	if len(key) == 0 || (len(end) > 0 && string(end) != "\x00" && bytes.Compare(end, key) <= 0) {
-		return list, false
-	}
+	valid := len(key) > 0 && (len(end) == 0 || string(end) == "\x00" || bytes.Compare(end, key) > 0)
+	return valid || (p != nil && r.version.before(5))
+}
+
+// withPermission adds a permission to etcd's list.
+func withPermission(list []*authpb.Permission, p *authpb.Permission) []*authpb.Permission {
 	byKey := func(a, b *authpb.Permission) int { return bytes.Compare(a.GetKey(), b.GetKey()) }
-	if first, found := slices.BinarySearchFunc(list, p, byKey); found && bytes.Equal(list[first].RangeEnd, end) {
+	if first, found := slices.BinarySearchFunc(list, p, byKey); found && bytes.Equal(list[first].RangeEnd, p.RangeEnd) {
 		list[first] = p
-		return list, true
+		return list
 	}
 	list = append(list, p)
 	slices.SortStableFunc(list, byKey)
-	return list, true
+	return list
 }
 
 // withoutPermission removes a range from etcd's list, and reports whether it was listed. q may be nil.
