@@ -148,7 +148,7 @@ func settings(s *Server) []group {
 			{name: "initial-cluster", value: initialCluster(&s.InitialCluster), shown: "${name}=${initial-advertise-peer-urls}",
 				help: "Members that form the cluster, as NAME=URL,NAME=URL. Repeat the name of a member that has several URLs."},
 			{name: "initial-cluster-state", def: "new", value: oneOf(&s.InitialClusterState, "new", "existing", "auto"),
-				help: "new to form a cluster, existing to join one. auto, with --join, for members whose disks may be replaced, as in a StatefulSet: if no member in --join has data, the first of them bootstraps the cluster. A member that has lost its data or was removed rejoins as a new member, replacing the old one. Ignored once the member has data."},
+				help: "new to form a cluster, existing to join one. auto, with --join, for members whose disks may be replaced, as in a StatefulSet: if no member in --join has data, the first of them bootstraps the cluster. A member that has lost its data, has a damaged log or was removed rejoins as a new member, replacing the old one. Otherwise the setting is ignored once the member has data."},
 			{name: "initial-cluster-token", def: DefaultToken, value: text(&s.InitialClusterToken),
 				help: "Name of the new cluster. Clusters with different tokens have different IDs, so their members cannot be mixed up."},
 			{name: "advertise-client-urls", def: "http://localhost:2379", value: urls(&s.AdvertiseClientURLs),

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/rules/failstop"
 	"github.com/kvorum/kvorum/peer"
 	"github.com/kvorum/kvorum/replica"
 	"github.com/kvorum/kvorum/state"
@@ -79,9 +80,22 @@ func (m *Member) openReplica() (err error) {
 		return damaged
 	case errors.Is(err, replica.ErrLogGap):
 		return m.o.unusableTable(err, m.View())
+	case replica.LogDamaged(err):
+		return &damagedLog{err, failstop.RejoinURLs(m.View(), state.MemberID(m.o.ID))}
 	}
 	return err
 }
+
+// damagedLog is the error of a start with a damaged log. The caller adds the remedy, which depends on its settings.
+type damagedLog struct {
+	error
+	peerURLs []string
+}
+
+func (d *damagedLog) Unwrap() error { return d.error }
+
+// RejoinURLs returns the peer URLs of the members through which this one can rejoin.
+func (d *damagedLog) RejoinURLs() []string { return d.peerURLs }
 
 // activate makes the last checks of a start, and then its first changes.
 func (m *Member) activate(log replica.LogSummary) error {

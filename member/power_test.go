@@ -652,8 +652,11 @@ func TestOpen_RefusesALostLog(t *testing.T) {
 	}
 	for _, fresh := range []bool{false, true} { // also if the member has supposedly never run
 		_, err = Open(testOptions(mem, fresh, keepFew))
-		if err == nil || !strings.Contains(err.Error(), "has lost its log") || !strings.Contains(err.Error(), "add it again") {
-			t.Errorf("fresh %v: a member without its log: %v", fresh, err)
+		if err == nil || !strings.Contains(err.Error(), "has lost its log") {
+			t.Fatalf("fresh %v: a member without its log: %v", fresh, err)
+		}
+		if !strings.Contains(err.Error(), "add it again") && !replica.LogDamaged(err) { // The server adds the remedy for those.
+			t.Errorf("fresh %v: no remedy: %v", fresh, err)
 		}
 	}
 }

@@ -84,7 +84,7 @@ func OpenOrRepair(ctx context.Context, o Options, initialMembers []state.Member)
 			err = fmt.Errorf("%w. It was not repaired automatically, because %w", err, repairErr)
 		}
 	}
-	salvageable := errors.Is(err, ErrTableDamaged) || errors.Is(err, errLogLost) || replica.LogDamaged(err)
+	salvageable := (errors.Is(err, ErrTableDamaged) || errors.Is(err, errLogLost)) && !replica.LogDamaged(err) // see damagedLog
 	if salvageable && !o.Fresh && !errors.Is(err, errOnlyMember) {
 		err = fmt.Errorf("%w. In a cluster, 'kvorum rejoin --help' describes how to replace this member", err)
 	}

@@ -17,8 +17,7 @@ type Corruption struct {
 
 func (c *Corruption) Error() string {
 	return fmt.Sprintf("wal: %s is corrupt at offset %d: %s; nothing was changed. "+
-		"This member must not vote with this log: run 'kvorum rejoin' to add it again as a new member, "+
-		"or restore a backup when it is the only member", c.File, c.Offset, c.Reason)
+		"This member must not vote with this log", c.File, c.Offset, c.Reason)
 }
 
 // FormatError reports that a segment was written by a newer program.

@@ -185,7 +185,7 @@ func TestErrors_NameTheRemedy(t *testing.T) {
 		err  error
 		want string
 	}{
-		{&Corruption{File: "f", Offset: 5, Reason: "r"}, "kvorum rejoin"},
+		{&Corruption{File: "f", Offset: 5, Reason: "r"}, "must not vote"},
 		{&FormatError{File: "f", Version: 2}, "use the program that wrote it"},
 		{&IdentityError{File: "f"}, "another member or cluster"},
 	} {

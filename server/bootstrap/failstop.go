@@ -50,18 +50,32 @@ func (d *DataDir) Remedy(s *config.Server, stopped error) error {
 	return errors.Join(d.recordStop(fmt.Errorf("%w: %s. If %s", a, rejoin, quorumAdvice(d.Path))), requestErr)
 }
 
-// RemedyDamage requests a rejoin if a member with --initial-cluster-state=auto cannot start because its log is damaged,
-// and adds that to the error. The log of another member is no damage, but probably a wrong setting.
+// RemedyDamage adds the remedy to the error of a member that cannot start because its log is damaged. With
+// --initial-cluster-state=auto it requests the rejoin itself, unless the log is that of another member, which is
+// probably due to a wrong setting. Other errors are returned unchanged.
 func (d *DataDir) RemedyDamage(s *config.Server, opened error) error {
-	damaged := replica.LogDamaged(opened) && !errors.As(opened, new(*wal.IdentityError))
-	if !damaged || !d.Identity.Started || s.InitialClusterState != "auto" {
+	foreign := errors.As(opened, new(*wal.IdentityError))
+	if !replica.LogDamaged(opened) || (foreign && !d.Identity.Started) {
 		return opened
 	}
-	if _, err := d.requestRejoin(s.Join, ""); err != nil {
-		return errors.Join(opened, err)
+	peerURLs := []string{"PEER-URL"}
+	var known interface{ RejoinURLs() []string }
+	if errors.As(opened, &known) && len(known.RejoinURLs()) > 0 {
+		peerURLs = known.RejoinURLs()
 	}
-	return fmt.Errorf("%w. When this member is started again, it joins as a new one, and keeps its data aside. If you "+
-		"correct the files instead, delete %s", opened, filepath.Join(d.Path, rejoinName))
+	remedy := "In a cluster, add it again as a new member: " + rejoinAdvice(d.Path, peerURLs) +
+		". If it is the only member, restore a backup"
+	var requestErr error
+	if s.InitialClusterState == "auto" && d.Identity.Started && !foreign {
+		if _, requestErr = d.requestRejoin(s.Join, ""); requestErr == nil {
+			remedy = "When this member is started again, it joins as a new one, and keeps its data aside. If you " +
+				"correct the files instead, delete " + filepath.Join(d.Path, rejoinName)
+		}
+	}
+	if d.Identity.Started && !s.Witness {
+		remedy += ". To save what can be read, run: " + d.RecoverCommand() + " --data-dir NEW-DIRECTORY"
+	}
+	return errors.Join(fmt.Errorf("%w. %s", opened, remedy), requestErr)
 }
 
 // RefuseBootstrap records and returns the error for a server without data to which members of an existing cluster

@@ -3,6 +3,7 @@ package crash
 import (
 	"bytes"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/kvorum/kvorum/internal/testenv"
@@ -23,11 +24,14 @@ func TestDamagedLog_RejoinsWithAuto(t *testing.T) {
 
 	for range 2 {
 		c.start(m, "new")
-		m.refused(t, "is damaged", "kvorum rejoin --help")
+		m.refused(t, "is damaged", "kvorum rejoin --data-dir "+m.dir+" --join ", c.members[0].peer, c.members[1].peer)
 	}
 	auto := []string{"--initial-cluster-state=auto", "--join=" + c.members[0].peer + "," + c.members[1].peer + "," + m.peer}
 	c.join(m, auto...)
 	m.refused(t, "is damaged", "joins as a new one")
+	if log := m.output.String(); strings.Contains(log, "kvorum rejoin") {
+		t.Errorf("a restart suffices, but the member advises a command:\n%s", log)
+	}
 	c.join(m, auto...)
 	m.ready(t, m.client)
 	if r, err := m.client.Get(t.Context(), key); err != nil || r.Count != 1 {

@@ -65,13 +65,11 @@ func (e Evidence) Judge() *Verdict {
 	if v.Lineage.Origin == lineage.Restored && !v.Published() {
 		return nil // the other members have yet to be restored
 	}
-	var urls, rejecting []string
+	urls := RejoinURLs(v, e.Own.Member)
+	var rejecting []string
 	var outdated, duplicate string
 	voters, rolledBack := 0, 0
 	for _, m := range v.Members() {
-		if m.ID != e.Own.Member && !m.Witness {
-			urls = append(urls, m.PeerURLs...)
-		}
 		if !m.Learner {
 			voters++
 		}
@@ -122,4 +120,14 @@ func isSecondCluster(v *state.View, caller Foreigner) bool {
 	// A leftover of a cluster that was abandoned on purpose has no leader, and cannot stop a member that has data.
 	callerPrevails := caller.HasLeader || v.Revision <= 1
 	return len(v.Members()) == 1 && bootstrapped && callerPrevails
+}
+
+// RejoinURLs returns the peer URLs of the members through which a member can rejoin.
+func RejoinURLs(v *state.View, own state.MemberID) (urls []string) {
+	for _, m := range v.Members() {
+		if m.ID != own && !m.Witness {
+			urls = append(urls, m.PeerURLs...)
+		}
+	}
+	return urls
 }

@@ -68,10 +68,10 @@ const GenesisIndex = 1
 
 // Errors of Open that an operator has to resolve. Open adds the details.
 var (
-	ErrLost     = errors.New("this member has lost its log and must not vote under its identity; run 'kvorum rejoin' to add it again as a new member")
-	ErrTooShort = errors.New("the log ends before what this member has acknowledged; run 'kvorum rejoin' to add it again as a new member")
+	ErrLost     = errors.New("this member has lost its log and must not vote under its identity")
+	ErrTooShort = errors.New("the log ends before what this member has acknowledged")
 	ErrGap      = errors.New("the state is older than the first entry of the log")
-	ErrCorrupt  = errors.New("the log contradicts itself; run 'kvorum rejoin' to add this member again as a new one")
+	ErrCorrupt  = errors.New("the log contradicts itself")
 )
 
 // Mark is the index and term of an entry, and the membership after it.
