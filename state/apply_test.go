@@ -6,11 +6,13 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
 
 // A batch of the table is limited to 4 GiB, and Apply has to stay far below that.
 func TestApply_LimitsBatchSize(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	b := newTestMachine(t, true)
 	defer b.Close()
 	const entries, size = 12, 8 << 20

@@ -13,13 +13,21 @@ import (
 // timestamp without a new revision.
 func stampedMachine(t *testing.T, seconds ...int64) *testMachine {
 	m := newTestMachineWithFormat(t, state.Format, false)
-	for _, s := range seconds {
-		if s > 0 {
-			m.apply(t, state.Command{Kind: state.Put, Request: &pb.PutRequest{Key: []byte("a")}})
-		}
-		m.apply(t, stamp(1000*max(s, -s)))
+	for _, c := range stampedPuts(seconds...) {
+		m.apply(t, c)
 	}
 	return m
+}
+
+// stampedPuts returns the commands of stampedMachine.
+func stampedPuts(seconds ...int64) (commands []state.Command) {
+	for _, s := range seconds {
+		if s > 0 {
+			commands = append(commands, state.Command{Kind: state.Put, Request: &pb.PutRequest{Key: []byte("a")}})
+		}
+		commands = append(commands, stamp(1000*max(s, -s)))
+	}
+	return commands
 }
 
 func TestClock_RevisionsAt(t *testing.T) {
@@ -75,10 +83,14 @@ func TestClock_SetbacksKeepTheChecksum(t *testing.T) {
 
 func TestClock_BackupsHaveTheCorrectedTimes(t *testing.T) {
 	want := []int64{100, 900_000}
+	m := stampedMachine(t, want...)
 	for i := range int64(4100) { // more than a page
 		want = append(want, 200+i)
 	}
-	s, err := stampedMachine(t, want...).Snapshot()
+	for batch := range slices.Chunk(want[2:], 500) { // with the tag invariants, each batch checks all versions
+		m.apply(t, stampedPuts(batch...)...)
+	}
+	s, err := m.Snapshot()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -31,6 +32,7 @@ func (b *testMachine) mustApply(t *testing.T, commands ...state.Command) {
 // Meters start, stop and start again at random points, also in the middle of sweeps. They must agree with a full
 // count, and that with the size of the store.
 func TestQuotaUsage_MatchesAFullCount(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	prefixes := []string{"/a/", "/b/", "c/"}
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 0))

@@ -280,7 +280,11 @@ func TestRandomCommands_MatchModel(t *testing.T) {
 		seed := first + uint64(run)
 		r := generator{rand.New(rand.NewPCG(seed, 0))}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			b := newTestMachine(t, run%6 == 0)
+			disk := run%6 == 0
+			if !disk { // only Pebble starts goroutines
+				testenv.SingleGoroutine(t)
+			}
+			b := newTestMachine(t, disk)
 			defer func() { b.Close() }()
 			m := newModel()
 			var open []openPieces

@@ -41,6 +41,7 @@ func (b *testMachine) wantRefusal(t *testing.T, c state.Command, want *fault.Fau
 var increment = state.Command{Kind: state.Put, Request: &pb.PutRequest{Key: []byte("counter"), PrevKv: true}}
 
 func TestRequestID_RepetitionsGetTheFirstOutcome(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	r := generator{rand.New(rand.NewPCG(testenv.Seed(t), 0))}
 	m := newTestMachineWithFormat(t, state.Format, false)
 	defer func() { m.Close() }()

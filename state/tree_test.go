@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/state/internal/tree"
 )
@@ -360,6 +361,7 @@ func (t *attempt) removeNode(action, path string, all bool) {
 // The changes of all revisions can be read, also after a restart, until they are compacted. A watch can start
 // at exactly the last 1,000 revisions.
 func TestTreeChanges_ReadHistory(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	b := newTestMachine(t, false)
 	readable := func(at state.Revision) bool {
 		t.Helper()
@@ -398,6 +400,7 @@ func TestTreeChanges_ReadHistory(t *testing.T) {
 
 // A key is deeper than any valid path.
 func TestTree_HidesTooDeepKeys(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	b := newTestMachine(t, false)
 	deep := strings.Repeat("/a", 500_000)
 	b.apply(t, state.Command{Kind: state.Put, Request: &pb.PutRequest{Key: []byte(deep)}})

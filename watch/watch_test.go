@@ -89,6 +89,7 @@ func TestIndex_MatchesLinearSearch(t *testing.T) {
 // The queue for a client that does not read is bounded, and the client receives
 // what was dropped from memory or from the table.
 func TestStream_QueueIsBounded(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	for _, recentBytes := range []int64{1, 64 << 20} {
 		s := newStore(t, Options{RecentBytes: recentBytes})
 		stream := s.hub.Open()
@@ -138,6 +139,7 @@ func TestStream_StartsAtFutureRevision(t *testing.T) {
 // A watcher that is far behind receives no more history once its right has ended, and
 // another watcher of the stream does not wait until it has caught up.
 func TestStream_HistoryEndsWithRight(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	s := newStore(t, Options{RecentBytes: 1})
 	const puts = 2000
 	for range puts {

@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/internal/base/ring"
+	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state/internal/table"
 )
 
@@ -16,6 +17,7 @@ type batchRows struct{ table.Batch }
 func (b batchRows) Append(key, head, tail []byte) { b.Set(key, append(bytes.Clone(head), tail...)) }
 
 func TestDropRecent_KeepsOnlyNewerAndReadPairs(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	const keys, newer = 3000, 10
 	s, value := emptyStore(t), bytes.Repeat([]byte("v"), 100)
 	key := func(i int) []byte { return fmt.Appendf(nil, "%04d", i) }

@@ -134,6 +134,7 @@ func TestTree_OrderedKeysFillLeaves(t *testing.T) {
 }
 
 func TestTreeBuild(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	for _, n := range []int{0, 1, 45, 46, 61, 62, 3000, 100_000} {
 		var records []*record
 		want := map[string]bool{}
@@ -183,6 +184,7 @@ func TestSortRecords(t *testing.T) {
 
 // TestIndex inserts and removes records while shards grow.
 func TestIndex(t *testing.T) {
+	testenv.SingleGoroutine(t)
 	x := index{seed: maphash.MakeSeed()}
 	seed := testenv.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
