@@ -6,6 +6,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -47,6 +49,14 @@ func (fs *limitedFS) RemoveDeferred() {
 }
 
 func TestDefragment_FailsWithoutSpaceAndTheMemberContinues(t *testing.T) {
+	synctest.Test(t, testDefragmentWithoutSpace)
+}
+
+func testDefragmentWithoutSpace(t *testing.T) {
+	// Pebble suspends a failed compaction, which would otherwise displace the defragmentation forever. That works only
+	// after the real start of the process, and virtual time begins in 2000.
+	time.Sleep(200 * 365 * 24 * time.Hour)
+
 	fs := &limitedFS{FS: vfs.NewMem(), deferred: make(chan string, 10_000)}
 	fs.free.Store(1 << 30)
 	o := testOptions(fs, true, keepAll)

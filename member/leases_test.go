@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -16,6 +17,10 @@ import (
 
 // Many clients renew the leases of a single member, which is restarted.
 func TestLeases_AreRenewedAndExpire(t *testing.T) {
+	synctest.Test(t, testLeasesAreRenewedAndExpire)
+}
+
+func testLeasesAreRenewedAndExpire(t *testing.T) {
 	fs := vfs.NewMem()
 	open := func(fresh bool) *running {
 		m, err := Open(testOptions(fs, fresh, keepFew))

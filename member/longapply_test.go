@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -13,10 +14,15 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/state"
+	"github.com/kvorum/kvorum/test/wait"
 )
 
 // The apply loop is blocked while the revocation of one of two leases is committed.
 func TestRenew_OvertakesLongApply(t *testing.T) {
+	synctest.Test(t, testRenewOvertakesLongApply)
+}
+
+func testRenewOvertakesLongApply(t *testing.T) {
 	opened, err := Open(testOptions(vfs.NewMem(), true, keepFew))
 	if err != nil {
 		t.Fatal(err)
@@ -54,12 +60,10 @@ func TestRenew_OvertakesLongApply(t *testing.T) {
 	calls.Go(func() { _, _ = m.Propose(ctx, put) })
 	<-blocked
 	calls.Go(func() { _, _ = m.Propose(ctx, revoke) })
-	for ctx.Err() == nil { // until the revocation is committed
+	wait.For(t, "the commit of the revocation", func() bool {
 		unapplied, _ := m.replica.Lookahead(ctx)
-		if slices.ContainsFunc(unapplied, func(c []byte) bool { return slices.Equal(c, revoke) }) {
-			break
-		}
-	}
+		return slices.ContainsFunc(unapplied, func(c []byte) bool { return slices.Equal(c, revoke) })
+	})
 	calls.Go(func() { expect(2, 0) })
 	expect(1, 200)
 	short, end := context.WithTimeout(ctx, 500*time.Millisecond)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -15,7 +16,10 @@ import (
 )
 
 func TestConfirm_PassesDuringALongApplyButNotAHungOne(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testConfirmDuringApply)
+}
+
+func testConfirmDuringApply(t *testing.T) {
 	m, err := Open(testOptions(vfs.NewMem(), true, keepAll))
 	if err != nil {
 		t.Fatal(err)

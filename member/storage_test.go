@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -26,7 +27,10 @@ func beforeChanges(f func()) vfs.FS {
 }
 
 func TestQuietStore_IsFlushedByTimeWithoutPilingUpFiles(t *testing.T) {
-	t.Parallel()
+	synctest.Test(t, testQuietStore)
+}
+
+func testQuietStore(t *testing.T) {
 	var changes atomic.Int64
 	o := testOptions(beforeChanges(func() { changes.Add(1) }), true, keepFew)
 	o.FlushEntries, o.flushInterval = 1<<30, 5*time.Millisecond
