@@ -76,8 +76,7 @@ var planCases = []planCase{
 		document: `{"revision": REV, "keys": {"k": "1"}}`, want: "a/k=2", fails: "changed in the store"},
 	{name: "an export of another cluster", before: "a/k=1", after: "a/k=2", operation: "apply", revisions: 1,
 		document: "# history: " + strings.Repeat("1", 32) + "\nrevision: REV\nkeys: {k: 1}", want: "a/k=1"},
-	{name: "an oversized value", operation: "apply", document: "a: 1\nm: " + strings.Repeat("x", 1_700_000),
-		fails: "has 1700000 bytes"},
+	{name: "an oversized value", operation: "apply", document: "a: 1\nm: OVERSIZED", fails: "has 1700000 bytes"},
 	{name: "an ambiguous document", operation: "apply", document: "a/b: 1\na: {b: 2}", fails: "given twice"},
 	{name: "copy", before: "a/k=1 a/l=1@lease", operation: "cp", from: "a/", to: "b/",
 		want: "a/k=1 a/l=1@lease b/k=1 b/l=1", revisions: 1},
@@ -280,6 +279,7 @@ func byPlan(t *testing.T, endpoint string, c planCase, revision int64) string {
 
 func TestPlans_AreTheSameInCLIAndConsole(t *testing.T) {
 	p, runs := startPlanCluster(t), 0
+	oversized := strings.Repeat("x", 1_700_000) // not in planCases, which every command of a script initializes
 	for _, c := range planCases {
 		for _, route := range []struct {
 			name, endpoint string
@@ -304,7 +304,7 @@ func TestPlans_AreTheSameInCLIAndConsole(t *testing.T) {
 				if c.from = base + c.from; !strings.HasPrefix(c.to, "/") {
 					c.to = base + c.to
 				}
-				c.document = strings.ReplaceAll(c.document, "REV", strconv.FormatInt(exported, 10))
+				c.document = strings.NewReplacer("REV", strconv.FormatInt(exported, 10), "OVERSIZED", oversized).Replace(c.document)
 
 				failure := route.run(t, route.endpoint, c, exported)
 				if (failure == "") != (c.fails == "") || !strings.Contains(failure, c.fails) {

@@ -245,6 +245,7 @@ func TestFollow_PromotionByForce(t *testing.T) {
 	from, to := source.Client(), follower.Client()
 	change(t, from, 0)
 	lease := must(from.Grant(t.Context(), 2))(t).ID
+	must(from.KeepAlive(t.Context(), lease))(t) // its end would change the revision of the source
 	must(from.Put(t.Context(), "leased", "v", clientv3.WithLease(lease)))(t)
 	awaitEqual(t, from, to)
 	last := revision(t, from)

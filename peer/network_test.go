@@ -188,6 +188,7 @@ func TestReconnect_DeliversAtMostOnce(t *testing.T) {
 }
 
 func TestSilentConnection_IsReplaced(t *testing.T) {
+	t.Parallel()
 	a := start(t, 1, func(o *Options) { o.DialTimeout, o.ReadTimeout = time.Second, time.Second })
 	b := start(t, 2)
 	x := behind(t, a, b)
@@ -213,6 +214,7 @@ func TestSilentConnection_IsReplaced(t *testing.T) {
 }
 
 func TestDamagedMessage_IsNotDelivered(t *testing.T) {
+	t.Parallel()
 	a, b := start(t, 1), start(t, 2)
 	x := behind(t, a, b)
 	connected(t, a, b)

@@ -142,7 +142,7 @@ func TestAuth_ForeignTokens(t *testing.T) {
 	if err := os.WriteFile(secret, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	address := startServer(t, "http", "--bcrypt-cost=4", "--auth-token=jwt,sign-method=HS256,priv-key="+secret)
+	address := startServer(t, "http", "--auth-token=jwt,sign-method=HS256,priv-key="+secret)
 	c, err := login(t, address, "", "")
 	if err != nil {
 		t.Fatal(err)
@@ -175,13 +175,7 @@ func TestAuth_ForeignTokens(t *testing.T) {
 	if _, err := c.UserAdd(root, "other", "password"); err != nil { // all watches are checked
 		t.Fatal(err)
 	}
-	lease, err := c.Grant(root, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.Put(root, "a", "", clientv3.WithLease(lease.ID)); err != nil {
-		t.Fatal(err)
-	}
+	putExpiring(root, t, c, "a")
 	for _, want := range []string{"PUT", "DELETE"} { // by the user, and by the end of the lease
 		if r := <-watch; len(r.Events) != 1 || r.Events[0].Type.String() != want {
 			t.Errorf("%+v, %v; want %s", r, r.Err(), want)

@@ -93,7 +93,7 @@ func TestAudit(t *testing.T) {
 
 // auditedRequests sends requests of all kinds and returns their records.
 func auditedRequests(t *testing.T, path string) (want []string) {
-	address := startServer(t, "http", "--bcrypt-cost=4", "--audit-log=all", "--audit-log-file="+path)
+	address := startServer(t, "http", "--audit-log=all", "--audit-log-file="+path)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	expect := func(who, call, rest string) {

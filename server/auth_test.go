@@ -12,6 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"github.com/kvorum/kvorum/test/wait"
 )
 
 // login returns a client of a user, or an anonymous one if the name is empty.
@@ -30,7 +32,7 @@ func login(t *testing.T, address, user, password string) (*clientv3.Client, erro
 // and write /a/, and bob, who may read it.
 func secured(t *testing.T, flags ...string) (address string, root *clientv3.Client) {
 	t.Helper()
-	address = startServer(t, "http", append([]string{"--bcrypt-cost=4"}, flags...)...)
+	address = startServer(t, "http", flags...)
 	c, err := login(t, address, "", "")
 	if err != nil {
 		t.Fatal(err)
@@ -198,17 +200,27 @@ func TestAuth_RevokedWatch(t *testing.T) {
 	}
 }
 
+// putExpiring writes a key with a lease of the shortest TTL. It takes another lease if one expires before the write.
+func putExpiring(ctx context.Context, t *testing.T, c *clientv3.Client, key string) {
+	t.Helper()
+	wait.For(t, "a write with a lease", func() bool {
+		lease, err := c.Grant(ctx, 1)
+		must(t, err)
+		_, err = c.Put(ctx, key, "v", clientv3.WithLease(lease.ID))
+		if errors.Is(err, rpctypes.ErrLeaseNotFound) {
+			return false
+		}
+		must(t, err)
+		return true
+	})
+}
+
 // The server itself needs no user: it also expires leases whose keys only root may delete.
 func TestAuth_LeasesExpire(t *testing.T) {
+	t.Parallel()
 	_, root := secured(t)
-	lease, err := root.Grant(t.Context(), 1)
-	if err != nil {
-		t.Fatal(err)
-	}
 	watch := root.Watch(t.Context(), "/secret")
-	if _, err := root.Put(t.Context(), "/secret", "v", clientv3.WithLease(lease.ID)); err != nil {
-		t.Fatal(err)
-	}
+	putExpiring(t.Context(), t, root, "/secret")
 	for r := range watch {
 		if r.Err() != nil {
 			t.Fatal(r.Err())

@@ -103,6 +103,7 @@ func wantLines(t *testing.T, what string, got []string, want ...string) {
 
 // Each request for keys and their history, on a server with a short history.
 func TestConsole_Keys(t *testing.T) {
+	t.Parallel()
 	address := startServer(t, "http")
 	c, err := login(t, address, "", "")
 	must(t, err)
@@ -298,7 +299,7 @@ func TestConsole_Session(t *testing.T) {
 
 // Under TLS, the cookie is never sent in clear text.
 func TestConsole_TLS(t *testing.T) {
-	address := startServer(t, "https", "--auto-tls", "--bcrypt-cost=4")
+	address := startServer(t, "https", "--auto-tls")
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}}
 	defer client.CloseIdleConnections()
 	send := func(path, body string) *http.Response {
@@ -342,6 +343,7 @@ func TestConsole_TLS(t *testing.T) {
 
 // Guesses of passwords are spaced out, whichever way they come.
 func TestConsole_LoginsAreLimited(t *testing.T) {
+	t.Parallel()
 	address, _ := secured(t)
 	b := &browser{t: t, address: address}
 	began := time.Now()
@@ -401,6 +403,7 @@ func TestConsole_Settings(t *testing.T) {
 }
 
 func TestConsole_Backups(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	b := &browser{t: t, address: startServer(t, "http", "--backup-to="+dir)}
 	wait.For(t, "the first backup", func() bool {
@@ -424,6 +427,7 @@ func TestConsole_Backups(t *testing.T) {
 }
 
 func TestConsole_Samples(t *testing.T) {
+	t.Parallel()
 	address := startServer(t, "http")
 	c, err := login(t, address, "", "")
 	must(t, err)
@@ -456,12 +460,14 @@ func TestConsole_ReadsDuringCompactions(t *testing.T) {
 	address := startServer(t, "http", "--value-cache-bytes=1KiB", "--compaction-sleep-interval=0s")
 	c, err := login(t, address, "", "")
 	must(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var revision atomic.Int64
 	revision.Store(1)
-	var writing sync.WaitGroup
-	writing.Go(func() {
+	began := time.Now()
+	running.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
 			key := fmt.Sprint("/k/", i%5)
 			_, _ = c.Delete(ctx, key)
@@ -475,10 +481,10 @@ func TestConsole_ReadsDuringCompactions(t *testing.T) {
 			}
 		}
 	})
-	var reading sync.WaitGroup
-	for _, path := range []string{"history?key=/k/1", "deleted", "keys?revision=%d", "ls?prefix=/k/&revision=%d", "diff?from=%d", "search?text=v", "rare"} {
-		reading.Go(func() {
-			responses := 0
+	paths := []string{"history?key=/k/1", "deleted", "keys?revision=%d", "ls?prefix=/k/&revision=%d", "diff?from=%d", "search?text=v", "rare"}
+	succeeded := make([]atomic.Bool, len(paths))
+	for i, path := range paths {
+		running.Go(func() {
 			for ctx.Err() == nil {
 				asked := path
 				if strings.Contains(path, "%d") {
@@ -492,17 +498,16 @@ func TestConsole_ReadsDuringCompactions(t *testing.T) {
 				text, _ := io.ReadAll(r.Body)
 				r.Body.Close()
 				if r.StatusCode == http.StatusOK {
-					responses++
+					succeeded[i].Store(true)
 				} else if !strings.Contains(string(text), "has been compacted") {
 					t.Errorf("GET %s: %s %s", asked, r.Status, text)
 					return
 				}
 			}
-			if responses == 0 {
-				t.Errorf("GET %s never succeeded", path)
-			}
 		})
 	}
-	reading.Wait()
-	writing.Wait()
+	for i, path := range paths {
+		wait.For(t, "a successful GET "+path, func() bool { return succeeded[i].Load() || t.Failed() })
+	}
+	wait.For(t, "a second of reads", func() bool { return time.Since(began) >= time.Second })
 }

@@ -25,7 +25,7 @@ func TestInitialRootPassword_EnablesAuthAndKeepsAnExistingRoot(t *testing.T) {
 	dir := t.TempDir()
 	for _, password := range []string{"first", "second"} {
 		t.Run(password, func(t *testing.T) {
-			addr := startServer(t, "http", "--data-dir="+dir, "--bcrypt-cost=4",
+			addr := startServer(t, "http", "--data-dir="+dir,
 				"--initial-root-password-file="+passwordFile(t, password+"\n"))
 			connect := func(user string) *clientv3.Client {
 				c, err := clientv3.New(clientv3.Config{

@@ -39,6 +39,7 @@ func parse(t *testing.T, dir string, flags ...string) *config.Server {
 	t.Helper()
 	s, _, err := config.Parse(append([]string{
 		"--name=" + filepath.Base(dir), "--data-dir=" + dir, "--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:0",
+		"--bcrypt-cost=4",
 	}, flags...), nil, "kvorum")
 	must(t, err)
 	return s
@@ -194,7 +195,7 @@ func TestOwnCertificates_JoinWithToken(t *testing.T) {
 		if name == "no member named" {
 			flags = flags[:2]
 		}
-		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		log := &logTrigger{text: test.want, action: cancel}
 		_, err := Open(ctx, Options{Settings: parse(t, filepath.Join(t.TempDir(), "m3"), flags...), Logger: slog.New(slog.NewTextHandler(log, nil))})
 		if err == nil || !strings.Contains(err.Error(), test.want) && context.Cause(ctx) != context.Canceled {

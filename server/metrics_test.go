@@ -121,6 +121,7 @@ var still = map[string]string{
 // TestMetrics sends requests of all kinds to a member, lets another one join, and
 // then expects each metric to have changed on one of them, or to be known not to.
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	clients, peers := port.Free(t), port.Free(t)
 	first := startMember(t, clients, peers, "--initial-cluster=default=http://"+peers)
 	c, err := clientv3.New(clientv3.Config{Endpoints: []string{clients}})
@@ -146,11 +147,11 @@ func TestMetrics(t *testing.T) {
 	must(t, err)
 	_, err = c.Delete(ctx, "b")
 	must(t, err)
-	expires, err := c.Grant(ctx, 1)
-	must(t, err)
-	_, err = c.KeepAliveOnce(ctx, expires.ID)
+	_, err = c.Grant(ctx, 1) // expires
 	must(t, err)
 	revoked, err := c.Grant(ctx, 60)
+	must(t, err)
+	_, err = c.KeepAliveOnce(ctx, revoked.ID)
 	must(t, err)
 	_, err = c.Revoke(ctx, revoked.ID)
 	must(t, err)

@@ -66,7 +66,7 @@ func benchmark(b *testing.B, load callers.Load, address, token string) {
 
 // permitted starts a server with a user that has 1,000 permissions, and returns its token.
 func permitted(b *testing.B) (address, token string) {
-	address = startServer(b, "http", "--bcrypt-cost=4")
+	address = startServer(b, "http")
 	c, err := clientv3.New(clientv3.Config{Endpoints: []string{address}})
 	if err != nil {
 		b.Fatal(err)

@@ -147,6 +147,7 @@ func startServer(t testing.TB, scheme string, flags ...string) (addr string) {
 	s, _, err := config.Parse(append([]string{
 		"--data-dir=" + t.TempDir(), "--listen-client-urls=" + scheme + "://" + clients, "--advertise-client-urls=" + scheme + "://" + clients,
 		"--listen-peer-urls=http://" + peers, "--initial-advertise-peer-urls=http://" + peers, "--initial-cluster=default=http://" + peers,
+		"--bcrypt-cost=4",
 	}, flags...), nil, "kvorum")
 	if err != nil {
 		t.Fatal(err)

@@ -23,6 +23,7 @@ import (
 )
 
 func TestProbes_RespondWhileWaitingToJoin(t *testing.T) {
+	t.Parallel()
 	first, clients, metrics := "http://"+port.Free(t), "http://"+port.Free(t), "http://"+port.Free(t)
 	secure := "https://" + port.Free(t)
 	s, _, err := config.Parse([]string{
@@ -173,6 +174,7 @@ func TestStart_LogsUnreachableMemberOnce(t *testing.T) {
 }
 
 func TestStart_LogsWhatItWaitsFor(t *testing.T) {
+	t.Parallel()
 	own, absent := "http://"+port.Free(t), "http://"+port.Free(t)
 	for reason, flags := range map[string][]string{
 		"looking for the cluster to join":        {"--initial-cluster-state=existing", "--initial-cluster=a=" + own + ",b=" + absent},

@@ -138,7 +138,7 @@ func TestV2Auth_RevokedWait(t *testing.T) {
 func TestV2Auth_Certificates(t *testing.T) {
 	ca := authority.New(t, "clients")
 	cert, key := ca.Issue("server").Files(t)
-	address := startServer(t, "https", "--bcrypt-cost=4", "--cert-file="+cert, "--key-file="+key, "--trusted-ca-file="+ca.File(), "--client-cert-auth")
+	address := startServer(t, "https", "--cert-file="+cert, "--key-file="+key, "--trusted-ca-file="+ca.File(), "--client-cert-auth")
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca.PEM)
 	request := func(user, method, path, body string) int {

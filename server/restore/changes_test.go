@@ -23,7 +23,11 @@ func awaitSaved(t *testing.T, a *archive.Archive, revision int64) (all archive.C
 		var err error
 		all, err = a.List(t.Context())
 		must(t, err)
-		return all.Latest().Revision >= revision
+		if all.Latest().Revision >= revision {
+			return true
+		}
+		time.Sleep(50 * time.Millisecond) // with the race detector, polling without a pause occupies a processor
+		return false
 	})
 	return all
 }
