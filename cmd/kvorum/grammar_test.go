@@ -155,6 +155,7 @@ func newTerminal(t *testing.T) terminal {
 		"--bcrypt-cost=4", "--backup-to=" + filepath.Join(dir, "backups"),
 		"--listen-peer-urls=" + peer, "--initial-advertise-peer-urls=" + peer, "--initial-cluster=m1=" + peer,
 	}})
+	server.AwaitFormat(t)
 	return terminal{t, dir, []string{
 		"PATH=" + filepath.Dir(process.Binary(t)) + ":" + os.Getenv("PATH"), "HOME=" + dir, "KVORUM_COMMAND_TIMEOUT=1m",
 		"KVORUM_ENDPOINTS=" + server.ClientAddr, "DATA=" + server.DataDir, "FREE=" + port.Free(t),

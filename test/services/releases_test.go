@@ -96,7 +96,8 @@ func TestRollout_TrustsOnlyTheFoldersTeam(t *testing.T) {
 func TestReleases_PrintJSONAndHideValues(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	_, n := startMember(t)
+	server, n := startMember(t)
+	server.AwaitFormat(t)
 	dir := t.TempDir()
 	apply := func(text, rest string) string {
 		return "apply " + writeFile(t, t.TempDir(), "c.yaml", text) + " " + rest
@@ -133,13 +134,19 @@ func TestReleases_PrintJSONAndHideValues(t *testing.T) {
 
 func TestMachines_ShowASharedName(t *testing.T) {
 	t.Parallel()
-	_, n := startMember(t)
+	server, n := startMember(t)
+	server.AwaitFormat(t)
 	n.run("put /c/a 1")
 	const poll = "POST folder?prefix=/c/&machine=m&wait=0&process="
 	n.want(poll+"first", "", 200, "")
-	n.want(poll+"second", "", 200, "")
-	n.want(poll+"first&version=2.1.0.0.0", "", 200, "")
+	report := func() { // before each check, because reports fall silent within seconds
+		n.want(poll+"second", "", 200, "")
+		n.want(poll+"first&version=2.1.0.0.0", "", 200, "")
+	}
+	report()
 	n.fails(0, "several processes report as m", "machines")
+	report()
 	n.want("GET findings", "", 200, "machine-name-shared")
+	report()
 	n.fails(1, "several processes use its name", "apply", writeFile(t, t.TempDir(), "c.yaml", "a: 2"), "/c/", "-m=why", "--stages=1")
 }

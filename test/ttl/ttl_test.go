@@ -25,7 +25,9 @@ type site struct {
 func start(t *testing.T) site {
 	testenv.Full(t)
 	t.Parallel()
-	return site{t: t, url: process.Start(t, process.Options{Flags: []string{"--bcrypt-cost=4"}}).ClientURL()}
+	server := process.Start(t, process.Options{Flags: []string{"--bcrypt-cost=4"}})
+	server.AwaitFormat(t)
+	return site{t: t, url: server.ClientURL()}
 }
 
 func (s site) proxy(namespace string) site {

@@ -243,6 +243,13 @@ func (s *Server) awaitReady() error {
 	}
 }
 
+// AwaitFormat waits until a new cluster has raised its data format, which happens shortly after it starts to serve. Until
+// then, it ignores request IDs and rejects the features that need them. s must be the only member.
+func (s *Server) AwaitFormat(t testing.TB) {
+	t.Helper()
+	s.process().AwaitOutput(t, "committed the history ID")
+}
+
 // minor returns the first two numbers of a version.
 func minor(version string) string {
 	parts := strings.SplitN(version, ".", 3)
