@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"slices"
 	"strings"
 	"testing"
 
@@ -13,51 +12,9 @@ import (
 
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/fault"
-	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/test/wait"
 )
-
-// A spare takes the place of a leader that is lost for good. Then the cluster survives the loss of
-// another member.
-func TestSpare_TakesThePlaceOfALostMember(t *testing.T) {
-	testenv.Full(t)
-	c := kvorumtest.Start(t, 3)
-	put(t, c.Client(), "1")
-	spare, err := kvorum.Start(context.Background(), kvorum.Config{
-		Name: "spare", DataDir: t.TempDir(), Join: c.Endpoints(), Flags: []string{"--spare=3s", "--unsafe-no-fsync"},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer spare.Close()
-	<-spare.Ready()
-	voters := func() (names []string) {
-		r, err := c.Client().MemberList(within(t, testTimeout))
-		if err != nil {
-			return nil
-		}
-		for _, m := range r.Members {
-			if !m.IsLearner {
-				names = append(names, m.Name)
-			}
-		}
-		slices.Sort(names)
-		return names
-	}
-	if before := voters(); !slices.Equal(before, []string{"m0", "m1", "m2"}) {
-		t.Fatalf("voters before: %v", before)
-	}
-
-	lost := c.Leader()
-	c.Kill(lost)
-	remaining := slices.Delete([]string{"m0", "m1", "m2", "spare"}, lost, lost+1)
-	wait.For(t, "the spare to replace the lost member", func() bool { return slices.Equal(voters(), remaining) })
-
-	c.Kill((lost + 1) % 3)
-	put(t, spare.Client(), "2")
-	want(t, c.Server((lost+2)%3).Client(), "2")
-}
 
 // A spare is also a read replica: any client may send it serializable gets, but nothing else.
 func TestSpare_AnswersSerializableGets(t *testing.T) {

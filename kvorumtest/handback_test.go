@@ -10,100 +10,13 @@ import (
 	"testing"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
-	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/kvorumtest"
 	"github.com/kvorum/kvorum/proxy"
-	"github.com/kvorum/kvorum/rpc"
-	"github.com/kvorum/kvorum/test/wait"
 )
-
-// plainKV returns a client of an endpoint that retries nothing.
-func plainKV(t *testing.T, endpoint string) pb.KVClient {
-	t.Helper()
-	return pb.NewKVClient(plainConn(t, endpoint))
-}
-
-func plainConn(t *testing.T, endpoint string) *grpc.ClientConn {
-	t.Helper()
-	conn, err := grpc.NewClient(strings.TrimPrefix(endpoint, "http://"),
-		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { conn.Close() })
-	return conn
-}
-
-// cutOff disconnects a follower, and returns its number once it knows no leader.
-func cutOff(ctx context.Context, t *testing.T, c *kvorumtest.Cluster) int {
-	t.Helper()
-	follower := (c.Leader() + 1) % 3
-	c.Partition(follower)
-	wait.For(t, "the follower to lose its leader", func() bool {
-		s, err := c.Client().Status(ctx, c.Endpoints()[follower])
-		return err == nil && s.Leader == 0
-	})
-	return follower
-}
-
-func TestCutOffMember_HandsCallsBack(t *testing.T) {
-	testenv.Full(t)
-	// The long election timeout keeps an overloaded machine from disturbing the majority.
-	c, ctx := kvorumtest.Start(t, 3, "--election-timeout=3000"), within(t, 2*testTimeout)
-	endpoint := c.Endpoints()[cutOff(ctx, t, c)]
-	kv, asGoClient := plainKV(t, endpoint), metadata.AppendToOutgoingContext(ctx, "client-api-version", "3.7")
-	asGoClient = metadata.AppendToOutgoingContext(asGoClient, rpc.HandBack, "true") // for short holds
-	want := func(what string, err error, f *fault.Fault) {
-		t.Helper()
-		if status.Convert(err).Message() != f.Text {
-			t.Errorf("%s: %v, want %v", what, err, f)
-		}
-	}
-	_, err := kv.Put(asGoClient, &pb.PutRequest{Key: []byte("handed back")})
-	want("a put", err, fault.HandedBack)
-	_, err = kv.Range(asGoClient, &pb.RangeRequest{Key: []byte("k")})
-	want("a linearizable read", err, fault.HandedBack)
-	renewals, err := pb.NewLeaseClient(plainConn(t, endpoint)).LeaseKeepAlive(asGoClient)
-	if err == nil {
-		_ = renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv returns the cause of an error
-		_, err = renewals.Recv()
-	}
-	want("a keep-alive", err, fault.HandedBack)
-	_, err = kv.Put(clientv3.WithRequireLeader(asGoClient), &pb.PutRequest{Key: []byte("handed back")})
-	want("a put that requires a leader", err, fault.NoLeader)
-	if _, err := kv.Range(asGoClient, &pb.RangeRequest{Key: []byte("k"), Serializable: true}); err != nil {
-		t.Errorf("a serializable read: %v", err)
-	}
-
-	alone := clientOf(t, endpoint)
-	const puts = 6
-	for range puts {
-		if _, err := c.Client().Put(ctx, "k", ""); err != nil {
-			t.Errorf("a put with all endpoints: %v", err)
-		}
-	}
-	waited := make(chan error, 1)
-	go func() { _, err := alone.Put(ctx, "k", ""); waited <- err }()
-	_, err = kv.Put(asGoClient, &pb.PutRequest{Key: []byte("later")}) // meanwhile the other put arrives
-	want("a later put", err, fault.HandedBack)
-	c.Heal()
-	if err := <-waited; err != nil {
-		t.Errorf("a put with one endpoint: %v", err)
-	}
-	r, err := alone.Get(ctx, "", clientv3.WithPrefix())
-	if err != nil || len(r.Kvs) != 1 || r.Kvs[0].Version != puts+1 {
-		t.Errorf("each put that succeeded must be applied once, and no other: %v, %v", r, err)
-	}
-}
 
 // failedPuts sends 100 puts a second for 12 s, each with a deadline of 5 s, and returns how many fail. It calls
 // disturb after 2 s.
@@ -188,43 +101,4 @@ func TestOneBadMember(t *testing.T) {
 			t.Error("want none")
 		}
 	})
-}
-
-func TestStartingMember_CostsNoStreamedList(t *testing.T) {
-	testenv.Full(t)
-	c, ctx := kvorumtest.Start(t, 3, "--election-timeout=3000"), within(t, 2*testTimeout)
-	follower := (c.Leader() + 1) % 3
-	c.Partition(follower)
-	c.Kill(follower)
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer c.Heal()
-	endpoints := c.Endpoints()
-	running.Go(func() { c.Restart(follower) })
-	wait.For(t, "the member to listen", func() bool {
-		_, err := c.Client().Status(ctx, endpoints[follower])
-		return err == nil
-	})
-	list := func(client *clientv3.Client) {
-		stream, err := client.GetStream(ctx, "", clientv3.WithPrefix())
-		if err == nil {
-			_, err = clientv3.GetStreamToGetResponse(stream)
-		}
-		if err != nil {
-			t.Errorf("a list at %s: %v", client.Endpoints(), err)
-		}
-	}
-
-	// A client that knows no other member waits for this one.
-	alone, all := clientOf(t, endpoints[follower]), clientOf(t, endpoints...)
-	running.Go(func() { list(alone) })
-	var lists sync.WaitGroup
-	for range 10 {
-		lists.Go(func() {
-			for range 10 {
-				list(all)
-			}
-		})
-	}
-	lists.Wait()
 }

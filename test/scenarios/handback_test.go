@@ -1,0 +1,108 @@
+package scenarios
+
+import (
+	"sync"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/rpc"
+	"github.com/kvorum/kvorum/test/wait"
+)
+
+func TestCutOffMember_HandsCallsBack(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		ctx, follower := within(t), c.others(c.leader())[0]
+		heal := follower.cutOff()
+		wait.For(t, "the follower to lose its leader", func() bool {
+			s, err := c.all.Status(ctx, follower.url)
+			return err == nil && s.Leader == 0
+		})
+		kv, asGoClient := pb.NewKVClient(follower.dial()), metadata.AppendToOutgoingContext(ctx, "client-api-version", "3.7")
+		asGoClient = metadata.AppendToOutgoingContext(asGoClient, rpc.HandBack, "true") // for short holds
+		want := func(what string, err error, f *fault.Fault) {
+			t.Helper()
+			if status.Convert(err).Message() != f.Text {
+				t.Errorf("%s: %v, want %v", what, err, f)
+			}
+		}
+		_, err := kv.Put(asGoClient, &pb.PutRequest{Key: []byte("handed back")})
+		want("a put", err, fault.HandedBack)
+		_, err = kv.Range(asGoClient, &pb.RangeRequest{Key: []byte("k")})
+		want("a linearizable read", err, fault.HandedBack)
+		renewals, err := pb.NewLeaseClient(follower.dial()).LeaseKeepAlive(asGoClient)
+		if err == nil {
+			_ = renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv returns the cause of an error
+			_, err = renewals.Recv()
+		}
+		want("a keep-alive", err, fault.HandedBack)
+		_, err = kv.Put(clientv3.WithRequireLeader(asGoClient), &pb.PutRequest{Key: []byte("handed back")})
+		want("a put that requires a leader", err, fault.NoLeader)
+		if _, err := kv.Range(asGoClient, &pb.RangeRequest{Key: []byte("k"), Serializable: true}); err != nil {
+			t.Errorf("a serializable read: %v", err)
+		}
+
+		alone := c.client(follower)
+		const puts = 6
+		for range puts {
+			// Equal requests with one deadline would look like attempts of a call that no other member has served.
+			if _, err := c.all.Put(within(t), "k", ""); err != nil {
+				t.Errorf("a put with all endpoints: %v", err)
+			}
+		}
+		waited := make(chan error, 1)
+		go func() { _, err := alone.Put(ctx, "k", ""); waited <- err }()
+		_, err = kv.Put(asGoClient, &pb.PutRequest{Key: []byte("later")}) // meanwhile the other put arrives
+		want("a later put", err, fault.HandedBack)
+		heal()
+		if err := <-waited; err != nil {
+			t.Errorf("a put with one endpoint: %v", err)
+		}
+		r, err := alone.Get(ctx, "", clientv3.WithPrefix())
+		if err != nil || len(r.Kvs) != 1 || r.Kvs[0].Version != puts+1 {
+			t.Errorf("each put that succeeded must be applied once, and no other: %v, %v", r, err)
+		}
+	})
+}
+
+func TestStartingMember_CostsNoStreamedList(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		ctx, follower := within(t), c.others(c.leader())[0]
+		heal := follower.cutOff()
+		follower.kill()
+		follower.start()
+		wait.For(t, "the member to listen", func() bool {
+			_, err := c.all.Status(ctx, follower.url)
+			return err == nil
+		})
+		list := func(client *clientv3.Client) {
+			stream, err := client.GetStream(ctx, "", clientv3.WithPrefix())
+			if err == nil {
+				_, err = clientv3.GetStreamToGetResponse(stream)
+			}
+			if err != nil {
+				t.Errorf("a list at %s: %v", client.Endpoints(), err)
+			}
+		}
+
+		// A client that knows no other member waits for this one.
+		alone, all := c.client(follower), c.client(c.members...)
+		var waiting, lists sync.WaitGroup
+		waiting.Go(func() { list(alone) })
+		for range 10 {
+			lists.Go(func() {
+				for range 10 {
+					list(all)
+				}
+			})
+		}
+		lists.Wait()
+		heal()
+		waiting.Wait()
+		follower.awaitReady()
+	})
+}
