@@ -19,6 +19,7 @@ import (
 // A member, a proxy and an agent work and stop cleanly, whatever the reader of their standard error does.
 func TestDiagnostics_NeedNoReader(t *testing.T) {
 	testenv.Full(t)
+	t.Parallel()
 	kvorum := program.Current(t)
 	for _, reader := range []string{"blocked", "closed"} {
 		t.Run(reader, func(t *testing.T) {

@@ -70,6 +70,7 @@ func writes(t *testing.T, what string, m *resident) {
 // Each member that others cannot dial takes part fully, whatever the reason.
 func TestOneDirection_Suffices(t *testing.T) {
 	testenv.Full(t)
+	t.Parallel()
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
 	members := bootstrapAt(t, machines, []string{machines[0].url(), machines[1].url(), machines[2].url()})
@@ -96,6 +97,7 @@ func TestOneDirection_Suffices(t *testing.T) {
 // A member that others cannot dial receives its first data, too.
 func TestOneDirection_SufficesToJoin(t *testing.T) {
 	testenv.Full(t)
+	t.Parallel()
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2)}
 	members := bootstrapAt(t, machines[:1], []string{machines[0].url()})
@@ -115,6 +117,7 @@ func TestOneDirection_SufficesToJoin(t *testing.T) {
 
 func TestMovedMember_IsRecordedAtItsNewAddress(t *testing.T) {
 	testenv.Full(t)
+	t.Parallel()
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
 	members := bootstrapAt(t, machines, []string{machines[0].url(), machines[1].url(), machines[2].url()})
@@ -183,6 +186,7 @@ func TestMovedMember_IsRecordedAtItsNewAddress(t *testing.T) {
 
 func TestName_MayResolveLateAndDisappear(t *testing.T) {
 	testenv.Full(t)
+	t.Parallel()
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.machine(3)}
 	members := bootstrapAt(t, machines, []string{machines[0].url(), machines[1].url(), "http://m3.test:2380"})
@@ -198,6 +202,7 @@ func TestName_MayResolveLateAndDisappear(t *testing.T) {
 
 func TestMemberBehindNAT_TakesPart(t *testing.T) {
 	testenv.Full(t)
+	t.Parallel()
 	l := newLAN(t)
 	machines := []*machine{l.machine(1), l.machine(2), l.behindNAT(3)}
 	members := bootstrapAt(t, machines, []string{machines[0].url(), machines[1].url(), machines[2].url()})
@@ -208,6 +213,7 @@ func TestMemberBehindNAT_TakesPart(t *testing.T) {
 // A cluster of one member can grow after that has moved. Its members have certificates for their addresses.
 func TestMovedOnlyMember_CanBeJoined(t *testing.T) {
 	testenv.Full(t)
+	t.Parallel()
 	l := newLAN(t)
 	dir := t.TempDir()
 	serve := func(m *machine, name string, flags ...string) *process {
