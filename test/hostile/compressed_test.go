@@ -2,8 +2,12 @@ package hostile
 
 import (
 	"bytes"
+	"compress/flate"
 	"compress/gzip"
 	"context"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
 	"io"
 	"sync"
 	"testing"
@@ -29,22 +33,39 @@ type asItIs struct{ io.Writer }
 
 func (asItIs) Close() error { return nil }
 
+// zeros returns a gzip stream of zeros. Compressing a gigabyte takes ten seconds, so it repeats the blocks of one megabyte,
+// which refer to no earlier data.
 func zeros(t *testing.T, megabytes int) []byte {
 	t.Helper()
-	var packed bytes.Buffer
-	z, err := gzip.NewWriterLevel(&packed, gzip.BestCompression)
+	plain := make([]byte, 1<<20)
+	var blocks bytes.Buffer
+	z, err := flate.NewWriter(&blocks, flate.BestCompression)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range megabytes {
-		if _, err := z.Write(make([]byte, 1<<20)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := z.Close(); err != nil {
+	_, err = z.Write(plain)
+	if err := errors.Join(err, z.Flush()); err != nil {
 		t.Fatal(err)
 	}
-	return packed.Bytes()
+	const header, finalBlock = "\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff", "\x03\x00" // RFC 1952 and 1951
+	packed, sum := []byte(header), uint32(0)
+	for range megabytes {
+		packed, sum = append(packed, blocks.Bytes()...), crc32.Update(sum, crc32.IEEETable, plain)
+	}
+	packed = binary.LittleEndian.AppendUint32(append(packed, finalBlock...), sum)
+	return binary.LittleEndian.AppendUint32(packed, uint32(megabytes<<20))
+}
+
+// An invalid stream would be rejected before it can do harm.
+func TestZeros_AreValidGzip(t *testing.T) {
+	var plain []byte
+	z, err := gzip.NewReader(bytes.NewReader(zeros(t, 3)))
+	if err == nil {
+		plain, err = io.ReadAll(z)
+	}
+	if err != nil || !bytes.Equal(plain, make([]byte, 3<<20)) {
+		t.Errorf("got %d bytes: %v", len(plain), err)
+	}
 }
 
 // TestGRPC_Compressed sends small messages that decompress to large ones: one
