@@ -15,6 +15,7 @@ COVER    ?= -fuzz .
 PACKAGES ?= ./...
 VM       ?= .
 KUBE     ?= bin/kube/bin
+FULL     ?= busy waiting computing
 
 # The race detector covers every package with tests, except these:
 #   - test, examples and cmd/kvorum mostly drive other processes, in which it sees nothing.
@@ -46,7 +47,7 @@ vet: bin/staticcheck ## format, vet and staticcheck
 	bin/staticcheck ./...
 
 tools-test:
-	$(GO) test -C tools -count=1 ./bundle ./fulltier ./release
+	$(GO) test -C tools -count=1 -timeout 0 ./bundle ./fulltier ./release
 
 bin/staticcheck: tools/go.mod
 	$(GO) build -C tools -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck
@@ -59,7 +60,12 @@ test: ## the quick tier, which needs only Go
 	$(GO) test ./...
 
 full: ## what the full tier adds to the quick one; needs root, curl, iproute2, nftables and the Git history
-	@arguments=$$($(GO) run -C tools ./fulltier ..) && KVORUM_TIER=full $(GO) test -timeout 30m $$arguments
+	@$(MAKE) --no-print-directory --keep-going --jobs $(FULL:%=full-%)
+
+# The groups of packages run at the same time; tools/fulltier/groups.go explains them.
+full-computing: NICE = nice -n 10
+full-%:
+	@arguments=$$($(GO) run -C tools ./fulltier .. $*) && KVORUM_TIER=full $(NICE) $(GO) test $$arguments
 
 campaign: campaign-tests ## all tests at their full length, which takes hours; the targets below run parts of it
 	$(MAKE) race SHORT=

@@ -6,8 +6,8 @@
 //   - full is what CI requires before a merge.
 //   - campaign adds the long runs.
 //
-// "make full" repeats no test of the quick tier: it runs the Test functions that call Full, ByTier or Duration. If any
-// other code of a package calls them, it runs the whole package.
+// "make full" repeats no test of the quick tier: it runs the Test functions that call Full, ByTier or Duration, directly
+// or through other declarations in the package's test files.
 //
 // Importing this package isolates a test binary from its caller: see isolate.
 package testenv

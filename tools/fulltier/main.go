@@ -1,10 +1,9 @@
-// Command fulltier prints the arguments of "go test" that select the tests which do more in the full tier than in the
-// quick one. Its argument is the root of the module.
+// Command fulltier prints the arguments of "go test" that run one group of the full tier. They select the tests that do
+// more in the full tier than in the quick one. Its arguments are the root of the module and the name of the group.
 package main
 
 import (
 	"fmt"
-	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
@@ -16,29 +15,38 @@ import (
 	"strings"
 )
 
-// tiered are the functions of package testenv whose effect differs between the two tiers.
-var tiered = []string{"Full", "ByTier", "Duration"}
-
 func main() {
 	log.SetFlags(0)
-	if len(os.Args) != 2 {
-		log.Fatal("usage: fulltier DIRECTORY")
+	if len(os.Args) != 3 || groupFlags[os.Args[2]] == "" {
+		log.Fatalf("usage: fulltier DIRECTORY %s", strings.Join(slices.Sorted(maps.Keys(groupFlags)), "|"))
 	}
-	args, err := arguments(os.DirFS(os.Args[1]))
+	args, err := arguments(os.DirFS(os.Args[1]), os.Args[2])
 	if err != nil {
 		log.Fatal(err)
 	}
 	fmt.Println(args)
 }
 
-// A suite holds the names of one package's tests.
-type suite struct {
-	all, tiered []string
-	shared      bool // code outside the tests depends on the tier, so any test may
+func arguments(module fs.FS, group string) (string, error) {
+	suites, err := readSuites(module)
+	if err != nil {
+		return "", err
+	}
+	var tests, dirs []string
+	for _, dir := range slices.SortedFunc(maps.Keys(suites), compareStarts) {
+		if selected := suites[dir].tieredTests(); len(selected) > 0 && groupOf(dir) == group {
+			tests, dirs = append(tests, selected...), append(dirs, dir)
+		}
+	}
+	if len(dirs) == 0 {
+		return "", fmt.Errorf("the group %s has no tests: update tools/fulltier/groups.go", group)
+	}
+	return fmt.Sprintf("%s -run=^(%s)$ %s", groupFlags[group], strings.Join(tests, "|"), strings.Join(dirs, " ")), nil
 }
 
-func arguments(module fs.FS) (string, error) {
-	suites := map[string]*suite{}
+// readSuites returns the suites of a module by directory, such as "./test/crash".
+func readSuites(module fs.FS) (map[string]suite, error) {
+	suites := map[string]suite{}
 	err := fs.WalkDir(module, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -57,59 +65,14 @@ func arguments(module fs.FS) (string, error) {
 			return err
 		}
 		dir := "./" + path.Dir(name)
-		if suites[dir] == nil {
-			suites[dir] = &suite{}
-		}
-		suites[dir].add(file)
+		suites[dir] = append(suites[dir], declarationsOf(file)...)
 		return nil
 	})
-
-	var tests, dirs []string
-	for _, dir := range slices.Sorted(maps.Keys(suites)) {
-		selected := suites[dir].tiered
-		if suites[dir].shared {
-			selected = suites[dir].all
-		}
-		if len(selected) > 0 {
-			tests, dirs = append(tests, selected...), append(dirs, dir)
-		}
-	}
-	return fmt.Sprintf("-run=^(%s)$ %s", strings.Join(tests, "|"), strings.Join(dirs, " ")), err
+	return suites, err
 }
 
 // outsideModule reports whether the pattern ./... omits a directory.
 func outsideModule(module fs.FS, dir string) bool {
 	_, err := fs.Stat(module, path.Join(dir, "go.mod"))
 	return err == nil || path.Base(dir) == "testdata" || strings.HasPrefix(path.Base(dir), ".")
-}
-
-func (s *suite) add(file *ast.File) {
-	for _, declaration := range file.Decls {
-		f, ok := declaration.(*ast.FuncDecl)
-		if !ok || !isTest(f) {
-			s.shared = s.shared || dependsOnTier(declaration)
-			continue
-		}
-		s.all = append(s.all, f.Name.Name)
-		if dependsOnTier(f) {
-			s.tiered = append(s.tiered, f.Name.Name)
-		}
-	}
-}
-
-func isTest(f *ast.FuncDecl) bool {
-	name := f.Name.Name
-	hasTestPrefix := strings.HasPrefix(name, "Test") || strings.HasPrefix(name, "Fuzz")
-	return f.Recv == nil && name != "TestMain" && hasTestPrefix
-}
-
-func dependsOnTier(declaration ast.Decl) bool {
-	for node := range ast.Preorder(declaration) {
-		if s, ok := node.(*ast.SelectorExpr); ok && slices.Contains(tiered, s.Sel.Name) {
-			if x, ok := s.X.(*ast.Ident); ok && x.Name == "testenv" {
-				return true
-			}
-		}
-	}
-	return false
 }
