@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/state"
 )
 
 func (m *member) lease() pb.LeaseClient { return pb.NewLeaseClient(m.conn) }
@@ -105,9 +106,7 @@ func TestLease_List(t *testing.T) {
 // TestKeepAlive_RenewsManyLeasesTogether renews many leases on one stream without waiting for responses.
 func TestKeepAlive_RenewsManyLeasesTogether(t *testing.T) {
 	m := newMember(t, Options{})
-	for id := range int64(2500) {
-		m.grant(t, id+1, 10+id)
-	}
+	m.load(t, state.LeaseGrant, 2500, func(i int) proto.Message { return &pb.LeaseGrantRequest{ID: int64(i + 1), TTL: int64(10 + i)} })
 	stream, err := m.lease().LeaseKeepAlive(t.Context())
 	if err != nil {
 		t.Fatal(err)

@@ -7,11 +7,13 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"sync"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/backend"
@@ -74,6 +76,23 @@ func (s *sequencer) raiseFormat(t *testing.T) {
 		if out, err := s.Propose(t.Context(), command); err != nil || out.Refusal != nil {
 			t.Fatal(out.Refusal, err)
 		}
+	}
+}
+
+// load applies requests of one kind in a single batch. With the tag invariants, each batch checks the whole store, so
+// separate calls would take quadratic time.
+func (s *sequencer) load(t *testing.T, kind state.Kind, count int, request func(i int) proto.Message) {
+	t.Helper()
+	commands := make([][]byte, count)
+	for i := range commands {
+		var err error
+		if commands[i], err = (state.Command{Kind: kind, Request: request(i)}).Append(nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	outcomes, err := s.apply(commands...)
+	if err != nil || slices.ContainsFunc(outcomes, func(o state.Outcome) bool { return o.Refusal != nil }) {
+		t.Fatalf("a request was refused, or has failed: %v", err)
 	}
 }
 
@@ -215,18 +234,27 @@ func (s *sequencer) Propose(ctx context.Context, command []byte) (state.Outcome,
 	if err := s.wait(ctx); err != nil {
 		return state.Outcome{}, err
 	}
+	outcomes, err := s.apply(command)
+	if err != nil {
+		return state.Outcome{}, err
+	}
+	return outcomes[0], nil
+}
+
+// apply applies commands as one entry.
+func (s *sequencer) apply(commands ...[]byte) ([]state.Outcome, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.propose != nil {
-		return state.Outcome{}, s.mu.propose
+		return nil, s.mu.propose
 	}
 	applied, _ := s.machine.Applied()
-	outcomes, err := s.machine.Apply([]state.Entry{{Index: applied + 1, Term: s.mu.status.Term, Commands: [][]byte{command}, NeedsOutcomes: true}})
+	outcomes, err := s.machine.Apply([]state.Entry{{Index: applied + 1, Term: s.mu.status.Term, Commands: commands, NeedsOutcomes: true}})
 	if err != nil {
-		return state.Outcome{}, fmt.Errorf("apply: %w", err)
+		return nil, fmt.Errorf("apply: %w", err)
 	}
 	s.hub.Publish(outcomes, s.machine.View().Revision)
-	return outcomes[0], nil
+	return outcomes, nil
 }
 
 func (s *sequencer) ProposeAll(b *backend.Batch) {

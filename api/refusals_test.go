@@ -357,11 +357,7 @@ func TestTxn_LimitsCostlyOnesInProgress(t *testing.T) {
 		}
 		return err
 	}
-	for i := range 1000 {
-		if err := call(pb.KV_Put_FullMethodName, put(fmt.Sprintf("k%03d", i), "")); err != nil {
-			t.Fatal(err)
-		}
-	}
+	backend.load(t, state.Put, 1000, func(i int) proto.Message { return put(fmt.Sprintf("k%03d", i), "") })
 	compare := func(n int) error {
 		q := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put("new", "")}}}}
 		for range n {

@@ -7,8 +7,10 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/state"
 )
 
 // A revision with many events is read from the table in pieces, between its neighbors.
@@ -16,16 +18,7 @@ func TestWatch_ReplaysLargeRevisions(t *testing.T) {
 	m := newMember(t, Options{})
 	ctx, kv := t.Context(), pb.NewKVClient(m.conn)
 	const keys = 40_000
-	for at := 0; at < keys; at += 1000 {
-		txn := &pb.TxnRequest{}
-		for i := range 1000 {
-			put := &pb.PutRequest{Key: fmt.Appendf(nil, "k%06d", at+i)}
-			txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
-		}
-		if _, err := kv.Txn(ctx, txn); err != nil {
-			t.Fatal(err)
-		}
-	}
+	m.load(t, state.Put, keys, func(i int) proto.Message { return put(fmt.Sprintf("k%06d", i), "") })
 	stream, err := pb.NewWatchClient(m.conn).Watch(ctx)
 	if err != nil {
 		t.Fatal(err)

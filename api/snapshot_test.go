@@ -9,11 +9,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
+	"github.com/kvorum/kvorum/state"
 )
 
 // receiveSnapshot returns the file that a stream contains, after checking each message.
@@ -41,11 +44,7 @@ func receiveSnapshot(t *testing.T, receive func() (*pb.SnapshotResponse, error))
 // A snapshot contains everything that was acknowledged before the call, in etcd's format.
 func TestSnapshot(t *testing.T) {
 	m := newMember(t, Options{})
-	for i := range 1000 {
-		if _, err := m.kv().Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "k%d", i), Value: bytes.Repeat([]byte("v"), i)}); err != nil {
-			t.Fatal(err)
-		}
-	}
+	m.load(t, state.Put, 1000, func(i int) proto.Message { return put(fmt.Sprint("k", i), strings.Repeat("v", i)) })
 	want, err := m.maintenance().HashKV(t.Context(), &pb.HashKVRequest{})
 	if err != nil {
 		t.Fatal(err)

@@ -138,15 +138,16 @@ func addUsers(t testing.TB, c *clientv3.Client, users map[string]string, granted
 // none.
 func TestAuth_ForeignTokens(t *testing.T) {
 	testenv.Full(t)
+	t.Parallel()
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	address := startServer(t, "http", "--auth-token=jwt,sign-method=HS256,priv-key="+secret)
-	c, err := login(t, address, "", "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	// By default, the client sends a rejected token a hundred times, which takes seconds.
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{address}, MaxUnaryRetries: 3, Logger: zap.NewNop()})
+	must(t, err)
+	defer c.Close()
 	addUsers(t, c, map[string]string{"root": "root", "alice": "reader"}, permission{"reader", "a", "", clientv3.PermRead})
 	as := func(user string, revision uint64, ttl time.Duration) context.Context {
 		t.Helper()
