@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"filippo.io/age"
@@ -398,9 +399,13 @@ func (s slowStore) remove(ctx context.Context, name string) error {
 
 func TestArchive_PruneDeletesPiecesAlthoughDeletingIsSlow(t *testing.T) {
 	testenv.Full(t)
+	later := time.Now().Add(unneededAge + time.Hour) // files have real times
+	synctest.Test(t, func(t *testing.T) { testPruneWithSlowDeletions(t, later) })
+}
+
+func testPruneWithSlowDeletions(t *testing.T, later time.Time) {
 	a := open(t, Options{Location: t.TempDir()})
 	a.store = slowStore{a.store}
-	later := time.Now().Add(unneededAge + time.Hour)
 	savePieces(t, a, noon, 1, database(t, 0, 3000))
 	newest := savePieces(t, a, later, 2, database(t, 5000, 8000))
 	pieces := len(pieceFiles(t, a))
