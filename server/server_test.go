@@ -76,6 +76,7 @@ func TestRestart_MovesTheOnlyMemberFromLocalhost(t *testing.T) {
 // What supervises a process often starts it again only after an error.
 func TestRun_RemovedMemberJoinsAgain(t *testing.T) {
 	testenv.Full(t)
+	t.Parallel()
 	peers := []string{port.Free(t), port.Free(t)}
 	type running struct {
 		serves chan struct{}

@@ -601,7 +601,7 @@ func TestHotKey_TakesLinearTime(t *testing.T) {
 	e := state.Entry{Index: 2}
 	for n := 0; n < versions; n += 4 {
 		e.Commands = append(e.Commands, hot, on, hot, off)
-		if len(e.Commands) == 1000 {
+		if len(e.Commands) == versions/20 { // with the tag invariants, each batch checks all versions
 			if _, err := b.Apply([]state.Entry{e}); err != nil {
 				t.Fatal(err)
 			}
