@@ -2,14 +2,9 @@ package world
 
 import (
 	"context"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/server/restore"
 )
 
 // An action is something that happens to a deployment.
@@ -21,6 +16,8 @@ type action struct {
 	harmless bool // the guarantees of recovery hold even while it is in progress
 	manual   bool // it is generated only if the flag -actions names it
 
+	fits func(schedule) bool // whether it is possible in a setup; nil: in all
+
 	meetsRollout bool // the generator often starts a good release shortly before it
 }
 
@@ -31,6 +28,10 @@ const (
 
 // Half of all faults strike a member.
 var anyMachine = slices.Concat(memberNames, memberNames, programNames, agentNames[:1], []string{proxyName, operatorName})
+
+func hasPasswords(s schedule) bool { return s.has(withPasswords) }
+func hasFleet(s schedule) bool     { return s.has(withFleet) }
+func hasPrograms(s schedule) bool  { return !s.has(withFleet) }
 
 var actions = []action{
 	{name: "kill", targets: anyMachine, do: fault(injections["kill"])},
@@ -44,6 +45,8 @@ var actions = []action{
 	{name: "restart-loop", targets: anyMachine, do: restartLoop},
 	{name: "kill-all", do: killAll},
 	{name: "lose-disk", targets: memberNames, do: loseDisk},
+	{name: "damage", targets: []string{"wal m1", "wal m2", "table m1", "table m3"}, do: damage},
+	{name: "lose-all-disks", do: loseAllDisks, fits: hasFleet}, // G1 to G6 exclude it
 	{name: breakForGood, targets: []string{"kill m1", "kill m2", "freeze m1", "freeze m3", "cut-off m1", "isolate m1", "isolate m2"}, do: breakMember},
 
 	{name: "release", targets: []string{goodRelease, goodRelease, invalidRelease, sickRelease, hangingRelease, crashingRelease}, do: release, harmless: true},
@@ -53,15 +56,16 @@ var actions = []action{
 	{name: "subfolder-release", do: releaseSubfolder, harmless: true},
 	{name: "clone", targets: programNames, do: clone, harmless: true, meetsRollout: true},
 	{name: "abort", do: abort, harmless: true},
-	{name: "inspect", targets: []string{"status", "doctor", "machines", "locks", "queues", "services", "defrag"}, do: command(rootUser, "%s"), harmless: true},
+	{name: "routine", targets: routineNames, do: runRoutine, harmless: true},
+	{name: "script", targets: scriptTargets(), do: runScript, harmless: true, fits: hasPrograms},
 	{name: "compact", do: compact, harmless: true},
-	{name: "careless", do: (*world).runCareless, harmless: true},
+	{name: "careless", do: (*world).runCareless, harmless: true, fits: hasPasswords},
 	{name: "quota", targets: []string{"/shop/", "/kvorum/releases//shop/", "/kvorum/reports//shop/"}, do: exhaustQuota},
+	{name: "move-leader", targets: memberNames, do: command(rootUser, "move-leader %s")},
 	{name: "replace", targets: memberNames, do: replaceMember},
-	{name: "restore", targets: []string{"bumped", "unbumped"}, do: restoreBackup, meetsRollout: true},
-	{name: "password", targets: []string{"same", "new"}, do: setPassword},
+	{name: "restore", targets: []string{"bumped", "unbumped", "archive", "recover"}, do: restoreBackup, meetsRollout: true},
+	{name: "password", targets: []string{"same", "new"}, do: setPassword, fits: hasPasswords},
 
-	{name: "lose-all-disks", do: loseAllDisks, manual: true}, // the guarantees exclude it
 	{name: seriesAction, targets: []string{"3"}, do: releaseSeries, manual: true},
 }
 
@@ -135,10 +139,6 @@ func killAll(w *world, _ string, length time.Duration) {
 	time.Sleep(length)
 }
 
-func loseDisk(w *world, target string, length time.Duration) {
-	w.withSpareMember(func() { fault((*machine).erase)(w, target, length) })
-}
-
 // breakMember injects a fault that lasts until the run ends. The target is "FAULT MEMBER".
 func breakMember(w *world, target string, _ time.Duration) {
 	for range recoveryTime / time.Second {
@@ -157,6 +157,8 @@ func breakMember(w *world, target string, _ time.Duration) {
 func release(w *world, kind string, length time.Duration) { w.rollOut(w.newName(kind), length) }
 
 func compact(w *world, _ string, _ time.Duration) {
+	w.compactions.Add(1)
+	defer w.compactions.Add(1)
 	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
 	defer cancel()
 	if r, err := w.observer.Get(ctx, keysPrefix); err == nil {
@@ -182,39 +184,8 @@ func replaceMember(w *world, target string, _ time.Duration) {
 	})
 }
 
-// restoreBackup saves a snapshot, and later replaces the cluster with it, as docs/backup.md describes. Plain
-// watches need the bump of the revision, so only a fleet is restored without it.
-func restoreBackup(w *world, target string, length time.Duration) {
-	bump := uint64(1e9)
-	if target == "unbumped" && w.has(withFleet) {
-		bump = 0
-	}
-	w.withSpareMember(func() {
-		file, first := filepath.Join(w.dir, "backup.db"), w.machines[memberNames[0]]
-		w.era.Add(1)
-		defer w.era.Add(1)
-		if _, err := w.operate(rootUser, "", "snapshot save %s", file); err != nil {
-			return
-		}
-		time.Sleep(length)
-		defer w.onMembers((*machine).erase)()
-		seeds, err := config.ParseInitialCluster(first.name + "=" + first.url(peerPort))
-		must(err)
-		must(restore.Run(w.ctx, restore.Options{
-			Snapshot: file, DataDir: first.dataDir(), Name: first.name, InitialCluster: seeds,
-			PeerURLs: config.URLs{{Scheme: "http", Host: first.address(peerPort)}}, BumpRevision: bump, Progress: func(string, int64, int64) {},
-		}))
-		must(os.Remove(file))
-		restored := time.Now()
-		w.running.Go(func() { w.checkNoRolloutFromBefore(restored) })
-	})
-}
-
 // setPassword sets the shop's password. After a new one, the team restarts its processes.
 func setPassword(w *world, target string, length time.Duration) {
-	if !w.has(withPasswords) {
-		return
-	}
 	w.withSpareMember(func() { // a restore would bring the old password back
 		if target == "new" {
 			w.password.Add(1)
@@ -231,18 +202,4 @@ func (w *world) restartServices() {
 	for name := range w.services() {
 		w.machines[name].stop((*process).terminate)()
 	}
-}
-
-// loseAllDisks lets the members start a new cluster, which the operator sets up after a while.
-func loseAllDisks(w *world, _ string, length time.Duration) {
-	w.withSpareMember(func() {
-		w.era.Add(1)
-		resume := w.onMembers((*machine).erase)
-		w.era.Add(1)
-		resume()
-		time.Sleep(length)
-		w.await(progress, time.Hour, w.checkMembers)
-		w.provision()
-		w.restartServices()
-	})
 }

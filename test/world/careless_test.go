@@ -18,11 +18,8 @@ const carelessKeysMax = 20
 // runCareless runs a program of the other team, which leaks what it creates and mistakes the shop's names for its own.
 // The action is harmless, so the shop must keep working meanwhile.
 func (w *world) runCareless(_ string, length time.Duration) {
-	if !w.has(withPasswords) {
-		return
-	}
 	_ = w.machines[carelessName].start().run(func(p *process) error {
-		c := p.connect(w.endpoints(), carelessName)
+		c := p.connect(carelessName)
 		defer c.Close()
 		running, stop := context.WithTimeout(p.ctx, min(length, 3*recoveryTime))
 		defer stop()

@@ -33,18 +33,22 @@ func (w *world) memberURLs(port int) (urls []string) {
 	return urls
 }
 
-func (w *world) endpoints() []string { return w.memberURLs(clientPort) }
+func (w *world) backupDir() string { return filepath.Join(w.dir, "backups") }
 
 // runMember runs a server with the flags of the Helm chart, with which it replaces its lost data by itself.
 func (w *world) runMember(p *process) error {
-	settings, _, err := config.ParseEmbedded([]string{
+	flags := []string{
 		"--name=" + p.name, "--data-dir=" + p.dataDir(),
 		"--listen-client-urls=" + p.url(clientPort), "--advertise-client-urls=" + p.url(clientPort),
 		"--listen-peer-urls=" + p.url(peerPort),
 		"--initial-cluster-state=auto", "--join=" + strings.Join(w.memberURLs(peerPort), ","),
 		"--auto-compaction-retention=5m", "--bcrypt-cost=4", "--value-cache-bytes=8MiB",
 		"--snapshot-count=500", "--snapshot-catchup-entries=100", // so that a member soon needs a snapshot
-	}, nil)
+	}
+	if w.has(withBackups) {
+		flags = append(flags, "--backup-to="+w.backupDir(), "--backup-interval=4m", "--backup-keep=2", fmt.Sprint("--backup-pieces=", w.Seed%2 == 0))
+	}
+	settings, _, err := config.ParseEmbedded(flags, nil)
 	must(err)
 	ctx, stop := context.WithCancelCause(context.WithoutCancel(p.ctx))
 	defer stop(nil)
@@ -123,7 +127,7 @@ func copyFile(to, from string) error {
 
 func (w *world) runProxy(p *process) error {
 	return proxy.Run(p.ctx, proxy.Options{
-		Endpoints: w.endpoints(), Listen: p.address(clientPort), Logger: w.logger(p.name),
+		Endpoints: p.endpoints(), Listen: p.address(clientPort), Logger: w.logger(p.name),
 	})
 }
 

@@ -68,7 +68,7 @@ func (w *world) runPoller(process *process) error {
 	for wait := time.Duration(0); p.ctx.Err() == nil; {
 		content, err := p.poll(p.ctx, wait, false)
 		if err != nil {
-			fmt.Fprintf(w.output(p.name), "poll: %v\n", err)
+			p.logf("poll: %v", err)
 			pause.For(p.ctx, 250*time.Millisecond)
 			continue
 		}

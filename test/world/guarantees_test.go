@@ -3,12 +3,9 @@ package world
 import (
 	"context"
 	"fmt"
-	"io"
-	"net/http"
 	"regexp"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -27,7 +24,7 @@ const (
 	oneLockHolder                           // lockHolders.acquired
 	jobsOnce                                // jobs.checkOnce
 	noLostJob                               // jobs.doneCheck
-	progress                                // world.checkProgress
+	progress                                // world.checkProgress, runRoutine
 	freshConfiguration                      // world.checkConfiguration, world.checkNoRolloutFromBefore
 	freshDiscovery                          // world.checkDiscovery
 	containedReleases                       // releases.reached, override, world.checkSubfolder
@@ -90,6 +87,8 @@ func (w *world) checkEnd() {
 	w.await(noLostJob, cleanupTime, w.jobs.doneCheck())
 	w.await(separateTeams, recoveryTime, w.checkQuota)
 	w.await(boundedGrowth, cleanupTime, w.checkGrowth)
+	time.Sleep(time.Duration(w.calmSince.Load()) + recoveryTime - w.now())
+	runRoutine(w, routineNames[w.Seed%uint64(len(routineNames))], 0)
 	w.broken(writesOnce, w.history.checkWritesOnce())
 	w.broken(linearizableKeys, w.history.checkLinearizable())
 	w.broken(completeWatches, w.history.checkWatches())
@@ -173,10 +172,11 @@ func (w *world) measure() (usage, error) {
 		}
 		u["keys below "+prefix] += int(keys.Count)
 	}
-	transport := &http.Transport{DialContext: w.machines[observerName].Start().Dial, DisableKeepAlives: true}
+	observer := w.machines[observerName].start()
+	defer observer.kill()
 	for _, name := range append(slices.Clone(memberNames), proxyName) {
 		if m := w.machines[name]; !m.lost.Load() {
-			if err := u.addMetrics(&http.Client{Transport: transport, Timeout: requestTimeout}, m); err != nil {
+			if err := u.addMetrics(ctx, observer.newHTTPClient(m, "")); err != nil {
 				return nil, err
 			}
 		}
@@ -202,16 +202,10 @@ func busyGoroutines() (count int) {
 	return count
 }
 
-func (u usage) addMetrics(c *http.Client, m *machine) error {
-	response, err := c.Get(m.url(clientPort) + "/metrics")
-	if err != nil {
-		return err
-	}
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	for _, match := range usageMetrics.FindAllStringSubmatch(string(text), -1) {
-		n, _ := strconv.Atoi(match[2]) // it consists of digits
-		u[match[1]] += n
+func (u usage) addMetrics(ctx context.Context, c *httpClient) error {
+	response, err := c.call(ctx, "GET /metrics", "")
+	for _, match := range usageMetrics.FindAllStringSubmatch(response.body, -1) {
+		u[match[1]] += int(atoi(match[2]))
 	}
 	return err
 }

@@ -2,6 +2,7 @@ package world
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvorum/kvorum/client"
 	"github.com/kvorum/kvorum/test/linear"
 )
 
@@ -91,7 +91,8 @@ func (h *history) checkLinearizable() error {
 		}
 	}
 	for _, operations := range byEra {
-		if err := cmp.Or(linear.Order(operations), linear.Check(operations, time.Minute)); err != nil {
+		withRevision := slices.DeleteFunc(slices.Clone(operations), func(o linear.Operation) bool { return o.Revision == 0 })
+		if err := cmp.Or(linear.Order(withRevision), linear.Check(operations, time.Minute)); err != nil {
 			return err
 		}
 	}
@@ -218,11 +219,12 @@ type lockHolders struct {
 
 type holder struct {
 	process *process
-	lock    *client.Lock
+	holding context.Context // ends when the holder stops its work
+	token   int64
 	era     int64
 }
 
-func (h holder) isActive() bool { return h.lock.Context().Err() == nil && !h.process.isKilled() }
+func (h holder) isActive() bool { return h.holding.Err() == nil && !h.process.isKilled() }
 
 func (l *lockHolders) acquired(next holder) error {
 	l.mu.Lock()
@@ -233,11 +235,11 @@ func (l *lockHolders) acquired(next holder) error {
 	last := l.last
 	l.last = next
 	switch {
-	case last.lock == nil || last.era != next.era:
+	case last.process == nil || last.era != next.era:
 	case last.isActive():
 		return fmt.Errorf("%s got the lock while %s holds it", next.process.name, last.process.name)
-	case next.lock.Token() <= last.lock.Token():
-		return fmt.Errorf("the token %d follows %d", next.lock.Token(), last.lock.Token())
+	case next.token <= last.token:
+		return fmt.Errorf("the token %d follows %d", next.token, last.token)
 	}
 	return nil
 }

@@ -51,6 +51,22 @@ func (w *world) addMachines(names ...string) {
 func (m *machine) address(port int) string { return fmt.Sprintf("%s:%d", m.addr, port) }
 func (m *machine) url(port int) string     { return "http://" + m.address(port) }
 
+// logf writes a line to the standard error of the machine's processes.
+func (m *machine) logf(format string, args ...any) {
+	fmt.Fprintf(m.w.output(m.name), format+"\n", args...)
+}
+
+// endpoints returns the addresses at which the machine's clients reach the cluster.
+func (m *machine) endpoints() []string {
+	switch w := m.w; {
+	case m.name == programNames[2] && !w.has(withFleet):
+		return []string{w.machines[proxyName].url(clientPort)}
+	case (m.name == programNames[1] || m.name == agentNames[1]) && w.hasBalancer():
+		return []string{w.machines[balancerName].url(clientPort)}
+	}
+	return m.w.memberURLs(clientPort)
+}
+
 // A process is one run of a program on a machine.
 type process struct {
 	// Immutable.
@@ -145,8 +161,8 @@ func (m *machine) live() *process {
 }
 
 // connect returns a client of the process.
-func (p *process) connect(endpoints []string, user string) *client.Client {
-	cfg := client.Config{Endpoints: endpoints, Context: context.WithoutCancel(p.ctx)}
+func (p *process) connect(user string) *client.Client {
+	cfg := client.Config{Endpoints: p.endpoints(), Context: context.WithoutCancel(p.ctx)}
 	if p.w.has(withPasswords) {
 		cfg.Username, cfg.Password = user, p.w.passwordOf(user)
 	}

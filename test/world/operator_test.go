@@ -34,7 +34,7 @@ func (w *world) passwordOf(user string) string {
 
 // command runs the command-line client in a process, and returns its standard output.
 func (p *process) command(ctx context.Context, user, input string, args ...string) (string, error) {
-	args = append(args, "--endpoints="+strings.Join(p.w.endpoints(), ","))
+	args = append(args, "--endpoints="+strings.Join(p.endpoints(), ","))
 	if p.w.has(withPasswords) && user != "" {
 		args = append(args, "--user="+user+":"+p.w.passwordOf(user))
 	}

@@ -38,19 +38,15 @@ var activities = []string{"read", "write", "watch", "enqueue", "lock"}
 
 func (p *program) succeed(activity string) { p.succeeded.Store(activity, time.Now()) }
 
-// runProgram runs a program until a part of it fails. The last program connects through the proxy.
+// runProgram runs a program until a part of it fails.
 func (w *world) runProgram(process *process) error {
-	endpoints := w.endpoints()
-	if process.name == programNames[len(programNames)-1] {
-		endpoints = []string{w.machines[proxyName].url(clientPort)}
-	}
-	p := &program{process: process, client: process.connect(endpoints, shopUser)}
+	p := &program{process: process, client: process.connect(shopUser)}
 	defer p.client.Close()
 	process.program.Store(p)
 
 	var parts sync.WaitGroup
 	ctx, cancel := context.WithCancelCause(p.ctx)
-	for _, part := range []func(context.Context) error{p.useKeys, p.watch, p.enqueue, p.work, p.lock, p.register, p.follow} {
+	for _, part := range []func(context.Context) error{p.keys, p.watch, p.enqueue, p.work, p.lock, p.register, p.follow} {
 		parts.Go(func() { cancel(part(ctx)) })
 	}
 	parts.Wait()
@@ -58,8 +54,14 @@ func (w *world) runProgram(process *process) error {
 	return context.Cause(ctx)
 }
 
-// useKeys reads, writes and swaps a few keys that all programs share.
-func (p *program) useKeys(ctx context.Context) error {
+func (p *program) keys(ctx context.Context) error {
+	p.useKeys(ctx, p.send, p.succeed)
+	return nil
+}
+
+// useKeys reads, writes and swaps a few keys that all programs and scripts share. send executes an operation, and fills
+// in its result. A swap that fails reads the key.
+func (p *process) useKeys(ctx context.Context, send func(context.Context, *linear.Operation) error, succeed func(activity string)) {
 	w, seen, count := p.w, map[string]string{}, 0
 	w.load(ctx, 250*time.Millisecond, func(random *rand.Rand) {
 		era := w.era.Load()
@@ -71,27 +73,25 @@ func (p *program) useKeys(ctx context.Context) error {
 		if o.Kind != linear.Get {
 			o.Value, o.Old = w.newName("v"), seen[o.Key]
 		}
-		err := p.send(ctx, &o)
+		sending, cancel := context.WithTimeout(ctx, requestTimeout)
+		err := send(sending, &o)
+		cancel()
 		o.Return, o.Unknown = w.now(), err != nil || w.era.Load() != era
 		w.history.add(o)
 		switch {
 		case err != nil:
-			fmt.Fprintf(w.output(p.name), "%v: %v\n", o, err)
+			p.logf("%v: %v", o, err)
 		case o.Kind == linear.Put || o.Done:
 			seen[o.Key] = o.Value
-			p.succeed("write")
+			succeed("write")
 		default:
 			seen[o.Key] = o.Seen
-			p.succeed("read")
+			succeed("read")
 		}
 	})
-	return nil
 }
 
-// send executes an operation, and fills in its result. A swap that fails reads the key.
 func (p *program) send(ctx context.Context, o *linear.Operation) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	op, get := clientv3.OpPut(o.Key, o.Value), clientv3.OpGet(o.Key)
 	switch {
 	case o.Kind == linear.Get:
@@ -141,7 +141,7 @@ func (p *program) watch(ctx context.Context) error {
 		if err == nil && ctx.Err() == nil {
 			p.w.broken(completeWatches, fmt.Errorf("the watch of %s has ended without an error", p.name))
 		}
-		fmt.Fprintf(p.w.output(p.name), "the watch has ended: %v\n", err)
+		p.logf("the watch has ended: %v", err)
 	}
 	return nil
 }
@@ -182,7 +182,7 @@ func (p *program) lock(ctx context.Context) error {
 		defer l.Unlock() // after an error, the lock expires
 		p.succeed("lock")
 		if w.era.Load() == era {
-			w.broken(oneLockHolder, w.lock.acquired(holder{p.process, l, era}))
+			w.broken(oneLockHolder, w.lock.acquired(holder{p.process, l.Context(), l.Token(), era}))
 		}
 		holding, cancel := context.WithCancel(l.Context())
 		defer cancel()
@@ -216,7 +216,7 @@ func (p *program) follow(ctx context.Context) error { return p.followWith(ctx, p
 
 // runFollower runs a program that only follows the folder, and reports under a name.
 func (p *process) runFollower(ctx context.Context, name string) error {
-	c := p.connect(p.w.endpoints(), shopUser)
+	c := p.connect(shopUser)
 	defer c.Close()
 	return p.followWith(ctx, c, name)
 }

@@ -23,12 +23,19 @@ const (
 	withPasswords = "passwords" // each team has a user
 	withAgents    = "agents"    // machines that run sync; their names come first, so rollouts begin there
 	withDistance  = "distance"  // packets take 20 to 40 ms instead of 0.5 to 1 ms
+	withBackups   = "backups"   // the members save backups and changes in a directory
+
+	// With one of these, a program and an agent connect through a load balancer.
+	withTCPBalancer   = "tcp-balancer"
+	withHTTP2Balancer = "http2-balancer"
 
 	// withFleet replaces the programs and agents with twenty machines of all three kinds, which only follow the folder.
 	withFleet = "fleet"
 )
 
 func (s schedule) has(option string) bool { return slices.Contains(s.Setup, option) }
+
+func (s schedule) allows(a action) bool { return a.fits == nil || a.fits(s) }
 
 // A step is one use of an action.
 type step struct {
@@ -65,7 +72,7 @@ func (s schedule) String() string {
 func generate(seed uint64, length time.Duration, names []string) schedule {
 	random := rand.New(rand.NewPCG(seed, 0))
 	s := schedule{Seed: seed, Length: duration(length)}
-	for _, option := range []string{withPasswords, withAgents, withDistance} {
+	for _, option := range []string{withPasswords, withAgents, withDistance, withBackups} {
 		if random.IntN(2) == 0 {
 			s.Setup = append(s.Setup, option)
 		}
@@ -73,17 +80,15 @@ func generate(seed uint64, length time.Duration, names []string) schedule {
 	if random.IntN(5) == 0 {
 		s.Setup = append(s.Setup, withFleet)
 	}
-	var chosen []action
-	for _, name := range names {
-		chosen = append(chosen, actionNamed(name))
+	if balancer := pick(random, []string{"", "", withTCPBalancer, withHTTP2Balancer}); balancer != "" {
+		s.Setup = append(s.Setup, balancer)
 	}
-	for len(chosen) == 0 {
-		for _, a := range actions {
-			if random.IntN(2) == 0 && a.name != breakForGood && !a.manual {
-				chosen = append(chosen, a)
-			}
+	chosen := slices.DeleteFunc(slices.Clone(actions), func(a action) bool {
+		if len(names) > 0 {
+			return !slices.Contains(names, a.name) || !s.allows(a)
 		}
-	}
+		return random.IntN(2) == 0 || a.name == breakForGood || a.manual || !s.allows(a)
+	})
 	add := func(a action, at time.Duration) step {
 		one := step{At: duration(at), Action: a.name, For: duration(randomLength(random, length))}
 		if len(a.targets) > 0 {
@@ -92,7 +97,7 @@ func generate(seed uint64, length time.Duration, names []string) schedule {
 		s.Steps = append(s.Steps, one)
 		return one
 	}
-	for at := between(random, 0, 10*time.Second); at < length; at += between(random, 10*time.Second, 2*recoveryTime) {
+	for at := between(random, 0, 10*time.Second); at < length && len(chosen) > 0; at += between(random, 10*time.Second, 2*recoveryTime) {
 		end := at
 		for range 1 + random.IntN(6) {
 			a := pick(random, chosen)
@@ -132,33 +137,3 @@ func between(random *rand.Rand, least, most time.Duration) time.Duration {
 }
 
 func pick[T any](random *rand.Rand, all []T) T { return all[random.IntN(len(all))] }
-
-// reduce returns a part of a schedule that still fails. It removes ever smaller groups of steps, then the idle time
-// before and after them, and then options.
-func reduce(s schedule, fails func(schedule) bool) schedule {
-	try := func(change func(*schedule)) bool {
-		smaller := s
-		smaller.Steps, smaller.Setup = slices.Clone(s.Steps), slices.Clone(s.Setup)
-		change(&smaller)
-		if !fails(smaller) {
-			return false
-		}
-		s = smaller
-		return true
-	}
-	for size := len(s.Steps); size > 0; size /= 2 {
-		for end := len(s.Steps); end > 0; end -= size {
-			try(func(s *schedule) { s.Steps = slices.Delete(s.Steps, max(0, end-size), end) })
-		}
-	}
-	try(func(s *schedule) {
-		s.Length = 0 // a run lasts until its steps have ended
-		for i := len(s.Steps) - 1; i >= 0; i-- {
-			s.Steps[i].At -= max(0, s.Steps[0].At-duration(10*time.Second))
-		}
-	})
-	for i := len(s.Setup) - 1; i >= 0; i-- {
-		try(func(s *schedule) { s.Setup = slices.Delete(s.Setup, i, i+1) })
-	}
-	return s
-}

@@ -31,7 +31,7 @@ func releaseSeries(w *world, count string, _ time.Duration) {
 			at := between(random, 0, 3*observeMin)
 			faults.Go(func() {
 				time.Sleep(at)
-				w.logf("begin: %s %s", action, target)
+				w.logf("fault: %s %s", action, target)
 				fault(injections[action])(w, target, length)
 			})
 		}

@@ -25,6 +25,8 @@ var (
 
 const (
 	proxyName    = "proxy"
+	balancerName = "balancer"
+	scriptName   = "script"   // uses the HTTP APIs
 	operatorName = "operator" // runs the commands
 	carelessName = "careless" // the other team
 	observerName = "observer" // the checkers, which no fault strikes
@@ -57,9 +59,10 @@ type world struct {
 	// era increases when a backup begins, and again when it replaces the cluster. Odd eras are thus rolled back.
 	era atomic.Int64
 
-	busyUntil atomic.Int64 // see load
-	password  atomic.Int64 // the number of the team's current password
-	unique    atomic.Int64
+	compactions atomic.Int64 // increases when an operator's compaction begins, and when it ends
+	busyUntil   atomic.Int64 // see load
+	password    atomic.Int64 // the number of the team's current password
+	unique      atomic.Int64
 
 	history  history
 	jobs     jobs
@@ -79,7 +82,7 @@ func newWorld(s schedule, dir string) *world {
 	w.ctx, w.end = context.WithCancel(context.Background())
 	w.addMachines(memberNames...)
 	w.addMachines(fleetNames...)
-	w.addMachines(proxyName, operatorName, carelessName, observerName, cloneName)
+	w.addMachines(proxyName, balancerName, scriptName, operatorName, carelessName, observerName, cloneName)
 	slog.SetDefault(w.logger("client"))
 	return w
 }
@@ -109,9 +112,12 @@ func (w *world) deploy() {
 		w.machines[name].supervise(w.runMember)
 	}
 	w.machines[proxyName].supervise(w.runProxy)
+	if w.hasBalancer() {
+		w.machines[balancerName].supervise(w.runBalancer)
+	}
 	w.await(progress, recoveryTime, w.checkMembers)
 	w.provision()
-	w.observer = w.machines[observerName].start().connect(w.endpoints(), rootUser)
+	w.observer = w.machines[observerName].start().connect(rootUser)
 	w.running.Go(w.editFolder)
 	for _, name := range w.programNames() {
 		w.machines[name].supervise(w.runProgram)
@@ -138,6 +144,9 @@ func (w *world) execute(s step) {
 	a := actionNamed(s.Action)
 	w.logf("begin: %v", s)
 	defer w.logf("end:   %v", s)
+	if !w.allows(a) { // a reduction has removed its option
+		return
+	}
 	if !a.harmless {
 		defer w.disturb()()
 	}
@@ -174,7 +183,7 @@ func (w *world) await(g guarantee, limit time.Duration, check func() error) {
 		if err == nil {
 			return
 		}
-		fmt.Fprintf(w.output(observerName), "waiting for G%d: %v\n", g, err)
+		w.machines[observerName].logf("waiting for G%d: %v", g, err)
 		if time.Since(began) > limit {
 			w.broken(g, fmt.Errorf("after %v: %w", limit, err))
 		}
