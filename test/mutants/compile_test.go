@@ -32,13 +32,15 @@ func TestMutants_Compile(t *testing.T) {
 			t.Error(err)
 			continue
 		}
-		p := packages[path.Join(module, path.Dir(m.file))]
-		files, err := o.parse(positions, p)
-		if err == nil {
-			_, err = config.Check(p.ImportPath, positions, files, nil)
-		}
-		if err != nil {
-			t.Errorf("mutant %q: %v", m.name, err)
+		for part := &m; part != nil; part = part.and {
+			p := packages[path.Join(module, path.Dir(part.file))]
+			files, err := o.parse(positions, p)
+			if err == nil {
+				_, err = config.Check(p.ImportPath, positions, files, nil)
+			}
+			if err != nil {
+				t.Errorf("mutant %q: %v", m.name, err)
+			}
 		}
 	}
 }
@@ -56,7 +58,9 @@ type listedPackage struct {
 func listPackages(t *testing.T, root string) map[string]listedPackage {
 	args := []string{"list", "-export", "-deps", "-json=ImportPath,Dir,GoFiles,Export"}
 	for _, m := range mutants {
-		args = append(args, "./"+path.Dir(m.file))
+		for part := &m; part != nil; part = part.and {
+			args = append(args, "./"+path.Dir(part.file))
+		}
 	}
 	list := command(t, root, "go", args...)
 	list.Stderr = os.Stderr

@@ -1,6 +1,6 @@
 package mutants
 
-// A mutant is a deliberate mistake, made by replacing code in one file.
+// A mutant is a deliberate mistake, made by replacing code.
 type mutant struct {
 	name string
 	like string // the mistake that was made elsewhere: an issue of etcd, or what it leads to
@@ -10,9 +10,9 @@ type mutant struct {
 	// once in the file. It should be code, since comments change more often.
 	edits []string
 
-	foundBy []suite // each of them has to find it
+	and *mutant // the edits of another file
 
-	actions string // for worldSimulation: those that its generator mixes
+	foundBy []suite // each of them has to find it
 }
 
 // A suite is a package and the tests in it that are run.
@@ -43,7 +43,6 @@ var mutants = []mutant{
 			`l.RevokeLeasesOf(func(key string) bool { return release.IsLock(key) && false })`,
 		},
 		foundBy: []suite{worldSimulation},
-		actions: "restore",
 	},
 	{
 		name: "an edit does not end a rollout",
@@ -54,7 +53,6 @@ var mutants = []mutant{
 			`isPlanned && false {`,
 		},
 		foundBy: []suite{worldSimulation},
-		actions: "override",
 	},
 	{
 		name: "RO5: a twin takes the candidate",
@@ -65,7 +63,88 @@ var mutants = []mutant{
 			`p.trial.Error == ""`,
 		},
 		foundBy: []suite{worldSimulation},
-		actions: "clone",
+	},
+	{
+		name: "RO6: a restart goes unnoticed",
+		like: "a candidate that crashes its program is promoted",
+		file: "internal/recipe/release/subject.go",
+		edits: []string{
+			`case m.Writer == before:`,
+			`case true:`,
+		},
+		foundBy: []suite{worldSimulation},
+	},
+	{
+		name: "a retry forgets the machine that has failed",
+		like: "each retry of a bad release stops another machine",
+		file: "internal/recipe/release/stager.go",
+		edits: []string{
+			`last, isRetry := p.base.lastAttempt(s.attempt.Changes)`,
+			`last, isRetry := p.base.lastAttempt("")`,
+		},
+		foundBy: []suite{worldSimulation},
+	},
+	{
+		name: "Health has no time limit",
+		like: "a program keeps a candidate whose health check hangs",
+		file: "internal/recipe/release/follow.go",
+		edits: []string{
+			`t.Health, t.HealthTimeout = p.checkHealth,`,
+			`t.Health, t.HealthTimeout = func(context.Context) error { return h.Health(ctx) },`,
+		},
+		foundBy: []suite{worldSimulation},
+	},
+	{
+		name: "an empty store counts as a deletion",
+		like: "programs fall back to their defaults when the store is replaced",
+		file: "internal/recipe/release/follow.go",
+		edits: []string{
+			`if err == nil && !deleted {`,
+			`if err == nil && !deleted && false {`,
+		},
+		foundBy: []suite{worldSimulation},
+	},
+
+	// Clients.
+	{
+		name: "a connection that has lost its packets is kept",
+		like: "a client with one address is stale for a quarter of an hour",
+		file: "internal/connect/failover/spare.go",
+		edits: []string{
+			`if s.trying || time.Now().Before(s.due)`,
+			`if true || time.Now().Before(s.due)`,
+		},
+		and: &mutant{file: "client/client.go", edits: []string{
+			`if cfg.DialKeepAliveTime == 0 {`,
+			`if false {`,
+		}},
+		foundBy: []suite{worldSimulation},
+	},
+	{
+		name: "an outdated token cancels each watcher",
+		like: "a watch ends without an error when a password is set",
+		file: "api/internal/v3/watch.go",
+		edits: []string{
+			`if !m.Canceled || m.Created {`,
+			`if true {`,
+		},
+		and: &mutant{file: "internal/connect/resume/watchers.go", edits: []string{
+			`case r.Canceled && loginError(r) != nil:`,
+			`case false:`,
+		}},
+		foundBy: []suite{worldSimulation},
+	},
+	{
+		name: "an enqueue has no request ID",
+		like: "a member that was frozen adds a job again",
+		file: "internal/recipe/worker/enqueue.go",
+		edits: []string{
+			`request.Header.Set(requestid.Header, rand.Text())`,
+			``,
+			`setPosition(ctx, conn, request.Header)`,
+			``,
+		},
+		foundBy: []suite{worldSimulation},
 	},
 
 	// Request IDs, by the rules of docs/decisions/0030-request-ids.md.

@@ -41,7 +41,7 @@ func TestMutants(t *testing.T) {
 					args = append(args, "-runs", *seeds, "-failures", "1")
 				}
 				if s == worldSimulation {
-					args = append(args, "-actions", m.actions, "-runs", "6", "-duration", "5m", "-reduce=false")
+					args = append(args, "-runs", "200", "-duration", "10m", "-reduce=false")
 				}
 				began := time.Now()
 				out, err := command(t, filepath.Join(root, s.dir), binary, args...).CombinedOutput()
@@ -62,7 +62,7 @@ var failure = regexp.MustCompile(`(?m)^ +\w+_test\.go:\d+: .*|^panic: .*`)
 // An overlay holds the changed text of files, by their absolute path.
 type overlay map[string]string
 
-// apply makes a mutant's edits, all or none.
+// apply makes a mutant's edits.
 func (o overlay) apply(root string, m mutant) error {
 	path := filepath.Join(root, m.file)
 	text, ok := o[path]
@@ -80,6 +80,9 @@ func (o overlay) apply(root string, m mutant) error {
 		text = strings.Replace(text, m.edits[i], m.edits[i+1], 1)
 	}
 	o[path] = text
+	if m.and != nil {
+		return o.apply(root, *m.and)
+	}
 	return nil
 }
 
