@@ -51,6 +51,7 @@ var actions = []action{
 
 	{name: "release", targets: []string{goodRelease, goodRelease, invalidRelease, sickRelease, hangingRelease, crashingRelease}, do: release, harmless: true},
 	{name: "roll-back", targets: []string{"1", "2", "3"}, do: command(shopUser, "release rollback "+folderPrefix+" %s"), harmless: true},
+	{name: "apply-and-wait", do: applyAndWait, harmless: true},
 	{name: "override", do: override, harmless: true, meetsRollout: true},
 	{name: "retried-release", targets: []string{fatalRelease, fatalRelease, hangingRelease, crashingRelease}, do: retryRelease},
 	{name: "subfolder-release", do: releaseSubfolder, harmless: true},

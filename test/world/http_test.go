@@ -21,7 +21,10 @@ type httpClient struct {
 
 func (p *process) newHTTPClient(server *machine, user string) *httpClient {
 	c := &httpClient{server: server}
-	c.client.Transport = &http.Transport{DialContext: p.sockets.Dial, DisableKeepAlives: true}
+	var protocols http.Protocols
+	protocols.SetUnencryptedHTTP2(p.w.Seed%3 == 0) // otherwise HTTP/1.1
+	protocols.SetHTTP1(!protocols.UnencryptedHTTP2())
+	c.client.Transport = &http.Transport{DialContext: p.sockets.Dial, Protocols: &protocols, DisableKeepAlives: true}
 	if p.w.has(withPasswords) && user != "" {
 		c.user, c.password = user, p.w.passwordOf(user)
 	}

@@ -151,7 +151,7 @@ func (p *program) enqueue(ctx context.Context) error {
 	w.load(ctx, time.Second, func(*rand.Rand) {
 		body, era := w.newName("job"), w.era.Load()
 		id, err := p.client.Enqueue(ctx, queueName, []byte(body), &client.EnqueueOptions{Attempts: 1000})
-		w.jobs.enqueued(body, id, err == nil, era%2 == 0 && w.era.Load() == era)
+		w.jobs.enqueued(body, id, err == nil, w.outlasts(era))
 		if err == nil {
 			p.succeed("enqueue")
 		}

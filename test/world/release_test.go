@@ -168,7 +168,7 @@ func retryRelease(w *world, kind string, length time.Duration) {
 	for range 3 {
 		w.logf("attempt: %v", w.rollOut(version, length))
 		time.Sleep(2 * time.Second)
-		if era%2 == 1 || w.era.Load() != era || w.releases.aborts.Load() != aborts {
+		if !w.outlasts(era) || w.releases.aborts.Load() != aborts {
 			break
 		}
 	}
@@ -236,6 +236,11 @@ func releaseSubfolder(w *world, _ string, _ time.Duration) {
 		w.broken(containedReleases, w.checkSubfolder())
 		w.applySubfolder()
 	}
+}
+
+// applyAndWait edits the folder without a release, and waits for its machines.
+func applyAndWait(w *world, _ string, _ time.Duration) {
+	w.operate(shopUser, fmt.Sprintf(`{"edit": %q}`, w.newName("edit")), "apply - %s --wait 20s", folderPrefix)
 }
 
 func (w *world) applySubfolder() {

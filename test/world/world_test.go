@@ -26,7 +26,7 @@ var (
 const (
 	proxyName    = "proxy"
 	balancerName = "balancer"
-	scriptName   = "script"   // uses the HTTP APIs
+	scriptName   = "script"   // uses the HTTP APIs, or the commands
 	operatorName = "operator" // runs the commands
 	carelessName = "careless" // the other team
 	observerName = "observer" // the checkers, which no fault strikes
@@ -162,6 +162,9 @@ func (w *world) disturb() (end func()) {
 		w.disturbances.Add(-1)
 	}
 }
+
+// outlasts reports whether what has been written since the start of a call in an era is safe from all restores.
+func (w *world) outlasts(era int64) bool { return era%2 == 0 && w.era.Load() == era }
 
 // isCalmSince reports whether no fault has been in progress since a time.
 func (w *world) isCalmSince(t time.Duration) bool {
