@@ -1357,10 +1357,20 @@ var mutants = []mutant{
 		like: "a member serves a recent index without most of its keys",
 		file: "state/internal/table/manifest.go",
 		edits: []string{
-			`case (tag[0] == comparerTag) != (number == 0):`,
+			`case (content[0] == comparerTag) != (number == 0):`,
 			`case false:`,
 		},
 		foundBy: []suite{lyingDiskSimulation},
+	},
+	{
+		name: "a manifest without the last sequence number is accepted",
+		like: "a member hides its newest keys",
+		file: "state/internal/table/manifest.go",
+		edits: []string{
+			`case ended && needsNext:`,
+			`case ended && needsNext && false:`,
+		},
+		foundBy: []suite{{"state/internal/table", "^TestOpen_RejectsFilesWithoutTheLastSequenceNumber$"}},
 	},
 	{
 		name: "a damaged block ends a scan without an error",
