@@ -131,7 +131,12 @@ var mutants = []mutant{
 		and: &mutant{file: "internal/connect/resume/watchers.go", edits: []string{
 			`case r.Canceled && loginError(r) != nil:`,
 			`case false:`,
-		}},
+		}, and: &mutant{file: "internal/connect/cluster/watch.go", edits: []string{
+			`if !ok && (ctx.Err() != nil || w.open.Err() != nil) {`,
+			`if !ok {`,
+			`case r.CancelReason != "":`,
+			`case false:`,
+		}}},
 		foundBy: []suite{worldSimulation},
 	},
 	{
