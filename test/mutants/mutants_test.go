@@ -1365,7 +1365,7 @@ var mutants = []mutant{
 			`case (content[0] == comparerTag) != (number == 0):`,
 			`case false:`,
 		},
-		foundBy: []suite{lyingDiskSimulation},
+		foundBy: []suite{{"state", "^TestOpen_NeverServesAPartOfASnapshot$"}},
 	},
 	{
 		name: "a manifest without the last sequence number is accepted",
