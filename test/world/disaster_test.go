@@ -23,11 +23,12 @@ func loseDisk(w *world, target string, length time.Duration) {
 func loseAllDisks(w *world, _ string, length time.Duration) {
 	w.withSpareMember(func() {
 		w.era.Add(1)
+		w.emptied.Store(true)
 		resume := w.onMembers((*machine).erase)
 		w.era.Add(1)
 		resume()
 		time.Sleep(length)
-		w.await(progress, time.Hour, w.checkMembers)
+		w.await(progress, stepTimeMax, w.checkMembers)
 		w.provision()
 		w.restartServices()
 	})

@@ -35,7 +35,7 @@ func (w *world) passwordOf(user string) string {
 // command runs the command-line client in a process, and returns its standard output.
 func (p *process) command(ctx context.Context, user, input string, args ...string) (string, error) {
 	args = append(args, "--endpoints="+strings.Join(p.endpoints(), ","))
-	if p.w.has(withPasswords) && user != "" {
+	if p.w.has(withPasswords) {
 		args = append(args, "--user="+user+":"+p.w.passwordOf(user))
 	}
 	var stdout, stderr bytes.Buffer
@@ -64,20 +64,22 @@ func (w *world) operate(user, input, format string, args ...any) (output string,
 	return output, err
 }
 
-// insist repeats a command of root until it succeeds. It gives up once the other steps have long ended.
+// insist repeats a command of root until it has succeeded, perhaps in an earlier attempt.
 func (w *world) insist(input, format string, args ...any) {
-	w.await(progress, 3*time.Hour, func() error {
-		_, err := w.operate(rootUser, input, format, args...)
-		return err
+	w.await(progress, stepTimeMax, func() error {
+		if _, err := w.operate(rootUser, input, format, args...); err != nil && !strings.Contains(err.Error(), "already exists") {
+			return err
+		}
+		return nil
 	})
 }
 
+// stepTimeMax outlasts all faults that a step may have to wait for.
+const stepTimeMax = 3 * time.Hour
+
 // provision sets up two teams as docs/sharing.md describes, and the first releases of the folder and its subfolder.
 func (w *world) provision() {
-	setUp := func(format string, args ...any) {
-		_, err := w.operate("", "", format, args...)
-		w.broken(progress, err)
-	}
+	setUp := func(format string, args ...any) { w.insist("", format, args...) }
 	if w.has(withPasswords) {
 		for _, team := range []string{shopUser, carelessName} {
 			setUp("role add %s", team)
@@ -94,7 +96,7 @@ func (w *world) provision() {
 		setUp("user grant-role root root")
 		setUp("auth enable")
 	}
-	w.broken(progress, w.apply(w.newName(goodRelease), ""))
+	w.await(progress, stepTimeMax, func() error { return w.apply(w.newName(goodRelease), "") })
 	w.applySubfolder()
 }
 

@@ -62,7 +62,7 @@ func (s *service) load(next settings) error {
 	if p.ctx.Err() != nil {
 		return p.ctx.Err()
 	}
-	if next.Version == "" {
+	if next.Version == "" && (next.Edit == "" || !w.emptied.Load()) {
 		w.broken(freshConfiguration, fmt.Errorf("%s got %+v, which the folder never held", p.name, next))
 	}
 	w.broken(containedReleases, w.releases.reached(next.Version, s.machine()))
@@ -128,7 +128,7 @@ type releases struct {
 func (r *releases) reached(version, machine string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if kindOf(version) == goodRelease || slices.Contains(r.machines[version], machine) {
+	if version == "" || kindOf(version) == goodRelease || slices.Contains(r.machines[version], machine) {
 		return nil
 	}
 	if r.machines == nil {
