@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/kvorum/kvorum/test/linear"
@@ -137,6 +138,8 @@ func (h *history) checkWatches() error {
 type jobs struct {
 	mu  sync.Mutex
 	all map[string]*job
+
+	withHeader atomic.Int64 // the number that had only an Idempotency-Key
 }
 
 type job struct {
@@ -187,8 +190,10 @@ func (js *jobs) where(holds func(*job) bool) (bodies []string) {
 }
 
 // remembered returns the number of jobs for which Enqueue has left a key and a lease, which deduplicate for two minutes.
+// Those of a job with only an Idempotency-Key last for half an hour, which exceeds a run.
 func (js *jobs) remembered() int {
-	return len(js.where(func(j *job) bool { return j.acknowledged && time.Since(j.added) < 2*time.Minute }))
+	recent := js.where(func(j *job) bool { return j.acknowledged && time.Since(j.added) < 2*time.Minute })
+	return len(recent) + int(js.withHeader.Load())
 }
 
 func (js *jobs) checkOnce() error {
