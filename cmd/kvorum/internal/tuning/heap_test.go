@@ -107,12 +107,14 @@ func TestTuneHeap_AdjustsAfterEachCollection(t *testing.T) {
 		metrics.Read(s)
 		return s[0].Value.Uint64()
 	}
-	pointers := make([]*byte, 1<<20)
+	pointers := make([]*byte, 1<<19)
 	wait.For(t, "a percentage for a small heap under load", func() bool {
+		adjusted := percent() > 300
 		for range 4096 {
 			garbage = make([]byte, 4096)
 		}
-		return percent() > 300
+		runtime.GC() // A collection beside the loop counts what is allocated meanwhile as live.
+		return adjusted
 	})
 	runtime.KeepAlive(pointers)
 	live := make([]byte, 512<<20)
