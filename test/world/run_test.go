@@ -31,9 +31,13 @@ var (
 
 func TestSeeds(t *testing.T) {
 	first, length := testenv.Seed(t), testenv.Duration(10*time.Second, 3*time.Minute, 10*time.Minute)
+	hasFailed := t.Failed
 	for i := range uint64(cmp.Or(*runsFlag, testenv.ByTier(1, 2, 1000))) {
 		t.Run(fmt.Sprint(first+i), func(t *testing.T) {
 			t.Parallel()
+			if hasFailed() && flag.Lookup("test.failfast").Value.String() == "true" { // package testing counts this test as started
+				t.Skip("an earlier run has failed")
+			}
 			s := generate(first+i, length, strings.FieldsFunc(*actionsFlag, func(r rune) bool { return r == ',' }))
 			found := execute(t, s)
 			if found == nil {

@@ -83,12 +83,16 @@ func generate(seed uint64, length time.Duration, names []string) schedule {
 	if balancer := pick(random, []string{"", "", withTCPBalancer, withHTTP2Balancer}); balancer != "" {
 		s.Setup = append(s.Setup, balancer)
 	}
-	chosen := slices.DeleteFunc(slices.Clone(actions), func(a action) bool {
-		if len(names) > 0 {
-			return !slices.Contains(names, a.name) || !s.allows(a)
+	var chosen []action
+	for _, name := range names {
+		chosen = append(chosen, actionNamed(name))
+	}
+	for _, a := range actions {
+		if len(names) == 0 && random.IntN(2) == 1 && a.name != breakForGood && !a.manual {
+			chosen = append(chosen, a)
 		}
-		return random.IntN(2) == 0 || a.name == breakForGood || a.manual || !s.allows(a)
-	})
+	}
+	chosen = slices.DeleteFunc(chosen, func(a action) bool { return !s.allows(a) })
 	add := func(a action, at time.Duration) step {
 		one := step{At: duration(at), Action: a.name, For: duration(randomLength(random, length))}
 		if len(a.targets) > 0 {
