@@ -40,6 +40,8 @@ type service struct {
 	loaded  atomic.Pointer[settings]
 	stopped atomic.Bool
 
+	hasCandidate atomic.Bool // the last version that it has got was being rolled out
+
 	// Of a clone.
 	original string
 	started  time.Duration
@@ -62,10 +64,14 @@ func (s *service) load(next settings) error {
 	if p.ctx.Err() != nil {
 		return p.ctx.Err()
 	}
-	if next.Version == "" && (next.Edit == "" || !w.emptied.Load()) {
+	// The server does not know what a poller had before a candidate, so withdrawing one from an empty folder empties it.
+	undoesPoll := s.hasCandidate.Load() && strings.HasPrefix(p.name, "poller")
+	if next.Version == "" && (!w.emptied.Load() || (next.Edit == "" && !undoesPoll)) {
 		w.broken(freshConfiguration, fmt.Errorf("%s got %+v, which the folder never held", p.name, next))
 	}
 	w.broken(containedReleases, w.releases.reached(next.Version, s.machine()))
+	_, isCandidate := w.releases.candidates.Load(next.Version)
+	s.hasCandidate.Store(isCandidate)
 	if s.original != "" {
 		w.running.Go(func() { w.broken(containedReleases, s.checkClone(next.Version)) })
 	}

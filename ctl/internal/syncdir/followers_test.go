@@ -33,6 +33,7 @@ type site struct {
 	release.Folder
 	t       *testing.T
 	current atomic.Pointer[generation]
+	kind    string        // its key in followers
 	value   func() string // what the machine uses; empty without the key
 
 	start func()           // starts another process of the machine, to which value and stop then refer
@@ -97,10 +98,11 @@ func (s *site) write(op kv.Op) { s.current.Load().Write(op) }
 func (s *site) rollOut(value string, observe time.Duration) func() error {
 	r, err := s.Store.KV.Range(s.t.Context(), kv.Prefix("/c/a"))
 	must(s.t, err)
-	p := release.Proposal{
-		Changes:  []plan.Change{{Key: "/c/a", Value: []byte(value), Revision: r.Kvs[0].ModRevision}},
-		Revision: r.Header.Revision, Message: "why", Limit: time.Minute,
+	change := plan.Change{Key: "/c/a", Value: []byte(value)}
+	if len(r.Kvs) > 0 {
+		change.Revision = r.Kvs[0].ModRevision
 	}
+	p := release.Proposal{Changes: []plan.Change{change}, Revision: r.Header.Revision, Message: "why", Limit: time.Minute}
 	p.Stages, err = release.ParseStages("1", observe)
 	must(s.t, err)
 	done := make(chan error, 1)
@@ -232,6 +234,18 @@ var scenarios = map[string]func(*testing.T, *site){
 		s.write(kv.Delete("/c/a"))
 		s.want(time.Second, "", false)
 	},
+	"nor does a candidate that is withdrawn there": func(t *testing.T, s *site) {
+		s.replace("", 0)
+		s.want(time.Minute+time.Second/2, "good", true)
+		if s.rollOut("sick", 5*time.Second)() == nil {
+			t.Error("the candidate was promoted")
+		}
+		if s.kind != "poll" { // the server does not know what a poller had before
+			s.want(2*time.Second, "good", true)
+		}
+		must(t, s.rollOut("new", 5*time.Second)())
+		s.want(2*time.Second, "new", false)
+	},
 	"nor does one that has passed the old revision": func(t *testing.T, s *site) {
 		s.replace("", 50)
 		s.want(time.Minute+time.Second/2, "good", true)
@@ -322,7 +336,7 @@ func TestFollowers_BehaveAlike(t *testing.T) {
 		for name, scenario := range scenarios {
 			t.Run(kind+"/"+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					s := &site{t: t}
+					s := &site{t: t, kind: kind}
 					s.Folder = release.Folder{Store: coord.NewStore(s), Prefix: "/c/", Timeout: time.Second}
 					s.replace("old", 0)
 					s.write(kv.Put("/c/a", []byte("good"), 0))

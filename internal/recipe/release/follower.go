@@ -98,6 +98,7 @@ type Target struct {
 	attempted bool
 	again     time.Time // the time of the next attempt; zero: none
 	presence  presence
+	fallback  fallback
 
 	mu struct {
 		sync.Mutex
@@ -232,10 +233,13 @@ func (f *Follower) attempt(ctx context.Context, index int, s *Snapshot) error {
 	t := f.Targets[index]
 	t.presence = t.presence.after(s)
 	s.presence = t.presence
+	fellBack := t.fallback.fill(s)
+	s.Reset = s.Reset || (s.presence == orphaned && len(s.Keys) == 0) // also after a fallback
 	broken, failure := f.try(ctx, index, s)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+	t.fallback.record(s, failure)
 	delay, err := t.Done(s, failure)
 	if err != nil {
 		return err
@@ -244,6 +248,8 @@ func (f *Follower) attempt(ctx context.Context, index int, s *Snapshot) error {
 	switch {
 	case s.IsCandidate() && failure != nil:
 		t.again = time.Now() // the participant then selects the previous configuration
+	case fellBack && failure == nil:
+		t.again = time.Now() // to report that the folder is still empty
 	case s.IsCandidate() && t.Health != nil:
 		t.again = time.Now().Add(HealthInterval)
 	case delay > 0:

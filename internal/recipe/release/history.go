@@ -57,7 +57,7 @@ func (f Folder) readNewest(ctx context.Context, limit int64) (l log, err error) 
 		}
 		hasPublisher := l.rollout != nil && l.rollout.Release == r.Number
 		if r.Status == Running && !hasPublisher {
-			r.Status, r.Reason = Interrupted, "its publisher stopped responding or the cluster was restored, so the candidate was withdrawn"
+			r.Status, r.Reason = Interrupted, "its publisher stopped responding, so the candidate was withdrawn"
 		}
 		l.records[r.Number] = r
 	}

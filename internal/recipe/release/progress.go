@@ -79,8 +79,12 @@ type RolloutError struct {
 }
 
 func (e *RolloutError) Error() string {
-	return fmt.Sprintf("release %d was rolled back in stage %d of %d: %s",
+	text := fmt.Sprintf("release %d was rolled back in stage %d of %d: %s",
 		e.Release.Number, e.Progress.Stage, len(e.Progress.Stages), e.Release.Reason)
+	if e.Release.Status == Interrupted {
+		text += " (this also happens if the cluster was restored)"
+	}
+	return text
 }
 
 // Rollout returns the running rollout, or nil.

@@ -40,12 +40,41 @@ const (
 // after returns the presence once a target has received a snapshot.
 func (p presence) after(s *Snapshot) presence {
 	switch {
-	case len(s.Keys) > 0:
+	case len(s.Keys) > 0 && (p == neverSeen || !s.IsCandidate()): // a candidate does not show that the folder has keys
 		return seen
 	case p == seen && s.replaced:
 		return orphaned
 	}
 	return p
+}
+
+// fallback lets a target undo a candidate in a store that lacks its keys. Going back to that store's folder would empty
+// the target, so it goes back to the keys that it had before.
+type fallback struct {
+	keys    map[string][]byte // the last that were applied without a candidate
+	history lineage.ID
+	due     bool // a candidate was tried since
+}
+
+// fill puts the earlier keys into a snapshot that has to undo a candidate without any, and reports whether it did.
+func (f *fallback) fill(s *Snapshot) bool {
+	if !f.due || f.keys == nil || s.presence != orphaned || s.IsCandidate() || s.Err != nil {
+		return false
+	}
+	s.Keys, s.History = f.keys, f.history
+	return true
+}
+
+// record notes the result of an attempt.
+func (f *fallback) record(s *Snapshot, failure error) {
+	switch {
+	case s.IsCandidate():
+		f.due = true
+	case failure == nil && len(s.Keys) > 0:
+		*f = fallback{keys: s.Keys, history: s.History}
+	case failure == nil && s.presence == seen:
+		*f = fallback{}
+	}
 }
 
 // Origin says where the data came from that a target has kept from an earlier process.
