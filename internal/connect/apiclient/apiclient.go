@@ -83,6 +83,10 @@ func (c *Client) Close() {
 	}
 }
 
+// CurrentHeader makes the routes that browse keys linearizable. A member that cannot confirm that its data is current
+// then responds with status 503, instead of with that data. Versions before 0.7 ignore it.
+const CurrentHeader = "Kvorum-Current"
+
 // Request is an HTTP request.
 type Request struct {
 	Method string // default GET
@@ -127,6 +131,9 @@ func (e *Error) Error() string {
 	}
 	return e.Message
 }
+
+// NotCurrent reports whether the member has refused a request with CurrentHeader because it may be behind.
+func (e *Error) NotCurrent() bool { return e.Message == fault.HandedBack.Text }
 
 // HTTPStatus returns the status, for failover.Transient.
 func (e *Error) HTTPStatus() int { return e.Status }
