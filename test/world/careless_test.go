@@ -15,6 +15,9 @@ import (
 // carelessKeysMax is the careless team's quota of keys, of leases and of watchers.
 const carelessKeysMax = 20
 
+// carelessTimeout limits each round of its requests.
+const carelessTimeout = time.Second
+
 // runCareless runs a program of the other team, which leaks what it creates and mistakes the shop's names for its own.
 // The action is harmless, so the shop must keep working meanwhile.
 func (w *world) runCareless(_ string, length time.Duration) {
@@ -25,7 +28,10 @@ func (w *world) runCareless(_ string, length time.Duration) {
 		defer stop()
 		own := "/" + carelessName + "/"
 		w.repeat(running, 100*time.Millisecond, func(random *rand.Rand) {
-			ctx, cancel := context.WithTimeout(running, time.Second)
+			if w.unprotected.Load() {
+				return
+			}
+			ctx, cancel := context.WithTimeout(running, carelessTimeout)
 			defer cancel()
 			if lease, err := c.Grant(ctx, 60); err == nil {
 				_, _ = c.Put(ctx, w.newName(own), "leaked", clientv3.WithLease(lease.ID))

@@ -22,6 +22,11 @@ func loseDisk(w *world, target string, length time.Duration) {
 // loseAllDisks lets the members start a new cluster, which the operator sets up after a while.
 func loseAllDisks(w *world, _ string, length time.Duration) {
 	w.withSpareMember(func() {
+		w.unprotected.Store(true)
+		defer w.unprotected.Store(false)
+		if w.has(withPasswords) {
+			time.Sleep(carelessTimeout)
+		}
 		w.era.Add(1)
 		w.emptied.Store(true)
 		resume := w.onMembers((*machine).erase)

@@ -59,6 +59,7 @@ type world struct {
 	// era increases when a backup begins, and again when it replaces the cluster. Odd eras are thus rolled back.
 	era atomic.Int64
 
+	unprotected atomic.Bool  // the cluster is about to lose its users and quotas, or has not got them back yet
 	emptied     atomic.Bool  // all disks were lost, after which an edit may precede the first release
 	compactions atomic.Int64 // increases when an operator's compaction begins, and when it ends
 	busyUntil   atomic.Int64 // see load
