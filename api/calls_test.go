@@ -35,6 +35,9 @@ func TestRangeStream_PiecesEqualRange(t *testing.T) {
 		{Key: []byte("k"), RangeEnd: []byte("l"), Revision: 100},
 		{Key: []byte("k"), RangeEnd: []byte("l"), Limit: 10},
 		{Key: []byte("k299")},
+		{Key: []byte("missing")},
+		{Key: []byte("k"), RangeEnd: []byte("l"), CountOnly: true},
+		{Key: []byte("k"), RangeEnd: []byte("l"), Revision: 100, Limit: 99},
 		{Key: []byte("k"), RangeEnd: []byte("l"), SortTarget: pb.RangeRequest_MOD}, // by now k000x is the last
 		{Key: []byte("k"), RangeEnd: []byte("l"), SortTarget: pb.RangeRequest_VALUE, Limit: 57},
 	} {

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/yield"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -75,6 +76,8 @@ type Recorder struct {
 	// A write is noted if it takes longer than slowest, or if the period has ended.
 	slowest atomic.Int64
 	period  atomic.Int64
+
+	pacer yield.Pacer
 
 	mu struct {
 		sync.Mutex
@@ -157,6 +160,9 @@ func (l *Recorder) Applied(index uint64, writes int, began, ended time.Time) Ent
 	applied := *e
 	l.mu.Unlock()
 
+	if begin, end, known := applied.Stage(ApplyWait); known && writes > 0 {
+		l.pacer.Observe(time.Duration(end-begin), ended)
+	}
 	if applied.queued != 0 {
 		for s := range Answer {
 			if begin, end, known := applied.Stage(s); known {
@@ -170,4 +176,12 @@ func (l *Recorder) Applied(index uint64, writes int, began, ended time.Time) Ent
 // Answered records that writes were answered some time after they had been applied.
 func (l *Recorder) Answered(writes int, took time.Duration) {
 	l.stages[Answer].ObserveN(took.Seconds(), uint64(writes))
+}
+
+// Pacer returns the pacer for the member's bulk work, which follows the stage ApplyWait.
+func (l *Recorder) Pacer() *yield.Pacer {
+	if l == nil {
+		return nil
+	}
+	return &l.pacer
 }

@@ -45,12 +45,14 @@ func isDamage(err error) bool {
 // verifyTable verifies the files of the table repeatedly until ctx ends. The table itself reports
 // damage to storage.reportDamage.
 func (s *storage) verifyTable(ctx context.Context) {
+	// A pause after each file would not do: verifying one keeps a processor busy for up to 100 ms.
+	step := func(bytes int) { pause.For(ctx, time.Duration(bytes)*time.Second/verifyBytesPerSecond) }
 	for delay := verifyDelay; pause.For(ctx, delay); {
 		began := time.Now()
 		files, err := s.machine.Files()
 		for _, f := range files {
-			err = errors.Join(err, s.machine.Verify(f))
-			if !pause.For(ctx, time.Duration(f.Bytes)*time.Second/verifyBytesPerSecond) {
+			err = errors.Join(err, s.machine.VerifyInSteps(f, step))
+			if ctx.Err() != nil {
 				return
 			}
 		}

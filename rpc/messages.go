@@ -43,6 +43,13 @@ func (m *Messages) All() iter.Seq[[]byte] {
 	}
 }
 
+// Grow makes room for a message of some bytes. If it is the first one, and has up to 150 KiB, that allocates nothing.
+func (m *Messages) Grow(bytes int) {
+	if bytes += prefixBytes; m.buf == nil && manyBytes < bytes && bytes <= largeBytes {
+		m.buf = newLargeBuffer()
+	}
+}
+
 // Add adds the message that encode appends to out.
 func (m *Messages) Add(encode func(out []byte) []byte) {
 	if m.buf == nil {

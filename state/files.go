@@ -52,8 +52,11 @@ func (m *Machine) Files() (files []File, err error) {
 
 // Verify verifies all checksums in a file, unless the table no longer needs the file. It also
 // passes an error of the file to Options.Damaged.
-func (m *Machine) Verify(f File) error {
-	return m.onDisk(func(t table.OnDisk) error { return t.Verify(f) })
+func (m *Machine) Verify(f File) error { return m.VerifyInSteps(f, func(int) {}) }
+
+// VerifyInSteps is Verify, but calls step with the size of each read. It may block.
+func (m *Machine) VerifyInSteps(f File, step func(bytes int)) error {
+	return m.onDisk(func(t table.OnDisk) error { return t.Verify(f, step) })
 }
 
 // KeepFilesOpen opens new files of the table, as far as Options.FilesMax allows, so that Snapshot

@@ -70,6 +70,21 @@ func (m *Machine) Snapshot() (*Snapshot, error) {
 	return s, nil
 }
 
+// Pace makes all later reads of many rows call step with the size of each. It may block.
+func (s *Snapshot) Pace(step func(bytes int)) { s.rows = pacedRows{s.rows, step} }
+
+type pacedRows struct {
+	table.Snapshot
+	step func(bytes int)
+}
+
+func (r pacedRows) Scan(from, to []byte, visit func(key, value []byte) bool) error {
+	return r.Snapshot.Scan(from, to, func(key, value []byte) bool {
+		r.step(len(key) + len(value))
+		return visit(key, value)
+	})
+}
+
 func (s *Snapshot) read() error {
 	// The position is read from the snapshot of the table, so it matches the rows. The
 	// state machine's view may already be newer.

@@ -1,13 +1,11 @@
 package v3
 
 import (
-	"errors"
-	"slices"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
@@ -31,93 +29,43 @@ func (s kv) RangeStream(r *pb.RangeRequest, stream grpc.ServerStreamingServer[pb
 	if err != nil {
 		return err
 	}
-	return s.sendPieces(stream, view, r)
+	list, err := s.gate.Reads.List(stream.Context(), view, r)
+	if err != nil {
+		return err
+	}
+	return s.sendPieces(stream, list)
 }
 
-// pieceKeys is the number of keys in the first piece of a stream, when their size is
-// not known yet.
-const pieceKeys = 10
+// firstPieceKeys is the number of keys in the first piece of a stream. Each later piece may have twice as many as the one
+// before, as with etcd.
+const firstPieceKeys = 10
 
-// sendPieces sends the response to r in pieces of about the size of the largest request.
-// All pieces are read from one view, and together they equal the response of Range.
-func (s kv) sendPieces(stream grpc.ServerStream, view *state.View, r *pb.RangeRequest) error {
-	ctx := stream.Context()
-	piece := &pb.RangeRequest{
-		Key: r.Key, RangeEnd: r.RangeEnd, Revision: r.Revision,
-		KeysOnly: r.KeysOnly, CountOnly: r.CountOnly,
-	}
-	if piece.Revision <= 0 {
-		piece.Revision = int64(view.Revision) // pin the revision, even if a compaction overtakes the stream
-	}
-	read := func() (state.Answer, error) { return s.gate.Reads.Range(ctx, view, piece) }
-	if r.SortTarget != pb.RangeRequest_KEY {
-		// The order is by something other than the key, so all pairs are read first.
-		whole, err := s.gate.Reads.Range(ctx, view, r)
-		if err != nil {
-			return err
-		}
-		rest := whole.Pairs
-		read = func() (state.Answer, error) {
-			a := whole
-			a.Pairs = rest[:min(int64(len(rest)), piece.Limit)]
-			rest = rest[len(a.Pairs):]
-			a.More = whole.More || len(rest) > 0
-			return a, nil
-		}
-	}
+// sendPieces sends a list in pieces, which together equal the response of Range.
+func (s kv) sendPieces(stream grpc.ServerStream, list gate.List) error {
+	bytesMax := min(gate.ListPieceBytes, s.options.RequestBytesMax)
 	var message rpc.Messages
-	var encoded []byte // the RangeResponse of a piece
-	left := r.Limit    // 0: no limit
-	keys := int64(pieceKeys)
-	for first, total := true, int64(0); ; first = false {
-		piece.Limit = keys
-		if left > 0 {
-			piece.Limit = min(keys, left)
-		}
-		a, err := read()
-		for errors.Is(err, fault.TooMuchMemory) && piece.Limit > 1 { // the values are larger than those before
-			piece.Limit /= 2
-			a, err = read()
-		}
+	var piece []byte // a RangeResponse
+	for keysMax := firstPieceKeys; ; keysMax = min(2*keysMax, bytesMax) {
+		piece = piece[:0]
+		keys := 0
+		done, err := list.Next(func(pair []byte) bool {
+			piece = state.AppendPair(piece, pair)
+			keys++
+			return keys < keysMax && len(piece) < bytesMax
+		})
 		if err != nil {
 			return err
 		}
-		if first {
-			total = a.Count
+		if done {
+			piece = state.AppendAnswer(s.appendHeader(piece, list.Revision), list.Answer)
 		}
-		got := int64(len(a.Pairs))
-		last := !a.More || (left > 0 && got == left)
-		encoded = encoded[:0]
-		if last {
-			encoded, a.Count = s.appendHeader(encoded, a.Revision), total
-		} else {
-			a.More, a.Count = false, 0
-		}
-		encoded = state.AppendAnswer(encoded, a)
+		const rangeResponse = 1
+		message.Grow(protowire.SizeTag(rangeResponse) + protowire.SizeBytes(len(piece)))
 		message.Add(func(out []byte) []byte {
-			out = protowire.AppendTag(out, 1, protowire.BytesType) // range_response
-			return protowire.AppendBytes(out, encoded)
+			return protowire.AppendBytes(protowire.AppendTag(out, rangeResponse, protowire.BytesType), piece)
 		})
-		if err := stream.SendMsg(&message); err != nil || last {
+		if err := stream.SendMsg(&message); err != nil || done {
 			return err
 		}
-
-		if left > 0 {
-			left -= got
-		}
-		piece.Key = append(keyOf(a.Pairs[got-1]), 0)
-		keys = nextPiece(got, int64(len(encoded)), int64(s.options.RequestBytesMax))
 	}
-}
-
-// nextPiece returns how many keys make a piece of size want if they are as large as
-// those of the last piece. It at most doubles the number, since they may be larger.
-func nextPiece(keys, size, want int64) int64 {
-	return max(1, min(2*keys, keys*want/max(1, size)))
-}
-
-// keyOf returns a copy of the key in an encoded pair, whose first field it is.
-func keyOf(pair []byte) []byte {
-	key, _ := protowire.ConsumeBytes(pair[1:])
-	return slices.Clone(key)
 }

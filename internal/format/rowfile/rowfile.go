@@ -152,9 +152,9 @@ func initRows(m *block.Metadata, data []byte) error {
 	return colblk.InitDataBlockMetadata(&schema, m, data)
 }
 
-// Get returns a copy of the value at key, and whether it was found. It may miss a row that is in
+// Get returns a copy of the value at key, in buf if it fits, and whether it was found. It may miss a row that is in
 // the file.
-func (f *File) Get(key []byte) (value []byte, found bool, err error) {
+func (f *File) Get(key, buf []byte) (value []byte, found bool, err error) {
 	at := positionOf(key)
 	i := sort.Search(len(f.blocks), func(i int) bool { return !f.blocks[i].last.below(at) })
 	if i == len(f.blocks) {
@@ -178,8 +178,7 @@ func (f *File) Get(key []byte) (value []byte, found bool, err error) {
 	}
 	switch row.Kind() {
 	case pebble.InternalKeyKindSet, pebble.InternalKeyKindSetWithDelete:
-		stored := row.InPlaceValue()
-		return append(make([]byte, 0, len(stored)), stored...), true, nil
+		return append(buf[:0], row.InPlaceValue()...), true, nil
 	}
 	return nil, false, nil
 }

@@ -61,7 +61,7 @@ func TestGet(t *testing.T) {
 		}
 		for n := range rows + 10 {
 			exists := n < rows && n%2 == 0
-			value, found, err := f.Get(key(n))
+			value, found, err := f.Get(key(n), nil)
 			if err != nil || found != exists || found && string(value) != fmt.Sprint("value ", n) {
 				t.Fatalf("row %d: %q, %t, %v", n, value, found, err)
 			}
@@ -87,10 +87,10 @@ func TestGet_DamagedBlock(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if value, found, err := f.Get(key(0)); err == nil {
+	if value, found, err := f.Get(key(0), nil); err == nil {
 		t.Fatalf("%q, %t from a damaged block", value, found)
 	}
-	if _, found, err := f.Get(key(rows - 2)); !found || err != nil {
+	if _, found, err := f.Get(key(rows-2), nil); !found || err != nil {
 		t.Fatal("a later block: ", found, err)
 	}
 }

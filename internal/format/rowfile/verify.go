@@ -20,9 +20,13 @@ func readerOptions(fs vfs.FS, name string) (o sstable.ReaderOptions) {
 // setNumber sets a field whose type is internal to Pebble.
 func setNumber[N ~uint64](field *N, number uint64) { *field = N(number) }
 
-// Verify reads all blocks of a file and verifies their checksums.
-func Verify(fs vfs.FS, name string) error {
-	f, err := OpenScan(fs, name)
+// Verify reads all blocks of a file and verifies their checksums. It calls step with the size of each read.
+func Verify(fs vfs.FS, name string, step func(bytes int)) error {
+	file, err := fs.Open(name, vfs.SequentialReadsOption)
+	if err != nil {
+		return fmt.Errorf("rowfile: open: %w", err)
+	}
+	f, err := open(ReadAhead(steppedFile{file, step}), readerOptions(fs, name))
 	if err != nil {
 		return err
 	}
@@ -31,6 +35,17 @@ func Verify(fs vfs.FS, name string) error {
 		return fmt.Errorf("rowfile: verify: %w", err)
 	}
 	return nil
+}
+
+type steppedFile struct {
+	vfs.File
+	step func(bytes int)
+}
+
+func (f steppedFile) ReadAt(p []byte, offset int64) (int, error) {
+	n, err := f.File.ReadAt(p, offset)
+	f.step(n)
+	return n, err
 }
 
 // Change is a row, the deletion of a row, or the deletion of the rows in [Key, End).

@@ -16,22 +16,62 @@ func (s *Store) loadFrom(rows table.Reader, v *version, at Revision) ([]byte, er
 		s.valueHits.Inc()
 		return pair, nil
 	}
+	row, err := s.readRow(rows, v, at, nil)
+	if err != nil {
+		return nil, err
+	}
+	pair := row[v.headBytes():]
+	s.cachePair(v, pair)
+	return pair, nil
+}
+
+// readRow reads the row of v from the table, into buf if it fits.
+func (s *Store) readRow(rows table.Reader, v *version, at Revision, buf []byte) ([]byte, error) {
 	s.valueMisses.Inc()
-	var buf [rowKeyBytes]byte
-	value, found, err := rows.GetWritten(appendRowKey(buf[:0], v.at()))
+	var key [rowKeyBytes]byte
+	row, found, err := rows.GetWritten(appendRowKey(key[:0], v.at()), buf)
 	if err != nil {
 		return nil, fmt.Errorf("mvcc: read revision %d: %w", v.main, err)
 	}
-	head := v.headBytes()
-	if !found || len(value) != head+int(v.size) {
+	if !found || len(row) != v.headBytes()+int(v.size) {
 		if Revision(s.floor.Load()) > at {
 			return nil, ErrOvertaken
 		}
 		return nil, fmt.Errorf("mvcc: read revision %d: %w", v.main, errRow)
 	}
-	pair := value[head:]
-	s.cachePair(v, pair)
-	return pair, nil
+	return row, nil
+}
+
+// largePairBytes is the size from which a pair shares its block with at most one other. Reading it from the table then
+// costs about as much as sending it.
+const largePairBytes = 2 << 10
+
+// rangeReader reads the pairs of a range one after the other.
+type rangeReader struct {
+	at       Revision
+	keysOnly bool
+
+	// bulk leaves large pairs out of the cache, and reads them into buf. A list of all objects of Kubernetes would
+	// otherwise allocate gigabytes, and evict the values that are in use.
+	bulk bool
+	buf  []byte
+}
+
+// read returns the pair of a hit. If bulk is set, it is valid until the next call.
+func (r *rangeReader) read(s *Store, rows table.Reader, h hit) (_ []byte, err error) {
+	switch v := h.version; {
+	case r.keysOnly:
+	case v.size < largePairBytes:
+		if err := s.prefetch(rows, h); err != nil {
+			return nil, err
+		}
+	case r.bulk && v.cached() == nil:
+		if r.buf, err = s.readRow(rows, v, r.at, r.buf); err != nil {
+			return nil, err
+		}
+		return r.buf[v.headBytes():], nil
+	}
+	return s.respond(rows, h, r.at, r.keysOnly)
 }
 
 // cachePair caches the pair of v, unless the cache is full or v is retired. The cache may exceed its limit slightly
@@ -42,7 +82,7 @@ func (s *Store) cachePair(v *version, pair []byte) {
 	}
 }
 
-// prefetch caches current pairs from the row of a hit on, unless its own is cached or has been
+// prefetch caches small current pairs from the row of a hit on, unless its own is cached or has been
 // replaced. A range that misses the cache once usually misses it again, and reading one row costs
 // about as much as reading the whole block.
 func (s *Store) prefetch(rows table.Reader, h hit) error {
@@ -57,7 +97,7 @@ func (s *Store) prefetch(rows table.Reader, h hit) error {
 		n, size = n+1, size+len(value)
 		more := n < most && size < mostBytes
 		row, err := parseRow(key, value)
-		if err != nil || row.deleted {
+		if err != nil || row.deleted || len(row.pair) >= largePairBytes {
 			return err == nil && more // a read of the damaged row itself will return the error
 		}
 		if f, err := parsePair(row.pair); err == nil {

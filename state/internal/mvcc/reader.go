@@ -10,17 +10,16 @@ import (
 // pointers to their versions, and a snapshot of the table for values that are not cached. So it
 // returns all pairs, whatever compactions, sweeps and restores do meanwhile.
 type PairReader struct {
-	store    *Store
-	rows     table.Snapshot
-	hits     []hit // not read yet
-	held     int
-	at       Revision
-	keysOnly bool
+	store  *Store
+	rows   table.Snapshot
+	hits   []hit // not read yet
+	held   int
+	reader rangeReader
 }
 
 // open returns a PairReader. The caller has to check the floor afterwards: the snapshot contains
 // all rows only if no sweep had begun before.
-func (s *Store) open(hits []hit, at Revision, keysOnly bool) (*PairReader, error) {
+func (s *Store) open(hits []hit, reader rangeReader) (*PairReader, error) {
 	rows, err := s.rows.Snapshot()
 	if err != nil {
 		return nil, err
@@ -31,7 +30,7 @@ func (s *Store) open(hits []hit, at Revision, keysOnly bool) (*PairReader, error
 			held += int(unsafe.Sizeof(laterVersion{}))
 		}
 	}
-	return &PairReader{store: s, rows: rows, hits: hits, held: held, at: at, keysOnly: keysOnly}, nil
+	return &PairReader{store: s, rows: rows, hits: hits, held: held, reader: reader}, nil
 }
 
 // Len returns the number of pairs that are not read yet.
@@ -39,7 +38,7 @@ func (r *PairReader) Len() int { return len(r.hits) }
 
 // Size returns the size of pair i of those that are not read yet.
 func (r *PairReader) Size(i int) int {
-	if r.keysOnly {
+	if r.reader.keysOnly {
 		return int(r.hits[i].version.metaSize)
 	}
 	return int(r.hits[i].version.size)
@@ -48,16 +47,11 @@ func (r *PairReader) Size(i int) int {
 // Held returns the size of the memory that the reader holds.
 func (r *PairReader) Held() int { return r.held }
 
-// Next reads the next pair. The caller must not change it.
+// Next reads the next pair. It is valid until the next call, and the caller must not change it.
 func (r *PairReader) Next() ([]byte, error) {
 	h := r.hits[0]
 	r.hits = r.hits[1:]
-	if !r.keysOnly {
-		if err := r.store.prefetch(r.rows, h); err != nil {
-			return nil, err
-		}
-	}
-	return r.store.respond(r.rows, h, r.at, r.keysOnly)
+	return r.reader.read(r.store, r.rows, h)
 }
 
 // Close releases the snapshot.

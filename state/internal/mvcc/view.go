@@ -205,18 +205,21 @@ func (v View) collect(q *pb.RangeRequest, at Revision, admit func() error, most 
 		response.More = true
 	}
 
-	if most < math.MaxInt64 && bytesOf(hits, q) > most {
-		return v.store.open(hits, at, q.KeysOnly)
+	if most < math.MaxInt64 {
+		if size := bytesOf(hits, q); size > most {
+			return v.store.open(hits, rangeReader{at: at, keysOnly: q.KeysOnly, bulk: size > largeBytes})
+		}
 	}
 	response.Pairs = make([][]byte, len(hits))
+	reader := rangeReader{at: at, keysOnly: q.KeysOnly}
 	for i, h := range hits {
-		if len(hits) > 1 && !q.KeysOnly {
-			if err := v.store.prefetch(v.store.rows, h); err != nil {
-				return nil, err
-			}
-		}
 		var err error
-		if response.Pairs[i], err = v.store.respond(v.store.rows, h, at, q.KeysOnly); err != nil {
+		if len(hits) == 1 { // there is nothing to prefetch
+			response.Pairs[i], err = v.store.respond(v.store.rows, h, at, q.KeysOnly)
+		} else {
+			response.Pairs[i], err = reader.read(v.store, v.store.rows, h)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}

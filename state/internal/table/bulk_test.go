@@ -73,7 +73,7 @@ func TestBulkBatch_WritesFilesThatSurviveCrash(t *testing.T) {
 				}
 			}
 			for n := range c.count {
-				if value, _ := w.disk.files.get(rowKey(n)); !bytes.Equal(value, bulkValue(n, c.size)) {
+				if value, _ := w.disk.files.get(rowKey(n), nil); !bytes.Equal(value, bulkValue(n, c.size)) {
 					t.Fatalf("row %d is not read from its file", n)
 				}
 			}

@@ -24,8 +24,8 @@ type OnDisk interface {
 	Files() ([]File, error)
 
 	// Verify reads a file of rows and verifies its checksums. If the table has deleted the file
-	// in the meantime, it returns nil.
-	Verify(File) error
+	// in the meantime, it returns nil. It calls step with the size of each read.
+	Verify(f File, step func(bytes int)) error
 
 	// KeepOpen opens the files that are new since the last call, so that they can be read even if
 	// they are deleted by accident. Calls must not be concurrent.
@@ -130,8 +130,8 @@ func (t *disk) Files() (files []File, err error) {
 	return files, err
 }
 
-func (t *disk) Verify(f File) error {
-	err := rowfile.Verify(t.opts.FS, f.Path)
+func (t *disk) Verify(f File, step func(bytes int)) error {
+	err := rowfile.Verify(t.opts.FS, f.Path, step)
 	if err == nil {
 		return nil
 	}

@@ -140,8 +140,8 @@ func (s *files) openFile(f *file) {
 	}
 }
 
-// get returns a copy of the value at key, if it finds the row.
-func (s *files) get(key []byte) ([]byte, bool) {
+// get returns a copy of the value at key, in buf if it fits, if it finds the row.
+func (s *files) get(key, buf []byte) ([]byte, bool) {
 	const most = 8 // maximum number of files to consider
 	list := *s.list.Load()
 	end := sort.Search(len(list), func(i int) bool { return bytes.Compare(list[i].first, key) > 0 })
@@ -150,18 +150,18 @@ func (s *files) get(key []byte) ([]byte, bool) {
 			if !f.tried.Load() && s.spare.Load() > 0 {
 				s.openFile(f)
 			}
-			return f.get(key)
+			return f.get(key, buf)
 		}
 	}
 	return nil, false
 }
 
-func (f *file) get(key []byte) ([]byte, bool) {
+func (f *file) get(key, buf []byte) ([]byte, bool) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	if f.rows == nil {
 		return nil, false
 	}
-	value, found, err := f.rows.Get(key)
+	value, found, err := f.rows.Get(key, buf)
 	return value, found && err == nil // Pebble will return the error too
 }

@@ -59,7 +59,7 @@ func TestGetWritten_ReadsFiles(t *testing.T) {
 	check := func(w *disk, from, to uint64) {
 		t.Helper()
 		for n := from; n < to; n++ {
-			value, found := w.files.get(rowKey(n))
+			value, found := w.files.get(rowKey(n), nil)
 			if !found || binary.BigEndian.Uint64(value) != n {
 				t.Fatalf("row %d: %x, %t", n, value, found)
 			}
@@ -76,7 +76,7 @@ func TestGetWritten_ReadsFiles(t *testing.T) {
 	}
 
 	w := open()
-	if _, found, err := w.GetWritten(rowKey(0)); found || err != nil {
+	if _, found, err := w.GetWritten(rowKey(0), nil); found || err != nil {
 		t.Fatal("empty table: ", found, err)
 	}
 	fill(t, w, 0, 3000)
@@ -90,7 +90,7 @@ func TestGetWritten_ReadsFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.Close()
-	if value, found, err := w.GetWritten(rowKey(6000)); string(value) != "new" || !found || err != nil {
+	if value, found, err := w.GetWritten(rowKey(6000), nil); string(value) != "new" || !found || err != nil {
 		t.Fatalf("row in memory: %q, %t, %v", value, found, err)
 	}
 	if err := w.Compact(context.Background(), rowKey(0), rowKey(1000)); err != nil {
@@ -101,7 +101,7 @@ func TestGetWritten_ReadsFiles(t *testing.T) {
 
 	w = open()
 	check(w, 1000, 6000)
-	if _, found, err := w.GetWritten(rowKey(999)); found || err != nil {
+	if _, found, err := w.GetWritten(rowKey(999), nil); found || err != nil {
 		t.Fatal("deleted row: ", found, err)
 	}
 	shut(w)
@@ -129,14 +129,14 @@ func TestFlush_WritesRowsOnce(t *testing.T) {
 	}
 }
 
-func TestBlocks_HoldSeveralLargeValuesOrFewKilobytes(t *testing.T) {
+func TestBlocks_HoldOneLargeValueOrFewKilobytes(t *testing.T) {
 	// All values are the same random bytes, so each block contains them about once.
 	for _, c := range []struct{ valueBytes, least, most int }{
 		{300, 6, 18},
 		{2000, 2, 2},
-		{2500, 2, 2},
-		{5000, 1, 8},
-		{15000, 2, 2},
+		{3000, 1, 1},
+		{8000, 1, 1},
+		{15000, 1, 1},
 		{30000, 1, 1},
 	} {
 		w, err := Open(Options{FS: vfs.NewMem(), Dir: "data", SplitKey: []byte{History}})
@@ -166,8 +166,11 @@ func TestBlocks_HoldSeveralLargeValuesOrFewKilobytes(t *testing.T) {
 }
 
 // BenchmarkGetWritten reads random rows. BenchmarkGet does the same through Pebble.
-func BenchmarkGetWritten(b *testing.B) { benchmarkReads(b, Table.GetWritten) }
-func BenchmarkGet(b *testing.B)        { benchmarkReads(b, Table.Get) }
+func BenchmarkGetWritten(b *testing.B) {
+	benchmarkReads(b, func(t Table, key []byte) ([]byte, bool, error) { return t.GetWritten(key, nil) })
+}
+
+func BenchmarkGet(b *testing.B) { benchmarkReads(b, Table.Get) }
 
 func benchmarkReads(b *testing.B, get func(Table, []byte) ([]byte, bool, error)) {
 	const rows = 1 << 20

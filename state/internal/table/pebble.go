@@ -296,16 +296,10 @@ func (t *disk) pebbleOptions() *pebble.Options {
 	for i := range p.TargetFileSizes {
 		p.TargetFileSizes[i] = fileBytes
 	}
-	// Reading a value that is not cached reads a whole block, so those of small values have at
-	// most 5 KiB. Larger values share one of up to 40 KiB: the objects of Kubernetes have much text
-	// in common, so two pods in a block take a tenth less space than each in its own.
-	//
-	// Pebble takes these sizes for those of an allocator, and fills either the second or the third.
-	// It never ends a block below 60 % of BlockSize. That is less than half of the second size, so
-	// a small value always fits into it.
-	p.AllocatorSizeClasses = []int{1 << 10, 5<<10 + 512, 40 << 10, 1 << 20}
+	// Reading a value that is not cached reads a whole block. So a block has at most 5 KiB, or else one large value after
+	// at most 2 KiB of others. Larger blocks would compress better: see docs/scale.md.
 	for i := range p.Levels {
-		p.Levels[i].BlockSize = 4 << 10
+		p.Levels[i].BlockSize, p.Levels[i].BlockSizeThreshold = 5<<10, 40
 		p.Levels[i].FilterPolicy = pebble.NoFilterPolicy
 	}
 	p.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionFastest })
@@ -365,17 +359,17 @@ func (t *disk) Get(key []byte) ([]byte, bool, error) {
 	return get(t.db, key)
 }
 
-func (t *disk) GetWritten(key []byte) ([]byte, bool, error) {
+func (t *disk) GetWritten(key, buf []byte) ([]byte, bool, error) {
 	if err := t.acquire(); err != nil {
 		return nil, false, err
 	}
 	defer t.release()
-	return t.getWritten(t.db, key)
+	return t.getWritten(t.db, key, buf)
 }
 
 // getWritten reads a row that is written only once. If its files do not have it, r does.
-func (t *disk) getWritten(r pebble.Reader, key []byte) ([]byte, bool, error) {
-	if value, found := t.files.get(key); found {
+func (t *disk) getWritten(r pebble.Reader, key, buf []byte) ([]byte, bool, error) {
+	if value, found := t.files.get(key, buf); found {
 		return value, true, nil
 	}
 	return get(r, key)
@@ -438,8 +432,8 @@ type diskSnapshot struct {
 
 func (s *diskSnapshot) Get(key []byte) ([]byte, bool, error) { return get(s.snap, key) }
 
-func (s *diskSnapshot) GetWritten(key []byte) ([]byte, bool, error) {
-	return s.table.getWritten(s.snap, key)
+func (s *diskSnapshot) GetWritten(key, buf []byte) ([]byte, bool, error) {
+	return s.table.getWritten(s.snap, key, buf)
 }
 
 func (s *diskSnapshot) Close() error {

@@ -1,0 +1,97 @@
+package gate
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/kvorum/kvorum/internal/base/yield"
+	"github.com/kvorum/kvorum/rpc"
+	"github.com/kvorum/kvorum/state"
+)
+
+// List is the response to a range, whose pairs are read a piece at a time.
+type List struct {
+	state.Answer // without the pairs
+
+	// Next passes pairs to visit until that returns false, and reports whether all were read. A pair is valid until visit
+	// returns.
+	Next func(visit func(pair []byte) bool) (done bool, err error)
+}
+
+// List begins to read r, which has no filters, from view, if the client may read all of its keys. All pieces are of one
+// revision. A long list takes turns with the client's other scans, and yields to writes.
+func (rs *Reads) List(ctx context.Context, view *state.View, r *pb.RangeRequest) (List, error) {
+	if r.CountOnly || r.SortTarget != pb.RangeRequest_KEY {
+		whole, err := rs.Range(ctx, view, r)
+		return listOf(whole), err
+	}
+	q := &pb.RangeRequest{Key: r.Key, RangeEnd: r.RangeEnd, Revision: r.Revision, CountOnly: true}
+	if q.Revision <= 0 {
+		q.Revision = int64(view.Revision)
+	}
+	counted, err := rs.Range(ctx, view, q)
+	if err != nil {
+		return List{}, err
+	}
+	q.Limit, q.KeysOnly, q.CountOnly = r.Limit, r.KeysOnly, false
+	next, more := view.List(q, counted.Count)
+	counted.More = more
+
+	step, read := rs.steps(), 0
+	return List{counted, func(visit func(pair []byte) bool) (bool, error) {
+		step(read)
+		turn := LargeRead{Reads: rs, Context: ctx}
+		defer turn.End()
+		if read > 0 {
+			if err := turn.Scan(); err != nil {
+				return false, err
+			}
+		}
+		read = 0
+		return next(func(pair []byte) bool {
+			read += len(pair)
+			return visit(pair)
+		})
+	}}, nil
+}
+
+// listOf returns the list of a response that was read as a whole.
+func listOf(a state.Answer) List {
+	rest := a.Pairs
+	a.Pairs = nil
+	return List{a, func(visit func(pair []byte) bool) (bool, error) {
+		for more := true; more && len(rest) > 0; rest = rest[1:] {
+			more = visit(rest[0])
+		}
+		return len(rest) == 0, nil
+	}}
+}
+
+// steps is yield.Pacer.Steps for a response. Its first largeResponseBytes do not yield: a client that reads less is no
+// less urgent than one that writes.
+func (rs *Reads) steps() func(bytes int) {
+	step, total := rs.pacer.Steps(), 0
+	return func(bytes int) {
+		if total += bytes; total > largeResponseBytes {
+			step(bytes)
+		}
+	}
+}
+
+// Paced returns pieces that yield to writes if there are many.
+func (rs *Reads) Paced(p rpc.Pieces) rpc.Pieces { return pacedPieces{p, rs.steps()} }
+
+type pacedPieces struct {
+	rpc.Pieces
+	step func(bytes int)
+}
+
+func (p pacedPieces) Next(out []byte) ([]byte, error) {
+	next, err := p.Pieces.Next(out)
+	p.step(len(next) - len(out))
+	return next, err
+}
+
+// ListPieceBytes is the size at which a piece of a List should end.
+const ListPieceBytes = yield.StepBytes
