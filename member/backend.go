@@ -88,7 +88,7 @@ func (m *Member) Snapshot() (*state.Snapshot, error) {
 	m.identity.awaitLineage()
 	s, err := m.machine.Snapshot()
 	if err == nil {
-		s.Pace(m.o.Latency.Pacer().Steps())
+		s.Pace(m.o.Latency.Pacer().Steps)
 	}
 	return s, err
 }

@@ -70,17 +70,18 @@ func (m *Machine) Snapshot() (*Snapshot, error) {
 	return s, nil
 }
 
-// Pace makes all later reads of many rows call step with the size of each. It may block.
-func (s *Snapshot) Pace(step func(bytes int)) { s.rows = pacedRows{s.rows, step} }
+// Pace makes each later scan get a function from steps, and call it with the size of each row. That function may block.
+func (s *Snapshot) Pace(steps func() func(bytes int)) { s.rows = pacedRows{s.rows, steps} }
 
 type pacedRows struct {
 	table.Snapshot
-	step func(bytes int)
+	steps func() func(bytes int)
 }
 
 func (r pacedRows) Scan(from, to []byte, visit func(key, value []byte) bool) error {
+	step := r.steps()
 	return r.Snapshot.Scan(from, to, func(key, value []byte) bool {
-		r.step(len(key) + len(value))
+		step(len(key) + len(value))
 		return visit(key, value)
 	})
 }

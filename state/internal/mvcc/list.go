@@ -54,11 +54,11 @@ func (l *List) Read(v View, visit func(pair []byte) bool) (err error) {
 		l.left--
 		return visit(pair) && !l.Done()
 	})
-	if Revision(v.store.floor.Load()) > at {
+	// Keys that were counted also disappear if the history is replaced by a new copy of a followed cluster.
+	if Revision(v.store.floor.Load()) > at || (last == nil && err == nil) {
 		return fault.Compacted
 	}
 	if last == nil {
-		must(err != nil, "K1: a range has as many keys as were counted")
 		return err
 	}
 	l.rest.Key = append([]byte(last.key()), 0)
