@@ -34,7 +34,8 @@ func To(cfg clientv3.Config) Option { return func(o *options) { o.config = &cfg 
 // StartupWait sets how long to wait for a server that refuses connections. The default is --command-timeout.
 func StartupWait(d time.Duration) Option { return func(o *options) { o.startupWait = d } }
 
-// Notices sets where to report that the command is waiting for a server. Connect defaults to the terminal, if any.
+// Notices sets where to report that the command is waiting for a server, or reads stale data. Connect defaults to the
+// terminal, if any.
 func Notices(w io.Writer) Option { return func(o *options) { o.notices = w } }
 
 // NoDeadline lets the function of Connect run for longer than --command-timeout.
