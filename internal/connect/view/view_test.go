@@ -29,7 +29,7 @@ type hidingProxy struct {
 	probeReason string          // see resume.Ordering
 	keys        map[int64]int64 // the number of keys at a revision
 
-	responses chan *pb.WatchResponse
+	responses chan *pb.WatchResponse // of the newest stream
 }
 
 func (p *hidingProxy) Invoke(_ context.Context, _ string, in, out any, _ ...grpc.CallOption) error {
@@ -47,13 +47,17 @@ func (p *hidingProxy) Invoke(_ context.Context, _ string, in, out any, _ ...grpc
 func (p *hidingProxy) NewStream(
 	ctx context.Context, _ *grpc.StreamDesc, _ string, _ ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	return hidingWatch{proxy: p, ctx: ctx}, nil
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.responses = make(chan *pb.WatchResponse, 10)
+	return hidingWatch{proxy: p, ctx: ctx, responses: p.responses}, nil
 }
 
 type hidingWatch struct {
 	grpc.ClientStream
-	proxy *hidingProxy
-	ctx   context.Context
+	proxy     *hidingProxy
+	ctx       context.Context
+	responses chan *pb.WatchResponse
 }
 
 func (w hidingWatch) SendMsg(m any) error {
@@ -68,13 +72,13 @@ func (w hidingWatch) SendMsg(m any) error {
 	case w.proxy.stuck:
 		return nil
 	}
-	w.proxy.responses <- r
+	w.responses <- r
 	return nil
 }
 
 func (w hidingWatch) RecvMsg(m any) error {
 	select {
-	case r := <-w.proxy.responses:
+	case r := <-w.responses:
 		proto.Merge(m.(*pb.WatchResponse), r)
 		return nil
 	case <-w.ctx.Done():
@@ -100,7 +104,7 @@ func TestFollow_ReadsAgainWhenTheWatchCannotBeTrusted(t *testing.T) {
 			p := &hidingProxy{
 				header:      &pb.ResponseHeader{ClusterId: 1, Revision: 10},
 				probeReason: rpctypes.ErrCompacted.Error(),
-				history:     lineage.ID{1}, responses: make(chan *pb.WatchResponse, 10),
+				history:     lineage.ID{1},
 			}
 			time.AfterFunc(2500*time.Millisecond, func() {
 				p.mu.Lock()
@@ -136,7 +140,6 @@ func TestFollow_DoesNotAdvanceBeyondQueuedEvents(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := &hidingProxy{
 					header: &pb.ResponseHeader{Revision: 10}, probeReason: reason, keys: map[int64]int64{10: 1},
-					responses: make(chan *pb.WatchResponse, 10),
 				}
 				time.AfterFunc(time.Second/2, func() {
 					p.mu.Lock()
@@ -144,6 +147,8 @@ func TestFollow_DoesNotAdvanceBeyondQueuedEvents(t *testing.T) {
 					p.header.Revision = 20
 				})
 				time.AfterFunc(3*time.Second, func() {
+					p.mu.Lock()
+					defer p.mu.Unlock()
 					p.responses <- &pb.WatchResponse{Events: []*mvccpb.Event{{Type: mvccpb.DELETE, Kv: &mvccpb.KeyValue{ModRevision: 15}}}}
 				})
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
