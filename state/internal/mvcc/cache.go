@@ -29,7 +29,7 @@ func (s *Store) loadFrom(rows table.Reader, v *version, at Revision) ([]byte, er
 func (s *Store) readRow(rows table.Reader, v *version, at Revision, buf []byte) ([]byte, error) {
 	s.valueMisses.Inc()
 	var key [rowKeyBytes]byte
-	row, found, err := rows.GetWritten(appendRowKey(key[:0], v.at()), buf)
+	row, found, err := rows.ReadWritten(appendRowKey(key[:0], v.at()), buf)
 	if err != nil {
 		return nil, fmt.Errorf("mvcc: read revision %d: %w", v.main, err)
 	}

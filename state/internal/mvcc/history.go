@@ -113,7 +113,7 @@ func (v View) Previous(e Event) ([]byte, error) {
 		}
 	}
 	key := appendRowKey(nil, e.Before)
-	value, found, err := v.store.rows.GetWritten(key, nil)
+	value, found, err := v.store.rows.ReadWritten(key, nil)
 	if err != nil || !found { // not found: compacted since the view was taken
 		return nil, err
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // files finds rows in Pebble's files without Pebble. For one of 262,144 rows, that takes 8 µs of CPU
-// time instead of 27, which a get saves if its value is not in memory; BenchmarkGetWritten and
+// time instead of 27, which a get saves if its value is not in memory; BenchmarkReadWritten and
 // BenchmarkGet compare the two. It learns from the events of flushes and compactions which files there
 // are, and uses those that contain only rows from SplitKey on.
 //

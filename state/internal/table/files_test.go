@@ -47,7 +47,7 @@ func fill(tb testing.TB, t Table, from, to uint64) {
 }
 
 // Rows are found without Pebble after flushes, compactions and restarts, and no file stays open.
-func TestGetWritten_ReadsFiles(t *testing.T) {
+func TestReadWritten_ReadsFiles(t *testing.T) {
 	o := Options{FS: vfs.NewMem(), Dir: "data", SplitKey: []byte{History}}
 	open := func() *disk {
 		w, err := Open(o)
@@ -76,7 +76,7 @@ func TestGetWritten_ReadsFiles(t *testing.T) {
 	}
 
 	w := open()
-	if _, found, err := w.GetWritten(rowKey(0), nil); found || err != nil {
+	if _, found, err := w.ReadWritten(rowKey(0), nil); found || err != nil {
 		t.Fatal("empty table: ", found, err)
 	}
 	fill(t, w, 0, 3000)
@@ -90,7 +90,7 @@ func TestGetWritten_ReadsFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.Close()
-	if value, found, err := w.GetWritten(rowKey(6000), nil); string(value) != "new" || !found || err != nil {
+	if value, found, err := w.ReadWritten(rowKey(6000), nil); string(value) != "new" || !found || err != nil {
 		t.Fatalf("row in memory: %q, %t, %v", value, found, err)
 	}
 	if err := w.Compact(context.Background(), rowKey(0), rowKey(1000)); err != nil {
@@ -101,7 +101,7 @@ func TestGetWritten_ReadsFiles(t *testing.T) {
 
 	w = open()
 	check(w, 1000, 6000)
-	if _, found, err := w.GetWritten(rowKey(999), nil); found || err != nil {
+	if _, found, err := w.ReadWritten(rowKey(999), nil); found || err != nil {
 		t.Fatal("deleted row: ", found, err)
 	}
 	shut(w)
@@ -165,9 +165,9 @@ func TestBlocks_HoldOneLargeValueOrFewKilobytes(t *testing.T) {
 	}
 }
 
-// BenchmarkGetWritten reads random rows. BenchmarkGet does the same through Pebble.
-func BenchmarkGetWritten(b *testing.B) {
-	benchmarkReads(b, func(t Table, key []byte) ([]byte, bool, error) { return t.GetWritten(key, nil) })
+// BenchmarkReadWritten reads random rows. BenchmarkGet does the same through Pebble.
+func BenchmarkReadWritten(b *testing.B) {
+	benchmarkReads(b, func(t Table, key []byte) ([]byte, bool, error) { return t.ReadWritten(key, nil) })
 }
 
 func BenchmarkGet(b *testing.B) { benchmarkReads(b, Table.Get) }

@@ -100,7 +100,10 @@ func (m *Memory) Get(key []byte) ([]byte, bool, error) {
 	return []byte(value), ok, nil
 }
 
-func (m *Memory) GetWritten(key, _ []byte) ([]byte, bool, error) { return m.Get(key) }
+func (m *Memory) ReadWritten(key, _ []byte) ([]byte, bool, error) { return m.Get(key) }
+
+// GetWritten is Get. It remains because package state has released this type.
+func (m *Memory) GetWritten(key []byte) ([]byte, bool, error) { return m.Get(key) }
 
 func (m *Memory) Scan(from, to []byte, visit func(key, value []byte) bool) error {
 	s, err := m.Snapshot()
@@ -125,7 +128,7 @@ func (m *Memory) Snapshot() (Snapshot, error) {
 
 type memorySnapshot struct{ rows *btree.Map[string, string] }
 
-func (s memorySnapshot) GetWritten(key, _ []byte) ([]byte, bool, error) { return s.Get(key) }
+func (s memorySnapshot) ReadWritten(key, _ []byte) ([]byte, bool, error) { return s.Get(key) }
 
 func (s memorySnapshot) Get(key []byte) ([]byte, bool, error) {
 	value, ok := s.rows.Get(string(key))

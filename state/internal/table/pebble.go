@@ -359,16 +359,16 @@ func (t *disk) Get(key []byte) ([]byte, bool, error) {
 	return get(t.db, key)
 }
 
-func (t *disk) GetWritten(key, buf []byte) ([]byte, bool, error) {
+func (t *disk) ReadWritten(key, buf []byte) ([]byte, bool, error) {
 	if err := t.acquire(); err != nil {
 		return nil, false, err
 	}
 	defer t.release()
-	return t.getWritten(t.db, key, buf)
+	return t.readWritten(t.db, key, buf)
 }
 
-// getWritten reads a row that is written only once. If its files do not have it, r does.
-func (t *disk) getWritten(r pebble.Reader, key, buf []byte) ([]byte, bool, error) {
+// readWritten reads a row that is written only once. If its files do not have it, r does.
+func (t *disk) readWritten(r pebble.Reader, key, buf []byte) ([]byte, bool, error) {
 	if value, found := t.files.get(key, buf); found {
 		return value, true, nil
 	}
@@ -432,8 +432,8 @@ type diskSnapshot struct {
 
 func (s *diskSnapshot) Get(key []byte) ([]byte, bool, error) { return get(s.snap, key) }
 
-func (s *diskSnapshot) GetWritten(key, buf []byte) ([]byte, bool, error) {
-	return s.table.getWritten(s.snap, key, buf)
+func (s *diskSnapshot) ReadWritten(key, buf []byte) ([]byte, bool, error) {
+	return s.table.readWritten(s.snap, key, buf)
 }
 
 func (s *diskSnapshot) Close() error {

@@ -29,9 +29,9 @@ type Reader interface {
 	// Get returns a copy of the value at key, and whether the row exists.
 	Get(key []byte) (value []byte, ok bool, err error)
 
-	// GetWritten is like Get, but faster, for a key from Options.SplitKey on that is written
+	// ReadWritten is like Get, but faster, for a key from Options.SplitKey on that is written
 	// only once. It may also return the row after it was deleted, and may return the value in buf, which may be nil.
-	GetWritten(key, buf []byte) (value []byte, ok bool, err error)
+	ReadWritten(key, buf []byte) (value []byte, ok bool, err error)
 
 	// Scan calls visit for the rows in [from, to), in order, until it returns
 	// false. The bytes are valid until visit returns.
