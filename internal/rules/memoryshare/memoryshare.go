@@ -54,7 +54,7 @@ func ForMember(memory, hardMemory int64) Member {
 	clients := clamp(memory/8, 32<<20, 1<<30)
 	m := Member{
 		ValueCache:    max(min(memory/4, (memory-programBytes*3/2)/2), 8<<20),
-		AwaitedLog:    clamp(memory/8, 16<<20, 1<<30),
+		AwaitedLog:    max(memory/8, 16<<20), // Not capped: the snapshot of a large store takes many minutes.
 		Clients:       clients / 7 * 5, // The heap grows by 40 % before the garbage collector runs.
 		PendingWrites: clamp(memory/16, 8<<20, 256<<20),
 		OneRequest:    max(hardMemory-hardMemory/4-programBytes, hardMemory/2),
