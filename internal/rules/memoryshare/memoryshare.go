@@ -55,7 +55,7 @@ func ForMember(memory, hardMemory int64) Member {
 	m := Member{
 		ValueCache:    max(min(memory/4, (memory-programBytes*3/2)/2), 8<<20),
 		AwaitedLog:    max(memory/8, 16<<20), // Not capped: the snapshot of a large store takes many minutes.
-		Clients:       clients / 7 * 5, // The heap grows by 40 % before the garbage collector runs.
+		Clients:       clients / 7 * 5,       // The heap grows by 40 % before the garbage collector runs.
 		PendingWrites: clamp(memory/16, 8<<20, 256<<20),
 		OneRequest:    max(hardMemory-hardMemory/4-programBytes, hardMemory/2),
 		Memtable:      clamp(memory/64, 2<<20, 16<<20),
