@@ -40,8 +40,19 @@ func (t *maintenance) dropRecent(ctx context.Context, age time.Duration) {
 		case <-tick.C:
 			t.machine.DropRecent(past[i])
 			t.applied.hub.DropRecent(past[i])
+			t.replica.KeepForAbsent(absentBytes(t.machine))
 			past[i], i = t.view().Revision, (i+1)%recentSteps
 		}
 		t.replica.DropRecent(uint64(t.view().Index)) // nothing reads an applied entry that every member has
 	}
+}
+
+// absentBytes returns how much of the log is worth keeping for a member that is down, because it is much cheaper to send
+// than a snapshot. The snapshot of a small store takes only seconds, so there the log's options alone apply.
+func absentBytes(machine *state.Machine) int64 {
+	const part, smallBytes = 16, 256 << 20
+	if size, _ := machine.Size(); size > smallBytes {
+		return size / part
+	}
+	return 0
 }

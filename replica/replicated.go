@@ -40,3 +40,6 @@ func (c *Core) receiveReplicated(m *pb.Message) {
 
 // DropRecent frees the memory of the applied entries up to an index, except those that some member still lacks.
 func (r *Replica[R]) DropRecent(upto uint64) { r.log.DropReplicated(upto) }
+
+// KeepForAbsent sets the size up to which the log keeps entries for members that are down, beyond what its options keep.
+func (r *Replica[R]) KeepForAbsent(bytes int64) { r.log.KeepForAbsent(bytes) }

@@ -26,7 +26,7 @@ func digestOf(e *pb.Entry) digest {
 func (l *Log) Replicated(index uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.replicated = index
+	l.mu.replicated, l.mu.absentAfter = index, max(l.mu.absentAfter, index)
 }
 
 // DropReplicated removes the entries up to an index from memory, as far as they are applied and every member has them.

@@ -131,6 +131,10 @@ type Log struct {
 		applied    Mark        // the mark that a snapshot taken now would have
 		awaited    uint64      // see Await
 		replicated uint64      // see Replicated
+
+		// See KeepForAbsent.
+		absentAfter uint64 // the highest value that replicated has had
+		absentBytes int64
 	}
 
 	back struct {
@@ -371,6 +375,27 @@ func (l *Log) Await(index uint64) {
 	l.mu.awaited = index
 }
 
+// KeepForAbsent sets the size up to which entries stay in memory that some member lacks, even if it is not connected. It is
+// at most Options.AwaitedBytes. Without it, a restart of seconds would cost a snapshot, however large that is.
+func (l *Log) KeepForAbsent(bytes int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.absentBytes = min(bytes, l.awaitedBytes)
+}
+
+// lastUnneeded returns the last entry that trim may remove. l.mu is held.
+func (l *Log) lastUnneeded() uint64 {
+	end := l.mu.applied.Index
+	keepAfter := func(index uint64, bytesMax int64) {
+		if index >= l.mu.prev.index && l.mu.bytes <= bytesMax {
+			end = min(end, index)
+		}
+	}
+	keepAfter(l.mu.awaited, l.awaitedBytes)
+	keepAfter(l.mu.absentAfter, l.mu.absentBytes)
+	return end
+}
+
 // trim removes applied entries from memory when there are twice as many as have
 // to be kept. Removing half of them at a time makes the copying cheap for each
 // append.
@@ -379,12 +404,9 @@ func (l *Log) trim() {
 	if n <= 2*l.keepEntries && size <= 2*l.keepBytes {
 		return
 	}
-	end := l.mu.applied.Index
-	if l.mu.awaited >= l.mu.prev.index && l.mu.awaited < end && size <= l.awaitedBytes {
-		end = l.mu.awaited
-		if end-l.beforeRetained() < uint64(n/2) {
-			return
-		}
+	end := l.lastUnneeded()
+	if end < l.mu.applied.Index && end-l.beforeRetained() < uint64(n/2) {
+		return
 	}
 	exceeds := func() bool { return n > l.keepEntries || size > l.keepBytes }
 	for len(l.mu.dropped) > 0 && exceeds() {

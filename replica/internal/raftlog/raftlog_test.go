@@ -184,6 +184,41 @@ func TestAwait_KeepsEntriesForAFollower(t *testing.T) {
 	}
 }
 
+func TestKeepForAbsent_KeepsWhatAMemberLacksUpToALimit(t *testing.T) {
+	o := options(vfs.NewMem(), 1)
+	o.KeepEntries = 50
+	l := reopen(t, nil, o)
+	defer l.Close()
+	l.KeepForAbsent(100 << 10)
+	last := uint64(1)
+	write := func(entries int, replicated func() uint64) (first uint64) {
+		t.Helper()
+		for range entries {
+			last++
+			if err := l.Append([]*pb.Message{write(2, last-1, entry(last, 2, "some data in an entry"))}); err != nil {
+				t.Fatal(err)
+			}
+			l.Replicated(replicated())
+			l.Applied(Mark{Index: last, Term: 2, Configuration: o.Configuration})
+		}
+		first, _ = l.FirstIndex()
+		return first
+	}
+	all := func() uint64 { return last }
+	unknown := func() uint64 { return 0 } // as after a change of leader
+
+	if first := write(500, all); first < last-2*50 {
+		t.Errorf("the first index is %d of %d, although all members have them", first, last)
+	}
+	absent := last
+	if first := write(2000, unknown); first > absent+1 {
+		t.Errorf("the first index is %d, but a member needs %d", first, absent+1)
+	}
+	if first := write(500, unknown); first < last-2*50 {
+		t.Errorf("the first index is %d of %d, beyond the limit", first, last)
+	}
+}
+
 // BenchmarkReplay opens a log of a million small entries.
 func BenchmarkReplay(b *testing.B) {
 	o := Options{WAL: wal.Options{Dir: b.TempDir(), UnsafeNoSync: true}, Fresh: true, Applied: 1}
