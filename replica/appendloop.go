@@ -82,11 +82,21 @@ func (r *Replica[R]) finishAppends(jobs []*pb.Message) error {
 	}
 	r.responses = responses
 	r.enqueueAndRun(func(in *inbox[R]) { in.appended = append(in.appended, jobs...) })
+	return r.releaseFiles()
+}
 
-	if durable := r.durable.Load(); durable != r.released {
-		r.released = durable
-		if err := r.log.Release(durable); err != nil {
+// releaseFiles removes the files of the log that are not needed anymore. Each takes a sync, and there may be hundreds
+// after a member has caught up. So it stops as soon as an append waits, and continues after that.
+func (r *Replica[R]) releaseFiles() error {
+	for durable := r.durable.Load(); durable != r.released; {
+		removed, err := r.log.ReleaseOldest(durable)
+		switch {
+		case err != nil:
 			return fmt.Errorf("replica: %w", err)
+		case !removed:
+			r.released = durable
+		case !r.appends.empty():
+			return nil
 		}
 	}
 	return nil

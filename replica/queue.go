@@ -49,6 +49,12 @@ func (q *queue[T]) put(items ...T) bool {
 	return true
 }
 
+func (q *queue[T]) empty() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.items) == 0
+}
+
 // notify ends a wait. q.mu is held.
 func (q *queue[T]) notify() {
 	if q.bell != nil {

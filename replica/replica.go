@@ -159,7 +159,7 @@ type Replica[R any] struct {
 
 	// Owned by the append loop.
 	responses []*pb.Message // reused
-	released  uint64        // the last value passed to log.Release
+	released  uint64        // the value of durable up to which files were removed
 
 	// Owned by the apply loop.
 	applier  *Applier[R]

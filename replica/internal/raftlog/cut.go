@@ -32,7 +32,7 @@ func (l *Log) Cut() (Cut, error) {
 // state machine must hold c.Last durably (RL2). It must not be called concurrently with Append.
 //
 // The head of the next file has the index and term of c.Last, the hard state and the mark. So the log then looks like
-// one that Release has shortened, also after a crash between two files.
+// one that ReleaseOldest has shortened, also after a crash between two files.
 func (l *Log) Erase(c Cut, durable uint64) error {
 	must(durable >= c.Last, fmt.Sprintf("RL2: entry %d is erased only when it is durable", c.Last))
 	l.mu.Lock()

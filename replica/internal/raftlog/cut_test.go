@@ -28,7 +28,7 @@ func (f *cutFixture) append(n int, data string) {
 			f.t.Fatal(err)
 		}
 		f.Applied(Mark{Index: f.last - 1, Term: f.term, Configuration: &pb.ConfState{}})
-		if err := f.Release(f.last - 1); err != nil {
+		if err := releaseAll(f.Log, f.last-1); err != nil {
 			f.t.Fatal(err)
 		}
 	}

@@ -27,7 +27,7 @@ func TestDropReplicated_ChangesOnlyMemory(t *testing.T) {
 				t.Fatal(err)
 			}
 			l.Applied(Mark{Index: last - 1, Term: 2, Configuration: &pb.ConfState{}})
-			if err := l.Release(last - 1); err != nil {
+			if err := releaseAll(l, last-1); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -122,30 +122,6 @@ func (l *Log) entriesOnDisk(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	return limit(entries, maxSize), nil
 }
 
-// releaseBeyond removes the oldest files while there are more than keepOnDisk bytes, but none with
-// entries after needed.
-func (l *Log) releaseBeyond(needed uint64) error {
-	for l.wal.Size() > l.keepOnDisk {
-		next, ok := l.wal.Second()
-		if !ok {
-			return nil
-		}
-		l.mu.Lock()
-		i := slices.IndexFunc(l.positions, func(p entryPosition) bool { return p.position >= next })
-		if i < 0 || l.positions[i].index > needed {
-			l.mu.Unlock()
-			return nil
-		}
-		l.positions = slices.Delete(l.positions, 0, i)
-		before := l.positions[0].position
-		l.mu.Unlock()
-		if err := l.wal.Release(before); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // termOnDisk is Term for an entry that has left memory.
 func (l *Log) termOnDisk(index uint64) (uint64, error) {
 	r, err := l.readBack(index)

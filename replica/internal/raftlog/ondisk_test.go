@@ -74,7 +74,7 @@ func TestKeepOnDisk(t *testing.T) {
 			l.Applied(Mark{Index: applied, Term: terms[applied], Configuration: o.Configuration})
 			next = applied + 1 + (next-applied-1)/2
 		}
-		if err := l.Release(applied); err != nil {
+		if err := releaseAll(l, applied); err != nil {
 			t.Fatal(err)
 		}
 		if l.wal.Size() > limit+4*o.WAL.SegmentBytes {

@@ -53,7 +53,7 @@ type Options struct {
 	KeepEntries int   // default 5000
 	KeepBytes   int64 // default 64 MiB
 
-	// KeepOnDisk is the size of files up to which Release removes none. The entries in them can
+	// KeepOnDisk is the size of files up to which ReleaseOldest removes none. The entries in them can
 	// be read, also those that have left memory. Default 0: entries leave the files with memory.
 	KeepOnDisk int64
 
@@ -98,7 +98,7 @@ type entryPosition struct {
 	position wal.Position
 }
 
-// Log is an open log and implements raft.Storage. Append, RecordSynced, Release
+// Log is an open log and implements raft.Storage. Append, RecordSynced, ReleaseOldest
 // and Close must not be called concurrently. All other methods may be.
 type Log struct {
 	// Immutable after Open.
@@ -424,17 +424,26 @@ func (l *Log) trim() {
 	l.mu.bytes = size
 }
 
-// Release removes files whose entries are all durable in the state machine and no
-// longer retained. The last such entry stays, because the term before the next
-// one must be known.
-func (l *Log) Release(durable uint64) error {
-	l.mu.Lock()
-	needed := min(durable, l.beforeRetained())
-	l.mu.Unlock()
-	if l.keepOnDisk > 0 {
-		return l.releaseBeyond(needed)
+// ReleaseOldest removes the oldest file if its entries are all durable in the state machine and no longer retained, and
+// reports whether it did. The last such entry stays, because the term before the next one must be known.
+func (l *Log) ReleaseOldest(durable uint64) (bool, error) {
+	second, ok := l.wal.Second()
+	if !ok || l.wal.Size() <= l.keepOnDisk {
+		return false, nil
 	}
-	return l.ReleaseUpTo(needed)
+	l.mu.Lock()
+	i := slices.IndexFunc(l.positions, func(p entryPosition) bool { return p.position >= second })
+	if i < 0 || l.positions[i].index > min(durable, l.beforeRetained()) {
+		l.mu.Unlock()
+		return false, nil
+	}
+	l.positions = slices.Delete(l.positions, 0, i)
+	l.mu.Unlock()
+	if err := l.wal.Release(second); err != nil {
+		return false, err
+	}
+	next, ok := l.wal.Second()
+	return !ok || next != second, nil // the file stays while the directory is being copied
 }
 
 // ReleaseUpTo removes the files that have no entry after needed, regardless of what the options keep for followers.

@@ -119,6 +119,36 @@ func TestOpen_RefusesALogThatLostEntries(t *testing.T) {
 	}
 }
 
+func releaseAll(l *Log, durable uint64) error {
+	for {
+		if removed, err := l.ReleaseOldest(durable); err != nil || !removed {
+			return err
+		}
+	}
+}
+
+func TestReleaseOldest_ReturnsWhileFilesAreKept(t *testing.T) {
+	for _, keepOnDisk := range []int64{0, 1} {
+		copying := true
+		o := options(vfs.NewMem(), 1)
+		o.KeepEntries, o.KeepOnDisk, o.WAL.Keep = 50, keepOnDisk, func() bool { return copying }
+		l := reopen(t, nil, o)
+		defer l.Close()
+		const n = 5000
+		for i := uint64(2); i <= n; i++ {
+			if err := l.Append([]*pb.Message{write(2, i-1, entry(i, 2, "some data in an entry"))}); err != nil {
+				t.Fatal(err)
+			}
+			l.Applied(Mark{Index: i, Term: 2, Configuration: o.Configuration})
+		}
+		for _, copying = range []bool{true, false} {
+			if removed, err := l.ReleaseOldest(n); removed == copying || err != nil {
+				t.Errorf("KeepOnDisk %d, copying %v: removed %v, %v", keepOnDisk, copying, removed, err)
+			}
+		}
+	}
+}
+
 func TestRelease_RemovesFilesButNoNeededEntry(t *testing.T) {
 	fs := vfs.NewMem()
 	o := options(fs, 1)
@@ -130,7 +160,7 @@ func TestRelease_RemovesFilesButNoNeededEntry(t *testing.T) {
 			t.Fatal(err)
 		}
 		l.Applied(Mark{Index: i, Term: 2, Configuration: o.Configuration})
-		if err := l.Release(i - 100); err != nil && i > 101 {
+		if err := releaseAll(l, i-100); err != nil && i > 101 {
 			t.Fatal(err)
 		}
 	}
