@@ -1,6 +1,7 @@
 package member
 
 import (
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -25,6 +26,7 @@ type applied struct {
 	deadlines *leader.Deadlines
 	received  receivedSnapshots
 	hub       *watch.Hub
+	log       *slog.Logger
 	metrics   *metrics
 	latency   *latency.Recorder
 	tracer    *tracing.Tracer // may be nil
@@ -213,10 +215,12 @@ func (a *applied) Restore(m replica.Mark) error {
 	a.metrics.restoring.Set(1)
 	defer a.metrics.restoring.Set(0)
 	defer a.noteSnapshot()
-	before := a.machine.View()
+	before, began := a.machine.View(), time.Now()
+	a.log.Info("restoring a snapshot", "index", m.Index)
 	if err := a.received.restore(a.machine, m); err != nil {
 		return err
 	}
+	a.log.Info("restored a snapshot", "index", m.Index, "took", time.Since(began))
 	if err := checkWitness(a.machine.View(), a.self, a.witness); err != nil {
 		return err
 	}

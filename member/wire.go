@@ -55,7 +55,7 @@ func (m *Member) wireData() {
 	m.applied = &applied{
 		machine: m.machine, self: m.self(), witness: o.Witness, hub: m.hub, received: received,
 		leases: m.expiry.leases, deadlines: m.expiry.deadlines, observeLineage: m.identity.observe,
-		metrics: &m.metrics, latency: o.Latency, tracer: o.Tracer, slow: o.SlowApply,
+		log: o.Log, metrics: &m.metrics, latency: o.Latency, tracer: o.Tracer, slow: o.SlowApply,
 		membersChanged: make(chan struct{}, 1), compacted: make(chan struct{}, 1), flush: make(chan struct{}, 1),
 		logGrew:    make(chan struct{}, 1),
 		flushBytes: flushBytes, flushEntries: state.Index(o.FlushEntries),

@@ -18,6 +18,7 @@ import (
 const (
 	syncBytes    = 32 << 20 // bytes between two syncs, which keep the final sync short
 	confirmBytes = 1 << 20  // bytes between two confirmations
+	reportBytes  = 1 << 30  // bytes between two lines in the log
 )
 
 // partialSnapshot is a snapshot that is being received. It remains when the connection breaks, so that the
@@ -80,6 +81,9 @@ func (s *partialSnapshot) receive(ctx context.Context, conn *connection, m *pb.M
 				if err := conn.sendingAlive(s.file.Sync); err != nil {
 					return false, failure("sync snapshot", err)
 				}
+			}
+			if s.bytes/reportBytes > before/reportBytes {
+				s.p.o.Logger.Info("still receiving a snapshot", "peer-id", s.from, "bytes", s.bytes)
 			}
 			if s.bytes/confirmBytes > before/confirmBytes {
 				pagecache.StartWriteBack(s.file)
