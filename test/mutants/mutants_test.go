@@ -1507,10 +1507,10 @@ var mutants = []mutant{
 	{
 		name: "a witness forgets entries that it has acknowledged",
 		like: "a ring that is full drops the oldest entry, whether it was applied or not",
-		file: "replica/internal/raftlog/ondisk.go",
+		file: "replica/internal/raftlog/raftlog.go",
 		edits: []string{
-			`if i < 0 || l.positions[i].index > needed {`,
-			`if i < 0 {`,
+			`if i < 0 || l.positions[i].index > min(durable, l.beforeRetained()) {`,
+			`if i < 0 || l.keepOnDisk == 0 && l.positions[i].index > min(durable, l.beforeRetained()) {`,
 		},
 		foundBy: []suite{witnessSimulation},
 	},
