@@ -32,6 +32,7 @@ type machine struct {
 	down    atomic.Int64            // while positive, the supervisor starts no process
 	stalls  atomic.Int64            // while positive, the callbacks of programs block
 	lost    atomic.Bool             // the machine is broken for good
+	hasKeys atomic.Bool             // a service has accepted keys of the folder, and must not lose them with the store
 	current atomic.Pointer[process] // the supervisor's latest process
 
 	processes sync.Map // the set of *process that run

@@ -66,7 +66,8 @@ func (s *service) load(next settings) error {
 	}
 	// The server does not know what a poller had before a candidate, so withdrawing one from an empty folder empties it.
 	undoesPoll := s.hasCandidate.Load() && strings.HasPrefix(p.name, "poller")
-	if next.Version == "" && (!w.emptied.Load() || (next.Edit == "" && !undoesPoll)) {
+	losesKeys := next.Edit == "" && p.hasKeys.Load() && !undoesPoll
+	if next.Version == "" && (!w.emptied.Load() || losesKeys) {
 		w.broken(freshConfiguration, fmt.Errorf("%s got %+v, which the folder never held", p.name, next))
 	}
 	w.broken(containedReleases, w.releases.reached(next.Version, s.machine()))
@@ -86,6 +87,9 @@ func (s *service) load(next settings) error {
 				p.kill()
 			}
 		})
+	}
+	if next != (settings{}) && !isCandidate {
+		p.hasKeys.Store(true)
 	}
 	s.loaded.Store(&next)
 	return nil
