@@ -194,15 +194,19 @@ func NoResponse(err error) bool {
 func (a *App) ExplainNoResponse(ctx context.Context, cfg clientv3.Config, f *exit.Failure) *exit.Failure {
 	var hints []string
 	reached, quorum := false, false
+	interrupted := status.Code(f.Err) == codes.Unavailable // by the failure of one endpoint, not by a timeout
 	for _, endpoint := range cfg.Endpoints {
 		hint, open := Probe(ctx, endpoint, cfg.TLS, ProbeTimeout)
-		if hint == "" {
-			var h Health
-			if cfg.Username != "" {
-				limited, cancel := context.WithTimeout(ctx, ProbeTimeout)
-				h, _ = ReadHealth(limited, endpoint, cfg.TLS, false) // zero if unknown
-				cancel()
-			}
+		var h Health
+		if hint == "" && (cfg.Username != "" || interrupted) {
+			limited, cancel := context.WithTimeout(ctx, ProbeTimeout)
+			h, _ = ReadHealth(limited, endpoint, cfg.TLS, false) // zero if unknown
+			cancel()
+		}
+		switch {
+		case interrupted && h.HasQuorum():
+			hint = endpoint + " is healthy, so the command may succeed if you repeat it."
+		case hint == "":
 			hint, quorum = a.silenceHint(endpoint, cfg.Username != "", h), quorum || h.HasQuorum()
 		}
 		reached = reached || open
@@ -221,7 +225,7 @@ func (a *App) ExplainNoResponse(ctx context.Context, cfg clientv3.Config, f *exi
 // silenceHint explains an endpoint that accepts connections but has not responded. With a login, it is unknown which
 // timeout has expired.
 func (a *App) silenceHint(endpoint string, logsIn bool, h Health) string {
-	if h.LacksQuorum() {
+	if logsIn && h.LacksQuorum() {
 		return endpoint + " has no leader or reaches no quorum. Logging in with a password requires a quorum; " +
 			"a client certificate (kvorum cert client USER) does not."
 	}

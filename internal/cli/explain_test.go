@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/connect/failover"
 )
 
 func TestExplain_UnhealthyCluster(t *testing.T) {
@@ -31,6 +32,21 @@ func TestExplain_ResponseIsNotSilence(t *testing.T) {
 	f := new(App).Explain(t.Context(), clientv3.Config{Endpoints: []string{server.URL}}, err)
 	if f.Code != exit.Error || strings.Contains(f.Hint, "did not respond") {
 		t.Errorf("exit code %d, hint %q", f.Code, f.Hint)
+	}
+}
+
+func TestExplain_InterruptionDoesNotBlameAHealthyMember(t *testing.T) {
+	healthy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		io.WriteString(w, `{"health":"true"}`)
+	}))
+	defer healthy.Close()
+	for _, err := range []error{failover.ErrAbandoned, status.Error(codes.Unavailable, "error reading from server: EOF")} {
+		for _, user := range []string{"", "root"} {
+			f := new(App).Explain(t.Context(), clientv3.Config{Endpoints: []string{healthy.URL}, Username: user}, err)
+			if want := healthy.URL + " is healthy, so the command may succeed if you repeat it."; f.Hint != want || f.Code != exit.Error {
+				t.Errorf("%v, user %q: exit code %d, hint %q", err, user, f.Code, f.Hint)
+			}
+		}
 	}
 }
 
