@@ -39,6 +39,9 @@ new member.`,
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			a, err := from.Authority()
+			if errors.Is(err, local.ErrNoCA) {
+				return fmt.Errorf("%w. A new member of it needs no token, only --join with the peer address of a member", err)
+			}
 			if err != nil {
 				return err
 			}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/internal/base/certificate"
+	"github.com/kvorum/kvorum/internal/base/datadir"
 )
 
 // TestAuthority makes a certificate without any member.
@@ -50,6 +52,29 @@ func TestAuthority(t *testing.T) {
 	}
 	if err := run(createCACommand()); err == nil {
 		t.Error("an authority was replaced")
+	}
+}
+
+func TestMemberWithoutCA_OnlyJoinTokenAdvisesJoining(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, datadir.Identity), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, test := range []struct {
+		command *cobra.Command
+		args    []string
+		advises bool
+	}{
+		{JoinTokenCommand(nil), nil, true},
+		{clientCertCommand(), []string{"alice"}, false},
+	} {
+		test.command.SetArgs(append(test.args, "--data-dir="+dir))
+		test.command.SetOut(io.Discard)
+		test.command.SetErr(io.Discard)
+		err := test.command.Execute()
+		if !errors.Is(err, local.ErrNoCA) || strings.Contains(err.Error(), "--join") != test.advises {
+			t.Errorf("%s fails with %v", test.command.Name(), err)
+		}
 	}
 }
 

@@ -34,6 +34,9 @@ func (f *DataFlags) Add(c *cobra.Command) {
 	c.Flags().StringVar(&f.dir, "data-dir", "", "data directory of the member on this machine")
 }
 
+// ErrNoCA is the reason why Authority fails for a member whose cluster does not issue its own certificates.
+var ErrNoCA = errors.New("its cluster has no peer TLS, or certificates from files")
+
 // Authority opens the CA in the data directory that "kvorum server" would use with the same flags, or else the CA of
 // the only member on this machine.
 func (f *DataFlags) Authority() (*certificate.Authority, error) {
@@ -62,8 +65,7 @@ func (f *DataFlags) Authority() (*certificate.Authority, error) {
 	a, err := certificate.OpenAuthority(certificate.Dir(dataDir))
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && IsMember(dataDir):
-		return nil, fmt.Errorf("no member in %s issues its own certificates: its cluster has no peer TLS, or certificates from "+
-			"files. A new member of it needs no token, only --join with the peer address of a member", dataDir)
+		return nil, fmt.Errorf("no member in %s issues its own certificates: %w", dataDir, ErrNoCA)
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("no member in %s issues its own certificates: run this command on the machine of a member, with the same --name or --data-dir", dataDir)
 	case errors.Is(err, fs.ErrPermission):
