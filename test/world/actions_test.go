@@ -171,7 +171,14 @@ func compact(w *world, _ string, _ time.Duration) {
 func exhaustQuota(w *world, prefix string, length time.Duration) {
 	w.insist("", "quota set %s --bytes 1", prefix)
 	time.Sleep(length)
-	w.insist("", "quota set %s --bytes 1GiB", prefix)
+	for { // a restore brings the small quota back if its backup is older than the increase
+		era := w.era.Load()
+		w.insist("", "quota set %s --bytes 1GiB", prefix)
+		if w.outlasts(era) {
+			return
+		}
+		time.Sleep(time.Second)
+	}
 }
 
 // replaceMember removes a member as docs/members.md describes, and lets its machine join again.
