@@ -82,6 +82,10 @@ func Of(root *cobra.Command) *App {
 // Diagnostics returns the standard error of a long-running command, which keeps working if the reader blocks or exits.
 func Diagnostics(cmd *cobra.Command) io.Writer { return logging.Buffered(cmd.ErrOrStderr()) }
 
+// BufferError makes Run print the error of this process as a diagnostic, as it does after the first log line. An agent
+// that can fail before that line calls it, so that its exit code does not depend on which comes first.
+func BufferError() { logging.Stderr.Use() }
+
 // Logf writes a line with the time to the standard error of a long-running command.
 func Logf(cmd *cobra.Command, format string, args ...any) {
 	fmt.Fprintf(Diagnostics(cmd), "%s %s\n", time.Now().Format(time.DateTime), fmt.Sprintf(format, args...))

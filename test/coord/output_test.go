@@ -39,10 +39,14 @@ func TestCommands_DoNotBlameTheirWorkForAClosedOutput(t *testing.T) {
 	s.run("kvorum enqueue q job")
 	wantExit(0, "kvorum work q --drain -- true")
 
-	const bySignal = -1 // these commands end with their child, as in any pipeline
+	const bySignal = -1 // lock ends with its child, as in any pipeline
 	wantExit(bySignal, "kvorum lock a -- echo held")
 	s.run("kvorum lock a --wait 0 -- true")
-	wantExit(bySignal, "kvorum register web 127.0.0.1:80 -- echo serving")
+
+	// An agent exits with the code of its command, whether or not it has logged a line by then.
+	wantExit(255, "kvorum register web 127.0.0.1:80 -- echo serving")
+	wantExit(3, "kvorum register web 127.0.0.1:80 -- sh -c", "exit 3")
+	wantExit(3, "kvorum register job -- sh -c", "sleep 0.5; exit 3")
 
 	s.run("kvorum put /c/a 1")
 	dir := t.TempDir()

@@ -109,7 +109,7 @@ func (a *agent) finish(result error, requested bool) error {
 		ctx, cancel := context.WithTimeout(context.Background(), a.session.Timeout)
 		defer cancel()
 		r, _ := a.Registration()
-		a.cmd.PrintErrln(strings.Join(a.session.Grants(ctx, needs(r)...), "\n"))
+		fmt.Fprintln(cli.Diagnostics(a.cmd), strings.Join(a.session.Grants(ctx, needs(r)...), "\n"))
 	}
 	if exited != nil {
 		return &exit.Failure{Code: exit.Code(exited.Code), Err: fmt.Errorf("%s: %w", a.flags.command[0], exited)}

@@ -178,6 +178,7 @@ func (f *registerFlags) parseChecks(cmd *cobra.Command) (err error) {
 
 // run starts the command and the agent, and stops both in order.
 func (f *registerFlags) run(cmd *cobra.Command, s *cli.Session) (result error) {
+	cli.BufferError()
 	signals, unsubscribe := child.Signals()
 	defer unsubscribe()
 	var p *child.Process

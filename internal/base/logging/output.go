@@ -64,7 +64,14 @@ func Buffered(w io.Writer) io.Writer {
 	return w
 }
 
-// Used reports whether Write has been called.
+// Use marks the output as used before it has a line.
+func (o *Output) Use() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.mu.used = true
+}
+
+// Used reports whether Use or Write has been called.
 func (o *Output) Used() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
