@@ -23,7 +23,7 @@ type Service struct {
 	Instances []Instance // sorted by ID
 
 	// Routed are the instances that should get traffic: the passing instances or, if there are none, the silent
-	// instances. If all heartbeats stop at once, a network fault is more likely than the failure of every instance.
+	// instances that no other has outlived (see fallback.go). They are sorted by ID.
 	Routed []Instance
 
 	targets struct {
@@ -80,12 +80,14 @@ type Catalog struct {
 type entries struct {
 	byID     map[string]*entry
 	revision int64
+	passed   time.Time               // the latest time at which an instance is known to have passed
 	list     atomic.Pointer[Service] // built on demand, so that a change costs the same in a service of any size
 }
 
 type entry struct {
 	stored
 	withdrawn *time.Time // when the catalog last saw one of the instance's keys deleted
+	changed   time.Time  // its keys have been the same since this time, or longer
 
 	renewed atomic.Int64 // when this host last saw the record written or renewed its lease, in Unix seconds
 }
@@ -144,6 +146,9 @@ func applyEvent(services map[string]*entries, e *mvccpb.Event, seen *time.Time) 
 		in = new(entry)
 		s.byID[id] = in
 	}
+	if seen != nil {
+		s.observe(in, k, e, time.Now())
+	}
 	if e.Type == mvccpb.PUT {
 		in.set(k, e.Kv)
 		if k == recordKey && seen != nil {
@@ -175,6 +180,7 @@ func (c *Catalog) reset(u view.Update) {
 	for name, s := range services {
 		s.revision = u.Revision // a deletion may be newer than all remaining keys
 		old := c.services[name]
+		s.inherit(old, time.Now())
 		if old != nil && old.revision <= u.Revision && maps.EqualFunc(old.byID, s.byID, sameKeys) {
 			services[name] = old
 		}
@@ -221,7 +227,7 @@ func (c *Catalog) service(name string) *Service {
 		}
 	}
 	if list.Routed = withStatus(list.Instances, Passing); len(list.Routed) == 0 {
-		list.Routed = withStatus(list.Instances, Silent)
+		list.Routed = s.fallback(list.Instances)
 	}
 	s.list.Store(list)
 	return list

@@ -58,7 +58,7 @@ func consulCheckOf(s *Service, in *Instance) consulCheck {
 		Node: in.Host, CheckID: "service:" + id, Name: "kvorum", Status: consulCritical, Output: in.Reason,
 		ServiceID: id, ServiceName: s.Name, ServiceTags: in.Tags,
 	}
-	if len(s.Routed) > 0 && in.Status == s.Routed[0].Status {
+	if s.routes(in.ID) {
 		c.Status = consulPassing
 	}
 	return c
