@@ -28,18 +28,20 @@ func (c conn) NewStream(
 // renewalStream executes a renewal when the client asks for its response.
 type renewalStream struct {
 	grpc.ClientStream
-	conn    conn
-	ctx     context.Context
-	request any
+	conn     conn
+	ctx      context.Context
+	requests []any // sent, and not answered yet
 }
 
 func (r *renewalStream) SendMsg(m any) error {
-	r.request = m
+	r.requests = append(r.requests, m)
 	return nil
 }
 
 func (r *renewalStream) RecvMsg(m any) error {
-	return r.conn.Invoke(r.ctx, "LeaseKeepAlive", r.request, m)
+	next := r.requests[0]
+	r.requests = r.requests[1:]
+	return r.conn.Invoke(r.ctx, "LeaseKeepAlive", next, m)
 }
 
 // watchStream reads the events of its watchers from the history.
