@@ -48,8 +48,9 @@ type FollowOptions[T any] struct {
 	// error reports the machine as broken, which rolls a candidate back. The first call may precede the return of Follow,
 	// so take the value from Apply.
 	//
-	// Its context ends after HealthTimeout, by default ten seconds, or when the candidate is withdrawn. A call that has
-	// not returned one second later has failed, and Apply may then be called while it is still running.
+	// Its context ends when the candidate is withdrawn, and after HealthTimeout. Without a timeout, it ends if the call
+	// has run for ten seconds and a newer value is waiting. A call that has not returned one second later is abandoned,
+	// and Apply may then be called while it is still running.
 	Health        func(context.Context) error
 	HealthTimeout time.Duration
 }

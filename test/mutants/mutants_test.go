@@ -57,10 +57,10 @@ var mutants = []mutant{
 	{
 		name: "RO5: a twin takes the candidate",
 		like: "the stage 1 selects all clones of a machine",
-		file: "internal/recipe/release/participant.go",
+		file: "internal/recipe/release/decision.go",
 		edits: []string{
-			`p.trial.Error == "" && title.permits(p.trial.Rollout != 0)`,
-			`p.trial.Error == ""`,
+			`case p.ownership == notOwner:`,
+			`case false:`,
 		},
 		foundBy: []suite{worldSimulation},
 	},

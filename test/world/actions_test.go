@@ -49,7 +49,7 @@ var actions = []action{
 	{name: "lose-all-disks", do: loseAllDisks, fits: hasFleet}, // G1 to G6 exclude it
 	{name: breakForGood, targets: []string{"kill m1", "kill m2", "freeze m1", "freeze m3", "cut-off m1", "isolate m1", "isolate m2"}, do: breakMember},
 
-	{name: "release", targets: []string{goodRelease, goodRelease, invalidRelease, sickRelease, hangingRelease, crashingRelease}, do: release, harmless: true},
+	{name: "release", targets: []string{goodRelease, goodRelease, invalidRelease, sickRelease, flappingRelease, hangingRelease, crashingRelease}, do: release, harmless: true},
 	{name: "roll-back", targets: []string{"1", "2", "3"}, do: command(shopUser, "release rollback "+folderPrefix+" %s"), harmless: true},
 	{name: "apply-and-wait", do: applyAndWait, harmless: true},
 	{name: "override", do: override, harmless: true, meetsRollout: true},

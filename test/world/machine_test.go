@@ -106,7 +106,10 @@ func (p *process) kill() {
 }
 
 // terminate is SIGTERM.
-func (p *process) terminate() { p.signal(nil) }
+func (p *process) terminate() {
+	p.w.releases.left(p.name)
+	p.signal(nil)
+}
 
 func (p *process) isKilled() bool { return context.Cause(p.ctx) == server.ErrKilled }
 

@@ -224,6 +224,7 @@ func (p *process) runFollower(ctx context.Context, name string) error {
 func (p *process) followWith(ctx context.Context, c *client.Client, name string) error {
 	_, err := client.Follow(ctx, c, folderPrefix, &client.FollowOptions[settings]{
 		Machine: name, CacheFile: filepath.Join(p.dir, "cache"), Apply: p.service.load, Health: p.service.check,
+		HealthTimeout: 10 * time.Second,
 	})
 	if err == nil {
 		<-ctx.Done()

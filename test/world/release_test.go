@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -27,6 +26,7 @@ const (
 	goodRelease     = "good"
 	invalidRelease  = "invalid"  // the service rejects it
 	sickRelease     = "sick"     // the health check fails
+	flappingRelease = "flapping" // every second health check fails
 	hangingRelease  = "hanging"  // the health check does not return
 	crashingRelease = "crashing" // the process dies after two seconds
 	fatalRelease    = "fatal"    // the service stops, and no reload starts it again
@@ -39,6 +39,7 @@ type service struct {
 	p       *process
 	loaded  atomic.Pointer[settings]
 	stopped atomic.Bool
+	checks  atomic.Int64 // of a flapping release, since it was loaded
 
 	hasCandidate atomic.Bool // the last version that it has got was being rolled out
 
@@ -91,6 +92,7 @@ func (s *service) load(next settings) error {
 	if next != (settings{}) && !isCandidate {
 		p.hasKeys.Store(true)
 	}
+	s.checks.Store(0)
 	s.loaded.Store(&next)
 	return nil
 }
@@ -115,6 +117,8 @@ func (s *service) check(ctx context.Context) error {
 	case !s.p.awaitStall(ctx):
 	case loaded == nil || s.stopped.Load() || kindOf(loaded.Version) == sickRelease:
 		return errors.New("the service does not work")
+	case kindOf(loaded.Version) == flappingRelease && s.checks.Add(1)%2 == 0:
+		return errors.New("the service is restarting")
 	case kindOf(loaded.Version) == hangingRelease:
 		<-ctx.Done()
 	}
@@ -123,8 +127,8 @@ func (s *service) check(ctx context.Context) error {
 
 // releases records which machines have got which versions.
 type releases struct {
-	mu       sync.Mutex
-	machines map[string][]string // by bad version
+	mu      sync.Mutex
+	victims map[string]*victim // by bad version
 
 	// candidates has the versions that machines may have instead of the folder's, each with a channel that is closed when
 	// its command has ended.
@@ -134,20 +138,49 @@ type releases struct {
 	subfolderBusy atomic.Bool
 }
 
-// reached records that a machine got a version. Every rollout has a first stage of one machine.
+// A victim is the one machine that has got a bad version.
+type victim struct {
+	machine string
+	hasLeft bool // it has since stopped in order, perhaps before it could report a failure
+	retried bool // the version has since been applied again
+}
+
+// reached records that a machine got a version. Every rollout has a first stage of one machine, and only a retry may
+// replace that machine, if it has left.
 func (r *releases) reached(version, machine string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if version == "" || kindOf(version) == goodRelease || slices.Contains(r.machines[version], machine) {
+	if version == "" || kindOf(version) == goodRelease {
 		return nil
 	}
-	if r.machines == nil {
-		r.machines = map[string][]string{}
+	if v := r.victims[version]; v != nil && v.machine != machine && !(v.hasLeft && v.retried) {
+		return fmt.Errorf("the release %s has reached %s and %s", version, v.machine, machine)
 	}
-	if r.machines[version] = append(r.machines[version], machine); len(r.machines[version]) > 1 {
-		return fmt.Errorf("the release %s has reached %v", version, r.machines[version])
+	if r.victims == nil {
+		r.victims = map[string]*victim{}
+	}
+	if v := r.victims[version]; v == nil || v.machine != machine {
+		r.victims[version] = &victim{machine: machine}
 	}
 	return nil
+}
+
+// left records that a machine stops in order.
+func (r *releases) left(machine string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, v := range r.victims {
+		v.hasLeft = v.hasLeft || v.machine == machine
+	}
+}
+
+// retrying records that a version is going to be applied again.
+func (r *releases) retrying(version string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if v := r.victims[version]; v != nil {
+		v.retried = true
+	}
 }
 
 // apply releases a version.
@@ -176,6 +209,7 @@ const observeMin = 4 * time.Second
 func retryRelease(w *world, kind string, length time.Duration) {
 	version, era, aborts := w.newName(kind), w.era.Load(), w.releases.aborts.Load()
 	for range 3 {
+		w.releases.retrying(version)
 		w.logf("attempt: %v", w.rollOut(version, length))
 		time.Sleep(2 * time.Second)
 		if !w.outlasts(era) || w.releases.aborts.Load() != aborts {
@@ -235,6 +269,7 @@ func clone(w *world, target string, length time.Duration) {
 		process.service.original, process.service.started = target, w.now()
 		ctx, cancel := context.WithTimeout(process.ctx, length)
 		defer cancel()
+		context.AfterFunc(ctx, func() { w.releases.left(process.service.machine()) })
 		return process.runFollower(ctx, w.reportName(target))
 	})
 }

@@ -24,7 +24,7 @@ func releaseSeries(w *world, count string, _ time.Duration) {
 	must(err)
 	random := rand.New(rand.NewPCG(w.Seed, 1))
 	first := slices.MinFunc(fleetNames, func(a, b string) int { return cmp.Compare(w.reportName(a), w.reportName(b)) })
-	badKinds := []string{crashingRelease, fatalRelease, hangingRelease, invalidRelease, sickRelease}
+	badKinds := []string{crashingRelease, fatalRelease, flappingRelease, hangingRelease, invalidRelease, sickRelease}
 	for i := range n {
 		var faults sync.WaitGroup
 		strike := func(action, target string, length time.Duration) {

@@ -103,7 +103,7 @@ func mayReadPrefixes(access state.Access, prefixes []string) bool {
 func rejections(reports []machines.Report, access state.Access) (all []health.Rejection) {
 	for _, r := range reports {
 		if r.Error != "" && mayReadPrefixes(access, r.Prefixes) {
-			all = append(all, health.Rejection{Host: r.Machine, Target: r.Target, Error: r.Error})
+			all = append(all, health.Rejection{Host: r.Machine, Target: r.Target, Error: r.Explain(), Broken: r.Broken})
 		}
 	}
 	return all

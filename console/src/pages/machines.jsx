@@ -17,6 +17,7 @@ import { BringBack } from './change.jsx';
  * @property {number} [release]
  * @property {keyof typeof levels} status
  * @property {string} [error]
+ * @property {string} [explanation]
  * @property {boolean} [shared]
  */
 /** @typedef {{ path: string, revision: number }} Undo */
@@ -103,7 +104,7 @@ function Row({ report: m, undo }) {
       </td>
       <td class="wide">
         {m.shared && <b class="warn-text">Several processes use this name. </b>}
-        {m.error && <Text text={m.error} />}
+        {m.explanation && <Text text={m.explanation} />}
       </td>
     </tr>
   );

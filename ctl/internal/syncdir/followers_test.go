@@ -148,9 +148,18 @@ const siteHealthTimeout = 20 * time.Second
 
 // health returns the health check of the process to which value refers.
 func (s *site) health() func(context.Context) error {
-	value := s.value
+	value, checks := s.value, map[string]int{}
 	return func(ctx context.Context) error {
+		checks[value()]++
 		switch value() {
+		case "flapping":
+			if checks["flapping"]%3 == 0 {
+				return errors.New("a is briefly down")
+			}
+		case "starting":
+			if checks["starting"] == 1 {
+				return errors.New("a is still starting")
+			}
 		case "sick":
 			return errors.New("a is sick")
 		case "hanging":
@@ -214,6 +223,7 @@ var followers = map[string]func(*site) func(context.Context){
 				if err := cmp.Or(apply(ctx, c), health(checking)); err != nil {
 					p.Error = err.Error()
 				}
+				p.Broken = p.Error != "" // apply never fails
 				cancel()
 			}
 		}
@@ -263,6 +273,30 @@ var scenarios = map[string]func(*testing.T, *site){
 			t.Error("the candidate was promoted")
 		}
 		s.want(time.Second, "good", false)
+	},
+	"so is one that fails only now and then": func(t *testing.T, s *site) {
+		s.wantFailure(s.rollOut("flapping", 30*time.Second)(), "briefly down", release.Recovered)
+	},
+	"only sync excuses a failure right after a reload": func(t *testing.T, s *site) {
+		if err := s.rollOut("starting", 5*time.Second)(); (err == nil) != (s.kind == "sync") {
+			t.Errorf("the rollout has ended with %v", err)
+		}
+	},
+	"a report names the installed release, even if it is broken": func(t *testing.T, s *site) {
+		stored, err := s.Store.KV.Range(t.Context(), kv.Prefix("/c/a"))
+		must(t, err)
+		p, err := s.PlanEdit(t.Context(), release.Edit{
+			Key: []byte("/c/a"), Value: []byte("sick"), Revision: stored.Kvs[0].ModRevision, Message: "why",
+		})
+		must(t, err)
+		published, err := s.Publish(t.Context(), p)
+		must(t, err)
+		s.want(5*time.Second, "sick", true)
+		all, err := machines.Client{Store: s.Store, Timeout: s.Timeout}.List(t.Context(), s.Prefix)
+		must(t, err)
+		if m := all.Machines[0]; m.Release != published.Release.Number || m.Explanation != "installed, but broken: a is sick" {
+			t.Errorf("after release %d, the machine reports %+v", published.Release.Number, m)
+		}
 	},
 	"a health check has a deadline": func(t *testing.T, s *site) {
 		began := time.Now()

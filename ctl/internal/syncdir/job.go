@@ -39,6 +39,7 @@ type job struct {
 	err        error // the result of the last update
 	current    bool  // it has written its files since the keys were last read in full
 	unfinished bool  // it has replaced files or failed to reload them since its last successful update
+	installed  bool  // the last update has replaced files or run the reload command
 	candidate  int64 // the release that it is trying, or 0
 	repair     repair
 }
@@ -96,6 +97,7 @@ func (j *job) folderOf(keys *release.Snapshot) folder.Folder {
 func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) error {
 	j.current = j.current && !keys.Reset
 	j.repair.suspended = false
+	j.installed = false
 	if keys.Err != nil {
 		return keys.Err
 	}
@@ -134,6 +136,7 @@ func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) err
 	if !j.marked() {
 		return nil
 	}
+	j.installed = true
 	if err := s.shell.run(ctx, j.reload, j.reload); err != nil {
 		j.unfinished = true
 		return commandError{err.Error()}
@@ -177,6 +180,7 @@ func (j *job) commit(changes []change) error {
 		var changed bool
 		changed, err = c.commit()
 		due, j.unfinished = due || changed, j.unfinished || changed
+		j.installed = j.installed || changed
 		if err != nil {
 			break
 		}

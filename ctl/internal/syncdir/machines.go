@@ -29,7 +29,7 @@ The revision is the last one that the machine has written and reloaded. The stat
 
   current   it has all changes of its keys
   behind    its keys have changed since
-  failed    a template, the check or the reload has failed
+  failed    a template, the check, the reload or the health check has failed
   silent    its heartbeats have stopped; it is removed after five minutes
   drained   "apply --wait" ignores it
   unknown   you lack the permission to read its keys
@@ -66,7 +66,7 @@ To drain a machine, run "drain kvorum-sync/ID" with the ID that -w json shows.`,
 				for _, m := range all.Machines {
 					row := []string{
 						printer.Cell(m.Machine), printer.Cell(m.Target), printer.Cell(strings.Join(m.Prefixes, ",")),
-						folders.NumberCell(m.Revision), string(m.Status), printer.Cell(m.Error),
+						folders.NumberCell(m.Revision), string(m.Status), printer.Cell(m.Explanation),
 					}
 					if hasReleases {
 						row = slices.Insert(row, releaseColumn, folders.NumberCell(m.Release))

@@ -58,9 +58,9 @@ func (s *syncer) prepare() (err error) {
 		t := &release.Target{
 			Prefixes: j.prefixes, Selects: j.selects,
 			IsDue: func() bool { return j.needsRepair(s.logf) },
-			Apply: func(ctx context.Context, keys *release.Snapshot) (broken bool, _ error) {
+			Apply: func(ctx context.Context, keys *release.Snapshot) (release.Effect, error) {
 				j.err = j.update(ctx, s, keys)
-				return j.unfinished, j.err
+				return release.Effect{Installed: j.installed, Broken: j.unfinished}, j.err
 			},
 			Done: func(keys *release.Snapshot, err error) (time.Duration, error) { return s.done(j, keys, err) },
 		}

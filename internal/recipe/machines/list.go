@@ -36,6 +36,9 @@ type Machine struct {
 	ID     string `json:"id"`
 	Status Status `json:"status" enum:"current,behind,failed,silent,drained,unknown"`
 
+	// Explanation is set only by List.
+	Explanation string `json:"explanation,omitempty" doc:"The error for display, which also says if the change is installed."`
+
 	Writer services.Writer `json:"-"`
 
 	caughtUp bool // Seen includes all changes of its keys
@@ -58,6 +61,9 @@ func (c Client) List(ctx context.Context, prefix string) (Listing, error) {
 	}
 	all, err := c.comparer().machines(ctx, reports, prefix, revision)
 	alignRevisions(all)
+	for i, m := range all {
+		all[i].Explanation = m.Explain()
+	}
 	return Listing{Revision: revision, Machines: all}, err
 }
 

@@ -42,11 +42,14 @@ type Report struct {
 	Target   string   `json:"target"`   // the path of the directory or file
 	Prefixes []string `json:"prefixes"` // prefixes of the keys that the target follows; they do not overlap
 
-	Release int64    `json:"release,omitempty" doc:"The last release or candidate that was applied."`
+	Release int64    `json:"release,omitempty" doc:"The release or candidate that is installed, even if it has failed."`
 	Staged  bool     `json:"staged,omitempty" doc:"The machine takes part in staged rollouts."`
 	Tags    []string `json:"tags,omitempty"`
 	Trial   Trial    `json:"-"`
 	Trying  bool     `json:"-"` // it is applying a candidate, and has no result yet
+
+	// Unidentified marks a poller that does not name its process. Its restarts cannot be told from crashes.
+	Unidentified bool `json:"-"`
 
 	// Shared is not stored in the report: readers derive it from the mark of a twin.
 	Shared bool `json:"shared,omitempty" doc:"Several processes use this name and target, and only one of them reports."`

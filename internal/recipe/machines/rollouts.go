@@ -1,12 +1,15 @@
 package machines
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/connect/view"
 )
@@ -22,11 +25,12 @@ type Trial struct {
 
 // The fields for rollouts are stored as tags, and the error of a trial as the note. Earlier versions ignore both.
 const (
-	stagedTag     = "staged"
-	tryingTag     = "trying"
-	releaseTag    = "release="
-	userTag       = "tag="
-	trialTagShape = "trial=%x,%d,%t"
+	stagedTag       = "staged"
+	tryingTag       = "trying"
+	unidentifiedTag = "unidentified"
+	releaseTag      = "release="
+	userTag         = "tag="
+	trialTagShape   = "trial=%x,%d,%t"
 )
 
 func (r Report) rolloutTags() (tags []string) {
@@ -35,6 +39,9 @@ func (r Report) rolloutTags() (tags []string) {
 	}
 	if r.Trying {
 		tags = append(tags, tryingTag)
+	}
+	if r.Unidentified {
+		tags = append(tags, unidentifiedTag)
 	}
 	if r.Release != 0 {
 		tags = append(tags, releaseTag+strconv.FormatInt(r.Release, 10))
@@ -55,6 +62,8 @@ func (r *Report) readRolloutTags(tags []string, note string) {
 			r.Staged = true
 		} else if tag == tryingTag {
 			r.Trying = true
+		} else if tag == unidentifiedTag {
+			r.Unidentified = true
 		} else if name, ok := strings.CutPrefix(tag, userTag); ok {
 			r.Tags = append(r.Tags, name)
 		} else if number, ok := strings.CutPrefix(tag, releaseTag); ok {
@@ -72,8 +81,10 @@ type Roster struct {
 	folder string
 	scope  scope
 
-	mu      sync.Mutex
-	catalog catalog
+	mu       sync.Mutex
+	catalog  catalog
+	listed   []Machine        // the result of Machines; nil after a change
+	failures map[string]Trial // by the ID of the report: its first error in the last rollout in which it had one
 }
 
 // Roster reads the reports of a folder.
@@ -84,7 +95,7 @@ func (c Client) Roster(ctx context.Context, folder string) (*Roster, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Roster{client: c, folder: folder, scope: sharedScope, catalog: catalog{}}
+	r := &Roster{client: c, folder: folder, scope: sharedScope, catalog: catalog{}, failures: map[string]Trial{}}
 	if authenticated {
 		r.scope = folderScope(folder)
 	}
@@ -105,12 +116,44 @@ func (r *Roster) apply(u view.Update) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.catalog.apply(r.scope, u)
+	if u.Reset || len(u.Events) > 0 {
+		r.listed = nil
+	}
+	for _, e := range u.Events {
+		r.keepFailure(e.Kv)
+	}
 	return nil
 }
 
-// Machines returns the reports in the order of their IDs. They are not compared with the store, so none is Current.
+// keepFailure remembers the error of a trial, which the next report may overwrite before anyone has called Machines.
+func (r *Roster) keepFailure(pair *mvccpb.KeyValue) {
+	if !bytes.Contains(pair.Value, []byte(`"note"`)) { // most reports have no error, and need not be decoded twice
+		return
+	}
+	one := catalog{}
+	one.apply(r.scope, view.ResetTo([]*mvccpb.KeyValue{pair}, 0))
+	for _, m := range one.machines() {
+		if m.Folder() == r.folder && m.Trial.Error != "" && r.failures[m.ID].Rollout != m.Trial.Rollout {
+			r.failures[m.ID] = m.Trial
+		}
+	}
+}
+
+// Failure returns the first error that the report with an ID has had in a rollout, even if it no longer has it.
+func (r *Roster) Failure(id string, rollout int64) (Trial, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	t, ok := r.failures[id]
+	return t, ok && t.Rollout == rollout
+}
+
+// Machines returns the reports in the order of their IDs. They are not compared with the store, so none is Current. The
+// slice is shared, and must not be modified.
 func (r *Roster) Machines() []Machine {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.DeleteFunc(r.catalog.machines(), func(m Machine) bool { return m.Folder() != r.folder })
+	if r.listed == nil {
+		r.listed = slices.DeleteFunc(r.catalog.machines(), func(m Machine) bool { return m.Folder() != r.folder })
+	}
+	return r.listed
 }

@@ -34,30 +34,6 @@ type WaitError struct {
 	outcomes map[Outcome][]Machine // all machines, grouped by outcome
 }
 
-// An Outcome is what a change has done to a machine.
-type Outcome string
-
-// The outcomes of a change.
-const (
-	Applied  Outcome = "applied"
-	Rejected Outcome = "rejected" // the machine has kept its files
-	Broken   Outcome = "broken"   // it has failed after it replaced files
-	Pending  Outcome = "pending"
-)
-
-// Outcome returns what the latest change of its keys has done to a machine.
-func (m Machine) Outcome() Outcome {
-	switch {
-	case !m.caughtUp:
-		return Pending
-	case m.Error == "":
-		return Applied
-	case m.Broken:
-		return Broken
-	}
-	return Rejected
-}
-
 // namedMax limits the machines whose reasons a WaitError shows.
 const namedMax = 20
 
@@ -66,7 +42,7 @@ func (e *WaitError) Error() string {
 	for _, m := range e.Machines[:min(len(e.Machines), namedMax)] {
 		reason := string(m.Status)
 		if m.caughtUp {
-			reason = m.Error
+			reason = m.Explain()
 		}
 		// Any client with write permission can store control characters.
 		lines = append(lines, "  "+services.Line(fmt.Sprintf("%s, %s: %s", m.Machine, m.Target, reason)))

@@ -11,6 +11,10 @@ import (
 type attempt struct {
 	Changes  string   `json:"changes"`            // the hash of their pages
 	Machines []string `json:"machines,omitempty"` // the suspects; none once the release is promoted
+
+	// Excused are the suspects that are not known to have reported an error, hung or crashed. A repetition prefers them
+	// too, but replaces those that have left.
+	Excused []string `json:"excused,omitempty"`
 }
 
 const (
@@ -26,6 +30,15 @@ func (a *attempt) suspect(names []string) {
 	others := slices.DeleteFunc(a.Machines, func(name string) bool { return slices.Contains(names, name) })
 	all := slices.Concat(names, others)
 	a.Machines = all[:min(len(all), suspectsMax)]
+}
+
+// excuseAllBut excuses the suspects, except for those against which there is evidence.
+func (a *attempt) excuseAllBut(blamed []string) { a.Excused = except(a.Machines, blamed) }
+
+func (a attempt) blamed() []string { return except(a.Machines, a.Excused) }
+
+func except(names, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(others, name) })
 }
 
 // lastAttempt returns the newest record that has tried some changes, if any.

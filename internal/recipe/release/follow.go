@@ -46,11 +46,11 @@ type Handler struct {
 	Apply        func(context.Context, Content) error
 	ApplyTimeout time.Duration // default: DefaultApplyTimeout
 
-	// Health, if not nil, is called after Apply, and every HealthInterval while the content is a candidate. Its context
-	// ends after HealthTimeout, or when the candidate is withdrawn. A call that then does not return within healthExit
-	// has failed, and no longer delays Apply. Otherwise the two are never called concurrently.
+	// Health, if not nil, is called after Apply, and every HealthInterval while the content is a candidate. Target.Health
+	// says when its context ends. A call that then does not return within healthExit has failed, and no longer delays
+	// Apply. Otherwise the two are never called concurrently.
 	Health        func(context.Context) error
-	HealthTimeout time.Duration // default: DefaultHealthTimeout
+	HealthTimeout time.Duration // default: none
 
 	// Accepted, if not nil, receives each content that has passed Apply and Health, unless it is a candidate.
 	Accepted func(Content)
@@ -67,9 +67,6 @@ type Handler struct {
 }
 
 const (
-	// DefaultHealthTimeout is the default of Handler.HealthTimeout.
-	DefaultHealthTimeout = services.DefaultTTL
-
 	// DefaultApplyTimeout is the default of Handler.ApplyTimeout: the time that a stage waits for a machine by default.
 	DefaultApplyTimeout = time.Minute
 
@@ -99,7 +96,7 @@ func (f Folder) Follow(ctx context.Context, m Machine, h Handler) error {
 	t := &Target{Name: cmp.Or(m.Target, f.Prefix), Prefixes: []string{f.Prefix}, Apply: p.apply, Done: p.done}
 	t.ApplyTimeout = cmp.Or(h.ApplyTimeout, DefaultApplyTimeout)
 	if h.Health != nil {
-		t.Health, t.HealthTimeout = p.checkHealth, cmp.Or(h.HealthTimeout, DefaultHealthTimeout)
+		t.Health, t.HealthTimeout = p.checkHealth, h.HealthTimeout
 	}
 	if m.Name != "" {
 		t.Denied = func(err error) { h.Failed(needsGrant(err, grant.Read, Subject(f.Prefix))) }
@@ -165,27 +162,27 @@ func (p *program) contentOf(s *Snapshot) Content {
 	return c
 }
 
-func (p *program) apply(ctx context.Context, s *Snapshot) (broken bool, err error) {
+func (p *program) apply(ctx context.Context, s *Snapshot) (Effect, error) {
 	if s.Err != nil {
 		p.Failed(s.Err)
-		return false, s.Err
+		return Effect{}, s.Err
 	}
 	if err := p.checkEmptied(ctx, s); err != nil {
 		p.Withheld(err)
-		return false, err
+		return Effect{}, err
 	}
 	c := p.contentOf(s)
 	if p.applied != nil && maps.EqualFunc(p.applied, c.Keys, bytes.Equal) {
-		return false, nil
+		return Effect{}, nil
 	}
 	defer time.AfterFunc(slowApply, func() { p.Slow(fmt.Errorf("the function Apply has run for %v, and changes wait for it", slowApply)) }).Stop()
 	p.applied = maps.Clone(c.Keys) // Apply may keep the map
 	if err := p.Apply(ctx, c); err != nil {
 		p.applied = nil
-		return false, err
+		return Effect{}, err
 	}
 	p.hasKeys = len(p.applied) > 0
-	return false, nil
+	return Effect{Installed: true}, nil
 }
 
 // checkEmptied returns an error if a snapshot would erase the program's content without a deletion.
@@ -212,6 +209,11 @@ func (p *program) checkHealth(ctx context.Context) (err error) {
 	case p.checking <- struct{}{}:
 	case <-ctx.Done():
 		return errors.New("an earlier health check is still running")
+	}
+	if p.HealthTimeout == 0 {
+		defer time.AfterFunc(slowHealth, func() {
+			p.Slow(fmt.Errorf("the function Health has run for %v; HealthTimeout would limit it", slowHealth))
+		}).Stop()
 	}
 	result := make(chan error, 1)
 	p.running.Go(func() {

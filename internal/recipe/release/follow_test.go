@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
@@ -38,7 +39,7 @@ func TestFollow_OutlastsAHealthCheckThatIgnoresItsContext(t *testing.T) {
 		f.publish("a=1")
 		var hangs atomic.Bool
 		slow := make(chan error, 10)
-		content := f.run(Handler{Slow: func(err error) { slow <- err }, Health: func(context.Context) error {
+		content := f.run(Handler{HealthTimeout: 10 * time.Second, Slow: func(err error) { slow <- err }, Health: func(context.Context) error {
 			if hangs.Swap(false) {
 				<-t.Context().Done()
 			}
@@ -48,6 +49,25 @@ func TestFollow_OutlastsAHealthCheckThatIgnoresItsContext(t *testing.T) {
 		wantError(t, f.start("a=2", "1")(), "timed out after 10s")
 		equal(t, content(), "a=1")
 		wantError(t, <-slow, "ignores the end of its context")
+	})
+}
+
+func TestFollow_LetsASlowHealthCheckFinishUnlessItDelaysNewerContent(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		accepted := make(chan string, 10)
+		content := f.run(Handler{Accepted: func(c Content) { accepted <- show(c.Keys) }, Health: func(ctx context.Context) error {
+			pause.For(ctx, 2*slowHealth)
+			return ctx.Err()
+		}})
+		time.Sleep(time.Minute)
+		equal(t, len(accepted) > 0, true)
+
+		end := f.start("a=2", "1")
+		f.store.Write(kv.Put("/c/b", []byte("edit"), 0))
+		time.Sleep(slowHealth)
+		equal(t, content(), "a=2 b=edit")
+		must(t, end()) // the canceled check is no failure
 	})
 }
 

@@ -24,8 +24,7 @@ const (
 	// HealthInterval is the time between the health checks of a target that has a candidate.
 	HealthInterval = time.Second
 
-	healthPause = 250 * time.Millisecond // between the health checks within Target.HealthGrace
-	dueInterval = 2 * time.Second        // the longest time between calls of Target.IsDue
+	dueInterval = 2 * time.Second // the longest time between calls of Target.IsDue
 
 	// tryingDelay is how long a candidate may be applied before the report says so. Most are faster, and save that write.
 	tryingDelay = 250 * time.Millisecond
@@ -74,14 +73,15 @@ type Target struct {
 	Prefixes []string          // they do not overlap
 	Selects  func(string) bool // restricts the keys with these prefixes; nil: all
 
-	// Apply puts a snapshot into use. broken says that the previous state is no longer intact after an error. The context
-	// ends applyGrace after a candidate was withdrawn, or after ApplyTimeout unless that is zero. A call that outlasts
-	// ApplyTimeout is reported as an error until it returns. It is never abandoned, because the next would overtake it.
-	Apply        func(context.Context, *Snapshot) (broken bool, _ error)
+	// Apply puts a snapshot into use. The context ends applyGrace after a candidate was withdrawn, or after ApplyTimeout
+	// unless that is zero. A call that outlasts ApplyTimeout is reported as an error until it returns. It is never
+	// abandoned, because the next would overtake it.
+	Apply        func(context.Context, *Snapshot) (Effect, error)
 	ApplyTimeout time.Duration
 
-	// Health, if not nil, is called after Apply, and repeatedly during a rollout. Its context ends after HealthTimeout,
-	// or when the candidate is withdrawn. After a failure it is repeated until HealthGrace has passed.
+	// Health, if not nil, is called after Apply, and repeatedly during a rollout. Its context ends when the candidate is
+	// withdrawn, and after HealthTimeout or, if that is zero, when it delays newer content. A failed call is repeated for
+	// HealthGrace, unless the content is a candidate that has passed a check since it was installed.
 	Health                     func(context.Context) error
 	HealthTimeout, HealthGrace time.Duration
 
@@ -96,6 +96,7 @@ type Target struct {
 
 	// Owned by Run.
 	attempted bool
+	hasPassed bool      // Health has succeeded since Apply last installed something
 	again     time.Time // the time of the next attempt; zero: none
 	presence  presence
 	fallback  fallback
@@ -105,6 +106,12 @@ type Target struct {
 		candidate int64                   // the release of the running attempt, if that is a candidate
 		withdraw  context.CancelCauseFunc // ends that attempt
 	}
+}
+
+// An Effect is what a call of Target.Apply has done, also if it has failed.
+type Effect struct {
+	Installed bool // this call has replaced or reloaded something
+	Broken    bool // after an error: the last state that worked is no longer intact
 }
 
 // Folder returns the folder in whose releases the target takes part.
@@ -240,6 +247,10 @@ func (f *Follower) attempt(ctx context.Context, index int, s *Snapshot) error {
 		return context.Cause(ctx)
 	}
 	t.fallback.record(s, failure)
+	if failure == errSuperseded { // the attempt has no result to report
+		t.again = time.Now()
+		return nil
+	}
 	delay, err := t.Done(s, failure)
 	if err != nil {
 		return err
@@ -272,21 +283,22 @@ func (f *Follower) try(ctx context.Context, index int, s *Snapshot) (broken bool
 		t.checkCandidate()
 		defer f.reporter.after(tryingDelay, index, func(r *machines.Report) { r.Trying = r.Trial.Rollout != s.rollout })()
 	}
-	if broken, err = f.apply(ctx, selected, index, s); err != nil || t.Health == nil {
-		return broken && err != nil, err
+	effect, err := f.apply(ctx, selected, index, s)
+	if effect.Installed {
+		t.hasPassed = false
 	}
-	for began := time.Now(); ; {
-		limited, cancel := context.WithTimeoutCause(selected, t.HealthTimeout, fmt.Errorf("timed out after %v", t.HealthTimeout))
-		err = t.Health(limited)
-		cancel()
-		if err == nil || time.Since(began) >= t.HealthGrace || !pause.For(selected, healthPause) {
-			return err != nil, err
-		}
+	if t.participant != nil && (effect.Installed || err == nil) {
+		t.participant.installed = s.Release
 	}
+	if err != nil || t.Health == nil {
+		return effect.Broken && err != nil, err
+	}
+	err = f.checkHealth(selected, t, s)
+	return err != nil, err
 }
 
 // apply calls Apply within its limits. selected ends when a candidate is withdrawn.
-func (f *Follower) apply(ctx, selected context.Context, index int, s *Snapshot) (broken bool, err error) {
+func (f *Follower) apply(ctx, selected context.Context, index int, s *Snapshot) (Effect, error) {
 	t := f.Targets[index]
 	applying, stop := context.WithCancelCause(ctx)
 	defer stop(nil)

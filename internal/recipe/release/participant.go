@@ -39,14 +39,6 @@ func (s state) selects(machine string) bool {
 	return s.rollout != nil && contains(s.rollout.Machines, services.Line(machine))
 }
 
-// assign returns the assignment of a process, and the pages of the changes that it must lay over the folder.
-func (s state) assign(machine string, mayTry bool) (assignment, []blob) {
-	if r := s.rollout; mayTry && s.selects(machine) {
-		return assignment{r.Release, r.ID, r.Round}, r.Changes
-	}
-	return assignment{Release: s.Current}, s.Unwritten
-}
-
 // trial returns the result of an assignment, which is zero unless that is a candidate.
 func (a assignment) trial(err error, broken bool) machines.Trial {
 	t := machines.Trial{Rollout: a.rollout, Round: a.round}
@@ -84,10 +76,17 @@ type title struct {
 	isOwner bool
 }
 
-// permits reports whether the process may have a candidate (RO5). After one TTL without a heartbeat, a twin may own the
-// report, so the process takes no new candidate. It keeps one that it has, which may have been promoted meanwhile.
-func (t title) permits(hasCandidate bool) bool {
-	return t.isOwner && (hasCandidate || time.Since(t.sent) < services.DefaultTTL)
+// ownership returns what the title is worth now, for a process that has started at some time.
+func (t title) ownership(started time.Time) ownership {
+	switch {
+	case t.sent.IsZero() && time.Since(started) < machines.Interval:
+		return unknownOwner
+	case !t.isOwner:
+		return notOwner
+	case time.Since(t.sent) >= services.DefaultTTL:
+		return lapsedOwner
+	}
+	return owner
 }
 
 // A Participant lets one target of a machine take part in the releases of a folder. The caller keeps a copy of the
@@ -99,9 +98,10 @@ type Participant struct {
 	created time.Time
 
 	// Owned by the caller of Select and Record.
-	trial   machines.Trial
-	pages   []blob // the pages from which changes was loaded
-	changes map[string][]byte
+	installed int64 // the release that is in use, whether or not it works
+	trial     machines.Trial
+	pages     []blob // the pages from which changes was loaded
+	changes   map[string][]byte
 
 	mu struct {
 		sync.Mutex
@@ -130,7 +130,7 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 	o := view.Options{Timeout: p.folder.Timeout, ProbeInterval: stateProbeInterval}
 	o.Key, o.End = view.Prefix(p.folder.key(stateKeys))
 	o.Apply = func(u view.Update) error {
-		before, _ := s.assign(p.machine, true)
+		before := s.offer(p.machine)
 		headBefore := s.headRevision
 		if u.Reset {
 			s = state{}
@@ -142,7 +142,7 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 		}
 		s.revision, wasDenied = u.Revision, false
 		p.set(s, u.Reset, false)
-		if after, _ := s.assign(p.machine, true); u.Reset || after != before || s.headRevision != headBefore {
+		if u.Reset || s.offer(p.machine) != before || s.headRevision != headBefore {
 			changed()
 		}
 		return nil
@@ -188,7 +188,7 @@ func (p *Participant) setTitle(t title) (changed bool) {
 	defer p.mu.Unlock()
 	old := p.mu.title
 	p.mu.title = t
-	return p.mu.state.selects(p.machine) && (old.isOwner != t.isOwner || old.permits(false) != t.permits(false))
+	return p.mu.state.selects(p.machine) && old.ownership(p.created) != t.ownership(p.created)
 }
 
 func (p *Participant) title() title {
@@ -200,8 +200,14 @@ func (p *Participant) title() title {
 // assigned returns the release that the machine should have according to the latest state.
 func (p *Participant) assigned() int64 {
 	s, _ := p.get()
-	a, _ := s.assign(p.machine, true)
-	return a.Release
+	return s.offer(p.machine).Release
+}
+
+// offersOther reports whether Select would now return another release. It must not run concurrently with Select or Record.
+func (p *Participant) offersOther(release int64) bool {
+	s, _ := p.get()
+	d, ok := s.decide(standing{p.machine, s.headRevision, p.title().ownership(p.created), p.trial})
+	return ok && d.Release != release
 }
 
 // Select returns the selection for a copy of the folder that last changed at one revision, and is known to be current
@@ -219,24 +225,21 @@ func (p *Participant) Select(ctx context.Context, changed, asOf int64) (Selectio
 		}
 		p.set(s, isDenial(err), isDenial(err))
 	}
-	// A process that has just started waits for its first heartbeat, so that a restart does not undo its candidate.
-	title := p.title()
-	isUndecided := s.selects(p.machine) && title.sent.IsZero() && time.Since(p.created) < machines.Interval
-	if !s.fits(asOf) || isUndecided {
+	d, ok := s.decide(standing{p.machine, asOf, p.title().ownership(p.created), p.trial})
+	if !ok {
 		return Selection{}, ErrStale
 	}
 	if s.rolloutID() != p.trial.Rollout {
 		p.trial = machines.Trial{}
 	}
-	a, pages := s.assign(p.machine, p.trial.Error == "" && title.permits(p.trial.Rollout != 0))
-	if !slices.Equal(pages, p.pages) {
-		changes, err := p.folder.loadValues(ctx, blobs{}, pages)
+	if !slices.Equal(d.pages, p.pages) {
+		changes, err := p.folder.loadValues(ctx, blobs{}, d.pages)
 		if err != nil {
-			return Selection{assignment: a}, p.folder.explainMissing(ctx, s, err)
+			return Selection{assignment: d.assignment}, p.folder.explainMissing(ctx, s, err)
 		}
-		p.pages, p.changes = pages, changes
+		p.pages, p.changes = d.pages, changes
 	}
-	return Selection{a, p.changes}, nil
+	return Selection{d.assignment, p.changes}, nil
 }
 
 // Record adds the result of applying a selection to a report. If a candidate has failed, the caller must call Select
@@ -245,9 +248,7 @@ func (p *Participant) Record(r *machines.Report, s Selection, err error, broken 
 	if s.IsCandidate() {
 		p.trial = s.trial(err, broken)
 	}
-	if err == nil {
-		r.Release = s.Release
-	}
+	r.Release = p.installed
 	_, denied := p.get()
 	r.Staged, r.Trial = !denied, p.trial
 }

@@ -64,8 +64,8 @@ func parseVersion(text string) (v version, err error) {
 
 // Polls serves the long polls of machines. Those of one folder share their watches.
 //
-// It selects content by the same rules as a Follower: state.fits, state.assign, Selection.layOver and Sender.IsOwner.
-// What a Follower remembers between attempts travels in the version instead, because any member may receive the next poll.
+// Like a Follower, it chooses content with state.decide. What a Follower remembers between attempts travels in the version
+// instead, because any member may receive the next poll.
 type Polls struct {
 	ranges   *view.Polls[polledRange]
 	changes  *view.Results[map[string][]byte]
@@ -116,12 +116,13 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		if err != nil {
 			return Content{}, "", err
 		}
-		if !s.fits(revision) {
+		process := p.standing(last, revision)
+		d, ok := s.decide(process)
+		if !ok {
 			continue
 		}
-		a, pages := s.assign(p.Machine.Name, !p.Stopping)
 		withheld := false
-		if len(folder.kvs) == 0 && len(pages) == 0 && last.keys > 0 {
+		if len(folder.kvs) == 0 && len(d.pages) == 0 && last.keys > 0 {
 			if withheld, err = f.lacksKeysOf(ctx, last); err != nil {
 				return Content{}, "", err
 			}
@@ -130,14 +131,17 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		if withheld {
 			report.Record(revision, 0, ErrEmptyStore, false)
 		}
-		report.Trying = a.IsCandidate() && a.rollout != last.rollout
+		report.Trying = d.isNew
 		isOwner, err := f.send(ctx, sender, report, p.Stopping)
 		if err != nil {
 			return Content{}, "", err
 		}
-		if !isOwner {
-			a, pages = s.assign(p.Machine.Name, false)
+		// A poller without a process may apply keys by starting again, so its first poll must have the candidate too.
+		if !isOwner && !report.Unidentified {
+			process.ownership = notOwner
+			d, _ = s.decide(process)
 		}
+		a := d.assignment
 		next := last.after(a, folder, revision)
 		if left := time.Until(deadline); (withheld || next.matches(last)) && left > 0 {
 			if err := ps.await(ctx, f, revision, min(left, machines.Interval)); err != nil {
@@ -152,7 +156,7 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		if next.matches(last) {
 			next = last
 		}
-		changes, err := ps.sharedChanges(ctx, f, pages)
+		changes, err := ps.sharedChanges(ctx, f, d.pages)
 		if err = f.explainMissing(ctx, s, err); err == ErrStale {
 			continue
 		} else if err != nil {
@@ -167,6 +171,18 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 	}
 }
 
+// standing assumes that the process owns its report, which is known only once that is sent.
+//
+// It omits the error of the trial. The version of the current release could not carry that error, so a poller that undid
+// a failed candidate would receive it again. It waits for the publisher to withdraw the candidate instead.
+func (p Poll) standing(last version, asOf int64) standing {
+	s := standing{p.Machine.Name, asOf, owner, machines.Trial{Rollout: last.rollout}}
+	if p.Stopping {
+		s.ownership = notOwner
+	}
+	return s
+}
+
 func (f Folder) reportOfPoll(p Poll, last version) (machines.Report, error) {
 	r, err := f.newReport(p.Machine)
 	var failure error
@@ -175,9 +191,11 @@ func (f Folder) reportOfPoll(p Poll, last version) (machines.Report, error) {
 		failure = errors.New(p.Error)
 	case p.Broken:
 		return r, coord.Invalid("broken", "requires the parameter error")
-	default:
+	}
+	if failure == nil || p.Broken {
 		r.Release = last.Release
 	}
+	r.Unidentified = p.Process == ""
 	r.Record(last.revision, last.keys, failure, p.Broken)
 	r.Staged, r.Trial = true, last.trial(failure, p.Broken)
 	return r, err

@@ -24,12 +24,13 @@ type MachineState struct {
 	Target   string           `json:"target"`
 	Selected bool             `json:"selected"`
 	Outcome  machines.Outcome `json:"outcome" enum:"applied,rejected,broken,pending"`
-	Release  int64            `json:"release" doc:"The last release or candidate that it has applied; 0: none."`
+	Release  int64            `json:"release" doc:"The release or candidate that is installed; 0: none."`
 	Error    string           `json:"error,omitempty"`
 	Shared   bool             `json:"shared,omitempty" doc:"Several processes use this name and target."`
 
 	confirmed bool // it has applied the candidate, and said so in the current round
 	overdue   bool // it has not confirmed that round in time
+	left      bool // it has stopped in order
 }
 
 // Count returns how many of the selected targets have applied the candidate.
@@ -55,9 +56,9 @@ func (p Progress) SharedNames() []string {
 	return p.names(func(m MachineState) bool { return m.Shared })
 }
 
-// culprits returns the names of the machines that have failed the stage.
+// culprits returns the names of the machines that have reported an error, hung or crashed.
 func (p Progress) culprits() []string {
-	return p.names(func(m MachineState) bool { return m.Selected && (m.Error != "" || m.overdue) })
+	return p.names(func(m MachineState) bool { return m.Selected && !m.left && (m.Error != "" || m.overdue) })
 }
 
 func (p Progress) names(matches func(MachineState) bool) (names []string) {
@@ -97,7 +98,7 @@ func (f Folder) Rollout(ctx context.Context) (*Progress, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := s.rollout.progress(roster.Machines())
+	p := s.rollout.progress(roster.Machines(), nil)
 	return &p, nil
 }
 
@@ -105,11 +106,12 @@ func (f Folder) roster(ctx context.Context) (*machines.Roster, error) {
 	return machines.Client{Store: f.Store, Timeout: f.Timeout}.Roster(ctx, f.Prefix)
 }
 
-func (r *rollout) progress(all []machines.Machine) Progress {
+// progress evaluates reports. left has the IDs of those that an orderly stop has withdrawn.
+func (r *rollout) progress(all []machines.Machine, left map[string]bool) Progress {
 	p := Progress{Release: r.Release, Stages: r.Stages, Stage: r.Stage, Machines: []MachineState{}}
 	for _, m := range all {
 		if m.Status != machines.Drained {
-			p.Machines = append(p.Machines, r.stateOf(m))
+			p.Machines = append(p.Machines, r.stateOf(m, left[m.ID]))
 		}
 	}
 	slices.SortFunc(p.Machines, func(a, b MachineState) int {
@@ -120,17 +122,15 @@ func (r *rollout) progress(all []machines.Machine) Progress {
 	return p
 }
 
-func (r *rollout) stateOf(m machines.Machine) MachineState {
+func (r *rollout) stateOf(m machines.Machine, left bool) MachineState {
 	s := MachineState{
 		Machine: m.Machine, Target: m.Target, Release: m.Release, Outcome: machines.Pending, Shared: m.Shared,
-		Selected: m.Staged && contains(r.Machines, m.Machine),
+		Selected: m.Staged && contains(r.Machines, m.Machine), left: left,
 	}
 	hasTried := s.Selected && m.Trial.Rollout == r.ID
 	switch {
-	case hasTried && m.Trial.Broken:
-		s.Outcome, s.Error = machines.Broken, m.Trial.Error
 	case hasTried && m.Trial.Error != "":
-		s.Outcome, s.Error = machines.Rejected, m.Trial.Error
+		s.Outcome, s.Error = m.Trial.Outcome(), m.Trial.Error
 	case m.Status == machines.Silent:
 		s.Error = "it has stopped reporting"
 	case hasTried:

@@ -123,6 +123,31 @@ func TestRollout_RetriesOnTheMachineThatFailed(t *testing.T) {
 	})
 }
 
+func TestRollout_RetriesElsewhereAfterAMachineHasLeft(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		m1 := f.follow("m1")
+		f.follow("m2")
+		end := f.start("a=2", "1,100%")
+		m1.stop()
+		wantError(t, end(), "m1: it has stopped reporting")
+		must(t, f.start("a=2", "1,100%")())
+	})
+}
+
+func TestRollout_RemembersAnErrorWhenTheMachineLeavesDuringARetry(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		m1 := f.follow("m1")
+		f.follow("m2")
+		wantError(t, f.start("a=sick", "1,100%")(), "m1: a is sick")
+		end := f.start("a=sick", "1,100%")
+		m1.stop()
+		wantError(t, end(), "m1: it has stopped reporting")
+		wantError(t, f.start("a=sick", "1,100%")(), `has tried the same changes on "m1"`)
+	})
+}
+
 func TestRollout_DoesNotTakeAHangingMachineForRecovered(t *testing.T) {
 	withFolder(t, func(t *testing.T, f fixture) {
 		f.publish("a=1")
@@ -151,7 +176,9 @@ func TestSelector_PrefersReadersOfAChangedKey(t *testing.T) {
 		{"/c/web/port", "tag=db,1", "[db1 db2 web1]"},
 		{"/c/website", "1", "[db1]"}, // nobody reads it
 		{"/c/common/zone", "6", "[db1 db2 web1 web2 web3 web4]"},
-		{"/c/common/zone", "100%", `cannot observe "clone"`},
+		{"/c/common/zone", "100%", "[db1 db2 web1 web2 web3 web4]"},
+		{"/c/common/zone", "tag=clone", `cannot observe "clone"`},
+		{"/c/clone/port", "1", `cannot observe "clone"`},
 	} {
 		stages, err := ParseStages(c[1], 0)
 		var selected []string
@@ -258,6 +285,59 @@ func TestPolls_TakePartInARollout(t *testing.T) {
 		poll("", "a=3", true) // the round after the observation
 		poll("", "a=3", false)
 		must(t, end())
+	})
+}
+
+// poller returns a function that sends one poll of the machine m, and returns the content. It updates the version of p.
+func (f fixture) poller(p *Poll) func() string {
+	polls := NewPolls(coord.Host{}, 1<<20)
+	p.Machine.Name = "m"
+	return func() string {
+		c, version, err := polls.Do(f.t.Context(), f.Folder, *p)
+		must(f.t, err)
+		p.Version = version
+		return show(c.Keys)
+	}
+}
+
+func TestPolls_WithoutAProcessMayRestartOnce(t *testing.T) {
+	for restarts := 1; restarts <= 2; restarts++ {
+		withFolder(t, func(t *testing.T, f fixture) {
+			f.publish("a=1")
+			p := Poll{Wait: time.Second}
+			poll := f.poller(&p)
+			poll()
+			end := f.start("a=2", "1")
+			equal(t, poll(), "a=2")
+			for range restarts {
+				time.Sleep(time.Second + time.Millisecond) // between two evaluations
+				p.Version = ""
+				equal(t, poll(), "a=2")
+			}
+			for range 10 {
+				poll()
+			}
+			if restarts == 1 {
+				must(t, end())
+			} else {
+				wantError(t, end(), restartedTwice)
+			}
+		})
+	}
+}
+
+func TestRollout_FailsOnAnErrorThatIsOverwrittenAtOnce(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		var p Poll
+		poll := f.poller(&p)
+		poll()
+		end := f.start("a=2", "1")
+		time.Sleep(judgeInterval / 2)
+		for _, p.Error = range []string{"", "", "briefly down", ""} {
+			equal(t, poll(), "a=2")
+		}
+		wantError(t, end(), "m: briefly down")
 	})
 }
 

@@ -10,8 +10,8 @@ import (
 
 // A selector chooses the machines for the stages of one candidate.
 type selector struct {
-	keys     []string // that the candidate changes, sorted
-	suspects []string // the machines of the last attempt with the same changes, in the order of preference
+	keys []string // that the candidate changes, sorted
+	last attempt  // the last one with the same changes; its suspects are in the order of preference
 }
 
 // A prospect is what the targets of one machine have in common.
@@ -26,7 +26,13 @@ func (sel selector) prospects(all []machines.Machine, tag string) map[string]pro
 	found := map[string]prospect{}
 	for _, m := range all {
 		if p := found[m.Machine]; isEligible(m) && (tag == "" || slices.Contains(m.Tags, tag)) {
-			found[m.Machine] = prospect{p.reads || m.Reads(sel.keys), p.hasFailed || m.Status == machines.Failed, p.isShared || m.Shared}
+			found[m.Machine] = prospect{reads: p.reads || m.Reads(sel.keys), hasFailed: p.hasFailed || m.Status == machines.Failed}
+		}
+	}
+	for _, m := range all { // a stage selects all targets of a name, whatever their tags
+		if p, ok := found[m.Machine]; ok && isEligible(m) && m.Shared {
+			p.isShared = true
+			found[m.Machine] = p
 		}
 	}
 	return found
@@ -52,6 +58,12 @@ func (sel selector) extend(s Stage, earlier []string, all []machines.Machine) ([
 			}
 		}
 	}
+	// A shared name cannot be observed, so its processes are plain readers.
+	example := slices.Min(names)
+	names = slices.DeleteFunc(names, func(name string) bool { return prospects[name].isShared })
+	if len(names) == 0 {
+		return nil, conflictf("stage %v cannot observe %.200q: %s", s, example, sharedName)
+	}
 	slices.SortFunc(names, func(a, b string) int {
 		return cmp.Or(cmp.Compare(sel.rank(a, prospects[a]), sel.rank(b, prospects[b])), cmp.Compare(a, b))
 	})
@@ -62,9 +74,6 @@ func (sel selector) extend(s Stage, earlier []string, all []machines.Machine) ([
 		if !hasRoom || contains(earlier, name) {
 			continue
 		}
-		if prospects[name].isShared {
-			return nil, conflictf("stage %v cannot observe %.200q: %s", s, name, sharedName)
-		}
 		selected, counted = append(selected, name), counted+1
 	}
 	slices.Sort(selected)
@@ -72,13 +81,11 @@ func (sel selector) extend(s Stage, earlier []string, all []machines.Machine) ([
 }
 
 // rank orders the machines. A suspect comes first, so that a bad candidate harms no other machine (RO7). Otherwise the
-// result of a machine that has already failed says little about the candidate, and a shared name cannot be observed.
+// result of a machine that has already failed says little about the candidate.
 func (sel selector) rank(name string, p prospect) int {
-	switch i := slices.Index(sel.suspects, name); {
-	case p.isShared:
-		return 2
+	switch i := slices.Index(sel.last.Machines, name); {
 	case i >= 0:
-		return i - len(sel.suspects)
+		return i - len(sel.last.Machines)
 	case p.hasFailed:
 		return 1
 	}
@@ -86,14 +93,16 @@ func (sel selector) rank(name string, p prospect) int {
 }
 
 // missingSuspect returns a suspect that another machine replaces in the first stage, or "". An operator who has drained
-// a suspect has given it up.
+// a suspect has given it up. An excused one may be replaced once it has left, but not while it is silent: it may have crashed.
 func (sel selector) missingSuspect(first []string, all []machines.Machine) string {
-	if !slices.ContainsFunc(first, func(name string) bool { return !slices.Contains(sel.suspects, name) }) {
+	if !slices.ContainsFunc(first, func(name string) bool { return !slices.Contains(sel.last.Machines, name) }) {
 		return ""
 	}
-	for _, name := range sel.suspects {
+	for _, name := range sel.last.Machines {
 		isDrained := func(m machines.Machine) bool { return m.Machine == name && m.Status == machines.Drained }
-		if !contains(first, name) && !slices.ContainsFunc(all, isDrained) {
+		isListed := func(m machines.Machine) bool { return m.Machine == name }
+		hasLeft := slices.Contains(sel.last.Excused, name) && !slices.ContainsFunc(all, isListed)
+		if !contains(first, name) && !hasLeft && !slices.ContainsFunc(all, isDrained) {
 			return name
 		}
 	}

@@ -49,7 +49,7 @@ func (p *publisher) newStager(ctx context.Context) (*stager, error) {
 	slices.Sort(s.selector.keys)
 	last, isRetry := p.base.lastAttempt(s.attempt.Changes)
 	if isRetry {
-		s.selector.suspects = last.Attempt.Machines
+		s.selector.last = *last.Attempt
 	}
 	// An operator has decided on an abort, and chooses the machines with a tag.
 	needsSuspects := isRetry && !p.Elsewhere && last.Status != Aborted && p.Stages[0].tag == "" && time.Since(last.Time) < retryWindow
@@ -90,6 +90,7 @@ func (s *stager) run(ctx context.Context) error {
 	s.rollout.Release, s.rollout.Changes = s.record.Number, s.changes
 	s.record.Attempt = &s.attempt
 	s.attempt.suspect(s.rollout.Machines)
+	s.attempt.excuseAllBut(s.selector.last.blamed())
 	for _, stage := range s.Stages {
 		s.rollout.Stage++
 		if err := s.runStage(ctx, stage); err != nil {
@@ -97,7 +98,7 @@ func (s *stager) run(ctx context.Context) error {
 			return cmp.Or(context.Cause(ctx), err)
 		}
 	}
-	s.attempt.Machines = nil
+	s.attempt = attempt{Changes: s.attempt.Changes}
 	return nil
 }
 
@@ -108,6 +109,7 @@ func (s *stager) blame() {
 		s.attempt.Machines = nil
 	}
 	s.attempt.suspect(culprits)
+	s.attempt.excuseAllBut(append(culprits, s.selector.last.blamed()...))
 }
 
 // watchEdits returns an error as soon as a key that the candidate changes is no longer as it was planned. The candidate
@@ -229,11 +231,16 @@ func (s *stager) update() {
 			all = append(all, m)
 		}
 	}
+	left := map[string]bool{}
 	for id, one := range s.subjects {
+		if failure, ok := s.roster.Failure(id, s.rollout.ID); ok {
+			one.reported = failure
+		}
 		if one.update(listed[id], s.rollout.ID) {
 			s.restarts++
 		}
+		left[id] = one.hasLeft()
 		all = append(all, one.report(s.rollout.ID))
 	}
-	s.progress = s.rollout.progress(all)
+	s.progress = s.rollout.progress(all, left)
 }

@@ -67,9 +67,6 @@ func (s *state) apply(e *mvccpb.Event) error {
 	return decode(e.Kv, into)
 }
 
-// fits reports whether the state may be laid over a copy of the folder that was current at a revision.
-func (s state) fits(asOf int64) bool { return asOf >= s.headRevision }
-
 // explainMissing returns ErrStale instead of an error from loading the changes of a state that may no longer be current.
 // Their pages are deleted soon after the state stops naming them.
 func (f Folder) explainMissing(ctx context.Context, s state, cause error) error {

@@ -1,6 +1,7 @@
 package release
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"strings"
@@ -65,4 +66,13 @@ func TestStoredRecord_NamesItsAttemptAndSubfolders(t *testing.T) {
 		equal(t, fmt.Sprint(r.Attempt.Machines, r.leftOut(nil)), "[m] [web/]")
 		equal(t, string(encode(r)), sample)
 	})
+}
+
+// The sample has the field that version 0.8.0 has added.
+func TestStoredAttempt_NamesTheExcusedMachines(t *testing.T) {
+	const sample = `{"changes":"x","machines":["m1","m2"],"excused":["m2"]}`
+	var a attempt
+	must(t, json.Unmarshal([]byte(sample), &a))
+	equal(t, fmt.Sprint(a.blamed()), "[m1]")
+	equal(t, string(encode(a)), sample)
 }

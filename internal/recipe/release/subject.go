@@ -23,6 +23,9 @@ const restartMax = services.DefaultTTL
 // A crash normally fails the stage. But a report outlives its process for some seconds, so a process that has said nothing
 // about the candidate may have died before the rollout, or else at the first touch of the candidate. The publisher cannot
 // tell which, so it repeats the experiment once: the successor must first run without the candidate, and then take it.
+//
+// A poller that does not name its process never announces a stop, and may apply keys by starting again. So its restart is
+// no evidence of a crash, and counts as an orderly one. A crash loop still fails, by its second restart.
 type subject struct {
 	last      machines.Machine
 	withdrawn time.Time // when its report disappeared; zero while it is listed
@@ -30,6 +33,7 @@ type subject struct {
 	tried     bool      // a report has mentioned the candidate
 	replacing bool      // the process follows one that has crashed, and has not yet run without the candidate
 	failure   string
+	reported  machines.Trial // its first error in this rollout, which no later report revokes
 }
 
 // update records the target's report, which is nil if it is not listed. It reports whether the observation begins again
@@ -43,17 +47,18 @@ func (s *subject) update(m *machines.Machine, rollout int64) (restarted bool) {
 	}
 	before := s.last.Writer
 	s.last, s.withdrawn = *m, time.Time{}
+	isCrash := m.Writer.Created == before.Created && !m.Unidentified
 	switch {
 	case m.Status == machines.Drained:
 	case m.Shared:
 		s.failure = cmp.Or(s.failure, sharedName)
 	case m.Writer == before:
-	case m.Writer.Created == before.Created && (s.tried || s.restarted):
+	case isCrash && (s.tried || s.restarted):
 		s.failure = cmp.Or(s.failure, crashed)
 	case s.restarted:
 		s.failure = cmp.Or(s.failure, restartedTwice)
 	default:
-		s.restarted, s.replacing, restarted = true, m.Writer.Created == before.Created, true
+		s.restarted, s.replacing, restarted = true, isCrash, true
 	}
 
 	hasCandidate := m.Trying || m.Trial.Rollout == rollout
@@ -65,12 +70,19 @@ func (s *subject) update(m *machines.Machine, rollout int64) (restarted bool) {
 	return restarted
 }
 
+// hasLeft reports whether the target has stopped in order, without any sign of a failure, and is not back.
+func (s *subject) hasLeft() bool {
+	return !s.withdrawn.IsZero() && s.last.Status != machines.Silent && s.failure == "" && s.reported.Error == ""
+}
+
 // report returns the report by which the rollout judges the target.
 func (s *subject) report(rollout int64) machines.Machine {
 	m := s.last
 	m.Staged = true // a new process says so only after its first attempt
 	switch {
-	case m.Status == machines.Drained, m.Trial.Rollout == rollout && m.Trial.Error != "":
+	case m.Status == machines.Drained:
+	case s.reported.Error != "":
+		m.Trial = s.reported
 	case s.failure != "":
 		m.Trial = machines.Trial{Rollout: rollout, Error: s.failure, Broken: s.failure != sharedName}
 	case s.withdrawn.IsZero():

@@ -41,7 +41,10 @@ type History struct {
 }
 
 // Rejection is a configuration that a host which runs "kvorum sync" could not apply.
-type Rejection struct{ Host, Target, Error string }
+type Rejection struct {
+	Host, Target, Error string
+	Broken              bool // the configuration is installed nevertheless
+}
 
 // DeadJobs is the number of jobs of a queue that have used all their attempts.
 type DeadJobs struct {
@@ -81,16 +84,25 @@ func aboutRejections(all []Rejection) []Todo {
 	if len(all) == 0 {
 		return nil
 	}
-	var hosts []string
-	for _, r := range all {
-		hosts = append(hosts, showName(r.Host))
+	r, hosts := all[0], map[bool][]string{}
+	for _, one := range all {
+		hosts[one.Broken] = append(hosts[one.Broken], showName(one.Host))
+		if one.Broken && !r.Broken { // the example is of the more urgent kind
+			r = one
+		}
 	}
-	hosts = slices.Compact(slices.Sorted(slices.Values(hosts)))
+	var results []string
+	add := func(result string, names []string) {
+		if len(names) > 0 {
+			results = append(results, result+firstNames(slices.Compact(slices.Sorted(slices.Values(names)))))
+		}
+	}
+	add("is broken on ", hosts[true])
+	add("was rejected on ", hosts[false])
 	const errorMax = 200
-	r := all[0]
 	return []Todo{{
 		ID: "configuration-rejected", Level: Hint, Attention: true,
-		Title: "A configuration was rejected on " + firstNames(hosts),
+		Title: "A configuration " + strings.Join(results, ", and "),
 		Text: fmt.Sprintf("Correct the keys, or undo their last change. For %s, %s reports: %s",
 			showName(r.Target), showName(r.Host), show(r.Error, errorMax)),
 		Commands: []string{"kvorum machines"}, Page: "machines", PageTitle: "Show the machines",

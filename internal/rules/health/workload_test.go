@@ -103,6 +103,8 @@ func TestWorkload_Findings(t *testing.T) {
 		{"services", Workload{DownServices: []string{"a", "b"}}, "hint! 2 services have no passing instance; kvorum services a"},
 		{"rejections", Workload{Rejections: []Rejection{{Host: "b"}, {Host: "a\n"}, {Host: "b"}, {Host: "c"}, {Host: "d"}}},
 			`hint! A configuration was rejected on "a\n", b, c and 1 more; kvorum machines`},
+		{"broken machines", Workload{Rejections: []Rejection{{Host: "a"}, {Host: "b", Broken: true}}},
+			`hint! A configuration is broken on b, and was rejected on a; kvorum machines`},
 		{"dead jobs", Workload{DeadJobs: []DeadJobs{{"mail", 1}, {"sms", 2}}},
 			`hint! 3 dead jobs in the queues mail and sms; kvorum queues dead mail; kvorum queues retry mail`},
 		{"a team's own quota", Workload{PrefixQuotas: full}, "hint!" + quota},

@@ -1,0 +1,59 @@
+package release
+
+import "github.com/kvorum/kvorum/internal/recipe/machines"
+
+// ownership is what a process knows about its right to the report of its machine (RO5).
+type ownership int
+
+const (
+	notOwner     ownership = iota // another process has the report, or may take it back
+	owner                         // a recent heartbeat has shown that the process alone has it
+	lapsedOwner                   // its last heartbeat is so old that a twin may have taken the report
+	unknownOwner                  // the process has just started, and awaits the result of its first heartbeat
+)
+
+// A standing is what a process brings to the choice of its content. A Follower remembers it, and a poll carries it.
+type standing struct {
+	machine   string
+	asOf      int64 // a revision at which its copy of the folder was current
+	ownership ownership
+	trial     machines.Trial // its result for the last candidate that it has received
+}
+
+// A decision is the content that a process must use.
+type decision struct {
+	assignment
+	pages []blob // of the changes that it lays over its copy of the folder
+	isNew bool   // it is a candidate for which the process has no result yet
+}
+
+// decide chooses the content for followers and polls alike. It returns false if the process must ask again later. It
+// reads neither the store nor a clock.
+func (s state) decide(p standing) (decision, bool) {
+	if p.asOf < s.headRevision { // the copy may contain a part of a release (RO2)
+		return decision{}, false
+	}
+	current := decision{assignment: assignment{Release: s.Current}, pages: s.Unwritten}
+	if !s.selects(p.machine) {
+		return current, true
+	}
+	r := s.rollout
+	isNew := p.trial.Rollout != r.ID
+	switch {
+	case p.ownership == unknownOwner: // a guess could make a restart undo the candidate
+		return decision{}, false
+	case p.ownership == notOwner:
+		return current, true
+	case p.ownership == lapsedOwner && isNew: // it keeps a candidate that it has, which may have been promoted meanwhile
+		return current, true
+	case !isNew && p.trial.Error != "": // it undoes a failed candidate without waiting for the publisher
+		return current, true
+	}
+	return decision{assignment{r.Release, r.ID, r.Round}, r.Changes, isNew}, true
+}
+
+// offer returns the assignment of a machine that nothing keeps from taking a candidate.
+func (s state) offer(machine string) assignment {
+	d, _ := s.decide(standing{machine: machine, asOf: s.headRevision, ownership: owner})
+	return d.assignment
+}
