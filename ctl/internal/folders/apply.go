@@ -57,8 +57,8 @@ store since then, nothing is written without --force.
 
 --message records the result as a numbered release, which "release rollback" can undo at any time.
 With --stages, the machines that run "sync --report" receive it in stages before the folder is
-written. If one of them fails, all return to the current release. A release leaves out the
-subfolders that have releases of their own.`,
+written. If one of them fails, all return to the current release. In a subfolder that has
+releases of its own, a release writes only what has changed in the document since the last one.`,
 		Example: `
 {{program}} export /config/ config.yaml && vi config.yaml
 {{program}} apply config.yaml /config/
@@ -159,23 +159,18 @@ func apply(
 		target.Lineage = cli.LineageOf(ctx, c)
 	}
 	target.KeysAt = func(revision int64) plan.Keys { return now.namesAt(ctx, revision) }
-	options := plan.ApplyOptions{Prune: flags.prune, Trim: flags.trim, Force: flags.force, TTLs: plan.TTLs(flags.skipTTL)}
-	if flags.release.message != "" {
-		if options.Without, err = releasesOf(s, prefix).Subfolders(ctx); err != nil {
-			return 0, err
-		}
-	}
-	planned, err := plan.Apply(doc, target, options)
+	merged, err := flags.plan(ctx, s, doc, target)
 	if err != nil {
 		return 0, err
 	}
+	planned := merged.Applied
 	if err := checkSize(ctx, a, c, planned.Changes); err != nil { // before the difference is shown
 		return 0, err
 	}
 	p := printer.New(cmd.OutOrStdout())
 	defer p.Finish(&err)
 	flags.show(cmd, p, planned, prefix)
-	r.planned(cmd, p, planned.Changes, options.Without)
+	r.planned(cmd, p, planned.Changes, merged.LeftOut)
 	_ = p.Flush() // the output of the check follows; a failed write is reported later
 	if err := flags.release.checkSyntax(planned.Malformed); err != nil {
 		return 0, err
@@ -192,7 +187,7 @@ func apply(
 		if flags.dryRun || flags.release.message == "" {
 			return 0, nil
 		}
-		return publish(ctx, a, cmd, s, p, flags.proposal(target, nil), r)
+		return publish(ctx, a, cmd, s, p, flags.proposal(target, merged), r)
 	}
 	if stale := planned.Conflicts(plan.Stale); len(stale) > 0 && !flags.force {
 		return 0, staleError(stale, prefix, planned.Base)
@@ -236,7 +231,7 @@ func apply(
 		return last, flags.updateSource(cmd, p, doc, planned, target)
 	}
 	if flags.release.message != "" {
-		last, err := publish(ctx, a, cmd, s, p, flags.proposal(target, planned.Changes), r)
+		last, err := publish(ctx, a, cmd, s, p, flags.proposal(target, merged), r)
 		if err != nil {
 			return 0, err
 		}
@@ -255,9 +250,27 @@ func apply(
 	return finish(done.last)
 }
 
-func (f applyFlags) proposal(target plan.Target, changes []plan.Change) release.Proposal {
+// plan returns the changes for a document. Only a release treats subfolders with releases specially.
+func (f applyFlags) plan(ctx context.Context, s *cli.Session, doc folder.Document, target plan.Target) (release.Merged, error) {
+	options := plan.ApplyOptions{Prune: f.prune, Trim: f.trim, Force: f.force, TTLs: plan.TTLs(f.skipTTL)}
+	if f.release.message == "" {
+		planned, err := plan.Apply(doc, target, options)
+		return release.Merged{Applied: planned}, err
+	}
+	merged, err := releasesOf(s, target.Prefix).PlanDocument(ctx, doc, target, options)
+	if errors.As(err, new(*release.MergeError)) {
+		err = &exit.Failure{
+			Code: exit.Error, Err: err,
+			Hint: "Nothing was changed. Make the two agree once: copy the stored value into the document, or release the document's\n" +
+				"value in that subfolder. To see all differences, use --dry-run without --message.",
+		}
+	}
+	return merged, err
+}
+
+func (f applyFlags) proposal(target plan.Target, m release.Merged) release.Proposal {
 	return release.Proposal{
-		Changes: changes, Revision: target.Revision, Message: f.release.message,
+		Changes: m.Changes, LeftOut: m.LeftOut, Merge: m.Merge, Revision: target.Revision, Message: f.release.message,
 		Stages: f.release.stages, Limit: cmp.Or(f.wait.limit, defaultWait), Elsewhere: f.release.elsewhere,
 	}
 }

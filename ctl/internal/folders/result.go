@@ -62,6 +62,15 @@ func (r *result) planned(cmd *cobra.Command, p *printer.Printer, changes []plan.
 	if len(leftOut) > 0 {
 		p.Linef("Left out, with releases of their own: %s", listNames(r.LeftOut))
 	}
+	merged := 0
+	for _, c := range changes {
+		if leftOut.Contain(c.Key[len(r.Folder):]) {
+			merged++
+		}
+	}
+	if merged > 0 {
+		p.Linef("Except for %s of this folder's own edits, which those subfolders will show as drift.", printer.Plural(merged, "key", "keys"))
+	}
 }
 
 // conclude adds what the machines have reported, and returns the error of the command. Every text of a machine passes

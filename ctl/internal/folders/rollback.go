@@ -29,8 +29,8 @@ func rollbackSubcommand(a *cli.App) *cobra.Command {
 		Short: "Restore an earlier release, by default the one before the current one",
 		Long: `Give a folder the content of an earlier release, and record that as a new release. Keys that were
 added since are deleted, except those with a lease. Edits that were made outside a release are first
-saved as a release of their own. Subfolders that have releases of their own are left out. On a
-terminal, the command asks before it writes.`,
+saved as a release of their own. In a subfolder that has releases of its own, only the writes of
+this folder's releases are undone. On a terminal, the command asks before it writes.`,
 		Example: `
 {{program}} release rollback /config/ --wait
 {{program}} release rollback /config/ 12 --message "The new pool is too small"`,

@@ -28,7 +28,8 @@ type ApplyOptions struct {
 	Force bool // the caller ignores conflicts, so keys that were deleted since the export need not be marked
 	TTLs  TTLs
 
-	Without Subfolders // their keys are neither written nor deleted
+	Without Subfolders      // their keys are neither written nor deleted
+	Except  map[string]bool // the names to which Without does not apply
 }
 
 // Subfolders are names within a folder that end with a slash. They are sorted, and none contains another.
@@ -87,7 +88,7 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 		spared := stored.Expires && o.TTLs == SkipTTLs
 		want := doc.Keys[name]
 		if o.Trim && inDoc.Exists() && !bytes.HasSuffix(stored.Value, []byte("\n")) {
-			want.Value = trimNewline(want.Value)
+			want.Value = TrimNewline(want.Value)
 			doc.Keys[name] = want
 		}
 		// The document has no value for a stored key if it lacks the name, or has an empty mapping there.
@@ -95,7 +96,7 @@ func Apply(doc folder.Document, t Target, o ApplyOptions) (*Applied, error) {
 		kept := surplus && !o.Prune && !doc.Replaces(name)
 		equal := inDoc.Exists() && stored.Exists() && bytes.Equal(want.Value, stored.Value)
 		switch {
-		case o.Without.Contain(name):
+		case o.Without.Contain(name) && !o.Except[name]:
 			p.LeftOutDiffers = p.LeftOutDiffers || !(kept || equal)
 		case kept:
 			p.Kept++
@@ -261,8 +262,8 @@ func Drift(doc folder.Document, base int64, now Folder) (n int, err error) {
 	return n, err
 }
 
-// trimNewline removes the final newline of a text. Binary values are returned unchanged.
-func trimNewline(value []byte) []byte {
+// TrimNewline removes the final newline of a text. Binary values are returned unchanged.
+func TrimNewline(value []byte) []byte {
 	line, ended := bytes.CutSuffix(value, []byte("\n"))
 	if !ended || !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0 {
 		return value

@@ -173,6 +173,7 @@ type baseline struct {
 
 	subfolders plan.Subfolders // those with releases of their own; the manifests below exclude them
 	foreign    manifest        // their content
+	merge      *MergeBase
 
 	live    manifest // the content of the folder
 	current manifest // the content of the current release
@@ -193,6 +194,9 @@ func (f Folder) readBaseline(ctx context.Context) (b baseline, err error) {
 	b.blobs = blobs{}
 	b.live, b.foreign = b.blobs.addFolder(f.Prefix, b.kvs, b.subfolders)
 	b.edited = maps.Clone(b.live)
+	if b.merge, err = f.loadMergeBase(ctx, b.blobs, b.log, b.subfolders); err != nil {
+		return b, err
+	}
 	if b.current, err = f.loadContent(ctx, b.blobs, b.records[b.Current], b.subfolders); err != nil || len(b.Unwritten) == 0 {
 		return b, err
 	}
@@ -238,31 +242,44 @@ func (f Folder) PlanRollback(ctx context.Context, number int64) (p Proposal, err
 	if r.Status != Released && r.Status != Drift {
 		return p, conflictf("release %d was never promoted: its status is %s", number, r.Status)
 	}
-	without := r.leftOut(b.subfolders)
-	content, err := f.loadContent(ctx, b.blobs, r, without)
+	return f.planRestore(ctx, b, r)
+}
+
+func (f Folder) planRestore(ctx context.Context, b baseline, r record) (Proposal, error) {
+	p := Proposal{
+		Revision: b.revision, Restores: r.Number, LeftOut: r.leftOut(b.subfolders),
+		Message: fmt.Sprintf("Roll back to release %d", r.Number),
+	}
+	content, err := f.loadContent(ctx, b.blobs, r, p.LeftOut)
 	if err != nil {
 		return p, err
+	}
+	undone, err := f.undoMerges(ctx, b, r.Number)
+	if err != nil {
+		return p, err
+	}
+	options := plan.ApplyOptions{Prune: true, Without: p.LeftOut, Except: map[string]bool{}}
+	for name, value := range undone {
+		content.set(name, value)
+		b.merge.values.set(name, value) // the same document is an edit again, as it is outside the subfolders
+		options.Except[name], p.Merge = true, b.merge
 	}
 	values, err := f.valuesOf(ctx, b.blobs, content)
 	if err != nil {
 		return p, err
 	}
-	changes, err := f.planContent(b.kvs, values, without)
-	return Proposal{
-		Changes: changes, Revision: b.revision, Restores: number, LeftOut: without,
-		Message: fmt.Sprintf("Roll back to release %d", number),
-	}, err
+	planned, err := plan.Apply(folder.Document{Folder: folder.Of(values)}, f.targetOf(b.kvs), options)
+	p.Changes = planned.Changes
+	return p, err
 }
 
-// planContent returns the changes that replace the keys of the folder with values.
-func (f Folder) planContent(kvs []*mvccpb.KeyValue, values map[string][]byte, without plan.Subfolders) ([]plan.Change, error) {
+// targetOf returns the keys of the folder for a plan.
+func (f Folder) targetOf(kvs []*mvccpb.KeyValue) plan.Target {
 	stored := make([]plan.Key, len(kvs))
 	for i, pair := range kvs {
 		stored[i] = plan.Key{Name: string(pair.Key), Value: pair.Value, Revision: pair.ModRevision, Lease: pair.Lease}
 	}
-	target := plan.Target{Folder: plan.Folder{Prefix: f.Prefix, Keys: plan.List(stored)}}
-	planned, err := plan.Apply(folder.Document{Folder: folder.Of(values)}, target, plan.ApplyOptions{Prune: true, Without: without})
-	return planned.Changes, err
+	return plan.Target{Folder: plan.Folder{Prefix: f.Prefix, Keys: plan.List(stored)}}
 }
 
 func (b baseline) rollbackTarget() (int64, error) {

@@ -1,6 +1,7 @@
 package release
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -29,9 +30,11 @@ type Proposal struct {
 	Revision        int64 // the revision at which the changes were planned
 	Author, Message string
 
-	// Set by PlanRollback.
-	Restores int64
-	LeftOut  plan.Subfolders
+	Restores int64 // set by PlanRollback
+
+	// Set by PlanRollback and PlanDocument. Without them, a change in a subfolder with releases of its own is rejected.
+	LeftOut plan.Subfolders
+	Merge   *MergeBase
 
 	Stages   []Stage        // none: the folder is written at once
 	Limit    time.Duration  // how long the machines of a stage may take to confirm the candidate
@@ -136,11 +139,11 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 		return err
 	}
 	for _, c := range p.Changes {
-		if b.subfolders.Contain(c.Key[len(p.folder.Prefix):]) {
+		if name := c.Key[len(p.folder.Prefix):]; b.subfolders.Contain(name) && !p.LeftOut.Contain(name) {
 			return conflictf("the key %.200q is in a subfolder that has releases of its own", c.Key)
 		}
 	}
-	content := p.addContent()
+	content, foreign := p.addContent()
 	current, hasCurrent := b.records[b.Current]
 	isCurrent, isUnfinished := hasCurrent && maps.Equal(content, b.current), len(b.Unwritten) > 0
 	switch {
@@ -148,7 +151,7 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 		return &UnfinishedError{current.Release, conflictf("complete or undo it before the next release")}
 	case isCurrent && !isUnfinished && len(p.Changes) == 0:
 		p.record, p.result.Unchanged = current, true
-		return nil
+		return p.updateMergeBase(ctx)
 	}
 
 	var stages *stager
@@ -160,7 +163,11 @@ func (p *publisher) publish(ctx context.Context) (err error) {
 	if err := p.saveDrift(ctx); err != nil {
 		return err
 	}
-	p.record = b.newRecord(content, Release{Status: Running, Author: p.Author, Message: p.Message, Restores: p.Restores})
+	p.record = b.newRecord(content, foreign, Release{Status: Running, Author: p.Author, Message: p.Message, Restores: p.Restores})
+	if p.Merge != nil {
+		p.record.Merge = p.Merge.record(b.blobs)
+		p.record.Merge.Replaced = p.addReplaced()
+	}
 	if err := p.store(ctx, b.blobs); err != nil {
 		return err
 	}
@@ -202,9 +209,9 @@ func (p *publisher) compareRevisions(stored map[string]int64) error {
 
 func errEdited(key string) error { return conflictf("the key %.200q was changed concurrently", key) }
 
-// addContent adds the blobs of the changes, and returns the manifest of the folder after them.
-func (p *publisher) addContent() manifest {
-	content, changes := maps.Clone(p.base.live), manifest{}
+// addContent adds the blobs of the changes, and returns the manifests of the folder and its subfolders with releases after them.
+func (p *publisher) addContent() (content, foreign manifest) {
+	content, foreign, changes := maps.Clone(p.base.live), maps.Clone(p.base.foreign), manifest{}
 	for _, c := range p.Changes {
 		var value blob
 		if !c.Delete {
@@ -215,22 +222,58 @@ func (p *publisher) addContent() manifest {
 		if c.Lease != 0 || c.KeepLease {
 			value = blob{}
 		}
-		content.set(name, value)
+		if p.base.subfolders.Contain(name) {
+			foreign.set(name, value)
+		} else {
+			content.set(name, value)
+		}
 	}
 	p.changes = p.base.blobs.addPages(changes)
-	return content
+	return content, foreign
+}
+
+// addReplaced adds the values that the release replaces in subfolders with releases, and returns their pages.
+func (p *publisher) addReplaced() []blob {
+	replaced := manifest{}
+	for _, c := range p.Changes {
+		switch name := c.Key[len(p.folder.Prefix):]; {
+		case p.base.foreign[name].exists():
+			replaced[name] = p.base.blobs.add(c.Before)
+		case p.base.subfolders.Contain(name):
+			replaced[name] = blob{}
+		}
+	}
+	return p.base.blobs.addPages(replaced)
+}
+
+// updateMergeBase amends the current release for a document that changes no key. The document may have adopted a value of a
+// subfolder, which must not count as an edit once the subfolder has changed again.
+func (p *publisher) updateMergeBase(ctx context.Context) error {
+	if p.Merge == nil {
+		return nil
+	}
+	pages, last := blobs{}, p.record.Merge
+	p.record.Merge = p.Merge.record(pages)
+	if last != nil {
+		p.record.Merge.Replaced = last.Replaced
+	}
+	if err := p.store(ctx, pages); err != nil || bytes.Equal(encode(last), encode(p.record.Merge)) {
+		return err
+	}
+	_, err := p.commit(ctx, &pb.TxnRequest{}, p.folder.putRecord(p.record))
+	return err
 }
 
 // newRecord completes the description of the next release, and adds its pages.
-func (b *baseline) newRecord(content manifest, r Release) record {
+func (b *baseline) newRecord(content, foreign manifest, r Release) record {
 	r.Number, r.Previous = slices.Max(append(b.numbers(), b.Current))+1, b.Current
 	r.Time = time.Now().UTC().Truncate(time.Millisecond)
 	r.Keys, r.Changes = len(content), len(differing(b.current, content))
-	listed := maps.Clone(b.foreign)
+	listed := maps.Clone(foreign)
 	maps.Copy(listed, content)
-	next := record{Release: r, Pages: b.blobs.addPages(listed)}
-	for _, name := range b.subfolders {
-		next.Without = append(next.Without, []byte(name))
+	next := record{Release: r, Pages: b.blobs.addPages(listed), Without: encodeSubfolders(b.subfolders)}
+	if len(b.subfolders) > 0 {
+		next.Merge = b.merge.record(b.blobs)
 	}
 	return next
 }
@@ -247,7 +290,7 @@ func (p *publisher) saveDrift(ctx context.Context) error {
 	if b.Current == 0 {
 		message = "Content before the first release"
 	}
-	r := b.newRecord(b.edited, Release{Status: Drift, Message: message})
+	r := b.newRecord(b.edited, b.foreign, Release{Status: Drift, Message: message})
 	if err := p.store(ctx, b.blobs); err != nil {
 		return err
 	}

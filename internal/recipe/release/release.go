@@ -39,7 +39,8 @@
 //	     whole observation.
 //	RO7: changes that have just failed are tried again on the same machines first, or not at all.
 //	RO8: a machine counts as recovered only by a report that it has made without the candidate.
-//	RO9: a release neither stores nor changes the values of a subfolder that has releases of its own.
+//	RO9: in a subfolder that has releases of its own, a release writes only the edits of its document, and a rollback
+//	     undoes only those (merge.go).
 //
 // docs/decisions/0031-releases.md derives the times.
 package release
@@ -111,7 +112,8 @@ type record struct {
 
 	// Without names the subfolders that had releases of their own. The pages still list their keys, but the values are
 	// not stored. Version 0.6.0 would otherwise delete those keys in a rollback; now it fails if their values differ.
-	Without [][]byte `json:"without,omitempty"`
+	Without [][]byte     `json:"without,omitempty"`
+	Merge   *mergeRecord `json:"merge,omitempty"` // nil without such subfolders, and before version 0.8.0
 }
 
 // Subject returns the subject of a grant on the releases of a folder and of those below it.

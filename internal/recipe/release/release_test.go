@@ -67,7 +67,7 @@ func TestReleases_LeaveOutSubfoldersWithReleases(t *testing.T) {
 		web.publish("x=secret")
 		_, err := f.Publish(t.Context(), stale)
 		wantError(t, err, "in a subfolder that has releases")
-		equal(t, f.publish("a=2 web/x=ignored").Saved, 0)
+		equal(t, f.publish("a=2 web/x=0").Saved, 0)
 		web.publish("x=2 y=1")
 
 		_, values, err := f.Get(t.Context(), 2)

@@ -2,6 +2,7 @@ package release
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
@@ -40,9 +41,21 @@ func (w *writer) prune(ctx context.Context, known blobs) error {
 	}
 	retain(l.Unwritten)
 	for i, number := range l.numbers() {
-		if i < Retained || number == l.Current || number == l.records[l.Current].Previous {
-			retained[f.recordKey(number)] = true
-			retain(l.records[number].Pages)
+		if i >= Retained && number != l.Current && number != l.records[l.Current].Previous {
+			continue
+		}
+		r := l.records[number]
+		retained[f.recordKey(number)] = true
+		retain(r.Pages)
+		if r.Merge == nil {
+			continue
+		}
+		for _, optional := range [][]blob{r.Merge.Base, r.Merge.Replaced} {
+			if err := f.load(ctx, known, optional); err == nil {
+				retain(optional)
+			} else if !errors.Is(err, errMissing) {
+				return err
+			}
 		}
 	}
 	entries, err := f.loadEntries(ctx, known, slices.Collect(maps.Keys(pages)))

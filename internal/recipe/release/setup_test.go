@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
 	"github.com/kvorum/kvorum/internal/testenv/memstore"
 )
 
@@ -78,11 +80,11 @@ func (f fixture) propose(content, stages string) Proposal {
 	}
 	kvs, revision, err := f.read(f.t.Context(), f.Prefix)
 	must(f.t, err)
-	without, err := f.Subfolders(f.t.Context())
+	m, err := f.PlanDocument(f.t.Context(), folder.Document{Folder: folder.Of(values)}, f.targetOf(kvs), plan.ApplyOptions{Prune: true})
 	must(f.t, err)
-	changes, err := f.planContent(kvs, values, without)
-	must(f.t, err)
-	p := Proposal{Changes: changes, Revision: revision, Author: "alice", Message: "why", Limit: time.Minute}
+	p := Proposal{
+		Changes: m.Changes, LeftOut: m.LeftOut, Merge: m.Merge, Revision: revision, Author: "alice", Message: "why", Limit: time.Minute,
+	}
 	if stages != "" {
 		p.Stages, err = ParseStages(stages, 5*time.Second)
 		must(f.t, err)

@@ -65,8 +65,20 @@ func (f Folder) hasOwnReleases(ctx context.Context) (bool, error) {
 
 // leftOut returns the subfolders that a release has left out, together with some more.
 func (r record) leftOut(more plan.Subfolders) plan.Subfolders {
-	names := slices.Clone(more)
-	for _, name := range r.Without {
+	return Outermost(append(decodeSubfolders(r.Without), more...))
+}
+
+// encodeSubfolders returns names for a record. They need not be text.
+func encodeSubfolders(names plan.Subfolders) (encoded [][]byte) {
+	for _, name := range names {
+		encoded = append(encoded, []byte(name))
+	}
+	return encoded
+}
+
+func decodeSubfolders(encoded [][]byte) plan.Subfolders {
+	var names []string
+	for _, name := range encoded {
 		names = append(names, string(name))
 	}
 	return Outermost(names)

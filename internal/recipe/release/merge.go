@@ -1,0 +1,270 @@
+package release
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/kvorum/kvorum/internal/format/folder"
+	"github.com/kvorum/kvorum/internal/recipe/plan"
+)
+
+// A subfolder with releases of its own can have two writers: its own releases, and the document of an outer folder. If that
+// document always won, its next release would undo a hotfix of the subfolder. If it never won, a pipeline would ignore the
+// edits of its users. So the two are merged as in version control: each outer release records what its document contained for
+// the subfolders, and the next one writes only the keys whose values in the document have changed since.
+
+// A mergeRecord is the part of a record that concerns subfolders with releases. Versions before 0.8.0 ignore it and
+// may delete its pages, so every reader must tolerate their loss.
+type mergeRecord struct {
+	Subfolders [][]byte `json:"subfolders"`          // MergeBase.subfolders
+	Base       []blob   `json:"base,omitempty"`      // the pages of MergeBase.values; the values are not stored
+	Uncertain  [][]byte `json:"uncertain,omitempty"` // MergeBase.uncertain
+	Replaced   []blob   `json:"replaced,omitempty"`  // the pages of the former values of the keys that the release writes there
+}
+
+// A MergeBase is what the documents of a folder have last contained for its subfolders with releases.
+type MergeBase struct {
+	subfolders plan.Subfolders
+	values     manifest
+
+	// uncertain are the subfolders for which the last document is not known, because there is no release yet, or because an
+	// earlier version has made it. Their values are from an older release, if any.
+	uncertain plan.Subfolders
+}
+
+// loadMergeBase returns the base of the current release for some subfolders.
+func (f Folder) loadMergeBase(ctx context.Context, all blobs, l log, subfolders plan.Subfolders) (*MergeBase, error) {
+	base := &MergeBase{subfolders: subfolders, values: manifest{}}
+	if l.Current == 0 {
+		base.uncertain = subfolders
+	}
+	wanted, next := subfolders, l.Current
+	for _, number := range l.numbers() {
+		if number != next || len(wanted) == 0 {
+			continue
+		}
+		r := l.records[number]
+		values, uncertain, err := f.loadDocument(ctx, all, r)
+		if err != nil {
+			return nil, err
+		}
+		for name, value := range values {
+			if subfolders.Contain(name) && wanted.Contain(name) && !base.values[name].exists() {
+				base.values[name] = value
+			}
+		}
+		if number == l.Current {
+			base.uncertain = uncertain
+		}
+		wanted, next = uncertain, r.Previous
+	}
+	return base, nil
+}
+
+// loadDocument returns what is known of the document of a release, and the subfolders for which that may be outdated. For the
+// keys that the release includes, its content stands for the document.
+func (f Folder) loadDocument(ctx context.Context, all blobs, r record) (values manifest, uncertain plan.Subfolders, err error) {
+	if values, err = f.loadContent(ctx, all, r, nil); err != nil || r.Merge == nil {
+		return values, r.leftOut(nil), err
+	}
+	recorded, err := f.loadManifest(ctx, all, r.Merge.Base)
+	covered := decodeSubfolders(r.Merge.Subfolders)
+	if errors.Is(err, errMissing) {
+		return values, r.leftOut(covered), nil
+	}
+	maps.DeleteFunc(values, func(name string, _ blob) bool { return covered.Contain(name) })
+	maps.Copy(values, recorded)
+	unrecorded := slices.DeleteFunc(r.leftOut(nil), covered.Contain) // they got their first release after the plan
+	return values, Outermost(append(unrecorded, decodeSubfolders(r.Merge.Uncertain)...)), err
+}
+
+// record adds the pages of a base.
+func (base *MergeBase) record(all blobs) *mergeRecord {
+	return &mergeRecord{
+		Subfolders: encodeSubfolders(base.subfolders), Base: all.addPages(base.values), Uncertain: encodeSubfolders(base.uncertain),
+	}
+}
+
+// MergeError reports a key that differs from a document, if it is not known which of the two has changed.
+type MergeError struct{ Key string }
+
+func (e *MergeError) Error() string {
+	return fmt.Sprintf("the key %.200q differs from the document, but its subfolder has releases of its own, and no release "+
+		"of this folder shows which value is newer", e.Key)
+}
+
+// Merged is the plan of a release for a document. LeftOut and Merge belong in its Proposal.
+type Merged struct {
+	*plan.Applied
+	LeftOut plan.Subfolders
+	Merge   *MergeBase
+}
+
+// PlanDocument is plan.Apply for a release. In subfolders with releases of their own, it plans only the edits of the document
+// since the current release (RO9). It returns a *MergeError if it cannot identify them.
+func (f Folder) PlanDocument(ctx context.Context, doc folder.Document, t plan.Target, o plan.ApplyOptions) (m Merged, err error) {
+	if m.LeftOut, err = f.Subfolders(ctx); err != nil {
+		return m, err
+	}
+	if m.Applied, err = plan.Apply(doc, t, o); err != nil || len(m.LeftOut) == 0 {
+		return m, err
+	}
+	l, err := f.readLog(ctx)
+	if err != nil {
+		return m, err
+	}
+	all := blobs{}
+	merge := merger{prefix: f.Prefix, doc: doc, options: o, exported: m.Base, subfolders: mentioned(doc, m.LeftOut)}
+	if merge.base, err = f.loadMergeBase(ctx, all, l, m.LeftOut); err != nil {
+		return m, err
+	}
+	if merge.listed, err = f.loadManifest(ctx, all, l.records[l.Current].Pages); err != nil {
+		return m, err
+	}
+	if o.Except, err = merge.edits(m.Changes); err != nil {
+		return m, err
+	}
+	m.Merge = merge.nextBase()
+
+	// Filtering the changes would leave the warnings and counts of the keys that are left out.
+	o.Without, o.Trim = m.LeftOut, false // the document is already trimmed
+	m.Applied, err = plan.Apply(doc, t, o)
+	return m, err
+}
+
+// mentioned returns the subfolders for which a document has keys. A document without any has handed the subfolder over to its
+// own releases, which is not a request to empty it.
+func mentioned(doc folder.Document, subfolders plan.Subfolders) plan.Subfolders {
+	names := doc.Names()
+	return slices.DeleteFunc(slices.Clone(subfolders), func(subfolder string) bool {
+		i, _ := slices.BinarySearch(names, subfolder)
+		return i == len(names) || !plan.Subfolders{subfolder}.Contain(names[i])
+	})
+}
+
+// A merger finds the edits of one document within some subfolders.
+type merger struct {
+	prefix     string
+	doc        folder.Document
+	options    plan.ApplyOptions
+	exported   int64 // the revision of the document, or 0
+	subfolders plan.Subfolders
+	base       *MergeBase
+	listed     manifest // the content of the store at the current release
+}
+
+// edits returns the names of those differences from the store that are edits of the document.
+func (m merger) edits(differences []plan.Change) (map[string]bool, error) {
+	units, names := map[string]bool{}, map[string]bool{}
+	for _, c := range differences {
+		if isEdit, err := m.isEdit(c); err != nil {
+			return nil, err
+		} else if isEdit {
+			units[m.unitOf(c.Key[len(m.prefix):])] = true
+		}
+	}
+	for _, c := range differences {
+		if name := c.Key[len(m.prefix):]; units[m.unitOf(name)] {
+			names[name] = true
+		}
+	}
+	return names, nil
+}
+
+// unitOf returns the outermost list that contains a name, or else the name. Merging the elements of a list could leave gaps.
+func (m merger) unitOf(name string) string {
+	for i := range len(name) {
+		if name[i] == '/' && m.doc.Replaces(name[:i]) {
+			return name[:i]
+		}
+	}
+	return name
+}
+
+func (m merger) isEdit(c plan.Change) (bool, error) {
+	name := c.Key[len(m.prefix):]
+	var stored blob
+	if c.Revision != 0 {
+		stored = blobOf(c.Before)
+	}
+	switch {
+	case !m.subfolders.Contain(name):
+		return false, nil
+	case stored.exists() && c.Revision <= m.exported: // the export has contained the stored value
+		return true, nil
+	case m.proposes(c, m.base.values[name]):
+		return false, nil
+	case !m.base.uncertain.Contain(name), stored == m.base.values[name]:
+		return true, nil
+	case m.proposes(c, m.listed[name]): // the document has agreed with the store at the current release
+		return false, nil
+	}
+	return false, &MergeError{c.Key}
+}
+
+// proposes reports whether a change results in a value. Whether Trim removes a newline depends on the stored value, so that
+// newline is not an edit.
+func (m merger) proposes(c plan.Change, value blob) bool {
+	if c.Delete {
+		return !value.exists()
+	}
+	forms := [][]byte{c.Value}
+	if m.options.Trim {
+		forms = append(forms, plan.TrimNewline(c.Value), slices.Concat(c.Value, []byte("\n")), slices.Concat(c.Value, []byte("\r\n")))
+	}
+	return slices.ContainsFunc(forms, func(form []byte) bool { return blobOf(form) == value })
+}
+
+// nextBase returns the base after the document. It keeps the names that the document leaves alone, since several documents may
+// each describe a part of the folder.
+func (m merger) nextBase() *MergeBase {
+	values := maps.Clone(m.base.values)
+	maps.DeleteFunc(values, func(name string, _ blob) bool {
+		return m.subfolders.Contain(name) && (m.options.Prune || m.doc.Replaces(name))
+	})
+	for name, entry := range m.doc.Keys {
+		if m.subfolders.Contain(name) {
+			values[name] = blobOf(entry.Value)
+		}
+	}
+	return &MergeBase{m.base.subfolders, values, slices.DeleteFunc(slices.Clone(m.base.uncertain), m.subfolders.Contain)}
+}
+
+// undoMerges returns the changes in subfolders that belong to a rollback to a release: it undoes what later releases have written
+// there, unless the key has changed again since. A rollback to an unfinished release completes its writes instead.
+func (f Folder) undoMerges(ctx context.Context, b baseline, to int64) (manifest, error) {
+	content := maps.Clone(b.foreign)
+	for _, number := range b.numbers() {
+		r, completes := b.records[number], number == to && to == b.Current && len(b.Unwritten) > 0
+		if r.Status != Released || r.Merge == nil || len(r.Merge.Replaced) == 0 || (number <= to && !completes) {
+			continue
+		}
+		replaced, err := f.loadManifest(ctx, b.blobs, r.Merge.Replaced)
+		if errors.Is(err, errMissing) {
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		written, err := f.loadManifest(ctx, b.blobs, r.Pages)
+		if err != nil {
+			return nil, err
+		}
+		from, into := written, replaced
+		if completes {
+			from, into = replaced, written
+		}
+		for name := range replaced {
+			if b.subfolders.Contain(name) && content[name] == from[name] {
+				content.set(name, into[name])
+			}
+		}
+	}
+	changes := manifest{}
+	for _, name := range differing(b.foreign, content) {
+		changes[name] = content[name]
+	}
+	return changes, nil
+}
