@@ -39,6 +39,9 @@ func (c *content) format(visit visitor) error {
 			return err
 		}
 	}
+	if err := visit(etcdfile.StateFormatKey, binary.BigEndian.AppendUint32(nil, c.snapshot.Format)); err != nil {
+		return err
+	}
 	if omitsTime(c.ctx) {
 		return nil
 	}

@@ -62,8 +62,9 @@ type Loader struct {
 // heldFormat is the oldest format that has everything that a Loader writes. Versions from 0.4.0 on support it.
 const heldFormat = adminFormat
 
-// HoldFormat makes Finish use the oldest format that can store the loaded data, instead of the newest. Like any other
-// cluster, the new one then raises its format only when all members support that and none holds it.
+// HoldFormat makes Finish keep the format of the source, which it takes from Genesis.Format, instead of using the newest. If that
+// format cannot store the loaded data, Finish uses the oldest that can. Like any other cluster, the new one then raises its
+// format only when all members support that and none holds it.
 func (l *Loader) HoldFormat() { l.holdsFormat = true }
 
 // loadBytes is the size of the batches that a Loader commits.
@@ -429,9 +430,10 @@ func (l *Loader) addGenesis(g Genesis) error {
 	if b.next.Lineage.Origin != lineage.Restored {
 		b.fork(lineage.Lineage{}, 0) // the source has no history ID
 	}
-	g.Format = Format
 	if l.holdsFormat {
-		g.Format = heldFormat
+		g.Format = min(max(g.Format, heldFormat), Format)
+	} else {
+		g.Format = Format
 	}
 	b.writeGenesis(g)
 	return nil

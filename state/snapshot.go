@@ -49,6 +49,7 @@ type Snapshot struct {
 	Swept     Revision // compacted revision up to which versions have been removed
 
 	Lineage lineage.Lineage // see View.Lineage
+	Format  uint32          // see View.Format
 
 	// ForWitness makes Write leave out what a witness does not need.
 	ForWitness bool
@@ -113,7 +114,11 @@ func (s *Snapshot) read() error {
 	if err != nil {
 		return err
 	}
-	s.id, _, err = s.rows.Get(identityKey)
+	if s.id, found, err = s.rows.Get(identityKey); err != nil || !found { // a Loader writes it last
+		return err
+	}
+	id, err := parseIdentity(s.id)
+	s.Format = id.format
 	return err
 }
 

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,7 +34,7 @@ type ArchiveOptions struct {
 	// 0 keeps revisions and history.
 	BumpRevision uint64
 
-	// HoldFormat writes a data format that earlier versions can read. See state.Loader.HoldFormat.
+	// HoldFormat keeps the data format of the backup. See state.Loader.HoldFormat.
 	HoldFormat bool
 
 	// Progress receives how much of a step is done, from time to time.
@@ -91,10 +92,11 @@ func FromArchive(ctx context.Context, o ArchiveOptions) (r Restored, err error) 
 				return err
 			}
 		}
-		if o.HoldFormat {
-			l.HoldFormat()
+		format, err := cmp.Or(p.partial, p.whole).StateFormat()
+		if err != nil {
+			return err
 		}
-		return l.FinishOnDisk(onlyMember(id))
+		return finish(l, onlyMember(id), o.HoldFormat, format)
 	})
 	if err != nil {
 		return r, errors.Join(err, undo())

@@ -154,7 +154,7 @@ type RecoverOptions struct {
 	// BumpRevision is as in ArchiveOptions.
 	BumpRevision uint64
 
-	// HoldFormat is as in ArchiveOptions. It is implied if the cluster of From had not raised its format.
+	// HoldFormat has no effect: the new cluster always starts with the data format of From.
 	HoldFormat bool
 
 	// Progress receives how much of a step is done, from time to time.
@@ -178,10 +178,7 @@ func Recover(ctx context.Context, o RecoverOptions) error {
 					return err
 				}
 			}
-			if o.HoldFormat || m.View().Format < state.Format {
-				l.HoldFormat()
-			}
-			return l.FinishOnDisk(onlyMember(id))
+			return finish(l, onlyMember(id), true, m.View().Format)
 		})
 	})
 }

@@ -41,7 +41,7 @@ type Options struct {
 	// that have seen later revisions than the snapshot's notice that they have to read again.
 	BumpRevision uint64
 
-	// HoldFormat writes a data format that earlier versions can read. See state.Loader.HoldFormat.
+	// HoldFormat keeps the data format of the snapshot. See state.Loader.HoldFormat.
 	HoldFormat bool
 
 	// Progress receives how much of a step is done, from time to time.
@@ -128,12 +128,22 @@ func (o *Options) load(ctx context.Context, id bootstrap.Identity, l *state.Load
 			return err
 		}
 	}
-	if o.HoldFormat {
-		l.HoldFormat()
+	format, err := f.StateFormat()
+	if err != nil {
+		return err
 	}
 	var initialMembers []state.Member
 	for _, seed := range o.InitialCluster {
 		initialMembers = append(initialMembers, state.Member{ID: state.MemberID(seed.MemberID(o.Token)), PeerURLs: seed.PeerURLs})
 	}
-	return l.FinishOnDisk(member.Genesis(id.Cluster, initialMembers))
+	return finish(l, member.Genesis(id.Cluster, initialMembers), o.HoldFormat, format)
+}
+
+// finish completes a restore. With hold, the new cluster has the data format of its source.
+func finish(l *state.Loader, g state.Genesis, hold bool, sourceFormat uint32) error {
+	if hold {
+		l.HoldFormat()
+		g.Format = sourceFormat
+	}
+	return l.FinishOnDisk(g)
 }

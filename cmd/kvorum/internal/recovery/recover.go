@@ -62,7 +62,7 @@ kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
 			}
 
 			progress := tty.NewProgress(cmd)
-			o := restore.RecoverOptions{From: best.Dir, DataDir: dataDir, HoldFormat: holdsFormat(), Progress: progress.Set}
+			o := restore.RecoverOptions{From: best.Dir, DataDir: dataDir, Progress: progress.Set}
 			if !best.complete {
 				o.BumpRevision = bumpDefault
 			}
