@@ -80,9 +80,19 @@ func (a *App) Add(root *cobra.Command, entries ...Entry) {
 		}
 		cmd := e.New(a)
 		cmd.GroupID = group.ID
+		if e.Places&InEtcdctl != 0 {
+			cmd.Annotations = map[string]string{inEtcdctl: "true"}
+		}
 		a.AddBelow(root, cmd)
 		a.listed = append(a.listed, listed{cmd, e.Places&Common != 0})
 	}
+}
+
+// inEtcdctl is the annotation of the top-level commands that etcdctl has too.
+const inEtcdctl = "in-etcdctl"
+
+func isInEtcdctl(cmd *cobra.Command) bool {
+	return cmd != nil && (cmd.Annotations[inEtcdctl] != "" || isInEtcdctl(cmd.Parent()))
 }
 
 // AddBelow completes the help texts and flags of commands, and adds them to a parent that is already part of the root.

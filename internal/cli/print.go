@@ -38,7 +38,7 @@ func (a *App) Print(cmd *cobra.Command, out printer.Output) error {
 	if err != nil {
 		return err
 	}
-	if wantsJSON(cmd) { // a command that does not connect has not read the variables
+	if WantsJSON(cmd) { // a command that does not connect has not read the variables
 		format = printer.FormatJSON
 	}
 	p := printer.New(cmd.OutOrStdout())

@@ -19,7 +19,7 @@ import (
 func Narrated(cmd *cobra.Command) *cobra.Command {
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if !wantsJSON(cmd) {
+		if !WantsJSON(cmd) {
 			return run(cmd, args)
 		}
 		var result any
@@ -51,20 +51,33 @@ func SetResult(cmd *cobra.Command, value any) {
 	}
 }
 
+// Secret returns the text that a Narrated command prints for a secret in its result. With -w json, that is a placeholder,
+// because the text goes to standard error, which is often a log.
+func Secret(cmd *cobra.Command, secret string) string {
+	if ctx := cmd.Context(); ctx != nil && ctx.Value(resultKey{}) != nil {
+		return "(in the JSON result)"
+	}
+	return secret
+}
+
 // An Object is a result that needs no type of its own.
 type Object = map[string]any
 
 // List returns a slice that is encoded as an array even if it is empty.
 func List[T any](all []T) []T { return append([]T{}, all...) }
 
-// wantsJSON reports whether --write-out or its variable selects JSON. Unlike Globals.WriteOut, it is valid before a
+// WantsJSON reports whether --write-out or its variable selects JSON. Unlike Globals.WriteOut, it is valid before a
 // command connects. It is false under etcd's names, where each command follows the original.
-func wantsJSON(cmd *cobra.Command) bool {
+func WantsJSON(cmd *cobra.Command) bool {
 	root := cmd.Root()
 	f := root.PersistentFlags().Lookup("write-out")
 	if f == nil || root.Name() == Etcdctl || root.Name() == Etcdutl {
 		return false
 	}
-	variable, _ := variableFor(root.PersistentFlags(), f.Name)
+	variable, name := variableFor(root.PersistentFlags(), f.Name)
+	// The variable was probably set for etcdctl, and scripts of 0.6.0 parse the text of the other commands in spite of it.
+	if name == "ETCDCTL_WRITE_OUT" && !isInEtcdctl(cmd) {
+		variable = ""
+	}
 	return cmp.Or(variable, f.Value.String()) == printer.FormatJSON
 }

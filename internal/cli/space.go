@@ -20,7 +20,7 @@ Writes are accepted again within seconds. If the quota was reached, a larger --q
 An alarm that was raised manually, or with --autopilot=false, stays until: {{program}} alarm disarm`
 
 const prefixQuotaHint = `The write exceeds a quota, probably that of its prefix. To see the usage: kvorum quota list
-A full queue accepts jobs again once workers have finished some; it needs no compaction.
+A full queue accepts jobs again once workers have finished some. If the store is over half full, it also needs a compaction.
 Have root raise the quota, or delete keys below the prefix. Deleted keys and old values count toward its bytes until this is run:
   ` + health.CompactCommand + `
 ` + health.CompactionCaveat + `

@@ -76,6 +76,7 @@ to one folder.`,
 				target = args[1]
 			}
 			prefix := FolderPrefix(args[0])
+			printsResult := cli.WantsJSON(cmd)
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				revision, err := at.Resolve(s.Getter(ctx))
 				if err != nil {
@@ -118,7 +119,7 @@ to one folder.`,
 				if err := e.read(ctx, source); err != nil {
 					return err
 				}
-				if err := e.write(cmd, target, source.revision); err != nil || target == "-" || a.WriteOut != printer.FormatJSON {
+				if err := e.write(cmd, target, source.revision); err != nil || target == "-" || !printsResult {
 					return err
 				}
 				return a.Print(cmd, printer.Output{JSON: cli.Object{"file": target, "keys": e.keys, "revision": source.revision}})

@@ -68,7 +68,7 @@ new member.`,
 			join, token := hosts(member.PeerURLs), a.NewJoinToken(expiry).String()
 			command = fmt.Sprintf(command, join, token)
 			cli.SetResult(c, cli.Object{"command": command, "join": join, "token": token, "expires": expiry})
-			fmt.Fprintln(c.OutOrStdout(), command)
+			fmt.Fprintln(c.OutOrStdout(), cli.Secret(c, command))
 			if dir := filepath.Dir(filepath.Dir(a.File())); rejoin && !local.Packaged() && !slices.Contains(local.DataDirs(), dir) {
 				fmt.Fprintf(c.ErrOrStderr(), "This member has its own --data-dir, %s. If that one has too, append the flag with its directory.\n", dir)
 			}

@@ -61,7 +61,7 @@ Afterwards, "kvorum user passwd root" sets a password of your choice.`,
 				return err
 			}
 			cli.SetResult(c, cli.Object{"password": password})
-			fmt.Fprintln(c.OutOrStdout(), password)
+			fmt.Fprintln(c.OutOrStdout(), cli.Secret(c, password))
 			return nil
 		},
 	})

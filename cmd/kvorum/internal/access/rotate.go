@@ -31,6 +31,7 @@ type rotation struct {
 	finish, force bool
 
 	out    io.Writer
+	secret func(string) string // see cli.Secret
 	result rotationResult
 }
 
@@ -59,7 +60,7 @@ to the new CA when their copies of the file change.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			local.KeepFilesPrivate()
-			r.out = c.OutOrStdout()
+			r.out, r.secret = c.OutOrStdout(), func(text string) string { return cli.Secret(c, text) }
 			var err error
 			switch {
 			case r.force && !r.finish:
@@ -158,7 +159,7 @@ func (r *rotation) begin(ctx context.Context) error {
 		r.result.Command = fmt.Sprintf("kvorum cert rotate --join %s --join-token %s",
 			hosts(own.PeerURLs), a.NewJoinToken(time.Now().Add(time.Hour)))
 		fmt.Fprintf(r.out, "Within an hour, run this on the machines of %s, with the --name or --data-dir of the "+
-			"server\nif there are several:\n\n  %s\n\n", strings.Join(left, ", "), r.result.Command)
+			"server\nif there are several:\n\n  %s\n\n", strings.Join(left, ", "), r.secret(r.result.Command))
 	}
 	fmt.Fprintf(r.out, clientSteps, r.member.String(), r.member.String())
 	return nil
