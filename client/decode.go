@@ -3,7 +3,6 @@ package client
 import (
 	"encoding"
 	"fmt"
-	"log/slog"
 	"maps"
 	"reflect"
 	"slices"
@@ -24,8 +23,11 @@ type node struct {
 
 type storedKey struct {
 	path, value string
-	used        bool
-	doubt       string // another reading of the value
+	hadValue    bool // the program has had a value for it, other than an empty one
+
+	used    bool
+	ignored error  // why it does not fit, if that is tolerated
+	doubt   string // another reading of the value
 }
 
 func (n *node) child(name string) *node {
@@ -38,19 +40,40 @@ func (n *node) child(name string) *node {
 	return n.children[name]
 }
 
+func (n *node) adopt(name string, child *node) {
+	if n.children == nil {
+		n.children = map[string]*node{}
+	}
+	n.children[name] = child
+}
+
 func (n *node) names() []string { return slices.Sorted(maps.Keys(n.children)) }
 
 // isBlank reports whether a node is what apply stores for null, {}, [] and "".
 func (n *node) isBlank() bool { return len(n.children) == 0 && n.key != nil && n.key.value == "" }
 
-// isUsed reports whether any key at or below a node was stored in a value.
-func (n *node) isUsed() bool {
+// anyKey reports whether any key at or below a node has a property.
+func (n *node) anyKey(has func(*storedKey) bool) bool {
 	for _, child := range n.children {
-		if child.isUsed() {
+		if child.anyKey(has) {
 			return true
 		}
 	}
-	return n.key != nil && n.key.used
+	return n.key != nil && has(n.key)
+}
+
+// keys yields the keys at and below a node.
+func (n *node) keys(yield func(*storedKey) bool) {
+	n.anyKey(func(k *storedKey) bool { return !yield(k) })
+}
+
+// isUsed reports whether any key at or below a node was stored in a value.
+func (n *node) isUsed() bool { return n.anyKey(func(k *storedKey) bool { return k.used }) }
+
+// A reading is what decode has learned about the keys.
+type reading struct {
+	doubts []string
+	valued []string // the names of the keys that were stored, and are not empty
 }
 
 // depthMax limits the levels of a tree. The rest of a longer name stays in one piece.
@@ -58,11 +81,11 @@ const depthMax = 100
 
 // decode returns defaults with the keys of a folder stored in it. It changes nothing that defaults refers to. Its errors
 // and doubts name keys but never values, because they appear in reports and logs.
-func decode[T any](defaults T, prefix string, keys map[string][]byte) (_ T, doubts []string, _ error) {
+func decode[T any](defaults T, prefix string, keys map[string][]byte, hadValue map[string]bool) (_ T, r reading, _ error) {
 	root := &node{path: strings.TrimSuffix(prefix, "/")}
 	var all []*storedKey
 	for _, name := range slices.Sorted(maps.Keys(keys)) {
-		key := &storedKey{path: prefix + name, value: string(keys[name])}
+		key := &storedKey{path: prefix + name, value: string(keys[name]), hadValue: hadValue[name]}
 		all = append(all, key)
 		if name == "" || strings.HasSuffix(name, "/") {
 			key.used = key.value == "" // marks a directory of the v2 API
@@ -74,30 +97,21 @@ func decode[T any](defaults T, prefix string, keys map[string][]byte) (_ T, doub
 		}
 		n.key = key
 	}
-	err := root.store(reflect.ValueOf(&defaults).Elem())
+	err := root.store(reflect.ValueOf(&defaults).Elem(), bySlashes)
 	for _, key := range all {
-		if !key.used {
-			doubts = append(doubts, fmt.Sprintf("%q matches no field", key.path))
-		} else if key.doubt != "" {
-			doubts = append(doubts, fmt.Sprintf("%q %s", key.path, key.doubt))
+		switch {
+		case !key.used && key.ignored != nil:
+			r.doubts = append(r.doubts, fmt.Sprintf("%q is ignored: %v", key.path, key.ignored))
+		case !key.used:
+			r.doubts = append(r.doubts, fmt.Sprintf("%q matches no field", key.path))
+		case key.doubt != "":
+			r.doubts = append(r.doubts, fmt.Sprintf("%q %s", key.path, key.doubt))
+		}
+		if key.used && key.value != "" {
+			r.valued = append(r.valued, key.path[len(prefix):])
 		}
 	}
-	return defaults, doubts, err
-}
-
-// decode logs the doubts of a value unless the previous one had the same. The caller holds f.applying.
-func (f *Folder[T]) decode(keys map[string][]byte) (T, error) {
-	const shown = 10
-	value, doubts, err := decode(f.options.Defaults, f.prefix, keys)
-	if err != nil {
-		return value, err
-	}
-	if len(doubts) > 0 && !slices.Equal(doubts, f.doubts) {
-		slog.Warn("kvorum: some keys may not have the intended effect", "folder", f.prefix, "count", len(doubts),
-			"keys", strings.Join(doubts[:min(len(doubts), shown)], "; "))
-	}
-	f.doubts = doubts
-	return value, nil
+	return defaults, r, err
 }
 
 // containerKind returns Struct, Map or Slice for the types that hold a folder, also behind pointers, and otherwise Invalid.
@@ -115,37 +129,55 @@ func containerKind(t reflect.Type) reflect.Kind {
 
 func isContainer(t reflect.Type) bool { return containerKind(t) != reflect.Invalid }
 
-func (n *node) store(v reflect.Value) error {
+func copyOf(v reflect.Value) reflect.Value {
+	c := reflect.New(v.Type()).Elem()
+	c.Set(v)
+	return c
+}
+
+// store fills a value from a node. It leaves the value unchanged if all keys are ignored.
+func (n *node) store(v reflect.Value, m match) error {
+	if m == bySlashes {
+		return n.fill(v, m)
+	}
+	filled := copyOf(v)
+	err := n.fill(filled, m)
+	if !n.isIgnored() {
+		v.Set(filled)
+	}
+	return err
+}
+
+func (n *node) fill(v reflect.Value, m match) error {
 	switch {
 	case v.Kind() == reflect.Pointer:
-		return n.storePointer(v)
+		return n.storePointer(v, m)
 	case !isContainer(v.Type()):
 		if len(n.children) > 0 || n.key == nil {
-			return fmt.Errorf("%q must be a key, not a folder", n.path)
+			return n.misfit(m, fmt.Errorf("%q must be a key, not a folder", n.path))
 		}
-		return n.key.store(v)
+		return n.storeValue(v, m)
 	case n.key != nil && n.key.value != "":
-		return fmt.Errorf("%q must be a folder, not a key", n.path)
+		return n.misfit(m, fmt.Errorf("%q must be a folder, not a key", n.path))
 	case n.key != nil:
 		n.key.used = true
 	}
 	switch v.Kind() {
 	case reflect.Struct:
-		return n.storeFields(v)
+		return n.storeFields(v, n.dottedNames(v.Type()), m)
 	case reflect.Map:
 		v.Set(reflect.MakeMap(v.Type()))
-		return n.splitDots(v.Type().Elem()).storeEntries(v, "")
+		return n.splitDots(v.Type().Elem()).storeEntries(v, "", m.element())
 	}
-	return n.splitDots(v.Type().Elem()).storeList(v)
+	return n.splitDots(v.Type().Elem()).storeList(v, m.element())
 }
 
-func (n *node) storePointer(v reflect.Value) error {
+func (n *node) storePointer(v reflect.Value, m match) error {
 	fresh := reflect.New(v.Type().Elem())
 	if n.isBlank() {
-		if !isContainer(v.Type()) && isInvalid(parse("", fresh.Elem())) { // it can only have been null
+		if !isContainer(v.Type()) && isInvalid(parse("", fresh.Elem())) {
 			v.SetZero()
-			n.key.used = true
-			return nil
+			return n.key.storeNull(v.Type().Elem(), "nil")
 		}
 		n.key.doubt = "is empty, which is read as an empty value and not as null: delete the key for a nil pointer"
 	}
@@ -153,20 +185,20 @@ func (n *node) storePointer(v reflect.Value) error {
 		fresh.Elem().Set(v.Elem())
 	}
 	v.Set(fresh)
-	return n.store(fresh.Elem())
+	return n.fill(fresh.Elem(), m)
 }
 
-func (n *node) storeFields(v reflect.Value) error {
+func (n *node) storeFields(v reflect.Value, dotted *node, m match) error {
 	for field, value := range v.Fields() {
-		from, err := n.find(field)
+		from, err := n.findOne(field, m)
 		switch {
 		case err != nil:
 		case from != nil:
-			err = from.store(value)
+			err = from.store(value, m)
 		case isInline(field):
-			err = n.storeFields(value)
+			err = n.storeFields(value, dotted, m)
 		case isContainer(field.Type):
-			err = n.storeDotted(field, value)
+			err = dotted.storeDotted(field, value, m)
 		}
 		if err != nil {
 			return err
@@ -181,98 +213,67 @@ func isInline(field reflect.StructField) bool {
 
 var separators = strings.NewReplacer("_", "", "-", "")
 
-// find returns the node for a field, or nil.
-func (n *node) find(field reflect.StructField) (found *node, _ error) {
+// find returns the nodes that have the name of a field.
+func (n *node) find(field reflect.StructField) (found []*node) {
 	switch tag := field.Tag.Get("kvorum"); {
 	case !field.IsExported() || isInline(field) || tag == "-":
-		return nil, nil
+		return nil
 	case tag != "":
 		for part := range strings.SplitSeq(tag, "/") {
 			if n = n.children[part]; n == nil {
-				break
+				return nil
 			}
 		}
-		return n, nil
+		return []*node{n}
 	}
 	wanted := separators.Replace(field.Name)
 	for _, name := range n.names() {
-		if !strings.EqualFold(separators.Replace(name), wanted) {
-			continue
+		if strings.EqualFold(separators.Replace(name), wanted) {
+			found = append(found, n.children[name])
 		}
-		if found != nil {
-			return nil, fmt.Errorf("both %q and %q match the field %s", found.path, n.children[name].path, field.Name)
-		}
-		found = n.children[name]
 	}
-	return found, nil
+	return found
 }
 
-// storeDotted fills a field that has no folder from names with dots, such as the server.port of a properties file.
-func (n *node) storeDotted(field reflect.StructField, v reflect.Value) error {
-	dotted := &node{path: n.path}
-	for name, child := range n.children {
-		if first, rest, ok := strings.Cut(name, "."); ok {
-			dotted.child(first).adopt(rest, child)
+// findOne returns the node for a field, or nil.
+func (n *node) findOne(field reflect.StructField, m match) (*node, error) {
+	found := n.find(field)
+	if len(found) == 1 {
+		return found[0], nil
+	}
+	for _, rival := range found {
+		ambiguity := fmt.Errorf("both %q and %q match the field %s", found[0].path, found[1].path, field.Name)
+		if err := rival.misfit(m, ambiguity); err != nil {
+			return nil, err
 		}
 	}
-	from, err := dotted.find(field)
-	if from == nil {
-		return err
-	}
-	filled := reflect.New(v.Type()).Elem()
-	filled.Set(v)
-	if err := from.store(filled); err != nil || !from.isUsed() { // a file such as tls.crt leaves a pointer nil
-		return err
-	}
-	v.Set(filled)
-	return nil
-}
-
-func (n *node) adopt(name string, child *node) {
-	if n.children == nil {
-		n.children = map[string]*node{}
-	}
-	n.children[name] = child
-}
-
-// splitDots returns the children of a map or list whose elements have a type. If these are folders, a key such as ann.age
-// can only be a part of the element ann.
-func (n *node) splitDots(element reflect.Type) *node {
-	if !isContainer(element) {
-		return n
-	}
-	split := &node{path: n.path}
-	for name, child := range n.children {
-		first, rest, dotted := strings.Cut(name, ".")
-		if dotted && len(child.children) == 0 && !child.isBlank() && n.children[first] == nil {
-			split.child(first).adopt(rest, child)
-		} else {
-			split.adopt(name, child)
-		}
-	}
-	return split
+	return nil, nil
 }
 
 // storeEntries adds the children of a node to a map, with a prefix before their names. A name contains a slash wherever
 // its node cannot be the element.
-func (n *node) storeEntries(m reflect.Value, prefix string) error {
+func (n *node) storeEntries(v reflect.Value, prefix string, m match) (err error) {
 	for _, part := range n.names() {
 		child, name := n.children[part], prefix+part
-		key, value := reflect.New(m.Type().Key()).Elem(), reflect.New(m.Type().Elem()).Elem()
+		key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
 		element, rest := child.divide(value.Type(), strings.HasPrefix(name+"/", "/") || strings.Contains(name+"/", "//"))
-		if element != nil && parse(name, key) != nil {
-			if len(child.children) == 0 {
-				return fmt.Errorf("the last part of %q is not a valid %v", child.path, key.Type())
-			}
-			element, rest = nil, child
+		exists := false
+		switch {
+		case element == nil:
+		case parse(name, key) == nil:
+			exists, err = element.storeEntry(value, m)
+		case len(child.children) == 0:
+			err = child.misfit(m, fmt.Errorf("the last part of %q is not a valid %v", child.path, key.Type()))
+		default:
+			rest = child
 		}
-		if element != nil {
-			if err := element.store(value); err != nil {
-				return err
-			}
-			m.SetMapIndex(key, value)
+		if err != nil {
+			return err
 		}
-		if err := rest.storeEntries(m, name+"/"); err != nil {
+		if exists {
+			v.SetMapIndex(key, value)
+		}
+		if err := rest.storeEntries(v, name+"/", m); err != nil {
 			return err
 		}
 	}
@@ -289,7 +290,9 @@ func (n *node) divide(element reflect.Type, isPath bool) (own, rest *node) {
 	case kind == reflect.Invalid, kind == reflect.Slice && len(n.children) > 0 && n.children["0"] == nil:
 		return nil, n
 	case kind == reflect.Map && isPath && len(n.children) > 0:
-		n.doubtAll("is below an empty name, but may have had a name that begins with a slash")
+		for key := range n.keys {
+			key.doubt = "is below an empty name, but may have had a name that begins with a slash"
+		}
 	case kind == reflect.Struct && isPath && !n.isBlank():
 		own, rest = &node{path: n.path}, &node{path: n.path}
 		fields := n.fieldsOf(element)
@@ -316,9 +319,9 @@ func (n *node) fieldsOf(structure reflect.Type) (fields []*node) {
 		structure = structure.Elem()
 	}
 	for field := range structure.Fields() {
-		found, _ := n.find(field) // ambiguous names remain unused
-		if found != nil && (isContainer(field.Type) || len(found.children) == 0) {
-			fields = append(fields, found)
+		found := n.find(field) // ambiguous names remain unused
+		if len(found) == 1 && (isContainer(field.Type) || len(found[0].children) == 0) {
+			fields = append(fields, found[0])
 		} else if isInline(field) {
 			fields = append(fields, n.fieldsOf(field.Type)...)
 		}
@@ -326,24 +329,20 @@ func (n *node) fieldsOf(structure reflect.Type) (fields []*node) {
 	return fields
 }
 
-func (n *node) doubtAll(doubt string) {
-	if n.key != nil {
-		n.key.doubt = doubt
-	}
-	for _, child := range n.children {
-		child.doubtAll(doubt)
-	}
-}
-
-func (n *node) storeList(v reflect.Value) error {
+func (n *node) storeList(v reflect.Value, m match) error {
 	v.Set(reflect.MakeSlice(v.Type(), len(n.children), len(n.children)))
+	rest := &node{children: maps.Clone(n.children)}
 	for i := range v.Len() {
 		element := n.children[strconv.Itoa(i)]
-		if element == nil {
-			return fmt.Errorf("the list %q lacks the element %d", n.path, i)
+		delete(rest.children, strconv.Itoa(i))
+		if element != nil {
+			if err := element.store(v.Index(i), m); err != nil {
+				return err
+			}
 		}
-		if err := element.store(v.Index(i)); err != nil {
-			return err
+		if element == nil || (m != bySlashes && element.isIgnored()) {
+			v.SetLen(i)
+			return rest.misfit(m, fmt.Errorf("the list %q lacks the element %d", n.path, i))
 		}
 	}
 	return nil

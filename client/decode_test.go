@@ -55,7 +55,7 @@ func TestDecode_FillsEachKindOfField(t *testing.T) {
 		Bind: netip.IPv6Loopback(), CA: []byte{0xff}, Primary: &database{"default", 5},
 		Replicas: []database{{Host: "a"}, {Host: "1.10"}}, Limits: map[string]int{"New": 2},
 	}
-	if got, _, err := decode(defaultSettings(), "/c/", keysOf(allSettings)); err != nil || !reflect.DeepEqual(got, want) {
+	if got, _, err := decode(defaultSettings(), "/c/", keysOf(allSettings), nil); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v and %v, want %+v", got, err, want)
 	}
 }
@@ -63,6 +63,7 @@ func TestDecode_FillsEachKindOfField(t *testing.T) {
 func TestDecode_NamesTheKeyButNotTheValue(t *testing.T) {
 	for text, want := range map[string]string{
 		"primary/port=70000":     `the value of "/c/primary/port" is not a valid uint16`,
+		"primary.port=x":         `the value of "/c/primary.port" is not a valid uint16`,
 		"bind=secret":            `the value of "/c/bind" is not a valid netip.Addr`,
 		"timeout=5":              `the value of "/c/timeout" is not a valid time.Duration`,
 		"host/a=1":               `"/c/host" must be a key, not a folder`,
@@ -71,7 +72,7 @@ func TestDecode_NamesTheKeyButNotTheValue(t *testing.T) {
 		"max-conns=1;maxconns=2": `both "/c/max-conns" and "/c/maxconns" match the field MaxConns`,
 		"any=1":                  `"/c/any": the type interface {} is not supported`,
 	} {
-		if _, _, err := decode(settings{}, "/c/", keysOf(text)); err == nil || err.Error() != want {
+		if _, _, err := decode(settings{}, "/c/", keysOf(text), nil); err == nil || err.Error() != want {
 			t.Errorf("%s: got %v, want %s", text, err, want)
 		}
 	}
@@ -106,7 +107,7 @@ func TestDecode_ReadsFilesAsTheirFormatsDo(t *testing.T) {
 	}{
 		{folder.YAML, "{enabled: Yes, ratio: -.inf, max: 0x1F, mode: 0640}", application{Enabled: true, Ratio: math.Inf(-1), Max: 31, Mode: 0o640}, ""},
 		{folder.TOML, "max = 1_000\nratio = 1_0.5\nmode = 0o640", application{Max: 1000, Ratio: 10.5, Mode: 0o640}, ""},
-		{folder.JSON, `{"max": null, "limit": null, "mode": 420}`, application{Mode: 0o644}, ""},
+		{folder.JSON, `{"max": null, "limit": null, "mode": 420}`, application{Mode: 0o644}, `"/c/max" is empty`},
 		{folder.YAML, "max: 0640", application{Max: 640}, `"/c/max" has a leading zero`},
 		{folder.JSON, `{"tls": null}`, application{TLS: &database{}}, `"/c/tls" is empty`},
 		{folder.YAML, "listen_address: x", application{}, `"/c/listen_address" matches no field`},
@@ -118,6 +119,13 @@ func TestDecode_ReadsFilesAsTheirFormatsDo(t *testing.T) {
 				Hosts: []database{{Port: 2}}, Labels: map[string]string{"a.b": "c"}, TLS: &database{Host: "t"},
 			}, "",
 		},
+		{folder.Properties, "hosts.allow=x\nlabels.json={}\nusers.old.conf=x\nserver.db=x", application{}, `"/c/hosts.allow" is ignored`},
+		{folder.Properties, "subnets.txt=x\ntls.crt=x\nTLS.key=x\nlabels.env=A=1", application{}, `"/c/labels.env" has the name of a file`},
+		{
+			folder.Properties, "hosts.0.port=2\nhosts.allow=x\nlabels.env=prod\nlabels.YML=x",
+			application{Hosts: []database{{Port: 2}}, Labels: map[string]string{"env": "prod"}}, `"/c/labels.YML" is ignored`,
+		},
+		{folder.YAML, "labels: {app.json: x}", application{Labels: map[string]string{"app.json": "x"}}, ""},
 		{folder.YAML, "users: {a.example: {port: 1}}", application{Users: map[string]database{"a.example": {Port: 1}}}, ""},
 		{folder.YAML, "labels: {app: a, app/name: b, /x: c}", application{Labels: map[string]string{"app": "a", "app/name": "b", "/x": "c"}}, ""},
 		{
@@ -142,13 +150,54 @@ func TestDecode_ReadsFilesAsTheirFormatsDo(t *testing.T) {
 		for name, entry := range document.Keys {
 			keys[name] = entry.Value
 		}
-		got, doubts, err := decode(application{}, "/c/", keys)
+		got, r, err := decode(application{}, "/c/", keys, nil)
 		if err != nil || !reflect.DeepEqual(got, tt.want) {
 			t.Errorf("%s: got %+v and %v, want %+v", tt.text, got, err, tt.want)
 		}
-		if text := strings.Join(doubts, "; "); !strings.Contains(text, tt.doubt) || (text == "") != (tt.doubt == "") {
+		if text := strings.Join(r.doubts, "; "); !strings.Contains(text, tt.doubt) || (text == "") != (tt.doubt == "") {
 			t.Errorf("%s: the doubts are %q, want %q", tt.text, text, tt.doubt)
 		}
+	}
+}
+
+func TestDecode_UsesADottedNameOnce(t *testing.T) {
+	type tagged struct {
+		Host string `kvorum:"db.host"`
+	}
+	type both struct {
+		DB *database
+		tagged
+	}
+	if got, _, err := decode(both{}, "/c/", keysOf("db.host=a"), nil); err != nil || got != (both{tagged: tagged{"a"}}) {
+		t.Errorf("got %+v and %v", got, err)
+	}
+}
+
+func TestDecoder_ProtectsTheValuesThatTheProgramHasHad(t *testing.T) {
+	for before, after := range map[string]string{
+		"enabled=on": "enabled=", "limit=1": "limit=", "hosts/0/port=1": "hosts/0/port=", "tls.port=1": "tls.port=",
+		"users.ann.port=1": "users.ann.port=x", "hosts.0.port=1;hosts.1.port=1": "hosts.1.port=1",
+	} {
+		d := &decoder[application]{prefix: "/c/"}
+		want := func(when, text string, accepted bool) {
+			if _, err := d.decode(keysOf(text)); (err == nil) != accepted {
+				t.Errorf("%s %s: got the error %v", text, when, err)
+			}
+		}
+		want("at the start", after, true)
+		d.accept()
+		want("as a candidate", before, true)
+		want("after the withdrawal", after, true)
+		want("as a release", before, true)
+		d.accept()
+		want("after a value", after, false)
+		want("without the key", "max=1", true)
+		d.accept()
+		want("after a deletion", after, false)
+
+		d = &decoder[application]{prefix: "/c/"}
+		d.recall(keysOf(before))
+		want("after a restart with a cache", after, false)
 	}
 }
 
@@ -157,7 +206,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add("primary.port=0x10;limits//a/b=1_0;replicas.0.host=a;debug=yes;ratio=")
 	f.Fuzz(func(t *testing.T, text string) {
 		defaults := defaultSettings()
-		_, _, _ = decode(defaults, "/c/", keysOf(text))
+		_, _, _ = decode(defaults, "/c/", keysOf(text), nil)
 		if !reflect.DeepEqual(defaults, defaultSettings()) {
 			t.Errorf("the defaults have changed to %+v", defaults)
 		}

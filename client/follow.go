@@ -61,11 +61,11 @@ type Folder[T any] struct {
 	prefix  string
 	options FollowOptions[T]
 	cache   cache
+	decoder *decoder[T]
 	started chan error // capacity 1: the first result of the cluster
 	stop    func()
 
 	applying sync.Mutex // held while value is replaced
-	doubts   []string   // of the last decoded keys; guarded by applying
 	value    atomic.Pointer[T]
 	kept     *lineage.ID  // the store from which the value or the cache has keys, or nil; owned by run
 	warned   atomic.Value // the text of the last warning
@@ -95,6 +95,7 @@ func Follow[T any](ctx context.Context, c *Client, prefix string, o *FollowOptio
 		return nil, failed(ctx, "follow", prefix, errors.New("only one of Apply and ApplyContext may be set"))
 	}
 	f := &Folder[T]{prefix: prefix, options: *o, cache: cache{o.CacheFile, prefix}, started: make(chan error, 1)}
+	f.decoder = &decoder[T]{prefix: prefix, defaults: o.Defaults}
 	if f.stop, err = c.background(func(ctx context.Context) { f.run(ctx, c) }); err != nil {
 		return nil, err
 	}
@@ -172,6 +173,7 @@ func (f *Folder[T]) run(ctx context.Context, c *Client) {
 	}
 	if keys, history, _ := f.cache.load(); len(keys) > 0 { // startFromCache reports errors
 		f.kept = &history
+		f.decoder.recall(keys)
 	}
 	for {
 		handler.Kept = f.kept
@@ -202,6 +204,9 @@ func (f *Folder[T]) apply(ctx context.Context, content release.Content) error {
 	}
 	err := f.applyLocked(ctx, content.Keys)
 	if err == nil {
+		if !content.Candidate {
+			f.decoder.accept()
+		}
 		f.kept = nil
 		if len(content.Keys) > 0 {
 			f.kept = &content.History
@@ -218,7 +223,7 @@ func (f *Folder[T]) apply(ctx context.Context, content release.Content) error {
 }
 
 func (f *Folder[T]) applyLocked(ctx context.Context, keys map[string][]byte) error {
-	value, err := f.decode(keys)
+	value, err := f.decoder.decode(keys)
 	if err == nil && f.options.Apply != nil {
 		err = f.options.Apply(value)
 	}
@@ -232,6 +237,7 @@ func (f *Folder[T]) applyLocked(ctx context.Context, keys map[string][]byte) err
 }
 
 func (f *Folder[T]) save(content release.Content) {
+	f.decoder.accept() // a candidate is not applied again when it is promoted
 	if err := f.cache.save(content.Keys, content.History); err != nil {
 		f.warn("cannot cache the keys", err)
 	}

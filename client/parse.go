@@ -12,23 +12,34 @@ import (
 	"time"
 )
 
-// store parses the value of a key. An empty value that is not valid for the type was null, and leaves the default.
+var errUnsupportedType = errors.New("is not supported")
+
+// store parses the value of a key.
 func (k *storedKey) store(v reflect.Value) error {
-	k.used = true
 	parsed := reflect.New(v.Type()).Elem()
 	switch err := parse(k.value, parsed); {
 	case errors.Is(err, errors.ErrUnsupported):
-		return fmt.Errorf("%q: the type %v is not supported", k.path, v.Type())
+		return fmt.Errorf("%q: the type %v %w", k.path, v.Type(), errUnsupportedType)
 	case err != nil && k.value == "":
-		return nil
+		return k.storeNull(v.Type(), "the default")
 	case err != nil:
 		return fmt.Errorf("the value of %q is not a valid %v", k.path, v.Type())
 	}
 	v.Set(parsed)
+	k.used = true
 	isNumber := v.CanInt() || v.CanUint() || v.CanFloat()
 	if isNumber && v.Type() != fileMode && maybeOctal.MatchString(k.value) {
 		k.doubt = "has a leading zero, and is read as a decimal number: write 0o before an octal one"
 	}
+	return nil
+}
+
+// storeNull handles an empty value that is not valid for a type. It stands for null, unless it replaces another value.
+func (k *storedKey) storeNull(t reflect.Type, meaning string) error {
+	if k.hadValue {
+		return fmt.Errorf("the value of %q is not a valid %v: it has become empty; to use the default, delete the key", k.path, t)
+	}
+	k.used, k.doubt = true, "is empty, which is read as "+meaning
 	return nil
 }
 
