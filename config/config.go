@@ -274,7 +274,7 @@ type Tracing struct {
 	PerMillion int    // sampled spans of a million; 0: only those that a caller samples
 }
 
-// Note is a remark on the settings, to be logged.
+// Note is a remark on the settings, to be logged. After one with slog.LevelError, a server must not start.
 type Note struct {
 	Level slog.Level
 	Text  string
@@ -347,13 +347,24 @@ func (p *parser) parse(s *Server, args, env []string) error {
 	}
 	variables := p.readVariables(env)
 
-	// In ascending rank: later values win.
-	if file := fileNamed(flags, variables); file != "" {
-		if err := p.readFile(file); err != nil {
-			return err
-		}
+	overrides, file := slices.Concat(variables, flags), fileNamed(flags, variables)
+	if file == "" {
+		return p.merge(s, overrides)
 	}
-	for _, g := range slices.Concat(variables, flags) {
+	if err := p.readFile(file); err != nil {
+		return err
+	}
+	if p.isGiven("data-dir") {
+		overrides = slices.DeleteFunc(overrides, func(g given) bool { return isUnusedUnitDefault(g, env) })
+	}
+	err = p.merge(s, overrides)
+	p.compareWithEtcd(s, file, overrides)
+	return err
+}
+
+// merge applies the settings of the file, if one was read, and overrides in ascending rank: later values win.
+func (p *parser) merge(s *Server, overrides []given) error {
+	for _, g := range overrides {
 		p.give(g)
 	}
 	if s.Witness {

@@ -46,6 +46,8 @@ func (p *parser) derive(s *Server) error {
 		p.note(slog.LevelWarn, "--max-request-bytes=%d allows requests that delay all others; at most %d is recommended", s.MaxRequestBytes, requestBytesWarn)
 	}
 	p.checkLog(s)
+	p.dropUnverifiableCertAuth(&s.ClientTLS, "")
+	p.dropUnverifiableCertAuth(&s.PeerTLS, "peer-")
 	return errors.Join(
 		homeErr,
 		p.deriveCluster(s),
@@ -115,7 +117,8 @@ func (p *parser) deriveCluster(s *Server) error {
 		p.note(slog.LevelWarn, "the name of this member is \"default\": set a different --name for each member of the cluster")
 	}
 
-	if p.isGiven("listen-client-urls") && !p.isGiven("advertise-client-urls") {
+	// etcd requires this of flags and variables, but not of a file.
+	if g, ok := p.given["listen-client-urls"]; ok && g.rank != rankFile && !p.isGiven("advertise-client-urls") {
 		errs = append(errs, errors.New("--advertise-client-urls is required when --listen-client-urls is set explicitly"))
 	}
 	return errors.Join(errs...)
@@ -377,6 +380,17 @@ func (p *parser) checkListeners(s *Server) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// dropUnverifiableCertAuth ignores --client-cert-auth on a port with a self-signed certificate and no CA, as etcd does.
+// prefix is that of the port's flags.
+func (p *parser) dropUnverifiableCertAuth(t *TLS, prefix string) {
+	verifies := t.TrustedCAFile != "" || len(t.AllowedCNs)+len(t.AllowedHostnames) > 0
+	if t.ClientCertAuth && t.Auto && t.CertFile == "" && !verifies {
+		t.ClientCertAuth = false
+		p.note(slog.LevelWarn, "--%sclient-cert-auth has no effect with --%[1]sauto-tls, as in etcd: the port accepts "+
+			"callers without a certificate. To verify them, set --%[1]scert-file, --%[1]skey-file and --%[1]strusted-ca-file", prefix)
+	}
 }
 
 func (s *Server) checkTLS() error {

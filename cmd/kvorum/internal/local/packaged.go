@@ -45,6 +45,7 @@ func serviceEnv(file string, env []string) []string {
 	if isEnabled("kvorum-witness.service") && !isEnabled("kvorum.service") {
 		all = []string{"ETCD_DATA_DIR=" + packagedWitnessDir}
 	}
+	all = append(all, "STATE_DIRECTORY="+filepath.Dir(packagedDataDir))
 	if text, err := os.ReadFile(file); err == nil {
 		if variables, ok, err := config.ParseVariables(file, text); ok && err == nil {
 			all = append(all, variables.Env...)

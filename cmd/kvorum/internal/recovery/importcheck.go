@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -27,7 +29,7 @@ func checkImport(cmd *cobra.Command, o etcdimport.Options, serverFlags []string)
 		fmt.Fprintln(cmd.ErrOrStderr(), "To compare their keys, the members read their databases one after the other. "+
 			"Meanwhile, requests to that member wait.")
 		check = func(ctx context.Context, o etcdimport.Options) (etcdimport.Checked, error) {
-			return checkWithSettings(ctx, o, serverFlags)
+			return checkWithSettings(ctx, o, serverFlags, cmd.ErrOrStderr())
 		}
 	}
 	c, err := check(cmd.Context(), o)
@@ -54,10 +56,19 @@ func checkImport(cmd *cobra.Command, o etcdimport.Options, serverFlags []string)
 }
 
 // checkWithSettings makes the checks of a server that is started under the name etcd with these flags.
-func checkWithSettings(ctx context.Context, o etcdimport.Options, flags []string) (etcdimport.Checked, error) {
-	s, _, err := config.Parse(flags, os.Environ(), "etcd")
+func checkWithSettings(ctx context.Context, o etcdimport.Options, flags []string, warnings io.Writer) (etcdimport.Checked, error) {
+	s, notes, err := config.Parse(flags, os.Environ(), "etcd")
+	for _, note := range notes {
+		if note.Level >= slog.LevelError {
+			err = errors.Join(err, errors.New(note.Text))
+		}
+	}
 	if err != nil {
 		return etcdimport.Checked{}, err
+	}
+	if slices.ContainsFunc(s.Effective(), func(e config.Effective) bool { return e.Source == "file" }) {
+		fmt.Fprintln(warnings, "With a configuration file, etcd ignores its flags and ETCD_* variables. The swap stops if they "+
+			"change a setting, so remove them from the service. Debian's unit sets ETCD_NAME and ETCD_DATA_DIR: see \"systemctl cat etcd\".")
 	}
 	named, namedErr := os.Stat(s.DataDir)
 	checked, err := os.Stat(o.From)

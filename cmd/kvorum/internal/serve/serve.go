@@ -90,6 +90,9 @@ func (p process) serve(args []string) int {
 	grpclog.SetLoggerV2(tuning.NewGRPCLog(log))
 	for _, note := range notes {
 		log.Log(context.Background(), note.Level, note.Text)
+		if note.Level >= slog.LevelError {
+			err = errors.Join(err, errors.New(note.Text))
+		}
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
