@@ -245,7 +245,7 @@ func (v *verification) reach(index uint64) error {
 		return err
 	}
 
-	ours, err := view.HashKV(0)
+	ours, err := r.markers.hash(view, view.Revision, view.Compacted)
 	if err != nil {
 		return err
 	}
@@ -253,7 +253,7 @@ func (v *verification) reach(index uint64) error {
 	if err != nil {
 		return err
 	}
-	if theirs.Revision != ours.HashRevision || theirs.Sum != ours.Hash {
+	if theirs.Revision != int64(view.Revision) || theirs.Sum != ours {
 		v.differing = []string{"keys"}
 		return v.mismatch()
 	}

@@ -25,6 +25,7 @@ type rehearsal struct {
 	ending    chan ending
 	done      chan struct{} // closed when the files are staged, or err is set
 	err       error
+	markers   markers // set before the view
 
 	mu struct {
 		sync.Mutex
@@ -66,6 +67,12 @@ func (r *rehearsal) load(ctx context.Context, c *conversion, m *state.Machine, l
 	defer replayed.v2.close()
 	if err := cmp.Or(l.Commit(), c.source.checkContent(c.Settings, replayed)); err != nil {
 		return err
+	}
+	if len(c.source.members.all) > 1 { // a single member compares nothing, and its clients are waiting
+		if r.markers, err = c.source.readMarkers(); err != nil {
+			return err
+		}
+		replayed.markers = r.markers
 	}
 	c.Logger.Info("converted the data of etcd", "revision", l.Revision(), "took", time.Since(began))
 
@@ -122,7 +129,7 @@ func (r *rehearsal) hash(_ context.Context, want keyHash) (h keyHash, err error)
 	case h.coversSame(r.mu.last):
 		return r.mu.last, nil
 	}
-	if h.Sum, err = state.HashCompacted(v, state.Revision(h.Revision), state.Revision(h.Compacted)); err == nil {
+	if h.Sum, err = r.markers.hash(v, state.Revision(h.Revision), state.Revision(h.Compacted)); err == nil {
 		r.mu.last = h
 	}
 	return h, err

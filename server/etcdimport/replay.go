@@ -29,7 +29,8 @@ type replay struct {
 	after   uint64 // index of the last entry that the state contains
 	v2      *v2Store
 
-	compacted int64 // the compacted revision, or -1
+	compacted int64   // the compacted revision, or -1
+	markers   markers // set only if the result is compared with other members
 
 	users       *state.Users                    // users and roles after the last change of either
 	permissions map[string][]*authpb.Permission // by role; see changePermissions

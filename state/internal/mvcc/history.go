@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 	"iter"
+	"maps"
+	"slices"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -189,11 +191,28 @@ func (v View) HashPairsUntil(canceled func() error, revision int64) (hash uint32
 // HashKV returns the hash that etcd computes for the history up to a revision; 0 is the
 // view's own. It depends on the compacted revision, but not on how far a sweep is.
 func (v View) HashKV(revision int64) (hash uint32, at Revision, err error) {
+	return v.HashKVWith(revision, nil)
+}
+
+// HashKVWith is HashKV for an etcd that also has markers: rows with an empty key, which only raise the revision, and which
+// this store does not keep. markers holds the key and value of each such row in etcd's database, by revision.
+func (v View) HashKVWith(revision int64, markers map[Revision][]byte) (hash uint32, at Revision, err error) {
+	// To etcd, the markers are versions of one key, so a compaction spares only the last.
+	pending := slices.DeleteFunc(slices.Sorted(maps.Keys(markers)), func(r Revision) bool { return r > v.revisionAt(revision) })
+	for len(pending) > 1 && pending[0] <= v.Compacted {
+		pending = pending[1:]
+	}
 	table := crc32.MakeTable(crc32.Castagnoli)
 	hash = crc32.Checksum([]byte("key"), table)
-	any := v.count(Span{Key: []byte{0}, End: []byte{0}}, v.revisionAt(revision)) > 0
+	addMarkersBefore := func(end Revision) {
+		for ; len(pending) > 0 && pending[0] < end; pending = pending[1:] {
+			hash = crc32.Update(hash, table, markers[pending[0]])
+		}
+	}
+	any := len(pending) > 0 || v.count(Span{Key: []byte{0}, End: []byte{0}}, v.revisionAt(revision)) > 0
 	var key, lease []byte
 	at, err = v.scanRows(revision, func(r row, f pairMeta, newest bool) error {
+		addMarkersBefore(r.at.Main)
 		if r.at.Main <= v.Compacted {
 			// etcd removes what is not visible at the compacted revision. If keys exist, it
 			// also leaves out what was replaced since.
@@ -219,6 +238,7 @@ func (v View) HashKV(revision int64) (hash uint32, at Revision, err error) {
 		hash = crc32.Update(hash, table, lease)
 		return nil
 	})
+	addMarkersBefore(at + 1)
 	return hash, at, err
 }
 
