@@ -148,7 +148,7 @@ func TestStream_TrustsProgressOnlyIfItsServerOrdersIt(t *testing.T) {
 		if len(got) != 2 || !errors.Is(err, context.Canceled) {
 			t.Errorf("got %v and %v, want the confirmation and only the requested notification", got, err)
 		}
-		for i, want := range []int64{5, 5, 5, 51} {
+		for i, want := range []int64{5, 4, 4, 51} { // after an older server, it overlaps by one revision
 			if !slices.Equal(servers[i].starts, []int64{want}) {
 				t.Errorf("at server %d, the watch started at %v, want %d", i, servers[i].starts, want)
 			}

@@ -76,13 +76,13 @@ func event(id, revision int64, fragment bool) *pb.WatchResponse {
 }
 
 func TestStream_ContinuesAfterTheLastResponse(t *testing.T) {
-	for _, want := range [][]int64{{0, 11, 11, 15, 31, 41}, {5, 5, 5, 15, 31, 41}} {
+	for _, want := range [][]int64{{0, 10, 10, 14, 30, 40}, {5, 4, 4, 14, 30, 40}} { // the members may be old releases of etcd
 		synctest.Test(t, func(t *testing.T) {
 			members := []*member{
 				responds(created(1, 10)),
 				responds(created(2, 20), event(2, 14, true)),
 				responds(created(3, 20), event(3, 14, true), event(3, 14, false)),
-				responds(created(4, 20), notification(4, 30)),
+				responds(created(4, 20), event(4, 14, false), notification(4, 30)),
 				responds(created(5, 20), notification(5, 40)),
 				responds(),
 			}

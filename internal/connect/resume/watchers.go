@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 )
@@ -37,6 +38,7 @@ type watcher struct {
 	request   *pb.WatchCreateRequest
 	next      int64 // the first revision that was not received; 0 until it is known
 	confirmed bool  // the caller has received the confirmation
+	overlaps  bool  // the member was asked for the revision before next too: see create
 	isProbe   bool  // see Ordering
 }
 
@@ -50,6 +52,10 @@ type watchers struct {
 	logsIn        bool // see Options.LogsIn
 	wantsProgress bool // a progress request of the caller has no response yet
 	hidesProgress bool // the caller has its response, so further ones result from the stream's own requests
+
+	// keepsDeletions says that the last server that was probed is Ordered. All those deliver the deletions of the compacted
+	// revision.
+	keepsDeletions bool
 
 	session
 }
@@ -89,6 +95,11 @@ func (ws *watchers) send(r *pb.WatchRequest) {
 func (ws *watchers) create(w *watcher) {
 	r := proto.CloneOf(w.request)
 	r.StartRevision, r.WatchId = w.next, w.requestedID()
+	// Older releases of etcd accept a watcher that begins at the compacted revision, but omit the deletions of that
+	// revision. A watcher that resumes one revision earlier gets an error instead.
+	if w.overlaps = w.confirmed && w.next > 1 && !ws.keepsDeletions; w.overlaps {
+		r.StartRevision--
+	}
 	ws.creating = append(ws.creating, w)
 	ws.send(Create(r))
 }
@@ -145,6 +156,12 @@ func (ws *watchers) translate(r *pb.WatchResponse) (deliver bool, _ error) {
 		delete(ws.running, w.memberID)
 		delete(ws.all, w.id)
 	case len(r.Events) > 0:
+		if w.overlaps {
+			r.Events = slices.DeleteFunc(r.Events, func(e *mvccpb.Event) bool { return e.Kv.GetModRevision() < w.next })
+		}
+		if w.overlaps = false; len(r.Events) == 0 {
+			return false, nil
+		}
 		w.next = max(w.next, r.Events[len(r.Events)-1].Kv.GetModRevision()+1)
 	default:
 		w.next = max(w.next, r.Header.GetRevision()+1)
@@ -172,6 +189,7 @@ func (ws *watchers) created(r *pb.WatchResponse) (deliver bool, _ error) {
 	ws.creating = slices.Delete(ws.creating, i, i+1)
 	if w.isProbe {
 		ws.probed(r)
+		ws.keepsDeletions = OrderingOf(r) == Ordered
 		return false, nil
 	}
 	resumed := w.confirmed

@@ -50,6 +50,13 @@ func (p *position) resume(ctx context.Context, store coord.Store, o Options, his
 	if p.revision != 0 && !p.isIn(header, history) {
 		p.lost = ErrReplaced
 	}
+	if p.revision != 0 && p.lost == nil && history.IsZero() {
+		// Older releases of etcd omit the deletions of a watch's first revision if that is the compacted one.
+		limited, cancel := context.WithTimeout(ctx, o.Timeout)
+		defer cancel()
+		_, err := store.KV.Range(limited, &pb.RangeRequest{Key: []byte(o.Key), CountOnly: true, Revision: p.revision})
+		return err
+	}
 	if p.revision != 0 && p.lost == nil {
 		return nil
 	}
