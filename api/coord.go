@@ -63,8 +63,8 @@ func (a *API) gatewayForConsole(next http.Handler) http.Handler {
 
 // DNSSource returns the services for a DNS server. They are followed while Run runs.
 func (a *API) DNSSource() dnsserver.Source {
-	if a.backend.Status().Replica {
-		return freshServices{a.modules.Services, a.backend}
+	if a.backend.Status().Replica || a.options.Follow != "" {
+		return freshServices{a.modules.Services, a}
 	}
 	return a.modules.Services
 }

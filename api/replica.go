@@ -38,22 +38,31 @@ func (a *API) endStaleCalls(ctx context.Context) {
 	}
 }
 
-// admitUnlessStale rejects a request for data while a read replica is stale.
-func (a *API) admitUnlessStale(route *coord.Route) error {
-	if a.backend.Status().Stale && !route.Diagnostic {
-		return gate.StatusOf(fault.ReplicaStale)
+// checkCaches returns an error while the modules must not respond from their caches: on a stale read replica, and on a
+// standby before its first copy.
+func (a *API) checkCaches() error {
+	if a.backend.Status().Stale {
+		return fault.ReplicaStale
 	}
-	return nil
+	return a.gate.Admission.CheckCopied()
 }
 
-// freshServices causes SERVFAIL while a read replica is stale, so that resolvers try another server.
+// admitUnlessStale rejects a request for data while checkCaches fails.
+func (a *API) admitUnlessStale(route *coord.Route) error {
+	if route.Diagnostic {
+		return nil
+	}
+	return gate.StatusOf(a.checkCaches())
+}
+
+// freshServices causes SERVFAIL while checkCaches fails, so that resolvers try another server.
 type freshServices struct {
 	dnsserver.Source
-	backend Backend
+	api *API
 }
 
 func (f freshServices) Public(name string) (s *services.Service, stale bool) {
-	if f.backend.Status().Stale {
+	if f.api.checkCaches() != nil {
 		return nil, true
 	}
 	return f.Source.Public(name)

@@ -205,7 +205,12 @@ func TestQuota_ReachesAFollowingCluster(t *testing.T) {
 	t.Parallel()
 	source := kvorumtest.Start(t, 1).Endpoints()[0]
 	command(t, source, "quota set /before/ --keys 1")
-	follower := kvorumtest.Start(t, 1, "--follow="+source).Endpoints()[0]
+	standby := kvorumtest.Start(t, 1, "--follow="+source)
+	wait.For(t, "the first copy", func() bool {
+		_, err := standby.Client().Get(t.Context(), "any")
+		return err == nil
+	})
+	follower := standby.Endpoints()[0]
 	has := func(prefix string) func() bool {
 		return func() bool { return strings.Contains(command(t, follower, "quota list"), prefix) }
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/rules/standby"
 	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/replica"
@@ -44,10 +45,24 @@ func newExpiry(n *node, leadership *leader.Leadership, cluster leader.Cluster, r
 		Lookahead:   func(ctx context.Context) ([][]byte, error) { return n.replica.Lookahead(ctx) },
 		Metrics:     r,
 	}, leadership, cluster)
-	e.renewals = e.newLeaseBatcher(leaseRoute{n, callRenew, e.leases.Renew, e.leases.TryRenew})
+	e.renewals = e.newLeaseBatcher(leaseRoute{
+		n, callRenew, unlessSuperseded(cluster, e.leases.Renew), unlessSuperseded(cluster, e.leases.TryRenew),
+	})
 	e.renewals.cutOff = func() bool { return n.replica.Status().CutOff() }
 	e.remainders = e.newLeaseBatcher(leaseRoute{n, callRemaining, e.leases.Remaining, nil})
 	return e
+}
+
+// unlessSuperseded makes the leader refuse renewals once a standby has taken over. The member that forwards them checks
+// that too, but may be behind.
+func unlessSuperseded(cluster leader.Cluster, renew leaseFunc) leaseFunc {
+	return func(ctx context.Context, ids []state.LeaseID) ([]int64, error) {
+		ttls, err := renew(ctx, ids)
+		if standby.Superseded(cluster.View()) {
+			return nil, standby.ErrSuperseded
+		}
+		return ttls, err
+	}
 }
 
 // afterOutage reports whether this leader's term follows a restart, or more time without a leader than

@@ -39,6 +39,14 @@ func Divert(ctx context.Context, unready func() bool) {
 	c.shutdown("not ready")
 }
 
+// Reconnect makes the client send its further calls on a new connection, unless this one is younger than age. Open calls
+// continue. Handlers reach it through grpc.ServerTransportStreamFromContext.
+func (t *transportStream) Reconnect(age time.Duration) {
+	if c := t.c; !c.shared && time.Since(c.opened) >= age {
+		c.shutdown("reconnect")
+	}
+}
+
 // diversion is a client that Divert has sent away, and that has not reconnected yet.
 type diversion struct {
 	host    string

@@ -183,6 +183,14 @@ func (o HandlerOptions) enroll(w http.ResponseWriter, r *http.Request) {
 	w.Write(a.Text())
 }
 
+// checkCopied returns an error while a standby cannot tell whether authentication is enabled.
+func (o HandlerOptions) checkCopied() error {
+	if standby, ok := any(o.Members).(interface{ CheckCopied() error }); ok {
+		return standby.CheckCopied()
+	}
+	return nil
+}
+
 // forMembers restricts a handler to members and joining servers, if the cluster issues its own certificates.
 func (o HandlerOptions) forMembers(next http.HandlerFunc) http.HandlerFunc {
 	if o.CertificateDir == "" {
@@ -192,6 +200,10 @@ func (o HandlerOptions) forMembers(next http.HandlerFunc) http.HandlerFunc {
 		local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		if r.TLS == nil || len(r.TLS.VerifiedChains) == 0 {
 			if o.TrustLocal && loopback.Listens(local) && !(r.Method == http.MethodPost && o.View().Users().Enabled()) {
+				if err := o.checkCopied(); err != nil && r.Method == http.MethodPost {
+					http.Error(w, err.Error()+": until then, a new member needs --join-token", http.StatusServiceUnavailable)
+					return
+				}
 				next(w, r)
 				return
 			}

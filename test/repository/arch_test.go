@@ -29,7 +29,7 @@ var levels = []string{
 	"fault metric internal/base...",
 	"internal/rules...",
 	"audit config latency listen rpc tracing wal web internal/format...",
-	"archive backup follow leader member... peer replica... state... watch internal/backend internal/rules/failstop | client internal/connect... internal/recipe...",
+	"archive backup follow leader member... peer replica... state... watch internal/backend internal/rules/dataloss internal/rules/failstop internal/rules/standby | client internal/connect... internal/recipe...",
 	"api... console proxy... internal/serve...",
 	"cmd... ctl... dev kvorum kvorumtest server... internal/cli... internal/devcluster",
 	"examples... test... internal/testenv...",

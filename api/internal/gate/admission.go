@@ -19,6 +19,7 @@ type Admission struct {
 	backend    Backend
 	limiter    *Limiter
 	leaderless *leaderless
+	follow     string // see Options.Follow
 }
 
 // Enter returns an error unless this member may serve a request for keys. Learners serve serializable reads.

@@ -143,6 +143,10 @@ func (m *Method) begin(ctx context.Context, request any, mayHandBack bool) error
 	if err := m.calls.gate.Admission.AwaitRecovery(ctx, m.diagnostic); err != nil {
 		return err
 	}
+	if err := m.checkCopied(request); err != nil {
+		return err
+	}
+	m.calls.gate.Admission.reconnectIfSuperseded(ctx)
 	if err := m.calls.gate.Admission.enterUnary(ctx, request); err != nil || m.right == nil {
 		return err
 	}
@@ -307,6 +311,10 @@ func (m *Method) serveStream(ctx context.Context, inner grpc.StreamHandler, srv 
 	if err := c.gate.Admission.AwaitRecovery(ctx, m.diagnostic); err != nil {
 		return err
 	}
+	if err := m.checkCopied(nil); err != nil {
+		return err
+	}
+	defer c.gate.Admission.reconnectIfSuperseded(ctx) // before the client learns of the end, and opens the next stream
 	if err := c.gate.Admission.enterStream(ctx, m.name); err != nil {
 		return err
 	}

@@ -101,7 +101,7 @@ type Gate struct {
 // New returns the gate of a backend.
 func New(o Options, b Backend) *Gate {
 	g := &Gate{Limiter: newLimiter(o), Durations: newDurations(o.Metrics), backend: b, metrics: o.Metrics}
-	g.Admission = &Admission{backend: b, limiter: g.Limiter, leaderless: newLeaderless(b.Status, o.LeaderTimeout)}
+	g.Admission = &Admission{backend: b, limiter: g.Limiter, leaderless: newLeaderless(b.Status, o.LeaderTimeout), follow: o.Follow}
 	g.Auth = &Auth{backend: b, tokens: o.Tokens, jwt: o.JWT, certificateUsers: o.CertificateUsers, audit: o.Audit}
 	g.HandBack = &HandBack{backend: b, limiter: g.Limiter, admission: g.Admission, auth: g.Auth}
 	g.Clients = newClients(o, b, g.Limiter, g.Auth)

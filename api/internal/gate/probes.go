@@ -25,6 +25,9 @@ func (p Probes) Alarms() []*pb.AlarmMember { return alarmsOf(p.gate.backend) }
 func (p Probes) Read(ctx context.Context, linear bool) error {
 	ctx = WithPrincipal(ctx, state.Cluster)
 	view, err := p.view(ctx, linear)
+	if err == nil && linear { // liveness must not depend on the copy, which a restart would interrupt
+		err = p.gate.Admission.CheckCopied()
+	}
 	if err == nil {
 		_, err = p.gate.Reads.Range(ctx, view, &pb.RangeRequest{Key: []byte{0}, Limit: 1})
 	}

@@ -15,7 +15,7 @@ import (
 func (h *Handler) Takes(p string) bool {
 	rest, ok := strings.CutPrefix(p, keysPath)
 	wholeSegment := rest == "" || rest[0] == '/'
-	return ok && wholeSegment && !h.gate.Admission.Recovering()
+	return ok && wholeSegment && !h.gate.Admission.Recovering() && h.gate.Admission.Authoritative()
 }
 
 // Answer serves a plain request for keys. It has no credentials.

@@ -8,6 +8,7 @@
 package v2
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -99,7 +100,7 @@ func cleaned(p string) string {
 
 // ServeHTTP serves a request with a clean path.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if err := h.gate.Admission.AwaitRecovery(r.Context(), false); err != nil {
+	if err := cmp.Or(h.gate.Admission.AwaitRecovery(r.Context(), false), h.gate.Admission.CheckCopied()); err != nil {
 		w.Header().Set("Retry-After", "1")
 		writeMessage(w, http.StatusServiceUnavailable, err.Error())
 		return

@@ -2,6 +2,7 @@ package v3
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -10,18 +11,27 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 )
 
-// health reports that the server accepts calls. Whether the member works is reported
+// health reports that the server accepts calls, and that clients should use its cluster. Whether the member works is reported
 // by the HTTP paths of package ops. Only the empty name, which stands for the whole
 // server, is known.
 type health struct {
 	pb.UnimplementedHealthServer
-	backend  Backend
-	handBack *gate.HandBack
+	backend   Backend
+	handBack  *gate.HandBack
+	admission *gate.Admission
+}
+
+func (h health) status() pb.HealthCheckResponse_ServingStatus {
+	if h.admission.Authoritative() {
+		return pb.HealthCheckResponse_SERVING
+	}
+	return pb.HealthCheckResponse_NOT_SERVING
 }
 
 // Check also reports the position for the IDs of writes.
@@ -31,7 +41,7 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 	}
 	_, needsQuorum := rpc.Header(ctx, requestid.ConfirmHeader)
 	_, needsCatchUp := rpc.Header(ctx, requestid.CaughtUpHeader)
-	result := pb.HealthCheckResponse_SERVING
+	result := h.status()
 	if (needsQuorum && h.backend.Barrier(ctx) != nil) || (needsCatchUp && !h.handBack.CaughtUp(ctx)) {
 		result = pb.HealthCheckResponse_NOT_SERVING
 	}
@@ -41,19 +51,25 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 	return &pb.HealthCheckResponse{Status: result}, nil
 }
 
-func (health) List(context.Context, *pb.HealthListRequest) (*pb.HealthListResponse, error) {
-	return &pb.HealthListResponse{Statuses: map[string]*pb.HealthCheckResponse{"": {Status: pb.HealthCheckResponse_SERVING}}}, nil
+func (h health) List(context.Context, *pb.HealthListRequest) (*pb.HealthListResponse, error) {
+	return &pb.HealthListResponse{Statuses: map[string]*pb.HealthCheckResponse{"": {Status: h.status()}}}, nil
 }
 
-// Watch sends the status once, since it does not change while the server runs.
-func (health) Watch(r *pb.HealthCheckRequest, stream pb.Health_WatchServer) error {
-	now := pb.HealthCheckResponse_SERVING
-	if r.Service != "" {
-		now = pb.HealthCheckResponse_SERVICE_UNKNOWN
+// Watch sends the status, and each change of it within a second.
+func (h health) Watch(r *pb.HealthCheckRequest, stream pb.Health_WatchServer) error {
+	sent := pb.HealthCheckResponse_UNKNOWN
+	for open := true; open; open = pause.For(stream.Context(), time.Second) {
+		now := h.status()
+		if r.Service != "" {
+			now = pb.HealthCheckResponse_SERVICE_UNKNOWN
+		}
+		if now == sent {
+			continue
+		}
+		if err := stream.Send(&pb.HealthCheckResponse{Status: now}); err != nil {
+			return err
+		}
+		sent = now
 	}
-	if err := stream.Send(&pb.HealthCheckResponse{Status: now}); err != nil {
-		return err
-	}
-	<-stream.Context().Done()
 	return stream.Context().Err()
 }

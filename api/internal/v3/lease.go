@@ -101,6 +101,9 @@ func (s lease) keepAllAlive(stream keepAliveStream, ids []state.LeaseID) error {
 }
 
 func (s lease) keepAlive(stream keepAliveStream, ids []state.LeaseID) error {
+	if err := s.gate.Admission.EnterRenewal(stream.Context()); err != nil {
+		return err
+	}
 	// Read before the renewal: a later revision may be newer than the lease's end.
 	revision := s.backend.View().Revision
 	ttls, err := s.limited(stream.Context(), ids, s.backend.Renew)

@@ -100,6 +100,9 @@ func (m Members) unstarted(ctx context.Context, wanted state.Member) (found stat
 	return found, false, nil
 }
 
+// CheckCopied returns an error while the cluster is a standby that may lack the users of its source.
+func (m Members) CheckCopied() error { return m.cluster.gate.Admission.CheckCopied() }
+
 // Running reports whether a member is this one or is connected to it.
 func (m Members) Running(id state.MemberID) bool {
 	b := m.cluster.backend

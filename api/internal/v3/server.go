@@ -116,7 +116,7 @@ func Register(o Options, g *gate.Gate, calls *gate.Calls, b Backend, r Registrar
 	pb.RegisterAuthServer(w, auth{server: s, logins: o.Logins})
 	lockpb.RegisterLockServer(w, lock{server: s})
 	electionpb.RegisterElectionServer(w, election{server: s})
-	grpc_health_v1.RegisterHealthServer(w, health{backend: b, handBack: s.gate.HandBack})
+	grpc_health_v1.RegisterHealthServer(w, health{backend: b, handBack: s.gate.HandBack, admission: s.gate.Admission})
 	if o.Follower != nil {
 		followpb.RegisterFollowServer(w, follow{follower: o.Follower})
 	}
