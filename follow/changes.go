@@ -10,7 +10,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/backup"
 	"github.com/kvorum/kvorum/internal/base/pause"
@@ -33,6 +32,10 @@ type pieces struct {
 	next  *commandpb.FollowRequest // After is the revision of the state
 	bytes int
 	last  state.Revision // revision of the last change added
+
+	// Only for the changes of a watch, which carry no TTLs.
+	source    *source
+	newLeases []state.LeaseID // of the changes in next, with repetitions
 }
 
 func (f *Follower) pieces(ctx context.Context, term state.Term) *pieces {
@@ -59,6 +62,9 @@ func (p *pieces) add(c *commandpb.FollowedChange) error {
 func (p *pieces) propose() error {
 	if p.bytes > pieceBytesMax {
 		return fmt.Errorf("the changes of revision %d take %d MiB; at most %d MiB can be replicated", p.last, p.bytes>>20, pieceBytesMax>>20)
+	}
+	if err := p.addNewLeases(); err != nil {
+		return err
 	}
 	if err := p.follower.propose(p.ctx, p.term, p.next); err != nil {
 		return err
@@ -96,15 +102,16 @@ func (f *Follower) watch(ctx context.Context, src *source, after state.Revision,
 }
 
 // applyChanges proposes the changes of keys. All that arrive during a proposal are in the next one.
-func (f *Follower) applyChanges(p *pieces, src *source, from <-chan clientv3.WatchResponse) error {
+func (f *Follower) applyChanges(p *pieces, from <-chan clientv3.WatchResponse) error {
 	for {
 		select {
 		case r := <-from:
-			if err := p.addEvents(src, r.Events); err != nil {
-				return err
+			err := p.addEvents(r.Events)
+			for waiting := len(from); waiting > 0 && err == nil; waiting-- {
+				err = p.addEvents((<-from).Events)
 			}
-			if len(from) > 0 {
-				continue
+			if err != nil {
+				return err
 			}
 		case <-p.ctx.Done():
 			return p.ctx.Err()
@@ -119,11 +126,17 @@ func (f *Follower) applyChanges(p *pieces, src *source, from <-chan clientv3.Wat
 
 // addEvents adds the events of a response. It contains whole revisions, with their changes in
 // the order in which they were made.
-func (p *pieces) addEvents(src *source, events []*clientv3.Event) error {
-	sub, last := int32(0), int64(0)
+func (p *pieces) addEvents(events []*clientv3.Event) error {
+	sub, last, received := int32(0), int64(0), int64(p.last)
 	for _, e := range events {
 		kv := e.Kv
+		if kv.ModRevision <= received { // see overlapWatches
+			continue
+		}
 		if kv.ModRevision != last {
+			if err := p.checkGap(state.Revision(kv.ModRevision)); err != nil {
+				return err
+			}
 			sub, last = 0, kv.ModRevision
 		}
 		c := &commandpb.FollowedChange{Revision: kv.ModRevision, Sub: sub, Key: kv.Key}
@@ -134,45 +147,60 @@ func (p *pieces) addEvents(src *source, events []*clientv3.Event) error {
 		if err := p.add(c); err != nil {
 			return err
 		}
-		if err := p.addLease(src, state.LeaseID(c.Lease)); err != nil {
-			return err
+		if id := state.LeaseID(c.Lease); id != 0 {
+			if _, known := p.follower.member.View().Lease(id); !known {
+				p.newLeases = append(p.newLeases, id)
+			}
 		}
 	}
 	return nil
 }
 
-// addLease adds the lease of a change if it is not known yet.
-func (p *pieces) addLease(src *source, id state.LeaseID) error {
-	if id == 0 {
+// checkGap returns errCompacted if revisions are missing before next, and a compaction may have removed them. Older
+// releases of etcd do that to the deletions that a slow watcher has not read yet.
+func (p *pieces) checkGap(next state.Revision) error {
+	if next == p.last+1 {
 		return nil
 	}
-	if _, known := p.follower.member.View().Lease(id); known {
+	readable, err := p.source.readable(p.ctx, p.last)
+	if err == nil && !readable {
+		return errCompacted
+	}
+	return err
+}
+
+// addNewLeases requests the TTLs of all new leases at once, which delays a command by one round trip. Provisional TTLs
+// would avoid that, but a forced promotion would make them final.
+func (p *pieces) addNewLeases() error {
+	if len(p.newLeases) == 0 {
 		return nil
 	}
-	for _, l := range p.next.Leases {
-		if l.ID == int64(id) {
-			return nil
-		}
-	}
-	ttl, err := src.ttl(p.ctx, id)
+	slices.Sort(p.newLeases)
+	ids := slices.Compact(p.newLeases)
+	p.newLeases = nil
+	ttls, err := p.source.ttls(p.ctx, ids)
 	if err != nil {
 		return err
 	}
-	// A lease that has ended since is about to delete its keys.
-	p.next.Leases = append(p.next.Leases, &commandpb.FollowedLease{ID: int64(id), TTL: max(1, ttl)})
+	for i, id := range ids {
+		// A lease that has ended since is about to delete its keys.
+		p.next.Leases = append(p.next.Leases, &commandpb.FollowedLease{ID: int64(id), TTL: max(1, ttls[i])})
+	}
 	return nil
 }
 
 const (
 	pollInterval = time.Second
 	stalledPolls = 10 // polls without progress, while behind the source, until errStalled
-	syncShare    = 10 // sync takes at most a tenth of the time
+	syncShare    = 10 // sync takes at most a tenth of the time, within syncPauseMax
+
+	// The work of a sync grows with the leases that have ended since the last one, so its pause must not grow without limit.
+	syncPauseMax = 10 * time.Second
 )
 
-// poll replicates the changes that cause no watch events, and measures how far this cluster is behind.
-func (f *Follower) poll(ctx context.Context, term state.Term, src *source) error {
+// poll measures how far this cluster is behind.
+func (f *Follower) poll(ctx context.Context, src *source) error {
 	stalled := 0
-	var syncAt time.Time
 	for ctx.Err() == nil {
 		before := f.member.View().Revision
 		asked := time.Now()
@@ -200,12 +228,21 @@ func (f *Follower) poll(ctx context.Context, term state.Term, src *source) error
 				return fmt.Errorf("%w: %d", errStalled, last)
 			}
 		}
-		if began := time.Now(); began.After(syncAt) {
-			if err := f.sync(ctx, term, src); err != nil {
-				return err
-			}
-			syncAt = time.Now().Add(syncShare * time.Since(began))
+	}
+	return ctx.Err()
+}
+
+// syncLoop replicates the changes that cause no watch events.
+func (f *Follower) syncLoop(ctx context.Context, term state.Term, src *source) error {
+	for wait := pollInterval; pause.For(ctx, wait); {
+		if _, err := f.check(ctx, src); err != nil { // the address may lead to another cluster by now
+			return err
 		}
+		began := time.Now()
+		if err := f.sync(ctx, term, src); err != nil {
+			return err
+		}
+		wait = min(max(pollInterval, syncShare*time.Since(began)), syncPauseMax)
 	}
 	return ctx.Err()
 }
@@ -220,9 +257,6 @@ func (f *Follower) sync(ctx context.Context, term state.Term, src *source) error
 	}
 	return f.syncCompaction(ctx, term, src)
 }
-
-// leaseQueries is how many leases are requested at the same time.
-const leaseQueries = 32
 
 func (f *Follower) syncLeases(ctx context.Context, term state.Term, src *source) error {
 	view := f.member.View()
@@ -239,16 +273,8 @@ func (f *Follower) syncLeases(ctx context.Context, term state.Term, src *source)
 		delete(ids, l.ID)
 	}
 	differ = append(differ, slices.Sorted(maps.Keys(ids))...)
-	ttls := make([]int64, len(differ))
-	g, queries := errgroup.WithContext(ctx)
-	g.SetLimit(leaseQueries)
-	for i, id := range differ {
-		g.Go(func() (err error) {
-			ttls[i], err = src.ttl(queries, id)
-			return err
-		})
-	}
-	if err := g.Wait(); err != nil {
+	ttls, err := src.ttls(ctx, differ)
+	if err != nil {
 		return err
 	}
 	q := new(commandpb.FollowRequest)

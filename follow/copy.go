@@ -40,7 +40,13 @@ func (f *Follower) copy(ctx context.Context, term state.Term, src *source) error
 	c := copying{pieces: f.pieces(ctx, term), reached: 1, compacted: state.Revision(compacted), keys: map[string]bool{}}
 	c.from = c.last
 	c.next.Source, c.next.Cluster = URLs(f.o.Source), cluster
-	c.next.Copying, c.next.ExactFrom = true, compacted
+	// Continuing an interrupted copy does not count as another one, so that the first remains recognizable.
+	if now := f.member.View().Follow(); !now.Copying || now.ExactFrom != c.compacted {
+		c.next.Copying, c.next.ExactFrom = true, compacted
+	}
+	if err := backup.LoadUsers(content, c.pieces); err != nil { // FO3
+		return err
+	}
 	if err := c.propose(); err != nil {
 		return err
 	}

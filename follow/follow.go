@@ -6,11 +6,13 @@
 // left out or applied twice, whatever happens to leaders and connections.
 // FO2: once writes at the source are stopped, only an operator permits them again. So there are
 // never two clusters that accept writes.
+// FO3: the users arrive in the first command of a copy, so no key of the source is stored without their protection.
 //
 // This package is not a supported API.
 package follow
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,8 +27,10 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/format/commandpb"
 	"github.com/kvorum/kvorum/internal/format/followpb"
+	"github.com/kvorum/kvorum/internal/rules/standby"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
 )
@@ -64,6 +68,8 @@ type Follower struct {
 	member Member
 
 	promoting sync.Mutex // held by promote
+
+	dialer atomic.Pointer[resolve.Dialer] // for the network of the server; set by Run
 
 	// lacksRecords is set while the users may have been copied in a format without administrative records.
 	lacksRecords atomic.Bool
@@ -104,6 +110,7 @@ var (
 
 // Run is the task of the leader that follows the source until the cluster is promoted.
 func (f *Follower) Run(ctx context.Context, term state.Term) error {
+	f.dialer.Store(resolve.NewDialer(ctx))
 	f.mu.Lock()
 	f.mu.term = term
 	f.mu.Unlock()
@@ -181,10 +188,12 @@ func (f *Follower) session(ctx context.Context, term state.Term, behind bool) er
 	g, ctx := errgroup.WithContext(ctx)
 	changes := make(chan clientv3.WatchResponse, responsesMax)
 	p := f.pieces(ctx, term)
+	p.source = src
 	after := p.last
 	g.Go(func() error { return f.watch(ctx, src, after, changes) })
-	g.Go(func() error { return f.applyChanges(p, src, changes) })
-	g.Go(func() error { return f.poll(ctx, term, src) })
+	g.Go(func() error { return f.applyChanges(p, changes) })
+	g.Go(func() error { return f.poll(ctx, src) })
+	g.Go(func() error { return f.syncLoop(ctx, term, src) })
 	return g.Wait()
 }
 
@@ -273,6 +282,9 @@ func (f *Follower) ownStatus() *followpb.StatusResponse {
 	view := f.member.View()
 	follow := view.Follow()
 	r := &followpb.StatusResponse{Source: follow.Source, Copying: follow.Copying, Promoted: follow.Promoted, Revision: int64(view.Revision)}
+	if source := URLs(f.o.Source); standby.CheckCopied(view, source) != nil {
+		r.Source, r.Copying = cmp.Or(r.Source, source), true
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r.SourceRevision, r.Error = int64(f.mu.sourceRevision), f.mu.failure

@@ -258,8 +258,8 @@ func TestFollow_PromotionByForce(t *testing.T) {
 	if _, err := promote(false); err == nil || !strings.Contains(err.Error(), "--force") {
 		t.Errorf("promotion without the source: %v", err)
 	}
-	if r := must(promote(true))(t); r.Revision != last || r.Before.GetSource() != source.Endpoints()[0] {
-		t.Errorf("promoted: %v; want revision %d", r, last)
+	if r := must(promote(true))(t); r.Revision != last+1e9 || r.Before.GetSource() != source.Endpoints()[0] {
+		t.Errorf("promoted: %v; want revision %d", r, last+1e9)
 	}
 	must(to.Put(t.Context(), "a", "b"))(t)
 	wait.For(t, "the end of the lease", func() bool { return len(must(to.Get(t.Context(), "leased"))(t).Kvs) == 0 })

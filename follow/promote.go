@@ -31,17 +31,7 @@ func (f *Follower) Promote(ctx context.Context, q *followpb.PromoteRequest) (*fo
 	if !q.Force {
 		return call(ctx, f.member, CallPromote, q, new(followpb.PromoteResponse), f.HandlePromote)
 	}
-	before := f.Status(ctx)
-	next := &commandpb.FollowRequest{Promoted: true}
-	if view.Follow().Copying {
-		// The source never had this partial state, so compact it to make clients read everything again.
-		next.Complete, next.After, next.Compacted = true, int64(view.Revision), int64(view.Revision)
-	}
-	if err := f.propose(ctx, 0, next); err != nil && !errors.Is(err, errPromoted) {
-		return nil, err
-	}
-	f.o.Log.Warn("this cluster was promoted with --force", "source", view.Follow().Source, "revision", f.member.View().Revision)
-	return &followpb.PromoteResponse{Revision: int64(f.member.View().Revision), Before: before}, nil
+	return f.promoteByForce(ctx)
 }
 
 // HandlePromote answers CallPromote.

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -30,7 +31,9 @@ type source struct {
 // connect returns a client that ends with ctx. It logs in, which may take requestTimeout.
 func (f *Follower) connect(ctx context.Context, c clientv3.Config) (*source, error) {
 	c.Context, c.Logger = ctx, zap.NewNop()
-	c.DialOptions = append([]grpc.DialOption{grpcdial.Option()}, c.DialOptions...)
+	c.DialOptions = append([]grpc.DialOption{
+		grpc.WithContextDialer(grpcdial.Func(f.dialer.Load())), grpc.WithChainStreamInterceptor(overlapWatches),
+	}, c.DialOptions...)
 	c.DialTimeout = requestTimeout
 	c.DialKeepAliveTime, c.DialKeepAliveTimeout = 10*time.Second, requestTimeout // without it, a lost machine is noticed after minutes
 	client, err := f.o.NewClient(c)
@@ -94,6 +97,23 @@ func (s *source) ttl(ctx context.Context, id state.LeaseID) (int64, error) {
 		return 0, nil
 	}
 	return max(1, r.GrantedTTL), nil
+}
+
+// leaseQueries is how many leases are requested at the same time. With a round trip of 100 ms, it allows 5,000 a second.
+const leaseQueries = 512
+
+// ttls is ttl for many leases.
+func (s *source) ttls(ctx context.Context, ids []state.LeaseID) ([]int64, error) {
+	ttls := make([]int64, len(ids))
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(leaseQueries)
+	for i, id := range ids {
+		g.Go(func() (err error) {
+			ttls[i], err = s.ttl(ctx, id)
+			return err
+		})
+	}
+	return ttls, g.Wait()
 }
 
 // users returns whether authentication is enabled, and the revision of users and roles. ok is

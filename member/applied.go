@@ -181,9 +181,10 @@ func (a *applied) countLease(l state.LeaseChange) {
 func (a *applied) publish(before *state.View, outcomes []state.Outcome) {
 	now := a.machine.View()
 	was, is := before.Follow(), now.Follow()
+	forced := is.Promoted && !was.Promoted && now.Compacted > before.Revision // all watchers must notice the compaction
 	switch {
 	case is.Copying:
-	case was.Copying || is.Copies != was.Copies:
+	case was.Copying || is.Copies != was.Copies || forced:
 		a.hub.Restore(now.Revision)
 	default:
 		a.hub.Publish(outcomes, now.Revision)
