@@ -7,11 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-
-	"github.com/kvorum/kvorum/internal/base/pemfile"
 	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
 )
 
 // NewFromEnv is [New] with these environment variables of the command-line client:
@@ -25,7 +23,8 @@ import (
 //	KVORUM_DIAL_TIMEOUT      timeout for connecting; default 2s
 //	KVORUM_COMMAND_TIMEOUT   timeout for each request that the client makes by itself; default 5s
 //
-// If a variable is not set, the same name with the prefix ETCDCTL_ applies.
+// If a variable is not set, the same name with the prefix ETCDCTL_ applies. The files are read again for each new
+// connection, and the client logs a warning before its certificate expires.
 func NewFromEnv() (*Client, error) {
 	cfg, err := configFromEnv()
 	if err != nil {
@@ -45,15 +44,16 @@ func configFromEnv() (cfg Config, err error) {
 	if cfg.Username != "" && cfg.Password == "" && cfg.Token == "" {
 		return cfg, fmt.Errorf("no password for user %q: set KVORUM_PASSWORD", cfg.Username)
 	}
-	warn := func(problem error) { slog.Warn("kvorum: a certificate file is damaged", "error", problem) }
-	if cfg.TLS, err = pemfile.Client(nil, variable("CERT"), variable("KEY"), variable("CACERT"), warn); err != nil {
+	warn := func(problem error) { slog.Warn("kvorum: a TLS file needs attention", "error", problem) }
+	files := tlsfiles.Files{Cert: variable("CERT"), Key: variable("KEY"), CA: variable("CACERT"), Warn: warn}
+	if err := files.Apply(&cfg); err != nil {
 		return cfg, fmt.Errorf("check KVORUM_CACERT, KVORUM_CERT and KVORUM_KEY: %w", err)
 	}
 	if cfg.DialTimeout, err = duration("DIAL_TIMEOUT", cluster.DefaultDialTimeout); err != nil {
 		return cfg, err
 	}
 	timeout, err := duration("COMMAND_TIMEOUT", cluster.DefaultTimeout)
-	cfg.DialOptions = []grpc.DialOption{cluster.WithTimeout(timeout)}
+	cfg.DialOptions = append(cfg.DialOptions, cluster.WithTimeout(timeout))
 	return cfg, err
 }
 

@@ -44,7 +44,7 @@ func (c *Credentials) Track(conn *tls.Conn) error {
 	}
 	open.chains[key] = chains
 	runtime.AddCleanup(conn, open.forget, key)
-	return c.permits(c.current.Load(), conn, chains)
+	return c.permits(c.files.Last(), conn, chains)
 }
 
 func (o *connections) forget(key weak.Pointer[tls.Conn]) {
@@ -78,9 +78,13 @@ func connectionID(conn *tls.Conn) string {
 
 // Connections returns the open connections whose other end has a verified certificate.
 func (c *Credentials) Connections() (all []Connection) {
+	var conns []*tls.Conn
 	c.open.each(func(conn *tls.Conn, chains [][]*x509.Certificate) {
-		all = append(all, Connection{connectionID(conn), chains[0][0], conn.RemoteAddr()})
+		conns, all = append(conns, conn), append(all, Connection{Certificate: chains[0][0], Remote: conn.RemoteAddr()})
 	})
+	for i, conn := range conns { // deriving thousands of IDs under the lock would delay handshakes
+		all[i].ID = connectionID(conn)
+	}
 	return all
 }
 
@@ -97,7 +101,7 @@ func (c *Credentials) Exempt(ids []string) {
 // CloseRevoked closes the connections whose certificates are no longer accepted. Call it when the results of
 // TLS.Check have changed; changes of the files need no call. It does not wait for the network.
 func (c *Credentials) CloseRevoked() {
-	m := c.current.Load()
+	m := c.files.Last()
 	c.open.each(func(conn *tls.Conn, chains [][]*x509.Certificate) {
 		if err := c.permits(m, conn, chains); err != nil && conn.NetConn().Close() == nil {
 			c.rules.Closed(conn.RemoteAddr(), err)

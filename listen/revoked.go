@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/pemfile"
 )
 
 // revoked holds revoked certificates by issuer and serial number, since different CAs may use equal numbers.
@@ -46,18 +48,18 @@ func (r revoked) check(chains [][]*x509.Certificate) error {
 // given CAs, so that write access to the file does not suffice to make a revoked
 // certificate valid. An outdated list remains in force: refusing all certificates instead
 // would stop the cluster.
-func readRevoked(name string, f file, authorities []*x509.Certificate, report func(error)) (revoked, error) {
-	if f.err != nil {
-		return nil, fmt.Errorf("listen: %w", f.err)
+func readRevoked(name string, f pemfile.File, authorities []*x509.Certificate, report func(error)) (revoked, error) {
+	if f.Err != nil {
+		return nil, fmt.Errorf("listen: %w", f.Err)
 	}
 	var lists [][]byte
-	for block, rest := pem.Decode(f.data); block != nil; block, rest = pem.Decode(rest) {
+	for block, rest := pem.Decode(f.Text); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type == "X509 CRL" {
 			lists = append(lists, block.Bytes)
 		}
 	}
 	if len(lists) == 0 {
-		return nil, fmt.Errorf("listen: %s: %w", name, cmp.Or(f.damaged, errors.New("the file contains no revocation list")))
+		return nil, fmt.Errorf("listen: %s: %w", name, cmp.Or(f.Damaged, errors.New("the file contains no revocation list")))
 	}
 	all := make(revoked)
 	for _, der := range lists {

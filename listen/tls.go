@@ -1,20 +1,14 @@
 package listen
 
 import (
-	"cmp"
 	"context"
-	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
-	"os"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/pemfile"
@@ -80,22 +74,13 @@ type Credentials struct {
 	selfSigned bool
 	suites     []uint16
 	base       *tls.Config
+	files      *pemfile.Loader[material]
 
-	current atomic.Pointer[material]
-	open    connections
-
-	mu struct {
-		sync.Mutex
-		checked time.Time // when the files were last checked
-		refused digest    // digest of the last invalid contents, so that they are reported only once
-	}
+	open connections
 }
-
-type digest [sha256.Size]byte
 
 // material is a consistent set of file contents.
 type material struct {
-	digest  digest
 	cert    tls.Certificate
 	client  tls.Certificate
 	trusted *x509.CertPool // nil: the system's
@@ -130,9 +115,6 @@ func (t TLS) Load() (*Credentials, error) {
 	if selfSigned {
 		t.renewSelfSigned()
 	}
-	if t.Renew == nil {
-		t.Renew = func() error { return nil }
-	}
 	if t.CRLFile != "" && t.TrustedCAFile == "" {
 		return nil, fmt.Errorf("listen: %s cannot be verified: add the CA that signed it to the trusted CAs", t.CRLFile)
 	}
@@ -154,17 +136,14 @@ func (t TLS) Load() (*Credentials, error) {
 		},
 	}
 
-	if err := t.Renew(); err != nil {
-		return nil, err
-	}
-	files, sum := c.read()
-	m, err := c.parse(files)
+	c.files, err = pemfile.Source[material]{
+		Names: []string{t.CertFile, t.KeyFile, t.ClientCertFile, t.ClientKeyFile, t.TrustedCAFile, t.CRLFile},
+		Parse: c.parse, Renew: t.Renew, Changed: c.CloseRevoked, Recheck: t.Recheck,
+		Report: func(err error) { t.Report(fmt.Errorf("listen: %w", err)) },
+	}.Load()
 	if err != nil {
 		return nil, err
 	}
-	m.digest = sum
-	c.current.Store(m)
-	c.mu.checked = time.Now()
 	return c, nil
 }
 
@@ -204,113 +183,19 @@ func (c *Credentials) Expiry() time.Time { return c.now().expiry }
 
 // now returns the contents of the files, and checks for changes if the last check was more than
 // Recheck ago. Concurrent callers do not wait for the check.
-func (c *Credentials) now() *material {
-	m := c.current.Load()
-	if !c.mu.TryLock() {
-		return m
-	}
-	defer c.mu.Unlock()
-	if time.Since(c.mu.checked) < c.rules.Recheck {
-		return m
-	}
-	return c.check(m)
-}
+func (c *Credentials) now() *material { return c.files.Current() }
 
 // Reload applies changes of the files at once.
-func (c *Credentials) Reload() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.check(c.current.Load())
-}
-
-// check returns the contents of the files if they are valid, otherwise m. The caller holds mu.
-func (c *Credentials) check(m *material) *material {
-	c.mu.checked = time.Now()
-
-	renewErr := c.rules.Renew()
-	files, sum := c.read()
-	if sum == m.digest && renewErr == nil {
-		c.mu.refused = digest{}
-		return m
-	}
-	if sum == c.mu.refused {
-		return m
-	}
-	fresh, err := c.parse(files)
-	if err = errors.Join(renewErr, err); err != nil {
-		c.mu.refused = sum
-		c.rules.Report(fmt.Errorf("listen: keeping the previous certificates: %w", err))
-		return m
-	}
-	fresh.digest = sum
-	c.mu.refused = digest{}
-	c.current.Store(fresh)
-	c.CloseRevoked()
-	return fresh
-}
-
-// file is the contents of a file, or the error of reading it.
-type file struct {
-	data    []byte // the raw contents, until parse applies pemfile.Clean
-	damaged error  // which blocks are left out, and why
-	err     error
-}
-
-// read reads all files. A digest detects changes: times and sizes would miss a file that is
-// written twice within the resolution of the clock.
-func (c *Credentials) read() (map[string]file, digest) {
-	files := make(map[string]file)
-	h := sha256.New()
-	for _, name := range []string{
-		c.rules.CertFile, c.rules.KeyFile, c.rules.ClientCertFile, c.rules.ClientKeyFile, c.rules.TrustedCAFile, c.rules.CRLFile,
-	} {
-		if name == "" {
-			continue
-		}
-		f := file{}
-		f.data, f.err = os.ReadFile(name)
-		files[name] = f
-		fmt.Fprintf(h, "%s %d %v\n", name, len(f.data), f.err)
-		h.Write(f.data)
-	}
-	return files, digest(h.Sum(nil))
-}
+func (c *Credentials) Reload() { c.files.Reload() }
 
 // parse validates the files together.
-func (c *Credentials) parse(files map[string]file) (*material, error) {
-	for name, f := range files {
-		if f.err == nil {
-			f.data, f.damaged = pemfile.Clean(f.data)
-			files[name] = f
-		}
-	}
-	pair := func(certFile, keyFile string) (tls.Certificate, error) {
-		if certFile == "" {
-			return tls.Certificate{}, nil
-		}
-		for _, name := range []string{certFile, keyFile} {
-			if err := files[name].err; err != nil {
-				return tls.Certificate{}, fmt.Errorf("listen: %w", err)
-			}
-		}
-		cert, err := pemfile.KeyPair(files[certFile].data, files[keyFile].data)
-		for _, name := range []string{certFile, keyFile} {
-			if damaged := files[name].damaged; err != nil && damaged != nil {
-				return cert, fmt.Errorf("listen: %s: %w", name, damaged)
-			}
-		}
-		if err != nil {
-			return cert, fmt.Errorf("listen: %s with %s: %w", certFile, keyFile, err)
-		}
-		return cert, nil
-	}
+func (c *Credentials) parse(files pemfile.Files) (_ *material, err error) {
 	m := new(material)
-	var err error
-	if m.cert, err = pair(c.rules.CertFile, c.rules.KeyFile); err != nil {
-		return nil, err
+	if m.cert, err = files.KeyPair(c.rules.CertFile, c.rules.KeyFile); err != nil {
+		return nil, fmt.Errorf("listen: %w", err)
 	}
-	if m.client, err = pair(c.rules.ClientCertFile, c.rules.ClientKeyFile); err != nil {
-		return nil, err
+	if m.client, err = files.KeyPair(c.rules.ClientCertFile, c.rules.ClientKeyFile); err != nil {
+		return nil, fmt.Errorf("listen: %w", err)
 	}
 	if m.client.Certificate == nil {
 		m.client = m.cert
@@ -319,40 +204,17 @@ func (c *Credentials) parse(files map[string]file) (*material, error) {
 		m.expiry = m.cert.Leaf.NotAfter
 	}
 
-	var authorities []*x509.Certificate
-	if name := c.rules.TrustedCAFile; name != "" {
-		if authorities, err = certificates(name, files[name]); err != nil {
-			return nil, err
-		}
-		m.trusted = x509.NewCertPool()
-		for _, a := range authorities {
-			m.trusted.AddCert(a)
-		}
+	if m.trusted, m.authorities, err = files.Pool(c.rules.TrustedCAFile); err != nil {
+		return nil, fmt.Errorf("listen: %w", err)
 	}
-	m.authorities, m.first = authorities, c.firstExpiry(m, authorities)
+	m.first = c.firstExpiry(m, m.authorities)
 	if name := c.rules.CRLFile; name != "" {
-		if m.revoked, err = readRevoked(name, files[name], authorities, c.rules.Report); err != nil {
+		if m.revoked, err = readRevoked(name, files[name], m.authorities, c.rules.Report); err != nil {
 			return nil, err
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if damaged := files[name].damaged; damaged != nil {
-			c.rules.Report(fmt.Errorf("listen: %s is only partly usable: %w", name, damaged))
 		}
 	}
 	m.server = c.serverConfig(m)
 	return m, nil
-}
-
-func certificates(name string, f file) ([]*x509.Certificate, error) {
-	if f.err != nil {
-		return nil, fmt.Errorf("listen: %w", f.err)
-	}
-	all, err := pemfile.Certificates(f.data)
-	if err != nil {
-		return nil, fmt.Errorf("listen: %s: %w", name, cmp.Or(f.damaged, err))
-	}
-	return all, nil
 }
 
 func (c *Credentials) serverConfig(m *material) *tls.Config {

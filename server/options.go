@@ -22,7 +22,7 @@ import (
 	"github.com/kvorum/kvorum/follow"
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/base/host"
-	"github.com/kvorum/kvorum/internal/base/pemfile"
+	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
 	"github.com/kvorum/kvorum/leader"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/member"
@@ -144,7 +144,7 @@ func newFollower(s *config.Server, dir *bootstrap.DataDir, m *member.Member, met
 	if err != nil {
 		return nil, err
 	}
-	f := follow.New(follow.Options{Source: *source, Dir: dir.Path, Metrics: metrics, Log: log}, m)
+	f := follow.New(follow.Options{Source: *source, NewClient: tlsfiles.NewClient, Dir: dir.Path, Metrics: metrics, Log: log}, m)
 	m.Handle(follow.CallStatus, f.HandleStatus)
 	m.Handle(follow.CallPromote, f.HandlePromote)
 	m.AddLeaderTask(f.Run)
@@ -168,8 +168,9 @@ func followSource(s *config.Server, log *slog.Logger) (*clientv3.Config, error) 
 	if err != nil {
 		return nil, fmt.Errorf("--follow: %w", err)
 	}
-	warn := func(problem error) { log.Warn("a file for --follow is damaged", "error", problem) }
-	if source.TLS, err = pemfile.Client(source.TLS, s.Follow.CertFile, s.Follow.KeyFile, s.Follow.CAFile, warn); err != nil {
+	warn := func(problem error) { log.Warn("a file for --follow needs attention", "error", problem) }
+	files := tlsfiles.Files{Cert: s.Follow.CertFile, Key: s.Follow.KeyFile, CA: s.Follow.CAFile, Warn: warn}
+	if err := files.Apply(source); err != nil {
 		return nil, fmt.Errorf("--follow: %w", err)
 	}
 	return source, nil

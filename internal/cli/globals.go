@@ -1,11 +1,8 @@
 package cli
 
 import (
-	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -18,10 +15,10 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/grpclog"
 
-	"github.com/kvorum/kvorum/internal/base/pemfile"
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
+	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
 )
 
 // DefaultEndpoint is the default of --endpoints.
@@ -217,7 +214,8 @@ func (a *App) ClientConfig(cmd *cobra.Command) (clientv3.Config, error) {
 		return clientv3.Config{}, &exit.Failure{Code: exit.BadArgs, Err: err}
 	}
 	warn := func(problem error) { fmt.Fprintln(Diagnostics(cmd), "Warning:", problem) }
-	if cfg.TLS, err = pemfile.Client(cfg.TLS, a.Cert, a.Key, a.CACert, warn); err != nil {
+	files := tlsfiles.Files{Cert: a.Cert, Key: a.Key, CA: a.CACert, Warn: warn}
+	if err := files.Apply(cfg); err != nil {
 		return clientv3.Config{}, &exit.Failure{Code: exit.BadArgs, Err: err, Hint: "Check the files given as --cacert, --cert and --key."}
 	}
 	cfg.Logger = logger
@@ -247,19 +245,9 @@ func (a *App) trust(cfg *clientv3.Config) {
 	if a.localCAs != nil {
 		files = slices.Concat(files, a.localCAs())
 	}
-	if len(files) == 0 {
-		return
+	if len(files) > 0 {
+		tlsfiles.TrustAlso(cfg, files)
 	}
-	roots, err := x509.SystemCertPool()
-	if err != nil {
-		roots = x509.NewCertPool()
-	}
-	for _, name := range files {
-		if text, err := os.ReadFile(name); err == nil {
-			roots.AppendCertsFromPEM(text)
-		}
-	}
-	cfg.TLS = &tls.Config{RootCAs: roots}
 }
 
 // logger returns a logger for the client library, silent without --debug: what

@@ -16,8 +16,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/kvorum/kvorum/config"
-	"github.com/kvorum/kvorum/internal/base/pemfile"
 	"github.com/kvorum/kvorum/internal/base/resolve/grpcdial"
+	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
 )
 
 // registry is the key prefix through which the initial members of a cluster discover each other in another cluster.
@@ -91,11 +91,12 @@ func registryClient(d config.Discovery, log *slog.Logger) (*clientv3.Client, err
 		return nil, err
 	}
 	warn := func(problem error) { log.Warn("a TLS file for discovery is damaged", "error", problem) }
-	if o.TLS, err = pemfile.Client(o.TLS, d.CertFile, d.KeyFile, d.CAFile, warn); err != nil {
+	files := tlsfiles.Files{Cert: d.CertFile, Key: d.KeyFile, CA: d.CAFile, Warn: warn}
+	if err := files.Apply(o); err != nil {
 		return nil, err
 	}
 	o.DialOptions = append(o.DialOptions, grpcdial.Option())
-	return clientv3.New(*o)
+	return tlsfiles.NewClient(*o)
 }
 
 // registration is the entry of this member.

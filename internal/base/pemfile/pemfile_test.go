@@ -10,8 +10,6 @@ import (
 	"encoding/pem"
 	"fmt"
 	"math/big"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -92,41 +90,6 @@ func TestClean_NamesWhatIsDamaged(t *testing.T) {
 		all, _ := Certificates(text)
 		if err == nil || !strings.Contains(err.Error(), c.want) || len(all) != c.valid {
 			t.Errorf("%s: %d certificates, %v", c.name, len(all), err)
-		}
-	}
-}
-
-func TestClient_ReadsItsFiles(t *testing.T) {
-	cert, key := certificate(t)
-	dir := t.TempDir()
-	write := func(name, text string) string {
-		t.Helper()
-		name = filepath.Join(dir, name)
-		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return name
-	}
-	certFile, keyFile, part := write("cert", "\ufeff"+cert), write("key", key), write("part", cert+cert[:100])
-	var warned error
-	config, err := Client(nil, certFile, keyFile, part, func(err error) { warned = err })
-	if err != nil || config.RootCAs == nil || warned == nil || !strings.Contains(warned.Error(), "part is only partly usable") {
-		t.Fatalf("%v, warned of %v", err, warned)
-	}
-	if shown, err := config.GetClientCertificate(nil); err != nil || len(shown.Certificate) != 1 {
-		t.Errorf("it shows %v, %v", shown, err)
-	}
-	if config, err := Client(nil, "", "", "", nil); config != nil || err != nil {
-		t.Errorf("without files: %v, %v", config, err)
-	}
-	for want, files := range map[string][3]string{
-		"together":               {certFile, "", ""},
-		"no such file":           {"", "", filepath.Join(dir, "none")},
-		"key: the file is empty": {certFile, write("empty key", ""), ""},
-		"no certificate":         {"", "", keyFile},
-	} {
-		if _, err := Client(nil, files[0], files[1], files[2], nil); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %q", files, err, want)
 		}
 	}
 }

@@ -40,12 +40,12 @@ type Endpoint struct {
 // Options configures a Client. Endpoints is required.
 type Options struct {
 	Endpoints   []Endpoint
-	TLS         *tls.Config     // default: the system's CAs
-	DialTimeout time.Duration   // default: none
-	Token       string          // takes precedence over Login
-	Login       *coord.Login    // default: none
-	Pool        *failover.Pool  // has the same endpoints in the same order; default: one without probes
-	Dialer      *resolve.Dialer // default: one for the network of the operating system
+	TLS         func() *tls.Config // called for each connection; default, or nil result: the system's CAs
+	DialTimeout time.Duration      // default: none
+	Token       string             // takes precedence over Login
+	Login       *coord.Login       // default: none
+	Pool        *failover.Pool     // has the same endpoints in the same order; default: one without probes
+	Dialer      *resolve.Dialer    // default: one for the network of the operating system
 }
 
 // Client is safe for concurrent use.
@@ -62,14 +62,24 @@ func New(o Options) *Client {
 	if o.Pool == nil {
 		o.Pool = failover.NewPool(failover.Options{Dialer: o.Dialer}, make([]string, len(o.Endpoints))...)
 	}
+	if o.TLS == nil {
+		o.TLS = func() *tls.Config { return nil }
+	}
 	c := &Client{options: o}
 	for _, e := range o.Endpoints {
+		dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+			// A machine may have HTTPS_PROXY for other programs, with a proxy that cannot reach the cluster.
+			return o.Dialer.Dial(ctx, resolve.DirectFirst, e.Network, e.Address, o.DialTimeout)
+		}
 		c.transports = append(c.transports, &http.Transport{
-			TLSClientConfig:     o.TLS,
 			MaxIdleConnsPerHost: 64,
-			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				// A machine may have HTTPS_PROXY for other programs, with a proxy that cannot reach the cluster.
-				return o.Dialer.Dial(ctx, resolve.DirectFirst, e.Network, e.Address, o.DialTimeout)
+			DialContext:         dial,
+			DialTLSContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+				raw, err := dial(ctx, network, address)
+				if err != nil {
+					return nil, err
+				}
+				return resolve.Handshake(ctx, raw, address, cmp.Or(o.TLS(), new(tls.Config)))
 			},
 		})
 	}
@@ -86,6 +96,9 @@ func (c *Client) Close() {
 // CurrentHeader makes the routes that browse keys linearizable. A member that cannot confirm that its data is current
 // then responds with status 503, instead of with that data. Versions before 0.7 ignore it.
 const CurrentHeader = "Kvorum-Current"
+
+// StaleHeader marks a response whose data may be outdated. Its value is their age in seconds.
+const StaleHeader = "Kvorum-Stale"
 
 // Request is an HTTP request.
 type Request struct {

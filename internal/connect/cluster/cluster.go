@@ -5,9 +5,11 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -18,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
 )
 
 // Defaults that commands and programs share.
@@ -39,6 +42,8 @@ type Conn struct {
 	pool   *failover.Pool
 	dialer *resolve.Dialer
 	login  *coord.Login // nil without a user
+
+	warning sync.WaitGroup // warns of the certificate's expiry until Client is closed
 }
 
 type timeoutOption struct {
@@ -74,7 +79,7 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	cfg.DialOptions = slices.Concat(
 		[]grpc.DialOption{c.pool.WithDialer(grpcdial.Func(c.dialer))},
 		cfg.DialOptions, loginOptions, c.pool.DialOptions(max(cfg.DialTimeout, c.Timeout)))
-	if c.Client, err = clientv3.New(cfg); err != nil {
+	if c.Client, err = tlsfiles.NewClient(cfg); err != nil {
 		c.pool.Close()
 		return nil, err
 	}
@@ -82,6 +87,7 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	c.Store, c.API = coord.NewStore(c.ActiveConnection(), grpc.WaitForReady(true)), c.apiClient(cfg)
 	c.Lease = leases{c.Lease}
 	c.Watcher = newWatcher(c)
+	c.warning.Go(func() { tlsfiles.WarnOfExpiry(c.Ctx(), cfg) })
 	return c, nil
 }
 
@@ -105,6 +111,7 @@ func (c *Conn) Close() {
 	c.API.Close()
 	c.pool.Close()
 	c.Client.Close()
+	c.warning.Wait()
 }
 
 // newPool returns a pool with the endpoints of cfg, under the addresses that the client library passes to gRPC.
@@ -124,7 +131,8 @@ func newPool(cfg clientv3.Config, o failover.Options) *failover.Pool {
 
 func (c *Conn) apiClient(cfg clientv3.Config) *apiclient.Client {
 	o := apiclient.Options{
-		TLS: cfg.TLS, DialTimeout: cfg.DialTimeout, Token: cfg.Token, Login: c.login, Pool: c.pool, Dialer: c.dialer,
+		TLS:         func() *tls.Config { return tlsfiles.Current(cfg) },
+		DialTimeout: cfg.DialTimeout, Token: cfg.Token, Login: c.login, Pool: c.pool, Dialer: c.dialer,
 	}
 	for _, endpoint := range cfg.Endpoints {
 		network, address, secure := Target(endpoint)

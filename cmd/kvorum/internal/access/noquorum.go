@@ -12,11 +12,13 @@ import (
 	"sync"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/loopback"
-	"github.com/kvorum/kvorum/internal/base/pemfile"
 	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
 )
 
 // LoginWithoutQuorum implements cli.Hooks.CertificateLogin. It uses the certificate that was given or, on the host of a
@@ -27,8 +29,9 @@ func LoginWithoutQuorum(ctx context.Context, g *cli.Globals) *cli.CertificateLog
 		return certify(ctx, user, g.Endpoints)
 	}
 	// The response only selects how to log in. The command's own request verifies the server.
-	config, err := pemfile.Client(&tls.Config{InsecureSkipVerify: true}, g.Cert, g.Key, "", func(error) {})
-	if err != nil || !lacksQuorum(ctx, g.Endpoints, config) {
+	cfg := clientv3.Config{TLS: &tls.Config{InsecureSkipVerify: true}}
+	err := tlsfiles.Files{Cert: g.Cert, Key: g.Key, Warn: func(error) {}}.Apply(&cfg)
+	if err != nil || !lacksQuorum(ctx, g.Endpoints, cfg.TLS) {
 		return nil
 	}
 	return &cli.CertificateLogin{}
