@@ -24,6 +24,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/exit"
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/outage"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
@@ -154,9 +155,9 @@ func (m *mirror) report(ctx context.Context) {
 func (m *mirror) run(ctx context.Context, timeout time.Duration) error {
 	o := view.Options{Timeout: timeout, Load: m.load}
 	o.Key, o.End = view.Prefix(m.prefix)
-	failing := false
+	var causes outage.Causes
 	o.Apply = func(u view.Update) error {
-		failing = false
+		causes.End()
 		if len(u.Events) == 0 {
 			return nil
 		}
@@ -169,10 +170,9 @@ func (m *mirror) run(ctx context.Context, timeout time.Duration) error {
 		if !failover.Transient(err) && status.Code(err) != codes.Unknown { // the view's own errors have no code
 			return rpctypes.Error(err)
 		}
-		if !failing && !errors.Is(err, view.ErrReplaced) {
+		if causes.Add(err) && !errors.Is(err, view.ErrReplaced) {
 			cli.Logf(m.cmd, "Cannot follow the source, retrying: %s.", status.Convert(err).Message())
 		}
-		failing = true
 		return nil
 	}
 	return view.Follow(ctx, m.from.Store, o)

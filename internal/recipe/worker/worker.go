@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -20,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/outage"
 	"github.com/kvorum/kvorum/internal/recipe/queue"
 	"github.com/kvorum/kvorum/internal/recipe/tenure"
 )
@@ -45,8 +45,9 @@ type Worker struct {
 	// Execute runs one attempt of a job. It must stop when the claim is lost.
 	Execute func(ctx context.Context, j *Job, claim *tenure.Tenure) Result
 
-	name    string
-	failing atomic.Bool // an outage was logged and has not ended
+	name   string
+	outage outage.Causes
+	streak streak
 }
 
 // Run processes jobs until ctx ends or a request is rejected, and then waits for the running ones.
@@ -71,7 +72,7 @@ type Job struct {
 
 func (w *Worker) loop(ctx context.Context) error {
 	var retry failover.Backoff
-	for ctx.Err() == nil {
+	for w.streak.wait(ctx) {
 		j, err := w.take(ctx)
 		switch {
 		case j != nil:
@@ -81,7 +82,7 @@ func (w *Worker) loop(ctx context.Context) error {
 			}
 		case ctx.Err() != nil:
 		case failover.Transient(err) && !w.Drain:
-			if !w.failing.Swap(true) {
+			if w.outage.Add(err) {
 				w.Logf("cannot take jobs, retrying: %v", err)
 			}
 			retry.Wait(ctx)
@@ -95,7 +96,7 @@ func (w *Worker) loop(ctx context.Context) error {
 }
 
 func (w *Worker) recovered() {
-	if w.failing.Swap(false) {
+	if w.outage.End() {
 		w.Logf("the queue is available again")
 	}
 }
@@ -159,6 +160,10 @@ func (w *Worker) process(ctx context.Context, j *Job) error {
 		if result.Interrupted {
 			query.Set("interrupted", "true")
 		}
+	}
+	// With Drain, pauses would let the retries become due, so this worker would use up more attempts instead of fewer.
+	if !w.Drain && ctx.Err() == nil && w.streak.record(j.ID, result.Failure != nil) {
+		w.Logf("%d different jobs have failed in a row; pausing between jobs until one succeeds", streakMin)
 	}
 	// After the TTL, the claim has usually expired, which has the same effect as a release.
 	reporting, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.TTL)
