@@ -3,12 +3,9 @@
 package main
 
 import (
-	"context"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"strings"
-	"syscall"
 	_ "time/tzdata" // containers have no time zones of their own
 
 	"github.com/spf13/cobra"
@@ -21,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/serve"
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/settings"
 	"github.com/kvorum/kvorum/ctl"
+	"github.com/kvorum/kvorum/internal/base/signals"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/server"
 )
@@ -87,7 +85,7 @@ var entries = []cli.Entry{
 
 // run executes a client command until an interrupt, and returns the exit code.
 func run(root *cobra.Command) int {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, stop := signals.UntilStopped()
 	defer stop()
 	return ctl.Run(ctx, root)
 }

@@ -4,8 +4,9 @@ import (
 	"os"
 	"os/signal"
 	"sync"
-	"syscall"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/signals"
 )
 
 // pkill and service managers signal both this program and its guard process, which relays the signal. The two copies
@@ -54,13 +55,9 @@ func Signals() (<-chan os.Signal, func()) {
 
 func subscribe() chan os.Signal {
 	received := make(chan os.Signal, 2*len(forwarded))
-	for _, s := range forwarded {
-		if !signal.Ignored(s) {
-			signal.Notify(received, s)
-		}
-	}
+	signals.Notify(received, forwarded...)
 	return received
 }
 
 // Terminates reports whether s is one of the signals that ask a program to exit: SIGINT or SIGTERM.
-func Terminates(s os.Signal) bool { return s == os.Interrupt || s == syscall.SIGTERM }
+func Terminates(s os.Signal) bool { return signals.Terminates(s) }

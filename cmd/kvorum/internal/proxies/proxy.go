@@ -11,7 +11,6 @@ import (
 	"math"
 	"net"
 	"os"
-	"os/signal"
 	"slices"
 	"strings"
 	"syscall"
@@ -25,6 +24,7 @@ import (
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
 	"github.com/kvorum/kvorum/internal/base/logging"
+	"github.com/kvorum/kvorum/internal/base/signals"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 	"github.com/kvorum/kvorum/proxy"
@@ -260,7 +260,7 @@ func (f *proxyFlags) run(cmd *cobra.Command, _ []string) error {
 		o.Tracing = &f.tracing
 	}
 	o.Listening = ready
-	ctx, stop := untilStopped()
+	ctx, stop := signals.UntilStopped(syscall.SIGHUP)
 	defer stop()
 	tuning.PrepareProxy(ctx)
 	return proxy.Run(ctx, o)
@@ -313,7 +313,7 @@ func (f *gatewayFlags) run(cmd *cobra.Command, _ []string) error {
 		o.Logger.Warn("--trusted-ca-file has no effect: clients verify the member themselves")
 	}
 	o.Listening = ready
-	ctx, stop := untilStopped()
+	ctx, stop := signals.UntilStopped(syscall.SIGHUP)
 	defer stop()
 	return proxy.RunTCP(ctx, o)
 }
@@ -387,10 +387,6 @@ func proxyLogger(cmd *cobra.Command, debug bool) *slog.Logger {
 
 // ready notifies systemd.
 func ready(net.Addr) { _, _ = daemon.SdNotify(false, daemon.SdNotifyReady) }
-
-func untilStopped() (context.Context, context.CancelFunc) {
-	return signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-}
 
 // RunEtcdCommand runs one of etcdCommands, and returns the exit code.
 func RunEtcdCommand(args []string) int {
