@@ -330,6 +330,29 @@ func (s *Server) remove(c *conn) {
 // called meanwhile.
 func (s *Server) GracefulStop() { s.stop(func(c *conn) { c.shutdown("graceful_stop") }) }
 
+// HasCall reports whether an open call matches. responding means that its response has begun. matches must not block.
+func (s *Server) HasCall(matches func(method string, responding bool) bool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.mu.conns {
+		if c.hasCall(matches) {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *conn) hasCall(matches func(method string, responding bool) bool) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, call := range c.calls {
+		if matches(call.path, call.headerSent) {
+			return true
+		}
+	}
+	return false
+}
+
 // Stop cancels all calls, closes all connections, and waits for the handlers.
 func (s *Server) Stop() { s.stop(func(c *conn) { c.abort() }) }
 

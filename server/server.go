@@ -37,17 +37,15 @@ import (
 	"github.com/kvorum/kvorum/tracing"
 )
 
-// A server should stop within 1.5 s. These timeouts limit the first phases of a shutdown, and leave the remaining time
-// for the last messages to other members and the last flush.
+// A server without long calls should stop within 1.5 s. These timeouts and drain.Grace limit the first phases of a
+// shutdown, and leave the remaining time for the last messages to other members and the last flush.
 const (
 	transferTimeout = 500 * time.Millisecond // time limit of the leadership transfer
-	drainTimeout    = 600 * time.Millisecond // time limit for calls in progress to finish
 	traceTimeout    = 200 * time.Millisecond // time limit for sending the last spans
 )
 
-// writesTimeout is how long writes in progress may continue after drainTimeout, as they may need to
-// on a busy host.
-const writesTimeout = 5 * time.Second
+// drainTimeoutMax keeps the wait for calls well within shutdownTimeout, even with a long election timeout.
+const drainTimeoutMax = 10 * time.Second
 
 // ErrKilled, as the cause of the end of Run's context, stops a server as abruptly as
 // is possible within a process: it does not transfer leadership and does not wait
@@ -367,10 +365,9 @@ func (s *Server) serve(ctx context.Context) error {
 	// Watches never finish, so end them now. All other calls in progress may finish.
 	stopAPI()
 	s.member.Hub().Close()
-	drain, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
-	defer cancel()
-	if !services.drain(drain, s.member.Writing) {
-		s.log.Info("calls in progress were canceled", "after", drainTimeout)
+	began := time.Now()
+	if !services.drain(min(requestTimeout(s.Settings), drainTimeoutMax), s.member.Writing, s.hasLeader) {
+		s.log.Info("calls in progress were canceled", "after", time.Since(began))
 	}
 	services.stop()
 

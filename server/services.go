@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvorum/kvorum/internal/serve/drain"
 	"github.com/kvorum/kvorum/internal/serve/router"
 	"github.com/kvorum/kvorum/listen"
 	"github.com/kvorum/kvorum/rpc"
@@ -90,39 +92,27 @@ func (v *services) serve(g *errgroup.Group) {
 	}
 }
 
-// drain accepts no new calls and waits until those in progress have finished. It
-// returns false if ctx ends first. Even then it waits while writing reports true, for at
-// most writesTimeout: a client cannot know whether a canceled write was executed.
-func (v *services) drain(ctx context.Context, writing func() bool) bool {
-	finished := make(chan struct{})
-	go func() {
-		v.grpc.GracefulStop()
-		close(finished)
-	}()
-	if v.plain != nil {
-		v.plain.Shutdown(ctx)
+// drain accepts no new calls, and waits for those in progress as package drain describes. It returns false if it has
+// canceled any. writing covers the writes of all APIs.
+func (v *services) drain(timeout time.Duration, writing, hasLeader func() bool) bool {
+	busy := func() bool {
+		led := hasLeader() // otherwise a call that still waits is better off at another member
+		return writing() || v.grpc.HasCall(func(method string, responding bool) bool {
+			return drain.EndsByItself(method) && (led || responding)
+		})
 	}
-	for _, h := range v.http {
-		h.server.Shutdown(ctx)
-	}
-	select {
-	case <-finished:
-		return true
-	case <-ctx.Done():
-	}
-	const interval = 20 * time.Millisecond // polling interval, and the time allowed for sending the last responses
-	end := time.Now().Add(writesTimeout)
-	for again := writing(); again && time.Now().Before(end); {
-		again = writing()
-		select {
-		case <-finished:
-			return true
-		case <-time.After(interval):
+	return drain.Run(timeout, busy, func(ctx context.Context) {
+		defer context.AfterFunc(ctx, v.grpc.Stop)()
+		var stopping sync.WaitGroup
+		stopping.Go(v.grpc.GracefulStop)
+		if v.plain != nil {
+			v.plain.Shutdown(ctx)
 		}
-	}
-	v.grpc.Stop()
-	<-finished
-	return false
+		for _, h := range v.http {
+			h.server.Shutdown(ctx)
+		}
+		stopping.Wait()
+	})
 }
 
 // stop cancels all calls in progress.

@@ -2,11 +2,13 @@ package server
 
 import (
 	"context"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/internal/serve/drain"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -26,8 +28,14 @@ func (s slowCluster) MemberAdd(ctx context.Context, _ *pb.MemberAddRequest) (*pb
 	}
 }
 
-// TestDrain_FinishesWrites stops a server while a write takes longer than other calls may.
+// TestDrain_FinishesWrites stops a server while a write takes longer than the grace period.
 func TestDrain_FinishesWrites(t *testing.T) {
+	yes, no := func() bool { return true }, func() bool { return false }
+	synctest.Test(t, func(t *testing.T) { testDrain(t, yes, no) }) // it is proposed
+	synctest.Test(t, func(t *testing.T) { testDrain(t, no, yes) }) // only its call is open
+}
+
+func testDrain(t *testing.T, writing, hasLeader func() bool) {
 	v := &services{grpc: rpc.New(rpc.Options{})}
 	slow := slowCluster{began: make(chan struct{}), release: make(chan struct{})}
 	pb.RegisterClusterServer(v.grpc, slow)
@@ -43,15 +51,8 @@ func TestDrain_FinishesWrites(t *testing.T) {
 	}()
 	<-slow.began
 
-	over, cancel := context.WithCancel(t.Context())
-	cancel()
-	var asked atomic.Int32
-	if !v.drain(over, func() bool {
-		if asked.Add(1) == 3 {
-			close(slow.release)
-		}
-		return asked.Load() < 100
-	}) {
+	time.AfterFunc(5*drain.Grace, func() { close(slow.release) })
+	if !v.drain(drainTimeoutMax, writing, hasLeader) {
 		t.Error("calls were canceled")
 	}
 	if err := <-answered; err != nil {

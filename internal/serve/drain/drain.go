@@ -1,0 +1,49 @@
+// Package drain decides how long a member or proxy that is stopping waits for its calls.
+//
+// A call that ends by itself, such as a write or a large list, gets the request timeout: its client may be unable to
+// repeat it. Waiting that long for every connection would slow down most shutdowns, because a request for a lock may
+// never end, and neither may the connection of a frozen client. Those get only Grace.
+package drain
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// Grace is the time in which clients can read their last responses, and close their connections.
+const Grace = 600 * time.Millisecond
+
+// EndsByItself reports whether the calls of a gRPC method end without an action of any client.
+func EndsByItself(method string) bool {
+	return strings.HasPrefix(method, "/etcdserverpb.") &&
+		method != pb.Watch_Watch_FullMethodName && method != pb.Lease_LeaseKeepAlive_FullMethodName
+}
+
+// Run calls stop, which waits for connections to close until its context ends. That context ends when busy has been
+// false for Grace, or after the timeout. Run reports whether stop returned before that.
+func Run(timeout time.Duration, busy func() bool, stop func(context.Context)) (inTime bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	stopped := make(chan bool)
+	go func() {
+		stop(ctx)
+		stopped <- ctx.Err() == nil
+	}()
+	poll := time.NewTicker(Grace / 12)
+	defer poll.Stop()
+	for lastBusy := time.Now(); ; {
+		select {
+		case inTime = <-stopped:
+			return inTime
+		case <-poll.C:
+		}
+		if busy() {
+			lastBusy = time.Now()
+		} else if time.Since(lastBusy) >= Grace {
+			cancel()
+		}
+	}
+}
