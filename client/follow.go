@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -65,10 +64,11 @@ type Folder[T any] struct {
 	started chan error // capacity 1: the first result of the cluster
 	stop    func()
 
-	applying sync.Mutex // held while value is replaced
-	value    atomic.Pointer[T]
-	kept     *lineage.ID  // the store from which the value or the cache has keys, or nil; owned by run
-	warned   atomic.Value // the text of the last warning
+	applying  chan struct{} // capacity 1: a lock that is held while value is replaced
+	abandoned bool          // Follow has failed; guarded by applying
+	value     atomic.Pointer[T]
+	kept      *lineage.ID  // the store from which the value or the cache has keys, or nil; owned by run
+	warned    atomic.Value // the text of the last warning
 }
 
 // cacheDelay is how long Follow waits for the cluster before it uses the cache.
@@ -96,11 +96,12 @@ func Follow[T any](ctx context.Context, c *Client, prefix string, o *FollowOptio
 	}
 	f := &Folder[T]{prefix: prefix, options: *o, cache: cache{o.CacheFile, prefix}, started: make(chan error, 1)}
 	f.decoder = &decoder[T]{prefix: prefix, defaults: o.Defaults}
+	f.applying = make(chan struct{}, 1)
 	if f.stop, err = c.background(func(ctx context.Context) { f.run(ctx, c) }); err != nil {
 		return nil, err
 	}
 	if err := f.awaitValue(ctx); err != nil {
-		f.stop()
+		f.abandon(ctx)
 		return nil, failed(ctx, "follow", prefix, err)
 	}
 	return f, nil
@@ -121,16 +122,16 @@ func (f *Folder[T]) awaitValue(ctx context.Context) error {
 	for late := time.After(cacheDelay); ; {
 		select {
 		case err := <-f.started:
-			if (errors.As(err, new(rejection)) || coord.NeedsLogin(err)) && f.startFromCache() {
+			if (errors.As(err, new(rejection)) || coord.NeedsLogin(err)) && f.startFromCache(ctx) {
 				return nil
 			}
 			return err
 		case <-late:
-			if f.startFromCache() {
+			if f.startFromCache(ctx) {
 				return nil
 			}
 		case <-ctx.Done():
-			if f.startFromCache() {
+			if f.startFromCache(ctx) {
 				return nil
 			}
 			return ctx.Err()
@@ -138,10 +139,43 @@ func (f *Folder[T]) awaitValue(ctx context.Context) error {
 	}
 }
 
+// applyGrace is how long lock waits after the context of Follow has ended, so that a quick Apply still counts.
+const applyGrace = 100 * time.Millisecond
+
+// lock locks applying. It returns false if a call of Apply outlasts ctx.
+func (f *Folder[T]) lock(ctx context.Context) bool {
+	select {
+	case f.applying <- struct{}{}:
+		return true
+	case <-ctx.Done():
+	}
+	select {
+	case f.applying <- struct{}{}:
+		return true
+	case <-time.After(applyGrace):
+		return false
+	}
+}
+
+func (f *Folder[T]) unlock() { <-f.applying }
+
+// abandon stops a folder that has no value, without waiting for a blocked call of Apply.
+func (f *Folder[T]) abandon(ctx context.Context) {
+	if !f.lock(ctx) {
+		go f.stop() // ends with that call, for which Client.Close waits
+		return
+	}
+	f.abandoned = true
+	f.unlock()
+	f.stop()
+}
+
 // startFromCache reports whether the folder has a value afterwards.
-func (f *Folder[T]) startFromCache() bool {
-	f.applying.Lock()
-	defer f.applying.Unlock()
+func (f *Folder[T]) startFromCache(ctx context.Context) bool {
+	if !f.lock(ctx) {
+		return f.value.Load() != nil
+	}
+	defer f.unlock()
 	if f.value.Load() != nil {
 		return true
 	}
@@ -197,8 +231,11 @@ func (f *Folder[T]) start(result error) {
 }
 
 func (f *Folder[T]) apply(ctx context.Context, content release.Content) error {
-	f.applying.Lock()
-	defer f.applying.Unlock()
+	f.applying <- struct{}{}
+	defer f.unlock()
+	if f.abandoned {
+		return context.Canceled
+	}
 	if len(content.Keys) == 0 && f.value.Load() == nil {
 		slog.Warn("kvorum: the folder has no keys; using the defaults", "folder", f.prefix)
 	}

@@ -169,3 +169,17 @@ func TestFollow_TakesPartInRollouts(t *testing.T) {
 		t.Errorf("the canary has applied %v, and the other machine %v", early, late)
 	}
 }
+
+func TestFollow_ReturnsIfTheFirstApplyBlocks(t *testing.T) {
+	_, c := start(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	blocked, release := context.WithTimeout(t.Context(), time.Minute)
+	defer release()
+	_, err := client.Follow(ctx, c, "/blocked/", &options{Apply: func(config) error {
+		cancel()
+		<-blocked.Done()
+		return nil
+	}})
+	wantError(t, err, context.Canceled)
+}
