@@ -21,6 +21,8 @@ type options struct {
 	config      *clientv3.Config // nil: use the global flags
 	startupWait time.Duration
 	notices     io.Writer
+	warnings    io.Writer
+	onlyShows   bool
 	noDeadline  bool
 	lazy        bool
 
@@ -34,8 +36,7 @@ func To(cfg clientv3.Config) Option { return func(o *options) { o.config = &cfg 
 // StartupWait sets how long to wait for a server that refuses connections. The default is --command-timeout.
 func StartupWait(d time.Duration) Option { return func(o *options) { o.startupWait = d } }
 
-// Notices sets where to report that the command is waiting for a server, or reads stale data. Connect defaults to the
-// terminal, if any.
+// Notices sets where to report that the command is waiting for a server. Connect defaults to the terminal, if any.
 func Notices(w io.Writer) Option { return func(o *options) { o.notices = w } }
 
 // NoDeadline lets the function of Connect run for longer than --command-timeout.
@@ -59,6 +60,7 @@ func ExitByStatus(o *options) { o.exitByStatus = true }
 // and a hint.
 func (a *App) Connect(cmd *cobra.Command, do func(context.Context, *Session) error, opts ...Option) error {
 	o := a.options(TerminalOf(cmd), opts)
+	o.warnings = cmd.ErrOrStderr()
 	if o.config == nil {
 		cfg, err := a.Config(cmd)
 		if err != nil {
@@ -91,7 +93,7 @@ func (a *App) Open(ctx context.Context, cfg clientv3.Config, opts ...Option) (*S
 }
 
 func (a *App) options(notices io.Writer, opts []Option) options {
-	o := options{startupWait: a.CommandTimeout, notices: notices}
+	o := options{startupWait: a.CommandTimeout, notices: notices, warnings: io.Discard}
 	for _, set := range opts {
 		set(&o)
 	}

@@ -5,11 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"net/http"
-	"net/url"
 	"sync/atomic"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -30,7 +26,7 @@ type Session struct {
 	app     *App
 	options options
 
-	acceptsStale atomic.Bool // see Getter
+	warnedOfStale atomic.Bool
 }
 
 // Close closes the client.
@@ -49,26 +45,6 @@ func (s *Session) Request(ctx context.Context, q apiclient.Request, into any) (j
 		return nil, err
 	}
 	return bytes.TrimSpace(r.Body), json.Unmarshal(r.Body, into)
-}
-
-// Getter returns Request for the typed GET requests of package apiclient. It reads current data if a member has a quorum.
-// Otherwise it gives a notice, and reads what any member has.
-func (s *Session) Getter(ctx context.Context) apiclient.Getter {
-	return func(path string, query url.Values, into any) (json.RawMessage, error) {
-		const attempts = 3 // a balancer may choose another member each time
-		current := apiclient.Request{Path: path, Query: query, Header: http.Header{apiclient.CurrentHeader: {"true"}}}
-		began := time.Now() // the last request needs most of the command's time
-		for i := 0; i < attempts && time.Since(began) < time.Second && !s.acceptsStale.Load(); i++ {
-			body, err := s.Request(ctx, current, into)
-			if refusal, ok := errors.AsType[*apiclient.Error](err); !ok || !refusal.NotCurrent() {
-				return body, err
-			}
-		}
-		if !s.acceptsStale.Swap(true) {
-			fmt.Fprintln(s.options.notices, "Warning: no member with a quorum responds, so the result may be outdated.")
-		}
-		return s.Request(ctx, apiclient.Request{Path: path, Query: query}, into)
-	}
 }
 
 // Explain is App.Explain according to the options of the session. Connect calls it for the error of its function.

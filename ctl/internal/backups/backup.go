@@ -268,6 +268,7 @@ func backupNow(a *cli.App, cmd *cobra.Command, o archive.Options, pieces bool) e
 	defer file.Close()
 	var b archive.Backup
 	err = a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+		s.WarnWithoutQuorum(ctx)
 		stream, err := pb.NewMaintenanceClient(s.ActiveConnection()).Snapshot(ctx, &pb.SnapshotRequest{})
 		if err != nil {
 			return err

@@ -156,6 +156,7 @@ func saveSnapshot(a *cli.App, cmd *cobra.Command, name string) error {
 	}
 	var version string
 	err = a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+		s.WarnWithoutQuorum(ctx)
 		// Without the time in them, two snapshots of one state are equal, and restore to the same cluster ID.
 		ctx = metadata.AppendToOutgoingContext(ctx, commandpb.ReproducibleHeader, "true")
 		stream, err := pb.NewMaintenanceClient(s.ActiveConnection()).Snapshot(ctx, &pb.SnapshotRequest{})

@@ -119,7 +119,7 @@ authentication, it requires the role system:monitor.`,
 					return o.refresh(ctx, out, get, top)
 				}
 				return a.Print(cmd, printer.Output{JSON: top, Simple: func(p *printer.Printer) { o.write(p, top) }})
-			}, cli.Needs(rights.Monitor), cli.NoDeadline)
+			}, cli.Needs(rights.Monitor), cli.NoDeadline, cli.OnlyShows)
 		},
 	}
 	flags := cmd.Flags()

@@ -84,6 +84,10 @@ With two folders, compare their keys by name. --from then applies to the first, 
 			}
 			p := printer.New(cmd.OutOrStdout())
 			defer p.Finish(&err)
+			options := []cli.Option{cli.Needs(needs...), cli.NoDeadline}
+			if !exitCode { // a script acts on the exit code, and would not see a warning
+				options = append(options, cli.OnlyShows)
+			}
 			return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
 				get := s.Getter(ctx)
 				first, err := from.Resolve(get)
@@ -107,7 +111,7 @@ With two folders, compare their keys by name. --from then applies to the first, 
 					return &exit.Failure{Code: exit.Differs}
 				}
 				return err
-			}, cli.Needs(needs...), cli.NoDeadline)
+			}, options...)
 		},
 	}
 	from.Register(cmd.Flags(), "from", "state to compare with")

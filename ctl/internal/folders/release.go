@@ -133,7 +133,9 @@ func releaseListCommand(a *cli.App) *cobra.Command {
 		if len(args) > 0 {
 			return listReleases(cmd, args)
 		}
-		return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error { return listFolders(a, cmd, s.Getter(ctx)) })
+		return a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
+			return listFolders(a, cmd, s.Getter(ctx))
+		}, cli.OnlyShows)
 	}
 	return cmd
 }

@@ -51,7 +51,7 @@ times and users.`,
 						p.Row("%s  %-30s  %s", printer.ShowTime(e.Time), e.Title, e.Text)
 					}
 				}})
-			}, cli.Needs(rights.Read(rights.Prefix(cmp.Or(args...)))), cli.NoDeadline)
+			}, cli.Needs(rights.Read(rights.Prefix(cmp.Or(args...)))), cli.NoDeadline, cli.OnlyShows)
 		},
 	}
 	cmd.Flags().IntVar(&limit, "limit", limit, "maximum number of changes of keys, up to 1000")

@@ -116,7 +116,7 @@ keys are listed by "events <prefix>".`,
 					rows = append(rows, []string{fmt.Sprint(v.Revision), written, v.User, v.Type, printer.Shorten(Shown(&v), 60)})
 				}
 				return printHistory(a, cmd, found.Raw, []string{"revision", "time", "user", "change", "value"}, rows, found.More)
-			}, cli.Needs(rights.Read(keys)), cli.NoDeadline)
+			}, cli.Needs(rights.Read(keys)), cli.NoDeadline, cli.OnlyShows)
 		},
 	}
 	cmd.Flags().IntVar(&limit, "limit", limit, "maximum number of changes, up to 1000")

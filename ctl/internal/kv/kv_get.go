@@ -211,7 +211,7 @@ printed on separate lines. It is not an error if there are none, unless
 					return &exit.Failure{Code: exit.NotFound, Err: fmt.Errorf("no such key: %q", key)}
 				}
 				return nil
-			}, cli.NoDeadline, cli.Needs(rights.ForOps(clientv3.OpGet(key, opts...))...))
+			}, cli.NoDeadline, cli.Needs(rights.ForOps(clientv3.OpGet(key, opts...))...), cli.OnlyShows)
 		},
 	}
 	flags.register(cmd.Flags())

@@ -65,7 +65,7 @@ END`,
 				return err
 			}
 			return uncertain(a.Connect(cmd, func(ctx context.Context, s *cli.Session) error {
-				r, err := s.Txn(ctx).If(txn.compares...).Then(txn.success...).Else(txn.failure...).Commit()
+				r, err := txn.commit(ctx, s, a.Called != cli.Etcdctl)
 				if err != nil {
 					return err
 				}
@@ -81,6 +81,20 @@ END`,
 type txnText struct {
 	compares         []clientv3.Cmp
 	success, failure []clientv3.Op
+}
+
+// commit executes the transaction. As in etcd, one that has only comparisons is serializable, so a member that is cut off
+// would judge stale data. If current is set, commit adds a linearizable read to it, and hides the response of that.
+func (t txnText) commit(ctx context.Context, kv clientv3.KV, current bool) (*clientv3.TxnResponse, error) {
+	txn := kv.Txn(ctx).If(t.compares...)
+	if !current || len(t.compares) == 0 || len(t.success)+len(t.failure) > 0 {
+		return txn.Then(t.success...).Else(t.failure...).Commit()
+	}
+	r, err := txn.Else(clientv3.OpGet(string(t.compares[0].KeyBytes()), clientv3.WithCountOnly())).Commit()
+	if err == nil {
+		r.Responses = nil
+	}
+	return r, err
 }
 
 // needs returns the permissions for the transaction. The server checks those of both branches.

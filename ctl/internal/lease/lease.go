@@ -20,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/internal/cli/rights"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/outage"
 )
 
 // Command returns the command lease.
@@ -141,6 +142,7 @@ func leaseListCommand(a *cli.App) *cobra.Command {
 		Example: "{{program}} lease list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return callLeases(a, cmd, rights.AllLeases, func(ctx context.Context, s *cli.Session) error {
+				s.WarnWithoutQuorum(ctx)
 				r, err := s.Leases(ctx)
 				if err != nil {
 					return err
@@ -204,13 +206,14 @@ print a line for each renewal. While the cluster is unavailable, keep trying.`,
 // one TTL without a response, but a lease outlasts an outage of the cluster.
 func keepAlive(ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Session, id clientv3.LeaseID) error {
 	var retry failover.Backoff
-	for unavailable := false; ctx.Err() == nil; {
+	var causes outage.Causes
+	for ctx.Err() == nil {
 		renewals, err := s.KeepAlive(ctx, id)
 		if err != nil {
 			return err
 		}
 		for r := range renewals {
-			unavailable = false
+			causes.End()
 			if err := a.Print(cmd, leaseKeepAliveOutput(r)); err != nil {
 				return err
 			}
@@ -227,8 +230,7 @@ func keepAlive(ctx context.Context, a *cli.App, cmd *cobra.Command, s *cli.Sessi
 				cmd.PrintErrln(strings.Join(s.Grants(ctx, rights.Write(rights.LeaseKeys())), "\n"))
 			}
 			return nil
-		case err != nil && ctx.Err() == nil && !unavailable:
-			unavailable = true
+		case err != nil && ctx.Err() == nil && causes.Add(err):
 			fmt.Fprintf(cli.Diagnostics(cmd), "The lease cannot be renewed: %v. Retrying.\n", err)
 		}
 		retry.Wait(ctx)
