@@ -13,6 +13,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/outage"
 	"github.com/kvorum/kvorum/internal/format/folder"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/recipe/services"
@@ -39,7 +40,7 @@ type syncer struct {
 	services *templateServices
 	shell    *shell
 
-	outage         string            // the last failure that was logged
+	outage         outage.Causes
 	wasRejected    bool              // that failure concerned the user
 	reportProblems map[string]string // the last problem of each report, by target
 }
@@ -110,19 +111,19 @@ func (s *syncer) failed(err error) error {
 	if s.once || coord.Is(err, rpctypes.ErrPermissionDenied) {
 		return err
 	}
-	if text := status.Convert(err).Message(); s.outage == "" || (text != s.outage && coord.Denied(err)) {
+	s.wasRejected = coord.Denied(err)
+	if s.outage.Add(err) {
 		until := "a member responds"
 		if coord.Denied(err) {
 			until = "the cluster accepts the user. If its password has changed, restart sync with the new one"
 		}
-		s.outage, s.wasRejected = text, coord.Denied(err)
-		s.logf("%s. The files stay unchanged until %s.", text, until)
+		s.logf("%s. The files stay unchanged until %s.", status.Convert(err).Message(), until)
 	}
 	return nil
 }
 
 func (s *syncer) recovered(revision int64) {
-	s.outage = ""
+	s.outage.End()
 	if s.wasRejected {
 		s.logf("The cluster accepts the user again, at revision %d.", revision)
 		return
