@@ -22,6 +22,7 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/base/build"
 	"github.com/kvorum/kvorum/internal/base/logging"
+	"github.com/kvorum/kvorum/internal/base/signals"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/server"
 )
@@ -112,14 +113,14 @@ func (p process) serve(args []string) int {
 	}
 	log.LogAttrs(context.Background(), slog.LevelInfo, "starting", about...)
 
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, stop := signals.UntilStopped()
 	defer stop()
 	reload := reloader{
 		log: log, ready: make(chan struct{}), settings: make(chan *config.Server),
 		parse: func() (*config.Server, []config.Note, error) { return p.parse(args, os.Environ(), called) },
 	}
 	hangups := make(chan os.Signal, 1)
-	signal.Notify(hangups, syscall.SIGHUP)
+	signal.Notify(hangups, syscall.SIGHUP) // also under nohup, since it requests a reload
 	defer signal.Stop(hangups)
 	go func() {
 		reload.run(ctx, hangups)

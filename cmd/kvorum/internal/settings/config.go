@@ -51,7 +51,7 @@ func Command(*cli.App) *cobra.Command {
 		Short:   "Check and show the configuration of a server: check, show, schema",
 		Example: "kvorum config check /etc/kvorum.yaml",
 	}
-	cmd.AddCommand(
+	cli.Family(cmd,
 		inspecting("check", "Report all errors in the configuration of a server",
 			"Read the configuration as \"kvorum server\" would: from the flags, the environment and the file. Report all\nerrors and warnings at once, with line numbers. The exit code is 1 if a server would not start.\n\nFILE is a configuration file (--config-file), or a file of environment variables that systemd reads for the\nserver, such as /etc/etcd/etcd.conf.",
 			"kvorum config check /etc/kvorum.yaml\nkvorum config check --name m1 --listen-client-urls https://10.0.0.1:2379", checkConfig),
