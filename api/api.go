@@ -36,6 +36,7 @@ import (
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/backend"
 	"github.com/kvorum/kvorum/internal/base/build"
+	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/rules/memoryshare"
@@ -158,6 +159,9 @@ type Options struct {
 	CertificateExpiry func() time.Time  // when this member's certificate expires; default: there is no TLS
 	Backups           Backups           // default: there are none
 
+	// ClientCertificates returns the certificates of the connected clients, sorted by expiry. Default: there are none.
+	ClientCertificates func(maxAge time.Duration) []certificate.InUse
+
 	// Sources of the facts that a member reports to other members and to operators. By default they
 	// report nothing.
 	Connections func() int64 // number of client connections
@@ -213,6 +217,9 @@ func (o Options) withDefaults() Options {
 	o.LeaderTimeout = cmp.Or(o.LeaderTimeout, defaultLeaderTimeout)
 	if o.CertificateExpiry == nil {
 		o.CertificateExpiry = func() time.Time { return time.Time{} }
+	}
+	if o.ClientCertificates == nil {
+		o.ClientCertificates = func(time.Duration) []certificate.InUse { return nil }
 	}
 	if o.Connections == nil {
 		o.Connections = func() int64 { return 0 }
@@ -311,7 +318,7 @@ func New(o Options, backend Backend) *API {
 		ReadOnly:  o.ReadOnlyConsole, Name: o.ClusterName, InitialNames: o.Founders, Version: build.Version(),
 		Certificate: o.CertificateExpiry, Backups: o.Backups, Follower: o.Follower, Connections: o.Connections, Latency: o.Latency,
 		Machine: o.Machine, Settings: o.Settings, Log: o.RecentLog, JWT: o.JWT != nil,
-		RequestBytesMax: o.RequestBytesMax, Metrics: o.Metrics,
+		RequestBytesMax: o.RequestBytesMax, Metrics: o.Metrics, ClientCertificates: o.ClientCertificates,
 	}, a.gate, a.calls, backend)
 	return a
 }

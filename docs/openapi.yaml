@@ -16,6 +16,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/Backups'}}}
         default: {$ref: '#/components/responses/Error'}
     post:
@@ -37,6 +39,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/Backup'}}}
         default: {$ref: '#/components/responses/Error'}
   /backups/steps:
@@ -49,7 +53,21 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/ProcedureRestore'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /certificates:
+    get:
+      operationId: listCertificates
+      tags: [cluster]
+      summary: List the certificates of the connected clients
+      responses:
+        "200":
+          description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
+          content: {application/json: {schema: {$ref: '#/components/schemas/Certificates'}}}
         default: {$ref: '#/components/responses/Error'}
   /cluster:
     get:
@@ -75,6 +93,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/DeletedPage'}}}
         default: {$ref: '#/components/responses/Error'}
   /diff:
@@ -92,6 +112,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/DiffPage'}}}
         default: {$ref: '#/components/responses/Error'}
   /document:
@@ -104,6 +126,8 @@ paths:
       responses:
         "200":
           description: The keys in the JSON format of kvorum export, which file-formats.md describes.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {}}}
         default: {$ref: '#/components/responses/Error'}
   /events:
@@ -114,6 +138,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/Events'}}}
         default: {$ref: '#/components/responses/Error'}
   /export:
@@ -126,6 +152,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/ExportPage'}}}
         default: {$ref: '#/components/responses/Error'}
   /fenced:
@@ -239,6 +267,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/VersionPage'}}}
         default: {$ref: '#/components/responses/Error'}
   /keys:
@@ -257,6 +287,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/KeyPage'}}}
         default: {$ref: '#/components/responses/Error'}
   /kv:
@@ -435,6 +467,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/KeyPage'}}}
         default: {$ref: '#/components/responses/Error'}
   /machines:
@@ -491,6 +525,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/Plan'}}}
         default: {$ref: '#/components/responses/Error'}
   /queues:
@@ -745,6 +781,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/Quotas'}}}
         default: {$ref: '#/components/responses/Error'}
   /quotas/prefix:
@@ -808,6 +846,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/RareChanges'}}}
         default: {$ref: '#/components/responses/Error'}
   /releases:
@@ -820,6 +860,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseOverview'}}}
         default: {$ref: '#/components/responses/Error'}
   /releases/abort:
@@ -849,6 +891,8 @@ paths:
       responses:
         "200":
           description: The differences.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseComparison'}}}
         "404":
           description: There is no such release.
@@ -881,6 +925,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseFolders'}}}
         default: {$ref: '#/components/responses/Error'}
   /releases/owner:
@@ -893,6 +939,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseOwner'}}}
         default: {$ref: '#/components/responses/Error'}
   /releases/rollback:
@@ -924,6 +972,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/Moment'}}}
         default: {$ref: '#/components/responses/Error'}
   /revocations:
@@ -971,6 +1021,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/Samples'}}}
         default: {$ref: '#/components/responses/Error'}
   /scrub:
@@ -981,6 +1033,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/Scrubs'}}}
         default: {$ref: '#/components/responses/Error'}
     post:
@@ -1007,6 +1061,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/SearchPage'}}}
         default: {$ref: '#/components/responses/Error'}
   /services:
@@ -1164,6 +1220,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/SlowWrites'}}}
         default: {$ref: '#/components/responses/Error'}
   /suspensions:
@@ -1200,6 +1258,8 @@ paths:
       responses:
         "200":
           description: Success.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/SyntaxResult'}}}
         default: {$ref: '#/components/responses/Error'}
   /token-keys/drop:
@@ -1234,6 +1294,8 @@ paths:
       responses:
         "200":
           description: The usage, the busiest first. A row without a name is the sum of all others.
+          headers:
+            Kvorum-Stale: {schema: {type: integer, format: int64}, description: Seconds since a cut-off member was current.}
           content: {application/json: {schema: {$ref: '#/components/schemas/Top'}}}
         default: {$ref: '#/components/responses/Error'}
 components:
@@ -1259,6 +1321,16 @@ components:
       properties:
         backups: {type: array, items: {$ref: '#/components/schemas/Backup'}, description: Newest first.}
         location: {type: string, nullable: true, description: Null without automatic backups.}
+    CertificateInUse:
+      type: object
+      required: [serial, user, expires, renewal_due, connections, host]
+      properties:
+        connections: {type: integer, format: int64}
+        expires: {type: string, format: date-time}
+        host: {type: string, description: The address of one of the clients.}
+        renewal_due: {type: string, format: date-time, description: When the warnings about its expiry begin.}
+        serial: {type: string}
+        user: {type: string}
     CertificateRevocation:
       type: object
       required: [serial]
@@ -1273,6 +1345,12 @@ components:
       required: [revocations]
       properties:
         revocations: {type: array, nullable: true, items: {$ref: '#/components/schemas/CertificateRevocation'}}
+    Certificates:
+      type: object
+      required: [certificates, missing]
+      properties:
+        certificates: {type: array, items: {$ref: '#/components/schemas/CertificateInUse'}, description: Sorted by expiry.}
+        missing: {type: array, items: {type: string}, description: The members whose clients are unknown.}
     ClientName:
       type: object
       properties:

@@ -205,6 +205,7 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 	s.member.ObserveUsers(s.listeners.applyRevocations)
 	options.Follower = follower
 	options.CertificateExpiry = s.listeners.certificateExpiry
+	options.ClientCertificates = (&clientCertificates{credentials: s.listeners.credentials}).list
 	options.Connections = listen.ClientConnections(s.metrics).Value
 	options.Machine = s.machineFacts()
 	options.Settings, options.RecentLog = s.effective, recent.Lines

@@ -73,7 +73,7 @@ func TestNearMisses_SuggestTheCommand(t *testing.T) {
 		{"gte a", "get", 128},
 		{"slow", "status --slow", 128},
 		{"queues clams mail", "claims", 128},
-		{"cert revok", "revoke or revoked", 0},
+		{"cert revok", "revoke or revoked", 128},
 		{"help doctro", "doctor", 0},
 	} {
 		code, _, stderr := execute(t, newRoot(), tt.line)
@@ -84,4 +84,21 @@ func TestNearMisses_SuggestTheCommand(t *testing.T) {
 	if _, _, stderr := execute(t, newRoot(), "xyzzy"); strings.Contains(stderr, "Did you mean") {
 		t.Error(stderr)
 	}
+}
+
+func TestUnknownSubcommand_Fails(t *testing.T) {
+	var visit func(*cobra.Command)
+	visit = func(cmd *cobra.Command) {
+		for _, sub := range cmd.Commands() {
+			if !sub.HasSubCommands() {
+				continue
+			}
+			line := strings.TrimPrefix(sub.CommandPath(), "kvorum ") + " mistyped argument"
+			if code, _, stderr := execute(t, newRoot(), line); code == 0 || stderr == "" {
+				t.Errorf("%s: exit code %d: %s", line, code, stderr)
+			}
+			visit(sub)
+		}
+	}
+	visit(newRoot())
 }

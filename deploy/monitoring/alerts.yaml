@@ -221,6 +221,16 @@ groups:
           findings: certificate-expires certificate-expired
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#certificates-and-backups
 
+      - alert: KvorumClientCertificateExpires
+        expr: min by (job, user) (kvorum_client_certificate_expiry_timestamp_seconds) - time() < 21 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The client certificate of {{ $labels.user }} expires in {{ $value | humanizeDuration }}
+          description: The client cannot reconnect after that. "kvorum cert list" shows its address.
+          findings: client-certificate-expires client-certificate-expired
+          runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#certificates-and-backups
+
       - alert: KvorumBackupsFailing
         expr: |
           sum by (job) (increase(kvorum_backup_failures_total[3m])) > 0

@@ -98,6 +98,7 @@ tests:
       - {series: 'os_fd_used{job="kvorum", instance="m1"}', values: "81x3000"}
       - {series: 'os_fd_limit{job="kvorum", instance="m1"}', values: "100x3000"}
       - {series: 'kvorum_certificate_expiry_timestamp_seconds{job="kvorum", instance="m1"}', values: "1800000x3000"}
+      - {series: 'kvorum_client_certificate_expiry_timestamp_seconds{job="kvorum", instance="m1", user="shop"}', values: "1800000x3000"}
       - {series: 'kvorum_backup_newest_timestamp_seconds{job="kvorum", instance="m1"}', values: "0x3000"}
     promql_expr_test:
       - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
@@ -112,6 +113,7 @@ tests:
           - {labels: '{alertname="KvorumMachinesFailed"}', value: 1}
           - {labels: '{alertname="KvorumFilesAlmostUsed"}', value: 1}
           - {labels: '{alertname="KvorumCertificateExpires"}', value: 1}
+          - {labels: '{alertname="KvorumClientCertificateExpires"}', value: 1}
           - {labels: '{alertname="KvorumNoRecentBackup"}', value: 1}
 
   - name: members respond but do not work, and inodes and connections run out

@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/archive"
 	"github.com/kvorum/kvorum/backup"
 	"github.com/kvorum/kvorum/internal/backend"
+	"github.com/kvorum/kvorum/internal/base/backupurl"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/state"
 )
@@ -67,6 +68,7 @@ type Archiver struct {
 	newest       *metric.Gauge          // Unix time of the newest backup
 	changesSaved *metric.Gauge          // Unix time up to which changes are saved
 	failures     *metric.Counter
+	survey       survey
 }
 
 // result is the response to a request for a backup.
@@ -90,10 +92,14 @@ func New(o Options) *Archiver {
 
 // Run makes backups whenever the member leads, until ctx ends.
 func (a *Archiver) Run(ctx context.Context, m Member) {
+	var running sync.WaitGroup
+	defer running.Wait()
 	if a.o.Changes > 0 {
-		var running sync.WaitGroup
 		running.Go(func() { (&changes{archiver: a, member: m}).run(ctx) })
-		defer running.Wait()
+	}
+	// A bucket is always shared, and listing it costs money.
+	if scheme, err := backupurl.SchemeOf(a.o.Location); err == nil && scheme == backupurl.Directory {
+		running.Go(func() { a.survey.run(ctx, a.o.Archive) })
 	}
 	tick := time.NewTicker(min(a.o.Check, a.o.Interval))
 	defer tick.Stop()

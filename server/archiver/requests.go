@@ -28,7 +28,7 @@ func (b Backups) Interval() time.Duration { return b.o.Interval }
 // Last returns the status of backups as of when this member was last the leader. Error describes the last backup if it
 // failed, and otherwise the last attempt to save changes.
 func (b Backups) Last() api.LastBackup {
-	var last api.LastBackup
+	last := api.LastBackup{Seen: b.survey.result()}
 	if n := b.newest.Value(); n > 0 {
 		last.Time = time.Unix(n, 0)
 	}

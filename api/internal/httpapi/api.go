@@ -13,6 +13,7 @@ import (
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/api/internal/password"
 	"github.com/kvorum/kvorum/internal/backend"
+	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/format/followpb"
@@ -71,6 +72,8 @@ type Options struct {
 	Connections  func() int64               // number of client connections
 	Latency      *latency.Recorder          // nil: nothing is known of slow writes
 	Metrics      *metric.Registry
+
+	ClientCertificates func(maxAge time.Duration) []certificate.InUse // sorted by expiry
 
 	RequestBytesMax int // maximum size of one proposal
 }

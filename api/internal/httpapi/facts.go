@@ -21,6 +21,7 @@ import (
 func (mon *monitor) describe(f *health.Facts) {
 	f.Version, f.Started, f.Certificate, f.Clock = mon.options.Version, mon.started, mon.options.Certificate(), time.Now()
 	f.Connections = mon.options.Connections()
+	f.DueCertificates = mon.dueCertificates()
 	f.Refusals = mon.calls.Refusals()
 	f.CatalogAge = time.Duration(mon.options.Services.Freshness().Age) * time.Second
 	for _, p := range mon.backend.AutopilotPlans() {

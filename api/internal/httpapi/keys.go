@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"bytes"
-	"context"
 	"math"
 	"strconv"
 	"strings"
@@ -80,11 +79,6 @@ func read[T any](m *member, r *request, f func(*reader) (*T, error)) (*T, error)
 	if err != nil {
 		return nil, err
 	}
-	if r.Header.Get(apiclient.CurrentHeader) == "true" {
-		if err := m.confirmCurrent(r.ctx); err != nil {
-			return nil, err
-		}
-	}
 	return state.Newest(m.backend.View(), func(v *state.View) (*T, error) {
 		keys, err := v.Keys(at)
 		if err != nil {
@@ -104,20 +98,6 @@ func read[T any](m *member, r *request, f func(*reader) (*T, error)) (*T, error)
 		r.textBytes = 0
 		return f(&reader{request: r, view: v, keys: keys, spans: spans})
 	})
-}
-
-// confirmCurrent returns nil once this member has all committed writes. It gives up early, because the client then tries
-// the other members, and finally accepts data that may be stale.
-func (m *member) confirmCurrent(ctx context.Context) error {
-	if m.gate.Status().CutOff {
-		return fault.HandedBack
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	if _, err := m.gate.Reads.View(ctx, true); err != nil {
-		return fault.HandedBack
-	}
-	return nil
 }
 
 // withoutPrefix returns the parts of spans that lie outside a prefix, in the same order.

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -10,6 +11,8 @@ import (
 type monitor struct {
 	*member
 	started time.Time
+
+	currentAt atomic.Int64 // when the member was last known to be current, in nanoseconds since started
 
 	samples samples
 	records records
@@ -25,6 +28,10 @@ func newMonitor(m *member) *monitor {
 	m.backend.Describe(mon.describe)
 	m.backend.Handle(callSlow, mon.handleSlow)
 	m.backend.Handle(callUsage, mon.handleUsage)
+	m.backend.Handle(callCertificates, mon.handleCertificates)
+	m.options.Metrics.GaugesFunc("kvorum_client_certificate_expiry_timestamp_seconds",
+		"Time at which the certificate of a connected client expires. Only for the first 20 users whose renewal is due.",
+		mon.measureCertificates, "user")
 	m.options.Metrics.GaugeFunc("kvorum_machines_failed", "Machines that report an error for their configuration.",
 		(&failedMachines{view: m.backend.View}).value)
 	m.options.Metrics.GaugeFunc("kvorum_prefix_quota_used_ratio",
@@ -44,6 +51,9 @@ func (mon *monitor) run(ctx context.Context) {
 	for {
 		status := mon.backend.Status()
 		behind := isBehind(ctx, mon.backend, status, totals)
+		if !behind {
+			mon.currentAt.Store(int64(time.Since(mon.started)))
+		}
 		totals = mon.readTotals(time.Now(), behind)
 		totals.interruptions = status.Interruptions
 		mon.samples.measure(totals)

@@ -50,6 +50,9 @@ func (a *API) serve(row route) func(*coord.Request) (any, error) {
 		client := a.gate.Clients.Of(ctx)
 		var result any
 		err := method.Begin(ctx, equivalent)
+		if err == nil && row.showsData() {
+			err = a.monitor.checkFreshness(r)
+		}
 		if err == nil {
 			result, err = row.handler.serve(r)
 		}

@@ -64,6 +64,9 @@ func (a *API) Routes() (all []coord.Route) {
 			}
 			r := row.Route
 			r.Serve, r.Returns, r.Tag = a.serve(row), row.handler.returns, tag
+			if row.showsData() {
+				r.Headers = append(r.Headers, staleHeader)
+			}
 			if r.Body == nil {
 				r.Body = &coord.Body{} // released versions ignore any body, so it must not supply parameters
 			}
@@ -246,6 +249,13 @@ func (mon *monitor) statusRoutes() []route {
 				Pattern: "GET /api/v1/slow", Name: "getSlow", Summary: "List the slowest writes of the last hour",
 			},
 			handler: handle(mon.slow), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "GET /api/v1/certificates", Name: "listCertificates",
+				Summary: "List the certificates of the connected clients",
+			},
+			handler: handle(mon.certificates), right: operator,
 		},
 		{
 			Route: coord.Route{

@@ -26,7 +26,7 @@ import (
 func CertCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{Use: "cert", Short: "Revoke client certificates", Example: `
 {{program}} cert revoke alice.crt`}
-	cmd.AddCommand(revokeCommand(a), revokedCommand(a))
+	cli.Family(cmd, certListCommand(a), revokeCommand(a), revokedCommand(a))
 	a.Hooks.CertCommands.WhenSet(func(commands []*cobra.Command) {
 		cmd.Short = "Issue and revoke client certificates; create and rotate the CA"
 		a.AddBelow(cmd, commands...)

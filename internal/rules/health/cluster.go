@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/host"
 )
 
@@ -48,6 +49,8 @@ type Cluster struct {
 	Backup    *Backup    `json:"backup"`
 	Following *Following `json:"following"`
 	Members   []Member   `json:"members"`
+
+	clientCertificates []certificate.InUse // see AddClientCertificates
 }
 
 // Alarm is an alarm with its name in etcd's API.

@@ -3,6 +3,7 @@ package health
 import (
 	"time"
 
+	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
@@ -69,6 +70,8 @@ type Facts struct {
 
 	Refusals   Refusals      `json:"refusals,omitzero"`
 	CatalogAge time.Duration `json:"catalog_age,omitempty"` // age of the service catalog if stale, or 0
+
+	DueCertificates []certificate.InUse `json:"due_certificates,omitempty"` // of its clients; see certificate.Due
 }
 
 // Syncs are totals since a member has started.
@@ -104,4 +107,7 @@ type LastBackup struct {
 
 	// Fork describes a second writer at the destination, if there is one.
 	Fork string `json:"fork,omitempty"`
+
+	// Seen is zero if the destination is not a directory, or if the member has not read it recently.
+	Seen SeenBackups `json:"seen,omitzero"`
 }

@@ -32,7 +32,8 @@ func silentMember(c *Cluster, m *Member, quorum bool) Todo {
 				`rollback-to-etcd" with its data directory.`
 		}
 	case !quorum && !m.Replica:
-		t.Text = "Start it again" + m.place() + ". With a quorum, the cluster recovers automatically."
+		t.Text = "Start it again" + m.place() + ". With a quorum, the cluster recovers automatically. " +
+			"If it is running, this member is cut off from it, and the others may still work."
 	case m.Name == "" && m.LastAnswer.IsZero():
 		t.Text = "Start it" + m.place() + ", or remove it."
 	default:

@@ -229,6 +229,9 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 	for _, t := range slices.Concat(aboutProgress(c), aboutCertificates(c, now), aboutWitness(c), aboutLinks(c), aboutFormat(c), aboutServing(c), aboutMachines(c), aboutSettings(c)) {
 		add(t)
 	}
+	for _, t := range slices.Concat(aboutClientCertificates(c, now), aboutUnsharedBackups(c)) {
+		add(t)
+	}
 	order := []string{Bad, Warn, Soon, Hint}
 	slices.SortStableFunc(list, func(a, b Todo) int { return slices.Index(order, a.Level) - slices.Index(order, b.Level) })
 	return list

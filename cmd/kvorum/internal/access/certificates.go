@@ -19,6 +19,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/base/loopback"
 	"github.com/kvorum/kvorum/internal/cli"
+	"github.com/kvorum/kvorum/internal/cli/printer"
 )
 
 // JoinTokenCommand returns the command join-token.
@@ -166,7 +167,9 @@ password. "kvorum cert revoke" revokes it.`,
 			if err != nil {
 				return err
 			}
-			cert, key, err := a.IssueClient(user, time.Now(), validity)
+			now := time.Now()
+			expires := now.Add(validity).UTC().Truncate(time.Second)
+			cert, key, err := a.IssueClient(user, now, validity)
 			if err != nil {
 				return err
 			}
@@ -186,8 +189,11 @@ password. "kvorum cert revoke" revokes it.`,
 					return err
 				}
 			}
-			cli.SetResult(c, cli.Object{"cert": path(user + ".crt"), "key": path(user + ".key"), "ca": path("ca.crt")})
+			cli.SetResult(c, cli.Object{
+				"cert": path(user + ".crt"), "key": path(user + ".key"), "ca": path("ca.crt"), "expires": expires,
+			})
 			fmt.Fprintf(c.OutOrStdout(), "%s\n%s\n%s\n", path(user+".crt"), path(user+".key"), path("ca.crt"))
+			c.PrintErrf("The certificate expires at %s.\n", printer.ShowTime(expires)) // scripts read the paths from stdout
 			return nil
 		},
 	})

@@ -1,0 +1,3 @@
+package main
+
+func init() { failoverScripts = append(failoverScripts, "kvorum cert list") }

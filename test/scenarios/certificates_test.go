@@ -1,0 +1,98 @@
+package scenarios
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum/client"
+	"github.com/kvorum/kvorum/internal/base/resolve"
+	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
+	"github.com/kvorum/kvorum/test/authority"
+)
+
+// secure restarts the first member with an additional port for mutual TLS, and returns the URL of that port.
+func (c *cluster) secure(serverCA, clientCA *authority.Authority) string {
+	m, url := c.members[0], fmt.Sprintf("https://%s:443", address(1))
+	cert, key := serverCA.Issue(m.name, func(c *x509.Certificate) { c.IPAddresses[0] = address(1).AsSlice() }).Files(c.t)
+	m.flags = append(m.flags,
+		"--listen-client-urls="+m.url+","+url, "--cert-file="+cert, "--key-file="+key, "--trusted-ca-file="+clientCA.File())
+	m.restart()
+	return url
+}
+
+// secureClient returns a function that uses both connections of a new client: that of gRPC and that of HTTP.
+func (c *cluster) secureClient(url, caFile string, pair authority.Pair) (use func()) {
+	t := c.t
+	cfg := client.Config{Endpoints: []string{url}, Context: resolve.WithNetwork(context.Background(), c.sockets.Dial)}
+	cert, key := pair.Files(t)
+	must(t, tlsfiles.Files{Cert: cert, Key: key, CA: caFile, Warn: func(error) {}}.Apply(&cfg))
+	program, err := client.New(cfg)
+	must(t, err)
+	t.Cleanup(func() { program.Close() })
+	return func() {
+		t.Helper()
+		_, err := program.Get(within(t), "k")
+		must(t, err)
+		_, err = program.Enqueue(within(t), "q", []byte("job"), nil)
+		must(t, err)
+	}
+}
+
+func TestClient_FollowsItsCAFile(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		first := authority.New(t, "first")
+		caFile := first.File()
+		use := c.secureClient(c.secure(first, first), caFile, first.Issue("shop"))
+		use()
+		for range 2 {
+			next := authority.New(t, "next")
+			must(t, os.WriteFile(caFile, next.PEM, 0o600))
+			c.secure(next, first)
+			use()
+		}
+	})
+}
+
+func TestClientCertificate_IsReportedBeforeItExpires(t *testing.T) {
+	withCluster(t, nil, func(t *testing.T, c *cluster) {
+		ca := authority.New(t, "ca")
+		url := c.secure(ca, ca)
+		old := ca.Issue("shop", func(c *x509.Certificate) { c.NotAfter = time.Now().Add(30 * time.Second) })
+		c.secureClient(url, ca.File(), old)()
+		c.secureClient(url, ca.File(), ca.Issue("fresh"))() // short-lived, but not yet due
+		time.Sleep(10 * time.Second)
+		prints := func(line, pattern string, want bool) {
+			t.Helper()
+			if _, stdout, stderr := c.members[1].command(line); regexp.MustCompile(pattern).MatchString(stdout) != want {
+				t.Errorf("%s: matches %s: %v\n%s%s", line, pattern, !want, stdout, stderr)
+			}
+		}
+		prints("cert list", fmt.Sprintf(`^0?%X, shop, .*, [23], %s\n.*, fresh, .*\n$`, old.Leaf.SerialNumber, address(100)), true)
+		prints("doctor", `"shop" expires within a day`, true)
+		prints("doctor", `"fresh"`, false)
+
+		r, err := c.web.Get(c.members[0].url + "/metrics")
+		must(t, err)
+		defer r.Body.Close()
+		metrics, err := io.ReadAll(r.Body)
+		must(t, err)
+		if !strings.Contains(string(metrics), `kvorum_client_certificate_expiry_timestamp_seconds{user="shop"}`) {
+			t.Error("no metric names the user")
+		}
+
+		time.Sleep(25 * time.Second)
+		prints("user add root:pw", "created", true)
+		prints("user add other:pw", "created", true)
+		prints("auth enable", "Enabled", true)
+		prints("doctor --user root:pw", `"shop" has expired`, true)
+		prints("doctor --user other:pw", "shop", false)
+		prints("cert list --user other:pw", "shop", false)
+	})
+}
