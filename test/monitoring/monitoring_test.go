@@ -4,6 +4,8 @@ package monitoring
 
 import (
 	"bufio"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"log/slog"
 	"net/http"
@@ -12,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/grafana/grafana-foundation-sdk/go/cog/plugins"
 	"github.com/grafana/grafana-foundation-sdk/go/dashboard"
@@ -21,7 +24,9 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/kvorum/kvorum/test/authority"
 	"github.com/kvorum/kvorum/test/compat/process"
+	"github.com/kvorum/kvorum/test/wait"
 )
 
 const (
@@ -109,7 +114,11 @@ func TestQueries_UseWhatMembersExport(t *testing.T) {
 	if _, err := pb.NewMaintenanceClient(conn).Alarm(t.Context(), alarm); err != nil {
 		t.Fatal(err)
 	}
-	secure := process.Start(t, process.Options{TLS: true, Flags: []string{"--auto-tls"}})
+	secure := startWithExpiringClient(t)
+	wait.For(t, "the certificate of the client", func() bool {
+		scrape(t, secure.ClientURL(), exported)
+		return exported["kvorum_client_certificate_expiry_timestamp_seconds"] != nil
+	})
 	for _, s := range append(cluster, secure) {
 		scrape(t, s.ClientURL(), exported)
 	}
@@ -150,6 +159,24 @@ func TestQueries_UseWhatMembersExport(t *testing.T) {
 			}
 		}
 	}
+}
+
+// startWithExpiringClient starts a server with TLS, and connects a client whose certificate is due for renewal.
+func startWithExpiringClient(t *testing.T) *process.Server {
+	ca := authority.New(t, "ca")
+	cert, key := ca.Issue("server").Files(t)
+	s := process.Start(t, process.Options{Cert: cert, Key: key, Flags: []string{"--trusted-ca-file=" + ca.File()}})
+	pair := ca.Issue("shop", func(c *x509.Certificate) { c.NotBefore = time.Now().AddDate(-1, 0, 0) })
+	config := &tls.Config{RootCAs: x509.NewCertPool(), Certificates: []tls.Certificate{pair.TLS(t)}}
+	config.RootCAs.AppendCertsFromPEM(ca.PEM)
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: config}}
+	t.Cleanup(client.CloseIdleConnections)
+	response, err := client.Get("https://" + s.ClientAddr + "/version")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { response.Body.Close() })
+	return s
 }
 
 func scrape(t *testing.T, url string, exported map[string][]string) {

@@ -42,7 +42,7 @@ func aboutUnsharedBackups(c *Cluster) []Todo {
 		return nil
 	}
 	return []Todo{{
-		ID: "backups-not-shared", Level: Warn, Title: "The members do not share their backup directory",
+		ID: "backups-not-shared", Level: Soon, Title: "The members do not share their backup directory",
 		Text: fmt.Sprintf("A backup on %s is missing on %s, so a restore there would lose recent changes. Mount the same "+
 			"share at --backup-to on all members, or use a bucket.", holder, strings.Join(lacking, ", ")),
 		Page: "backups", PageTitle: "Show the backups",
