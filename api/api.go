@@ -334,6 +334,7 @@ func (a *API) Run(ctx context.Context) {
 	wg.Go(func() { a.gate.Open.EndWithdrawn(ctx) })
 	wg.Go(func() { a.gate.IDs.Run(ctx) })
 	wg.Go(func() { a.endStaleCalls(ctx) })
+	wg.Go(func() { a.endSupersededWatches(ctx) })
 	wg.Go(func() { a.collectTokenUses(ctx) })
 	a.console.Run(ctx)
 	wg.Wait()
@@ -404,8 +405,9 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 			mux.Handle(path, session(a.options.Tracer.Handler(h)))
 		}
 	}
+	closing := a.gate.Admission.CloseIfSuperseded
 	if a.options.NoV2 {
-		return a.gate.Auth.DropOutdatedCertificates(mux), nil, nil
+		return closing(a.gate.Auth.DropOutdatedCertificates(mux)), nil, nil
 	}
 	tree := v2.New(v2.Options{
 		Members:   v3.NewCluster(a.services(), a.gate, a.backend),
@@ -416,9 +418,9 @@ func (a *API) HTTP(conn grpc.ClientConnInterface) (all http.Handler, plain web.H
 	}, a.gate, a.backend)
 	if a.options.CertificateUsers {
 		// Plain requests do not show their certificate.
-		return a.gate.Auth.DropOutdatedCertificates(tree.Guard(mux)), nil, nil
+		return closing(a.gate.Auth.DropOutdatedCertificates(tree.Guard(mux))), nil, nil
 	}
-	return tree.Guard(mux), tree, nil
+	return closing(tree.Guard(mux)), tree, nil
 }
 
 // admitText waits until the response to a request may be converted to JSON.

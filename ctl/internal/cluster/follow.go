@@ -39,11 +39,15 @@ func promoteCommand(a *cli.App) *cobra.Command {
 		Long: `Promote this standby cluster, so that it replaces the followed one.
 
 The command stops the writes there, waits for the last change, and then accepts writes here.
-Reads and watches continue in both clusters. The followed cluster keeps rejecting writes,
-so that no client writes to the wrong one.
+The followed cluster keeps rejecting writes, and its data can still be read. kvorum 0.8
+and later also rejects lease renewals, and makes its clients reconnect. Stop etcd or an
+earlier kvorum as soon as the command returns: it keeps its clients and renews their
+leases, so after one TTL a lock can have a holder in each cluster.
 
 With --force the followed cluster is not needed. Changes that have not been replicated
-are lost. If it is still running, it still accepts writes: stop it first.`,
+are lost. As in a restore, the revision is bumped and the history is compacted, so that
+watchers read everything again. If the followed cluster is still running, it still accepts
+writes: stop it first.`,
 		Example: `
 {{program}} follow promote
 {{program}} follow promote --force     # the followed cluster is gone`,
@@ -57,6 +61,9 @@ are lost. If it is still running, it still accepts writes: stop it first.`,
 				if err != nil {
 					return rpctypes.Error(err)
 				}
+				if r.Paused > 0 {
+					fmt.Fprintln(cmd.ErrOrStderr(), stopSourceAdvice)
+				}
 				return a.Print(cmd, promoteOutput(r))
 			}, cli.NoDeadline)
 		},
@@ -64,6 +71,9 @@ are lost. If it is still running, it still accepts writes: stop it first.`,
 	cmd.Flags().BoolVar(&q.Force, "force", false, "do not wait for the followed cluster; changes may be missing")
 	return a.Confirm(cmd, cli.About("Promote this cluster, and lose the changes that have not been replicated?").If(&q.Force))
 }
+
+const stopSourceAdvice = "Redirect the clients to this cluster. If the source runs etcd or kvorum before 0.8, stop it now: " +
+	"it still renews leases, so a lock could have a holder in each cluster."
 
 func promoteOutput(r *followpb.PromoteResponse) printer.Output {
 	return printer.Output{Message: r, Simple: func(p *printer.Printer) {
@@ -79,8 +89,8 @@ func promoteOutput(r *followpb.PromoteResponse) printer.Output {
 			} else {
 				p.Linef("Changes in %s may be missing: it is not known since when.", b.Source)
 			}
-			if b.SourceRevision > r.Revision {
-				p.Linef("At least those of revisions %d to %d are missing.", r.Revision+1, b.SourceRevision)
+			if b.SourceRevision > b.Revision {
+				p.Linef("At least those of revisions %d to %d are missing.", b.Revision+1, b.SourceRevision)
 			}
 		}
 	}}

@@ -21,9 +21,14 @@ const writesStopped = "NOSPACE by a client"
 // disksFull is the kind of a NOSPACE that names no member: the leader has raised it before the members stop.
 const disksFull = "NOSPACE on disks"
 
+// superseded is the kind of a CORRUPT that a client has raised for no member, as a standby does when it is promoted.
+const superseded = "CORRUPT by a standby"
+
 // kind returns the name of an alarm, or one of the kinds above.
 func (a Alarm) kind() string {
 	switch {
+	case a.Alarm == "CORRUPT" && a.Cause == "client" && a.Member == 0:
+		return superseded
 	case a.Alarm != "NOSPACE":
 	case a.Cause == "client":
 		return writesStopped
@@ -36,6 +41,7 @@ func (a Alarm) kind() string {
 // alarms has a row for each alarm of etcd's API, the worst first.
 var alarms = []knownAlarm{
 	{"CORRUPT", Verdict{Bad, "data differ", "A member holds different data.", "It serves no requests until it is replaced.", "corrupt"}, replaceCorrupt},
+	{superseded, Verdict{Bad, "superseded", "This cluster was superseded by its standby.", "Writes and renewals are rejected. Its data can still be read.", "superseded"}, retire},
 	{"NOSPACE", Verdict{Bad, "out of space", "Out of space. Writes are rejected.", "Reads and deletions still work.", "out-of-space"}, makeSpace},
 	{disksFull, Verdict{Bad, "out of space", "Out of space. Writes are rejected.", "Reads and deletions still work.", "out-of-space"}, makeSpaceOnDisks},
 	{writesStopped, Verdict{Bad, "writes stopped", "The alarm NOSPACE was raised manually. Writes are rejected.", "Reads and deletions still work.", "writes-stopped"}, allowWrites},
@@ -106,6 +112,15 @@ func allowWrites(*Cluster, Alarm) Todo {
 	return Todo{
 		ID: "writes-stopped", Level: Bad, Title: "The alarm NOSPACE was raised manually", Text: "Writes are rejected until it is cleared, regardless of free space.",
 		Commands: []string{"kvorum alarm disarm"},
+	}
+}
+
+// retire has no commands, since clearing the alarm beside a promoted standby would leave two clusters that accept writes.
+func retire(*Cluster, Alarm) Todo {
+	return Todo{
+		ID: "superseded", Level: Bad, Title: "This cluster was superseded by its standby",
+		Text: `"kvorum follow promote" has stopped its writes; its data is intact. Redirect the clients to the promoted cluster, ` +
+			`and stop this one. To roll back instead, stop the standby before it receives writes, and run "kvorum alarm disarm" here.`,
 	}
 }
 
