@@ -8,6 +8,10 @@ groups:
         expr: |
           sum by (job) (up{job=~".*(kvorum|etcd).*"}) <= count by (job) (up{job=~".*(kvorum|etcd).*"}) / 2
           unless max by (job) (kvorum_cluster_failure_tolerance) >= 0 # read replicas are no part of the quorum
+          unless ( # a job of proxies: its targets have responded, but none as a member
+            max by (job) (max_over_time(up{job=~".*(kvorum|etcd).*"}[1d])) == 1
+            unless count by (job) (count_over_time(etcd_server_has_leader[1d]))
+          )
           or max by (job) (etcd_server_has_leader) == 0
         for: 1m
         labels: {severity: critical}
@@ -128,7 +132,7 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }} has the alarm {{ $labels.alarm_type }}
           description: With NOSPACE, the quota is reached or disks are almost full, and writes are rejected. With CORRUPT, a member holds different data and has to be replaced.
-          findings: quota-reached disks-full writes-stopped member-corrupt cluster-corrupt alarm
+          findings: quota-reached disks-full writes-stopped member-corrupt cluster-corrupt superseded alarm
           runbook_url: file:///usr/share/doc/kvorum/docs/monitoring.md#space
 
       - alert: KvorumQuotaAlmostUsed
@@ -234,7 +238,8 @@ groups:
       - alert: KvorumBackupsFailing
         expr: |
           sum by (job) (increase(kvorum_backup_failures_total[3m])) > 0
-          or time() - max by (job) (kvorum_backup_changes_timestamp_seconds > 0) > 180 # a destination that hangs
+          or time() - max by (job) (kvorum_backup_changes_timestamp_seconds > 0) # a destination that hangs
+            > 180 + max by (job) (kvorum_backup_changes_interval_seconds or 0 * kvorum_backup_changes_timestamp_seconds)
         for: 10m
         labels: {severity: warning}
         annotations:

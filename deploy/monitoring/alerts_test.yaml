@@ -45,15 +45,26 @@ tests:
   - name: read replicas that are down do not cost the quorum
     interval: 1m
     input_series:
+      - {series: 'etcd_server_has_leader{job="kvorum", instance="m1"}', values: "1x20"}
       - {series: 'up{job="kvorum", instance="m1"}', values: "1x20"}
       - {series: 'up{job="kvorum", instance="r1"}', values: "0x20"}
       - {series: 'kvorum_cluster_failure_tolerance{job="kvorum", instance="m1"}', values: "0x20"}
     alert_rule_test:
       - {alertname: KvorumCannotWrite, eval_time: 10m, exp_alerts: []}
 
+  - name: proxies have no quorum
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvorum-proxy", instance="p1"}', values: "1x9 0x20"}
+      - {series: 'up{job="kvorum-proxy", instance="p2"}', values: "0x30"}
+    alert_rule_test:
+      - {alertname: KvorumCannotWrite, eval_time: 5m, exp_alerts: []}
+      - {alertname: KvorumCannotWrite, eval_time: 25m, exp_alerts: []}
+
   - name: two members of three are down
     interval: 1m
     input_series:
+      - {series: 'etcd_server_has_leader{job="kvorum", instance="m1"}', values: "1x20"}
       - {series: 'up{job="kvorum", instance="m1"}', values: "1x20"}
       - {series: 'up{job="kvorum", instance="m2"}', values: "0x20"}
       - {series: 'up{job="kvorum", instance="m3"}', values: "0x20"}
@@ -167,6 +178,18 @@ tests:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m, exp_samples: []}
       - expr: 'ALERTS{alertstate="firing"}'
         eval_time: 20m
+        exp_samples: [{labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumBackupsFailing", severity="warning"}', value: 1}]
+
+  - name: changes are saved every 15 minutes, until minute 15
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_backup_changes_timestamp_seconds{job="kvorum", instance="m1"}', values: "1x14 900x40"}
+      - {series: 'kvorum_backup_changes_interval_seconds{job="kvorum", instance="m1"}', values: "900x55"}
+    promql_expr_test:
+      - {expr: 'ALERTS', eval_time: 14m, exp_samples: []}
+      - {expr: 'ALERTS', eval_time: 30m, exp_samples: []}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 45m
         exp_samples: [{labels: 'ALERTS{alertstate="firing", job="kvorum", alertname="KvorumBackupsFailing", severity="warning"}', value: 1}]
 
   - name: a prefix nears its quota

@@ -80,6 +80,7 @@ type result struct {
 // New returns an Archiver, which does nothing until Run is called.
 func New(o Options) *Archiver {
 	o.Check = cmp.Or(o.Check, time.Minute)
+	o.Metrics.GaugeFunc("kvorum_backup_changes_interval_seconds", "Configured time between two saves of changes; 0 if they are not saved.", o.Changes.Seconds)
 	return &Archiver{
 		o:            o,
 		due:          make(chan struct{}, 1),
