@@ -15,9 +15,7 @@ import (
 
 // TestFollow_Etcd follows a real etcd while it is changed at random and killed, and takes over.
 func TestFollow_Etcd(t *testing.T) {
-	for name, binary := range map[string]func(*testing.T) string{"3.4": etcd34, "3.7": etcd37} {
-		t.Run(name, func(t *testing.T) { testFollow(t, binary(t)) })
-	}
+	forEachEtcd(t, testFollow)
 }
 
 func testFollow(t *testing.T, binary string) {

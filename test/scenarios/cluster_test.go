@@ -32,6 +32,7 @@ type cluster struct {
 	t       *testing.T
 	network *memnet.Network
 	members []*member
+	clients *memnet.Host
 	sockets *memnet.Process  // of all clients, which no fault strikes
 	all     *clientv3.Client // uses the initial members
 	web     *http.Client
@@ -54,7 +55,8 @@ func withCluster(t *testing.T, flags []string, test func(t *testing.T, c *cluste
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // synctest then reports the goroutines that are left
 		c := &cluster{t: t, network: memnet.New(1, 500*time.Microsecond)}
-		c.sockets = c.network.Host(address(100)).Start()
+		c.clients = c.network.Host(address(100))
+		c.sockets = c.clients.Start()
 		c.web = &http.Client{Transport: &http.Transport{DialContext: c.sockets.Dial, DisableKeepAlives: true}}
 		var initial []string
 		for i := range 3 {

@@ -15,6 +15,7 @@ type action struct {
 
 	harmless bool // the guarantees of recovery hold even while it is in progress
 	manual   bool // it is generated only if the flag -actions names it
+	long     bool // it takes minutes, so it is manual in runs of less than ten
 
 	fits func(schedule) bool // whether it is possible in a setup; nil: in all
 
@@ -66,6 +67,7 @@ var actions = []action{
 	{name: "replace", targets: memberNames, do: replaceMember},
 	{name: "restore", targets: []string{"bumped", "unbumped", "archive", "recover"}, do: restoreBackup, meetsRollout: true},
 	{name: "password", targets: []string{"same", "new"}, do: setPassword, fits: hasPasswords},
+	{name: "cutover", targets: []string{"orderly", "forced"}, do: cutOver, meetsRollout: true, long: true},
 
 	{name: seriesAction, targets: []string{"3"}, do: releaseSeries, manual: true},
 }

@@ -23,7 +23,9 @@ const (
 	peerPort   = 380
 )
 
-func (m *machine) isMember() bool  { return slices.Contains(memberNames, m.name) }
+func (m *machine) isMember() bool {
+	return slices.Contains(memberNames, m.name) || m.name == standbyName
+}
 func (m *machine) dataDir() string { return filepath.Join(m.dir, "data") }
 
 func (w *world) memberURLs(port int) (urls []string) {
@@ -41,11 +43,14 @@ func (w *world) runMember(p *process) error {
 		"--name=" + p.name, "--data-dir=" + p.dataDir(),
 		"--listen-client-urls=" + p.url(clientPort), "--advertise-client-urls=" + p.url(clientPort),
 		"--listen-peer-urls=" + p.url(peerPort),
-		"--initial-cluster-state=auto", "--join=" + strings.Join(w.memberURLs(peerPort), ","),
 		"--auto-compaction-retention=5m", "--bcrypt-cost=4", "--value-cache-bytes=8MiB",
 		"--snapshot-count=500", "--snapshot-catchup-entries=100", // so that a member soon needs a snapshot
 	}
-	if w.has(withBackups) {
+	flags = append(flags, w.followFlags(p)...)
+	if p.name != standbyName {
+		flags = append(flags, "--initial-cluster-state=auto", "--join="+strings.Join(w.memberURLs(peerPort), ","))
+	}
+	if w.has(withBackups) && p.name != standbyName {
 		flags = append(flags, "--backup-to="+w.backupDir(), "--backup-interval=4m", "--backup-keep=2", fmt.Sprint("--backup-pieces=", w.Seed%2 == 0))
 	}
 	settings, _, err := config.ParseEmbedded(flags, nil)

@@ -9,6 +9,8 @@
 // instead of the programs and agents: twenty machines that follow a folder with Follow, sync or the HTTP poll. Half of
 // the runs have automatic backups, and half a TCP or HTTP/2 load balancer.
 //
+// A cutover moves all clients to a standby 100 ms away, by an orderly or a forced promotion, and then back.
+//
 // Scripts use the same keys, lock and queue through the commands, /api/v1, the v2 API and the JSON gateway, so the same
 // checkers apply to them. The operator's routines, in testdata/routines.txt, cover most other commands and routes. They
 // run during faults too, but must have their results only once the cluster has recovered. Each run ends with one.

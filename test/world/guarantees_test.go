@@ -1,6 +1,7 @@
 package world
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
@@ -98,7 +99,9 @@ func (w *world) checkEnd() {
 // recentTime exceeds the time between two successes of any activity of a working program.
 const recentTime = 20 * time.Second
 
-func (w *world) checkProgress() error {
+func (w *world) checkProgress() error { return cmp.Or(w.checkPrograms(), w.checkMembers()) }
+
+func (w *world) checkPrograms() error {
 	for _, name := range w.programNames() {
 		p, err := w.program(name)
 		if err != nil {
@@ -110,7 +113,7 @@ func (w *world) checkProgress() error {
 			}
 		}
 	}
-	return w.checkMembers()
+	return nil
 }
 
 func (w *world) program(name string) (*program, error) {

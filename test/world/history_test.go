@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +20,7 @@ type history struct {
 	mu         sync.Mutex
 	operations []linear.Operation
 	watches    []*watchRecord
+	staleUntil time.Duration // reads that begin earlier may reach a superseded cluster
 }
 
 type watchRecord struct {
@@ -35,7 +37,21 @@ type event struct {
 func (h *history) add(o linear.Operation) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if o.Call < h.staleUntil && o.Kind != linear.Put && !o.Done {
+		o.Unknown = true
+	}
 	h.operations = append(h.operations, o)
+}
+
+// excuseReads exempts reads from G1 until end is called, since a superseded cluster still serves its data.
+func (h *history) excuseReads(now func() time.Duration) (end func()) {
+	set := func(until time.Duration) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.staleUntil = until
+	}
+	set(math.MaxInt64)
+	return func() { set(now()) }
 }
 
 func (h *history) newWatch(program string, from int64) *watchRecord {

@@ -88,7 +88,7 @@ func generate(seed uint64, length time.Duration, names []string) schedule {
 		chosen = append(chosen, actionNamed(name))
 	}
 	for _, a := range actions {
-		if len(names) == 0 && random.IntN(2) == 1 && a.name != breakForGood && !a.manual {
+		if len(names) == 0 && !a.manual && random.IntN(2) == 1 && a.name != breakForGood && (!a.long || length >= 10*time.Minute) {
 			chosen = append(chosen, a)
 		}
 	}

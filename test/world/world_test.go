@@ -59,6 +59,9 @@ type world struct {
 	// era increases when a backup begins, and again when it replaces the cluster. Odd eras are thus rolled back.
 	era atomic.Int64
 
+	// membersFollow is set while the members are the standby of another cluster.
+	membersFollow atomic.Bool
+
 	unprotected atomic.Bool  // the cluster is about to lose its users and quotas, or has not got them back yet
 	emptied     atomic.Bool  // all disks were lost, after which an edit may precede the first release
 	compactions atomic.Int64 // increases when an operator's compaction begins, and when it ends
@@ -85,6 +88,7 @@ func newWorld(s schedule, dir string) *world {
 	w.addMachines(memberNames...)
 	w.addMachines(fleetNames...)
 	w.addMachines(proxyName, balancerName, scriptName, operatorName, carelessName, observerName, cloneName)
+	w.addMachines(standbyName, migratorName, stragglerName)
 	slog.SetDefault(w.logger("client"))
 	return w
 }

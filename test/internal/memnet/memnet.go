@@ -71,6 +71,8 @@ type Host struct {
 	addr        netip.Addr
 	cut, frozen int
 	lastPort    uint16
+	distance    time.Duration
+	redirects   map[netip.AddrPort]netip.AddrPort
 }
 
 // Host adds a host.
@@ -78,6 +80,14 @@ func (n *Network) Host(addr netip.Addr) *Host {
 	h := &Host{n: n, addr: addr}
 	n.update(func() { n.hosts[addr] = h })
 	return h
+}
+
+// SetDistance adds a delay to each packet from or to the host.
+func (h *Host) SetDistance(d time.Duration) { h.n.update(func() { h.distance = d }) }
+
+// Redirect sends the host's new connections to other addresses, as a changed DNS record does. It replaces earlier rules.
+func (h *Host) Redirect(rules map[netip.AddrPort]netip.AddrPort) {
+	h.n.update(func() { h.redirects = rules })
 }
 
 // CutOff drops all packets from and to the host.
@@ -152,6 +162,9 @@ func (p *Process) connect(ctx context.Context, to netip.AddrPort) (*conn, error)
 	})()
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if other, ok := from.redirects[to]; ok {
+		to = other
+	}
 	for ; ctx.Err() == nil; n.changed.Wait() {
 		switch host, l := n.hosts[to.Addr()], n.listeners[to]; {
 		case p.killed:

@@ -1,6 +1,10 @@
-package world
+package memnet
 
-import _ "unsafe" // for go:linkname
+import (
+	_ "unsafe" // for go:linkname
+
+	_ "go.etcd.io/etcd/client/v3" // initializes the variable below
+)
 
 // neverClosed is the Done channel of the context that etcd's client uses for its watch streams. It is created outside
 // the bubble, so a goroutine that waits for it is not durably blocked, and virtual time would stop at the first watch.
