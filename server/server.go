@@ -203,7 +203,7 @@ func Open(ctx context.Context, o Options) (_ *Server, err error) {
 		return nil, errors.Join(err, s.member.Close())
 	}
 	s.member.ObserveUsers(s.listeners.applyRevocations)
-	options.Follower = follower
+	options.Follower = standby{follower, s.Settings, s.listeners.credentials}
 	options.CertificateExpiry = s.listeners.certificateExpiry
 	options.ClientCertificates = (&clientCertificates{credentials: s.listeners.credentials}).list
 	options.Connections = listen.ClientConnections(s.metrics).Value

@@ -55,11 +55,17 @@ func (mon *monitor) cluster(r *request) (*health.Cluster, error) {
 }
 
 func (mon *monitor) addFollowing(r *request, c *health.Cluster) {
-	if mon.options.Follower == nil || !mon.backend.View().Following() {
+	uncopied := mon.gate.Admission.CheckCopied() != nil
+	if mon.options.Follower == nil || !(uncopied || mon.backend.View().Following()) {
 		return
 	}
 	s := mon.options.Follower.Status(r.ctx)
 	c.Following = &health.Following{Source: s.Source, Copying: s.Copying, Error: s.Error, LagMS: known(s.Lag), SourceRevision: known(s.SourceRevision)}
+	if standby, ok := mon.options.Follower.(interface{ CheckTrust() error }); ok {
+		if err := standby.CheckTrust(); err != nil {
+			c.Following.Untrusted = err.Error()
+		}
+	}
 }
 
 // known returns nil for a zero that means that a number is unknown.

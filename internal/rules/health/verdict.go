@@ -218,6 +218,13 @@ func whatToDo(c *Cluster, now time.Time) []Todo {
 	if c.Following != nil && c.Following.Error != "" {
 		add(Todo{ID: "not-following", Level: Warn, Title: "No changes arrive from the followed cluster", Text: c.Following.Error, Commands: []string{"kvorum status"}})
 	}
+	if c.Following != nil && c.Following.Untrusted != "" {
+		add(Todo{
+			ID: "standby-untrusted", Level: Warn, Title: "The clients of the followed cluster could not use this standby",
+			Text: "They would reject this member: " + c.Following.Untrusted + ". Give it a certificate from the source's CA. " +
+				"With the built-in CA, create the standby again with --authority-file and a copy of the source's tls/authority.pem.",
+		})
+	}
 	if level := c.Space.level(); level != Good && !c.alarm("NOSPACE") {
 		add(Todo{
 			ID: "quota-almost-used", Level: level, Title: fmt.Sprintf("%.0f %% of the quota is used", c.Space.part()*100),
