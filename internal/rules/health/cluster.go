@@ -95,7 +95,7 @@ type Following struct {
 	LagMS          *int64 `json:"lag_ms"`
 	SourceRevision *int64 `json:"source_revision"`
 	Error          string `json:"error"`
-	Untrusted      string `json:"untrusted,omitempty"` // why the clients of the source would reject the queried member
+	Untrusted      string `json:"-"` // why the clients of the source would reject the queried member
 }
 
 // Member is a member as the others see it.
