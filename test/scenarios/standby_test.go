@@ -17,11 +17,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/kvorum/kvorum/internal/connect/resume"
 	"github.com/kvorum/kvorum/internal/format/followpb"
 	"github.com/kvorum/kvorum/internal/format/releasekey"
 	"github.com/kvorum/kvorum/internal/testenv"
+	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/test/wait"
 )
 
@@ -125,7 +127,11 @@ func TestStandby_SupersededSourceSendsItsClientsAway(t *testing.T) {
 		if _, text := source.fetch("/api/v1/cluster"); !strings.Contains(text, `"superseded"`) || strings.Contains(text, "corrupt") {
 			t.Errorf("the report: %s", text)
 		}
-		must(t, errorOf(c.all.Get(ctx, "k")))
+		must(t, errorOf(c.all.Get(ctx, "health")))
+		asProxy := metadata.AppendToOutgoingContext(ctx, rpc.Urgent, "true")
+		if _, err := pb.NewKVClient(source.dial()).Range(asProxy, &pb.RangeRequest{Key: []byte("health")}); err == nil {
+			t.Error("the source passes the check of a proxy")
+		}
 
 		address := func(m *member) netip.AddrPort { return netip.MustParseAddrPort(strings.TrimPrefix(m.url, "http://")) }
 		c.clients.Redirect(map[netip.AddrPort]netip.AddrPort{address(source): address(standby)})

@@ -146,7 +146,9 @@ func (m *Method) begin(ctx context.Context, request any, mayHandBack bool) error
 	if err := m.checkCopied(request); err != nil {
 		return err
 	}
-	m.calls.gate.Admission.reconnectIfSuperseded(ctx)
+	if err := m.calls.gate.Admission.checkSuperseded(ctx, request); err != nil {
+		return err
+	}
 	if err := m.calls.gate.Admission.enterUnary(ctx, request); err != nil || m.right == nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/format/followpb"
 	"github.com/kvorum/kvorum/internal/rules/standby"
+	"github.com/kvorum/kvorum/rpc"
 )
 
 // CheckCopied returns an error while this member belongs to a standby whose first copy is incomplete. Such a cluster may
@@ -61,6 +62,20 @@ func (a *Admission) reconnectIfSuperseded(ctx context.Context) {
 	if call, ok := grpc.ServerTransportStreamFromContext(ctx).(interface{ Reconnect(time.Duration) }); ok {
 		call.Reconnect(supersededConnectionAge)
 	}
+}
+
+// checkSuperseded is reconnectIfSuperseded for a unary call. It also fails the read with which proxies check a member. A
+// proxy learns the members' own addresses, which nobody redirects, and keeps its cluster while one of them passes.
+func (a *Admission) checkSuperseded(ctx context.Context, request any) error {
+	if !a.Superseded() {
+		return nil
+	}
+	a.reconnectIfSuperseded(ctx)
+	_, urgent := rpc.Header(ctx, rpc.Urgent)
+	if r, ok := request.(*pb.RangeRequest); ok && urgent && string(r.Key) == "health" {
+		return standby.ErrSuperseded
+	}
+	return nil
 }
 
 // CloseIfSuperseded returns a handler that keeps no connections open while this cluster is superseded.
