@@ -26,6 +26,6 @@ func baselineProduct(ctx context.Context, kvorum product, version, root, dir str
 	if out, err := exec.CommandContext(ctx, "tar", "-xf", archive, "-C", source).CombinedOutput(); err != nil {
 		return p, fmt.Errorf("unpack %s: %w: %s", version, err, out)
 	}
-	p.binary = filepath.Join(dir, baselineName)
+	p.binary, p.source = filepath.Join(dir, baselineName), source
 	return p, compile(ctx, p.binary, source, "./cmd/kvorum")
 }

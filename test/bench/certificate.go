@@ -16,6 +16,8 @@ import (
 	"time"
 )
 
+const certificateName = "kvorum bench"
+
 // certificate contains the files with a certificate for the servers, and a
 // client configuration that trusts it.
 type certificate struct {
@@ -32,7 +34,7 @@ func newCertificate(dir string) (*certificate, error) {
 	now := time.Now()
 	template := &x509.Certificate{
 		SerialNumber: serial.NewInt(1),
-		Subject:      pkix.Name{CommonName: "kvorum bench"},
+		Subject:      pkix.Name{CommonName: certificateName},
 		IPAddresses:  []net.IP{net.IPv4(127, 0, 0, 1)},
 		NotBefore:    now.Add(-time.Hour),
 		NotAfter:     now.Add(24 * time.Hour),

@@ -24,26 +24,27 @@ import (
 
 // options are the flags.
 type options struct {
-	only    string
-	rounds  int
-	seconds float64
-	conns   int
-	streams int
-	members int
-	value   int
-	keys    uint64
-	big     uint64
-	clients int
-	fails   int
-	kvorum  string
-	etcd    string
-	etcd34  string
-	dir     string
-	tls     bool
-	json    bool
-	alone   bool
-	peers   bool
-	chart   string
+	only     string
+	rounds   int
+	seconds  float64
+	conns    int
+	streams  int
+	members  int
+	value    int
+	keys     uint64
+	big      uint64
+	clients  int
+	fails    int
+	machines int
+	kvorum   string
+	etcd     string
+	etcd34   string
+	dir      string
+	tls      bool
+	json     bool
+	alone    bool
+	peers    bool
+	chart    string
 
 	etcdutl    string
 	benchmark  string
@@ -116,6 +117,7 @@ func parse() options {
 	flag.Uint64Var(&o.keys, "keys", 100_000, "number of keys")
 	flag.Uint64Var(&o.big, "big", 1_000_000, "number of keys for big, of puts for burst, and of old events for watch-behind")
 	flag.IntVar(&o.clients, "clients", 100_000, "number of watchers or leases for group long; a tenth of that for idle connections")
+	flag.IntVar(&o.machines, "machines", 1000, "number of machines for group "+fleetGroup)
 	flag.IntVar(&o.fails, "failures", 100, "number of failures of the leader for failover")
 	flag.StringVar(&o.kvorum, "kvorum", "", "path of kvorum; default: built from this module")
 	flag.StringVar(&o.etcd, "etcd", "", "path of etcd; default: built from test/bench/etcd")
@@ -132,7 +134,7 @@ func parse() options {
 	flag.Float64Var(&o.rate, "rate", 300, "requests per second for steady, slow-disk and large")
 	flag.IntVar(&o.nodes, "nodes", 4000, "number of nodes at which the search of nodes starts, and that stalls holds")
 	flag.IntVar(&o.etcdNodes, "etcd-nodes", 0, "the same for etcd; default: as --nodes")
-	flag.DurationVar(&o.step, "step", time.Minute, "how long nodes and stalls hold a number of nodes, and large measures undisturbed puts")
+	flag.DurationVar(&o.step, "step", time.Minute, "how long nodes and stalls hold a number of nodes, and large measures undisturbed puts; a fleet idles for a third of it")
 	flag.DurationVar(&o.searchTime, "search", 0, "time limit of that search for each server; default: none")
 	flag.StringVar(&o.baseline, "baseline", "", "path or commit of another version of kvorum, which runs too in loads of several steps")
 	flag.BoolVar(&o.busy, "busy", false, "print tables even if other processes used over a tenth of the cores; pages and charts never get them")
@@ -157,7 +159,7 @@ func parse() options {
 	if *quick {
 		o.rounds, o.seconds, o.keys, o.big, o.clients, o.fails = 1, 0.5, 10_000, 20_000, 2000, 5
 		o.nodes, o.step, o.searchTime = 100, 2*time.Second, 10*time.Second
-		o.size, o.busy = 0.02, true
+		o.size, o.machines, o.busy = 0.02, 40, true
 	}
 	return o
 }
@@ -298,10 +300,11 @@ const (
 
 func sections(o options) []*section {
 	nodes, stalls := kubernetesSections(o)
-	return []*section{bigSection(o), watchIdle(o), watchBehind(o), leaseExpiry(o), idleConnections(o), flat(o), longPolls(o), authCost(o), logins(o), manyUsers(o), savingSnapshots(o), savingChanges(o), followerLag(o), sharedConnection(o), nodes, stalls, largeStore(o), putTails(o), manyPods(o), failoverTimes(o),
+	all := []*section{bigSection(o), watchIdle(o), watchBehind(o), leaseExpiry(o), idleConnections(o), flat(o), longPolls(o), authCost(o), logins(o), manyUsers(o), savingSnapshots(o), savingChanges(o), followerLag(o), sharedConnection(o), nodes, stalls, largeStore(o), putTails(o), manyPods(o), failoverTimes(o),
 		moreKeys(o), largerValues(), moreWatchers(o), hotKey(), moreConnections(o), moreMembers(), proxies(o),
 		readReplica(), steady(o), saturated(o), slowDisk(o), otherRequests(o), footprint(o), etcdTool(o), smallStore(o),
 		burst(o, "burst", false), burst(o, "burst-compacted", true)}
+	return append(all, fleetSections(o)...)
 }
 
 func (s *section) group() string {

@@ -28,6 +28,7 @@ type product struct {
 	name   string
 	column int // of its figures
 	binary string
+	source string       // the directory of a baseline that was built from a commit
 	secure *certificate // nil: no TLS
 	mutual bool         // with secure: mTLS, for clients and between members
 	flags  []string     // additional ones

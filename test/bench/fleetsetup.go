@@ -1,0 +1,150 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+)
+
+const (
+	fleetSource = "./test/bench/internal/fleet"
+	fleetKey    = "/app/pool"
+	plainKind   = "plain"
+)
+
+// fleetVariant is a kind of machine, and how it reaches the members.
+type fleetVariant struct {
+	name, what string
+	kind       string // see fleetSource
+	secure     bool
+	proxies    int
+	storm      bool
+}
+
+// fleet is the processes of one run, beside the members.
+type fleet struct {
+	fleetVariant
+	target   *target
+	operator *clientv3.Client
+	proxies  []*server
+	machines *server // one process plays all of them
+	began    time.Time
+}
+
+// startFleet starts the machines, without waiting for them. The caller must call close.
+func startFleet(ctx context.Context, h *target, v fleetVariant) (_ *fleet, err error) {
+	if h.isEtcd() {
+		v.kind, v.proxies = plainKind, 0
+	}
+	f, dir := &fleet{fleetVariant: v, target: h}, filepath.Dir(h.dir)
+	binary, err := buildFleet(ctx, h.product, dir)
+	if err != nil {
+		return nil, err
+	}
+	endpoints := urlsOf(f.members())
+	if f.machines, err = newMember(product{name: "machines"}, dir); err != nil {
+		return nil, err
+	}
+	if f.operator, err = clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: h.trust(), Logger: zap.NewNop()}); err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			f.close()
+		}
+	}()
+	if _, err = f.operator.Put(ctx, fleetKey, "first"); err == nil && v.secure {
+		err = f.addCertificateUser(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for range v.proxies {
+		proxy, err := startProxy(ctx, h.product, dir, urlsOf(f.members())...)
+		if err != nil {
+			return nil, err
+		}
+		f.proxies = append(f.proxies, proxy)
+		endpoints = urlsOf(f.proxies)
+	}
+
+	size := strconv.Itoa(h.o.machines)
+	command := []string{binary, "-kind", v.kind, "-machines", size, "-endpoints", strings.Join(endpoints, ",")}
+	if v.storm {
+		command = append(command, "-together", size)
+	}
+	if h.secure != nil {
+		command = append(command, "-cert", h.secure.certFile, "-key", h.secure.keyFile)
+	}
+	f.began = time.Now()
+	return f, f.machines.launch(command)
+}
+
+// buildFleet builds the machines. Those of a baseline get its client if it was given as a commit.
+func buildFleet(ctx context.Context, p product, dir string) (binary string, _ error) {
+	root, err := moduleRoot()
+	if err != nil {
+		return "", err
+	}
+	if p.source == "" {
+		binary = filepath.Join(dir, "fleet")
+		return binary, compile(ctx, binary, root, fleetSource)
+	}
+	binary, copied := filepath.Join(dir, "fleet-"+p.name), filepath.Join(p.source, fleetSource)
+	if err := errors.Join(os.RemoveAll(copied), os.CopyFS(copied, os.DirFS(filepath.Join(root, fleetSource)))); err != nil {
+		return "", err
+	}
+	return binary, compile(ctx, binary, p.source, fleetSource)
+}
+
+// addCertificateUser enables authentication, with a user for the name in the certificate.
+func (f *fleet) addCertificateUser(ctx context.Context) error {
+	c := f.operator
+	_, userErr := c.UserAddWithOptions(ctx, certificateName, "", &clientv3.UserAddOptions{NoPassword: true})
+	_, roleErr := c.RoleAdd(ctx, "machines")
+	_, permissionErr := c.RoleGrantPermission(ctx, "machines", "/", "0", clientv3.PermissionType(clientv3.PermReadWrite))
+	_, grantErr := c.UserGrantRole(ctx, certificateName, "machines")
+	if err := errors.Join(userErr, roleErr, permissionErr, grantErr, f.target.addRoot(ctx)); err != nil {
+		return err
+	}
+	_, err := c.AuthEnable(ctx)
+	return err
+}
+
+func (f *fleet) members() []*server { return append([]*server{f.target.server}, f.target.others...) }
+
+func urlsOf(servers []*server) (all []string) {
+	for _, s := range servers {
+		all = append(all, s.url(s.client))
+	}
+	return all
+}
+
+// awaitLine waits until the machines have printed a line.
+func (f *fleet) awaitLine(ctx context.Context, line string, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return f.machines.poll(ctx, 10*time.Millisecond, func() error {
+		output, err := os.ReadFile(f.machines.output())
+		if err == nil && !strings.Contains(string(output), line+"\n") {
+			err = fmt.Errorf("the machines have not printed %q", line)
+		}
+		return err
+	})
+}
+
+func (f *fleet) close() {
+	f.operator.Close()
+	f.machines.remove()
+	for _, proxy := range f.proxies {
+		proxy.remove()
+	}
+}
