@@ -30,7 +30,7 @@ func (l *Leases) TryRenew(ctx context.Context, ids []state.LeaseID) ([]int64, er
 }
 
 func (l *Leases) renew(ctx context.Context, q *leaseQuery) ([]int64, error) {
-	q.barrier = l.o.Lookahead
+	q.barrier = l.timedLookahead
 	q.ask = func(now time.Duration, t *leaseTimer) int64 {
 		if !l.mu.timers.renew(now, t) {
 			return Undecided
@@ -48,6 +48,21 @@ func (l *Leases) renew(ctx context.Context, q *leaseQuery) ([]int64, error) {
 		}
 	}
 	return ttls, err
+}
+
+// timedLookahead is the barrier of renewals. If it is slow, the members are overloaded, and other renewals are waiting in
+// their sockets and queues. That delay is not the clients' fault (E5).
+func (l *Leases) timedLookahead(ctx context.Context) (unapplied [][]byte, err error) {
+	began := l.o.Clock.Now()
+	unapplied, err = l.o.Lookahead(ctx)
+	if took := l.o.Clock.Now().Sub(began); err == nil && took > l.o.Grace/2 {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if l.mu.term != 0 {
+			l.mu.timers.slowUntil = max(l.mu.timers.slowUntil, later(l.now(), 2*took))
+		}
+	}
+	return unapplied, err
 }
 
 // Remaining returns the remaining TTL of leases in seconds, or -1 for those that

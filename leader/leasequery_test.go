@@ -53,3 +53,27 @@ func TestRenew_DoesNotWaitForLongApply(t *testing.T) {
 		c.at(12500*time.Millisecond, 1, 2)
 	})
 }
+
+func TestRenew_PostponesExpiryWhileItIsSlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t)
+		m := c.newLeader(LeaseOptions{Lookahead: func(context.Context) ([][]byte, error) {
+			time.Sleep(time.Second)
+			return nil, nil
+		}})
+		m.lead(2)
+		c.grant(1, 5)
+		c.grant(2, 5) // its renewals have not got through
+		renewUntil := func(end time.Duration) {
+			for time.Since(c.began) < end {
+				if _, err := m.Renew(t.Context(), []state.LeaseID{1}); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		renewUntil(9 * time.Second)
+		c.at(9500*time.Millisecond, 1, 2)
+		renewUntil(10 * time.Second)
+		c.at(11*time.Second, 1)
+	})
+}

@@ -88,7 +88,7 @@ func (o LeaseOptions) withDefaults() LeaseOptions {
 //
 // Finally, a client cannot renew while the cluster cannot answer. Time in which
 // the leader was missing, suspended or busy with one long command therefore
-// must not count against it (AfterOutage, Suspension, E4). Every such rule only
+// must not count against it (AfterOutage, Suspension, E4, E5). Every such rule only
 // lengthens a lease, so none of them can break E1.
 //
 //	E1: a lease never expires before its TTL has passed since the last renewal
@@ -99,6 +99,8 @@ func (o LeaseOptions) withDefaults() LeaseOptions {
 //	    any other. Once it is proposed, the lease cannot be renewed.
 //	E4: no lease expires while a renewal waits for a long apply, nor within the
 //	    grace afterwards: other renewals may be queued behind it on its stream.
+//	E5: while confirming a renewal takes more than half of the grace, a lease gets
+//	    up to one more TTL.
 type Leases struct {
 	// Immutable after NewLeases.
 	o          LeaseOptions

@@ -29,6 +29,7 @@ type leaseTimers struct {
 	heap               timerHeap
 	staleCheckpoints   []state.LeaseID // leases whose checkpoints are outdated and must be removed
 	heldUntil          time.Duration   // no lease expires earlier (E4)
+	slowUntil          time.Duration   // no lease expires earlier, unless it is a whole TTL overdue (E5)
 	resumed            time.Duration   // when the process last resumed from a suspension; 0: never
 }
 
@@ -214,7 +215,7 @@ func (c *leaseTimers) takeDue(now time.Duration, limit int) (d dueLeases, next t
 			t.ends = max(t.ends, later(c.resumed, t.ttl))
 			t.expires = max(t.expires, t.ends)
 		}
-		if t.expires = max(t.expires, c.heldUntil); t.expires <= now {
+		if t.expires = max(t.expires, c.heldUntil, min(c.slowUntil, later(t.ends, t.ttl))); t.expires <= now {
 			t.expiring = true
 			heap.Pop(&c.heap)
 			d.expired = append(d.expired, expiredLease{t.id, t.since})
