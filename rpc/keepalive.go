@@ -23,6 +23,10 @@ const (
 	ageJitterPortion = 10            // maximum ages vary by 1/10, so that connections do not end together
 
 	parkAfter = time.Second // idle time after which the reader is parked
+
+	// That time doubles whenever a parked reader is woken, so that a client that renews a lease every few seconds does not cost
+	// a timer and a new stack each time.
+	unparksMax = 3
 )
 
 var shutdownPing = [8]byte{'k', 'v', 'l', 'e', 'a', 'v', 'i', 'n'}
@@ -37,6 +41,7 @@ type keepalive struct {
 	lastPing time.Duration // when the client last sent a ping
 	pinged   bool
 
+	unparks int  // how often the reader was woken, up to unparksMax
 	parking bool // tick has interrupted the reader, to park it
 
 	pinging      bool // a ping was sent because the client was silent
@@ -131,7 +136,7 @@ func (c *conn) tick() {
 		c.finishShutdown()
 	}
 	lastRead := time.Duration(c.lastRead.Load())
-	if !k.parking && !c.closing && due(lastRead, c.server.parkAfter) {
+	if !k.parking && !c.closing && due(lastRead, c.server.parkAfter<<k.unparks) {
 		k.parking = true
 		c.nc.SetReadDeadline(past)
 	}
@@ -201,6 +206,7 @@ func (c *conn) unpark() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.keepalive.parking = false
+	c.keepalive.unparks = min(c.keepalive.unparks+1, unparksMax)
 	if c.keepalive.timer != nil {
 		c.keepalive.timer.Reset(c.server.parkAfter)
 	}

@@ -305,7 +305,9 @@ func (c *conn) watchProgress() {
 		return
 	}
 	c.out.progress, c.out.progressAt = 0, time.Since(c.opened)
-	if c.keepalive.parking && c.keepalive.timer != nil { // otherwise a tick comes soon anyway
+	k := &c.keepalive
+	ticksInTime := !k.parking && (k.unparks == 0 || c.server.parkAfter<<k.unparks <= c.options.WriteTimeout)
+	if !ticksInTime && k.timer != nil {
 		c.keepalive.timer.Reset(0)
 	}
 }
