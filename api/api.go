@@ -366,6 +366,7 @@ func (a *API) services() v3.Options {
 		ClusterVersion:   ClusterVersion,
 		Logins:           a.logins,
 		Follower:         a.options.Follower,
+		Connections:      a.options.Connections,
 		Metrics:          a.options.Metrics,
 	}
 }

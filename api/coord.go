@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/api/internal/httpapi"
 	"github.com/kvorum/kvorum/internal/base/host"
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/owncluster"
 	"github.com/kvorum/kvorum/internal/serve/dnsserver"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/openapi"
@@ -47,7 +48,20 @@ func (a *API) routes(conn grpc.ClientConnInterface) http.Handler {
 		},
 		UrgentFailed: a.calls.RenewalFailed,
 	}
-	return a.console.Session(served.Handler())
+	return a.rejectForeign(a.console.Session(served.Handler()))
+}
+
+// rejectForeign rejects the requests that are meant for another cluster.
+func (a *API) rejectForeign(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		expected := r.Header.Get(owncluster.Header)
+		if err := owncluster.Check(expected, a.backend.View().Lineage.ID); err != nil {
+			w.Header().Set(owncluster.Header, expected)
+			router.WriteError(w, gate.StatusOf(err))
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // gatewayForConsole returns a handler that also lets the console use the JSON gateway.

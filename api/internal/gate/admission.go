@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/owncluster"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
 )
@@ -51,6 +52,11 @@ func (a *Admission) enterStream(ctx context.Context, method string) error {
 // enter returns an error unless this member may serve a request. learner and corrupt say whether
 // the request is also allowed on a learner, and on a member with corrupt data.
 func (a *Admission) enter(ctx context.Context, learner, corrupt bool) error {
+	if expected, ok := rpc.Header(ctx, owncluster.Header); ok {
+		if err := owncluster.Check(expected, a.backend.View().Lineage.ID); err != nil {
+			return err
+		}
+	}
 	s := a.backend.Status()
 	switch {
 	case !corrupt && a.backend.View().Corrupt(s.Member):

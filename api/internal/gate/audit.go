@@ -16,6 +16,7 @@ import (
 	"github.com/kvorum/kvorum/audit"
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/rpc"
+	"github.com/kvorum/kvorum/state"
 )
 
 // Ways to identify a user.
@@ -188,6 +189,19 @@ func (a *Audit) RecordRequest(ctx context.Context, began time.Time, request any,
 	if ok && a.Records(n.method.reads, err) {
 		n.noted.Store(true)
 		a.recordCall(ctx, n.method, began, time.Since(began), "", request, nil, err)
+	}
+}
+
+// renewal is the method under which renewals are recorded, also those that arrive with a heartbeat on a watch stream.
+var renewal = &Method{name: pb.Lease_LeaseKeepAlive_FullMethodName}
+
+// RecordRenewals is RecordRequest for the renewals of leases.
+func (a *Audit) RecordRenewals(ctx context.Context, began time.Time, ids []state.LeaseID, err error) {
+	if n, ok := ctx.Value(notesKey{}).(*notes); ok && a.Records(read, err) {
+		n.noted.Store(true)
+		for _, id := range ids {
+			a.recordCall(ctx, renewal, began, time.Since(began), "", &pb.LeaseKeepAliveRequest{ID: int64(id)}, nil, err)
+		}
 	}
 }
 

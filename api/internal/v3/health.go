@@ -2,6 +2,7 @@ package v3
 
 import (
 	"context"
+	"strconv"
 	"time"
 
 	"google.golang.org/grpc"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/format/owncluster"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 	"github.com/kvorum/kvorum/rpc"
 	"github.com/kvorum/kvorum/state"
@@ -24,6 +27,7 @@ type health struct {
 	pb.UnimplementedHealthServer
 	backend   Backend
 	handBack  *gate.HandBack
+	fleet     *fleet
 	admission *gate.Admission
 }
 
@@ -34,7 +38,7 @@ func (h health) status() pb.HealthCheckResponse_ServingStatus {
 	return pb.HealthCheckResponse_NOT_SERVING
 }
 
-// Check also reports the position for the IDs of writes.
+// Check also reports the position for the IDs of writes, the lineage, and the size of a large fleet.
 func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.HealthCheckResponse, error) {
 	if r.Service != "" {
 		return nil, status.Error(codes.NotFound, "unknown service")
@@ -47,6 +51,10 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 	}
 	if position := state.RequestsOf(h.backend.View()).End; position.History != 0 {
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
+	}
+	_ = grpc.SetTrailer(ctx, metadata.Pairs(owncluster.Trailer, string(h.backend.View().Lineage.Append(nil))))
+	if n := h.fleet.clients(); n.IsLarge() {
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(heartbeatpb.ClientsHeader, strconv.FormatInt(int64(n), 10)))
 	}
 	return &pb.HealthCheckResponse{Status: result}, nil
 }

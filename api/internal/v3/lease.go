@@ -40,6 +40,10 @@ func (s lease) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.L
 // keepAlivesMax is how many leases of one stream are renewed together.
 const keepAlivesMax = 1000
 
+// periodicMin is the pause before a renewal from which it counts as periodic. The first renewal of a stream, and those that
+// follow each other closely, may have a caller that waits.
+const periodicMin = time.Second
+
 type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
 
 // LeaseKeepAlive renews all leases together whose requests have arrived during the
@@ -48,13 +52,16 @@ type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.Lea
 func (s lease) LeaseKeepAlive(stream keepAliveStream) error {
 	var received rpc.Messages
 	var ids []state.LeaseID
-	for {
+	for responded := time.Now(); ; responded = time.Now() {
 		if err := stream.RecvMsg(&received); err == io.EOF {
 			return nil
 		} else if err != nil {
 			return err
 		}
 		began := time.Now()
+		if began.Sub(responded) >= periodicMin {
+			s.fleet.gather(stream.Context())
+		}
 		ids = ids[:0]
 		for b := range received.All() {
 			var r pb.LeaseKeepAliveRequest
@@ -80,11 +87,7 @@ func (s lease) LeaseKeepAlive(stream keepAliveStream) error {
 		if err == nil {
 			err = s.keepAllAlive(stream, ids)
 		}
-		if s.gate.Audit.Records(true, err) {
-			for _, id := range ids {
-				s.gate.Audit.RecordRequest(stream.Context(), began, &pb.LeaseKeepAliveRequest{ID: int64(id)}, err)
-			}
-		}
+		s.gate.Audit.RecordRenewals(stream.Context(), began, ids, err)
 		if err != nil {
 			return err
 		}

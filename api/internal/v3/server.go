@@ -83,7 +83,8 @@ type Options struct {
 	Version          string
 	ClusterVersion   string // reported unless a downgrade is enabled
 	Logins           Logins
-	Follower         Follower // nil: the service does not exist
+	Follower         Follower     // nil: the service does not exist
+	Connections      func() int64 // the number of open client connections
 	Metrics          *metric.Registry
 }
 
@@ -99,6 +100,7 @@ type server struct {
 	options Options
 	gate    *gate.Gate
 	backend Backend
+	fleet   *fleet
 
 	snapshots        chan struct{} // holds an element for each snapshot that is being sent
 	snapshotsWaiting atomic.Int64
@@ -107,6 +109,7 @@ type server struct {
 // Register registers all services with r.
 func Register(o Options, g *gate.Gate, calls *gate.Calls, b Backend, r Registrar) {
 	s := &server{options: o, gate: g, backend: b, snapshots: make(chan struct{}, snapshotsMax)}
+	s.fleet = &fleet{connections: o.Connections}
 	w := wrapped{r, calls}
 	pb.RegisterKVServer(w, kv{server: s})
 	pb.RegisterWatchServer(w, watches{server: s, metrics: newWatchMetrics(o.Metrics)})
@@ -116,7 +119,7 @@ func Register(o Options, g *gate.Gate, calls *gate.Calls, b Backend, r Registrar
 	pb.RegisterAuthServer(w, auth{server: s, logins: o.Logins})
 	lockpb.RegisterLockServer(w, lock{server: s})
 	electionpb.RegisterElectionServer(w, election{server: s})
-	grpc_health_v1.RegisterHealthServer(w, health{backend: b, handBack: s.gate.HandBack, admission: s.gate.Admission})
+	grpc_health_v1.RegisterHealthServer(w, health{backend: b, fleet: s.fleet, handBack: s.gate.HandBack, admission: s.gate.Admission})
 	if o.Follower != nil {
 		followpb.RegisterFollowServer(w, follow{follower: o.Follower})
 	}

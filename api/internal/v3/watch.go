@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/kvorum/kvorum/api/internal/gate"
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/wire"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/rpc"
@@ -41,16 +43,19 @@ func (s watches) Watch(client watchStream) error {
 	stream.Permit(func(span state.Span) error {
 		return gate.StatusOf(s.gate.Auth.AllowNow(client.Context(), func(a state.Access) error { return a.Read(span.Key, span.End) }))
 	})
+	sender := &watchSender{server: s.server, metrics: s.metrics, stream: client}
+	if _, asked := rpc.Header(client.Context(), heartbeatpb.Header); asked {
+		defer sender.acceptHeartbeats(stream)()
+	}
 	ctx, cancel := context.WithCancelCause(client.Context())
 	defer cancel(nil)
 	// This goroutine ends a moment after the call, since only that interrupts RecvMsg.
 	// Requests have no effect by then.
 	go func() {
-		if err := s.receive(ctx, client, stream); err != nil {
+		if err := s.receive(ctx, client, stream, sender); err != nil {
 			cancel(err)
 		}
 	}()
-	sender := watchSender{server: s.server, metrics: s.metrics, stream: client}
 	var sent time.Time // when the last message was sent
 	for {
 		m, err := stream.Next(ctx)
@@ -61,6 +66,7 @@ func (s watches) Watch(client watchStream) error {
 			if sender.sentEvents && time.Since(sent) < gatherTime/4 {
 				time.Sleep(gatherTime)
 			}
+			sender.notifyAfterEvents()
 			sent = time.Now()
 			continue
 		}
@@ -76,7 +82,7 @@ func (s watches) Watch(client watchStream) error {
 
 // receive passes the client's requests to stream. A client that closes its side of
 // the call still receives events.
-func (s watches) receive(ctx context.Context, client watchStream, stream *watch.Stream) error {
+func (s watches) receive(ctx context.Context, client watchStream, stream *watch.Stream, sender *watchSender) error {
 	var received rpc.Messages
 	for {
 		if err := client.RecvMsg(&received); err == io.EOF {
@@ -92,8 +98,10 @@ func (s watches) receive(ctx context.Context, client watchStream, stream *watch.
 			var err error
 			if create := q.GetCreateRequest(); create != nil {
 				err = s.create(ctx, create, stream)
-			} else {
+			} else if q.RequestUnion != nil || sender.heartbeats == nil {
 				err = request(ctx, q, stream)
+			} else if r := heartbeatpb.Parse(b).GetRequest(); r != nil {
+				err = sender.respond(ctx, s.heartbeat(ctx, r))
 			}
 			if err != nil {
 				return err
@@ -173,8 +181,12 @@ func watcher(r *pb.WatchCreateRequest) watch.Request {
 // watchSender encodes messages and sends them to one client.
 type watchSender struct {
 	*server
-	metrics   watchMetrics
-	stream    watchStream
+	metrics    watchMetrics
+	stream     watchStream
+	heartbeats *streamHeartbeats // nil unless the client has asked for them
+
+	mu sync.Mutex // held while sending, because the receiving goroutine responds to heartbeats
+
 	responses rpc.Messages
 	response  pb.WatchResponse // without its events; reused
 	header    pb.ResponseHeader
@@ -201,6 +213,8 @@ const sendBytes = 32 << 10
 
 // sendAll sends a message and those that more returns.
 func (w *watchSender) sendAll(m watch.Message, more func() (watch.Message, bool, error)) (err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	w.since, w.sentEvents = time.Now(), false
 	w.fill(&w.header)
 	for ok := true; ok; m, ok, err = more() {
@@ -257,7 +271,10 @@ func (w *watchSender) add(m watch.Message) {
 	} else if len(m.Events) == 0 {
 		w.control = true
 	}
-	switch {
+	switch extension := w.extensionOf(m); {
+	case extension != nil:
+		w.responses.Add(func(out []byte) []byte { return extension.Append(wire.AppendWatch(out, &w.response)) })
+		return
 	case m.Same && w.encoded != nil:
 		w.responses.Add(func(out []byte) []byte { return append(wire.AppendWatch(out, &w.response), w.encoded...) })
 		return

@@ -1,0 +1,32 @@
+// Package owncluster defines how a client with several endpoints keeps its requests from reaching another cluster. Members
+// report their lineage without a login, and reject the requests that expect another one. etcd and versions up to 0.7 do neither.
+package owncluster
+
+import (
+	"encoding/hex"
+
+	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+)
+
+const (
+	// Trailer is the trailer of a health check that contains the member's encoded lineage.
+	Trailer = "kvorum-lineage-bin"
+
+	// Header is the gRPC metadata or HTTP header with the history ID that a request expects. An HTTP response has it if the
+	// request was rejected for that reason.
+	Header = "kvorum-expected-history"
+)
+
+// Foreign rejects a request before anything of it is executed.
+var Foreign = &fault.Fault{Code: fault.Unavailable, Text: "kvorum: this member belongs to another cluster than the client's other endpoints"}
+
+// Check returns Foreign unless a request with a value of Header, which may be empty, is meant for a lineage. A member that
+// has only just bootstrapped has no history ID yet, and is foreign too.
+func Check(expected string, actual lineage.ID) error {
+	var text [2 * len(actual)]byte
+	if expected != "" && expected != string(hex.AppendEncode(text[:0], actual[:])) {
+		return Foreign
+	}
+	return nil
+}
