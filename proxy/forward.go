@@ -24,6 +24,7 @@ import (
 	"github.com/kvorum/kvorum/fault"
 	_ "github.com/kvorum/kvorum/internal/format/electionpb" // the services are found in the registry
 	_ "github.com/kvorum/kvorum/internal/format/lockpb"
+	"github.com/kvorum/kvorum/internal/format/owncluster"
 	"github.com/kvorum/kvorum/proxy/internal/merge"
 	"github.com/kvorum/kvorum/proxy/internal/namespace"
 	"github.com/kvorum/kvorum/rpc"
@@ -160,7 +161,7 @@ func forwardMetadata(ctx context.Context) metadata.MD {
 	for name, values := range came {
 		switch {
 		case strings.HasPrefix(name, ":"), strings.HasPrefix(name, "grpc-"), name == "content-type", name == "user-agent", name == "te",
-			name == rpc.Urgent:
+			name == rpc.Urgent, name == owncluster.Header:
 			// Headers of this connection, not of the request.
 		default:
 			headers[name] = values

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"strconv"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -9,7 +10,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/rules/pace"
 	"github.com/kvorum/kvorum/proxy/internal/upstream"
 	"github.com/kvorum/kvorum/rpc"
 )
@@ -18,11 +21,12 @@ import (
 // member.
 type health struct {
 	pb.UnimplementedHealthServer
-	up *upstream.Upstream
+	up      *upstream.Upstream
+	clients func() pace.Clients
 }
 
-func registerHealth(s *rpc.Server, up *upstream.Upstream) {
-	pb.RegisterHealthServer(s, health{up: up})
+func registerHealth(s *rpc.Server, up *upstream.Upstream, clients func() pace.Clients) {
+	pb.RegisterHealthServer(s, health{up: up, clients: clients})
 }
 
 func (h health) now() *pb.HealthCheckResponse {
@@ -38,6 +42,9 @@ func (h health) Check(ctx context.Context, r *pb.HealthCheckRequest) (*pb.Health
 	}
 	if position := h.up.Position(ctx); position.History != 0 {
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(requestid.PositionHeader, position.String())) // the call may have ended
+	}
+	if n := h.clients(); n.IsLarge() {
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(heartbeatpb.ClientsHeader, strconv.FormatInt(int64(n), 10)))
 	}
 	return h.now(), nil
 }

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kvorum/kvorum/internal/rules/pace"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/modules"
 	"github.com/kvorum/kvorum/internal/serve/router"
@@ -28,8 +29,10 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) 
 	ns := namespace.Prefix(o.Namespace)
 	memory := memoryLimits(o)
 	calls := newMembers(up, memory, o)
+	connections := listen.ClientConnections(registry)
+	clients := func() pace.Clients { return max(pace.Clients(connections.Value()), up.Clients()) }
 	watches := merge.NewWatches(merge.WatchOptions{
-		Upstream: up.HealthyStreams(), Limit: calls.limit, Namespace: ns, Metrics: registry, Logger: o.Logger,
+		Upstream: up.HealthyStreams(), Limit: calls.limit, Clients: clients, Namespace: ns, Metrics: registry, Logger: o.Logger,
 	})
 	defer watches.Close()
 	up.BeginRead = watches.BeginRead
@@ -82,7 +85,7 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) 
 	if err := forwarder.register(server); err != nil {
 		return err
 	}
-	registerHealth(server, up)
+	registerHealth(server, up, clients)
 
 	g, failed := errgroup.WithContext(context.WithoutCancel(ctx))
 	upCtx, stopUpstream := context.WithCancel(failed)

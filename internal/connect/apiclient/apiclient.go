@@ -177,6 +177,11 @@ const expiryDelay = time.Second
 // A token can also expire during a long poll, even a new one. The poll then continues for the rest of its parameter
 // "wait".
 func (c *Client) Do(ctx context.Context, q Request) (Response, error) {
+	if cmp.Or(q.Method, http.MethodGet) != http.MethodGet {
+		if err := c.options.Pool.AdmitWrite(ctx); err != nil {
+			return Response{}, err
+		}
+	}
 	header := http.Header{}
 	if q.Header != nil {
 		header = q.Header.Clone()

@@ -20,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/apiclient"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/connect/tlsfiles"
 )
 
@@ -29,6 +30,10 @@ const (
 	DefaultDialTimeout = 2 * time.Second
 	DefaultTimeout     = 5 * time.Second
 )
+
+// Fixed windows turn off gRPC's estimate of the bandwidth, which answers each isolated response with a ping, and so doubles the
+// packets of an idle client. A stream then carries up to 40 MB a second over a round trip of 100 ms.
+var fixedWindows = []grpc.DialOption{grpc.WithStaticStreamWindowSize(4 << 20), grpc.WithStaticConnWindowSize(16 << 20)}
 
 // Conn is the connections to one cluster, as one user. They log in again when the token expires, and reconnect within
 // two seconds after an outage.
@@ -77,6 +82,7 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	c.dialer = resolve.NewDialer(cfg.Context)
 	c.pool = newPool(cfg, failover.Options{Dialer: c.dialer, LearnerWait: c.Timeout})
 	cfg.DialOptions = slices.Concat(
+		fixedWindows,
 		[]grpc.DialOption{c.pool.WithDialer(grpcdial.Func(c.dialer))},
 		cfg.DialOptions, loginOptions, c.pool.DialOptions(max(cfg.DialTimeout, c.Timeout)))
 	if c.Client, err = tlsfiles.NewClient(cfg); err != nil {
@@ -85,6 +91,7 @@ func Open(cfg clientv3.Config) (_ *Conn, err error) {
 	}
 	c.pool.Attach(c.ActiveConnection())
 	c.Store, c.API = coord.NewStore(c.ActiveConnection(), grpc.WaitForReady(true)), c.apiClient(cfg)
+	c.Store.Holdings, c.Store.Budget = new(heartbeat.Holdings), c.pool.Budget()
 	c.Lease = leases{c.Lease}
 	c.Watcher = newWatcher(c)
 	c.warning.Go(func() { tlsfiles.WarnOfExpiry(c.Ctx(), cfg) })

@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/metric"
 )
 
@@ -56,6 +57,12 @@ type Store struct {
 	KV    pb.KVClient
 	Lease pb.LeaseClient
 	Watch pb.WatchClient
+
+	Caller string // as in Request; empty for a store that belongs to no request
+
+	// These are nil within a member or proxy, which sends no heartbeats to itself.
+	Holdings *heartbeat.Holdings
+	Budget   *heartbeat.Budget
 }
 
 // NewStore returns the services of a connection. The options apply to each call. The size of responses is not

@@ -9,7 +9,10 @@ import (
 
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/connectivity"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/resolver"
+
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 )
 
 const balancerName = "kvorum_failover"
@@ -34,7 +37,9 @@ type links struct {
 
 	mu struct { // may be locked while Pool.mu is
 		sync.Mutex
-		routes map[string]*route // by address; nil after Close
+		routes       map[string]*route // by address; nil after Close
+		hasConnected bool              // a link has been ready
+		budget       *heartbeat.Budget // that of the pool; nil before the first call
 	}
 }
 
@@ -127,11 +132,17 @@ func (b *links) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	defer c.pool.mu.Unlock()
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.mu.budget = &c.pool.budget
 	l, err := b.chooseLocked(c)
 	if err != nil {
 		return balancer.PickResult{}, err
 	}
-	return balancer.PickResult{SubConn: l.conn}, nil
+	result := balancer.PickResult{SubConn: l.conn}
+	// A side connection is meant for one member, whatever its lineage is, and a health check asks for the lineage.
+	if (c.endpoint != nil || c.pin.endpoint != nil) && info.FullMethodName != healthpb.Health_Check_FullMethodName {
+		c.expected, result.Metadata = c.pool.mu.own.lineage.ID, c.pool.mu.own.expected
+	}
+	return result, nil
 }
 
 // chooseLocked requires the locks of both the pool and the balancer.
@@ -172,6 +183,14 @@ func (b *links) chooseLocked(c *call) (*link, error) {
 
 // raceDelay is how long a connection may take before a spare one is opened beside it.
 const raceDelay = 500 * time.Millisecond
+
+// firstRaceLocked returns the delay of the first spare connection.
+func (b *links) firstRaceLocked() time.Duration {
+	if !b.mu.hasConnected && len(b.mu.routes) > 1 {
+		return probeTimeout // see Pool.isNewcomerLocked
+	}
+	return raceDelay + b.mu.budget.Spend(probeTimeout)
+}
 
 // raceLocked opens spare connections, at doubling intervals, while a route is connecting and no other is ready. The
 // kernel accepts connections for a frozen server, and the next one may reach another.

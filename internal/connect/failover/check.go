@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -30,7 +31,8 @@ const (
 	healthy condition = iota // also that of an endpoint that is never checked
 	unchecked
 	unhealthy
-	foreign // it belongs to another cluster
+	foreign      // it has another cluster ID
+	otherLineage // see survey.go
 )
 
 // checkRecord is what checks have found at an endpoint.
@@ -79,7 +81,8 @@ func (p *Pool) SetAddresses(configured, discovered []string) (changed bool) {
 		}
 		e := find(former, address)
 		if e == nil {
-			e = &Endpoint{Address: address, checked: checkRecord{condition: unchecked, reason: "not checked yet"}}
+			e = newEndpoint(address)
+			e.checked = checkRecord{condition: unchecked, reason: "not checked yet"}
 		}
 		e.checked.discovered = i >= len(configured)
 		p.mu.endpoints = append(p.mu.endpoints, e)
@@ -122,6 +125,7 @@ type CheckOptions struct {
 
 // Check checks all endpoints, and reports whether the condition of any has changed.
 func (p *Pool) Check(ctx context.Context, o CheckOptions) bool {
+	_ = p.awaitCluster(ctx, nil, false) // only writes fail
 	var changed atomic.Bool
 	var checks sync.WaitGroup
 	for _, e := range p.Endpoints() {
@@ -201,6 +205,8 @@ func (p *Pool) check(ctx context.Context, e *Endpoint, o CheckOptions) (changed 
 func (p *Pool) conditionLocked(e *Endpoint, header *pb.ResponseHeader, err error) (_ condition, reason string) {
 	switch code := status.Code(err); {
 	case code == codes.OK:
+	case errors.Is(err, errForeign):
+		return otherLineage, "belongs to another cluster than the other endpoints"
 	case code == codes.PermissionDenied, code == codes.Unauthenticated, code == codes.InvalidArgument:
 		// It requires authentication, and can serve those who have it.
 	case code == codes.DeadlineExceeded && e.checked.dialErr != nil:

@@ -43,7 +43,7 @@ func (p *Pool) unconfirmed(ctx context.Context, grace time.Duration) (avoid []*E
 	var checks sync.WaitGroup
 	for i, e := range endpoints {
 		checks.Go(func() {
-			if results[i] = checkReadiness(Pin(checking, e), conn); results[i] == confirmed {
+			if results[i] = p.checkReadiness(Pin(checking, e), conn); results[i] == confirmed {
 				time.AfterFunc(grace, cancel)
 			}
 		})
@@ -61,13 +61,13 @@ func (p *Pool) unconfirmed(ctx context.Context, grace time.Duration) (avoid []*E
 
 // checkReadiness asks an endpoint to confirm its leader. An ordinary probe comes first: during a long election no
 // endpoint confirms in time, and only that probe distinguishes a waiting member from a frozen one.
-func checkReadiness(ctx context.Context, conn grpc.ClientConnInterface) readiness {
-	if _, err := checkHealth(ctx, conn); isFault(err, fault.NoLeader) {
+func (p *Pool) checkReadiness(ctx context.Context, conn grpc.ClientConnInterface) readiness {
+	if _, err := p.checkHealth(ctx, conn); isFault(err, fault.NoLeader) {
 		return leaderless
 	} else if err != nil {
 		return unresponsive
 	}
-	_, err := checkHealth(metadata.AppendToOutgoingContext(ctx, requestid.ConfirmHeader, "true"), conn)
+	_, err := p.checkHealth(metadata.AppendToOutgoingContext(ctx, requestid.ConfirmHeader, "true"), conn)
 	switch {
 	case err == nil:
 		return confirmed

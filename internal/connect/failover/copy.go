@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
@@ -35,7 +36,7 @@ func (p *Pool) sendWithCopies(ctx context.Context, c *call) error {
 	defer cancel()
 	var result copyResult
 	done := make(chan struct{})
-	delay := p.firstCopyDelay()
+	delay := p.firstCopyDelay() + c.slack
 	timer := time.AfterFunc(delay, func() {
 		defer close(done)
 		result = p.sendCopies(ctx, c, delay)
@@ -71,7 +72,7 @@ type copyResult struct {
 // and each further one half as much again.
 func (p *Pool) sendCopies(ctx context.Context, original *call, limit time.Duration) (result copyResult) {
 	pause.For(ctx, original.request.uploadTime())
-	for ; ctx.Err() == nil; limit += limit / 2 {
+	for ; p.budget.Wait(ctx, heartbeat.DelayMax); limit += limit / 2 {
 		turn, cancel := context.WithCancel(ctx) // a deadline would count as a timeout of the endpoint
 		timer := time.AfterFunc(limit, cancel)
 		request, adopt := original.request.clone()

@@ -1,8 +1,10 @@
 package failover
 
 import (
+	"context"
 	"errors"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -27,6 +29,7 @@ type facts struct {
 	repeatable bool // executing the request twice does no harm
 	recorded   bool // the request has an ID, and its endpoint honors that
 	hasNext    bool // another endpoint is worth an attempt
+	insists    bool // the error is Unavailable, the caller may not retry, and the call has not taken long
 	canceled   bool // the caller no longer waits
 }
 
@@ -36,15 +39,16 @@ type action int
 const (
 	report       action = iota // return its result
 	move                       // make another attempt at once
+	retry                      // make another attempt after a pause
 	repeatWithID               // make another attempt where the ID is known to be honored; see Pool.writeOnce
 )
 
 // decide says whether a gRPC call or an HTTP request is sent again (F1).
 func decide(f facts) action {
 	switch {
-	case f.ending == answered:
+	case f.ending == answered && !f.insists:
 		return report
-	case f.recorded && f.ending != rejected:
+	case f.recorded && f.ending != rejected && f.ending != answered:
 		// This comes before cancellation, because writeOnce also chooses the error for an uncertain write.
 		return repeatWithID
 	case f.canceled:
@@ -58,9 +62,41 @@ func decide(f facts) action {
 		return move
 	case f.ending == broken && f.hasNext:
 		return move
+	case f.insists:
+		return retry
 	}
-	// An undecided read has already waited for its member's timeout, so its caller chooses whether to wait again.
+	// An undecided read may already have waited for its member's timeout, so its caller chooses whether to wait again.
 	return report
+}
+
+// A proxy repeats a read that fails quickly, as when its member is removed, because its own client may not. etcd's Go client
+// never repeats a streamed list.
+const (
+	retriesMax   = 3
+	retryTimeout = 2 * time.Second
+)
+
+// A series is the attempts of one unary call, or of one stream before its first response.
+type series struct {
+	began   time.Time
+	retries int
+	backoff Backoff
+}
+
+func newSeries() series { return series{began: time.Now()} }
+
+// decide completes the facts of an attempt from its error, and returns what follows it. It turns retry into move by pausing.
+func (s *series) decide(ctx context.Context, p *Pool, err error, f facts) action {
+	f.ending, f.canceled = endingOf(err), ctx.Err() != nil
+	f.insists = p.options.Proxy && status.Code(err) == codes.Unavailable && s.retries < retriesMax && time.Since(s.began) < retryTimeout
+	if then := decide(f); then != retry {
+		return then
+	}
+	s.retries++
+	if !s.backoff.Wait(ctx) {
+		return report
+	}
+	return move
 }
 
 // endingOf classifies the result of a gRPC call.

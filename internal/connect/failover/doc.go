@@ -5,13 +5,14 @@
 //	    make that true for most writes.
 //	F2: a request is abandoned only after a probe has passed by a route that it can take instead.
 //	F3: a pool sends no probes while it is idle.
+//	F4: a pool with several endpoints sends its requests to one lineage, and leaves that only on evidence (survey.go).
 //
 // # Judging a member
 //
 // The duration of a request says little about its member: a watch or a long poll may be silent for hours. So while
-// requests are pending at an endpoint, a Pool probes it with gRPC health checks (probe.go). A proxy has to report its own
-// health, so it also has the pool check each endpoint with a read (check.go). Both feed one state per endpoint, which
-// orders the endpoints for each call (endpoint.go).
+// requests are pending at an endpoint, a Pool probes it with gRPC health checks (probe.go), unless the client's
+// heartbeats have just shown that it works. A proxy has to report its own health, so it also has the pool check each
+// endpoint with a read (check.go). Both feed one state per endpoint, which orders the endpoints for each call (endpoint.go).
 //
 // An endpoint is not always one member, and the pool does not know what is behind it. It tells three cases apart by how
 // a probe fails:

@@ -9,6 +9,8 @@ import (
 type Endpoint struct {
 	Address string // as gRPC's resolver reports it; immutable
 
+	wake chan struct{} // capacity 1: the next probe may be due earlier
+
 	// Protected by Pool.mu.
 	pending   map[*call]struct{}
 	monitored bool        // a goroutine runs Pool.monitor
@@ -19,6 +21,10 @@ type Endpoint struct {
 	heard     time.Time   // when a call or probe last succeeded
 	link      *link       // the gRPC connection that was last used; may be nil
 	staleHTTP bool        // its idle HTTP connections are older than the replacement of a link
+}
+
+func newEndpoint(address string) *Endpoint {
+	return &Endpoint{Address: address, wake: make(chan struct{}, 1)}
 }
 
 // state is a pool's judgment of an endpoint. Lower is better.
@@ -36,7 +42,7 @@ func (e *Endpoint) stateLocked() state {
 	switch {
 	case e.checked.condition == healthy:
 		return e.probed.state
-	case e.checked.discovered, e.checked.condition == foreign:
+	case e.checked.discovered, e.checked.condition == foreign, e.checked.condition == otherLineage:
 		return excluded
 	}
 	return lastResort
@@ -67,7 +73,7 @@ func (p *Pool) penaltyLocked(e *Endpoint, c *call, now time.Time) (penalty int) 
 		e.probed.state == failing,
 		slices.ContainsFunc(p.mu.timeouts, timedOut),
 		c.history != 0 && c.history != e.probed.history,
-		c.write && now.Sub(e.heard) > freshTime,
+		(c.write || c.slack > 0) && now.Sub(e.heard) > freshTime+c.slack,
 	} {
 		penalty *= 2
 		if applies {

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"errors"
 	"reflect"
 	"strconv"
 	"sync/atomic"
@@ -47,6 +48,15 @@ func Pin(ctx context.Context, e *Endpoint) context.Context {
 	return context.WithValue(ctx, pinKey{}, pin{endpoint: e})
 }
 
+type backgroundKey struct{}
+
+// Background returns a context for gRPC calls that a client makes on its own, such as reports and reloads. All clients of a
+// large fleet make them at the same time, so they are often slow. They then go to the member that has responded last, and wait
+// longer before it is probed.
+func Background(ctx context.Context) context.Context {
+	return context.WithValue(ctx, backgroundKey{}, true)
+}
+
 type uncertainKey struct{}
 
 // TrackUncertain returns a context, and a function that reports whether a write with that context has failed although it
@@ -58,6 +68,9 @@ func TrackUncertain(ctx context.Context) (_ context.Context, uncertain func() bo
 
 func (p *Pool) newCall(ctx context.Context, c call) (context.Context, *call) {
 	c.pool = p
+	if ctx.Value(backgroundKey{}) != nil {
+		c.slack = p.budget.Clients().Slack()
+	}
 	c.pin, _ = ctx.Value(pinKey{}).(pin)
 	return context.WithValue(ctx, callKey{}, &c), &c
 }
@@ -93,6 +106,9 @@ func (p *Pool) invoke(
 	ctx context.Context, method string, in, out any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption,
 ) (err error) {
 	r, rule := &request{method, in, out, conn, invoke, o}, ruleOf(method, in)
+	if err := p.awaitCluster(ctx, conn, rule != repeats && !listsAlarms(in)); err != nil {
+		return err
+	}
 	switch rule {
 	case takesID:
 		err = p.write(ctx, r)
@@ -123,7 +139,7 @@ func (p *Pool) invoke(
 // deliver makes attempts for as long as decide says that the call moves. It returns the last one, and what follows it.
 func (p *Pool) deliver(ctx context.Context, next call) (*call, action, error) {
 	next.conn = next.request.conn
-	for {
+	for series := newSeries(); ; {
 		attempt, c := p.newCall(ctx, next)
 		mayMove, hasNext := p.prospects(c)
 		// If no other member could take the call, this one should wait for an election, and name the cause of a failure.
@@ -131,12 +147,17 @@ func (p *Pool) deliver(ctx context.Context, next call) (*call, action, error) {
 		attempt = metadata.AppendToOutgoingContext(attempt, rpc.HandBack, strconv.FormatBool(hasNext || libraryRetries))
 		err := p.send(attempt, c, mayMove)
 		e := p.finish(c, err)
-		if e == nil { // it was pinned, used a side connection, or found no connection
+		if errors.Is(err, errForeign) && p.rejectedAsForeign(ctx, c) {
+			continue
+		}
+		if c.pin.endpoint != nil {
 			return c, report, err
 		}
-		then := decide(facts{
-			ending: endingOf(err), repeatable: !c.write, recorded: c.recorded, hasNext: hasNext, canceled: ctx.Err() != nil,
-		})
+		if errors.Is(err, errForeign) {
+			err = ErrUnavailable // callers know that this one was not executed
+		}
+		// Without an endpoint, the call has used a side connection, or has found no connection.
+		then := series.decide(ctx, p, err, facts{repeatable: !c.write, recorded: c.recorded, hasNext: hasNext && e != nil})
 		if then != move {
 			return c, then, err
 		}

@@ -9,6 +9,8 @@ import (
 	"net/url"
 	"slices"
 	"time"
+
+	"github.com/kvorum/kvorum/internal/format/owncluster"
 )
 
 // Safety says when an HTTP request that may have reached an endpoint is sent to another one (F1).
@@ -38,6 +40,9 @@ const verifyTimeout = 2 * time.Second
 // Send calls attempt with one endpoint after the other, until it succeeds or must not be repeated, and returns its last
 // error. The context of an attempt ends when it returns.
 func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Context, *Endpoint) error) error {
+	if err := p.awaitCluster(ctx, nil, safety == Never); err != nil {
+		return err
+	}
 	err := errors.New("there are no endpoints")
 	var avoid []*Endpoint
 	confirms := safety == Never && !p.options.Proxy
@@ -68,6 +73,9 @@ func (p *Pool) Send(ctx context.Context, safety Safety, attempt func(context.Con
 		}
 		cancel(nil)
 		p.finish(c, err)
+		if errors.Is(err, errForeignHTTP) && p.rejectedAsForeign(ctx, c) {
+			continue
+		}
 		if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
 			p.moveOn(e)
 		}
@@ -140,7 +148,7 @@ type transport struct {
 
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	t.pool.mu.Lock()
-	stale := t.endpoint.staleHTTP
+	stale, expected := t.endpoint.staleHTTP, t.pool.mu.own.lineage.ID
 	t.endpoint.staleHTTP = false
 	t.pool.mu.Unlock()
 	if stale {
@@ -149,7 +157,15 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 	var remote net.Addr
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { remote = info.Conn.RemoteAddr() }}
-	response, err := t.inner.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
+	r = r.Clone(httptrace.WithClientTrace(r.Context(), trace))
+	if !expected.IsZero() {
+		r.Header.Set(owncluster.Header, expected.String())
+	}
+	response, err := t.inner.RoundTrip(r)
+	if err == nil && response.Header.Get(owncluster.Header) != "" {
+		response.Body.Close()
+		response, err = nil, errForeignHTTP
+	}
 	failed := err != nil && !errors.Is(r.Context().Err(), context.Canceled)
 	if remote != nil && (failed || (err == nil && Unavailable(response.StatusCode))) {
 		t.pool.options.Dialer.Demote(remote)
@@ -157,6 +173,9 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	return response, err
 }
+
+// errForeignHTTP is a DialError, because the request has not reached its cluster.
+var errForeignHTTP error = DialError{owncluster.Foreign}
 
 // DialError marks an error of a custom dialer, such as a failed handshake.
 type DialError struct{ Err error }

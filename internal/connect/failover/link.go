@@ -73,10 +73,10 @@ func (l *link) update(s balancer.SubConnState) {
 	switch state := s.ConnectivityState; {
 	case state == connectivity.Connecting:
 		if l == r.current {
-			b.raceLocked(r, raceDelay)
+			b.raceLocked(r, b.firstRaceLocked())
 		}
 	case state == connectivity.Ready:
-		l.unusable = nil
+		l.unusable, b.mu.hasConnected = nil, true
 		if l == r.current {
 			r.closeSpareLocked()
 		}

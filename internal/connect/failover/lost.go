@@ -2,6 +2,8 @@ package failover
 
 import (
 	"time"
+
+	"github.com/kvorum/kvorum/internal/base/wake"
 )
 
 // An HTTP/2 balancer without health checks keeps sending some calls to a failed member. The pool learns that from its
@@ -50,7 +52,11 @@ func (e *Endpoint) lostDelayLocked() (time.Duration, bool) {
 func (p *Pool) awaitResponseLocked(c *call) {
 	since, e := time.Now(), c.endpoint
 	c.waiting = since
-	if e == nil || !c.prompt || c.abandon == nil {
+	if e == nil {
+		return
+	}
+	wake.Up(e.wake)
+	if !c.prompt || c.abandon == nil {
 		return
 	}
 	if delay, loses := e.lostDelayLocked(); loses {

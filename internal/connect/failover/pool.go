@@ -13,6 +13,8 @@ import (
 
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // Options configures a Pool. The zero value suits a command.
@@ -33,9 +35,11 @@ type Options struct {
 type Pool struct {
 	// Immutable.
 	options Options
+	created time.Time
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
 	running sync.WaitGroup
+	budget  heartbeat.Budget
 	copies  chan struct{} // has an element for each pending copy of a write
 
 	mu struct {
@@ -43,6 +47,7 @@ type Pool struct {
 		conn      grpc.ClientConnInterface // for probes; nil until Attach
 		endpoints []*Endpoint
 		position  knownPosition
+		own       ownCluster
 		cluster   uint64        // the ID that checks expect; 0 until one has found it
 		checked   wake.Notifier // notified when a check changes a condition
 		learners  learnerSeries
@@ -56,11 +61,11 @@ type Pool struct {
 func NewPool(o Options, addresses ...string) *Pool {
 	o.Dialer = cmp.Or(o.Dialer, new(resolve.Dialer))
 	o.LearnerWait = cmp.Or(o.LearnerWait, 5*time.Second)
-	p := &Pool{options: o, copies: make(chan struct{}, copiesMax)}
+	p := &Pool{options: o, created: time.Now(), copies: make(chan struct{}, copiesMax)}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.mu.turn = rand.IntN(math.MaxInt16) // so that clients start with different members
 	for _, address := range addresses {
-		p.mu.endpoints = append(p.mu.endpoints, &Endpoint{Address: address})
+		p.mu.endpoints = append(p.mu.endpoints, newEndpoint(address))
 	}
 	return p
 }
@@ -72,6 +77,9 @@ func (p *Pool) Attach(conn grpc.ClientConnInterface) {
 	defer p.mu.Unlock()
 	p.mu.conn = conn
 }
+
+// Budget returns the budget that the pool shares with the other repetitions of its client.
+func (p *Pool) Budget() *heartbeat.Budget { return &p.budget }
 
 // Close ends the probes.
 func (p *Pool) Close() {
@@ -99,17 +107,20 @@ type call struct {
 	avoid       []*Endpoint             // see unconfirmed
 	write       bool                    // the call is not repeatable, so it prefers endpoints that responded recently
 	prompt      bool                    // a read or a renewal, whose response depends on no disk and no event
+	slack       time.Duration           // that of the fleet for a call in the background; otherwise 0
 	abandon     context.CancelCauseFunc // nil if it must not be abandoned
 
 	history       uint64    // the history ID in the position of a write with an ID; otherwise 0
 	reportedAfter time.Time // if set, the call repeats a write, and needs an endpoint that has reported its lineage since
 
 	// Protected by Pool.mu.
-	endpoint      *Endpoint // nil until one is chosen
-	link          *link     // nil for HTTP
-	waiting       time.Time // since when it expects a response; zero for a stream that has received one since its last request
-	needsNoLeader bool      // see restartsList
-	recorded      bool      // the endpoint honors the ID of the call
+	endpoint      *Endpoint  // nil until one is chosen
+	expected      lineage.ID // the lineage that it has named; see survey.go
+	link          *link      // nil for HTTP
+	assigned      time.Time  // when its endpoint was chosen
+	waiting       time.Time  // since when it expects a response; zero for a stream that has received one since its last request
+	needsNoLeader bool       // see restartsList
+	recorded      bool       // the endpoint honors the ID of the call
 }
 
 func (c *call) repeatsWrite() bool { return !c.reportedAfter.IsZero() }
@@ -134,7 +145,7 @@ func (p *Pool) chooseLocked(c *call, from int, usable func(*Endpoint) bool) int 
 			continue
 		}
 		if penalty := p.penaltyLocked(all[i], c, now); penalty < lowest {
-			if best >= 0 {
+			if best >= 0 && (c.slack == 0 || all[best].probed.state != working) {
 				p.refreshLocked(all[best]) // a skipped endpoint has no other way to show that it works
 			}
 			best, lowest = i, penalty
@@ -154,8 +165,10 @@ func (p *Pool) assignLocked(c *call, e *Endpoint) {
 		e.pending = map[*call]struct{}{}
 	}
 	c.endpoint, e.pending[c] = e, struct{}{}
+	c.expected = p.mu.own.lineage.ID
 	c.recorded = c.history != 0 && c.history == e.probed.history
 	p.awaitResponseLocked(c)
+	c.assigned = c.waiting
 	p.monitorLocked(e)
 }
 
@@ -170,6 +183,9 @@ func (p *Pool) finish(c *call, err error) *Endpoint {
 	delete(e.pending, c)
 	if err == nil {
 		e.heard = time.Now()
+		if c.slack > 0 { // a member that serves the calls of a large fleet must not get a probe for each
+			e.probed.passed = e.heard
+		}
 	} else if isTimeout(err) && time.Since(c.waiting) >= probeDelay { // otherwise the endpoint has had no chance
 		list := slices.DeleteFunc(p.mu.timeouts, func(t timeout) bool { return t.endpoint == e })
 		list = append(list, timeout{e, time.Now()})

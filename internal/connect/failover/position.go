@@ -32,7 +32,13 @@ type knownPosition struct {
 // has not responded in time.
 func (p *Pool) Position(ctx context.Context) requestid.Position {
 	p.mu.Lock()
-	if age := time.Since(p.mu.position.asked); age > positionInterval {
+	// In a large fleet, the position of the last heartbeat suffices. If a member finds it too old, the write starts over.
+	ageMax := p.budget.Clients().Slack()
+	if ctx.Value(backgroundKey{}) != nil {
+		ageMax *= 4
+	}
+	isRecent := !p.mu.position.asked.IsZero() && time.Since(p.mu.position.reported) < ageMax
+	if age := time.Since(p.mu.position.asked); age > positionInterval && !isRecent {
 		switch known := &p.mu.position; {
 		case age > unsupportedAgeMax:
 			known.required = time.Now()

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"strconv"
 	"sync"
 	"time"
 
@@ -12,7 +13,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/rules/pace"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -32,6 +35,7 @@ const (
 type probeRecord struct {
 	state       state         // working, failing or silent
 	latest      *probe        // may be nil
+	passed      time.Time     // when a probe or a heartbeat has last shown that it works
 	roundTrip   time.Duration // a decaying maximum of the probes' durations
 	history     uint64        // the history ID in the last position that it has reported; 0 if it ignores request IDs
 	lost        time.Time     // when checks last showed that some calls reach a failed member
@@ -112,10 +116,14 @@ func (p *Pool) startProbeLocked(to pin) *probe {
 	second := overdue
 	if delay, loses := e.lostDelayLocked(); loses {
 		second = delay
+	} else if p.isNewcomerLocked() {
+		second = probeTimeout
+	} else if len(p.mu.endpoints) > 1 {
+		second += p.budget.Clients().Slack() // the other endpoints are a better remedy
 	}
 	p.running.Go(func() {
 		defer r.cancel()
-		r.response = firstResponse(ctx, conn, second, overdue)
+		r.response = p.firstResponse(ctx, conn, second, overdue)
 
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -141,7 +149,7 @@ func (p *Pool) recordLocked(e *Endpoint, r *probe) {
 	switch {
 	case r.ok:
 		e.probed.state, e.probed.roundTrip = working, min(max(r.took, e.probed.roundTrip*3/4), roundTripMax)
-		e.heard, e.spare.due = time.Now(), time.Time{}
+		e.heard, e.probed.passed, e.spare.due = time.Now(), r.began, time.Time{}
 	case r.took > overdueBase:
 		e.probed.state = silent
 	default:
@@ -156,16 +164,16 @@ func (p *Pool) recordLocked(e *Endpoint, r *probe) {
 }
 
 // firstResponse sends health checks until one of them ends: the second after a delay, and further ones at an interval.
-func firstResponse(ctx context.Context, conn grpc.ClientConnInterface, delay, interval time.Duration) response {
+func (p *Pool) firstResponse(ctx context.Context, conn grpc.ClientConnInterface, delay, interval time.Duration) response {
 	var checks sync.WaitGroup
 	defer checks.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	first, later := make(chan response, 1), make(chan response, 1)
-	for results := first; ; results, delay = later, interval {
+	for results := first; ; results, delay = later, interval+p.budget.Spend(probeTimeout) {
 		checks.Go(func() {
 			began := time.Now()
-			position, err := checkHealth(ctx, conn)
+			position, err := p.checkHealth(ctx, conn)
 			select {
 			case results <- response{ok: err == nil, position: position, took: time.Since(began)}:
 			default:
@@ -188,14 +196,20 @@ func firstResponse(ctx context.Context, conn grpc.ClientConnInterface, delay, in
 
 // checkHealth succeeds if a server responds and knows a leader. That needs no login, no disk and no quorum, so a busy
 // member passes too.
-func checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (position requestid.Position, _ error) {
+func (p *Pool) checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (position requestid.Position, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader, rpc.Urgent, "true")
 	var trailer metadata.MD
 	r, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}, grpc.Trailer(&trailer))
+	if !p.accepts(ctx, lineageOf(trailer).ID) {
+		return position, errForeign
+	}
 	if texts := trailer[requestid.PositionHeader]; len(texts) > 0 {
 		position = requestid.ParsePosition(texts[0])
+	}
+	if err == nil {
+		p.budget.Observe(clientsOf(trailer))
 	}
 	switch {
 	case status.Code(err) == codes.Unimplemented:
@@ -204,4 +218,13 @@ func checkHealth(ctx context.Context, conn grpc.ClientConnInterface) (position r
 		return position, ErrUnavailable
 	}
 	return position, err
+}
+
+// clientsOf returns the size of the fleet in the trailer of a health check. Servers omit that of a small one.
+func clientsOf(trailer metadata.MD) pace.Clients {
+	var n int64
+	if texts := trailer[heartbeatpb.ClientsHeader]; len(texts) > 0 {
+		n, _ = strconv.ParseInt(texts[0], 10, 64)
+	}
+	return pace.Clients(n)
 }

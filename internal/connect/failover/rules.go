@@ -112,5 +112,7 @@ func ruleOf(method string, request any) rule {
 	return rules[method]
 }
 
-// Repeatable reports whether a unary call may be sent again although it may have been executed.
-func Repeatable(method string, request any) bool { return ruleOf(method, request) == repeats }
+func listsAlarms(request any) bool {
+	r, ok := request.(*pb.AlarmRequest)
+	return ok && r.Action == pb.AlarmRequest_GET
+}

@@ -2,6 +2,8 @@ package failover
 
 import (
 	"time"
+
+	"slices"
 )
 
 // A failed endpoint gets its first spare connection after spareDelay, which outlasts most elections. The pause doubles
@@ -18,6 +20,15 @@ type spareRecord struct {
 	trying bool // a goroutine runs Pool.trySpare
 }
 
+// isNewcomerLocked reports whether none of several endpoints has responded yet, soon after the pool's start. They are more
+// likely to be busy with other new clients than to have failed together. The pool does not know the size of the fleet, so its
+// budget would not restrain it. It therefore waits for its first requests and connections, instead of adding to them.
+func (p *Pool) isNewcomerLocked() bool {
+	const newcomerTime = time.Minute
+	hasResponded := func(e *Endpoint) bool { return !e.heard.IsZero() }
+	return len(p.mu.endpoints) > 1 && !slices.ContainsFunc(p.mu.endpoints, hasResponded) && time.Since(p.created) < newcomerTime
+}
+
 // considerSpare is called while an endpoint fails a probe and no other endpoint passes one.
 func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 	p.mu.Lock()
@@ -29,7 +40,7 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 	if s.due.IsZero() {
 		s.due, s.pause = failed.began.Add(spareDelay), spareDelay/4
 	}
-	if s.trying || time.Now().Before(s.due) || e.link == nil || p.mu.conn == nil {
+	if s.trying || p.isNewcomerLocked() || time.Now().Before(s.due) || e.link == nil || p.mu.conn == nil {
 		return
 	}
 	for c := range e.pending {
@@ -38,10 +49,14 @@ func (p *Pool) considerSpare(e *Endpoint, failed *probe) {
 		}
 	}
 	s.trying = true
+	delayMax := 8 * (s.pause - spareDelay/4) // the first one is not delayed, since a lease may depend on it
 	current, limit := e.link, e.overdueLocked()+min(s.pause, spareDelay)
 	p.running.Go(func() {
+		p.budget.Wait(p.ctx, delayMax)
 		began := time.Now()
-		p.trySpare(e, current, limit)
+		if !failed.passed() {
+			p.trySpare(e, current, limit)
+		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		s.trying = false

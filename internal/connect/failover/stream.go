@@ -6,18 +6,24 @@ import (
 	"io"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/fault"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/format/requestid"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+	"github.com/kvorum/kvorum/internal/rules/pace"
 )
 
 // newStream opens a stream, which follows the rule of its method.
 func (p *Pool) newStream(
 	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	s := &stream{pool: p, caller: ctx, rule: rules[method]}
+	_ = p.awaitCluster(ctx, conn, false) // only writes fail
+	s := &stream{pool: p, caller: ctx, rule: rules[method], series: newSeries()}
 	s.open = func(ctx context.Context, finish func(error)) (grpc.ClientStream, error) {
 		return open(ctx, desc, conn, method, append(o[:len(o):len(o)], grpc.OnFinish(finish))...)
 	}
@@ -38,6 +44,7 @@ type stream struct {
 	grpc.ClientStream
 	ctx     context.Context
 	call    *call
+	series  series
 	request any // set while the stream can restart
 }
 
@@ -67,6 +74,9 @@ func (s *stream) SendMsg(m any) error {
 	if s.restarts() {
 		s.request = m
 	}
+	if r, ok := m.(*pb.WatchRequest); ok && r.RequestUnion == nil {
+		return s.ClientStream.SendMsg(m) // a heartbeat, which the member may delay; without a response, a probe falls due
+	}
 	s.pool.mu.Lock()
 	if s.call.waiting.IsZero() {
 		s.pool.awaitResponseLocked(s.call)
@@ -81,6 +91,13 @@ func (s *stream) RecvMsg(m any) error {
 		if err == io.EOF {
 			return err
 		}
+		if errors.Is(err, errForeign) {
+			s.pool.rejectedAsForeign(s.caller, s.call)
+			err = ErrUnavailable
+		}
+		if isFault(err, fault.NoLeader) && s.leaveLeaderless() {
+			return ErrUnavailable
+		}
 		if s.resumes() && errors.Is(err, ErrLearner) && s.leaveLearner() {
 			return status.Error(codes.Unavailable, fault.LearnerUnsupported.Text) // callers resume after this code
 		}
@@ -90,6 +107,10 @@ func (s *stream) RecvMsg(m any) error {
 	}
 	s.request = nil
 
+	var extension *heartbeatpb.Extension
+	if r, ok := m.(*pb.WatchResponse); ok {
+		extension = heartbeatpb.Of(r)
+	}
 	p, c := s.pool, s.call
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -97,8 +118,26 @@ func (s *stream) RecvMsg(m any) error {
 	if c.endpoint != nil {
 		c.endpoint.heard = time.Now()
 		p.mu.learners = learnerSeries{}
+		p.observeLocked(c.endpoint, extension)
 	}
 	return nil
+}
+
+// observeLocked records the extension of a watch response, which may be nil. A heartbeat shows all that a probe does.
+func (p *Pool) observeLocked(e *Endpoint, x *heartbeatpb.Extension) {
+	if offer := x.GetOffer(); offer != nil {
+		p.budget.Observe(pace.Clients(offer.Clients))
+	}
+	if x.GetResponse().GetDeclined() {
+		p.suspectLocked(e)
+	}
+	var id lineage.ID
+	copy(id[:], x.GetResponse().GetLineage())
+	if r := x.GetResponse(); r.Confirms() && !p.mu.own.differs(id) {
+		p.budget.Observe(pace.Clients(r.Clients))
+		p.reportLocked(e, requestid.ParsePosition(r.Position))
+		e.probed.passed = e.heard
+	}
 }
 
 // restart sends the request again after an error, or returns the error that ends the stream.
@@ -108,8 +147,7 @@ func (s *stream) restart(cause error) error {
 	}
 	failed := s.pool.finish(s.call, context.Canceled)
 	mayMove, hasNext := s.pool.prospects(s.call)
-	f := facts{ending: endingOf(cause), repeatable: true, hasNext: hasNext, canceled: s.caller.Err() != nil}
-	if failed == nil || !mayMove || decide(f) != move {
+	if failed == nil || !mayMove || s.series.decide(s.caller, s.pool, cause, facts{repeatable: true, hasNext: hasNext}) != move {
 		return cause
 	}
 	if err := s.attempt(call{conn: s.call.conn, tried: append(s.call.tried, failed)}); err != nil {
@@ -119,6 +157,19 @@ func (s *stream) restart(cause error) error {
 		return err
 	}
 	return s.CloseSend()
+}
+
+// leaveLeaderless makes later calls avoid the endpoint of a stream that has ended for lack of a leader, if it runs in the
+// background of a large fleet. There, the member ends it before a probe is due. It reports whether the stream should move.
+func (s *stream) leaveLeaderless() bool {
+	p := s.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if s.call.endpoint == nil || s.caller.Value(backgroundKey{}) == nil || !p.budget.Clients().IsLarge() {
+		return false
+	}
+	s.call.endpoint.probed.state = failing
+	return true
 }
 
 // learnerSeries is a time in which streams have reached only learners.

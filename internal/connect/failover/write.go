@@ -64,7 +64,7 @@ func (p *Pool) writeOnce(ctx context.Context, history uint64, r *request) error 
 		uncertain = statusOf(fault.TimeoutConnectionLost)
 	}
 	var retry Backoff
-	for failed := first.endpoint; time.Now().Before(deadline) && retry.Wait(ctx); {
+	for failed := first.endpoint; time.Now().Before(deadline) && retry.Wait(ctx) && p.budget.Wait(ctx, copyDelay); {
 		asked := time.Now()
 		if p.renewPosition(ctx, failed).History != history {
 			break

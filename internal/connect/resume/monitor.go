@@ -57,15 +57,20 @@ func (m *meteredStream) Recv() (*pb.WatchResponse, error) {
 
 // monitor sends the stream's own requests, and ends the connection if it stays silent.
 func (s *Stream) monitor(c *connection) {
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
+	timer := time.NewTimer(tick)
+	defer timer.Stop()
 	for untracked := 1; ; untracked++ {
 		select {
-		case <-ticker.C:
+		case <-timer.C:
 		case <-c.ctx.Done():
 			return
 		}
 		s.mu.Lock()
+		// Heartbeats break the silence and advance the watchers, so the stream then sends no requests of its own.
+		timer.Reset(max(tick, s.mu.heartbeats.clients.Heartbeat()))
+		if s.mu.heartbeats.confirmed {
+			s.mu.heartbeats.confirmed, untracked = false, 0
+		}
 		var silence int64
 		if c.stream.waiting.Load() && len(s.mu.all) > 0 {
 			silence = c.stream.silence.Add(1)
@@ -84,8 +89,10 @@ func (s *Stream) monitor(c *connection) {
 			s.mu.requestProgress()
 			untracked = 0
 		}
+		if len(s.mu.queue) > 0 {
+			wake.Up(s.wake)
+		}
 		s.mu.Unlock()
-		wake.Up(s.wake)
 	}
 }
 

@@ -89,6 +89,9 @@ func (ws *watchers) probed(r *pb.WatchResponse) {
 
 // notified is translate for a progress notification of the whole stream.
 func (ws *watchers) notified(r *pb.WatchResponse) (deliver bool) {
+	if ws.heartbeats.offered && slices.ContainsFunc(ws.creating, func(w *watcher) bool { return w.confirmed }) {
+		return false // the server has sent it on its own, and it does not cover the watchers that are still to be resumed
+	}
 	p := &ws.progress
 	p.unanswered = 0
 	if p.outdated > 0 {

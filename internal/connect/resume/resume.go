@@ -22,7 +22,7 @@
 //	RS1: a watcher receives each event once and in order, however often the connection breaks.
 //	RS2: a watcher is confirmed or rejected once, and keeps its ID.
 //	RS3: a progress notification advances a watcher only if its server is known to send it after the events.
-//	RS4: a connection on which the server has stopped responding is replaced after six seconds.
+//	RS4: a connection on which the server has stopped responding is replaced after six seconds, or up to twenty in a large fleet.
 package resume
 
 import (
@@ -249,6 +249,7 @@ func (s *Stream) disconnect() (accepted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	accepted = s.mu.accepted
+	s.mu.heartbeats.finish(nil)
 	s.mu.session = session{}
 	return accepted
 }

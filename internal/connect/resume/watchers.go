@@ -62,12 +62,13 @@ type watchers struct {
 
 // session is the state of one connection. It is zero between connections.
 type session struct {
-	connected bool
-	accepted  bool               // the member has confirmed a watcher
-	queue     []*pb.WatchRequest // not sent yet
-	creating  []*watcher         // not confirmed by the member, in the order of the requests
-	running   map[int64]*watcher // by watcher.memberID
-	progress  progress
+	connected  bool
+	accepted   bool               // the member has confirmed a watcher
+	queue      []*pb.WatchRequest // not sent yet
+	creating   []*watcher         // not confirmed by the member, in the order of the requests
+	running    map[int64]*watcher // by watcher.memberID
+	progress   progress
+	heartbeats heartbeats
 }
 
 func (ws *watchers) newID() int64 {
@@ -136,6 +137,9 @@ func (ws *watchers) request(r *pb.WatchRequest) {
 
 // translate records a member's response, changes it into the caller's, and reports whether the caller receives it.
 func (ws *watchers) translate(r *pb.WatchResponse) (deliver bool, _ error) {
+	if ws.takeExtension(r) {
+		return false, nil
+	}
 	if r.Created && len(ws.creating) > 0 {
 		deliver, err := ws.created(r)
 		if ws.progress.due {

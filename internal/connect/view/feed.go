@@ -1,7 +1,6 @@
 package view
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -10,12 +9,14 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
 
+	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/resume"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
@@ -49,14 +50,8 @@ var feeds = struct {
 	byClient map[pb.WatchClient]*feed
 }{byClient: map[pb.WatchClient]*feed{}}
 
-// A check is the result of a probe for one follower.
-type check struct {
-	began   time.Time
-	seen    int64 // the revision of the copy before the probe
-	header  *pb.ResponseHeader
-	history lineage.ID // zero if it is unknown or was not requested
-	err     error      // the follower may not read its key
-}
+// moveSpread is the time within which the clients of a member that has stopped resume their watches elsewhere.
+const moveSpread = 2 * time.Second
 
 // errOldToken ends a feed whose token was valid when its stream was opened, and may no longer be.
 var errOldToken = errors.New("the watch stream needs a new token")
@@ -70,13 +65,16 @@ func (f *follower) join(ctx context.Context) {
 	if f.options.Load != nil {
 		fd = newFeed(ctx, f.store)
 	} else if fd == nil || fd.ctx.Err() != nil {
+		if f.store.Holdings != nil {
+			ctx = metadata.AppendToOutgoingContext(ctx, heartbeatpb.Header, "true")
+		}
 		fd = newFeed(ctx, f.store)
 		feeds.byClient[f.store.Watch] = fd
 	}
 	fd.mu.Lock()
 	defer fd.mu.Unlock()
 	f.feed = fd
-	f.id = fd.stream.Add(createRequest(f.options.Key, f.options.End, max(f.first.revision+1, f.first.from)))
+	f.id = fd.stream.Add(createRequest(f.options.Key, f.options.End, max(f.first.Revision+1, f.first.from)))
 	fd.mu.followers[f.id] = f
 	wake.Up(fd.joined)
 }
@@ -111,15 +109,21 @@ func newFeed(ctx context.Context, store coord.Store) *feed {
 	fd := &feed{store: store, early: make(chan struct{}, 1), joined: make(chan struct{}, 1)}
 	fd.mu.followers = map[int64]*follower{}
 	fd.ctx, fd.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	fd.stream = watch(fd.ctx, store, func(err error) bool { return movesOn(err) && fd.isSameStore() })
+	fd.stream = watch(fd.ctx, store, fd.movesOn)
 	fd.running.Go(func() { fd.cancel(fd.receive()) })
 	fd.running.Go(func() { fd.cancel(fd.probeLoop()) })
 	return fd
 }
 
-// movesOn reports whether a stream has ended because it should continue at another member.
-func movesOn(err error) bool {
-	return errors.Is(err, failover.ErrAbandoned) || errors.Is(err, resume.ErrSilent)
+// movesOn reports whether a stream that has ended continues at another member.
+func (fd *feed) movesOn(err error) bool {
+	if errors.Is(err, failover.ErrAbandoned) || errors.Is(err, resume.ErrSilent) {
+		return fd.isSameStore()
+	}
+	// A member that stops must not make its share of a large fleet read all keys again. In a small one, reading is cheap,
+	// and reports an outage sooner.
+	return fd.store.Budget.Clients().IsLarge() && failover.Transient(err) &&
+		pause.For(fd.ctx, fd.store.Budget.Stagger(moveSpread)) && fd.isSameStore()
 }
 
 func (fd *feed) followers() []*follower {
@@ -140,6 +144,9 @@ func (fd *feed) receive() error {
 		}
 		if err != nil {
 			return err
+		}
+		if !accepted {
+			wake.Up(fd.joined) // the server may have offered heartbeats
 		}
 		accepted = accepted || !r.Canceled
 		for _, f := range fd.recipients(r) {
@@ -175,83 +182,18 @@ func (fd *feed) requestProgress() bool {
 	return true
 }
 
-// probeLoop probes the store as often as the most demanding follower requires.
-func (fd *feed) probeLoop() error {
-	for n, last := 1, time.Now(); ; {
-		interval := time.Hour
-		for _, f := range fd.followers() {
-			interval = min(interval, f.options.ProbeInterval)
-		}
-		select {
-		case <-fd.ctx.Done():
-			return nil
-		case <-fd.joined:
-			continue
-		case <-time.After(time.Until(last.Add(interval))):
-		case <-fd.early:
-		}
-		if err := fd.probe(n%historyProbes == 0); err != nil {
-			return err
-		}
-		n, last = n+1, time.Now()
-	}
-}
-
-// probe asks the store for its revision, and passes the result to each follower.
-func (fd *feed) probe(withHistory bool) (err error) {
-	all := fd.followers()
-	if len(all) == 0 {
-		return nil
-	}
-	seen := make([]int64, len(all))
-	for i, f := range all {
-		seen[i] = f.revision.Load()
-	}
-	c, reader := check{began: time.Now()}, mostPatient(all)
-	c.header, err = currentHeader(fd.ctx, fd.store, reader.options)
-	if coord.Is(err, rpctypes.ErrPermissionDenied) {
-		reader.post(check{err: err})
-		return nil
-	}
-	if err == nil && withHistory {
-		c.history, err = historyOf(fd.ctx, fd.store, reader.options.Timeout)
-	}
-	if err != nil {
-		return err
-	}
-	isBehind := false
-	for i, f := range all {
-		c.seen, isBehind = seen[i], isBehind || f.revision.Load() < c.header.Revision
-		f.post(c)
-	}
-	if isBehind {
-		fd.requestProgress()
-	}
-	return nil
-}
-
-// mostPatient returns the follower with the longest timeout. The feed's reads use that, and its key.
-func mostPatient(all []*follower) *follower {
-	return slices.MaxFunc(all, func(a, b *follower) int { return cmp.Compare(a.options.Timeout, b.options.Timeout) })
-}
-
 // isSameStore reports whether the store certainly has the lineage of all copies.
 func (fd *feed) isSameStore() bool {
 	all := fd.followers()
 	if len(all) == 0 {
 		return false
 	}
-	o := mostPatient(all).options
-	history, err := historyOf(fd.ctx, fd.store, o.Timeout)
-	if err != nil || history.IsZero() {
-		return false
-	}
-	positions := make([]position, len(all))
+	positions := make([]lineage.Position, len(all))
 	for i, f := range all {
-		positions[i] = f.first
-		positions[i].revision = f.revision.Load()
+		positions[i] = f.first.Position
+		positions[i].Revision = f.revision.Load()
 	}
-	header, err := currentHeader(fd.ctx, fd.store, o)
-	isLost := func(at position) bool { return at.history.IsZero() || !at.isIn(header, history) }
-	return err == nil && !slices.ContainsFunc(positions, isLost)
+	now, err := readPosition(fd.ctx, fd.store, mostPatient(all).options, true)
+	isLost := func(at lineage.Position) bool { return at.ID.IsZero() || !now.Continues(at) }
+	return err == nil && !now.ID.IsZero() && !slices.ContainsFunc(positions, isLost)
 }

@@ -43,10 +43,10 @@ type follower struct {
 
 func newFollower(store coord.Store, o Options, at position) *follower {
 	f := &follower{
-		options: o, store: store, first: at, history: at.history,
+		options: o, store: store, first: at, history: at.ID,
 		responses: make(chan *pb.WatchResponse), checks: make(chan check, 1), left: make(chan struct{}),
 	}
-	f.revision.Store(at.revision)
+	f.revision.Store(at.Revision)
 	return f
 }
 
@@ -54,7 +54,7 @@ func newFollower(store coord.Store, o Options, at position) *follower {
 func (f *follower) post(c check) {
 	select {
 	case old := <-f.checks:
-		c.history = cmp.Or(c.history, old.history)
+		c.store.ID = cmp.Or(c.store.ID, old.store.ID)
 	default:
 	}
 	f.checks <- c
@@ -93,11 +93,11 @@ func (f *follower) aimAt(c check) error {
 	if c.err != nil {
 		return c.err
 	}
-	if c.header.ClusterId != f.first.cluster || c.header.Revision < c.seen || c.history.Differs(f.history) {
+	if !c.store.Continues(lineage.Position{Cluster: f.first.Cluster, ID: f.history, Revision: c.seen}) {
 		return ErrReplaced
 	}
-	f.history, f.target = cmp.Or(f.history, c.history), &c
-	if revision := f.revision.Load(); revision >= c.header.Revision {
+	f.history, f.target = cmp.Or(f.history, c.store.ID), &c
+	if revision := f.revision.Load(); revision >= c.store.Revision {
 		return f.apply(Update{Revision: revision})
 	}
 	f.again, f.waited = time.After(progressInterval), progressInterval
@@ -106,11 +106,12 @@ func (f *follower) aimAt(c check) error {
 
 // catchUp tries to show that no change of the range lies between the copy and the target.
 func (f *follower) catchUp(ctx context.Context) error {
-	if f.waited > f.options.Timeout {
+	timeout := f.options.timeoutAt(f.store)
+	if f.waited > timeout {
 		return errBehind
 	}
 	// The delay doubles, so that many clients do not add to the load of a member that is already slow.
-	delay := min(progressInterval+f.waited, time.Second, f.options.Timeout+time.Millisecond-f.waited)
+	delay := min(progressInterval+f.waited, time.Second, timeout+time.Millisecond-f.waited)
 	f.again, f.waited = time.After(delay), f.waited+delay
 	if !f.created || f.feed.requestProgress() {
 		return nil
@@ -119,11 +120,11 @@ func (f *follower) catchUp(ctx context.Context) error {
 		f.target, f.again = nil, nil
 		return f.apply(Update{Revision: f.revision.Load()})
 	}
-	same, err := f.isUnchanged(ctx, f.revision.Load(), f.target.header.Revision)
+	same, err := f.isUnchanged(ctx, f.revision.Load(), f.target.store.Revision)
 	if err != nil || !same {
 		return err
 	}
-	return f.apply(Update{Revision: f.target.header.Revision})
+	return f.apply(Update{Revision: f.target.store.Revision})
 }
 
 // isUnchanged reports whether the range has the same keys at two revisions. If no key is newer than the first, only a
@@ -167,7 +168,7 @@ func (f *follower) apply(u Update) error {
 	if err := f.options.Apply(u); err != nil {
 		return stop{err}
 	}
-	if f.target != nil && u.Revision >= f.target.header.Revision {
+	if f.target != nil && u.Revision >= f.target.store.Revision {
 		f.options.Current(f.target.began)
 		f.target, f.again = nil, nil
 	}

@@ -12,22 +12,16 @@ import (
 
 // A position is how far a copy has followed which store.
 type position struct {
-	cluster  uint64
-	history  lineage.ID
-	revision int64 // a revision that both the store and the copy have reached; 0 if there is no copy
-	from     int64 // the earliest start revision of the watch; may be in the future
-	lost     error // why the watch cannot be resumed, or nil
-}
+	lineage.Position // both the store and the copy have reached its revision, which is 0 if there is no copy
 
-// isIn reports whether the position is valid in a store, given the header of a linearizable read.
-func (p *position) isIn(header *pb.ResponseHeader, history lineage.ID) bool {
-	return header.ClusterId == p.cluster && header.Revision >= p.revision && !history.Differs(p.history)
+	from int64 // the earliest start revision of the watch; may be in the future
+	lost error // why the watch cannot be resumed, or nil
 }
 
 // restart reads all keys, and passes them to Options.Apply.
 func (p *position) restart(ctx context.Context, store coord.Store, o Options, history lineage.ID) error {
 	began := time.Now()
-	kvs, header, err := Read(ctx, store, o.Key, o.End, o.Timeout)
+	kvs, header, err := Read(ctx, store, o.Key, o.End, o.timeoutAt(store))
 	if err != nil {
 		return err
 	}
@@ -37,7 +31,7 @@ func (p *position) restart(ctx context.Context, store coord.Store, o Options, hi
 		return stop{err}
 	}
 	o.Current(began)
-	*p = position{cluster: header.ClusterId, history: history, revision: header.Revision}
+	*p = position{Position: reset.Position()}
 	return nil
 }
 
@@ -47,24 +41,26 @@ func (p *position) resume(ctx context.Context, store coord.Store, o Options, his
 	if err != nil {
 		return err
 	}
-	if p.revision != 0 && !p.isIn(header, history) {
+	now := lineage.PositionOf(header, history)
+	if p.Revision != 0 && !now.Continues(p.Position) {
 		p.lost = ErrReplaced
 	}
-	if p.revision != 0 && p.lost == nil && history.IsZero() {
+	if p.Revision != 0 && p.lost == nil && history.IsZero() {
 		// Older releases of etcd omit the deletions of a watch's first revision if that is the compacted one.
-		limited, cancel := context.WithTimeout(ctx, o.Timeout)
+		limited, cancel := context.WithTimeout(ctx, o.timeoutAt(store))
 		defer cancel()
-		_, err := store.KV.Range(limited, &pb.RangeRequest{Key: []byte(o.Key), CountOnly: true, Revision: p.revision})
+		_, err := store.KV.Range(limited, &pb.RangeRequest{Key: []byte(o.Key), CountOnly: true, Revision: p.Revision})
 		return err
 	}
-	if p.revision != 0 && p.lost == nil {
+	if p.Revision != 0 && p.lost == nil {
 		return nil
 	}
 	loaded, err := o.Load(ctx, p.lost)
 	if err != nil {
 		return stop{err}
 	}
-	*p = position{cluster: header.ClusterId, history: history, revision: min(loaded, header.Revision), from: loaded + 1}
+	now.Revision = min(loaded, now.Revision)
+	*p = position{Position: now, from: loaded + 1}
 	return nil
 }
 

@@ -13,11 +13,12 @@
 // that has not changed from a watch that has stopped. So a periodic linearizable read asks for the store's revision. If that
 // is lower than the copy's was before the read, the store was replaced. If it is higher, the watch has to reach it within
 // the timeout, by events or by a progress notification. All views of a coord.Store share one watch stream and one such
-// probe (feed.go).
+// probe (feed.go), which is also the client's heartbeat (probe.go).
 //
 //	V1: after each Update, the copy equals the range at one revision.
 //	V2: a copy that stops following the store is reported within Options.ProbeInterval plus the longest
-//	    Options.Timeout of the store's views.
+//	    Options.Timeout of the store's views, and one more second if its heartbeat has no response. A large fleet
+//	    adds up to 45 s; see package pace.
 package view
 
 import (
@@ -35,6 +36,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/connect/resume"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
@@ -65,6 +67,11 @@ type Update struct {
 
 	// History is the store's history ID, or zero if that is unknown. Follow sets it for resets.
 	History lineage.ID
+}
+
+// Position returns the position of a reset that Follow has made.
+func (u Update) Position() lineage.Position {
+	return lineage.Position{Cluster: u.Header.GetClusterId(), ID: u.History, Revision: u.Revision}
 }
 
 // ResetTo returns the Update that replaces a copy with the keys at a revision.
@@ -102,6 +109,10 @@ type Options struct {
 	Failed func(error) error
 }
 
+func (o Options) timeoutAt(store coord.Store) time.Duration {
+	return store.Budget.Clients().Timeout(o.Timeout)
+}
+
 // Prefix returns Key and End for all keys with a prefix.
 func Prefix(prefix string) (key, end string) { return cmp.Or(prefix, "\x00"), coord.PrefixEnd(prefix) }
 
@@ -116,6 +127,7 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 	if o.Current == nil {
 		o.Current = func(time.Time) {}
 	}
+	ctx = failover.Background(ctx)
 	var retry failover.Backoff
 	for at := new(position); ; {
 		err := session(ctx, store, o, at)
@@ -137,7 +149,7 @@ func Follow(ctx context.Context, store coord.Store, o Options) error {
 		case coord.Is(err, rpctypes.ErrPermissionDenied):
 			return err
 		}
-		if !retry.Wait(ctx) {
+		if !retry.Wait(ctx) || !store.Budget.Wait(ctx, heartbeat.DelayMax) {
 			return ctx.Err()
 		}
 	}
@@ -189,7 +201,11 @@ func read(
 // session makes the copy valid, and follows the changes until something fails. It advances at.
 func session(ctx context.Context, store coord.Store, o Options, at *position) error {
 	// Read the history ID before the keys: a restore between the two then only causes a redundant reload.
-	history, err := historyOf(ctx, store, o.Timeout)
+	var history lineage.ID
+	err := store.Budget.Admit(ctx, func() (err error) {
+		history, err = historyOf(ctx, store, o.timeoutAt(store))
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -200,13 +216,13 @@ func session(ctx context.Context, store coord.Store, o Options, at *position) er
 	if err := begin(ctx, store, o, history); err != nil {
 		return err
 	}
-	at.history = cmp.Or(at.history, history)
+	at.ID = cmp.Or(at.ID, history)
 
 	f := newFollower(store, o, *at)
 	f.join(ctx)
 	defer f.leave()
 	err = f.run(ctx)
-	at.revision = f.revision.Load()
+	at.Revision = f.revision.Load()
 	if errors.Is(err, ErrReplaced) {
 		at.lost = ErrReplaced
 	}

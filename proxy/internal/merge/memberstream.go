@@ -197,7 +197,7 @@ func (w *Watches) handle(s *memberStream, m *pb.WatchResponse) {
 			w.handleRefused(c, m)
 			return
 		}
-		c.running = true
+		c.running, s.group.offered = true, s.stream.OffersHeartbeats()
 		s.running[c.id] = c
 		w.handleCreated(c, m.Header.Revision)
 	case m.Canceled:

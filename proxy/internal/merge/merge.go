@@ -34,6 +34,8 @@ import (
 	"strings"
 
 	"google.golang.org/grpc/metadata"
+
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 )
 
 // Headers by which a member authorizes a stream.
@@ -51,7 +53,7 @@ const (
 // other.
 func identity(ctx context.Context) (id string, headers metadata.MD) {
 	headers = metadata.MD{}
-	for _, name := range []string{tokenHeader, authorizationHeader, leaderHeader, versionHeader} {
+	for _, name := range []string{tokenHeader, authorizationHeader, leaderHeader, versionHeader, heartbeatpb.Header} {
 		if values := metadata.ValueFromIncomingContext(ctx, name); len(values) > 0 {
 			headers[name] = slices.Clone(values)
 		}
@@ -59,5 +61,9 @@ func identity(ctx context.Context) (id string, headers metadata.MD) {
 	if len(headers[tokenHeader])+len(headers[authorizationHeader]) > 0 {
 		return rand.Text(), headers
 	}
-	return strings.Join(headers[leaderHeader], "\x00"), headers
+	id = strings.Join(headers[leaderHeader], "\x00")
+	if len(headers[heartbeatpb.Header]) > 0 { // other clients must receive only the notifications that they request
+		id += "\x00" + heartbeatpb.Header
+	}
+	return id, headers
 }

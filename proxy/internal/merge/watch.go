@@ -21,8 +21,10 @@ import (
 
 	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/base/wake"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/format/responselimit"
 	"github.com/kvorum/kvorum/internal/format/wire"
+	"github.com/kvorum/kvorum/internal/rules/pace"
 	"github.com/kvorum/kvorum/metric"
 	"github.com/kvorum/kvorum/proxy/internal/namespace"
 	"github.com/kvorum/kvorum/rpc"
@@ -35,6 +37,8 @@ type WatchOptions struct {
 	Upstream grpc.ClientConnInterface
 
 	Limit responselimit.Limit // memory limit for the events of one revision; default: none
+
+	Clients func() pace.Clients // the size of the fleet, for heartbeats; default: small
 
 	Namespace     namespace.Prefix
 	QueueBytesMax int              // maximum size of the responses queued for one client; default 8 MiB
@@ -79,6 +83,9 @@ func NewWatches(o WatchOptions) *Watches {
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	if o.Clients == nil {
+		o.Clients = func() pace.Clients { return 0 }
 	}
 	if o.Limit == 0 {
 		o.Limit = responselimit.None
@@ -185,6 +192,10 @@ type group struct {
 	header        *pb.ResponseHeader
 	wantProgress  map[*clientStream]struct{} // have requested a progress report
 	awaitProgress map[*clientStream]struct{} // receive the next progress report
+
+	offered    bool              // a member has offered heartbeats
+	heartbeats []clientHeartbeat // not sent yet
+	forwarding bool              // a goroutine runs Watches.forwardHeartbeats
 }
 
 // clientStream is the watch call of a client.
@@ -197,7 +208,8 @@ type clientStream struct {
 	nextID   int64
 	paused   map[*watcher]struct{} // continue when the client has read its queue
 
-	expectsOrder bool // a member's response to its probe has told it that progress reports follow their events
+	expectsOrder    bool // a member's response to its probe has told it that progress reports follow their events
+	awaitsHeartbeat bool
 
 	// Read without the lock.
 	anyPaused atomic.Bool
@@ -208,6 +220,7 @@ type clientStream struct {
 type response struct {
 	*pb.WatchResponse // without events
 	events            []byte
+	extension         []byte // an encoded heartbeatpb.Extension
 }
 
 // spec is what a watcher watches, without its start revision.
@@ -292,7 +305,10 @@ func sendAll(stream watchStream, all []response) error {
 			}
 			continue
 		}
-		encoded.Add(func(out []byte) []byte { return append(wire.AppendWatch(out, r.WatchResponse), r.events...) })
+		encoded.Add(func(out []byte) []byte {
+			out = append(wire.AppendWatch(out, r.WatchResponse), r.events...)
+			return append(out, r.extension...)
+		})
 		if encoded.Bytes() >= sendBytes || i == len(all)-1 {
 			if err := stream.SendMsg(&encoded); err != nil {
 				return err
@@ -315,6 +331,9 @@ func (w *Watches) receive(ctx context.Context, stream watchStream, s *clientStre
 		}
 		if err != nil {
 			return err
+		}
+		if r := heartbeatpb.Of(q).GetRequest(); r != nil && len(s.group.headers[heartbeatpb.Header]) > 0 {
+			w.heartbeatReceived(s, r)
 		}
 		switch q := q.RequestUnion.(type) {
 		case *pb.WatchRequest_CreateRequest:
@@ -462,7 +481,8 @@ func (w *Watches) sendCreated(x *watcher) {
 	if x.fromNow && x.next > 0 {
 		header.Revision = x.next - 1 // where clients continue after a reconnect
 	}
-	x.client.put(&pb.WatchResponse{Header: header, WatchId: x.id, Created: true})
+	created := &pb.WatchResponse{Header: header, WatchId: x.id, Created: true}
+	x.client.out.put(response{WatchResponse: created, extension: w.offerTo(x.client)}, controlBytes)
 }
 
 // sendEvents queues events for x, and reports whether the caller must signal its client. Their
@@ -475,10 +495,13 @@ func (w *Watches) sendEvents(x *watcher, header *pb.ResponseHeader, events []byt
 		if x.fragment && n > w.options.ResponseMax {
 			n = fragmentBytes(events, w.options.ResponseMax)
 		}
-		m := response{&pb.WatchResponse{Header: header, WatchId: x.id, Fragment: n < len(events)}, events[:n]}
+		m := response{WatchResponse: &pb.WatchResponse{Header: header, WatchId: x.id, Fragment: n < len(events)}, events: events[:n]}
 		var first bool
 		waiting, first = s.out.add(m, controlBytes+n)
 		wake, events = wake || first, events[n:]
+	}
+	if s.group.offered {
+		s.passNextProgress()
 	}
 	if waiting > w.options.QueueBytesMax {
 		w.pause(x)

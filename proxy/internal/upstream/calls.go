@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
@@ -19,16 +18,7 @@ func (u *Upstream) Invoke(ctx context.Context, method string, args, reply any, o
 	if err := u.waitReady(ctx); err != nil {
 		return err
 	}
-	var retry failover.Backoff
-	for began, tried := time.Now(), 1; ; tried++ {
-		err := u.conn.Invoke(ctx, method, args, reply, opts...)
-		if status.Code(err) != codes.Unavailable || !failover.Repeatable(method, args) {
-			return err
-		}
-		if tried == attemptsMax || time.Since(began) > retryTimeout || !retry.Wait(ctx) {
-			return err
-		}
-	}
+	return u.conn.Invoke(ctx, method, args, reply, opts...)
 }
 
 // Position returns the position for the IDs of writes. It waits only briefly, so that the proxy passes its clients'

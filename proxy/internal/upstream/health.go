@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/rules/pace"
 )
 
 // probe has the pool check all members, and reports whether any condition has changed.
@@ -47,6 +48,9 @@ func (u *Upstream) logHealth() {
 	}
 	u.options.Logger.Warn("no member is available; calls wait for one and then fail", "reason", reasons(members))
 }
+
+// Clients returns the number of clients that the members have.
+func (u *Upstream) Clients() pace.Clients { return u.pool.Budget().Clients() }
 
 // Health returns nil if a member can serve calls, or the reasons why none can.
 func (u *Upstream) Health() error {

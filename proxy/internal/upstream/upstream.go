@@ -83,11 +83,6 @@ type Upstream struct {
 	logged *bool // whether a member was healthy according to the log; nil: not logged yet
 }
 
-const (
-	attemptsMax  = 4               // maximum number of attempts for a repeatable call
-	retryTimeout = 2 * time.Second // time since the first attempt after which a call is not retried
-)
-
 // New returns an Upstream that connects at once. The caller runs and closes it.
 func New(o Options) (*Upstream, error) {
 	o = o.withDefaults()
@@ -146,9 +141,13 @@ func (u *Upstream) Run(ctx context.Context) {
 				synced = time.Now()
 			}
 		}
+		interval := u.options.ProbeInterval
+		if u.Health() == nil { // otherwise the renewals of its clients wait for the next check
+			interval += u.Clients().Slack() // each machine of a large fleet may have a proxy
+		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(u.options.ProbeInterval):
+		case <-time.After(interval):
 		}
 	}
 }

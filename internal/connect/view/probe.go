@@ -1,0 +1,141 @@
+package view
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+)
+
+// A probe asks the store for its position. It is the client's heartbeat if the server offers that. Otherwise, and if the
+// heartbeat is late or declined, it is a linearizable read, which may reach another member and names the cause of a failure.
+
+// heartbeatWait is how long a probe in a small fleet waits for the response to a heartbeat.
+const heartbeatWait = time.Second
+
+// A check is the result of a probe for one follower.
+type check struct {
+	began time.Time
+	seen  int64            // the revision of the copy before the probe
+	store lineage.Position // its ID is zero if that is unknown or was not requested
+	err   error            // the follower may not read its key
+}
+
+// probeLoop probes the store as often as the most demanding follower or holding requires.
+func (fd *feed) probeLoop() error {
+	timer := time.NewTimer(time.Hour)
+	defer timer.Stop()
+	carries := false
+	for n, last := 1, time.Now(); ; {
+		interval := time.Hour
+		for _, f := range fd.followers() {
+			interval = min(interval, f.options.ProbeInterval)
+		}
+		interval = max(interval, fd.store.Budget.Clients().Heartbeat())
+		var added <-chan struct{}
+		if fd.stream.OffersHeartbeats() || carries { // between two connections, the holdings keep their interval
+			if !carries {
+				carries = true
+				defer fd.store.Holdings.Carry()()
+			}
+			var period time.Duration
+			period, added = fd.store.Holdings.Period()
+			interval = min(interval, period)
+		}
+
+		timer.Reset(time.Until(last.Add(interval)))
+		periodic := false
+		select {
+		case <-fd.ctx.Done():
+			return nil
+		case <-fd.joined:
+			continue
+		case <-added:
+			continue
+		case <-timer.C:
+			periodic = interval >= time.Second // a short lease cannot afford the member's delay
+		case <-fd.early:
+		}
+		last = time.Now()
+		if err := fd.probe(interval, periodic, n%historyProbes == 0); err != nil {
+			return err
+		}
+		n++
+	}
+}
+
+// probe passes the position of the store to each follower. The next probe follows after interval.
+func (fd *feed) probe(interval time.Duration, periodic, withHistory bool) error {
+	all := fd.followers()
+	if len(all) == 0 {
+		return nil
+	}
+	seen := make([]int64, len(all))
+	for i, f := range all {
+		seen[i] = f.revision.Load()
+	}
+	began := time.Now()
+	at, confirmed := fd.heartbeat(interval, periodic)
+	if !confirmed {
+		reader := mostPatient(all)
+		var err error
+		at, err = readPosition(fd.ctx, fd.store, reader.options, withHistory)
+		if coord.Is(err, rpctypes.ErrPermissionDenied) {
+			reader.post(check{err: err})
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+	isBehind := false
+	for i, f := range all {
+		isBehind = isBehind || f.revision.Load() < at.Revision
+		f.post(check{began: began, seen: seen[i], store: at})
+	}
+	if isBehind && !confirmed { // the response to a heartbeat comes with a notification
+		fd.requestProgress()
+	}
+	return nil
+}
+
+// heartbeat sends a heartbeat, and returns the position in its response.
+func (fd *feed) heartbeat(interval time.Duration, periodic bool) (at lineage.Position, confirmed bool) {
+	if !fd.stream.OffersHeartbeats() {
+		return at, false
+	}
+	request, finish := fd.store.Holdings.Begin(interval)
+	request.Periodic = periodic
+	select {
+	case r := <-fd.stream.Heartbeat(request):
+		if r.Confirms() {
+			finish(r)
+			at.Cluster, at.Revision = r.Cluster, r.Revision
+			copy(at.ID[:], r.Lineage)
+			return at, true
+		}
+	case <-time.After(heartbeatWait + fd.store.Budget.Clients().Slack()):
+	case <-fd.ctx.Done():
+	}
+	return at, false
+}
+
+// readPosition returns the position of the store according to a linearizable read.
+func readPosition(ctx context.Context, store coord.Store, o Options, withHistory bool) (lineage.Position, error) {
+	header, err := currentHeader(ctx, store, o)
+	var history lineage.ID
+	if err == nil && withHistory {
+		history, err = historyOf(ctx, store, o.timeoutAt(store))
+	}
+	return lineage.PositionOf(header, history), err
+}
+
+// mostPatient returns the follower with the longest timeout. The feed's reads use that, and its key.
+func mostPatient(all []*follower) *follower {
+	return slices.MaxFunc(all, func(a, b *follower) int { return cmp.Compare(a.options.Timeout, b.options.Timeout) })
+}
