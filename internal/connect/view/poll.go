@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,7 +12,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"github.com/kvorum/kvorum/fault"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/resume"
 )
@@ -31,11 +35,11 @@ type Poll struct {
 // and another after the result was read. These check its permission, and whether the keys have changed.
 type Polls[T any] struct {
 	// Immutable.
-	build      func(key string, kvs []*mvccpb.KeyValue) T
-	bytesMax   int64
-	watchesMax int
-	checks     turns
-	results    *Results[result[T]]
+	build    func(key string, kvs []*mvccpb.KeyValue) T
+	bytesMax int64
+	waits    *coord.Waits // admits the watches
+	checks   turns
+	results  *Results[result[T]]
 
 	loads atomic.Int64 // the number of reads of whole ranges that have begun
 
@@ -55,8 +59,11 @@ const (
 // NewPolls returns the Polls of a host. bytesMax limits the keys and values of a range, unless it is 0. The results of
 // build are shared, and must not be changed.
 func NewPolls[T any](host coord.Host, bytesMax int64, build func(key string, kvs []*mvccpb.KeyValue) T) *Polls[T] {
+	limit := int(min(max(host.MemoryBytes/memoryPerWatch, watchesMin), watchesMax))
+	exceeded := coord.Exceeded("polled-ranges", "long polls are waiting for %d different folders or services; "+
+		"poll a common prefix, use a watch, or give this server more memory", limit)
 	return &Polls[T]{
-		build: build, bytesMax: bytesMax, watchesMax: int(min(max(host.MemoryBytes/memoryPerWatch, watchesMin), watchesMax)),
+		build: build, bytesMax: bytesMax, waits: coord.NewWaits(limit, exceeded),
 		checks: make(turns, checksMax), results: NewResults[result[T]](), watches: map[subject]*sharedWatch{},
 	}
 }
@@ -73,10 +80,12 @@ type result[T any] struct {
 
 // sharedWatch waits for the first event of a subject.
 type sharedWatch struct {
-	after   int64 // the revision before its start
+	after   int64  // the revision before its start
+	caller  string // the coord.Store.Caller whose identity it has
 	cancel  context.CancelFunc
 	ended   chan struct{}
 	event   int64 // the revision of the last event that it has received, or 0; set before ended is closed
+	refusal error // the caller is at its quota of watchers; set before ended is closed
 	waiting int   // number of polls that use the watch; protected by Polls.mu
 }
 
@@ -93,7 +102,7 @@ func (ps *Polls[T]) Do(ctx context.Context, store coord.Store, p Poll) (value T,
 }
 
 // await returns when the keys may differ from those at p.Since, after p.Wait, or when the watch fails. The read that
-// follows reports failures.
+// follows reports failures, except for a limit that prevents waiting.
 func (ps *Polls[T]) await(ctx context.Context, store coord.Store, s subject, p Poll) error {
 	waiting, cancel := context.WithTimeout(ctx, p.Wait)
 	defer cancel()
@@ -116,15 +125,19 @@ func (ps *Polls[T]) await(ctx context.Context, store coord.Store, s subject, p P
 			ps.part(s, w)
 			continue
 		}
-		seen := false
+		again := false
 		select {
 		case <-w.ended:
-			seen = w.event != 0 && w.event <= revision
+			if w.caller == store.Caller {
+				err = w.refusal
+			}
+			// The quota of another user does not concern this poll, which then starts a watch of its own.
+			again = (w.event != 0 && w.event <= revision) || w.refusal != nil
 		case <-waiting.Done():
 		}
 		ps.part(s, w)
-		if !seen {
-			return nil
+		if err != nil || !again {
+			return err
 		}
 	}
 }
@@ -174,15 +187,16 @@ func (ps *Polls[T]) join(store coord.Store, s subject, revision int64) (*sharedW
 	defer ps.mu.Unlock()
 	w := ps.watches[s]
 	if w == nil {
-		if len(ps.watches) >= ps.watchesMax {
-			return nil, coord.Exceeded("polled-ranges", "long polls are waiting for %d different folders or services; "+
-				"poll a common prefix, use a watch, or give this server more memory", ps.watchesMax)
+		done, err := ps.waits.Admit(store)
+		if err != nil {
+			return nil, err
 		}
 		ctx, cancel := context.WithCancel(context.Background())
-		w = &sharedWatch{after: revision, cancel: cancel, ended: make(chan struct{})}
+		w = &sharedWatch{after: revision, caller: store.Caller, cancel: cancel, ended: make(chan struct{})}
 		ps.watches[s] = w
 		go func() {
-			w.event = firstEvent(ctx, store, s.key, s.end, revision+1)
+			w.event, w.refusal = firstEvent(ctx, store, s.key, s.end, revision+1)
+			done()
 			ps.mu.Lock()
 			defer ps.mu.Unlock()
 			ps.stop(s, w)
@@ -215,21 +229,25 @@ func (ps *Polls[T]) stop(s subject, w *sharedWatch) {
 	}
 }
 
-// firstEvent returns the revision of the last event in the first response with any, or 0 if the watch fails.
-func firstEvent(ctx context.Context, store coord.Store, key, end string, from int64) int64 {
+// firstEvent returns the revision of the last event in the first response with any, or 0 if the watch fails. It returns
+// an error only if the user is at its quota.
+func firstEvent(ctx context.Context, store coord.Store, key, end string, from int64) (int64, error) {
 	stream, err := store.Watch.Watch(resume.RequireLeader(ctx))
 	create := createRequest(key, end, from)
 	create.Fragment = true // the first event is enough
 	if err != nil || stream.Send(resume.Create(create)) != nil {
-		return 0
+		return 0, nil
 	}
 	for {
 		r, err := stream.Recv()
+		if strings.HasSuffix(r.GetCancelReason(), fault.WatcherQuota.Text) {
+			return 0, status.Error(codes.ResourceExhausted, fault.WatcherQuota.Text)
+		}
 		if err != nil || r.Canceled {
-			return 0
+			return 0, nil
 		}
 		if n := len(r.Events); n > 0 {
-			return r.Events[n-1].Kv.GetModRevision()
+			return r.Events[n-1].Kv.GetModRevision(), nil
 		}
 	}
 }

@@ -147,5 +147,10 @@ func TestPolls_LimitTheirWatches(t *testing.T) {
 		if _, _, err := p.polls.Do(t.Context(), p.client, pollOf("surplus/", 0)); err != nil {
 			t.Errorf("a read: %v", err)
 		}
+		other := p.client
+		other.Caller = "another user"
+		if _, _, err := p.polls.Do(t.Context(), other, pollOf("surplus/", since)); err != nil {
+			t.Errorf("the first poll of another user: %v", err)
+		}
 	})
 }

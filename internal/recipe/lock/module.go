@@ -24,13 +24,13 @@ const (
 type Module struct {
 	host    coord.Host
 	locks   atomic.Pointer[[]Lock]
-	waiting chan struct{} // holds a value for each request that may wait
+	waiting *coord.Waits
 }
 
 // NewModule registers the metrics with the host.
 func NewModule(host coord.Host) *Module {
 	limit := min(max(host.MemoryBytes/memoryPerWaiter, waitingLimitMin), waitingLimitMax)
-	m := &Module{host: host, waiting: make(chan struct{}, limit)}
+	m := &Module{host: host, waiting: newWaits(int(limit))}
 	m.locks.Store(new([]Lock))
 	host.Metrics.GaugesFunc("kvorum_lock_waiters", "Clients that wait for a lock.",
 		func(yield func(float64, ...string)) {
@@ -53,18 +53,17 @@ func NewModule(host coord.Host) *Module {
 	return m
 }
 
+func newWaits(limit int) *coord.Waits {
+	return coord.NewWaits(limit, coord.Exceeded("lock-waiters",
+		"%d requests are waiting for locks; retry, use another server, or give this one more memory", limit))
+}
+
 // admitWait admits a request that may wait for some time. The caller calls done when the request has ended.
-func (m *Module) admitWait(wait time.Duration) (done func(), err error) {
+func (m *Module) admitWait(s coord.Store, wait time.Duration) (done func(), err error) {
 	if wait == 0 {
 		return func() {}, nil
 	}
-	select {
-	case m.waiting <- struct{}{}:
-		return func() { <-m.waiting }, nil
-	default:
-		return nil, coord.Exceeded("lock-waiters", "%d requests are waiting for locks; "+
-			"retry, use another server, or give this one more memory", cap(m.waiting))
-	}
+	return m.waiting.Admit(s)
 }
 
 // Run implements coord.Module.

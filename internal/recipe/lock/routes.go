@@ -127,7 +127,7 @@ func (m *Module) serveGet(r *coord.Request) (any, error) {
 	if since == 0 {
 		return Get(r.Context(), r.Store, r.PathValue("name"))
 	}
-	done, err := m.admitWait(wait)
+	done, err := m.admitWait(r.Store, wait)
 	if err != nil {
 		return nil, err
 	}
@@ -195,7 +195,7 @@ func (m *Module) serveAcquire(r *coord.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	done, exceeded := m.admitWait(q.Wait)
+	done, exceeded := m.admitWait(r.Store, q.Wait)
 	switch {
 	case exceeded == nil:
 		defer done()
