@@ -10,7 +10,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/tenure"
 )
@@ -23,6 +25,7 @@ type Held struct {
 	Grant
 	*tenure.Tenure
 	store coord.Store
+	drop  func() // removes the lease from the client's heartbeats
 }
 
 // Hold acquires a lock, and renews it until Release. ctx limits only the wait.
@@ -33,7 +36,19 @@ func Hold(ctx context.Context, s coord.Store, r Request) (*Held, error) {
 	}
 	h := &Held{Grant: g, store: s}
 	h.Tenure = tenure.Keep(g.TTL, g.Renewed, h.renew, h.watch)
+	lease := heartbeat.Holding{Parts: []*heartbeatpb.Holding{{Leases: []int64{g.Lease}}}, Period: h.Period(), Renewed: g.Renewed}
+	h.drop = s.Holdings.Add(lease, func(r heartbeat.Result) {
+		if r.Intact { // otherwise the tenure's next renewal finds the cause
+			h.Confirm(r.Sent)
+		}
+	})
 	return h, nil
+}
+
+// Close stops the renewals.
+func (h *Held) Close() {
+	h.drop()
+	h.Tenure.Close()
 }
 
 func (h *Held) renew(ctx context.Context) error {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
@@ -44,6 +45,22 @@ func (s *Sender) Send(ctx context.Context, store coord.Store, r Report) error {
 	if err := s.checkAuthentication(ctx, store); err != nil {
 		return err
 	}
+	s.private.standing, s.shared.standing = nil, nil
+	return s.write(ctx, store, r)
+}
+
+// Amend is Send for a caller whose heartbeat has just confirmed Holdings and IsCurrent. It does not renew the leases.
+func (s *Sender) Amend(ctx context.Context, store coord.Store, r Report) error {
+	if r.HasFailed() { // authentication may have been enabled since (MA2)
+		return s.Send(ctx, store, r)
+	}
+	return s.write(ctx, store, r)
+}
+
+// HasFailed reports whether the report contains an error.
+func (r Report) HasFailed() bool { return r.Error != "" || r.Trial.Error != "" }
+
+func (s *Sender) write(ctx context.Context, store coord.Store, r Report) error {
 	if s.authenticated.IsZero() {
 		return s.shared.markTwin(ctx, store, s.shared.send(ctx, store, r.registration()))
 	}
@@ -82,6 +99,25 @@ func (s *Sender) checkAuthentication(ctx context.Context, store coord.Store) err
 	return nil
 }
 
+// Holdings returns the copies as a successful Send has left them. While they are intact and IsCurrent is true, renewing their
+// leases has the effect of repeating that Send.
+func (s *Sender) Holdings() (all []*heartbeatpb.Holding) {
+	for _, w := range []*copyWriter{&s.private, &s.shared} {
+		if w.standing != nil {
+			all = append(all, w.standing.Holding)
+		}
+	}
+	return all
+}
+
+// IsCurrent reports whether the last Send has written the copies that are due, given whether authentication is enabled.
+func (s *Sender) IsCurrent(authentication bool) bool {
+	if authentication == s.authenticated.IsZero() {
+		return false
+	}
+	return s.shared.isCurrent() && (!authentication || s.private.isCurrent())
+}
+
 // IsOwner reports whether the process alone owns the copy that steers rollouts, after a Send that has succeeded or has
 // found the report in use.
 func (s *Sender) IsOwner() bool {
@@ -118,9 +154,10 @@ func authEnabled(ctx context.Context, store coord.Store) (bool, error) {
 type copyWriter struct {
 	claim func(*services.Registration) *services.Claim // nil: the process keeps one claim
 
-	last    *services.Registration // nil before the first attempt
-	mark    *services.Registration // nil unless the process is a twin
-	retryAt time.Time              // zero unless the last attempt was denied
+	last     *services.Registration // nil before the first attempt
+	mark     *services.Registration // nil unless the process is a twin
+	standing *services.Standing     // nil unless the last attempt has succeeded
+	retryAt  time.Time              // zero unless the last attempt was denied
 }
 
 func (w *copyWriter) send(ctx context.Context, store coord.Store, r *services.Registration) error {
@@ -133,9 +170,12 @@ func (w *copyWriter) send(ctx context.Context, store coord.Store, r *services.Re
 		r.Claim = w.last.Claim
 	}
 	w.last = r
-	_, err := services.Heartbeat(ctx, store, r)
+	result, err := services.Amend(ctx, store, r, w.standing)
+	w.standing = result.Standing
 	return err
 }
+
+func (w *copyWriter) isCurrent() bool { return w.standing != nil || time.Now().Before(w.retryAt) }
 
 // markTwin renews or removes the mark, given the result of sending the report, and returns that result. All twins share
 // one mark, which has no claim.

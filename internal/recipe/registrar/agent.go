@@ -20,7 +20,10 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/cluster"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
 	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/lock"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
@@ -189,10 +192,7 @@ func (a *Agent) AwaitFirstAttempt(ctx context.Context) error {
 
 // Registration returns the next heartbeat, or false if the address is not known yet.
 func (a *Agent) Registration() (services.Registration, bool) {
-	var note string
-	if a.options.Note != nil {
-		note = a.options.Note()
-	}
+	note := a.note()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.mu.base == nil {
@@ -206,24 +206,29 @@ func (a *Agent) Registration() (services.Registration, bool) {
 	if a.mu.held != nil {
 		r.LeaderLease = a.mu.held.Lease
 	}
-	if note != "" {
-		r.Note = note
-	}
+	r.Note = note
 	available := r.Failing == "" && (!r.Leader || a.mu.held != nil)
 	a.mu.offered = a.mu.offered || available
 	return r, true
 }
 
-// beat sends heartbeats until ctx ends: three in each TTL, and one after each change.
+func (a *Agent) note() string {
+	if a.options.Note == nil {
+		return a.options.Registration.Note
+	}
+	return cmp.Or(a.options.Note(), a.options.Registration.Note)
+}
+
+// beat writes the registration after each change, until ctx ends. In between, it is renewed three times in each TTL.
 func (a *Agent) beat(ctx context.Context) {
 	var registered bool
 	var logged string
-	for {
+	for ctx.Err() == nil {
 		r, _ := a.Registration()
-		interval := r.TTL / 3
+		interval, sent, budget := r.TTL/3, time.Now(), a.conn.Store.Budget
 		// Two hung members must leave time to try a third before the lease ends.
-		attempt, cancel := context.WithTimeout(ctx, min(a.conn.Timeout, max(r.TTL/4, time.Second)))
-		result, err := services.Heartbeat(attempt, a.conn.Store, &r)
+		attempt, cancel := context.WithTimeout(ctx, budget.Clients().Timeout(min(a.conn.Timeout, max(r.TTL/4, time.Second))))
+		result, err := services.Heartbeat(failover.Background(attempt), a.conn.Store, &r)
 		cancel()
 		if ctx.Err() != nil {
 			return
@@ -237,7 +242,7 @@ func (a *Agent) beat(ctx context.Context) {
 			registered, line = true, "not registered until the ID is free: "+err.Error()
 			a.setStatus("")
 		case !permanent(err):
-			interval, line = retryInterval, "the cluster is unavailable; retrying"
+			interval, line = retryInterval+budget.Spend(interval), "the cluster is unavailable; retrying"
 		case registered, a.retriesRejection():
 			line = "the heartbeat was rejected; retrying: " + err.Error()
 		default:
@@ -256,6 +261,11 @@ func (a *Agent) beat(ctx context.Context) {
 				line += ": " + status.Convert(err).Message()
 			}
 			a.Logf("%s", line)
+		}
+		if err == nil {
+			held := heartbeat.Holding{Parts: []*heartbeatpb.Holding{result.Standing.Holding}, Period: interval, Renewed: sent}
+			kv.Keep(ctx, a.conn.Store, held, a.wake, func(heartbeat.Result) bool { return a.note() == r.Note })
+			continue
 		}
 		select {
 		case <-ctx.Done():
@@ -298,6 +308,9 @@ func (a *Agent) follow(ctx context.Context, r services.Registration, key string)
 	_ = view.Follow(ctx, a.conn.Store, view.Options{
 		Key: key, ProbeInterval: r.TTL,
 		Apply: func(u view.Update) error {
+			if u.Reset && a.conn.Store.Budget.Clients().IsLarge() {
+				return nil // the client's next heartbeat finds any change, and the cluster is busy with reloads
+			}
 			if u.Reset || slices.ContainsFunc(u.Events, byOther) {
 				wake.Up(a.wake)
 			}

@@ -11,10 +11,12 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/rules/pace"
 )
 
 // deniedInterval is the time between attempts to follow releases that the user may not read.
@@ -98,16 +100,18 @@ type Participant struct {
 	created time.Time
 
 	// Owned by the caller of Select and Record.
-	installed int64 // the release that is in use, whether or not it works
-	trial     machines.Trial
-	pages     []blob // the pages from which changes was loaded
-	changes   map[string][]byte
+	hasSelected bool
+	installed   int64 // the release that is in use, whether or not it works
+	trial       machines.Trial
+	pages       []blob // the pages from which changes was loaded
+	changes     map[string][]byte
 
 	mu struct {
 		sync.Mutex
-		state  state // its revision is 0 until it has been read
-		denied bool
-		title  title
+		state    state // its revision is 0 until it has been read
+		denied   bool
+		title    title
+		advanced wake.Notifier // notified when state is set
 	}
 }
 
@@ -173,6 +177,7 @@ func (p *Participant) set(s state, reset, denied bool) {
 	defer p.mu.Unlock()
 	if reset || s.revision >= p.mu.state.revision {
 		p.mu.state, p.mu.denied = s, denied
+		p.mu.advanced.Broadcast()
 	}
 }
 
@@ -180,6 +185,34 @@ func (p *Participant) get() (s state, denied bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.mu.state, p.mu.denied
+}
+
+// awaitRevision waits briefly for the watch of the state to reach a revision. In a large fleet, a member follows each change
+// with a progress notification, so that not every machine has to read the state.
+func (p *Participant) awaitRevision(ctx context.Context, revision int64) {
+	limit := p.folder.Store.Budget.Clients().Slack() / 8
+	if limit == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for ctx.Err() == nil && p.mu.state.revision != 0 && p.mu.state.revision < revision {
+		advanced := p.mu.advanced.Next()
+		p.mu.Unlock()
+		select {
+		case <-advanced:
+		case <-ctx.Done():
+		}
+		p.mu.Lock()
+	}
+}
+
+// isCanary reports whether a running rollout has selected the machine, and only few others.
+func (p *Participant) isCanary() bool {
+	s, _ := p.get()
+	return s.selects(p.machine) && !pace.Clients(len(s.rollout.Machines)).IsLarge()
 }
 
 // setTitle records the result of a heartbeat, and reports whether Select may now have another result.
@@ -217,6 +250,10 @@ func (p *Participant) offersOther(release int64) bool {
 // change of the copy, and the copy is at least as new as the last change of the head. Returning from a failed candidate
 // therefore needs no request, and works while the cluster has no leader.
 func (p *Participant) Select(ctx context.Context, changed, asOf int64) (Selection, error) {
+	if p.hasSelected { // the first copy comes from a read, which no notification follows
+		p.awaitRevision(ctx, changed)
+	}
+	p.hasSelected = true
 	s, denied := p.get()
 	if !denied && s.revision < changed {
 		var err error

@@ -2,6 +2,7 @@ package release
 
 import (
 	"context"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -10,12 +11,17 @@ import (
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/connect/heartbeat"
+	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/services"
 )
 
 // outagePause is the delay after a report could not be sent during an outage.
 const outagePause = 250 * time.Millisecond
+
+// staggerMax limits the delay of a report of success in a large fleet.
+const staggerMax = services.DefaultTTL
 
 // A reporter keeps one report for each target in the store. A failure to report never delays a target.
 type reporter struct {
@@ -103,32 +109,112 @@ func (r *reporter) start(ctx context.Context, store coord.Store, timeout time.Du
 	}
 }
 
+// run writes the reports whenever they change, and leaves them to the client's heartbeat in between.
 func (r *reporter) run(ctx context.Context, store coord.Store, timeout time.Duration) {
-	for {
-		next := machines.Interval
-		for i, report := range r.current() {
-			if len(report.Prefixes) == 0 {
-				continue
+	var intact heartbeat.Holding // zero unless only the reports have changed since the last attempt
+	for ctx.Err() == nil {
+		reports := r.current()
+		held, again := r.send(failover.Background(ctx), store, store.Budget.Clients().Timeout(timeout), reports, intact)
+		intact = heartbeat.Holding{}
+		if again > 0 {
+			select {
+			case <-ctx.Done():
+			case <-r.wake:
+			case <-time.After(again):
 			}
-			t, sender, sent := r.follower.Targets[i], r.senders[report.Target], time.Now()
-			limited, cancel := context.WithTimeout(ctx, timeout)
-			err := sender.Send(limited, store, report)
-			cancel()
-			if ctx.Err() != nil || (failover.Transient(err) && !services.InUse(err)) { // the views report an outage
-				next = outagePause
-				break
-			}
-			isConclusive := err == nil || services.InUse(err)
-			if isConclusive && t.participant != nil && t.participant.setTitle(title{sent, sender.IsOwner()}) {
-				r.follower.Touch(t, 0)
-			}
-			r.follower.Reported(report, err, sender.OnlyShared())
+			continue
 		}
+		intact = r.keep(ctx, store, held, reports)
+	}
+}
+
+// send writes the reports. It returns their holding, or else the delay of the next attempt.
+func (r *reporter) send(
+	ctx context.Context, store coord.Store, timeout time.Duration, reports []machines.Report, intact heartbeat.Holding,
+) (held heartbeat.Holding, again time.Duration) {
+	held = heartbeat.Holding{Period: machines.Interval, Renewed: time.Now()}
+	write := (*machines.Sender).Send
+	if store.Holdings.AreCarried() && time.Since(intact.Renewed) < machines.Interval*3/2 {
+		write, held.Renewed = (*machines.Sender).Amend, intact.Renewed
+		defer store.Holdings.Add(intact, func(heartbeat.Result) {})() // its leases must not miss a heartbeat meanwhile
+	}
+	for i, report := range reports {
+		if len(report.Prefixes) == 0 {
+			continue
+		}
+		sender := r.senders[report.Target]
+		limited, cancel := context.WithTimeout(ctx, timeout)
+		err := write(sender, limited, store, report)
+		cancel()
+		if ctx.Err() != nil || (failover.Transient(err) && !services.InUse(err)) { // the views report an outage
+			return held, outagePause + store.Budget.Spend(machines.Interval)
+		}
+		if err == nil || services.InUse(err) {
+			r.setTitle(r.follower.Targets[i], held.Renewed)
+		}
+		if err != nil {
+			again = machines.Interval
+		}
+		held.Parts = append(held.Parts, sender.Holdings()...)
+		r.follower.Reported(report, err, sender.OnlyShared())
+	}
+	return held, again
+}
+
+// keep returns when the stored reports have to be sent again. If that is only because they have changed, it returns their
+// holding.
+func (r *reporter) keep(ctx context.Context, store coord.Store, held heartbeat.Holding, stored []machines.Report) heartbeat.Holding {
+	ctx, cancel := context.WithCancel(ctx)
+	var waiting sync.WaitGroup
+	defer waiting.Wait()
+	defer cancel()
+	waiting.Go(func() {
+		r.awaitChange(ctx, store.Budget, stored)
+		cancel()
+	})
+	kv.Keep(ctx, store, held, nil, func(result heartbeat.Result) bool {
+		for _, t := range r.follower.Targets {
+			if len(t.Prefixes) > 0 && !r.senders[t.Name].IsCurrent(result.Authentication) {
+				return false
+			}
+			r.setTitle(t, result.Sent)
+		}
+		held.Renewed = result.Sent
+		return true
+	})
+	if ctx.Err() == nil {
+		return heartbeat.Holding{}
+	}
+	return held
+}
+
+// awaitChange returns when reports that differ from the stored ones are due, or when ctx ends.
+func (r *reporter) awaitChange(ctx context.Context, budget *heartbeat.Budget, stored []machines.Report) {
+	var due <-chan time.Time
+	for {
 		select {
 		case <-ctx.Done():
 			return
+		case <-due:
+			return
 		case <-r.wake:
-		case <-time.After(next):
 		}
+		switch reports := r.current(); {
+		case reflect.DeepEqual(reports, stored): // as after each health check of a candidate
+		case slices.ContainsFunc(reports, machines.Report.HasFailed), slices.ContainsFunc(r.follower.Targets, isCanary):
+			return
+		case due == nil:
+			// All machines receive a change at once. If they reported at once too, they would delay its delivery.
+			due = time.After(budget.Stagger(staggerMax))
+		}
+	}
+}
+
+func isCanary(t *Target) bool { return t.participant != nil && t.participant.isCanary() }
+
+// setTitle records who has owned the report of a target when a heartbeat was sent.
+func (r *reporter) setTitle(t *Target, sent time.Time) {
+	if t.participant != nil && t.participant.setTitle(title{sent, r.senders[t.Name].IsOwner()}) {
+		r.follower.Touch(t, 0)
 	}
 }

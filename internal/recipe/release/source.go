@@ -148,8 +148,8 @@ func (s *source) apply(v *prefixView, u view.Update) {
 	defer s.mu.Unlock()
 	defer wake.Up(s.wake)
 	startup := v.revision == 0 && !v.failed
-	otherStore := u.Revision < v.revision || u.Header.GetClusterId() != v.cluster || u.History.Differs(v.history)
-	replaced := u.Reset && v.revision != 0 && otherStore
+	kept := lineage.Position{Cluster: v.cluster, ID: v.history, Revision: v.revision}
+	replaced := u.Reset && v.revision != 0 && !u.Position().Continues(kept)
 	v.revision, v.failed = u.Revision, false
 	if s.outage && !slices.ContainsFunc(s.views, func(v *prefixView) bool { return v.failed }) {
 		s.outage = false

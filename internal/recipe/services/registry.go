@@ -25,22 +25,33 @@ type Result struct {
 	Status   Status `json:"status,omitempty"`
 	Replaced string `json:"replaced,omitempty" doc:"The live registration of another process that it has replaced."`
 	Revision int64  `json:"-"` // revision of the write; 0 if nothing changed
+
+	Standing *Standing `json:"-"` // only after a heartbeat
 }
 
 // Heartbeat registers an instance, or renews its registration (SV1).
 func Heartbeat(ctx context.Context, store coord.Store, r *Registration) (Result, error) {
+	return heartbeatFrom(ctx, store, r, nil)
+}
+
+func heartbeatFrom(ctx context.Context, store coord.Store, r *Registration, known []*mvccpb.KeyValue) (Result, error) {
 	if err := r.Check(); err != nil {
 		return Result{}, err
 	}
 	var last *change
+	began := time.Now()
 	also := slices.Sorted(maps.Keys(r.Also))
-	result, err := update(ctx, store, r.address(), also, func(c *change) (Status, error) {
+	result, err := update(ctx, store, r.address(), also, known, func(c *change) (Status, error) {
+		if last == nil && c.keys[endpointKey] == nil && r.status(c.mark != nil) == Passing { // it has no traffic to lose
+			store.Budget.Yield(ctx, time.Since(began))
+		}
 		last = c
 		return c.heartbeat(r)
 	})
 	if err != nil {
 		return Result{}, err
 	}
+	result.Standing = last.standing(result.Revision)
 	if last.rival != nil {
 		result.Replaced = last.rival.describe()
 	}
@@ -53,7 +64,7 @@ func Heartbeat(ctx context.Context, store coord.Store, r *Registration) (Result,
 // Deregister removes an instance, but keeps its drain mark. If r has a claim, Deregister leaves another process's
 // registration unchanged (SV4).
 func Deregister(ctx context.Context, store coord.Store, r *Registration) (Result, error) {
-	return update(ctx, store, r.address(), nil, func(c *change) (Status, error) {
+	return update(ctx, store, r.address(), nil, nil, func(c *change) (Status, error) {
 		if err := c.checkOwned(endpointKey, recordKey); err != nil {
 			return "", err
 		}
@@ -88,7 +99,7 @@ func drain(ctx context.Context, store coord.Store, at address, reason string) (R
 	if err := checkText("reason", reason); err != nil {
 		return Result{}, err
 	}
-	return update(ctx, store, at, nil, func(c *change) (Status, error) {
+	return update(ctx, store, at, nil, nil, func(c *change) (Status, error) {
 		if err := c.checkKnown(endpointKey, markKey); err != nil {
 			return "", err
 		}
@@ -104,7 +115,7 @@ func drain(ctx context.Context, store coord.Store, at address, reason string) (R
 
 // undrain removes the mark of drain. The instance gets traffic again with its next heartbeat.
 func undrain(ctx context.Context, store coord.Store, at address) (Result, error) {
-	return update(ctx, store, at, nil, func(c *change) (Status, error) {
+	return update(ctx, store, at, nil, nil, func(c *change) (Status, error) {
 		if err := c.checkKnown(markKey); err != nil {
 			return "", err
 		}
@@ -119,11 +130,15 @@ type change struct {
 	store coord.Store
 	address
 
+	pairs   []*mvccpb.KeyValue // one for each comparison of txn; nil if the key does not exist
+	assumed bool               // pairs were not read, and the leases need no renewal; see Amend
+
 	stored
 	also  map[string]*mvccpb.KeyValue // the keys of Registration.Also; nil for those that do not exist
 	rival *record                     // the live registration of another process that it replaces, or nil
 
 	txn      pb.TxnRequest
+	renewed  []int64 // the leases that further heartbeats have to renew
 	granted  []int64 // leases to revoke if the transaction is rejected
 	obsolete []int64 // leases to revoke if it succeeds
 }
@@ -131,15 +146,18 @@ type change struct {
 // attemptsMax limits the attempts to change an instance that others change at the same time.
 const attemptsMax = 8
 
-// update reads the keys of an instance, calls plan, and commits the planned writes if the keys are still unchanged.
+// update reads the keys of an instance, calls plan, and commits the planned writes if the keys are still unchanged. If
+// known is not nil, the first attempt assumes those keys instead of reading them.
 func update(
-	ctx context.Context, store coord.Store, at address, also []string, plan func(*change) (Status, error),
+	ctx context.Context, store coord.Store, at address, also []string, known []*mvccpb.KeyValue,
+	plan func(*change) (Status, error),
 ) (Result, error) {
 	if err := checkNames(at.service, at.id); err != nil {
 		return Result{}, err
 	}
 	for range attemptsMax {
-		c := &change{ctx: ctx, store: store, address: at}
+		c := &change{ctx: ctx, store: store, address: at, pairs: known, assumed: known != nil}
+		known = nil
 		if err := c.read(also); err != nil {
 			return Result{}, err
 		}
@@ -169,17 +187,22 @@ func update(
 // read reads the keys of the instance and some others, and makes the transaction depend on them.
 func (c *change) read(also []string) error {
 	keys := append([]string{c.key(endpointKey), c.key(recordKey), c.key(markKey)}, also...)
-	var gets []kv.Op
-	for _, key := range keys {
-		gets = append(gets, kv.Get(key))
-	}
-	results, _, err := kv.Read(c.ctx, c.store, gets...)
-	if err != nil {
-		return err
+	if !c.assumed {
+		var gets []kv.Op
+		for _, key := range keys {
+			gets = append(gets, kv.Get(key))
+		}
+		results, _, err := kv.Read(c.ctx, c.store, gets...)
+		if err != nil {
+			return err
+		}
+		for _, result := range results {
+			c.pairs = append(c.pairs, kv.First(result))
+		}
 	}
 	c.also = map[string]*mvccpb.KeyValue{}
 	for i, key := range keys {
-		pair := kv.First(results[i])
+		pair := c.pairs[i]
 		if i < len(c.keys) {
 			c.set(kind(i), pair)
 		} else {
@@ -272,6 +295,11 @@ func (c *change) heartbeat(r *Registration) (_ Status, err error) {
 		return "", err
 	}
 
+	c.renewed = []int64{recordLease}
+	if next.Lease != 0 && !r.Leader { // the election renews its own lease
+		c.renewed = append(c.renewed, next.Lease)
+	}
+
 	listed := c.keys[endpointKey] != nil
 	next.Since = now()
 	if old := c.record; old != nil && listed == (status == Passing) && (old.Failing == "") == (r.Failing == "") {
@@ -304,13 +332,15 @@ func (c *change) leases(r *Registration, next record, status Status) (recordLeas
 			keep = append(keep, old.Lease)
 		}
 	}
-	ttls, err := kv.Renew(c.ctx, c.store, keep...)
-	if err != nil {
-		return 0, 0, err
+	var ttls kv.TTLs
+	if !c.assumed {
+		if ttls, err = kv.Renew(c.ctx, c.store, keep...); err != nil {
+			return 0, 0, err
+		}
 	}
 	var kept [2]int64
 	for i, id := range keep {
-		if !ttls.Expired(id) {
+		if c.assumed || !ttls.Expired(id) {
 			kept[i] = id
 		}
 	}

@@ -48,6 +48,7 @@ type Tenure struct {
 	mu struct {
 		sync.Mutex
 		renewed time.Time
+		carried time.Time // the last argument of Confirm
 	}
 }
 
@@ -77,7 +78,7 @@ func Keep(
 
 // run keeps renewing after a loss: the lease may still exist, and then protects a holder that is stopping.
 func (t *Tenure) run(ctx context.Context, renew func(context.Context) error) {
-	tick := time.NewTicker(t.ttl / 10)
+	tick := time.NewTicker(t.Period())
 	defer tick.Stop()
 	for {
 		var expiring <-chan time.Time
@@ -89,6 +90,9 @@ func (t *Tenure) run(ctx context.Context, renew func(context.Context) error) {
 			return
 		case <-expiring:
 		case <-tick.C:
+			if t.isCarried() {
+				continue
+			}
 			t.running.Go(func() { t.renewOnce(ctx, renew) })
 			if t.overdue() {
 				// A gRPC client uses its endpoints in turn, so its other periodic calls can direct every renewal to the one
@@ -97,6 +101,24 @@ func (t *Tenure) run(ctx context.Context, renew func(context.Context) error) {
 			}
 		}
 	}
+}
+
+// Period is the time between two renewals.
+func (t *Tenure) Period() time.Duration { return t.ttl / 10 }
+
+// Confirm records a renewal that the client's heartbeat has sent at a time. While one arrives in each period, the tenure
+// sends none of its own.
+func (t *Tenure) Confirm(sent time.Time) {
+	t.extend(sent)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.mu.carried = sent
+}
+
+func (t *Tenure) isCarried() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return time.Since(t.mu.carried) < t.Period()*5/4
 }
 
 // overdue reports whether the last two renewals are unconfirmed.
@@ -116,6 +138,10 @@ func (t *Tenure) renewOnce(ctx context.Context, renew func(context.Context) erro
 		}
 		return
 	}
+	t.extend(sent)
+}
+
+func (t *Tenure) extend(sent time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if sent.After(t.mu.renewed) {
