@@ -77,10 +77,10 @@ var mutants = []mutant{
 	{
 		name: "a retry forgets the machine that has failed",
 		like: "each retry of a bad release stops another machine",
-		file: "internal/recipe/release/stager.go",
+		file: "internal/recipe/release/preview.go",
 		edits: []string{
-			`last, isRetry := p.base.lastAttempt(s.attempt.Changes)`,
-			`last, isRetry := p.base.lastAttempt("")`,
+			`last, isRetry := l.lastAttempt(changes)`,
+			`last, isRetry := l.lastAttempt("")`,
 		},
 		foundBy: []suite{worldSimulation},
 	},

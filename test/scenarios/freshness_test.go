@@ -56,7 +56,7 @@ var failingCommands = []string{
 	"lease grant 9", "lease revoke 1", "lease timetolive 1",
 	"restore-prefix /a/ --at 2", "restore-prefix /a/ --at 2 --dry-run", "diff /a/ --from 2 --exit-code",
 	"apply a.yaml /a/", "export /a/", "cp /a/ /b/", "mv /a/ /b/", "sync /a/ out --once",
-	"release list /a/", "release show /a/ 1", "release rollback /a/ 1 --yes", "release abort /a/",
+	"release list /a/", "release show /a/ 1", "release rollback /a/ 1 --yes", "release abort /a/", "release approve /a/",
 	"drain web/a", "enqueue q job", "queues show q", "queues claims q", "queues dead q", "queues cat q 1",
 	"queues retry q", "queues discard q all", "queues delete q", "quota set /a/ --keys 9", "quota delete /a/",
 	"member add m3 --peer-urls http://127.87.1.9:380", "member promote 1", "member remove m9 --if-exists",

@@ -210,6 +210,7 @@ func apply(
 		if err := plan.CheckQuotas(readQuotas(get), planned.Changes, false); err != nil {
 			warnf(cmd, "%v.", err)
 		}
+		r.previewStages(ctx, cmd, s, p, flags.proposal(target, merged))
 		p.Linef("This would %s.", what)
 		if flags.exitCode {
 			return 0, &exit.Failure{Code: exit.Differs}
@@ -272,6 +273,7 @@ func (f applyFlags) proposal(target plan.Target, m release.Merged) release.Propo
 	return release.Proposal{
 		Changes: m.Changes, LeftOut: m.LeftOut, Merge: m.Merge, Revision: target.Revision, Message: f.release.message,
 		Stages: f.release.stages, Limit: cmp.Or(f.wait.limit, defaultWait), Elsewhere: f.release.elsewhere,
+		Tolerance: f.release.tolerance,
 	}
 }
 

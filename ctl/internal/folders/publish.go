@@ -27,17 +27,21 @@ import (
 // releaseFlags are the flags that make apply publish a release.
 type releaseFlags struct {
 	message, stageList string
+	tolerate           string
 	observe            time.Duration
 	allowInvalid       bool
 	elsewhere          bool
 
-	stages []release.Stage // set by validate
+	// Set by validate.
+	stages    []release.Stage
+	tolerance release.Tolerance
 }
 
 func (f *releaseFlags) register(fs *pflag.FlagSet) {
 	fs.StringVarP(&f.message, "message", "m", "", "record the result as a numbered release with this message")
-	fs.StringVar(&f.stageList, "stages", "", "roll the release out in stages, such as 1,25%,100% or tag=canary:5m,100%")
-	fs.DurationVar(&f.observe, "observe", 30*time.Second, "how long to observe each stage that has no time of its own")
+	fs.StringVar(&f.stageList, "stages", "", "roll the release out in stages, such as 1,25%,100%, tag=canary:5m,100% or machine=web1:manual,100%")
+	fs.StringVar(&f.tolerate, "tolerate", "", "how many selected machines may leave or fall silent after the first stage, such as 2 or 5%")
+	fs.DurationVar(&f.observe, "observe", release.DefaultObserve, "how long to observe each stage that has no time of its own")
 	fs.BoolVar(&f.allowInvalid, "allow-invalid", false, "release .json, .yaml and .toml values that do not parse")
 	fs.BoolVar(&f.elsewhere, "retry-elsewhere", false, "try changes that have just failed on other machines, if theirs are gone")
 }
@@ -45,9 +49,15 @@ func (f *releaseFlags) register(fs *pflag.FlagSet) {
 func (f *releaseFlags) validate(fs *pflag.FlagSet, prefix string) (err error) {
 	for _, pair := range [][2]string{
 		{"stages", "message"}, {"allow-invalid", "message"}, {"observe", "stages"}, {"retry-elsewhere", "stages"},
+		{"tolerate", "stages"},
 	} {
 		if fs.Changed(pair[0]) && !fs.Changed(pair[1]) {
 			return exit.BadArgsf("--%s requires --%s", pair[0], pair[1])
+		}
+	}
+	if fs.Changed("tolerate") {
+		if f.tolerance, err = release.ParseTolerance(f.tolerate); err != nil {
+			return exit.BadArgsf("--%w", err)
 		}
 	}
 	switch {
@@ -101,7 +111,7 @@ func publish(
 	if err := checkQuotas(s.Getter(ctx), proposal.Changes); err != nil {
 		return 0, err
 	}
-	display := stageDisplay{cmd: cmd, p: p, bar: tty.NewProgress(cmd)}
+	display := stageDisplay{cmd: cmd, p: p, bar: tty.NewProgress(cmd), program: a.Called, prefix: out.Folder}
 	proposal.Author, proposal.Progress = author(ctx, s), display.show
 	r, err := releasesOf(s, out.Folder).Publish(ctx, proposal)
 	display.bar.Finish()
@@ -118,6 +128,9 @@ func publish(
 		return 0, explainPublish(ctx, s, out.Folder, proposal.Changes, err)
 	}
 	out.Release, out.Rollout = &r.Release, display.last
+	if display.last != nil {
+		showTolerated(p, *display.last)
+	}
 	if r.PruneErr != nil {
 		warnf(cmd, "old releases were not deleted: %v.", r.PruneErr)
 	}
@@ -169,59 +182,10 @@ func explainPublish(ctx context.Context, s *cli.Session, prefix string, changes 
 	return err
 }
 
-// A stageDisplay prints a line for each stage, and shows a progress bar on a terminal.
-type stageDisplay struct {
-	cmd     *cobra.Command
-	p       *printer.Printer
-	bar     *tty.Progress
-	printed int // the last stage whose line was printed
-	last    *release.Progress
-}
-
-func (d *stageDisplay) show(progress release.Progress) {
-	if d.last == nil {
-		WarnOfSharedNames(d.cmd, progress.SharedNames())
-	}
-	d.last = &progress
-	if progress.Stage == d.printed {
-		return
-	}
-	applied, selected := progress.Count()
-	if !progress.Observing {
-		d.bar.Set(stageTitle(progress), int64(applied), int64(selected))
-		return
-	}
-	d.bar.Finish()
-	d.printed = progress.Stage
-	d.p.Linef("%s: applied by %d of %s; observing.",
-		stageTitle(progress), applied, printer.Plural(len(progress.Machines), "machine", "machines"))
-	_ = d.p.Flush() // Finish reports a failed write
-}
-
-func stageTitle(p release.Progress) string {
-	return fmt.Sprintf("Release %d, stage %d of %d", p.Release, p.Stage, len(p.Stages))
-}
-
 // NumberCell formats a revision or the number of a release for a table. 0 means none.
 func NumberCell(n int64) string {
 	if n == 0 {
 		return "-"
 	}
 	return strconv.FormatInt(n, 10)
-}
-
-// showMachines prints the outcome of a rollout for each machine.
-func showMachines(p *printer.Printer, progress release.Progress) {
-	var rows [][]string
-	for _, m := range progress.Machines {
-		selected := "no"
-		if m.Selected {
-			selected = "yes"
-		}
-		rows = append(rows, []string{
-			printer.Cell(m.Machine), printer.Cell(m.Target), selected, string(m.Outcome), NumberCell(m.Release),
-			printer.Cell(m.Error),
-		})
-	}
-	p.Columns([]string{"machine", "target", "selected", "outcome", "release", "error"}, rows)
 }

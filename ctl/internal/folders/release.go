@@ -31,7 +31,7 @@ are retained, regardless of compactions.`, release.Retained),
 {{program}} release list /config/
 {{program}} release rollback /config/`,
 		SuggestFor: []string{"rollout", "rollback"},
-	}, releaseListCommand(a), releaseShowCommand(a), releaseDiffCommand(a), rollbackSubcommand(a), abortCommand(a))
+	}, releaseListCommand(a), releaseShowCommand(a), releaseDiffCommand(a), rollbackSubcommand(a), approveCommand(a), abortCommand(a))
 }
 
 // releaseArgs are a folder and up to two numbers of releases, which are 0 if they are omitted.
@@ -190,6 +190,7 @@ func (l releaseListing) showNotes(p *printer.Printer, program, prefix string) {
 	if l.Rollout != nil {
 		p.Linef("\n%s:", stageTitle(*l.Rollout))
 		showMachines(p, *l.Rollout)
+		showNextStep(p, *l.Rollout, program, prefix)
 	}
 }
 
@@ -239,6 +240,9 @@ func describeRelease(p *printer.Printer, r release.Release) {
 		if field[1] != "" {
 			p.Linef("# %-8s %s", field[0]+":", printer.Escape(field[1]))
 		}
+	}
+	for _, a := range r.Approvals {
+		p.Linef("# stage %d was approved by %s at %s", a.Stage, printer.Escape(cmp.Or(a.User, "an anonymous user")), printer.ShowTime(a.Time))
 	}
 }
 

@@ -32,6 +32,8 @@ type result struct {
 	Rollout    *release.Progress  `json:"rollout"`    // with --stages: its last state
 	Recoveries []release.Recovery `json:"recoveries"` // after a rollout has failed
 	Machines   []awaitedMachine   `json:"machines"`   // with --wait
+
+	Stages []release.StagePlan `json:"stages,omitempty"` // with --stages and --dry-run
 }
 
 // An awaitedMachine is a report for which --wait has waited.
@@ -94,6 +96,7 @@ func (r *result) conclude(ctx context.Context, cmd *cobra.Command, h hider, awai
 	if hidden {
 		f.Hint += fmt.Sprintf(" To see the reason: {{program}} release show %s %d", shell.Quote(r.Folder), failed.Release.Number)
 	}
+	f.Hint += absenceHint(failed.Progress)
 	if ctx.Err() != nil {
 		f.Code = exit.Interrupted
 	}
@@ -110,15 +113,17 @@ func showRecoveries(p *printer.Printer, all []release.Recovery) {
 		return slices.Contains(names[release.NotRecovered], name) || slices.Contains(names[release.Unconfirmed], name)
 	}
 	if recovered := slices.DeleteFunc(names[release.Recovered], hasTrouble); len(recovered) > 0 {
-		p.Linef("Recovered: %s", listNames(recovered))
+		p.Linef("Recovered: %s", listMachines(recovered))
 	}
-	for _, r := range all {
-		if r.State == release.NotRecovered {
-			p.Linef("Not recovered: %s", services.Line(fmt.Sprintf("%s, %s: %s", r.Machine, r.Target, r.Error)))
-		}
+	failed := slices.DeleteFunc(slices.Clone(all), func(r release.Recovery) bool { return r.State != release.NotRecovered })
+	for _, r := range failed[:min(len(failed), machineRowsMax)] {
+		p.Linef("Not recovered: %s", services.Line(fmt.Sprintf("%s, %s: %s", r.Machine, r.Target, r.Error)))
+	}
+	if more := len(failed) - machineRowsMax; more > 0 {
+		p.Linef("Not recovered: %d more", more)
 	}
 	if unconfirmed := names[release.Unconfirmed]; len(unconfirmed) > 0 {
-		p.Linef("Recovery not confirmed: %s", listNames(unconfirmed))
+		p.Linef("Recovery not confirmed: %s", listMachines(unconfirmed))
 	}
 }
 
@@ -126,7 +131,7 @@ func showRecoveries(p *printer.Printer, all []release.Recovery) {
 func WarnOfSharedNames(cmd *cobra.Command, names []string) {
 	if len(names) > 0 {
 		warnf(cmd, "several processes report as %s, and only one of them is seen. Give each its own name, as with sync --machine.",
-			listNames(names))
+			listMachines(names))
 	}
 }
 

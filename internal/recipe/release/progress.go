@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 )
@@ -16,6 +17,11 @@ type Progress struct {
 	Stage     int            `json:"stage" doc:"Counted from 1."`
 	Observing bool           `json:"observing" doc:"All selected machines have applied the candidate."`
 	Machines  []MachineState `json:"machines"`
+
+	AwaitsApproval bool       `json:"awaits_approval,omitempty" doc:"The stage is manual, and can be approved now."`
+	ObservedUntil  *time.Time `json:"observed_until,omitempty" doc:"When the observation ends, by the publisher's clock."`
+
+	spare int // how many more machines may be absent
 }
 
 // MachineState is what a rollout has done to one target of a machine.
@@ -28,15 +34,23 @@ type MachineState struct {
 	Error    string           `json:"error,omitempty"`
 	Shared   bool             `json:"shared,omitempty" doc:"Several processes use this name and target."`
 
+	Tolerated bool `json:"tolerated,omitempty" doc:"It has left or is silent, and the rollout continues without it."`
+
 	confirmed bool // it has applied the candidate, and said so in the current round
 	overdue   bool // it has not confirmed that round in time
 	left      bool // it has stopped in order
+	silent    bool // it has stopped reporting, without an error
 }
 
-// Count returns how many of the selected targets have applied the candidate.
+// HasFailed reports whether the target ends the rollout.
+func (m MachineState) HasFailed() bool { return m.isRequired() && (m.Error != "" || m.overdue) }
+
+func (m MachineState) isRequired() bool { return m.Selected && !m.Tolerated }
+
+// Count returns how many of the selected targets have applied the candidate. It omits the tolerated ones.
 func (p Progress) Count() (applied, selected int) {
 	for _, m := range p.Machines {
-		if m.Selected {
+		if m.isRequired() {
 			selected++
 		}
 		if m.Outcome == machines.Applied {
@@ -49,7 +63,7 @@ func (p Progress) Count() (applied, selected int) {
 // IsConfirmed reports whether all selected targets have responded to the latest round.
 func (p Progress) IsConfirmed() bool { return !slices.ContainsFunc(p.Machines, MachineState.isLate) }
 
-func (m MachineState) isLate() bool { return m.Selected && !m.confirmed }
+func (m MachineState) isLate() bool { return m.isRequired() && !m.confirmed }
 
 // SharedNames returns the names that several processes use.
 func (p Progress) SharedNames() []string {
@@ -58,7 +72,7 @@ func (p Progress) SharedNames() []string {
 
 // culprits returns the names of the machines that have reported an error, hung or crashed.
 func (p Progress) culprits() []string {
-	return p.names(func(m MachineState) bool { return m.Selected && !m.left && (m.Error != "" || m.overdue) })
+	return p.names(func(m MachineState) bool { return m.HasFailed() && !m.left })
 }
 
 func (p Progress) names(matches func(MachineState) bool) (names []string) {
@@ -98,7 +112,11 @@ func (f Folder) Rollout(ctx context.Context) (*Progress, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := s.rollout.progress(roster.Machines(), nil)
+	r, _, err := f.readRecord(ctx, s.rollout.Release)
+	if err != nil {
+		return nil, err
+	}
+	p := s.rollout.progress(r, roster.Machines(), nil)
 	return &p, nil
 }
 
@@ -107,7 +125,7 @@ func (f Folder) roster(ctx context.Context) (*machines.Roster, error) {
 }
 
 // progress evaluates reports. left has the IDs of those that an orderly stop has withdrawn.
-func (r *rollout) progress(all []machines.Machine, left map[string]bool) Progress {
+func (r *rollout) progress(candidate record, all []machines.Machine, left map[string]bool) Progress {
 	p := Progress{Release: r.Release, Stages: r.Stages, Stage: r.Stage, Machines: []MachineState{}}
 	for _, m := range all {
 		if m.Status != machines.Drained {
@@ -117,6 +135,12 @@ func (r *rollout) progress(all []machines.Machine, left map[string]bool) Progres
 	slices.SortFunc(p.Machines, func(a, b MachineState) int {
 		return cmp.Or(cmp.Compare(a.Machine, b.Machine), cmp.Compare(a.Target, b.Target))
 	})
+	tolerance, _ := ParseTolerance(candidate.Tolerate) // without one, it is zero
+	p.tolerate(tolerance.allowance(r))
+	p.AwaitsApproval = candidate.awaitsApproval(r.Stage)
+	if o := candidate.Observation; o.Stage == r.Stage && !o.Manual && !o.Until.IsZero() {
+		p.ObservedUntil = &o.Until
+	}
 	applied, selected := p.Count()
 	p.Observing = applied == selected
 	return p
@@ -133,6 +157,7 @@ func (r *rollout) stateOf(m machines.Machine, left bool) MachineState {
 		s.Outcome, s.Error = m.Trial.Outcome(), m.Trial.Error
 	case m.Status == machines.Silent:
 		s.Error = "it has stopped reporting"
+		s.silent = true
 	case hasTried:
 		s.Outcome, s.confirmed = machines.Applied, m.Trial.Round == r.Round
 	}

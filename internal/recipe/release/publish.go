@@ -40,6 +40,9 @@ type Proposal struct {
 	Limit    time.Duration  // how long the machines of a stage may take to confirm the candidate
 	Progress func(Progress) // if not nil, called repeatedly during the stages
 
+	Tolerance Tolerance
+	Started   func(Result) // if not nil, called once the first stage has begun
+
 	// Elsewhere permits other machines if those on which the same changes have just failed cannot be selected.
 	Elsewhere bool
 
@@ -209,16 +212,26 @@ func (p *publisher) compareRevisions(stored map[string]int64) error {
 
 func errEdited(key string) error { return conflictf("the key %.200q was changed concurrently", key) }
 
-// addContent adds the blobs of the changes, and returns the manifests of the folder and its subfolders with releases after them.
-func (p *publisher) addContent() (content, foreign manifest) {
-	content, foreign, changes := maps.Clone(p.base.live), maps.Clone(p.base.foreign), manifest{}
-	for _, c := range p.Changes {
+// addChanges adds the new values of a folder's keys, and returns the manifest of the changes.
+func (all blobs) addChanges(prefix string, changes []plan.Change) manifest {
+	m := manifest{}
+	for _, c := range changes {
 		var value blob
 		if !c.Delete {
-			value = p.base.blobs.add(c.Value)
+			value = all.add(c.Value)
 		}
+		m[c.Key[len(prefix):]] = value
+	}
+	return m
+}
+
+// addContent adds the blobs of the changes, and returns the manifests of the folder and its subfolders with releases after them.
+func (p *publisher) addContent() (content, foreign manifest) {
+	content, foreign = maps.Clone(p.base.live), maps.Clone(p.base.foreign)
+	changes := p.base.blobs.addChanges(p.folder.Prefix, p.Changes)
+	for _, c := range p.Changes {
 		name := c.Key[len(p.folder.Prefix):]
-		changes[name] = value
+		value := changes[name]
 		if c.Lease != 0 || c.KeepLease {
 			value = blob{}
 		}
@@ -354,6 +367,11 @@ func (p *publisher) withdraw(ctx context.Context, cause error) {
 	}
 }
 
+// isRunning returns the condition that a rollout has not ended.
+func (f Folder) isRunning(r *rollout) *pb.Compare {
+	return &pb.Compare{Key: []byte(f.key(rolloutKey)), Target: pb.Compare_LEASE, TargetUnion: &pb.Compare_Lease{Lease: r.ID}}
+}
+
 // Abort withdraws the candidate of the running rollout, and returns its number.
 func (f Folder) Abort(ctx context.Context, user string) (int64, error) {
 	l, err := f.readLog(ctx)
@@ -368,11 +386,10 @@ func (f Folder) Abort(ctx context.Context, user string) (int64, error) {
 	if user != "" {
 		r.Reason += " by " + user
 	}
-	key := f.key(rolloutKey)
-	running := &pb.Compare{Key: []byte(key), Target: pb.Compare_LEASE, TargetUnion: &pb.Compare_Lease{Lease: l.rollout.ID}}
+	running := f.isRunning(l.rollout)
 	ctx, cancel := context.WithTimeout(reserve.With(ctx), f.Timeout)
 	defer cancel()
-	deletions := []kv.Op{kv.Delete(key), kv.Delete(f.key(lockKey))}
+	deletions := []kv.Op{kv.Delete(f.key(rolloutKey)), kv.Delete(f.key(lockKey))}
 	response, err := f.Store.KV.Txn(ctx, kv.If(running, append(deletions, f.putRecord(r))...))
 	if coord.Is(err, rpctypes.ErrNoSpace) { // the release then appears as interrupted
 		response, err = f.Store.KV.Txn(ctx, kv.If(running, deletions...))

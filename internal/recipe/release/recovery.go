@@ -63,7 +63,7 @@ func (f Folder) awaitRecovery(ctx context.Context, rollout int64, p Progress) (a
 				all, isFinal = append(all, r), isFinal && final
 			}
 		}
-		if isFinal || !pause.For(ctx, judgeInterval) {
+		if isFinal || !pause.For(ctx, p.judgePause()) {
 			return all
 		}
 	}

@@ -36,11 +36,13 @@
 //	RO4: before a release changes the folder, some release has the folder's content.
 //	RO5: only the process that owns a report takes a candidate.
 //	RO6: a stage passes only if, for each selected target, one process has confirmed the candidate before and after the
-//	     whole observation.
-//	RO7: changes that have just failed are tried again on the same machines first, or not at all.
+//	     whole observation. After the first stage, a Tolerance exempts some machines that were absent.
+//	RO7: changes that have just failed are tried again on the same machines first. Only a machine that has left
+//	     without a known failure is replaced.
 //	RO8: a machine counts as recovered only by a report that it has made without the candidate.
 //	RO9: in a subfolder that has releases of its own, a release writes only the edits of its document, and a rollback
 //	     undoes only those (merge.go).
+//	RO10: a manual stage passes only by an approval of that stage of that rollout, and a round that follows it.
 //
 // docs/decisions/0031-releases.md derives the times.
 package release
@@ -102,6 +104,10 @@ type Release struct {
 	Restores int64     `json:"restores,omitempty" doc:"For a rollback: the release whose content it has."`
 	Keys     int       `json:"keys"`
 	Changes  int       `json:"changes" doc:"The number of keys that differ from the previous release."`
+
+	Stages    string     `json:"stages,omitempty" doc:"The stages of its rollout, with their times."`
+	Tolerate  string     `json:"tolerate,omitempty" doc:"How many machines could be absent from its rollout."`
+	Approvals []Approval `json:"approvals,omitempty" doc:"Of its manual stages."`
 }
 
 // A record is the value of log/NUMBER.
@@ -109,6 +115,8 @@ type record struct {
 	Release
 	Pages   []blob   `json:"pages"`
 	Attempt *attempt `json:"attempt,omitempty"` // nil without stages
+
+	Observation observation `json:"observation,omitzero"` // the last that a running rollout has begun
 
 	// Without names the subfolders that had releases of their own. The pages still list their keys, but the values are
 	// not stored. Version 0.6.0 would otherwise delete those keys in a rollback; now it fails if their values differ.

@@ -121,10 +121,17 @@ func FuzzParse(f *testing.F) {
 	for _, text := range []string{"1,25%,100%", "tag=a:5m, 3:0", "5,1", "0", "101%", "1:-1s", "7.2.3.ff.1"} {
 		f.Add(text)
 	}
+	f.Add("machine=a:80:manual,2:manual")
+	f.Add("5%")
 	f.Fuzz(func(t *testing.T, text string) {
+		if tolerance, err := ParseTolerance(text); err == nil && tolerance.String() != "" {
+			again, err := ParseTolerance(tolerance.String())
+			must(t, err)
+			equal(t, again, tolerance)
+		}
 		stages, _ := ParseStages(text, 0)
 		for _, s := range stages {
-			again, ok := parseStage(s.String(), s.observe)
+			again, ok := parseStage(formatStages([]Stage{s}), s.observe)
 			equal(t, ok && again == s, true)
 		}
 		if v, err := parseVersion(text); err == nil && text != "" {

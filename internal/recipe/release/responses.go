@@ -53,3 +53,9 @@ type Change struct {
 type Withdrawal struct {
 	Release int64 `json:"release"`
 }
+
+// Approved names the stage that an approval lets pass.
+type Approved struct {
+	Release int64 `json:"release"`
+	Stage   int   `json:"stage"`
+}

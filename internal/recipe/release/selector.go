@@ -21,11 +21,11 @@ func isEligible(m machines.Machine) bool {
 	return m.Staged && m.Status != machines.Silent && m.Status != machines.Drained
 }
 
-// prospects returns the machines that take part, by name. With a tag, it considers only the targets that have it.
-func (sel selector) prospects(all []machines.Machine, tag string) map[string]prospect {
+// prospects returns the machines that a stage may select, by name.
+func (sel selector) prospects(all []machines.Machine, s Stage) map[string]prospect {
 	found := map[string]prospect{}
 	for _, m := range all {
-		if p := found[m.Machine]; isEligible(m) && (tag == "" || slices.Contains(m.Tags, tag)) {
+		if p := found[m.Machine]; s.admits(m) {
 			found[m.Machine] = prospect{reads: p.reads || m.Reads(sel.keys), hasFailed: p.hasFailed || m.Status == machines.Failed}
 		}
 	}
@@ -41,7 +41,10 @@ func (sel selector) prospects(all []machines.Machine, tag string) map[string]pro
 // extend returns the sorted names of the machines that have the candidate during a stage. If any machine reads a changed
 // key, only those are added and counted, because the others cannot fail on the candidate.
 func (sel selector) extend(s Stage, earlier []string, all []machines.Machine) ([]string, error) {
-	prospects := sel.prospects(all, s.tag)
+	prospects := sel.prospects(all, s)
+	if len(prospects) == 0 && s.machine != "" {
+		return nil, conflictf("stage %v selects no machine: none of those that take part has that name; kvorum machines lists them", s)
+	}
 	if len(prospects) == 0 && slices.ContainsFunc(all, isEligible) {
 		return nil, conflictf("stage %v selects no machine: none of those that take part runs with --tag %s", s, s.tag)
 	}
@@ -70,7 +73,7 @@ func (sel selector) extend(s Stage, earlier []string, all []machines.Machine) ([
 	wanted := max(s.count, (len(names)*s.percent+99)/100)
 	selected := slices.Clone(earlier)
 	for _, name := range names {
-		hasRoom := s.tag != "" || s.percent == 100 || counted < wanted
+		hasRoom := s.isNamed() || s.percent == 100 || counted < wanted
 		if !hasRoom || contains(earlier, name) {
 			continue
 		}

@@ -16,9 +16,14 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 )
 
-// judgeInterval is the time between evaluations of the reports. Evaluating each event would take quadratic time, and
-// people do not notice this delay.
-const judgeInterval = 50 * time.Millisecond
+const (
+	// judgeInterval is the least time between evaluations of the reports. Evaluating each event would take quadratic
+	// time, and people do not notice this delay.
+	judgeInterval = 50 * time.Millisecond
+
+	// judgeTimePerTarget extends that interval in a large fleet, so that evaluations take a constant share of a processor.
+	judgeTimePerTarget = 100 * time.Microsecond
+)
 
 // A stager takes a candidate through its stages.
 type stager struct {
@@ -28,8 +33,10 @@ type stager struct {
 	attempt  attempt
 	rollout  rollout
 	subjects map[string]*subject // by the ID of the report
-	restarts int                 // the tolerated restarts of all subjects
 	progress Progress
+
+	restarts    []*subject // those that have restarted during the current observation
+	lastRestart time.Time
 }
 
 // newStager returns an error if any stage cannot select its machines.
@@ -43,33 +50,15 @@ func (p *publisher) newStager(ctx context.Context) (*stager, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, c := range p.Changes {
-		s.selector.keys = append(s.selector.keys, c.Key)
-	}
-	slices.Sort(s.selector.keys)
-	last, isRetry := p.base.lastAttempt(s.attempt.Changes)
-	if isRetry {
-		s.selector.last = *last.Attempt
-	}
-	// An operator has decided on an abort, and chooses the machines with a tag.
-	needsSuspects := isRetry && !p.Elsewhere && last.Status != Aborted && p.Stages[0].tag == "" && time.Since(last.Time) < retryWindow
-
-	var selected []string
-	all := s.roster.Machines()
+	var plans []StagePlan
+	s.selector, plans = p.planStages(p.base.log, s.attempt.Changes, s.roster.Machines())
 	for i, stage := range p.Stages {
-		if selected, err = s.selector.extend(stage, selected, all); err != nil {
-			return nil, err
-		}
-		if i == 0 && needsSuspects {
-			if name := s.selector.missingSuspect(selected, all); name != "" {
-				return nil, &RetryError{last.Number, name}
-			}
-		}
-		if i == 0 {
-			s.rollout.Machines = selected // a machine that disappears from now on fails the stage, and is not replaced
+		if plans[i].Err != nil {
+			return nil, plans[i].Err
 		}
 		s.rollout.Stages = append(s.rollout.Stages, stage.String())
 	}
+	s.rollout.Machines = plans[0].Machines // a machine that disappears from now on fails the stage, and is not replaced
 	s.update()
 	return s, nil
 }
@@ -88,6 +77,8 @@ func (s *stager) run(ctx context.Context) error {
 	})
 
 	s.rollout.Release, s.rollout.Changes = s.record.Number, s.changes
+	s.record.Stages, s.record.Tolerate = formatStages(s.Stages), s.Tolerance.String()
+	defer func() { s.record.Observation = observation{} }()
 	s.record.Attempt = &s.attempt
 	s.attempt.suspect(s.rollout.Machines)
 	s.attempt.excuseAllBut(s.selector.last.blamed())
@@ -150,21 +141,55 @@ func (s *stager) runStage(ctx context.Context, stage Stage) error {
 		one.restarted = false
 	}
 	s.update()
-	if err := s.confirm(ctx); err != nil || stage.observe == 0 {
+	if err := s.confirm(ctx); err != nil || (stage.observe == 0 && !stage.manual) {
 		return err
 	}
-	// Each subject restarts at most once, so this ends.
-	for {
-		before := s.restarts
-		hasRestarted := func(Progress) bool { return s.restarts != before }
-		if err := s.watch(ctx, stage.observe, hasRestarted); err != nil {
+	return s.observe(ctx, stage)
+}
+
+// observe returns nil once the selected machines have kept the candidate for the time of the stage (RO6).
+func (s *stager) observe(ctx context.Context, stage Stage) error {
+	length := stage.observe
+	if stage.manual {
+		s.restarts = nil
+		if err := s.awaitApproval(ctx); err != nil {
 			return err
 		}
+		length = 0
+		if s.mustRepeat(s.progress) { // the person may have looked at the previous process
+			length = time.Until(s.lastRestart.Add(stage.observe))
+		}
+	}
+	// Each subject restarts at most once, so this ends.
+	for ; ; length = stage.observe {
+		s.restarts = nil
+		if length > 0 {
+			if err := s.announce(ctx, observation{Until: time.Now().Add(length).UTC().Truncate(time.Millisecond)}); err != nil {
+				return err
+			}
+		}
+		if err := s.watch(ctx, length, s.mustRepeat); err != nil {
+			return err
+		}
+		isCutShort := s.mustRepeat(s.progress)
 		// The absence of a failure proves nothing: a machine may have died less than one TTL ago, or its check may hang.
-		if err := s.confirm(ctx); err != nil || s.restarts == before {
+		if err := s.confirm(ctx); err != nil || !(isCutShort || s.mustRepeat(s.progress)) {
 			return err
 		}
 	}
+}
+
+// mustRepeat reports whether restarts have invalidated the observation. An orderly one is a short absence, which the
+// tolerance may cover. Otherwise no observation would end while a large fleet is restarted one by one.
+func (s *stager) mustRepeat(p Progress) bool {
+	names := map[string]bool{}
+	for _, one := range s.restarts {
+		if !one.orderly {
+			return true
+		}
+		names[one.last.Machine] = true
+	}
+	return len(names) > p.spare
 }
 
 // confirm starts a round, and waits until all selected machines have confirmed the candidate in it.
@@ -176,6 +201,9 @@ func (s *stager) confirm(ctx context.Context) error {
 	}
 	if _, err := s.commit(ctx, &pb.TxnRequest{Success: ops}); err != nil {
 		return err
+	}
+	if s.rollout.Round == 1 && s.Started != nil {
+		s.Started(Result{Release: s.record.Release, Saved: s.result.Saved})
 	}
 	err := s.watch(ctx, s.Limit, Progress.IsConfirmed)
 	if late := slices.IndexFunc(s.progress.Machines, MachineState.isLate); err == nil && late >= 0 {
@@ -193,7 +221,7 @@ func (s *stager) watch(ctx context.Context, limit time.Duration, done func(Progr
 	for began := time.Now(); ; {
 		s.update()
 		for _, m := range s.progress.Machines {
-			if m.Selected && m.Error != "" {
+			if m.HasFailed() {
 				return fmt.Errorf("%s: %s", m.Machine, m.Error)
 			}
 		}
@@ -211,9 +239,13 @@ func (s *stager) watch(ctx context.Context, limit time.Duration, done func(Progr
 			return context.Cause(ctx)
 		case <-s.tenure.Lost():
 			return errLockLost
-		case <-time.After(judgeInterval):
+		case <-time.After(s.progress.judgePause()):
 		}
 	}
+}
+
+func (p Progress) judgePause() time.Duration {
+	return max(judgeInterval, time.Duration(len(p.Machines))*judgeTimePerTarget)
 }
 
 // update computes the progress. A target that was already silent when its machine was selected is not a subject.
@@ -237,10 +269,11 @@ func (s *stager) update() {
 			one.reported = failure
 		}
 		if one.update(listed[id], s.rollout.ID) {
-			s.restarts++
+			s.restarts = append(s.restarts, one)
+			s.lastRestart = time.Now()
 		}
 		left[id] = one.hasLeft()
 		all = append(all, one.report(s.rollout.ID))
 	}
-	s.progress = s.rollout.progress(all, left)
+	s.progress = s.rollout.progress(s.record, all, left)
 }

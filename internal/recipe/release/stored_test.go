@@ -76,3 +76,20 @@ func TestStoredAttempt_NamesTheExcusedMachines(t *testing.T) {
 	equal(t, fmt.Sprint(a.blamed()), "[m1]")
 	equal(t, string(encode(a)), sample)
 }
+
+// The samples have the fields that version 0.8.0 has added for stages.
+func TestStoredRecord_NamesItsStagesAndApprovals(t *testing.T) {
+	const common = `{"number":2,"status":"running","time":"2000-01-01T00:00:00Z","author":"alice","message":"why","previous":1,` +
+		`"keys":1,"changes":1,"stages":"1:manual,5:manual","tolerate":"5%",` +
+		`"approvals":[{"stage":1,"user":"bob","time":"2000-01-01T00:01:00Z"}],"pages":[],"observation":`
+	for sample, awaits := range map[string]bool{
+		common + `{"stage":1,"manual":true}}`:                  false,
+		common + `{"stage":1,"until":"2000-01-01T00:02:00Z"}}`: false,
+		common + `{"stage":2,"manual":true}}`:                  true,
+	} {
+		var r record
+		must(t, json.Unmarshal([]byte(sample), &r))
+		equal(t, r.awaitsApproval(r.Observation.Stage), awaits)
+		equal(t, string(encode(r)), sample)
+	}
+}

@@ -30,6 +30,7 @@ type subject struct {
 	last      machines.Machine
 	withdrawn time.Time // when its report disappeared; zero while it is listed
 	restarted bool      // in the current stage
+	orderly   bool      // before that restart, its report was withdrawn
 	tried     bool      // a report has mentioned the candidate
 	replacing bool      // the process follows one that has crashed, and has not yet run without the candidate
 	failure   string
@@ -59,6 +60,7 @@ func (s *subject) update(m *machines.Machine, rollout int64) (restarted bool) {
 		s.failure = cmp.Or(s.failure, restartedTwice)
 	default:
 		s.restarted, s.replacing, restarted = true, isCrash, true
+		s.orderly = m.Writer.Created != before.Created
 	}
 
 	hasCandidate := m.Trying || m.Trial.Rollout == rollout
