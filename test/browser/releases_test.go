@@ -163,3 +163,58 @@ func TestReleases_SaveRecordsOneOrWarns(t *testing.T) {
 	p.click("Save")
 	p.sees("Saved")
 }
+
+func TestReleases_TryAnEditOnOneMachine(t *testing.T) {
+	cluster := kvorumtest.Start(t, 1)
+	c := cluster.Client()
+	mustRelease(t, c, "colour", "Choose a colour")
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	var received sync.Map // the keys are "MACHINE VALUE"
+	for _, name := range []string{"web1", "web2", "web3"} {
+		apply := func(_ context.Context, content release.Content) error {
+			received.Store(name+" "+string(content.Keys["colour"]), true)
+			if string(content.Keys["colour"]) == "mauve" {
+				return errors.New("unknown colour")
+			}
+			return nil
+		}
+		running.Go(func() { _ = shopOf(c).Follow(t.Context(), release.Machine{Name: name}, release.Handler{Apply: apply}) })
+	}
+	wantOnlyOnWeb2 := func(value string) {
+		t.Helper()
+		for _, name := range []string{"web1", "web2", "web3"} {
+			if _, has := received.Load(name + " " + value); has != (name == "web2") {
+				t.Errorf("%s has received %s: %t", name, value, has)
+			}
+		}
+	}
+	p := open(t, cluster.Endpoints()[0], "#/machines")
+	p.sees("3 of 3 configurations current.")
+	review := func(value string) {
+		p.address("#/keys/shop/colour")
+		p.edit(value)
+		p.fill("Message", "Try "+value)
+	}
+
+	review("green")
+	p.fill("Stages", "machine=web2:manual,100%:0s")
+	p.sees("rolls it out in these stages")
+	p.click("Save")
+	p.sees("observing 1 of 3 machines. Waiting for approval.")
+	wantOnlyOnWeb2("green")
+	p.click("Approve")
+	p.click("Approve stage")
+	p.sees("Release 2 is current.")
+	p.sees("Stage 1 was approved.")
+
+	review("mauve") // with the stages of the last rollout
+	p.click("Save")
+	p.sees("Release 3 was rolled back, and has not changed the folder: web2: unknown colour")
+	wantOnlyOnWeb2("mauve")
+
+	review("blue") // the member stops during this rollout
+	p.fill("Stages", "1:30m")
+	p.click("Save")
+	p.sees("minutes left.")
+}

@@ -8,6 +8,7 @@ package httpapi
 import (
 	"context"
 	"encoding/json"
+	"sync"
 	"time"
 
 	"github.com/kvorum/kvorum/api/internal/gate"
@@ -94,15 +95,21 @@ type member struct {
 // API passes the requests to one member through its gate. Each subject has a type of its own; Routes lists them.
 type API struct {
 	*member
-	monitor *monitor
+	monitor  *monitor
+	rollouts *rollouts
 }
 
 // New returns the API of a backend. It must be called before the backend runs, because other
 // members call it.
 func New(o Options, g *gate.Gate, calls *gate.Calls, b Backend) *API {
 	m := &member{options: o, gate: g, calls: calls, backend: b}
-	return &API{member: m, monitor: newMonitor(m)}
+	return &API{member: m, monitor: newMonitor(m), rollouts: newRollouts()}
 }
 
-// Run collects samples and usage until ctx ends.
-func (a *API) Run(ctx context.Context) { a.monitor.run(ctx) }
+// Run collects samples and usage, and runs rollouts, until ctx ends.
+func (a *API) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { a.rollouts.run(ctx) })
+	a.monitor.run(ctx)
+}

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"net/http"
 	"sync/atomic"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 )
 
@@ -51,10 +53,23 @@ func (a *API) releaseRoutes() []route {
 		},
 		{
 			Route: coord.Route{
-				Pattern: "POST /api/v1/releases/edit", Name: "releaseEdit", Summary: "Change one key with a release, without stages",
-				Parameters: []coord.Parameter{folder}, Needs: needs(grant.ReadWrite),
-				Body:     &coord.Body{Type: release.Edit{}, BytesMax: bodyBytesMax, TooLarge: errBodyTooLarge},
-				Statuses: map[int]string{200: "The new release.", 409: "A rollout is running, or the key has changed."},
+				Pattern: "POST /api/v1/releases/edit", Name: "releaseEdit", Summary: "Change one key with a release",
+				Parameters: []coord.Parameter{
+					folder, coord.Text("stages", "Roll it out in stages, such as 1:manual,100%. The member runs them after it has responded."),
+					coord.Text("tolerate", "How many selected machines may leave or fall silent after the first stage, such as 2 or 5%."),
+				},
+				Needs: func(r *coord.Request) []grant.Grant {
+					all := needs(grant.ReadWrite)(r)
+					if r.Params.Has("stages") {
+						all = append(all, grant.Grant{Permission: grant.Read, Subject: machines.Subject(r.Params.Get("prefix"))})
+					}
+					return all
+				},
+				Body: &coord.Body{Type: release.Edit{}, BytesMax: bodyBytesMax, TooLarge: errBodyTooLarge},
+				Statuses: map[int]string{
+					200: "The new release.", 409: "A rollout is running, the key has changed, or a stage has no machine.",
+					429: "The member runs too many rollouts.",
+				},
 			},
 			handler: withFolder(s, s.edit), right: anyUser,
 		},
@@ -96,6 +111,18 @@ func (a *API) releaseRoutes() []route {
 				Statuses: map[int]string{200: "The withdrawn release.", 409: "No rollout is running."},
 			},
 			handler: withFolder(s, s.abort), right: anyUser,
+		},
+		{
+			Route: coord.Route{
+				Pattern: "POST /api/v1/releases/approve", Name: "approveStage", Summary: "Let the running rollout pass its manual stage",
+				Parameters: []coord.Parameter{
+					folder, coord.Integer("release", "Proceed only if this release is being rolled out."),
+					coord.Integer("stage", "Proceed only if the rollout is in this stage."),
+				},
+				Needs:    needs(grant.ReadWrite),
+				Statuses: map[int]string{200: "The approved stage.", 409: "No such stage is waiting for approval."},
+			},
+			handler: withFolder(s, s.approve), right: anyUser,
 		},
 	}
 }
@@ -192,7 +219,8 @@ func (s releases) rollBack(r *request, f release.Folder) (none release.Result, e
 func (s releases) edit(r *request, f release.Folder) (none release.Result, err error) {
 	var e release.Edit
 	user, errUser := s.user(r)
-	if err := cmp.Or(r.Decode(&e), errUser, release.CheckFolder(f.Prefix)); err != nil {
+	stages, tolerance, errStages := stagesOf(r)
+	if err := cmp.Or(r.Decode(&e), errUser, errStages, release.CheckFolder(f.Prefix)); err != nil {
 		return none, err
 	}
 	p, err := f.PlanEdit(r.Context(), e)
@@ -201,7 +229,41 @@ func (s releases) edit(r *request, f release.Folder) (none release.Result, err e
 	}
 	limited := f
 	p.Author, p.Reader, f.Store = user, &limited, r.Store // the limit must not interrupt the write
-	return f.Publish(r.Context(), p)
+	if len(stages) == 0 {
+		return f.Publish(r.Context(), p)
+	}
+	p.Stages, p.Tolerance = stages, tolerance
+	p.Limit = release.DefaultApplyTimeout
+	result, err := s.api.rollouts.start(r.Context(), f, p)
+	if errors.As(err, new(*release.RetryError)) {
+		err = coord.Errorf(http.StatusConflict, "%v; to risk another one, begin the stages with machine=NAME", err)
+	}
+	return result, err
+}
+
+// stagesOf parses the parameters stages and tolerate.
+func stagesOf(r *request) (stages []release.Stage, tolerance release.Tolerance, err error) {
+	if r.Params.Has("stages") {
+		stages, err = release.ParseStages(r.Params.Get("stages"), release.DefaultObserve)
+	}
+	switch {
+	case err != nil || !r.Params.Has("tolerate"):
+	case len(stages) == 0:
+		err = coord.Invalid("tolerate", "requires the parameter stages")
+	default:
+		tolerance, err = release.ParseTolerance(r.Params.Get("tolerate"))
+	}
+	return stages, tolerance, err
+}
+
+func (s releases) approve(r *request, f release.Folder) (release.Approved, error) {
+	number, errRelease := r.Int("release", 0, 1, math.MaxInt64)
+	stage, errStage := r.Int("stage", 0, 1, math.MaxInt32)
+	user, errUser := s.user(r)
+	if err := cmp.Or(errRelease, errStage, errUser); err != nil {
+		return release.Approved{}, err
+	}
+	return f.Approve(r.Context(), user, release.Approved{Release: number, Stage: int(stage)})
 }
 
 func (s releases) abort(r *request, f release.Folder) (w release.Withdrawal, err error) {

@@ -10,7 +10,7 @@ import { Fragment, h, useEffect, useState } from '../preact.js';
 import { go, link } from '../route.js';
 import { explain } from '../server.js';
 import { editable } from '../value.js';
-import { OutsideRelease, releaseEdit, ReleaseMessage, useOwner } from './released.jsx';
+import { OutsideRelease, releaseEdit, ReleaseMessage, useOwner, useStaging } from './released.jsx';
 
 // What was typed, by key: it stays while other pages are open.
 const drafts = new Map();
@@ -37,7 +37,8 @@ export function Edit({ name, entry, reload }) {
   const folder = useOwner(name);
   const owner = base?.lease ? null : folder; // releases contain no keys with a lease
   const releases = owner?.permitted && !bypass;
-  const ready = owner !== undefined && (!releases || message.trim() !== '');
+  const [staging, setStaging] = useStaging(releases ? owner.folder : undefined);
+  const ready = owner !== undefined && (!releases || (message.trim() !== '' && !!staging));
   const value = editor?.store(text);
   const untouched = text === editor?.text;
   const same = value === (base?.value ?? null);
@@ -61,8 +62,13 @@ export function Edit({ name, entry, reload }) {
         value,
         revision: base?.revision ?? 0,
         message,
+        staging,
       });
-      notify(`Saved as release ${added}`);
+      if (added.status === 'running') {
+        drafts.delete(name);
+        return go('releases', owner.folder);
+      }
+      notify(`Saved as release ${added.number}`);
       leave();
     } catch (failure) {
       setError(failure.uncertain ? `${failure.message} The release may have been recorded.` : explain(failure));
@@ -201,7 +207,7 @@ export function Edit({ name, entry, reload }) {
       )}
       {step === 'review' &&
         (releases ? (
-          <ReleaseMessage {...{ owner, message, setMessage }} />
+          <ReleaseMessage {...{ owner, message, setMessage, staging, setStaging }} />
         ) : (
           <OutsideRelease owner={owner} style="banner warn" />
         ))}

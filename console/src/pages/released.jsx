@@ -4,11 +4,12 @@ import { toBase64 } from '../bytes.js';
 import { useCurrent } from '../current.js';
 import { count } from '../format.js';
 import { Level, Text } from '../parts.jsx';
-import { h } from '../preact.js';
+import { h, useState } from '../preact.js';
 import { link } from '../route.js';
 import { api, useResult } from '../server.js';
 
 /** @typedef {{ folder: string, permitted: boolean }} Owner */
+/** @typedef {{ stages: string, tolerate: string }} Staging */
 /** @typedef {{ folder: string, abandoned: boolean, current: number, rollout?: number, failed: number }} Listed */
 
 /**
@@ -23,13 +24,30 @@ export function useOwner(key) {
 }
 
 /**
- * Changes a key with a release, provided that it still has the revision that was read. Returns the release's number.
- * @param {{ folder: string, key: string, value: string, revision: number, message: string }} edit
- * @returns {Promise<number>}
+ * The stages for the next release of a folder, which begin as those of its last rollout. They are undefined while that
+ * is loading, so that a quick Save cannot skip them.
+ * @param {string | undefined} folder
+ * @returns {[Staging | undefined, (staging: Staging) => void]}
  */
-export async function releaseEdit({ folder, key, value, revision, message }) {
+export function useStaging(folder) {
+  const [typed, setTyped] = useState(/** @type {Staging | undefined} */ (undefined));
+  const { value, error } = useResult(async () => (folder ? api('releases', { prefix: folder }) : null), [folder]);
+  if (typed || (!value && !error)) return [typed, setTyped];
+  const last = value?.releases.find(r => r.stages);
+  return [{ stages: last?.stages ?? '', tolerate: last?.tolerate ?? '' }, setTyped];
+}
+
+/**
+ * Changes a key with a release, provided that it still has the revision that was read. With stages, the release is
+ * still running when this returns.
+ * @param {{ folder: string, key: string, value: string, revision: number, message: string, staging: Staging }} edit
+ * @returns {Promise<{ number: number, status: string }>}
+ */
+export async function releaseEdit({ folder, key, value, revision, message, staging }) {
   const body = { key: toBase64(key), value: toBase64(value), revision, message };
-  return (await api('releases/edit', { prefix: folder }, { body })).release.number;
+  const stages = staging.stages.trim();
+  const query = stages ? { stages, tolerate: staging.tolerate.trim() || '0' } : {};
+  return (await api('releases/edit', { prefix: folder, ...query }, { body })).release;
 }
 
 /** @param {{ folder: string }} props */
@@ -48,11 +66,18 @@ export const OutsideRelease = ({ owner, style = 'warn-text' }) =>
     </p>
   ) : null;
 
-/** @param {{ owner: Owner, message: string, setMessage: (message: string) => void }} props */
-export const ReleaseMessage = ({ owner, message, setMessage }) => (
+/**
+ * @param {object} props
+ * @param {Owner} props.owner
+ * @param {string} props.message
+ * @param {(message: string) => void} props.setMessage
+ * @param {Staging} [props.staging]
+ * @param {(staging: Staging) => void} props.setStaging
+ */
+export const ReleaseMessage = ({ owner, message, setMessage, staging, setStaging }) => (
   <div class="release-message">
     <label>
-      Message
+      <span>Message</span>
       <input
         value={message}
         onInput={e => setMessage(e.target.value)}
@@ -62,8 +87,33 @@ export const ReleaseMessage = ({ owner, message, setMessage }) => (
         ref={focusIfEmpty}
       />
     </label>
+    <label>
+      <span>Stages</span>
+      <input
+        value={staging?.stages ?? ''}
+        disabled={!staging}
+        onInput={e => staging && setStaging({ ...staging, stages: e.target.value })}
+        placeholder="None. To try it on one machine first: 1:manual,100%"
+        spellcheck={false}
+        autocomplete="off"
+      />
+    </label>
+    {staging?.stages.trim() && (
+      <label>
+        <span>Tolerate</span>
+        <input
+          value={staging.tolerate}
+          onInput={e => setStaging({ ...staging, tolerate: e.target.value })}
+          placeholder="How many machines may leave meanwhile, such as 2 or 5%"
+          autocomplete="off"
+        />
+      </label>
+    )}
     <small>
-      Save records a release of <FolderLink folder={owner.folder} />, which reaches all machines at once.
+      Save records a release of <FolderLink folder={owner.folder} />,{' '}
+      {staging?.stages.trim()
+        ? 'and rolls it out in these stages. All other machines follow after the last one.'
+        : 'which reaches all machines at once.'}
     </small>
   </div>
 );

@@ -23,6 +23,7 @@ import { Rollout } from './rollout.jsx';
  * @property {string} message
  * @property {number} previous
  * @property {number} changes
+ * @property {{ stage: number, user: string }[]} [approvals]
  */
 /** @typedef {{ keys: number, changes: { name: string, from?: string, to?: string }[] }} Comparison */
 
@@ -105,6 +106,12 @@ function OfFolder({ folder }) {
       {current > 0 && !value.unfinished && (
         <Drift key={current} {...{ folder, current }} show={() => compare(`Edits since release ${current}`, current)} />
       )}
+      {['failed', 'interrupted'].includes(releases[0].status) && (
+        <p class="notice warn" role="status">
+          Release {releases[0].number} was rolled back, and has not changed the folder:{' '}
+          <Text text={releases[0].reason ?? ''} />
+        </p>
+      )}
       {running && <Rollout {...{ folder, editable, reload }} release={running.number} progress={value.rollout} />}
       <header class="title second">
         <h2>History</h2>
@@ -158,6 +165,11 @@ const Row = ({ release: r, isCurrent, compare, restore }) => (
     </td>
     <td class="wide">
       <Text text={r.message} />
+      {r.approvals?.map(({ stage, user }) => (
+        <div key={stage} class="faint">
+          <Text text={`Stage ${stage} was approved${user && ` by ${user}`}.`} />
+        </div>
+      ))}
       {r.reason && (
         <div class="bad-text">
           <Text text={r.reason} />

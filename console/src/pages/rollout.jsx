@@ -1,7 +1,7 @@
 // The running rollout of a folder, on the page of its releases.
 
 import { Ask } from '../ask.jsx';
-import { count, kvorum, number, quote } from '../format.js';
+import { count, inWords, kvorum, number, quote, since } from '../format.js';
 import { Command, Level, Text } from '../parts.jsx';
 import { Fragment, h, useState } from '../preact.js';
 import { api } from '../server.js';
@@ -14,8 +14,17 @@ import { api } from '../server.js';
  * @property {keyof typeof levels} outcome
  * @property {number} release
  * @property {string} [error]
+ * @property {boolean} [tolerated]
  */
-/** @typedef {{ stages: string[], stage: number, observing: boolean, machines: Machine[] }} Progress */
+/**
+ * @typedef {object} Progress
+ * @property {string[]} stages
+ * @property {number} stage
+ * @property {boolean} observing
+ * @property {boolean} [awaits_approval]
+ * @property {string} [observed_until]
+ * @property {Machine[]} machines
+ */
 
 /** The levels of the outcomes, in the order of the rows: what needs attention comes first. */
 const levels = { broken: 'bad', rejected: 'bad', pending: 'soon', applied: 'good' };
@@ -27,6 +36,13 @@ const ROWS_MAX = 100;
  */
 export function Rollout({ folder, release, progress, editable, reload }) {
   const [asking, setAsking] = useState(false);
+  // The dialog keeps the stage for which it was opened, even if someone else approves that meanwhile.
+  const [approving, setApproving] = useState(/** @type {{ release: number, stage: number } | null} */ (null));
+  const approve = async () => {
+    await api('releases/approve', { prefix: folder, ...approving }, { method: 'POST' });
+    reload();
+    return `Approved stage ${approving.stage} of release ${approving.release}.`;
+  };
   const abort = async () => {
     const aborted = await api('releases/abort', { prefix: folder }, { method: 'POST' });
     reload();
@@ -37,13 +53,39 @@ export function Rollout({ folder, release, progress, editable, reload }) {
       <header class="title second">
         <div>
           <h2>Release {release} is being rolled out</h2>
-          <p>{progress && describe(progress)}</p>
+          <p>{progress && `${describe(progress)} ${nextStep(progress)}`}</p>
         </div>
+        {progress?.awaits_approval && (
+          <button
+            type="button"
+            class="first"
+            disabled={!editable}
+            onClick={() => setApproving({ release, stage: progress.stage })}
+          >
+            Approve …
+          </button>
+        )}
         <button type="button" class="danger" disabled={!editable} onClick={() => setAsking(true)}>
           Abort …
         </button>
       </header>
       {progress && <Selected machines={progress.machines.filter(m => m.selected)} />}
+      {approving && (
+        <Ask
+          title={`Approve stage ${approving.stage} of release ${approving.release}?`}
+          action="Approve stage"
+          write={approve}
+          close={() => setApproving(null)}
+        >
+          <p>
+            {progress?.stages[approving.stage]
+              ? `The next stage (${progress.stages[approving.stage]}) begins`
+              : 'All machines receive the release'}{' '}
+            once the selected machines have confirmed that they are still healthy.
+          </p>
+          <Command command={kvorum(`release approve ${quote(folder)} ${approving.release}`)} />
+        </Ask>
+      )}
       {asking && (
         <Ask
           title={`Abort release ${release}?`}
@@ -68,6 +110,13 @@ function describe({ stages, stage, observing, machines }) {
   return `Stage ${stage} of ${stages.length} (${stages.join(', ')}): ${activity} ${share}.`;
 }
 
+/** @param {Progress} progress */
+function nextStep(progress) {
+  if (progress.awaits_approval) return 'Waiting for approval.';
+  const left = progress.observing && progress.observed_until ? -since(progress.observed_until) : 0;
+  return left > 0 ? `${inWords(left)} left.` : '';
+}
+
 /** @param {{ machines: Machine[] }} props */
 function Selected({ machines }) {
   const sorted = Object.keys(levels).flatMap(outcome => machines.filter(m => m.outcome === outcome));
@@ -90,7 +139,7 @@ function Selected({ machines }) {
                 <Text text={m.machine} />
               </td>
               <td>
-                <Level level={levels[m.outcome]}>{m.outcome}</Level>
+                <Level level={levels[m.outcome]}>{m.tolerated ? 'tolerated' : m.outcome}</Level>
               </td>
               <td class="mono" data-label="Target">
                 <Text text={m.target} />

@@ -1,0 +1,93 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"sync"
+
+	"golang.org/x/sync/semaphore"
+	"google.golang.org/grpc"
+
+	"github.com/kvorum/kvorum/internal/connect/coord"
+	"github.com/kvorum/kvorum/internal/recipe/release"
+)
+
+// rolloutsMax limits the rollouts that one member runs. Each holds its folder and the reports of its machines in memory.
+const rolloutsMax = 16
+
+// rollouts runs the publishers of staged releases, which outlast their requests. Each calls the store with the
+// credentials of its request, so it has the permissions and quotas of that user, as kvorum apply would.
+type rollouts struct {
+	slots  *semaphore.Weighted
+	starts chan func(context.Context)
+}
+
+func newRollouts() *rollouts {
+	return &rollouts{semaphore.NewWeighted(rolloutsMax), make(chan func(context.Context))}
+}
+
+// run runs the publishers until ctx ends.
+func (ro *rollouts) run(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for {
+		select {
+		case publish := <-ro.starts:
+			wg.Go(func() { publish(ctx) })
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// start publishes a proposal, and returns once its first stage has begun. Later results are in the release's record.
+func (ro *rollouts) start(request context.Context, f release.Folder, p release.Proposal) (none release.Result, err error) {
+	if !ro.slots.TryAcquire(1) {
+		return none, coord.Errorf(http.StatusTooManyRequests,
+			"this member already runs %d rollouts: wait for one to end, or use another member or kvorum apply", rolloutsMax)
+	}
+	type outcome struct {
+		result release.Result
+		err    error
+	}
+	outcomes := make(chan outcome, 2) // the start and the end; the request takes the first
+	p.Started = func(r release.Result) { outcomes <- outcome{result: r} }
+	publish := func(member context.Context) {
+		defer ro.slots.Release(1)
+		f.Store = coord.NewStore(connUntil{f.Store.Conn, member})
+		result, err := f.Publish(member, p)
+		outcomes <- outcome{result, err}
+	}
+	select {
+	case ro.starts <- publish:
+	case <-request.Done():
+		ro.slots.Release(1)
+		return none, request.Err()
+	}
+	select {
+	case o := <-outcomes:
+		return o.result, o.err
+	case <-request.Done():
+		return none, request.Err()
+	}
+}
+
+var errMemberStopping = errors.New("the member is stopping")
+
+// connUntil is a connection whose calls fail for good once a context has ended. An interrupted publisher would otherwise
+// retry its last writes, and delay the shutdown of the member that has to serve them. Its lease expires instead.
+type connUntil struct {
+	grpc.ClientConnInterface
+	lifetime context.Context
+}
+
+func (c connUntil) Invoke(ctx context.Context, method string, in, out any, o ...grpc.CallOption) error {
+	if c.lifetime.Err() != nil {
+		return errMemberStopping
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(c.lifetime, cancel)()
+	return c.ClientConnInterface.Invoke(ctx, method, in, out, o...)
+}

@@ -1,0 +1,54 @@
+//go:build unix
+
+package services
+
+import (
+	"testing"
+
+	"github.com/kvorum/kvorum/internal/cli/exit"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/recipe/release"
+	"github.com/kvorum/kvorum/internal/testenv"
+)
+
+func TestManualStages_NeedThePermissionsOfAPublisher(t *testing.T) {
+	testenv.Full(t)
+	t.Parallel()
+	_, n := startMember(t)
+	n.run("put /c/a old")
+	keys, releases := "readwrite /c/", "readwrite "+release.Root+"/c/"
+	n.enableUsers(map[string][]string{
+		"team": {keys, releases, "readwrite " + machines.Root + "/c/"}, "boss": {keys, releases}, "reader": {"read /c/", releases},
+	})
+	dir := t.TempDir()
+	n.start("sync", "/c/", dir+"/m", "--report", "--machine=m", "--user=team:pw")
+	n.as("team").awaits("GET machines", `"staged":true`)
+	apply := func(flags ...string) []string {
+		file := writeFile(t, dir, "c.yaml", "a: new")
+		return append([]string{"apply", file, "/c/", "-m=why", "--command-timeout=1m", "--dial-timeout=1m"}, flags...)
+	}
+	n.fails(int(exit.BadArgs), "--tolerate must be", apply("--stages=1", "--tolerate=some")...)
+	n.fails(0, "Stage 1 (1:manual) adds m.", apply("--stages=1:manual", "--dry-run", "--user=team:pw")...)
+	n.fails(0, "would be rejected", apply("--stages=tag=canry", "--dry-run", "--user=team:pw")...)
+	n.fails(0, "requires grants", apply("--stages=1", "--dry-run", "--user=reader:pw")...)
+
+	p := n.start(apply("--stages=1:manual", "--tolerate=5%", "--user=team:pw")...)
+	p.prints("release approve /c/ 2")
+	n.fails(int(exit.Permission), "readwrite /c/ --prefix", "release", "approve", "/c/", "--user=reader:pw")
+	n.fails(0, "Approved stage 1 of release 2", "release", "approve", "/c/", "--user=boss:pw")
+	if p.exit() != 0 {
+		t.Fatal(p.text())
+	}
+	n.fails(0, "approved by boss", "release", "show", "/c/", "--user=team:pw")
+
+	const edit, body = "POST releases/edit?prefix=/c/&stages=", `{"key":"L2MvYg==","value":"eA==","message":"why"}` // /c/b = x
+	n.as("team").want(edit, body, 400, "not valid")
+	n.as("team").want(edit+"machine=other", body, 409, "selects no machine")
+	n.as("boss").want(edit+"1:manual", body, 403, "--reports")
+	n.as("team").want(edit+"1:manual", body, 200, `"status":"running"`)
+	n.as("team").awaits("GET releases?prefix=/c/", `"awaits_approval":true`)
+	awaitFile(t, dir+"/m/b", "x")
+	n.as("reader").want("POST releases/approve?prefix=/c/", "", 403, "")
+	n.as("boss").want("POST releases/approve?prefix=/c/&release=3&stage=1", "", 200, "")
+	n.as("team").awaits("GET releases?prefix=/c/", `"current":3`)
+}
