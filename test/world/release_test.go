@@ -194,8 +194,20 @@ func (w *world) apply(version, flags string) error {
 }
 
 // rollOut releases a version in stages. The observation is long enough for every kind of release to show its effect.
+// For every second version, the first stage is manual, and later ones tolerate an absence.
 func (w *world) rollOut(version string, observe time.Duration) error {
-	err := w.apply(version, fmt.Sprint("--stages 1,50%,100% --observe ", min(observeMin+observe, 30*time.Second)))
+	stages, isManual := "1,50%,100%", version[len(version)-1]%2 == 0
+	var approved atomic.Bool
+	if isManual {
+		stages = "1:manual,50%,100% --tolerate 1"
+		ctx, cancel := context.WithCancel(w.ctx)
+		defer cancel()
+		w.running.Go(func() { w.approve(ctx, version, &approved) })
+	}
+	err := w.apply(version, fmt.Sprint("--stages ", stages, " --observe ", min(observeMin+observe, 30*time.Second)))
+	if err == nil && isManual && !approved.Load() {
+		w.broken(containedReleases, fmt.Errorf("the release %s was promoted without an approval", version))
+	}
 	if err == nil && kindOf(version) != goodRelease {
 		w.broken(containedReleases, fmt.Errorf("the release %s was promoted", version))
 	}
@@ -203,6 +215,35 @@ func (w *world) rollOut(version string, observe time.Duration) error {
 }
 
 const observeMin = 4 * time.Second
+
+// approve is a person who approves a version, good or bad, once it has waited for observeMin. It sets tried before each
+// attempt, and continues until ctx ends.
+func (w *world) approve(ctx context.Context, version string, tried *atomic.Bool) {
+	for pause.For(ctx, time.Second) {
+		output, err := w.operate(shopUser, "", "release list %s -w json", folderPrefix)
+		if err != nil {
+			continue
+		}
+		var list struct {
+			Releases []struct {
+				Number  int64
+				Message string
+			}
+			Rollout struct {
+				Release int64
+				Awaits  bool `json:"awaits_approval"`
+			}
+		}
+		must(json.Unmarshal([]byte(output), &list))
+		for _, r := range list.Releases {
+			if r.Number == list.Rollout.Release && r.Message == version && list.Rollout.Awaits && pause.For(ctx, observeMin) {
+				tried.Store(true)
+				_, err := w.operate(shopUser, "", "release approve %s %d", folderPrefix, r.Number)
+				w.logf("counted: approval, succeeded: %t", err == nil)
+			}
+		}
+	}
+}
 
 // retryRelease is a pipeline that applies a bad release three times. It stops after an abort, which is an operator's
 // decision, and after a restore, which may discard the record of the failure.
