@@ -879,6 +879,23 @@ paths:
           description: No rollout is running.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
+  /releases/approve:
+    post:
+      operationId: approveStage
+      tags: [releases]
+      summary: Let the running rollout pass its manual stage
+      parameters:
+        - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
+        - {name: release, in: query, schema: {type: integer, format: int64}, description: Proceed only if this release is being rolled out.}
+        - {name: stage, in: query, schema: {type: integer, format: int64}, description: Proceed only if the rollout is in this stage.}
+      responses:
+        "200":
+          description: The approved stage.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseApproved'}}}
+        "409":
+          description: No such stage is waiting for approval.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        default: {$ref: '#/components/responses/Error'}
   /releases/diff:
     get:
       operationId: compareReleases
@@ -902,9 +919,11 @@ paths:
     post:
       operationId: releaseEdit
       tags: [releases]
-      summary: Change one key with a release, without stages
+      summary: Change one key with a release
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string}, description: 'The folder, which ends with a slash.'}
+        - {name: stages, in: query, schema: {type: string}, description: 'Roll it out in stages, such as 1:manual,100%. The member runs them after it has responded.'}
+        - {name: tolerate, in: query, schema: {type: string}, description: 'How many selected machines may leave or fall silent after the first stage, such as 2 or 5%.'}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseEdit'}}}
       responses:
@@ -912,7 +931,10 @@ paths:
           description: The new release.
           content: {application/json: {schema: {$ref: '#/components/schemas/ReleaseResult'}}}
         "409":
-          description: A rollout is running, or the key has changed.
+          description: A rollout is running, the key has changed, or a stage has no machine.
+          content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
+        "429":
+          description: The member runs too many rollouts.
           content: {application/json: {schema: {$ref: '#/components/schemas/ErrorBody'}}}
         default: {$ref: '#/components/responses/Error'}
   /releases/folders:
@@ -1738,11 +1760,12 @@ components:
       properties:
         broken: {type: boolean, description: The error occurred after files were replaced.}
         error: {type: string}
+        explanation: {type: string, description: 'The error for display, which also says if the change is installed.'}
         id: {type: string}
         keys: {type: integer, format: int64}
         machine: {type: string}
         prefixes: {type: array, items: {type: string}}
-        release: {type: integer, format: int64, description: The last release or candidate that was applied.}
+        release: {type: integer, format: int64, description: 'The release or candidate that is installed, even if it has failed.'}
         revision: {type: integer, format: int64, description: 'The last revision that was written and reloaded; 0: none since the start.'}
         seen: {type: integer, format: int64, description: The last revision that was attempted.}
         shared: {type: boolean, description: 'Several processes use this name and target, and only one of them reports.'}
@@ -1924,6 +1947,7 @@ components:
       type: object
       required: [number, status, time, author, message, previous, keys, changes]
       properties:
+        approvals: {type: array, items: {$ref: '#/components/schemas/ReleaseApproval'}, description: Of its manual stages.}
         author: {type: string}
         changes: {type: integer, format: int64, description: The number of keys that differ from the previous release.}
         keys: {type: integer, format: int64}
@@ -1932,8 +1956,23 @@ components:
         previous: {type: integer, format: int64, description: 'The release that was current before it; 0: none.'}
         reason: {type: string, description: Why its rollout has ended early.}
         restores: {type: integer, format: int64, description: 'For a rollback: the release whose content it has.'}
+        stages: {type: string, description: 'The stages of its rollout, with their times.'}
         status: {type: string, enum: [released, drift, running, failed, aborted, interrupted]}
         time: {type: string, format: date-time}
+        tolerate: {type: string, description: How many machines could be absent from its rollout.}
+    ReleaseApproval:
+      type: object
+      required: [stage, user, time]
+      properties:
+        stage: {type: integer, format: int64}
+        time: {type: string, format: date-time}
+        user: {type: string}
+    ReleaseApproved:
+      type: object
+      required: [release, stage]
+      properties:
+        release: {type: integer, format: int64}
+        stage: {type: integer, format: int64}
     ReleaseChange:
       type: object
       required: [name]
@@ -1976,10 +2015,11 @@ components:
         error: {type: string}
         machine: {type: string}
         outcome: {type: string, enum: [applied, rejected, broken, pending]}
-        release: {type: integer, format: int64, description: 'The last release or candidate that it has applied; 0: none.'}
+        release: {type: integer, format: int64, description: 'The release or candidate that is installed; 0: none.'}
         selected: {type: boolean}
         shared: {type: boolean, description: Several processes use this name and target.}
         target: {type: string}
+        tolerated: {type: boolean, description: 'It has left or is silent, and the rollout continues without it.'}
     ReleaseOverview:
       type: object
       required: [current, unfinished, releases]
@@ -1998,7 +2038,9 @@ components:
       type: object
       required: [release, stages, stage, observing, machines]
       properties:
+        awaits_approval: {type: boolean, description: 'The stage is manual, and can be approved now.'}
         machines: {type: array, items: {$ref: '#/components/schemas/ReleaseMachineState'}}
+        observed_until: {type: string, format: date-time, description: 'When the observation ends, by the publisher''s clock.'}
         observing: {type: boolean, description: All selected machines have applied the candidate.}
         release: {type: integer, format: int64}
         stage: {type: integer, format: int64, description: Counted from 1.}
