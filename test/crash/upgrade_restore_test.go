@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/kvorum/kvorum/internal/testenv"
 	"github.com/kvorum/kvorum/state"
 	"github.com/kvorum/kvorum/test/internal/program"
@@ -34,24 +36,28 @@ func (c *cluster) saveSnapshot() (file string) {
 	return file
 }
 
-// runHolding runs a command with KVORUM_HOLD_FORMAT.
-func runHolding(t *testing.T, program string, args ...string) {
-	t.Helper()
-	cmd := exec.Command(program, args...)
-	cmd.Env = append(os.Environ(), "KVORUM_HOLD_FORMAT=true")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %v\n%s", args, err, out)
-	}
-}
-
-// A snapshot that is saved after the format was raised takes a cluster back to an earlier version with all writes, as
-// docs/upgrade.md says. With a held format, both versions restore the same first state.
+// A new snapshot takes a cluster back to an earlier version with all writes. The members of a mixed cluster agree if the
+// earliest version runs all restores. docs/upgrade.md describes both.
 func TestRollback_RestoresANewSnapshot(t *testing.T) {
 	testenv.Full(t)
 	t.Parallel()
-	old, flags := program.Build(t, program.CommitOf("0.5.0")), slices.Concat(clusterFlags, []string{"--enable-v2=true"})
+	for _, version := range []string{"0.5.0", program.Last().Version} { // the first has an earlier data format
+		t.Run(version, func(t *testing.T) { testRestoreWith(t, program.Build(t, program.CommitOf(version))) })
+	}
+}
+
+func testRestoreWith(t *testing.T, old string) {
+	flags := slices.Concat(clusterFlags, []string{"--enable-v2=true"})
 	upgraded := newCluster(t, 1, flags)
 	before := upgraded.storeAll(true)
+	// Versions differ in what a restore does with a running rollout.
+	lease, err := upgraded.c.Grant(t.Context(), 3600)
+	if err == nil {
+		_, err = upgraded.c.Put(t.Context(), "/kvorum/releases//c/.release/lock", "", clientv3.WithLease(lease.ID))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	last, err := upgraded.c.Put(t.Context(), "last", "last")
 	if err != nil {
 		t.Fatal(err)
@@ -68,8 +74,11 @@ func TestRollback_RestoresANewSnapshot(t *testing.T) {
 			m.program, initial = p, append(initial, m.name+"="+m.url)
 		}
 		for _, m := range c.members {
-			runHolding(t, m.program, "snapshot", "restore", snapshot, "--data-dir="+m.dir, "--name="+m.name,
+			cmd := exec.Command(old, "snapshot", "restore", snapshot, "--data-dir="+m.dir, "--name="+m.name,
 				"--initial-cluster="+strings.Join(initial, ","), "--initial-advertise-peer-urls="+m.url)
+			if out, err := cmd.CombinedOutput(); err != nil {
+				t.Fatalf("%v: %v\n%s", cmd, err, out)
+			}
 			c.start(m, "new")
 		}
 		return c
@@ -90,7 +99,7 @@ func TestRollback_RestoresANewSnapshot(t *testing.T) {
 		verify(c)
 		c.put(30, 10)
 		c.wantEqual()
-		// The earlier version rejects a table in the newest format.
+		// The earlier version would reject a table in a newer format.
 		c.kill(c.members[1])
 		c.members[1].program = old
 		c.start(c.members[1], "new")
@@ -98,12 +107,5 @@ func TestRollback_RestoresANewSnapshot(t *testing.T) {
 		if r, err := c.c.AlarmList(t.Context()); err != nil || len(r.Alarms) > 0 {
 			t.Errorf("alarms: %v, %v", r, err)
 		}
-	})
-	t.Run("recovered", func(t *testing.T) {
-		c := &cluster{t: t, program: old, flags: flags}
-		m := c.newMember()
-		runHolding(t, kvorum, "recover", upgraded.members[0].dir, "--data-dir="+m.dir)
-		c.start(m, "new")
-		verify(c)
 	})
 }

@@ -25,7 +25,7 @@ import (
 type release struct {
 	commit string
 	format uint32 // the newest format that it supports
-	always bool   // one of the last two releases, which the full tier builds; a campaign builds all
+	always bool   // the full tier builds the last two releases and the last with an earlier format; a campaign builds all
 }
 
 var releases = []release{
@@ -44,6 +44,7 @@ var releases = []release{
 	{"f27ee17baf1bd243e588e305a14ae3c5226604c7", 9, true},
 	{"57b1032cb7be552c65c65bdfb4371f90a18f4a6c", 10, false},
 	{"659834e07408f63a7d54532bd365d0e87216e375", 10, true},
+	{"b4cde306013c99f4ca29cc6048eb2b61255bb0a3", 10, true},
 }
 
 // program returns the server of the release.

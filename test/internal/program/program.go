@@ -23,7 +23,11 @@ var Releases = []Release{
 	{"0.4.0", "396267ef90d31b3959fc5a65d24471cc4773ef73"},
 	{"0.5.0", "f27ee17baf1bd243e588e305a14ae3c5226604c7"},
 	{"0.6.0", "659834e07408f63a7d54532bd365d0e87216e375"},
+	{"0.7.0", "b4cde306013c99f4ca29cc6048eb2b61255bb0a3"},
 }
+
+// Last returns the latest release.
+func Last() Release { return Releases[len(Releases)-1] }
 
 // CommitOf returns the commit of a release, which must exist.
 func CommitOf(version string) string {

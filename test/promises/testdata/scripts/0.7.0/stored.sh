@@ -1,0 +1,2 @@
+version=0.7.0
+. "$TESTDATA/samples/read.sh"
