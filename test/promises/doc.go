@@ -11,6 +11,13 @@
 //     reference is exactly what its release produces, so editing a reference never hides a break. The full tier skips
 //     each probe whose code, scripts and reference are unchanged since it was recorded.
 //
+// Three more tests need the source of releases:
+//
+//   - TestFunctions compares the decoder of Follow, the plan of apply, the readers of files and the resolution of settings with
+//     the last release, on generated input. A rejection counts as a result. testdata/differences.txt lists each difference.
+//   - TestClients runs the program in testdata/programs of each release on two machines, one of which has rebuilt it.
+//   - TestChangelog_ExcusesNoBreak rejects a new line under "From VERSION" in the changelog, unless it has an exception.
+//
 // To check only some scripts, name them:
 //
 //	KVORUM_TIER=full go test ./test/promises -run TestReference/scripts -scripts 'queues|locks'
@@ -35,6 +42,9 @@
 //	# What goes wrong.
 //	# wrong in: 0.4.0
 //	# excuses: REGULAR EXPRESSION
+//	# if you: THE FIRST CELL OF A ROW IN THE CHANGELOG
+//
+// The last two lines are optional. A script that names a row must show the wrong result in the situation of that row.
 //
 // # Recording
 //
