@@ -163,7 +163,8 @@ func (ws *watchers) translate(r *pb.WatchResponse) (deliver bool, _ error) {
 		if w.overlaps {
 			r.Events = slices.DeleteFunc(r.Events, func(e *mvccpb.Event) bool { return e.Kv.GetModRevision() < w.next })
 		}
-		if w.overlaps = false; len(r.Events) == 0 {
+		w.overlaps = false
+		if len(r.Events) == 0 {
 			return false, nil
 		}
 		w.next = max(w.next, r.Events[len(r.Events)-1].Kv.GetModRevision()+1)
