@@ -45,7 +45,7 @@ var failoverScripts = []string{
 	kvorum auth can u read k; kvorum user get u; kvorum user list; kvorum role get r; kvorum role list
 	echo q | kvorum user passwd u --interactive=false; kvorum user suspend u; kvorum user resume u
 	kvorum user revoke-role u r; kvorum role revoke-permission r k; kvorum role delete r; kvorum user delete u`,
-	`kvorum quota set /q/ --keys 9; kvorum quota list; kvorum quota delete /q/; kvorum cert revoked
+	`kvorum quota set /q/ --keys 9; kvorum quota list; kvorum quota delete /q/; kvorum cert revoked; kvorum cert list
 	kvorum cert revoke 5B1F09C2D47E`,
 	`kvorum alarm list; kvorum alarm disarm; kvorum member list; says etcdserver: kvorum member remove 1234
 	says etcdserver: kvorum member promote 1234; says etcdserver: kvorum member update 1234 --peer-urls http://127.0.0.1:1

@@ -1,3 +1,0 @@
-package main
-
-func init() { failoverScripts = append(failoverScripts, "kvorum cert list") }
