@@ -89,7 +89,7 @@ const (
 	// receives a request that is slightly too large and returns its own error.
 	frameOverhead = 512 * 1024
 
-	drainTimeout = 600 * time.Millisecond
+	drainTimeout = 7 * time.Second        // the default request timeout of members
 	traceTimeout = 200 * time.Millisecond // time allowed at shutdown for sending the last spans
 )
 

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvorum/kvorum/internal/rules/pace"
+	"github.com/kvorum/kvorum/internal/serve/drain"
 	"github.com/kvorum/kvorum/internal/serve/gateway"
 	"github.com/kvorum/kvorum/internal/serve/modules"
 	"github.com/kvorum/kvorum/internal/serve/router"
@@ -135,29 +137,25 @@ func serve(ctx context.Context, o Options, up *upstream.Upstream, l *listeners) 
 	stopModules()
 	watches.Shutdown()
 	keepAlives.Shutdown()
-	drain(ctx, server, web, monitor)
+	stopServers(server, web, monitor)
 	stopUpstream()
 	return g.Wait()
 }
 
-// drain accepts no new calls and lets the current ones finish, but not for longer than drainTimeout.
-func drain(ctx context.Context, server *rpc.Server, web ...*http.Server) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
-	defer cancel()
-	stopped := make(chan struct{})
-	go func() {
-		server.GracefulStop()
-		close(stopped)
-	}()
-	for _, server := range web {
-		server.Shutdown(ctx)
+// stopServers accepts no new calls, and waits for those in progress as package drain describes.
+func stopServers(server *rpc.Server, web ...*http.Server) {
+	busy := func() bool {
+		return server.HasCall(func(method string, _ bool) bool { return drain.EndsByItself(method) })
 	}
-	select {
-	case <-stopped:
-	case <-ctx.Done():
-		server.Stop()
-		<-stopped
-	}
+	drain.Run(drainTimeout, busy, func(ctx context.Context) {
+		defer context.AfterFunc(ctx, server.Stop)()
+		var stopping sync.WaitGroup
+		stopping.Go(server.GracefulStop)
+		for _, server := range web {
+			server.Shutdown(ctx)
+		}
+		stopping.Wait()
+	})
 	for _, server := range web {
 		server.Close()
 	}
