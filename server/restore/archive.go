@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/archive"
+	"github.com/kvorum/kvorum/internal/rules/dataloss"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"
 )
@@ -84,13 +85,8 @@ func FromArchive(ctx context.Context, o ArchiveOptions) (r Restored, err error) 
 		if err := p.loadChanges(ctx, m, l, &o); err != nil {
 			return err
 		}
-		if err := endRollouts(l); err != nil {
+		if err := dataloss.Continue(l, state.Revision(all.HighestRevision()), o.BumpRevision); err != nil {
 			return err
-		}
-		if o.BumpRevision > 0 {
-			if err := l.Compact(state.Revision(all.HighestRevision()) + state.Revision(o.BumpRevision)); err != nil {
-				return err
-			}
 		}
 		format, err := cmp.Or(p.partial, p.whole).StateFormat()
 		if err != nil {

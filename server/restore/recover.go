@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/datadir"
+	"github.com/kvorum/kvorum/internal/rules/dataloss"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 	"github.com/kvorum/kvorum/member"
 	"github.com/kvorum/kvorum/server/bootstrap"
@@ -170,13 +171,8 @@ func Recover(ctx context.Context, o RecoverOptions) error {
 			if err := o.copy(ctx, m, l, from); err != nil {
 				return err
 			}
-			if err := endRollouts(l); err != nil {
+			if err := dataloss.Continue(l, 0, o.BumpRevision); err != nil {
 				return err
-			}
-			if o.BumpRevision > 0 {
-				if err := l.Compact(l.Revision() + state.Revision(o.BumpRevision)); err != nil {
-					return err
-				}
 			}
 			return finish(l, onlyMember(id), true, m.View().Format)
 		})

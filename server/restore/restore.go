@@ -15,6 +15,7 @@ import (
 	"github.com/kvorum/kvorum/backup"
 	"github.com/kvorum/kvorum/config"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
+	"github.com/kvorum/kvorum/internal/rules/dataloss"
 	"github.com/kvorum/kvorum/member"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/state"
@@ -120,13 +121,8 @@ func (o *Options) load(ctx context.Context, id bootstrap.Identity, l *state.Load
 	if err := backup.Load(ctx, f, l); err != nil {
 		return err
 	}
-	if err := endRollouts(l); err != nil {
+	if err := dataloss.Continue(l, 0, o.BumpRevision); err != nil {
 		return err
-	}
-	if o.BumpRevision > 0 {
-		if err := l.Compact(l.Revision() + state.Revision(o.BumpRevision)); err != nil {
-			return err
-		}
 	}
 	format, err := f.StateFormat()
 	if err != nil {

@@ -27,6 +27,7 @@ var (
 	suspicionSimulation  = suite{"test/sim", "^TestSuspicionSeeds$"}
 	autopilotSimulation  = suite{"test/sim", "^TestAutopilotSeeds$"}
 	moveLeaderSimulation = suite{"test/sim", "^TestMoveLeaderSeeds$"}
+	cutoverSimulation    = suite{"test/world", "^TestSaved$/cutover"}
 	readSimulation       = suite{"test/sim", "^TestReadSeeds$"}
 	requestIDSimulation  = suite{"test/sim", "^TestRequestIDSeeds$"}
 	witnessSimulation    = suite{"test/sim", "^TestWitnessSeeds$"}
@@ -37,10 +38,10 @@ var mutants = []mutant{
 	{
 		name: "a restore keeps the rollouts that it contains",
 		like: "a restore to before a bad release gives that release to all machines",
-		file: "server/restore/rollouts.go",
+		file: "internal/rules/dataloss/dataloss.go",
 		edits: []string{
-			`l.RevokeLeasesOf(release.IsLock)`,
-			`l.RevokeLeasesOf(func(key string) bool { return release.IsLock(key) && false })`,
+			`s.RevokeLeasesOf(releasekey.IsLock)`,
+			`s.RevokeLeasesOf(func(key string) bool { return releasekey.IsLock(key) && false })`,
 		},
 		foundBy: []suite{worldSimulation},
 	},
@@ -1429,6 +1430,46 @@ var mutants = []mutant{
 	},
 
 	// Clusters that follow others.
+	{
+		name: "a source does not notice that it is superseded",
+		like: "a lock has a holder in each cluster",
+		file: "internal/rules/standby/standby.go",
+		edits: []string{
+			`return v.Corrupt(0) &&`,
+			`return false &&`,
+		},
+		foundBy: []suite{cutoverSimulation},
+	},
+	{
+		name: "a forced promotion uses revisions again",
+		like: "a watch misses changes without an error",
+		file: "follow/force.go",
+		edits: []string{
+			`dataloss.DefaultBump)`,
+			`0)`,
+		},
+		foundBy: []suite{cutoverSimulation},
+	},
+	{
+		name: "a standby requests one TTL at a time",
+		like: "a distant standby falls behind",
+		file: "follow/source.go",
+		edits: []string{
+			`g.SetLimit(leaseQueries)`,
+			`g.SetLimit(1)`,
+		},
+		foundBy: []suite{cutoverSimulation},
+	},
+	{
+		name: "a standby serves before its copy begins",
+		like: "a read finds no key",
+		file: "internal/rules/standby/standby.go",
+		edits: []string{
+			`case source != "" &&`,
+			`case false &&`,
+		},
+		foundBy: []suite{cutoverSimulation},
+	},
 	{
 		name: "promotion does not wait for the last change",
 		like: "acknowledged writes of the followed cluster are lost",

@@ -60,17 +60,18 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
 	"github.com/kvorum/kvorum/internal/connect/view"
+	"github.com/kvorum/kvorum/internal/format/releasekey"
 )
 
 // Root is the prefix of the releases of all folders.
-const Root = "/kvorum/releases/"
+const Root = releasekey.Root
 
 const (
-	marker = ".release/" // separates the keys of a folder's releases from those of its subfolders
+	marker = releasekey.Marker // separates the keys of a folder's releases from those of its subfolders
 
 	logKeys    = "log/"
 	dataKeys   = "data/"
-	lockKey    = "lock"
+	lockKey    = releasekey.Lock
 	stateKeys  = "state/"
 	headKey    = stateKeys + "head"
 	rolloutKey = stateKeys + "rollout"
@@ -133,12 +134,6 @@ func Subject(folder string) grant.Subject {
 func IsState(key, end []byte) bool {
 	return bytes.HasPrefix(key, []byte(Root)) && bytes.HasSuffix(key, []byte(marker+stateKeys)) &&
 		string(end) == coord.PrefixEnd(string(key))
-}
-
-// IsLock reports whether a key is the lock of a publisher, whose lease also holds its candidate. The key may begin with the
-// namespace of a proxy.
-func IsLock(key string) bool {
-	return strings.HasSuffix(key, "/"+marker+lockKey) && strings.Contains(key, Root)
 }
 
 // CheckFolder returns an error if a folder cannot have releases.

@@ -12,6 +12,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/rules/dataloss"
 	"github.com/kvorum/kvorum/internal/rules/procedure"
 	"github.com/kvorum/kvorum/server/restore"
 )
@@ -64,7 +65,7 @@ kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
 			progress := tty.NewProgress(cmd)
 			o := restore.RecoverOptions{From: best.Dir, DataDir: dataDir, Progress: progress.Set}
 			if !best.complete {
-				o.BumpRevision = bumpDefault
+				o.BumpRevision = dataloss.DefaultBump
 			}
 			err = local.KeepOwner(dataDir, func() error { return restore.Recover(cmd.Context(), o) })
 			progress.Finish()

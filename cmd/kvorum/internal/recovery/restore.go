@@ -24,6 +24,7 @@ import (
 	"github.com/kvorum/kvorum/internal/base/when"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/tty"
+	"github.com/kvorum/kvorum/internal/rules/dataloss"
 	"github.com/kvorum/kvorum/internal/rules/procedure"
 	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/restore"
@@ -150,9 +151,6 @@ func linkDataDir(w io.Writer, link, dataDir string) {
 	}
 }
 
-// bumpDefault is the default of --bump-revision: more revisions than a busy cluster creates in a day.
-const bumpDefault = 1_000_000_000
-
 // RestoreCommand returns the command restore.
 func RestoreCommand(*cli.App) *cobra.Command {
 	var o restore.ArchiveOptions
@@ -252,7 +250,7 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 	fs.StringVar(&o.DataDir, "data-dir", "", "data directory of the server (default: as for kvorum server)")
 	fs.StringVar(&name, "name", "", "name of the member on this machine, if its server has --name but no --data-dir")
 	fs.StringVar(&identity, "identity", "", "file with the age private key for encrypted backups")
-	fs.Uint64Var(&o.BumpRevision, "bump-revision", bumpDefault, "increase the revision by this number; 0 keeps revisions and history unchanged")
+	fs.Uint64Var(&o.BumpRevision, "bump-revision", dataloss.DefaultBump, "increase the revision by this number; 0 keeps revisions and history unchanged")
 	fs.StringVar(&prefix, "prefix", "", "restore a temporary copy, and print how to copy this prefix to the running cluster")
 	cmd.MarkFlagsMutuallyExclusive("prefix", "bump-revision")
 	addHistoryFlag(cmd, &o)
