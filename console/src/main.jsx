@@ -145,6 +145,7 @@ function App() {
           </a>
         )
       )}
+      {!lostAt && status.id === 'no-quorum' && <CutOff cluster={cluster} member={member} />}
       <main id="main" tabindex="-1" class={page.id}>
         <page.Page key={page.id} route={route} cluster={cluster} />
       </main>
@@ -165,6 +166,22 @@ function Lost({ cluster, member, since }) {
       <b>{member?.name ?? 'The member'} is no longer responding.</b> The page shows the state at {clock(since)}.
       {others.map(m => (
         <a href={`${m.client_urls[0]}/ui/${location.hash}`}>Continue at {m.name}</a>
+      ))}
+    </div>
+  );
+}
+
+/**
+ * A member without a quorum cannot tell whether the others are down, or continue without it.
+ * @param {{ cluster: { members: { name: string, answers: boolean, client_urls: string[] }[] }, member?: object }} props
+ */
+function CutOff({ cluster, member }) {
+  const others = cluster.members.filter(m => m !== member && !m.answers && m.client_urls[0]);
+  return (
+    <div class="strip warn" role="status">
+      <b>This page may be outdated.</b> If this member is only cut off, the others still work.
+      {others.map(m => (
+        <a href={`${m.client_urls[0]}/ui/${location.hash}`}>Try {m.name}</a>
       ))}
     </div>
   );

@@ -69,6 +69,8 @@ func TestOverview_WithoutQuorum(t *testing.T) {
 	cluster.Kill(1)
 	cluster.Kill(2)
 	p.sees("No quorum. Nothing can be written.")
+	p.sees("This page may be outdated.")
+	p.sees("Try m2")
 	cluster.Restart(1)
 	p.sees("m2 is down. The cluster does not survive the loss of another member.")
 }

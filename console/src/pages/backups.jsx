@@ -80,17 +80,25 @@ export function Backups({ cluster }) {
     );
   }
   const list = value?.backups ?? [];
+  // Only a member that has led knows the newest state.
+  const mayExist = !cluster.leader || list.length > 0;
   const heading = backup.restorable ? (
     <>
       Newest restorable state: <Ago time={backup.restorable} />
     </>
+  ) : mayExist ? (
+    'Newest restorable state: unknown'
   ) : (
     'No backup yet'
   );
   return (
     <>
       <Title name={heading} text={<Schedule backup={backup} />}>
-        <button type="button" disabled={!backup.restorable} onClick={() => setRestoring({ time: backup.restorable })}>
+        <button
+          type="button"
+          disabled={!backup.restorable && !mayExist}
+          onClick={() => setRestoring({ time: backup.restorable })}
+        >
           Restore the newest state …
         </button>
         <Download />
