@@ -11,8 +11,11 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
 
 	"github.com/kvorum/kvorum/internal/base/resolve"
 	"github.com/kvorum/kvorum/internal/recipe/services"
@@ -59,9 +62,29 @@ func withHost(r services.Registration, local string) services.Registration {
 	return r
 }
 
-// localAddress returns the address from which this machine reaches the members. The endpoint would not tell, since
-// it may be a local proxy. Connecting a UDP socket only chooses a route, and sends nothing.
-func localAddress(ctx context.Context, members []*pb.Member) netip.Addr {
+// localAddress returns the address from which this machine reaches the cluster: that of a connection that works, since
+// members may advertise addresses that are valid only on their own machines. Behind a local proxy, that address says
+// nothing, so the route to the members decides.
+func localAddress(ctx context.Context, conn grpc.ClientConnInterface, timeout time.Duration) (netip.Addr, error) {
+	attempt, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var used peer.Peer
+	list, err := pb.NewClusterClient(conn).MemberList(attempt, &pb.MemberListRequest{}, grpc.Peer(&used))
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	if local, ok := used.LocalAddr.(*net.TCPAddr); ok && reachable(local.AddrPort().Addr()) {
+		return local.AddrPort().Addr().Unmap(), nil
+	}
+	return routeTo(ctx, list.Members), nil
+}
+
+// reachable reports whether other machines can use an address.
+func reachable(ip netip.Addr) bool { return !ip.IsLoopback() && ip.Zone() == "" }
+
+// routeTo returns the source address for packets to the members. Connecting a UDP socket only chooses a route, and sends
+// nothing.
+func routeTo(ctx context.Context, members []*pb.Member) netip.Addr {
 	for _, m := range members {
 		for _, text := range slices.Concat(m.ClientURLs, m.PeerURLs) {
 			u, err := url.Parse(text)
@@ -74,7 +97,7 @@ func localAddress(ctx context.Context, members []*pb.Member) netip.Addr {
 			}
 			ip := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
 			conn.Close()
-			if !ip.IsLoopback() && ip.Zone() == "" {
+			if reachable(ip) {
 				return ip
 			}
 		}

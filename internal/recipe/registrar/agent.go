@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/status"
 
@@ -21,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/connect/heartbeat"
+	"github.com/kvorum/kvorum/internal/connect/outage"
 	"github.com/kvorum/kvorum/internal/connect/view"
 	"github.com/kvorum/kvorum/internal/format/heartbeatpb"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
@@ -223,6 +223,7 @@ func (a *Agent) note() string {
 func (a *Agent) beat(ctx context.Context) {
 	var registered bool
 	var logged string
+	var causes outage.Causes
 	for ctx.Err() == nil {
 		r, _ := a.Registration()
 		interval, sent, budget := r.TTL/3, time.Now(), a.conn.Store.Budget
@@ -254,6 +255,11 @@ func (a *Agent) beat(ctx context.Context) {
 			logged = ""
 			a.Logf("replaced the registration of another process with this ID (%s); "+
 				"if that process still runs, give each its own --id", result.Replaced)
+		}
+		if err == nil {
+			causes.End()
+		} else if causes.Add(err) {
+			logged = ""
 		}
 		if line != logged {
 			logged = line
@@ -327,13 +333,12 @@ func (a *Agent) complete(ctx context.Context) (services.Registration, bool) {
 		return withHost(r, ""), true
 	}
 	var retry failover.Backoff
-	for logged := false; ; logged = true {
-		attempt, cancel := context.WithTimeout(ctx, a.conn.Timeout)
-		list, err := pb.NewClusterClient(a.conn.Store.Conn).MemberList(attempt, &pb.MemberListRequest{})
-		cancel()
+	var causes outage.Causes
+	for {
+		host, err := localAddress(ctx, a.conn.Store.Conn, a.conn.Timeout)
 		switch {
 		case err == nil:
-			return withHost(r, localAddress(ctx, list.Members).String()), true
+			return withHost(r, host.String()), true
 		case permanent(err) && !a.retriesRejection():
 			a.rejected <- err
 			return r, false
@@ -342,7 +347,7 @@ func (a *Agent) complete(ctx context.Context) (services.Registration, bool) {
 		case permanent(err):
 			a.Logf("the registration was rejected; retrying: %v", err)
 			pause.For(ctx, r.TTL)
-		case !logged:
+		case causes.Add(err):
 			a.Logf("the cluster is unavailable; retrying: %s", status.Convert(err).Message())
 		}
 		a.markTried()
