@@ -79,6 +79,9 @@ func FromArchive(ctx context.Context, o ArchiveOptions) (r Restored, err error) 
 	}
 	id := bootstrap.NewIdentity()
 	err = bootstrap.Fill(o.DataDir, id, func(m *state.Machine, l *state.Loader) error {
+		if err := keepCA(o.DataDir, kept); err != nil {
+			return err
+		}
 		if err := p.loadBase(ctx, l); err != nil {
 			return err
 		}

@@ -16,7 +16,9 @@ import (
 
 	"github.com/kvorum/kvorum"
 	"github.com/kvorum/kvorum/archive"
+	"github.com/kvorum/kvorum/internal/base/certificate"
 	"github.com/kvorum/kvorum/internal/format/etcdfile"
+	"github.com/kvorum/kvorum/server/bootstrap"
 	"github.com/kvorum/kvorum/server/restore"
 )
 
@@ -138,5 +140,26 @@ func TestFromArchive_RefusesDamageAndChangesNothing(t *testing.T) {
 	}
 	if r, err := start(t, kvorum.Config{DataDir: dir}).Client().Get(t.Context(), "a"); err != nil || len(r.Kvs) != 1 {
 		t.Errorf("the old data: %v, %v", r, err)
+	}
+}
+
+func TestRestoredDirectory_HasTheCAOnceItIsComplete(t *testing.T) {
+	dir, backups, recovered := t.TempDir(), t.TempDir(), t.TempDir()
+	s, err := kvorum.Start(t.Context(), kvorum.Config{DataDir: dir})
+	must(t, err)
+	addBackup(t, archiveIn(t, backups), s.Client(), noon, put(t, s.Client(), "a"))
+	must(t, s.Close())
+	ca, err := certificate.CreateAuthority(certificate.Dir(dir), noon)
+	must(t, err)
+
+	must(t, restore.Recover(t.Context(), restore.RecoverOptions{From: dir, DataDir: recovered, Progress: func(string, int64, int64) {}}))
+	_, _, err = bootstrap.SetAside(dir) // an interrupted restore
+	must(t, err)
+	_, err = restore.FromArchive(t.Context(), fromArchive(backups, dir))
+	must(t, err)
+	for _, result := range []string{dir, recovered} {
+		if kept, err := certificate.OpenAuthority(certificate.Dir(result)); err != nil || !kept.Same(ca) {
+			t.Errorf("%s has lost the CA: %v", result, err)
+		}
 	}
 }

@@ -165,9 +165,16 @@ type RecoverOptions struct {
 // Recover creates the data directory of a single-member cluster from a stopped member's directory, which it only reads.
 func Recover(ctx context.Context, o RecoverOptions) error {
 	from := Remains{Dir: newestData(o.From)}
+	withCA := []string{from.Dir}
+	if datadir.IsEarlierContent(filepath.Base(from.Dir)) { // a rejoin leaves the CA in place
+		withCA = append(withCA, filepath.Dir(filepath.Clean(from.Dir)))
+	}
 	return from.read(func(m *state.Machine) error {
 		id := bootstrap.NewIdentity()
 		return bootstrap.Fill(o.DataDir, id, func(_ *state.Machine, l *state.Loader) error {
+			if err := keepCA(o.DataDir, withCA...); err != nil {
+				return err
+			}
 			if err := o.copy(ctx, m, l, from); err != nil {
 				return err
 			}

@@ -3,13 +3,11 @@ package recovery
 import (
 	"fmt"
 	"io"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/local"
 	"github.com/kvorum/kvorum/cmd/kvorum/internal/tuning"
-	"github.com/kvorum/kvorum/internal/base/datadir"
 	"github.com/kvorum/kvorum/internal/cli"
 	"github.com/kvorum/kvorum/internal/cli/tty"
 	"github.com/kvorum/kvorum/internal/rules/dataloss"
@@ -74,12 +72,8 @@ kvorum recover /mnt/m1 /mnt/m2 --data-dir /var/lib/kvorum/recovered`,
 			}
 			result["data_dir"], result["revision"] = dataDir, best.Revision
 			printRecovered(out, best.Remains, o)
-			kept, err := keepCA(best.Dir, dataDir)
-			if !kept && datadir.IsEarlierContent(filepath.Base(best.Dir)) { // a rejoin leaves the CA in place
-				kept, err = keepCA(filepath.Dir(filepath.Clean(best.Dir)), dataDir)
-			}
-			printAfterRestore(out, dataDir, kept, best.PeerURLs)
-			return err
+			printAfterRestore(out, dataDir, best.PeerURLs)
+			return nil
 		},
 	})
 	cmd.Flags().StringVar(&dataDir, "data-dir", "", "create this data directory, which must be empty or not exist, from the best one")

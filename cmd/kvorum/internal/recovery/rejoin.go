@@ -94,24 +94,11 @@ func checkJoin(join []string, token string) error {
 	return nil
 }
 
-// keepCA copies the CA of the cluster from a former data directory into a restored one, so that clients and
-// members still trust it. It reports whether there is one.
-func keepCA(former, restored string) (kept bool, err error) {
-	a, err := certificate.OpenAuthority(certificate.Dir(former))
-	if former == "" || err != nil {
-		return false, nil // the server makes a new one if it needs one
-	}
-	return true, local.KeepOwner(restored, func() error {
-		_, err := certificate.StoreAuthority(certificate.Dir(restored), a.Text())
-		return err
-	})
-}
-
 // printAfterRestore prints what follows the start of a restored member: what happens to the certificates, and how
 // the other members return. peerURLs are those of the member, if they are known.
-func printAfterRestore(w io.Writer, dataDir string, keptCA bool, peerURLs []string) {
-	switch {
-	case keptCA:
+func printAfterRestore(w io.Writer, dataDir string, peerURLs []string) {
+	switch _, err := certificate.OpenAuthority(certificate.Dir(dataDir)); {
+	case err == nil:
 		fmt.Fprintln(w, "The cluster keeps its CA, so the certificates of clients stay valid.")
 	case len(peerURLs) > 0:
 		fmt.Fprint(w, procedure.Rejoin(peerURLs))

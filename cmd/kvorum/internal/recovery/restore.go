@@ -241,7 +241,8 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 				printPrefixSteps(out, prefix, o.DataDir)
 				return nil
 			}
-			return finishRestore(out, o.DataDir, r.Kept, chosen)
+			printNextSteps(out, o.DataDir, r.Kept, chosen)
+			return nil
 		},
 	})
 	fs := cmd.Flags()
@@ -257,9 +258,9 @@ kvorum restore /mnt/backups --at 10m --prefix /config/ --data-dir scratch`,
 	return cmd
 }
 
-// finishRestore keeps the CA of the previous data, if there was any, and prints how to start the restored cluster.
+// printNextSteps prints how to start the restored cluster.
 // chosen is false if dataDir is the default.
-func finishRestore(out io.Writer, dataDir, previous string, chosen bool) error {
+func printNextSteps(out io.Writer, dataDir, previous string, chosen bool) {
 	if previous != "" {
 		fmt.Fprintf(out, "The previous data is now in %s. Delete it when you no longer need it.\n", previous)
 	}
@@ -268,8 +269,6 @@ func finishRestore(out io.Writer, dataDir, previous string, chosen bool) error {
 		fmt.Fprintf(out, "\nThe other members on this machine are unchanged. To restore in place of one, add "+
 			"--name with one of %s.\n", strings.Join(local.BaseNames(all), ", "))
 	}
-	kept, err := keepCA(previous, dataDir)
 	fmt.Fprintln(out)
-	printAfterRestore(out, dataDir, kept, nil)
-	return err
+	printAfterRestore(out, dataDir, nil)
 }
