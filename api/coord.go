@@ -55,7 +55,11 @@ func (a *API) routes(conn grpc.ClientConnInterface) http.Handler {
 func (a *API) rejectForeign(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		expected := r.Header.Get(owncluster.Header)
-		if err := owncluster.Check(expected, a.backend.View().Lineage.ID); err != nil {
+		check := func() error { return owncluster.Check(expected, a.backend.View().Lineage.ID) }
+		if check() != nil {
+			_ = a.gate.Admission.AwaitRecovery(r.Context(), false) // the history ID may be in the log that it is replaying
+		}
+		if err := check(); err != nil {
 			w.Header().Set(owncluster.Header, expected)
 			router.WriteError(w, gate.StatusOf(err))
 			return

@@ -106,29 +106,37 @@ func (p *Pool) survey(ctx context.Context) ownCluster {
 	return *own
 }
 
-// collect returns the lineage of each endpoint, which is zero if it has reported none in time.
-func (p *Pool) collect(conn grpc.ClientConnInterface, endpoints []*Endpoint) []lineage.Lineage {
+// A reply is the response of one endpoint to a survey.
+type reply struct {
+	lineage.Lineage      // zero if it has reported none in time
+	superseded      bool // its cluster asks clients not to use it
+}
+
+// collect returns the reply of each endpoint.
+func (p *Pool) collect(conn grpc.ClientConnInterface, endpoints []*Endpoint) []reply {
 	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(p.ctx, rpc.Urgent, "true"), probeTimeout)
 	defer cancel()
 	var (
 		checks   sync.WaitGroup
 		mu       sync.Mutex
-		reported = make([]lineage.Lineage, len(endpoints))
+		reported = make([]reply, len(endpoints))
 		counts   = map[lineage.ID]int{}
 	)
 	for i, e := range endpoints {
 		checks.Go(func() {
 			// Unlike a probe, this requires no leader: a cluster must not lose its votes during an election.
 			var trailer metadata.MD
-			_, err := healthpb.NewHealthClient(conn).Check(Pin(ctx, e), new(healthpb.HealthCheckRequest), grpc.Trailer(&trailer))
+			r, err := healthpb.NewHealthClient(conn).Check(Pin(ctx, e), new(healthpb.HealthCheckRequest), grpc.Trailer(&trailer))
 			if err != nil && status.Code(err) != codes.Unimplemented {
 				return
 			}
 			p.budget.Observe(clientsOf(trailer))
 			mu.Lock()
 			defer mu.Unlock()
-			reported[i] = lineageOf(trailer)
-			counts[reported[i].ID]++
+			reported[i] = reply{lineageOf(trailer), r.GetStatus() == healthpb.HealthCheckResponse_NOT_SERVING}
+			if !reported[i].superseded {
+				counts[reported[i].ID]++
+			}
 			isUnsupported := len(trailer[owncluster.Trailer]) == 0
 			if isUnsupported || 2*counts[reported[i].ID] > len(endpoints) {
 				cancel()
@@ -142,7 +150,7 @@ func (p *Pool) collect(conn grpc.ClientConnInterface, endpoints []*Endpoint) []l
 }
 
 // conclude ends a survey.
-func (p *Pool) conclude(endpoints []*Endpoint, reported []lineage.Lineage) {
+func (p *Pool) conclude(endpoints []*Endpoint, reported []reply) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var votes []lineage.Vote
@@ -153,7 +161,7 @@ func (p *Pool) conclude(endpoints []*Endpoint, reported []lineage.Lineage) {
 			configured++
 		}
 		if l := reported[i]; !l.ID.IsZero() {
-			votes = append(votes, lineage.Vote{Lineage: l, Discovered: e.checked.discovered})
+			votes = append(votes, lineage.Vote{Lineage: l.Lineage, Discovered: e.checked.discovered, Superseded: l.superseded})
 			names = append(names, fmt.Sprintf("%s has the history ID %s", e.Address, l.ID))
 		}
 	}
@@ -161,7 +169,7 @@ func (p *Pool) conclude(endpoints []*Endpoint, reported []lineage.Lineage) {
 	own := ownCluster{lineage: lineage.Choose(p.mu.own.lineage, votes, configured), surveyed: time.Now()}
 	if id := own.lineage.ID; !id.IsZero() {
 		own.expected = metadata.Pairs(owncluster.Header, id.String())
-	} else if len(votes) > 0 {
+	} else if slices.ContainsFunc(votes, func(v lineage.Vote) bool { return !v.Superseded }) {
 		slices.Sort(names)
 		own.conflict = status.Errorf(codes.FailedPrecondition, "kvorum: the endpoints belong to different clusters, and none "+
 			"has a majority: %s; list only the members of one cluster", strings.Join(names, ", "))

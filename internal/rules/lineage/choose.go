@@ -6,6 +6,7 @@ import "slices"
 type Vote struct {
 	Lineage
 	Discovered bool // the client has found the endpoint in a list of members, rather than in its configuration
+	Superseded bool // a standby has replaced its cluster
 }
 
 // Choose returns the lineage that a client uses from now on. own is the one that it has used so far, or zero. votes are the
@@ -15,6 +16,9 @@ type Vote struct {
 // Silence is never a reason to leave a lineage: a retired member that has bootstrapped an empty cluster responds all the time,
 // also while the real cluster restarts.
 func Choose(own Lineage, votes []Vote, configured int) Lineage {
+	// A superseded cluster releases its clients. Their endpoints may list its members beside those of the standby.
+	isReleased := slices.ContainsFunc(votes, func(v Vote) bool { return v.Superseded && v.ID == own.ID })
+	votes = slices.DeleteFunc(slices.Clone(votes), func(v Vote) bool { return v.Superseded })
 	support := func(l Lineage) (all, amongConfigured int) {
 		for _, v := range votes {
 			if v.ID == l.ID {
@@ -40,7 +44,7 @@ func Choose(own Lineage, votes []Vote, configured int) Lineage {
 	for _, v := range votes {
 		isContinued := slices.ContainsFunc(votes, func(other Vote) bool { return other.succeeds(v.Lineage) })
 		// If a restore is repeated, its second result descends from the backup, but not from the first result.
-		succeedsOwn := own.ID.IsZero() || v.succeeds(own) || (ownSupport == 0 && v.Compare(own) == Diverged)
+		succeedsOwn := own.ID.IsZero() || isReleased || v.succeeds(own) || (ownSupport == 0 && v.Compare(own) == Diverged)
 		isListed := slices.ContainsFunc(newest, func(l Lineage) bool { return l.ID == v.ID })
 		if succeedsOwn && !isContinued && !isListed && !own.succeeds(v.Lineage) {
 			newest = append(newest, v.Lineage)

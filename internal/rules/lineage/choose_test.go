@@ -6,7 +6,8 @@ import (
 )
 
 func TestChoose(t *testing.T) {
-	// R and S are restored from A, and X is unrelated. A discovered endpoint has a small letter, and a silent one a dash.
+	// R and S are restored from A, X is unrelated, and Z is superseded.
+	// A discovered endpoint has a small letter, and a silent one a dash.
 	named := func(name rune) Lineage {
 		switch name = unicode.ToUpper(name); name {
 		case '-':
@@ -31,6 +32,9 @@ func TestChoose(t *testing.T) {
 		{"and it is one of two endpoints", 'A', "XA", 'A'},
 		{"and it is the only configured endpoint", 'A', "Xaa", 'A'},
 		{"most endpoints have a new cluster", 'A', "XX-", 'X'},
+		{"a standby was promoted", 'Z', "Xzzz", 'X'},
+		{"and the client lists both clusters", 'Z', "XZZZ", 'X'},
+		{"or only the source", 'Z', "ZZZ", 'Z'},
 		{"one member was recovered", 'A', "RA-", 'R'},
 		{"and the others return", 'R', "RAA", 'R'},
 		{"and it is silent beside one of them", 'R', "-A-", 'R'},
@@ -46,7 +50,7 @@ func TestChoose(t *testing.T) {
 				configured++
 			}
 			if name != '-' {
-				votes = append(votes, Vote{named(name), unicode.IsLower(name)})
+				votes = append(votes, Vote{named(name), unicode.IsLower(name), unicode.ToUpper(name) == 'Z'})
 			}
 		}
 		if got := Choose(named(tt.own), votes, configured); got.ID != named(tt.want).ID {
