@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/kvorum/kvorum/internal/connect/failover"
+	"github.com/kvorum/kvorum/internal/format/owncluster"
 	"github.com/kvorum/kvorum/internal/format/requestid"
 )
 
@@ -96,6 +97,9 @@ func (h *httpForwarder) RoundTrip(r *http.Request) (response *http.Response, err
 		if !detach() && err == nil {
 			response.Body.Close()
 			response, err = nil, attempt.Err()
+		}
+		if r.Body != nil && errors.Is(err, failover.DialError{Err: owncluster.Foreign}) {
+			return owncluster.Foreign // it was not executed, but cannot move, because its body has been read
 		}
 		return err
 	})
