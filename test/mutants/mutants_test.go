@@ -112,8 +112,8 @@ var mutants = []mutant{
 		like: "a client with one address is stale for a quarter of an hour",
 		file: "internal/connect/failover/spare.go",
 		edits: []string{
-			`if s.trying || time.Now().Before(s.due)`,
-			`if true || time.Now().Before(s.due)`,
+			`if s.trying ||`,
+			`if true ||`,
 		},
 		and: &mutant{file: "client/client.go", edits: []string{
 			`if cfg.DialKeepAliveTime == 0 {`,
@@ -269,8 +269,8 @@ var mutants = []mutant{
 		like: "etcd executes it twice",
 		file: "internal/connect/failover/decide.go",
 		edits: []string{
-			`case f.recorded && f.ending != rejected:`,
-			`case !f.repeatable && f.ending != rejected:`,
+			`case f.recorded && f.ending != rejected`,
+			`case !f.repeatable && f.ending != rejected`,
 		},
 		foundBy: []suite{{"internal/connect/failover", "^TestWrite_"}},
 	},
