@@ -4,7 +4,7 @@
 // folder, but #/key/folder/ is the key of that name.
 
 import { escape, unescape } from './bytes.js';
-import { useEffect, useRef, useState } from './preact.js';
+import { useLayoutEffect, useRef, useState } from './preact.js';
 
 export function currentRoute() {
   const [, page = '', key, query] = /^#?\/?(\w*):?([^?]*)\??(.*)$/s.exec(location.hash) ?? [];
@@ -38,9 +38,12 @@ export function replace(...to) {
   dispatchEvent(new HashChangeEvent('hashchange'));
 }
 
+// The hooks below add their listeners while the page is rendered. An ordinary effect runs a frame later, and would miss a
+// click or a key in between.
+
 export function useRoute() {
   const [route, setRoute] = useState(currentRoute);
-  useEffect(() => {
+  useLayoutEffect(() => {
     const update = () => setRoute(currentRoute());
     addEventListener('hashchange', update);
     return () => removeEventListener('hashchange', update);
@@ -60,7 +63,7 @@ const isBusy = e =>
 export function useShortcuts(shortcuts) {
   const latest = useRef();
   latest.current = shortcuts;
-  useEffect(() => {
+  useLayoutEffect(() => {
     const press = e => {
       const run = !isBusy(e) && latest.current[e.key];
       if (run) {
@@ -75,7 +78,7 @@ export function useShortcuts(shortcuts) {
 
 /** g and then the letter of a page calls open; Ctrl K calls find. Pages do not see these letters. */
 export function useChords(letters, open, find) {
-  useEffect(() => {
+  useLayoutEffect(() => {
     let started = 0;
     const press = e => {
       if ((e.metaKey || e.ctrlKey) && e.key === 'k') {
