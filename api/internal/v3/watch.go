@@ -60,13 +60,12 @@ func (s watches) Watch(client watchStream) error {
 	for {
 		m, err := stream.Next(ctx)
 		if err == nil {
-			err = sender.sendAll(m, stream.More)
+			err = sender.sendAll(m, sender.following(ctx, stream))
 		}
 		if err == nil {
-			if sender.sentEvents && time.Since(sent) < gatherTime/4 {
-				time.Sleep(gatherTime)
+			if sender.sentEvents {
+				sender.gather(ctx, time.Since(sent))
 			}
-			sender.notifyAfterEvents()
 			sent = time.Now()
 			continue
 		}
@@ -206,6 +205,15 @@ type watchSender struct {
 // a second and three watchers of each, this saves an eighth of the server's CPU time. The
 // response to a new watcher does not start it, since its client waits for that.
 const gatherTime = time.Millisecond
+
+// gather pauses after events that have closely followed the previous message.
+func (w *watchSender) gather(ctx context.Context, interval time.Duration) {
+	if delay := w.fleetDelay(); interval < delay {
+		w.heartbeats.pause(ctx, delay)
+	} else if interval < gatherTime/4 {
+		time.Sleep(gatherTime)
+	}
+}
 
 // sendBytes is how many bytes of responses are sent together: enough that the cost of
 // sending is small.

@@ -20,6 +20,7 @@ type streamHeartbeats struct {
 	// Immutable.
 	watchers *watch.Stream
 	taken    chan struct{} // capacity 1: a notification has taken pending
+	awaited  chan struct{} // capacity 1: pending needs a notification
 
 	// Protected by watchSender.mu.
 	notified state.Revision        // the revision of the last progress notification of the whole stream
@@ -29,7 +30,7 @@ type streamHeartbeats struct {
 
 // acceptHeartbeats makes the stream offer heartbeats. The handler must call end before it returns.
 func (w *watchSender) acceptHeartbeats(watchers *watch.Stream) (end func()) {
-	w.heartbeats = &streamHeartbeats{watchers: watchers, taken: make(chan struct{}, 1)}
+	w.heartbeats = &streamHeartbeats{watchers: watchers, taken: make(chan struct{}, 1), awaited: make(chan struct{}, 1)}
 	w.fleet.streams.Add(1)
 	return func() {
 		w.fleet.streams.Add(-1)
@@ -49,6 +50,7 @@ func (w *watchSender) respond(ctx context.Context, r *heartbeatpb.Response) erro
 	w.mu.Unlock()
 	if isBehind {
 		h.watchers.Progress()
+		wake.Up(h.awaited)
 		select {
 		case <-h.taken:
 		case <-time.After(progressWait):
@@ -58,9 +60,11 @@ func (w *watchSender) respond(ctx context.Context, r *heartbeatpb.Response) erro
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	select {
-	case <-h.taken: // it must not end the wait of the next heartbeat
-	default:
+	for _, signal := range []chan struct{}{h.taken, h.awaited} { // neither must end a later wait
+		select {
+		case <-signal:
+		default:
+		}
 	}
 	if h.pending == nil || h.closed {
 		return nil
@@ -88,10 +92,40 @@ func (w *watchSender) extensionOf(m watch.Message) *heartbeatpb.Extension {
 	return nil
 }
 
-// notifyAfterEvents follows events with a progress notification in a large fleet. A machine applies a change of its folder
-// once it knows that the folder's releases have not changed too. Without the notification, every machine would read them.
-func (w *watchSender) notifyAfterEvents() {
-	if w.heartbeats != nil && w.sentEvents && w.fleet.clients().IsLarge() {
-		w.heartbeats.watchers.Progress()
+// following returns the source of the messages that are sent together with one that stream has just returned.
+//
+// In a large fleet, a progress notification follows the events. A machine applies a change of its folder once it knows that
+// the folder's releases have not changed too. Without the notification, every machine would read them.
+func (w *watchSender) following(ctx context.Context, stream *watch.Stream) func() (watch.Message, bool, error) {
+	if w.fleetDelay() == 0 {
+		return stream.More
+	}
+	requested := false
+	return func() (watch.Message, bool, error) {
+		m, ok, err := stream.More()
+		if ok || err != nil || requested || !w.sentEvents {
+			return m, ok, err
+		}
+		requested = true // only once, or a busy stream would never let a heartbeat's response through
+		stream.Progress()
+		return stream.Try(ctx)
+	}
+}
+
+// fleetDelay returns how long the stream gathers frequent events, which is zero unless its client is one of a large fleet.
+// When the instances of a service start together, each of its many clients then gets a few messages, not one per instance.
+func (w *watchSender) fleetDelay() time.Duration {
+	if w.heartbeats == nil {
+		return 0
+	}
+	return w.fleet.clients().Gather()
+}
+
+// pause returns after a delay, or when the response to a heartbeat needs a progress notification.
+func (h *streamHeartbeats) pause(ctx context.Context, delay time.Duration) {
+	select {
+	case <-time.After(delay):
+	case <-h.awaited:
+	case <-ctx.Done():
 	}
 }
