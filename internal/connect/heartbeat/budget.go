@@ -37,6 +37,9 @@ type Budget struct {
 	clients  pace.Clients
 	reported time.Time // when clients was set
 	spent    time.Time // the time up to which the budget is used
+
+	latency latency
+	resumed time.Time // when Defer has last returned
 }
 
 // Observe records the number of clients that a server has reported.

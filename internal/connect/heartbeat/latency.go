@@ -1,0 +1,110 @@
+package heartbeat
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/base/pause"
+	"github.com/kvorum/kvorum/internal/base/wake"
+)
+
+// A change or a round of a rollout makes every machine read or report. The simple design spreads that work over a fixed time.
+// But any such time is too long for large members, or too short for small ones. Their queues then grow until heartbeats are
+// late, and the clients' search for a better member completes the overload.
+//
+// So deferred work begins only directly after a heartbeat that was prompt. That measurement costs no request, and is never
+// outdated. As soon as a queue forms at a member, no client adds to it, and the work proceeds as fast as the member allows.
+//
+// A queue can still form for other reasons. A late heartbeat then looks like a failed member, and each check or separate
+// renewal costs that member several times as much as a heartbeat. So a client that has just seen a late response waits longer
+// for the next one before it asks in another way.
+
+const (
+	// deferMax limits the wait, so that machines confirm a round within the default time of a stage.
+	deferMax = 45 * time.Second
+
+	// spreadMax limits the random delay before each look at the heartbeats, which doubles while they are slow.
+	spreadMax = deferMax / 3
+
+	// turnLength is how long further work counts as a part of that which has just been deferred.
+	turnLength = time.Second
+
+	// A client waits longer for its member by this multiple of the member's last delay, and at most by allowanceMax.
+	allowanceFactor, allowanceMax = 4, 20 * time.Second
+
+	// fastestDrift lets a client get used to a more distant member.
+	fastestDrift = 5 * time.Millisecond
+)
+
+// latency is what the heartbeats of a client have shown about its member.
+type latency struct {
+	fastest  time.Duration // the round trip to an idle member; 0 before the first heartbeat
+	delay    time.Duration // how long the last heartbeat has waited in queues; 0 if it was prompt
+	measured wake.Notifier
+}
+
+// Responded records the time that a heartbeat, or the read that replaces it, has taken.
+func (b *Budget) Responded(took time.Duration) {
+	if b == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	l := &b.latency
+	if l.fastest == 0 {
+		l.fastest = promptMax
+	}
+	l.fastest = max(min(l.fastest+fastestDrift, took), time.Nanosecond)
+	l.delay = max(took-l.fastest-b.clients.Gather()-promptMax, 0)
+	l.measured.Broadcast()
+}
+
+// Allowance returns how much longer than usual a client of a large fleet waits for its member, because that is slow.
+func (b *Budget) Allowance() time.Duration {
+	if !b.Clients().IsLarge() {
+		return 0
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return min(allowanceFactor*b.latency.delay, allowanceMax)
+}
+
+// Defer delays work that all machines of a large fleet have after the same event, until the member has time for it or ctx ends.
+func (b *Budget) Defer(ctx context.Context) {
+	spread := min(2*b.Clients().Spacing(), spreadMax)
+	if spread == 0 || b.hasTurn() {
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, deferMax-rand.N(deferMax/3))
+	defer cancel()
+	for pause.For(limited, rand.N(spread)) && !b.isNextPrompt(limited) {
+		spread = min(2*spread, spreadMax)
+	}
+	if ctx.Err() == nil {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.resumed = time.Now()
+	}
+}
+
+func (b *Budget) hasTurn() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return time.Since(b.resumed) < turnLength
+}
+
+// isNextPrompt waits for the response to a heartbeat.
+func (b *Budget) isNextPrompt(ctx context.Context) bool {
+	b.mu.Lock()
+	measured := b.latency.measured.Next()
+	b.mu.Unlock()
+	select {
+	case <-measured:
+	case <-ctx.Done():
+		return false
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.latency.delay == 0
+}
