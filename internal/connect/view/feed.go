@@ -81,7 +81,6 @@ func (f *follower) join(ctx context.Context) {
 
 // leave undoes join. The last follower ends the feed, and waits for its goroutines.
 func (f *follower) leave() {
-	close(f.left)
 	if f.feed.remove(f) {
 		f.feed.running.Wait()
 	} else {
@@ -150,10 +149,7 @@ func (fd *feed) receive() error {
 		}
 		accepted = accepted || !r.Canceled
 		for _, f := range fd.recipients(r) {
-			select {
-			case f.responses <- r:
-			case <-f.left:
-			}
+			f.step(func() error { return f.handle(r) })
 		}
 	}
 }

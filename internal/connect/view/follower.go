@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/kvorum/kvorum/internal/base/longlock"
 	"github.com/kvorum/kvorum/internal/base/wake"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
@@ -20,72 +21,111 @@ import (
 var errBehind = errors.New("the watch does not keep up with the store")
 
 // A follower is the watcher of one session of a view.
+//
+// The feed's goroutines call it directly. Each heartbeat concerns all views of a client, and waking a goroutine for each of
+// them would cost more than the heartbeat itself.
 type follower struct {
 	// Immutable after join.
-	options   Options
-	store     coord.Store
-	first     position // the position at which the watch starts
-	feed      *feed
-	id        int64
-	responses chan *pb.WatchResponse
-	checks    chan check    // capacity 1: the latest one
-	left      chan struct{} // closed by leave
+	options Options
+	store   coord.Store
+	first   position // the position at which the watch starts
+	feed    *feed
+	id      int64
+	failed  chan error  // capacity 1: the result of the step that has failed
+	again   *time.Timer // triggers catchUp; stopped without a target
 
-	revision atomic.Int64 // the revision of the copy; written by run
+	revision atomic.Int64 // the revision of the copy; written with mu held
 
-	// Owned by run.
-	history lineage.ID
-	created bool
-	target  *check           // the check whose revision the copy must reach, or nil
-	again   <-chan time.Time // triggers catchUp; nil without a target
-	waited  time.Duration    // time spent on the target since the last event
+	mu       longlock.Mutex // held during each step, and so while the callbacks of options run; protects all below
+	ended    bool
+	history  lineage.ID
+	created  bool
+	target   *check        // the check whose revision the copy must reach, or nil
+	waited   time.Duration // time spent on the target since the last event
+	deferred *check        // the latest check that has arrived meanwhile, or nil
+	isEager  bool          // Options.Probe has delivered meanwhile
 }
 
 func newFollower(store coord.Store, o Options, at position) *follower {
-	f := &follower{
-		options: o, store: store, first: at, history: at.ID,
-		responses: make(chan *pb.WatchResponse), checks: make(chan check, 1), left: make(chan struct{}),
-	}
+	f := &follower{options: o, store: store, first: at, history: at.ID, failed: make(chan error, 1), again: time.NewTimer(time.Hour)}
+	f.again.Stop()
 	f.revision.Store(at.Revision)
 	return f
 }
 
-// post replaces the check that the follower has not taken yet. Only the feed's probe calls it.
-func (f *follower) post(c check) {
-	select {
-	case old := <-f.checks:
-		c.store.ID = cmp.Or(c.store.ID, old.store.ID)
-	default:
+// step calls do unless the follower has ended. An error ends it.
+func (f *follower) step(do func() error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.ended {
+		return
 	}
-	f.checks <- c
+	if err := do(); err != nil {
+		f.ended = true
+		f.failed <- err
+	}
 }
 
-// run passes the responses of the watch to Options.Apply, and confirms each check once the copy has reached it.
-func (f *follower) run(ctx context.Context) (err error) {
-	for err == nil {
-		checks, probe := f.checks, f.options.Probe
-		if f.target != nil {
-			checks, probe = nil, nil
-		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-f.feed.ctx.Done():
-			return context.Cause(f.feed.ctx)
-		case <-probe:
-			wake.Up(f.feed.early)
-		case c := <-checks:
-			err = f.aimAt(c)
-		case <-f.again:
-			err = f.catchUp(ctx)
-		case r := <-f.responses:
-			err = f.handle(r)
-		}
+// run returns when a step or the feed fails, or ctx ends. No callback runs afterwards.
+func (f *follower) run(ctx context.Context) error {
+	err := f.await(ctx)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.ended = true
+	f.again.Stop()
+	select {
+	case err = <-f.failed: // a callback's error must not be lost to a failure of the feed
+	default:
 	}
 	if err == ErrReplaced || err == errBehind {
 		f.feed.cancel(err) // the stream may belong to the former store, or be stuck
 	}
 	return err
+}
+
+func (f *follower) await(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-f.feed.ctx.Done():
+			return context.Cause(f.feed.ctx)
+		case err := <-f.failed:
+			return err
+		case <-f.options.Probe:
+			f.step(func() error { f.isEager = true; return f.proceed() })
+		case <-f.again.C:
+			f.step(func() error { return f.catchUp(ctx) })
+		}
+	}
+}
+
+// post passes the result of a probe to the follower, which confirms it once the copy has reached it.
+func (f *follower) post(c check) {
+	f.step(func() error {
+		if f.deferred != nil {
+			c.store.ID = cmp.Or(c.store.ID, f.deferred.store.ID)
+		}
+		f.deferred = &c
+		return f.proceed()
+	})
+}
+
+// proceed takes up what has waited for the target, unless there still is one.
+func (f *follower) proceed() error {
+	if f.target != nil {
+		return nil
+	}
+	if f.isEager {
+		f.isEager = false
+		wake.Up(f.feed.early)
+	}
+	c := f.deferred
+	if c == nil {
+		return nil
+	}
+	f.deferred = nil
+	return f.aimAt(*c)
 }
 
 // aimAt makes a check the target, unless it shows that the store is another one.
@@ -100,24 +140,29 @@ func (f *follower) aimAt(c check) error {
 	if revision := f.revision.Load(); revision >= c.store.Revision {
 		return f.apply(Update{Revision: revision})
 	}
-	f.again, f.waited = time.After(progressInterval), progressInterval
+	f.again.Reset(progressInterval)
+	f.waited = progressInterval
 	return nil
 }
 
 // catchUp tries to show that no change of the range lies between the copy and the target.
 func (f *follower) catchUp(ctx context.Context) error {
+	if f.target == nil { // it was reached after the timer had fired
+		return nil
+	}
 	timeout := f.options.timeoutAt(f.store)
 	if f.waited > timeout {
 		return errBehind
 	}
 	// The delay doubles, so that many clients do not add to the load of a member that is already slow.
 	delay := min(progressInterval+f.waited, time.Second, timeout+time.Millisecond-f.waited)
-	f.again, f.waited = time.After(delay), f.waited+delay
+	f.again.Reset(delay)
+	f.waited += delay
 	if !f.created || f.feed.requestProgress() {
 		return nil
 	}
 	if f.options.Load != nil { // it must receive every event, so only events advance it
-		f.target, f.again = nil, nil
+		f.dropTarget()
 		return f.apply(Update{Revision: f.revision.Load()})
 	}
 	same, err := f.isUnchanged(ctx, f.revision.Load(), f.target.store.Revision)
@@ -170,7 +215,12 @@ func (f *follower) apply(u Update) error {
 	}
 	if f.target != nil && u.Revision >= f.target.store.Revision {
 		f.options.Current(f.target.began)
-		f.target, f.again = nil, nil
+		f.dropTarget()
 	}
-	return nil
+	return f.proceed()
+}
+
+func (f *follower) dropTarget() {
+	f.target = nil
+	f.again.Stop()
 }

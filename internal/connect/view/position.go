@@ -66,7 +66,7 @@ func (p *position) resume(ctx context.Context, store coord.Store, o Options, his
 
 // currentHeader returns the header of a linearizable read.
 func currentHeader(ctx context.Context, store coord.Store, o Options) (*pb.ResponseHeader, error) {
-	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, o.timeoutAt(store))
 	defer cancel()
 	r, err := store.KV.Range(ctx, &pb.RangeRequest{Key: []byte(o.Key), CountOnly: true})
 	return r.GetHeader(), err

@@ -81,7 +81,9 @@ func (fd *feed) probe(interval time.Duration, periodic, withHistory bool) error 
 	}
 	began := time.Now()
 	at, confirmed := fd.heartbeat(interval, periodic)
+	sent := began
 	if !confirmed {
+		sent = time.Now()
 		reader := mostPatient(all)
 		var err error
 		at, err = readPosition(fd.ctx, fd.store, reader.options, withHistory)
@@ -93,6 +95,7 @@ func (fd *feed) probe(interval time.Duration, periodic, withHistory bool) error 
 			return err
 		}
 	}
+	fd.store.Budget.Responded(time.Since(sent))
 	isBehind := false
 	for i, f := range all {
 		isBehind = isBehind || f.revision.Load() < at.Revision
@@ -119,7 +122,7 @@ func (fd *feed) heartbeat(interval time.Duration, periodic bool) (at lineage.Pos
 			copy(at.ID[:], r.Lineage)
 			return at, true
 		}
-	case <-time.After(heartbeatWait + fd.store.Budget.Clients().Slack()):
+	case <-time.After(heartbeatWait + fd.store.Budget.Clients().Slack() + fd.store.Budget.Allowance()):
 	case <-fd.ctx.Done():
 	}
 	return at, false

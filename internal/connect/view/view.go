@@ -18,7 +18,7 @@
 //	V1: after each Update, the copy equals the range at one revision.
 //	V2: a copy that stops following the store is reported within Options.ProbeInterval plus the longest
 //	    Options.Timeout of the store's views, and one more second if its heartbeat has no response. A large fleet
-//	    adds up to 45 s; see package pace.
+//	    adds up to 45 s, and 20 s more at a slow member; see packages pace and heartbeat.
 package view
 
 import (
@@ -119,7 +119,7 @@ func Prefix(prefix string) (key, end string) { return cmp.Or(prefix, "\x00"), co
 // stop wraps an error of Options.Apply or Options.Load.
 type stop struct{ error }
 
-// Follow calls o.Apply and o.Failed, on the caller's goroutine, until ctx ends or one of them returns an error.
+// Follow calls the functions of o, one at a time, until ctx ends or one of them returns an error. None runs afterwards.
 // The connection of the store should reconnect at least once a second.
 func Follow(ctx context.Context, store coord.Store, o Options) error {
 	o.Timeout = cmp.Or(o.Timeout, 3*time.Second)
