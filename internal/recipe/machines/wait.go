@@ -37,6 +37,9 @@ type WaitError struct {
 // namedMax limits the machines whose reasons a WaitError shows.
 const namedMax = 20
 
+// listedMax is the largest number of machines with one outcome that a WaitError lists in full.
+const listedMax = 200
+
 func (e *WaitError) Error() string {
 	lines := []string{e.Summary}
 	for _, m := range e.Machines[:min(len(e.Machines), namedMax)] {
@@ -59,8 +62,11 @@ func (e *WaitError) Error() string {
 			}
 			names = append(names, name)
 		}
+		if len(names) > listedMax {
+			names = append(names[:namedMax], fmt.Sprintf("and %d more", len(names)-namedMax))
+		}
 		if len(names) > 0 {
-			lines = append(lines, fmt.Sprintf("%d %s: %s", len(names), o, strings.Join(names, ", ")))
+			lines = append(lines, fmt.Sprintf("%d %s: %s", len(e.outcomes[o]), o, strings.Join(names, ", ")))
 		}
 	}
 	return strings.Join(lines, "\n")
@@ -73,6 +79,9 @@ const failureGrace = 3 * time.Second
 // Evaluating all reports after each one takes quadratic time, so a large fleet is evaluated at intervals. The update
 // that a view sends every second covers the last reports.
 const largeFleet, evaluationPause = 50, 100 * time.Millisecond
+
+// pausePerMachine extends that pause, so that evaluations take a constant share of a processor.
+const pausePerMachine = 100 * time.Microsecond
 
 var errSettled = errors.New("no further report is expected")
 
@@ -162,7 +171,7 @@ func (w *waiter) apply(ctx context.Context, s scope, u view.Update) error {
 	if w.settled || len(w.revisions) < len(w.scopes) {
 		return nil
 	}
-	if len(w.known) >= largeFleet && time.Since(w.evaluated) < evaluationPause {
+	if len(w.known) >= largeFleet && time.Since(w.evaluated) < max(evaluationPause, time.Duration(len(w.known))*pausePerMachine) {
 		return nil
 	}
 	defer func() { w.evaluated = time.Now() }()
