@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
@@ -13,55 +14,99 @@ import (
 // uncheckedMax is how often in a row Keep renews the leases of a holding without having its keys checked.
 const uncheckedMax = 6
 
-// Keep leaves a holding to the client's heartbeats, and returns when the caller has to read its keys and renew its leases
-// itself. That is when ctx ends or wake delivers, when the holding has changed, when suffices rejects a result, and when no
-// heartbeat confirms it in time. Without heartbeats, Keep returns after one period, which must be at most a third of the TTL.
-func Keep(ctx context.Context, s coord.Store, h heartbeat.Holding, wake <-chan struct{}, suffices func(heartbeat.Result) bool) {
+// A Keeper leaves the leases and keys of one owner to the client's heartbeats. It is not safe for concurrent use.
+//
+// A holding stays in the heartbeats while its owner changes it. That takes several requests, and at a slow member the leases
+// would otherwise expire meanwhile.
+type Keeper struct {
+	Store coord.Store
+
+	remove func() // nil without a holding
+}
+
+// Drop ends the renewals. The owner must call it when it ends, and whenever its keys should rather expire than stay as they are.
+func (k *Keeper) Drop() {
+	if k.remove != nil {
+		k.remove()
+		k.remove = nil
+	}
+}
+
+// IsCarried reports whether heartbeats renew a holding that was intact at the last one.
+func (k *Keeper) IsCarried() bool { return k.remove != nil && k.Store.Holdings.AreCarried() }
+
+// Keep replaces the holding, and returns when the caller has to read or write its keys. That is when ctx ends or wake
+// delivers, when the holding has changed, when suffices rejects a result, and when no heartbeat confirms it in time. Without
+// heartbeats, Keep returns after one period, which must be at most a third of the TTL.
+func (k *Keeper) Keep(ctx context.Context, h heartbeat.Holding, wake <-chan struct{}, suffices func(heartbeat.Result) bool) {
 	results := make(chan heartbeat.Result, 1)
-	defer s.Holdings.Add(h, func(r heartbeat.Result) {
+	k.Drop()
+	k.remove = k.Store.Holdings.Add(h, func(r heartbeat.Result) {
 		select {
 		case results <- r:
 		default: // the next heartbeat repeats it
 		}
-	})()
+	})
+
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var renewal chan bool // delivers the result of renewAll; nil unless that is running
 
 	timer := time.NewTimer(h.Period)
 	defer timer.Stop()
 	for renewed, unchecked := h.Renewed, 0; ; {
-		left := time.Until(renewed.Add(h.Period + lateness(s, h.Period)))
-		if left <= 0 {
+		left := time.Until(renewed.Add(h.Period + lateness(k.Store, h.Period)))
+		switch {
+		case renewal != nil:
+			timer.Stop()
+		case left > 0:
+			timer.Reset(left)
+		case !k.Store.Budget.Clients().IsLarge() || unchecked == uncheckedMax:
+			return
+		default:
 			// In a large fleet, a late heartbeat usually means overload. If each client then read its keys, the overload
 			// would sustain itself.
-			renewed = time.Now()
-			if !s.Budget.Clients().IsLarge() || unchecked == uncheckedMax || !renewAll(ctx, s, h) {
-				return
-			}
+			result := make(chan bool, 1)
+			renewing.Go(func() { result <- renewAll(ctx, k.Store, h) })
+			renewal, renewed = result, time.Now()
 			unchecked++
 			continue
 		}
-		timer.Reset(left)
 		select {
 		case <-ctx.Done():
 			return
 		case <-wake:
 			return
 		case <-timer.C:
-		case r := <-results:
-			if !r.Intact || !suffices(r) {
+		case ok := <-renewal:
+			if renewal = nil; !ok {
 				return
 			}
-			renewed, unchecked = r.Sent, 0
+		case r := <-results:
+			if !r.Intact {
+				k.Drop() // the leases may now belong to another process
+				return
+			}
+			if !suffices(r) {
+				return
+			}
+			if unchecked = 0; r.Sent.After(renewed) {
+				renewed = r.Sent
+			}
 		}
 	}
 }
 
-// lateness returns how long to wait for the result of a heartbeat that is due. At least a period remains until the TTL ends.
+// lateness returns how long to wait for the result of a heartbeat that is due. At least a period remains until the TTL ends,
+// unless the member is slow: a separate renewal would then only queue behind the heartbeat.
 func lateness(s coord.Store, period time.Duration) time.Duration {
 	slack := s.Budget.Clients().Slack()
 	if !s.Holdings.AreCarried() {
 		return min(slack, period/2)
 	}
-	return min(slack+period/8, period)
+	return min(slack+period/8, period) + s.Budget.Allowance()
 }
 
 // renewAll reports whether all leases of a holding were renewed. It waits long, because a pending renewal

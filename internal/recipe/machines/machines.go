@@ -48,6 +48,9 @@ type Report struct {
 	Trial   Trial    `json:"-"`
 	Trying  bool     `json:"-"` // it is applying a candidate, and has no result yet
 
+	// ReadsLists says that the process can look its name up in the lists of a large stage.
+	ReadsLists bool `json:"-"`
+
 	// Unidentified marks a poller that does not name its process. Its restarts cannot be told from crashes.
 	Unidentified bool `json:"-"`
 

@@ -28,6 +28,7 @@ const (
 	stagedTag       = "staged"
 	tryingTag       = "trying"
 	unidentifiedTag = "unidentified"
+	readsListsTag   = "reads-lists"
 	releaseTag      = "release="
 	userTag         = "tag="
 	trialTagShape   = "trial=%x,%d,%t"
@@ -42,6 +43,9 @@ func (r Report) rolloutTags() (tags []string) {
 	}
 	if r.Unidentified {
 		tags = append(tags, unidentifiedTag)
+	}
+	if r.ReadsLists && r.Staged {
+		tags = append(tags, readsListsTag)
 	}
 	if r.Release != 0 {
 		tags = append(tags, releaseTag+strconv.FormatInt(r.Release, 10))
@@ -64,6 +68,8 @@ func (r *Report) readRolloutTags(tags []string, note string) {
 			r.Trying = true
 		} else if tag == unidentifiedTag {
 			r.Unidentified = true
+		} else if tag == readsListsTag {
+			r.ReadsLists = true
 		} else if name, ok := strings.CutPrefix(tag, userTag); ok {
 			r.Tags = append(r.Tags, name)
 		} else if number, ok := strings.CutPrefix(tag, releaseTag); ok {

@@ -49,7 +49,7 @@ func (s *Sender) Send(ctx context.Context, store coord.Store, r Report) error {
 	return s.write(ctx, store, r)
 }
 
-// Amend is Send for a caller whose heartbeat has just confirmed Holdings and IsCurrent. It does not renew the leases.
+// Amend is Send for a caller whose heartbeats renew Holdings, and have confirmed them and IsCurrent.
 func (s *Sender) Amend(ctx context.Context, store coord.Store, r Report) error {
 	if r.HasFailed() { // authentication may have been enabled since (MA2)
 		return s.Send(ctx, store, r)

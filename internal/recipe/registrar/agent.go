@@ -224,10 +224,20 @@ func (a *Agent) beat(ctx context.Context) {
 	var registered bool
 	var logged string
 	var causes outage.Causes
+	keeper := kv.Keeper{Store: a.conn.Store}
+	defer keeper.Drop()
 	for ctx.Err() == nil {
+		select {
+		case <-a.wake: // this heartbeat includes that change
+		default:
+		}
 		r, _ := a.Registration()
+		if r.Failing != "" { // if it cannot write that, its endpoint must expire
+			keeper.Drop()
+		}
 		interval, sent, budget := r.TTL/3, time.Now(), a.conn.Store.Budget
-		// Two hung members must leave time to try a third before the lease ends.
+		// Two hung members must leave time to try a third before the lease ends. A large fleet waits longer, and relies on
+		// the pool to leave a hung member.
 		attempt, cancel := context.WithTimeout(ctx, budget.Clients().Timeout(min(a.conn.Timeout, max(r.TTL/4, time.Second))))
 		result, err := services.Heartbeat(failover.Background(attempt), a.conn.Store, &r)
 		cancel()
@@ -270,8 +280,11 @@ func (a *Agent) beat(ctx context.Context) {
 		}
 		if err == nil {
 			held := heartbeat.Holding{Parts: []*heartbeatpb.Holding{result.Standing.Holding}, Period: interval, Renewed: sent}
-			kv.Keep(ctx, a.conn.Store, held, a.wake, func(heartbeat.Result) bool { return a.note() == r.Note })
+			keeper.Keep(ctx, held, a.wake, func(heartbeat.Result) bool { return a.note() == r.Note })
 			continue
+		}
+		if permanent(err) {
+			keeper.Drop()
 		}
 		select {
 		case <-ctx.Done():

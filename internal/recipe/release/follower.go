@@ -174,7 +174,10 @@ func (f *Follower) Run(ctx context.Context, store coord.Store, timeout time.Dura
 
 // round attempts the targets that are due, and returns when to look again.
 func (f *Follower) round(ctx context.Context, store coord.Store, timeout time.Duration) (next time.Time, err error) {
-	next = time.Now().Add(dueInterval)
+	next = time.Now().Add(time.Hour)
+	if slices.ContainsFunc(f.Targets, func(t *Target) bool { return t.IsDue != nil }) {
+		next = time.Now().Add(dueInterval)
+	}
 	for i, t := range f.Targets {
 		if f.Once && t.attempted {
 			continue

@@ -38,7 +38,13 @@ func (a assignment) IsCandidate() bool { return a.rollout != 0 }
 
 // selects reports whether a running rollout has selected a machine.
 func (s state) selects(machine string) bool {
-	return s.rollout != nil && contains(s.rollout.Machines, services.Line(machine))
+	r := s.rollout
+	return r != nil && (contains(r.Machines, services.Line(machine)) || s.listing.answers(r) && s.listing.selected)
+}
+
+// needsListing reports whether a machine has to read its name list to know if it is selected.
+func (s state) needsListing(machine string) bool {
+	return machine != "" && s.rollout != nil && s.rollout.NameLists > 0 && !s.listing.answers(s.rollout) && !s.selects(machine)
 }
 
 // trial returns the result of an assignment, which is zero unless that is a candidate.
@@ -129,13 +135,17 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 	if CheckFolder(p.folder.Prefix) != nil {
 		return
 	}
+	var deferring sync.WaitGroup
+	defer deferring.Wait()
+	unlisted := make(chan struct{}, 1)
+	deferring.Go(func() { p.deferListings(ctx, unlisted, changed) })
+
 	var s state
 	wasDenied := false
 	o := view.Options{Timeout: p.folder.Timeout, ProbeInterval: stateProbeInterval}
 	o.Key, o.End = view.Prefix(p.folder.key(stateKeys))
 	o.Apply = func(u view.Update) error {
-		before := s.offer(p.machine)
-		headBefore := s.headRevision
+		before := s
 		if u.Reset {
 			s = state{}
 		}
@@ -145,9 +155,13 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 			}
 		}
 		s.revision, wasDenied = u.Revision, false
-		p.set(s, u.Reset, false)
-		if u.Reset || s.offer(p.machine) != before || s.headRevision != headBefore {
+		s.listing = p.set(s, u.Reset, false).listing
+		before.listing = s.listing
+		switch {
+		case u.Reset || s.offer(p.machine) != before.offer(p.machine) || s.headRevision != before.headRevision:
 			changed()
+		case s.rollout != before.rollout && s.needsListing(p.machine):
+			wake.Up(unlisted)
 		}
 		return nil
 	}
@@ -169,16 +183,45 @@ func (p *Participant) Watch(ctx context.Context, changed func(), denied func(err
 	}
 }
 
+// deferListings calls changed some time after each value on due, until ctx ends. If all machines of a large stage read their
+// name lists and the candidate at once, they would delay the heartbeats.
+func (p *Participant) deferListings(ctx context.Context, due <-chan struct{}, changed func()) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-due:
+			p.folder.Store.Budget.Defer(ctx)
+			changed()
+		}
+	}
+}
+
 func isDenial(err error) bool { return coord.Is(err, rpctypes.ErrPermissionDenied) }
 
-// set stores a state unless a newer one is known. After a reset, revisions are not comparable.
-func (p *Participant) set(s state, reset, denied bool) {
+// set stores a state unless a newer one is known, and returns the latest. After a reset, revisions are not comparable.
+func (p *Participant) set(s state, reset, denied bool) state {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if reset || s.revision >= p.mu.state.revision {
+		s.listing = p.mu.state.listing
+		if r := s.rollout; r != nil && s.selects(p.machine) { // a later stage may name it only in a list
+			s.listing = listing{r.ID, r.Stage, true}
+		}
 		p.mu.state, p.mu.denied = s, denied
 		p.mu.advanced.Broadcast()
 	}
+	return p.mu.state
+}
+
+// setListing records the result of readListing, and returns the latest state.
+func (p *Participant) setListing(l listing) state {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if s := &p.mu.state; s.needsListing(p.machine) {
+		s.listing = l
+	}
+	return p.mu.state
 }
 
 func (p *Participant) get() (s state, denied bool) {
@@ -212,7 +255,7 @@ func (p *Participant) awaitRevision(ctx context.Context, revision int64) {
 // isCanary reports whether a running rollout has selected the machine, and only few others.
 func (p *Participant) isCanary() bool {
 	s, _ := p.get()
-	return s.selects(p.machine) && !pace.Clients(len(s.rollout.Machines)).IsLarge()
+	return s.selects(p.machine) && s.rollout.NameLists == 0 && !pace.Clients(len(s.rollout.Machines)).IsLarge()
 }
 
 // setTitle records the result of a heartbeat, and reports whether Select may now have another result.
@@ -260,7 +303,14 @@ func (p *Participant) Select(ctx context.Context, changed, asOf int64) (Selectio
 		if s, err = p.folder.readState(ctx); err != nil && !isDenial(err) {
 			return Selection{}, err
 		}
-		p.set(s, isDenial(err), isDenial(err))
+		s.listing = p.set(s, isDenial(err), isDenial(err)).listing
+	}
+	if s.needsListing(p.machine) {
+		l, err := p.folder.readListing(ctx, s.rollout, p.machine)
+		if err != nil {
+			return Selection{}, err
+		}
+		s = p.setListing(l) // Watch has not reported the rounds that began meanwhile
 	}
 	d, ok := s.decide(standing{p.machine, asOf, p.title().ownership(p.created), p.trial})
 	if !ok {

@@ -116,7 +116,11 @@ func (f Folder) Rollout(ctx context.Context) (*Progress, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := s.rollout.progress(r, roster.Machines(), nil)
+	running, err := f.withAllNames(ctx, *s.rollout)
+	if err != nil {
+		return nil, err
+	}
+	p := running.progress(r, roster.Machines(), nil)
 	return &p, nil
 }
 

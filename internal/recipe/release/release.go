@@ -6,6 +6,7 @@
 //	lock           the one publisher's last step, on its lease
 //	state/head     the current release, and its changes until the folder contains them all
 //	state/rollout  the candidate's changes and the selected machines, on the publisher's lease
+//	names/STAGE/N  a part of the selected machines of a large stage, on that lease (namelists.go)
 //
 // # The rollout protocol
 //
@@ -71,6 +72,7 @@ const (
 
 	logKeys    = "log/"
 	dataKeys   = "data/"
+	nameKeys   = "names/"
 	lockKey    = releasekey.Lock
 	stateKeys  = "state/"
 	headKey    = stateKeys + "head"

@@ -20,15 +20,14 @@ import (
 // outagePause is the delay after a report could not be sent during an outage.
 const outagePause = 250 * time.Millisecond
 
-// staggerMax limits the delay of a report of success in a large fleet.
-const staggerMax = services.DefaultTTL
-
 // A reporter keeps one report for each target in the store. A failure to report never delays a target.
 type reporter struct {
 	follower *Follower
 	wake     chan struct{} // capacity 1
 
-	senders map[string]*machines.Sender // by target; owned by run
+	// Owned by run.
+	senders map[string]*machines.Sender // by target
+	keeper  kv.Keeper
 
 	mu      sync.Mutex
 	reports []machines.Report // by target
@@ -37,7 +36,7 @@ type reporter struct {
 func newReporter(f *Follower) (*reporter, error) {
 	r := &reporter{follower: f, wake: make(chan struct{}, 1), senders: map[string]*machines.Sender{}}
 	for _, t := range f.Targets {
-		report := machines.Report{Machine: f.Machine, Target: t.Name, Prefixes: t.Prefixes, Tags: f.Tags}
+		report := machines.Report{Machine: f.Machine, Target: t.Name, Prefixes: t.Prefixes, Tags: f.Tags, ReadsLists: true}
 		if err := report.Check(); err != nil {
 			return nil, err
 		}
@@ -111,11 +110,16 @@ func (r *reporter) start(ctx context.Context, store coord.Store, timeout time.Du
 
 // run writes the reports whenever they change, and leaves them to the client's heartbeat in between.
 func (r *reporter) run(ctx context.Context, store coord.Store, timeout time.Duration) {
-	var intact heartbeat.Holding // zero unless only the reports have changed since the last attempt
+	r.keeper.Store = store
+	defer r.keeper.Drop()
+	var confirmed time.Time // of the last renewal; zero unless only the reports have changed since the last attempt
 	for ctx.Err() == nil {
 		reports := r.current()
-		held, again := r.send(failover.Background(ctx), store, store.Budget.Clients().Timeout(timeout), reports, intact)
-		intact = heartbeat.Holding{}
+		if slices.ContainsFunc(reports, machines.Report.HasFailed) { // if that cannot be written, the machine must fall silent
+			r.keeper.Drop()
+		}
+		held, again := r.send(failover.Background(ctx), store, store.Budget.Clients().Timeout(timeout), reports, confirmed)
+		confirmed = time.Time{}
 		if again > 0 {
 			select {
 			case <-ctx.Done():
@@ -124,19 +128,18 @@ func (r *reporter) run(ctx context.Context, store coord.Store, timeout time.Dura
 			}
 			continue
 		}
-		intact = r.keep(ctx, store, held, reports)
+		confirmed = r.keep(ctx, store, held, reports)
 	}
 }
 
 // send writes the reports. It returns their holding, or else the delay of the next attempt.
 func (r *reporter) send(
-	ctx context.Context, store coord.Store, timeout time.Duration, reports []machines.Report, intact heartbeat.Holding,
+	ctx context.Context, store coord.Store, timeout time.Duration, reports []machines.Report, confirmed time.Time,
 ) (held heartbeat.Holding, again time.Duration) {
 	held = heartbeat.Holding{Period: machines.Interval, Renewed: time.Now()}
 	write := (*machines.Sender).Send
-	if store.Holdings.AreCarried() && time.Since(intact.Renewed) < machines.Interval*3/2 {
-		write, held.Renewed = (*machines.Sender).Amend, intact.Renewed
-		defer store.Holdings.Add(intact, func(heartbeat.Result) {})() // its leases must not miss a heartbeat meanwhile
+	if r.keeper.IsCarried() && !confirmed.IsZero() {
+		write, held.Renewed = (*machines.Sender).Amend, confirmed
 	}
 	for i, report := range reports {
 		if len(report.Prefixes) == 0 {
@@ -153,6 +156,7 @@ func (r *reporter) send(
 			r.setTitle(r.follower.Targets[i], held.Renewed)
 		}
 		if err != nil {
+			r.keeper.Drop()
 			again = machines.Interval
 		}
 		held.Parts = append(held.Parts, sender.Holdings()...)
@@ -161,9 +165,9 @@ func (r *reporter) send(
 	return held, again
 }
 
-// keep returns when the stored reports have to be sent again. If that is only because they have changed, it returns their
-// holding.
-func (r *reporter) keep(ctx context.Context, store coord.Store, held heartbeat.Holding, stored []machines.Report) heartbeat.Holding {
+// keep returns when the stored reports have to be sent again. If that is only because they have changed, it returns the
+// time of their last confirmed renewal.
+func (r *reporter) keep(ctx context.Context, store coord.Store, held heartbeat.Holding, stored []machines.Report) time.Time {
 	ctx, cancel := context.WithCancel(ctx)
 	var waiting sync.WaitGroup
 	defer waiting.Wait()
@@ -172,7 +176,7 @@ func (r *reporter) keep(ctx context.Context, store coord.Store, held heartbeat.H
 		r.awaitChange(ctx, store.Budget, stored)
 		cancel()
 	})
-	kv.Keep(ctx, store, held, nil, func(result heartbeat.Result) bool {
+	r.keeper.Keep(ctx, held, nil, func(result heartbeat.Result) bool {
 		for _, t := range r.follower.Targets {
 			if len(t.Prefixes) > 0 && !r.senders[t.Name].IsCurrent(result.Authentication) {
 				return false
@@ -183,19 +187,20 @@ func (r *reporter) keep(ctx context.Context, store coord.Store, held heartbeat.H
 		return true
 	})
 	if ctx.Err() == nil {
-		return heartbeat.Holding{}
+		return time.Time{}
 	}
-	return held
+	return held.Renewed
 }
 
 // awaitChange returns when reports that differ from the stored ones are due, or when ctx ends.
 func (r *reporter) awaitChange(ctx context.Context, budget *heartbeat.Budget, stored []machines.Report) {
-	var due <-chan time.Time
-	for {
+	var deferring sync.WaitGroup
+	defer deferring.Wait()
+	ctx, due := context.WithCancel(ctx)
+	defer due()
+	for isDeferred := false; ; {
 		select {
 		case <-ctx.Done():
-			return
-		case <-due:
 			return
 		case <-r.wake:
 		}
@@ -203,9 +208,13 @@ func (r *reporter) awaitChange(ctx context.Context, budget *heartbeat.Budget, st
 		case reflect.DeepEqual(reports, stored): // as after each health check of a candidate
 		case slices.ContainsFunc(reports, machines.Report.HasFailed), slices.ContainsFunc(r.follower.Targets, isCanary):
 			return
-		case due == nil:
+		case !isDeferred:
 			// All machines receive a change at once. If they reported at once too, they would delay its delivery.
-			due = time.After(budget.Stagger(staggerMax))
+			isDeferred = true
+			deferring.Go(func() {
+				budget.Defer(ctx)
+				due()
+			})
 		}
 	}
 }

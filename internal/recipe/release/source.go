@@ -140,13 +140,22 @@ func (s *source) confirm(v *prefixView, asOf time.Time) {
 			r.touch(s.options.Settle)
 		}
 	}
-	wake.Up(s.wake)
+	s.wakeIfPending()
+}
+
+// wakeIfPending wakes the follower if any target has something to take. s.mu is held.
+func (s *source) wakeIfPending() {
+	for _, r := range s.readers {
+		if !r.since.IsZero() {
+			wake.Up(s.wake)
+		}
+	}
 }
 
 func (s *source) apply(v *prefixView, u view.Update) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	defer wake.Up(s.wake)
+	defer s.wakeIfPending()
 	startup := v.revision == 0 && !v.failed
 	kept := lineage.Position{Cluster: v.cluster, ID: v.history, Revision: v.revision}
 	replaced := u.Reset && v.revision != 0 && !u.Position().Continues(kept)
@@ -231,7 +240,7 @@ func (s *source) putBack(t *Target, keys *Snapshot) time.Time {
 	r := s.readers[t]
 	r.reset, r.replaced = r.reset || keys.Reset, r.replaced || keys.replaced
 	if r.since.IsZero() {
-		r.touch(stalePause)
+		r.touch(stalePause + t.participant.folder.Store.Budget.Spend(RetryInterval))
 	}
 	for _, in := range r.inputs {
 		wake.Up(in.view.probe)

@@ -137,6 +137,9 @@ func (s *stager) runStage(ctx context.Context, stage Stage) error {
 		}
 		s.rollout.Machines = selected
 	}
+	if err := s.writeLists(ctx); err != nil {
+		return err
+	}
 	for _, one := range s.subjects {
 		one.restarted = false
 	}
@@ -195,7 +198,7 @@ func (s *stager) mustRepeat(p Progress) bool {
 // confirm starts a round, and waits until all selected machines have confirmed the candidate in it.
 func (s *stager) confirm(ctx context.Context) error {
 	s.rollout.Round++
-	ops := []kv.Op{kv.Put(s.folder.key(rolloutKey), encode(s.rollout), s.lease)}
+	ops := []kv.Op{kv.Put(s.folder.key(rolloutKey), encode(s.announcement()), s.lease)}
 	if s.rollout.Round == 1 {
 		ops = append(ops, s.folder.putRecord(s.record))
 	}

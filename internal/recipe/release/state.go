@@ -23,12 +23,16 @@ type rollout struct {
 	Stage    int      `json:"stage"`    // counted from 1
 	Round    int      `json:"round"`    // each increment asks the selected machines to confirm the candidate again
 	Machines []string `json:"machines"` // the names of the selected machines, sorted
+
+	// NameLists is the number of the stage's name lists. If it has any, the stored value of Machines is incomplete.
+	NameLists int `json:"name_lists,omitempty"`
 }
 
 // state is the keys that machines follow, at one revision.
 type state struct {
 	head
 	rollout *rollout // nil if none is running
+	listing listing  // what a Participant knows about its own machine
 
 	revision     int64
 	headRevision int64 // an older copy of the folder may contain a part of a release

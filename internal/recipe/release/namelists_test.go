@@ -1,0 +1,79 @@
+package release
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kvorum/kvorum/internal/recipe/kv"
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+)
+
+func TestRollout_NamesTheMachinesOfALargeStageInLists(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		f.publish("a=1")
+		var fleet []*agent
+		for i := range listNames + 2 {
+			fleet = append(fleet, f.follow(fmt.Sprintf("m%03d", i)))
+		}
+		end := f.start("a=2", fmt.Sprintf("1:0s,%d:3s", listNames+1))
+		late := f.follow("m000-late")
+		time.Sleep(time.Second)
+
+		s, err := f.readState(t.Context())
+		must(t, err)
+		equal(t, fmt.Sprint(s.rollout.Stage, s.rollout.NameLists, s.rollout.Machines), "2 1 []")
+		p, err := f.Rollout(t.Context())
+		must(t, err)
+		applied, selected := p.Count()
+		equal(t, [2]int{applied, selected}, [2]int{listNames + 1, listNames + 1})
+		for _, m := range fleet[:listNames+1] {
+			equal(t, m.history(), "a=1,a=2") // the first one has kept the candidate between the stages
+		}
+		equal(t, fleet[listNames+1].history(), "a=1")
+		equal(t, late.history(), "a=1")
+
+		must(t, end())
+		equal(t, late.history(), "a=1,a=2")
+		lists, _, err := f.read(t.Context(), f.key(nameKeys))
+		must(t, err)
+		equal(t, len(lists), 0)
+	})
+}
+
+func TestAnnouncement_NamesTheMachinesThatCannotReadLists(t *testing.T) {
+	subjectOf := func(name string, readsLists bool) *subject {
+		return &subject{last: machines.Machine{Report: machines.Report{Machine: name, ReadsLists: readsLists}}}
+	}
+	s := stager{
+		rollout: rollout{NameLists: 1, Machines: []string{"mixed", "new", "old"}},
+		subjects: map[string]*subject{
+			"1": subjectOf("old", false), "2": subjectOf("new", true), "3": subjectOf("mixed", true), "4": subjectOf("mixed", false),
+		},
+	}
+	equal(t, strings.Join(s.announcement().Machines, " "), "mixed old")
+}
+
+// The sample has the keys that version 0.8.0 has added. It also fixes the list in which each name belongs.
+func TestStoredNameLists_RemainReadable(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		w, err := f.lock(t.Context())
+		must(t, err)
+		defer w.close(t.Context())
+		const sample = `{"id":"%d","release":2,"changes":[],"stages":["1","50%%"],"stage":2,"round":3,"machines":[],"name_lists":2}`
+		f.store.Write(kv.Put(Root+"/c/.release/state/rollout", fmt.Appendf(nil, sample, w.lease), w.lease))
+		f.store.Write(kv.Put(Root+"/c/.release/names/2/0", []byte(`["d"]`), w.lease))
+		f.store.Write(kv.Put(Root+"/c/.release/names/2/1", []byte(`["a"]`), w.lease))
+		s, err := f.readState(t.Context())
+		must(t, err)
+		for name, want := range map[string]bool{"a": true, "b": false, "d": true, "e": false} {
+			l, err := f.readListing(t.Context(), s.rollout, name)
+			must(t, err)
+			equal(t, l.selected, want)
+		}
+		s.rollout.ID++ // a later rollout has written the lists
+		_, err = f.readListing(t.Context(), s.rollout, "a")
+		equal(t, err, ErrStale)
+	})
+}
