@@ -15,7 +15,6 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/release"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // FollowOptions configures [Follow]. A nil pointer selects the defaults.
@@ -67,8 +66,8 @@ type Folder[T any] struct {
 	applying  chan struct{} // capacity 1: a lock that is held while value is replaced
 	abandoned bool          // Follow has failed; guarded by applying
 	value     atomic.Pointer[T]
-	kept      *lineage.ID  // the store from which the value or the cache has keys, or nil; owned by run
-	warned    atomic.Value // the text of the last warning
+	kept      release.Content // of the value or the cache; owned by run
+	warned    atomic.Value    // the text of the last warning
 }
 
 // cacheDelay is how long Follow waits for the cluster before it uses the cache.
@@ -206,7 +205,7 @@ func (f *Folder[T]) run(ctx context.Context, c *Client) {
 		Withheld: f.withheld, Failed: f.failed, Slow: func(err error) { f.warn("a callback of Follow is slow", err) },
 	}
 	if keys, history, _ := f.cache.load(); len(keys) > 0 { // startFromCache reports errors
-		f.kept = &history
+		f.kept = release.Content{Keys: keys, History: history}
 		f.decoder.recall(keys)
 	}
 	for {
@@ -244,10 +243,7 @@ func (f *Folder[T]) apply(ctx context.Context, content release.Content) error {
 		if !content.Candidate {
 			f.decoder.accept()
 		}
-		f.kept = nil
-		if len(content.Keys) > 0 {
-			f.kept = &content.History
-		}
+		f.kept = content
 		f.warned.Store("")
 		f.start(nil)
 		return nil

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -38,34 +39,31 @@ func StatusOf(ctx context.Context, c *clientv3.Client) *pb.StatusResponse {
 // responds now. stop ends it and waits for its goroutine.
 func UntilReplaced(ctx context.Context, c *clientv3.Client) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	known, ended := StatusOf(ctx, c), make(chan struct{})
+	status, ended := StatusOf(ctx, c), make(chan struct{})
 	go func() {
 		defer close(ended)
-		for pause.For(ctx, replacedInterval) {
-			switch now := StatusOf(ctx, c); {
-			case now == nil:
-			case known != nil && isReplaced(ctx, c, known, now):
-				cancel(ErrReplaced)
-			case known == nil || (now.GetHeader().GetRevision() >= known.GetHeader().GetRevision() &&
-				(lineage.OfStatus(known).ID.IsZero() || !lineage.OfStatus(now).ID.IsZero())):
+		for known := positionOf(status); pause.For(ctx, replacedInterval); {
+			switch now := positionOf(StatusOf(ctx, c)); {
+			case now.Revision == 0: // no member has responded
+			case known.Revision == 0 || now.Continues(known):
+				now.ID = cmp.Or(now.ID, known.ID)
 				known = now
+			case !now.SameStore(known) || hasGoneBack(ctx, c, known):
+				cancel(ErrReplaced)
 			}
 		}
 	}()
 	return ctx, func() { cancel(nil); <-ended }
 }
 
-func isReplaced(ctx context.Context, c *clientv3.Client, known, now *pb.StatusResponse) bool {
-	if lineage.OfStatus(known).ID.Differs(lineage.OfStatus(now).ID) ||
-		known.GetHeader().GetClusterId() != now.GetHeader().GetClusterId() {
-		return true
-	}
-	if now.GetHeader().GetRevision() >= known.GetHeader().GetRevision() {
-		return false
-	}
-	// The member may only be behind. A linearizable read shows whether the cluster has gone back.
+func positionOf(status *pb.StatusResponse) lineage.Position {
+	return lineage.PositionOf(status.GetHeader(), lineage.OfStatus(status).ID)
+}
+
+// hasGoneBack makes a linearizable read, because a member whose status has a lower revision may only be behind.
+func hasGoneBack(ctx context.Context, c *clientv3.Client, known lineage.Position) bool {
 	ctx, cancel := context.WithTimeout(ctx, replacedInterval)
 	defer cancel()
 	r, err := c.Get(ctx, "\x00", clientv3.WithCountOnly())
-	return err == nil && r.Header.Revision < known.GetHeader().GetRevision()
+	return err == nil && !lineage.PositionOf(r.Header, known.ID).Continues(known)
 }

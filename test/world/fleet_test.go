@@ -52,7 +52,8 @@ type poller struct {
 	password, token string
 
 	version string
-	failure error // of the content with that version
+	failure error  // of the content with that version
+	kept    polled // the last content that was not a candidate
 }
 
 type polled struct {
@@ -67,10 +68,16 @@ func (w *world) runPoller(process *process) error {
 	p := &poller{process: process, client: &http.Client{Transport: transport}, password: w.passwordOf(shopUser), token: rand.Text()}
 	for wait := time.Duration(0); p.ctx.Err() == nil; {
 		content, err := p.poll(p.ctx, wait, false)
+		if hasStatus(err, http.StatusConflict) && p.kept.Version != "" {
+			content, err = p.kept, nil
+		}
 		if err != nil {
 			p.logf("poll: %v", err)
 			pause.For(p.ctx, 250*time.Millisecond)
 			continue
+		}
+		if !content.Candidate {
+			p.kept = content
 		}
 		p.use(content)
 		wait = 20 * time.Second
@@ -128,7 +135,7 @@ func (p *poller) poll(ctx context.Context, wait time.Duration, stopping bool) (c
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	if response.StatusCode != http.StatusOK {
-		return content, fmt.Errorf("%s: %s", response.Status, body)
+		return content, &statusError{response.StatusCode, string(body)}
 	}
 	err = cmp.Or(err, json.Unmarshal(body, &content))
 	return content, err

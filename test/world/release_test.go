@@ -41,8 +41,6 @@ type service struct {
 	stopped atomic.Bool
 	checks  atomic.Int64 // of a flapping release, since it was loaded
 
-	hasCandidate atomic.Bool // the last version that it has got was being rolled out
-
 	// Of a clone.
 	original string
 	started  time.Duration
@@ -65,15 +63,12 @@ func (s *service) load(next settings) error {
 	if p.ctx.Err() != nil {
 		return p.ctx.Err()
 	}
-	// The server does not know what a poller had before a candidate, so withdrawing one from an empty folder empties it.
-	undoesPoll := s.hasCandidate.Load() && strings.HasPrefix(p.name, "poller")
-	losesKeys := next.Edit == "" && p.hasKeys.Load() && !undoesPoll
+	losesKeys := next.Edit == "" && p.hasKeys.Load()
 	if next.Version == "" && (!w.emptied.Load() || losesKeys) {
 		w.broken(freshConfiguration, fmt.Errorf("%s got %+v, which the folder never held", p.name, next))
 	}
 	w.broken(containedReleases, w.releases.reached(next.Version, s.machine()))
 	_, isCandidate := w.releases.candidates.Load(next.Version)
-	s.hasCandidate.Store(isCandidate)
 	if s.original != "" {
 		w.running.Go(func() { w.broken(containedReleases, s.checkClone(next.Version)) })
 	}

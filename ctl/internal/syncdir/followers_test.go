@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -89,6 +90,17 @@ func (s *site) replace(value string, writes int) {
 		g.history[0] += old.history[0]
 		defer old.stop()
 	}
+	s.current.Store(g)
+}
+
+// interrupt ends all watches, and calls a function before they can begin again.
+func (s *site) interrupt(meanwhile func()) {
+	old := s.current.Load()
+	g := &generation{Store: old.Store, history: old.history, polls: old.polls}
+	g.ctx, g.stop = context.WithCancel(s.t.Context())
+	old.stop()
+	synctest.Wait()
+	meanwhile()
 	s.current.Store(g)
 }
 
@@ -211,12 +223,20 @@ var followers = map[string]func(*site) func(context.Context){
 				p.Stopping = true
 				_, _, _ = s.current.Load().polls.Do(context.WithoutCancel(ctx), s.Folder, p)
 			}()
+			var kept release.Content // the last content that was not a candidate
+			var keptVersion string
 			for ctx.Err() == nil {
 				g := s.current.Load()
 				c, version, err := g.polls.Do(g.limit(ctx), s.Folder, p)
+				if e, ok := errors.AsType[*coord.Error](err); ok && e.Status == http.StatusConflict {
+					c, version, err = kept, keptVersion, nil
+				}
 				if err != nil {
 					time.Sleep(time.Second / 10)
 					continue
+				}
+				if !c.Candidate {
+					kept, keptVersion = c, version
 				}
 				checking, cancel := context.WithTimeout(ctx, 3*time.Second) // a program must poll again within 6 s
 				p.Version, p.Error = version, ""
@@ -236,6 +256,10 @@ var scenarios = map[string]func(*testing.T, *site){
 		s.write(kv.Delete("/c/a"))
 		s.want(time.Second, "", false)
 	},
+	"so does one during an outage": func(t *testing.T, s *site) {
+		s.interrupt(func() { s.write(kv.Delete("/c/a")) })
+		s.want(5*time.Second, "", false)
+	},
 	"an empty store does not": func(t *testing.T, s *site) {
 		s.replace("", 0)
 		s.want(time.Minute+time.Second/2, "good", true)
@@ -250,9 +274,7 @@ var scenarios = map[string]func(*testing.T, *site){
 		if s.rollOut("sick", 5*time.Second)() == nil {
 			t.Error("the candidate was promoted")
 		}
-		if s.kind != "poll" { // the server does not know what a poller had before
-			s.want(2*time.Second, "good", true)
-		}
+		s.want(2*time.Second, "good", true)
 		must(t, s.rollOut("new", 5*time.Second)())
 		s.want(2*time.Second, "new", false)
 	},

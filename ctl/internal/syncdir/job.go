@@ -20,6 +20,7 @@ import (
 	"github.com/kvorum/kvorum/internal/format/folder"
 	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // A job is files that share their keys and commands: those of the flags, or that of one resource of confd.
@@ -104,8 +105,8 @@ func (j *job) update(ctx context.Context, s *syncer, keys *release.Snapshot) err
 	j.logCandidate(s.logf, keys.Selection)
 	u := update{
 		keys: j.folderOf(keys), first: !j.attempted, reset: !j.current, from: j.from(), logf: s.logf,
-		origin: originOf(keys.History, j.prefixes), allowEmpty: s.allowEmpty,
-		isDeletion: func(kept release.Origin) (bool, error) { return keys.IsDeletion(ctx, kept) },
+		origin: originOf(keys.History, j.prefixes), source: keys.Source, allowEmpty: s.allowEmpty,
+		snapshotKeeps: func(recorded lineage.Source) (bool, error) { return keys.Keeps(ctx, recorded) },
 		service: func(name string, tags ...string) ([]services.Instance, int64, error) {
 			j.usesServices.Store(true)
 			return s.services.instances(name, tags...)

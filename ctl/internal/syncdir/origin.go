@@ -5,8 +5,6 @@ import (
 	"fmt"
 
 	"github.com/kvorum/kvorum/internal/base/durable"
-	"github.com/kvorum/kvorum/internal/format/folder"
-	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
@@ -39,20 +37,24 @@ func (u update) recordOrigin(path string) {
 	durable.SetAttribute(path, originAttribute, string(o))
 }
 
-// checkEmptied returns folder.ErrNoKeys unless a template that has found no keys may replace the content of a file.
-func (u update) checkEmptied(path string, usesServices bool) error {
-	kept := release.OtherOrigin
+// keepsFile reports whether a file keeps its content, for a template that has found no keys.
+func (u update) keepsFile(path string, usesServices bool) (bool, error) {
 	switch recorded := origin(durable.Attribute(path, originAttribute)); {
 	case u.allowEmpty, recorded == withoutKeys:
-		return nil
+		return false, nil
 	case recorded == unknownOrigin && !usesServices:
-		kept = release.UnknownOrigin
+		return u.snapshotKeeps(lineage.UnknownSource)
 	case recorded == unknownOrigin, recorded == u.origin: // the keys of a template with services are often optional
-		kept = release.SameOrigin
+		return u.snapshotKeeps(lineage.SameSource)
 	}
-	allowed, err := u.isDeletion(kept)
-	if err == nil && !allowed {
-		return folder.ErrNoKeys
+	return u.snapshotKeeps(lineage.OtherSource)
+}
+
+// sourceOfDirectory returns the source of a directory's files. They have no record, so once the keys were read again, only a
+// history ID shows that the store is still the same.
+func (u update) sourceOfDirectory() lineage.Source {
+	if u.reset && u.origin == unknownOrigin {
+		return lineage.UnknownSource
 	}
-	return err
+	return u.source
 }

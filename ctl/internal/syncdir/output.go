@@ -15,8 +15,8 @@ import (
 	"github.com/kvorum/kvorum/internal/base/durable"
 	"github.com/kvorum/kvorum/internal/cli/printer"
 	"github.com/kvorum/kvorum/internal/format/folder"
-	"github.com/kvorum/kvorum/internal/recipe/release"
 	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // An output is a directory or a file that a job writes.
@@ -46,10 +46,11 @@ type update struct {
 	check   func(src, dest string) error // nil: none
 	logf    logFunc
 
-	// These decide whether an empty folder may change a rendered file.
-	origin     origin
-	allowEmpty bool
-	isDeletion func(release.Origin) (bool, error)
+	// These decide whether an empty folder may change the files.
+	origin        origin
+	allowEmpty    bool
+	source        lineage.Source
+	snapshotKeeps func(recorded lineage.Source) (bool, error)
 }
 
 // unexpectedlyEmpty reports whether there are no keys, although this process has not seen their deletion. The name
@@ -81,7 +82,8 @@ func (d *directory) prepare(u update) (change, error) {
 	if d.next = u; u.reset {
 		d.written = nil
 	}
-	if u.check == nil || u.unexpectedlyEmpty() || d.hasWritten(u.keys) {
+	gap := lineage.Gap{Missing: u.unexpectedlyEmpty(), Source: u.sourceOfDirectory()}
+	if u.check == nil || gap.Decide() != lineage.Apply || d.hasWritten(u.keys) {
 		return d, nil
 	}
 	temp, err := os.MkdirTemp("", "kvorum-check-")
@@ -117,8 +119,8 @@ func (d *directory) commit() (bool, error) {
 
 // write writes the keys whose names are valid for files, and returns them.
 func (d *directory) write(dir string, last *folder.Folder) (folder.Folder, folder.Changes, error) {
-	keys, replacer := d.next.keys, d.next.warning(d.access)
-	c, err := folder.WriteWith(replacer, dir, keys, last)
+	keys, replacer, source := d.next.keys, d.next.warning(d.access), d.next.sourceOfDirectory()
+	c, err := folder.WriteWith(replacer, dir, keys, last, source)
 	long, ok := errors.AsType[*folder.LongNames](err)
 	if !ok {
 		return keys, c, err
@@ -130,7 +132,7 @@ func (d *directory) write(dir string, last *folder.Folder) (folder.Folder, folde
 	for _, key := range long.Keys {
 		delete(keys.Keys, key)
 	}
-	c, err = folder.WriteWith(replacer, dir, keys, last)
+	c, err = folder.WriteWith(replacer, dir, keys, last, source)
 	return keys, c, err
 }
 
@@ -188,8 +190,8 @@ func (f *file) prepare(u update) (change, error) {
 	lacksKeys := usesKeys && u.from != "" && u.unexpectedlyEmpty()
 	suspect := lacksKeys && err == nil && old.Size() > 0 && !(durable.Replacer{}).Holds(f.name, content)
 	if suspect {
-		if err := u.checkEmptied(f.name, usesServices); err != nil {
-			return nil, err
+		if keep, err := u.keepsFile(f.name, usesServices); keep {
+			return nil, cmp.Or(err, folder.ErrNoKeys)
 		}
 	}
 	if err := os.MkdirAll(filepath.Dir(f.name), 0o755); err != nil {

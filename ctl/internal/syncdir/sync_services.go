@@ -86,8 +86,7 @@ func (t *templateServices) follow(name string, catalog *services.Catalog) {
 			return nil
 		},
 		Apply: func(u view.Update) error {
-			catalog.Apply(u)
-			if u.Reset || len(u.Events) > 0 {
+			if catalog.Apply(u) {
 				failed = false
 				t.changed()
 			}

@@ -18,6 +18,12 @@ type position struct {
 	lost error // why the watch cannot be resumed, or nil
 }
 
+// isReplacedBy reports whether a store at a position is not the one that the copy has followed. A probe may have shown that
+// already, before a store without a history ID caught up with the copy's revision.
+func (p *position) isReplacedBy(now lineage.Position) bool {
+	return p.Revision != 0 && (p.lost == ErrReplaced || !now.Continues(p.Position))
+}
+
 // restart reads all keys, and passes them to Options.Apply.
 func (p *position) restart(ctx context.Context, store coord.Store, o Options, history lineage.ID) error {
 	began := time.Now()
@@ -25,13 +31,14 @@ func (p *position) restart(ctx context.Context, store coord.Store, o Options, hi
 	if err != nil {
 		return err
 	}
+	now := lineage.PositionOf(header, history)
 	reset := ResetTo(kvs, header.Revision)
-	reset.Header, reset.History = header, history
+	reset.Header, reset.History, reset.Replaced = header, history, p.isReplacedBy(now)
 	if err := o.Apply(reset); err != nil {
 		return stop{err}
 	}
 	o.Current(began)
-	*p = position{Position: reset.Position()}
+	*p = position{Position: now}
 	return nil
 }
 
@@ -42,7 +49,7 @@ func (p *position) resume(ctx context.Context, store coord.Store, o Options, his
 		return err
 	}
 	now := lineage.PositionOf(header, history)
-	if p.Revision != 0 && !now.Continues(p.Position) {
+	if p.isReplacedBy(now) {
 		p.lost = ErrReplaced
 	}
 	if p.Revision != 0 && p.lost == nil && history.IsZero() {

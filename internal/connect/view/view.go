@@ -67,11 +67,10 @@ type Update struct {
 
 	// History is the store's history ID, or zero if that is unknown. Follow sets it for resets.
 	History lineage.ID
-}
 
-// Position returns the position of a reset that Follow has made.
-func (u Update) Position() lineage.Position {
-	return lineage.Position{Cluster: u.Header.GetClusterId(), ID: u.History, Revision: u.Revision}
+	// Replaced says that a reset comes from another store than the earlier updates, or from a restored one. A key that it
+	// lacks may then never have been deleted; see lineage.Gap.
+	Replaced bool
 }
 
 // ResetTo returns the Update that replaces a copy with the keys at a revision.

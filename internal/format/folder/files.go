@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/base/durable"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // ErrForeign is returned if a directory has files that Write has not made, or is the copy of another folder.
@@ -39,11 +40,12 @@ type Changes struct{ Written, Deleted int }
 // wrote: a file is then read only if it or its key has changed since. If a key is too long for a file name, Write
 // changes nothing and returns a *LongNames.
 func Write(dir string, f Folder, last *Folder) (Changes, error) {
-	return WriteWith(durable.Replacer{}, dir, f, last)
+	return WriteWith(durable.Replacer{}, dir, f, last, lineage.UnknownSource)
 }
 
-// WriteWith is Write with the mode, owner and warnings of a Replacer.
-func WriteWith(r durable.Replacer, dir string, f Folder, last *Folder) (c Changes, err error) {
+// WriteWith is Write with the mode, owner and warnings of a Replacer. source is that of the files in dir, which decides
+// whether a folder without keys deletes them.
+func WriteWith(r durable.Replacer, dir string, f Folder, last *Folder, source lineage.Source) (c Changes, err error) {
 	files, err := f.files()
 	if err != nil {
 		return c, err
@@ -67,7 +69,7 @@ func WriteWith(r durable.Replacer, dir string, f Folder, last *Folder) (c Change
 	if err != nil && !first {
 		return c, fmt.Errorf("%s: %w", dir, err)
 	}
-	old, err := earlierFiles(root, s, first, f, last)
+	old, err := earlierFiles(root, s, first, f, last, source)
 	if err != nil {
 		return c, fmt.Errorf("%s: %w", dir, err)
 	}
@@ -158,7 +160,7 @@ func Missing(dir string, f Folder) bool {
 
 // earlierFiles returns the files that earlier calls of Write have made, or an error if f must not replace them. first means
 // that the directory has no state.
-func earlierFiles(root *os.Root, s state, first bool, f Folder, last *Folder) (files []string, err error) {
+func earlierFiles(root *os.Root, s state, first bool, f Folder, last *Folder, source lineage.Source) (files []string, err error) {
 	stateLost := first || (s.Incomplete && s.Of == nil)
 	switch {
 	case last != nil && stateLost: // the state was deleted or emptied
@@ -179,7 +181,8 @@ func earlierFiles(root *os.Root, s state, first bool, f Folder, last *Folder) (f
 		_, err := root.Lstat(file)
 		return err == nil
 	}
-	if err == nil && len(f.Keys) == 0 && last == nil && slices.ContainsFunc(files, exists) {
+	gap := lineage.Gap{Missing: len(f.Keys) == 0 && slices.ContainsFunc(files, exists), Source: source}
+	if err == nil && gap.Decide() != lineage.Apply {
 		err = ErrNoKeys
 	}
 	return files, err

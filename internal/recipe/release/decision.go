@@ -1,6 +1,9 @@
 package release
 
-import "github.com/kvorum/kvorum/internal/recipe/machines"
+import (
+	"github.com/kvorum/kvorum/internal/recipe/machines"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
+)
 
 // ownership is what a process knows about its right to the report of its machine (RO5).
 type ownership int
@@ -50,6 +53,21 @@ func (s state) decide(p standing) (decision, bool) {
 		return current, true
 	}
 	return decision{assignment{r.Release, r.ID, r.Round}, r.Changes, isNew}, true
+}
+
+// keeps reports whether a follower or poller keeps its data instead of applying the folder. hasHad asks the store's history
+// for that data, and is called only if the verdict depends on it.
+func keeps(gap lineage.Gap, hasHad func() (bool, error)) (bool, error) {
+	if gap.Decide() == lineage.Inquire {
+		found, err := hasHad()
+		if err != nil {
+			return true, err
+		}
+		if found {
+			gap.Source = lineage.SameSource
+		}
+	}
+	return gap.Decide() != lineage.Apply, nil
 }
 
 // offer returns the assignment of a machine that nothing keeps from taking a candidate.

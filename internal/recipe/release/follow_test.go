@@ -12,7 +12,6 @@ import (
 	"github.com/kvorum/kvorum/internal/base/pause"
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/recipe/kv"
-	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // run follows the folder until the test ends, and returns the function that shows the last content.
@@ -96,11 +95,24 @@ func TestFollow_EmptiesKeptKeysOnlyAfterADeletion(t *testing.T) {
 				f.store.Write(kv.Delete("/c/a"))
 			}
 			var withheld atomic.Bool
-			content := f.run(Handler{Kept: new(lineage.ID), Withheld: func(err error) { withheld.Store(errors.Is(err, ErrEmptyStore)) }})
+			kept := Content{Keys: map[string][]byte{"a": nil}}
+			content := f.run(Handler{Kept: kept, Withheld: func(err error) { withheld.Store(errors.Is(err, ErrEmptyStore)) }})
 			equal(t, content(), want)
 			equal(t, withheld.Load(), !deleted)
 		})
 	}
+}
+
+func TestFollow_ReturnsFromACandidateToTheKeysOfAnEarlierProcess(t *testing.T) {
+	withFolder(t, func(t *testing.T, f fixture) {
+		content := f.run(Handler{Kept: Content{Keys: map[string][]byte{"a": []byte("cached")}}})
+		end := f.start("a=2", "1:1h")
+		equal(t, content(), "a=2")
+		_, err := f.Abort(t.Context(), "bob")
+		must(t, err)
+		wantError(t, end(), "bob")
+		equal(t, content(), "a=cached")
+	})
 }
 
 func TestPolls_ExchangeVersionsWithEarlierMembers(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/kvorum/kvorum/internal/connect/failover"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 const (
@@ -98,8 +99,7 @@ type Target struct {
 	attempted bool
 	hasPassed bool      // Health has succeeded since Apply last installed something
 	again     time.Time // the time of the next attempt; zero: none
-	presence  presence
-	fallback  fallback
+	held      held
 
 	mu struct {
 		sync.Mutex
@@ -238,15 +238,13 @@ func (t *Target) selectRelease(ctx context.Context, s *Snapshot) bool {
 // attempt delivers a snapshot to a target, reports the result, and schedules the next attempt.
 func (f *Follower) attempt(ctx context.Context, index int, s *Snapshot) error {
 	t := f.Targets[index]
-	t.presence = t.presence.after(s)
-	s.presence = t.presence
-	fellBack := t.fallback.fill(s)
-	s.Reset = s.Reset || (s.presence == orphaned && len(s.Keys) == 0) // also after a fallback
+	restored := t.held.receive(s)
+	s.Reset = s.Reset || (s.Source == lineage.OtherSource && len(s.Keys) == 0) // also once the held keys were restored
 	broken, failure := f.try(ctx, index, s)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	t.fallback.record(s, failure)
+	t.held.record(s, failure)
 	if failure == errSuperseded { // the attempt has no result to report
 		t.again = time.Now()
 		return nil
@@ -259,7 +257,7 @@ func (f *Follower) attempt(ctx context.Context, index int, s *Snapshot) error {
 	switch {
 	case s.IsCandidate() && failure != nil:
 		t.again = time.Now() // the participant then selects the previous configuration
-	case fellBack && failure == nil:
+	case restored && failure == nil:
 		t.again = time.Now() // to report that the folder is still empty
 	case s.IsCandidate() && t.Health != nil:
 		t.again = time.Now().Add(HealthInterval)

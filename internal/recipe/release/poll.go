@@ -18,6 +18,7 @@ import (
 	"github.com/kvorum/kvorum/internal/recipe/kv"
 	"github.com/kvorum/kvorum/internal/recipe/machines"
 	"github.com/kvorum/kvorum/internal/recipe/services"
+	"github.com/kvorum/kvorum/internal/rules/lineage"
 )
 
 // Poll is one long poll of a machine that keeps no connection. It reports the result of the previous response.
@@ -35,7 +36,7 @@ type Poll struct {
 // A version describes a response, so that the server need not remember it.
 type version struct {
 	assignment
-	revision, keys int64
+	revision, keys int64 // of the folder; those of the earlier store while a candidate lies over a lost folder
 
 	// digest identifies the keys and values, because a restored store reuses revisions. Earlier members accept only
 	// five fields, so it takes the place of the round, which only a candidate has. It is 0 if it is unknown.
@@ -107,6 +108,7 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 	if p.Stopping {
 		p.Wait = 0
 	}
+	hasCandidate := false // in the last pass
 	for deadline := time.Now().Add(p.Wait); ; {
 		folder, revision, err := ps.poll(ctx, f, f.Prefix, 0, 0)
 		if err != nil {
@@ -121,15 +123,16 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		if !ok {
 			continue
 		}
-		withheld := false
-		if len(folder.kvs) == 0 && len(d.pages) == 0 && last.keys > 0 {
-			if withheld, err = f.lacksKeysOf(ctx, last); err != nil {
-				return Content{}, "", err
-			}
+		gap := lineage.Gap{Missing: len(folder.kvs) == 0 && last.keys > 0}
+		isLost, err := keeps(gap, func() (bool, error) { return f.hasHad(ctx, last) })
+		if err != nil {
+			return Content{}, "", err
 		}
 		report := report
-		if withheld {
+		if isLost && len(d.pages) == 0 {
 			report.Record(revision, 0, ErrEmptyStore, false)
+		} else if isLost { // the revision of the version means nothing in this store
+			report.Revision, report.Seen, report.Keys = revision, revision, 0
 		}
 		report.Trying = d.isNew
 		isOwner, err := f.send(ctx, sender, report, p.Stopping)
@@ -143,7 +146,14 @@ func (ps *Polls) Do(ctx context.Context, f Folder, p Poll) (Content, string, err
 		}
 		a := d.assignment
 		next := last.after(a, folder, revision)
-		if left := time.Until(deadline); (withheld || next.matches(last)) && left > 0 {
+		if isLost && a.IsCandidate() { // a later poll must still know that the machine has keys which this store lacks
+			next.revision, next.keys = last.revision, last.keys
+		}
+		withheld := isLost && len(d.pages) == 0
+		// A machine must leave a withdrawn candidate at once. Later polls wait again, in case it ignores the error.
+		isIdle := next.matches(last) || (withheld && !hasCandidate)
+		hasCandidate = a.IsCandidate()
+		if left := time.Until(deadline); isIdle && left > 0 {
 			if err := ps.await(ctx, f, revision, min(left, machines.Interval)); err != nil {
 				return Content{}, "", err
 			}
@@ -224,9 +234,9 @@ func (v version) matches(earlier version) bool {
 	return v == earlier
 }
 
-// lacksKeysOf reports whether the store has not had the keys of a version, and is therefore another one. After a
-// compaction, that is no longer known.
-func (f Folder) lacksKeysOf(ctx context.Context, v version) (bool, error) {
+// hasHad reports whether the store has had the keys of a version. After a compaction that is no longer known, and is assumed:
+// the version of an idle poller is often older than the history.
+func (f Folder) hasHad(ctx context.Context, v version) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
 	defer cancel()
 	then := kv.Prefix(f.Prefix)
@@ -234,11 +244,11 @@ func (f Folder) lacksKeysOf(ctx context.Context, v version) (bool, error) {
 	r, err := f.Store.KV.Range(ctx, then)
 	switch {
 	case coord.Is(err, rpctypes.ErrFutureRev):
-		return true, nil
-	case coord.Is(err, rpctypes.ErrCompacted):
 		return false, nil
+	case coord.Is(err, rpctypes.ErrCompacted):
+		return true, nil
 	}
-	return r.GetCount() != v.keys, err
+	return r.GetCount() == v.keys, err
 }
 
 // sharedChanges loads changes once for all polls. Each poll still checks its own permission.

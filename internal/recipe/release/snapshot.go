@@ -1,6 +1,7 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -15,96 +16,77 @@ type Snapshot struct {
 	Selection
 	Keys     map[string][]byte // the values are shared, and must not be modified
 	Revision int64
-	History  lineage.ID // zero if the store has none
-	Reset    bool       // the keys were read again since the last snapshot
-	Err      error      // the selection could not be read, so Apply must not use the keys
+	History  lineage.ID     // zero if the store has none
+	Source   lineage.Source // of the target's data, as far as this process has seen it
+	Reset    bool           // the keys were read again since the last snapshot
+	Err      error          // the selection could not be read, so Apply must not use the keys
 
 	target        *Target
 	count         int64 // the number of keys with the target's prefixes, including unselected ones
 	replaced      bool  // the keys were read from another cluster, or from a restored one
 	changed, asOf int64 // the revision of the last change, and one at which all keys were still current
-	presence      presence
 	store         coord.Store
 	timeout       time.Duration
 }
 
-// presence is what a target has seen of the existence of its keys.
-type presence int
-
-const (
-	neverSeen presence = iota // it has had no keys yet
-	seen                      // it has keys, or has seen their deletion
-	orphaned                  // its keys have disappeared together with their store
-)
-
-// after returns the presence once a target has received a snapshot.
-func (p presence) after(s *Snapshot) presence {
-	switch {
-	case len(s.Keys) > 0 && (p == neverSeen || !s.IsCandidate()): // a candidate does not show that the folder has keys
-		return seen
-	case p == seen && s.replaced:
-		return orphaned
-	}
-	return p
+// held is what a target has apart from a candidate.
+type held struct {
+	keys      map[string][]byte // nil if there are none, or if they are unknown
+	history   lineage.ID        // of the store that had them
+	source    lineage.Source
+	displaced bool // a candidate was tried since
 }
 
-// fallback lets a target undo a candidate in a store that lacks its keys. Going back to that store's folder would empty
-// the target, so it goes back to the keys that it had before.
-type fallback struct {
-	keys    map[string][]byte // the last that were applied without a candidate
-	history lineage.ID
-	due     bool // a candidate was tried since
-}
-
-// fill puts the earlier keys into a snapshot that has to undo a candidate without any, and reports whether it did.
-func (f *fallback) fill(s *Snapshot) bool {
-	if !f.due || f.keys == nil || s.presence != orphaned || s.IsCandidate() || s.Err != nil {
-		return false
+// receive sets the source of a snapshot.
+//
+// A candidate cannot be undone by going back to a folder that its store has lost, because that would empty the target. So
+// receive then puts the held keys into the snapshot, and returns true.
+func (h *held) receive(s *Snapshot) (restored bool) {
+	if h.source == lineage.SameSource && s.replaced {
+		h.source = lineage.OtherSource
 	}
-	s.Keys, s.History = f.keys, f.history
-	return true
+	h.source = cmp.Or(h.source, lineage.SourceOf(h.history, s.History))
+	// A candidate does not show that the folder has keys. But a target that knows no earlier ones has only the folder to go back to.
+	if len(s.Keys) > 0 && (!s.IsCandidate() || (h.source == lineage.UnknownSource && h.keys == nil)) {
+		h.source = lineage.SameSource
+	}
+	s.Source = h.source
+
+	gap := lineage.Gap{Missing: len(s.Keys) == 0 && h.keys != nil, Source: h.source}
+	restored = h.displaced && !s.IsCandidate() && s.Err == nil && gap.Decide() != lineage.Apply
+	if restored {
+		s.Keys, s.History = h.keys, h.history
+	}
+	return restored
 }
 
 // record notes the result of an attempt.
-func (f *fallback) record(s *Snapshot, failure error) {
+func (h *held) record(s *Snapshot, failure error) {
 	switch {
 	case s.IsCandidate():
-		f.due = true
+		h.displaced = true
 	case failure == nil && len(s.Keys) > 0:
-		*f = fallback{keys: s.Keys, history: s.History}
-	case failure == nil && s.presence == seen:
-		*f = fallback{}
+		*h = held{keys: s.Keys, history: s.History, source: h.source}
+	case failure == nil && h.source != lineage.OtherSource:
+		*h = held{source: h.source}
 	}
 }
 
-// Origin says where the data came from that a target has kept from an earlier process.
-type Origin int
-
-const (
-	UnknownOrigin Origin = iota
-	SameOrigin           // this folder of this store
-	OtherOrigin
-)
-
-// IsDeletion reports whether a snapshot without keys may replace the data of its target. That requires evidence that
-// this store has had the keys: otherwise the folder may be mistyped, or the server may have lost its disk.
-func (s *Snapshot) IsDeletion(ctx context.Context, kept Origin) (bool, error) {
-	switch {
-	case s.presence != neverSeen:
-		return s.presence == seen, nil
-	case kept != UnknownOrigin:
-		return kept == SameOrigin, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, s.timeout)
-	defer cancel()
-	for _, prefix := range s.target.Prefixes {
-		found, err := view.HasHistory(ctx, s.store, prefix, s.target.selects)
-		if err != nil {
-			return false, fmt.Errorf("checking whether %q has had keys: %w", prefix, err)
+// Keeps reports whether a target that has data keeps it instead of applying the snapshot. recorded is the source of that data
+// according to an earlier process. If neither knows it, Keeps searches the history: the folder may also be mistyped.
+func (s *Snapshot) Keeps(ctx context.Context, recorded lineage.Source) (bool, error) {
+	return keeps(lineage.Gap{Missing: len(s.Keys) == 0, Source: cmp.Or(s.Source, recorded)}, func() (bool, error) {
+		ctx, cancel := context.WithTimeout(ctx, s.timeout)
+		defer cancel()
+		for _, prefix := range s.target.Prefixes {
+			found, err := view.HasHistory(ctx, s.store, prefix, s.target.selects)
+			if err != nil {
+				return false, fmt.Errorf("checking whether %q has had keys: %w", prefix, err)
+			}
+			if found {
+				return true, nil
+			}
 		}
-		if found {
-			return true, nil
-		}
-	}
-	return false, nil
+		return false, nil
+	})
 }

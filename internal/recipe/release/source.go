@@ -56,7 +56,6 @@ type prefixView struct {
 	prefix   string
 	keys     map[string][]byte
 	revision int64 // 0: not read yet
-	cluster  uint64
 	history  lineage.ID
 	failed   bool
 	current  time.Time     // keys contains all changes made before this time
@@ -148,8 +147,6 @@ func (s *source) apply(v *prefixView, u view.Update) {
 	defer s.mu.Unlock()
 	defer wake.Up(s.wake)
 	startup := v.revision == 0 && !v.failed
-	kept := lineage.Position{Cluster: v.cluster, ID: v.history, Revision: v.revision}
-	replaced := u.Reset && v.revision != 0 && !u.Position().Continues(kept)
 	v.revision, v.failed = u.Revision, false
 	if s.outage && !slices.ContainsFunc(s.views, func(v *prefixView) bool { return v.failed }) {
 		s.outage = false
@@ -159,8 +156,7 @@ func (s *source) apply(v *prefixView, u view.Update) {
 	}
 	var old map[string][]byte // after a reset, the previous keys that its events have not listed yet
 	if u.Reset {
-		old, v.keys = v.keys, map[string][]byte{}
-		v.cluster, v.history = u.Header.GetClusterId(), u.History
+		old, v.keys, v.history = v.keys, map[string][]byte{}, u.History
 	}
 	var changed []*mvccpb.KeyValue
 	for _, e := range u.Events {
@@ -189,7 +185,7 @@ func (s *source) apply(v *prefixView, u view.Update) {
 				continue
 			}
 			if u.Reset {
-				in.changed, r.reset, r.replaced = u.Revision, true, r.replaced || replaced
+				in.changed, r.reset, r.replaced = u.Revision, true, r.replaced || u.Replaced
 				if r.since.IsZero() {
 					r.touch(0)
 				} else if time.Since(v.current) > outageMin {

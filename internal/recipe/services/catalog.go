@@ -69,9 +69,10 @@ type Catalog struct {
 	mu            sync.RWMutex
 	services      map[string]*entries
 	revision      int64
-	changed       int64               // the revision of the last change of any service
-	removed       int64               // the revision to report for a service without keys
-	asOf          time.Time           // the catalog contains all changes made before this time
+	changed       int64     // the revision of the last change of any service
+	removed       int64     // the revision to report for a service without keys
+	asOf          time.Time // the catalog contains all changes made before this time
+	lost          lost
 	interruptions atomic.Int64        // counts the calls of interrupt
 	waiting       map[string]*waiters // by the name of a service; "": for all
 }
@@ -88,6 +89,7 @@ type entry struct {
 	stored
 	withdrawn *time.Time // when the catalog last saw one of the instance's keys deleted
 	changed   time.Time  // its keys have been the same since this time, or longer
+	isLost    bool       // its keys are from an earlier store; see lost.go
 
 	renewed atomic.Int64 // when this host last saw the record written or renewed its lease, in Unix seconds
 }
@@ -109,11 +111,11 @@ func Read(ctx context.Context, store coord.Store, name string, timeout time.Dura
 	return c, nil
 }
 
-// Apply applies an update of a view.
-func (c *Catalog) Apply(u view.Update) {
+// Apply applies an update of a view, and reports whether a service may have changed.
+func (c *Catalog) Apply(u view.Update) (changed bool) {
 	if u.Reset {
 		c.reset(u)
-		return
+		return true
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -128,6 +130,7 @@ func (c *Catalog) Apply(u view.Update) {
 		}
 	}
 	c.notify("")
+	return c.expireLost(time.Now()) || len(u.Events) > 0
 }
 
 // applyEvent returns the name of the service that the event has changed, if any.
@@ -142,7 +145,7 @@ func applyEvent(services map[string]*entries, e *mvccpb.Event, seen *time.Time) 
 		services[name] = s
 	}
 	in := s.byID[id]
-	if in == nil {
+	if in == nil || in.isLost {
 		in = new(entry)
 		s.byID[id] = in
 	}
@@ -177,6 +180,7 @@ func (c *Catalog) reset(u view.Update) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.keepLost(services, u, time.Now())
 	for name, s := range services {
 		s.revision = u.Revision // a deletion may be newer than all remaining keys
 		old := c.services[name]
@@ -192,7 +196,7 @@ func (c *Catalog) reset(u view.Update) {
 }
 
 func sameKeys(a, b *entry) bool {
-	return slices.EqualFunc(a.keys[:], b.keys[:], func(a, b *mvccpb.KeyValue) bool {
+	return a.isLost == b.isLost && slices.EqualFunc(a.keys[:], b.keys[:], func(a, b *mvccpb.KeyValue) bool {
 		return a.GetModRevision() == b.GetModRevision() && a.GetLease() == b.GetLease() &&
 			slices.Equal(a.GetValue(), b.GetValue())
 	})
@@ -254,11 +258,11 @@ func (c *Catalog) Services() (all []*Service, revision int64) {
 	return all, c.changed
 }
 
-// stored returns the keys of an instance, and its entry.renewed.
+// stored returns the keys that an instance has in the store, and its entry.renewed.
 func (c *Catalog) stored(service, id string) (s stored, renewed *atomic.Int64) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	if all := c.services[service]; all != nil && all.byID[id] != nil {
+	if all := c.services[service]; all != nil && all.byID[id] != nil && !all.byID[id].isLost {
 		return all.byID[id].stored, &all.byID[id].renewed
 	}
 	return stored{}, nil
@@ -295,6 +299,10 @@ func (c *Catalog) awaitChange(ctx context.Context, name string, since int64) {
 func (c *Catalog) interrupt() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.interruptLocked()
+}
+
+func (c *Catalog) interruptLocked() {
 	c.interruptions.Add(1)
 	for name := range c.waiting {
 		c.notify(name)

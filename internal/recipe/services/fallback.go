@@ -43,7 +43,7 @@ func (s *entries) inherit(old *entries, at time.Time) {
 	s.passed = old.passed
 	for id, in := range s.byID {
 		in.changed = at
-		if before := old.byID[id]; before != nil && sameKeys(before, in) {
+		if before := old.byID[id]; before != nil && (in.isLost || sameKeys(before, in)) {
 			in.changed = before.changed
 		}
 	}
