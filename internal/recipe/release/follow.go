@@ -55,8 +55,8 @@ type Handler struct {
 	// Accepted, if not nil, receives each content that has passed Apply and Health, unless it is a candidate.
 	Accepted func(Content)
 
-	// Kept, if not nil, says that the program already has keys of the folder, from the store with this history ID.
-	Kept *lineage.ID
+	// Kept has the Keys that the program already has of the folder, if any, and their History.
+	Kept Content
 
 	// Withheld, if not nil, is called instead of Apply if the folder is empty, and the program's keys may not have been deleted.
 	Withheld func(error)
@@ -91,10 +91,16 @@ func (f Folder) Follow(ctx context.Context, m Machine, h Handler) error {
 			*hook = func(error) {}
 		}
 	}
-	p := &program{Handler: h, prefix: f.Prefix, hasKeys: h.Kept != nil, checking: make(chan struct{}, 1)}
+	p := &program{Handler: h, prefix: f.Prefix, hasKeys: len(h.Kept.Keys) > 0, checking: make(chan struct{}, 1)}
 	defer p.running.Wait()
 	t := &Target{Name: cmp.Or(m.Target, f.Prefix), Prefixes: []string{f.Prefix}, Apply: p.apply, Done: p.done}
 	t.ApplyTimeout = cmp.Or(h.ApplyTimeout, DefaultApplyTimeout)
+	if p.hasKeys {
+		t.held = held{keys: map[string][]byte{}, history: h.Kept.History}
+		for name, value := range h.Kept.Keys {
+			t.held.keys[f.Prefix+name] = value
+		}
+	}
 	if h.Health != nil {
 		t.Health, t.HealthTimeout = p.checkHealth, h.HealthTimeout
 	}
@@ -167,9 +173,12 @@ func (p *program) apply(ctx context.Context, s *Snapshot) (Effect, error) {
 		p.Failed(s.Err)
 		return Effect{}, s.Err
 	}
-	if err := p.checkEmptied(ctx, s); err != nil {
-		p.Withheld(err)
-		return Effect{}, err
+	if p.hasKeys && !s.IsCandidate() {
+		if keep, err := s.Keeps(ctx, lineage.UnknownSource); keep {
+			err = cmp.Or(err, ErrEmptyStore)
+			p.Withheld(err)
+			return Effect{}, err
+		}
 	}
 	c := p.contentOf(s)
 	if p.applied != nil && maps.EqualFunc(p.applied, c.Keys, bytes.Equal) {
@@ -183,24 +192,6 @@ func (p *program) apply(ctx context.Context, s *Snapshot) (Effect, error) {
 	}
 	p.hasKeys = len(p.applied) > 0
 	return Effect{Installed: true}, nil
-}
-
-// checkEmptied returns an error if a snapshot would erase the program's content without a deletion.
-func (p *program) checkEmptied(ctx context.Context, s *Snapshot) error {
-	if len(s.Keys) > 0 || !p.hasKeys || s.IsCandidate() {
-		return nil
-	}
-	kept := UnknownOrigin
-	if p.Kept != nil && p.Kept.Differs(s.History) {
-		kept = OtherOrigin
-	} else if p.Kept != nil && *p.Kept == s.History && !s.History.IsZero() {
-		kept = SameOrigin
-	}
-	deleted, err := s.IsDeletion(ctx, kept)
-	if err == nil && !deleted {
-		return ErrEmptyStore
-	}
-	return err
 }
 
 // checkHealth calls Health on a goroutine of its own, because it may ignore its context.
