@@ -100,8 +100,8 @@ var mutants = []mutant{
 		like: "programs fall back to their defaults when the store is replaced",
 		file: "internal/recipe/release/follow.go",
 		edits: []string{
-			`if err == nil && !deleted {`,
-			`if err == nil && !deleted && false {`,
+			`lineage.UnknownSource); keep {`,
+			`lineage.UnknownSource); keep && false {`,
 		},
 		foundBy: []suite{worldSimulation},
 	},
