@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/kvorum/kvorum/internal/format/commandpb"
+	"github.com/kvorum/kvorum/internal/format/logintoken"
 	"github.com/kvorum/kvorum/state"
 )
 
@@ -96,16 +97,11 @@ func Enable(view *state.View, now time.Time) []*commandpb.AuthChange {
 	return changes
 }
 
-// A token is the base64 of
-//
-//	version 1 | key 8 | issued 8 | revision 8 | user | MAC 32
-//
-// where numbers are big endian and the MAC is HMAC-SHA256 of all before it. Version 2 has an
-// Ed25519 signature in place of the MAC.
+// Package logintoken describes the layout of a token.
 const (
-	sharedVersion = 1
-	publicVersion = 2
-	headBytes     = 1 + 3*8
+	sharedVersion = logintoken.SharedVersion
+	publicVersion = logintoken.PublicVersion
+	headBytes     = logintoken.HeadBytes
 )
 
 var encoding = base64.RawURLEncoding

@@ -47,6 +47,8 @@ type Host struct {
 	MemoryBytes     int64 // memory available to the process; modules derive their limits from it
 	RequestBytesMax int   // size limit of a request to the store
 
+	Waits *Waits // shared by all modules; if it is nil, each kind of request has its own reserve
+
 	Metrics *metric.Registry
 	Logger  *slog.Logger
 }
@@ -58,7 +60,9 @@ type Store struct {
 	Lease pb.LeaseClient
 	Watch pb.WatchClient
 
-	Caller string // as in Request; empty for a store that belongs to no request
+	// User is equal for the requests that claim the same user, whatever their credentials are. Only the store verifies the claim,
+	// so it serves for accounting alone. It is empty for a store that belongs to no request, and as secret as Request.Caller.
+	User string
 
 	// These are nil within a member or proxy, which sends no heartbeats to itself.
 	Holdings *heartbeat.Holdings

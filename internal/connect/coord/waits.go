@@ -2,47 +2,66 @@ package coord
 
 import "sync"
 
-// Waits limits one kind of waiting request at a member or proxy, such as long polls.
+// Waits limits the waiting requests of a member or proxy, such as long polls. It works when zero, and is safe for
+// concurrent use.
 //
-// With a limit alone, one user that leaks requests would lock out all others (G11). So beyond the limit there is a reserve,
-// for callers that hold little. It is safe for concurrent use.
+// Each kind of request has a limit, which other kinds cannot use up. With limits alone, one user that leaks requests would lock
+// out all others (G11). So beyond them there is one reserve, for users that hold few requests of all kinds together.
 type Waits struct {
+	mu       sync.Mutex
+	limits   int // the sum for all kinds
+	reserved int // the number of requests in the reserve
+	byUser   map[string]int
+}
+
+// The reserve, and what a user may hold to use it, as fractions of the sum of the limits.
+const reserveDivisor, littleDivisor = 4, 32
+
+// A WaitKind admits one kind of waiting request.
+type WaitKind struct {
 	// Immutable.
+	waits    *Waits
 	limit    int
 	exceeded *Error
 
-	mu       sync.Mutex
-	total    int
-	byCaller map[string]int
+	held int // without those in the reserve; protected by waits.mu
 }
 
-// The reserve, and what a caller may hold to use it, as fractions of the limit.
-const reserveDivisor, littleDivisor = 4, 32
-
-// NewWaits returns a limiter that rejects requests with an error.
-func NewWaits(limit int, exceeded *Error) *Waits {
-	return &Waits{limit: limit, exceeded: exceeded, byCaller: map[string]int{}}
+// WaitKind adds a kind of waiting request to the host. It rejects the requests beyond its limit with an error.
+func (h Host) WaitKind(limit int, exceeded *Error) *WaitKind {
+	w := h.Waits
+	if w == nil {
+		w = new(Waits)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.limits += limit
+	if w.byUser == nil {
+		w.byUser = map[string]int{}
+	}
+	return &WaitKind{waits: w, limit: limit, exceeded: exceeded}
 }
 
 // Admit admits a request with the identity of a store. The caller must call done once, when the request no longer waits.
-func (w *Waits) Admit(s Store) (done func(), _ error) {
+func (k *WaitKind) Admit(s Store) (done func(), _ error) {
+	w := k.waits
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	limit := w.limit
-	if w.byCaller[s.Caller] < w.limit/littleDivisor {
-		limit += w.limit / reserveDivisor
+	count := &k.held
+	if k.held >= k.limit {
+		if w.byUser[s.User] >= w.limits/littleDivisor || w.reserved >= w.limits/reserveDivisor {
+			return nil, k.exceeded
+		}
+		count = &w.reserved
 	}
-	if w.total >= limit {
-		return nil, w.exceeded
-	}
-	w.total++
-	w.byCaller[s.Caller]++
+	*count++
+	w.byUser[s.User]++
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.total--
-		if w.byCaller[s.Caller]--; w.byCaller[s.Caller] == 0 {
-			delete(w.byCaller, s.Caller)
+		*count--
+		if w.byUser[s.User]--; w.byUser[s.User] == 0 {
+			delete(w.byUser, s.User)
 		}
 	}, nil
 }

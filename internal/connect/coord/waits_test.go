@@ -5,23 +5,27 @@ import (
 	"testing"
 )
 
-func TestWaits_KeepABoundedReserveForCallersThatHoldLittle(t *testing.T) {
-	w := NewWaits(128, Exceeded("test", "wait less"))
+func TestWaits_KeepOneBoundedReserveForUsersThatHoldLittle(t *testing.T) {
+	host := Host{Waits: new(Waits)}
+	polls, locks := host.WaitKind(96, Exceeded("polls", "wait less")), host.WaitKind(32, Exceeded("locks", "wait less"))
 	var ends []func()
-	fill := func(caller string) (admitted int) {
+	fill := func(k *WaitKind, user string) (admitted int) {
 		for ; ; admitted++ {
-			done, err := w.Admit(Store{Caller: caller})
+			done, err := k.Admit(Store{User: user})
 			if err != nil {
 				return admitted
 			}
 			ends = append(ends, done)
 		}
 	}
-	if leaked, other := fill("leaks"), fill("other"); leaked != 128 || other != 4 {
-		t.Errorf("admitted %d requests of the first caller, and %d of the second", leaked, other)
+	if leaked, other := fill(polls, "leaks"), fill(polls, "other"); leaked != 96 || other != 4 {
+		t.Errorf("admitted %d polls of the first user, and %d of the second", leaked, other)
+	}
+	if leaked, other := fill(locks, "leaks"), fill(locks, "other"); leaked != 32 || other != 0 {
+		t.Errorf("admitted %d locks of the first user, and %d of the second", leaked, other)
 	}
 	for i := range 100 {
-		fill(fmt.Sprint(i))
+		fill([]*WaitKind{polls, locks}[i%2], fmt.Sprint(i))
 	}
 	if len(ends) != 160 {
 		t.Errorf("admitted %d requests in all", len(ends))
@@ -29,7 +33,7 @@ func TestWaits_KeepABoundedReserveForCallersThatHoldLittle(t *testing.T) {
 	for _, done := range ends {
 		done()
 	}
-	if w.total != 0 || len(w.byCaller) != 0 {
-		t.Errorf("%d requests of %d callers are left", w.total, len(w.byCaller))
+	if left := polls.held + locks.held + host.Waits.reserved; left != 0 || len(host.Waits.byUser) != 0 {
+		t.Errorf("%d requests of %d users are left", left, len(host.Waits.byUser))
 	}
 }

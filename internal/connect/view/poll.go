@@ -37,7 +37,7 @@ type Polls[T any] struct {
 	// Immutable.
 	build    func(key string, kvs []*mvccpb.KeyValue) T
 	bytesMax int64
-	waits    *coord.Waits // admits the watches
+	waits    *coord.WaitKind // admits the watches
 	checks   turns
 	results  *Results[result[T]]
 
@@ -63,7 +63,7 @@ func NewPolls[T any](host coord.Host, bytesMax int64, build func(key string, kvs
 	exceeded := coord.Exceeded("polled-ranges", "long polls are waiting for %d different folders or services; "+
 		"poll a common prefix, use a watch, or give this server more memory", limit)
 	return &Polls[T]{
-		build: build, bytesMax: bytesMax, waits: coord.NewWaits(limit, exceeded),
+		build: build, bytesMax: bytesMax, waits: host.WaitKind(limit, exceeded),
 		checks: make(turns, checksMax), results: NewResults[result[T]](), watches: map[subject]*sharedWatch{},
 	}
 }
@@ -81,11 +81,11 @@ type result[T any] struct {
 // sharedWatch waits for the first event of a subject.
 type sharedWatch struct {
 	after   int64  // the revision before its start
-	caller  string // the coord.Store.Caller whose identity it has
+	user    string // the coord.Store.User whose identity it has
 	cancel  context.CancelFunc
 	ended   chan struct{}
 	event   int64 // the revision of the last event that it has received, or 0; set before ended is closed
-	refusal error // the caller is at its quota of watchers; set before ended is closed
+	refusal error // the user is at its quota of watchers; set before ended is closed
 	waiting int   // number of polls that use the watch; protected by Polls.mu
 }
 
@@ -128,7 +128,7 @@ func (ps *Polls[T]) await(ctx context.Context, store coord.Store, s subject, p P
 		again := false
 		select {
 		case <-w.ended:
-			if w.caller == store.Caller {
+			if w.user == store.User {
 				err = w.refusal
 			}
 			// The quota of another user does not concern this poll, which then starts a watch of its own.
@@ -192,7 +192,7 @@ func (ps *Polls[T]) join(store coord.Store, s subject, revision int64) (*sharedW
 			return nil, err
 		}
 		ctx, cancel := context.WithCancel(context.Background())
-		w = &sharedWatch{after: revision, caller: store.Caller, cancel: cancel, ended: make(chan struct{})}
+		w = &sharedWatch{after: revision, user: store.User, cancel: cancel, ended: make(chan struct{})}
 		ps.watches[s] = w
 		go func() {
 			w.event, w.refusal = firstEvent(ctx, store, s.key, s.end, revision+1)

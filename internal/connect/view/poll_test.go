@@ -148,7 +148,7 @@ func TestPolls_LimitTheirWatches(t *testing.T) {
 			t.Errorf("a read: %v", err)
 		}
 		other := p.client
-		other.Caller = "another user"
+		other.User = "another user"
 		if _, _, err := p.polls.Do(t.Context(), other, pollOf("surplus/", since)); err != nil {
 			t.Errorf("the first poll of another user: %v", err)
 		}

@@ -24,13 +24,13 @@ const (
 type Module struct {
 	host    coord.Host
 	locks   atomic.Pointer[[]Lock]
-	waiting *coord.Waits
+	waiting *coord.WaitKind
 }
 
 // NewModule registers the metrics with the host.
 func NewModule(host coord.Host) *Module {
 	limit := min(max(host.MemoryBytes/memoryPerWaiter, waitingLimitMin), waitingLimitMax)
-	m := &Module{host: host, waiting: newWaits(int(limit))}
+	m := &Module{host: host, waiting: newWaitKind(host, int(limit))}
 	m.locks.Store(new([]Lock))
 	host.Metrics.GaugesFunc("kvorum_lock_waiters", "Clients that wait for a lock.",
 		func(yield func(float64, ...string)) {
@@ -53,8 +53,8 @@ func NewModule(host coord.Host) *Module {
 	return m
 }
 
-func newWaits(limit int) *coord.Waits {
-	return coord.NewWaits(limit, coord.Exceeded("lock-waiters",
+func newWaitKind(host coord.Host, limit int) *coord.WaitKind {
+	return host.WaitKind(limit, coord.Exceeded("lock-waiters",
 		"%d requests are waiting for locks; retry, use another server, or give this one more memory", limit))
 }
 

@@ -75,7 +75,7 @@ func TestRoutes_NameTheInvalidField(t *testing.T) {
 func TestRoutes_LimitWaitingRequests(t *testing.T) {
 	withStore(t, func(t *testing.T, s *memstore.Store) {
 		m := NewModule(coord.Host{})
-		m.waiting = newWaits(2)
+		m.waiting = newWaitKind(coord.Host{}, 2)
 		do := s.Routes(m)
 		var held granted
 		if err := json.Unmarshal(do("POST /api/v1/locks/l", "ttl=1h", http.StatusOK).Body.Bytes(), &held); err != nil {

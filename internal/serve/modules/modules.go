@@ -24,6 +24,7 @@ type Set struct {
 
 // New returns the modules of a host.
 func New(host coord.Host) *Set {
+	host.Waits = new(coord.Waits)
 	s := &Set{Services: services.New(host)}
 	reports := machines.Module{Host: host}
 	s.Services.Drains = map[string]services.DrainFunc{machines.Service: reports.Drain}

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/rand"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/kvorum/kvorum/internal/connect/coord"
 	"github.com/kvorum/kvorum/internal/connect/grant"
+	"github.com/kvorum/kvorum/internal/format/logintoken"
 	"github.com/kvorum/kvorum/rpc"
 )
 
@@ -69,6 +71,14 @@ func (c *caller) key() string {
 		return "p" + c.digest
 	}
 	return strconv.Itoa(len(c.token)) + ":" + c.token + c.certificate
+}
+
+// claimedUser returns coord.Store.User. A token that does not name its user counts as a user of its own.
+func (c *caller) claimedUser() string {
+	if c.token == "" {
+		return cmp.Or(c.user, c.certificate)
+	}
+	return cmp.Or(logintoken.ClaimedUser(c.token), c.token)
 }
 
 func (c *caller) Attach(ctx context.Context, token string) context.Context {

@@ -86,7 +86,7 @@ func (ro Router) handlerOf(route *coord.Route, logins *logins) http.HandlerFunc 
 		r := &coord.Request{
 			Request: httpRequest, Store: coord.NewStore(caller), Caller: caller.key(), Writer: w, Route: route, Identity: caller,
 		}
-		r.Store.Caller = r.Caller
+		r.Store.User = caller.claimedUser()
 		result, err := serve(r)
 		if err != nil {
 			if route.Urgent && ro.UrgentFailed != nil {
